@@ -126,7 +126,9 @@ function launchable(code) {
   const ascii = lazy.replace(/[^\0-\x7f]/g, (unit) => {
     return `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`;
   });
-  return `(function (exports, require, module, __filename) {'use strict';${ascii}\n})`;
+  // Node's global `Buffer` is a getter, which each use would call.
+  const head = "'use strict';const { Buffer } = globalThis;";
+  return `(function (exports, require, module, __filename) {${head}${ascii}\n})`;
 }
 
 // Node starts a program that is no ES module sooner: it does without the loader for those.

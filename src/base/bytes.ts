@@ -21,6 +21,23 @@ export function writeU64BE(target: Uint8Array, offset: number, value: number): v
   target[offset + 7] = low & 0xff;
 }
 
+/** Reads 8 big-endian bytes as a number; exact below 2^53. */
+export function u64At(bytes: Uint8Array, at: number): number {
+  const high = readU32(bytes, at);
+  const low = readU32(bytes, at + 4);
+  return high * TWO_32 + low;
+}
+
+function readU32(bytes: Uint8Array, at: number): number {
+  return (
+    (((bytes[at] as number) << 24) |
+      ((bytes[at + 1] as number) << 16) |
+      ((bytes[at + 2] as number) << 8) |
+      (bytes[at + 3] as number)) >>>
+    0
+  );
+}
+
 /** Reads 8 big-endian bytes of a latin1 string as a number; exact below 2^53. */
 export function readU64BE(text: string, offset: number): number {
   let high = 0;
@@ -50,6 +67,31 @@ export function bytesFromU64(value: bigint): Uint8Array {
   const bytes = Buffer.alloc(8);
   bytes.writeBigUInt64BE(BigInt.asUintN(64, value));
   return bytes;
+}
+
+/** Up to so many bytes a loop is faster than a call into the runtime. */
+const LOOP_BYTES_MAX = 48;
+
+/** Returns where the text ends. */
+export function writeLatin1(target: Buffer, at: number, text: string): number {
+  const { length } = text;
+  if (length > LOOP_BYTES_MAX) target.write(text, at, length, 'latin1');
+  else for (let i = 0; i < length; i++) target[at + i] = text.charCodeAt(i);
+  return at + length;
+}
+
+/** Copies the bytes `from <= i < to` of `source`, which lie apart from where they go. */
+export function copyBytes(
+  target: Uint8Array,
+  at: number,
+  source: Uint8Array,
+  from: number,
+  to: number,
+): void {
+  const length = to - from;
+  if (length <= LOOP_BYTES_MAX) {
+    for (let i = 0; i < length; i++) target[at + i] = source[from + i] as number;
+  } else target.set(length === source.length ? source : source.subarray(from, to), at);
 }
 
 // CRC-32C (Castagnoli), eight bytes at a time through eight tables.

@@ -3,6 +3,7 @@
  * passes over very many of them needs no object for each, and may take all their bytes at once.
  */
 
+import { writeLatin1 } from './bytes.ts';
 import type { Row } from './ports.ts';
 import type { RowKey } from './types.ts';
 
@@ -40,7 +41,7 @@ export class PackedRows implements Iterable<Row> {
     let at = 0;
     let bound = 0;
     for (const { key, value } of rows) {
-      at += bytes.write(key.slice(prefix.length), at, 'latin1');
+      at = writeLatin1(bytes, at, key.slice(prefix.length));
       bounds[++bound] = at;
       bytes.set(value, at);
       at += value.length;

@@ -20,6 +20,7 @@
  */
 
 import { assert, must } from '../base/assert.ts';
+import { writeLatin1 } from '../base/bytes.ts';
 import { PackedRows } from '../base/packed-rows.ts';
 import { EMPTY_BYTES } from '../base/types.ts';
 import {
@@ -257,16 +258,6 @@ function putItems(page: Buffer, items: readonly PackedRows[], flags: number): vo
   }
 }
 
-/** Below this many characters a loop is faster than a native call. */
-const SHORT_TEXT = 24;
-
-/** Returns where it ends. */
-function putText(page: Buffer, text: string, start: number): number {
-  if (text.length > SHORT_TEXT) return start + page.write(text, start, 'latin1');
-  for (let i = 0; i < text.length; i++) page[start + i] = text.charCodeAt(i);
-  return start + text.length;
-}
-
 function putChildren(page: Buffer, children: readonly Child[]): void {
   let element = PAGE_HEADER_BYTES;
   let data = element + children.length * ELEMENT_BYTES;
@@ -274,7 +265,7 @@ function putChildren(page: Buffer, children: readonly Child[]): void {
     page.writeUInt32LE(data - element, element);
     page.writeUInt32LE(child.key.length, element + 4);
     writeU64(page, element + 8, child.page);
-    data = putText(page, child.key, data);
+    data = writeLatin1(page, data, child.key);
     element += ELEMENT_BYTES;
   }
 }

@@ -7,6 +7,7 @@
  * field order, and fields they do not know, since rows may stem from a snapshot of another server.
  */
 
+import { writeLatin1 } from '../base/bytes.ts';
 import {
   EMPTY_BYTES,
   EMPTY_KEY,
@@ -38,8 +39,6 @@ const TAG_LEASE = 0x30;
 
 const TWO_28 = 0x1000_0000;
 const TWO_32 = 0x1_0000_0000;
-/** Below this many characters a loop is faster than a native call. */
-const SHORT_KEY = 24;
 
 export function encodeKeyValue(kv: KeyValue): EncodedKeyValue {
   return encodeFields(kv.key, kv.createRevision, kv.modRevision, kv.version, kv.value, kv.lease);
@@ -246,14 +245,4 @@ function writeVarint64(target: Uint8Array, start: number, bits: bigint): void {
     high >>>= 7;
   }
   target[at] = low;
-}
-
-function writeLatin1(target: Buffer, start: number, text: string): number {
-  const length = text.length;
-  if (length > SHORT_KEY) {
-    target.write(text, start, length, 'latin1');
-  } else {
-    for (let i = 0; i < length; i++) target[start + i] = text.charCodeAt(i);
-  }
-  return start + length;
 }

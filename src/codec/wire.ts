@@ -9,6 +9,7 @@
  */
 
 import { assert } from '../base/assert.ts';
+import { copyBytes, writeLatin1 } from '../base/bytes.ts';
 import { finish, type Steps } from '../base/steps.ts';
 import { EMPTY_BYTES, type Key } from '../base/types.ts';
 
@@ -422,7 +423,7 @@ export class Writer {
   /** The same, in steps where there are very many items. */
   finishInSteps(): Uint8Array | Steps<Uint8Array> {
     const bytes = Buffer.allocUnsafe(this.#pos);
-    this.#buffer.copy(bytes, 0, 0, this.#pos);
+    copyBytes(bytes, 0, this.#buffer, 0, this.#pos);
     if (this.#deferred.length === 0) return bytes;
     const steps = assembled(bytes, this.#deferred, this.length);
     return this.#deferred.every(({ tag }) => tag === null) ? finish(steps) : steps;
@@ -503,8 +504,7 @@ export class Writer {
     const length = value.length;
     this.uint32(length);
     if (this.#pos + length > this.#buffer.length) this.#grow(length);
-    this.#buffer.write(value, this.#pos, 'latin1');
-    this.#pos += length;
+    this.#pos = writeLatin1(this.#buffer, this.#pos, value);
   }
 
   string(value: string): void {

@@ -9,6 +9,7 @@
 
 import { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
+import { copyBytes } from '../base/bytes.ts';
 import {
   type ErrorCode,
   Flag,
@@ -20,8 +21,6 @@ import {
 export const GRPC_PREFIX_BYTES = 5;
 /** Holds several of the largest frames that we send. */
 const BUFFER_BYTES = 65_536;
-/** Below it a loop beats the call into the runtime. */
-const LOOP_COPY_BYTES_MAX = 48;
 const SPARE_BUFFERS_MAX = 16;
 /** What a connection begins with when no buffer is spare: thousands may answer in one turn. */
 const FIRST_BYTES = 1024;
@@ -155,7 +154,7 @@ export class Output {
       const pos = this.#reserve(FRAME_HEADER_BYTES + end - start);
       const buffer = this.#buffer;
       putHeader(buffer, pos, end - start, type, flags, streamId);
-      copy(buffer, pos + FRAME_HEADER_BYTES, block, start, end);
+      copyBytes(buffer, pos + FRAME_HEADER_BYTES, block, start, end);
       type = FrameType.CONTINUATION;
       flags = 0;
     }
@@ -181,7 +180,7 @@ export class Output {
     for (; i < GRPC_PREFIX_BYTES && i < end; i++) {
       buffer[pos++] = i === 0 ? 0 : (message.length >>> (8 * (4 - i))) & 0xff;
     }
-    copy(buffer, pos, message, i - GRPC_PREFIX_BYTES, end - GRPC_PREFIX_BYTES);
+    copyBytes(buffer, pos, message, i - GRPC_PREFIX_BYTES, end - GRPC_PREFIX_BYTES);
   }
 }
 
@@ -210,15 +209,4 @@ function putWord(buffer: Buffer, pos: number, word: number): void {
   buffer[pos + 1] = (word >>> 16) & 0xff;
   buffer[pos + 2] = (word >>> 8) & 0xff;
   buffer[pos + 3] = word & 0xff;
-}
-
-function copy(to: Buffer, pos: number, from: Uint8Array, start: number, end: number): void {
-  const bytes = end - start;
-  if (bytes <= LOOP_COPY_BYTES_MAX) {
-    for (let i = 0; i < bytes; i++) to[pos + i] = from[start + i] ?? 0;
-  } else if (start === 0 && end === from.length) {
-    to.set(from, pos);
-  } else {
-    to.set(from.subarray(start, end), pos);
-  }
 }

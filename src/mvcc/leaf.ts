@@ -11,6 +11,7 @@
  * It knows nothing of the tree that it is a leaf of.
  */
 
+import { writeLatin1 } from '../base/bytes.ts';
 import type { Key, LeaseId, Revision } from '../base/types.ts';
 import { Arena, type Block, NO_BLOCK, type Tenant } from './arena.ts';
 import type { KeyEntry } from './key-index.ts';
@@ -292,7 +293,7 @@ export class Leaf implements Tenant {
     this.block.view.setUint32(record + KEY_START, this.#textEnd - this.#textStart, true);
     this.block.view.setUint32(record + KEY_LENGTH, key.length, true);
     this.block.view.setUint32(record + HISTORY_LENGTH, 0, true);
-    this.#textEnd += this.block.bytes.write(key, this.#textEnd, 'latin1');
+    this.#textEnd = writeLatin1(this.block.bytes, this.#textEnd, key);
     const hint = this.#hintStart + at * HINT_BYTES;
     const hintEnd = this.#hintStart + this.#length * HINT_BYTES;
     this.block.bytes.copyWithin(hint + HINT_BYTES, hint, hintEnd);

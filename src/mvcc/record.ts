@@ -5,7 +5,7 @@
 
 import { assert } from '../base/assert.ts';
 import { buckets, rowKey } from '../base/buckets.ts';
-import { readU64BE, u64Key } from '../base/bytes.ts';
+import { readU64BE, u64At, u64Key } from '../base/bytes.ts';
 import type { PackedRows } from '../base/packed-rows.ts';
 import type { Revision, RowKey } from '../base/types.ts';
 
@@ -100,22 +100,6 @@ export function subRevisionAt({ bytes, bounds }: PackedRows, at: number): number
 
 export function isTombstoneAt({ bounds }: PackedRows, at: number): boolean {
   return (bounds[2 * at + 1] as number) - (bounds[2 * at] as number) === LENGTH;
-}
-
-function u64At(bytes: Uint8Array, at: number): number {
-  const high = readU32(bytes, at);
-  const low = readU32(bytes, at + 4);
-  return high * 0x1_0000_0000 + low;
-}
-
-function readU32(bytes: Uint8Array, at: number): number {
-  return (
-    (((bytes[at] as number) << 24) |
-      ((bytes[at + 1] as number) << 16) |
-      ((bytes[at + 2] as number) << 8) |
-      (bytes[at + 3] as number)) >>>
-    0
-  );
 }
 
 /** The first possible row of a main revision. */

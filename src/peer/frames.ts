@@ -7,7 +7,7 @@
  */
 
 import { assert, must } from '../base/assert.ts';
-import { writeU64BE } from '../base/bytes.ts';
+import { u64At, writeLatin1, writeU64BE } from '../base/bytes.ts';
 import { limits } from '../base/limits.ts';
 import type { MemberId } from '../base/types.ts';
 import { decodeEntry, decodeMessage, encodeMessage, entrySize, putEntry } from '../codec/raftpb.ts';
@@ -106,7 +106,7 @@ export class FrameWriter {
   /** The whole chunk. The writer must not be used afterwards. */
   finish(): Buffer {
     this.#reserve(0);
-    this.#buffer.write(this.bytes.toString(16).padStart(8, '0'), 0, 'latin1');
+    writeLatin1(this.#buffer, 0, this.bytes.toString(16).padStart(8, '0'));
     this.#buffer[8] = CR;
     this.#buffer[9] = LF;
     this.#buffer[this.#at] = CR;
@@ -127,7 +127,6 @@ export class FrameWriter {
 // twice, however many pieces it came in, and nothing is set aside before it has arrived: a length
 // that somebody announces costs no memory. Nor do many tiny pieces cost an object each.
 
-const TWO_32 = 0x1_0000_0000;
 /** Pieces that wait as they are; tiny ones after them are joined. */
 const PIECES_APART = 16;
 const JOINED_BYTES = 16_384;
@@ -182,13 +181,18 @@ export class ByteQueue {
   }
 
   u8(): number {
-    return this.take(1).readUInt8(0);
+    const value = must(this.#pieces[0]?.[this.#at], 'what is taken has arrived');
+    this.#skip(1);
+    return value;
   }
 
   /** Big-endian; numbers beyond 2^53 come out rounded, and still as larger than any limit. */
   u64(): number {
-    const bytes = this.take(8);
-    return bytes.readUInt32BE(0) * TWO_32 + bytes.readUInt32BE(4);
+    const first = this.#pieces[0];
+    if (first === undefined || first.length - this.#at < 8) return u64At(this.take(8), 0);
+    const value = u64At(first, this.#at);
+    this.#skip(8);
+    return value;
   }
 
   /** Everything that is there, in pieces. */

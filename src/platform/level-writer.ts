@@ -12,6 +12,7 @@
 import { type FileHandle, open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { assert } from '../base/assert.ts';
+import { copyBytes } from '../base/bytes.ts';
 import type { PackedRows } from '../base/packed-rows.ts';
 import { FOOTER_BYTES, MAGIC, maskedSum, TRAILER_BYTES } from './level-tables.ts';
 
@@ -59,8 +60,6 @@ interface MadeTable {
 const VERSION = Buffer.from([1, 1, 0, 0, 0, 0, 0, 0]);
 /** Of three numbers below 2^32. */
 const HEAD_BYTES_MAX = 15;
-/** Below it a loop is faster than a call into the runtime. */
-const LOOP_BYTES_MAX = 48;
 
 class Tables {
   readonly #folder: string;
@@ -122,11 +121,8 @@ class Tables {
   }
 
   #copy(source: Uint8Array, from: number, to: number): void {
-    const target = this.#bytes;
-    let at = this.#at;
+    copyBytes(this.#bytes, this.#at, source, from, to);
     this.#at += to - from;
-    if (to - from > LOOP_BYTES_MAX) target.set(source.subarray(from, to), at);
-    else for (let i = from; i < to; i++) target[at++] = source[i] as number;
   }
 
   #assureRoom(bytes: number): void {

@@ -171,7 +171,7 @@ export class FrameEncoder {
   #close(recordEnd: number, length: number): void {
     const padding = -length & 7;
     putWord(this.#bytes, this.#end, length, padding);
-    this.#bytes.fill(0, recordEnd, recordEnd + padding);
+    for (let i = 0; i < padding; i++) this.#bytes[recordEnd + i] = 0;
     this.#end = recordEnd + padding;
   }
 
