@@ -68,6 +68,8 @@ export interface MemberOptions {
   readonly over?: (disk: Disk) => Disk;
   /** The same between its clients and this member. */
   readonly before?: (gate: RpcGate) => RpcGate;
+  /** See `CommitNews`. Not where time may stand still. */
+  readonly holdsCommits?: boolean;
   /** See `chooseStart`. */
   readonly foundsTogether?: boolean;
   /** Hears that the replica has ended, by a broken disk or a bug: the member should end too. */
@@ -286,6 +288,7 @@ function newTransport(
     clusterId,
     peerUrls: config.initialAdvertisePeerUrls,
     heartbeatMs: config.heartbeatInterval,
+    holdsCommits: options.holdsCommits ?? false,
     dialTimeoutMs: DIAL_BASE_MS + config.electionTimeout,
     clock,
     log,

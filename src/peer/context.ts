@@ -20,6 +20,8 @@ export interface PeerContext {
   readonly minClusterVersion: string;
   /** How long a connection may take to come about. */
   readonly dialTimeoutMs: number;
+  /** See `CommitNews`. */
+  readonly holdsCommits: boolean;
   readonly clock: Clock;
   readonly log: PeerLog;
   readonly observer: PeerObserver;

@@ -1,6 +1,6 @@
 /**
  * One way out to another member: a queue of messages and, while that member has dialled us for it,
- * a connection that takes them. Everything queued in one turn leaves in one write.
+ * a connection that takes them. What is queued between two flushes leaves in one write.
  *
  * Invariants: nothing waits for more than the queue's limits; of a connection that ends, what was
  * not handed over is given up and reported, since Raft sends again what matters. The connection's
@@ -50,8 +50,6 @@ export class StreamWriter {
   #queuedBytes = 0;
   #connection: Connection | null = null;
   #heartbeatMs = 0;
-  #isFlushDue = false;
-  #isLaterFlushDue = false;
 
   constructor(context: PeerContext, peer: MemberId, kind: StreamKind, status: PeerStatus) {
     this.kind = kind;
@@ -93,26 +91,7 @@ export class StreamWriter {
     if (this.#queuedBytes >= limits.peerStreamQueueBytesMax) return false;
     this.#queue.push(message);
     this.#queuedBytes += messageBytesMax(message);
-    if (this.#isFlushDue) return true;
-    if (message.type === 'app' && message.entries.length === 0) this.#flushLater();
-    else {
-      this.#isFlushDue = true;
-      queueMicrotask(() => {
-        this.#isFlushDue = false;
-        this.#flush();
-      });
-    }
     return true;
-  }
-
-  /** That more is committed: the client whose put it was is answered first. */
-  #flushLater(): void {
-    if (this.#isLaterFlushDue) return;
-    this.#isLaterFlushDue = true;
-    this.#context.clock.defer(() => {
-      this.#isLaterFlushDue = false;
-      this.#flush();
-    });
   }
 
   tick(nowMs: number): void {
@@ -136,8 +115,9 @@ export class StreamWriter {
     this.#context.log.warn('closed TCP streaming connection with remote peer', this.#fields());
   }
 
-  /** Called by sockets and microtasks, above which nobody waits. */
-  #flush(): void {
+  /** Also called by sockets, above which nobody waits. */
+  flush(): void {
+    if (this.#queue.length === 0) return;
     const giveUp = ({ message }: Error): void => this.#lose('write', message);
     this.#context.boundary.call('peers', () => this.#send(), giveUp);
   }
@@ -181,7 +161,7 @@ export class StreamWriter {
     connection.socket.write(frames.finish(), () => {
       connection.writes--;
       connection.progressMs = clock.monotonic();
-      if (connection === this.#connection && this.#queue.length > 0) this.#flush();
+      if (connection === this.#connection) this.flush();
     });
   }
 

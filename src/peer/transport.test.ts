@@ -65,6 +65,19 @@ describe('members', () => {
     expect(of('app')).toEqual(appends);
   });
 
+  it('have written to the socket when `send` returns, before a sync can block', async () => {
+    let sent = 0;
+    const observer: PeerObserver = {
+      ...silentObserver,
+      sent: (_, bytes) => {
+        sent += bytes;
+      },
+    };
+    const [a, b] = await two({ observer });
+    a.transport.send([append(a, b, 0, 1000)]);
+    expect(sent).toBeGreaterThan(1000);
+  });
+
   it('send what does not fit into a socket bit by bit, in order', async () => {
     const [a, b] = await two();
     const appends = Array.from({ length: 60 }, (_, i) => append(a, b, i, 1024 * 1024));

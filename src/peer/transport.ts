@@ -38,6 +38,8 @@ interface TransportOptions {
   readonly dialTimeoutMs: number;
   /** etcd: --heartbeat-interval. */
   readonly heartbeatMs: number;
+  /** See `CommitNews`. */
+  readonly holdsCommits: boolean;
   readonly clock: Clock;
   readonly log: PeerLog;
   readonly observer?: PeerObserver;
@@ -106,6 +108,8 @@ export class Transport implements Peers {
       const target = this.#peers.get(to) ?? this.#remotes.get(to);
       target?.send(message);
     }
+    // Now: a leader syncs its log next, perhaps in this thread, and the others can do so meanwhile.
+    for (const peer of this.#peers.values()) peer.flush();
   }
 
   #watch(heartbeat: Extract<Message, { readonly type: 'heartbeat' }>): void {
@@ -260,6 +264,7 @@ export class Transport implements Peers {
   }
 
   #deliver(message: Message): void {
+    if (message.type === 'prop') this.#peers.get(message.from)?.proposed();
     if (message.type === 'snap') {
       this.context.log.warn('rejected Raft message; a snapshot comes with its database', {
         'local-member-id': hexId(this.context.memberId),

@@ -75,6 +75,7 @@ export class TransportNode {
       lines.push({ msg, fields });
     };
     const transport = new Transport({
+      holdsCommits: true,
       memberId: options.id as MemberId,
       clusterId: options.clusterId ?? CLUSTER,
       peerUrls,
