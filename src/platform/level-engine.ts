@@ -22,6 +22,7 @@ import { mkdir, readdir, rm, stat, statfs, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { ClassicLevel } from 'classic-level';
 import { assert, must } from '../base/assert.ts';
+import { writeLatin1 } from '../base/bytes.ts';
 import { Code, EtcdError, errors } from '../base/errors.ts';
 import { Exclusive } from '../base/exclusive.ts';
 import { limits } from '../base/limits.ts';
@@ -47,6 +48,7 @@ import {
   type ValueFile,
   ValueFiles,
   type ValueReader,
+  withPlaces,
 } from './value-files.ts';
 
 type Level = ClassicLevel<Buffer, Uint8Array>;
@@ -181,7 +183,13 @@ export class LevelEngine implements Engine {
 
   async #make(folder: string, rows: AsyncIterable<PackedRows>): Promise<LevelRows> {
     await mkdir(folder, { mode: FOLDER_MODE });
-    await makeDatabase(folder, storedRows(rows), this.#options.syncs ?? true);
+    const { syncs = true } = this.#options;
+    const values = new ValueFiles(folder, syncs);
+    try {
+      await makeDatabase(folder, storedRows(rows, values), syncs);
+    } finally {
+      await values.close();
+    }
     return LevelRows.open(folder, this.#options);
   }
 
@@ -348,7 +356,7 @@ class LevelRows implements DurableRows {
         // In a busy member turns are long: a large batch would end after as many rows again.
         sliceEnd = work + Math.min(ROWS_PER_SLICE_MAX, Math.max(ROWS_PER_SLICE, work >>> 2));
       }
-      if (values.underWay >= PIECES_AT_ONCE) await values.written();
+      if (values.isBusy) await values.written();
       const stored = this.#stored(key);
       const held = value === null ? null : values.put(stored, value);
       if (held === null) chain.del(stored);
@@ -387,7 +395,7 @@ class LevelRows implements DurableRows {
     for await (const { key, value, held } of this.#values.storedIn(file)) {
       if (++seen % VALUES_PER_SLICE === 0) await nextTurn();
       if (!held.equals(this.#db.getSync(key) ?? NOTHING)) continue;
-      if (values.underWay >= PIECES_AT_ONCE) await values.written();
+      if (values.isBusy) await values.written();
       values.replaced(held);
       chain.put(key, values.put(key, value));
     }
@@ -578,7 +586,7 @@ class LevelRows implements DurableRows {
       }
       if (value === null) continue;
       if (at > done) yield rows.part(done, at);
-      const row = { key: rows.keyAt(at), value: await value };
+      const row = { key: rows.keyAt(at), value: value instanceof Promise ? await value : value };
       large.push(row);
       bytes += row.value.length;
       done = at + 1;
@@ -606,7 +614,9 @@ class LevelRows implements DurableRows {
   }
 
   #stored(key: RowKey): Buffer {
-    return Buffer.from(this.#prefix + key, 'latin1');
+    const stored = Buffer.allocUnsafe(this.#prefix.length + key.length);
+    writeLatin1(stored, writeLatin1(stored, 0, this.#prefix), key);
+    return stored;
   }
 }
 
@@ -718,21 +728,23 @@ async function prefixIn(db: Level): Promise<Buffer> {
 }
 
 /** As a new database has them. */
-async function* storedRows(rows: AsyncIterable<PackedRows>): AsyncGenerator<PackedRows> {
-  const start = FIRST_PREFIX.toString('latin1');
-  for await (const some of rows) {
-    const { prefix, bytes, bounds, length } = some;
-    for (let at = 0; at < length; at++) {
-      const value = bounds[2 * at + 1] as number;
-      if (mayBeMark(bytes, value))
-        assert(!isMark(some.valueAt(at)), 'a value is no place in a file');
-    }
-    yield new PackedRows(start + prefix, bytes, bounds);
-  }
+async function* storedRows(
+  rows: AsyncIterable<PackedRows>,
+  values: ValueFiles,
+): AsyncGenerator<PackedRows> {
+  yield* withPlaces(withPrefix(rows), values);
   yield PackedRows.of({ from: '', to: '' }, [
     { key: POINTER.toString('latin1'), value: FIRST_PREFIX },
+    { key: VALUES.toString('latin1'), value: values.standing },
     { key: BATCH.toString('latin1'), value: newBatch() },
   ]);
+}
+
+async function* withPrefix(rows: AsyncIterable<PackedRows>): AsyncGenerator<PackedRows> {
+  const start = FIRST_PREFIX.toString('latin1');
+  for await (const { prefix, bytes, bounds } of rows) {
+    yield new PackedRows(start + prefix, bytes, bounds);
+  }
 }
 
 // The folders of databases inside that of the engine.
@@ -795,8 +807,6 @@ const VALUES_PER_SLICE = 256;
 const SPARSE_PART = 0.5;
 /** The same when all space is to be given back. */
 const WASTE_PART = 0.1;
-/** Pieces of large values written together; the syncs of the log stand in line behind them. */
-const PIECES_AT_ONCE = 8;
 /**
  * Rows that one trip to the thread pool brings back. The addon keeps a copy of the last ones until
  * the closed iterator is collected, which is rare: with 1000 a scan over 1 M rows grew the process

@@ -16,6 +16,7 @@ import { type FileHandle, mkdir, open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { assert, must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
+import { PackedRows } from '../base/packed-rows.ts';
 
 /** What a row holds in place of its value begins so, and no value does. */
 const PART = Buffer.from('\xff\xffpart:', 'latin1');
@@ -31,8 +32,10 @@ const FILE_BYTES = 32 * 1024 * 1024;
 const SPARSE_BYTES_MIN = 64 * 1024;
 /** Bytes that one write aims at. */
 const PIECE_BYTES = 1024 * 1024;
+/** Pieces written together; the syncs of the log stand in line behind them. */
+const PIECES_AT_ONCE = 8;
 /** Bytes that who reads values in their order reads ahead, at most. */
-const AHEAD_BYTES_MAX = 1024 * 1024;
+const AHEAD_BYTES_MAX = 4 * 1024 * 1024;
 /** Files that are kept open for readers. */
 const DESCRIPTORS_MAX = 128;
 const FILE_MODE = 0o600;
@@ -91,7 +94,8 @@ export class ValueFiles {
   #isClosed = false;
   #tail: Tail | null = null;
 
-  private constructor(folder: string, syncs: boolean) {
+  /** Of a database that has none yet. */
+  constructor(folder: string, syncs: boolean) {
     this.#folder = folder;
     this.#syncs = syncs;
   }
@@ -152,6 +156,11 @@ export class ValueFiles {
     return this.#tail;
   }
 
+  /** The next value will not share a file with those before it. */
+  get isTailFull(): boolean {
+    return this.#tail !== null && isFull(this.#tail);
+  }
+
   async #make({ path }: ValueFile): Promise<FileHandle> {
     const folder = join(this.#folder, FOLDER);
     if (!existsSync(folder)) {
@@ -167,8 +176,11 @@ export class ValueFiles {
   async sync(tails: Iterable<Tail>): Promise<void> {
     for (const tail of tails) {
       const handle = await tail.handle;
-      if (this.#syncs) await handle.datasync();
-      if (isFull(tail)) await handle.close();
+      try {
+        if (this.#syncs) await handle.datasync();
+      } finally {
+        if (isFull(tail)) await handle.close();
+      }
     }
   }
 
@@ -403,9 +415,9 @@ export class ValueBatch {
     this.#isChanged = true;
   }
 
-  /** Pieces on their way; the log's syncs stand in line with them. */
-  get underWay(): number {
-    return this.#underWay.length;
+  /** So much is on its way that `written` is to be awaited. */
+  get isBusy(): boolean {
+    return this.#underWay.length >= PIECES_AT_ONCE;
   }
 
   async written(): Promise<void> {
@@ -442,6 +454,54 @@ export class ValueBatch {
   async committed(): Promise<void> {
     if (this.#isChanged) await this.#files.removeUnnamed();
   }
+}
+
+/**
+ * The rows for a new database: large values go to `files`, and are durable when the rows end. One
+ * file is synced while the next is filled. However it ends, nothing is under way afterwards.
+ */
+export async function* withPlaces(
+  all: AsyncIterable<PackedRows>,
+  files: ValueFiles,
+): AsyncGenerator<PackedRows> {
+  let batch = files.batch();
+  let syncing = Promise.resolve();
+  try {
+    for await (const given of all) {
+      if (!hasLarge(given)) {
+        yield given;
+        continue;
+      }
+      const rows = [];
+      for (const { key, value } of given) {
+        const isLarge = value.length >= limits.largeValueBytesMin;
+        // Its bytes are valid only until the next rows come, and are written later.
+        const held = batch.put(Buffer.from(key, 'latin1'), isLarge ? Buffer.from(value) : value);
+        rows.push({ key, value: held });
+        if (isLarge && files.isTailFull) {
+          await syncing;
+          syncing = batch.durable();
+          // Whoever waits for it hears of a failure; it may come before somebody does.
+          syncing.catch(() => {});
+          batch = files.batch();
+        } else if (batch.isBusy) await batch.written();
+      }
+      yield PackedRows.of({ from: '', to: '' }, rows);
+    }
+    await syncing;
+    await batch.durable();
+  } finally {
+    await Promise.allSettled([syncing, batch.written()]);
+  }
+}
+
+function hasLarge(rows: PackedRows): boolean {
+  for (let at = 0; at < rows.length; at++) {
+    if (rows.valueBytesAt(at) >= limits.largeValueBytesMin) return true;
+    if (!mayBeMark(rows.bytes, rows.bounds[2 * at + 1] as number)) continue;
+    assert(!isMark(rows.valueAt(at)), 'a value is no place in a file');
+  }
+  return false;
 }
 
 async function writeAll({ tail, offset, parts }: Piece): Promise<void> {
@@ -509,7 +569,11 @@ export function mayBeMark(bytes: Uint8Array, at: number): boolean {
 }
 
 export function isMark(held: Uint8Array): boolean {
-  if (held[0] !== PART[0] || held.length < PART.length) return false;
-  const start = held.subarray(0, PART.length);
-  return PART.equals(start) || WHOLE.equals(start);
+  return beginsWith(held, PART) || beginsWith(held, WHOLE);
+}
+
+function beginsWith(bytes: Uint8Array, start: Uint8Array): boolean {
+  if (bytes.length < start.length) return false;
+  for (let i = 0; i < start.length; i++) if (bytes[i] !== start[i]) return false;
+  return true;
 }

@@ -40,7 +40,7 @@ import { type GetRow, storedPosition, storedText } from './position.ts';
 /** etcd: bytes of the image in one message to a client. */
 export const IMAGE_PIECE_BYTES: number = 32 * 1024;
 /** The same between members, where nobody minds its size. */
-const STATE_PIECE_BYTES = 64 * 1024;
+const STATE_PIECE_BYTES = 256 * 1024;
 
 export interface OpenedState {
   /** Where the state stands. */

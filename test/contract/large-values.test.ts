@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, expect, it } from 'vitest';
+import { PackedRows } from '../../src/base/packed-rows.ts';
 import type { RowKey } from '../../src/base/types.ts';
 import { LevelEngine } from '../../src/platform/level-engine.ts';
 import { seededRandom } from '../../src/platform/random.ts';
@@ -50,6 +51,49 @@ it('a view that ends after its engine removes nothing of a later life', async ()
   await engine.write([row('b', 2)]);
   await view.close();
   expect(engine.get('b' as RowKey)).toEqual(row('b', 2).value);
+  await engine.close();
+});
+
+/** Some 70 MB, which is three files. */
+const STATE = Array.from({ length: 1400 }, (_, i) => ({
+  key: `k${10_000 + i}` as RowKey,
+  value: Buffer.alloc([10, 1023, 1024, 200_000][i % 4] ?? 0, i % 250),
+}));
+
+/** As from the network: the same memory is used again. */
+async function* arriving(): AsyncGenerator<PackedRows> {
+  for (let at = 0; at < STATE.length; at += 10) {
+    const rows = PackedRows.of({ from: 'k', to: 'l' }, STATE.slice(at, at + 10));
+    yield rows.part(0, 3);
+    yield rows.part(3, 10);
+    rows.bytes.fill(0xee);
+  }
+}
+
+it('of a whole state lie in files, outlive a restart, and give their space back', async () => {
+  const path = join(root, 'state');
+  let engine = await LevelEngine.open(path);
+  await (await engine.beginReplacement(arriving())).commit(() => {});
+  await engine.close();
+  engine = await LevelEngine.open(path);
+  const files = join(path, '1', 'large');
+  expect(await readdir(files)).toHaveLength(3);
+  const wrong = STATE.filter(({ key, value }) => !value.equals(engine.get(key) ?? Buffer.of()));
+  expect(wrong.map(({ key }) => key)).toEqual([]);
+  await engine.write(STATE.map(({ key }) => row(key, null)));
+  expect(await readdir(files)).toEqual([]);
+  await engine.close();
+});
+
+it('of a state that breaks off leave nothing behind', async () => {
+  const path = join(root, 'broken');
+  const engine = await LevelEngine.open(path);
+  async function* breaking(): AsyncGenerator<PackedRows> {
+    yield* arriving();
+    throw new Error('connection closed');
+  }
+  await expect(engine.beginReplacement(breaking())).rejects.toThrow('connection closed');
+  expect(await readdir(path)).not.toContain('1');
   await engine.close();
 });
 
