@@ -80,9 +80,9 @@ export const limits = {
   /** The same for a member without others: they would need what is before the mark. */
   walUnmarkedBytesAloneMax: 32 * MIB,
   /** Bytes of entries after which a WAL append ends and the next one begins. */
-  walPartBytes: 2 * MIB,
+  walPartBytes: 6 * MIB,
   /** Bytes of a WAL append's buffer kept for the next one. */
-  walBufferBytesKept: 4 * MIB,
+  walBufferBytesKept: 16 * MIB,
   /** Largest WAL append, bytes, that may be synced in the event loop instead of the thread pool. */
   walLoopSyncBytesMax: 64 * KIB,
   /** Milliseconds that a sync may take on average for the event loop to be held up by one. */

@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { must } from '../base/assert.ts';
+import { limits } from '../base/limits.ts';
 import type { Disk } from '../base/ports.ts';
 import type { ClusterId, MemberId } from '../base/types.ts';
 import { BLOCK_BYTES, MemoryDisk } from '../platform/memory-disk.ts';
@@ -149,7 +150,8 @@ describe('Wal', () => {
 
   test('a large batch is made durable in parts, with its term in the first', async () => {
     const { disk, wal } = await newWal();
-    const list = entries(1, 7, 3).map((e) => ({ ...e, data: Buffer.alloc(1_000_000, e.index) }));
+    const bytes = limits.walPartBytes / 2 - 1;
+    const list = entries(1, 7, 3).map((e) => ({ ...e, data: Buffer.alloc(bytes, e.index) }));
     let syncs = 0;
     disk.setFault((operation) => {
       if (operation === 'sync' && ++syncs === 3) throw new Error('power');
@@ -163,7 +165,7 @@ describe('Wal', () => {
     expect(durable).toBeLessThan(7);
     expect(back.hardState).toEqual(state(3, durable));
     const last = must(back.entries.at(-1), 'there are some');
-    expect(Buffer.compare(last.data, Buffer.alloc(1_000_000, durable))).toBe(0);
+    expect(Buffer.compare(last.data, Buffer.alloc(bytes, durable))).toBe(0);
   });
 
   test.each(['loop', 'pool'] as const)(
