@@ -5,7 +5,7 @@
 // the client is missing at any of them.
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Cluster, until } from './cluster.mjs';
+import { until } from './cluster.mjs';
 import { maybeStatus, status } from './control.mjs';
 import { generate } from './generate.mjs';
 import { benchKey, noiseValue, request } from './grpc-load.mjs';
@@ -16,6 +16,7 @@ import { Http2Connection } from './wire/http2.mjs';
 import { RANGE, rangeAnswer, rangeRequest } from './wire/messages.mjs';
 import { FILL_LARGE } from './workloads.mjs';
 
+/** @typedef {import('./cluster.mjs').Cluster} Cluster */
 /** @typedef {import('./server.mjs').Server} Server */
 
 const FILL_SECONDS_MAX = 900;
@@ -69,11 +70,12 @@ async function serves(member, index) {
 }
 
 /**
+ * Founds the cluster and stores `mib` of values of 8 KiB.
  * @param {Cluster} cluster
- * @param {Server} leader
  * @param {number} mib
  */
-async function fill(cluster, leader, mib) {
+export async function foundFilled(cluster, mib) {
+  const { leader } = await cluster.start();
   const filled = await generate({
     workload: FILL_LARGE.name,
     server: leader,
@@ -81,22 +83,18 @@ async function fill(cluster, leader, mib) {
     ...{ seconds: FILL_SECONDS_MAX, warmupSeconds: 0 },
     count: Math.ceil((mib * 2 ** 20) / FILL_LARGE.valueBytes),
   });
+  if (filled.firstFault !== null) throw new Error(`${cluster.label}: ${filled.firstFault}`);
   await cluster.settled();
-  return filled;
 }
 
 /**
- * @param {import('./sides.mjs').Side} side
- * @param {{ parent: string, mib: number, secondsBefore: number }} options
- *   `mib` of values of 8 KiB are stored before; the client is watched for `secondsBefore` first.
+ * @param {Cluster} cluster
+ * @param {number} secondsBefore for how long the client is watched first
  */
-export async function measureCatchUp({ label, command }, { parent, mib, secondsBefore }) {
-  const cluster = new Cluster({ label, command, parent });
+export async function measureCatchUp(cluster, secondsBefore) {
   /** @type {Paced | null} */
   let client = null;
   try {
-    const founded = await cluster.start();
-    const filled = await fill(cluster, founded.leader, mib);
     const { leader, followers, term } = await cluster.roles();
     const [member, bystander] = followers;
     const { id } = await status(member.port);
@@ -124,10 +122,6 @@ export async function measureCatchUp({ label, command }, { parent, mib, secondsB
     await cluster.assertEqual();
     const { term: termAfter } = await cluster.roles();
     return {
-      mib,
-      fillPerSecond: filled.perSecond,
-      fillMibPerSecond: (filled.perSecond * FILL_LARGE.valueBytes) / 2 ** 20,
-      fillServersCpuSeconds: filled.serversCpuSeconds,
       levelSeconds: Number(((levelAt - startedAt) / 1000).toFixed(2)),
       servesSeconds: Number(((servesAt - startedAt) / 1000).toFixed(2)),
       /** Until the client has stopped, which is a little later. */
@@ -143,12 +137,13 @@ export async function measureCatchUp({ label, command }, { parent, mib, secondsB
       },
       refusals: record.refusals,
       elections: termAfter - term,
-      firstFault: filled.firstFault ?? record.fault,
+      firstFault: record.fault,
     };
   } catch (error) {
-    throw new Error(`catch-up, ${label}: ${error}\n${cluster.logTails()}`, { cause: error });
+    throw new Error(`catch-up, ${cluster.label}: ${error}\n${cluster.logTails()}`, {
+      cause: error,
+    });
   } finally {
     client?.kill();
-    await cluster.remove();
   }
 }

@@ -2,13 +2,13 @@
 // as tables, as compare.mjs does for single servers.
 //   node bench/compare-cluster.mjs [--ours CMD] [--other CMD] [--rounds 3] [--only put-leader,...]
 // For every load both clusters are founded on empty data and loaded in turns; only one is loaded at
-// a time. A catch-up and a row of kills have a cluster of their own, one after the other.
+// a time. So it is with catch-ups; each row of kills has a cluster of its own.
 
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { measureCatchUp } from './catch-up.mjs';
+import { foundFilled, measureCatchUp } from './catch-up.mjs';
 import { Cluster } from './cluster.mjs';
 import { CLUSTER_WORKLOADS } from './cluster-workloads.mjs';
 import { generate } from './generate.mjs';
@@ -208,12 +208,13 @@ function linesOf(results, views) {
 async function compareCatchUp(sides, parent) {
   const mib = Number(values['catch-up-mib']);
   const secondsBefore = Number(values['catch-up-before']);
-  const results = await inTurns(Number(values['catch-up-rounds']), async (which) => {
-    const options = { parent, mib, secondsBefore };
-    const result = await whenCalm(calmCores, () => measureCatchUp(sides[which], options));
+  const clusters = sides.map((each) => new Cluster({ ...each, parent }));
+  const results = await inTurns(Number(values['catch-up-rounds']), async (which, round) => {
+    if (round === 0) await foundFilled(clusters[which], mib);
+    const result = await whenCalm(calmCores, () => measureCatchUp(clusters[which], secondsBefore));
     say(`catch-up             ${sides[which].label.padEnd(8)} ${JSON.stringify(result)}`);
     return result;
-  });
+  }).finally(() => Promise.all(clusters.map((cluster) => cluster.remove())));
   const name = 'catch-up';
   const lines = linesOf(results, [
     {
@@ -251,10 +252,6 @@ async function compareCatchUp(sides, parent) {
     {
       ...{ name: `${name}-member-cpu`, what: 'CPU of the member', unit: 's' },
       of: (r) => r.cpuSeconds.member,
-    },
-    {
-      ...{ name: `${name}-fill`, what: 'put of 8 KiB, 64 under way, before it', unit: 'MiB/s' },
-      of: (r) => r.fillMibPerSecond,
     },
   ]);
   return { name, lines, sides: sides.map(({ label }, i) => ({ label, rounds: results[i] })) };

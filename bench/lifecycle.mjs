@@ -74,7 +74,7 @@ export async function measureMillion(makeServer, side, keys = MILLION) {
 }
 
 /** @param {Server} server */
-async function count(server) {
+export async function count(server) {
   const connection = await Http2Connection.open({
     host: '127.0.0.1',
     port: server.port,

@@ -132,7 +132,9 @@ async function measure({ label, command }, parent) {
     const restoreSeconds = await restore(toolOf(command), file, parent);
     const result = { fillPerSecond: filled.perSecond, snapshots, restoreSeconds };
     say(`${label}: ${JSON.stringify(result)}`);
-    return { ...result, firstFault: filled.firstFault ?? record.fault };
+    const fault = filled.firstFault ?? record.fault;
+    if (fault !== null) throw new Error(fault);
+    return result;
   } catch (error) {
     throw new Error(`snapshot, ${label}: ${error}\n${server.logTail()}`, { cause: error });
   } finally {

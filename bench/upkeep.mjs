@@ -10,6 +10,7 @@ import { parseArgs } from 'node:util';
 import { compact, hashKv, status } from './control.mjs';
 import { generate } from './generate.mjs';
 import { TXN_PUTS } from './growth-load.mjs';
+import { count } from './lifecycle.mjs';
 import { cpuSeconds } from './run.mjs';
 import { Server } from './server.mjs';
 import { compareRounds, PROGRAMS, say } from './sides.mjs';
@@ -41,8 +42,13 @@ async function start(server) {
 
 /** @param {Server} server */
 async function fill(server) {
-  const count = Number.MAX_SAFE_INTEGER;
-  const how = { seconds: FILL_SECONDS_MAX, warmupSeconds: 0, from: 0, size, count };
+  const how = {
+    seconds: FILL_SECONDS_MAX,
+    warmupSeconds: 0,
+    from: 0,
+    size,
+    count: Number.MAX_SAFE_INTEGER,
+  };
   const { firstFault } = await generate({ workload: 'growth-fill', server, ...how });
   if (firstFault !== null) throw new Error(`${server.label}: ${firstFault}`);
 }
@@ -67,12 +73,15 @@ async function measure({ label, command }, parent) {
   const server = new Server({ label, command, parent });
   try {
     await start(server);
+    const emptyMib = server.memory().rss;
     await fill(server);
     const filledMib = server.memory().rss;
     await server.stop('SIGKILL');
     const startMs = await start(server);
     const startCpuMs = cpuSeconds(server.pid) * 1000;
-    const started = { filledMib, startedMib: server.memory().rss, startMs, startCpuMs };
+    const started = { emptyMib, filledMib, startedMib: server.memory().rss, startMs, startCpuMs };
+    const stored = await count(server);
+    if (stored !== size) throw new Error(`${label}: ${stored} of ${size} keys after SIGKILL`);
     if (values.start) {
       say(`${label}: ${JSON.stringify(started)}`);
       return started;
@@ -80,10 +89,12 @@ async function measure({ label, command }, parent) {
     await fill(server);
     const { revision } = await status(server.port);
     const hash = await timed(server, () => hashKv(server.port, revision));
+    const again = await timed(server, () => hashKv(server.port, revision));
+    if (again.result !== hash.result) throw new Error(`${label}: two hashes of the same differ`);
     const compaction = await timed(server, () => compact(server.port, revision));
     const round = {
       ...started,
-      ...{ hashMs: hash.ms, hashCpuMs: hash.cpuMs },
+      ...{ hashMs: hash.ms, hashCpuMs: hash.cpuMs, hashAgainMs: again.ms },
       ...{ compactionMs: compaction.ms, compactionCpuMs: compaction.cpuMs },
     };
     say(`${label}: ${JSON.stringify(round)}`);
@@ -102,6 +113,7 @@ const rows = [
     ...{ what: `HashKV over ${2 * size} revisions`, unit: 'ms' },
     ...{ figure: 'hashMs', cpu: 'hashCpuMs' },
   },
+  { what: 'the same once more', unit: 'ms', figure: 'hashAgainMs' },
   {
     ...{ what: `physical compaction of ${size} revisions`, unit: 'ms' },
     ...{ figure: 'compactionMs', cpu: 'compactionCpuMs' },

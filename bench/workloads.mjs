@@ -30,6 +30,13 @@ export const WORKLOADS = [
     run: (run) => putLoad(run, ONE),
   },
   {
+    name: 'put-few',
+    what: 'put, 4 clients',
+    metric: 'perSecond',
+    target: null,
+    run: (run) => putLoad(run, { ...ONE, connections: 4 }),
+  },
+  {
     name: 'put',
     what: 'put, 100 connections × 10',
     metric: 'perSecond',
