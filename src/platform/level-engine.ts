@@ -12,6 +12,10 @@
  * own folder where there is none. Everything else is removed at the next start, and before that
  * once nobody reads it.
  *
+ * Invariant: no LevelDB snapshot is open while a batch is written, not even an iterator's. LevelDB
+ * 1.20 would keep two versions of a row in one level and may then lose the newer one
+ * (google/leveldb#320). Scans take turns with batches, and views read pinned table files.
+ *
  * Large values have files of their own (`value-files.ts`). Whoever wants all rows is given them
  * from LevelDB's tables (`level-tables.ts`). It knows nothing of what rows mean.
  */
@@ -21,7 +25,7 @@ import { existsSync } from 'node:fs';
 import { mkdir, readdir, rm, stat, statfs, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { ClassicLevel } from 'classic-level';
-import { assert, must } from '../base/assert.ts';
+import { assert } from '../base/assert.ts';
 import { writeLatin1 } from '../base/bytes.ts';
 import { Code, EtcdError, errors } from '../base/errors.ts';
 import { Exclusive } from '../base/exclusive.ts';
@@ -38,7 +42,7 @@ import type {
 } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 import { systemClock } from './clock.ts';
-import { type Entries, newestEntries, runsOf, sequenceOf } from './level-tables.ts';
+import { newestEntries, runsOf } from './level-tables.ts';
 import { makeDatabase } from './level-writer.ts';
 import {
   isMark,
@@ -53,7 +57,6 @@ import {
 
 type Level = ClassicLevel<Buffer, Uint8Array>;
 type LevelBatch = ReturnType<Level['batch']>;
-type LevelSnapshot = ReturnType<Level['snapshot']>;
 
 type EngineErrorKind = 'locked' | 'corrupt' | 'unreadable' | 'failed';
 
@@ -253,6 +256,8 @@ class LevelRows implements DurableRows {
   readonly #prefix: string;
   readonly #syncs: boolean;
   #writing = false;
+  #snapshots = 0;
+  #isMemtableEmpty = false;
   /** Batches of callers, and those that move large values. */
   readonly #exclusive = new Exclusive();
   #failure: { readonly cause: unknown } | null = null;
@@ -381,6 +386,8 @@ class LevelRows implements DurableRows {
     const { standing } = values;
     if (standing !== null) chain.put(VALUES, standing);
     chain.put(BATCH, newBatch());
+    assert(this.#snapshots === 0, 'no LevelDB snapshot is open during a write');
+    this.#isMemtableEmpty = false;
     await chain.write({ sync: this.#syncs });
     await values.committed();
   }
@@ -415,7 +422,9 @@ class LevelRows implements DurableRows {
       }
       await this.#db.compactRange(FIRST, LAST);
       if ((await this.#tableBytes()) > REWRITE_BYTES_MAX) return;
-      await this.#db.batch().del(FIRST).del(LAST).write({ sync: true });
+      await this.#inTurn(() =>
+        this.#commit(this.#db.batch().del(FIRST).del(LAST), this.#values.batch()),
+      );
       await this.#db.compactRange(FIRST, LAST);
     } catch (error) {
       if (error instanceof EtcdError) throw error;
@@ -479,19 +488,21 @@ class LevelRows implements DurableRows {
     };
   }
 
-  async scan(range: RowRange, snapshot: LevelSnapshot | null = null): Promise<readonly Row[]> {
-    if (range.limit <= 0 || (this.#isRetired && snapshot === null)) return [];
-    if (this.#db.status !== 'open') throw errors.stopped;
+  async scan(range: RowRange): Promise<readonly Row[]> {
+    if (range.limit <= 0 || this.#isRetired) return [];
     const endReading = this.#reader();
-    // The iterator pins its view here, before the first await.
+    return this.#exclusive.run(() => this.#scan(range)).finally(endReading);
+  }
+
+  async #scan(range: RowRange): Promise<readonly Row[]> {
+    if (this.#db.status !== 'open') throw errors.stopped;
+    this.#snapshots++;
     const iterator = this.#db.iterator({
       gte: this.#stored(range.from),
       lt: this.#stored(range.to),
       limit: Number.isFinite(range.limit) ? range.limit : -1,
       highWaterMarkBytes: Math.min(SCAN_READ_AHEAD_BYTES, range.bytesMax ?? SCAN_READ_AHEAD_BYTES),
-      ...(snapshot === null ? {} : { snapshot }),
     });
-    const endView = this.#values.view();
     const values = this.#values.reader();
     const { bytesMax = Number.POSITIVE_INFINITY } = range;
     const rows: Row[] = [];
@@ -513,48 +524,82 @@ class LevelRows implements DurableRows {
       throw this.#unread(error);
     } finally {
       await iterator.close();
-      await endView();
-      endReading();
+      this.#snapshots--;
     }
   }
 
   snapshot(): EngineSnapshot {
     if (this.#isRetired) return NO_VIEW;
     const endReading = this.#reader();
-    const snapshot = this.#db.snapshot();
-    const endView = this.#values.view();
-    const tables = new SnapshotTables(this.#db, this.path, snapshot);
+    let release = (): void => {};
+    const released = new Promise<void>((resolve) => {
+      release = resolve;
+    });
+    const pinned = this.#exclusive.run(() => this.#pin());
+    // Without room for a table the view reads LevelDB itself, and batches wait for it.
+    this.#exclusive
+      .run(async () => ((await pinned) === null ? released : undefined))
+      .catch(() => {});
     return {
-      scan: (range) => this.scan(range, snapshot),
-      walk: (range) => this.#walk(range, snapshot, tables),
+      scan: async (range) => {
+        const found: Row[] = [];
+        let bytes = 0;
+        for await (const rows of this.#walk(range, pinned)) {
+          for (const row of rows) {
+            if (found.length >= range.limit) return found;
+            found.push(row);
+            bytes += row.key.length + row.value.length;
+            if (bytes >= (range.bytesMax ?? Number.POSITIVE_INFINITY)) return found;
+          }
+        }
+        return found;
+      },
+      walk: (range) => this.#walk(range, pinned),
       close: async () => {
-        await tables.close();
-        await snapshot.close();
-        await endView();
+        release();
+        await (await pinned.catch(() => null))?.close();
         endReading();
       },
     };
   }
 
+  /** `null` if the disk has no room for a table of what LevelDB holds in memory. */
+  async #pin(): Promise<PinnedTables | null> {
+    if (!this.#isMemtableEmpty) {
+      if (!(await hasRoom(this.path, MERGE_BYTES_MAX))) return null;
+      await this.#db.compactRange(BEYOND, BEYOND);
+      this.#isMemtableEmpty = true;
+    }
+    for (;;) {
+      const listing = this.#db.getProperty('leveldb.sstables');
+      // An iterator keeps its table files even after its snapshot is released.
+      const snapshot = this.#db.snapshot();
+      const pin = this.#db.iterator({ gte: BEYOND, snapshot });
+      await snapshot.close();
+      if (listing === this.#db.getProperty('leveldb.sstables')) {
+        const endView = this.#values.view();
+        return { runs: runsOf(listing), close: () => pin.close().then(endView) };
+      }
+      await pin.close();
+    }
+  }
+
   async *#walk(
     range: Pick<RowRange, 'from' | 'to'>,
-    snapshot: LevelSnapshot,
-    tables: SnapshotTables,
+    pinned: Promise<PinnedTables | null>,
   ): AsyncGenerator<PackedRows> {
     const prefix = commonPrefix(range);
     try {
-      const first = await this.scan({ ...range, limit: ROWS_PER_READ }, snapshot);
-      // A new member's start reads nothing but this.
-      if (first.length < ROWS_PER_READ) {
-        if (first.length > 0) yield PackedRows.of(range, first);
-        return;
-      }
-      if (!(await tables.find())) {
-        return yield* this.#pages(range, snapshot);
-      }
-      const stored = { from: this.#stored(range.from), to: this.#stored(range.to) };
+      const tables = await pinned;
+      if (tables === null) return yield* this.#pages(range);
+      const stored = {
+        from: this.#stored(range.from),
+        to: this.#stored(range.to),
+        prefixBytes: PREFIX_BYTES + prefix.length,
+        sequenceMax: Number.POSITIVE_INFINITY,
+      };
       const values = this.#values.reader();
-      for await (const entries of tables.entries(stored, PREFIX_BYTES + prefix.length)) {
+      for await (const entries of newestEntries(this.path, tables.runs, stored)) {
         if (this.#db.status !== 'open') throw errors.stopped;
         const { memory, bounds, length } = entries.withoutDeletions();
         const rows = new PackedRows(prefix, memory.bytes, bounds.subarray(0, 2 * length + 1));
@@ -595,12 +640,9 @@ class LevelRows implements DurableRows {
     if (done < rows.length) yield rows.part(done, rows.length);
   }
 
-  async *#pages(
-    range: Pick<RowRange, 'from' | 'to'>,
-    snapshot: LevelSnapshot,
-  ): AsyncGenerator<PackedRows> {
+  async *#pages(range: Pick<RowRange, 'from' | 'to'>): AsyncGenerator<PackedRows> {
     for (let { from } = range; ; ) {
-      const rows = await this.scan({ from, to: range.to, limit: ROWS_PER_READ }, snapshot);
+      const rows = await this.#scan({ from, to: range.to, limit: ROWS_PER_READ });
       const last = rows.at(-1);
       if (last === undefined) return;
       yield PackedRows.of(range, rows);
@@ -624,78 +666,9 @@ function rowOf(key: Buffer, value: Uint8Array): Row {
   return { key: key.toString('latin1', PREFIX_BYTES) as RowKey, value };
 }
 
-/**
- * The table files that hold all that a snapshot shows.
- *
- * LevelDB numbers what is written, and a snapshot is such a number, which it does not tell. So
- * each batch ends with a row that is like no other, and what has a number up to that of the newest
- * such row in the snapshot is in it as well.
- * Safety: as long as a snapshot is open LevelDB keeps what it shows, in whatever tables; and as
- * long as an iterator is open, the tables that were there when it was made.
- */
-class SnapshotTables {
-  readonly #db: Level;
-  readonly #path: string;
-  readonly #lastBatch: Uint8Array;
-  readonly #snapshot: LevelSnapshot;
-  #finding: Promise<void> | null = null;
-  #found: FoundTables | null = null;
-  #pin: { close(): Promise<void> } | null = null;
-
-  constructor(db: Level, path: string, snapshot: LevelSnapshot) {
-    this.#db = db;
-    this.#path = path;
-    this.#snapshot = snapshot;
-    this.#lastBatch = must(db.getSync(BATCH, { snapshot }), 'every batch has its mark');
-  }
-
-  /** False where the disk is too full: LevelDB has to make a table first of what is in memory. */
-  async find(): Promise<boolean> {
-    this.#finding ??= this.#find();
-    await this.#finding;
-    return this.#found !== null;
-  }
-
-  /** Once they are found. Of each key, `prefixBytes` are left out. */
-  entries(range: { from: Buffer; to: Buffer }, prefixBytes: number): AsyncGenerator<Entries> {
-    const { runs, sequenceMax } = must(this.#found, 'the tables are found');
-    return newestEntries(this.#path, runs, { ...range, prefixBytes, sequenceMax });
-  }
-
-  async close(): Promise<void> {
-    await this.#finding?.catch(() => {});
-    await this.#pin?.close();
-  }
-
-  async #find(): Promise<void> {
-    this.#found = await this.#lookUp();
-    if (this.#found !== null || !(await hasRoom(this.#path, MERGE_BYTES_MAX))) return;
-    // There is nothing to merge there, but what is in memory goes first.
-    await this.#db.compactRange(BEYOND, BEYOND);
-    this.#found = await this.#lookUp();
-    if (this.#found === null) throw new Error('the last batch is missing in the tables');
-  }
-
-  /** `null` while a part of it is in memory, as it is not after a start. */
-  async #lookUp(): Promise<FoundTables | null> {
-    let listing: string;
-    do {
-      await this.#pin?.close();
-      listing = this.#db.getProperty('leveldb.sstables');
-      this.#pin = this.#db.iterator({ gte: BEYOND, snapshot: this.#snapshot });
-      // LevelDB may have exchanged some in between, on its own thread.
-    } while (listing !== this.#db.getProperty('leveldb.sstables'));
-    const runs = runsOf(listing);
-    const row = { key: BATCH, value: this.#lastBatch };
-    const sequenceMax = await sequenceOf(this.#path, runs, row);
-    return sequenceMax === null ? null : { runs, sequenceMax };
-  }
-}
-
-interface FoundTables {
+interface PinnedTables {
   readonly runs: ReturnType<typeof runsOf>;
-  /** Of the last batch that the snapshot shows. */
-  readonly sequenceMax: number;
+  close(): Promise<void>;
 }
 
 /** Of rows that others have taken the place of. */

@@ -81,24 +81,6 @@ export async function* newestEntries(
   }
 }
 
-/** The number of the version of a row that has this value; `null` if there is none. */
-export async function sequenceOf(
-  folder: string,
-  runs: readonly Run[],
-  row: { readonly key: Buffer; readonly value: Uint8Array },
-): Promise<number | null> {
-  const to = Buffer.concat([row.key, Buffer.alloc(1)]);
-  for (const run of runs) {
-    const range = { from: row.key, to, prefixBytes: 0, sequenceMax: null };
-    for await (const entries of entriesOf(folder, run, range)) {
-      for (let at = 0; at < entries.length; at++) {
-        if (entries.valueAt(at).equals(row.value)) return entries.sequenceAt(at);
-      }
-    }
-  }
-  return null;
-}
-
 /** Entries of one run in a row that are handed on as they are; fewer are put together. */
 const LONG_STRETCH = 256;
 
