@@ -43,7 +43,7 @@ export {
 export { type EtcdInThread, startEtcdInThread, type ThreadOptions } from './embed/in-thread.ts';
 export type { Difference, Seed } from './embed/state.ts';
 export type { Logger } from './log/log.ts';
-export { EngineError } from './platform/level-engine.ts';
 export { BootstrapError } from './replica/bootstrap.ts';
 export { ListenError } from './server/front/listener.ts';
+export { EngineError } from './storage/errors.ts';
 export { TlsError } from './tls/material.ts';

@@ -31,7 +31,7 @@ const SHARED_TYPES = ['src/raft/messages.ts'];
 const PACKAGES: Readonly<Record<string, string>> = {
   '@grpc/grpc-js': 'src/client/channel.ts',
   bcrypt: 'src/platform/passwords.ts',
-  'classic-level': 'src/platform/level-engine.ts',
+  'classic-level': 'src/storage/level-engine.ts',
   diff: 'src/ui/value.tsx',
   pino: 'src/log/lines.ts',
   preact: 'src/ui/',

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { metaRows } from '../base/buckets.ts';
 import { execute } from '../commands/command-line.ts';
-import { LevelEngine } from '../platform/level-engine.ts';
+import { LevelEngine } from '../storage/level-engine.ts';
 
 import { etcdutl } from './commands.ts';
 

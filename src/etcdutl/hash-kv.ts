@@ -5,7 +5,7 @@ import { EtcdError } from '../base/errors.ts';
 import type { Rows } from '../base/ports.ts';
 import type { HashResult } from '../mvcc/hash.ts';
 import { KvStore } from '../mvcc/store.ts';
-import { RowTable } from '../platform/rows.ts';
+import { RowTable } from '../storage/rows.ts';
 import { openFileRows } from './file-rows.ts';
 import { openSnapshot, withFile } from './snapshot-file.ts';
 import { openDatabase } from './stopped-member.ts';

@@ -24,8 +24,6 @@ import { encodeRevisionMark, parseRecordKey, recordRowKey } from '../mvcc/record
 import { systemClock } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { resolveHost } from '../platform/hosts.ts';
-import { LevelEngine } from '../platform/level-engine.ts';
-import { RowTable } from '../platform/rows.ts';
 import type { SnapshotMetadata } from '../raft/messages.ts';
 import {
   type FoundingLog,
@@ -36,6 +34,8 @@ import {
 import { Members } from '../replica/members.ts';
 import { positionRows } from '../replica/position.ts';
 import { replaceRows } from '../replica/snapshot-file.ts';
+import { LevelEngine } from '../storage/level-engine.ts';
+import { RowTable } from '../storage/rows.ts';
 import { Wal } from '../wal/wal.ts';
 import { openSnapshot, type SnapshotFile, withFile } from './snapshot-file.ts';
 

@@ -7,7 +7,8 @@ import { pause } from '../base/ports.ts';
 import { join } from '../commands/files.ts';
 import { systemClock } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
-import { EngineError, hasDatabase, LevelEngine } from '../platform/level-engine.ts';
+import { EngineError } from '../storage/errors.ts';
+import { hasDatabase, LevelEngine } from '../storage/level-engine.ts';
 
 /** etcd: how long until the lock is tried again. */
 const LOCK_RETRY_MS = 50;

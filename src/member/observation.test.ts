@@ -4,9 +4,9 @@ import { AlarmAction, AlarmType } from '../codec/gen/etcdserverpb.ts';
 import { createLog } from '../log/lines.ts';
 import type { Log } from '../log/log.ts';
 import { createMetrics } from '../metrics/metrics.ts';
-import { MemoryEngine } from '../platform/memory-engine.ts';
-import { RowTable } from '../platform/rows.ts';
 import { Alarms } from '../replica/alarms.ts';
+import { MemoryEngine } from '../storage/memory-engine.ts';
+import { RowTable } from '../storage/rows.ts';
 import { logQuotaExceeded, showAlarms } from './observation.ts';
 
 function newMetrics() {

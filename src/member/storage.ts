@@ -12,12 +12,9 @@ import { copyIndex, type Index as KeyIndex } from '../mvcc/build-index.ts';
 import { openTokenProvider } from '../platform/auth-token.ts';
 import { systemClock } from '../platform/clock.ts';
 import { systemDisk, touchDir, unsyncedDisk } from '../platform/disk.ts';
-import { LevelEngine } from '../platform/level-engine.ts';
 import { MemoryDisk } from '../platform/memory-disk.ts';
-import { MemoryEngine } from '../platform/memory-engine.ts';
 import { BcryptPasswords } from '../platform/passwords.ts';
 import { systemRandom } from '../platform/random.ts';
-import { RowTable } from '../platform/rows.ts';
 import {
   BootstrapError,
   type KnownState,
@@ -26,6 +23,9 @@ import {
 } from '../replica/bootstrap.ts';
 import { storedPosition } from '../replica/position.ts';
 import { Replica, type ReplicaOptions } from '../replica/replica.ts';
+import { LevelEngine } from '../storage/level-engine.ts';
+import { MemoryEngine } from '../storage/memory-engine.ts';
+import { RowTable } from '../storage/rows.ts';
 import { Defragmentation } from '../upkeep/defragmentation.ts';
 import { DatabaseSize, Space } from '../upkeep/space.ts';
 import { Wal } from '../wal/wal.ts';

@@ -5,7 +5,7 @@ import { LoneReplica, TICK_MS } from '../../test/support/lone-replica.ts';
 import { must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import { keyFromText } from '../base/types.ts';
-import { MemoryEngine } from '../platform/memory-engine.ts';
+import { MemoryEngine } from '../storage/memory-engine.ts';
 
 const SMALL = {
   ...{ raftLogBytesMax: 1_000_000, raftLogBytesAloneMax: 500_000 },

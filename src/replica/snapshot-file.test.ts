@@ -5,7 +5,7 @@ import { allBuckets } from '../base/buckets.ts';
 import type { EngineSnapshot, RowWrite } from '../base/ports.ts';
 import { hexId, type RowKey } from '../base/types.ts';
 import { BboltReader } from '../bbolt/reader.ts';
-import { MemoryEngine } from '../platform/memory-engine.ts';
+import { MemoryEngine } from '../storage/memory-engine.ts';
 import { IMAGE_PIECE_BYTES, openImage, openStateImage } from './snapshot-file.ts';
 
 const noPause = () => Promise.resolve();

@@ -16,9 +16,9 @@ import {
 import type { LoneReplica } from '../../test/support/lone-replica.ts';
 import { must } from '../base/assert.ts';
 import type { Index, MemberId } from '../base/types.ts';
-import { MemoryEngine } from '../platform/memory-engine.ts';
 import { seededRandom } from '../platform/random.ts';
 import type { Message } from '../raft/messages.ts';
+import { MemoryEngine } from '../storage/memory-engine.ts';
 
 /** Lets operations pass until its last one, which may take effect, and none after that. */
 class Power {

@@ -8,7 +8,7 @@ import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { allBuckets, bucketRange, keyInBucket } from '../../src/base/buckets.ts';
 import { BboltReader } from '../../src/bbolt/reader.ts';
-import { LevelEngine } from '../../src/platform/level-engine.ts';
+import { LevelEngine } from '../../src/storage/level-engine.ts';
 import { sourceOf } from '../support/bytes-source.ts';
 import { findBinaries } from './binaries.ts';
 import {

@@ -7,8 +7,9 @@ import { afterAll, describe, expect, it } from 'vitest';
 import { errors } from '../../src/base/errors.ts';
 import { PackedRows } from '../../src/base/packed-rows.ts';
 import type { RowKey } from '../../src/base/types.ts';
-import { EngineError, LevelEngine } from '../../src/platform/level-engine.ts';
 import { seededRandom } from '../../src/platform/random.ts';
+import { EngineError } from '../../src/storage/errors.ts';
+import { LevelEngine } from '../../src/storage/level-engine.ts';
 import { type EngineUnderTest, engineContract } from './engine.ts';
 
 const root = await mkdtemp(join(tmpdir(), 'engine-contract-'));

@@ -1,7 +1,7 @@
 // The engine in memory against the engine's contract, and how it plays a crash.
 import { expect, it } from 'vitest';
 import type { RowKey } from '../../src/base/types.ts';
-import { MemoryEngine } from '../../src/platform/memory-engine.ts';
+import { MemoryEngine } from '../../src/storage/memory-engine.ts';
 import { type EngineUnderTest, engineContract } from './engine.ts';
 
 function under(engine: MemoryEngine): EngineUnderTest {

@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import type { RowKey } from '../../src/base/types.ts';
-import { LevelEngine } from '../../src/platform/level-engine.ts';
 import { seededRandom } from '../../src/platform/random.ts';
+import { LevelEngine } from '../../src/storage/level-engine.ts';
 
 it('an open view leaves no deleted rows in the tables that LevelDB writes', async () => {
   const path = await mkdtemp(join(tmpdir(), 'engine-views-'));

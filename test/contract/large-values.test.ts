@@ -6,9 +6,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, expect, it } from 'vitest';
 import { PackedRows } from '../../src/base/packed-rows.ts';
 import type { RowKey } from '../../src/base/types.ts';
-import { LevelEngine } from '../../src/platform/level-engine.ts';
 import { seededRandom } from '../../src/platform/random.ts';
-import { RowTable } from '../../src/platform/rows.ts';
+import { LevelEngine } from '../../src/storage/level-engine.ts';
+import { RowTable } from '../../src/storage/rows.ts';
 
 const root = await mkdtemp(join(tmpdir(), 'large-values-'));
 afterAll(() => rm(root, { recursive: true }));

@@ -5,7 +5,7 @@
 
 import type { Disk, DiskFile, Random } from '../../src/base/ports.ts';
 import { MemoryDisk, type MemoryFile } from '../../src/platform/memory-disk.ts';
-import { MemoryEngine } from '../../src/platform/memory-engine.ts';
+import { MemoryEngine } from '../../src/storage/memory-engine.ts';
 import type { Life } from './life.ts';
 
 /** An error that the simulation has asked for. */

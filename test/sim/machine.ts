@@ -13,7 +13,6 @@ import type { Settings } from '../../src/config/flags.ts';
 import { configFromOptions } from '../../src/config/options.ts';
 import { silentLog } from '../../src/log/log.ts';
 import { seededRandom } from '../../src/platform/random.ts';
-import { RowTable } from '../../src/platform/rows.ts';
 import {
   BootstrapError,
   type Bootstrapped,
@@ -23,6 +22,7 @@ import {
 import { Replica, type ReplicaObserver } from '../../src/replica/replica.ts';
 import { Access } from '../../src/server/calls/access.ts';
 import { createLease, type LeaseService } from '../../src/server/services/lease.ts';
+import { RowTable } from '../../src/storage/rows.ts';
 import { DatabaseSize, Space } from '../../src/upkeep/space.ts';
 import { authOptions } from '../support/auth.ts';
 import { DEAF } from '../support/deaf.ts';

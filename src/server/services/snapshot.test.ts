@@ -8,7 +8,7 @@ import type { EngineSnapshot, RowWrite } from '../../base/ports.ts';
 import type { RowKey } from '../../base/types.ts';
 import { BboltReader } from '../../bbolt/reader.ts';
 import type { SnapshotResponse } from '../../codec/gen/etcdserverpb.ts';
-import { MemoryEngine } from '../../platform/memory-engine.ts';
+import { MemoryEngine } from '../../storage/memory-engine.ts';
 import type { Caller } from '../calls/access.ts';
 import type { Output } from '../calls/rpc.ts';
 import type { Basis } from './basis.ts';

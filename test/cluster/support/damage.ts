@@ -3,7 +3,7 @@
 
 import { join } from 'node:path';
 import { bucketRange, buckets } from '../../../src/base/buckets.ts';
-import { LevelEngine } from '../../../src/platform/level-engine.ts';
+import { LevelEngine } from '../../../src/storage/level-engine.ts';
 import type { Member } from './member.ts';
 
 /** Changes the last byte of the newest pair in the database. */

@@ -14,7 +14,7 @@
 
 import { totalmem } from 'node:os';
 import type { RowKey } from '../base/types.ts';
-import { systemRandom } from './random.ts';
+import { systemRandom } from '../platform/random.ts';
 
 const MIB = 1024 * 1024;
 

@@ -41,7 +41,8 @@ import type {
   RowWrite,
 } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
-import { systemClock } from './clock.ts';
+import { systemClock } from '../platform/clock.ts';
+import { engineError } from './errors.ts';
 import { newestEntries, runsOf } from './level-tables.ts';
 import { makeDatabase } from './level-writer.ts';
 import {
@@ -58,33 +59,11 @@ import {
 type Level = ClassicLevel<Buffer, Uint8Array>;
 type LevelBatch = ReturnType<Level['batch']>;
 
-type EngineErrorKind = 'locked' | 'corrupt' | 'unreadable' | 'failed';
-
-/** An error of the environment: it ends the member. The text names the folder. */
-export class EngineError extends Error {
-  override readonly name = 'EngineError';
-  readonly kind: EngineErrorKind;
-  readonly path: string;
-
-  constructor(kind: EngineErrorKind, path: string, cause: unknown) {
-    const detail = cause instanceof Error ? cause.message : String(cause);
-    super(`${texts[kind]} ${path}: ${detail}`, { cause });
-    this.kind = kind;
-    this.path = path;
-  }
-}
-
-const texts: Readonly<Record<EngineErrorKind, string>> = {
-  locked: 'another process uses the database in',
-  corrupt: 'the database is corrupt in',
-  unreadable: 'cannot open the database in',
-  failed: 'the database failed in',
-};
-
 interface LevelEngineOptions {
   readonly writeBufferBytes?: number;
   /** False for --unsafe-no-fsync: a batch outlives the process then, but not the machine. */
   readonly syncs?: boolean;
+  readonly onClosed?: () => Promise<void>;
 }
 
 export class LevelEngine implements Engine {
@@ -214,6 +193,7 @@ export class LevelEngine implements Engine {
   async close(): Promise<void> {
     await Promise.all([...this.#open].map((rows) => rows.close()));
     await this.#removing;
+    await this.#options.onClosed?.();
   }
 
   async #switchTo(next: LevelRows, switched: () => void): Promise<void> {
@@ -825,20 +805,4 @@ async function hasRoom(path: string, bytes: number): Promise<boolean> {
 
 function nextTurn(): Promise<void> {
   return new Promise((resolve) => systemClock.defer(resolve));
-}
-
-function engineError(path: string, error: unknown, otherwise: EngineErrorKind): Error {
-  const reason = error instanceof Error && error.cause instanceof Error ? error.cause : error;
-  switch (codeOf(reason)) {
-    case 'LEVEL_LOCKED':
-      return new EngineError('locked', path, reason);
-    case 'LEVEL_CORRUPTION':
-      return new EngineError('corrupt', path, reason);
-    default:
-      return new EngineError(otherwise, path, reason);
-  }
-}
-
-function codeOf(error: unknown): unknown {
-  return error instanceof Error && 'code' in error ? error.code : undefined;
 }

@@ -5,9 +5,9 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import type { EngineSnapshot, Row, RowWrite } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
+import { seededRandom } from '../platform/random.ts';
 import { LevelEngine } from './level-engine.ts';
 import { newestEntries } from './level-tables.ts';
-import { seededRandom } from './random.ts';
 
 const ALL = { from: '' as RowKey, to: '\xff\xff' as RowKey };
 

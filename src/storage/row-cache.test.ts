@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { RowKey } from '../base/types.ts';
-import { seededRandom } from './random.ts';
+import { seededRandom } from '../platform/random.ts';
 import { RowCache } from './row-cache.ts';
 
 const KIB = 1024;

@@ -1,0 +1,58 @@
+/** Errors of the backend. Each one names the file or directory that caused it. */
+
+/** `corrupt` can be repaired from the WAL or a peer; `format` needs a newer release. */
+type EngineErrorKind = 'locked' | 'corrupt' | 'format' | 'unreadable' | 'failed';
+
+const TEXTS: Readonly<Record<EngineErrorKind, string>> = {
+  locked: 'another process uses the database in',
+  corrupt: 'the database is corrupt in',
+  format: 'unsupported storage format in',
+  unreadable: 'cannot open the database in',
+  failed: 'the database failed in',
+};
+
+/** The backend cannot be opened, read or written. */
+export class EngineError extends Error {
+  override readonly name = 'EngineError';
+  readonly kind: EngineErrorKind;
+  /** The file at fault, or its directory if the file is not known. */
+  readonly path: string;
+
+  constructor(kind: EngineErrorKind, path: string, cause: unknown) {
+    super(`${TEXTS[kind]} ${path}: ${String(fieldOf(cause, 'message') ?? cause)}`, { cause });
+    this.kind = kind;
+    this.path = path;
+  }
+}
+
+export function corrupt(path: string, reason: string): EngineError {
+  return new EngineError('corrupt', path, reason);
+}
+
+export function isCorrupt(error: unknown): error is EngineError & { readonly kind: 'corrupt' } {
+  return error instanceof EngineError && error.kind === 'corrupt';
+}
+
+/** Classifies an error from LevelDB or the file system. */
+export function engineError(path: string, error: unknown, otherwise: EngineErrorKind): EngineError {
+  if (error instanceof EngineError) return error;
+  const reason = fieldOf(error, 'cause') ?? error;
+  const code = fieldOf(reason, 'code');
+  if (code === 'LEVEL_LOCKED') return new EngineError('locked', path, reason);
+  return new EngineError(code === 'LEVEL_CORRUPTION' ? 'corrupt' : otherwise, path, reason);
+}
+
+/** Classifies an error from reading a file that must exist. A bad sector counts as damage. */
+export function readError(path: string, error: unknown): EngineError {
+  if (isMissing(error)) return corrupt(path, 'the file is missing');
+  return engineError(path, error, fieldOf(error, 'code') === 'EIO' ? 'corrupt' : 'unreadable');
+}
+
+export function isMissing(error: unknown): boolean {
+  return fieldOf(error, 'code') === 'ENOENT';
+}
+
+/** Avoids `instanceof Error`, which is false for Node's own errors inside Jest's sandbox. */
+function fieldOf(error: unknown, name: string): unknown {
+  return typeof error === 'object' && error !== null ? Reflect.get(error, name) : undefined;
+}
