@@ -1,39 +1,68 @@
-import { defineConfig } from 'vitest/config';
+// One project per test suite. A file's directory or suffix chooses its suite; see CONTRIBUTING.md.
+import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config';
+import { Table } from './test/scale/support/table.ts';
+import { CACHE } from './test/support/cache.mjs';
+import { NoSkips } from './test/support/no-skips.ts';
 
-/** Many seeds, many kills, full disks, a real installation: vitest.slow.config.ts runs them. */
-export const SLOW = [
+type Options = NonNullable<TestProjectInlineConfiguration['test']>;
+
+// Some suites replace TMPDIR with a directory that is removed after the run.
+process.env['ETCD_TEST_CACHE'] = CACHE;
+
+const LONG = ['{src,test}/**/*.long.test.ts'];
+const SLOW = [
+  '{src,test}/**/*.slow.test.ts',
   'test/client-faults.test.ts',
-  'test/e2e/disk-full.test.ts',
-  'test/e2e/kill9.test.ts',
-  'test/e2e/kubernetes.test.ts',
-  'test/e2e/logins.test.ts',
-  'test/e2e/package.test.ts',
-  'test/e2e/projects.test.ts',
-  'test/e2e/pages.test.ts',
-  'test/e2e/patroni-lab.test.ts',
-  'test/e2e/space.test.ts',
-  'test/sim/mutations.test.ts',
-  'test/sim/seeds.test.ts',
+  'test/e2e/{disk-full,kill9,kubernetes,logins,package,pages,patroni-lab,projects,space}.test.ts',
+  'test/sim/{mutations,seeds}.test.ts',
 ];
+
+/** Files share a worker process, which takes longer to start than most of them take to run. */
+const SHARED_WORKERS: Options = {
+  isolate: false,
+  globalSetup: 'test/support/temporary-folder.ts',
+  setupFiles: ['test/support/fresh-modules.ts', 'test/support/unexpected.ts'],
+  sequence: { setupFiles: 'list' },
+  testTimeout: 30_000,
+  hookTimeout: 30_000,
+};
+/** Each file starts real servers and has the machine to itself. */
+const SERIAL: Options = { fileParallelism: false, testTimeout: 300_000, hookTimeout: 180_000 };
+
+/** The suites that are a directory under test/. */
+const DIRECTORIES: Readonly<Record<string, Options>> = {
+  cluster: SERIAL,
+  compat: SERIAL,
+  package: SERIAL,
+  scale: SERIAL,
+  ui: { ...SERIAL, expect: { poll: { timeout: 20_000, interval: 50 } } },
+};
+const IN_DIRECTORIES = Object.keys(DIRECTORIES).map((name) => `test/${name}/**`);
+
+function suite(name: string, include: string[], exclude: string[], options: Options) {
+  return { test: { name, include, exclude: [...exclude, '**/node_modules/**'], ...options } };
+}
 
 export default defineConfig({
   test: {
-    include: ['src/**/*.test.ts', 'test/**/*.test.ts'],
-    exclude: [
-      ...SLOW,
-      'test/cluster/**',
-      'test/compat/**',
-      'test/package/**',
-      'test/scale/**',
-      'test/ui/**',
-      '**/node_modules/**',
-    ],
-    isolate: false,
-    globalSetup: 'test/support/temporary-folder.ts',
-    setupFiles: ['test/support/fresh-modules.ts', 'test/support/unexpected.ts'],
-    sequence: { setupFiles: 'list' },
     maxWorkers: '100%',
-    testTimeout: 30_000,
-    hookTimeout: 30_000,
+    reporters: ['default', new Table(), ...(process.env['NO_SKIPS'] ? [new NoSkips()] : [])],
+    projects: [
+      suite(
+        'unit',
+        ['{src,test}/**/*.test.ts'],
+        [...SLOW, ...LONG, ...IN_DIRECTORIES],
+        SHARED_WORKERS,
+      ),
+      suite('slow', [...SLOW, 'test/scenario/random.test.ts'], IN_DIRECTORIES, {
+        ...SHARED_WORKERS,
+        env: { RAFT_SEEDS: '300' },
+      }),
+      suite('long', LONG, [], { ...SHARED_WORKERS, ...SERIAL, isolate: true }),
+      ...Object.entries(DIRECTORIES).map(([name, options]) =>
+        suite(name, [`test/${name}/**/*.test.ts`], LONG, options),
+      ),
+      suite('bench', ['bench/**/*.test.{mjs,ts}'], [], SERIAL),
+    ],
   },
 });

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 
 const ROOT = join(import.meta.dirname, '..');
 const VITEST = join(ROOT, 'node_modules/.bin/vitest');
-const CONFIG = ['run', '--config', 'vitest.cluster.config.ts'];
+const CONFIG = ['run', '--project', 'cluster'];
 const PROGRAMS_TEST = 'test/cluster/programs.test.ts';
 const NEEDED = ['ip link show', 'nft --version', 'setpriv --version', 'nsenter --version'];
 

@@ -1,5 +1,5 @@
 // Draws the pictures of docs/ui.md anew, from a fresh build: keys as two of etcd's users have them,
-// on a desk and on a phone. Needs Chromium (see vitest.ui.config.ts) and pngquant.
+// on a desk and on a phone. Needs Chromium (see test/ui/browser.ts) and pngquant.
 
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';

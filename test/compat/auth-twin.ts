@@ -305,7 +305,7 @@ export class AuthTwin {
       lines.push(`${side?.label} ${side?.version}: ${answer.raw.slice(0, 3000)}`);
     });
     lines.push(
-      `again: SEED=${seed} OPS=${this.#count} npx vitest run --config vitest.compat.config.ts ` +
+      `again: SEED=${seed} OPS=${this.#count} npx vitest run --project compat ` +
         `test/compat/auth-twin.test.ts -t ${signed ? 'signed' : 'simple'}`,
     );
     throw new Error(lines.join('\n'));

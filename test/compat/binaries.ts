@@ -1,18 +1,13 @@
-// Which executables the comparison runs. The side under test comes from ETCD_NODE_CMD, the
-// reference from ETCD_GO_CMD, else an etcd 3.7.x on the PATH, else one built from the Go module
-// proxy into the temp directory (kept for later runs), else whatever etcd the PATH has.
-// This file refuses to know how a server is started or asked.
+// The executables that comparisons run. ETCD_NODE_CMD replaces the server under test, and
+// ETCD_GO_CMD the reference etcd, which is otherwise built with Go. It is never optional.
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { mkdir, mkdtemp, rename, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
+import { referenceProgram } from '../support/go-programs.mjs';
 
 const run = promisify(execFile);
-const REFERENCE_VERSION = '3.7.1';
-const BUILD_DIR = join(tmpdir(), `etcd-${REFERENCE_VERSION}-build`);
 
 export interface Ctl {
   readonly path: string;
@@ -23,7 +18,7 @@ export interface Ctl {
 
 export interface Binaries {
   readonly node: readonly string[];
-  readonly go: readonly string[] | null;
+  readonly go: readonly string[];
   /** An etcd of the PATH that is of an older line than `go`, with its version. */
   readonly older: { readonly command: readonly string[]; readonly version: string } | null;
   /** Whether the reference is of the line whose answers must be met exactly. */
@@ -44,16 +39,12 @@ export function nodeCommand(): readonly string[] {
   return given === undefined ? ['node', '--no-warnings', built] : split(given);
 }
 
-/** The reference commands. `go` is null only where no etcd exists and none can be built. */
+/** Rejects if the reference etcd is not cached and cannot be built. */
 export async function findBinaries(): Promise<Binaries> {
   const explicit = process.env['ETCD_GO_CMD'];
   const onPath = findOnPath('etcd');
-  let go: readonly string[] | null = null;
-  if (explicit !== undefined) go = split(explicit);
-  else if (onPath !== null && (await versionOf(onPath)).startsWith('3.7.')) go = [onPath];
-  else go = [await builtReference('etcd')].filter((path) => path !== null);
-  if (go.length === 0) go = onPath === null ? null : [onPath];
-  const exact = go !== null && (await versionOf(go[0] ?? '')).startsWith('3.7.');
+  const go = explicit === undefined ? [await referenceProgram('etcd')] : split(explicit);
+  const exact = (await versionOf(go[0] ?? '')).startsWith('3.7.');
   const version = onPath === null ? '' : await versionOf(onPath);
   const isOlder = onPath !== null && exact && !version.startsWith('3.7.');
   return {
@@ -76,7 +67,7 @@ async function findRestorers(): Promise<readonly Restorer[]> {
   };
   const ctl = findOnPath('etcdctl');
   if (ctl !== null && /^3\.[0-4]\./.test(await versionOf(ctl))) await add(ctl, findOnPath('etcd'));
-  await add(await builtReference('etcdutl'), await builtReference('etcd'));
+  await add(await referenceProgram('etcdutl'), await referenceProgram('etcd'));
   return found;
 }
 
@@ -85,7 +76,7 @@ async function findCtls(): Promise<readonly Ctl[]> {
   const explicit = process.env['ETCDCTL_CMDS'];
   const candidates =
     explicit === undefined
-      ? [findOnPath('etcdctl'), await builtReference('etcdctl')]
+      ? [findOnPath('etcdctl'), await referenceProgram('etcdctl')]
       : explicit.split(delimiter);
   const found = new Map<string, Ctl>();
   for (const path of candidates) {
@@ -109,38 +100,6 @@ function findOnPath(name: string): string | null {
     if (dir !== '' && existsSync(path)) return path;
   }
   return null;
-}
-
-/** Builds the programs at once; answers null when Go or the module proxy is missing. */
-async function builtReference(program: 'etcd' | 'etcdctl' | 'etcdutl'): Promise<string | null> {
-  const path = join(BUILD_DIR, program);
-  if (existsSync(path)) return path;
-  if (findOnPath('go') === null) return null;
-  const work = await mkdtemp(join(tmpdir(), 'etcd-build-'));
-  try {
-    const server = 'go.etcd.io/etcd/server/v3';
-    const ctl = 'go.etcd.io/etcd/etcdctl/v3';
-    const utl = 'go.etcd.io/etcd/etcdutl/v3';
-    const env = { ...process.env, GOFLAGS: '-mod=mod -buildvcs=false', CGO_ENABLED: '0' };
-    const options = { cwd: work, env, maxBuffer: 1 << 24 };
-    await writeFile(join(work, 'go.mod'), 'module etcdreference\n\ngo 1.25\n');
-    const at = `@v${REFERENCE_VERSION}`;
-    await run('go', ['get', `${server}${at}`, `${ctl}${at}`, `${utl}${at}`], options);
-    await run('go', ['build', '-o', 'etcd', server], options);
-    await run('go', ['build', '-o', 'etcdctl', ctl], options);
-    await run('go', ['build', '-o', 'etcdutl', utl], options);
-    // Renamed one by one into place, so that an interrupted build is never taken for a whole one.
-    await mkdir(BUILD_DIR, { recursive: true });
-    await rename(join(work, 'etcdutl'), join(BUILD_DIR, 'etcdutl'));
-    await rename(join(work, 'etcdctl'), join(BUILD_DIR, 'etcdctl'));
-    await rename(join(work, 'etcd'), join(BUILD_DIR, 'etcd'));
-    return path;
-  } catch (error) {
-    console.warn(`no etcd ${REFERENCE_VERSION} could be built: ${String(error).slice(0, 400)}`);
-    return null;
-  } finally {
-    await rm(work, { recursive: true, force: true });
-  }
 }
 
 function split(command: string): readonly string[] {

@@ -7,7 +7,7 @@ import { start } from './config-run.ts';
 
 const { node, go, exact } = await findBinaries();
 
-describe.runIf(exact)('settings, as etcd 3.7.1 takes them', () => {
+describe.runIf(exact)('settings, as etcd 3.7 takes them', () => {
   it.each(cases)('%s', { timeout: 60_000 }, async (_, tried) => {
     const [ours, theirs] = await Promise.all([start(node, tried), start(go ?? [], tried)]);
     expect(ours).toEqual(theirs);

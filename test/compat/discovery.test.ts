@@ -49,7 +49,7 @@ async function refusal(command: readonly string[], tried: Start) {
   return { exitCode, said };
 }
 
-describe.runIf(exact)('a discovery service of etcd 3.7.1', { timeout: 120_000 }, () => {
+describe.runIf(exact)('a discovery service of etcd 3.7', { timeout: 120_000 }, () => {
   let service: Server;
   let client: GrpcClient;
 

@@ -8,7 +8,7 @@ import { etcdctl } from '../../src/etcdctl/program.ts';
 import { findBinaries } from './binaries.ts';
 
 const { ctls } = await findBinaries();
-const theirs = ctls.find(({ version }) => version === '3.7.1');
+const theirs = ctls.find(({ version }) => version.startsWith('3.7.'));
 
 async function ours(args: readonly string[]): Promise<string> {
   let [out, err] = ['', ''];

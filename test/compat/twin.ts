@@ -227,7 +227,7 @@ export class Twin {
     });
     lines.push(
       `again: SEED=${this.#seed} OPS=${this.#count} npx vitest run ` +
-        '--config vitest.compat.config.ts test/compat/twin.test.ts',
+        '--project compat test/compat/twin.test.ts',
     );
     throw new Error(lines.join('\n'));
   }

@@ -1,0 +1,6 @@
+/** The version of etcd whose responses etcd-node must match. */
+export const REFERENCE_VERSION: string;
+/** The path of one of the reference etcd's programs. Rejects if it cannot be built. */
+export function referenceProgram(name: 'etcd' | 'etcdctl' | 'etcdutl'): Promise<string>;
+/** The path of a Go main package at a version such as 1.2.3, built and cached under `name`. */
+export function goProgram(name: string, goPackage: string, version: string): Promise<string>;

@@ -1,0 +1,35 @@
+// Go programs that tests and benchmarks compare with, built from the Go module proxy and cached.
+import { execFile } from 'node:child_process';
+import { writeFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { promisify } from 'node:util';
+import { cached } from './cache.mjs';
+
+const run = promisify(execFile);
+
+export const REFERENCE_VERSION = '3.7.5';
+const PACKAGES = {
+  etcd: 'go.etcd.io/etcd/server/v3',
+  etcdctl: 'go.etcd.io/etcd/etcdctl/v3',
+  etcdutl: 'go.etcd.io/etcd/etcdutl/v3',
+};
+
+/** @param {keyof typeof PACKAGES} name */
+export function referenceProgram(name) {
+  return goProgram(`etcd-${REFERENCE_VERSION}-build/${name}`, PACKAGES[name], REFERENCE_VERSION);
+}
+
+/**
+ * @param {string} name
+ * @param {string} goPackage
+ * @param {string} version
+ */
+export function goProgram(name, goPackage, version) {
+  return cached(name, async (path) => {
+    const env = { ...process.env, GOFLAGS: '-mod=mod -buildvcs=false', CGO_ENABLED: '0' };
+    const options = { cwd: dirname(path), env, timeout: 1_200_000, maxBuffer: 1 << 24 };
+    await writeFile(join(options.cwd, 'go.mod'), 'module reference\n\ngo 1.25\n');
+    await run('go', ['get', `${goPackage}@v${version}`], options);
+    await run('go', ['build', '-o', path, goPackage], options);
+  });
+}

@@ -1,0 +1,23 @@
+// Built checkouts of released commits, taken from git history and cached.
+import { execFile } from 'node:child_process';
+import { mkdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { cached } from './cache.mjs';
+
+const run = promisify(execFile);
+const ROOT = join(import.meta.dirname, '../..');
+
+export const RELEASES = ['bc62f5b', '50064bc'];
+
+/** @param {string} commit */
+export function builtRelease(commit) {
+  return cached(`etcd-node-releases/${commit}`, async (path) => {
+    const options = { cwd: path, timeout: 600_000, maxBuffer: 1 << 24 };
+    await mkdir(path);
+    await run('git', ['-C', ROOT, 'archive', '--output', `${path}.tar`, commit], options);
+    await run('tar', ['-xf', `${path}.tar`], options);
+    await run('npm', ['ci', '--include=dev', '--no-audit', '--no-fund'], options);
+    await run('npm', ['run', 'build'], options);
+  });
+}
