@@ -5,13 +5,15 @@
  * is called by this clock judges others by their silence, so it is called after that reading.
  */
 
+import timers from 'node:timers';
+import { afterPromises, monotonicMs, wallMs } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
 import type { Clock, Stop } from '../base/ports.ts';
 import { Receiving } from '../base/receiving.ts';
 import type { Steps } from '../base/steps.ts';
 
-// As they are when this is loaded: a test that fakes its own timers does not mean ours.
-const { setInterval, clearInterval, setImmediate, performance } = globalThis;
+// Captured at load, and not from the globals: fake timers and DOM environments replace those.
+const { setInterval, clearInterval, setImmediate } = timers;
 
 function every(ms: number, fn: () => void, keepsAlive: boolean): Stop {
   let isStopped = false;
@@ -28,8 +30,8 @@ function every(ms: number, fn: () => void, keepsAlive: boolean): Stop {
 }
 
 export const systemClock: Clock = {
-  now: Date.now,
-  monotonic: () => performance.now(),
+  now: wallMs,
+  monotonic: monotonicMs,
   every: (ms, fn) => every(ms, fn, true),
   defer: (fn) => {
     setImmediate(fn);
@@ -38,6 +40,15 @@ export const systemClock: Clock = {
 
 /** For members, which live as long as somebody can reach them: their listeners keep Node alive. */
 export const memberClock: Clock = { ...systemClock, every: (ms, fn) => every(ms, fn, false) };
+
+/** Calls `fn` once after `ms`, unless it is stopped first. */
+export function after(clock: Pick<Clock, 'every'>, ms: number, fn: () => void): Stop {
+  const stop = clock.every(ms, () => {
+    stop();
+    fn();
+  });
+  return stop;
+}
 
 /** Keeps Node alive until `work` has settled, where nothing else may. */
 export async function awake<T>(work: Promise<T>): Promise<T> {
@@ -62,7 +73,7 @@ let breathsBeganMs = Number.NEGATIVE_INFINITY;
  * and then whoever has waited longest.
  */
 export function breathe(): Promise<void> {
-  if (performance.now() - breathsBeganMs < limits.longWorkMsPerTurn) return Promise.resolve();
+  if (monotonicMs() - breathsBeganMs < limits.longWorkMsPerTurn) return Promise.resolve();
   return new Promise((resolve) => {
     breathless.push(resolve);
     breatheNextTurn();
@@ -70,9 +81,9 @@ export function breathe(): Promise<void> {
 }
 
 /** Takes all steps, and lets others go on between them. */
-export async function inTurns<T>(steps: Steps<T>): Promise<T> {
+export async function inTurns<T>(steps: Steps<T>, pause = breathe): Promise<T> {
   for (;;) {
-    await breathe();
+    await pause();
     const step = steps.next();
     if (step.done === true) return step.value;
   }
@@ -83,7 +94,7 @@ function breatheNextTurn(): void {
   isBreathDue = true;
   setImmediate(() => {
     isBreathDue = false;
-    breathsBeganMs = performance.now();
+    breathsBeganMs = monotonicMs();
     letBreathe();
   });
 }
@@ -91,12 +102,12 @@ function breatheNextTurn(): void {
 function letBreathe(): void {
   breathless.shift()?.();
   // After the step that is taken now, and all that settles with it: the answer may be made there.
-  queueMicrotask(() => process.nextTick(letNextBreathe));
+  afterPromises(letNextBreathe);
 }
 
 function letNextBreathe(): void {
   if (breathless.length === 0) return;
-  if (performance.now() - breathsBeganMs < limits.longWorkMsPerTurn) letBreathe();
+  if (monotonicMs() - breathsBeganMs < limits.longWorkMsPerTurn) letBreathe();
   else breatheNextTurn();
 }
 

@@ -1,0 +1,27 @@
+/**
+ * Node's own scheduling and time, for code that may be embedded in a test. Test runners replace the
+ * globals with fake timers or a DOM's versions; Jest does so in a sandbox, before this file loads.
+ */
+
+import { performance } from 'node:perf_hooks';
+import { runInThisContext } from 'node:vm';
+
+/** The global object of Node's main context, which is outside Jest's sandbox. */
+const host: typeof globalThis = runInThisContext('globalThis');
+const { nextTick } = host.process;
+const resolved = Promise.resolve();
+
+/** Milliseconds since the Unix epoch. */
+export const wallMs: () => number = host.Date.now;
+
+export const monotonicMs: () => number = performance.now.bind(performance);
+
+/** Like `queueMicrotask`. */
+export function microtask(fn: () => void): void {
+  void resolved.then(fn);
+}
+
+/** Calls `fn` once all pending promise callbacks have run, and before any I/O. */
+export function afterPromises(fn: () => void): void {
+  microtask(() => nextTick(fn));
+}
