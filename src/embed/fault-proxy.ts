@@ -1,0 +1,198 @@
+/**
+ * A TCP proxy on loopback that injects network faults between one client and its servers. It does
+ * not look at the bytes, so it works with any client library, protocol and TLS.
+ */
+
+import { once } from 'node:events';
+import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
+import type { Clock, Stop } from '../base/ports.ts';
+import { ValueError } from '../config/go-text.ts';
+import { splitUrl } from '../config/url.ts';
+import { after, memberClock } from '../platform/clock.ts';
+import { type Fault, FaultSet } from './fault.ts';
+import { millisecondsOf } from './time.ts';
+
+interface Rule {
+  readonly kind: 'cut' | 'black hole' | 'delay';
+  readonly delayMs: number;
+}
+
+const isCut = ({ kind }: Rule): boolean => kind === 'cut';
+const isBlackHole = ({ kind }: Rule): boolean => kind === 'black hole';
+
+/** Limit: per connection and direction. Beyond either, the proxy stops reading from the sender. */
+const QUEUED_BYTES_MAX = 4 * 1024 * 1024;
+const QUEUED_CHUNKS_MAX = 4096;
+
+/** It does not keep the process alive. */
+export class FaultProxy {
+  readonly #clock: Clock;
+  readonly #faults = new FaultSet<Rule>(() => this.#flush());
+  readonly #servers: Server[] = [];
+  /** Both directions of each open connection. */
+  readonly #connections = new Set<readonly Pipe[]>();
+  #isClosed = false;
+
+  /** Delays are measured on `clock`. */
+  constructor(clock: Clock = memberClock) {
+    this.#clock = clock;
+  }
+
+  /** Listens on `port`, by default a free one, and returns the URL that leads to `target`. */
+  async forward(target: string, port = 0): Promise<string> {
+    this.#checkOpen();
+    const url = splitUrl(target);
+    const isUnix = url.scheme.startsWith('unix');
+    const address = isUnix ? { path: url.address } : { host: url.host, port: Number(url.port) };
+    const options = { allowHalfOpen: true, noDelay: true };
+    const server = createServer(options, (client) => {
+      if (this.#faults.hit(isCut).length > 0) client.destroy();
+      else this.#join(client, connect({ ...address, ...options }));
+    });
+    this.#servers.push(server);
+    await once(server.listen(port, '127.0.0.1').unref(), 'listening');
+    // A failed accept affects one connection, which its client retries.
+    server.on('error', () => undefined);
+    // A certificate issued for "localhost" must still match.
+    const host = url.host === 'localhost' ? url.host : '127.0.0.1';
+    return `${url.secure ? 'https' : 'http'}://${host}:${(server.address() as AddressInfo).port}`;
+  }
+
+  /** Closes open connections, and new ones as they arrive. Each connection is a hit. */
+  cut(): Fault {
+    this.#checkOpen();
+    const fault = this.#faults.add({ kind: 'cut', delayMs: 0 });
+    fault.hits += this.#connections.size;
+    this.#disconnect();
+    return fault;
+  }
+
+  /** Delays traffic by `duration` in each direction. Each chunk of data is a hit. */
+  delay(duration: string | number): Fault {
+    this.#checkOpen();
+    return this.#faults.add({ kind: 'delay', delayMs: millisecondsOf(duration, 'delay') });
+  }
+
+  /**
+   * Connections stay open, but nothing arrives. Held data is delivered when the fault is cleared,
+   * as TCP would retransmit it. Each chunk of data is a hit.
+   */
+  blackHole(): Fault {
+    this.#checkOpen();
+    return this.#faults.add({ kind: 'black hole', delayMs: 0 });
+  }
+
+  /** Clears all faults. */
+  heal(): void {
+    this.#faults.clear();
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    this.#disconnect();
+    this.heal();
+    const servers = this.#servers.splice(0);
+    await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));
+  }
+
+  #checkOpen(): void {
+    if (this.#isClosed) throw new ValueError('this link is closed');
+  }
+
+  #join(client: Socket, server: Socket): void {
+    const pipes = [
+      new Pipe(client, server, this.#faults, this.#clock),
+      new Pipe(server, client, this.#faults, this.#clock),
+    ];
+    this.#connections.add(pipes);
+    for (const socket of [client, server]) {
+      socket.unref().on('close', () => {
+        if (!client.destroyed || !server.destroyed) return;
+        for (const pipe of pipes) pipe.destroy();
+        this.#connections.delete(pipes);
+      });
+    }
+  }
+
+  #flush(): void {
+    for (const pipes of this.#connections) for (const pipe of pipes) pipe.flush();
+  }
+
+  #disconnect(): void {
+    for (const pipes of this.#connections) for (const pipe of pipes) pipe.destroy();
+    this.#connections.clear();
+  }
+}
+
+type Packet = Buffer | 'end' | 'close';
+
+/** One direction of a connection. The end of the stream is held and delayed like its data. */
+class Pipe {
+  readonly #from: Socket;
+  readonly #to: Socket;
+  readonly #faults: FaultSet<Rule>;
+  readonly #clock: Clock;
+  readonly #queue: { readonly packet: Packet; readonly sentMs: number }[] = [];
+  #queuedBytes = 0;
+  #stopTimer: Stop | null = null;
+
+  constructor(from: Socket, to: Socket, faults: FaultSet<Rule>, clock: Clock) {
+    this.#from = from;
+    this.#to = to;
+    this.#faults = faults;
+    this.#clock = clock;
+    from.on('data', (chunk: Buffer) => {
+      faults.hit(() => true);
+      this.#queuedBytes += chunk.length;
+      this.#send(chunk);
+    });
+    from.on('end', () => this.#send('end'));
+    from.on('close', () => this.#send('close'));
+    // 'close' follows, and is passed on.
+    from.on('error', () => undefined);
+    to.on('drain', () => this.flush());
+  }
+
+  /** Delivers everything that the current faults allow. */
+  flush(): void {
+    this.#stopTimer?.();
+    this.#stopTimer = null;
+    if (!this.#faults.has(isBlackHole)) this.#deliverDue();
+    const isFull = this.#queuedBytes > QUEUED_BYTES_MAX || this.#queue.length > QUEUED_CHUNKS_MAX;
+    if (isFull || this.#to.writableNeedDrain) this.#from.pause();
+    else this.#from.resume();
+  }
+
+  destroy(): void {
+    this.#stopTimer?.();
+    this.#queue.length = 0;
+    this.#from.destroy();
+  }
+
+  #send(packet: Packet): void {
+    this.#queue.push({ packet, sentMs: this.#clock.monotonic() });
+    this.flush();
+  }
+
+  #deliverDue(): void {
+    const delayMs = this.#faults.active.reduce((sum, { rule }) => sum + rule.delayMs, 0);
+    for (let next = this.#queue[0]; next !== undefined; next = this.#queue[0]) {
+      const waitMs = next.sentMs + delayMs - this.#clock.monotonic();
+      if (waitMs > 0) {
+        this.#stopTimer = after(this.#clock, waitMs, () => this.flush());
+        return;
+      }
+      this.#queue.shift();
+      this.#deliver(next.packet);
+    }
+  }
+
+  #deliver(packet: Packet): void {
+    if (packet === 'end') this.#to.end();
+    else if (packet === 'close') this.#to.destroySoon();
+    else {
+      this.#queuedBytes -= packet.length;
+      if (this.#to.writable) this.#to.write(packet);
+    }
+  }
+}

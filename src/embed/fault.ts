@@ -1,0 +1,72 @@
+/** Handles of injected faults. Each fault is independent of the others and counts its hits. */
+
+/** An injected fault. `using fault = …` clears it at the end of the block. */
+export interface Fault extends Disposable {
+  /** How many calls, messages or writes it has affected. Zero means that it tested nothing. */
+  readonly hits: number;
+  /** False once it has been cleared or used up. */
+  readonly isActive: boolean;
+  /** Removes this fault and leaves all others in place. */
+  clear(): void;
+}
+
+export class InjectedFault<Rule> implements Fault {
+  readonly rule: Rule;
+  hits = 0;
+  isActive = true;
+  readonly #onClear: () => void;
+
+  constructor(rule: Rule, onClear: () => void) {
+    this.rule = rule;
+    this.#onClear = onClear;
+  }
+
+  clear(): void {
+    if (!this.isActive) return;
+    this.isActive = false;
+    this.#onClear();
+  }
+
+  [Symbol.dispose](): void {
+    this.clear();
+  }
+}
+
+/** The active faults of one kind, oldest first. */
+export class FaultSet<Rule> {
+  #active: readonly InjectedFault<Rule>[] = [];
+  readonly #onChange: () => void;
+
+  constructor(onChange: () => void = () => undefined) {
+    this.#onChange = onChange;
+  }
+
+  get active(): readonly InjectedFault<Rule>[] {
+    return this.#active;
+  }
+
+  add(rule: Rule): InjectedFault<Rule> {
+    const fault = new InjectedFault(rule, () => {
+      this.#active = this.#active.filter(({ isActive }) => isActive);
+      this.#onChange();
+    });
+    this.#active = [...this.#active, fault];
+    this.#onChange();
+    return fault;
+  }
+
+  has(matches: (rule: Rule) => boolean): boolean {
+    return this.#active.some(({ rule }) => matches(rule));
+  }
+
+  /** Counts a hit on every matching fault, and returns their rules. */
+  hit(matches: (rule: Rule) => boolean): Rule[] {
+    const found = this.#active.filter(({ rule }) => matches(rule));
+    for (const fault of found) fault.hits++;
+    return found.map(({ rule }) => rule);
+  }
+
+  clear(): void {
+    for (const fault of this.#active) fault.clear();
+  }
+}
