@@ -3,6 +3,7 @@
  * globals with fake timers or a DOM's versions; Jest does so in a sandbox, before this file loads.
  */
 
+import { setMaxListeners } from 'node:events';
 import { performance } from 'node:perf_hooks';
 import { runInThisContext } from 'node:vm';
 
@@ -15,6 +16,16 @@ const resolved = Promise.resolve();
 export const wallMs: () => number = host.Date.now;
 
 export const monotonicMs: () => number = performance.now.bind(performance);
+
+/** Turns off Node's warning about more than ten listeners on `signal`. */
+export function allowManyListeners(signal: AbortSignal): void {
+  try {
+    setMaxListeners(0, signal);
+  } catch (error) {
+    // Node refuses the signal of a DOM environment, which has no such warning.
+    if ((error as NodeJS.ErrnoException).code !== 'ERR_INVALID_ARG_TYPE') throw error;
+  }
+}
 
 /** Like `queueMicrotask`. */
 export function microtask(fn: () => void): void {

@@ -9,6 +9,7 @@
  * long somebody will take is not known; it is taken to be as long as the last time.
  */
 
+import { afterPromises } from './host.ts';
 import { limits } from './limits.ts';
 import type { Clock } from './ports.ts';
 
@@ -89,7 +90,7 @@ export class Receiving {
     hearing.asked = [];
     // What follows from it at once is a part of it: streams hand on in the next tick, calls go on
     // when their promises have settled, and so does a TLS handshake that has begun.
-    queueMicrotask(() => process.nextTick(() => this.#heard(hearing, beganMs)));
+    afterPromises(() => this.#heard(hearing, beganMs));
     work();
   }
 

@@ -9,6 +9,7 @@
  * It keeps no timer: its owner calls `tick`. It knows nothing of services.
  */
 
+import { afterPromises } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
 import type { Hearing } from '../base/receiving.ts';
 import { FrameReader, type FrameSink } from './frame-reader.ts';
@@ -116,7 +117,8 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.callBufferedBytesMax = options.callBufferedBytesMax;
     this.peer = peerName(socket);
     this.commonName = commonName;
-    this.output = new Output(socket, () => queueMicrotask(this.#flushAfterPromises));
+    // Promises that are settled already may answer too before the buffer leaves.
+    this.output = new Output(socket, () => afterPromises(this.#flush));
     this.#pings = new PingPolicy(options.keepalive.minTimeMs);
     this.#idle = new IdleWatch(options.keepalive, nowMs);
     this.#streamsMax = Math.min(options.maxConcurrentStreams, limits.h2StreamsMax);
@@ -607,11 +609,6 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
     this.#pumpWaiting();
   }
-
-  /** Promises that are settled already may answer too before the buffer leaves. */
-  readonly #flushAfterPromises = (): void => {
-    process.nextTick(this.#flush);
-  };
 
   readonly #flush = (): void => {
     if (this.#answeredEarly.length > 0) this.#resetAnswered();

@@ -28,6 +28,7 @@ import {
   type Listener,
   type ListenerHandlers,
   listen,
+  type OnConnection,
   servedBy,
 } from '../server/front/listener.ts';
 import { createGateway, type Gateway } from '../server/http/gateway.ts';
@@ -51,6 +52,8 @@ export interface Served {
   readonly monotonic: () => number;
   /** What stands between clients and the gate. */
   readonly before: (gate: RpcGate) => RpcGate;
+  /** Called with each client connection before it is served. */
+  readonly onClient?: ((socket: Socket) => void) | undefined;
 }
 
 export interface Frontend {
@@ -206,9 +209,12 @@ function frontendOf(given: Opened): Frontend {
       const split = httpOnly.length > 0;
       // etcd: only within TLS, and not where HTTP has URLs of its own.
       const onPlain = split ? undefined : plainHandler(http);
-      const onHttp2 = http2Handler(config, { served, calls, connections, onPlain });
-      const onHttp1 = pacedBy(clientHttp);
-      const metricsOnly = { onHttp2: null, onHttp1: pacedBy(metricsHttp) };
+      const onHttp2 = reported(
+        served,
+        http2Handler(config, { served, calls, connections, onPlain }),
+      );
+      const onHttp1 = reported(served, pacedBy(clientHttp));
+      const metricsOnly = { onHttp2: null, onHttp1: reported(served, pacedBy(metricsHttp)) };
       for (const listener of metrics) listener.serve(metricsOnly);
       for (const listener of httpOnly) listener.serve({ onHttp2: null, onHttp1 });
       const handlers: ListenerHandlers = { onHttp2, onHttp1: split ? null : onHttp1 };
@@ -272,6 +278,13 @@ function frontendOf(given: Opened): Frontend {
       given.audit?.close();
       tell('stopped serving peer traffic');
     },
+  };
+}
+
+function reported({ onClient }: Served, serve: OnConnection): OnConnection {
+  return (socket, head, commonName) => {
+    onClient?.(socket);
+    serve(socket, head, commonName);
   };
 }
 

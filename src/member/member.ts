@@ -3,12 +3,13 @@
  * keeps only what it must close.
  */
 
+import type { Socket } from 'node:net';
 import { availableParallelism } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
 import { must } from '../base/assert.ts';
 import { Boundary } from '../base/boundary.ts';
-import { EtcdError } from '../base/errors.ts';
-import type { Clock, Disk, Peers } from '../base/ports.ts';
+import { EtcdError, errors } from '../base/errors.ts';
+import type { Clock, Disk, Engine, Peers } from '../base/ports.ts';
 import { type ClusterId, hexId, type MemberId } from '../base/types.ts';
 import { ClusterVersion } from '../cluster/cluster-version.ts';
 import { chooseStart } from '../cluster/join.ts';
@@ -28,7 +29,7 @@ import {
 import { freeze, initialClusterFromName } from '../config/validate.ts';
 import type { Log } from '../log/log.ts';
 import type { Registry } from '../metrics/prom-registry.ts';
-import { PeerClient } from '../peer/client.ts';
+import { type AroundRequest, PeerClient } from '../peer/client.ts';
 import { Dialer } from '../peer/exchange.ts';
 import { createPeerServer } from '../peer/server.ts';
 import { Transport } from '../peer/transport.ts';
@@ -68,6 +69,12 @@ export interface MemberOptions {
   readonly over?: (disk: Disk) => Disk;
   /** The same between its clients and this member. */
   readonly before?: (gate: RpcGate) => RpcGate;
+  /** The same around its requests to other members, which do not go through Raft. */
+  readonly aroundRequest?: AroundRequest | undefined;
+  /** Called with each client connection, after any TLS handshake and before it is served. */
+  readonly onClient?: (socket: Socket) => void;
+  /** Called during `start`, when the member serves its peers and begins to wait for a quorum. */
+  readonly onRunning?: (member: Member) => void;
   /** See `CommitNews`. Not where time may stand still. */
   readonly holdsCommits?: boolean;
   /** See `chooseStart`. */
@@ -98,6 +105,8 @@ export interface Member {
   readonly clientUrls: readonly string[];
   readonly peerUrls: readonly string[];
   readonly replica: Replica;
+  readonly engine: Engine;
+  readonly served: Pick<Served, 'services' | 'methods'>;
   readonly changeMembers: ChangeMembers;
   readonly metricsRegistry: () => Promise<Registry>;
   /** From now on it does not keep Node alive. */
@@ -198,7 +207,11 @@ async function openParts(options: SecuredOptions, signal: AbortSignal): Promise<
   const { requestTimeoutMs } = effective(config);
   const world = { clock, random: systemRandom, breathe };
   const observation = new Observation(config, log, boundary);
-  const peerClient = new PeerClient({ clock, dialer: dialerOf(options) });
+  const peerClient = new PeerClient({
+    clock,
+    dialer: dialerOf(options),
+    around: options.aroundRequest,
+  });
   const auth = openAuth(config, clock, log);
   let transport: Transport | null = null;
   const { over = (disk) => disk } = options;
@@ -353,11 +366,19 @@ async function startBehind(
     await closeParts(parts);
     if (ending !== 'killed') await frontend.close();
   };
+  let stopped: Promise<void> | null = null;
+  const stopOnce = (ending: Ending): Promise<void> => {
+    stopped ??= stop(ending);
+    return stopped;
+  };
+  const member = memberOf(parts, frontend, (ending) => closing(options, () => stopOnce(ending)));
   logServing(options, frontend, replica);
   try {
+    options.onRunning?.(member);
     await publish({ replica, clock }, parts.clusterVersion, config, frontend.advertisedUrls);
+    if (stopped !== null) throw errors.stopped;
   } catch (error) {
-    await stop('alone');
+    await stopOnce('alone');
     throw error;
   }
   logPublished(options, frontend, replica);
@@ -370,11 +391,12 @@ async function startBehind(
     debugVars: () => debugVars(replica),
     monotonic: () => systemClock.monotonic(),
     before: options.before ?? ((gate) => gate),
+    onClient: options.onClient,
   });
   fatal.started();
   // The first leader decides the version of its cluster, for which others may be waiting.
   tick();
-  return memberOf(parts, frontend, (ending) => closing(options, () => stop(ending)));
+  return member;
 }
 
 function memberOf(
@@ -391,6 +413,8 @@ function memberOf(
     clientUrls: frontend.clientUrls,
     peerUrls: frontend.peerUrls,
     replica,
+    engine: storage.engine,
+    served,
     changeMembers: served.changeMembers,
     metricsRegistry: () => observation.metricsRegistry(),
     unref: () => frontend.unref(),

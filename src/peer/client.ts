@@ -66,11 +66,20 @@ interface Question {
   readonly signal?: AbortSignal;
 }
 
+/** Wraps a request to the member at `url`, so that a test can delay or drop it. */
+export type AroundRequest = <T>(url: string, send: () => Promise<T>) => Promise<T>;
+
 export class PeerClient {
+  readonly #around: AroundRequest;
   readonly #dialer: Dialer;
   readonly #clock: Pick<Clock, 'every'>;
 
-  constructor(options: { readonly clock: Pick<Clock, 'every'>; readonly dialer?: Dialer }) {
+  constructor(options: {
+    readonly clock: Pick<Clock, 'every'>;
+    readonly dialer?: Dialer;
+    readonly around?: AroundRequest | undefined;
+  }) {
+    this.#around = options.around ?? ((_url, send) => send());
     this.#clock = options.clock;
     this.#dialer = options.dialer ?? new Dialer();
   }
@@ -211,6 +220,10 @@ export class PeerClient {
   }
 
   #ask(url: string, path: string, question: Question): Promise<Answer> {
+    return this.#around(url, () => this.#send(url, path, question));
+  }
+
+  #send(url: string, path: string, question: Question): Promise<Answer> {
     return exchange(
       { dialer: this.#dialer, clock: this.#clock },
       {

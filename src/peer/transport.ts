@@ -10,6 +10,7 @@ import type { ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { assert } from '../base/assert.ts';
 import type { Boundary } from '../base/boundary.ts';
+import { microtask } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
 import type {
   Clock,
@@ -277,7 +278,7 @@ export class Transport implements Peers {
   /** Once for all that was lost in this turn, and after whoever lost it has returned. */
   #report(id: MemberId): void {
     if (this.#lost.size === 0) {
-      queueMicrotask(() => {
+      microtask(() => {
         const lost = this.#lost;
         this.#lost = new Set();
         for (const one of lost) this.#events?.unreachable(one);

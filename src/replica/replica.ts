@@ -17,9 +17,9 @@
  * is unknown. It knows nothing of transports.
  */
 
-import { setMaxListeners } from 'node:events';
 import { type Identity, NOBODY } from '../auth/identity.ts';
 import { EtcdError, errors } from '../base/errors.ts';
+import { allowManyListeners } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
 import type { PeerAddress, Peers, SnapMessage, Stop } from '../base/ports.ts';
 import type { Steps } from '../base/steps.ts';
@@ -157,7 +157,7 @@ export class Replica {
     this.#options = options;
     this.#started = started;
     this.#times = effective(config);
-    setMaxListeners(0, this.stopping); // Every call that waits for something listens.
+    allowManyListeners(this.stopping); // Every call that waits for something listens.
     this.memberId = started.memberId;
     this.clusterId = started.clusterId;
     this.peers = peers;
