@@ -8,7 +8,6 @@
  * It knows nothing of messages; `gen/` is generated from `proto/`.
  */
 
-import { TextDecoder } from 'node:util';
 import { assert } from '../base/assert.ts';
 import { copyBytes, writeLatin1 } from '../base/bytes.ts';
 import { finish, type Steps } from '../base/steps.ts';
