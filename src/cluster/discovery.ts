@@ -21,6 +21,7 @@ import { type Method, unaryMethods } from '../client/rpc.ts';
 import { Watcher } from '../client/watch.ts';
 import type { Settings } from '../config/flags.ts';
 import { ValueError } from '../config/go-text.ts';
+import { normalizePem } from '../config/pem.ts';
 import { initialClusterUrls } from '../config/start.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log, LogFields } from '../log/log.ts';
@@ -374,7 +375,7 @@ function tlsOptions(settings: Settings): TlsOptions | undefined {
 
 function read(path: string): Buffer {
   try {
-    return readFileSync(path);
+    return normalizePem(readFileSync(path));
   } catch (error) {
     throw new Error(fileError(path, error as NodeJS.ErrnoException), { cause: error });
   }

@@ -9,6 +9,7 @@
 import { constants, X509Certificate } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
 import { createSecureContext, getCiphers, type SecureContext } from 'node:tls';
+import { normalizePem } from '../config/pem.ts';
 import type { Log } from '../log/log.ts';
 import { fileError, keyPairError } from './go-errors.ts';
 import { hasCertificate, type TlsInfo } from './tls-info.ts';
@@ -51,7 +52,7 @@ function signatureOf(path: string): string {
 
 function readFile(path: string): Buffer {
   try {
-    return readFileSync(path);
+    return normalizePem(readFileSync(path));
   } catch (error) {
     throw new TlsError(fileError(path, error as NodeJS.ErrnoException), { cause: error });
   }

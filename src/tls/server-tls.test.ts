@@ -1,9 +1,10 @@
 import { once } from 'node:events';
-import { writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
 import { type ConnectionOptions, connect as connectTls, type TLSSocket } from 'node:tls';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { Authority, type Certificate, pem, Usage } from '../../test/support/certificates.ts';
+import { SAVED_AS } from '../../test/support/saved-files.ts';
 import { quietBoundary, takeUnexpected } from '../../test/support/unexpected.ts';
 import { Receiving } from '../base/receiving.ts';
 import { createLog } from '../log/lines.ts';
@@ -560,4 +561,19 @@ describe('files', () => {
       });
     expect(make).toThrow(text);
   });
+});
+
+it.each(
+  Object.entries({
+    ...SAVED_AS,
+    'no line breaks': (text: string) => text.replaceAll('\n', ' '),
+    'no-break spaces': (text: string) => text.replaceAll(' ', '\u00a0'),
+  }),
+)('reads PEM files saved with %s', async (_, save) => {
+  const client = authority.issue({ commonName: 'alice' });
+  for (const path of [own.certFile, own.keyFile, authority.certFile]) {
+    writeFileSync(path, save(readFileSync(path, 'utf8')));
+  }
+  await serve({ info: { clientCertAuth: true } });
+  expect(await answer(client)).toBe('hello alice');
 });

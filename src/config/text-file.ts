@@ -1,0 +1,87 @@
+/** Reads a text file as editors and shells save it: UTF-8 or UTF-16, with or without a BOM. */
+
+import { isUtf8 } from 'node:buffer';
+import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
+import { ValueError } from './go-text.ts';
+
+export const MIB = 1024 * 1024;
+export const STDIN = 0;
+const CHUNK_BYTES = 64 * 1024;
+
+/** A file's content, and the name under which errors report it. */
+export interface TextFile {
+  readonly name: string;
+  readonly text: string;
+}
+
+/** Throws a `ValueError` for a file that is too large or not text, and node:fs errors as is. */
+export function readTextFile(path: string | typeof STDIN, bytesMax: number): TextFile {
+  const name = path === STDIN ? 'standard input' : path;
+  const fd = path === STDIN ? path : openSync(path, 'r');
+  try {
+    const bytes = readUpTo(fd, bytesMax);
+    if (bytes !== null) return { name, text: decodeText(bytes, name) };
+    throw new ValueError(`${name}: the file is larger than the limit of ${bytesMax / MIB} MiB`);
+  } finally {
+    if (path !== STDIN) closeSync(fd);
+  }
+}
+
+/** Returns null beyond the limit. Pipes report no size, so the bytes are counted as well. */
+function readUpTo(fd: number, bytesMax: number): Buffer | null {
+  if (fstatSync(fd).size > bytesMax) return null;
+  const buffer = Buffer.allocUnsafe(CHUNK_BYTES);
+  const chunks: Buffer[] = [];
+  for (let total = 0; total <= bytesMax; ) {
+    const length = readSync(fd, buffer);
+    if (length === 0) return Buffer.concat(chunks);
+    chunks.push(Buffer.from(buffer.subarray(0, length)));
+    total += length;
+  }
+  return null;
+}
+
+/** Detects the encoding from the BOM or the zero bytes of the first character, as YAML does. */
+export function encodingOf(bytes: Buffer): 'utf-8' | 'utf-16le' | 'utf-16be' | 'utf-32' {
+  const start = bytes.toString('hex', 0, 4);
+  if (/^(0000feff|fffe0000)/.test(start)) return 'utf-32';
+  if (/^(feff|00)/.test(start)) return 'utf-16be';
+  return /^(fffe|..00)/.test(start) ? 'utf-16le' : 'utf-8';
+}
+
+/** Never substitutes a character: a legacy code page cannot be guessed, so it is refused. */
+function decodeText(bytes: Buffer, name: string): string {
+  const encoding = encodingOf(bytes);
+  const advice = 'save the file as UTF-8';
+  if (encoding === 'utf-32') throw new ValueError(`${name}: UTF-32 is not supported; ${advice}`);
+  if (encoding === 'utf-8') {
+    if (isUtf8(bytes)) return bytes.toString('utf8').replace(/^\ufeff+/, '');
+    throw new ValueError(`${name}: line ${firstInvalidLine(bytes)}: invalid UTF-8; ${advice}`);
+  }
+  try {
+    return new TextDecoder(encoding, { fatal: true }).decode(bytes);
+  } catch (cause) {
+    throw new ValueError(`${name}: invalid UTF-16; ${advice}`, { cause });
+  }
+}
+
+function firstInvalidLine(bytes: Buffer): number {
+  for (let line = 1, start = 0; ; line++) {
+    const end = bytes.indexOf('\n', start);
+    if (end < 0 || !isUtf8(bytes.subarray(start, end))) return line;
+    start = end + 1;
+  }
+}
+
+/** The line, counted from 1, that contains the character at `offset`. */
+export function lineAt(text: string, offset: number): number {
+  const lineBreak = /\r\n?|\n/g;
+  let line = 1;
+  while (lineBreak.test(text) && lineBreak.lastIndex <= offset) line++;
+  return line;
+}
+
+/** An error that names the file, the line and the cause. */
+export function errorAt({ name, text }: TextFile, offset: number, cause: string): ValueError {
+  return new ValueError(`${name}: line ${lineAt(text, offset)}: ${cause}`);
+}

@@ -1,0 +1,14 @@
+// The ways in which editors and shells save the same text.
+export const SAVED_AS: Readonly<Record<string, (text: string) => Buffer>> = {
+  'UTF-8': (text) => Buffer.from(text),
+  'UTF-8 with a BOM': (text) => Buffer.from(`\ufeff${text}`),
+  CRLF: (text) => Buffer.from(text.replaceAll('\n', '\r\n')),
+  CR: (text) => Buffer.from(text.replaceAll('\n', '\r')),
+  'UTF-16LE': (text) => Buffer.from(`\ufeff${text.replaceAll('\n', '\r\n')}`, 'utf16le'),
+  'UTF-16BE': (text) => Buffer.from(`\ufeff${text}`, 'utf16le').swap16(),
+  'UTF-16LE without a BOM': (text) => Buffer.from(text, 'utf16le'),
+  'blank lines': (text) => Buffer.from(text.replaceAll('\n', '\n\n')),
+  'trailing white space': (text) => Buffer.from(text.replaceAll('\n', ' \t\n')),
+  'indented text': (text) => Buffer.from(text.replace(/^/gm, '  ')),
+  'no final newline': (text) => Buffer.from(text.trimEnd()),
+};
