@@ -427,7 +427,7 @@ function fromFile(reading: Reading, path: string, readFile: (path: string) => st
   }
   const { draft, notes } = reading;
   const initialCluster = draft.initialCluster;
-  const result = readConfigFile(text, draft);
+  const result = readConfigFile({ name: path, text }, draft);
   reading.fileKeys = result.keys;
   if (result.failure?.kind === 'error') {
     return { kind: 'error', message: result.failure.message, logReady: false };
@@ -450,12 +450,13 @@ function fromFile(reading: Reading, path: string, readFile: (path: string) => st
   const msg =
     'loaded server configuration, other configuration command line flags and environment ' +
     'variables will be ignored if provided';
-  notes.push(note('configured', 'info', msg, { path }));
+  notes.push(note('configured', 'info', msg, { path }), ...result.ignored);
   warnDeprecated(notes, result.keys);
   return outcome;
 }
 
 function readErrorText(path: string, error: unknown): string {
+  if (error instanceof ValueError) return error.message;
   const code = error instanceof Error && 'code' in error ? error.code : undefined;
   switch (code) {
     case 'ENOENT':

@@ -1,10 +1,8 @@
 /**
- * The configuration file: YAML or JSON, nested as etcd nests it. Unknown keys are ignored as etcd
- * ignores them; errors carry the texts of Go's decoder, in the order in which it meets the keys.
+ * The configuration file: YAML or JSON, nested as etcd nests it. Unknown keys are ignored as in
+ * etcd, with a warning. Type errors have the texts of Go's decoder, in its order of keys.
  */
 
-import { createRequire } from 'node:module';
-import type * as Yaml from 'yaml';
 import {
   type Draft,
   type FlagName,
@@ -17,6 +15,14 @@ import {
 import { goQuote, ValueError } from './go-text.ts';
 import { type LogNote, note } from './note.ts';
 import { removedFlags } from './removed-flags.ts';
+import { errorAt, lineAt, MIB, readTextFile, type TextFile } from './text-file.ts';
+import { parseYaml, type YamlEntry, YamlMapping, YamlNumber } from './yaml.ts';
+
+export { yaml } from './yaml.ts';
+
+const CONFIG_BYTES_MAX = MIB;
+/** Limit: a file that is not a configuration must not flood the log. */
+const WARNINGS_MAX = 100;
 
 type FileFailure =
   /** Reported as a failed verification. */
@@ -28,12 +34,12 @@ type FileFailure =
 
 interface FileResult {
   readonly failure: FileFailure | null;
-  /** Top-level keys, and those of the peer block with `peer-` before them. */
+  /** The paths of all keys; those of the peer block are `peer-` and the key. */
   readonly keys: ReadonlySet<string>;
   readonly notes: readonly LogNote[];
+  /** Warnings about the unknown and repeated keys that etcd ignores silently. */
+  readonly ignored: readonly LogNote[];
 }
-
-type YamlMap = Readonly<Record<string, unknown>>;
 
 /** The blocks, with the Go types that error texts name. */
 const blocks: ReadonlyMap<string, { readonly goType: string; readonly owner: string }> = new Map([
@@ -78,79 +84,103 @@ const urlLists: readonly (readonly [FlagName, string])[] = [
 ];
 
 interface Walk {
+  readonly file: TextFile;
+  readonly keys: Set<string>;
   readonly draft: Draft;
   /** Values of the right type that their setting refuses. */
   readonly refused: Map<FlagName, string>;
   readonly notes: LogNote[];
+  readonly ignored: LogNote[];
   typeError: string | null;
 }
 
-/** Reads `text` into `draft`, which holds the defaults. */
-export function readConfigFile(text: string, draft: Draft): FileResult {
+/** Throws a `ValueError` for a file that is too large or not text, and node:fs errors as is. */
+export function loadConfigText(path: string): string {
+  return readTextFile(path, CONFIG_BYTES_MAX).text;
+}
+
+/** Reads `file` into `draft`, which holds the defaults. */
+export function readConfigFile(file: TextFile, draft: Draft): FileResult {
   const keys = new Set<string>();
-  const done = (failure: FileFailure | null, notes: readonly LogNote[] = []): FileResult => ({
-    failure,
+  const walk: Walk = {
+    file,
     keys,
-    notes,
+    draft,
+    refused: new Map(),
+    notes: [],
+    ignored: [],
+    typeError: null,
+  };
+  const failed = (message: string): FileResult => ({
+    failure: { kind: 'error', message },
+    keys,
+    notes: [],
+    ignored: [],
   });
-  let document: unknown;
   try {
-    document = parseDocument(text);
+    const document = parseYaml(file, '1.1');
+    if (document instanceof YamlMapping) readMap(walk, document, '');
+    else if (document !== null) return failed(typeText(document, '', 'embed.configYAML', null));
   } catch (error) {
-    const reason = error instanceof Error ? error.message.split('\n')[0] : String(error);
-    return done({ kind: 'error', message: `error converting YAML to JSON: yaml: ${reason}` });
+    if (!(error instanceof ValueError)) throw error;
+    return failed(`error converting YAML to JSON: yaml: ${error.message}`);
   }
-  if (document === null || document === undefined) return done(null);
-  if (!isMap(document)) {
-    return done({ kind: 'error', message: typeText(document, '', 'embed.configYAML', null) });
-  }
-  const walk: Walk = { draft, refused: new Map(), notes: [], typeError: null };
-  readMap(walk, document, '');
-  if (walk.typeError !== null) return done({ kind: 'error', message: walk.typeError });
-  for (const key of Object.keys(document)) keys.add(key);
-  const peer = document['peer-transport-security'];
-  if (peer === null) return done({ kind: 'error', message: 'invalid peer-transport-security' });
-  if (isMap(peer)) for (const key of Object.keys(peer)) keys.add(`peer-${key}`);
-  return done(refusal(walk.refused), walk.notes);
+  if (walk.typeError !== null) return failed(walk.typeError);
+  return { failure: refusal(walk.refused), keys, notes: walk.notes, ignored: walk.ignored };
 }
 
-/** Only who reads a file pays for loading the parser, some 50 ms of a start. */
-export function yaml(): typeof Yaml {
-  return createRequire(import.meta.url)('yaml') as typeof Yaml;
+/** The effective entries: the last of equal keys wins, and `<<` supplies the missing ones. */
+function entriesOf(walk: Walk, map: YamlMapping, prefix: string): YamlEntry[] {
+  const entries = new Map<string, YamlEntry>();
+  const visited = new Set<YamlMapping>();
+  const collect = (source: YamlMapping): void => {
+    if (visited.has(source)) return;
+    visited.add(source);
+    for (const entry of source.entries.filter(({ key }) => key !== '<<').reverse()) {
+      if (!entries.has(entry.key)) entries.set(entry.key, entry);
+      else if (source === map) warnAt(walk, entry, prefix, 'ignoring a setting that is set again');
+    }
+    for (const { value, offset } of source.entries.filter(({ key }) => key === '<<')) {
+      for (const merged of Array.isArray(value) ? value : [value]) {
+        if (merged instanceof YamlMapping) collect(merged);
+        else throw errorAt(walk.file, offset, 'only mappings can be merged with "<<"');
+      }
+    }
+  };
+  collect(map);
+  return [...entries.values()].sort((a, b) => (a.key < b.key ? -1 : 1));
 }
 
-/** etcd: integers keep all digits, `yes` and `on` are booleans, the last of equal keys wins. */
-function parseDocument(text: string): unknown {
-  return yaml().parse(text, {
-    version: '1.1',
-    intAsBigInt: true,
-    uniqueKeys: false,
-    merge: true,
-    logLevel: 'silent',
-    // go-yaml has no base-60 numbers; a date would turn into an object.
-    customTags: (tags) =>
-      tags.filter((tag) => typeof tag === 'string' || (tag.format !== 'TIME' && !isDate(tag.tag))),
-  });
+function warnAt({ file, ignored }: Walk, entry: YamlEntry, prefix: string, problem: string): void {
+  if (ignored.length >= WARNINGS_MAX) return;
+  const line = lineAt(file.text, entry.offset);
+  const fields = { setting: `${prefix}${entry.key}`, path: file.name, line };
+  ignored.push(note('configured', 'warn', `${problem} in the configuration file`, fields));
 }
 
-function isDate(tag: string): boolean {
-  return tag.endsWith(':timestamp');
-}
-
-function readMap(walk: Walk, map: YamlMap, prefix: string): void {
-  for (const key of Object.keys(map).sort()) {
-    const value = map[key];
-    const path = `${prefix}${key}`;
-    const name = flagOfPath.get(path) ?? flagOfPath.get(path.toLowerCase());
+function readMap(walk: Walk, map: YamlMapping, prefix: string): void {
+  for (const entry of entriesOf(walk, map, prefix)) {
+    const { key, value } = entry;
+    // etcd: Go's decoder ignores the case of keys.
+    const path = `${prefix}${key.toLowerCase()}`;
+    const name = flagOfPath.get(path);
     const block = blocks.get(path);
-    if (value === null || value === undefined) continue;
-    if (name !== undefined) {
+    walk.keys.add(path.replace('peer-transport-security.', 'peer-'));
+    if (/[:=]|[^ -~]/.test(key)) {
+      const cause = 'a setting name cannot contain ":", "=" or non-ASCII characters';
+      throw errorAt(walk.file, entry.offset, cause);
+    }
+    if (value === null) {
+      if (path === 'peer-transport-security') walk.typeError ??= `invalid ${path}`;
+    } else if (name !== undefined) {
       readValue(walk, name, path, value);
     } else if (block !== undefined) {
-      if (isMap(value)) readMap(walk, value, `${path}.`);
+      if (value instanceof YamlMapping) readMap(walk, value, `${path}.`);
       else walk.typeError ??= typeText(value, path, block.goType, 'block');
-    } else if (prefix === '') {
-      readUnknown(walk, key, value);
+    } else if (removedFlags.has(path) || (isFlagName(path) && specOf(path).yaml !== null)) {
+      readUnknown(walk, path, value);
+    } else {
+      warnAt(walk, entry, prefix, 'ignoring an unknown setting');
     }
   }
 }
@@ -187,14 +217,18 @@ function readUnknown(walk: Walk, key: string, value: unknown): void {
   if (removed === undefined) return;
   const field = { setting: key };
   switch (removed.kind) {
-    case 'alias':
+    case 'alias': {
       walk.notes.push(note('configured', 'warn', `setting was renamed to ${removed.to}`, field));
-      readValue(walk, removed.to, key, value);
+      // Up to etcd 3.3, log-output was one name and not a list.
+      const isOneOutput = removed.to === 'log-outputs' && typeof value === 'string';
+      readValue(walk, removed.to, key, isOneOutput ? [value] : value);
       return;
+    }
     case 'gate': {
       const hint = `setting was replaced by feature gate ${removed.gate}`;
       walk.notes.push(note('configured', 'warn', hint, field));
-      readValue(walk, 'feature-gates', key, `${removed.gate}=${String(value)}`);
+      const text = value instanceof YamlNumber ? value.text : Array.isArray(value) ? 'list' : value;
+      readValue(walk, 'feature-gates', key, `${removed.gate}=${text}`);
       return;
     }
     case 'switch':
@@ -221,10 +255,6 @@ function refusal(refused: ReadonlyMap<FlagName, string>): FileFailure | null {
   return { kind: 'panic', message: `panic: new UniqueURLs should never fail: ${cors}` };
 }
 
-function isMap(value: unknown): value is YamlMap {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
-}
-
 /** The text of Go's JSON decoder for a value of the wrong type. */
 function typeText(
   value: unknown,
@@ -245,15 +275,17 @@ function typeText(
 /** In a list the offending item is reported, not the list. */
 function wrongItem(value: unknown, goType: string): { value: unknown; goType: string } {
   if (goType !== '[]string' || !Array.isArray(value)) return { value, goType };
-  const item: unknown = value.find((each) => typeof each === 'object');
+  const item: unknown = value.find(
+    (each) => typeof each !== 'string' && !(each instanceof YamlNumber),
+  );
   return { value: item, goType: 'string' };
 }
 
 function jsonKind(value: unknown, goType: string): string {
+  if (value instanceof YamlNumber) {
+    return /^(u?int|time)/.test(goType) ? `number ${value.value}` : 'number';
+  }
   switch (typeof value) {
-    case 'bigint':
-    case 'number':
-      return /^(u?int|time)/.test(goType) ? `number ${value}` : 'number';
     case 'boolean':
       return 'bool';
     case 'string':

@@ -6,6 +6,7 @@
 import { goDuration, parseDuration } from '../go-forms/duration.ts';
 import { goQuote, parseBool, parseInteger, saturate, ValueError } from './go-text.ts';
 import { parseUrls } from './url.ts';
+import { YamlNumber } from './yaml.ts';
 
 export interface ValueKind<V> {
   /** Go's name of the type, part of the text of a YAML error. */
@@ -24,18 +25,19 @@ const UINT64_MAX = (1n << 64n) - 1n;
 const UINT32_MAX = (1n << 32n) - 1n;
 
 /**
- * Numbers that stand where text is expected become their text, which etcd 3.4 and 3.5 did and files
- * rely on. Booleans do not: a member that is called `n` or `on` would get another name.
+ * Numbers that stand where text is expected keep their spelling; files for etcd 3.4 and 3.5
+ * have them. Booleans are refused: a member that is called `n` or `on` would get another name.
  */
 function yamlText(value: unknown): string | undefined {
   if (typeof value === 'string') return value;
-  return typeof value === 'number' || typeof value === 'bigint' ? String(value) : undefined;
+  return value instanceof YamlNumber ? value.text : undefined;
 }
 
 /** 1.0 and 1e3 count as integers, as they do once YAML has become JSON. */
-function yamlInteger(value: unknown): bigint | undefined {
-  if (typeof value === 'bigint') return value;
-  return typeof value === 'number' && Number.isInteger(value) ? BigInt(value) : undefined;
+function yamlInteger(given: unknown): bigint | undefined {
+  if (!(given instanceof YamlNumber)) return undefined;
+  const { value } = given;
+  return typeof value === 'bigint' || Number.isInteger(value) ? BigInt(value) : undefined;
 }
 
 export const textKind: ValueKind<string> = {

@@ -11,7 +11,7 @@ export interface LogNote {
   readonly via: 'default' | 'configured';
   readonly level: 'info' | 'warn' | 'fatal';
   readonly msg: string;
-  readonly fields: Readonly<Record<string, string | readonly string[]>>;
+  readonly fields: Readonly<Record<string, string | number | readonly string[]>>;
 }
 
 export function note(

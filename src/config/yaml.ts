@@ -1,0 +1,153 @@
+/**
+ * The YAML reader for configuration, import and seed files. It refuses syntax errors, and typing
+ * mistakes that are valid YAML with another meaning. Keys and numbers keep their spelling.
+ */
+
+import { createRequire } from 'node:module';
+import type * as Yaml from 'yaml';
+import { errorAt, type TextFile } from './text-file.ts';
+
+/** Loads the parser on first use, because that takes about 50 ms. */
+export function yaml(): typeof Yaml {
+  return createRequire(import.meta.url)('yaml') as typeof Yaml;
+}
+
+/** An unquoted scalar such as `1.10` or `010`, which may be meant as a number or as text. */
+export class YamlNumber {
+  readonly text: string;
+  readonly value: number | bigint;
+
+  constructor(text: string, value: number | bigint) {
+    this.text = text;
+    this.value = value;
+  }
+}
+
+export interface YamlEntry {
+  readonly key: string;
+  readonly value: YamlValue;
+  /** Position of the key in the text. */
+  readonly offset: number;
+}
+
+/** A mapping in file order, with any duplicate keys. */
+export class YamlMapping {
+  readonly entries: readonly YamlEntry[];
+
+  constructor(entries: readonly YamlEntry[]) {
+    this.entries = entries;
+  }
+}
+
+export type YamlValue = null | string | boolean | YamlNumber | YamlMapping | readonly YamlValue[];
+
+/** In YAML 1.1, which etcd reads, `yes` and `on` are booleans. Throws a `ValueError`. */
+export function parseYaml(file: TextFile, version: '1.1' | '1.2'): YamlValue {
+  const control = file.text.search(/[^\t\n\r -\uffff]/);
+  if (control >= 0) {
+    throw errorAt(file, control, `control character ${codePoint(file.text.charAt(control))}`);
+  }
+  // The parser does not take a lone CR for a line break.
+  const documents = yaml().parseAllDocuments(file.text.replace(/\r(?!\n)/g, '\n'), {
+    version,
+    intAsBigInt: true,
+    // The parser's check takes quadratic time.
+    uniqueKeys: false,
+    prettyErrors: false,
+    // etcd has no base-60 numbers, and dates stay text.
+    customTags: (tags) =>
+      tags.filter(
+        (tag) => typeof tag === 'string' || (tag.format !== 'TIME' && !/:timestamp$/.test(tag.tag)),
+      ),
+  });
+  let result: YamlValue = null;
+  for (const { errors, warnings, contents, range } of documents) {
+    const error = errors[0] ?? warnings.find(({ code }) => code === 'TAG_RESOLVE_FAILED');
+    if (error !== undefined) throw errorAt(file, error.pos[0], syntaxCause(file.text, error));
+    const value = convert(file, contents);
+    if (value !== null && result !== null) {
+      throw errorAt(file, range[0], 'a second YAML document starts here; remove the "---" line');
+    }
+    result ??= value;
+  }
+  return result;
+}
+
+function convert(file: TextFile, root: Yaml.ParsedNode | null): YamlValue {
+  const { isAlias, isMap, isScalar, isSeq } = yaml();
+  const anchors = new Map<string, YamlValue>();
+
+  function entryOf({ key, value }: Yaml.Pair<Yaml.ParsedNode, Yaml.ParsedNode | null>): YamlEntry {
+    const [offset, end] = key.range;
+    const converted = visit(key);
+    const name = isScalar(key) ? key.source : converted;
+    if (typeof name !== 'string') throw errorAt(file, offset, 'a key must be text; quote it');
+    if (isScalar(key) && key.type === 'PLAIN' && /[\r\n]/.test(file.text.slice(offset, end))) {
+      throw errorAt(file, offset, 'an unquoted key must fit on one line; comments start with #');
+    }
+    return { key: name, value: visit(value), offset };
+  }
+
+  function visit(node: Yaml.ParsedNode | null): YamlValue {
+    if (node === null) return null;
+    if (isAlias(node)) {
+      const target = anchors.get(node.source);
+      if (target !== undefined) return target;
+      throw errorAt(file, node.range[0], 'unknown alias; quote text that starts with "*"');
+    }
+    if (node.tag !== undefined && !/^!$|:(str|int|float|bool|null|map|seq|merge)$/.test(node.tag)) {
+      throw errorAt(file, node.range[0], `the YAML tag ${node.tag} is not supported`);
+    }
+    let value: YamlValue;
+    if (isMap(node)) value = new YamlMapping(node.items.map(entryOf));
+    else if (isSeq(node)) value = node.items.map(visit);
+    else value = scalarOf(file, node);
+    if (node.anchor !== undefined) anchors.set(node.anchor, value);
+    return value;
+  }
+
+  return visit(root);
+}
+
+/** Spaces that YAML does not treat as white space. Web pages and word processors insert them. */
+const ODD_SPACE = /[\u00a0\u2000-\u200b\u200e\u200f\u202f\u205f\u2060\u3000\ufeff]/;
+const CURLY_QUOTE = /^[\u2018-\u201e]/;
+
+function scalarOf(file: TextFile, { value, source, type, range }: Yaml.Scalar.Parsed): YamlValue {
+  if (type === 'PLAIN') {
+    const cause = lookalikeIn(source.charAt(0) + source.slice(-1));
+    if (cause !== null) throw errorAt(file, range[0], cause);
+  }
+  if (value === null || typeof value === 'boolean') return value;
+  // The parser's YAML 1.1 schema reads `e1` and `.` as NaN.
+  const isNumber = typeof value === 'bigint' || (typeof value === 'number' && !Number.isNaN(value));
+  return isNumber ? new YamlNumber(source, value) : source;
+}
+
+function lookalikeIn(text: string): string | null {
+  const [space] = ODD_SPACE.exec(text) ?? [];
+  if (space !== undefined) {
+    return `no-break or invisible space (${codePoint(space)}); use an ordinary space`;
+  }
+  return CURLY_QUOTE.test(text) ? 'typographic quotation mark; use straight quotes' : null;
+}
+
+/** Names the common mistakes directly; the parser's messages assume knowledge of the YAML spec. */
+function syntaxCause(text: string, { code, message, pos }: Yaml.YAMLError): string {
+  const [line = ''] = text.slice(pos[0]).split(/[\r\n]/, 1);
+  if (code === 'TAB_AS_INDENT') return 'a tab is used for indentation; use spaces';
+  if (code === 'TAG_RESOLVE_FAILED') return 'unknown YAML tag; quote text that starts with "!"';
+  const lookalike = lookalikeIn(line);
+  if (lookalike !== null) return lookalike;
+  if (/^\s*[\w./-]+:(?!\/\/)\S/.test(line) && /^Implicit/.test(message)) {
+    return 'a space is missing after the colon';
+  }
+  if (code === 'BLOCK_AS_IMPLICIT_KEY') {
+    return 'the next line is indented too far, or this value contains ": " and needs quotes';
+  }
+  return /^Implicit/.test(message) ? 'expected "key: value"' : message.slice(0, 200);
+}
+
+function codePoint(character: string): string {
+  return `U+${character.charCodeAt(0).toString(16).toUpperCase().padStart(4, '0')}`;
+}
