@@ -1,20 +1,29 @@
-/**
- * Keys as a file that people read and edit: an object of keys and their values, as JSON or YAML. A
- * value that is no text is written as `{"base64": "…"}`. Leases and revisions stay behind.
- */
+/** The `export` and `import` commands. Leases, revisions and users are not transferred. */
 
-import { isUtf8 } from 'node:buffer';
-import { readFileSync } from 'node:fs';
-import type { KeyValue, Text } from '../client/pairs.ts';
-import { type Operation, op } from '../client/txn.ts';
+import { BulkPutError, putAll } from '../client/bulk-put.ts';
+import type { EtcdClient } from '../client/client.ts';
+import { op } from '../client/txn.ts';
 import { type Command, CommandError, Exit } from '../commands/command.ts';
 import { pathError } from '../commands/files.ts';
+import { interruptible } from '../commands/interruptible.ts';
+import { ValueError } from '../config/go-text.ts';
+import {
+  formatEntry,
+  KEY_FILE_BYTES_MAX,
+  KEY_FILE_KEYS_MAX,
+  type Pair,
+  readKeyFile,
+} from '../config/key-file.ts';
+import { MIB, STDIN } from '../config/text-file.ts';
 import { withCluster } from './cluster.ts';
 import { text } from './flags.ts';
 import { proposeKeys } from './folders.ts';
 
-const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
-const invalid = (problem: string): CommandError => new CommandError(Exit.INVALID_INPUT, problem);
+/** Limit: a page of the largest values must arrive within --command-timeout. */
+const PAGE_SIZE = 256;
+const TOO_LARGE_TO_IMPORT =
+  `Warning: import reads at most ${KEY_FILE_BYTES_MAX / MIB} MiB and ${KEY_FILE_KEYS_MAX} keys; ` +
+  'export one prefix at a time, or use "snapshot save"\n';
 
 const formatFlag = {
   ...text('format', 'json', 'json or yaml'),
@@ -29,88 +38,68 @@ export const exportCommand: Command = {
   propose: proposeKeys,
   run(given) {
     const format = given.flag('format');
-    if (!formatFlag.values.includes(format)) {
+    if (format !== 'json' && format !== 'yaml') {
       throw new CommandError(Exit.BAD_FEATURE, `unknown format ${format}`);
     }
     return withCluster(given, async (cluster) => {
-      const { out, args } = cluster.call;
+      const { out, err, args } = cluster.call;
       const [prefix = ''] = args;
-      // What JSON writes on a line is YAML as well.
-      const [begin, between, end] = format === 'json' ? ['{\n', ',\n', '\n}\n'] : ['', '\n', '\n'];
-      let before = begin;
-      for await (const pair of cluster.client().range({ prefix })) {
-        out(`${before}${format === 'json' ? '  ' : ''}${lineOf(pair)}`);
-        before = between;
+      const [begin, between, end] =
+        format === 'json' ? ['{\n  ', ',\n  ', '\n}\n'] : ['', '\n', '\n'];
+      let keys = 0;
+      let bytes = end.length;
+      for await (const pair of cluster.client().range({ prefix }, { pageSize: PAGE_SIZE })) {
+        const line =
+          (keys === 0 ? begin : between) + formatEntry(pair.keyBytes, pair.bytes, format);
+        out(line);
+        keys++;
+        bytes += Buffer.byteLength(line);
       }
-      out(before === begin ? '{}\n' : end);
+      out(keys === 0 ? '{}\n' : end);
+      if (bytes > KEY_FILE_BYTES_MAX || keys > KEY_FILE_KEYS_MAX) err(TOO_LARGE_TO_IMPORT);
     });
   },
 };
-
-function lineOf({ key, keyBytes, value, bytes }: KeyValue): string {
-  if (!isUtf8(keyBytes)) {
-    throw new CommandError(Exit.ERROR, `key ${JSON.stringify(key)} is no text`);
-  }
-  const shown = isUtf8(bytes) ? value : { base64: Buffer.from(bytes).toString('base64') };
-  return `${JSON.stringify(key)}: ${JSON.stringify(shown)}`;
-}
-
-/** etcd: what one transaction takes, unless it is told otherwise. */
-const OPS_MAX = 128;
 
 export const importCommand: Command = {
   use: 'import [file]',
-  short: 'Puts the keys of a file that export has written, or of standard input',
+  short: 'Puts the keys from a JSON or YAML file, or from standard input',
   isExtra: true,
   async run(given) {
-    const [path, ...more] = given.args;
-    if (more.length > 0) throw badArgs('import takes one file');
-    const pairs = await pairsOf(path);
-    await withCluster(given, async (cluster) => {
-      const client = cluster.client();
-      for (let from = 0; from < pairs.length; from += OPS_MAX) {
-        const puts: Operation<unknown>[] = pairs
-          .slice(from, from + OPS_MAX)
-          .map(([key, value]) => op.put(key, value));
-        await client
-          .txn()
-          .do(...puts)
-          .commit();
-      }
-      cluster.call.out(`imported ${pairs.length} keys\n`);
-    });
+    const [path = '-', ...more] = given.args;
+    if (more.length > 0) throw new CommandError(Exit.BAD_ARGS, 'import takes one file');
+    const pairs = readPairs(path);
+    await withCluster(given, (cluster) =>
+      interruptible(async (signal) => {
+        try {
+          const client = cluster.client();
+          await putAll((batch) => putBatch(client, batch), pairs, signal);
+        } catch (error) {
+          if (!(error instanceof BulkPutError)) throw error;
+          cluster.call.err(`import incomplete: ${error.progress}\n`);
+          throw error.cause;
+        }
+        cluster.call.out(`imported ${pairs.length} keys\n`);
+      }),
+    );
   },
 };
 
-async function documentOf(content: string): Promise<unknown> {
-  try {
-    return JSON.parse(content);
-  } catch {
-    const { yaml } = await import('../config/file.ts');
-    try {
-      return yaml().parse(content);
-    } catch (error) {
-      throw invalid(error instanceof Error ? error.message : String(error));
-    }
-  }
+function putBatch(client: EtcdClient, batch: readonly Pair[]): Promise<unknown> {
+  const [first] = batch;
+  // A value at the size limit leaves no space for a transaction around it.
+  if (first !== undefined && batch.length === 1) return client.put(...first);
+  return client
+    .txn()
+    .do(...batch.map((pair) => op.put(...pair)))
+    .commit();
 }
 
-/** All of it is looked at before the first key is put. */
-async function pairsOf(path: string | undefined): Promise<readonly (readonly [string, Text])[]> {
-  let content: string;
+function readPairs(path: string): readonly Pair[] {
   try {
-    content = readFileSync(path === undefined || path === '-' ? 0 : path, 'utf8');
+    return readKeyFile(path === '-' ? STDIN : path);
   } catch (error) {
-    throw badArgs(pathError('open', path ?? 'standard input', error).message);
+    if (error instanceof ValueError) throw new CommandError(Exit.INVALID_INPUT, error.message);
+    throw new CommandError(Exit.BAD_ARGS, pathError('open', path, error).message);
   }
-  const document = await documentOf(content);
-  if (document === null || typeof document !== 'object' || Array.isArray(document)) {
-    throw invalid('the file must hold an object of keys and their values');
-  }
-  return Object.entries(document).map(([key, value]) => {
-    if (typeof value === 'string') return [key, value];
-    const { base64 = null } = Object(value) as { readonly base64?: unknown };
-    if (typeof base64 === 'string') return [key, Buffer.from(base64, 'base64')];
-    throw invalid(`the value of ${JSON.stringify(key)} must be a text or an object with base64`);
-  });
 }

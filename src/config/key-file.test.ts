@@ -1,0 +1,66 @@
+import { mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, expect, it } from 'vitest';
+import { SAVED_AS } from '../../test/support/saved-files.ts';
+import { KEY_FILE_BYTES_MAX, pairsOfObject, readKeyFile } from './key-file.ts';
+
+const directory = mkdtempSync(join(tmpdir(), 'key-file-'));
+const path = join(directory, 'keys');
+afterAll(() => rmSync(directory, { recursive: true }));
+
+function read(content: string | Buffer) {
+  writeFileSync(path, content);
+  return readKeyFile(path);
+}
+
+it.each(Object.entries(SAVED_AS))('reads a file saved with %s', (_, save) => {
+  const pairs = Object.entries({ é: 'a\u00a0b', bytes: Buffer.of(255) });
+  expect(read(save('é: a\u00a0b\nbytes:\n  base64: /w==\n'))).toEqual(pairs);
+  expect(read(save('{\n\t"é": "a\u00a0b",\n\t"bytes": {"base64": "/w=="}\n}\n'))).toEqual(pairs);
+});
+
+it('keeps the spelling and order of keys', () => {
+  const keys = ['010', '10', '2', '1.10', '1e3', '0x1F', 'True', 'null', '~', '<<', '__proto__'];
+  const pairs = keys.map((key) => [key, 'v']);
+  expect(read(keys.map((key) => `${key}: v\n`).join(''))).toEqual(pairs);
+  expect(read(`{${keys.map((key) => `"${key}": "v"`).join()}}`)).toEqual(pairs);
+});
+
+it.each([
+  ['"b": 1.10', 'the value of b must be text'],
+  ['"b": null', 'the value of b must be text'],
+  ['"b": {"key": "c", "value": "d"}', 'the value of b must be text'],
+  ['"b": {"base64": "AA==", "c": "d"}', 'the value of b must be text'],
+  ['"b": {"base64": "not base64!"}', 'the value of b is not valid base64'],
+  ['"b": {"base64": "AA==AA=="}', 'the value of b is not valid base64'],
+  ['"b": {"base64": "AAAAA"}', 'the value of b is not valid base64'],
+  ['"b": "\\ud800"', 'the value of b contains an unpaired UTF-16 surrogate'],
+  ['"a": "2"', 'the key a appears twice'],
+  ['"b": {"key": {"base64": "YQ=="}, "value": "2"}', 'the key b appears twice'],
+  ['"": "2"', 'a key must not be empty'],
+  ['“b”: “2”', 'typographic quotation mark'],
+  ['\u00a0"b": "2"', 'no-break or invisible space'],
+])('refuses %s', (entry, cause) => {
+  expect(() => read(`"a": "1"\n${entry}\n`)).toThrow(`${path}: line 2: ${cause}`);
+  expect(() => read(`{"a": "1",\n${entry}}`)).toThrow(`${path}: line 2: ${cause}`);
+});
+
+it('refuses a JavaScript comment, a legacy encoding and every truncation of a JSON file', () => {
+  expect(() => read('{\n// note\n"a": "1"}')).toThrow('line 2: an unquoted key');
+  expect(() => read(Buffer.from('a: é', 'latin1'))).toThrow('line 1: invalid UTF-8');
+  const text = '{"a": "1\\n", "b": {"base64": "AA=="}}';
+  for (let end = 0; end < text.length; end++) expect(() => read(text.slice(0, end))).toThrow(path);
+});
+
+it('refuses files beyond the limits without parsing them', () => {
+  expect(() => read('a: b\n'.repeat(500_001))).toThrow('the limit of 16 MiB or 500000 lines');
+  truncateSync(path, KEY_FILE_BYTES_MAX + 1);
+  expect(() => readKeyFile(path)).toThrow('larger than the limit of 500 MiB');
+});
+
+it('validates an object like a file', () => {
+  expect(pairsOfObject({ a: { base64: '/w' } }, 'seed')).toEqual([['a', Buffer.of(255)]]);
+  expect(() => pairsOfObject({ a: 1 }, 'seed')).toThrow('seed: the value of a must be text');
+  expect(() => pairsOfObject(new Map([['a', '1']]), 'seed')).toThrow('must be a plain object');
+});

@@ -1,0 +1,138 @@
+/**
+ * The file format of `etcdctl export`, `etcdctl import` and the `seed` option: a JSON or YAML
+ * mapping of keys to values. A binary value is `{"base64": "…"}`. An entry with a binary key is
+ * `"any name": {"key": {"base64": "…"}, "value": …}`. Reading validates the whole file.
+ */
+
+import { isUtf8 } from 'node:buffer';
+import { types } from 'node:util';
+import { ValueError } from './go-text.ts';
+import { scanJsonEntries } from './json-entries.ts';
+import { errorAt, lineAt, MIB, readTextFile, type STDIN, type TextFile } from './text-file.ts';
+import { parseYaml, YamlMapping, type YamlValue } from './yaml.ts';
+
+/** Limit: the file is held as one string, and V8's longest has just under 512 Mi characters. */
+export const KEY_FILE_BYTES_MAX = 500 * MIB;
+export const KEY_FILE_KEYS_MAX = 4_000_000;
+/** Limit: the YAML parser keeps a syntax tree of over a kilobyte for each entry. */
+const YAML_LENGTH_MAX = 16 * MIB;
+const YAML_LINES_MAX = 500_000;
+/** YAML requires the `? key` form for longer keys. */
+const YAML_IMPLICIT_KEY_MAX = 1000;
+
+type Data = string | Uint8Array;
+export type Pair = readonly [key: Data, value: Data];
+
+/** Throws a `ValueError` that names the file, line and cause, and node:fs errors as is. */
+export function readKeyFile(path: string | typeof STDIN): Pair[] {
+  return parseKeyFile(readTextFile(path, KEY_FILE_BYTES_MAX));
+}
+
+export function parseKeyFile(file: TextFile): Pair[] {
+  const document = documentOf(file);
+  if (!(document instanceof YamlMapping)) {
+    throw new ValueError(`${file.name}: expected a JSON or YAML mapping of keys to values`);
+  }
+  if (document.entries.length > KEY_FILE_KEYS_MAX) {
+    throw new ValueError(`${file.name}: the file exceeds the limit of ${KEY_FILE_KEYS_MAX} keys`);
+  }
+  return pairsOf(document.entries, ({ offset }, cause) => errorAt(file, offset, cause));
+}
+
+/** Validates the same mapping given as an object. `name` identifies it in errors. */
+export function pairsOfObject(object: unknown, name: string): Pair[] {
+  if (typeof object !== 'object' || object === null || Symbol.iterator in object) {
+    throw new ValueError(`${name} must be a plain object of keys and values`);
+  }
+  const entries = Object.entries(object).map(([key, value]) => ({ key, value }));
+  return pairsOf(entries, (_, cause) => new ValueError(`${name}: ${cause}`));
+}
+
+function documentOf(file: TextFile): YamlValue {
+  const { text } = file;
+  const scanned = scanJsonEntries(text, KEY_FILE_KEYS_MAX);
+  if (scanned instanceof YamlMapping) return scanned;
+  if (text.length <= YAML_LENGTH_MAX && lineAt(text, text.length - 1) <= YAML_LINES_MAX) {
+    return parseYaml(file, '1.2');
+  }
+  const limit = `the limit of ${YAML_LENGTH_MAX / MIB} MiB or ${YAML_LINES_MAX} lines`;
+  const cause = `expected "key": "value" as export writes it; other YAML cannot exceed ${limit}`;
+  throw errorAt(file, scanned, cause);
+}
+
+function pairsOf<Entry extends { readonly key: string; readonly value: unknown }>(
+  entries: readonly Entry[],
+  errorFor: (entry: Entry, cause: string) => ValueError,
+): Pair[] {
+  const seen = new Set<string>();
+  return entries.map((entry) => {
+    const refuse = (part: string, problem: string): never => {
+      throw errorFor(entry, `${part} ${shownKey(entry.key)} ${problem}`);
+    };
+    const fields = fieldsOf(entry.value, ['key', 'value']);
+    // A text key has no use for the long form, so this is more likely a nested mapping.
+    const isLongForm = fields !== null && typeof fields[0] === 'object';
+    const [givenKey, givenValue] = isLongForm ? fields : [entry.key, entry.value];
+    const key = dataOf(givenKey, (problem) => refuse('the key', problem));
+    if (key.length === 0) throw errorFor(entry, 'a key must not be empty');
+    const identity = Buffer.from(key).toString('latin1');
+    if (seen.has(identity)) refuse('the key', 'appears twice');
+    seen.add(identity);
+    return [key, dataOf(givenValue, (problem) => refuse('the value of', problem))];
+  });
+}
+
+function dataOf(given: unknown, refuse: (problem: string) => never): Data {
+  if (typeof given === 'string') {
+    return /\p{Surrogate}/u.test(given) ? refuse('contains an unpaired UTF-16 surrogate') : given;
+  }
+  if (types.isUint8Array(given)) return given;
+  const [base64] = fieldsOf(given, ['base64']) ?? [];
+  if (typeof base64 !== 'string') {
+    return refuse('must be text: put it in quotes, or write binary data as {"base64": "..."}');
+  }
+  // Buffer.from skips invalid characters silently.
+  const digits = base64.replace(/\s/g, '').replace(/={1,2}$/, '');
+  if (/[^\w+/-]/.test(digits) || digits.length % 4 === 1) return refuse('is not valid base64');
+  return Buffer.from(digits, 'base64');
+}
+
+/** The values of a mapping that has exactly these fields, otherwise null. */
+function fieldsOf(given: unknown, names: readonly string[]): unknown[] | null {
+  if (typeof given !== 'object' || given === null || Symbol.iterator in given) return null;
+  const entries =
+    given instanceof YamlMapping
+      ? given.entries.map(({ key, value }) => [key, value] as const)
+      : Object.entries(given);
+  const fields = new Map<string, unknown>(entries);
+  const isMatch = entries.length === names.length && names.every((name) => fields.has(name));
+  return isMatch ? names.map((name) => fields.get(name)) : null;
+}
+
+/** A key for an error message: shortened, and quoted unless it is simple. */
+export function shownKey(key: Data): string {
+  const text = Buffer.from(key.slice(0, 80)).toString() + (key.length > 80 ? '...' : '');
+  return /^[\w./-]+$/.test(text) ? text : JSON.stringify(text);
+}
+
+/** One entry of an exported file, without indentation or separator. */
+export function formatEntry(key: Uint8Array, value: Uint8Array, format: 'json' | 'yaml'): string {
+  const [shown, content] = [textOrBase64(key), textOrBase64(value)];
+  const name = toJson(typeof shown === 'string' ? shown : `base64:${shown.base64}`);
+  const body = toJson(typeof shown === 'string' ? content : { key: shown, value: content });
+  const isLong = format === 'yaml' && name.length > YAML_IMPLICIT_KEY_MAX;
+  return isLong ? `? ${name}\n: ${body}` : `${name}: ${body}`;
+}
+
+function textOrBase64(data: Uint8Array): string | { readonly base64: string } {
+  const bytes = Buffer.from(data.buffer, data.byteOffset, data.length);
+  return isUtf8(bytes) ? bytes.toString('utf8') : { base64: bytes.toString('base64') };
+}
+
+/** JSON that is also valid YAML, where these characters are forbidden or count as line breaks. */
+function toJson(value: unknown): string {
+  return JSON.stringify(value).replace(
+    /[\u007f-\u009f\u2028\u2029\ufeff\ufffe\uffff]/g,
+    (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`,
+  );
+}
