@@ -68,7 +68,7 @@ function manual(program) {
 function stage(tree) {
   const lib = join(tree, 'usr/lib/etcd-node');
   for (const name of fs.readdirSync(join(ROOT, 'dist'))) {
-    if (/^etcd(ctl|utl)?(-.*)?\.c?js(\.compiled)?$/.test(name))
+    if (/^etcd(ctl|utl)?(-.*)?\.c?js(\.map)?$/.test(name))
       put(join(ROOT, 'dist', name), join(lib, 'dist', name));
   }
   put(join(ROOT, 'dist/ui'), join(lib, 'dist/ui'));

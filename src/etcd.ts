@@ -13,7 +13,6 @@ import { LogOutputError } from './log/outputs.ts';
 import { type Member, startMember } from './member/member.ts';
 import { announceStart } from './member/start-up.ts';
 import { memberClock } from './platform/clock.ts';
-import { leaveRoomForBuffers } from './platform/heap.ts';
 import { defaultHost } from './platform/hosts.ts';
 import {
   type Launched,
@@ -78,7 +77,6 @@ async function main(): Promise<void> {
 
 async function run(config: Settings, launched: Launched, log: Log): Promise<void> {
   announceStart(config, log);
-  leaveRoomForBuffers(memberClock);
   let running: Member | null = null;
   const member = await startMember({
     config,

@@ -74,7 +74,7 @@ describe('Jest', () => {
       files.set(file, module);
       const outside = createRequire(file);
       const inside = (id: string): unknown =>
-        id.startsWith('./') ? load(outside.resolve(id)) : outside(id);
+        id.startsWith('./') || id === '@grpc/grpc-js' ? load(outside.resolve(id)) : outside(id);
       const source = `(function (exports, require, module, __filename) {${readFileSync(file)}\n})`;
       runInContext(source, context)(module.exports, inside, module, file);
       return module.exports;

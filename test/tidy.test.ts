@@ -41,7 +41,7 @@ const PACKAGES: Readonly<Record<string, string>> = {
   yaml: 'src/config/file.ts',
 };
 /** Those that are a part of the built files and need not be installed. */
-const BUNDLED = ['@grpc/grpc-js', 'diff', 'pino', 'preact', 'ws'];
+const BUNDLED = ['diff', 'preact'];
 /** Packages that serve tests, scripts and benchmarks, never the product. */
 const TEST_PACKAGES = [
   '@grpc/proto-loader',

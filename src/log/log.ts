@@ -20,9 +20,8 @@ type LogValue =
   | { readonly [key: string]: LogValue };
 export type LogFields = Readonly<Record<string, LogValue>>;
 
-/** `caller` is the place of the call, `folder/file:line`, which the build fills in. */
-type Write = (msg: string, fields?: LogFields, caller?: string) => void;
-type WriteAndEnd = (msg: string, fields?: LogFields, caller?: string) => never;
+type Write = (msg: string, fields?: LogFields) => void;
+type WriteAndEnd = (msg: string, fields?: LogFields) => never;
 
 export interface Log {
   readonly debug: Write;
@@ -82,13 +81,12 @@ export function logOn(logger: Logger, manner: Manner = {}): Log {
   const logOf = (name: string | undefined): Log => {
     const at = <T>(level: LogLevel, end: (msg: string) => T) => {
       const isFault = !isPlain && ['error', 'panic', 'fatal'].includes(level);
-      const write = (msg: string, fields?: LogFields, caller?: string): T => {
+      const write = (msg: string, fields?: LogFields): T => {
         if (!enabled(level) || !isSampled(level, msg)) return end(msg);
-        const framesMax = isFault ? STACK_FRAMES_MAX : caller === undefined ? 1 : 0;
-        const frames = framesMax === 0 ? [] : callFrames(write, framesMax);
+        const frames = callFrames(write, isFault ? STACK_FRAMES_MAX : 1);
         const record = {
           logger: name,
-          caller: caller ?? shortCaller(frames[0] ?? ''),
+          caller: shortCaller(frames[0] ?? ''),
           ...fields,
           stacktrace: isFault ? goStack(frames) : undefined,
         };
@@ -171,7 +169,7 @@ function parseFrame(frame: string): { readonly name: string; readonly location: 
 
 function shortCaller(frame: string): string {
   const { location } = parseFrame(frame);
-  return location.split('/').slice(-2).join('/');
+  return location.split(/[\\/]/).slice(-2).join('/');
 }
 
 /** As Go prints stacks: function, then tab and position. */

@@ -47,7 +47,7 @@ beforeAll(async () => {
 
 afterAll(() => rm(folder, { recursive: true, force: true }));
 
-it('contains the build and the documents, and neither sources nor tests', () => {
+it('contains the build, source maps, sources and docs, but no tests or code cache', () => {
   const paths = packed.files.map(({ path }) => path);
   expect(paths).toEqual(
     expect.arrayContaining([
@@ -55,14 +55,16 @@ it('contains the build and the documents, and neither sources nor tests', () => 
       'README.md',
       'CHANGELOG.md',
       'dist/etcd.js',
+      'dist/etcd.cjs.map',
+      'src/etcd.ts',
       'dist/etcdutl.js',
       'dist/index.js',
       'dist/index.mjs',
       'dist/licenses.txt',
     ]),
   );
-  expect(paths.filter((path) => /^(src|test|bench|node_modules)\//.test(path))).toEqual([]);
-  expect(paths.filter((path) => /\.test\.js$|\.map$/.test(path))).toEqual([]);
+  expect(paths.filter((path) => /^(test|bench|node_modules)\//.test(path))).toEqual([]);
+  expect(paths.filter((path) => /\.test\.[jt]s$|\.compiled$/.test(path))).toEqual([]);
 });
 
 it('installs the program', async () => {

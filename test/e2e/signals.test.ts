@@ -33,10 +33,10 @@ afterEach(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-function start(others = ''): Program {
+function start(others = '', etcd = ETCD): Program {
   const [client, peer] = ports.map((port) => `http://127.0.0.1:${port}`);
   const program = new Program([
-    ...ETCD,
+    ...etcd,
     '--name=m1',
     `--data-dir=${join(folder, 'data')}`,
     `--listen-client-urls=${client}`,
@@ -100,8 +100,8 @@ it('opens no debugger when it is sent SIGUSR1', async () => {
   expect(program.log).not.toContain('Debugger');
 });
 
-it('names in each line of the log the place in the sources', async () => {
-  const program = start();
+it('logs the source position of each line when source maps are enabled', async () => {
+  const program = start('', [process.execPath, '--enable-source-maps', 'dist/etcd.js']);
   await program.saw(READY);
   await program.stop('SIGTERM');
   const callers = program.log

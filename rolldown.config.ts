@@ -1,0 +1,63 @@
+// Bundles this project's own modules, which load much faster as a few files than as hundreds.
+// Dependencies stay in node_modules. tsc has written the declarations before this runs.
+import { defineConfig, type RolldownOptions } from 'rolldown';
+import manifest from './package.json' with { type: 'json' };
+import { declarations } from './scripts/declarations.ts';
+import { webUiAssets } from './scripts/web-ui-assets.ts';
+
+/** `entries` maps file names in dist/ to modules in src/. */
+function forNode(name: string, format: 'cjs' | 'esm', entries: Record<string, string>) {
+  const input = Object.entries(entries).map(([file, module]) => [file, `src/${module}.ts`]);
+  return {
+    input: Object.fromEntries(input),
+    platform: 'node',
+    external: Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }),
+    // The global Buffer is a getter, which the hot path would call on every use.
+    transform: { target: 'node20', inject: { Buffer: ['node:buffer', 'Buffer'] } },
+    output: {
+      dir: 'dist',
+      format,
+      entryFileNames: '[name]',
+      chunkFileNames: `${name}-[name].${format === 'esm' ? 'mjs' : 'cjs'}`,
+      strict: format === 'cjs',
+      dynamicImportInCjs: false, // Jest supports import() only behind a flag.
+      comments: false,
+      sourcemap: true,
+      sourcemapExcludeSources: true, // The package includes src/.
+    },
+  } satisfies RolldownOptions;
+}
+
+const esm = forNode('index', 'esm', {
+  'index.mjs': 'index',
+  'thread.mjs': 'thread',
+  'vitest.mjs': 'vitest',
+  'node-test.mjs': 'node-test',
+  'jest.mjs': 'jest',
+});
+
+export default defineConfig([
+  { ...esm, plugins: [declarations()], output: { ...esm.output, cleanDir: true } },
+  forNode('index', 'cjs', {
+    'index.js': 'index',
+    'node-test.cjs': 'node-test',
+    'jest.cjs': 'jest',
+  }),
+  // CommonJS programs start faster than ES modules.
+  ...['etcd', 'etcdctl', 'etcdutl'].map((name) =>
+    forNode(name, 'cjs', { [`${name}.js`]: 'launch', [`${name}.cjs`]: name }),
+  ),
+  {
+    input: 'src/ui/main.tsx',
+    platform: 'browser',
+    transform: { target: 'es2023' },
+    plugins: [webUiAssets()],
+    output: {
+      dir: 'dist',
+      entryFileNames: 'ui/[name]-[hash:12].js',
+      assetFileNames: 'ui/[name]-[hash:12][extname]',
+      hashCharacters: 'hex',
+      minify: true,
+    },
+  },
+]);
