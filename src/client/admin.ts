@@ -10,6 +10,7 @@ import { AlarmAction, AlarmType, type Member as WireMember } from '../codec/gen/
 import type { CallOptions, Connection } from './connection.ts';
 import { rangeOf, type Target, textOf } from './pairs.ts';
 import { streamMethods, unaryMethods } from './rpc.ts';
+import { streamOf } from './stream.ts';
 
 const PERMISSIONS = { read: Type.READ, write: Type.WRITE, readwrite: Type.READWRITE } as const;
 export type PermissionType = keyof typeof PERMISSIONS;
@@ -220,7 +221,7 @@ export class Maintenance {
 
   /** The whole state as the pieces of a file, which `etcdutl snapshot restore` takes. */
   async *snapshot(options?: CallOptions): AsyncGenerator<Uint8Array, void, undefined> {
-    const pieces = this.#connection.stream(streamMethods.snapshot, [{}], options);
+    const pieces = streamOf(this.#connection, streamMethods.snapshot, [{}], options);
     for await (const { blob } of pieces) yield blob;
   }
 }

@@ -1,69 +1,56 @@
 /**
- * gRPC to one endpoint, by grpc-js, with Go's words for what can go wrong. It repeats nothing and
- * knows no method. Whoever imports this file loads grpc-js, so only calls do.
+ * gRPC to one endpoint over grpc-js, with connection errors worded as in Go. Deadlines and
+ * reconnects are left to the caller: grpc-js would time them with a `Date` that tests fake.
  */
 
 import { isIP, type Socket } from 'node:net';
-import type { Writable } from 'node:stream';
-import { type ConnectionOptions, connect as connectSecurely, type TLSSocket } from 'node:tls';
-import {
-  CallCredentials,
-  ChannelCredentials,
-  Client,
-  connectivityState,
-  type experimental,
-  Metadata as GrpcMetadata,
-  type StatusObject,
-  status,
-} from '@grpc/grpc-js';
+import { connect as connectSecurely, type TLSSocket } from 'node:tls';
+import type * as Grpc from '@grpc/grpc-js';
 import type { Stop } from '../base/ports.ts';
 import { systemClock } from '../platform/clock.ts';
+import { isolatedRequire } from '../platform/isolated-require.ts';
 import { hostnameProblem } from '../tls/certificate.ts';
 import { chainError, chainVerdict, handshakeError } from '../tls/go-errors.ts';
 import { ClientError, codeName, type Peer } from './errors.ts';
+import type {
+  Channel,
+  ChannelOptions,
+  ChannelStream,
+  Metadata,
+  StreamListener,
+  TlsOptions,
+} from './runtime.ts';
 
-/** As Node's `tls.connect` takes them; `ca`, `cert` and `key` are PEM. */
-export type TlsOptions = Pick<
-  ConnectionOptions,
-  'ca' | 'cert' | 'key' | 'secureContext' | 'servername' | 'rejectUnauthorized'
->;
+export type { KeepAlive, TlsOptions } from './runtime.ts';
 
-export interface KeepAlive {
-  /** Between questions whether the other end is there, as long as it owes an answer. */
-  readonly intervalMs: number;
-  readonly timeoutMs: number;
-}
-
-export interface ChannelOptions {
-  readonly tls: TlsOptions | undefined;
-  readonly keepAlive: KeepAlive;
-  readonly answerBytesMax: number | undefined;
-}
-
-/** How long a connection may take, as there may be other endpoints. */
-const CONNECT_MS_MAX = 2000;
 const WINDOW_BYTES = 4 * 1024 * 1024;
 
-export type Metadata = Readonly<Record<string, string>>;
+let grpc: typeof Grpc;
 
-/** A call with any number of messages both ways. */
-export interface Call {
-  readonly requests: Writable;
-  /** Ends with a `ClientError` unless the call went well and every answer was read. */
-  readonly answers: AsyncGenerator<Buffer, void, undefined>;
-  readonly cancel: Stop;
+export async function openGrpcChannel(url: string, options: ChannelOptions): Promise<Channel> {
+  grpc ??=
+    (isolatedRequire('@grpc/grpc-js') as typeof Grpc | null) ?? (await import('@grpc/grpc-js'));
+  return new GrpcChannel(url, options);
 }
 
-export class Channel {
+class GrpcChannel implements Channel {
   readonly #address: Address;
-  readonly #credentials: Credentials;
-  readonly #client: Client;
+  readonly #channel: Grpc.Channel;
+  #socket: Socket | null = null;
+  peer: Peer | null = null;
 
   constructor(url: string, { tls, keepAlive, answerBytesMax = -1 }: ChannelOptions) {
     this.#address = addressOf(url, tls !== undefined);
     const { target, host, isSecure } = this.#address;
-    this.#credentials = new Credentials(host, isSecure ? (tls ?? {}) : null);
-    this.#client = new Client(target, this.#credentials, {
+    const credentials = credentialsOf(host, isSecure ? (tls ?? {}) : null, (socket) => {
+      this.#socket = socket;
+      this.peer = {
+        address: addressText(socket.remoteAddress, socket.remotePort),
+        localAddress: addressText(socket.localAddress, socket.localPort),
+        isSecure,
+      };
+    });
+    this.#channel = new grpc.Channel(target, credentials, {
       'grpc.max_receive_message_length': answerBytesMax,
       'grpc.max_send_message_length': -1,
       'grpc-node.flow_control_window': WINDOW_BYTES,
@@ -82,86 +69,76 @@ export class Channel {
     });
   }
 
-  /** Rejects when nobody answers in time. Why there is no connection else, the next call tells. */
-  async connected(msMax: number): Promise<void> {
-    const channel = this.#client.getChannel();
-    const endsAt = systemClock.now() + Math.min(msMax, CONNECT_MS_MAX);
-    const { IDLE, CONNECTING } = connectivityState;
-    for (;;) {
-      const state = channel.getConnectivityState(true);
-      if (state !== IDLE && state !== CONNECTING) return;
-      const isLate = await new Promise<boolean>((resolve) => {
-        channel.watchConnectivityState(state, endsAt, (error) => resolve(error !== undefined));
-      });
-      if (!isLate) continue;
-      this.#credentials.socket?.destroy();
-      const text = `${DIALING}${this.#address.dialed}: i/o timeout`;
-      throw new ClientError({ code: 'UNAVAILABLE', text, isUnsent: true });
-    }
+  get isConnected(): boolean {
+    return this.#channel.getConnectivityState(false) === grpc.connectivityState.READY;
   }
 
-  /** One message, and its answer. The result cancels the call. */
-  ask(
+  async connect(): Promise<void> {
+    const channel = this.#channel;
+    const { READY, SHUTDOWN, TRANSIENT_FAILURE } = grpc.connectivityState;
+    for (;;) {
+      channel.getConnectivityState(true);
+      const state = channel.getConnectivityState(false);
+      if (state === READY) return;
+      if (state === SHUTDOWN) {
+        throw new ClientError({ code: 'UNAVAILABLE', text: 'connection closed', isUnsent: true });
+      }
+      if (state === TRANSIENT_FAILURE) break;
+      await new Promise((resolve) => {
+        channel.watchConnectivityState(state, Number.POSITIVE_INFINITY, resolve);
+      });
+    }
+    // grpc-js reports why it could not connect only by failing a call.
+    await new Promise((resolve, reject) => {
+      this.unary('grpc.health.v1.Health/Check', Buffer.alloc(0), {}, resolve, reject);
+    });
+  }
+
+  unary(
     path: string,
-    message: Buffer,
+    request: Uint8Array,
     metadata: Metadata,
-    msMax: number,
-    resolve: (answer: Buffer) => void,
+    resolve: (response: Uint8Array) => void,
     reject: (error: ClientError) => void,
   ): Stop {
-    const done = (error: StatusObject | null, answer?: Buffer): void => {
-      if (answer !== undefined) resolve(answer);
-      else if (error !== null) reject(this.#errorOf(error));
-    };
-    const sent = metadataOf(metadata);
-    const call = this.#client.makeUnaryRequest(
-      `/${path}`,
-      asItIs,
-      asItIs,
-      message,
-      sent,
-      { deadline: systemClock.now() + msMax },
-      done,
-    );
-    return () => call.cancel();
+    let response: Uint8Array | undefined;
+    const stream = this.stream(path, metadata, {
+      message(bytes) {
+        response ??= bytes;
+      },
+      end(error) {
+        if (error === null && response !== undefined) resolve(response);
+        else reject(error ?? new ClientError({ code: 'INTERNAL', text: 'no response message' }));
+      },
+    });
+    stream.send(request);
+    stream.halfClose();
+    return () => stream.cancel();
   }
 
-  open(path: string, metadata: Metadata): Call {
-    const stream = this.#client.makeBidiStreamRequest<Buffer, Buffer>(
-      `/${path}`,
-      asItIs,
-      asItIs,
-      metadataOf(metadata),
-    );
-    const ended = new Promise<StatusObject>((resolve) => stream.once('status', resolve));
-    // The status says the same, also to who reads later.
-    stream.on('error', () => undefined);
-    return {
-      requests: stream,
-      answers: this.#answersOf(stream, ended),
-      cancel: () => stream.cancel(),
-    };
+  stream(path: string, metadata: Metadata, listener: StreamListener): ChannelStream {
+    const call = this.#channel.createCall(`/${path}`, Number.POSITIVE_INFINITY, null, null, null);
+    const stream = new GrpcStream(call);
+    call.start(metadataOf(metadata), {
+      onReceiveMetadata: () => undefined,
+      onReceiveMessage(bytes: Buffer) {
+        listener.message(bytes);
+        stream.received();
+      },
+      onReceiveStatus: (end) => {
+        if (stream.finish()) listener.end(end.code === grpc.status.OK ? null : this.#errorOf(end));
+      },
+    });
+    stream.resume();
+    return stream;
   }
 
   close(): void {
-    this.#client.close();
-    this.#credentials.socket?.destroy();
+    this.#channel.close();
+    this.#socket?.destroy();
   }
 
-  async *#answersOf(
-    stream: AsyncIterable<Buffer>,
-    ended: Promise<StatusObject>,
-  ): AsyncGenerator<Buffer, void, undefined> {
-    try {
-      yield* stream;
-    } catch (error) {
-      if (!(error instanceof Error && 'details' in error)) throw error;
-    }
-    const end = await ended;
-    if (end.code !== status.OK) throw this.#errorOf(end);
-  }
-
-  #errorOf({ code, details }: Pick<StatusObject, 'code' | 'details'>): ClientError {
+  #errorOf({ code, details }: Pick<Grpc.StatusObject, 'code' | 'details'>): ClientError {
     const problem = this.#connectionProblem(details);
     if (problem !== null) {
       return new ClientError({ code: 'UNAVAILABLE', text: problem, isUnsent: true });
@@ -170,11 +147,8 @@ export class Channel {
     return new ClientError({
       code: codeName(code),
       text: details.replace(pattern, words),
-      // grpc-js names the other end once a call has left.
-      isUnsent:
-        details === 'Stream refused by server' ||
-        (code === status.DEADLINE_EXCEEDED && !details.includes('remote_addr=')),
-      peer: this.#credentials.peer,
+      isUnsent: details === 'Stream refused by server',
+      peer: this.peer,
     });
   }
 
@@ -196,48 +170,109 @@ export class Channel {
   }
 }
 
+type GrpcCall = ReturnType<Grpc.Channel['createCall']>;
+
+/** A call of grpc-js takes one write and one read at a time. */
+class GrpcStream implements ChannelStream {
+  readonly #call: GrpcCall;
+  readonly #unsent: (readonly [Uint8Array, Stop | undefined])[] = [];
+  #isWriting = false;
+  #isHalfCloseDue = false;
+  #isReading = false;
+  #isPaused = false;
+  #isOver = false;
+
+  constructor(call: GrpcCall) {
+    this.#call = call;
+  }
+
+  send(request: Uint8Array, onSent?: Stop): void {
+    this.#unsent.push([request, onSent]);
+    this.#write();
+  }
+
+  halfClose(): void {
+    this.#isHalfCloseDue = true;
+    this.#write();
+  }
+
+  cancel(): void {
+    if (this.finish()) this.#call.cancelWithStatus(grpc.status.CANCELLED, 'context canceled');
+  }
+
+  pause(): void {
+    this.#isPaused = true;
+  }
+
+  resume(): void {
+    this.#isPaused = false;
+    if (this.#isReading || this.#isOver) return;
+    this.#isReading = true;
+    this.#call.startRead();
+  }
+
+  received(): void {
+    this.#isReading = false;
+    if (!this.#isPaused) this.resume();
+  }
+
+  /** True the first time. */
+  finish(): boolean {
+    const wasOpen = !this.#isOver;
+    this.#isOver = true;
+    return wasOpen;
+  }
+
+  #write(): void {
+    if (this.#isOver) return;
+    const next = this.#isWriting ? undefined : this.#unsent.shift();
+    if (next !== undefined) {
+      const [{ buffer, byteOffset, length }, onSent] = next;
+      const callback = (): void => {
+        this.#isWriting = false;
+        this.#write();
+        onSent?.();
+      };
+      this.#isWriting = true;
+      this.#call.sendMessageWithContext({ callback }, Buffer.from(buffer, byteOffset, length));
+    }
+    if (!this.#isHalfCloseDue || this.#unsent.length > 0) return;
+    this.#isHalfCloseDue = false;
+    this.#call.halfClose();
+  }
+}
+
 /**
  * Secures the connections that grpc-js has made: only here it can be said what is wrong with a
  * certificate, and who is at the other end.
  */
-class Credentials extends ChannelCredentials {
-  readonly #host: string;
-  readonly #tls: TlsOptions | null;
-  /** The latest. */
-  socket: Socket | null = null;
-  peer: Peer | null = null;
+function credentialsOf(
+  host: string,
+  tls: TlsOptions | null,
+  onSocket: (socket: Socket) => void,
+): Grpc.ChannelCredentials {
+  return new (class extends grpc.ChannelCredentials {
+    override _isSecure(): boolean {
+      return tls !== null;
+    }
 
-  constructor(host: string, tls: TlsOptions | null) {
-    super();
-    this.#host = host;
-    this.#tls = tls;
-  }
+    override _equals(other: Grpc.ChannelCredentials): boolean {
+      return this === other;
+    }
 
-  override _isSecure(): boolean {
-    return this.#tls !== null;
-  }
-
-  override _equals(other: ChannelCredentials): boolean {
-    return this === other;
-  }
-
-  override _createSecureConnector(): experimental.SecureConnector {
-    return {
-      connect: async (socket) => {
-        this.socket = socket;
-        this.peer = {
-          address: addressText(socket.remoteAddress, socket.remotePort),
-          localAddress: addressText(socket.localAddress, socket.localPort),
-          isSecure: this.#tls !== null,
-        };
-        if (this.#tls === null) return { socket, secure: false };
-        return { socket: await secured(socket, this.#host, this.#tls), secure: true };
-      },
-      waitForReady: async () => undefined,
-      getCallCredentials: () => CallCredentials.createEmpty(),
-      destroy: () => undefined,
-    };
-  }
+    override _createSecureConnector(): Grpc.experimental.SecureConnector {
+      return {
+        async connect(socket) {
+          onSocket(socket);
+          if (tls === null) return { socket, secure: false };
+          return { socket: await secured(socket, host, tls), secure: true };
+        },
+        waitForReady: async () => undefined,
+        getCallCredentials: () => grpc.CallCredentials.createEmpty(),
+        destroy: () => undefined,
+      };
+    }
+  })();
 }
 
 function secured(plain: Socket, host: string, tls: TlsOptions): Promise<TLSSocket> {
@@ -291,7 +326,7 @@ function addressOf(url: string, hasTls: boolean): Address {
   const [, name = '', rest = url] = /^(https?|unixs?):(?:\/\/)?(.*?)\/?$/.exec(url) ?? [];
   const isSecure = name.endsWith('s') || (hasTls && name !== 'http');
   if (name.startsWith('unix')) {
-    const host = rest.slice(rest.lastIndexOf('/') + 1);
+    const host = rest.slice(rest.lastIndexOf('/') + 1).replace(/:\d+$/, '');
     return { target: `unix:${rest}`, dialed: `dial unix ${rest}`, host, isSecure };
   }
   const [, bracketed, plain = ''] = /^(?:\[(.*?)\]|(.*?))(?::\d*)?$/.exec(rest) ?? [];
@@ -306,14 +341,10 @@ function addressText(host = '', port = 0): string {
   return isIP(host) === 6 ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
-function metadataOf(pairs: Metadata): GrpcMetadata {
-  const metadata = new GrpcMetadata();
+function metadataOf(pairs: Metadata): Grpc.Metadata {
+  const metadata = new grpc.Metadata();
   for (const [name, value] of Object.entries(pairs)) metadata.set(name, value);
   return metadata;
-}
-
-function asItIs(bytes: Buffer): Buffer {
-  return bytes;
 }
 
 const DIALING = 'Error while dialing: ';
@@ -331,7 +362,6 @@ const REASONS: Readonly<Record<string, string>> = {
 
 /** What grpc-js says of itself, and Go. Other texts are the server's. */
 const GO_WORDS: readonly (readonly [RegExp, string])[] = [
-  [/^Deadline exceeded after .*$/s, 'context deadline exceeded'],
   [/^(Connection dropped|(read|write) E[A-Z]+)$/, 'error reading from server: EOF'],
   [
     /^Received message larger than max \((\d+) vs/,

@@ -9,6 +9,8 @@ import { Hold, type HoldOptions, leaderOf, observe } from './hold.ts';
 import { Lease } from './lease.ts';
 import { type KeyValue, pairOf, type Target, type Text } from './pairs.ts';
 import { type Given, type Method, streamMethods, unaryMethods } from './rpc.ts';
+import type { ClientRuntime } from './runtime.ts';
+import { streamOf } from './stream.ts';
 import {
   type DeleteOptions,
   deleteRequest,
@@ -71,6 +73,15 @@ export function connect(
   endpoints: string | readonly string[],
   options: ConnectOptions = {},
 ): EtcdClient {
+  return connectWith(endpoints, options, {});
+}
+
+/** `connect` with another clock, randomness or transport, for the test kit and the simulator. */
+export function connectWith(
+  endpoints: string | readonly string[],
+  options: ConnectOptions,
+  runtime: Partial<ClientRuntime>,
+): EtcdClient {
   const urls = typeof endpoints === 'string' ? endpoints.split(',') : endpoints;
   checkUrls(urls);
   for (const name of Object.keys(options)) {
@@ -78,7 +89,7 @@ export function connect(
     const known = Object.keys(CONNECT_OPTIONS).join(', ');
     throw new TypeError(`connect has no option ${name}, only ${known}`);
   }
-  return new EtcdClient(new Connection(urls, options));
+  return new EtcdClient(new Connection(urls, options, runtime));
 }
 
 /** A program in plain JavaScript has no compiler to say that an option would have no effect. */
@@ -231,6 +242,12 @@ export class EtcdClient implements AsyncDisposable {
     await this.#connection.call(unaryMethods.compact, { revision, physical: true }, options);
   }
 
+  /** Replaces the endpoints. Watches on an endpoint that is left out move to another. */
+  setEndpoints(urls: readonly string[]): void {
+    checkUrls(urls);
+    this.#connection.endpoints.replace(urls);
+  }
+
   /** Ends everything that is under way, with an error where somebody waits for it. */
   async close(): Promise<void> {
     this.#connection.close();
@@ -264,7 +281,7 @@ function rpcOf(connection: Connection): Rpc {
   const streams = Object.entries(streamMethods).map(([name, method]) => [
     name,
     (requests: Iterable<object>, options?: CallOptions) =>
-      connection.stream(method as Method<object, unknown>, requests, options),
+      streamOf(connection, method as Method<object, unknown>, requests, options),
   ]);
   return Object.fromEntries([...calls, ...streams]) as Rpc;
 }

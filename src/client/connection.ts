@@ -1,372 +1,305 @@
 /**
- * The way to a cluster: one channel per endpoint, of which one is in use until it fails;
- * tokens; what is repeated and what is not. It knows no meaning of any request.
- *
- * Invariant: who waits here waits in `wait`, so every wait ends with its signal and with `close`.
+ * Sends calls and opens streams to a cluster, with deadlines, login and retries. Nothing is sent
+ * before a connection exists, so it is known which failed calls cannot have been executed.
  */
 
-import { Readable } from 'node:stream';
 import { errors } from '../base/errors.ts';
 import type { Stop } from '../base/ports.ts';
-import { systemClock } from '../platform/clock.ts';
-import type { Call, Channel, KeepAlive, Metadata, TlsOptions } from './channel.ts';
-import { ClientError } from './errors.ts';
+import { Endpoints } from './endpoints.ts';
+import { amended, ClientError, deadlineError } from './errors.ts';
+import type { Link } from './link.ts';
+import { Login } from './login.ts';
+import { type CallOptions, type ConnectOptions, checkTimeout } from './options.ts';
+import { backoffMs, isEndpointFault, isInconclusive, isTransient } from './retry.ts';
 import { type Method, unaryMethods } from './rpc.ts';
+import type { ChannelStream, ClientRuntime, KeepAlive, Metadata } from './runtime.ts';
+import { systemRuntime } from './system-runtime.ts';
+import { type Bounds, Waits } from './waits.ts';
 
-export interface ConnectOptions {
-  readonly username?: string;
-  readonly password?: string;
-  /** A token that was made elsewhere, such as a JWT; it is not renewed. */
-  readonly token?: string;
-  /** Without `ca`, the authorities that Node brings along are trusted. */
-  readonly tls?: TlsOptions | undefined;
-  /** By default every 10 seconds, with an answer within 5. */
-  readonly keepAlive?: KeepAlive;
-  /** How long a call may take, with everything that is repeated; 10 000 by default. */
-  readonly timeoutMs?: number;
-  /** Told when nobody has to log in, since authentication is off. */
-  readonly onNeedlessLogin?: (refusal: ClientError) => void;
-  /** What is longer is not sent. */
-  readonly requestBytesMax?: number;
-  /** What is longer ends the call. */
-  readonly answerBytesMax?: number;
-}
-
-export interface CallOptions {
-  readonly signal?: AbortSignal | undefined;
-  /** Instead of the client's own. */
-  readonly timeoutMs?: number | undefined;
-  /** Only this one, which need not be among those that the client was made with. */
-  readonly endpoint?: string | undefined;
-  /** Carrying it out twice does no harm, so it is repeated when its answer was lost. */
-  readonly repeatable?: boolean | undefined;
-}
+export type { CallOptions, ConnectOptions };
 
 const TIMEOUT_MS = 10_000;
-const REPEAT_MS_MIN = 25;
-const REPEAT_MS_MAX = 500;
-/** Tokens asked for in one call; the second would mean that they end as soon as they are made. */
-const TOKENS_PER_CALL = 2;
-/** etcd allows a question every five seconds. */
+/** A call pending this long, or a quarter of its timeout, has its endpoint probed. */
+const SLOW_MS = 500;
+/** More would mean that tokens expire as soon as they are issued. */
+export const LOGINS_PER_CALL = 3;
 const KEEP_ALIVE: KeepAlive = { intervalMs: 10_000, timeoutMs: 5000 };
 
-interface Endpoint {
-  readonly url: string;
-  /** Null before the first call. */
-  channel: Channel | null;
+export interface SendOptions extends CallOptions {
+  /** Sent instead of the client's own token: the proxy passes on its caller's. */
+  readonly metadata?: Metadata | undefined;
+}
+
+export interface StreamOptions extends SendOptions {
+  /** Fail when the member loses its leader, instead of going silent. */
+  readonly needsLeader?: boolean | undefined;
+}
+
+export interface StreamHandler<Res> {
+  message(response: Res): void;
+  /** Called once, unless the stream was cancelled. Null means OK. */
+  end(error: unknown): void;
+  /** Whether to fail the stream when its endpoint stalls, because it can be reopened elsewhere. */
+  canMove(): boolean;
+}
+
+export interface OpenStream<Req> extends ChannelStream<Partial<Req>> {
+  /** The token that it was opened with. */
+  readonly credentials: Metadata;
+  /** A response is due: probes the endpoint if it is late, until the result is called. */
+  expectResponse(): Stop;
+}
+
+interface Attempt extends Bounds {
+  readonly deadline: number;
+  readonly timeoutMs: number;
+  readonly endpoint: string | undefined;
+  readonly isRepeatable: boolean;
 }
 
 export class Connection {
+  readonly runtime: ClientRuntime;
+  readonly waits: Waits;
+  readonly endpoints: Endpoints;
+  readonly login: Login;
+  /** The default timeout of a call. */
+  readonly timeoutMs: number;
   readonly #options: ConnectOptions;
-  readonly #endpoints = new Map<string, Endpoint>();
-  /** Those given, which take turns. */
-  readonly #urls: readonly string[];
-  #turn = 0;
-  /** Asked for once by all who need it, and what it was when it was last made. */
-  #token: Promise<string> | null = null;
-  #tokenText = '';
-  #isClosed = false;
-  readonly #onClose = new Set<() => void>();
+  readonly #stopResets: Stop | undefined;
+  #isLoaded = false;
 
-  constructor(urls: readonly string[], options: ConnectOptions) {
+  constructor(
+    urls: readonly string[],
+    options: ConnectOptions,
+    runtime: Partial<ClientRuntime> = {},
+  ) {
     if (urls.length === 0) throw new TypeError('connect needs the URL of at least one endpoint');
-    this.#urls = urls;
+    const { tls, keepAlive = KEEP_ALIVE, answerBytesMax, timeoutMs = TIMEOUT_MS } = options;
+    checkTimeout(timeoutMs);
     this.#options = options;
-    for (const url of urls) this.#endpoint(url);
+    this.timeoutMs = timeoutMs;
+    this.runtime = { ...systemRuntime, ...runtime };
+    this.waits = new Waits(this.runtime.clock);
+    this.login = new Login(options, this.waits);
+    this.endpoints = new Endpoints(urls, this.waits, (url) =>
+      this.runtime.openChannel(url, { tls, keepAlive, answerBytesMax }),
+    );
+    this.#stopResets = this.runtime.onReset?.((error) => {
+      this.waits.interrupt(error);
+      this.login.discard(this.login.metadata);
+      this.endpoints.close();
+    });
   }
 
-  /** One answer, from whichever endpoint gives it. */
   async call<Req, Res>(
     method: Method<Req, Res>,
     request: Partial<Req>,
-    options: CallOptions = {},
+    options: SendOptions = {},
   ): Promise<Res> {
-    const { signal, timeoutMs = this.timeoutMs } = options;
-    const isRepeatable = options.repeatable ?? method.isRepeatable;
-    // Loading gRPC for the first call is no part of its time.
-    await this.#channel(this.#endpoint(options.endpoint ?? this.#url), signal);
-    const endsAt = systemClock.monotonic() + timeoutMs;
-    const bytes = method.encode(request);
-    const { requestBytesMax = Number.POSITIVE_INFINITY } = this.#options;
-    if (bytes.length > requestBytesMax) {
-      const sizes = `${bytes.length} vs. ${requestBytesMax}`;
-      const text = `trying to send message larger than max (${sizes})`;
-      throw named(new ClientError({ code: 'RESOURCE_EXHAUSTED', text, isUnsent: true }), method);
-    }
-    let tokensLeft = TOKENS_PER_CALL;
-    let before: ClientError | null = null;
-    for (let waitMs = REPEAT_MS_MIN; ; waitMs = Math.min(2 * waitMs, REPEAT_MS_MAX)) {
-      const endpoint = this.#endpoint(options.endpoint ?? this.#url);
-      let metadata: Metadata = {};
-      try {
-        metadata = await this.#metadata(method, signal);
-        return method.decode(await this.#ask(endpoint, method, bytes, metadata, endsAt, signal));
-      } catch (thrown) {
-        const met = named(thrown, method);
-        if (!(met instanceof ClientError) || this.#isClosed) throw met;
-        // That there was no time left for another attempt says less than why the last one failed.
-        const isLate = met.isUnsent && met.code === 'DEADLINE_EXCEEDED';
-        const error: ClientError = isLate && before !== null ? before : met;
-        before = error;
-        this.#failed(endpoint, error, metadata);
-        if (this.#isAboutToken(error) && tokensLeft-- > 0) continue;
-        const mayRepeat =
-          error.isUnsent ||
-          (error.code === 'UNAVAILABLE' && isRepeatable) ||
-          (error.is(errors.notSupportedForLearner) && this.#urls.length > 1);
-        if (!mayRepeat || systemClock.monotonic() + waitMs >= endsAt) {
-          throw isRepeatable ? error : withOutcome(error, method);
-        }
-      }
-      await this.pause(waitMs, signal);
-    }
+    const bytes = this.#encode(method, request);
+    const response = await this.#retrying(method, options, (link, metadata, attempt) =>
+      this.#ask(link, method, bytes, metadata, attempt),
+    );
+    return method.decode(response);
   }
 
-  /**
-   * The answers of one stream at one endpoint, read as fast as they are taken. Whoever wants to go
-   * on after an error opens another one, which finds another endpoint. `needsLeader`: it ends when
-   * its member has lost the cluster, instead of falling silent.
-   */
-  async *stream<Req, Res>(
+  /** Opens a stream. The timeout covers connecting and login; the signal, the whole stream. */
+  open<Req, Res>(
     method: Method<Req, Res>,
-    requests: Iterable<Partial<Req>> | AsyncIterable<Partial<Req>>,
-    { signal, endpoint: url, needsLeader = false }: CallOptions & { needsLeader?: boolean } = {},
-  ): AsyncGenerator<Res, void, undefined> {
-    const endpoint = this.#endpoint(url ?? this.#url);
-    let metadata: Metadata = {};
-    let call: Call | null = null;
-    let source: Readable | null = null;
-    let stop: Stop | null = null;
-    try {
-      metadata = await this.#metadata(method, signal);
-      if (needsLeader) metadata = { ...metadata, hasleader: 'true' };
-      const channel = await this.#connected(endpoint, signal);
-      const { requests: sink, answers, cancel } = channel.open(method.path, metadata);
-      call = { requests: sink, answers, cancel };
-      stop = this.#whenEnded(signal, cancel);
-      source = Readable.from(encoded(method, requests)).on('error', cancel);
-      source.pipe(sink);
-      for await (const answer of answers) yield method.decode(answer);
-      this.#throwIfEnded(signal);
-    } catch (thrown) {
-      this.#throwIfEnded(signal);
-      const error = named(source?.errored ?? thrown, method);
-      if (error instanceof ClientError) this.#failed(endpoint, error, metadata);
-      throw error;
-    } finally {
-      stop?.();
-      source?.destroy();
-      call?.cancel();
-    }
-  }
-
-  /**
-   * The only way to wait. `begin` starts something and may return how to stop it; the promise ends
-   * with it, with the signal or with the client, whichever is first.
-   */
-  wait<T>(
-    signal: AbortSignal | undefined,
-    begin: (resolve: (value: T) => void, reject: (error: unknown) => void) => Stop | undefined,
-  ): Promise<T> {
-    return new Promise((resolve, reject) => {
-      this.#throwIfEnded(signal);
-      let stopWork: Stop | undefined;
-      const stopListening = this.#whenEnded(signal, () => {
+    handler: StreamHandler<Res>,
+    options: StreamOptions = {},
+  ): Promise<OpenStream<Req>> {
+    return this.#retrying(method, options, (link, credentials, attempt) => {
+      this.waits.throwIfEnded(options.signal);
+      let isOver = false;
+      const cancel = (): void => {
+        if (isOver) return;
+        isOver = true;
+        stream.cancel();
         stopListening();
-        stopWork?.();
-        reject(signal?.aborted === true ? signal.reason : closedError());
+        untrack();
+      };
+      const end = (error: unknown): void => {
+        if (isOver) return;
+        cancel();
+        handler.end(error);
+      };
+      const untrack = link.track((error) => {
+        if (options.endpoint === undefined && handler.canMove()) end(named(error, method));
       });
-      stopWork = begin(
-        (value) => {
-          stopListening();
-          resolve(value);
+      const metadata = options.needsLeader ? { ...credentials, hasleader: 'true' } : credentials;
+      const stream = link.channel.stream(method.path, metadata, {
+        message(bytes) {
+          try {
+            if (!isOver) handler.message(method.decode(bytes));
+          } catch (error) {
+            end(error);
+          }
         },
-        (error) => {
-          stopListening();
-          reject(error);
+        end: (error) => {
+          if (isOver) return;
+          if (error !== null) this.#noteFailure(link, credentials, error);
+          end(error === null ? null : named(error, method));
         },
-      );
+      });
+      const stopListening = this.waits.onEnd(options.signal, end);
+      return {
+        credentials,
+        send: (request, onSent) => {
+          if (!isOver) stream.send(method.encode(request), onSent);
+        },
+        halfClose: () => {
+          if (!isOver) stream.halfClose();
+        },
+        pause: () => stream.pause(),
+        resume: () => stream.resume(),
+        cancel,
+        expectResponse: () => this.#monitor(link, credentials, attempt),
+      };
     });
   }
 
   pause(ms: number, signal?: AbortSignal): Promise<void> {
-    return this.wait(signal, (resolve) => {
-      const stop = systemClock.every(ms, () => {
-        stop();
-        resolve();
-      });
-      return stop;
-    });
+    return this.waits.pause(ms, signal);
   }
 
   close(): void {
-    if (this.#isClosed) return;
-    this.#isClosed = true;
-    for (const end of [...this.#onClose]) end();
-    for (const endpoint of this.#endpoints.values()) endpoint.channel?.close();
+    this.#stopResets?.();
+    this.waits.close();
+    this.endpoints.close();
   }
 
-  /** Whether a new stream has a chance after `error`; one that needs a new token will have it. */
-  recover(error: unknown): boolean {
-    if (!(error instanceof ClientError) || this.#isClosed) return false;
-    const isAboutToken = this.#isAboutToken(error);
-    if (isAboutToken) this.#token = null;
-    return isAboutToken || error.code === 'UNAVAILABLE' || error.code === 'INTERNAL';
-  }
-
-  /** How long something may take that names no time of its own. */
-  get timeoutMs(): number {
-    return this.#options.timeoutMs ?? TIMEOUT_MS;
-  }
-
-  get #url(): string {
-    return this.#urls[this.#turn % this.#urls.length] ?? '';
-  }
-
-  #endpoint(url: string): Endpoint {
-    const known = this.#endpoints.get(url);
-    if (known !== undefined) return known;
-    if (this.#isClosed) throw closedError();
-    const endpoint = { url, channel: null };
-    this.#endpoints.set(url, endpoint);
-    return endpoint;
-  }
-
-  /** The next call goes elsewhere, or asks for a new token. */
-  #failed(endpoint: Endpoint, error: ClientError, { token = '' }: Metadata): void {
-    const isDead = LEAVE.has(error.code) || error.is(errors.notSupportedForLearner);
-    if (isDead && endpoint.url === this.#url) this.#turn++;
-    // Of many calls that were refused with one token, the first has it renewed.
-    if (this.#isAboutToken(error) && token === this.#tokenText) this.#token = null;
-  }
-
-  /** etcd refuses an old token before it does anything, so such a call comes again with another. */
-  #isAboutToken(error: ClientError): boolean {
-    if (error.is(errors.authOldRevision)) return true;
-    if (this.#options.username === undefined) return false;
-    return error.is(errors.invalidAuthToken) || error.is(errors.userEmpty);
-  }
-
-  async #metadata(
-    method: { readonly path: string },
-    signal: AbortSignal | undefined,
-  ): Promise<Metadata> {
-    const { username, token } = this.#options;
-    if (username === undefined) return token === undefined ? {} : { token };
-    if (method.path === unaryMethods.authenticate.path) return {};
-    if (this.#token === null) {
-      this.#token = this.#authenticate(username);
-      // Told to all who wait for it, of whom there may be none any more.
-      this.#token.catch(() => undefined);
-    }
-    const asked = this.#token;
-    const made = await this.wait<string>(signal, (resolve, reject) => {
-      asked.then(resolve, reject);
-      return undefined;
-    });
-    return made === '' ? {} : { token: made };
-  }
-
-  /** Shared by all who wait for it, so it heeds no single one's signal. */
-  async #authenticate(name: string): Promise<string> {
-    try {
-      const { password = '' } = this.#options;
-      const { token } = await this.call(unaryMethods.authenticate, { name, password });
-      this.#tokenText = token;
-    } catch (error) {
-      if (!(error instanceof ClientError && error.is(errors.authNotEnabled))) {
-        this.#token = null;
-        throw error;
+  async #retrying<T>(
+    method: Method<never, unknown>,
+    options: SendOptions,
+    send: (link: Link, metadata: Metadata, attempt: Attempt) => T | Promise<T>,
+  ): Promise<T> {
+    const { signal, endpoint, timeoutMs = this.timeoutMs } = options;
+    checkTimeout(timeoutMs);
+    this.waits.throwIfEnded(signal);
+    // Loading gRPC does not count against the timeout of the first call.
+    if (!this.#isLoaded) await this.waits.join({ signal }, this.endpoints.open(endpoint));
+    this.#isLoaded = true;
+    const isRepeatable = options.repeatable ?? method.isRepeatable;
+    const deadline = this.waits.now() + timeoutMs;
+    const attempt = { signal, endpoint, timeoutMs, deadline, isRepeatable };
+    const given = method === unaryMethods.authenticate ? {} : options.metadata;
+    let loginsLeft = LOGINS_PER_CALL;
+    let isOutcomeUnknown = false;
+    let last: ClientError | undefined;
+    for (let failures = 0; ; failures++) {
+      let metadata: Metadata | null = null;
+      let link: Link | undefined;
+      try {
+        metadata = given ?? this.login.metadata ?? (await this.#logIn(attempt));
+        link = this.endpoints.ready(endpoint) ?? (await this.#connect(attempt));
+        return await send(link, metadata, attempt);
+      } catch (thrown) {
+        this.waits.throwIfEnded(signal);
+        if (!(thrown instanceof ClientError)) throw thrown;
+        const isUnsent = thrown.isUnsent || (link === undefined && isInconclusive(thrown));
+        isOutcomeUnknown ||= !method.isRepeatable && !isUnsent && isInconclusive(thrown);
+        // Running out of time before sending says less than the previous failure.
+        if (last === undefined || !isUnsent || thrown.code !== 'DEADLINE_EXCEEDED') {
+          last = amended(named(thrown, method), { isUnsent });
+        }
+        this.#noteFailure(link, metadata, thrown);
+        if (this.login.isStale(thrown) && loginsLeft-- > 0) continue;
+        const mayRetry =
+          isUnsent ||
+          (isRepeatable && isTransient(thrown)) ||
+          (thrown.is(errors.notSupportedForLearner) && this.#hasChoice(attempt));
+        const waitMs = mayRetry ? backoffMs(failures, this.runtime.random) : 0;
+        if (!mayRetry || this.waits.now() + waitMs >= deadline) {
+          throw isOutcomeUnknown ? amended(last, { isOutcomeUnknown, isUnsent: false }) : last;
+        }
+        await this.waits.pause(waitMs, signal);
       }
-      this.#tokenText = '';
-      this.#options.onNeedlessLogin?.(error);
     }
-    return this.#tokenText;
   }
 
-  /** Only who connects pays for loading gRPC. */
-  async #channel(endpoint: Endpoint, signal: AbortSignal | undefined): Promise<Channel> {
-    if (endpoint.channel !== null) return endpoint.channel;
-    const { Channel } = await import('./channel.ts');
-    this.#throwIfEnded(signal);
-    const { tls, keepAlive = KEEP_ALIVE, answerBytesMax } = this.#options;
-    endpoint.channel ??= new Channel(endpoint.url, { tls, keepAlive, answerBytesMax });
-    return endpoint.channel;
+  #encode<Req>(method: Method<Req, unknown>, request: Partial<Req>): Uint8Array {
+    const bytes = method.encode(request);
+    const { requestBytesMax = bytes.length } = this.#options;
+    if (bytes.length <= requestBytesMax) return bytes;
+    const text = `trying to send message larger than max (${bytes.length} vs. ${requestBytesMax})`;
+    throw named(new ClientError({ code: 'RESOURCE_EXHAUSTED', text, isUnsent: true }), method);
   }
 
-  /** Nothing is sent before there is a connection, so that what was sent is known. */
-  async #connected(
-    endpoint: Endpoint,
-    signal: AbortSignal | undefined,
-    endsAt = Number.POSITIVE_INFINITY,
-  ): Promise<Channel> {
-    const channel = await this.#channel(endpoint, signal);
-    await this.wait<void>(signal, (resolve, reject) => {
-      channel.connected(Math.max(0, endsAt - systemClock.monotonic())).then(resolve, reject);
-      return undefined;
-    });
-    return channel;
+  #connect(attempt: Attempt): Promise<Link> {
+    return this.waits.join(attempt, this.endpoints.connect(attempt.endpoint, attempt.timeoutMs));
   }
 
-  async #ask<Req, Res>(
-    endpoint: Endpoint,
-    { path }: Method<Req, Res>,
-    bytes: Buffer,
+  async #logIn(attempt: Attempt): Promise<Metadata> {
+    const { authenticate } = unaryMethods;
+    const { username: name = '', password = '' } = this.#options;
+    try {
+      return await this.login.renew(attempt, async () => {
+        // Shared with other calls, so it outlives this one's signal and timeout.
+        const deadline = Math.max(attempt.deadline, this.waits.now() + this.timeoutMs);
+        const { timeoutMs } = attempt;
+        const own = { deadline, timeoutMs, endpoint: undefined, isRepeatable: true };
+        const link = await this.#connect(own);
+        const request = authenticate.encode({ name, password });
+        try {
+          return authenticate.decode(await this.#ask(link, authenticate, request, {}, own)).token;
+        } catch (error) {
+          if (error instanceof ClientError) this.#noteFailure(link, null, error);
+          throw error;
+        }
+      });
+    } catch (error) {
+      throw error instanceof ClientError ? named(error, authenticate) : error;
+    }
+  }
+
+  async #ask(
+    link: Link,
+    method: Method<never, unknown>,
+    request: Uint8Array,
     metadata: Metadata,
-    endsAt: number,
-    signal: AbortSignal | undefined,
-  ): Promise<Buffer> {
-    const channel = await this.#connected(endpoint, signal, endsAt);
-    const leftMs = Math.max(0, endsAt - systemClock.monotonic());
-    return this.wait<Buffer>(signal, (resolve, reject) =>
-      channel.ask(path, bytes, metadata, leftMs, resolve, reject),
-    );
+    attempt: Attempt,
+  ): Promise<Uint8Array> {
+    const stopMonitor = this.#monitor(link, metadata, attempt);
+    let untrack: Stop | undefined;
+    try {
+      return await this.waits.wait<Uint8Array>(attempt, (resolve, reject) => {
+        if (this.waits.now() >= attempt.deadline)
+          throw amended(deadlineError(), { isUnsent: true });
+        untrack = link.track((error) => {
+          if (!attempt.isRepeatable || attempt.endpoint !== undefined) return;
+          reject(error);
+          cancel();
+        });
+        const cancel = link.ask(method, request, metadata, resolve, reject);
+        return cancel;
+      });
+    } catch (error) {
+      if (!(error instanceof ClientError) || error.isUnsent) throw error;
+      throw amended(error, { peer: link.channel.peer ?? error.peer });
+    } finally {
+      stopMonitor();
+      untrack?.();
+    }
   }
 
-  #whenEnded(signal: AbortSignal | undefined, end: () => void): Stop {
-    this.#onClose.add(end);
-    signal?.addEventListener('abort', end);
-    return () => {
-      this.#onClose.delete(end);
-      signal?.removeEventListener('abort', end);
-    };
+  #monitor(link: Link, metadata: Metadata, attempt: Attempt): Stop {
+    if (!this.#hasChoice(attempt)) return () => undefined;
+    const ms = Math.max(1, Math.min(SLOW_MS, Math.ceil(attempt.timeoutMs / 4)));
+    return this.runtime.clock.every(ms, () => void this.endpoints.check(link, ms, metadata));
   }
 
-  #throwIfEnded(signal: AbortSignal | undefined): void {
-    signal?.throwIfAborted();
-    if (this.#isClosed) throw closedError();
+  #hasChoice({ endpoint }: Attempt): boolean {
+    return endpoint === undefined && this.endpoints.urls.length > 1;
+  }
+
+  #noteFailure(link: Link | undefined, used: Metadata | null, error: ClientError): void {
+    if (link !== undefined && isEndpointFault(error)) this.endpoints.demote(link.url);
+    if (this.login.isStale(error)) this.login.discard(used);
   }
 }
 
-const LEAVE: ReadonlySet<string> = new Set(['UNAVAILABLE', 'DEADLINE_EXCEEDED', 'INTERNAL']);
-/** After these nobody knows whether a change was made. */
-const OPEN_OUTCOMES = LEAVE;
-
-function closedError(): ClientError {
-  return new ClientError({ code: 'CANCELED', text: 'the client is closed' });
-}
-
-function nameOf({ path }: { readonly path: string }): string {
-  return path.slice(path.indexOf('.') + 1);
-}
-
-/** The same error, with the name of the method that met it. */
-function named(error: unknown, method: { readonly path: string }): unknown {
-  if (!(error instanceof ClientError) || error.method !== '') return error;
-  const { code, text, isUnsent, peer, cause } = error;
-  const full = new ClientError({ code, text, method: nameOf(method), isUnsent, peer });
-  return Object.assign(full, { cause });
-}
-
-async function* encoded<Req>(
-  method: Method<Req, unknown>,
-  requests: Iterable<Partial<Req>> | AsyncIterable<Partial<Req>>,
-): AsyncGenerator<Buffer, void, undefined> {
-  for await (const request of requests) yield method.encode(request);
-}
-
-function withOutcome(error: ClientError, method: { readonly path: string }): ClientError {
-  if (error.isUnsent || !OPEN_OUTCOMES.has(error.code)) return error;
-  const { code, text, peer } = error;
-  return new ClientError({ code, text, method: nameOf(method), isOutcomeUnknown: true, peer });
+function named(error: ClientError, { path }: { readonly path: string }): ClientError {
+  if (error.method !== '') return error;
+  return amended(error, { method: path.slice(path.indexOf('.') + 1) });
 }

@@ -111,3 +111,16 @@ export function codeName(code: number | undefined): CodeName {
   const found = Object.entries(Code).find(([, value]) => value === code);
   return (found?.[0] ?? 'UNKNOWN') as CodeName;
 }
+
+/** A copy of `error` with more known about it. */
+export function amended(error: ClientError, changes: Partial<Failure>): ClientError {
+  return new ClientError({ ...error, ...changes });
+}
+
+export function closedError(): ClientError {
+  return new ClientError({ code: 'CANCELED', text: 'the client is closed' });
+}
+
+export function deadlineError(): ClientError {
+  return new ClientError({ code: 'DEADLINE_EXCEEDED', text: errors.deadlineExceeded.message });
+}

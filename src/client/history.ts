@@ -1,7 +1,6 @@
 /** What keys were: every change of one that is still known, and what differs at two revisions. */
 
 import { EventEmitter } from 'node:events';
-import { systemClock } from '../platform/clock.ts';
 import type { EtcdClient } from './client.ts';
 import type { CallOptions, Connection } from './connection.ts';
 import { refusal } from './errors.ts';
@@ -27,7 +26,7 @@ export async function historyOf(
     const signal = AbortSignal.any([ending.signal, ...signals]);
     const questions = new EventEmitter();
     // etcd answers only once the watch has caught up, and forgets who asked before.
-    const stopAsking = systemClock.every(ASK_MS, () => questions.emit('progress'));
+    const stopAsking = connection.runtime.clock.every(ASK_MS, () => questions.emit('progress'));
     const request = { ...range, startRevision: from };
     try {
       for await (const answer of watchResponses(connection, request, { signal, questions })) {

@@ -7,7 +7,6 @@
 
 import { inspect } from 'node:util';
 import type { LeaseId } from '../base/types.ts';
-import { systemClock } from '../platform/clock.ts';
 import type { CallOptions, Connection } from './connection.ts';
 import { ClientError, LeaseEndedError } from './errors.ts';
 import { unaryMethods } from './rpc.ts';
@@ -31,14 +30,17 @@ export class Lease implements AsyncDisposable {
     this.ttl = ttl;
     this.#endsAt = askedAt + ttl * 1000;
     const end = (error: unknown): void => this.#ended.abort(error);
-    this.#keepAlive().catch(end);
+    const untrack = connection.runtime.trackLease?.(id, () =>
+      end(new LeaseEndedError('the lease has expired')),
+    );
+    void this.#keepAlive().catch(end).finally(untrack);
   }
 
   static async grant(connection: Connection, ttl: number, options?: CallOptions): Promise<Lease> {
     if (!Number.isSafeInteger(ttl) || ttl < 1) {
       throw new RangeError(`a lease needs whole seconds, such as 10, not ${inspect(ttl)}`);
     }
-    const askedAt = systemClock.monotonic();
+    const askedAt = connection.waits.now();
     const answer = await connection.call(unaryMethods.leaseGrant, { ttl }, options);
     return new Lease(connection, answer.id, answer.ttl, askedAt);
   }
@@ -78,7 +80,7 @@ export class Lease implements AsyncDisposable {
       if (this.#leftMs() === 0) {
         throw new LeaseEndedError('the lease has ended, since it could not be renewed in time');
       }
-      const askedAt = systemClock.monotonic();
+      const askedAt = this.#connection.waits.now();
       try {
         const { ttl } = await this.#connection.call(
           unaryMethods.leaseKeepAlive,
@@ -96,6 +98,6 @@ export class Lease implements AsyncDisposable {
   }
 
   #leftMs(): number {
-    return Math.max(0, this.#endsAt - systemClock.monotonic());
+    return Math.max(0, this.#endsAt - this.#connection.waits.now());
   }
 }

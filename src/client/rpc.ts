@@ -35,8 +35,9 @@ export interface Method<Req, Res> {
   readonly path: string;
   /** Carrying it out twice does no harm. */
   readonly isRepeatable: boolean;
+  readonly isBidi: boolean;
   /** Fields that are left out have protobuf's defaults. */
-  encode(request: Partial<Req>): Buffer;
+  encode(request: Partial<Req>): Uint8Array;
   decode(response: Uint8Array): Res;
 }
 
@@ -56,10 +57,10 @@ function methodOf<R extends MethodSchema>(row: R): MethodOf<R> {
   return {
     path: row.path.slice(1),
     isRepeatable: row.repeatable,
+    isBidi: row.kind === 'bidi',
     encode(given) {
       defaults ??= decode(request.decode, new Uint8Array(0)) as object;
-      const bytes = encode(request.encode, { ...defaults, ...given } as never);
-      return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+      return encode(request.encode, { ...defaults, ...given } as never);
     },
     decode: (bytes) => decode(response.decode, bytes) as ResponseOf<R>,
   };

@@ -8,11 +8,12 @@ import { EMPTY_KEY } from '../base/types.ts';
 import type { WatchCreateRequest, WatchResponse } from '../codec/gen/etcdserverpb.ts';
 import { EventType } from '../codec/gen/mvccpb.ts';
 import { decode, type Reader } from '../codec/wire.ts';
-import { systemClock } from '../platform/clock.ts';
 import type { Connection } from './connection.ts';
 import { CompactedError, refusal } from './errors.ts';
 import { type KeyRange, type KeyValue, pairOf, rangeOf, type Target } from './pairs.ts';
+import { isInconclusive } from './retry.ts';
 import { streamMethods } from './rpc.ts';
+import { streamOf } from './stream.ts';
 
 export interface WatchOptions {
   /** The first revision to tell of; by default the one after the present. */
@@ -50,7 +51,7 @@ export async function* watchResponses(
   request: Partial<WatchCreateRequest>,
   { signal, questions }: WatchStreamOptions,
 ): AsyncGenerator<WatchResponse, void, undefined> {
-  const startBy = systemClock.monotonic() + connection.timeoutMs;
+  const startBy = connection.waits.now() + connection.timeoutMs;
   let isReady = false;
   /** 0 until etcd has told where the watch begins. */
   let next = request.startRevision ?? 0;
@@ -68,7 +69,7 @@ export async function* watchResponses(
     try {
       // A member without a leader would be silent; then another one is asked.
       const options = { signal, needsLeader: true };
-      for await (const response of connection.stream(streamMethods.watch, requests(), options)) {
+      for await (const response of streamOf(connection, streamMethods.watch, requests(), options)) {
         const { header, created, canceled, compactRevision, events } = response;
         if (canceled || compactRevision > 0) {
           yield response;
@@ -82,9 +83,9 @@ export async function* watchResponses(
         yield response;
       }
     } catch (error) {
-      if (!connection.recover(error)) throw error;
+      if (!isInconclusive(error)) throw error;
       // A watch outlasts any outage, but one that cannot even begin says so.
-      if (!isReady && systemClock.monotonic() > startBy) throw error;
+      if (!isReady && connection.waits.now() > startBy) throw error;
     }
     await connection.pause(RESUME_MS, signal);
   }

@@ -1,0 +1,173 @@
+/**
+ * Chooses the endpoint for a call. One is preferred until it fails or stalls while another one
+ * responds. A slow request alone is no reason to move: a probe tells it from a stalled member.
+ */
+
+import type { Key } from '../base/types.ts';
+import { ClientError } from './errors.ts';
+import { Link } from './link.ts';
+import { isEndpointFault } from './retry.ts';
+import { unaryMethods } from './rpc.ts';
+import type { Channel, Metadata } from './runtime.ts';
+import type { Waits } from './waits.ts';
+
+const CONNECT_MS_MAX = 2000;
+/** The head start of the preferred endpoint before the others are dialed too. */
+const HEAD_START_MS = 250;
+const PROBE_MS_MAX = 1000;
+
+type OpenChannel = (url: string) => Channel | Promise<Channel>;
+
+export class Endpoints {
+  readonly #waits: Waits;
+  readonly #openChannel: OpenChannel;
+  /** In order of preference. */
+  #urls: readonly string[];
+  readonly #links = new Map<string, Link>();
+  /** Includes those of retired links with calls in flight. */
+  readonly #channels = new Set<Channel>();
+  readonly #opening = new Map<string, Promise<Link>>();
+  readonly #dialing = new Map<string, Promise<Link>>();
+  readonly #nextCheckAt = new WeakMap<Link, number>();
+
+  constructor(urls: readonly string[], waits: Waits, openChannel: OpenChannel) {
+    this.#urls = [...new Set(urls)];
+    this.#waits = waits;
+    this.#openChannel = openChannel;
+  }
+
+  get urls(): readonly string[] {
+    return this.#urls;
+  }
+
+  get #preferred(): string {
+    return this.#urls[0] ?? '';
+  }
+
+  replace(urls: readonly string[]): void {
+    const before = this.#urls;
+    this.#urls = [...new Set([...before.filter((url) => urls.includes(url)), ...urls])];
+    for (const url of before) if (!urls.includes(url)) this.#links.get(url)?.retire();
+  }
+
+  /** The link to use, if it is connected already. */
+  ready(url = this.#preferred): Link | undefined {
+    const link = this.#links.get(url);
+    return link?.isRetired === false && link.channel.isConnected ? link : undefined;
+  }
+
+  /** Creates the channel without dialing. */
+  async open(url = this.#preferred): Promise<Link> {
+    const known = this.#links.get(url);
+    if (known?.isRetired === false) return known;
+    return shared(this.#opening, url, async () => {
+      const channel = await this.#openChannel(url);
+      if (this.#waits.isClosed) channel.close();
+      this.#waits.throwIfEnded(undefined);
+      const link = new Link(url, channel, () => {
+        if (this.#channels.delete(channel)) channel.close();
+      });
+      this.#channels.add(channel);
+      this.#links.set(url, link);
+      return link;
+    });
+  }
+
+  /** Connects to `url`, or else to the first endpoint that accepts. */
+  async connect(url: string | undefined, timeoutMs: number): Promise<Link> {
+    const [preferred, others] = [this.#preferred, this.#urls.slice(1)];
+    const first = this.#dial(url ?? preferred);
+    if (url !== undefined || others.length === 0) return first;
+    const deadline = this.#waits.now() + Math.min(HEAD_START_MS, timeoutMs / 4);
+    try {
+      return await this.#waits.join({ deadline }, first);
+    } catch {
+      this.#waits.throwIfEnded(undefined);
+      const all = [first, ...others.map((other) => this.#dial(other))];
+      const link = await Promise.any(all).catch(() => first);
+      this.demote(preferred);
+      this.#prefer(link.url);
+      return link;
+    }
+  }
+
+  demote(url: string): void {
+    if (url === this.#preferred) this.#urls = [...this.#urls.slice(1), url];
+  }
+
+  /** Retires `link` if it fails a probe, or leaves it pending for `graceMs`, and another passes. */
+  async check(link: Link, graceMs: number, metadata: Metadata): Promise<void> {
+    const now = this.#waits.now();
+    if (link.isRetired || now < (this.#nextCheckAt.get(link) ?? now)) return;
+    this.#nextCheckAt.set(link, now + graceMs);
+    const own = this.#probe(link.url, metadata);
+    const others = this.#urls.filter((url) => url !== link.url);
+    const healthy = await this.#waits
+      .join({ deadline: now + graceMs }, own)
+      .catch(() => Promise.any([own, ...others.map((url) => this.#probe(url, metadata))]))
+      // With no healthy endpoint there is nowhere better to go.
+      .catch(() => link.url);
+    if (healthy === link.url || link.isRetired) return;
+    this.demote(link.url);
+    this.#prefer(healthy);
+    link.retire();
+  }
+
+  close(): void {
+    for (const channel of this.#channels) channel.close();
+    this.#channels.clear();
+    this.#links.clear();
+    this.#dialing.clear();
+  }
+
+  #prefer(url: string): void {
+    if (this.#urls.includes(url)) this.#urls = [url, ...this.#urls.filter((one) => one !== url)];
+  }
+
+  #dial(url: string): Promise<Link> {
+    return shared(this.#dialing, url, async () => {
+      this.#waits.throwIfEnded(undefined);
+      const link = await this.open(url);
+      if (link.channel.isConnected) return link;
+      const deadline = this.#waits.now() + CONNECT_MS_MAX;
+      try {
+        await this.#waits.join({ deadline }, link.channel.connect());
+        return link;
+      } catch (error) {
+        link.retire();
+        if (!(error instanceof ClientError && error.code === 'DEADLINE_EXCEEDED')) throw error;
+        const text = `Error while dialing: dial tcp ${url.replace(/^\w+:\/\//, '')}: i/o timeout`;
+        throw new ClientError({ code: 'UNAVAILABLE', text, isUnsent: true });
+      }
+    });
+  }
+
+  /** The linearizable read of `etcdctl endpoint health`. A denied read also counts as healthy. */
+  async #probe(url: string, metadata: Metadata): Promise<string> {
+    const link = await this.#dial(url);
+    const { range } = unaryMethods;
+    const request = range.encode({ key: 'health' as Key, countOnly: true });
+    const untrack = link.track();
+    try {
+      await this.#waits.wait({ deadline: this.#waits.now() + PROBE_MS_MAX }, (resolve, reject) =>
+        link.ask(range, request, { ...metadata, hasleader: 'true' }, resolve, reject),
+      );
+    } catch (error) {
+      if (!(error instanceof ClientError) || isEndpointFault(error)) throw error;
+    } finally {
+      untrack();
+    }
+    return url;
+  }
+}
+
+/** Concurrent callers share one run of `start` per URL. */
+function shared<T>(
+  runs: Map<string, Promise<T>>,
+  url: string,
+  start: () => Promise<T>,
+): Promise<T> {
+  const run = runs.get(url) ?? start().finally(() => runs.delete(url));
+  runs.set(url, run);
+  return run;
+}

@@ -1,0 +1,41 @@
+/** Options of the client and of each call, with the checks that plain JavaScript needs. */
+
+import { inspect } from 'node:util';
+import type { ClientError } from './errors.ts';
+import type { KeepAlive, TlsOptions } from './runtime.ts';
+
+export interface ConnectOptions {
+  /** The client logs in on first use, and again whenever its token is rejected. */
+  readonly username?: string;
+  readonly password?: string;
+  /** A token issued elsewhere, such as a JWT. It is not renewed. */
+  readonly token?: string;
+  /** Without `ca`, Node's bundled CAs are trusted. */
+  readonly tls?: TlsOptions | undefined;
+  /** Default: a ping every 10 seconds, with a timeout of 5. */
+  readonly keepAlive?: KeepAlive;
+  /** Timeout of each call, including connecting, login and retries. Default: 10 000. */
+  readonly timeoutMs?: number;
+  /** Called when a login finds that authentication is disabled. */
+  readonly onNeedlessLogin?: (refusal: ClientError) => void;
+  /** Larger requests fail without being sent. Default: no limit. */
+  readonly requestBytesMax?: number;
+  /** Larger responses fail the call. Default: no limit. */
+  readonly answerBytesMax?: number;
+}
+
+export interface CallOptions {
+  /** Cancels the call, which rejects with the signal's reason. */
+  readonly signal?: AbortSignal | undefined;
+  /** Overrides the client's timeout. */
+  readonly timeoutMs?: number | undefined;
+  /** Use only this endpoint, which need not be one of the client's. */
+  readonly endpoint?: string | undefined;
+  /** Marks the request as idempotent, so the client retries it if the response is lost. */
+  readonly repeatable?: boolean | undefined;
+}
+
+export function checkTimeout(ms: unknown): void {
+  if (ms === undefined || (typeof ms === 'number' && !Number.isNaN(ms))) return;
+  throw new TypeError(`timeoutMs must be a number of milliseconds, not ${inspect(ms)}`);
+}

@@ -1,0 +1,44 @@
+/** Classifies failures: which are worth a retry, and what they say about the outcome of a call. */
+
+import { errors } from '../base/errors.ts';
+import type { Random } from '../base/ports.ts';
+import { ClientError } from './errors.ts';
+
+const BACKOFF_MS_MIN = 25;
+const BACKOFF_MS_MAX = 500;
+
+/** Exponential, with jitter so that clients do not return to a restarted member all at once. */
+export function backoffMs(failures: number, random: Random): number {
+  const ms = Math.min(BACKOFF_MS_MIN * 2 ** failures, BACKOFF_MS_MAX);
+  return ms - random.below(ms / 5);
+}
+
+/** Go's etcd and its proxy report these without UNAVAILABLE during shutdown or an election. */
+const TRANSIENT_TEXTS = [
+  'stream terminated by RST_STREAM',
+  'raft: stopped',
+  'raft proposal dropped',
+  'not a primary lessor',
+  'context canceled',
+  'client connection is closing',
+  'Call cancelled',
+  'etcdserver: no leader',
+];
+
+/** The member or the connection failed, not the request: another attempt may succeed. */
+export function isTransient(error: unknown): boolean {
+  if (!(error instanceof ClientError)) return false;
+  return error.code === 'UNAVAILABLE' || TRANSIENT_TEXTS.some((text) => error.text.includes(text));
+}
+
+/** The endpoint gave no verdict, so a write that reached it may or may not have been applied. */
+export function isInconclusive(error: unknown): boolean {
+  if (!(error instanceof ClientError)) return false;
+  if (error.code === 'DEADLINE_EXCEEDED' || error.is(errors.deadlineExceeded)) return true;
+  return error.code === 'INTERNAL' || isTransient(error);
+}
+
+/** Other endpoints should be preferred after this error. */
+export function isEndpointFault(error: ClientError): boolean {
+  return isInconclusive(error) || error.is(errors.notSupportedForLearner);
+}

@@ -1,0 +1,82 @@
+/**
+ * Everything that the client takes from its environment: time, randomness and channels. The test
+ * kit and the simulator replace these; no other client code uses timers or sockets.
+ */
+
+import type { ConnectionOptions } from 'node:tls';
+import type { Clock, Random, Stop } from '../base/ports.ts';
+import type { ClientError, Peer } from './errors.ts';
+
+export interface ClientRuntime {
+  readonly clock: Pick<Clock, 'monotonic' | 'every'>;
+  readonly random: Random;
+  /** Called for an endpoint's first call, and again after its channel was closed. Does not dial. */
+  readonly openChannel: (url: string, options: ChannelOptions) => Channel | Promise<Channel>;
+  /** Each live lease registers here, so that an embedded server can report its expiry at once. */
+  readonly trackLease?: ((id: bigint, expire: () => void) => Stop) | undefined;
+  /**
+   * For a store that is replaced. `reset` fails every call, watch, lease and lock with `error`,
+   * which must not be a transient one, and drops token and channels. The client remains usable.
+   */
+  readonly onReset?: ((reset: (error: ClientError) => void) => Stop) | undefined;
+}
+
+/** Options of Node's `tls.connect`; `ca`, `cert` and `key` are PEM. */
+export type TlsOptions = Pick<
+  ConnectionOptions,
+  'ca' | 'cert' | 'key' | 'secureContext' | 'servername' | 'rejectUnauthorized'
+>;
+
+/** HTTP/2 pings, which detect a dead connection while a call or watch is open. */
+export interface KeepAlive {
+  /** Time between pings. By default etcd disconnects clients that use less than 5 000. */
+  readonly intervalMs: number;
+  /** The connection is dropped if a ping is not acknowledged within this time. */
+  readonly timeoutMs: number;
+}
+
+export interface ChannelOptions {
+  readonly tls: TlsOptions | undefined;
+  readonly keepAlive: KeepAlive;
+  readonly answerBytesMax: number | undefined;
+}
+
+export type Metadata = Readonly<Record<string, string>>;
+
+/**
+ * Carries encoded messages to one endpoint, without deadlines or retries. Paths have no leading
+ * slash. Callbacks never run synchronously. A lost connection fails its calls with UNAVAILABLE.
+ */
+export interface Channel {
+  readonly isConnected: boolean;
+  /** For error reports. */
+  readonly peer?: Peer | null;
+  /** Rejects with a `ClientError` that has `isUnsent`. May stay pending until `close`. */
+  connect(): Promise<void>;
+  /** Sends one request and half-closes. The result cancels the call. */
+  unary(
+    path: string,
+    request: Uint8Array,
+    metadata: Metadata,
+    resolve: (response: Uint8Array) => void,
+    reject: (error: ClientError) => void,
+  ): Stop;
+  stream(path: string, metadata: Metadata, listener: StreamListener): ChannelStream;
+  close(): void;
+}
+
+export interface StreamListener<Res = Uint8Array> {
+  message(response: Res): void;
+  /** Called once, after the last message. Null means OK. */
+  end(error: ClientError | null): void;
+}
+
+export interface ChannelStream<Req = Uint8Array> {
+  /** `onSent` runs when the transport has taken the message. */
+  send(request: Req, onSent?: () => void): void;
+  halfClose(): void;
+  cancel(): void;
+  /** Backpressure on responses. An in-process channel may ignore it. */
+  pause(): void;
+  resume(): void;
+}
