@@ -3,9 +3,10 @@ import { recordedLog } from '../../test/support/fake-cluster.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import type { MemberId } from '../base/types.ts';
 import { parseVersion } from '../base/version.ts';
+import { decodeV2Request } from '../codec/v2-request.ts';
 import { createLog } from '../log/lines.ts';
 import type { PeerVersions } from '../peer/client.ts';
-import { commandOf, decodeV2Request } from '../replica/entry.ts';
+import { commandOf } from '../replica/entry.ts';
 import type { Member } from '../replica/members.ts';
 import { NO_DOWNGRADE } from '../replica/position.ts';
 import {

@@ -9,16 +9,15 @@ import { errors } from '../base/errors.ts';
 import { EMPTY_BYTES, keyFromText, type MemberId } from '../base/types.ts';
 import { encodeInternalRaftRequest } from '../codec/gen/etcdserverpb.ts';
 import { decodeConfChangeV2, encodeConfChange, encodeConfChangeV2 } from '../codec/raftpb.ts';
+import { decodeV2Request, isV2Request } from '../codec/v2-request.ts';
 import { DecodeError, encode } from '../codec/wire.ts';
 import type { ConfChange, Entry } from '../raft/messages.ts';
 import {
   commandOf,
-  decodeV2Request,
   encodeJointChange,
   encodeV2Attributes,
   encodeV2ClusterVersion,
   entryProblem,
-  isV2Request,
   jointChangeOf,
   type MemberChange,
 } from './entry.ts';

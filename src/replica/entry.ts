@@ -22,9 +22,17 @@ import {
 } from '../codec/gen/etcdserverpb.ts';
 import type { EncodedKeyValue } from '../codec/key-value.ts';
 import { decodeConfChange, decodeConfChangeV2, encodeConfChangeV2 } from '../codec/raftpb.ts';
-import { DecodeError, decode, encode, type Reader, type Writer } from '../codec/wire.ts';
+import {
+  decodeV2Request,
+  EMPTY_V2_REQUEST,
+  encodeV2Request,
+  isV2Request,
+  type V2Request,
+} from '../codec/v2-request.ts';
+import { DecodeError, decode } from '../codec/wire.ts';
 import type { ConfChange, ConfChangeTransition, ConfChangeV2, Entry } from '../raft/messages.ts';
 import { goJson, type Member, memberJson, memberOf } from './members.ts';
+import type { V2Outcome } from './v2-port.ts';
 
 /**
  * What applying a command yields for the member that proposed it: the answer without its header,
@@ -115,7 +123,7 @@ export type Command = NonNullable<InternalRaftRequest['request']>;
 export type CommandOf<C extends Command['case']> = Extract<Command, { readonly case: C }>['value'];
 export type ProposalKind = keyof Outcomes;
 export type Outcome = Outcomes[ProposalKind];
-export type Result = Outcome | EtcdError;
+export type Result = Outcome | V2Outcome | EtcdError;
 
 /** etcd: bytes allowed for the metadata of one pair. */
 const PAIR_OVERHEAD_BYTES = 256;
@@ -192,73 +200,18 @@ function readMember({ type, nodeId, context }: ConfChange): void {
   memberOf(Buffer.from(context).toString('utf8'), nodeId);
 }
 
-/**
- * The second form of a log entry: a bare `etcdserverpb.Request` of etcd's v2 store. Leaders up to
- * 3.5 publish members and set the cluster version with it, and 3.4 understands no other form.
- *
- * Invariant: an entry is of exactly one form. A v2 request begins with its id, and its second field
- * is the name of a method; in an `InternalRaftRequest` that field would be a nested v2 request,
- * which no etcd of 3.x has ever written.
- */
-export interface V2Request {
-  readonly id: bigint;
-  readonly method: string;
-  readonly path: string;
-  readonly value: string;
-}
-
-const TAG_ID = 0x08;
-const TAG_METHOD = 0x12;
-const VARINT_BYTES_MAX = 10;
-const METHODS: ReadonlySet<string> = new Set(['PUT', 'POST', 'DELETE', 'QGET', 'GET', 'SYNC']);
-/** Fields 5 to 16 that etcd writes although they are empty; field 4 is the value before them. */
-const EMPTY_FIELDS = Buffer.from('2800320038004800500058006000680070007800800100', 'hex');
-
+// Members up to 3.5 publish themselves and set the cluster version by writing these v2 keys.
 const VERSION_PATH = '/0/version';
 const ATTRIBUTES_PATH = /^\/0\/members\/([0-9a-fA-F]{1,16})\/attributes$/;
 
-/** Looks at the first bytes only. */
-export function isV2Request(data: Uint8Array): boolean {
-  if (data[0] !== TAG_ID) return false;
-  let at = 1;
-  while (at <= VARINT_BYTES_MAX && ((data[at] ?? 0) & 0x80) !== 0) at++;
-  at++;
-  if (data[at] !== TAG_METHOD) return false;
-  const length = data[at + 1] ?? 0;
-  const start = at + 2;
-  return METHODS.has(Buffer.from(data.subarray(start, start + length)).toString('latin1'));
-}
-
-/** Throws `DecodeError`. */
-export function decodeV2Request(data: Uint8Array): V2Request {
-  return decode(readV2Request, data);
-}
-
-function readV2Request(r: Reader): V2Request {
-  let id = 0n;
-  const texts = { method: '', path: '', value: '' };
-  while (!r.done) {
-    const tag = r.tag();
-    if (tag === TAG_ID) id = r.uint64Exact();
-    else if (tag === TAG_METHOD) texts.method = textOf(r);
-    else if (tag === 0x1a) texts.path = textOf(r);
-    else if (tag === 0x22) texts.value = textOf(r);
-    else r.discard(tag);
-  }
-  return { id, ...texts };
-}
-
-function textOf(r: Reader): string {
-  return Buffer.from(r.bytes()).toString('utf8');
-}
-
 type V2Command = Extract<Command, { readonly case: 'clusterVersionSet' | 'clusterMemberAttrSet' }>;
 
-/**
- * The same as a command of today, or `null` for what concerns only the v2 store: its keys and their
- * expiry, which were never part of this state.
- */
-export function commandOf({ method, path, value }: V2Request): V2Command | null {
+/** The equivalent v3 command, or `null` for a request to the v2 store itself. */
+export function commandOf({
+  method,
+  path,
+  value,
+}: Pick<V2Request, 'id' | 'method' | 'path' | 'value'>): V2Command | null {
   if (method !== 'PUT') return null;
   if (path === VERSION_PATH) return { case: 'clusterVersionSet', value: { ver: value } };
   const id = ATTRIBUTES_PATH.exec(path)?.[1];
@@ -310,21 +263,7 @@ export function encodeV2ClusterVersion(id: bigint, version: string): Uint8Array 
 }
 
 function encodePut(id: bigint, path: string, value: string): Uint8Array {
-  const head = encode(writePut, { id, path, value });
-  return Buffer.concat([head, EMPTY_FIELDS]);
-}
-
-function writePut(w: Writer, put: Pick<V2Request, 'id' | 'path' | 'value'>): void {
-  w.int64(TAG_ID);
-  w.int64Exact(put.id);
-  for (const [tag, text] of [
-    [TAG_METHOD, 'PUT'],
-    [0x1a, put.path],
-    [0x22, put.value],
-  ] as const) {
-    w.uint32(tag);
-    w.bytes(Buffer.from(text, 'utf8'));
-  }
+  return encodeV2Request({ ...EMPTY_V2_REQUEST, id, method: 'PUT', path, value }, 'bare');
 }
 
 /** One of several in one step; `member: null` removes. */

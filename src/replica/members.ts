@@ -275,7 +275,8 @@ export interface Membership {
 
 type Node = ReturnType<typeof dir> | ReturnType<typeof file>;
 
-export function membershipStoreJson({ members, removed, clusterVersion }: Membership): Uint8Array {
+/** Directory `/0` of the v2 store. */
+export function clusterDirectory({ members, removed, clusterVersion }: Membership): object {
   const cluster: [string, Node][] = [];
   const inMembers = [...members].sort((a, b) => compareIds(a.id, b.id)).map(memberNode);
   cluster.push(['members', dir('/0/members', inMembers)]);
@@ -285,8 +286,12 @@ export function membershipStoreJson({ members, removed, clusterVersion }: Member
     cluster.push(['removed_members', dir(REMOVED, nodes)]);
   }
   if (clusterVersion !== '') cluster.push(['version', file('/0/version', clusterVersion)]);
+  return dir('/0', cluster);
+}
+
+export function membershipStoreJson(membership: Membership): Uint8Array {
   const root = dir('/', [
-    ['0', dir('/0', cluster)],
+    ['0', clusterDirectory(membership)],
     ['1', dir('/1', [])],
   ]);
   return Buffer.from(JSON.stringify({ Root: root, CurrentIndex: 1, CurrentVersion: 2 }));

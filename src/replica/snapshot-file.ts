@@ -36,6 +36,7 @@ import {
 import type { SnapshotMetadata } from '../raft/messages.ts';
 import { Members, membershipStoreJson } from './members.ts';
 import { type GetRow, storedPosition, storedText } from './position.ts';
+import { V2_ROWS, type V2Backend } from './v2-port.ts';
 
 /** etcd: bytes of the image in one message to a client. */
 export const IMAGE_PIECE_BYTES: number = 32 * 1024;
@@ -45,7 +46,7 @@ const STATE_PIECE_BYTES = 256 * 1024;
 export interface OpenedState {
   /** Where the state stands. */
   readonly metadata: SnapshotMetadata;
-  /** etcd's older form of the members, which 3.4 and 3.5 read. */
+  /** The `data` of the Raft snapshot: the members as 3.4 and 3.5 read them, and the v2 store. */
   readonly membership: Uint8Array;
   readonly image: StateImage;
 }
@@ -63,16 +64,18 @@ export async function openImage(engine: Pick<Engine, 'snapshot'>, pace: Pace): P
 export async function openStateImage(
   engine: Pick<Engine, 'snapshot'>,
   pace: Pace,
+  v2?: V2Backend,
 ): Promise<OpenedState> {
   const view = engine.snapshot();
   return closingOnError(view, async () => {
     const metadata = await positionOf(view);
     const members = await Members.view(view);
-    const membership = membershipStoreJson({
+    const cluster = {
       members: members.list(),
       removed: members.removed(),
       clusterVersion: await clusterVersionOf(view),
-    });
+    };
+    const membership = (await v2?.save(view, cluster, pace)) ?? membershipStoreJson(cluster);
     return { metadata, membership, image: await imageOf(view, STATE_PIECE_BYTES, pace) };
   });
 }
@@ -132,6 +135,8 @@ async function totalsOf(view: EngineSnapshot, pace: Pace): Promise<BboltTotals> 
       await pace();
     }
   }
+  // The stored totals include these rows, but the file does not.
+  for await (const rows of view.walk(V2_ROWS)) count(small, rows);
   const all = await storedTotals(view);
   const large = { rows: (all?.rows ?? 0) - small.rows, bytes: (all?.bytes ?? 0) - small.bytes };
   if (all === null) Object.assign(large, await countLarge(view, pace));

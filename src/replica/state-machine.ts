@@ -19,6 +19,7 @@ import type { Index, LeaseId, Term } from '../base/types.ts';
 import { clusterVersionProblem } from '../base/version.ts';
 import { AlarmType, decodeInternalRaftRequest } from '../codec/gen/etcdserverpb.ts';
 import { decodeConfChange, decodeConfChangeV2 } from '../codec/raftpb.ts';
+import { decodeV2Request, isV2Request } from '../codec/v2-request.ts';
 import { decode } from '../codec/wire.ts';
 import type { Lessor } from '../lease/lessor.ts';
 import type { KvStore } from '../mvcc/store.ts';
@@ -36,8 +37,6 @@ import {
   type AlarmOutcome,
   type Command,
   commandOf,
-  decodeV2Request,
-  isV2Request,
   jointChangeOf,
   type LeaseRevokeOutcome,
   leaseGrantCost,
@@ -48,6 +47,7 @@ import {
 import type { Members } from './members.ts';
 import { type DowngradeInfo, downgradeJson, downgradeRow, NO_DOWNGRADE } from './position.ts';
 import { applyDeleteRange, applyPut, applyTxn, deleteKeys, type MvccCounts } from './txn.ts';
+import type { V2State } from './v2-port.ts';
 
 /** What one entry did. */
 export interface Applied {
@@ -83,6 +83,7 @@ export interface View {
   readonly appliedTerm: Term;
   readonly clusterVersion: string;
   readonly downgradeInfo: DowngradeInfo;
+  readonly v2?: Pick<V2State, 'hasData'> | undefined;
 }
 
 export type StoreView = Pick<
@@ -135,6 +136,7 @@ export interface StateMachineParts {
   readonly position: SnapshotMetadata;
   readonly clusterVersion: string;
   readonly downgradeInfo: DowngradeInfo;
+  readonly v2?: V2State | undefined;
 }
 
 const clusterVersionRow = rowKey(buckets.cluster, 'clusterVersion');
@@ -153,6 +155,7 @@ export class StateMachine implements View {
   readonly auth: AuthStore;
   readonly members: Members;
   readonly counts: MvccCounts;
+  readonly v2: V2State | undefined;
   /** Raft's configuration as of the applied index. Raft makes it of the changes applied here. */
   confState: ConfState;
   #isApplying = false;
@@ -172,6 +175,7 @@ export class StateMachine implements View {
     this.alarms = parts.alarms;
     this.auth = parts.auth;
     this.members = parts.members;
+    this.v2 = parts.v2;
     this.confState = parts.position.confState;
     this.#appliedIndex = parts.position.index;
     this.#appliedTerm = parts.position.term;
@@ -212,7 +216,9 @@ export class StateMachine implements View {
     assert(!this.#isApplying, 'one entry is applied at a time');
     assert(entry.index === this.#appliedIndex + 1, 'entries are applied without gaps');
     this.#isApplying = true;
-    const applied = this.#applyOther(entry) ?? (yield* this.#applyRequest(entry));
+    const applied =
+      this.#applyOther(entry) ??
+      (yield* isV2Request(entry.data) ? this.#applyV2(entry) : this.#applyRequest(entry));
     this.#appliedIndex = entry.index;
     this.#appliedTerm = entry.term;
     this.#isApplying = false;
@@ -223,8 +229,7 @@ export class StateMachine implements View {
   #applyOther(entry: Entry): Applied | null {
     if (entry.type === 'conf-change') return this.#applyMembership(entry);
     if (entry.type === 'conf-change-v2') return this.#applyJointMembership(entry);
-    if (entry.data.length === 0) return EMPTY_ENTRY;
-    return isV2Request(entry.data) ? this.#applyV2(entry) : null;
+    return entry.data.length === 0 ? EMPTY_ENTRY : null;
   }
 
   // etcd: corrupt, then no-space, then auth, then quota; each refuses only its own requests.
@@ -256,6 +261,7 @@ export class StateMachine implements View {
     assert(!former.lessor.isPrimary, 'leases are replaced where no time is kept');
     this.auth.succeed(former.auth);
     this.hub.follow(this.store);
+    if (former.v2 !== undefined) this.v2?.succeed(former.v2);
   }
 
   #refusal(command: Command, cost: number, who: Identity): EtcdError | null {
@@ -303,6 +309,7 @@ export class StateMachine implements View {
         const { memberId, memberAttributes } = command.value;
         if (memberAttributes !== null) {
           this.members.publish(memberId, memberAttributes.name, memberAttributes.clientUrls);
+          if (this.members.get(memberId) !== null) this.v2?.clusterChanged('attributes');
         }
         return null;
       }
@@ -324,6 +331,7 @@ export class StateMachine implements View {
     const problem = clusterVersionProblem(version);
     if (problem !== null) throw new Error(problem);
     this.#clusterVersion = version;
+    this.v2?.clusterChanged('version');
     this.rows.put(clusterVersionRow, Buffer.from(version));
     if (!BEFORE_3_6.test(version)) {
       this.rows.put(metaRows.storageVersion, Buffer.from(version));
@@ -348,17 +356,19 @@ export class StateMachine implements View {
   }
 
   /** Members up to 3.5 publish themselves and set the cluster version in the older form. */
-  #applyV2(entry: Entry): Applied {
+  *#applyV2(entry: Entry): Steps<Applied> {
     const request = decodeV2Request(entry.data);
     const command = commandOf(request);
-    const result = command === null ? null : this.#run(command);
+    let result: Result = null;
+    if (command !== null) result = this.#run(command);
+    else if (this.v2 !== undefined) result = yield* this.v2.apply(request, entry.index);
     return { requestId: request.id, kind: command?.case ?? 'v2', result, confChange: null };
   }
 
   #applyMembership(entry: Entry): Applied {
     const change = decodeConfChange(entry.data);
     const refused = this.members.validate(change);
-    if (refused === null) this.members.apply(change);
+    if (refused === null) this.#changeMember(change);
     return {
       requestId: change.id,
       kind: 'confChange',
@@ -367,12 +377,17 @@ export class StateMachine implements View {
     };
   }
 
+  #changeMember(change: ConfChange): void {
+    this.members.apply(change);
+    if (change.nodeId !== null) this.v2?.clusterChanged(change.type);
+  }
+
   /** All of the changes or none. */
   #applyJointMembership(entry: Entry): Applied {
     const confChange = decodeConfChangeV2(entry.data);
     const { requestId, changes } = jointChangeOf(confChange);
     const refused = this.members.validateAll(changes);
-    if (refused === null) for (const change of changes) this.members.apply(change);
+    if (refused === null) for (const change of changes) this.#changeMember(change);
     return {
       requestId,
       kind: 'confChange',

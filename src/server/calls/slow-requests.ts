@@ -31,12 +31,13 @@ import {
 } from '../../codec/gen/etcdserverpb.ts';
 import { putText, raftRequestText, txnText } from '../../codec/request-text.ts';
 import { textFromWire } from '../../codec/text.ts';
+import { isV2Request } from '../../codec/v2-request.ts';
 import { decode, encode, encodedLength, Reader, type Writer } from '../../codec/wire.ts';
 import { goDuration } from '../../go-forms/duration.ts';
 import { type Log, timestamp } from '../../log/log.ts';
 import type { RangeResult } from '../../mvcc/range.ts';
 import type { Entry } from '../../raft/messages.ts';
-import { isV2Request, type Outcomes, type Result, type TxnOutcome } from '../../replica/entry.ts';
+import type { Outcomes, Result, TxnOutcome } from '../../replica/entry.ts';
 import type { Applied } from '../../replica/state-machine.ts';
 import type { AnsweredCall } from './calls.ts';
 import type { UnaryMethod } from './rpc.ts';

@@ -1,0 +1,38 @@
+/**
+ * What the replica needs from the v2 store. `src/v2` implements it and the member passes it in, so
+ * v3 code does not import v2. A replica without it skips v2 entries.
+ */
+
+import type { EngineSnapshot, Rows, World } from '../base/ports.ts';
+import type { Steps } from '../base/steps.ts';
+import type { Index, RowKey } from '../base/types.ts';
+import type { V2Request } from '../codec/v2-request.ts';
+import type { ConfChange, Snapshot } from '../raft/messages.ts';
+import type { Membership } from './members.ts';
+
+/** The rows of the v2 store. They sort after all buckets and are not part of a bbolt file. */
+export const V2_ROWS = { from: 'v' as RowKey, to: 'w' as RowKey } as const;
+
+/** The result of a v2 entry. Only the v2 API looks inside. */
+export interface V2Outcome {
+  readonly v2: unknown;
+}
+
+export interface V2State {
+  /** Whether there are v2 keys or users, which etcd 3.6 and later cannot serve. */
+  readonly hasData: boolean;
+  apply(request: V2Request, index: Index): Steps<V2Outcome>;
+  /** etcd 3.4 keeps members and the cluster version in the v2 store, so they advance its index. */
+  clusterChanged(change: ConfChange['type'] | 'attributes' | 'version'): void;
+  /** Called when this state, loaded from a snapshot, replaces `former`. */
+  succeed(former: V2State): void;
+}
+
+export interface V2Backend {
+  /** Loads the store from rows that reflect the log up to `applied`. */
+  open(rows: Rows, applied: Index, world: Pick<World, 'clock' | 'breathe'>): Promise<V2State>;
+  /** Stages the store that a Raft snapshot carries, in rows that have no v2 store yet. */
+  restore(rows: Rows, snapshot: Snapshot, breathe: World['breathe']): Promise<void>;
+  /** The `data` of a Raft snapshot: the members and the v2 store, in etcd 3.4's JSON format. */
+  save(view: EngineSnapshot, members: Membership, breathe: World['breathe']): Promise<Uint8Array>;
+}
