@@ -9,12 +9,16 @@ type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 // Some suites replace TMPDIR with a directory that is removed after the run.
 process.env['ETCD_TEST_CACHE'] = CACHE;
 
-const LONG = ['{src,test}/**/*.long.test.ts'];
+const LONG = [
+  '{src,test}/**/*.long.test.ts',
+  'test/e2e/kubernetes.test.ts',
+  'test/sim/mutations.test.ts',
+];
 const SLOW = [
   '{src,test}/**/*.slow.test.ts',
   'test/client-faults.test.ts',
-  'test/e2e/{disk-full,kill9,kubernetes,logins,package,pages,patroni-lab,projects,space}.test.ts',
-  'test/sim/{mutations,seeds}.test.ts',
+  'test/e2e/{disk-full,kill9,package,pages,patroni-lab,projects,space}.test.ts',
+  'test/sim/seeds.test.ts',
 ];
 
 /** Files share a worker process, which takes longer to start than most of them take to run. */
@@ -26,7 +30,7 @@ const SHARED_WORKERS: Options = {
   testTimeout: 30_000,
   hookTimeout: 30_000,
 };
-/** Each file starts real servers and has the machine to itself. */
+/** Each file starts real servers of its own, so files run one at a time. */
 const SERIAL: Options = { fileParallelism: false, testTimeout: 300_000, hookTimeout: 180_000 };
 
 /** The suites that are a directory under test/. */
@@ -35,12 +39,16 @@ const DIRECTORIES: Readonly<Record<string, Options>> = {
   compat: SERIAL,
   package: SERIAL,
   scale: SERIAL,
-  ui: { ...SERIAL, expect: { poll: { timeout: 20_000, interval: 50 } } },
+  ui: SERIAL,
 };
 const IN_DIRECTORIES = Object.keys(DIRECTORIES).map((name) => `test/${name}/**`);
 
 function suite(name: string, include: string[], exclude: string[], options: Options) {
-  return { test: { name, include, exclude: [...exclude, '**/node_modules/**'], ...options } };
+  // The default of one second is too short for a busy machine.
+  const expect = { poll: { timeout: 20_000, interval: 50 } };
+  return {
+    test: { name, expect, include, exclude: [...exclude, '**/node_modules/**'], ...options },
+  };
 }
 
 export default defineConfig({

@@ -1,47 +1,28 @@
-// Runs the tests of clusters of real processes in a network namespace of their own, where the ways
-// between members can be cut; arguments are vitest's. What is not there yet and needs the network
-// (a build of Go's etcd) is made before. Where namespaces are not allowed it says so, and the tests
-// that cut ways are left out.
+// Runs the cluster suite in a new network namespace, where links between members can be cut.
+// Arguments go to vitest.
 
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
+import { referenceProgram } from '../test/support/go-programs.mjs';
 
 const ROOT = join(import.meta.dirname, '..');
-const VITEST = join(ROOT, 'node_modules/.bin/vitest');
-const CONFIG = ['run', '--project', 'cluster'];
-const PROGRAMS_TEST = 'test/cluster/programs.test.ts';
-const NEEDED = ['ip link show', 'nft --version', 'setpriv --version', 'nsenter --version'];
+const VITEST = [join(ROOT, 'node_modules/.bin/vitest'), 'run', '--project', 'cluster'];
+const UNSHARE = process.getuid?.() === 0 ? ['--net'] : ['--net', '--map-root-user'];
+const PROBE = 'ip link add bridge1 type bridge && nft -v && setpriv -V && nsenter -V && strace -V';
 
-/**
- * @param {string[]} command
- * @param {Record<string, string>} [env]
- */
-function run([program = '', ...args], env = {}) {
-  const options = { cwd: ROOT, stdio: /** @type {const} */ ('inherit') };
-  const { status } = spawnSync(program, args, { ...options, env: { ...process.env, ...env } });
-  return status ?? 1;
+const probe = spawnSync('unshare', [...UNSHARE, 'sh', '-c', PROBE], { encoding: 'utf8' });
+if (probe.status !== 0) {
+  console.error('The cluster suite needs Linux network namespaces, iproute2, nftables and strace.');
+  console.error(probe.error?.message ?? probe.stderr);
+  process.exit(1);
 }
 
-/** @param {string[]} command */
-function works([program = '', ...args]) {
-  return spawnSync(program, args, { stdio: 'ignore' }).status === 0;
-}
+// The namespace cannot reach the Go module proxy.
+for (const name of ['etcd', 'etcdctl', 'etcdutl']) await referenceProgram(name);
 
-/** The command that puts another into a namespace, or null where that cannot be. */
-function isolation() {
-  if (!NEEDED.every((command) => works(command.split(' ')))) return null;
-  const ways = [
-    ['unshare', '--net'],
-    ['unshare', '--net', '--map-root-user'],
-  ];
-  return (
-    ways.find((way) => works([...way, 'ip', 'link', 'add', 'bridge1', 'type', 'bridge'])) ?? null
-  );
-}
-
-const prepared = run([VITEST, ...CONFIG, PROGRAMS_TEST]);
-if (prepared !== 0) process.exit(prepared);
-const way = isolation();
-if (way === null) console.warn('no network namespaces here: nothing is cut off in these tests');
-const tests = [VITEST, ...CONFIG, ...process.argv.slice(2)];
-process.exitCode = way === null ? run(tests) : run([...way, ...tests], { CLUSTER_NET: 'own' });
+const { status } = spawnSync('unshare', [...UNSHARE, ...VITEST, ...process.argv.slice(2)], {
+  cwd: ROOT,
+  stdio: 'inherit',
+  env: { ...process.env, CLUSTER_NET: 'own' },
+});
+process.exitCode = status ?? 1;

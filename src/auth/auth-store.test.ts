@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { authOptions } from '../../test/support/auth.ts';
+import { cpuMs } from '../../test/support/cpu-time.ts';
 import { MemoryRows } from '../../test/support/memory-rows.ts';
 import { bucketRange, buckets } from '../base/buckets.ts';
 import { EtcdError, errors } from '../base/errors.ts';
@@ -337,7 +338,7 @@ it('has room for 10 000 users, roles and permissions', () => {
   roleTable?.load(roles.map((each) => row(each.name, encode(encodeRole, each))));
   expect(auth.enable()).toBeNull();
 
-  const startedMs = performance.now();
+  const startedMs = cpuMs();
   for (const user of ['many', '7']) {
     const may = () => auth.check({ user, revision: auth.revision }, 'read', k('9999/x'));
     expect(may()).toBeNull();
@@ -349,7 +350,7 @@ it('has room for 10 000 users, roles and permissions', () => {
   expect(auth.user('7')?.roles).toEqual(['7']);
   expect(auth.userNames()).toHaveLength(10_002);
   // Each of them is one turn, in which nobody else is served: some 30 ms.
-  expect(performance.now() - startedMs).toBeLessThan(10_000);
+  expect(cpuMs() - startedMs).toBeLessThan(10_000);
 });
 
 describe('a store that takes the place of another', () => {

@@ -2,6 +2,7 @@
 // body; it prints one of two spaces after "proto:", here always the plain one.
 import { describe, expect, it, test } from 'vitest';
 import { Prng } from '../../test/compat/random.ts';
+import { cpuMs } from '../../test/support/cpu-time.ts';
 import { loadProtos } from '../../test/support/protos.ts';
 import { Assembly, requestMemory } from '../base/memory-budget.ts';
 import { jsonFromWire, jsonPieces, wireFromJson } from './json.ts';
@@ -148,13 +149,13 @@ describe('a request', () => {
 
   it('takes as long as the text is, however it is written', () => {
     const zeros = '0'.repeat(1_000_000);
-    const startedMs = performance.now();
+    const startedMs = cpuMs();
     for (const text of [`1.${zeros}1`, `1${zeros}e-5`, `1${zeros}1`, `1e${zeros}.`]) {
       expect(fault(RANGE, `{"limit":"${text}"}`)).toContain('invalid value for int64');
     }
     expect(read(RANGE, `{"limit":1.${zeros}}`)).toEqual({ limit: '1' });
     // What grows with its square takes an hour.
-    expect(performance.now() - startedMs).toBeLessThan(10_000);
+    expect(cpuMs() - startedMs).toBeLessThan(10_000);
   });
 
   it('has exact ids up to their bounds', () => {
@@ -419,8 +420,8 @@ describe('a stream of values', () => {
   it('costs no more when it comes byte by byte', () => {
     const splitter = splitterOf(4_000_000);
     splitter.push(Buffer.from(`{"${'a'.repeat(3_000_000)}`));
-    const startedMs = performance.now();
-    const elapsedMs = () => performance.now() - startedMs;
+    const startedMs = cpuMs();
+    const elapsedMs = () => cpuMs() - startedMs;
     // Anything that looks at what is there already would take minutes.
     for (let i = 0; i < 100_000 && elapsedMs() < 5000; i++) splitter.push(Buffer.from('a'));
     expect(elapsedMs()).toBeLessThan(5000);

@@ -1,6 +1,7 @@
 // How bytes that a client chooses are shown in log lines: as Go shows them, and at no great cost.
 import { describe, expect, it } from 'vitest';
 import { Prng } from '../../test/compat/random.ts';
+import { cpuMs } from '../../test/support/cpu-time.ts';
 import { textFromWire } from './text.ts';
 import { Writer } from './wire.ts';
 
@@ -53,9 +54,9 @@ describe('bytes in a log line', () => {
 
   it('cost little, whatever they are: the member serves nobody meanwhile', () => {
     for (const byte of [0xff, 0xe2, 0x00, 0x61]) {
-      const started = performance.now();
+      const started = cpuMs();
       shown(Buffer.alloc(1_000_000, byte));
-      expect(performance.now() - started).toBeLessThan(MS_MAX);
+      expect(cpuMs() - started).toBeLessThan(MS_MAX);
     }
   });
 });

@@ -1,4 +1,4 @@
-import { describe, expect, it, vi } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import {
   data,
   frame,
@@ -67,7 +67,7 @@ describe('the beginning', () => {
     });
     const peer = new Http2Peer(echo, { receiving });
     peer.send(CLIENT_PREFACE, settings(), request(1));
-    await vi.waitFor(() => expect(receiving.waiting).toBe(1));
+    await expect.poll(() => receiving.waiting).toBe(1);
     peer.send(data(1, grpcMessage(HELLO)), data(1, zeros(0), Flag.END_STREAM));
     expect(peer.calls).toEqual([]);
     endTurn();

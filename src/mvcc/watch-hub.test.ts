@@ -1,4 +1,5 @@
 import { beforeEach, describe, expect, it } from 'vitest';
+import { cpuMs } from '../../test/support/cpu-time.ts';
 import { Gate, GatedRows, settle } from '../../test/support/gate.ts';
 import { limits } from '../base/limits.ts';
 import { finish } from '../base/steps.ts';
@@ -224,8 +225,8 @@ describe('many watchers', () => {
   it('may be there while one comes or goes with each put', () => {
     const watch = (i: number) => hub.watch(k(`${i}/`), k(`${i}0`), 0, sink);
     const watchers = Array.from({ length: 30_000 }, (_, i) => watch(i));
-    const startedMs = performance.now();
-    const elapsedMs = () => performance.now() - startedMs;
+    const startedMs = cpuMs();
+    const elapsedMs = () => cpuMs() - startedMs;
     // Whatever goes through all of them each time would take a minute.
     for (let i = 0; i < 3000 && elapsedMs() < 10_000; i++) {
       hub.cancel(watchers[i] as Watcher);

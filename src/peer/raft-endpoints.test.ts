@@ -358,6 +358,4 @@ describe('everything else', () => {
       expect(await ask({ path })).toMatchObject({ status: 404, text: '404 page not found\n' });
     },
   );
-
-  it('nothing of this was a bug', () => {});
 });

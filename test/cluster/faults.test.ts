@@ -9,7 +9,7 @@ import { Load, type LoadFigures } from './support/load.ts';
 import type { Member } from './support/member.ts';
 import { findPrograms } from './support/programs.ts';
 import { writeResults } from './support/results.ts';
-import { canStall, stallDisk } from './support/stall.ts';
+import { stallDisk } from './support/stall.ts';
 
 const SIZES = (process.env['SIZES'] ?? '3').split(',').map(Number);
 const ROUNDS = Number(process.env['ROUNDS'] ?? 1);
@@ -22,7 +22,6 @@ const STALL_MS = 3_000;
 const TEST_MS_MAX = 240_000 + ROUNDS * 60_000;
 // A small count, so that members that were away are behind the leader's log now and then.
 const FLAGS = ['--snapshot-count=500'];
-const canCut = process.env['CLUSTER_NET'] === 'own';
 const { tested, ctl } = await findPrograms();
 
 /** What clients were told is undone; the check has to say so. */
@@ -202,7 +201,7 @@ const stalls: Record<string, Story> = {
 };
 
 describe.each(SIZES)('%i members', (size) => {
-  const stories = { ...crashes, ...(canCut ? cuts : {}), ...(canStall ? stalls : {}) };
+  const stories = { ...crashes, ...cuts, ...stalls };
   it.each(Object.entries(stories))('%s', { timeout: TEST_MS_MAX }, async (name, story) => {
     expect(await underLoad(size, name, story)).toEqual([]);
   });

@@ -2,9 +2,12 @@
 import { expect, it } from 'vitest';
 import { findPrograms } from './support/programs.ts';
 
-it('has a program to test, an etcd beside it, and an etcdctl', { timeout: 600_000 }, async () => {
+it('has a program to test, an older and the reference etcd, and an etcdctl', {
+  timeout: 600_000,
+}, async () => {
   const { tested, others, ctl } = await findPrograms();
   console.log(`tested: ${tested.label}; beside: ${others.map(({ label }) => label)}; ${ctl}`);
   expect(tested.version).toMatch(/^\d+\.\d+\.\d+$/);
-  expect(others.length).toBeGreaterThan(0);
+  // Tests are generated per etcd, so a missing one would otherwise go unnoticed.
+  expect(others.length).toBeGreaterThanOrEqual(process.env['CLUSTER_OTHER'] ? 1 : 2);
 });

@@ -7,33 +7,24 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
+import { h2spec } from '../support/go-programs.mjs';
 import { Program } from '../support/program.ts';
 import { findBinaries } from './binaries.ts';
 import { freePort } from './servers.ts';
 
 const run = promisify(execFile);
-const H2SPEC = 'github.com/summerwind/h2spec/cmd/h2spec@v2.2.1+incompatible';
 const { node, go, exact } = await findBinaries();
-const hasGo = await run('go', ['version']).then(
-  () => true,
-  () => false,
-);
 
 /** etcd passes it when the frames arrive before its refusal has left, which is rare. */
 const BY_CHANCE = /6\.9\.1: .* above 2\^31-1 on a stream/;
 
 const programs: Program[] = [];
 let folder: string;
-let h2spec: string;
+let tool: string;
 
 beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), 'h2spec-'));
-  if (!hasGo) return;
-  h2spec = join(folder, 'h2spec');
-  const env = { ...process.env, GOBIN: folder, GOFLAGS: '-buildvcs=false' };
-  const install = (): Promise<unknown> => run('go', ['install', H2SPEC], { env });
-  // A module proxy that others ask too does not answer always.
-  await install().catch(install);
+  tool = await h2spec();
 }, 300_000);
 
 afterAll(async () => {
@@ -72,13 +63,13 @@ async function serve(name: string, command: readonly string[]): Promise<Ports> {
 async function passed(port: number, more: readonly string[]): Promise<ReadonlySet<string>> {
   const report = join(folder, `${port}.xml`);
   const args = ['--strict', '--port', String(port), '--junit-report', report, ...more];
-  await run(h2spec, args, { maxBuffer: 1 << 24 }).catch(() => undefined);
+  await run(tool, args, { maxBuffer: 1 << 24 }).catch(() => undefined);
   const text = (await readFile(report, 'utf8')).replaceAll('&#34;', '"');
   const cases = text.matchAll(/<testcase package="([^"]*)" classname="(.*?)" time="[^"]*"><\//g);
   return new Set(Array.from(cases, ([, section, name]) => `${section}: ${name}`));
 }
 
-it.runIf(hasGo && exact)('no case fails here that passes on etcd', async () => {
+it.runIf(exact)('no case fails here that passes on etcd', async () => {
   const theirs = await serve('go', must(go, 'an etcd'));
   const ours = await serve('node', node);
   const tls = ['--tls', '--insecure'];

@@ -5,12 +5,12 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
-import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { type EtcdCluster, startCluster } from '../../src/index.ts';
+import { freePort } from '../support/ports.ts';
 import { LineStream } from './http-client.ts';
 import { until } from './servers.ts';
 
@@ -145,14 +145,6 @@ async function changeSomething(url: string): Promise<void> {
   await post('kv/deleterange', '{"key":"a2E="}');
   const granted = JSON.parse(await post('lease/grant', '{"TTL":60}')) as { readonly ID: string };
   await post('lease/revoke', `{"ID":"${granted.ID}"}`);
-}
-
-async function freePort(): Promise<number> {
-  const server = createServer();
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-  const address = server.address();
-  await new Promise((resolve) => server.close(resolve));
-  return typeof address === 'object' && address !== null ? address.port : 0;
 }
 
 /** The values of an instant query; throws what Prometheus says of a bad one. */

@@ -3,9 +3,9 @@
 // the same member and cluster id, which is what lets answers be compared without masking them.
 import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdtemp, rm } from 'node:fs/promises';
-import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { freePort } from '../support/ports.ts';
 import { UnexpectedLines } from '../support/unexpected-lines.ts';
 import { httpRequest } from './http-client.ts';
 
@@ -21,8 +21,6 @@ export const MEMBER_FLAGS: readonly string[] = [
 const ADVERTISED_CLIENT_URL = 'http://127.0.0.1:23790';
 // A restored member may come with an alarm.
 const HEALTH = '/health?exclude=NOSPACE';
-const PORT_FIRST = 13_000;
-const PORTS = 10_000;
 const READY_MS_MAX = 30_000;
 const STOP_MS_MAX = 10_000;
 const LOG_BYTES_MAX = 64 * 1024;
@@ -215,26 +213,4 @@ export function childEnv(): NodeJS.ProcessEnv {
   return env;
 }
 
-const handedOut = new Set<number>();
-
-/**
- * One that nobody listens on, and that was not handed out before. It lies below those that Linux
- * gives to outgoing connections: it stays free while its server is down and clients go on dialling,
- * and none of them is connected to itself.
- */
-export async function freePort(): Promise<number> {
-  for (;;) {
-    const port = PORT_FIRST + Math.floor(Math.random() * PORTS);
-    if (handedOut.has(port) || !(await isFree(port))) continue;
-    handedOut.add(port);
-    return port;
-  }
-}
-
-function isFree(port: number): Promise<boolean> {
-  return new Promise((resolve) => {
-    const probe = createServer();
-    probe.once('error', () => resolve(false));
-    probe.listen(port, '127.0.0.1', () => probe.close(() => resolve(true)));
-  });
-}
+export { freePort };

@@ -4,7 +4,6 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtemp, rm } from 'node:fs/promises';
-import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, describe, expect, test } from 'vitest';
@@ -14,6 +13,7 @@ import { systemClock } from '../../src/platform/clock.ts';
 import { systemDisk } from '../../src/platform/disk.ts';
 import type { Entry } from '../../src/raft/messages.ts';
 import { Wal } from '../../src/wal/wal.ts';
+import { freePort } from '../support/ports.ts';
 
 const ME = 0xfa9af9ca5be139a2n as MemberId;
 const CLUSTER = 0x1654589ad810d13en as ClusterId;
@@ -31,16 +31,6 @@ async function dataDir(): Promise<string> {
   const dir = await mkdtemp(join(tmpdir(), 'etcd-wal-'));
   closing.push(() => rm(dir, { recursive: true, force: true }));
   return dir;
-}
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const address = server.address();
-  server.close();
-  await once(server, 'close');
-  if (address === null || typeof address === 'string') throw new Error('no port');
-  return address.port;
 }
 
 interface Etcd {

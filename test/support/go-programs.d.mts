@@ -2,5 +2,9 @@
 export const REFERENCE_VERSION: string;
 /** The path of one of the reference etcd's programs. Rejects if it cannot be built. */
 export function referenceProgram(name: 'etcd' | 'etcdctl' | 'etcdutl'): Promise<string>;
+/** The path of the reference etcd's load generator, `benchmark`. */
+export function benchmarkTool(): Promise<string>;
+/** The path of the HTTP/2 conformance tester. */
+export function h2spec(): Promise<string>;
 /** The path of a Go main package at a version such as 1.2.3, built and cached under `name`. */
 export function goProgram(name: string, goPackage: string, version: string): Promise<string>;

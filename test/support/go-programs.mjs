@@ -19,17 +19,30 @@ export function referenceProgram(name) {
   return goProgram(`etcd-${REFERENCE_VERSION}-build/${name}`, PACKAGES[name], REFERENCE_VERSION);
 }
 
+export function benchmarkTool() {
+  const name = `etcd-${REFERENCE_VERSION}-build/benchmark`;
+  // etcd's root module requires its tests module at a version that exists only in its repository.
+  const pinned = ['go.etcd.io/etcd/tests/v3'];
+  return goProgram(name, 'go.etcd.io/etcd/v3/tools/benchmark', REFERENCE_VERSION, pinned);
+}
+
+export function h2spec() {
+  return goProgram('h2spec-2.2.1', 'github.com/summerwind/h2spec/cmd/h2spec', '2.2.1+incompatible');
+}
+
 /**
  * @param {string} name
  * @param {string} goPackage
  * @param {string} version
+ * @param {readonly string[]} pinned modules to fetch at the same version
  */
-export function goProgram(name, goPackage, version) {
+export function goProgram(name, goPackage, version, pinned = []) {
   return cached(name, async (path) => {
     const env = { ...process.env, GOFLAGS: '-mod=mod -buildvcs=false', CGO_ENABLED: '0' };
     const options = { cwd: dirname(path), env, timeout: 1_200_000, maxBuffer: 1 << 24 };
     await writeFile(join(options.cwd, 'go.mod'), 'module reference\n\ngo 1.25\n');
-    await run('go', ['get', `${goPackage}@v${version}`], options);
+    const wanted = [goPackage, ...pinned].map((each) => `${each}@v${version}`);
+    await run('go', ['get', ...wanted], options);
     await run('go', ['build', '-o', path, goPackage], options);
   });
 }

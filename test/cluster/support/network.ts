@@ -85,6 +85,7 @@ export class Network {
 
   /** From now on nothing that `from` sends reaches `to`; the other direction is left alone. */
   async cut(from: Host, to: Host): Promise<void> {
+    if (!this.canCut) throw new Error('cutting links needs a namespace: use npm run cluster');
     await nft(to, [`add element ip faults cut { ${from.address} }`]);
   }
 

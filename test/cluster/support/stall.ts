@@ -1,12 +1,10 @@
 // A disk that does not finish: every sync of one process takes much longer than it should, as long
 // as a tracer is attached to it. This file refuses to know who is stalled and why.
 
-import { spawn, spawnSync } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import type { Member } from './member.ts';
 
 const SYNCS = 'fsync,fdatasync';
-
-export const canStall = spawnSync('strace', ['--version']).status === 0;
 
 /** From now on each sync of the member begins `ms` late. Answers what ends that. */
 export async function stallDisk(member: Member, ms: number): Promise<() => Promise<void>> {
