@@ -1,0 +1,42 @@
+#!/bin/bash
+# etcd-e2e.sh server|etcdctl [PATTERN]
+# Runs etcd 3.4's own process tests, from Debian's golang-etcd-server-dev, on this build's server or
+# etcdctl, in a new network namespace. Without PATTERN it runs the selection that README.md describes.
+set -euo pipefail
+HERE=$(cd "$(dirname "$0")" && pwd)
+OURS="$(command -v node) --no-warnings $HERE/../../dist"
+
+case "${1:-}" in
+  server)
+    SERVER=${ETCD_CMD:-$OURS/etcd.js} CTL=/usr/bin/etcdctl LIST=e2e-known
+    SELECTION='TLS|Auth|User|Role|TestEtcd(MultiPeer|UnixPeers|PeerNameAuth)|RevokedCRL|CipherSuites'
+    ;;
+  etcdctl) SERVER=/usr/bin/etcd CTL=${ETCDCTL_CMD:-$OURS/etcdctl.js} LIST=ctl-known SELECTION=TestCtlV3 ;;
+  *) sed -n '2s/^#/usage:/p' "$0" >&2; exit 2 ;;
+esac
+# The programs would take these for their own settings.
+unset "${!ETCD@}"
+
+WORK=$(mktemp -d -t etcd-e2e.XXXXXX)
+trap 'rm -rf "$WORK"' EXIT
+printf '#!/bin/sh\nexec %s "$@"\n' "$SERVER" >"$WORK/etcd"
+printf '#!/bin/sh\nexec %s "$@"\n' "$CTL" >"$WORK/etcdctl"
+chmod 755 "$WORK/etcd" "$WORK/etcdctl"
+cd /usr/share/gocode/src/go.etcd.io/etcd/tests/e2e
+GO111MODULE=off GOPATH=/usr/share/gocode GOFLAGS= /usr/bin/go test -c -o "$WORK/suite" .
+
+EXCLUDED=$(sed -n "/<!-- $LIST -->/,/<!-- \/$LIST -->/p" "$HERE/README.md" |
+  sed -n 's/^- `\([A-Za-z0-9_*]*\)`.*/\1/p' | sed 's/\*/.*/g' | paste -sd '|')
+[ $# -lt 2 ] || SELECTION=$2 EXCLUDED=
+TESTS=$("$WORK/suite" -test.list "$SELECTION" | grep '^Test' | grep -vxE "$EXCLUDED") ||
+  { echo "no test matches $SELECTION" >&2; exit 1; }
+
+# Every selected test must report PASS. The exit status is not used, because the suite also fails
+# when its last etcdctl has printed everything but not yet exited. The PID namespace ends any
+# process that a failed test leaves behind.
+TMPDIR=$WORK unshare --net --pid --kill-child --mount-proc bash -c 'ip link set lo up && "$@"; exit' - \
+  "$WORK/suite" -bin-dir "$WORK" -test.v -test.timeout 20m \
+  -test.run "^($(paste -sd '|' <<<"$TESTS"))\$" 2>&1 | tee "$WORK/log" || true
+FAILED=$(grep -vxFf <(sed -n 's/^--- PASS: \(\w*\) .*/\1/p' "$WORK/log") <<<"$TESTS" || true)
+echo "$(grep -c '^--- PASS' "$WORK/log") of $(wc -l <<<"$TESTS") tests passed"
+[ -z "$FAILED" ] || { echo "not passed:" $FAILED; exit 1; }
