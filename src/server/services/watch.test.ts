@@ -370,6 +370,15 @@ describe('progress on time', () => {
     ]);
   });
 
+  it('keeps its period between ticks, and sends no burst after a stall', () => {
+    create('a', { progressNotify: true });
+    taken();
+    for (let nowMs = 0; nowMs <= 9000; nowMs += 900) services.watch.tick(nowMs);
+    expect(taken()).toHaveLength(9);
+    for (const nowMs of [60_000, 60_100, 60_200]) services.watch.tick(nowMs);
+    expect(taken()).toHaveLength(1);
+  });
+
   it('is not told to watches that lag or begin in the future', async () => {
     await put('a');
     create('a', { progressNotify: true, startRevision: 2 });

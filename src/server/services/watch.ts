@@ -185,7 +185,9 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     if (this.#expelled.length > 0) this.#endExpelled();
     this.#nextProgressMs ??= nowMs + this.#progressPeriodMs;
     if (nowMs < this.#nextProgressMs) return;
-    this.#nextProgressMs = nowMs + this.#progressPeriodMs;
+    // Counting from now would round each period up to whole ticks. Missed periods are skipped.
+    const lateMs = (nowMs - this.#nextProgressMs) % this.#progressPeriodMs;
+    this.#nextProgressMs = nowMs - lateMs + this.#progressPeriodMs;
     const started = this.#basis.clock.monotonic();
     for (const watch of this.#watches.values()) {
       if (!watch.progressNotify) continue;
