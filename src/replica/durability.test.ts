@@ -150,6 +150,13 @@ describe('the log', () => {
     expect(read).toBeGreaterThanOrEqual(applied);
   });
 
+  it('is truncated as often as a small --snapshot-count asks', async () => {
+    const settings = { snapshotCount: 10, snapshotCatchupEntries: 10 };
+    const { entries } = await kept(40, 1, () => LoneReplica.start({ settings }));
+    expect(entries).toBeGreaterThanOrEqual(10);
+    expect(entries).toBeLessThanOrEqual(20);
+  });
+
   it('keeps few that are large where nobody lags, and a start reads few', async () => {
     const { entries, bytes, read } = await kept(40, 100_000);
     expect(bytes).toBeLessThanOrEqual(SMALL.raftLogBytesAloneMax);

@@ -745,11 +745,13 @@ export class Replica {
    * others a hundred at a time, but not while a member that was sent a state needs what follows it.
    */
   #trimLog(): void {
-    const { snapshotCatchupEntries: catchUpEntries } = this.#options.config;
+    const { snapshotCatchupEntries: catchUpEntries, snapshotCount } = this.#options.config;
     const { raftLogBytesAwaitedMax, raftLogStepEntries } = limits;
     const bytesMax = this.#raft.isAlone ? limits.raftLogBytesAloneMax : limits.raftLogBytesMax;
     const kept = this.applied - this.#raft.firstIndex;
-    const isLong = kept >= catchUpEntries + raftLogStepEntries;
+    // etcd also truncates at every snapshot, which matters with a small --snapshot-count.
+    const step = Math.min(raftLogStepEntries, snapshotCount || raftLogStepEntries);
+    const isLong = kept >= catchUpEntries + step;
     if (!isLong && this.#raft.logBytes <= bytesMax) return;
     if (this.#snapshots.needsLog)
       this.#raft.trimLog(Number.POSITIVE_INFINITY, raftLogBytesAwaitedMax);
