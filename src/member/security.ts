@@ -9,6 +9,7 @@ import { goQuote } from '../config/go-text.ts';
 import { splitUrl } from '../config/url.ts';
 import type { Log } from '../log/log.ts';
 import { receiving, systemClock } from '../platform/clock.ts';
+import { nameLookup } from '../platform/name-lookup.ts';
 import { ListenError } from '../server/front/listener.ts';
 import { ClientTls } from '../tls/client-tls.ts';
 import { TlsError, unknownSuite } from '../tls/material.ts';
@@ -42,7 +43,16 @@ export function openSecurity(config: Settings, given: SecurityOptions): Security
   const peer = once(() => peerTls(config, log, options));
   const client = once(() => clientTls(config, log, options));
   const serverTls = (info: TlsInfo, endpoint: 'client' | 'peer', checksSource: boolean) =>
-    new ServerTls({ info, endpoint, checksSource, log, boundary, receiving, now });
+    new ServerTls({
+      info,
+      endpoint,
+      checksSource,
+      log,
+      boundary,
+      receiving,
+      now,
+      resolver: nameLookup,
+    });
   return {
     forClients: once(() => serverTls(client(), 'client', false)),
     forMetrics: once(() => serverTls(client(), 'client', !client().skipClientSanVerify)),

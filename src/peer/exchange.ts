@@ -10,11 +10,13 @@ import {
   type RequestOptions,
   request,
 } from 'node:http';
+import { isIP } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { AssertionError } from '../base/assert.ts';
 import type { Clock } from '../base/ports.ts';
 import { splitUrl } from '../config/url.ts';
-import type { ClientTls } from '../tls/client-tls.ts';
+import { socketLookup } from '../platform/name-lookup.ts';
+import type { ClientTls, Target } from '../tls/client-tls.ts';
 
 interface ExchangeOptions extends DialOptions {
   readonly body: Uint8Array;
@@ -128,13 +130,14 @@ interface DialerOptions {
 
 export class Dialer {
   readonly #tls: ClientTls | null;
-  readonly #from: { readonly localAddress?: string };
+  readonly #from: Pick<Target, 'localAddress' | 'family' | 'lookup'>;
   readonly #kept = new Agent(KEPT);
   readonly #keptSecure = new Agent(KEPT);
 
   constructor({ tls = null, localAddress = '' }: DialerOptions = {}) {
     this.#tls = tls;
-    this.#from = localAddress === '' ? {} : { localAddress };
+    const local = localAddress === '' ? {} : { localAddress, family: isIP(localAddress) };
+    this.#from = { ...local, lookup: socketLookup };
     // Node's agents ask a method of their own for connections; it may be replaced.
     Object.assign(this.#keptSecure, { createConnection: this.#connect });
   }
@@ -156,6 +159,7 @@ export class Dialer {
         : { headers: { ...headers, Connection: 'keep-alive' }, ...this.#ownConnection(secure) }),
     });
     opened.setNoDelay(true);
+    if (secure) opened.once('error', (error) => explainClose(opened, error));
     // A member lives as long as it can be reached, and not because it knows others.
     opened.once('socket', (socket) => socket.unref());
     return opened;
@@ -182,6 +186,13 @@ export class Dialer {
       onConnected,
     );
   };
+}
+
+/** Node cannot send a TLS alert, so a member that rejects our certificate just disconnects. */
+function explainClose({ socket, reusedSocket }: ClientRequest, error: NodeJS.ErrnoException): void {
+  if (reusedSocket || socket?.bytesRead !== 0) return;
+  if (error.code !== 'ECONNRESET' && error.code !== 'EPIPE') return;
+  error.message += " after the TLS handshake; check the peer's log for a rejected certificate";
 }
 
 type OnSocket = (error: Error | null, socket: Duplex | null) => void;

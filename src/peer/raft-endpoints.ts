@@ -106,7 +106,7 @@ async function servePost(
   response.setHeader('X-Etcd-Cluster-ID', hexId(clusterId));
   if (!isCompatible(transport, request, response)) return;
   if (!addRemoteFrom(transport, request)) return cut(request);
-  const address = request.socket.remoteAddress ?? '';
+  const address = sourceAddress(request);
   const local = { 'local-member-id': hexId(memberId) };
   const refuse = (msg: string, error: string, text: string): void => {
     log.warn(msg, { ...local, error });
@@ -243,7 +243,7 @@ async function receiveSnapshot(
   } catch (error) {
     const reason = reasonOf(error);
     log.warn('failed to decode Raft message', { ...local, error: reason });
-    observer.receiveFailed(request.socket.remoteAddress ?? '');
+    observer.receiveFailed(sourceAddress(request));
     observer.snapshotRefused('0');
     return { status: 400, text: `failed to decode raft message (${reason})` };
   }
@@ -306,3 +306,8 @@ async function receiveDatabase(
 }
 
 const TOO_LONG = 'rafthttp: error limit exceeded';
+
+/** A wildcard listener sees IPv4 peers under IPv4-mapped IPv6 addresses. */
+function sourceAddress({ socket }: IncomingMessage): string {
+  return (socket.remoteAddress ?? '').replace(/^::ffff:(?=\d+\.)/, '');
+}

@@ -2,15 +2,16 @@
  * Names and addresses of hosts, as the machine's own configuration has them.
  */
 
-import { lookup, Resolver } from 'node:dns/promises';
+import { Resolver } from 'node:dns/promises';
 import { readFileSync } from 'node:fs';
 import { networkInterfaces } from 'node:os';
 import { goArch } from '../base/version.ts';
 import type { DefaultHost } from '../config/validate.ts';
+import { nameLookup } from './name-lookup.ts';
 
-/** The first address of a host; rejects when the name is not known. */
+/** The address that Go would choose: IPv4 if the host has one. Rejects for an unknown name. */
 export async function resolveHost(host: string): Promise<string> {
-  const { address } = await lookup(host);
+  const [address = host] = await nameLookup.addresses(host);
   return address;
 }
 

@@ -4,7 +4,6 @@
  */
 
 import type { X509Certificate } from 'node:crypto';
-import { lookup, lookupService } from 'node:dns/promises';
 import { isIP, isIPv6 } from 'node:net';
 
 interface CertificateNames {
@@ -90,11 +89,6 @@ export interface Resolver {
   readonly addresses: (name: string) => Promise<readonly string[]>;
 }
 
-export const systemResolver: Resolver = {
-  names: async (address) => [(await lookupService(address, 0)).hostname],
-  addresses: async (name) => (await lookup(name, { all: true })).map(({ address }) => address),
-};
-
 /** What is wrong, in Go's words; `null` when nothing is. */
 export async function sourceProblem(
   cert: X509Certificate,
@@ -115,29 +109,30 @@ export async function sourceProblem(
 }
 
 /** True, or the last error of a resolver for the text. */
-async function namesMatch(
+function namesMatch(
   address: string,
   dnsNames: readonly string[],
   resolver: Resolver,
 ): Promise<true | string> {
   const wildcards = dnsNames.filter((name) => name.startsWith('*.')).map((name) => name.slice(1));
   const names = dnsNames.filter((name) => !name.startsWith('*.'));
-  let reason = '';
-  const ask = async (question: Promise<readonly string[]>): Promise<readonly string[]> => {
-    try {
-      return await question;
-    } catch (error) {
-      reason = ` (${(error as Error).message})`;
-      return [];
-    }
-  };
-  for (const found of await ask(resolver.names(address))) {
+  const isListed = (found: string): boolean => {
     const name = found.replace(/\.$/, '');
-    if (names.includes(name) || wildcards.some((end) => name.endsWith(end))) return true;
-  }
-  for (const name of names) {
-    const addresses = await ask(resolver.addresses(name));
-    if (addresses.some((one) => canonicalAddress(one) === address)) return true;
-  }
-  return reason;
+    return names.includes(name) || wildcards.some((end) => name.endsWith(end));
+  };
+  const isSource = (found: string): boolean => canonicalAddress(found) === address;
+  // All at once: members often share a certificate, which then names a dead member too.
+  const checks = [
+    resolver.names(address).then((found) => found.some(isListed)),
+    ...names.map(async (name) => (await resolver.addresses(name)).some(isSource)),
+  ];
+  return new Promise((resolve) => {
+    const watched = checks.map(async (check) => {
+      if (await check) resolve(true);
+    });
+    void Promise.allSettled(watched).then((results) => {
+      const failure = results.findLast((result) => result.status === 'rejected');
+      resolve(failure === undefined ? '' : ` (${(failure.reason as Error).message})`);
+    });
+  });
 }

@@ -3,6 +3,7 @@
  * before a byte is said to them. Files are looked at again for each connection.
  */
 
+import type { LookupFunction } from 'node:net';
 import { connect, type TLSSocket } from 'node:tls';
 import { limits } from '../base/limits.ts';
 import type { Log } from '../log/log.ts';
@@ -19,6 +20,8 @@ export interface Target {
   readonly path: string | null;
   /** Where the connection comes from, unless the system is to choose. */
   readonly localAddress?: string;
+  readonly family?: number;
+  readonly lookup?: LookupFunction;
 }
 
 type OnConnected = (error: Error | null, socket: TLSSocket | null) => void;

@@ -49,7 +49,21 @@ export function chainError(verdict: ChainVerdict, cert: X509Certificate, nowMs: 
   if (code === 'CERT_NOT_YET_VALID') {
     return `${untimely} before ${stamp(Date.parse(cert.validFrom))}`;
   }
+  // OpenSSL takes it for self-signed without checking the signature, and never looks for the CA.
+  if (code === 'DEPTH_ZERO_SELF_SIGNED_CERT' && !isSelfSigned(cert)) {
+    const advice = 'it has the same subject as its issuer; reissue it with a different subject';
+    return `${prefix}${CHAIN_ERRORS[code]} (${advice})`;
+  }
   return `${prefix}${CHAIN_ERRORS[code] ?? CHAIN_TEXTS[message] ?? message}`;
+}
+
+function isSelfSigned(cert: X509Certificate): boolean {
+  try {
+    return cert.verify(cert.publicKey);
+  } catch {
+    // Node cannot load this kind of key.
+    return false;
+  }
 }
 
 function stamp(ms: number): string {

@@ -320,6 +320,22 @@ describe('the source of a certificate', () => {
       error,
     });
   });
+
+  it('does not wait for the lookup of another name in the certificate', async () => {
+    const never = new Promise<string[]>(() => undefined);
+    const addresses = async (name: string) => (name === 'alive.example' ? ['127.0.0.1'] : never);
+    await serve({ checksSource: true, resolver: { names: () => never, addresses } });
+    const shared = authority.issue({ names: ['dead.example', 'alive.example'] });
+    expect(await answer(shared)).toBe('hello ');
+  });
+});
+
+it('refuses a certificate with the subject of its CA, and logs the remedy', async () => {
+  await serve();
+  expect(await answer(authority.issue({ commonName: 'test authority' }))).not.toContain('hello');
+  expect(await rejection()).toMatchObject({
+    error: expect.stringContaining('same subject as its issuer'),
+  });
 });
 
 describe('what is no handshake', () => {

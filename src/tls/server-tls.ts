@@ -18,13 +18,7 @@ import { limits } from '../base/limits.ts';
 import type { Receiving } from '../base/receiving.ts';
 import { peerName } from '../h2/peer-name.ts';
 import type { Log, LogFields } from '../log/log.ts';
-import {
-  commonNameOf,
-  namesOf,
-  type Resolver,
-  sourceProblem,
-  systemResolver,
-} from './certificate.ts';
+import { commonNameOf, namesOf, type Resolver, sourceProblem } from './certificate.ts';
 import { ClientHello } from './client-hello.ts';
 import { type ChainVerdict, chainError, chainVerdict, handshakeError } from './go-errors.ts';
 import { FileBacked, Material, TlsError } from './material.ts';
@@ -41,6 +35,7 @@ export interface ServerTlsOptions {
   readonly receiving: Pick<Receiving, 'newcomer' | 'take'>;
   /** Milliseconds since the epoch. */
   readonly now: () => number;
+  /** For `checksSource`. Without it, only the IP addresses in a certificate can match. */
   readonly resolver?: Resolver;
   readonly handshakeMsMax?: number;
   readonly handshakesMax?: number;
@@ -51,6 +46,8 @@ export type Protocols = readonly ('http/1.1' | 'h2')[];
 
 /** `commonName` is that of the client's certificate where it makes a user, otherwise ''. */
 type OnSecure = (socket: TLSSocket, commonName: string) => void;
+
+const NO_RESOLVER: Resolver = { names: async () => [], addresses: async () => [] };
 
 export class ServerTls {
   readonly #options: ServerTlsOptions;
@@ -148,7 +145,7 @@ export class ServerTls {
     verdict: ChainVerdict | null,
     socket: TLSSocket,
   ): Promise<string | null> {
-    const { info, checksSource, now, resolver = systemResolver } = this.#options;
+    const { info, checksSource, now, resolver = NO_RESOLVER } = this.#options;
     if (verdict !== null) return chainError(verdict, cert, now());
     const notAllowed = allowedProblem(info, cert);
     if (notAllowed !== null) return notAllowed;

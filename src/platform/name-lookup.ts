@@ -1,0 +1,111 @@
+/**
+ * Host name lookups that delay neither each other nor the disk.
+ *
+ * `dns.lookup` blocks a thread of libuv's pool, which also runs disk syncs, and cannot be
+ * cancelled; two unanswered lookups hold up all others. So, like Go, we read the hosts file and
+ * query DNS directly where the system would do nothing else. Where it has other sources (mDNS,
+ * macOS, Windows), it gets one lookup at a time, and the direct way takes over if that is slow.
+ */
+
+import { lookup, lookupService, Resolver } from 'node:dns/promises';
+import { isIP, type LookupFunction } from 'node:net';
+import { type NameConfig, searchNames, systemNameConfig } from './name-config.ts';
+
+/** How long the system's resolver may take before the direct lookup starts beside it. */
+const HEAD_START_MS = 100;
+/** Limit: distinct names that wait for the system's resolver. */
+const SYSTEM_QUEUE_MAX = 64;
+
+type Found = Promise<readonly string[]>;
+
+export interface NameSources {
+  readonly config: () => NameConfig;
+  readonly dns: () => Record<'resolve4' | 'resolve6' | 'reverse', (subject: string) => Found>;
+  /** Maps a name to its addresses, or an address to its names. */
+  readonly system: (subject: string) => Found;
+}
+
+export class NameLookup {
+  readonly #sources: NameSources;
+  /** Lookups in flight, which repeated connection attempts share. */
+  readonly #direct = new Map<string, Found>();
+  readonly #system = new Map<string, Found>();
+  #systemIdle: Promise<unknown> = Promise.resolve();
+
+  constructor(sources: NameSources) {
+    this.#sources = sources;
+  }
+
+  /** At least one address, IPv4 first; rejects with a DNS error code otherwise. */
+  async addresses(name: string): Found {
+    if (isIP(name) !== 0) return [name];
+    const config = this.#sources.config();
+    const found =
+      config.hosts.get(name.toLowerCase().replace(/\.$/, '')) ??
+      (await this.#find(name, () => this.#query(searchNames(name, config))));
+    return found.toSorted((a, b) => isIP(a) - isIP(b));
+  }
+
+  /** Reverse lookup. */
+  async names(address: string): Found {
+    const listed = [...this.#sources.config().hosts].filter(([, all]) => all.includes(address));
+    if (listed.length > 0) return listed.map(([name]) => name);
+    return this.#find(address, () => this.#sources.dns().reverse(address));
+  }
+
+  #find(subject: string, query: () => Found): Found {
+    const direct = (): Found => shared(this.#direct, subject, query);
+    if (!this.#sources.config().hasOtherSources) return direct();
+    if (this.#system.size >= SYSTEM_QUEUE_MAX) return direct();
+    const system = shared(this.#system, subject, () => {
+      const found = this.#systemIdle.then(() => this.#sources.system(subject));
+      this.#systemIdle = Promise.allSettled([found]);
+      return found;
+    });
+    return new Promise((resolve, reject) => {
+      // A name that DNS lacks may be in another source, so only the system reports failure.
+      const timer = setTimeout(() => direct().then(resolve, () => undefined), HEAD_START_MS);
+      system.then(resolve, reject).finally(() => clearTimeout(timer));
+    });
+  }
+
+  async #query(candidates: readonly string[]): Found {
+    const dns = this.#sources.dns();
+    let failure: unknown = new Error('no such host');
+    for (const name of candidates) {
+      const results = await Promise.allSettled([dns.resolve4(name), dns.resolve6(name)]);
+      const found = results.flatMap((one) => (one.status === 'fulfilled' ? one.value : []));
+      if (found.length > 0) return found;
+      if (results[0].status === 'rejected') failure = results[0].reason;
+    }
+    throw failure;
+  }
+}
+
+function shared(inFlight: Map<string, Found>, subject: string, start: () => Found): Found {
+  const found = inFlight.get(subject) ?? start().finally(() => inFlight.delete(subject));
+  inFlight.set(subject, found);
+  return found;
+}
+
+export const nameLookup = new NameLookup({
+  config: systemNameConfig,
+  dns: () => new Resolver({ timeout: 3000, tries: 2 }),
+  async system(subject) {
+    if (isIP(subject) !== 0) return [(await lookupService(subject, 0)).hostname];
+    return (await lookup(subject, { all: true })).map(({ address }) => address);
+  },
+});
+
+/** For the `lookup` option of sockets. */
+export const socketLookup: LookupFunction = (name, options, done) => {
+  nameLookup.addresses(name).then(
+    (addresses) => {
+      const all = addresses.map((address) => ({ address, family: isIP(address) }));
+      const best = all.find(({ family }) => family === options.family) ?? all[0];
+      if (options.all === true || best === undefined) done(null, all);
+      else done(null, best.address, best.family);
+    },
+    (error: NodeJS.ErrnoException) => done(error, []),
+  );
+};
