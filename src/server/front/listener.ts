@@ -4,10 +4,13 @@
  * the start and answered once the member is ready, as etcd does it.
  */
 
+import { once } from 'node:events';
 import { rm } from 'node:fs/promises';
 import type { Server as HttpServer } from 'node:http';
-import { createServer, type Server, type Socket } from 'node:net';
+import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import { limits } from '../../base/limits.ts';
+import { joinHostPort, splitUrl } from '../../config/url.ts';
+import { resolveHost } from '../../platform/hosts.ts';
 import type { Protocols, ServerTls } from '../../tls/server-tls.ts';
 import type { ConnectionLimit } from './connection-limit.ts';
 
@@ -222,22 +225,27 @@ function spokenProtocol(
   return REQUEST_LINE.test(line.toString('latin1', 0, end)) ? 'HTTP/1.1' : 'none';
 }
 
+/** Returns the URL with the port that was bound. */
 async function bind(server: Server, url: string): Promise<string> {
-  const { protocol, hostname, port, host, pathname } = new URL(url);
-  const isUnix = protocol === 'unix:' || protocol === 'unixs:';
-  // etcd: the file's name is the URL's host and path, and one that a former life has left goes.
-  if (isUnix) await rm(host + pathname, { force: true });
-  return new Promise((resolve, reject) => {
-    server.once('error', (error: NodeJS.ErrnoException) => reject(bindError(error, host)));
-    const done = (): void => {
-      server.removeAllListeners('error');
-      const address = server.address();
-      const actual = address !== null && typeof address === 'object' ? address.port : port;
-      resolve(isUnix ? url : `${protocol}//${hostname}:${actual}`);
-    };
-    if (isUnix) server.listen(host + pathname, done);
-    else server.listen(portOf(protocol, port), hostname.replace(/^\[|\]$/g, ''), done);
+  const listening = (address: string): Promise<unknown> =>
+    once(server, 'listening').catch((error) => Promise.reject(bindError(error, address)));
+  if (/^unixs?:/.test(url)) {
+    const { address: path } = splitUrl(url);
+    // etcd: a socket file left by an earlier run is removed.
+    await rm(path, { force: true });
+    server.listen({ path });
+    await listening(`unix ${path}`);
+    return url;
+  }
+  const { protocol, hostname, port: portText } = new URL(url);
+  const port = portOf(protocol, portText);
+  const host = await resolveHost(hostname.replace(/^\[|\]$/g, '')).catch((cause: Error) => {
+    throw new ListenError(`listen tcp: lookup ${hostname}: ${cause.message}`, { cause });
   });
+  // In Go either wildcard means IPv4 and, if available, IPv6. Node does that without a host.
+  server.listen(host === '0.0.0.0' || host === '::' ? { port } : { host, port });
+  await listening(`tcp ${joinHostPort(host, port)}`);
+  return `${protocol}//${hostname}:${(server.address() as AddressInfo).port}`;
 }
 
 /** A URL leaves out the port that goes without saying. */
@@ -259,5 +267,5 @@ export class ListenError extends Error {
 
 function bindError(error: NodeJS.ErrnoException, address: string): ListenError {
   const reason = BIND_REASONS[error.code ?? ''] ?? error.message;
-  return new ListenError(`listen tcp ${address}: bind: ${reason}`, { cause: error });
+  return new ListenError(`listen ${address}: bind: ${reason}`, { cause: error });
 }
