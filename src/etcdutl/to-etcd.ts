@@ -17,6 +17,7 @@ import { isJoint } from '../raft/membership.ts';
 import type { SnapshotMetadata } from '../raft/messages.ts';
 import { markPosition } from '../replica/bootstrap.ts';
 import { openStateImage } from '../replica/snapshot-file.ts';
+import { v2Backend } from '../v2/backend.ts';
 import { Wal } from '../wal/wal.ts';
 import { databaseOf, findDatabase, openDatabase } from './stopped-member.ts';
 
@@ -61,7 +62,7 @@ export async function toEtcd({
 }
 
 async function writeState(disk: Disk, engine: Engine, snapDir: string): Promise<SnapshotMetadata> {
-  const { metadata, membership, image } = await openStateImage(engine, breathe);
+  const { metadata, membership, image } = await openStateImage(engine, breathe, v2Backend);
   try {
     if (metadata.index === 0) throw new Error('the member has not received anything yet');
     await writeFile(disk, nextDatabase(snapDir), async (file) => {

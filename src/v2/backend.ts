@@ -1,0 +1,51 @@
+/** Loads the v2 store from rows, and moves it into and out of Raft snapshots. */
+
+import type { Rows, World } from '../base/ports.ts';
+import type { Index } from '../base/types.ts';
+import type { V2Backend } from '../replica/v2-port.ts';
+import { v2Limits } from './limits.ts';
+import type { Recorded } from './store/history.ts';
+import { type RowReader, readRows } from './store/rows.ts';
+import { restoreRows, snapshotText } from './store/snapshot.ts';
+import { type Contents, Store } from './store/store.ts';
+import { Tree } from './store/tree.ts';
+
+export const v2Backend: V2Backend = {
+  async open(rows, applied, { clock, breathe }) {
+    return new Store(rows, await load(rows, applied, breathe), () => clock.now());
+  },
+
+  async restore(rows, snapshot, breathe) {
+    for (const _ of restoreRows(rows, snapshot)) await breathe();
+  },
+
+  async save(view, members, breathe) {
+    const contents = await load(view, Number.POSITIVE_INFINITY, breathe);
+    const chunks: Buffer[] = [];
+    let text = '';
+    for (const part of snapshotText(contents, members)) {
+      text += part;
+      if (text.length < v2Limits.chunkBytes) continue;
+      chunks.push(Buffer.from(text));
+      text = '';
+      await breathe();
+    }
+    return Buffer.concat([...chunks, Buffer.from(text)]);
+  },
+};
+
+/** Rows without a store come from a backup, or from a server that skipped v2 entries. */
+async function load(
+  rows: Pick<Rows, 'walk'>,
+  applied: Index,
+  breathe: World['breathe'],
+): Promise<Contents> {
+  const tree = new Tree();
+  const events: Recorded[] = [];
+  const reader: RowReader = {
+    node: (node) => tree.set(node),
+    event: (event, bytes) => events.push({ event, bytes }),
+  };
+  const meta = applied === 0 ? null : await readRows(rows, reader, breathe);
+  return { tree, events, ...(meta ?? { index: 0, historyStart: 1, missedUpTo: applied }) };
+}

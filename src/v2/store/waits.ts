@@ -1,0 +1,69 @@
+/** The open `wait=true` requests of one member. Each is woken once. */
+
+import { isBelow, type KeyEvent, parentOf } from './node.ts';
+
+export interface Watched {
+  readonly path: string;
+  readonly recursive: boolean;
+  /** Events before this index are ignored. */
+  readonly since: number;
+}
+
+export interface Wait extends Watched {
+  /** Runs during apply, so it must only resolve a promise. `null`: the store was replaced. */
+  readonly wake: (event: KeyEvent | null) => void;
+}
+
+/**
+ * etcd: the history is matched more loosely than live events. It includes hidden keys, and a
+ * deleted directory matches every path that starts with its name.
+ */
+export function matchesHistory({ path, recursive }: Watched, event: KeyEvent): boolean {
+  const { key } = event.node;
+  if (key === path || (recursive && isBelow(key, path))) return true;
+  return removesDirectory(event) && path.startsWith(key);
+}
+
+/** Whether a wait that was open at the time would have received the event. */
+export function matchesLive({ path, recursive }: Watched, event: KeyEvent): boolean {
+  const { key } = event.node;
+  if (isBelow(key, path)) return recursive && !key.includes('/_', path.length);
+  return key === path || (removesDirectory(event) && isBelow(path, key));
+}
+
+function removesDirectory({ action, node }: KeyEvent): boolean {
+  return node.dir === true && (action === 'delete' || action === 'expire');
+}
+
+export class Waits {
+  readonly #byPath = new Map<string, Set<Wait>>();
+
+  add(wait: Wait): void {
+    this.#byPath.set(wait.path, (this.#byPath.get(wait.path) ?? new Set<Wait>()).add(wait));
+  }
+
+  remove(wait: Wait): void {
+    const waits = this.#byPath.get(wait.path);
+    waits?.delete(wait);
+    if (waits?.size === 0) this.#byPath.delete(wait.path);
+  }
+
+  /** Wakes the waits on the event's key and on the directories above it. */
+  notify(event: KeyEvent): void {
+    if (this.#byPath.size === 0) return;
+    for (let path = event.node.key; path !== ''; path = parentOf(path)) this.notifyAt(path, event);
+  }
+
+  notifyAt(path: string, event: KeyEvent): void {
+    for (const wait of this.#byPath.get(path) ?? []) {
+      if (event.node.modifiedIndex < wait.since || !matchesLive(wait, event)) continue;
+      this.remove(wait);
+      wait.wake(event);
+    }
+  }
+
+  wakeAll(): void {
+    for (const waits of this.#byPath.values()) for (const wait of waits) wait.wake(null);
+    this.#byPath.clear();
+  }
+}
