@@ -37,7 +37,7 @@ export function createLog(options: LogOptions): Log {
   const { level, format, outputs, rotation = null, journal = null, exit } = options;
   const now = options.now ?? microsecondClock();
   const onProblem = (error: unknown): void =>
-    log.warn('rotated log files are not in order', { error: String(error) });
+    log.warn('failed to compress or remove rotated log files', { error: String(error) });
   const write = options.write ?? openOutputs({ outputs, rotation, journal, onProblem });
   const lines = pino(
     {

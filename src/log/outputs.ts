@@ -4,7 +4,7 @@
  */
 
 import { closeSync, existsSync, openSync, writeSync } from 'node:fs';
-import { dirname } from 'node:path';
+import { dirname, isAbsolute } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type LogRotation, RotatedFile } from './rotation.ts';
 
@@ -91,7 +91,7 @@ function openOutput(target: string, { rotation, onProblem }: Opening): Output {
 /** etcd: an output is a URL when it is no absolute path; files alone are known. */
 function pathOf(target: string): string {
   const scheme = /^([a-z][a-z0-9+.-]*):/i.exec(target)?.[1]?.toLowerCase();
-  if (scheme === undefined) return target;
+  if (scheme === undefined || isAbsolute(target)) return target;
   if (scheme !== 'file') throw new LogOutputError(`no sink found for scheme "${scheme}"`);
   return fileURLToPath(target);
 }

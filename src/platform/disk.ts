@@ -64,6 +64,8 @@ function createDisk({ syncs }: { readonly syncs: boolean }): Disk {
         await rm(path, { recursive: true, force: true });
     },
     syncDir: async (path) => {
+      // Windows refuses to sync a directory that is open for reading; NTFS journals its entries.
+      if (process.platform === 'win32') return;
       const fd = fs.openSync(path, 'r');
       try {
         if (syncs) await fsync(fd);
@@ -211,7 +213,7 @@ export function touchDir(dir: string, log: Log): void {
   const mode = modeOf(dir);
   if (mode === null) {
     inGoWords('mkdir', dir, () => makeDirs(dir));
-  } else if ((mode & PERMISSIONS) !== PRIVATE) {
+  } else if (process.platform !== 'win32' && (mode & PERMISSIONS) !== PRIVATE) {
     log.warn('check file permission', { error: advice(dir, mode) });
   }
   const file = resolve(dir, '.touch');

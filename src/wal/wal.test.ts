@@ -1,4 +1,4 @@
-import { describe, expect, test } from 'vitest';
+import { describe, expect, type MockInstance, test, vi } from 'vitest';
 import { must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import type { Disk } from '../base/ports.ts';
@@ -517,4 +517,27 @@ describe('crashes', () => {
       '3/5',
     ]);
   });
+});
+
+test('creates a log in a directory written with a trailing slash', async () => {
+  const disk = await newDisk();
+  await (await Wal.create(disk, `${DIR}/`, metadata, options)).close();
+  expect(await Wal.exists(disk, DIR)).toBe(true);
+});
+
+test('has no file open when it renames its directory, as Windows requires', async () => {
+  const disk = await newDisk();
+  const [open, rename] = [disk.open.bind(disk), disk.rename.bind(disk)];
+  const closes: MockInstance[] = [];
+  disk.open = async (path, mode) => {
+    const file = await open(path, mode);
+    closes.push(vi.spyOn(file, 'close'));
+    return file;
+  };
+  disk.rename = (from, to) => {
+    for (const close of closes) expect(close).toHaveResolved();
+    return rename(from, to);
+  };
+  await (await Wal.create(disk, DIR, metadata, options)).close();
+  expect.hasAssertions();
 });

@@ -13,6 +13,7 @@
  * throws, and the owner ends the member.
  */
 
+import { basename, dirname } from 'node:path';
 import { assert, must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import type { Clock, Disk, DiskFile } from '../base/ports.ts';
@@ -173,11 +174,11 @@ export class Wal {
     first: WalBeginning = { entries: [], hardState: EMPTY_STATE },
   ): Promise<Wal> {
     assert(!(await Wal.exists(disk, dir)), 'a log is created once');
-    const building = `${dir}.tmp`;
+    const building = `${dirname(dir)}/${basename(dir)}.tmp`;
     await disk.remove(building);
     await disk.makeDir(building);
     const name: SegmentName = { file: segmentFile(0, 0), sequence: 0, firstIndex: 0 };
-    const file = await disk.open(`${building}/${name.file}`, 'create');
+    const draft = await disk.open(`${building}/${name.file}`, 'create');
     const encoded = encodeWalMetadata(metadata);
     const frames = new FrameEncoder(0);
     frames.begin(0);
@@ -189,11 +190,17 @@ export class Wal {
     // Room for the first appends comes with the header, so that they need not wait for any.
     const start = Buffer.alloc(Math.max(header.length, FIRST_RESERVE_BYTES));
     start.set(header);
-    file.write(0, start);
-    await Promise.all([file.sync(), disk.syncDir(building)]);
+    try {
+      draft.write(0, start);
+      await Promise.all([draft.sync(), disk.syncDir(building)]);
+    } finally {
+      // Windows cannot rename a directory that contains an open file.
+      await draft.close();
+    }
     await disk.remove(dir);
     await disk.rename(building, dir);
-    await disk.syncDir(parentOf(dir));
+    await disk.syncDir(dirname(dir));
+    const file = await disk.open(`${dir}/${name.file}`, 'write');
     const wal = new Wal({
       disk,
       dir,
@@ -239,7 +246,7 @@ export class Wal {
     }
     await file.sync();
     await disk.syncDir(dir);
-    await disk.syncDir(parentOf(dir));
+    await disk.syncDir(dirname(dir));
     const wal = new Wal({
       disk,
       dir,
@@ -577,11 +584,6 @@ async function cutTornTail(file: DiskFile, last: Segment): Promise<Repair | null
   const bytes = (await file.size()) - last.end;
   await file.truncate(last.end);
   return { file: last.name.file, offset: last.end, bytes, reason: last.torn };
-}
-
-function parentOf(dir: string): string {
-  const slash = dir.replace(/\/+$/, '').lastIndexOf('/');
-  return slash < 0 ? '.' : dir.slice(0, Math.max(1, slash));
 }
 
 /** Where the part of a batch ends that begins at `from`: one append holds up the loop so long. */
