@@ -61,7 +61,10 @@ describe('a scrape of a fresh member', () => {
     // Texts of go_* tell what the figure is in Node.
     const comparable = (each: Shown) =>
       each.name.startsWith('go_') ? { ...each, help: '' } : each;
-    expect(shown.map(comparable)).toEqual(recorded.map(comparable));
+    // Some process figures come from /proc.
+    const isHere = ({ name }: Shown) =>
+      process.platform === 'linux' || !/^(process_|go_threads)/.test(name);
+    expect(shown.filter(isHere).map(comparable)).toEqual(recorded.filter(isHere).map(comparable));
   });
 
   it('leaves out families without series and the extensive histogram', async () => {
@@ -86,7 +89,7 @@ describe('a scrape of a fresh member', () => {
     expect(text).toContain('promhttp_metric_handler_requests_in_flight 1\n');
   });
 
-  it('reads the process', async () => {
+  it.runIf(process.platform === 'linux')('reads the process', async () => {
     const metrics = fresh(false);
     const text = await metrics.render();
     metrics.close();

@@ -97,8 +97,7 @@ export function createMetrics(options: MetricsOptions) {
     /** The same families as a registry of prom-client, for a program that embeds the server. */
     registry: async (): Promise<Registry> => {
       const { promRegistry } = await import('./prom-registry.ts');
-      refresh();
-      return promRegistry(families);
+      return promRegistry(families, refresh);
     },
     close: (): void => stopRuntime(),
   };
