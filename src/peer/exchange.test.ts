@@ -12,6 +12,9 @@ import { Dialer } from './exchange.ts';
 const authority = new Authority();
 const { cert, key, certFile, keyFile } = authority.issue({ commonName: 'member' });
 
+// Only Linux is sure to have loopback addresses other than 127.0.0.1.
+const source = process.platform === 'linux' ? '127.0.0.9' : '127.0.0.1';
+
 it.each(['http', 'https'])('has connections come from one address, over %s', async (scheme) => {
   const seen: (string | undefined)[] = [];
   const server = scheme === 'http' ? createServer() : createSecureServer({ cert, key });
@@ -22,7 +25,7 @@ it.each(['http', 'https'])('has connections come from one address, over %s', asy
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
   const url = `${scheme}://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  const dialer = new Dialer({ tls: toMembers(), localAddress: '127.0.0.9' });
+  const dialer = new Dialer({ tls: toMembers(), localAddress: source });
   for (const connection of ['own', 'kept'] as const) {
     const request = dialer.open({ url, method: 'GET', path: '/', headers: {}, connection });
     request.end();
@@ -32,7 +35,7 @@ it.each(['http', 'https'])('has connections come from one address, over %s', asy
   }
   dialer.close();
   server.close();
-  expect(seen).toEqual(['127.0.0.9', '127.0.0.9']);
+  expect(seen).toEqual([source, source]);
 });
 
 function toMembers(): ClientTls {

@@ -168,6 +168,8 @@ interface Usage {
 
 async function usage(): Promise<Usage> {
   await expectAlive();
+  // Without /proc, these tests check only that the server still responds.
+  if (process.platform !== 'linux') return { descriptors: 0, memoryMib: 0 };
   const status = readFileSync(`/proc/${server.pid}/status`, 'utf8');
   const memoryMib = Number(/VmRSS:\s+(\d+) kB/.exec(status)?.[1] ?? 0) / 1024;
   return { descriptors: readdirSync(`/proc/${server.pid}/fd`).length, memoryMib };
