@@ -24,7 +24,9 @@ it("merges with a program's process metrics, and supports labels and OpenMetrics
   new Gauge({ name: 'process_open_fds', help: 'Open files.', registers: [own] }).set(3);
   const merged = Registry.merge([own, await etcd.metricsRegistry()]);
   merged.setDefaultLabels({ app: 'a' });
-  (merged as unknown as Registry<OpenMetricsContentType>).setContentType(Registry.OPENMETRICS_CONTENT_TYPE);
+  (merged as unknown as Registry<OpenMetricsContentType>).setContentType(
+    Registry.OPENMETRICS_CONTENT_TYPE,
+  );
   const text = await merged.metrics();
   expect(text).toContain('process_open_fds{app="a"} 3\n');
   expect(text).toContain('# TYPE etcd_mvcc_put counter\netcd_mvcc_put_total{app="a"} 0\n');
