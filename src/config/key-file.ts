@@ -124,7 +124,7 @@ export function formatEntry(key: Uint8Array, value: Uint8Array, format: 'json' |
   return isLong ? `? ${name}\n: ${body}` : `${name}: ${body}`;
 }
 
-function textOrBase64(data: Uint8Array): string | { readonly base64: string } {
+export function textOrBase64(data: Uint8Array): string | { readonly base64: string } {
   const bytes = Buffer.from(data.buffer, data.byteOffset, data.length);
   return isUtf8(bytes) ? bytes.toString('utf8') : { base64: bytes.toString('base64') };
 }
