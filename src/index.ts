@@ -45,5 +45,13 @@ export type { Difference, Seed } from './embed/state.ts';
 export type { Logger } from './log/log.ts';
 export { BootstrapError } from './replica/bootstrap.ts';
 export { ListenError } from './server/front/listener.ts';
+export type {
+  SimulationClock,
+  SimulationContext,
+  SimulationFault,
+  SimulationOptions,
+  SimulationWorker,
+} from './simulation/options.ts';
+export { SimulationError, type SimulationResult, simulate } from './simulation/simulate.ts';
 export { EngineError } from './storage/errors.ts';
 export { TlsError } from './tls/material.ts';

@@ -73,7 +73,7 @@ export interface Served {
 }
 
 export function createServices(options: ServiceOptions): Served {
-  const { config, clock, log, storage, auth: given, peers } = options;
+  const { config, clock, breathe, log, storage, auth: given, peers } = options;
   const { replica, space } = storage;
   const { electionTimeoutMs, requestTimeoutMs } = effective(config);
   const access = new Access(replica, given.tokens, log);
@@ -106,15 +106,15 @@ export function createServices(options: ServiceOptions): Served {
   return {
     services: { kv, lease, watch, cluster, maintenance, auth },
     methods: [
-      ...methodsOf(rows.KV, kv, access),
-      ...methodsOf(WATCH, watch, access),
-      ...methodsOf(rows.Lease, lease, access),
-      ...methodsOf(rows.Cluster, cluster, access),
-      ...methodsOf(rows.Maintenance, maintenance, access),
-      ...methodsOf(rows.Auth, auth, access),
-      ...methodsOf(rows.Lock, createLock(concurrency), access),
-      ...methodsOf(rows.Election, election, access),
-      ...methodsOf(rows.Health, createGrpcHealth(serving), access),
+      ...methodsOf(rows.KV, kv, access, breathe),
+      ...methodsOf(WATCH, watch, access, breathe),
+      ...methodsOf(rows.Lease, lease, access, breathe),
+      ...methodsOf(rows.Cluster, cluster, access, breathe),
+      ...methodsOf(rows.Maintenance, maintenance, access, breathe),
+      ...methodsOf(rows.Auth, auth, access, breathe),
+      ...methodsOf(rows.Lock, createLock(concurrency), access, breathe),
+      ...methodsOf(rows.Election, election, access, breathe),
+      ...methodsOf(rows.Health, createGrpcHealth(serving), access, breathe),
     ],
     leaderTransfer,
     peerApi: createPeerApi({ replica, access, cluster, primary, maintenance }),

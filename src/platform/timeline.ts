@@ -38,6 +38,17 @@ export class Timeline {
     return this.#step;
   }
 
+  /** How many events have ever been scheduled. */
+  get scheduled(): number {
+    return this.#order;
+  }
+
+  /** Whether another event is waiting to run at the current time. */
+  get hasDue(): boolean {
+    const next = this.#heap[0];
+    return next !== undefined && next.atMs <= this.#nowMs;
+  }
+
   at(atMs: number, run: () => void): void {
     this.#push({ atMs: Math.max(atMs, this.#nowMs), order: this.#order++, run });
   }
@@ -58,7 +69,7 @@ export class Timeline {
         return;
       }
       this.#still = next.atMs > this.#nowMs ? 0 : this.#still + 1;
-      if (this.#still > STILL_MAX) throw new Error('time stands still: work makes work for ever');
+      if (this.#still > STILL_MAX) throw new Error('endless loop: simulated time is not advancing');
       this.#nowMs = Math.max(next.atMs, Math.min(this.#nowMs + leapMs, untilMs));
       do {
         this.#pop();
@@ -91,7 +102,8 @@ export class Timeline {
     let at = 0;
     for (;;) {
       let child = 2 * at + 1;
-      const [left, right] = [heap[child], heap[child + 1]];
+      const left = heap[child];
+      const right = heap[child + 1];
       if (left === undefined) break;
       if (right !== undefined && isBefore(right, left)) child++;
       const below = must(heap[child], 'a child within the heap');

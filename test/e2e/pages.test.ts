@@ -21,6 +21,7 @@ const OUTPUT_LINES_SHOWN = 60;
 /** Pages that need another etcd, or a runner of tests; their own tests run them. */
 const ELSEWHERE = new Map([
   ['docs/migrating.md', 'test/cluster/takeover.test.ts'],
+  ['docs/simulation.md', 'test/sim/guide.test.ts'],
   ['docs/testing.md', 'test/guide.test.ts'],
 ]);
 /** Programs that not every machine has; without them their page is left out. */

@@ -5,10 +5,10 @@
 
 import { EtcdError, errors } from '../../src/base/errors.ts';
 import type { Random } from '../../src/base/ports.ts';
+import type { Machine, Running } from '../../src/simulation/machine.ts';
 import type { Operation, Outcome } from '../support/history.ts';
 import type { Request, Step } from '../support/model.ts';
 import type { Cluster } from './cluster.ts';
-import type { Machine, Running } from './machine.ts';
 import { carryOut } from './requests.ts';
 
 /** Milliseconds after which a client gives up, and does not know. */
@@ -43,7 +43,8 @@ export class Client {
     this.#cluster = cluster;
     this.#random = random;
     const { machines } = cluster;
-    this.#home = random.below(2) === 0 ? null : (machines[random.below(cluster.founders)] ?? null);
+    this.#home =
+      random.below(2) === 0 ? null : (machines[random.below(cluster.plan.founders)] ?? null);
     this.#onlyReads = this.#home !== null && random.below(2) === 0;
   }
 

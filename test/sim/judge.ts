@@ -16,8 +16,8 @@ import { InvariantChecker } from '../../src/raft/invariants.ts';
 import type { Entry } from '../../src/raft/messages.ts';
 import type { Bootstrapped } from '../../src/replica/bootstrap.ts';
 import type { Applied, View } from '../../src/replica/state-machine.ts';
+import type { Trace } from '../../src/simulation/trace.ts';
 import type { Event } from '../support/model.ts';
-import type { Trace } from './trace.ts';
 
 /** What a client was promised of a lease. */
 interface Promised {

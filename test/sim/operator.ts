@@ -7,11 +7,15 @@ import { must } from '../../src/base/assert.ts';
 import { EtcdError } from '../../src/base/errors.ts';
 import type { Random } from '../../src/base/ports.ts';
 import type { MemberId } from '../../src/base/types.ts';
-import { createJointChanges, type MemberStep } from '../../src/cluster/member-changes.ts';
+import {
+  createJointChanges,
+  MemberChanges,
+  type MemberStep,
+} from '../../src/cluster/member-changes.ts';
 import { silentLog } from '../../src/log/log.ts';
 import type { Member } from '../../src/replica/members.ts';
+import type { Machine, Running } from '../../src/simulation/machine.ts';
 import type { Cluster } from './cluster.ts';
-import type { Machine, Running } from './machine.ts';
 
 const MEMBERS_MAX = 5;
 
@@ -26,7 +30,7 @@ export class Operator {
   constructor(cluster: Cluster, random: Random) {
     this.#cluster = cluster;
     this.#random = random;
-    this.#changesMembers = !cluster.isStorm && random.below(3) > 0;
+    this.#changesMembers = !cluster.plan.isStorm && random.below(3) > 0;
     this.#compacts = random.below(3) > 0;
   }
 
@@ -87,7 +91,8 @@ export class Operator {
 
   async #change(running: Running): Promise<void> {
     const { trace } = this.#cluster;
-    const { replica, changes } = running;
+    const { replica } = running;
+    const changes = this.#changesAt(running);
     const members = replica.view().members.list();
     // A member that has just begun knows nobody yet.
     if (members.length === 0) return;
@@ -135,7 +140,9 @@ export class Operator {
   }
 
   /** By joint consensus: one voter goes, one or two come. */
-  async #changeSeveral({ replica, changes }: Running, members: readonly Member[]): Promise<void> {
+  async #changeSeveral(running: Running, members: readonly Member[]): Promise<void> {
+    const { replica } = running;
+    const changes = this.#changesAt(running);
     const voters = members.filter(({ isLearner }) => !isLearner);
     const spares = this.#spares(members).slice(0, 1 + this.#random.below(2));
     if (voters.length <= 2 || members.length + spares.length > MEMBERS_MAX + 1) return;
@@ -171,5 +178,10 @@ export class Operator {
       const target = Math.max(1, revision - this.#random.below(40));
       await running.replica.propose('compaction', { revision: target, physical: false });
     });
+  }
+
+  #changesAt({ replica, life: { clock } }: Running): MemberChanges {
+    const { config, log } = this.#cluster;
+    return new MemberChanges({ replica, strict: config.strictReconfigCheck, clock, log });
   }
 }

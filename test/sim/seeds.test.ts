@@ -40,12 +40,12 @@ describe('no acknowledged write is lost, histories are linearizable, healed clus
       'leases expired',
       'watches compacted',
       'messages repeated',
-      'fault: power loss in an operation',
+      'fault: power loss during disk I/O',
       'fault: kill, then power loss',
       'fault: disk errors',
       'fault: one-way cut',
-      'fault: sleep of all',
-      'fault: long turn',
+      'fault: pause of all members',
+      'fault: blocked event loop',
     ]) {
       expect(happened.get(name) ?? 0, name).toBeGreaterThan(10);
     }

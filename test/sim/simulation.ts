@@ -7,12 +7,12 @@ import { assert } from '../../src/base/assert.ts';
 import { EtcdError } from '../../src/base/errors.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import { memberJson } from '../../src/replica/members.ts';
+import { Faults } from '../../src/simulation/faults.ts';
+import type { Running } from '../../src/simulation/machine.ts';
 import { checkHistory, type Operation } from '../support/history.ts';
 import { Client } from './clients.ts';
 import { Cluster } from './cluster.ts';
-import { Faults } from './faults.ts';
 import { LeaseHolder } from './lease-holders.ts';
-import type { Running } from './machine.ts';
 import { Operator } from './operator.ts';
 import { useSmallLimits } from './small-limits.ts';
 import { WatchClient } from './watchers.ts';
@@ -85,7 +85,7 @@ class Run {
   constructor(cluster: Cluster, random: ReturnType<typeof seededRandom>) {
     this.#cluster = cluster;
     const own = (): ReturnType<typeof seededRandom> => seededRandom(random.u64());
-    this.#busyMs = (BUSY_MS_MIN + random.below(BUSY_MS_MORE)) * (cluster.isStorm ? 3 : 1);
+    this.#busyMs = (BUSY_MS_MIN + random.below(BUSY_MS_MORE)) * (cluster.plan.isStorm ? 3 : 1);
     this.#faults = new Faults(cluster, own());
     this.#operator = new Operator(cluster, own());
     const times = <T>(n: number, make: (i: number) => T): T[] =>

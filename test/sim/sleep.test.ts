@@ -2,8 +2,8 @@
 
 import { beforeEach, describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
+import type { Machine } from '../../src/simulation/machine.ts';
 import { Cluster } from './cluster.ts';
-import type { Machine } from './machine.ts';
 
 let cluster: Cluster;
 

@@ -6,11 +6,11 @@ import { EMPTY_KEY, keyFromText, type Revision } from '../../src/base/types.ts';
 import { decodeKeyValue } from '../../src/codec/key-value.ts';
 import type { Event as StoreEvent } from '../../src/mvcc/event.ts';
 import type { Watcher, WatchSink } from '../../src/mvcc/watch-hub.ts';
+import { InjectedFault } from '../../src/simulation/disks.ts';
+import type { Running } from '../../src/simulation/machine.ts';
 import type { WatchRecord } from '../support/history.ts';
 import type { Event } from '../support/model.ts';
 import type { Cluster } from './cluster.ts';
-import { InjectedFault } from './disks.ts';
-import type { Running } from './machine.ts';
 
 interface Seen {
   readonly startRevision: Revision;

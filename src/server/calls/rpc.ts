@@ -17,7 +17,7 @@ import {
   type Reader,
   type Writer,
 } from '../../codec/wire.ts';
-import { inTurns } from '../../platform/clock.ts';
+import { breathe, inTurns } from '../../platform/clock.ts';
 import type { Access, Caller } from './access.ts';
 
 /** The answering half of a stream. */
@@ -88,19 +88,23 @@ export type Service<S extends ServiceSchema, P = never> = {
   readonly [N in keyof S as Uncapitalize<N & string>]: FunctionOf<S[N], N extends P ? true : false>;
 };
 
+/** Yields to other work while a long response is encoded. */
+type Pause = () => Promise<void>;
+
 export function methodsOf<S extends ServiceSchema>(
   table: S,
   service: Service<S, keyof S>,
   access: Access,
+  pause: Pause = breathe,
 ): readonly Method[] {
   // The types have checked each function against its row, and cannot follow any further.
   const functions = service as unknown as Readonly<Record<string, unknown>>;
   return Object.values(table).map((row): Method => {
     const name = row.name.slice(0, 1).toLowerCase() + row.name.slice(1);
     const run = must(functions[name], `a function ${name}`);
-    if (row.kind === 'unary') return unary(row, run as Prompt<unknown, never>, access);
+    if (row.kind === 'unary') return unary(row, run as Prompt<unknown, never>, access, pause);
     if (row.kind === 'bidi') return bidi(row, run as Bidi<unknown, never>, access);
-    return serverStream(row, run as ServerStream<unknown, never>, access);
+    return serverStream(row, run as ServerStream<unknown, never>, access, pause);
   });
 }
 
@@ -127,9 +131,14 @@ export function requestOf<Req>(
 
 const STREAM_COMPLAINT = 'failed to unmarshal the received message';
 
-function unary(row: MethodSchema, run: Prompt<unknown, never>, access: Access): UnaryMethod {
+function unary(
+  row: MethodSchema,
+  run: Prompt<unknown, never>,
+  access: Access,
+  pause: Pause,
+): UnaryMethod {
   const { request, response } = row;
-  const encoded = (answer: never) => encodedInTurns(response.encode, answer);
+  const encoded = (answer: never) => encodedInTurns(response.encode, answer, pause);
   const answer = (asked: unknown, caller: Caller): Uint8Array | Promise<Uint8Array> => {
     const answered = run(asked, caller);
     return answered instanceof Promise ? answered.then(encoded) : encoded(answered);
@@ -150,9 +159,10 @@ function unary(row: MethodSchema, run: Prompt<unknown, never>, access: Access): 
 function encodedInTurns<Res>(
   encoder: (w: Writer, response: Res) => void,
   response: Res,
+  pause: Pause,
 ): Uint8Array | Promise<Uint8Array> {
   const bytes = encodeInSteps(encoder, response);
-  return types.isUint8Array(bytes) ? bytes : inTurns(bytes);
+  return types.isUint8Array(bytes) ? bytes : inTurns(bytes, pause);
 }
 
 const noRequest = new EtcdError(
@@ -172,6 +182,7 @@ function serverStream(
   row: MethodSchema,
   run: ServerStream<unknown, never>,
   access: Access,
+  pause: Pause,
 ): StreamMethod {
   return {
     ...row,
@@ -183,7 +194,7 @@ function serverStream(
         if (caller.cancelled) return;
         const { encode } = row.response;
         const last = await run(request, caller, new EncodedOutput(output, encode));
-        if (last) output.send(await encodedInTurns(encode, last));
+        if (last) output.send(await encodedInTurns(encode, last, pause));
       };
       return {
         message(bytes) {

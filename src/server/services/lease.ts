@@ -18,7 +18,7 @@ import type {
 import type { Lease } from '../../codec/gen/methods.ts';
 import { gateEnabled } from '../../config/kinds.ts';
 import type { LeaseView } from '../../lease/lessor.ts';
-import { breathe, inTurns } from '../../platform/clock.ts';
+import { inTurns } from '../../platform/clock.ts';
 import { leaseGrantCost } from '../../replica/entry.ts';
 import type { Access, Caller } from '../calls/access.ts';
 import { drained, type Input, type Output, type Service } from '../calls/rpc.ts';
@@ -49,12 +49,12 @@ export interface LeaseService extends Service<typeof Lease> {
 const SILENT_TICKS_MAX = 3;
 
 export function createLease(
-  basis: Pick<Basis, 'config' | 'clock' | 'replica' | 'space' | 'access'>,
+  basis: Pick<Basis, 'config' | 'clock' | 'breathe' | 'replica' | 'space' | 'access'>,
   primary: PrimaryLeases,
   askLeader: AskLeader,
   peers: LeasePeers,
 ): LeaseService {
-  const { config, clock, replica, access, space } = basis;
+  const { config, clock, breathe, replica, access, space } = basis;
   const leaseOf = (id: LeaseId): LeaseView | null => replica.view().lessor.get(id);
   const header = (revision?: Revision): ResponseHeader => headerAt(basis, revision);
   const renewsFast = gateEnabled(config.featureGates, 'FastLeaseKeepAlive');
@@ -176,7 +176,7 @@ export function createLease(
     },
 
     async leaseLeases(_request, caller) {
-      const ids = await inTurns(replica.view().lessor.leasesByExpiry());
+      const ids = await inTurns(replica.view().lessor.leasesByExpiry(), breathe);
       await checkLeases(access, caller, 'read', () => ids.map((id) => leaseOf(id)));
       return { header: header(), leases: ids.map((id) => ({ id })) };
     },

@@ -3,9 +3,9 @@
  * synced when the power goes. What the disk holds outlives the processes that use it.
  */
 
-import type { Disk, DiskFile, Random } from '../../src/base/ports.ts';
-import { MemoryDisk, type MemoryFile } from '../../src/platform/memory-disk.ts';
-import { MemoryEngine } from '../../src/storage/memory-engine.ts';
+import type { Disk, DiskFile, Random } from '../base/ports.ts';
+import { MemoryDisk, type MemoryFile } from '../platform/memory-disk.ts';
+import { MemoryEngine } from '../storage/memory-engine.ts';
 import type { Life } from './life.ts';
 
 /** An error that the simulation has asked for. */
@@ -23,6 +23,8 @@ export class MachineDisk {
   #files = new MemoryDisk();
   #engine = new MemoryEngine();
   #stalledUntilMs = 0;
+  /** Operations that a stall has caught stay blocked until then, even after `heal`. */
+  blockedUntilMs = 0;
   /** Operations until the process is interrupted in one. */
   #operationsLeft: number | null = null;
   #onInterrupted: (() => void) | null = null;
@@ -39,6 +41,7 @@ export class MachineDisk {
   }
 
   stallUntil(ms: number): void {
+    this.blockedUntilMs = Math.max(this.blockedUntilMs, ms);
     this.#stalledUntilMs = ms;
   }
 

@@ -1,56 +1,74 @@
 /**
- * What goes wrong. Each seed has its own mixture: some kinds of faults are left out altogether, so
- * that others get the time to do their work.
+ * Faults of members, their disks and the network between them. Each seed leaves some kinds out, so
+ * that the others have time to take effect.
  */
 
-import { must } from '../../src/base/assert.ts';
-import type { Random } from '../../src/base/ports.ts';
-import type { Cluster } from './cluster.ts';
+import { must } from '../base/assert.ts';
+import type { Random } from '../base/ports.ts';
+import { oneOf, type SimulatedCluster } from './cluster.ts';
 import type { Machine } from './machine.ts';
 import type { Link } from './network.ts';
+import type { SimulationFault } from './options.ts';
 
-type Fault = (machine: Machine) => void;
+type Fault = readonly [name: string, group: SimulationFault, inject: (machine: Machine) => void];
 
 export class Faults {
-  readonly #cluster: Cluster;
+  readonly #cluster: SimulatedCluster;
   readonly #random: Random;
-  #kinds: readonly (readonly [string, Fault])[];
+  #kinds: readonly Fault[];
   readonly #pauseMs: number;
 
-  constructor(cluster: Cluster, random: Random) {
+  /** Without `groups`: everything but compaction, and some seeds have no faults at all. */
+  constructor(cluster: SimulatedCluster, random: Random, groups?: readonly SimulationFault[]) {
     this.#cluster = cluster;
     this.#random = random;
-    const all: readonly (readonly [string, Fault])[] = [
-      ['power loss', (machine) => machine.losePower()],
-      ['kill in an operation', (machine) => machine.interruptAfter(random.below(60), 'kill')],
+    const all: readonly Fault[] = [
+      ['power loss', 'member-crash', (machine) => machine.losePower()],
       [
-        'power loss in an operation',
+        'kill during disk I/O',
+        'member-crash',
+        (machine) => machine.interruptAfter(random.below(60), 'kill'),
+      ],
+      [
+        'power loss during disk I/O',
+        'member-crash',
         (machine) => machine.interruptAfter(random.below(60), 'power loss'),
       ],
-      ['kill, then power loss', () => this.#killAndCut()],
-      ['kill', (machine) => machine.kill()],
-      ['stop', (machine) => machine.stop()],
-      ['pause', (machine) => this.#pause(machine)],
-      ['sleep of all', () => this.#sleep()],
-      ['long turn', (machine) => machine.life?.hold(this.#random.below(3000))],
-      ['isolation', (machine) => this.#isolate(machine)],
-      ['leader cut off', () => this.#cutLeaderOff()],
-      ['one-way cut', (machine) => this.#cut(machine)],
-      ['split', () => this.#split()],
-      ['bad link', (machine) => this.#degrade(machine)],
-      ['bad network', () => this.#degradeAll()],
-      ['disk stall', (machine) => this.#stall(machine)],
-      ['slow disk', (machine) => this.#slow(machine)],
-      ['disk errors', (machine) => this.#fail(machine)],
-      ['lost write', (machine) => this.#loseWrite(machine)],
-      ['restart of all', () => this.#restartAll()],
+      ['kill, then power loss', 'member-crash', () => this.#killAndCut()],
+      ['kill', 'member-crash', (machine) => machine.kill()],
+      ['stop', 'member-crash', (machine) => machine.stop()],
+      ['pause', 'member-pause', (machine) => this.#pause(machine)],
+      ['pause of all members', 'member-pause', () => this.#sleep()],
+      [
+        'blocked event loop',
+        'member-pause',
+        (machine) => machine.life?.hold(this.#random.below(3000)),
+      ],
+      ['isolation', 'member-partition', (machine) => this.#isolate(machine)],
+      ['leader cut off', 'member-partition', () => this.#cutLeaderOff()],
+      ['one-way cut', 'member-partition', (machine) => this.#cut(machine)],
+      ['network split', 'member-partition', () => this.#split()],
+      ['bad link', 'slow-network', (machine) => this.#degrade(machine)],
+      ['bad network', 'slow-network', () => this.#degradeAll()],
+      ['disk stall', 'disk', (machine) => this.#stall(machine)],
+      ['slow disk', 'disk', (machine) => this.#slow(machine)],
+      ['disk errors', 'disk', (machine) => this.#fail(machine)],
+      ['failed fsync', 'disk', (machine) => this.#loseWrite(machine)],
+      ['crash of all members', 'member-crash', () => this.#restartAll()],
     ];
-    this.#kinds = all.filter(() => random.below(2) === 0);
-    this.#pauseMs = 500 + random.below(5000);
-    if (cluster.isStorm) {
-      this.#kinds = all.filter(([name]) => name === 'power loss' || name === 'split');
+    const compaction: Fault = ['compaction', 'compaction', (machine) => this.#compact(machine)];
+    const allowed = groups ? [...all, compaction].filter(([, one]) => groups.includes(one)) : all;
+    this.#kinds = allowed.filter(() => random.below(2) === 0);
+    if (groups && allowed.length > 0) this.#kinds = [...this.#kinds, oneOf(random, allowed)];
+    // Bugs of workers need a cluster that is up most of the time.
+    this.#pauseMs = groups
+      ? oneOf(random, [4000, 15_000, 30_000, 60_000])
+      : 500 + random.below(5000);
+    if (cluster.plan.isStorm) {
+      this.#kinds = all.filter(([name]) => name === 'power loss' || name === 'network split');
       this.#storm();
     }
+    if (groups?.includes('slow-network') === false) return;
     cluster.network.streamsBreak = random.below(2) * 20;
   }
 
@@ -74,14 +92,15 @@ export class Faults {
 
   #strike(): void {
     if (this.#kinds.length === 0) return;
-    const [name, fault] = must(this.#kinds[this.#random.below(this.#kinds.length)], 'a fault');
+    const [name, group, fault] = oneOf(this.#random, this.#kinds);
     const { machines, trace } = this.#cluster;
     const used = machines.filter(({ begin }) => begin !== null);
     const any = used[this.#random.below(Math.max(1, used.length))];
     const leader = used.find(({ running }) => running?.replica.isLeader === true);
     const machine = this.#random.below(2) === 0 ? any : (leader ?? any);
     if (machine === undefined) return;
-    machine.say(`fault: ${name}`);
+    machine.note(`fault: ${name}`);
+    trace.count(group);
     trace.count(`fault: ${name}`);
     fault(machine);
   }
@@ -156,6 +175,7 @@ export class Faults {
 
   #isolate(machine: Machine, ms: number = this.#partedMs()): void {
     if (!this.#cluster.isBusy) return;
+    machine.note(`is cut off from the other members for ${ms} ms`);
     for (const other of this.#cluster.machines) {
       if (other === machine) continue;
       this.#change(machine, other, { isCut: true }, ms);
@@ -256,6 +276,14 @@ export class Faults {
     for (let ms = 400; ms <= 2000; ms += 400) timeline.after(ms, () => this.#bootAll());
     timeline.after(2000 + this.#random.below(1500), () => {
       if (this.#cluster.isBusy) for (const machine of machines) machine.losePower();
+    });
+  }
+
+  #compact({ running }: Machine): void {
+    running?.life.run(() => {
+      const { revision } = running.replica.view().store;
+      // It fails without a quorum, or if there is nothing to compact.
+      running.replica.propose('compaction', { revision, physical: false }).catch(() => {});
     });
   }
 

@@ -1,12 +1,11 @@
 /**
- * One run of a member's process, from its start to its end: the clock that it sees, and the door
- * through which everything reaches it. A process that has ended hears of nothing any more; one that
- * is paused, or held up by its disk or a long turn, hears of it later and in the same order. Its
- * timers come late, and what they missed is not made up for.
+ * A simulated process from start to exit: its clock, and the entry point of all its events. After
+ * exit it receives nothing. While paused or blocked it receives events later, in the same order.
+ * Its timers may fire late, and missed intervals are not made up.
  */
 
-import type { Clock } from '../../src/base/ports.ts';
-import type { Timeline } from '../../src/platform/timeline.ts';
+import type { Clock } from '../base/ports.ts';
+import type { Timeline } from '../platform/timeline.ts';
 
 /** The wall clock at the beginning of a run. */
 const EPOCH_MS = 1_700_000_000_000;
@@ -111,16 +110,14 @@ export class Life {
 
   #every(ms: number, fn: () => void): () => void {
     let isStopped = false;
-    const next = (): void => {
-      // What was waiting for the process comes first.
-      this.after(ms + this.#lateMs(), () =>
-        this.after(0, () => {
-          if (isStopped) return;
-          fn();
-          if (!isStopped) next();
-        }),
-      );
+    const fire = (): void => {
+      if (isStopped) return;
+      fn();
+      if (!isStopped) next();
     };
+    // Input that was waiting for the process comes first, as with the real clock.
+    const due = (): void => (this.#timeline.hasDue ? this.after(0, fire) : fire());
+    const next = (): void => this.after(ms + this.#lateMs(), due);
     next();
     return () => {
       isStopped = true;

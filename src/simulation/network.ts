@@ -3,7 +3,7 @@
  * Messages travel as the bytes of etcd's encoding; whole states as a stream that may break off.
  */
 
-import { must } from '../../src/base/assert.ts';
+import { must } from '../base/assert.ts';
 import type {
   PeerAddress,
   PeerEvents,
@@ -11,11 +11,11 @@ import type {
   Random,
   SnapMessage,
   StateImage,
-} from '../../src/base/ports.ts';
-import { hexId, type MemberId } from '../../src/base/types.ts';
-import { decodeMessage, encodeMessage } from '../../src/codec/raftpb.ts';
-import type { Timeline } from '../../src/platform/timeline.ts';
-import type { Message } from '../../src/raft/messages.ts';
+} from '../base/ports.ts';
+import type { MemberId } from '../base/types.ts';
+import { decodeMessage, encodeMessage } from '../codec/raftpb.ts';
+import type { Timeline } from '../platform/timeline.ts';
+import type { Message } from '../raft/messages.ts';
 import type { Life } from './life.ts';
 import type { Trace } from './trace.ts';
 
@@ -35,12 +35,13 @@ const HEALTHY: Link = { isCut: false, lost: 0, repeated: 0, delayMs: 0.3, jitter
 const NOTICE_MS = 20;
 /** Milliseconds between attempts to connect, which need no messages. */
 const DIAL_MS = 300;
+const ADDRESSES_MAX = 4096;
 
 export class Network {
   readonly timeline: Timeline;
   readonly random: Random;
   readonly trace: Trace;
-  readonly #links = new Map<string, Link>();
+  readonly #links = new Map<number, Link>();
   readonly #listeners = new Map<MemberId, SimPeers>();
   /** A vote was given by the member of this machine. */
   onVote: (machine: number) => void = () => {};
@@ -55,13 +56,21 @@ export class Network {
 
   /** From one machine, by its number, to another. */
   link(from: number, to: number): Link {
-    const name = `${from}>${to}`;
+    const name = from * ADDRESSES_MAX + to;
     let link = this.#links.get(name);
     if (link === undefined) {
       link = { ...HEALTHY };
       this.#links.set(name, link);
     }
     return link;
+  }
+
+  /** Changes both directions between two addresses for `ms`. */
+  change(one: number, other: number, how: Partial<Link>, ms: number): void {
+    for (const link of [this.link(one, other), this.link(other, one)]) {
+      Object.assign(link, how);
+      this.timeline.after(ms, () => Object.assign(link, HEALTHY));
+    }
   }
 
   heal(): void {
@@ -286,8 +295,4 @@ function describe(message: Message): string {
   if ('commit' in message) parts.push(`c${message.commit}`);
   if ('reject' in message && message.reject) parts.push('reject');
   return parts.join(' ');
-}
-
-export function shortId(id: MemberId): string {
-  return hexId(id).slice(0, 4);
 }

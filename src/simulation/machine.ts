@@ -1,87 +1,81 @@
 /**
- * A machine of the simulation: a disk, a place in the network, and at times a process that runs a
- * member on them. The process is put together as the server does it, on the ports' simulated twins.
+ * A simulated machine: a disk, a network address, and at times a process that runs a member with
+ * the production replica and services.
  */
 
-import { must } from '../../src/base/assert.ts';
-import type { Engine } from '../../src/base/ports.ts';
-import type { LeaseId, MemberId } from '../../src/base/types.ts';
-import { createLeaderCalls } from '../../src/cluster/leader.ts';
-import { createPrimaryLeases, type PrimaryLeases } from '../../src/cluster/leases.ts';
-import { MemberChanges } from '../../src/cluster/member-changes.ts';
-import type { Settings } from '../../src/config/flags.ts';
-import { configFromOptions } from '../../src/config/options.ts';
-import { silentLog } from '../../src/log/log.ts';
-import { seededRandom } from '../../src/platform/random.ts';
+import { must } from '../base/assert.ts';
+import { Boundary } from '../base/boundary.ts';
+import type { Engine } from '../base/ports.ts';
+import type { MemberId } from '../base/types.ts';
+import type { Upkeep } from '../cluster/periodic.ts';
+import type { Settings } from '../config/flags.ts';
+import type { Log } from '../log/log.ts';
+import type { Observation } from '../member/observation.ts';
+import { createServices, type Served } from '../member/services.ts';
+import { seededRandom } from '../platform/random.ts';
+import type { Entry } from '../raft/messages.ts';
 import {
   BootstrapError,
   type Bootstrapped,
   makeFolders,
   type Start,
-} from '../../src/replica/bootstrap.ts';
-import { Replica, type ReplicaObserver } from '../../src/replica/replica.ts';
-import { Access } from '../../src/server/calls/access.ts';
-import { createLease, type LeaseService } from '../../src/server/services/lease.ts';
-import { RowTable } from '../../src/storage/rows.ts';
-import { DatabaseSize, Space } from '../../src/upkeep/space.ts';
-import { authOptions } from '../support/auth.ts';
-import { DEAF } from '../support/deaf.ts';
+} from '../replica/bootstrap.ts';
+import { Replica, type ReplicaObserver } from '../replica/replica.ts';
+import type { Applied, View } from '../replica/state-machine.ts';
+import { RowTable } from '../storage/rows.ts';
+import { Defragmentation } from '../upkeep/defragmentation.ts';
+import { DatabaseSize, Space } from '../upkeep/space.ts';
+import { simulatedAuth } from './auth.ts';
 import { InjectedFault, MachineDisk } from './disks.ts';
-import type { Judge } from './judge.ts';
 import { Life } from './life.ts';
 import { type Network, SimPeers } from './network.ts';
+import { peerCalls } from './peer-calls.ts';
 import type { Trace } from './trace.ts';
 
-export const TICK_MS = 100;
-export const ELECTION_TICKS = 10;
-const TIMEOUT_MS = 7000;
-const PUBLISH_MS = 1500;
-const DEFAULTS = {
-  ...configFromOptions({ name: 'one', dataDir: 'data' }).config,
-  compactionBatchLimit: 10,
-  maxLearners: 2,
-  maxWals: 2,
-};
-
-export type MachineSettings = Pick<
-  Settings,
-  'snapshotCount' | 'snapshotCatchupEntries' | 'preVote' | 'strictReconfigCheck'
->;
-
-export interface Surroundings {
-  readonly network: Network;
-  readonly judge: Judge;
-  readonly trace: Trace;
-  readonly settings: MachineSettings;
-  /** Milliseconds that a flush of rows takes at most beside other operations of the disk. */
-  readonly flushMs: number;
-  readonly timerLateMs: () => number;
-  /** Asks the member behind a peer URL to renew a lease. */
-  readonly askForLease: (from: Machine, url: string, id: LeaseId) => Promise<number>;
-  /** Ends the run: something happened that must not. */
-  readonly failed: (error: unknown) => void;
-  /** The member of this machine was elected. */
-  readonly elected: (machine: Machine) => void;
-  /** The process of this machine has ended. */
-  readonly wentDown: (machine: Machine) => void;
+/** Checks the server's own invariants across all members. */
+export interface Monitor {
+  /** Members whose removal has been applied somewhere. */
+  readonly removed: ReadonlySet<MemberId>;
+  joined(started: Bootstrapped): void;
+  /** Called after every event in a member's process. */
+  check(started: Bootstrapped): void;
+  applied(entry: Entry, applied: Applied, view: View): void;
+  ended(id: MemberId): void;
 }
 
-/** A process that has come as far as serving. */
+export interface Environment {
+  readonly network: Network;
+  readonly trace: Trace;
+  readonly config: Settings;
+  readonly log: Log;
+  readonly observation: Observation;
+  readonly monitor: Monitor | null;
+  timerLateMs(): number;
+  machineAt(peerUrl: string): Machine | null;
+  /** Fails the run. */
+  failed(error: unknown): void;
+  onStarted(machine: Machine, running: Running): void;
+  onElected(machine: Machine): void;
+  wentDown(machine: Machine): void;
+}
+
+/** A process that has recovered its data and started its replica. */
 export interface Running {
   readonly life: Life;
   readonly replica: Replica;
   readonly started: Bootstrapped;
   readonly engine: Engine;
-  readonly changes: MemberChanges;
-  readonly primary: PrimaryLeases;
-  readonly leases: LeaseService;
+  readonly served: Served;
+  readonly boundary: Boundary;
+  /** Called once per heartbeat interval. */
+  readonly upkeep: Upkeep[string][];
 }
 
 export class Machine {
   readonly number: number;
   readonly name: string;
   readonly disk: MachineDisk;
-  readonly #around: Surroundings;
+  readonly #around: Environment;
   readonly #seed: bigint;
   #lives = 0;
   #life: Life | null = null;
@@ -91,12 +85,12 @@ export class Machine {
   /** The member that this machine runs, once it has been up. */
   memberId: MemberId | null = null;
 
-  constructor(number: number, seed: bigint, around: Surroundings) {
+  constructor(number: number, seed: bigint, flushMs: number, around: Environment) {
     this.number = number;
     this.name = `m${number}`;
     this.#seed = seed;
     this.#around = around;
-    this.disk = new MachineDisk(seededRandom(seed ^ 0x5eedn), around.flushMs);
+    this.disk = new MachineDisk(seededRandom(seed ^ 0x5eedn), flushMs);
   }
 
   /** `null` while nothing answers here. */
@@ -113,6 +107,17 @@ export class Machine {
     return `http://10.0.0.${this.number}:2380`;
   }
 
+  get clientUrl(): string {
+    return `http://10.0.0.${this.number}:2379`;
+  }
+
+  /** Adds a line to the trace and to the user's timeline. */
+  note(text: string, isRoutine = false): void {
+    const { trace, network } = this.#around;
+    trace.note(network.timeline.nowMs, `${this.name} ${text}`, isRoutine);
+  }
+
+  /** Adds a line to the trace. */
   say(text: string): void {
     const { trace, network } = this.#around;
     trace.add(network.timeline.nowMs, `${this.name} ${text}`);
@@ -121,8 +126,9 @@ export class Machine {
   boot(): void {
     if (this.#life !== null || this.begin === null) return;
     this.#lives++;
-    this.say('starts');
-    const { network, timerLateMs } = this.#around;
+    this.note('starts', this.#lives === 1);
+    const { network } = this.#around;
+    const timerLateMs = (): number => this.#around.timerLateMs();
     const life = new Life(network.timeline, () => this.#ran(life), timerLateMs);
     this.#life = life;
     const failed = (error: unknown): void => this.#fatal(life, error);
@@ -134,13 +140,13 @@ export class Machine {
   /** The process is no more, at once; its writes stay in the system's memory. */
   kill(): void {
     if (this.#life === null) return;
-    this.say('is killed');
+    this.note('is killed');
     this.#end(() => this.disk.processEnded());
   }
 
   losePower(): void {
     if (this.#life === null) return;
-    this.say('loses power');
+    this.note('loses power');
     this.#end(() => this.disk.powerLost());
   }
 
@@ -148,7 +154,7 @@ export class Machine {
   interruptAfter(operations: number, how: 'kill' | 'power loss'): void {
     const life = this.#life;
     this.disk.interruptAfter(operations, () => {
-      this.say(`${how} in an operation`);
+      this.note(`${how === 'kill' ? 'is killed' : 'loses power'} during disk I/O`);
       life?.end();
       this.#around.network.timeline.after(0, () => {
         if (this.#life !== life) return;
@@ -161,7 +167,7 @@ export class Machine {
   stop(): void {
     const running = this.#running;
     if (running === null) return;
-    this.say('is stopped');
+    this.note('is stopped');
     // Nobody is served any more.
     this.#running = null;
     const { life, replica, engine } = running;
@@ -180,13 +186,13 @@ export class Machine {
     this.#life = null;
     this.#running = null;
     disk();
-    if (this.memberId !== null) this.#around.judge.ended(this.memberId);
+    if (this.memberId !== null) this.#around.monitor?.ended(this.memberId);
     this.#around.wentDown(this);
   }
 
   #ran(life: Life): void {
     const running = this.#running;
-    if (running !== null && running.life === life) this.#around.judge.check(running.started);
+    if (running !== null && running.life === life) this.#around.monitor?.check(running.started);
   }
 
   #fatal(life: Life, error: unknown): void {
@@ -197,10 +203,10 @@ export class Machine {
     }
     if (!(error instanceof InjectedFault)) {
       life.end();
-      this.#around.failed(new Error(`${this.name} ended`, { cause: error }));
+      this.#around.failed(new Error(`member ${this.name} crashed`, { cause: error }));
       return;
     }
-    this.say(`ends by ${error.message}`);
+    this.note(`exits after ${error.message}`);
     life.end();
     // Not in the midst of what the process is doing.
     this.#around.network.timeline.after(0, () => {
@@ -209,24 +215,23 @@ export class Machine {
   }
 
   async #open(life: Life, failed: (error: unknown) => void): Promise<void> {
-    const { network, judge, settings } = this.#around;
+    const { network, monitor, config, log, observation } = this.#around;
     const { disk, engine } = this.disk.open(life);
     const { clock } = life;
-    const config = { ...DEFAULTS, ...settings };
+    const seed = (this.#seed << 20n) + BigInt(this.#lives);
+    const breathe = (): Promise<void> => new Promise((resolve) => clock.defer(resolve));
+    const auth = simulatedAuth(seededRandom(~seed), config.authTokenTtl, clock.monotonic());
+    const common = { config, clock, random: seededRandom(seed), breathe, auth };
     await makeFolders(disk, config);
     await disk.syncDir('');
     const rows = await RowTable.open(engine);
     let started: Bootstrapped | null = null;
     const replica: Replica = await Replica.open({
-      config,
-      clock,
-      random: seededRandom((this.#seed << 20n) + BigInt(this.#lives)),
-      breathe: () => new Promise<void>((resolve) => clock.defer(resolve)),
+      ...common,
       disk,
       engine,
       rows,
       start: async () => must(this.begin, 'a machine that starts knows how'),
-      auth: authOptions(this.#seed),
       // A few keys of many lives are worth a copy of the index, in several pieces.
       checkpointSizes: { rowsMin: 50, pieceBytes: 1 },
       space: () => true,
@@ -237,28 +242,38 @@ export class Machine {
           started = found;
           this.#hasRead(found);
         },
-        entryApplied: (applied, _seconds, entry) => judge.applied(entry, applied, replica.view()),
+        entryApplied: (applied, _seconds, entry) =>
+          monitor?.applied(entry, applied, replica.view()),
       },
       onFatal: failed,
       onRemoved: () => this.#removed(life),
     });
     const found = must<Bootstrapped>(started, 'the replica has read its disk');
-    this.#running = { life, replica, started: found, engine, ...this.#services(life, replica) };
+    const storage = this.#storage(life, replica, engine);
+    const peers = peerCalls(this.#around, this.number, life);
+    const served = createServices({ ...common, log, storage, observation, peers });
+    const boundary = new Boundary({ error: (_, { error }) => failed(new Error(error)) });
+    const upkeep = Object.values(served.upkeep);
+    clock.every(config.heartbeatInterval, () => {
+      for (const work of upkeep) boundary.run('upkeep', () => work(clock.monotonic()));
+    });
+    this.#running = { life, replica, started: found, engine, served, boundary, upkeep };
     replica.start();
-    this.#publish(life, replica);
+    this.#around.onStarted(this, this.#running);
   }
 
   #hasRead(started: Bootstrapped): void {
     this.memberId = started.memberId;
     this.say(`has read its disk: ${started.raft.appliedIndex} of ${started.raft.lastIndex}`);
     if (started.repaired !== null) this.#around.trace.count('torn logs repaired');
-    this.#around.judge.joined(started);
+    this.#around.monitor?.joined(started);
   }
 
   #observer(): ReplicaObserver {
-    const { trace } = this.#around;
+    const { trace, observation } = this.#around;
     return {
-      ...DEAF,
+      ...observation.replica,
+      compactions: { began() {}, indexTrimmed() {}, rowsSeen() {}, finished() {} },
       rowsFlushed: () => trace.count('flushes'),
       messageRefused: ({ type }, reason) => {
         throw new Error(`a member has refused ${type}: ${reason}`);
@@ -266,8 +281,8 @@ export class Machine {
       roleChanged: ({ lead, term }, self) => {
         if (lead !== self) return;
         trace.count('leaders');
-        this.say(`leads at term ${term}`);
-        this.#around.elected(this);
+        this.note(`is the leader of term ${term}`);
+        this.#around.onElected(this);
       },
       snapshotSaved: (index) => {
         trace.count('snapshots');
@@ -280,47 +295,23 @@ export class Machine {
     };
   }
 
-  /** What the server puts on top and the simulation needs. */
-  #services(life: Life, replica: Replica) {
-    const { strictReconfigCheck: strict } = this.#around.settings;
-    const { clock } = life;
-    const primary = createPrimaryLeases({ replica, clock, checkpoints: false });
-    const heapBytes = Number.POSITIVE_INFINITY;
+  /** Without a quota: the size of the real heap must not influence a run. */
+  #storage({ clock: { monotonic } }: Life, replica: Replica, engine: Engine) {
+    const { log, observation } = this.#around;
     const size = new DatabaseSize(() => replica.view().rows);
-    const space = new Space({ size, quotaBytes: null, heapBytes, log: silentLog() });
+    const space = new Space({ size, quotaBytes: null, heapBytes: Number.POSITIVE_INFINITY, log });
     space.watch(replica);
-    const access = new Access(replica, authOptions().tokens, silentLog());
-    const leases = createLease(
-      { config: DEFAULTS, clock, replica, space, access },
-      primary,
-      createLeaderCalls({ replica, clock, requestTimeoutMs: TIMEOUT_MS }),
-      {
-        leaseKeepAlive: (url, id) => this.#around.askForLease(this, url, id),
-        leaseTimeToLive: () => Promise.reject(new Error('nobody asks')),
-      },
-    );
-    clock.every(TICK_MS, () => leases.tick(clock.monotonic()));
-    const changes = new MemberChanges({ replica, strict, clock, log: silentLog() });
-    return { primary, leases, changes };
-  }
-
-  /** A member tells its name until the cluster knows it. */
-  #publish(life: Life, replica: Replica): void {
-    const { memberId } = replica;
-    life.after(PUBLISH_MS, () => {
-      if (replica.view().members.get(memberId)?.name === this.name) return;
-      const memberAttributes = { name: this.name, clientUrls: [] };
-      replica.propose('clusterMemberAttrSet', { memberId, memberAttributes }).catch(() => {});
-      this.#publish(life, replica);
-    });
+    const observer = observation.defragmentation;
+    const defragmentation = new Defragmentation({ engine, size, monotonic, observer });
+    return { engine, size, space, defragmentation, replica };
   }
 
   get #isRemoved(): boolean {
-    return this.memberId !== null && this.#around.judge.removed.has(this.memberId);
+    return this.memberId !== null && this.#around.monitor?.removed.has(this.memberId) === true;
   }
 
   #removed(life: Life): void {
-    this.say('was removed from the cluster');
+    this.note('was removed from the cluster');
     life.end();
     this.begin = null;
     this.#around.network.timeline.after(0, () => {

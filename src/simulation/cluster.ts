@@ -1,0 +1,120 @@
+/** A simulated cluster: its timeline, network and machines. A supervisor restarts dead members. */
+
+import { must } from '../base/assert.ts';
+import { Boundary } from '../base/boundary.ts';
+import type { Random } from '../base/ports.ts';
+import type { ClusterId } from '../base/types.ts';
+import type { Settings } from '../config/flags.ts';
+import { configFromOptions } from '../config/options.ts';
+import { silentLog } from '../log/log.ts';
+import { Observation } from '../member/observation.ts';
+import { seededRandom } from '../platform/random.ts';
+import { Timeline } from '../platform/timeline.ts';
+import { foundingMembers } from '../replica/bootstrap.ts';
+import { clusterIdOf } from '../replica/members.ts';
+import { type Environment, Machine, type Monitor, type Running } from './machine.ts';
+import { Network } from './network.ts';
+import { Trace } from './trace.ts';
+
+const TOKEN = 'simulation';
+
+export interface ClusterPlan {
+  readonly seed: number;
+  readonly random: Random;
+  /** Initial members. */
+  readonly founders: number;
+  /** Including spare machines, which may join later. */
+  readonly machines: number;
+  readonly settings: Partial<Settings>;
+  /** The longest extra time that a backend flush takes. */
+  readonly flushMs: number;
+  /** The longest time by which a member's timer fires late. */
+  readonly lateMsMax: number;
+  /** An election storm: leaders and voters fail at once, and the network is slow. */
+  readonly isStorm: boolean;
+  /** Keeps the last lines of the trace. */
+  readonly isVerbose: boolean;
+  /** See `Timeline`. */
+  readonly settled?: () => Promise<void>;
+}
+
+export class SimulatedCluster implements Environment {
+  readonly plan: ClusterPlan;
+  readonly timeline: Timeline;
+  readonly trace: Trace;
+  readonly network: Network;
+  readonly config: Settings;
+  readonly log = silentLog();
+  readonly observation: Observation;
+  readonly machines: readonly Machine[];
+  readonly clusterId: ClusterId;
+  monitor: Monitor | null = null;
+  /** Faults are being injected. */
+  isBusy = true;
+  isOver = false;
+  onElected: (machine: Machine) => void = () => {};
+  onStarted: (machine: Machine, running: Running) => void = () => {};
+  #failure: unknown = null;
+
+  constructor(plan: ClusterPlan) {
+    const part = (name: number): bigint => BigInt(plan.seed) * 1000n + BigInt(name);
+    this.plan = plan;
+    this.timeline = new Timeline(plan.settled);
+    this.trace = new Trace(plan.isVerbose);
+    this.network = new Network(this.timeline, seededRandom(part(2)), this.trace);
+    const { config } = configFromOptions({ name: 'one', dataDir: 'data' });
+    this.config = { ...config, ...plan.settings };
+    // Metrics are never read here, so all members share one set.
+    this.observation = new Observation(this.config, this.log, new Boundary(this.log));
+    this.machines = Array.from(
+      { length: plan.machines },
+      (_, i) => new Machine(i + 1, part(100 + i), plan.flushMs, this),
+    );
+    this.clusterId = this.#bootstrap(plan.founders);
+  }
+
+  /** The first error of the run, or null. */
+  get failure(): unknown {
+    return this.#failure;
+  }
+
+  failed(error: unknown): void {
+    this.#failure ??= error;
+    this.isOver = true;
+  }
+
+  get running(): readonly Running[] {
+    return this.machines.map(({ running }) => running).filter((running) => running !== null);
+  }
+
+  machineAt(url: string): Machine | null {
+    return this.machines.find(({ peerUrl }) => peerUrl === url) ?? null;
+  }
+
+  timerLateMs(): number {
+    return this.isBusy ? this.plan.random.below(this.plan.lateMsMax + 1) : 0;
+  }
+
+  wentDown(machine: Machine): void {
+    if (machine.begin === null) return;
+    const { random, isStorm } = this.plan;
+    const isPrompt = isStorm || random.below(2) === 0;
+    const ms = this.isBusy ? 10 + random.below(isPrompt ? 300 : 6000) : 50;
+    this.timeline.after(ms, () => machine.boot());
+  }
+
+  #bootstrap(founders: number): ClusterId {
+    const first = this.machines.slice(0, founders);
+    const initialCluster = first.map(({ name, peerUrl }) => ({ name, peerUrls: [peerUrl] }));
+    for (const machine of first) {
+      machine.begin = { kind: 'new', name: machine.name, clusterToken: TOKEN, initialCluster };
+    }
+    const { name } = must(first[0], 'a cluster has a member');
+    const members = foundingMembers({ name, clusterToken: TOKEN, initialCluster });
+    return clusterIdOf(members.map(({ id }) => id));
+  }
+}
+
+export function oneOf<T>(random: Random, choices: readonly T[]): T {
+  return must(choices[random.below(choices.length)], 'there is a choice');
+}

@@ -1,0 +1,166 @@
+/** The options of `simulate`, and their validation. */
+
+import { inspect } from 'node:util';
+import type { EtcdClient } from '../client/client.ts';
+import type { ConnectOptions } from '../client/connection.ts';
+import { ValueError } from '../config/go-text.ts';
+import { millisecondsOf } from '../embed/time.ts';
+
+/** A kind of fault that `simulate` can inject. */
+export type SimulationFault =
+  | 'member-crash'
+  | 'member-pause'
+  | 'member-partition'
+  | 'slow-network'
+  | 'disk'
+  | 'worker-pause'
+  | 'worker-partition'
+  | 'connection-reset'
+  | 'worker-crash'
+  | 'compaction';
+
+/** Simulated time. A duration is milliseconds or text such as `'5s'`. */
+export interface SimulationClock {
+  /** Replaces `Date.now()`. Every run starts at the same date. */
+  now(): number;
+  /** Rejects with the signal's reason if it is aborted first. */
+  sleep(duration: string | number, options?: { readonly signal?: AbortSignal }): Promise<void>;
+  /** Replaces `AbortSignal.timeout()`. */
+  timeout(duration: string | number): AbortSignal;
+}
+
+/** What `setup`, each worker and `check` receive. */
+export interface SimulationContext<State = undefined> {
+  readonly name: string;
+  /** Connected to all members over the simulated network. It need not be closed. */
+  readonly client: EtcdClient;
+  /** Opens another client, for example with a user or a different timeout. */
+  readonly connect: (options?: ConnectOptions) => EtcdClient;
+  readonly clock: SimulationClock;
+  /** Replaces `Math.random()`. */
+  readonly random: () => number;
+  /** Aborted for workers when `duration` is over. They must then return, or throw its reason. */
+  readonly signal: AbortSignal;
+  /** Adds a line to the timeline. */
+  readonly log: (text: string) => void;
+  /** What `setup` returned for this run. */
+  readonly state: State;
+}
+
+/** Code that runs as a simulated process. If it throws, the seed fails. */
+export type SimulationWorker<State = undefined> = (context: SimulationContext<State>) => unknown;
+
+export interface SimulationOptions<State = undefined> {
+  /** The first seed, 1 by default. Without `seeds`, only this seed runs. */
+  readonly seed?: number | undefined;
+  /** How many consecutive seeds to run: 100 by default, or 1 if `seed` is given. */
+  readonly seeds?: number | undefined;
+  /** From 1 to 9; 3 by default. */
+  readonly members?: number | undefined;
+  /** Simulated time during which faults are injected; `'30s'` by default. */
+  readonly duration?: string | number | undefined;
+  /** Simulated time limit of `setup`, `check` and workers after `duration`; `'2m'` by default. */
+  readonly timeout?: string | number | undefined;
+  /** By default every kind except `worker-crash` and `compaction`. */
+  readonly faults?: readonly SimulationFault[] | 'all' | undefined;
+  /** Runs first in every run, without faults. Its result becomes `state`. */
+  readonly setup?: ((context: SimulationContext) => State | Promise<State>) | undefined;
+  /** By name, or as a list, whose workers are named `w1`, `w2` and so on. */
+  readonly workers:
+    | Readonly<Record<string, SimulationWorker<State>>>
+    | readonly SimulationWorker<State>[];
+  /** Runs last, on the healed cluster. The seed fails if it throws or returns `false`. */
+  readonly check?: SimulationWorker<State> | undefined;
+  /** Stops the simulation, which then rejects with the signal's reason. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+export interface Plan<State> extends Pick<SimulationOptions<State>, 'setup' | 'check' | 'signal'> {
+  readonly seed: number;
+  readonly seeds: number;
+  readonly members: number;
+  readonly durationMs: number;
+  readonly timeoutMs: number;
+  readonly faults: readonly SimulationFault[];
+  readonly workers: readonly (readonly [string, SimulationWorker<State>])[];
+}
+
+const DEFAULT_FAULTS: readonly SimulationFault[] = [
+  'member-crash',
+  'member-pause',
+  'member-partition',
+  'slow-network',
+  'disk',
+  'worker-pause',
+  'worker-partition',
+  'connection-reset',
+];
+const ALL_FAULTS: readonly SimulationFault[] = [...DEFAULT_FAULTS, 'worker-crash', 'compaction'];
+const MEMBERS_MAX = 9;
+const WORKERS_MAX = 1000;
+const SEED_MAX = 2 ** 52 - 1;
+
+export function planOf<State>(options: SimulationOptions<State>): Plan<State> {
+  if (typeof options !== 'object' || options === null) refuse('options', 'an object', options);
+  const {
+    seed = 1,
+    seeds = options.seed === undefined ? 100 : 1,
+    members = 3,
+    duration = '30s',
+    timeout = '2m',
+    faults = DEFAULT_FAULTS,
+    workers,
+    setup,
+    check,
+    signal,
+    ...others
+  } = options;
+  const [unknown] = Object.keys(others);
+  if (unknown !== undefined) throw new ValueError(`simulate has no option ${unknown}`);
+  for (const [name, fn] of Object.entries({ setup, check })) {
+    if (fn !== undefined && typeof fn !== 'function') refuse(name, 'a function', fn);
+  }
+  return {
+    seed: integer('seed', seed, 0, SEED_MAX),
+    seeds: integer('seeds', seeds, 1, SEED_MAX),
+    members: integer('members', members, 1, MEMBERS_MAX),
+    durationMs: millisecondsOf(duration, 'simulate: duration'),
+    timeoutMs: millisecondsOf(timeout, 'simulate: timeout'),
+    faults: faultsOf(faults),
+    workers: workersOf(workers),
+    setup,
+    check,
+    signal,
+  };
+}
+
+function faultsOf(faults: readonly SimulationFault[] | 'all'): readonly SimulationFault[] {
+  if (faults === 'all') return ALL_FAULTS;
+  if (!Array.isArray(faults)) refuse('faults', "a list or 'all'", faults);
+  for (const fault of faults) {
+    if (!ALL_FAULTS.includes(fault)) refuse('a fault', `one of ${ALL_FAULTS.join(', ')}`, fault);
+  }
+  return ALL_FAULTS.filter((fault) => faults.includes(fault));
+}
+
+function workersOf<State>(workers: SimulationOptions<State>['workers']): Plan<State>['workers'] {
+  if (typeof workers !== 'object' || workers === null) {
+    refuse('workers', 'a list or an object of functions', workers);
+  }
+  const entries = Object.entries(workers);
+  integer('the number of workers', entries.length, 1, WORKERS_MAX);
+  return entries.map(([key, worker], i) => {
+    const name = Array.isArray(workers) ? `w${i + 1}` : key;
+    if (typeof worker !== 'function') refuse(`worker ${name}`, 'a function', worker);
+    return [name, worker];
+  });
+}
+
+function integer(name: string, value: number, min: number, max: number): number {
+  if (Number.isInteger(value) && value >= min && value <= max) return value;
+  return refuse(name, `an integer from ${min} to ${max}`, value);
+}
+
+function refuse(name: string, expected: string, value: unknown): never {
+  throw new ValueError(`simulate: ${name} must be ${expected}, not ${inspect(value)}`);
+}

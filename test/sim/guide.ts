@@ -1,0 +1,31 @@
+/** The programs of docs/simulation.md, as printed and with the printed fixes applied. */
+
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { ClientError } from '../../src/client/errors.ts';
+import { key, op } from '../../src/client/txn.ts';
+import type { SimulationOptions } from '../../src/simulation/options.ts';
+
+const PAGE = readFileSync(new URL('../../docs/simulation.md', import.meta.url), 'utf8');
+
+export const BUGS = [
+  bug('A retried increment', /counted 1[1-9] of 10 orders/),
+  bug('A write without a fencing check', /invoice \d+ was issued twice/),
+  bug('A gap between list and watch', /the router missed a service/),
+];
+
+function bug(title: string, symptom: RegExp) {
+  const section = PAGE.slice(PAGE.indexOf(`## ${title}\n`));
+  const [, buggy, diff] = /```js\n(.*?)```.*?```diff\n(.*?)```/s.exec(section) ?? [];
+  assert(buggy !== undefined && diff !== undefined, `${title} has a program and a fix`);
+  const without = (lines: RegExp): string => diff.replace(lines, '').replace(/^./gm, '');
+  const fixed = buggy.replace(without(/^\+.*\n/gm), () => without(/^-.*\n/gm));
+  assert.notEqual(fixed, buggy, `the fix of ${title} applies`);
+  return { title, symptom, buggy, fixed };
+}
+
+/** What the program passes to `simulate`. */
+export function optionsOf(program: string): SimulationOptions {
+  const body = program.replace(/^import .*\n/gm, '').replace(/^await simulate/m, 'return ');
+  return new Function('assert', 'ClientError', 'key', 'op', body)(assert, ClientError, key, op);
+}
