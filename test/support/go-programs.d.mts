@@ -2,7 +2,8 @@
 export const REFERENCE_VERSION: string;
 /** The path of one of the reference etcd's programs. Rejects if it cannot be built. */
 export function referenceProgram(name: 'etcd' | 'etcdctl' | 'etcdutl'): Promise<string>;
-/** The path of the reference etcd's load generator, `benchmark`. */
+export const BENCHMARK_VERSION: string;
+/** The path of etcd's load generator, `benchmark`. */
 export function benchmarkTool(): Promise<string>;
 /** The path of the HTTP/2 conformance tester. */
 export function h2spec(): Promise<string>;

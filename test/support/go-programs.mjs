@@ -8,6 +8,7 @@ import { cached } from './cache.mjs';
 const run = promisify(execFile);
 
 export const REFERENCE_VERSION = '3.7.5';
+export const BENCHMARK_VERSION = '3.7.1';
 const PACKAGES = {
   etcd: 'go.etcd.io/etcd/server/v3',
   etcdctl: 'go.etcd.io/etcd/etcdctl/v3',
@@ -20,10 +21,10 @@ export function referenceProgram(name) {
 }
 
 export function benchmarkTool() {
-  const name = `etcd-${REFERENCE_VERSION}-build/benchmark`;
   // etcd's root module requires its tests module at a version that exists only in its repository.
-  const pinned = ['go.etcd.io/etcd/tests/v3'];
-  return goProgram(name, 'go.etcd.io/etcd/v3/tools/benchmark', REFERENCE_VERSION, pinned);
+  const modules = ['go.etcd.io/etcd/v3', 'go.etcd.io/etcd/tests/v3'];
+  const name = `etcd-benchmark-${BENCHMARK_VERSION}`;
+  return goProgram(name, 'go.etcd.io/etcd/v3/tools/benchmark', BENCHMARK_VERSION, modules);
 }
 
 export function h2spec() {
@@ -34,14 +35,14 @@ export function h2spec() {
  * @param {string} name
  * @param {string} goPackage
  * @param {string} version
- * @param {readonly string[]} pinned modules to fetch at the same version
+ * @param {readonly string[]} modules what to fetch at that version
  */
-export function goProgram(name, goPackage, version, pinned = []) {
+export function goProgram(name, goPackage, version, modules = [goPackage]) {
   return cached(name, async (path) => {
     const env = { ...process.env, GOFLAGS: '-mod=mod -buildvcs=false', CGO_ENABLED: '0' };
     const options = { cwd: dirname(path), env, timeout: 1_200_000, maxBuffer: 1 << 24 };
     await writeFile(join(options.cwd, 'go.mod'), 'module reference\n\ngo 1.25\n');
-    const wanted = [goPackage, ...pinned].map((each) => `${each}@v${version}`);
+    const wanted = modules.map((each) => `${each}@v${version}`);
     await run('go', ['get', ...wanted], options);
     await run('go', ['build', '-o', path, goPackage], options);
   });
