@@ -1,13 +1,12 @@
-// Three members of one implementation: founding, roles, loss and return of a member, and whether
+// Three members of one implementation: founding, roles, and whether
 // all hold the same. It refuses to know what they are loaded with.
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { addMember, hashKv, maybeApplied, maybeStatus, removeMember, status } from './control.mjs';
+import { hashKv, maybeStatus, status } from './control.mjs';
 import { HOST, Server } from './server.mjs';
 
 const MEMBERS = 3;
 const READY_MS_MAX = 60_000;
-const CAUGHT_UP_MS_MAX = 600_000;
 const AGREE_MS_MAX = 120_000;
 const POLL_MS = 5;
 // A gibibyte of values must fit; both sides get the same.
@@ -84,36 +83,6 @@ export class Cluster {
       if (!agreed) return null;
       const followers = among.filter((_, i) => i !== leads);
       return { leader: among[leads], followers, term: leader.term };
-    });
-  }
-
-  /**
-   * As an operator replaces a broken member: the member must have been stopped. Resolves when its
-   * process has been started on empty data.
-   * @param {Server} member
-   * @param {{ id: string, through: Server }} options its id, and whom to ask for the change
-   */
-  async replace(member, { id, through }) {
-    member.wipe();
-    await removeMember(through.port, id);
-    await addMember(through.port, member.peerUrl);
-    await member.start(this.#flags(member, 'existing'));
-  }
-
-  /**
-   * Resolves when the member has applied all that the other one had applied when it was asked. By
-   * its own metrics, since it may not serve clients yet.
-   * @param {Server} member
-   * @param {Server} other
-   * @param {() => void} [meanwhile] called between the questions
-   */
-  caughtUp(member, other, meanwhile = () => {}) {
-    return until(`${member.label} has caught up`, CAUGHT_UP_MS_MAX, async () => {
-      if (!member.running) throw new Error(`${member.label} ended:\n${member.logTail()}`);
-      meanwhile();
-      const theirs = await maybeStatus(other.port);
-      const own = await maybeApplied(member.metricsPort);
-      return theirs !== null && own !== null && own >= theirs.applied ? own : null;
     });
   }
 

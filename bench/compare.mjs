@@ -1,27 +1,18 @@
-// Compares two etcd servers side by side and writes the figures as JSON and as a table.
-//   node bench/compare.mjs [--ours CMD] [--other CMD] [--rounds 3] [--seconds 3] [--only put,...]
-// For every workload both servers are started on empty data and loaded in turns (A B, B A, A B
-// ...), so that a slow minute of the machine falls on both; only one is loaded at a time.
-// With --guard the other server is the build that the last committed figures are of, and only the
-// processor time of each request is judged.
+// Compares two servers under the project's own load generator. For each workload both start empty,
+// stay up, and are loaded in alternating rounds.
 
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { parseArgs } from 'node:util';
 import { generate } from './generate.mjs';
 import { measureMillion, measureStart } from './lifecycle.mjs';
+import { GENERATOR_NAMES } from './options.mjs';
 import { describeProfile, profileWritten } from './profile.mjs';
-import { buildOf, lastMeasuredCommit } from './reference.mjs';
 import { costTable, figure, line, markdownTable, runText, spread, strangers } from './report.mjs';
-import { assertRealDisk, Server } from './server.mjs';
+import { Server } from './server.mjs';
 import {
   inTurns,
   machine,
   machineText,
-  PROGRAMS,
   say,
-  side,
   whenCalm,
   withProfiler,
   writeResults,
@@ -30,45 +21,18 @@ import { WORKLOADS } from './workloads.mjs';
 
 const READY_MS_MAX = 30_000;
 const START_ROUNDS_MIN = 5;
-const START_LIMIT_MS = 150;
 const RSS_RATIO_MAX = 1.5;
 const STRANGERS_CORES_MAX = 0.2;
-const LIFECYCLE = ['start', 'million'];
-/** What a request may cost, as a multiple of when figures were last committed, until it is told. */
-const COST_RATIO_TOLD = 1.1;
 /**
  * From here on the guard fails. On two virtual cores the cheapest rounds of one and the same build
  * have been a fifth apart.
  */
 const COST_RATIO_MAX = 1.5;
-const GUARD_ATTEMPTS = 3;
 const GUARDED = ['put', 'range-linearizable', 'txn', 'lease-keepalive', 'watch-fan-out-16'];
-
-const { values } = parseArgs({
-  options: {
-    ours: { type: 'string', default: PROGRAMS.ours },
-    other: { type: 'string', default: PROGRAMS.other },
-    rounds: { type: 'string', default: '3' },
-    seconds: { type: 'string', default: '3' },
-    warmup: { type: 'string', default: '1' },
-    only: { type: 'string' },
-    'million-rounds': { type: 'string', default: '1' },
-    'million-keys': { type: 'string', default: '1000000' },
-    dir: { type: 'string', default: tmpdir() },
-    out: { type: 'string' },
-    label: { type: 'string' },
-    calm: { type: 'string' },
-    profile: { type: 'boolean', default: false },
-    guard: { type: 'boolean', default: false },
-    help: { type: 'boolean', default: false },
-  },
-});
-
-const calmCores = values.calm === undefined ? null : Number(values.calm);
-const NAMES = [...WORKLOADS.map(({ name }) => name), ...LIFECYCLE];
 
 /**
  * @typedef {import('./sides.mjs').Side} Side
+ * @typedef {import('./options.mjs').Options} Options
  * @typedef {ReturnType<typeof line>} Line
  * @typedef {import('./run.mjs').RunResult} RunResult
  * @typedef {{ name: string, lines: Line[], sides: { label: string, rounds: object[] }[],
@@ -79,9 +43,10 @@ const NAMES = [...WORKLOADS.map(({ name }) => name), ...LIFECYCLE];
  * @param {import('./workloads.mjs').Workload} workload
  * @param {readonly Side[]} sides
  * @param {string} parent
+ * @param {Options} values
  * @returns {Promise<Outcome>}
  */
-async function compareWorkload(workload, sides, parent) {
+async function compareWorkload(workload, sides, parent, values) {
   const profilePath = join(parent, `${workload.name}.cpuprofile`);
   const servers = sides.map(({ label, command }, i) =>
     values.profile && i === 0
@@ -91,7 +56,7 @@ async function compareWorkload(workload, sides, parent) {
         })
       : new Server({ label, command, parent }),
   );
-  const rounds = Number(values.rounds);
+  const rounds = values.rounds;
   try {
     for (const server of servers) {
       await server.start();
@@ -102,16 +67,16 @@ async function compareWorkload(workload, sides, parent) {
       const result = await generate({
         workload: workload.name,
         server: servers[which],
-        seconds: Number(values.seconds),
-        warmupSeconds: Number(values.warmup),
+        seconds: values.seconds,
+        warmupSeconds: values.warmup,
       });
       if (profiled) servers[which].signal('SIGUSR2');
       say(runText(workload.name, sides[which].label, result));
       return result;
     };
     const results = await inTurns(rounds, (which, round) => {
-      const profiled = values.profile && which === 0 && round === rounds - 1;
-      return whenCalm(calmCores, () => measure(which, profiled));
+      const profiled = values.profile === true && which === 0 && round === rounds - 1;
+      return whenCalm(values.calm, () => measure(which, profiled));
     });
     const of = (/** @type {RunResult} */ result) =>
       workload.metric === 'perSecond' ? result.perSecond : result.latencyMs.p50;
@@ -138,22 +103,22 @@ async function compareWorkload(workload, sides, parent) {
 /**
  * @param {readonly Side[]} sides
  * @param {(which: number) => Server} makeServer
+ * @param {Options} values
  * @returns {Promise<Outcome>}
  */
-async function compareStart(sides, makeServer) {
-  const rounds = Math.max(START_ROUNDS_MIN, Number(values.rounds));
+async function compareStart(sides, makeServer, values) {
+  const rounds = Math.max(START_ROUNDS_MIN, values.rounds);
   const results = await inTurns(rounds, (which) => measureStart(makeServer, which));
   const unit = 'ms';
   const [first, again] = /** @type {const} */ (['firstWriteMs', 'restartMs']).map((name) =>
     results.map((each) => each.map((result) => result[name])),
   );
   const target = null;
-  const limitMs = START_LIMIT_MS;
   const what = 'start to first acknowledged write';
   return {
     name: 'start',
     lines: [
-      line({ name: 'start', what, unit, target, ours: first[0], other: first[1], limitMs }),
+      line({ name: 'start', what, unit, target, ours: first[0], other: first[1] }),
       line({
         ...{ name: 'restart', what: `the same, restarted after SIGTERM`, unit, target },
         ...{ ours: again[0], other: again[1] },
@@ -166,11 +131,12 @@ async function compareStart(sides, makeServer) {
 /**
  * @param {readonly Side[]} sides
  * @param {(which: number) => Server} makeServer
+ * @param {Options} values
  * @returns {Promise<Outcome>}
  */
-async function compareMillion(sides, makeServer) {
-  const keys = Number(values['million-keys']);
-  const results = await inTurns(Number(values['million-rounds']), async (which) => {
+async function compareMillion(sides, makeServer, values) {
+  const keys = values['million-keys'];
+  const results = await inTurns(values['million-rounds'], async (which) => {
     const result = await measureMillion(makeServer, which, keys);
     say(`million              ${sides[which].label.padEnd(8)} ${JSON.stringify(result)}`);
     return result;
@@ -215,83 +181,63 @@ async function compareMillion(sides, makeServer) {
 }
 
 /**
- * Whether no request costs more processor time than it may. Others on the machine only ever make a
- * round dearer, so the cheapest rounds are compared, and what seems dearer gets more of them.
- * @param {readonly import('./workloads.mjs').Workload[]} workloads
+ * Compares the CPU time per request of the cheapest rounds, since noise only adds to it.
+ * @param {readonly Side[]} sides
  * @param {string} parent
+ * @param {Options} values
+ * @returns {Promise<number>} the exit code
  */
-async function guard(workloads, parent) {
-  const commit = lastMeasuredCommit();
-  if (commit === null) {
-    say('the history has no commit with figures: nothing to compare with');
-    return true;
-  }
-  say(`building ${commit}, of which the last figures are`);
-  const sides = [side('ours', values.ours), side(commit, buildOf(commit, parent))];
-  let held = true;
+export async function guard(sides, parent, values) {
+  const workloads = WORKLOADS.filter(({ name }) => (values.only ?? GUARDED).includes(name));
+  if (workloads.length === 0) throw new Error('--guard needs a workload that sends requests');
+  let code = 0;
   for (const workload of workloads) {
-    const cheapest = [Infinity, Infinity];
-    let ratio = Infinity;
-    for (let i = 0; i < GUARD_ATTEMPTS && !(ratio <= COST_RATIO_TOLD); i++) {
-      const outcome = await compareWorkload(workload, sides, parent);
-      outcome.sides.forEach(({ rounds }, which) => {
-        const costs = /** @type {RunResult[]} */ (rounds).map((r) => r.serverCpuSecondsPer1000);
-        cheapest[which] = Math.min(cheapest[which], ...costs);
-      });
-      ratio = cheapest[0] / cheapest[1];
-    }
-    const [now, before] = cheapest.map((cost) => `${figure(cost * 1000)} µs`);
-    if (!(ratio <= COST_RATIO_MAX)) held = false;
-    const verdict = ratio <= COST_RATIO_TOLD ? 'held' : 'DEARER';
-    say(`${verdict.padEnd(7)} ${workload.name}: ${now}, was ${before}, ${figure(ratio)}×`);
+    const outcome = await compareWorkload(workload, sides, parent, values);
+    const runs = outcome.sides.map(({ rounds }) => /** @type {RunResult[]} */ (rounds));
+    const [now, before] = runs.map((rounds) =>
+      Math.min(...rounds.map((round) => round.serverCpuSecondsPer1000 * 1000)),
+    );
+    const isValid = runs.flat().every(({ firstFault, units }) => firstFault === null && units > 0);
+    const passed = isValid && now / before <= COST_RATIO_MAX;
+    if (!passed) code = 1;
+    const costs = `${figure(now)} µs, was ${figure(before)} µs, ${figure(now / before)}×`;
+    say(`${passed ? 'ok  ' : 'FAIL'} ${workload.name}: ${costs}`);
   }
-  return held;
+  return code;
 }
 
-async function main() {
-  const only = values.only?.split(',') ?? (values.guard ? GUARDED : NAMES);
-  const unknown = only.filter((name) => !NAMES.includes(name));
-  if (values.help || unknown.length > 0) {
-    say(`workloads: ${NAMES.join(', ')}; see bench/README.md for the options`);
-    return unknown.length > 0 ? 2 : 0;
-  }
-  assertRealDisk(values.dir);
-  const parent = mkdtempSync(join(values.dir, 'etcd-bench-'));
-  /** @type {Outcome[]} */
+/**
+ * @param {readonly Side[]} sides
+ * @param {string} parent
+ * @param {Options} values
+ * @returns {Promise<number>} the exit code
+ */
+export async function compareWithGenerator(sides, parent, values) {
+  const only = values.only ?? GENERATOR_NAMES;
+  const about = machine(parent);
+  const makeServer = (/** @type {number} */ which) => new Server({ ...sides[which], parent });
   const outcomes = [];
-  try {
-    if (values.guard) {
-      const workloads = WORKLOADS.filter(({ name }) => only.includes(name));
-      return (await guard(workloads, parent)) ? 0 : 1;
-    }
-    const sides = [side('ours', values.ours), side('other', values.other)];
-    const about = machine(parent);
-    const makeServer = (/** @type {number} */ which) => new Server({ ...sides[which], parent });
-    for (const workload of WORKLOADS) {
-      if (only.includes(workload.name)) {
-        outcomes.push(await compareWorkload(workload, sides, parent));
-      }
-    }
-    if (only.includes('start')) outcomes.push(await compareStart(sides, makeServer));
-    if (only.includes('million')) outcomes.push(await compareMillion(sides, makeServer));
-    return report(sides, about, outcomes);
-  } finally {
-    rmSync(parent, { recursive: true, force: true });
+  for (const workload of WORKLOADS.filter(({ name }) => only.includes(name))) {
+    outcomes.push(await compareWorkload(workload, sides, parent, values));
   }
+  if (only.includes('start')) outcomes.push(await compareStart(sides, makeServer, values));
+  if (only.includes('million')) outcomes.push(await compareMillion(sides, makeServer, values));
+  return report(sides, about, outcomes, values);
 }
 
 /**
  * @param {readonly Side[]} sides
  * @param {ReturnType<typeof machine>} about
  * @param {readonly Outcome[]} outcomes
+ * @param {Options} values
  */
-function report(sides, about, outcomes) {
+function report(sides, about, outcomes, values) {
   const lines = outcomes.flatMap((outcome) => outcome.lines);
   const servers = sides.map(({ label: name, version }) => ({ label: name, version }));
   const { rounds, seconds, warmup } = values;
-  const options = { rounds: Number(rounds), seconds: Number(seconds), warmup: Number(warmup) };
+  const options = { rounds, seconds, warmup };
   const out = writeResults(values, { machine: about, servers, options, lines, outcomes });
-  const labels = { ours: `ours ${sides[0].version}`, other: `other ${sides[1].version}` };
+  const labels = { ours: sides[0].label, other: sides[1].label };
   const loads = WORKLOADS.flatMap(({ name }) => outcomes.filter((each) => each.name === name));
   const text = [
     `${machineText(about)}; ${rounds} rounds of ${seconds} s, median (min–max)`,
@@ -319,5 +265,3 @@ function report(sides, about, outcomes) {
   for (const fault of faults) say(`FAULT ${fault}`);
   return faults.length > 0 ? 1 : 0;
 }
-
-process.exitCode = await main();

@@ -1,5 +1,5 @@
 // What the benchmark asks members beside the load, mostly over etcd's JSON gateway: who leads, how
-// far a member has applied, who belongs to the cluster. Ids are decimal strings here, since they do
+// far a member has applied, what the store holds. Ids are decimal strings here, since they do
 // not fit a number. It refuses to know processes.
 
 import { request } from './grpc-load.mjs';
@@ -8,7 +8,6 @@ import { Http2Connection } from './wire/http2.mjs';
 import { HASH_KV, hashKvAnswer, hashKvRequest } from './wire/messages.mjs';
 
 const CALL_MS_MAX = 5_000;
-const CHANGE_MS_MAX = 20_000;
 const HASH_MS_MAX = 120_000;
 const COMPACTION_MS_MAX = 120_000;
 
@@ -54,6 +53,16 @@ export async function status(port) {
 }
 
 /**
+ * The number of keys in the store, and the value of the first.
+ * @param {number} port
+ */
+export async function contents(port) {
+  const { count, kvs } = await call(port, 'kv/range', { key: 'AA==', range_end: 'AA==', limit: 1 });
+  const [first] = /** @type {{ value?: string }[]} */ (kvs ?? []);
+  return { count: Number(count ?? 0), firstValue: Buffer.from(first?.value ?? '', 'base64') };
+}
+
+/**
  * Null while nobody answers.
  * @param {number} port
  */
@@ -63,38 +72,6 @@ export async function maybeStatus(port) {
   } catch {
     return null;
   }
-}
-
-/**
- * How far a member has applied by its own metrics; null while it shows none.
- * @param {number} metricsPort
- */
-export async function maybeApplied(metricsPort) {
-  try {
-    const response = await fetch(`http://${HOST}:${metricsPort}/metrics`, {
-      signal: AbortSignal.timeout(CALL_MS_MAX),
-    });
-    const found = /^etcd_server_proposals_applied_total (\S+)/m.exec(await response.text());
-    return found === null ? null : Number(found[1]);
-  } catch {
-    return null;
-  }
-}
-
-/**
- * @param {number} port
- * @param {string} id
- */
-export async function removeMember(port, id) {
-  await call(port, 'cluster/member/remove', { ID: id }, CHANGE_MS_MAX);
-}
-
-/**
- * @param {number} port
- * @param {string} peerUrl
- */
-export async function addMember(port, peerUrl) {
-  await call(port, 'cluster/member/add', { peerURLs: [peerUrl] }, CHANGE_MS_MAX);
 }
 
 /**

@@ -1,180 +1,102 @@
-// Loads of etcd's own benchmark tool, which other people's figures come from too:
-//   node bench/etcd-tool.mjs --tool /opt/benchmark [--ours CMD] [--other CMD] [--rounds 5]
-// The tool is built from tools/benchmark of etcd's sources. Each load has servers of its own, which
-// stay for all its rounds. The first round, in which V8 still compiles, is also told by itself.
-// Invariant: a round with a request that failed ends the comparison.
+// Runs etcd's own `benchmark` tool against a server and checks the outcome.
 
 import { execFile } from 'node:child_process';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { parseArgs, promisify } from 'node:util';
-import { Cluster } from './cluster.mjs';
-import { line, spread } from './report.mjs';
+import { promisify } from 'node:util';
+import { contents, status } from './control.mjs';
 import { cpuSeconds } from './run.mjs';
-import { assertRealDisk, HOST, Server } from './server.mjs';
-import { inTurns, machine, PROGRAMS, publish, say, side } from './sides.mjs';
+import { HOST } from './server.mjs';
 
 const run = promisify(execFile);
-const READY_MS_MAX = 60_000;
-const LOAD_MS_MAX = 300_000;
-
-const QUOTA = `--quota-backend-bytes=${2 ** 33}`;
-const PUT = 'put --sequential-keys --key-space-size 1000000 --val-size';
-
-const LOADS = [
-  { name: 'put-one', members: 1, clients: 1, connections: 1, total: 3000, words: `${PUT} 256` },
-  { name: 'put-one-3', members: 3, clients: 1, connections: 1, total: 3000, words: `${PUT} 256` },
-  { name: 'put', members: 1, clients: 1000, connections: 100, total: 30_000, words: `${PUT} 256` },
-  {
-    name: 'range',
-    members: 1,
-    clients: 1000,
-    connections: 100,
-    total: 30_000,
-    words: 'range bench-start',
-  },
-  {
-    name: 'keep-alive',
-    members: 1,
-    clients: 100,
-    connections: 10,
-    total: 20_000,
-    words: 'lease-keepalive',
-  },
-  {
-    name: 'put-1-mib',
-    members: 1,
-    clients: 50,
-    connections: 50,
-    total: 400,
-    words: `${PUT} 1048576`,
-  },
-  {
-    name: 'put-8-kib',
-    members: 1,
-    clients: 64,
-    connections: 16,
-    total: 10_000,
-    words: `${PUT} 8192`,
-  },
-  {
-    name: 'put-8-kib-3',
-    members: 3,
-    clients: 64,
-    connections: 16,
-    total: 10_000,
-    words: `${PUT} 8192`,
-  },
-];
-
-const { values } = parseArgs({
-  options: {
-    tool: { type: 'string', default: 'benchmark' },
-    ours: { type: 'string', default: PROGRAMS.ours },
-    other: { type: 'string', default: PROGRAMS.other },
-    rounds: { type: 'string', default: '5' },
-    only: { type: 'string', default: LOADS.map(({ name }) => name).join() },
-    dir: { type: 'string', default: tmpdir() },
-    out: { type: 'string' },
-    label: { type: 'string' },
-  },
-});
+const LOAD_MS_MAX = 900_000;
+/** The tool reports no 99th percentile of fewer requests. */
+const REQUESTS_MIN = 200;
 
 /**
- * One server, or three; the first one returned is loaded.
- * @param {import('./sides.mjs').Side} of
- * @param {number} members
- * @param {string} parent
+ * `writes` is the number of keys that a request writes: none for a range, several for a txn.
+ * @typedef {{ name: string, what: string, total: number, clients: number, connections: number,
+ *   writes: number, valueBytes: number }} Load
+ * @typedef {Awaited<ReturnType<typeof runTool>>} ToolRun
  */
-async function found({ label, command }, members, parent) {
-  if (members === 1) {
-    const server = new Server({ label, command, parent });
-    await server.reservePorts();
-    await server.start(['--initial-cluster', server.entry, QUOTA]);
-    await server.firstWrite(READY_MS_MAX);
-    return { servers: [server], remove: () => server.remove() };
-  }
-  const cluster = new Cluster({ label, command, parent });
-  const { leader, followers } = await cluster.start();
-  return { servers: [leader, ...followers], remove: () => cluster.remove() };
+
+const ONE = { clients: 1, connections: 1 };
+const SOME = { clients: 64, connections: 16 };
+const MANY = { clients: 1000, connections: 100 };
+const PUT = { what: 'puts of 256 B', writes: 1, valueBytes: 256 };
+
+/** @type {readonly Load[]} */
+export const LOADS = [
+  { name: 'serial-puts', total: 3000, ...ONE, ...PUT },
+  { name: 'puts', total: 60_000, ...MANY, ...PUT },
+  { name: 'large-puts', total: 10_000, ...SOME, ...PUT, what: 'puts of 8 KiB', valueBytes: 8192 },
+  { name: 'ranges', total: 60_000, ...MANY, what: 'ranges', writes: 0, valueBytes: 0 },
+  { name: 'txns', total: 10_000, ...SOME, ...PUT, what: 'txns of 8 puts', writes: 8 },
+];
+/** @type {Load} */
+export const FILL = { name: 'fill', total: 4000, ...SOME, ...PUT, writes: 50 };
+
+/**
+ * @param {Load} load
+ * @param {number} scale
+ */
+export function scaled(load, scale) {
+  return { ...load, total: Math.max(REQUESTS_MIN, Math.round(load.total * scale)) };
+}
+
+/** @param {Load} load */
+function argumentsOf({ total, clients, connections, writes, valueBytes }) {
+  const common = `--precise --total ${total} --clients ${clients} --conns ${connections}`;
+  // Server.firstWrite stores this key.
+  if (writes === 0) return `range bench-start ${common}`;
+  const command = writes === 1 ? 'put --sequential-keys' : `txn-put --txn-ops ${writes}`;
+  return `${command} --key-space-size ${total * writes} --val-size ${valueBytes} ${common}`;
 }
 
 /**
- * @param {typeof LOADS[number]} load
- * @param {readonly Server[]} servers
+ * Rejects if a request failed or the store does not hold what the tool wrote.
+ * @param {string} tool
+ * @param {Load} load
+ * @param {readonly import('./server.mjs').Server[]} members the first one receives the requests
  */
-async function measure({ name, clients, connections, total, words }, servers) {
-  const [{ port, label }] = servers;
-  const cpu = () => servers.reduce((sum, { pid }) => sum + cpuSeconds(pid), 0);
-  const before = cpu();
-  const who = `--endpoints ${HOST}:${port} --clients ${clients} --conns ${connections}`;
-  const args = `${who} ${words} --total ${total}`.split(' ');
-  const { stdout } = await run(values.tool, [...args, '--precise'], {
-    timeout: LOAD_MS_MAX,
-    maxBuffer: 2 ** 24,
-  });
-  const figureOf = (/** @type {RegExp} */ pattern) => Number(pattern.exec(stdout)?.[1]);
+export async function runTool(tool, load, members) {
+  const [{ port, label }] = members;
+  const { revision } = await status(port);
+  const cpu = () => members.reduce((sum, { pid }) => sum + cpuSeconds(pid), 0);
+  const cpuBefore = cpu();
+  const args = [...argumentsOf(load).split(' '), `--endpoints=${HOST}:${port}`];
+  const running = run(tool, args, { timeout: LOAD_MS_MAX, maxBuffer: 2 ** 24 });
+  const kill = () => running.child.kill();
+  process.once('exit', kill);
+  const { stdout } = await running.finally(() => process.off('exit', kill));
+  const read = (/** @type {RegExp} */ pattern) => Number(pattern.exec(stdout)?.[1]);
   const result = {
-    perSecond: figureOf(/Requests\/sec:\s+(\S+)/),
-    p50Ms: figureOf(/50% in (\S+)/) * 1000,
-    p99Ms: figureOf(/99% in (\S+)/) * 1000,
-    serverCpuSecondsPer1000: ((cpu() - before) / total) * 1000,
-    peakRssMib: Math.max(...servers.map((server) => server.memory().peakRss)),
+    perSecond: read(/Requests\/sec:\s+(\S+)/),
+    p50Ms: read(/ 50% in (\S+)/) * 1000,
+    p99Ms: read(/ 99% in (\S+)/) * 1000,
+    cpuMicros: ((cpu() - cpuBefore) / load.total) * 1e6,
+    peakRssMib: Math.max(...members.map((member) => member.memory().peakRss)),
   };
-  if (/Error distribution/.test(stdout) || !(result.perSecond > 0)) {
-    throw new Error(`${name} on ${label} failed:\n${stdout.slice(-1500)}`);
+  if (stdout.includes('Error distribution') || !Object.values(result).every(Number.isFinite)) {
+    throw new Error(`${load.name} failed on ${label}:\n${stdout.slice(-1500)}`);
   }
-  say(`${name} ${label}: ${JSON.stringify(result)}`);
+  const revisions = (await status(port)).revision - revision;
+  const expected = load.writes === 0 ? 0 : load.total;
+  if (revisions !== expected) {
+    throw new Error(`${load.name} made ${revisions} revisions on ${label}, not ${expected}`);
+  }
+  await checkStore(load, members[0]);
   return result;
 }
 
 /**
- * @param {typeof LOADS[number]} load
- * @param {readonly import('./sides.mjs').Side[]} sides
- * @param {string} parent
+ * @param {Load} load
+ * @param {import('./server.mjs').Server} server
  */
-async function compareLoad(load, sides, parent) {
-  const { name, members, clients } = load;
-  const both = [await found(sides[0], members, parent), await found(sides[1], members, parent)];
-  const results = await inTurns(Number(values.rounds), (which) =>
-    measure(load, both[which].servers),
-  ).finally(() => Promise.all(both.map(({ remove }) => remove())));
-  /**
-   * @param {string} unit
-   * @param {'perSecond' | 'p50Ms' | 'p99Ms'} key
-   * @param {number} [rounds] how many count, if not all
-   */
-  const lineOf = (unit, key, rounds) => {
-    const counted = results.map((each) => each.slice(0, rounds));
-    const [ours, other] = counted.map((each) => each.map((round) => round[key]));
-    const cost = counted.map((each) => spread(each.map((r) => r.serverCpuSecondsPer1000)).median);
-    const what = `${name}, clients: ${clients}, members: ${members}`;
-    return line({ name, what, unit, target: null, ours, other, cpuRatio: cost[0] / cost[1] });
-  };
-  return {
-    name,
-    lines: [
-      lineOf('per second', 'perSecond'),
-      lineOf('per second, first round', 'perSecond', 1),
-      lineOf('ms, median', 'p50Ms'),
-      lineOf('ms, p99', 'p99Ms'),
-    ],
-    sides: sides.map(({ label }, i) => ({ label, rounds: results[i] })),
-  };
-}
-
-assertRealDisk(values.dir);
-const parent = mkdtempSync(join(values.dir, 'etcd-bench-'));
-try {
-  const sides = [side('ours', values.ours), side('other', values.other)];
-  const about = machine(parent);
-  const outcomes = [];
-  for (const load of LOADS.filter(({ name }) => values.only.split(',').includes(name))) {
-    outcomes.push(await compareLoad(load, sides, parent));
+export async function checkStore({ name, total, writes, valueBytes }, { port, label }) {
+  const { count, firstValue } = await contents(port);
+  // One key is Server.firstWrite's. The tool's first key sorts before it.
+  if (count !== total * writes + 1 || (writes > 0 && firstValue.length !== valueBytes)) {
+    throw new Error(
+      `after ${name}, ${label} has ${count} keys, the first of ${firstValue.length} B`,
+    );
   }
-  const lines = outcomes.flatMap((outcome) => outcome.lines);
-  publish({ ...values, suffix: '-etcd-tool' }, { machine: about, sides, lines, outcomes });
-} finally {
-  rmSync(parent, { recursive: true, force: true });
 }

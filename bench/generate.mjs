@@ -13,7 +13,7 @@ const GRACE_SECONDS = 120;
 /**
  * @param {{ workload: string, server: Server, others?: readonly Server[], seconds: number,
  *   warmupSeconds: number, count?: number, from?: number, size?: number, valueBytes?: number,
- *   spread?: boolean, token?: string | undefined }} options
+ *   spread?: boolean }} options
  *   `others` are the further members of the server's cluster: their CPU time counts, and with
  *   `spread` they are loaded as well.
  * @returns {Promise<import('./run.mjs').RunResult>}
@@ -29,7 +29,6 @@ export function generate({
   size = 0,
   valueBytes = 0,
   spread = false,
-  token,
 }) {
   const ports = [server, ...(spread ? others : [])].map(({ port }) => port);
   const pids = [server, ...others].map(({ pid }) => pid);
@@ -38,8 +37,6 @@ export function generate({
     ...['--seconds', String(seconds), '--warmup', String(warmupSeconds)],
     ...['--count', String(count), '--from', String(from), '--size', String(size)],
     ...['--value-bytes', String(valueBytes)],
-    ...(server.tls === undefined ? [] : ['--tls', server.tls]),
-    ...(token === undefined ? [] : ['--token', token]),
   ];
   const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'pipe'] });
   // Bounded in time whatever the server does.

@@ -18,7 +18,7 @@ const COLOURS = ['#1f6fb2', '#d1605e', '#5a9e6f', '#b07aa1', '#8c8c8c', '#e0a030
  */
 
 /** @param {string} text */
-function escaped(text) {
+export function escaped(text) {
   return text.replaceAll('&', '&amp;').replaceAll('<', '&lt;');
 }
 

@@ -79,7 +79,7 @@ export function markdownTable(lines, labels) {
     targetText(each),
   ]);
   const head = ['what', 'unit', labels.ours, labels.other, 'ratio', 'CPU ratio', 'target'];
-  return [head, head.map(() => '---'), ...rows].map((row) => `| ${row.join(' | ')} |`).join('\n');
+  return table(head, rows);
 }
 
 /**
@@ -111,7 +111,7 @@ export function costTable(workloads) {
     ...['workload', 'server', 'per second', 'p50 ms', 'p90 ms', 'p99 ms', 'max ms'],
     ...['server CPU µs each', 'generator CPU µs each', 'strangers, cores', 'faults'],
   ];
-  return [head, head.map(() => '---'), ...rows].map((row) => `| ${row.join(' | ')} |`).join('\n');
+  return table(head, rows);
 }
 
 /**
@@ -138,39 +138,9 @@ export function runText(name, label, { perSecond, latencyMs, errors, wrong, firs
 }
 
 /**
- * What each member of a cluster spent, the leader first, and how often leadership moved meanwhile.
- * @typedef {{ members: { label: string, cpuSeconds: number,
- *   memoryMib: { peakRss: number, rss: number, anon: number, file: number } }[],
- *   elections: number }} MemberFigures
+ * @param {readonly string[]} head
+ * @param {readonly string[][]} rows
  */
-
-/**
- * What leader and followers cost: medians over the rounds, of the followers the mean.
- * @param {readonly { name: string, sides: readonly { label: string,
- *   rounds: readonly (import('./run.mjs').RunResult & MemberFigures)[] }[] }[]} workloads
- */
-export function memberTable(workloads) {
-  /** @typedef {import('./run.mjs').RunResult & MemberFigures} Round */
-  const rows = workloads.flatMap(({ name, sides }) =>
-    sides.map(({ label, rounds }) => {
-      const median = (/** @type {(round: Round) => number} */ of) =>
-        figure(spread(rounds.map(of)).median);
-      const mean = (/** @type {number[]} */ of) => of.reduce((sum, x) => sum + x, 0) / of.length;
-      const micros = (/** @type {number} */ cpu, /** @type {Round} */ round) =>
-        (cpu / Math.max(1, round.units)) * 1e6;
-      return [
-        ...[name, label],
-        median((round) => micros(round.members[0].cpuSeconds, round)),
-        median((round) => micros(mean(round.members.slice(1).map((m) => m.cpuSeconds)), round)),
-        median((round) => round.members[0].memoryMib.peakRss),
-        median((round) => mean(round.members.slice(1).map((m) => m.memoryMib.peakRss))),
-        String(rounds.reduce((sum, { elections }) => sum + elections, 0)),
-      ];
-    }),
-  );
-  const head = [
-    ...['workload', 'cluster', 'leader CPU µs each', 'follower CPU µs each'],
-    ...['leader peak RSS MiB', 'follower peak RSS MiB', 'elections'],
-  ];
+export function table(head, rows) {
   return [head, head.map(() => '---'), ...rows].map((row) => `| ${row.join(' | ')} |`).join('\n');
 }

@@ -74,8 +74,7 @@ function round(value) {
 /**
  * @typedef {{ host: string, ports: readonly number[], serverPids: readonly number[],
  *   seconds: number, warmupSeconds: number, count: number, from?: number, size?: number,
- *   valueBytes?: number,
- *   security?: import('./wire/http2.mjs').Security }} RunOptions
+ *   valueBytes?: number }} RunOptions
  *   `ports` are loaded, in equal parts; `serverPids` are all the processes that this costs.
  *   `count` > 0 ends the run after that many requests instead of after `seconds`.
  *   `from`, `size` and `valueBytes` are a load's own affair: where it begins, how much there is,

@@ -16,7 +16,6 @@ import {
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { credentialsIn, serverFlags } from './credentials.mjs';
 import { request } from './grpc-load.mjs';
 import { Http2Connection } from './wire/http2.mjs';
 import { answerRevision, PUT, putRequest } from './wire/messages.mjs';
@@ -40,7 +39,8 @@ const running = new Set();
 
 /** Whoever starts the first server takes care that none outlives this process. */
 function endAllAtExit() {
-  process.once('exit', () => {
+  // Before the handler that removes their data.
+  process.prependOnceListener('exit', () => {
     for (const child of running) child.kill('SIGKILL');
   });
   for (const signal of SIGNALS) process.once(signal, () => process.exit(1));
@@ -107,8 +107,6 @@ export class Server {
   /** @type {string[]} */
   #flags = [];
   #env;
-  /** Where its certificates are, when clients have to come over TLS with their own. */
-  tls;
   /** @type {import('node:child_process').ChildProcess | null} */
   #child = null;
   /** @type {Promise<void>} */
@@ -116,11 +114,10 @@ export class Server {
 
   /**
    * @param {{ label: string, command: readonly string[], parent: string, name?: string,
-   *   env?: Record<string, string>, tls?: string | undefined }} options
+   *   env?: Record<string, string> }} options
    *   `parent` is where the server's directory (data and log) is made.
    */
-  constructor({ label, command, parent, name = 'bench', env = {}, tls }) {
-    this.tls = tls;
+  constructor({ label, command, parent, name = 'bench', env = {} }) {
     this.label = label;
     this.name = name;
     this.command = command;
@@ -138,7 +135,7 @@ export class Server {
   }
 
   get clientUrl() {
-    return `${this.tls === undefined ? 'http' : 'https'}://${HOST}:${this.port}`;
+    return `http://${HOST}:${this.port}`;
   }
 
   /** `name=url`, as in --initial-cluster. */
@@ -172,7 +169,6 @@ export class Server {
       ...['--name', this.name, '--data-dir', this.dataPath],
       ...['--listen-client-urls', client, '--advertise-client-urls', client],
       ...['--listen-peer-urls', this.#peerUrl, '--initial-advertise-peer-urls', this.#peerUrl],
-      ...(this.tls === undefined ? [] : serverFlags(this.tls)),
       ...this.#flags,
     ];
     const [program, ...args] = this.command;
@@ -235,7 +231,6 @@ export class Server {
         port: this.port,
         onFailure,
         timeoutMs,
-        tls: this.tls === undefined ? undefined : credentialsIn(this.tls),
       });
       const message = putRequest({ key: 'bench-start', value: 'started' });
       await Promise.race([failed, request(connection, PUT, message, answerRevision)]);

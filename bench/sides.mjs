@@ -156,7 +156,7 @@ export function machineText(about) {
 }
 
 /** The commit the figures belong to, or "uncommitted" outside a checkout. */
-function commit() {
+export function commit() {
   try {
     const args = ['-C', HERE, 'rev-parse', '--short', 'HEAD'];
     return execFileSync('git', args, { encoding: 'utf8', stdio: 'pipe' }).trim();

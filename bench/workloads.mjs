@@ -115,14 +115,6 @@ export const WORKLOADS = [
   },
 ];
 
-/** What a cluster is loaded with beside some of the above; see cluster-workloads.mjs. */
-export const CLUSTER_LOADS = [
-  {
-    name: 'range-one',
-    run: (/** @type {Run} */ run) => rangeLoad(run, { ...ONE, keys: 1, serializable: false }),
-  },
-];
-
 /** What growth.mjs loads a server with; each has a size. */
 export const GROWTH_LOADS = [
   { name: 'growth-fill', run: fillInTransactions },
