@@ -361,7 +361,7 @@ export function createJointChanges(deps: JointChangesDeps): ChangeMembers {
         const { jointChanges } = await peers.version(url, deps.requestTimeoutMs);
         return jointChanges === true;
       } catch (error) {
-        log.warn('failed to ask a member whether it knows joint membership changes', {
+        log.warn('failed to check whether a member supports joint membership changes', {
           'remote-member-id': hexId(id),
           error: error instanceof Error ? error.message : String(error),
         });

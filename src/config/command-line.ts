@@ -535,7 +535,7 @@ export function flagsText(): string {
     }
     parts.push('');
   }
-  parts.push('Unsafe features can break what the consensus protocol guarantees.', '');
+  parts.push('Unsafe features can break consistency and durability guarantees.', '');
   return parts.join('\n');
 }
 

@@ -41,6 +41,8 @@ it.each([
   ['  trusted-ca-file: !ca', 'unknown YAML tag'],
   ['  trusted-ca-file: *ca', 'unknown alias'],
   ['  trusted-ca-file: c\0a', 'control character U+0000'],
+  ['```', 'remove the Markdown code fence'],
+  ['// note', 'comments start with #'],
   ['---\ndata-dir: d', 'a second YAML document'],
 ])('refuses %j with file, line and cause', (line, cause) => {
   const error = expect.stringContaining(`${path}: line 4: ${cause}`);

@@ -39,7 +39,7 @@ function ignored(hint: string, isBool = false): RemovedFlag {
   return { kind: 'gone', harmless: null, isBool, hint };
 }
 
-const proxyHint = 'the v2 proxy is gone';
+const proxyHint = 'the v2 proxy is not supported';
 const discoveryHint = 'use --discovery-token and --discovery-endpoints';
 
 /** Became ordinary flags without `experimental-`. */

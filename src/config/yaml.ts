@@ -137,6 +137,8 @@ function syntaxCause(text: string, { code, message, pos }: Yaml.YAMLError): stri
   const [line = ''] = text.slice(pos[0]).split(/[\r\n]/, 1);
   if (code === 'TAB_AS_INDENT') return 'a tab is used for indentation; use spaces';
   if (code === 'TAG_RESOLVE_FAILED') return 'unknown YAML tag; quote text that starts with "!"';
+  if (line.startsWith('```')) return 'remove the Markdown code fence';
+  if (/^\s*\/[/*]/.test(line)) return 'comments start with #';
   const lookalike = lookalikeIn(line);
   if (lookalike !== null) return lookalike;
   if (/^\s*[\w./-]+:(?!\/\/)\S/.test(line) && /^Implicit/.test(message)) {

@@ -408,7 +408,7 @@ describe('a question', () => {
     answering({ leaseKeepAlive: () => new Promise(() => {}) });
     const stop = new AbortController();
     const asked = client.leaseKeepAlive(node.url, LEASE, stop.signal);
-    const ended = expect(asked).rejects.toThrow('request was given up');
+    const ended = expect(asked).rejects.toThrow('request was cancelled');
     stop.abort();
     await ended;
     await expect(client.leaseKeepAlive(node.url, LEASE, stop.signal)).rejects.toThrow();

@@ -87,7 +87,7 @@ export class PeerClient {
   async members(url: string, timeoutMs: number): Promise<PeerMembers> {
     const { headers, body } = await this.#askOk(url, '/members', { timeoutMs });
     const clusterId = parseClusterId(headerOf(headers, 'x-etcd-cluster-id'));
-    if (clusterId === null) throw new Error('the answer does not say which cluster it is of');
+    if (clusterId === null) throw new Error('response has no cluster ID');
     return { clusterId, members: parseMembers(body.toString()) };
   }
 
@@ -95,7 +95,7 @@ export class PeerClient {
     const { headers, body } = await this.#askOk(url, '/version', { timeoutMs });
     const { etcdserver, etcdcluster } = fieldsOf(body);
     if (typeof etcdserver !== 'string' || typeof etcdcluster !== 'string') {
-      throw new Error('the answer has no versions');
+      throw new Error('response has no version fields');
     }
     const jointChanges = headerOf(headers, JOINT_CHANGES_HEADER.toLowerCase()) === 'true';
     return { server: etcdserver, cluster: etcdcluster, jointChanges };
@@ -107,7 +107,7 @@ export class PeerClient {
     const text = body.toString();
     if (/^(1|t|T|true|TRUE|True)$/.test(text)) return true;
     if (/^(0|f|F|false|FALSE|False)$/.test(text)) return false;
-    throw new Error(`not a truth value: ${JSON.stringify(text)}`);
+    throw new Error(`not a boolean: ${JSON.stringify(text)}`);
   }
 
   /**
@@ -216,7 +216,7 @@ export class PeerClient {
   async #askOk(url: string, path: string, question: Question): Promise<Answer> {
     const answer = await this.#ask(url, path, question);
     if (answer.status === 200) return answer;
-    throw new Error(`unexpected status ${answer.status} of ${url}${path}`);
+    throw new Error(`unexpected status ${answer.status} from ${url}${path}`);
   }
 
   #ask(url: string, path: string, question: Question): Promise<Answer> {
@@ -263,7 +263,7 @@ function countOf(value: unknown): number {
 export function parseMembers(text: string): readonly Member[] {
   const scanner = new JsonScanner(text);
   const members = listOf(scanner, () => readMember(scanner));
-  if (!scanner.atEnd()) throw new DecodeError('something follows the list of members');
+  if (!scanner.atEnd()) throw new DecodeError('unexpected data after the member list');
   return members;
 }
 
@@ -299,21 +299,21 @@ function readMember(scanner: JsonScanner): Member {
 function readId(scanner: JsonScanner): MemberId {
   scanner.scalar();
   if (scanner.tokenKind !== 'number' || !/^\d+$/.test(scanner.tokenText)) {
-    throw new DecodeError('the id of a member is no number');
+    throw new DecodeError('member ID is not a number');
   }
   const id = BigInt(scanner.tokenText);
-  if (id >= 2n ** 64n) throw new DecodeError('the id of a member is too large');
+  if (id >= 2n ** 64n) throw new DecodeError('member ID is too large');
   return id as MemberId;
 }
 
 function readText(scanner: JsonScanner): string {
   scanner.scalar();
-  if (scanner.tokenKind !== 'string') throw new DecodeError('a text is expected');
+  if (scanner.tokenKind !== 'string') throw new DecodeError('expected a string');
   return scanner.tokenText;
 }
 
 function readFlag(scanner: JsonScanner): boolean {
   scanner.scalar();
-  if (scanner.tokenKind !== 'word') throw new DecodeError('a flag is expected');
+  if (scanner.tokenKind !== 'word') throw new DecodeError('expected a boolean');
   return scanner.tokenText === 'true';
 }

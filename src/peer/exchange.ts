@@ -100,8 +100,8 @@ export function reasonOf(error: unknown): string {
 }
 
 const TIMEOUT = 'request timed out';
-const ABORTED = 'request was given up';
-const TOO_LONG = 'the answer is too long';
+const ABORTED = 'request was cancelled';
+const TOO_LONG = 'response is too long';
 
 // The one place that opens connections to other members, and that knows what their URLs mean.
 //
@@ -180,7 +180,7 @@ export class Dialer {
 
   #connect = (options: RequestOptions, onConnected: OnSocket): undefined => {
     const { hostname, socketPath } = options;
-    if (this.#tls === null) throw new Error('there is no TLS to other members');
+    if (this.#tls === null) throw new Error('peer TLS is not configured');
     this.#tls.connect(
       { host: hostname ?? '', port: Number(options.port), path: socketPath ?? null, ...this.#from },
       onConnected,

@@ -291,7 +291,7 @@ export class AppendEncoder implements FrameEncoder {
   readonly #position: Position = { term: 0, index: 0 };
 
   encode(message: Message, frames: FrameWriter): void {
-    if (message.type !== 'app') throw new FrameError('only appends travel on a msgapp stream');
+    if (message.type !== 'app') throw new FrameError('a msgapp stream accepts only appends');
     const { term, index } = this.#position;
     if (message.index === index && message.logTerm === term && message.term === term) {
       this.#entries(message, frames);
@@ -399,7 +399,7 @@ export class AppendDecoder implements FrameDecoder {
   #entry(entry: Entry): void {
     // A position that does not follow means that the ends no longer agree.
     if (entry.index !== this.#position.index + this.#entries.length + 1) {
-      throw new FrameError('entries in msgappv2 stream do not follow each other');
+      throw new FrameError('entries in msgappv2 stream are not consecutive');
     }
     this.#entries.push(entry);
     this.#entriesLeft--;

@@ -167,7 +167,7 @@ function collect(
   response.on('error', fail);
   response.on('data', (piece: Buffer) => {
     bytes += piece.length;
-    if (bytes > limits.peerRefusalBytesMax) fail(new Error('the answer is too long'));
+    if (bytes > limits.peerRefusalBytesMax) fail(new Error('response is too long'));
     else pieces.push(piece);
   });
   response.on('end', () => {

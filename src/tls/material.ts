@@ -147,7 +147,7 @@ export class Material {
       // Said once, not at every connection.
       if (error.message === this.#reloadError) return;
       this.#reloadError = error.message;
-      this.#log.warn('failed to reload trusted CA file; keeping the former authorities', {
+      this.#log.warn('failed to reload trusted CA file; keeping the previous CAs', {
         ...file,
         error: error.message,
       });

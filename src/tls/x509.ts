@@ -25,7 +25,7 @@ function readDer(bytes: Buffer): readonly DerItem[] {
   while (at < bytes.length) {
     const tag = byteAt(bytes, at);
     const { length, next } = readLength(bytes, at + 1);
-    if (next + length > bytes.length) throw new DerError('an item is longer than its bytes');
+    if (next + length > bytes.length) throw new DerError('DER element exceeds its input');
     items.push({ tag, content: bytes.subarray(next, next + length) });
     at = next + length;
   }
@@ -36,13 +36,13 @@ function readLength(bytes: Buffer, at: number): { length: number; next: number }
   const first = byteAt(bytes, at);
   if (first < 0x80) return { length: first, next: at + 1 };
   const size = first & 0x7f;
-  if (size === 0 || size > 4 || at + 1 + size > bytes.length) throw new DerError('a bad length');
+  if (size === 0 || size > 4 || at + 1 + size > bytes.length) throw new DerError('invalid DER length');
   return { length: bytes.readUIntBE(at + 1, size), next: at + 1 + size };
 }
 
 function byteAt(bytes: Buffer, at: number): number {
   const value = bytes[at];
-  if (value === undefined) throw new DerError('bytes are missing');
+  if (value === undefined) throw new DerError('truncated DER input');
   return value;
 }
 
@@ -121,7 +121,7 @@ function serialsOf(bytes: Buffer): ReadonlySet<string> {
   const [algorithm, issuer, updated] = fields.splice(0, 3);
   sequenceOf(algorithm);
   sequenceOf(issuer);
-  if (!isTime(updated)) throw new DerError('no time of update');
+  if (!isTime(updated)) throw new DerError('missing thisUpdate field');
   if (isTime(fields[0])) fields.shift();
   const serials = new Set<string>();
   const [revoked] = fields;
