@@ -1,10 +1,10 @@
 /** The program: etcd's command line, one member, etcd's exit codes. */
 
-import { readFileSync } from 'node:fs';
 import { isatty } from 'node:tty';
 import { AssertionError } from './base/assert.ts';
 import { DiscoveryError } from './cluster/join.ts';
 import { logSettings, parseCommandLine } from './config/command-line.ts';
+import { loadConfigText } from './config/file.ts';
 import type { Settings } from './config/flags.ts';
 import { type LogNote, writeNotes } from './config/note.ts';
 import { createLog, type LogOptions } from './log/lines.ts';
@@ -34,12 +34,10 @@ async function main(): Promise<void> {
   if (load !== undefined) process.exit(await (await load())(process.argv.slice(3)));
   prepareForSignals();
   const launched = takeLaunched(process.env, process.pid);
-  const parsed = parseCommandLine(
-    process.argv.slice(2),
-    process.env,
-    (path) => readFileSync(path, 'utf8'),
-    { program: launched.program, defaultHost: defaultHost() },
-  );
+  const parsed = parseCommandLine(process.argv.slice(2), process.env, loadConfigText, {
+    program: launched.program,
+    defaultHost: defaultHost(),
+  });
   if (parsed.kind === 'print') {
     process.stdout.write(parsed.stdout);
     process.stderr.write(parsed.stderr);
