@@ -4,7 +4,7 @@
  */
 
 /** The etcd release whose behaviour is matched. */
-export const SERVER_VERSION = '3.7.1';
+export const SERVER_VERSION = '3.7.5';
 /** The highest cluster version this member can take part in. */
 export const CLUSTER_VERSION = '3.7.0';
 export const STORAGE_VERSION = '3.7.0';

@@ -20,7 +20,7 @@ import {
 const version = (text: string | null) => (text === null ? null : parseVersion(text));
 const census = (cluster: string | null, ...servers: (string | null)[]): Census => ({
   cluster: version(cluster),
-  servers: ['3.7.1', ...servers].map(version),
+  servers: ['3.7.5', ...servers].map(version),
 });
 const SILENT = null;
 
@@ -34,8 +34,8 @@ describe('the form of a request', () => {
     ['v2', census('3.4.0', SILENT)],
     ['v2', census(null, '3.4.23', SILENT)],
     ['v3', census('3.5.0', SILENT)],
-    [null, census(null, '3.7.1', SILENT)],
-    [null, census('3.0.0', '3.7.1', SILENT)],
+    [null, census(null, '3.7.5', SILENT)],
+    [null, census('3.0.0', '3.7.5', SILENT)],
   ])('is %s for %j', (form, members) => {
     expect(formFor(members)).toBe(form);
   });
@@ -43,14 +43,14 @@ describe('the form of a request', () => {
 
 describe('the version to set', () => {
   it.each([
-    ['3.7.1', census(null)],
-    ['3.6.4', census(null, '3.7.1', '3.6.4')],
-    ['3.7.1', census(null, '3.8.0')],
-    ['3.0.0', census(null, '3.7.1', SILENT)],
-    [null, census('3.6.0', '3.7.1', SILENT)],
-    ['3.7.1', census('3.0.0', '3.7.1')],
+    ['3.7.5', census(null)],
+    ['3.6.4', census(null, '3.7.5', '3.6.4')],
+    ['3.7.5', census(null, '3.8.0')],
+    ['3.0.0', census(null, '3.7.5', SILENT)],
+    [null, census('3.6.0', '3.7.5', SILENT)],
+    ['3.7.5', census('3.0.0', '3.7.5')],
     ['3.5.9', census('3.4.0', '3.5.9')],
-    [null, census('3.7.0', '3.7.1')],
+    [null, census('3.7.0', '3.7.5')],
     [null, census('3.7.0', '3.6.4')],
     [null, census('3.4.0', '3.4.23')],
   ])('is %s for %j', (text, members) => {
@@ -60,11 +60,11 @@ describe('the version to set', () => {
 
 describe('the version to set during a downgrade', () => {
   it.each([
-    ['3.6.0', census('3.7.0', '3.7.1')],
+    ['3.6.0', census('3.7.0', '3.7.5')],
     [null, census('3.6.0', '3.6.14')],
     [null, census('3.7.0', SILENT)],
-    [null, census(null, '3.7.1')],
-    ['cluster-version', census('3.8.0', '3.7.1')],
+    [null, census(null, '3.7.5')],
+    ['cluster-version', census('3.8.0', '3.7.5')],
     ['minimal-server-version', census('3.7.0', '3.6.14')],
   ])('to 3.6 is %s for %j', (expected, members) => {
     const found = downgradedVersionFor(members, '3.6.0');
@@ -157,7 +157,7 @@ describe('the leader', () => {
   };
 
   it('decides once it has committed in its term, and looks again every four seconds', async () => {
-    says(2, '3.7.1');
+    says(2, '3.7.5');
     says(3, '3.6.4');
     const versions = newClusterVersion();
     replica.state.appliedTerm = 1;
@@ -167,7 +167,7 @@ describe('the leader', () => {
     await tick(versions, 100);
     expect(proposed).toEqual([set('3.6.0')]);
     replica.state.clusterVersion = '3.6.0';
-    says(3, '3.7.1');
+    says(3, '3.7.5');
     await tick(versions, 3900);
     expect(proposed).toHaveLength(1);
     await tick(versions, 100);
@@ -189,7 +189,7 @@ describe('the leader', () => {
   });
 
   it('waits a moment for who does not answer, then sets the lowest version', async () => {
-    says(2, '3.7.1');
+    says(2, '3.7.5');
     const versions = newClusterVersion();
     await tick(versions, 100);
     await tick(versions, 800);
@@ -197,7 +197,7 @@ describe('the leader', () => {
     await tick(versions, 200);
     expect(proposed).toEqual([set('3.0.0')]);
     replica.state.clusterVersion = '3.0.0';
-    says(3, '3.7.1');
+    says(3, '3.7.5');
     await tick(versions, 4000);
     expect(proposed.at(-1)).toEqual(set('3.7.0'));
   });
@@ -231,7 +231,7 @@ describe('the leader', () => {
   });
 
   it('lowers the version for a downgrade, and raises it when that is cancelled', async () => {
-    says(2, '3.7.1');
+    says(2, '3.7.5');
     says(3, '3.7.0');
     const { log, lines } = recordedLog();
     const versions = newClusterVersion({ log });
@@ -247,7 +247,7 @@ describe('the leader', () => {
     const told = lines.map(({ msg, level, ...fields }) => [msg, fields]);
     expect(told).toContainEqual([
       'The server is ready to downgrade',
-      { 'target-version': '3.6.0', 'server-version': '3.7.1' },
+      { 'target-version': '3.6.0', 'server-version': '3.7.5' },
     ]);
     expect(told).toContainEqual([
       'updating cluster version using v3 API',
@@ -259,7 +259,7 @@ describe('the leader', () => {
   });
 
   it('says what stands in the way of a downgrade', async () => {
-    says(2, '3.7.1');
+    says(2, '3.7.5');
     says(3, '3.5.9');
     const { log, lines } = recordedLog();
     Object.assign(replica.state, {
@@ -284,8 +284,8 @@ describe('the leader', () => {
   });
 
   it('takes a refusal, and nothing else, in its stride', async () => {
-    says(2, '3.7.1');
-    says(3, '3.7.1');
+    says(2, '3.7.5');
+    says(3, '3.7.5');
     verdict = errors.timeout;
     expect(verdict).toBeInstanceOf(EtcdError);
     const versions = newClusterVersion();
@@ -300,7 +300,7 @@ describe('the leader', () => {
     const peerUrls = ['http://10.0.0.8:2380', 'http://10.0.0.2:2380'];
     const list = [member(1n), { ...member(2n), peerUrls }];
     replica.state.members.list = () => list;
-    says(2, '3.7.1');
+    says(2, '3.7.5');
     await newClusterVersion().decide();
     expect(proposed).toEqual([set('3.7.0')]);
     expect(asked).toEqual(['http://10.0.0.8:2380 1000', 'http://10.0.0.2:2380 1000']);
@@ -336,7 +336,7 @@ describe('a member that tells its name', () => {
   });
 
   it('waits only a moment for who does not answer', async () => {
-    says(2, '3.7.1');
+    says(2, '3.7.5');
     const versions = newClusterVersion();
     expect(await versions.publish(attributes)).toBe(false);
     now = 1000;
@@ -350,7 +350,7 @@ describe('a member that tells its name', () => {
       id: each.id,
       peerUrls: each.peerUrls,
     }));
-    says(2, '3.7.1', '3.7.0');
+    says(2, '3.7.5', '3.7.0');
     expect(await newClusterVersion({ remotes }).publish(attributes)).toBe(true);
     expect(asked).toEqual(['http://10.0.0.2:2380 1000']);
   });

@@ -164,7 +164,7 @@ describe('command line', () => {
     const result = run(['--version']);
     expect(result).toMatchObject({ kind: 'print', stderr: '', exitCode: 0 });
     const lines = result.kind === 'print' ? result.stdout.split('\n') : [];
-    expect(lines[0]).toBe('etcd Version: 3.7.1');
+    expect(lines[0]).toBe('etcd Version: 3.7.5');
     expect(lines[1]).toMatch(/^Git SHA: /);
     expect(lines[2]).toMatch(/^Go Version: /);
     expect(lines[3]).toMatch(/^Go OS\/Arch: \w+\/\w+$/);

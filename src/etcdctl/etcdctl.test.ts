@@ -84,6 +84,11 @@ describe('the past', () => {
   });
 });
 
+it('endpoint status prints the Raft term once, as etcd 3.7.5 does', async () => {
+  const { out } = await run('endpoint', 'status', '-w', 'fields');
+  expect(out.match(/"RaftTerm"/g)).toHaveLength(1);
+});
+
 it('a lock for no time is held as long as a session lasts by itself', async () => {
   const { code, err } = await run('lock', 'brief', '--ttl=0', 'true');
   expect(JSON.parse(err)).toMatchObject({ level: 'warn', 'current-session-ttl': 60 });

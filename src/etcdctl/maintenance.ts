@@ -254,7 +254,6 @@ function statusFields(endpoint: string, status: StatusResponse, hex: boolean): s
     `"Leader" : ${status.leader}\n`,
     `"IsLearner" : ${status.isLearner}\n`,
     `"RaftIndex" : ${status.raftIndex}\n`,
-    `"RaftTerm" : ${status.raftTerm}\n`,
     `"RaftAppliedIndex" : ${status.raftAppliedIndex}\n`,
     `"Errors" : [${status.errors.join(' ')}]\n`,
     `"Endpoint" : ${goQuote(endpoint)}\n`,

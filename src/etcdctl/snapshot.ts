@@ -1,6 +1,7 @@
 /** The whole state of one member as a file, of which there is either all or nothing. */
 
 import { type FileHandle, open, rename, rm } from 'node:fs/promises';
+import { dirname } from 'node:path';
 import { ClientError } from '../client/errors.ts';
 import { type Command, CommandError, Exit } from '../commands/command.ts';
 import { pathError } from '../commands/files.ts';
@@ -9,6 +10,7 @@ import { progressOf } from '../commands/progress.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
 import { systemClock } from '../platform/clock.ts';
+import { systemDisk } from '../platform/disk.ts';
 import { type Cluster, statusText, textOf, withCluster } from './cluster.ts';
 import { MAINTENANCE } from './groups.ts';
 import { logTo } from './log.ts';
@@ -77,6 +79,7 @@ async function save(cluster: Cluster, path: string, interrupt: AbortSignal): Pro
     await file.sync();
     await file.close();
     await rename(part, path);
+    await systemDisk.syncDir(dirname(path));
     log.info('saved', { path });
     call.out(`Snapshot saved at ${path}\n`);
     if (version !== '') call.out(`Server version ${version}\n`);

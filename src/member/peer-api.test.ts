@@ -57,7 +57,7 @@ describe('another member', () => {
   });
 
   it('learns the versions', () => {
-    const undecided = '{"etcdserver":"3.7.1","etcdcluster":"not_decided","storage":"unknown"}';
+    const undecided = '{"etcdserver":"3.7.5","etcdcluster":"not_decided","storage":"unknown"}';
     expect(api.version()).toBe(undecided);
   });
 

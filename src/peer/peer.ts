@@ -434,6 +434,7 @@ const NO_BODY = new Uint8Array(0);
 function remoteTime(text: string): number {
   const health = JSON.parse(text) as { readonly OK?: unknown; readonly Now?: unknown } | null;
   const now = typeof health?.Now === 'string' ? Date.parse(health.Now) : Number.NaN;
-  if (health?.OK !== true || Number.isNaN(now)) throw new Error('peer did not report itself healthy');
+  if (health?.OK !== true || Number.isNaN(now))
+    throw new Error('peer did not report itself healthy');
   return now;
 }

@@ -53,7 +53,7 @@ afterAll(() => node.close());
 
 const HEADERS: Readonly<Record<string, string>> = {
   'X-Server-From': PEER.toString(16),
-  'X-Server-Version': '3.7.1',
+  'X-Server-Version': '3.7.5',
   'X-Min-Cluster-Version': '3.0.0',
   'X-Etcd-Cluster-ID': CLUSTER.toString(16),
   'X-Raft-To': SELF.toString(16),
@@ -116,7 +116,7 @@ describe('a stream', () => {
     const { status, headers } = await ask({ path: `/raft/stream/${kind}/b2` });
     expect(status).toBe(200);
     expect(headers).toMatchObject({
-      'x-server-version': '3.7.1',
+      'x-server-version': '3.7.5',
       'x-etcd-cluster-id': CLUSTER.toString(16),
       'transfer-encoding': 'chunked',
     });
@@ -138,7 +138,7 @@ describe('a stream', () => {
     const answered = await ask({ path: stream, headers: headers ?? {} });
     expect([answered.status, answered.text]).toEqual([status, text]);
     expect(answered.headers).toMatchObject({
-      'x-server-version': '3.7.1',
+      'x-server-version': '3.7.5',
       'x-etcd-cluster-id': CLUSTER.toString(16),
       'content-type': 'text/plain; charset=utf-8',
       'x-content-type-options': 'nosniff',

@@ -36,7 +36,8 @@ function readLength(bytes: Buffer, at: number): { length: number; next: number }
   const first = byteAt(bytes, at);
   if (first < 0x80) return { length: first, next: at + 1 };
   const size = first & 0x7f;
-  if (size === 0 || size > 4 || at + 1 + size > bytes.length) throw new DerError('invalid DER length');
+  if (size === 0 || size > 4 || at + 1 + size > bytes.length)
+    throw new DerError('invalid DER length');
   return { length: bytes.readUIntBE(at + 1, size), next: at + 1 + size };
 }
 

@@ -24,7 +24,7 @@ interface Side {
 const ourCtl: Ctl = {
   path: process.execPath,
   before: ['--no-warnings', fileURLToPath(new URL('../../dist/etcdctl.js', import.meta.url))],
-  version: '3.7.1',
+  version: '3.7.5',
 };
 const theirCtl = ctls.find(({ version }) => version === ourCtl.version);
 

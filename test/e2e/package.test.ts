@@ -69,7 +69,7 @@ it('contains the build, source maps, sources and docs, but no tests or code cach
 
 it('installs the program', async () => {
   const { stdout } = await run(join(folder, 'node_modules/.bin/etcd-node'), ['--version']);
-  expect(stdout).toMatch(/^etcd Version: 3\.7\.1\n/);
+  expect(stdout).toMatch(/^etcd Version: 3\.7\.5\n/);
 });
 
 it('can be embedded', { timeout: START_MS_MAX }, async () => {

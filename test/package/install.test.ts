@@ -75,7 +75,7 @@ it('asks for Node 20, and takes the place of server and client', async () => {
   expect(await field('Package')).toBe('etcd');
   expect(await field('Depends')).toBe('nodejs (>= 20.19)');
   expect(await field('Provides')).toBe('etcd-client, etcd-server');
-  expect(await field('Version')).toMatch(/^3\.7\.1\+node\d+\.\d+\.\d+-1$/);
+  expect(await field('Version')).toMatch(/^3\.7\.5\+node\d+\.\d+\.\d+-1$/);
 });
 
 it('puts program, account, unit and sample in place, and starts nothing', async () => {
@@ -89,8 +89,8 @@ it('puts program, account, unit and sample in place, and starts nothing', async 
     'drwx------ etcd:etcd /var/lib/etcd',
   ]);
   expect(await machine.sh('getent passwd etcd')).toMatch(/:\/var\/lib\/etcd:\/usr\/sbin\/nologin$/);
-  expect(await machine.sh('etcd --version')).toMatch(/^etcd Version: 3\.7\.1\n/);
-  expect(await machine.sh('etcdctl version')).toMatch(/^etcdctl version: 3\.7\.1\n/);
+  expect(await machine.sh('etcd --version')).toMatch(/^etcd Version: 3\.7\.5\n/);
+  expect(await machine.sh('etcdctl version')).toMatch(/^etcdctl version: 3\.7\.5\n/);
   expect(await machine.sh('ls -A /var/lib/etcd')).toBe('');
   expect(await machine.sh('cd / && md5sum --quiet -c /var/lib/dpkg/info/etcd.md5sums')).toBe('');
   const units = `${UNIT} 2>&1 || test "$(command -v systemd-analyze)" = ""`;
@@ -182,7 +182,7 @@ it('also makes an RPM of the same files, where rpmbuild is there', async () => {
   expect(files).toEqual(expect.arrayContaining(inDeb.split('\n').sort()));
   const rpm = 'rpm --dbpath /tmp/rpmdb --nodeps';
   await machine.sh(`rpm --dbpath /tmp/rpmdb --initdb; ${rpm} -i /tmp/etcd.rpm 2>&1`);
-  expect(await machine.sh('etcd --version')).toMatch(/^etcd Version: 3\.7\.1\n/);
+  expect(await machine.sh('etcd --version')).toMatch(/^etcd Version: 3\.7\.5\n/);
   expect(await machine.sh('stat -c "%a %U:%G" /var/lib/etcd')).toBe('700 etcd:etcd');
   await machine.sh('test -f /etc/etcd/etcd.conf.yml');
   await machine.sh(`${rpm} -e etcd 2>&1`);

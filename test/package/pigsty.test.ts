@@ -185,7 +185,7 @@ step('5: serves gRPC and HTTP on the same ports, over TLS with ALPN', async () =
       expect(answer).toMatch(new RegExp(`ALPN protocol: ${protocol}\\n[^]*Verify return code: 0`));
     }
     expect(JSON.parse(await curl(`https://${host}:2379/version`))).toEqual({
-      etcdserver: '3.7.1',
+      etcdserver: '3.7.5',
       etcdcluster: '3.7.0',
       storage: '3.7.0',
     });
