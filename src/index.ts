@@ -3,21 +3,25 @@
 /** What the services reject with. */
 export { EtcdError } from './base/errors.ts';
 export type { Auth, Cluster, Maintenance } from './client/admin.ts';
-export type { KeepAlive, TlsOptions } from './client/channel.ts';
+export { connect, type EtcdClient } from './client/client.ts';
 export {
-  connect,
-  type Deleted,
-  type EtcdClient,
-  type RangeOptions,
-  type ReadOptions,
-  type Rpc,
-  type Written,
-} from './client/client.ts';
-export type { CallOptions, ConnectOptions } from './client/connection.ts';
-export { ClientError, CompactedError, LeaseEndedError } from './client/errors.ts';
+  ClientError,
+  CompactedError,
+  etcdErrors,
+  LeaseEndedError,
+  RevisionRollbackError,
+} from './client/errors.ts';
+export type { WatchEvent } from './client/events.ts';
 export type { Hold, HoldOptions } from './client/hold.ts';
-export type { Lease } from './client/lease.ts';
+export type { Lease, LeaseOptions } from './client/lease.ts';
+export type { Mirror, MirrorOptions } from './client/mirror.ts';
+export type { Deleted, Namespace, Written } from './client/namespace.ts';
+export type { CallOptions, ConnectOptions } from './client/options.ts';
 export type { KeyValue, Target, Text } from './client/pairs.ts';
+export type { RangeOptions, ReadOptions, Selection } from './client/range.ts';
+export type { Rpc } from './client/raw.ts';
+export type { KeepAlive, TlsOptions } from './client/runtime.ts';
+export type { Stm } from './client/stm.ts';
 export {
   type Condition,
   type DeleteOptions,
@@ -28,7 +32,7 @@ export {
   type PutOptions,
   type Txn,
 } from './client/txn.ts';
-export type { WatchEvent, Watcher, WatchOptions } from './client/watch.ts';
+export type { Watcher, WatchOptions } from './client/watch.ts';
 /** What a start rejects with. */
 export { ValueError } from './config/go-text.ts';
 export type { CallFault } from './embed/call-faults.ts';

@@ -4,11 +4,12 @@
  */
 
 import { must } from '../base/assert.ts';
-import { bytesFromKey, hexId, type MemberId } from '../base/types.ts';
+import { hexId, type MemberId } from '../base/types.ts';
 import { Type } from '../codec/gen/authpb.ts';
 import { AlarmAction, AlarmType, type Member as WireMember } from '../codec/gen/etcdserverpb.ts';
 import type { CallOptions, Connection } from './connection.ts';
-import { rangeOf, type Target, textOf } from './pairs.ts';
+import { oneOf } from './options.ts';
+import { keyTextOf, rangeOf, type Target } from './pairs.ts';
 import { streamMethods, unaryMethods } from './rpc.ts';
 import { streamOf } from './stream.ts';
 
@@ -18,7 +19,7 @@ export type PermissionType = keyof typeof PERMISSIONS;
 export interface Permission {
   readonly type: PermissionType;
   readonly from: string;
-  /** The first key behind the range; empty for `from` alone, a zero byte for all that follow it. */
+  /** Exclusive. Empty for the single key `from`, a zero byte for all keys from it on. */
   readonly to: string;
 }
 
@@ -42,7 +43,7 @@ export class Auth {
     return (await this.#connection.call(unaryMethods.authStatus, {}, options)).enabled;
   }
 
-  /** Without a password, only the name in a client certificate makes somebody this user. */
+  /** A user without a password can authenticate only with a client certificate. */
   async addUser(name: string, password?: string, options?: CallOptions): Promise<void> {
     const request = { name, password: password ?? '' };
     const noPassword = { options: { noPassword: true } };
@@ -62,7 +63,7 @@ export class Auth {
     return (await this.#connection.call(unaryMethods.userList, {}, options)).users;
   }
 
-  /** All there are, or those of one user. */
+  /** All roles, or those of one user. */
   async roles(user?: string, options?: CallOptions): Promise<readonly string[]> {
     if (user === undefined) {
       return (await this.#connection.call(unaryMethods.roleList, {}, options)).roles;
@@ -90,8 +91,8 @@ export class Auth {
     const { perm } = await this.#connection.call(unaryMethods.roleGet, { role }, options);
     return perm.map(({ permType, key, rangeEnd }) => ({
       type: permissionName(permType),
-      from: textOf(bytesFromKey(key)),
-      to: textOf(bytesFromKey(rangeEnd)),
+      from: keyTextOf(key),
+      to: keyTextOf(rangeEnd),
     }));
   }
 
@@ -101,7 +102,7 @@ export class Auth {
     target: Target,
     options?: CallOptions,
   ): Promise<void> {
-    const perm = { permType: PERMISSIONS[type], ...rangeOf(target) };
+    const perm = { permType: oneOf('the permission type', type, PERMISSIONS), ...rangeOf(target) };
     await this.#connection.call(unaryMethods.roleGrantPermission, { name: role, perm }, options);
   }
 
@@ -150,7 +151,7 @@ export class Cluster {
     await this.#connection.call(unaryMethods.memberUpdate, { id: idOf(id), peerUrls }, options);
   }
 
-  /** Gives a learner its vote, once it has caught up. */
+  /** Makes a learner a voting member. Fails until it has caught up. */
   async promote(id: string, options?: CallOptions): Promise<void> {
     await this.#connection.call(unaryMethods.memberPromote, { id: idOf(id) }, options);
   }
@@ -181,7 +182,7 @@ export class Maintenance {
     this.#connection = connection;
   }
 
-  /** Of the member at this endpoint. */
+  /** The status of the member at `endpoint`. */
   async status(endpoint: string, options: CallOptions = {}): Promise<Status> {
     const call = { ...options, endpoint };
     const answer = await this.#connection.call(unaryMethods.status, {}, call);
@@ -201,25 +202,25 @@ export class Maintenance {
     }));
   }
 
-  /** Once what was wrong has been put right. */
+  /** Clears an alarm. Fix its cause first. */
   async disarm({ memberId, type }: Alarm, options?: CallOptions): Promise<void> {
-    const alarm = { memberId: idOf(memberId), alarm: AlarmType[type] };
+    const alarm = { memberId: idOf(memberId), alarm: oneOf('the alarm type', type, AlarmType) };
     const request = { action: AlarmAction.DEACTIVATE, ...alarm };
     await this.#connection.call(unaryMethods.alarm, request, options);
   }
 
-  /** Of the member at this endpoint. Go's etcd answers nobody meanwhile. */
+  /** Defragments the member at `endpoint`. Go's etcd blocks requests meanwhile. */
   async defragment(endpoint: string, options: CallOptions = {}): Promise<void> {
     await this.#connection.call(unaryMethods.defragment, {}, { ...options, endpoint });
   }
 
-  /** Only the leader can do that: `endpoint` is the leader's. */
+  /** Transfers leadership to the member with id `to`. `endpoint` must be the current leader's. */
   async moveLeader(endpoint: string, to: string, options: CallOptions = {}): Promise<void> {
     const request = { targetId: idOf(to) };
     await this.#connection.call(unaryMethods.moveLeader, request, { ...options, endpoint });
   }
 
-  /** The whole state as the pieces of a file, which `etcdutl snapshot restore` takes. */
+  /** Streams a snapshot file for `etcdutl snapshot restore`. */
   async *snapshot(options?: CallOptions): AsyncGenerator<Uint8Array, void, undefined> {
     const pieces = streamOf(this.#connection, streamMethods.snapshot, [{}], options);
     for await (const { blob } of pieces) yield blob;
@@ -231,6 +232,9 @@ function memberOf({ id, ...member }: WireMember): ClusterMember {
 }
 
 function idOf(hex: string): MemberId {
+  if (typeof hex !== 'string' || !/^[0-9a-f]{1,16}$/i.test(hex)) {
+    throw new TypeError(`a member id must be a hexadecimal string, not ${String(hex)}`);
+  }
   return BigInt(`0x${hex}`) as MemberId;
 }
 

@@ -12,6 +12,7 @@ import { isolatedRequire } from '../platform/isolated-require.ts';
 import { hostnameProblem } from '../tls/certificate.ts';
 import { chainError, chainVerdict, handshakeError } from '../tls/go-errors.ts';
 import { ClientError, codeName, type Peer } from './errors.ts';
+import { usesTls } from './options.ts';
 import type {
   Channel,
   ChannelOptions,
@@ -324,7 +325,7 @@ interface Address {
 /** etcd: `unix:` may be followed by two slashes or none; without a scheme, `tls` decides. */
 function addressOf(url: string, hasTls: boolean): Address {
   const [, name = '', rest = url] = /^(https?|unixs?):(?:\/\/)?(.*?)\/?$/.exec(url) ?? [];
-  const isSecure = name.endsWith('s') || (hasTls && name !== 'http');
+  const isSecure = usesTls(url, hasTls);
   if (name.startsWith('unix')) {
     const host = rest.slice(rest.lastIndexOf('/') + 1).replace(/:\d+$/, '');
     return { target: `unix:${rest}`, dialed: `dial unix ${rest}`, host, isSecure };

@@ -60,7 +60,7 @@ it('does not repeat a write whose answer was lost, and says so', async () => {
   await using writer = connect(endpoints);
   const error = await writer.put('a', 'b').catch((thrown: unknown) => thrown);
   expect(error).toMatchObject({ code: 'UNAVAILABLE', isUnsent: false, isOutcomeUnknown: true });
-  expect(String(error)).toContain('read before you repeat it');
+  expect(String(error)).toContain('may or may not have been applied');
   expect(asked).toEqual(['/etcdserverpb.KV/Put']);
   // A read is, and so is a write that may be.
   await using reader = connect(endpoints);
@@ -141,12 +141,16 @@ it.each<[string, (client: EtcdClient) => Promise<unknown>, string]>([
   ['a number', (client) => client.put('a', 1 as never), 'text or bytes, not number'],
   ['no value', (client) => client.put('a', undefined as never), 'text or bytes, not undefined'],
   ['no key', (client) => client.get(undefined as never), 'text or bytes, not undefined'],
-  ['an unknown range', (client) => client.getAll({ prefx: 'a' } as never), 'name a key, all below'],
-  ['a time to live', (client) => client.put('a', 'b', { ttl: 5 } as never), 'ends with its lease'],
+  [
+    'an unknown range',
+    (client) => client.getAll({ prefx: 'a' } as never),
+    'expected a key, { prefix }',
+  ],
+  ['a time to live', (client) => client.put('a', 'b', { ttl: 5 } as never), 'no ttl option'],
   [
     'a lease by number',
     (client) => client.put('a', 'b', { lease: -1 as never }),
-    'option lease is',
+    'option lease must be',
   ],
   [
     'a lease of text',

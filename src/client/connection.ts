@@ -5,50 +5,35 @@
 
 import { errors } from '../base/errors.ts';
 import type { Stop } from '../base/ports.ts';
+import type { WatchCreateRequest } from '../codec/gen/etcdserverpb.ts';
 import { Endpoints } from './endpoints.ts';
 import { amended, ClientError, deadlineError } from './errors.ts';
 import type { Link } from './link.ts';
-import { Login } from './login.ts';
-import { type CallOptions, type ConnectOptions, checkTimeout } from './options.ts';
+import { LOGINS_PER_CALL, Login } from './login.ts';
+import { type CallOptions, type ConnectOptions, checkTimeout, usesTls } from './options.ts';
+import type {
+  OpenStream,
+  SendOptions,
+  Streamer,
+  StreamHandler,
+  StreamOptions,
+  SubscribeOptions,
+  Subscription,
+  WatchSink,
+} from './requester.ts';
 import { backoffMs, isEndpointFault, isInconclusive, isTransient } from './retry.ts';
 import { type Method, unaryMethods } from './rpc.ts';
-import type { ChannelStream, ClientRuntime, KeepAlive, Metadata } from './runtime.ts';
+import type { ClientRuntime, KeepAlive, Metadata } from './runtime.ts';
 import { systemRuntime } from './system-runtime.ts';
 import { type Bounds, Waits } from './waits.ts';
+import { WatchMux } from './watch-mux.ts';
 
 export type { CallOptions, ConnectOptions };
 
 const TIMEOUT_MS = 10_000;
 /** A call pending this long, or a quarter of its timeout, has its endpoint probed. */
 const SLOW_MS = 500;
-/** More would mean that tokens expire as soon as they are issued. */
-export const LOGINS_PER_CALL = 3;
 const KEEP_ALIVE: KeepAlive = { intervalMs: 10_000, timeoutMs: 5000 };
-
-export interface SendOptions extends CallOptions {
-  /** Sent instead of the client's own token: the proxy passes on its caller's. */
-  readonly metadata?: Metadata | undefined;
-}
-
-export interface StreamOptions extends SendOptions {
-  /** Fail when the member loses its leader, instead of going silent. */
-  readonly needsLeader?: boolean | undefined;
-}
-
-export interface StreamHandler<Res> {
-  message(response: Res): void;
-  /** Called once, unless the stream was cancelled. Null means OK. */
-  end(error: unknown): void;
-  /** Whether to fail the stream when its endpoint stalls, because it can be reopened elsewhere. */
-  canMove(): boolean;
-}
-
-export interface OpenStream<Req> extends ChannelStream<Partial<Req>> {
-  /** The token that it was opened with. */
-  readonly credentials: Metadata;
-  /** A response is due: probes the endpoint if it is late, until the result is called. */
-  expectResponse(): Stop;
-}
 
 interface Attempt extends Bounds {
   readonly deadline: number;
@@ -57,7 +42,8 @@ interface Attempt extends Bounds {
   readonly isRepeatable: boolean;
 }
 
-export class Connection {
+export class Connection implements Streamer {
+  readonly prefix = '';
   readonly runtime: ClientRuntime;
   readonly waits: Waits;
   readonly endpoints: Endpoints;
@@ -66,6 +52,7 @@ export class Connection {
   readonly timeoutMs: number;
   readonly #options: ConnectOptions;
   readonly #stopResets: Stop | undefined;
+  readonly #watches: WatchMux = new WatchMux(this);
   #isLoaded = false;
 
   constructor(
@@ -159,6 +146,20 @@ export class Connection {
     });
   }
 
+  watch(
+    request: Partial<WatchCreateRequest>,
+    sink: WatchSink,
+    options: SubscribeOptions = {},
+  ): Subscription {
+    const { endpoint, isAlone = endpoint !== undefined } = options;
+    const mux = isAlone ? new WatchMux(this, { endpoint }) : this.#watches;
+    return mux.watch(request, sink, options);
+  }
+
+  isSecure(url: string): boolean {
+    return usesTls(url, this.#options.tls !== undefined);
+  }
+
   pause(ms: number, signal?: AbortSignal): Promise<void> {
     return this.waits.pause(ms, signal);
   }
@@ -193,6 +194,7 @@ export class Connection {
       try {
         metadata = given ?? this.login.metadata ?? (await this.#logIn(attempt));
         link = this.endpoints.ready(endpoint) ?? (await this.#connect(attempt));
+        options.onSend?.();
         return await send(link, metadata, attempt);
       } catch (thrown) {
         this.waits.throwIfEnded(signal);
@@ -213,6 +215,7 @@ export class Connection {
         if (!mayRetry || this.waits.now() + waitMs >= deadline) {
           throw isOutcomeUnknown ? amended(last, { isOutcomeUnknown, isUnsent: false }) : last;
         }
+        options.onRetry?.(last);
         await this.waits.pause(waitMs, signal);
       }
     }

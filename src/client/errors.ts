@@ -27,14 +27,23 @@ export interface Failure {
   readonly peer?: Peer | null;
 }
 
+/** The errors that etcd can return, by name: `error.is(etcdErrors.leaseNotFound)`. */
+export const etcdErrors: { readonly [Name in keyof typeof errors]: Error } = errors;
+
+/** A failed call. */
 export class ClientError extends Error {
   override readonly name: string = 'ClientError';
+  /** The name of the gRPC status code, such as `UNAVAILABLE`. */
   readonly code: CodeName;
+  /** The server's or transport's text, without the advice that `message` adds. */
   readonly text: string;
+  /** Such as `KV/Put`. */
   readonly method: string;
+  /** The request was never sent, so it was not applied. */
   readonly isUnsent: boolean;
+  /** The request was a write that may or may not have been applied. */
   readonly isOutcomeUnknown: boolean;
-  /** Null where nobody has answered. */
+  /** Null if there was no connection. */
   readonly peer: Peer | null;
 
   constructor(failure: Failure) {
@@ -50,24 +59,40 @@ export class ClientError extends Error {
     this.peer = failure.peer ?? null;
   }
 
-  /** The same error text as etcd's for `known`, whichever way it came. */
+  /** Whether this is the given entry of `etcdErrors`. */
   is(known: Error): boolean {
     return this.text.endsWith(known.message);
   }
 }
 
-/** History before `compactRevision` is gone, and with it what was asked for. */
+/** The revision that a read or watch needs has been compacted. */
 export class CompactedError extends ClientError {
   override readonly name = 'CompactedError';
+  /** The oldest available revision. etcd reports it only to watches; otherwise it is 0. */
   readonly compactRevision: number;
 
-  constructor(compactRevision: number) {
-    super({ code: 'OUT_OF_RANGE', text: errors.compacted.message, method: 'Watch/Watch' });
+  constructor(compactRevision: number, failure?: Failure) {
+    super(
+      failure ?? { code: 'OUT_OF_RANGE', text: errors.compacted.message, method: 'Watch/Watch' },
+    );
     this.compactRevision = compactRevision;
   }
 }
 
-/** A lease has ended, and with it every key, lock and leadership that was bound to it. */
+/** A watch reconnected to a store at an earlier revision, as after a restore from a snapshot. */
+export class RevisionRollbackError extends ClientError {
+  override readonly name = 'RevisionRollbackError';
+  /** The store's current revision. */
+  readonly revision: number;
+
+  constructor(seen: number, revision: number) {
+    const text = `the store went back from revision ${seen} to ${revision}; read the keys again`;
+    super({ code: 'OUT_OF_RANGE', text, method: 'Watch/Watch' });
+    this.revision = revision;
+  }
+}
+
+/** A lease expired or was revoked, or a lock or leadership was lost or released. */
 export class LeaseEndedError extends ClientError {
   override readonly name = 'LeaseEndedError';
 
@@ -77,8 +102,8 @@ export class LeaseEndedError extends ClientError {
 }
 
 const UNKNOWN_OUTCOME =
-  'It may have been carried out or not: read before you repeat it, or pass `repeatable: true` ' +
-  'where doing it twice does no harm';
+  'The request may or may not have been applied: check before retrying, or pass ' +
+  '`repeatable: true` if it is idempotent';
 
 const ADVICE: { readonly [code in CodeName]?: string } = {
   UNAVAILABLE: 'Is etcd running at these endpoints, and does it have a quorum?',
@@ -90,8 +115,11 @@ const ADVICE: { readonly [code in CodeName]?: string } = {
 const ADVICE_BY_TEXT: readonly (readonly [Error, string])[] = [
   [errors.userEmpty, 'Pass `username` and `password` to `connect`'],
   [errors.authFailed, 'Check `username` and `password`'],
-  [errors.leaseNotFound, 'The lease has ended: ask for a new one with `client.lease`'],
-  [errors.compacted, 'Read the present state, and go on from its revision'],
+  [
+    errors.leaseNotFound,
+    'The lease has expired or was revoked: grant a new one with `client.lease`',
+  ],
+  [errors.compacted, 'Read the current state and continue from its revision'],
   [errors.noSpace, 'Compact, defragment, then `client.maintenance.disarm`'],
   [errors.requestTooLarge, 'Split it, or raise --max-request-bytes of the server'],
   [errors.tooManyOps, 'Split it, or raise --max-txn-ops of the server'],
@@ -104,7 +132,8 @@ function adviceFor(text: string): string | undefined {
 /** A watch is refused with a text alone, which may be wrapped; the catalogue knows its code. */
 export function refusal(reason: string, method: string): ClientError {
   const known = Object.values(errors).find(({ message }) => reason.endsWith(message));
-  return new ClientError({ code: codeName(known?.code), text: known?.message ?? reason, method });
+  const code = reason.includes('code = Unavailable') ? 'UNAVAILABLE' : codeName(known?.code);
+  return new ClientError({ code, text: known?.message ?? reason, method });
 }
 
 export function codeName(code: number | undefined): CodeName {
@@ -114,7 +143,8 @@ export function codeName(code: number | undefined): CodeName {
 
 /** A copy of `error` with more known about it. */
 export function amended(error: ClientError, changes: Partial<Failure>): ClientError {
-  return new ClientError({ ...error, ...changes });
+  const failure = { ...error, ...changes };
+  return error.is(errors.compacted) ? new CompactedError(0, failure) : new ClientError(failure);
 }
 
 export function closedError(): ClientError {
@@ -123,4 +153,9 @@ export function closedError(): ClientError {
 
 export function deadlineError(): ClientError {
   return new ClientError({ code: 'DEADLINE_EXCEEDED', text: errors.deadlineExceeded.message });
+}
+
+/** For best-effort calls: ignores a failure, but not a bug. */
+export function expectClientError(error: unknown): void {
+  if (!(error instanceof ClientError)) throw error;
 }

@@ -1,54 +1,59 @@
 /** What keys were: every change of one that is still known, and what differs at two revisions. */
 
-import { EventEmitter } from 'node:events';
-import type { EtcdClient } from './client.ts';
-import type { CallOptions, Connection } from './connection.ts';
-import { refusal } from './errors.ts';
-import { type KeyValue, pairOf, rangeOf, type Text } from './pairs.ts';
-import { unaryMethods } from './rpc.ts';
-import { eventOf, type WatchEvent, watchResponses } from './watch.ts';
+import { deadlineError } from './errors.ts';
+import { cancellationOf, eventOf, type WatchEvent } from './events.ts';
+import type { CallOptions } from './options.ts';
+import { type KeyValue, pairOf, rangeOf, type Target, type Text } from './pairs.ts';
+import { type RangeOptions, readRange, revisionOf } from './range.ts';
+import type { Requester } from './requester.ts';
+import { WatchQueue } from './watch-queue.ts';
 
 const ASK_MS = 5;
 
-/** Reads what a watch from the beginning is told, until etcd says that it has caught up. */
+/** Watches from the first revision until the watch has caught up. */
 export async function historyOf(
-  connection: Connection,
+  requester: Requester,
   key: Text,
   options: CallOptions = {},
 ): Promise<readonly WatchEvent[]> {
-  const range = rangeOf(key);
-  const { header } = await connection.call(unaryMethods.range, range, options);
-  const present = header?.revision ?? 0;
-  const events: WatchEvent[] = [];
-  for (let from = 1; ; ) {
-    const ending = new AbortController();
-    const signals = options.signal === undefined ? [] : [options.signal];
-    const signal = AbortSignal.any([ending.signal, ...signals]);
-    const questions = new EventEmitter();
-    // etcd answers only once the watch has caught up, and forgets who asked before.
-    const stopAsking = connection.runtime.clock.every(ASK_MS, () => questions.emit('progress'));
-    const request = { ...range, startRevision: from };
+  const { waits, runtime } = requester;
+  const deadline = waits.now() + (options.timeoutMs ?? requester.timeoutMs);
+  const present = await readRange(requester, key, options);
+  const latest = present.kvs.map(pairOf)[0]?.modRevision;
+  let events: WatchEvent[] = [];
+  const isComplete = (): boolean =>
+    latest !== undefined && (events.at(-1)?.modRevision ?? 0) >= latest;
+  for (let from = 1; !isComplete(); ) {
+    const request = { ...rangeOf(key), startRevision: from };
+    const queue = new WatchQueue(requester, request, { ...options, isAlone: true });
+    // Only a progress response ends the history of a deleted key, and etcd ignores early requests.
+    const stopAsking = runtime.clock.every(ASK_MS, () => {
+      if (waits.now() >= deadline) queue.fail(deadlineError());
+      else if (latest === undefined) queue.requestProgress();
+    });
     try {
-      for await (const answer of watchResponses(connection, request, { signal, questions })) {
-        if (answer.compactRevision > 0) {
-          // What it was at the beginning of what is known.
-          from = answer.compactRevision;
-          const then = { ...range, revision: from };
-          const { kvs } = await connection.call(unaryMethods.range, then, options);
-          const old = kvs.map(pairOf).filter(({ modRevision }) => modRevision < from);
-          events.push(...old.map((pair) => ({ ...pair, type: 'put' as const, previous: null })));
+      for await (const response of queue) {
+        if (response.compactRevision > 0) {
+          from = response.compactRevision;
+          const then = { ...options, revision: from, timeoutMs: deadline - waits.now() };
+          events = (await readRange(requester, key, then)).kvs
+            .map(pairOf)
+            .filter(({ modRevision }) => modRevision < from)
+            .map((pair) => ({ ...pair, type: 'put', previous: null }));
           break;
         }
-        if (answer.canceled) throw refusal(answer.cancelReason, 'Watch/Watch');
-        events.push(...answer.events.map(eventOf));
-        const isNews = answer.created || answer.events.length > 0;
-        if (!isNews && (answer.header?.revision ?? 0) >= present) return events;
+        if (response.canceled) throw cancellationOf(response);
+        if (response.created && latest === undefined) queue.requestProgress();
+        events.push(...response.events.map(eventOf));
+        const isProgress = !response.created && response.events.length === 0;
+        if (isComplete() || (isProgress && revisionOf(response) >= revisionOf(present)))
+          return events;
       }
     } finally {
       stopAsking();
-      ending.abort();
     }
   }
+  return events;
 }
 
 /** What a key was and is; null where it is not there. */
@@ -56,7 +61,7 @@ export type Change = readonly [KeyValue | null, KeyValue | null];
 
 /** Both states come in the order of their keys, so they are read side by side. */
 export async function* changesOf(
-  client: EtcdClient,
+  client: { range(target: Target, options: RangeOptions): AsyncGenerator<KeyValue, void> },
   prefix: Text,
   before: number,
   after: number | undefined,

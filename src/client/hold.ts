@@ -1,248 +1,233 @@
 /**
- * Locks and elections, which are one thing: whoever has the oldest key under a name holds it. Keys
- * are those of etcd's own clients (`name/<lease in hex>`): `etcdctl lock` waits for us, we for it.
+ * Locks and leadership: the oldest key under a name holds it. The keys are those of Go's
+ * `concurrency` package (`name/<lease in hex>`), so both clients exclude each other.
  *
- * It is done with keys and watches here, not by the server's Lock service: if that loses its
- * caller, it takes the key back, perhaps after the caller has got it through another member.
+ * The server's Lock service is not used: when it loses its caller it deletes the key, possibly
+ * after the caller has acquired the lock through another member.
  */
 
 import { must } from '../base/assert.ts';
 import { hexId } from '../base/types.ts';
-import { SortOrder, SortTarget } from '../codec/gen/etcdserverpb.ts';
-import type { CallOptions, Connection } from './connection.ts';
-import { ClientError, CompactedError, LeaseEndedError } from './errors.ts';
+import { FilterType } from '../codec/gen/etcdserverpb.ts';
+import { queuePrefix } from './election.ts';
+import { deadlineError, expectClientError, LeaseEndedError } from './errors.ts';
+import { cancellationOf } from './events.ts';
 import { Lease } from './lease.ts';
-import { type KeyValue, pairOf, type Text, textOf } from './pairs.ts';
-import { unaryMethods } from './rpc.ts';
-import { type Condition, key as keyIs, op, rangeRequest, Txn } from './txn.ts';
-import { Watcher } from './watch.ts';
+import { type CallOptions, checkTimeout } from './options.ts';
+import { rangeOf, type Text } from './pairs.ts';
+import { rangeRequest } from './range.ts';
+import type { Requester } from './requester.ts';
+import { type Condition, key as keyIs, op, rangeOperation, Txn } from './txn.ts';
+import { NEVER } from './waits.ts';
+import { WatchQueue } from './watch-queue.ts';
 
 export interface HoldOptions {
-  /** Ends the waiting with its reason, and gives the place in the queue away. */
+  /** Stops waiting and leaves the queue. It has no effect once the lock is acquired. */
   readonly signal?: AbortSignal | undefined;
-  /** Seconds after which others may have it when this process has died; 10 by default. */
+  /** How long to wait before failing with DEADLINE_EXCEEDED. Default: no limit. */
+  readonly timeoutMs?: number | undefined;
+  /** Seconds until the lock is freed if this process dies. Default: 10. */
   readonly ttl?: number | undefined;
-  /** Instead of a lease of its own; it is not revoked at the end. */
+  /**
+   * Use this lease, and do not revoke it on release. As in Go, the lease identifies the holder:
+   * calls with the same name and lease share one lock and do not exclude each other.
+   */
   readonly lease?: Lease | undefined;
 }
 
 const TTL = 10;
+/** How long a caller that gave up waits for its key to be removed. Removal continues after it. */
+const CLEANUP_MS = 500;
 
-/** A lock or a leadership, from the moment on that it is ours. */
+/** The holds, acquired or waiting, that use each lease. Several can share a key. */
+const holdsByLease = new WeakMap<Lease, Set<Hold>>();
+
+/** An acquired lock or leadership. */
 export class Hold implements AsyncDisposable {
-  readonly #connection: Connection;
+  /** The key that represents it. */
+  readonly key: string;
+  readonly #requester: Requester;
   readonly #lease: Lease;
   readonly #isOwnLease: boolean;
-  /** The key that says so. */
-  readonly key: string;
-  /** Grows from one holder to the next: a fencing token. */
-  readonly revision: number;
+  readonly #ended = new AbortController();
+  readonly #end: (reason: unknown) => void;
+  #revision = 0;
 
-  private constructor(connection: Connection, lease: Lease, isOwnLease: boolean, place: Place) {
-    this.#connection = connection;
+  private constructor(requester: Requester, prefix: string, lease: Lease, isOwnLease: boolean) {
+    requester.waits.throwIfEnded(lease.signal);
+    this.#requester = requester;
     this.#lease = lease;
     this.#isOwnLease = isOwnLease;
-    this.key = place.key;
-    this.revision = place.revision;
+    this.key = prefix + hexId(lease.id);
+    const holds = holdsByLease.get(lease) ?? new Set();
+    holdsByLease.set(lease, holds.add(this));
+    this.#end = (reason) => {
+      if (!holds.delete(this)) return;
+      stopListening();
+      this.#ended.abort(reason);
+    };
+    const stopListening = requester.waits.onEnd(lease.signal, this.#end);
   }
 
-  /** Waits until everybody who came before has gone. */
+  /** Joins the queue and waits until it is first. A lock has no value. */
   static async wait(
-    connection: Connection,
+    requester: Requester,
     name: Text,
-    value: Text,
+    value: Text | null,
     options: HoldOptions,
   ): Promise<Hold> {
-    const { signal, ttl = TTL } = options;
-    const lease = options.lease ?? (await Lease.grant(connection, ttl, { signal }));
-    const isOwnLease = options.lease === undefined;
-    const key = `${prefixOf(name)}${hexId(lease.id)}`;
+    const { waits } = requester;
+    const { signal, ttl = TTL, timeoutMs = NEVER } = options;
+    checkTimeout(timeoutMs);
+    waits.throwIfEnded(signal);
+    const prefix = queuePrefix(name);
+    const deadline = waits.now() + timeoutMs;
+    const lease =
+      options.lease ??
+      (await Lease.grant(requester, ttl, { signal, timeoutMs: options.timeoutMs }));
+    const hold = new Hold(requester, prefix, lease, options.lease === undefined);
+    const stopTimer = waits.after(deadline - waits.now(), () => hold.#end(deadlineError()));
     try {
-      const place = await enter(connection, key, value, lease, signal);
-      await untilFirst(connection, prefixOf(name), place, lease, signal);
-      return new Hold(connection, lease, isOwnLease, place);
+      const revision = await waits.join({ signal }, hold.#acquire(prefix, value));
+      waits.throwIfEnded(hold.signal);
+      void hold.#guard(revision);
+      return hold;
     } catch (error) {
-      if (isOwnLease) await lease[Symbol.asyncDispose]();
-      else await leave(connection, key);
+      hold.#end(error);
+      await hold.#leave(CLEANUP_MS);
       throw error;
+    } finally {
+      stopTimer();
     }
   }
 
-  /** Aborted when it may be somebody else's, with the reason. */
-  get signal(): AbortSignal {
-    return this.#lease.signal;
+  /** A fencing token: it increases from each holder to the next. */
+  get revision(): number {
+    return this.#revision;
   }
 
-  /** For `txn().if(…)`: what is done then is done by the holder, or not at all. */
+  /** Aborts when it is released, its key is deleted, or its lease may have expired. */
+  get signal(): AbortSignal {
+    return this.#ended.signal;
+  }
+
+  /** A condition for `txn().if(…)` that is true only while this is still the holder. */
   isHeld(): Condition {
     return keyIs(this.key).createRevision('=', this.revision);
   }
 
-  /** Tells others a new value: of a leader, mostly where it is. */
+  /** Publishes a new leader value. Throws `LeaseEndedError` if leadership was lost. */
   async proclaim(value: Text, options?: CallOptions): Promise<void> {
-    const { succeeded } = await new Txn(this.#connection, NOTHING)
-      .if(this.isHeld())
-      .do(op.put(this.key, value, { lease: this.#lease }))
+    const put = op.put(this.key, value, { lease: this.#lease });
+    const { succeeded } = await this.#ifHeld()
+      .do(put)
       .commit({ ...options, repeatable: true });
-    if (!succeeded) throw new LeaseEndedError(`${this.key} is not held any more`);
+    if (!succeeded) throw this.#lost();
   }
 
+  /** Aborts `signal`, then lets the next in the queue proceed. */
   async release(options?: CallOptions): Promise<void> {
+    this.#endAsReleased();
     if (this.#isOwnLease) return this.#lease.revoke(options);
-    await new Txn(this.#connection, NOTHING)
-      .if(this.isHeld())
+    await this.#ifHeld()
       .do(op.delete(this.key))
       .commit({ ...options, repeatable: true });
   }
 
-  /** Releases it. Where nobody answers, the end of its lease does. */
+  /** Like `release`, but does not throw if the cluster is unreachable. */
   async [Symbol.asyncDispose](): Promise<void> {
-    if (this.#isOwnLease) await this.#lease[Symbol.asyncDispose]();
-    else await this.release().catch(expectClientError);
+    this.#endAsReleased();
+    await this.#leave(this.#requester.timeoutMs);
   }
-}
 
-/** Who leads now, if anybody does. */
-export async function leaderOf(
-  connection: Connection,
-  name: Text,
-  options?: CallOptions,
-): Promise<KeyValue | null> {
-  return (await oldest(connection, name, options)).leader;
-}
-
-/** Every leader, and every value that one proclaims, from the present one on. */
-export async function* observe(
-  connection: Connection,
-  name: Text,
-  signal?: AbortSignal,
-): AsyncGenerator<KeyValue, void, undefined> {
-  let told = 0;
-  for (;;) {
-    const { leader, revision } = await oldest(connection, name, { signal });
-    if (leader !== null && leader.modRevision > told) {
-      told = leader.modRevision;
-      yield leader;
+  /** Resolves with a revision at which it was the holder. */
+  async #acquire(prefix: string, value: Text | null): Promise<number> {
+    const { key, signal } = this;
+    const put = op.put(key, value ?? '', { lease: this.#lease });
+    // A retry finds its own key and keeps its place.
+    const entered = await Txn.on(this.#requester)
+      .if(keyIs(key).isMissing())
+      .do(put)
+      .else(op.get(key), ...(value === null ? [] : [put]))
+      .commit({ signal, repeatable: true });
+    this.#revision = entered.succeeded
+      ? entered.revision
+      : must(entered.results[0], 'a key that is not missing').createRevision;
+    const predecessor = rangeOperation({
+      ...rangeRequest(
+        { prefix },
+        { limit: 1, sortBy: 'createRevision', order: 'descend', keysOnly: true },
+      ),
+      maxCreateRevision: this.revision - 1,
+    });
+    for (;;) {
+      const outcome = await this.#ifHeld().do(predecessor).commit({ signal });
+      if (!outcome.succeeded) throw this.#lost();
+      const [before] = outcome.results[0];
+      if (before === undefined) return outcome.revision;
+      await this.#deletionOf(before.key, outcome.revision);
     }
-    const target = leader === null ? { prefix: prefixOf(name) } : leader.keyBytes;
-    const watcher = new Watcher(connection, target, { from: revision + 1, signal });
+  }
+
+  /** Watches the holder's own key, which can be deleted while the lease lives on. */
+  async #guard(heldAt: number): Promise<void> {
+    let revision = heldAt;
     try {
-      for await (const event of watcher) {
-        if (event.type === 'delete' || leader === null) break;
-        told = event.modRevision;
-        yield event;
+      while ((await this.#deletionOf(this.key, revision)) === 'compacted') {
+        const outcome = await this.#ifHeld().commit({ signal: this.signal, timeoutMs: NEVER });
+        if (!outcome.succeeded) break;
+        revision = outcome.revision;
       }
+      this.#lost();
     } catch (error) {
-      // What has been forgotten is read anew.
-      if (!(error instanceof CompactedError)) throw error;
+      if (this.signal.aborted) return;
+      this.#end(error);
     }
+    await this.#leave(NEVER);
   }
-}
 
-interface Place {
-  readonly key: string;
-  /** When the key was created, which is the place in the queue. */
-  readonly revision: number;
-}
-
-const NOTHING = { conditions: [], done: [], otherwise: [] } as const;
-
-function prefixOf(name: Text): string {
-  return `${typeof name === 'string' ? name : textOf(name)}/`;
-}
-
-/** Asked twice, it finds its own key and changes nothing, so it may be repeated. */
-async function enter(
-  connection: Connection,
-  key: string,
-  value: Text,
-  lease: Lease,
-  signal: AbortSignal | undefined,
-): Promise<Place> {
-  const entered = await new Txn(connection, NOTHING)
-    .if(keyIs(key).isMissing())
-    .do(op.put(key, value, { lease }))
-    .else(op.get(key))
-    .commit({ signal, repeatable: true });
-  if (entered.succeeded) return { key, revision: entered.revision };
-  const { createRevision: revision } = must(entered.results[0], 'a key that is not missing');
-  return { key, revision };
-}
-
-async function untilFirst(
-  connection: Connection,
-  prefix: string,
-  { key, revision }: Place,
-  lease: Lease,
-  signal: AbortSignal | undefined,
-): Promise<void> {
-  const newestBefore = {
-    ...rangeRequest({ prefix }),
-    limit: 1,
-    sortOrder: SortOrder.DESCEND,
-    sortTarget: SortTarget.CREATE,
-    maxCreateRevision: revision - 1,
-    keysOnly: true,
-  };
-  for (;;) {
-    lease.signal.throwIfAborted();
-    const answer = await connection.call(unaryMethods.range, newestBefore, { signal });
-    const [before] = answer.kvs.map(pairOf);
-    if (before === undefined) break;
-    const from = must(answer.header, 'an answer has a header').revision + 1;
-    await untilDeleted(connection, before.keyBytes, from, lease, signal);
+  async #deletionOf(key: string, after: number): Promise<'deleted' | 'compacted'> {
+    const request = { ...rangeOf(key), startRevision: after + 1, filters: [FilterType.NOPUT] };
+    const options = { signal: this.signal, timeoutMs: NEVER };
+    for await (const response of new WatchQueue(this.#requester, request, options)) {
+      if (response.events.length > 0) return 'deleted';
+      if (response.canceled && response.compactRevision === 0) throw cancellationOf(response);
+    }
+    return 'compacted';
   }
-  // The key may be gone: deleted by hand, or with a lease that ended a moment ago.
-  const own = keyIs(key).createRevision('=', revision);
-  const { succeeded } = await new Txn(connection, NOTHING)
-    .if(own)
-    .commit({ signal, repeatable: true });
-  if (!succeeded) throw new LeaseEndedError(`${key} was deleted while it waited`);
-}
 
-async function untilDeleted(
-  connection: Connection,
-  key: Uint8Array,
-  from: number,
-  lease: Lease,
-  signal: AbortSignal | undefined,
-): Promise<void> {
-  await using watcher = new Watcher(connection, key, { from, signal });
-  const giveUp = (): void => void watcher.close();
-  lease.signal.addEventListener('abort', giveUp, { once: true });
-  try {
-    for await (const { type } of watcher) if (type === 'delete') return;
-  } catch (error) {
-    // What has been forgotten is read anew.
-    if (!(error instanceof CompactedError)) throw error;
-  } finally {
-    lease.signal.removeEventListener('abort', giveUp);
+  /** Removes the key unless another hold shares it, and waits up to `ms` for that. */
+  async #leave(ms: number): Promise<void> {
+    if (this.#sharingKey().length > 0) return;
+    const { waits } = this.#requester;
+    // A lease that lives on would keep the key forever, so the deletion has no timeout.
+    const removal: Promise<unknown> = this.#isOwnLease
+      ? this.#lease[Symbol.asyncDispose]()
+      : (this.revision === 0 ? Txn.on(this.#requester) : this.#ifHeld())
+          .do(op.delete(this.key))
+          .commit({ signal: this.#lease.signal, timeoutMs: NEVER, repeatable: true });
+    await waits.join({ deadline: waits.now() + ms }, removal).catch(expectClientError);
   }
-}
 
-/** Gives up a place in the queue; if that fails, the lease ends it. */
-async function leave(connection: Connection, key: string): Promise<void> {
-  const deletion = new Txn(connection, NOTHING).do(op.delete(key)).commit({ repeatable: true });
-  await deletion.catch(expectClientError);
-}
+  #sharingKey(): Hold[] {
+    const fullKey = (hold: Hold): string => hold.#requester.prefix + rangeOf(hold.key).key;
+    return [...(holdsByLease.get(this.#lease) ?? [])].filter(
+      (hold) => fullKey(hold) === fullKey(this),
+    );
+  }
 
-function expectClientError(error: unknown): void {
-  if (!(error instanceof ClientError)) throw error;
-}
+  #endAsReleased(): void {
+    const reason = new LeaseEndedError(`${this.key} was released`);
+    for (const hold of this.#sharingKey()) if (hold.revision === this.revision) hold.#end(reason);
+  }
 
-/** Who came first and is still there, and as of when. */
-async function oldest(
-  connection: Connection,
-  name: Text,
-  options?: CallOptions,
-): Promise<{ readonly leader: KeyValue | null; readonly revision: number }> {
-  const request = {
-    ...rangeRequest({ prefix: prefixOf(name) }),
-    limit: 1,
-    sortOrder: SortOrder.ASCEND,
-    sortTarget: SortTarget.CREATE,
-  };
-  const { kvs, header } = await connection.call(unaryMethods.range, request, options);
-  const [first] = kvs.map(pairOf);
-  return { leader: first ?? null, revision: must(header, 'an answer has a header').revision };
+  #lost(): LeaseEndedError {
+    const error = new LeaseEndedError(`${this.key} was deleted, or its lease has expired`);
+    this.#end(error);
+    return error;
+  }
+
+  #ifHeld(): Txn {
+    return Txn.on(this.#requester).if(this.isHeld());
+  }
 }

@@ -1,103 +1,146 @@
 /**
- * A lease that keeps itself alive as long as it can, and says so when it cannot.
+ * A lease that renews itself and reports when it may have expired.
  *
- * Invariant: `signal` is aborted no later than the lease may have ended at the server, since its
- * time is counted from before each renewal was asked for.
+ * Invariant: its TTL is counted from before each renewal was sent, so it runs out here no later
+ * than at the server.
  */
 
 import { inspect } from 'node:util';
+import type { Stop } from '../base/ports.ts';
 import type { LeaseId } from '../base/types.ts';
-import type { CallOptions, Connection } from './connection.ts';
-import { ClientError, LeaseEndedError } from './errors.ts';
+import { ClientError, expectClientError, LeaseEndedError } from './errors.ts';
+import type { CallOptions } from './options.ts';
+import type { Requester } from './requester.ts';
 import { unaryMethods } from './rpc.ts';
+import { reasonOf } from './waits.ts';
 
-/** Between attempts when renewing fails at once. */
-const RETRY_MS = 100;
+export interface LeaseOptions extends CallOptions {
+  /** If false, only `lease.renew()` renews it. Default: true. */
+  readonly keepAlive?: boolean | undefined;
+}
+
 const RENEWALS_PER_TTL = 3;
+const RETRIES_PER_TTL = 10;
+const RETRY_MS_MAX = 2000;
 
-/** Made by `client.lease`. Keys that are put with it are deleted when it ends. */
+/** Created by `client.lease`. Keys attached to it are deleted when it expires or is revoked. */
 export class Lease implements AsyncDisposable {
   readonly id: bigint;
-  /** Seconds that it lasts without being renewed, as the server has decided. */
+  /** The TTL in seconds, as granted by the server. */
   readonly ttl: number;
-  readonly #connection: Connection;
+  readonly #requester: Requester;
+  readonly #keepsAlive: boolean;
   readonly #ended = new AbortController();
-  #endsAt: number;
+  readonly #stopListening: readonly (Stop | undefined)[];
+  #renewedAt = Number.NEGATIVE_INFINITY;
+  #stopExpiry: Stop | undefined;
+  #stopRenewal: Stop | undefined;
+  /** Cancels the automatic renewals in flight. */
+  #round: AbortController | undefined;
 
-  private constructor(connection: Connection, id: bigint, ttl: number, askedAt: number) {
-    this.#connection = connection;
+  private constructor(requester: Requester, id: bigint, ttl: number, keepsAlive: boolean) {
+    this.#requester = requester;
     this.id = id;
     this.ttl = ttl;
-    this.#endsAt = askedAt + ttl * 1000;
-    const end = (error: unknown): void => this.#ended.abort(error);
-    const untrack = connection.runtime.trackLease?.(id, () =>
-      end(new LeaseEndedError('the lease has expired')),
-    );
-    void this.#keepAlive().catch(end).finally(untrack);
+    this.#keepsAlive = keepsAlive;
+    this.#stopListening = [
+      requester.waits.onEnd(undefined, (reason) => this.#end(reason)),
+      requester.runtime.trackLease?.(id, () => this.#end(expired())),
+    ];
   }
 
-  static async grant(connection: Connection, ttl: number, options?: CallOptions): Promise<Lease> {
+  static async grant(
+    requester: Requester,
+    ttl: number,
+    options: LeaseOptions = {},
+  ): Promise<Lease> {
     if (!Number.isSafeInteger(ttl) || ttl < 1) {
       throw new RangeError(`a lease needs whole seconds, such as 10, not ${inspect(ttl)}`);
     }
-    const askedAt = connection.waits.now();
-    const answer = await connection.call(unaryMethods.leaseGrant, { ttl }, options);
-    return new Lease(connection, answer.id, answer.ttl, askedAt);
+    const { waits } = requester;
+    let sentAt = waits.now();
+    const onSend = (): void => {
+      sentAt = waits.now();
+    };
+    const granted = await requester.call(unaryMethods.leaseGrant, { ttl }, { ...options, onSend });
+    waits.throwIfEnded(undefined);
+    const lease = new Lease(requester, granted.id, granted.ttl, options.keepAlive ?? true);
+    lease.#extend(sentAt);
+    return lease;
   }
 
-  /** Aborted, with the reason, when the lease has ended, was revoked or is no longer kept alive. */
+  /** Aborts when the lease is revoked or may have expired, or the client is closed. */
   get signal(): AbortSignal {
     return this.#ended.signal;
   }
 
-  /** Ends the lease, and with it every key that has it. */
-  async revoke(options?: CallOptions): Promise<void> {
-    this.#ended.abort(new LeaseEndedError('the lease was revoked'));
+  /** Renews the lease once. Throws `LeaseEndedError` if it has expired or was revoked. */
+  async renew(options?: CallOptions): Promise<void> {
+    this.#requester.waits.throwIfEnded(this.signal);
+    const sentAt = this.#requester.waits.now();
     const request = { id: this.id as LeaseId };
+    const { ttl } = await this.#requester.call(unaryMethods.leaseKeepAlive, request, options);
+    if (ttl <= 0) this.#end(expired());
+    if (this.signal.aborted) throw reasonOf(this.signal);
+    this.#extend(sentAt);
+  }
+
+  /** Revokes the lease, which deletes its keys. */
+  async revoke(options?: CallOptions): Promise<void> {
+    this.#end(new LeaseEndedError('the lease was revoked'));
     try {
-      await this.#connection.call(unaryMethods.leaseRevoke, request, options);
+      await this.#requester.call(unaryMethods.leaseRevoke, { id: this.id as LeaseId }, options);
     } catch (error) {
-      // Gone already, perhaps by the same request whose answer was lost.
+      // Already gone, perhaps through an earlier attempt whose response was lost.
       if (!(error instanceof ClientError && error.code === 'NOT_FOUND')) throw error;
     }
   }
 
-  /** Revokes it. Where nobody answers, it ends by itself. */
+  /** Revokes the lease. If the cluster is unreachable, it is left to expire. */
   async [Symbol.asyncDispose](): Promise<void> {
-    try {
-      await this.revoke({ timeoutMs: this.ttl * 1000 });
-    } catch (error) {
-      if (!(error instanceof ClientError)) throw error;
-    }
+    const timeoutMs = Math.min(this.ttl * 1000, this.#requester.timeoutMs);
+    await this.revoke({ timeoutMs }).catch(expectClientError);
   }
 
-  /** Only ever throws: the reason why it was the last renewal. */
-  async #keepAlive(): Promise<never> {
-    const { signal } = this.#ended;
-    let waitMs = (this.ttl * 1000) / RENEWALS_PER_TTL;
-    for (;;) {
-      await this.#connection.pause(Math.min(waitMs, this.#leftMs()), signal);
-      if (this.#leftMs() === 0) {
-        throw new LeaseEndedError('the lease has ended, since it could not be renewed in time');
-      }
-      const askedAt = this.#connection.waits.now();
-      try {
-        const { ttl } = await this.#connection.call(
-          unaryMethods.leaseKeepAlive,
-          { id: this.id as LeaseId },
-          { signal, timeoutMs: this.#leftMs() },
-        );
-        if (ttl <= 0) throw new LeaseEndedError('the lease has ended at the server');
-        this.#endsAt = askedAt + ttl * 1000;
-        waitMs = (ttl * 1000) / RENEWALS_PER_TTL;
-      } catch (error) {
-        if (error instanceof LeaseEndedError || !(error instanceof ClientError)) throw error;
-        waitMs = RETRY_MS;
-      }
-    }
+  #extend(sentAt: number): void {
+    if (sentAt < this.#renewedAt || this.signal.aborted) return;
+    this.#renewedAt = sentAt;
+    this.#stopTimers();
+    const { waits } = this.#requester;
+    const [ttlMs, ageMs] = [this.ttl * 1000, waits.now() - sentAt];
+    this.#stopExpiry = waits.after(ttlMs - ageMs, () =>
+      this.#end(new LeaseEndedError('the lease has expired: it was not renewed in time')),
+    );
+    if (this.#keepsAlive) this.#renewAfter(ttlMs / RENEWALS_PER_TTL - ageMs);
   }
 
-  #leftMs(): number {
-    return Math.max(0, this.#endsAt - this.#connection.waits.now());
+  /** Attempts overlap: one may be stuck behind a frozen leader, or merely slow. */
+  #renewAfter(ms: number): void {
+    this.#stopRenewal = this.#requester.waits.after(ms, () => {
+      const retryMs = Math.min((this.ttl * 1000) / RETRIES_PER_TTL, RETRY_MS_MAX);
+      this.#renewAfter(retryMs);
+      this.#round ??= new AbortController();
+      const options = { signal: this.#round.signal, timeoutMs: (retryMs * RETRIES_PER_TTL) / 2 };
+      // If no attempt succeeds, the expiry timer reports it.
+      this.renew(options).catch(() => undefined);
+    });
   }
+
+  #stopTimers(): void {
+    this.#stopExpiry?.();
+    this.#stopRenewal?.();
+    this.#round?.abort(null);
+    this.#round = undefined;
+  }
+
+  #end(reason: unknown): void {
+    if (this.signal.aborted) return;
+    this.#stopTimers();
+    for (const stop of this.#stopListening) stop?.();
+    this.#ended.abort(reason);
+  }
+}
+
+function expired(): LeaseEndedError {
+  return new LeaseEndedError('the lease has expired or was revoked');
 }

@@ -6,6 +6,9 @@ import type { ConnectOptions } from './options.ts';
 import type { Metadata } from './runtime.ts';
 import type { Bounds, Waits } from './waits.ts';
 
+/** More would mean that tokens expire as soon as they are issued. */
+export const LOGINS_PER_CALL = 3;
+
 export class Login {
   readonly #options: ConnectOptions;
   readonly #waits: Waits;
@@ -24,6 +27,10 @@ export class Login {
     return this.#metadata;
   }
 
+  get canRenew(): boolean {
+    return this.#options.username !== undefined;
+  }
+
   /** Joins the login in flight, or starts one with `authenticate`. */
   async renew(bounds: Bounds, authenticate: () => Promise<string>): Promise<Metadata> {
     this.#pending ??= this.#logIn(authenticate);
@@ -38,13 +45,13 @@ export class Login {
 
   /** Of many calls that were rejected with one token, only the first discards it. */
   discard(used: Metadata | null): void {
-    if (this.#options.username !== undefined && used === this.#metadata) this.#metadata = null;
+    if (this.canRenew && used === this.#metadata) this.#metadata = null;
   }
 
   /** etcd checks the token before it executes anything, so any call may be retried after these. */
   isStale(error: ClientError): boolean {
     if (error.is(errors.authOldRevision)) return true;
-    if (this.#options.username === undefined) return false;
+    if (!this.canRenew) return false;
     return error.is(errors.invalidAuthToken) || error.is(errors.userEmpty);
   }
 

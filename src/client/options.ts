@@ -16,6 +16,8 @@ export interface ConnectOptions {
   readonly keepAlive?: KeepAlive;
   /** Timeout of each call, including connecting, login and retries. Default: 10 000. */
   readonly timeoutMs?: number;
+  /** Call `syncEndpoints` at this interval, until the client is closed. Default: 0, never. */
+  readonly syncIntervalMs?: number;
   /** Called when a login finds that authentication is disabled. */
   readonly onNeedlessLogin?: (refusal: ClientError) => void;
   /** Larger requests fail without being sent. Default: no limit. */
@@ -38,4 +40,21 @@ export interface CallOptions {
 export function checkTimeout(ms: unknown): void {
   if (ms === undefined || (typeof ms === 'number' && !Number.isNaN(ms))) return;
   throw new TypeError(`timeoutMs must be a number of milliseconds, not ${inspect(ms)}`);
+}
+
+export function wholeNumber(name: string, value: number): number {
+  if (Number.isSafeInteger(value) && value >= 0) return value;
+  throw new RangeError(`${name} must be a non-negative integer, not ${inspect(value)}`);
+}
+
+export function oneOf<T>(name: string, given: string, choices: Readonly<Record<string, T>>): T {
+  if (Object.hasOwn(choices, given)) return choices[given] as T;
+  throw new TypeError(
+    `${name} must be one of ${Object.keys(choices).join(', ')}, not ${inspect(given)}`,
+  );
+}
+
+/** As in etcd, the `tls` option decides for `unix:` and for an endpoint without a scheme. */
+export function usesTls(url: string, hasTlsOption: boolean): boolean {
+  return /^(https|unixs):/.test(url) || (hasTlsOption && !url.startsWith('http:'));
 }

@@ -3,30 +3,32 @@
  * of the client and the wire's own forms meet here.
  */
 
+import { isUtf8 } from 'node:buffer';
 import { types } from 'node:util';
 import { bytesFromKey, EMPTY_KEY, type Key, keyFromBytes, keyFromText } from '../base/types.ts';
 import { decodeKeyValue } from '../codec/key-value.ts';
 
-/** Text stands for its UTF-8 bytes. */
+/** A key or value. Strings are encoded as UTF-8. */
 export type Text = string | Uint8Array;
 
-/** One key, all under a prefix (`''`: all there are), or from one key up to, without, another. */
+/** One key, a prefix (`''` for all keys), or a range that includes `from` and excludes `to`. */
 export type Target =
   | Text
   | { readonly prefix: Text }
   | { readonly from: Text; readonly to?: Text | undefined };
 
 export interface KeyValue {
+  /** Bytes that are not UTF-8 appear as U+DC80 to U+DCFF, so it can be passed back as a key. */
   readonly key: string;
-  /** As UTF-8; for what is no text there is `bytes`. */
+  /** Decoded as UTF-8. Use `bytes` for binary values. */
   readonly value: string;
   readonly keyBytes: Uint8Array;
   readonly bytes: Uint8Array;
   readonly createRevision: number;
   readonly modRevision: number;
-  /** 1 when the key was created, and one more with each change. */
+  /** Starts at 1 and increases with each put. */
   readonly version: number;
-  /** 0n where there is none. */
+  /** 0n if the key has no lease. */
   readonly lease: bigint;
 }
 
@@ -36,10 +38,33 @@ export interface KeyRange {
 }
 
 /** etcd: as the end of a range, everything from its beginning on. */
-const NO_END = '\0' as Key;
+export const NO_END = '\0' as Key;
 
 export function keyOf(text: Text): Key {
-  return typeof text === 'string' ? keyFromText(text) : keyFromBytes(onlyBytes(text));
+  if (typeof text !== 'string') return keyFromBytes(onlyBytes(text));
+  if (!ESCAPED_BYTE.test(text)) return keyFromText(text);
+  const parts = text
+    .split(ESCAPED_BYTE)
+    .map((part, i) =>
+      i % 2 === 0 ? keyFromText(part) : String.fromCharCode(part.charCodeAt(0) - ESCAPE),
+    );
+  return parts.join('') as Key;
+}
+
+/** Lone surrogates, which no UTF-8 decodes to, stand for raw bytes, as in Python's file names. */
+const ESCAPE = 0xdc00;
+const ESCAPED_BYTE = /([\udc80-\udcff])/u;
+/** A lead byte with as many continuation bytes as it announces, or any other byte beyond ASCII. */
+const SEQUENCE =
+  /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[\x80-\xff]/g;
+
+/** The inverse of `keyOf`: different keys never give the same text. */
+export function keyTextOf(key: Key): string {
+  return key.replace(SEQUENCE, (sequence) => {
+    const bytes = Buffer.from(sequence, 'latin1');
+    if (isUtf8(bytes)) return bytes.toString();
+    return String.fromCharCode(...Array.from(bytes, (byte) => ESCAPE + byte));
+  });
 }
 
 export function bytesOf(text: Text): Uint8Array {
@@ -50,9 +75,7 @@ export function bytesOf(text: Text): Uint8Array {
 function onlyBytes(bytes: Uint8Array): Uint8Array {
   if (types.isUint8Array(bytes)) return bytes;
   const given = bytes === null ? 'null' : typeof bytes;
-  throw new TypeError(
-    `keys and values are text or bytes, not ${given}: String(…) makes text of it`,
-  );
+  throw new TypeError(`keys and values must be text or bytes, not ${given}`);
 }
 
 export function rangeOf(target: Target): KeyRange {
@@ -60,10 +83,9 @@ export function rangeOf(target: Target): KeyRange {
     return { key: keyOf(target), rangeEnd: EMPTY_KEY };
   }
   if (!('prefix' in target || 'from' in target)) {
-    throw new TypeError(
-      "name a key, all below one as { prefix: 'a/' }, or a range as { from, to }",
-    );
+    throw new TypeError('expected a key, { prefix } or { from, to }');
   }
+  if ('limit' in target) throw new TypeError('pass limit in the options, not in the target');
   if ('prefix' in target) {
     const prefix = keyOf(target.prefix);
     return { key: prefix === '' ? NO_END : prefix, rangeEnd: endOfPrefix(prefix) };
@@ -78,7 +100,7 @@ export function rangeOf(target: Target): KeyRange {
 }
 
 /** The first key that comes after all that begin with `prefix`. */
-function endOfPrefix(prefix: Key): Key {
+export function endOfPrefix(prefix: Key): Key {
   let length = prefix.length;
   while (length > 0 && prefix.charCodeAt(length - 1) === 0xff) length--;
   if (length === 0) return NO_END;
@@ -89,7 +111,7 @@ function endOfPrefix(prefix: Key): Key {
 export function pairOf(encoded: Uint8Array): KeyValue {
   const { key, value: bytes, ...numbers } = decodeKeyValue(encoded);
   const keyBytes = bytesFromKey(key);
-  return { key: textOf(keyBytes), value: textOf(bytes), keyBytes, bytes, ...numbers };
+  return { key: keyTextOf(key), value: textOf(bytes), keyBytes, bytes, ...numbers };
 }
 
 export function textOf(bytes: Uint8Array): string {

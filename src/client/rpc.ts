@@ -23,12 +23,16 @@ import { decode, encode, type Reader } from '../codec/wire.ts';
  */
 export type Given<Req> = { readonly [F in keyof Req]?: Plain<Req[F]> };
 type Plain<T> = T extends Key
-  ? string
+  ? string | Uint8Array
   : T extends LeaseId | MemberId | ClusterId
     ? bigint
-    : T extends Uint8Array | string | number | boolean | null
-      ? T
-      : { readonly [F in keyof T]: Plain<T[F]> };
+    : T extends Uint8Array
+      ? Uint8Array | string
+      : T extends readonly (infer Item)[]
+        ? readonly Plain<Item>[]
+        : T extends string | number | boolean | null
+          ? T
+          : Given<T>;
 
 export interface Method<Req, Res> {
   /** Without the leading slash. */
@@ -36,6 +40,8 @@ export interface Method<Req, Res> {
   /** Carrying it out twice does no harm. */
   readonly isRepeatable: boolean;
   readonly isBidi: boolean;
+  /** The request with no field set. */
+  defaults(): object;
   /** Fields that are left out have protobuf's defaults. */
   encode(request: Partial<Req>): Uint8Array;
   decode(response: Uint8Array): Res;
@@ -50,18 +56,20 @@ type ResponseOf<R> = R extends { readonly response: { readonly decode: (r: Reade
 
 type MethodOf<R> = Method<RequestOf<R>, ResponseOf<R>>;
 
-function methodOf<R extends MethodSchema>(row: R): MethodOf<R> {
+export function methodOf<R extends MethodSchema>(row: R): MethodOf<R> {
   const { request, response } = row;
   // Made when it is called: a program uses few methods, and a command mostly one.
-  let defaults: object | null = null;
+  let empty: object | undefined;
+  const defaults = (): object => {
+    empty ??= decode(request.decode, new Uint8Array(0)) as object;
+    return empty;
+  };
   return {
     path: row.path.slice(1),
     isRepeatable: row.repeatable,
     isBidi: row.kind === 'bidi',
-    encode(given) {
-      defaults ??= decode(request.decode, new Uint8Array(0)) as object;
-      return encode(request.encode, { ...defaults, ...given } as never);
-    },
+    defaults,
+    encode: (given) => encode(request.encode, { ...defaults(), ...given } as never),
     decode: (bytes) => decode(response.decode, bytes) as ResponseOf<R>,
   };
 }
@@ -81,7 +89,7 @@ export const unaryMethods = {
       .filter(({ kind }) => kind === 'unary')
       .map((row) => [row.name.slice(0, 1).toLowerCase() + row.name.slice(1), methodOf(row)]),
   ) as unknown as UnaryMethods),
-  // A stream of one request has one answer, which is a unary call on the wire.
+  // A stream, used for one request and its response.
   leaseKeepAlive: methodOf(Lease.LeaseKeepAlive),
 };
 

@@ -1,8 +1,8 @@
 /** A streaming RPC as an async generator, with backpressure in both directions. */
 
 import type { Stop } from '../base/ports.ts';
-import type { Connection, OpenStream, StreamOptions } from './connection.ts';
 import { deadlineError } from './errors.ts';
+import type { OpenStream, Streamer, StreamOptions } from './requester.ts';
 import { backoffMs, isTransient } from './retry.ts';
 import { type Method, streamMethods } from './rpc.ts';
 import { NEVER } from './waits.ts';
@@ -14,7 +14,7 @@ export type Requests<Req> = Iterable<Partial<Req>> | AsyncIterable<Partial<Req>>
  * stream whose requests are an array is retried until its first response.
  */
 export async function* streamOf<Req, Res>(
-  connection: Connection,
+  connection: Streamer,
   method: Method<Req, Res>,
   requests: Requests<Req>,
   options: StreamOptions = {},
@@ -42,7 +42,7 @@ export async function* streamOf<Req, Res>(
 }
 
 async function* once<Req, Res>(
-  connection: Connection,
+  connection: Streamer,
   method: Method<Req, Res>,
   requests: Requests<Req>,
   options: StreamOptions & { readonly deadline: number },

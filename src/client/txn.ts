@@ -15,29 +15,33 @@ import {
   type RequestOp,
   type ResponseOp,
 } from '../codec/gen/etcdserverpb.ts';
-import type { CallOptions, Connection } from './connection.ts';
+import { type CallOptions, oneOf, wholeNumber } from './options.ts';
 import { bytesOf, type KeyValue, keyOf, pairOf, rangeOf, type Target, type Text } from './pairs.ts';
+import { rangeRequest, type Selection } from './range.ts';
+import type { Requester } from './requester.ts';
 import { unaryMethods } from './rpc.ts';
 
 export interface PutOptions {
-  /** The key ends with it. */
+  /** The key is deleted when this lease expires or is revoked. */
   readonly lease?: { readonly id: bigint } | bigint | undefined;
-  /** Hand back what was there. */
+  /** Return the previous contents. */
   readonly previous?: boolean | undefined;
 }
 
 export interface DeleteOptions {
-  /** Hand back what was there. */
+  /** Return the previous contents. */
   readonly previous?: boolean | undefined;
 }
 
-/** Something to do in a transaction, and how to read what came of it. */
+/** An operation in a transaction, created with `op`. `T` is its result. */
 export interface Operation<T> {
   readonly request: RequestOp;
   readonly read: (response: ResponseOp['response']) => T;
 }
 
 export type Condition = Compare;
+
+const READ_ONLY_TXN = { ...unaryMethods.txn, isRepeatable: true };
 
 type Sign = '=' | '!=' | '<' | '>';
 
@@ -60,16 +64,12 @@ export const op = {
       },
     };
   },
-  /** All of them in one answer; for many keys there is `client.range`. */
-  range(target: Target, limit = 0): Operation<readonly KeyValue[]> {
-    const value = { ...rangeRequest(target), limit };
-    return {
-      request: { request: { case: 'requestRange', value } },
-      read: (response) =>
-        response?.case === 'responseRange' ? response.value.kvs.map(pairOf) : [],
-    };
+  /** Reads a range in one response. A number is short for `{ limit }`. */
+  range(target: Target, selection: number | Selection = {}): Operation<readonly KeyValue[]> {
+    const options = typeof selection === 'object' ? selection : { limit: selection };
+    return rangeOperation(rangeRequest(target, options));
   },
-  /** Answers with what was there, if that is asked for. */
+  /** The result is the replaced pair, with the option `previous`. */
   put(key: Text, value: Text, options: PutOptions = {}): Operation<KeyValue | null> {
     return {
       request: { request: { case: 'requestPut', value: putRequest(key, value, options) } },
@@ -79,7 +79,7 @@ export const op = {
       },
     };
   },
-  /** Answers with how many keys there were. */
+  /** The result is the number of deleted keys. */
   delete(target: Target): Operation<number> {
     return {
       request: { request: { case: 'requestDeleteRange', value: deleteRequest(target) } },
@@ -88,16 +88,16 @@ export const op = {
   },
 };
 
-/** Conditions for `if`. A key that is missing has version and revisions 0, and no value at all. */
+/** Conditions for `if`. A missing key has version and revisions 0 and fails any value test. */
 export function key(name: Text) {
   const compare = (sign: Sign, target: number, targetUnion: Compare['targetUnion']): Condition => ({
     ...rangeOf(name),
-    result: RESULTS[sign],
+    result: oneOf('a comparison', sign, RESULTS),
     target,
     targetUnion,
   });
   const version = (sign: Sign, value: number): Condition =>
-    compare(sign, CompareTarget.VERSION, { case: 'version', value });
+    compare(sign, CompareTarget.VERSION, { case: 'version', value: wholeNumber('version', value) });
   return {
     exists: () => version('>', 0),
     isMissing: () => version('=', 0),
@@ -105,9 +105,15 @@ export function key(name: Text) {
     value: (sign: Sign, value: Text): Condition =>
       compare(sign, CompareTarget.VALUE, { case: 'value', value: bytesOf(value) }),
     createRevision: (sign: Sign, value: number): Condition =>
-      compare(sign, CompareTarget.CREATE, { case: 'createRevision', value }),
+      compare(sign, CompareTarget.CREATE, {
+        case: 'createRevision',
+        value: wholeNumber('createRevision', value),
+      }),
     modRevision: (sign: Sign, value: number): Condition =>
-      compare(sign, CompareTarget.MOD, { case: 'modRevision', value }),
+      compare(sign, CompareTarget.MOD, {
+        case: 'modRevision',
+        value: wholeNumber('modRevision', value),
+      }),
     lease: (sign: Sign, id: bigint): Condition =>
       compare(sign, CompareTarget.LEASE, { case: 'lease', value: id as LeaseId }),
   };
@@ -121,43 +127,62 @@ type Operations<Results extends readonly unknown[]> = {
   readonly [I in keyof Results]: Operation<Results[I]>;
 };
 
-interface Parts<Done extends readonly unknown[], Otherwise extends readonly unknown[]> {
+interface Parts {
   readonly conditions: readonly Condition[];
-  readonly done: Operations<Done>;
-  readonly otherwise: Operations<Otherwise>;
+  readonly done: readonly Operation<unknown>[];
+  readonly otherwise: readonly Operation<unknown>[];
 }
 
-/** Made by `client.txn()`; each step gives a new one, and nothing is sent before `commit`. */
+/** Created by `client.txn()`. Each method returns a new one; nothing is sent before `commit`. */
 export class Txn<
   Done extends readonly unknown[] = readonly [],
   Otherwise extends readonly unknown[] = readonly [],
 > {
-  readonly #connection: Connection;
-  readonly #parts: Parts<Done, Otherwise>;
+  readonly #connection: Requester;
+  readonly #parts: Parts;
 
-  constructor(connection: Connection, parts: Parts<Done, Otherwise>) {
+  constructor(connection: Requester, parts: Parts) {
     this.#connection = connection;
     this.#parts = parts;
   }
 
-  /** All must hold, also those given before. */
+  static on(requester: Requester): Txn {
+    return new Txn(requester, { conditions: [], done: [], otherwise: [] });
+  }
+
+  /** Adds conditions, all of which must be true. */
   if(...conditions: readonly Condition[]): Txn<Done, Otherwise> {
     const all = [...this.#parts.conditions, ...conditions];
     return new Txn(this.#connection, { ...this.#parts, conditions: all });
   }
 
-  do<Results extends readonly unknown[]>(...done: Operations<Results>): Txn<Results, Otherwise> {
-    return new Txn(this.#connection, { ...this.#parts, done });
+  /** Adds operations to run if all conditions are true. */
+  do<Results extends readonly unknown[]>(
+    ...more: Operations<Results>
+  ): Txn<[...Done, ...Results], Otherwise> {
+    return new Txn(this.#connection, { ...this.#parts, done: [...this.#parts.done, ...more] });
   }
 
-  else<Results extends readonly unknown[]>(...otherwise: Operations<Results>): Txn<Done, Results> {
+  /** Adds operations to run if any condition is false. */
+  else<Results extends readonly unknown[]>(
+    ...more: Operations<Results>
+  ): Txn<Done, [...Otherwise, ...Results]> {
+    const otherwise = [...this.#parts.otherwise, ...more];
     return new Txn(this.#connection, { ...this.#parts, otherwise });
   }
 
+  /** Sends the transaction. One without writes is retried like a read. */
   async commit(options?: CallOptions): Promise<Outcome<Done, Otherwise>> {
     const { conditions: compare, done, otherwise } = this.#parts;
     const request = { compare, success: requestsOf(done), failure: requestsOf(otherwise) };
-    const answer = await this.#connection.call(unaryMethods.txn, request, options);
+    const isRead = [...done, ...otherwise].every(
+      (one) => one.request.request?.case === 'requestRange',
+    );
+    const answer = await this.#connection.call(
+      isRead ? READ_ONLY_TXN : unaryMethods.txn,
+      request,
+      options,
+    );
     const { revision } = must(answer.header, 'an answer has a header');
     const results = (operations: readonly Operation<unknown>[]): unknown =>
       operations.map(({ read }, i) => read(answer.responses[i]?.response ?? null));
@@ -171,20 +196,10 @@ function requestsOf(operations: readonly Operation<unknown>[]): readonly Request
   return operations.map(({ request }) => request);
 }
 
-export function rangeRequest(target: Target): RangeRequest {
+export function rangeOperation(value: RangeRequest): Operation<readonly KeyValue[]> {
   return {
-    ...rangeOf(target),
-    limit: 0,
-    revision: 0,
-    sortOrder: 0,
-    sortTarget: 0,
-    serializable: false,
-    keysOnly: false,
-    countOnly: false,
-    minModRevision: 0,
-    maxModRevision: 0,
-    minCreateRevision: 0,
-    maxCreateRevision: 0,
+    request: { request: { case: 'requestRange', value } },
+    read: (response) => (response?.case === 'responseRange' ? response.value.kvs.map(pairOf) : []),
   };
 }
 
@@ -192,15 +207,11 @@ export function putRequest(name: Text, value: Text, options: PutOptions): PutReq
   const { lease = 0n, previous = false } = options;
   const id = typeof lease === 'bigint' ? lease : lease?.id;
   if (typeof id !== 'bigint') {
-    throw new TypeError(
-      'option lease is what `client.lease` gives, or the id of a lease, a bigint',
-    );
+    throw new TypeError('option lease must be a lease from `client.lease` or a bigint id');
   }
   // Passed over, it would leave a key that never ends.
   if ('ttl' in options) {
-    throw new TypeError(
-      'a key ends with its lease: { lease: await client.lease(10) }, not { ttl }',
-    );
+    throw new TypeError('put has no ttl option: use { lease: await client.lease(10) }');
   }
   return {
     key: keyOf(name),
@@ -213,5 +224,6 @@ export function putRequest(name: Text, value: Text, options: PutOptions): PutReq
 }
 
 export function deleteRequest(target: Target, options: DeleteOptions = {}): DeleteRangeRequest {
+  if ('limit' in options) throw new TypeError('delete has no limit: it deletes the whole range');
   return { ...rangeOf(target), prevKv: options.previous ?? false };
 }

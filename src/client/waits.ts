@@ -136,6 +136,6 @@ export class Waits {
 }
 
 /** Signals of DOM emulations and polyfills may have no `reason`. */
-function reasonOf(signal: AbortSignal): unknown {
+export function reasonOf(signal: AbortSignal): unknown {
   return signal.reason ?? new DOMException('This operation was aborted', 'AbortError');
 }

@@ -3,8 +3,13 @@
 import { CommandError, Exit } from '../commands/command.ts';
 import { Material, TlsError } from '../tls/material.ts';
 import { hasCertificate, settingsProblem, type TlsInfo } from '../tls/tls-info.ts';
-import type { Secrets } from './cluster.ts';
 import type { ShortLog } from './log.ts';
+
+export interface Secrets {
+  readonly cert: string;
+  readonly key: string;
+  readonly cacert: string;
+}
 
 /** Throws Go's text for files that do not work. */
 export function contextOf({ cert, key, cacert }: Secrets, log: ShortLog) {

@@ -13,6 +13,8 @@ import { unaryMethods } from '../client/rpc.ts';
 import { type Call, CommandError, Exit } from '../commands/command.ts';
 import { variableOf, withEnvironment } from '../commands/environment.ts';
 import { goDuration } from '../go-forms/duration.ts';
+import { systemRandom } from '../platform/random.ts';
+import type { Secrets } from './certificates.ts';
 import { FORMATS } from './flags.ts';
 import { logTo, type ShortLog } from './log.ts';
 
@@ -138,7 +140,12 @@ export class Cluster {
   }
 
   #opened(endpoints: readonly string[], options: ConnectOptions): Connection {
-    const connection = new Connection(endpoints, options);
+    // Like etcd's etcdctl, spread invocations over the endpoints.
+    const first = endpoints.length > 1 ? systemRandom.below(endpoints.length) : 0;
+    const connection = new Connection(
+      [...endpoints.slice(first), ...endpoints.slice(0, first)],
+      options,
+    );
     this.#connections.push(connection);
     return connection;
   }
@@ -183,12 +190,6 @@ async function endpointsOf(call: Call): Promise<readonly string[]> {
   }
   const given = call.flag('endpoints');
   return given === '' ? [] : given.split(',').map((endpoint) => endpoint.trim());
-}
-
-export interface Secrets {
-  readonly cert: string;
-  readonly key: string;
-  readonly cacert: string;
 }
 
 function secretsOf(call: Call): Secrets {

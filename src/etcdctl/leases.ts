@@ -223,9 +223,12 @@ async function keepAlive(cluster: Cluster, id: LeaseId): Promise<void> {
   let endsAt = 0;
   for (;;) {
     const askedAt = systemClock.monotonic();
+    // One attempt must leave time for another before the lease expires.
+    const halfLeftMs = Math.max(RETRY_MS, (endsAt - askedAt) / 2);
+    const timeoutMs = endsAt === 0 ? undefined : Math.min(halfLeftMs, cluster.timeoutMs);
     let answer: LeaseKeepAliveResponse;
     try {
-      answer = await rpc.leaseKeepAlive({ id });
+      answer = await rpc.leaseKeepAlive({ id }, { timeoutMs });
     } catch (error) {
       if (!(error instanceof ClientError) || endsAt === 0) throw error;
       if (systemClock.monotonic() > endsAt) break;

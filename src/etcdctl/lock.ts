@@ -32,7 +32,7 @@ export const lockCommand: Command = {
         try {
           await runHolding(lock, program);
         } finally {
-          await lock.release();
+          if (!lock.signal.aborted) await lock.release();
         }
       }),
     );
@@ -48,10 +48,13 @@ async function runHolding(lock: Hold, program: readonly string[]): Promise<void>
     ETCD_LOCK_REV: String(lock.revision),
   };
   const child = spawn(name, args, { env, stdio: ['ignore', 'inherit', 'inherit'] });
+  // Unlike etcd's etcdctl: the command must not continue once another client can have the lock.
+  lock.signal.addEventListener('abort', () => child.kill());
   const ended = await new Promise<Parameters<typeof problemOf>[1]>((resolve) => {
     child.once('error', (error) => resolve({ error, status: null, signal: null }));
     child.once('close', (status, signal) => resolve({ status, signal }));
   });
+  if (lock.signal.aborted) throw new CommandError(Exit.ERROR, 'session expired');
   const problem = problemOf(name, ended);
   if (problem === null) return;
   // Go's number for a program that a signal has ended.

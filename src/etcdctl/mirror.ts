@@ -2,9 +2,10 @@
 
 import { errors } from '../base/errors.ts';
 import type { EtcdClient } from '../client/client.ts';
+import { cancellationOf, eventOf } from '../client/events.ts';
 import { rangeOf } from '../client/pairs.ts';
 import { type Operation, op } from '../client/txn.ts';
-import { eventOf, watchResponses } from '../client/watch.ts';
+import { WatchQueue } from '../client/watch-queue.ts';
 import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
 import { systemClock } from '../platform/clock.ts';
 import { type Cluster, loginOf, withCluster } from './cluster.ts';
@@ -151,9 +152,9 @@ async function copy(cluster: Cluster, mirror: Mirror): Promise<void> {
     await mirror.flush();
   }
   const request = { ...rangeOf(target), startRevision: revision + 1 };
-  const { signal } = new AbortController();
-  for await (const answer of watchResponses(cluster.connection(), request, { signal })) {
+  for await (const answer of new WatchQueue(cluster.connection(), request, {})) {
     if (answer.compactRevision > 0) throw new CommandError(Exit.ERROR, errors.compacted.message);
+    if (answer.canceled) throw cancellationOf(answer);
     let last = 0;
     for (const { type, keyBytes, bytes, modRevision } of answer.events.map(eventOf)) {
       // One transaction must not write a key twice.

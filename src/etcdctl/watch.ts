@@ -4,12 +4,11 @@ import { spawnSync } from 'node:child_process';
 import { EventEmitter } from 'node:events';
 import type { Key } from '../base/types.ts';
 import { ClientError } from '../client/errors.ts';
+import { type EventParts, eventParts } from '../client/events.ts';
 import { rangeOf } from '../client/pairs.ts';
-import { type WatchStreamOptions, watchResponses } from '../client/watch.ts';
+import { WatchQueue } from '../client/watch-queue.ts';
 import type { WatchCreateRequest, WatchResponse } from '../codec/gen/etcdserverpb.ts';
-import { EventType } from '../codec/gen/mvccpb.ts';
 import { decodeKeyValue } from '../codec/key-value.ts';
-import { decode, type Reader } from '../codec/wire.ts';
 import { type Call, type Command, CommandError, Exit, type Output } from '../commands/command.ts';
 import { readCommand } from '../commands/command-line.ts';
 import { goQuote, goQuoteBytes } from '../config/go-text.ts';
@@ -153,11 +152,12 @@ async function watchByLines(cluster: Cluster, preset: FromEnvironment): Promise<
 async function follow(
   cluster: Cluster,
   { request, program }: Asked,
-  options: WatchStreamOptions,
+  options: { readonly signal: AbortSignal; readonly questions?: EventEmitter },
 ): Promise<void> {
   const { call } = cluster;
   try {
-    const answers = watchResponses(cluster.connection(), request, options);
+    const answers = new WatchQueue(cluster.connection(), request, options);
+    options.questions?.on('progress', () => answers.requestProgress());
     for await (const answer of answers) {
       if (answer.created && !answer.canceled) continue;
       tell(call, answer);
@@ -168,32 +168,6 @@ async function follow(
     if (!(error instanceof ClientError)) throw error;
     call.err(`watch was canceled (${textOf(error)})\n`);
   }
-}
-
-interface EventParts {
-  readonly type: 'PUT' | 'DELETE';
-  readonly pair: Uint8Array;
-  readonly previous: Uint8Array | null;
-}
-
-const TAG_TYPE = 0x08;
-const TAG_KV = 0x12;
-const TAG_PREV_KV = 0x1a;
-
-function eventParts(encoded: Uint8Array): EventParts {
-  return decode((reader: Reader) => {
-    let type: EventParts['type'] = 'PUT';
-    let pair: Uint8Array = new Uint8Array(0);
-    let previous: Uint8Array | null = null;
-    while (!reader.done) {
-      const tag = reader.tag();
-      if (tag === TAG_TYPE) type = reader.int32() === EventType.DELETE ? 'DELETE' : 'PUT';
-      else if (tag === TAG_KV) pair = reader.bytes();
-      else if (tag === TAG_PREV_KV) previous = reader.bytes();
-      else reader.discard(tag);
-    }
-    return { type, pair, previous };
-  }, encoded);
 }
 
 function tell(call: Call, answer: WatchResponse): void {

@@ -1,6 +1,6 @@
 // What the client promises, as stories that any etcd must be able to tell: in memory here, and as
 // processes of both implementations in test/compat.
-import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import type { Condition } from '../../src/client/txn.ts';
 import {
   ClientError,
@@ -13,6 +13,7 @@ import {
   type WatchEvent,
   type Watcher,
 } from '../../src/index.ts';
+import { recipeStories } from './recipe-stories.ts';
 
 export interface Subject {
   readonly url: string;
@@ -53,6 +54,8 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
     beforeEach(async () => {
       await client.delete({ prefix: '' });
     });
+
+    recipeStories(() => client);
 
     describe('keys', () => {
       it('are put, read and deleted as text', async () => {
@@ -152,7 +155,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
           text: 'etcdserver: requested lease not found',
           isOutcomeUnknown: false,
         });
-        expect(String(error)).toContain('ask for a new one with `client.lease`');
+        expect(String(error)).toContain('grant a new one with `client.lease`');
       });
 
       it('is the reason of the signal', async () => {
@@ -332,7 +335,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
           if (value === 'b') return;
         }
       })();
-      const toldOf = (...values: string[]) => vi.waitFor(() => expect(seen).toEqual(values));
+      const toldOf = (...values: string[]) => expect.poll(() => seen).toEqual(values);
       expect(await client.leader('main')).toBeNull();
       const a = await client.campaign('main', 'a');
       expect((await client.leader('main'))?.value).toBe('a');

@@ -1,0 +1,182 @@
+/** List-then-watch: a local copy of a range, listed again whenever its watch cannot resume. */
+
+import { ClientError, CompactedError, RevisionRollbackError } from './errors.ts';
+import { cancellationOf, eventOf, type WatchEvent } from './events.ts';
+import type { CallOptions } from './options.ts';
+import {
+  type KeyValue,
+  keyOf,
+  keyTextOf,
+  pairOf,
+  rangeOf,
+  type Target,
+  type Text,
+} from './pairs.ts';
+import { pagesOf } from './range.ts';
+import type { Requester } from './requester.ts';
+import { NEVER } from './waits.ts';
+import { WatchQueue } from './watch-queue.ts';
+
+export interface MirrorOptions {
+  /**
+   * Called for each change after the initial list, once the mirror includes it. Changes that were
+   * compacted are reported as their net effect. If it throws, the mirror stops with that error.
+   */
+  readonly onChange?: ((event: WatchEvent) => void) | undefined;
+  /** Stops the mirror. */
+  readonly signal?: AbortSignal | undefined;
+  /** Timeout for the initial list. */
+  readonly timeoutMs?: number | undefined;
+}
+
+const DELETED = {
+  type: 'delete',
+  value: '',
+  bytes: new Uint8Array(0),
+  createRevision: 0,
+  version: 0,
+  lease: 0n,
+} as const;
+
+/**
+ * Created by `client.mirror`. It always equals the range at `revision`, and lags during an outage.
+ * Once it has stopped, reading it throws the reason.
+ */
+export class Mirror implements AsyncDisposable {
+  readonly #requester: Requester;
+  readonly #target: Target;
+  readonly #onChange: MirrorOptions['onChange'];
+  readonly #stopped = new AbortController();
+  #pairs = new Map<string, KeyValue>();
+  #revision = 0;
+
+  private constructor(requester: Requester, target: Target, options: MirrorOptions) {
+    this.#requester = requester;
+    this.#target = target;
+    this.#onChange = options.onChange;
+  }
+
+  static async open(requester: Requester, target: Target, options: MirrorOptions): Promise<Mirror> {
+    const { signal, timeoutMs } = options;
+    const mirror = new Mirror(requester, target, options);
+    await mirror.#list({ signal, timeoutMs });
+    requester.waits.throwIfEnded(signal);
+    const stop = (reason: unknown): void => mirror.#stopped.abort(reason);
+    const stopListening = requester.waits.onEnd(signal, stop);
+    void mirror.#follow().catch(stop).finally(stopListening);
+    return mirror;
+  }
+
+  /** The store revision that the contents reflect. */
+  get revision(): number {
+    return this.#revision;
+  }
+
+  get size(): number {
+    return this.#live.size;
+  }
+
+  /** Aborts, with the reason, when the mirror stops. */
+  get signal(): AbortSignal {
+    return this.#stopped.signal;
+  }
+
+  /** The value as text, or null if the key does not exist. */
+  get(key: Text): string | null {
+    return this.find(key)?.value ?? null;
+  }
+
+  find(key: Text): KeyValue | null {
+    return this.#live.get(keyTextOf(keyOf(key))) ?? null;
+  }
+
+  /** Keys with their values as text, in no particular order. */
+  entries(): [string, string][] {
+    return Array.from(this.#live.values(), ({ key, value }) => [key, value]);
+  }
+
+  async close(): Promise<void> {
+    this.#stopped.abort(new ClientError({ code: 'CANCELED', text: 'the mirror is closed' }));
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  get #live(): ReadonlyMap<string, KeyValue> {
+    this.#requester.waits.throwIfEnded(this.signal);
+    return this.#pairs;
+  }
+
+  async #list(options: CallOptions): Promise<void> {
+    const pairs = new Map<string, KeyValue>();
+    let revision = 0;
+    try {
+      for await (const page of pagesOf(this.#requester, this.#target, options)) {
+        revision = page.revision;
+        for (const pair of page.kvs.map(copyOf).map(pairOf)) pairs.set(pair.key, pair);
+      }
+    } catch (error) {
+      if (!(error instanceof CompactedError)) throw error;
+      // Compaction cannot overtake a single request.
+      const unpaged = { ...options, pageSize: 0 };
+      return this.#list(unpaged);
+    }
+    this.#pairs = pairs;
+    this.#revision = revision;
+  }
+
+  async #follow(): Promise<never> {
+    const options = { signal: this.signal, timeoutMs: NEVER };
+    for (;;) {
+      const request = {
+        ...rangeOf(this.#target),
+        startRevision: this.#revision + 1,
+        progressNotify: true,
+      };
+      try {
+        for await (const response of new WatchQueue(this.#requester, request, options)) {
+          if (response.canceled) throw cancellationOf(response);
+          this.#report(response.events.map((event) => this.#apply(eventOf(copyOf(event)))));
+        }
+      } catch (error) {
+        if (!(error instanceof CompactedError || error instanceof RevisionRollbackError))
+          throw error;
+      }
+      const before = this.#pairs;
+      await this.#list(options);
+      this.#report(this.#changesSince(before));
+    }
+  }
+
+  #apply({ type, previous: _, ...pair }: WatchEvent): WatchEvent {
+    const previous = this.#pairs.get(pair.key) ?? null;
+    if (type === 'put') this.#pairs.set(pair.key, pair);
+    else this.#pairs.delete(pair.key);
+    this.#revision = pair.modRevision;
+    return { type, ...pair, previous };
+  }
+
+  *#changesSince(before: ReadonlyMap<string, KeyValue>): Generator<WatchEvent> {
+    for (const [key, pair] of this.#pairs) {
+      const previous = before.get(key) ?? null;
+      const isSame =
+        previous?.modRevision === pair.modRevision &&
+        Buffer.compare(previous.bytes, pair.bytes) === 0;
+      if (!isSame) yield { type: 'put', ...pair, previous };
+    }
+    for (const [key, previous] of before) {
+      if (!this.#pairs.has(key))
+        yield { ...previous, ...DELETED, modRevision: this.#revision, previous };
+    }
+  }
+
+  #report(events: Iterable<WatchEvent>): void {
+    for (const event of events) if (!this.signal.aborted) this.#onChange?.(event);
+  }
+}
+
+/** A pair that is kept must not pin the whole response that it came in. */
+function copyOf(bytes: Uint8Array): Uint8Array {
+  return new Uint8Array(bytes);
+}

@@ -1,0 +1,181 @@
+/** The client's operations on keys, for the whole key space or under a prefix. */
+
+import type { Key } from '../base/types.ts';
+import { leaderOf, observe } from './election.ts';
+import { historyOf } from './history.ts';
+import { Hold, type HoldOptions } from './hold.ts';
+import { Lease, type LeaseOptions } from './lease.ts';
+import { Mirror, type MirrorOptions } from './mirror.ts';
+import type { CallOptions } from './options.ts';
+import { bytesOf, type KeyValue, keyOf, pairOf, type Target, type Text } from './pairs.ts';
+import { prefixed } from './prefix.ts';
+import {
+  pagesOf,
+  type RangeOptions,
+  type ReadOptions,
+  rangeRequest,
+  readRange,
+  revisionOf,
+} from './range.ts';
+import type { Requester } from './requester.ts';
+import { unaryMethods } from './rpc.ts';
+import { runStm, type Stm } from './stm.ts';
+import { type DeleteOptions, deleteRequest, type PutOptions, putRequest, Txn } from './txn.ts';
+import { type WatchEvent, Watcher, type WatchOptions } from './watch.ts';
+
+export interface Written {
+  readonly revision: number;
+  /** The replaced pair, with the option `previous`. */
+  readonly previous: KeyValue | null;
+}
+
+export interface Deleted {
+  readonly revision: number;
+  readonly deleted: number;
+  /** The deleted pairs, with the option `previous`. */
+  readonly previous: readonly KeyValue[];
+}
+
+/** Operations on keys. A client is the namespace of all keys. */
+export class Namespace {
+  readonly #root: Requester;
+  readonly #requester: Requester;
+
+  constructor(root: Requester, prefix = '') {
+    this.#root = root;
+    this.#requester = prefix === '' ? root : prefixed(root, prefix as Key);
+  }
+
+  /** A view that adds `prefix` to every key and strips it from results, on the same connection. */
+  namespace(prefix: Text): Namespace {
+    return new Namespace(this.#root, this.#requester.prefix + keyOf(prefix));
+  }
+
+  /** The value as text, or null if the key does not exist. */
+  async get(key: Text, options: ReadOptions = {}): Promise<string | null> {
+    return (await this.find(key, options))?.value ?? null;
+  }
+
+  /** The value parsed as JSON, or null if the key does not exist. `T` is not validated. */
+  async getJson<T = unknown>(key: Text, options: ReadOptions = {}): Promise<T | null> {
+    const pair = await this.find(key, options);
+    try {
+      return pair === null ? null : JSON.parse(pair.value);
+    } catch (cause) {
+      throw new SyntaxError(`the value of ${JSON.stringify(pair?.key)} is not JSON`, { cause });
+    }
+  }
+
+  /** The value with its bytes, revisions, version and lease. */
+  async find(key: Text, options: ReadOptions = {}): Promise<KeyValue | null> {
+    const [pair] = (await readRange(this.#requester, key, options)).kvs;
+    return pair === undefined ? null : pairOf(pair);
+  }
+
+  /** Values by key. Use `range` if they may not fit in memory, or if their order matters. */
+  async getAll(target: Target, options: RangeOptions = {}): Promise<Record<string, string>> {
+    const found: [string, string][] = [];
+    for await (const { key, value } of this.range(target, options)) found.push([key, value]);
+    return Object.fromEntries(found);
+  }
+
+  /** The keys, without transferring their values. */
+  async keys(target: Target, options: RangeOptions = {}): Promise<string[]> {
+    const found: string[] = [];
+    for await (const { key } of this.range(target, { ...options, keysOnly: true })) found.push(key);
+    return found;
+  }
+
+  async count(target: Target, options: ReadOptions = {}): Promise<number> {
+    const request = { ...rangeRequest(target, options), countOnly: true };
+    return (await this.#requester.call(unaryMethods.range, request, options)).count;
+  }
+
+  /** Pairs as of one revision, read in pages. Throws `CompactedError` if that is compacted. */
+  async *range(
+    target: Target,
+    options: RangeOptions = {},
+  ): AsyncGenerator<KeyValue, void, undefined> {
+    for await (const { kvs } of pagesOf(this.#requester, target, options)) yield* kvs.map(pairOf);
+  }
+
+  async put(key: Text, value: Text, options: PutOptions & CallOptions = {}): Promise<Written> {
+    const request = putRequest(key, value, options);
+    const response = await this.#requester.call(unaryMethods.put, request, options);
+    const previous = response.prevKv === null ? null : pairOf(response.prevKv);
+    return { revision: revisionOf(response), previous };
+  }
+
+  /** Stores `JSON.stringify(value)`. */
+  async putJson(key: Text, value: unknown, options?: PutOptions & CallOptions): Promise<Written> {
+    const text: string | undefined = JSON.stringify(value);
+    if (text === undefined) throw new TypeError(`${typeof value} cannot be stored as JSON`);
+    return this.put(key, text, options);
+  }
+
+  async delete(target: Target, options: DeleteOptions & CallOptions = {}): Promise<Deleted> {
+    const request = deleteRequest(target, options);
+    const response = await this.#requester.call(unaryMethods.deleteRange, request, options);
+    const { deleted, prevKvs } = response;
+    return { revision: revisionOf(response), deleted, previous: prevKvs.map(pairOf) };
+  }
+
+  /** `client.txn().if(key('a').isMissing()).do(op.put('a', '1')).else(op.get('a')).commit()` */
+  txn(): Txn {
+    return Txn.on(this.#requester);
+  }
+
+  /**
+   * Runs `apply` and commits its writes atomically. If a key that it used has changed, `apply` runs
+   * again until the timeout, so it must have no other side effects.
+   */
+  stm<T>(
+    apply: (stm: Stm) => T | Promise<T>,
+    options: Omit<CallOptions, 'repeatable'> = {},
+  ): Promise<T> {
+    return runStm(this.#requester, apply, options);
+  }
+
+  /** `for await (const event of client.watch({ prefix: 'service/' })) …` */
+  watch(target: Target, options: WatchOptions = {}): Watcher {
+    return new Watcher(this.#requester, target, options);
+  }
+
+  /** Lists a range and keeps the local copy current, across reconnects and compaction. */
+  mirror(target: Target, options: MirrorOptions = {}): Promise<Mirror> {
+    return Mirror.open(this.#requester, target, options);
+  }
+
+  /** Every change to a key since the last compaction. */
+  history(key: Text, options?: CallOptions): Promise<readonly WatchEvent[]> {
+    return historyOf(this.#requester, key, options);
+  }
+
+  /** A lease of `ttl` seconds, renewed until it is revoked or the client is closed. */
+  lease(ttl: number, options?: LeaseOptions): Promise<Lease> {
+    return Lease.grant(this.#requester, ttl, options);
+  }
+
+  /** Waits for the lock: `await using lock = await client.lock('backup')`. */
+  lock(name: Text, options: HoldOptions = {}): Promise<Hold> {
+    return Hold.wait(this.#requester, name, null, options);
+  }
+
+  /** Waits to become the leader. Observers see `value`, typically the leader's address. */
+  async campaign(name: Text, value: Text, options: HoldOptions = {}): Promise<Hold> {
+    return Hold.wait(this.#requester, name, bytesOf(value), options);
+  }
+
+  /** The current leader's pair, or null if there is no leader. */
+  async leader(name: Text, options?: CallOptions): Promise<KeyValue | null> {
+    return (await leaderOf(this.#requester, name, options)).leader;
+  }
+
+  /** The current leader, then each new leader or value. The timeout covers the first read. */
+  observe(
+    name: Text,
+    options: Pick<CallOptions, 'signal' | 'timeoutMs'> = {},
+  ): AsyncGenerator<KeyValue, void, undefined> {
+    return observe(this.#requester, name, options);
+  }
+}

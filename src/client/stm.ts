@@ -1,0 +1,113 @@
+/** Software transactional memory, with the serializable snapshot isolation of Go's default STM. */
+
+import { ClientError, CompactedError } from './errors.ts';
+import type { CallOptions } from './options.ts';
+import { bytesOf, type KeyValue, keyOf, keyTextOf, pairOf, type Text, textOf } from './pairs.ts';
+import { readRange, revisionOf } from './range.ts';
+import type { Requester } from './requester.ts';
+import { key as keyIs, type Operation, op, type PutOptions, Txn } from './txn.ts';
+
+/** Reads see one revision and the transaction's own writes. Writes are buffered until commit. */
+export interface Stm {
+  get(key: Text): Promise<string | null>;
+  getBytes(key: Text): Promise<Uint8Array | null>;
+  put(key: Text, value: Text, options?: Pick<PutOptions, 'lease'>): void;
+  delete(key: Text): void;
+}
+
+const BACKOFF_MS_MAX = 128;
+
+export async function runStm<T>(
+  requester: Requester,
+  apply: (stm: Stm) => T | Promise<T>,
+  { signal, endpoint, timeoutMs = requester.timeoutMs }: CallOptions,
+): Promise<T> {
+  const { waits, runtime } = requester;
+  const deadline = waits.now() + timeoutMs;
+  const options = (): CallOptions => ({ signal, endpoint, timeoutMs: deadline - waits.now() });
+  for (let attempts = 1; ; attempts++) {
+    const attempt = new Attempt(requester, options);
+    try {
+      const result = await apply(attempt);
+      if (await attempt.commit()) return result;
+    } catch (error) {
+      if (!(error instanceof CompactedError)) throw error;
+    }
+    const waitMs = runtime.random.below(Math.min(2 ** attempts, BACKOFF_MS_MAX));
+    if (waits.now() + waitMs >= deadline) {
+      const text = `the transaction conflicted ${attempts} times and was not applied`;
+      throw new ClientError({ code: 'DEADLINE_EXCEEDED', text });
+    }
+    await waits.pause(waitMs, signal);
+  }
+}
+
+class Attempt implements Stm {
+  readonly #requester: Requester;
+  readonly #options: () => CallOptions;
+  readonly #reads = new Map<string, Promise<KeyValue | null>>();
+  readonly #writes = new Map<string, { bytes: Uint8Array | null; operation: Operation<unknown> }>();
+  /** Set by the first read. */
+  #revision = 0;
+  #isOver = false;
+
+  constructor(requester: Requester, options: () => CallOptions) {
+    this.#requester = requester;
+    this.#options = options;
+  }
+
+  async get(key: Text): Promise<string | null> {
+    const bytes = await this.getBytes(key);
+    return bytes === null ? null : textOf(bytes);
+  }
+
+  async getBytes(key: Text): Promise<Uint8Array | null> {
+    const name = this.#nameOf(key);
+    const written = this.#writes.get(name);
+    if (written !== undefined) return written.bytes;
+    const read = this.#reads.get(name) ?? this.#read(name);
+    this.#reads.set(name, read);
+    return (await read)?.bytes ?? null;
+  }
+
+  put(key: Text, value: Text, options?: PutOptions): void {
+    const bytes = bytesOf(value);
+    this.#writes.set(this.#nameOf(key), { bytes, operation: op.put(key, bytes, options) });
+  }
+
+  delete(key: Text): void {
+    this.#writes.set(this.#nameOf(key), { bytes: null, operation: op.delete(key) });
+  }
+
+  /** False on a conflict. */
+  async commit(): Promise<boolean> {
+    this.#isOver = true;
+    if (this.#writes.size === 0) return true;
+    let txn = Txn.on(this.#requester);
+    for (const [name, read] of this.#reads) {
+      txn = txn.if(keyIs(name).modRevision('=', (await read)?.modRevision ?? 0));
+    }
+    for (const name of this.#writes.keys()) {
+      if (this.#revision === 0 || this.#reads.has(name)) continue;
+      txn = txn.if(keyIs(name).modRevision('<', this.#revision + 1));
+    }
+    const operations = [...this.#writes.values()].map(({ operation }) => operation);
+    return (await txn.do(...operations).commit(this.#options())).succeeded;
+  }
+
+  async #read(name: string): Promise<KeyValue | null> {
+    const [first] = this.#reads.values();
+    await first;
+    const response = await readRange(this.#requester, name, {
+      ...this.#options(),
+      revision: this.#revision,
+    });
+    this.#revision ||= revisionOf(response);
+    return response.kvs.map(pairOf)[0] ?? null;
+  }
+
+  #nameOf(key: Text): string {
+    if (this.#isOver) throw new Error('the transaction has finished: await all work inside stm()');
+    return keyTextOf(keyOf(key));
+  }
+}

@@ -1,0 +1,30 @@
+/** Takes a connection's endpoints from the cluster's member list. */
+
+import type { Connection } from './connection.ts';
+import { expectClientError } from './errors.ts';
+import type { CallOptions } from './options.ts';
+import { unaryMethods } from './rpc.ts';
+
+export async function syncEndpoints(connection: Connection, options?: CallOptions): Promise<void> {
+  const { members } = await connection.call(
+    unaryMethods.memberList,
+    { linearizable: true },
+    options,
+  );
+  const allowsPlain = connection.endpoints.urls.some((url) => !connection.isSecure(url));
+  const urls = members
+    .flatMap(({ isLearner, clientUrls }) => (isLearner ? [] : clientUrls))
+    // A client that used only TLS must not start sending its password in clear text.
+    .filter((url) => allowsPlain || connection.isSecure(url));
+  if (urls.length > 0) connection.endpoints.replace(urls);
+}
+
+/** Until the connection closes. A failed sync leaves the endpoints as they are. */
+export async function keepEndpointsSynced(connection: Connection, ms: number): Promise<void> {
+  while (!connection.waits.isClosed) {
+    await connection
+      .pause(ms)
+      .then(() => syncEndpoints(connection))
+      .catch(expectClientError);
+  }
+}

@@ -1,0 +1,339 @@
+/**
+ * Runs many watches over one gRPC stream and resumes them when it breaks. Watches are created one
+ * at a time, as in Go's client: etcd's proxy ignores requested ids and responds out of order.
+ *
+ * Invariant: every event before a watch's `next` revision has been delivered, and none from it on.
+ * Fragments are never requested, so a response holds whole revisions.
+ */
+
+import { errors } from '../base/errors.ts';
+import type { Stop } from '../base/ports.ts';
+import { EMPTY_KEY, type Key } from '../base/types.ts';
+import type { WatchCreateRequest, WatchRequest, WatchResponse } from '../codec/gen/etcdserverpb.ts';
+import { amended, ClientError, deadlineError, RevisionRollbackError } from './errors.ts';
+import { cancellationOf, eventRevision } from './events.ts';
+import { LOGINS_PER_CALL } from './login.ts';
+import { checkTimeout } from './options.ts';
+import type {
+  OpenStream,
+  SendOptions,
+  Streamer,
+  SubscribeOptions,
+  Subscription,
+  WatchSink,
+} from './requester.ts';
+import { backoffMs, isInconclusive } from './retry.ts';
+import { streamMethods, unaryMethods } from './rpc.ts';
+
+/** Limit: streams kept open. A stream whose token expired serves its watches but takes no more. */
+const STREAMS_MAX = 8;
+/** etcd: the id in a response that concerns the whole stream. */
+export const NO_WATCH_ID = -1;
+
+const DEFAULTS: WatchCreateRequest = {
+  key: EMPTY_KEY,
+  rangeEnd: EMPTY_KEY,
+  startRevision: 0,
+  progressNotify: false,
+  filters: [],
+  prevKv: false,
+  watchId: 0,
+  fragment: false,
+};
+
+interface Watch {
+  readonly request: Partial<WatchCreateRequest>;
+  readonly sink: WatchSink;
+  readonly stopListening: Stop;
+  state: 'running' | 'paused' | 'over';
+  /** 0 until the server has said where "now" is. */
+  next: number;
+  /** The store is known to have reached this revision. */
+  seen: number;
+  logins: number;
+  stream: Stream | null;
+  id: number;
+  /** Null once the watch has been created. */
+  stopTimeout: Stop | null;
+}
+
+interface Stream {
+  readonly closing: AbortController;
+  readonly watches: Map<number, Watch>;
+  call: OpenStream<WatchRequest> | null;
+  /** Set while a creation is unanswered; `watch` is null if it was cancelled meanwhile. */
+  creating: { watch: Watch | null; readonly stop: Stop } | null;
+}
+
+export class WatchMux {
+  readonly #connection: Streamer;
+  readonly #options: SendOptions;
+  /** Not yet created on any stream, including the one being created. */
+  readonly #waiting = new Set<Watch>();
+  readonly #streams = new Set<Stream>();
+  /** Takes new watches. */
+  #current: Stream | null = null;
+  #failures = 0;
+  #creations = 0;
+  #lastError: unknown = null;
+  #isProgressDue = false;
+
+  constructor(connection: Streamer, options: Pick<SendOptions, 'metadata' | 'endpoint'> = {}) {
+    this.#connection = connection;
+    this.#options = options;
+  }
+
+  watch(
+    request: Partial<WatchCreateRequest>,
+    sink: WatchSink,
+    { signal, timeoutMs }: SubscribeOptions = {},
+  ): Subscription {
+    const { waits } = this.#connection;
+    checkTimeout(timeoutMs);
+    const watch: Watch = {
+      request,
+      sink,
+      stopListening: waits.onEnd(signal, (reason) => this.#fail(watch, reason)),
+      state: 'running',
+      next: request.startRevision ?? 0,
+      seen: 0,
+      logins: 0,
+      stream: null,
+      id: NO_WATCH_ID,
+      stopTimeout: null,
+    };
+    try {
+      waits.throwIfEnded(signal);
+      this.#startTimeout(watch, timeoutMs);
+      this.#waiting.add(watch);
+      this.#advance();
+    } catch (error) {
+      void Promise.resolve().then(() => this.#fail(watch, error));
+    }
+    return {
+      cancel: () => this.#detach(watch, 'over'),
+      pause: () => this.#detach(watch, 'paused'),
+      resume: () => {
+        if (watch.state !== 'paused') return;
+        watch.state = 'running';
+        this.#waiting.add(watch);
+        this.#advance();
+      },
+      requestProgress: () => this.requestProgress(),
+    };
+  }
+
+  requestProgress(): void {
+    this.#isProgressDue = true;
+    this.#advance();
+  }
+
+  #startTimeout(watch: Watch, timeoutMs: number | undefined): void {
+    const creations = this.#creations;
+    watch.stopTimeout = this.#connection.waits.after(
+      timeoutMs ?? this.#connection.timeoutMs,
+      () => {
+        // A long queue that is moving is not an outage.
+        if (timeoutMs === undefined && creations < this.#creations)
+          this.#startTimeout(watch, timeoutMs);
+        else
+          this.#fail(watch, this.#lastError ?? amended(deadlineError(), { method: 'Watch/Watch' }));
+      },
+    );
+  }
+
+  /** Takes the next step: closes unused streams, opens one, or creates a watch. */
+  #advance(): void {
+    const [watch] = this.#waiting;
+    for (const stream of this.#streams) {
+      const isNeeded = stream === this.#current && watch !== undefined;
+      if (!isNeeded && stream.watches.size === 0) this.#close(stream);
+    }
+    if (watch === undefined) {
+      if (!this.#isProgressDue) return;
+      this.#isProgressDue = false;
+      for (const { call } of this.#streams)
+        call?.send({ requestUnion: { case: 'progressRequest', value: {} } });
+      return;
+    }
+    this.#current ??= this.#open();
+    const { call, creating } = this.#current;
+    if (call === null || creating !== null) return;
+    this.#current.creating = { watch, stop: call.expectResponse() };
+    const value = { ...DEFAULTS, ...watch.request, startRevision: watch.next };
+    call.send({ requestUnion: { case: 'createRequest', value } });
+  }
+
+  #open(): Stream {
+    const [oldest] = this.#streams;
+    if (oldest !== undefined && this.#streams.size >= STREAMS_MAX) this.#close(oldest);
+    const stream: Stream = {
+      closing: new AbortController(),
+      watches: new Map(),
+      call: null,
+      creating: null,
+    };
+    this.#streams.add(stream);
+    this.#connect(stream).catch((error: unknown) => this.#broken(stream, error));
+    return stream;
+  }
+
+  async #connect(stream: Stream): Promise<void> {
+    const { waits, runtime } = this.#connection;
+    const { signal } = stream.closing;
+    if (this.#failures > 0)
+      await waits.pause(backoffMs(this.#failures - 1, runtime.random), signal);
+    const handler = {
+      message: (response: WatchResponse) => this.#receive(stream, response),
+      end: (error: unknown) => this.#broken(stream, error),
+      canMove: () => true,
+    };
+    const onRetry = (error: ClientError): void => {
+      this.#lastError = error;
+    };
+    const options = { ...this.#options, signal, needsLeader: true, onRetry };
+    stream.call = await this.#connection.open(streamMethods.watch, handler, options);
+    this.#advance();
+  }
+
+  /** Its watches go back to the queue. */
+  #close(stream: Stream): void {
+    this.#streams.delete(stream);
+    if (stream === this.#current) this.#current = null;
+    stream.creating?.stop();
+    stream.closing.abort(null);
+    for (const watch of stream.watches.values()) {
+      watch.stream = null;
+      this.#waiting.add(watch);
+    }
+  }
+
+  #broken(stream: Stream, error: unknown): void {
+    if (!this.#streams.has(stream)) return;
+    const affected = [
+      ...stream.watches.values(),
+      ...(stream === this.#current ? this.#waiting : []),
+    ];
+    this.#close(stream);
+    const isRecoverable =
+      error === null ||
+      isInconclusive(error) ||
+      (error instanceof ClientError &&
+        (this.#connection.login.isStale(error) || error.is(errors.notSupportedForLearner)));
+    if (isRecoverable) {
+      this.#failures++;
+      this.#lastError = error;
+    } else {
+      for (const watch of affected) this.#waiting.delete(watch);
+      for (const watch of affected) this.#fail(watch, error);
+    }
+    this.#advance();
+  }
+
+  #receive(stream: Stream, response: WatchResponse): void {
+    const { watchId, created, canceled, cancelReason, compactRevision } = response;
+    // etcd 3.4 refuses a creation under the requested id, 0, which another watch may have.
+    const isRefusal = created && canceled && cancelReason !== '';
+    const watch = isRefusal ? undefined : stream.watches.get(watchId);
+    if (watch !== undefined) {
+      // etcd's proxy gives no reason when it loses its own watch.
+      if (canceled && cancelReason === '' && compactRevision === 0) this.#broken(stream, null);
+      else if (!created || canceled) this.#deliver(watch, response);
+    } else if (created) {
+      this.#created(stream, response);
+      this.#advance();
+    } else if (watchId === NO_WATCH_ID) {
+      for (const each of [...stream.watches.values()]) this.#deliver(each, response);
+    }
+  }
+
+  #created(stream: Stream, response: WatchResponse): void {
+    const watch = stream.creating?.watch ?? null;
+    stream.creating?.stop();
+    stream.creating = null;
+    const refusal = cancellationOf(response);
+    if (watch === null) {
+      if (refusal === null) cancelAtServer(stream, response.watchId);
+      return;
+    }
+    if (refusal !== null) return this.#refused(stream, watch, refusal, response);
+    this.#failures = 0;
+    this.#lastError = null;
+    this.#creations++;
+    this.#waiting.delete(watch);
+    stream.watches.set(response.watchId, watch);
+    watch.stream = stream;
+    watch.id = response.watchId;
+    watch.logins = 0;
+    const revision = response.header?.revision ?? 0;
+    if (revision < watch.seen)
+      this.#checkRollback(stream, watch).catch((error: unknown) => this.#broken(stream, error));
+    watch.next ||= revision + 1;
+    watch.seen = Math.max(watch.seen, Math.min(revision, watch.next - 1));
+    if (watch.stopTimeout === null) return;
+    watch.stopTimeout();
+    watch.stopTimeout = null;
+    watch.sink.message(response);
+  }
+
+  #refused(stream: Stream, watch: Watch, error: ClientError, response: WatchResponse): void {
+    const { login } = this.#connection;
+    // etcd's proxy reports an outage as a refusal.
+    if (isInconclusive(error)) return this.#broken(stream, error);
+    // etcd 3.4 says "permission denied" for an expired token too.
+    const mayBeStale = watch.logins === 0 && error.is(errors.permissionDenied);
+    if (
+      login.canRenew &&
+      (mayBeStale || login.isStale(error)) &&
+      watch.logins++ < LOGINS_PER_CALL
+    ) {
+      login.discard(stream.call?.credentials ?? null);
+      this.#current = null;
+    } else this.#deliver(watch, response);
+  }
+
+  /** A member that merely lags also reports a lower revision; a linearizable read does not. */
+  async #checkRollback(stream: Stream, watch: Watch): Promise<void> {
+    const { seen } = watch;
+    const request = { key: watch.request.key || ('\0' as Key), countOnly: true };
+    const options = { ...this.#options, signal: stream.closing.signal };
+    const { header } = await this.#connection.call(unaryMethods.range, request, options);
+    const revision = header?.revision ?? seen;
+    if (revision < seen) this.#fail(watch, new RevisionRollbackError(seen, revision));
+  }
+
+  #deliver(watch: Watch, response: WatchResponse): void {
+    if (watch.state !== 'running') return;
+    if (response.canceled || response.compactRevision > 0) this.#detach(watch, 'over');
+    const last = response.events.at(-1);
+    const revision = last === undefined ? (response.header?.revision ?? 0) : eventRevision(last);
+    watch.next = Math.max(watch.next, revision + 1);
+    watch.seen = Math.max(watch.seen, revision);
+    watch.sink.message(response);
+  }
+
+  #fail(watch: Watch, error: unknown): void {
+    if (watch.state === 'over') return;
+    this.#detach(watch, 'over');
+    watch.sink.fail(error);
+  }
+
+  #detach(watch: Watch, state: 'paused' | 'over'): void {
+    if (watch.state === 'over') return;
+    watch.state = state;
+    if (state === 'over') {
+      watch.stopListening();
+      watch.stopTimeout?.();
+    }
+    this.#waiting.delete(watch);
+    if (this.#current?.creating?.watch === watch) this.#current.creating.watch = null;
+    if (watch.stream !== null) cancelAtServer(watch.stream, watch.id);
+    watch.stream = null;
+    this.#advance();
+  }
+}
+
+function cancelAtServer({ call, watches }: Stream, watchId: number): void {
+  watches.delete(watchId);
+  call?.send({ requestUnion: { case: 'cancelRequest', value: { watchId } } });
+}
