@@ -30,7 +30,7 @@ import {
   foundingLog,
   foundingMembers,
   type NamedMember,
-} from '../replica/bootstrap.ts';
+} from '../replica/founding.ts';
 import { Members } from '../replica/members.ts';
 import { positionRows } from '../replica/position.ts';
 import { replaceRows } from '../replica/snapshot-file.ts';

@@ -77,6 +77,8 @@ export interface Core {
   readonly durability: Durability;
   term: Term;
   vote: MemberId | null;
+  /** The log may lack entries that this member acknowledged: it neither votes nor campaigns. */
+  abstains: boolean;
   lead: MemberId | null;
   state: StateName;
   config: ConfState;
@@ -122,6 +124,7 @@ export function hasOtherVoters(core: Core): boolean {
 
 /** A voter that is not about to be replaced by a snapshot, on a disk that keeps up. */
 export function isPromotable(core: Core): boolean {
+  if (core.abstains) return false;
   return isVoter(core.config, core.id) && !core.log.snapshotPending && !diskStalled(core);
 }
 

@@ -127,7 +127,7 @@ export function handleVoteRequest(core: Core, message: VoteRequest): void {
     core.vote === message.from ||
     (core.vote === null && core.lead === null) ||
     (pre && message.term > core.term);
-  const granted = free && core.log.isUpToDate(message.index, message.logTerm);
+  const granted = free && !core.abstains && core.log.isUpToDate(message.index, message.logTerm);
   sendAfterPersist(core, {
     type: pre ? 'pre-vote-resp' : 'vote-resp',
     from: core.id,

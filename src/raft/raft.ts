@@ -65,6 +65,8 @@ export interface RaftOptions {
   readonly decodeConfChange: (entry: Entry) => ConfChange | ConfChangeV2 | null;
   /** Why an entry that another member sends could not be applied here; nothing, unless given. */
   readonly entryProblem?: (entry: Entry) => string | null;
+  /** Neither vote nor campaign until `resumeVoting`. */
+  readonly abstains?: boolean;
   readonly restored: RestoredState;
 }
 
@@ -100,6 +102,16 @@ export class Raft {
 
   get vote(): MemberId | null {
     return this.#core.vote;
+  }
+
+  get abstains(): boolean {
+    return this.#core.abstains;
+  }
+
+  /** The log is complete again. A vote in this term may have been lost, so it counts as cast. */
+  resumeVoting(): void {
+    this.#core.abstains = false;
+    this.#core.vote ??= this.#core.lead ?? this.id;
   }
 
   get lead(): MemberId | null {
@@ -353,6 +365,7 @@ function coreOf(options: RaftOptions): Core {
     durability: { inFlight: null, inFlightTicks: 0, durable: { term, vote, commit } },
     term,
     vote,
+    abstains: options.abstains ?? false,
     lead: null,
     state: 'follower',
     config: normalize(restored.confState),

@@ -13,6 +13,8 @@ import type { Core } from './core.ts';
 import { isConsistent } from './membership.ts';
 import type { Entry, Message } from './messages.ts';
 
+export const LOST_LOG = 'it commits beyond the log: was that truncated, damaged or lost?';
+
 /** Why `message` must not be looked at; `null`: it may be. */
 export function refusalOf(core: Core, message: Message): string | null {
   if (message.from === core.id && !isForwarded(message))
@@ -87,5 +89,5 @@ function heartbeatProblem(
   { term, commit }: Extract<Message, { readonly type: 'heartbeat' }>,
 ): string | null {
   if (term < core.term || commit <= core.log.last) return null;
-  return 'it commits beyond the log: was that truncated, damaged or lost?';
+  return LOST_LOG;
 }

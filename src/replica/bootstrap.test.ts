@@ -6,8 +6,10 @@ import type { Peers } from '../base/ports.ts';
 import { EMPTY_BYTES, hexId, type MemberId } from '../base/types.ts';
 import { decodeConfChange, EMPTY_CONF_STATE, encodeConfChangeV2 } from '../codec/raftpb.ts';
 import type { ConfState, Entry } from '../raft/messages.ts';
-import { BootstrapError, forceAlone, foundingLog } from './bootstrap.ts';
+import { BootstrapError } from './bootstrap-error.ts';
 import { encodeJointChange } from './entry.ts';
+import { forceAlone } from './force-new-cluster.ts';
+import { foundingLog } from './founding.ts';
 
 /** One URL each; ids as etcd gives them for the token `etcd-cluster`. */
 const three = {

@@ -39,6 +39,7 @@ import type { HashResult } from '../mvcc/hash.ts';
 import type { ConfChange, ConfChangeV2, ConfState, Entry, Message } from '../raft/messages.ts';
 import type { Persist, Raft, RaftStatus, Ready, Role } from '../raft/raft.ts';
 import { isIdle } from '../raft/ready.ts';
+import { LOST_LOG } from '../raft/refusal.ts';
 import type { WalObserver } from '../wal/wal.ts';
 import {
   type BootstrapOptions,
@@ -50,7 +51,9 @@ import { type CompactionObserver, CompactionRunner } from './compaction-runner.t
 import { Durability, type DurabilityObserver } from './durability.ts';
 import type { CommandOf, Outcomes, ProposalKind, Result } from './entry.ts';
 import { LeaseKeeper } from './lease-keeper.ts';
+import { clearLostWal, lostWalError, markLostWal } from './lost-wal.ts';
 import { removeReceived, Snapshots } from './snapshot.ts';
+import { REQUEST_TERM, requestedIndex } from './snapshot-request.ts';
 import type { Applied, StateMachine, View } from './state-machine.ts';
 import {
   lostProposalError,
@@ -135,6 +138,10 @@ export class Replica {
   #stopTicking: Stop | null = null;
   #phase: 'running' | 'closing' | 'failed' = 'running';
   #closed: Promise<void> | null = null;
+  /** Whether the log is known to hold all that was committed before this start: `lost-wal.ts`. */
+  #isLogComplete: boolean;
+  #hasLostWalMarker: boolean;
+  #markerWrite: Promise<void> | null = null;
 
   /**
    * Reads what is on the disk, or founds or joins a cluster: the one way to a replica. `start` sets
@@ -163,6 +170,8 @@ export class Replica {
     this.peers = peers;
     this.requestIds = new RequestIds(this.memberId, clock.now());
     this.#raft = started.raft;
+    this.#isLogComplete = started.forced !== null;
+    this.#hasLostWalMarker = started.raft.abstains;
     this.#nowMs = clock.monotonic();
     this.#tickedMs = this.#nowMs;
     this.#reads = new ReadBarriers(this.requestIds, this.#times.requestTimeoutMs, observer);
@@ -404,6 +413,7 @@ export class Replica {
       this.#phase = 'closing';
       this.#stop();
     }
+    await this.#markerWrite;
     await this.#finishEntry();
     const { hub, store } = this.#durability.state;
     await hub.close();
@@ -469,6 +479,7 @@ export class Replica {
     const messages = this.#messages;
     this.#messages = [];
     for (const message of messages) this.#step(message);
+    if (this.stopping.aborted) return;
     this.#passTime();
     const context = this.#reads.open(this.#nowMs);
     if (context !== null) this.#raft.requestRead(context);
@@ -500,8 +511,32 @@ export class Replica {
   }
 
   #step(message: Message): void {
-    const refusal = this.#raft.step(message);
-    if (refusal !== null) this.#options.observer.messageRefused(message, refusal);
+    const wanted = requestedIndex(message);
+    if (wanted !== null) this.#sendRequestedSnapshot(message.from, wanted);
+    const refusal = wanted === null ? this.#raft.step(message) : null;
+    if (refusal === null) return;
+    this.#options.observer.messageRefused(message, refusal);
+    if (refusal === LOST_LOG && !this.#isLogComplete) this.#failWithLostWal();
+  }
+
+  #failWithLostWal(): void {
+    if (this.#phase === 'failed' || this.#raft.isAlone) return;
+    this.#markerWrite = markLostWal(this.#options).catch(this.#options.onFatal);
+    const evidence = `it ends at entry ${this.#raft.lastIndex}, but more was acknowledged`;
+    this.#fail(lostWalError(this.#times.walDir, evidence));
+  }
+
+  #sendRequestedSnapshot(to: MemberId, index: Index): void {
+    if (this.applied < index || this.peers.activeSinceMs(to) === null) return;
+    if (this.view().alarms.has(AlarmType.CORRUPT)) return;
+    const snapshot = { metadata: this.#durability.state.position, data: EMPTY_BYTES };
+    this.#snapshots
+      .send({ type: 'snap', from: this.memberId, to, term: REQUEST_TERM, snapshot })
+      ?.then(
+        // Raft may have asked for one meanwhile, and waits for a report.
+        () => this.#guard(() => this.#raft.snapshotSent(to, false)),
+        (error: unknown) => this.#fail(error),
+      );
   }
 
   /** Until nothing is left to do, or the time of one turn is up. */
@@ -558,8 +593,12 @@ export class Replica {
     );
   }
 
-  #persisted({ snapshot, thenSend }: Persist): void {
+  #persisted({ snapshot, hardState, thenSend }: Persist): void {
     this.#raft.persisted();
+    if (this.#hasLostWalMarker && this.#isLogComplete && (hardState?.vote ?? null) !== null) {
+      this.#hasLostWalMarker = false;
+      this.#markerWrite = clearLostWal(this.#options).catch((error: unknown) => this.#fail(error));
+    }
     if (snapshot !== null) this.#installed();
     if (thenSend.length > 0) this.#send(thenSend);
   }
@@ -622,7 +661,11 @@ export class Replica {
     }
     if (applied.requestId === null) return;
     const asked = this.#proposals.outcomes.sinceMs(applied.requestId);
-    if (asked !== null) observer.requestAnswered(applied.kind, (nowMs - asked) / 1000);
+    if (asked !== null) {
+      observer.requestAnswered(applied.kind, (nowMs - asked) / 1000);
+      this.#isLogComplete = true;
+      if (this.#raft.abstains) this.#raft.resumeVoting();
+    }
     this.#answer(applied.requestId, applied.result);
   }
 

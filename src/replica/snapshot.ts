@@ -17,11 +17,13 @@ import { receivedFile } from '../codec/snappb.ts';
 import { effective } from '../config/start.ts';
 import { IndexBuilder } from '../mvcc/build-index.ts';
 import type { Snapshot, SnapshotMetadata } from '../raft/messages.ts';
-import { type BootstrapOptions, openState } from './bootstrap.ts';
+import type { BootstrapOptions } from './bootstrap.ts';
 import type { Durability, IncomingState } from './durability.ts';
 import { type Member, Members, parseMembershipStore } from './members.ts';
+import { openState } from './open-state.ts';
 import { type GetRow, positionRows, receivedRow, storedNumber } from './position.ts';
 import { type OpenedState, openStateImage, type RowLoad, replaceRows } from './snapshot-file.ts';
+import { REQUEST_TERM } from './snapshot-request.ts';
 import type { StateMachine } from './state-machine.ts';
 
 /** etcd: how long after a state was sent the entries behind it are kept. */
@@ -143,7 +145,8 @@ export class Snapshots {
     const { metadata, membership, image } = opened;
     // The member is ending, and the flush was not carried out; or it took so long that another
     // leader's entries were applied, and a state of that term is not this member's to send.
-    if (metadata.index < message.snapshot.metadata.index || metadata.term > message.term) {
+    const isDeposed = message.term !== REQUEST_TERM && metadata.term > message.term;
+    if (metadata.index < message.snapshot.metadata.index || isDeposed) {
       await image.close();
       return false;
     }
@@ -163,6 +166,8 @@ export class Snapshots {
   }
 }
 
+export type ReceiveOptions = Omit<BootstrapOptions, 'rows' | 'start' | 'observer'>;
+
 /** Of the names of such files. */
 const SUFFIX = '.snap.db';
 
@@ -180,7 +185,7 @@ const SUFFIX = '.snap.db';
  * ends it then.
  */
 export async function receiveState(
-  options: BootstrapOptions,
+  options: ReceiveOptions,
   former: StateMachine,
   message: SnapMessage,
   body: AsyncIterable<Uint8Array>,
@@ -223,7 +228,7 @@ export async function receiveState(
 }
 
 /** What a life that was interrupted has left in the folder. */
-export async function removeReceived(options: BootstrapOptions): Promise<void> {
+export async function removeReceived(options: ReceiveOptions): Promise<void> {
   const { disk } = options;
   const dir = folderOf(options);
   for (const name of await disk.list(dir)) {
@@ -274,12 +279,12 @@ function orAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
   });
 }
 
-function folderOf({ config }: BootstrapOptions): string {
+function folderOf({ config }: ReceiveOptions): string {
   return effective(config).snapDir;
 }
 
 async function loadFile(
-  { engine, disk }: BootstrapOptions,
+  { engine, disk }: ReceiveOptions,
   path: string,
   load: Omit<RowLoad, 'items'>,
 ): Promise<Replacement> {

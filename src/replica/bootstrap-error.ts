@@ -1,0 +1,9 @@
+/** Errors that prevent a member from starting. */
+
+/** The data directory, the flags or the rest of the cluster do not allow the member to start. */
+export class BootstrapError extends Error {
+  override readonly name = 'BootstrapError';
+}
+
+/** The backend is missing, or older than the WAL's last snapshot record. It must be rebuilt. */
+export class StaleBackendError extends BootstrapError {}

@@ -1,0 +1,91 @@
+/** Loads the state machine from backend rows. */
+
+import { AuthStore, type AuthStoreOptions } from '../auth/auth-store.ts';
+import { type Bucket, bucketRange, buckets, rowKey } from '../base/buckets.ts';
+import { limits } from '../base/limits.ts';
+import type { Row, StagedRows, World } from '../base/ports.ts';
+import type { RowKey } from '../base/types.ts';
+import type { Settings } from '../config/flags.ts';
+import { effective } from '../config/start.ts';
+import { Lessor } from '../lease/lessor.ts';
+import type { Index as KeyIndex } from '../mvcc/build-index.ts';
+import { KvStore, type StoreOptions } from '../mvcc/store.ts';
+import { WatchHub } from '../mvcc/watch-hub.ts';
+import { Alarms } from './alarms.ts';
+import { Members } from './members.ts';
+import { storedDowngrade, storedPosition, storedText } from './position.ts';
+import { StateMachine } from './state-machine.ts';
+
+export interface StateOptions extends World {
+  readonly config: Settings;
+  readonly auth: Omit<AuthStoreOptions, 'rows'>;
+  readonly checkpointSizes?: StoreOptions['checkpointSizes'];
+  /** Whether so many more bytes fit below the quota. */
+  readonly space: (cost: number) => boolean;
+}
+
+/**
+ * From rows to a state: at a start, and when another member's was received. That one will take the
+ * place of `former`, and goes on with what outlives a state. Of its rows there is an index already.
+ */
+export async function openState(
+  options: StateOptions,
+  rows: StagedRows,
+  index: KeyIndex | null = null,
+  former: StateMachine | null = null,
+): Promise<StateMachine> {
+  const { config, clock, breathe, checkpointSizes } = options;
+  const { compactionBatchLimit, electionTicks } = effective(config);
+  const store = await KvStore.open(rows, {
+    compactionBatchLimit,
+    breathe,
+    index,
+    checkpointSizes,
+    former: former?.store ?? null,
+  });
+  const lessor = new Lessor({
+    rows,
+    // etcd: one and a half election timeouts, in whole seconds.
+    minTtlSeconds: Math.ceil(
+      (Math.floor((3 * electionTicks) / 2) * config.heartbeatInterval) / 1000,
+    ),
+    renewals: former?.lessor.renewals ?? 0,
+  });
+  await load(rows, buckets.lease, lessor);
+  if (lessor.size > 0) store.forEachLeased((key, lease) => lessor.attach(lease, key));
+  const auth = new AuthStore({ ...options.auth, rows });
+  for (const table of auth.tables) await load(rows, table.bucket, table);
+  const get = rows.get.bind(rows);
+  return new StateMachine(
+    {
+      rows,
+      store,
+      lessor,
+      hub: former?.hub ?? new WatchHub(store, { breathe, monotonic: clock.monotonic }),
+      counts: former?.counts ?? { puts: 0, deletes: 0, txns: 0, ranges: 0, putBytes: 0 },
+      alarms: await Alarms.open(rows),
+      auth,
+      members: await Members.open(rows, { learnersMax: config.maxLearners }),
+      position: storedPosition(get),
+      clusterVersion: storedText(get, rowKey(buckets.cluster, 'clusterVersion')),
+      downgradeInfo: storedDowngrade(get),
+    },
+    options.space,
+  );
+}
+
+async function load(
+  rows: StagedRows,
+  bucket: Bucket,
+  target: { load(rows: readonly Row[]): void },
+): Promise<void> {
+  const { to } = bucketRange(bucket);
+  let { from } = bucketRange(bucket);
+  for (;;) {
+    const page = await rows.scan({ from, to, limit: limits.scanPageRowsMax });
+    target.load(page);
+    const last = page.at(-1);
+    if (last === undefined || page.length < limits.scanPageRowsMax) return;
+    from = `${last.key}\x00` as RowKey;
+  }
+}

@@ -1,0 +1,24 @@
+/**
+ * How a member that is rebuilding its backend asks any peer for a snapshot. Raft has no such
+ * message, so it is a heartbeat response of term 1. That term never has a leader, so Go's etcd
+ * ignores it. The snapshot goes to the member's registered peer URL, never back to the caller.
+ */
+
+import type { Index, MemberId } from '../base/types.ts';
+import type { Message } from '../raft/messages.ts';
+
+/** Of the request and of the response, so that a late response cannot pass for a leader's. */
+export const REQUEST_TERM = 1;
+
+/** Asks for a snapshot at `index` or later. */
+export function snapshotRequest(from: MemberId, to: MemberId, index: Index): Message {
+  const context = Buffer.from(`snapshot ${index}`);
+  return { type: 'heartbeat-resp', from, to, term: REQUEST_TERM, context };
+}
+
+/** `null` for every other message. */
+export function requestedIndex(message: Message): Index | null {
+  if (message.type !== 'heartbeat-resp' || message.term !== REQUEST_TERM) return null;
+  const match = /^snapshot (\d{1,15})$/.exec(Buffer.from(message.context).toString('latin1'));
+  return match === null ? null : Number(match[1]);
+}
