@@ -172,7 +172,15 @@ async function joinExisting(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   }
   checkLearners(config, existing.members);
   const remotes = existing.members.map(({ id, peerUrls }) => ({ id, peerUrls }));
-  return { kind: 'existing', clusterId: existing.clusterId, memberId, remotes };
+  const start = { kind: 'existing', clusterId: existing.clusterId, memberId, remotes } as const;
+  const hasRun = existing.members.some(
+    ({ id, clientUrls }) => id === memberId && clientUrls.length > 0,
+  );
+  // Of two voters, the other has every committed entry, and cannot lead without this one's vote.
+  const voters = existing.members.filter(({ isLearner }) => !isLearner).length;
+  if (!hasRun || voters <= 2) return start;
+  deps.log.warn('the member has run before but has no WAL; it will not vote until it catches up');
+  return { ...start, hasLostWal: true };
 }
 
 /** etcd: also where there are none, since the maximum may be negative. */

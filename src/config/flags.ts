@@ -382,6 +382,10 @@ const tracingFlags = {
 // Settings that etcd does not have. Each one is off unless it is asked for.
 
 export const extensionFlags = {
+  'ext-scrub-interval': duration(
+    0,
+    'Time between background checks of all data on disk; 0 means 1h, negative disables them.',
+  ),
   'ext-space-warning-percent': uint(
     0,
     'Warn when the database has reached this part of its quota, in percent; 0: never.',

@@ -48,6 +48,7 @@ export interface Served {
   readonly replica: Replica;
   readonly kv: Pick<Kv, 'range'>;
   readonly observation: Observation;
+  readonly isDamaged: () => boolean;
   readonly debugVars: () => string;
   readonly monotonic: () => number;
   /** What stands between clients and the gate. */
@@ -64,6 +65,10 @@ export interface Frontend {
   /** Other members are answered before clients: a quorum is what clients wait for. */
   servePeers(http: HttpServer): void;
   serve(served: Served): void;
+  /** Disconnects all clients. Until the next `serve`, `status` serves HTTP and gRPC is refused. */
+  suspendClients(status: HttpServer): void;
+  /** Disconnects all peers, and turns them away until the next `servePeers`. */
+  suspendPeers(): void;
   /** Called once per heartbeat interval, until it is closed. */
   tick(nowMs: number): void;
   /**
@@ -111,9 +116,7 @@ export async function openFrontend(
     log.info('configuring peer listeners', { 'listen-peer-urls': config.listenPeerUrls });
     security.announcePeers();
     peers = await open(config.listenPeerUrls, security.forPeers, peerLimit);
-    notReady ??= createNotReady();
-    const onHttp1 = servedBy(notReady);
-    for (const listener of peers) listener.serve({ onHttp2: null, onHttp1 });
+    turnAway(peers);
     log.info('configuring client listeners', { 'listen-client-urls': config.listenClientUrls });
     security.announceClients();
     const problem = listenerProblem(config);
@@ -152,6 +155,12 @@ async function giveUp({ log, opened, peers }: Given, error: unknown): Promise<vo
  */
 let notReady: HttpServer | null = null;
 
+function turnAway(peers: readonly Listener[]): void {
+  notReady ??= createNotReady();
+  const onHttp1 = servedBy(notReady);
+  for (const listener of peers) listener.serve({ onHttp2: null, onHttp1 });
+}
+
 function createNotReady(): HttpServer {
   const server = createServer((_request, response) => {
     response.writeHead(503, { Connection: 'close', 'Content-Type': 'text/plain; charset=utf-8' });
@@ -181,6 +190,7 @@ function frontendOf(given: Opened): Frontend {
   let gateway: Gateway | null = null;
   let gate: RpcGate | null = null;
   let end: Ending | null = null;
+  let areClientsSevered = false;
   const forClients = opened.filter((listener) => !peers.includes(listener));
   return {
     clientUrls: clients.flatMap(urlsOf),
@@ -247,7 +257,27 @@ function frontendOf(given: Opened): Frontend {
       end.deadlineMs ??= nowMs + limits.closeGraceMs;
       if (nowMs >= end.deadlineMs) end.giveUp();
     },
+    suspendClients(status) {
+      for (const http of https.splice(0, https.length, status)) http.close();
+      status.emit('listening');
+      for (const listener of forClients) {
+        listener.sever(true);
+        listener.sever(areClientsSevered);
+        listener.serve({ onHttp2: null, onHttp1: servedBy(status) });
+      }
+      gate?.close();
+      gate = null;
+    },
+    suspendPeers() {
+      turnAway(peers);
+      peerServer?.close();
+      for (const listener of peers) {
+        listener.sever(true);
+        listener.sever(false);
+      }
+    },
     severClients(isSevered) {
+      areClientsSevered = isSevered;
       for (const listener of forClients) listener.sever(isSevered);
     },
     unref() {
@@ -274,9 +304,11 @@ function frontendOf(given: Opened): Frontend {
       };
       tell('stopping serving peer traffic');
       peerServer?.close();
+      for (const http of https) http.close();
       await Promise.all(opened.map((listener) => listener.close()));
       given.audit?.close();
       tell('stopped serving peer traffic');
+      peerServer = null;
     },
   };
 }
@@ -367,7 +399,7 @@ function httpDeps(config: Settings, served: Served, calls: Calls): HttpDeps {
   });
   return {
     gateway: config.enableGrpcGateway ? gateway : null,
-    health: createHealth(replica, served.kv, observation.health),
+    health: createHealth(replica, served.kv, observation.health, served.isDamaged),
     page: config.extUi ? readPage(BUILT_PAGE) : new Map(),
     cors: config.cors,
     hostWhitelist: config.hostWhitelist,

@@ -15,7 +15,7 @@ import { ClusterVersion } from '../cluster/cluster-version.ts';
 import { chooseStart } from '../cluster/join.ts';
 import type { LeaderTransfer } from '../cluster/leader.ts';
 import type { ChangeMembers } from '../cluster/member-changes.ts';
-import type { Upkeep } from '../cluster/periodic.ts';
+import type { Periodic, Upkeep } from '../cluster/periodic.ts';
 import { clusterFromSrv, type SrvResolver } from '../cluster/srv-records.ts';
 import type { Settings } from '../config/flags.ts';
 import { inertSettings } from '../config/flags.ts';
@@ -40,21 +40,29 @@ import { systemRandom } from '../platform/random.ts';
 import type { Start } from '../replica/bootstrap.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { RpcGate } from '../server/calls/rpc-gate.ts';
+import { LevelEngine } from '../storage/level-engine.ts';
+import type { Unlock } from '../storage/lock.ts';
 import { createMonitors, type Monitors } from '../upkeep/monitors.ts';
+import { createScrub } from '../upkeep/scrub.ts';
 import { Wal } from '../wal/wal.ts';
 import { type Frontend, openFrontend } from './frontend.ts';
 import { debugVars, Observation } from './observation.ts';
 import { publish } from './publish.ts';
+import { type RebuildOptions, rebuildBackend } from './rebuild.ts';
+import { createRepairStatus } from './repair-status.ts';
 import { openSecurity, type Security } from './security.ts';
 import { createServices, type Served } from './services.ts';
 import {
   type AuthParts,
+  diskOf,
+  lockDataDir,
   type MemoryFolder,
   openAuth,
   openDataFolder,
   openStorage,
   type Storage,
 } from './storage.ts';
+import { type Ending, type Run, type RunHooks, Supervisor } from './supervisor.ts';
 
 export interface MemberOptions {
   readonly config: Settings;
@@ -104,6 +112,7 @@ export interface Member {
   /** As listened on, with the ports that were chosen for port 0. */
   readonly clientUrls: readonly string[];
   readonly peerUrls: readonly string[];
+  /** A repair replaces this, `engine` and `served`: do not keep them. */
   readonly replica: Replica;
   readonly engine: Engine;
   readonly served: Pick<Served, 'services' | 'methods'>;
@@ -116,11 +125,7 @@ export interface Member {
   close(ending?: Ending): Promise<void>;
 }
 
-/**
- * A leader hands over to another member, unless all end together. One that is killed answers
- * nobody and writes nothing more.
- */
-export type Ending = 'alone' | 'together' | 'killed';
+export type { Ending };
 
 export async function openMember(options: MemberOptions): Promise<OpenedMember> {
   const { log } = options;
@@ -133,15 +138,16 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
     clientUrls: frontend.clientUrls,
     peerUrls: frontend.peerUrls,
     async start(config) {
-      const fatal = new FatalErrors(log, options.onFatal);
-      try {
-        const found = await foundSettings(options, config, stopping);
-        const secured = { ...options, config: found, security, boundary };
-        return await startBehind(frontend, fatal, secured, stopping.signal);
-      } catch (error) {
+      const found = await foundSettings(options, config, stopping).catch(async (error: unknown) => {
         await closing({ config, log }, () => frontend.close());
-        throw fatal.reasonFor(error);
-      }
+        throw error;
+      });
+      const observation = new Observation(found, log, boundary);
+      return supervise(
+        frontend,
+        { ...options, config: found, security, boundary, observation },
+        stopping,
+      );
     },
     close() {
       stopping.abort();
@@ -189,6 +195,7 @@ export async function startMember(options: MemberOptions): Promise<Member> {
 interface SecuredOptions extends MemberOptions {
   readonly security: Security;
   readonly boundary: Boundary;
+  readonly observation: Observation;
 }
 
 interface Parts {
@@ -200,22 +207,120 @@ interface Parts {
   readonly served: Served;
   readonly clusterVersion: ClusterVersion;
   readonly monitors: Monitors;
+  /** `null` in memory. */
+  readonly scrub: Periodic | null;
 }
 
-async function openParts(options: SecuredOptions, signal: AbortSignal): Promise<Parts> {
-  const { config, log, clock, boundary } = options;
+interface MemberRun extends Run {
+  readonly parts: Parts;
+}
+
+/** Owns what outlives a repair: the listeners, the directory lock and the metrics. */
+async function supervise(
+  frontend: Frontend,
+  options: SecuredOptions,
+  stopping: AbortController,
+): Promise<Member> {
+  const { config, log, memory, observation } = options;
+  let unlock: Unlock | null = null;
+  let member: Member | null = null;
+  let closed: Promise<void> | null = null;
+  const supervisor = new Supervisor({
+    ...options,
+    stopping,
+    metrics: observation.repair,
+    open: (hooks) => openRun(frontend, { ...options, ...hooks }, stopping.signal),
+    rebuild:
+      memory === null ? (damage) => rebuild(frontend, options, damage, stopping.signal) : null,
+  });
+  const close = (ending: Ending = 'alone'): Promise<void> => {
+    closed ??= closing(options, async () => {
+      try {
+        await supervisor.close(ending);
+      } finally {
+        await observation.close();
+        await frontend.close();
+        await unlock?.();
+      }
+    });
+    return closed;
+  };
+  try {
+    if (memory === null) unlock = await lockDataDir(config, log);
+    await supervisor.start(() => {
+      member = memberOf(() => supervisor.run.parts, frontend, close);
+      options.onRunning?.(member);
+    });
+    return must<Member>(member, 'the member is running');
+  } catch (error) {
+    const reason = error instanceof Error ? error.message : `${error}`;
+    if (member === null) log.error('bootstrap failed', { error: reason });
+    await close();
+    throw error;
+  }
+}
+
+function memberOf(parts: () => Parts, frontend: Frontend, close: Member['close']): Member {
+  const { memberId, clusterId } = parts().storage.replica;
+  return {
+    memberId,
+    clusterId,
+    clientUrls: frontend.clientUrls,
+    peerUrls: frontend.peerUrls,
+    get replica() {
+      return parts().storage.replica;
+    },
+    get engine() {
+      return parts().storage.engine;
+    },
+    get served() {
+      return parts().served;
+    },
+    changeMembers: (...args) => parts().served.changeMembers(...args),
+    metricsRegistry: () => parts().observation.metricsRegistry(),
+    unref: () => frontend.unref(),
+    severClients: (isSevered) => frontend.severClients(isSevered),
+    close,
+  };
+}
+
+async function rebuild(
+  frontend: Frontend,
+  options: SecuredOptions,
+  damage: Error,
+  signal: AbortSignal,
+) {
+  const { config, clock, log, observation } = options;
+  frontend.suspendClients(createRepairStatus(() => observation.renderMetrics()));
+  const peerClient = newPeerClient(options);
+  const connect: RebuildOptions['connect'] = (ids, onRemote) => {
+    const transport = newTransport(options, ids, observation, onRemote);
+    frontend.servePeers(createPeerServer(transport, null));
+    return options.between(transport);
+  };
+  const world = { clock, random: systemRandom, breathe, disk: diskOf(config) };
+  try {
+    return await rebuildBackend({ ...world, config, log, peerClient, connect, signal }, damage);
+  } finally {
+    frontend.suspendPeers();
+    peerClient.close();
+  }
+}
+
+function newPeerClient(options: SecuredOptions): PeerClient {
+  const { clock, aroundRequest: around } = options;
+  return new PeerClient({ clock, dialer: dialerOf(options), around });
+}
+
+async function openParts(options: SecuredOptions & RunHooks, signal: AbortSignal): Promise<Parts> {
+  const { config, log, clock, boundary, observation } = options;
   const { requestTimeoutMs } = effective(config);
   const world = { clock, random: systemRandom, breathe };
-  const observation = new Observation(config, log, boundary);
-  const peerClient = new PeerClient({
-    clock,
-    dialer: dialerOf(options),
-    around: options.aroundRequest,
-  });
+  const peerClient = newPeerClient(options);
   const auth = openAuth(config, clock, log);
   let transport: Transport | null = null;
   const { over = (disk) => disk } = options;
-  const folder = await openDataFolder(config, options.memory, log);
+  const folder = await openDataFolder(config, options.memory, log, options.onDamage);
   const storage = await openStorage({
     ...world,
     config,
@@ -253,7 +358,12 @@ async function openParts(options: SecuredOptions, signal: AbortSignal): Promise<
     clusterVersion,
     boundary,
   });
-  const rest = { peerClient, observation, served, clusterVersion, monitors };
+  const { disk, engine } = folder;
+  const scrub =
+    engine instanceof LevelEngine
+      ? createScrub({ config, clock, disk, engine, replica, log, metrics: observation.repair })
+      : null;
+  const rest = { scrub, peerClient, observation, served, clusterVersion, monitors };
   const parts = {
     storage,
     auth,
@@ -294,6 +404,7 @@ function newTransport(
   options: SecuredOptions,
   { memberId, clusterId }: Pick<Replica, 'memberId' | 'clusterId'>,
   observation: Observation,
+  onRemote?: (id: MemberId, urls: readonly string[]) => void,
 ): Transport {
   const { config, clock, log, boundary } = options;
   return new Transport({
@@ -308,6 +419,7 @@ function newTransport(
     observer: observation.peersOf(memberId),
     dialer: dialerOf(options),
     boundary,
+    onRemote,
   });
 }
 
@@ -317,27 +429,26 @@ function dialerOf({ config, security }: SecuredOptions): Dialer {
 
 /** Who still waits for an answer is told that the server stops, before the connections end. */
 async function closeParts(parts: Parts): Promise<void> {
-  const { storage, auth, peerClient, observation, monitors } = parts;
+  const { storage, auth, peerClient, monitors, scrub } = parts;
+  const scrubbed = scrub?.close();
   await monitors.close();
   await auth.passwords.close();
-  await storage.replica.close();
-  await storage.engine.close();
-  peerClient.close();
-  await observation.close();
+  try {
+    await storage.replica.close();
+  } finally {
+    await scrubbed;
+    await storage.engine.close();
+    peerClient.close();
+  }
 }
 
-async function startBehind(
+async function openRun(
   frontend: Frontend,
-  fatal: FatalErrors,
-  options: SecuredOptions,
+  options: SecuredOptions & RunHooks,
   signal: AbortSignal,
-): Promise<Member> {
+): Promise<MemberRun> {
   const { config, clock, log, boundary } = options;
-  const onFatal = fatal.report;
-  const parts = await openParts({ ...options, onFatal }, signal).catch((error: unknown) => {
-    log.error('bootstrap failed', { error: error instanceof Error ? error.message : `${error}` });
-    throw error;
-  });
+  const parts = await openParts(options, signal);
   const { storage, transport, observation, served, monitors } = parts;
   const { replica } = storage;
   frontend.servePeers(createPeerServer(transport, served.peerApi));
@@ -347,15 +458,26 @@ async function startBehind(
     connections: () => frontend.tick(systemClock.monotonic()),
     traces: (nowMs) => observation.tracer?.tick(nowMs),
     ...monitors.upkeep,
+    scrub: (nowMs) => (options.isDamaged() ? undefined : parts.scrub?.tick(nowMs)),
   };
   const tick = (): void => {
     const nowMs = clock.monotonic();
     for (const [name, work] of Object.entries(upkeep)) boundary.run(name, () => work(nowMs));
   };
   const stopTicking = clock.every(config.heartbeatInterval, tick);
-  const stop = async (ending: Ending): Promise<void> => {
-    fatal.closing();
-    if (ending === 'killed') {
+  const stop = async (ending: Ending | 'repair'): Promise<void> => {
+    if (ending === 'repair') {
+      frontend.suspendClients(createRepairStatus(() => observation.renderMetrics()));
+      // Damage is reported from inside a read, perhaps in the middle of the replica's turn.
+      await breathe();
+      if (!replica.stopping.aborted) await handOver(served.leaderTransfer, log);
+      replica.abandon();
+      frontend.suspendPeers();
+      observation.replica.roleChanged(
+        { state: 'follower', lead: null, term: replica.term },
+        replica.memberId,
+      );
+    } else if (ending === 'killed') {
       replica.abandon();
       await frontend.close();
     } else {
@@ -364,66 +486,33 @@ async function startBehind(
     }
     stopTicking();
     await closeParts(parts);
-    if (ending !== 'killed') await frontend.close();
   };
   let stopped: Promise<void> | null = null;
-  const stopOnce = (ending: Ending): Promise<void> => {
+  const stopOnce = (ending: Ending | 'repair'): Promise<void> => {
     stopped ??= stop(ending);
     return stopped;
   };
-  const member = memberOf(parts, frontend, (ending) => closing(options, () => stopOnce(ending)));
   logServing(options, frontend, replica);
-  try {
-    options.onRunning?.(member);
+  const serve = async (): Promise<void> => {
     await publish({ replica, clock }, parts.clusterVersion, config, frontend.advertisedUrls);
     if (stopped !== null) throw errors.stopped;
-  } catch (error) {
-    await stopOnce('alone');
-    throw error;
-  }
-  logPublished(options, frontend, replica);
-  frontend.serve({
-    methods: served.methods,
-    nameOf: served.nameOf,
-    kv: served.services.kv,
-    replica,
-    observation,
-    debugVars: () => debugVars(replica),
-    monotonic: () => systemClock.monotonic(),
-    before: options.before ?? ((gate) => gate),
-    onClient: options.onClient,
-  });
-  fatal.started();
-  // The first leader decides the version of its cluster, for which others may be waiting.
-  tick();
-  return member;
-}
-
-function memberOf(
-  { storage, served, observation }: Parts,
-  frontend: Frontend,
-  close: (ending: Ending) => Promise<void>,
-): Member {
-  const { replica } = storage;
-  const { memberId, clusterId } = replica;
-  let closed: Promise<void> | null = null;
-  return {
-    memberId,
-    clusterId,
-    clientUrls: frontend.clientUrls,
-    peerUrls: frontend.peerUrls,
-    replica,
-    engine: storage.engine,
-    served,
-    changeMembers: served.changeMembers,
-    metricsRegistry: () => observation.metricsRegistry(),
-    unref: () => frontend.unref(),
-    severClients: (isSevered) => frontend.severClients(isSevered),
-    close(ending = 'alone') {
-      closed ??= close(ending);
-      return closed;
-    },
+    logPublished(options, frontend, replica);
+    frontend.serve({
+      methods: served.methods,
+      nameOf: served.nameOf,
+      kv: served.services.kv,
+      replica,
+      observation,
+      debugVars: () => debugVars(replica),
+      monotonic: () => systemClock.monotonic(),
+      before: options.before ?? ((gate) => gate),
+      onClient: options.onClient,
+      isDamaged: options.isDamaged,
+    });
+    // The first leader decides the version of its cluster, for which others may be waiting.
+    tick();
   };
+  return { parts, replica, serve, stop: stopOnce };
 }
 
 /** The settings that the member starts with, told in the log. */
@@ -487,45 +576,6 @@ async function handOver(leaderTransfer: LeaderTransfer, log: Log): Promise<void>
   } catch (error) {
     if (!(error instanceof EtcdError)) throw error;
     log.warn('leadership transfer failed', { error: error.message });
-  }
-}
-
-/**
- * Where errors go that end a member. While it starts they become the failure of the start; later
- * its owner hears of the first one; while it closes they can only be logged.
- */
-class FatalErrors {
-  readonly #log: Log;
-  readonly #owner: (error: unknown) => void;
-  #first: { readonly error: unknown } | null = null;
-  #phase: 'starting' | 'running' | 'closing' = 'starting';
-
-  constructor(log: Log, owner: (error: unknown) => void) {
-    this.#log = log;
-    this.#owner = owner;
-  }
-
-  readonly report = (error: unknown): void => {
-    if (this.#phase === 'closing') {
-      this.#log.warn('failed while closing', { error: String(error) });
-      return;
-    }
-    if (this.#first !== null) return;
-    this.#first = { error };
-    if (this.#phase === 'running') this.#owner(error);
-  };
-
-  started(): void {
-    this.#phase = 'running';
-  }
-
-  closing(): void {
-    this.#phase = 'closing';
-  }
-
-  /** Why the start failed, when `error` is only what followed from it. */
-  reasonFor(error: unknown): unknown {
-    return this.#first === null ? error : this.#first.error;
   }
 }
 

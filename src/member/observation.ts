@@ -57,6 +57,7 @@ export class Observation {
   readonly tracer: Tracer | null;
   readonly #metrics: Metrics;
   #rendering: Promise<string> | null = null;
+  #stopObserving: (() => void) | null = null;
   readonly #config: Settings;
   readonly #log: Log;
   readonly #slow: SlowRequests;
@@ -159,7 +160,8 @@ export class Observation {
 
   /** From here on a scrape reads these parts. */
   observe(parts: Observed): void {
-    this.#metrics.onScrape(() => readGauges(this.#metrics, parts));
+    this.#stopObserving?.();
+    this.#stopObserving = this.#metrics.onScrape(() => readGauges(this.#metrics, parts));
     const { replica } = parts;
     this.#slow.header = () => ({
       clusterId: replica.clusterId,
@@ -167,6 +169,10 @@ export class Observation {
       revision: replica.view().store.revision,
       raftTerm: replica.term,
     });
+  }
+
+  get repair(): Metrics['repair'] {
+    return this.#metrics.repair;
   }
 
   metricsRegistry(): Promise<Registry> {

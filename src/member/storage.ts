@@ -23,7 +23,9 @@ import {
 } from '../replica/bootstrap.ts';
 import { storedPosition } from '../replica/position.ts';
 import { Replica, type ReplicaOptions } from '../replica/replica.ts';
+import { EngineError } from '../storage/errors.ts';
 import { LevelEngine } from '../storage/level-engine.ts';
+import { tryLock, type Unlock } from '../storage/lock.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 import { RowTable } from '../storage/rows.ts';
 import { Defragmentation } from '../upkeep/defragmentation.ts';
@@ -154,29 +156,44 @@ export class MemoryFolder {
   }
 }
 
-/**
- * The folder, made where it is missing, with etcd's words for what is wrong with it. LevelDB's lock
- * on its own folder is the lock of the whole, so it is opened first. `memory` takes the place of
- * the disk. Rejects with a `BootstrapError`.
- */
+/** Creates the data directory if needed, and locks it. Rejects if it is unusable or in use. */
+export async function lockDataDir(config: Settings, log: Log): Promise<Unlock> {
+  const { memberDir, snapDir } = effective(config);
+  touchFolders({ data: config.dataDir, member: memberDir }, log);
+  await makeFolders(diskOf(config), config);
+  const unlock = await tryLock(`${memberDir}/lock`).catch((cause: unknown) => {
+    throw new EngineError('unreadable', `${memberDir}/lock`, cause);
+  });
+  if (unlock !== null) return unlock;
+  throw new EngineError('locked', `${snapDir}/db`, 'a member or etcdutl has locked the directory');
+}
+
+export function diskOf(config: Settings): Disk {
+  return config.unsafeNoFsync ? unsyncedDisk : systemDisk;
+}
+
+/** Opens the backend in `memory`, or else in the data directory, which the caller has locked. */
 export async function openDataFolder(
   config: Settings,
   memory: MemoryFolder | null,
   log: Log,
+  onDamage: (error: Error) => void,
 ): Promise<DataFolder> {
-  const { memberDir, snapDir } = effective(config);
+  const { snapDir } = effective(config);
   if (memory !== null) {
     await makeFolders(memory.disk, config);
     // Where all folders lie was there before them on a real disk.
     await memory.disk.syncDir('');
     return memory.reopen();
   }
-  const syncs = !config.unsafeNoFsync;
-  const disk = syncs ? systemDisk : unsyncedDisk;
-  touchFolders({ data: config.dataDir, member: memberDir }, log);
-  await makeFolders(disk, config);
+  const disk = diskOf(config);
   const known = await takeOver(disk, config, log);
-  return { ...known, disk, engine: await LevelEngine.open(`${snapDir}/db`, { syncs }) };
+  const engine = await LevelEngine.open(`${snapDir}/db`, {
+    syncs: !config.unsafeNoFsync,
+    onDamage,
+    onNotice: (level, message, fields) => log[level](message, fields),
+  });
+  return { ...known, disk, engine };
 }
 
 function touchFolders(folders: Readonly<Record<string, string>>, log: Log): void {

@@ -25,9 +25,10 @@ import { BootstrapError, type KnownState } from '../replica/bootstrap.ts';
 import { settle } from '../replica/from-etcd.ts';
 import { replaceRows } from '../replica/snapshot-file.ts';
 import { LevelEngine } from '../storage/level-engine.ts';
+import { isFileLocked } from '../storage/lock.ts';
 import { RowTable } from '../storage/rows.ts';
 import { type RecoveredLog, recoverLog } from '../wal/recover.ts';
-import { parseSegmentFile } from '../wal/segment.ts';
+import { listSegments } from '../wal/scan.ts';
 import { Wal } from '../wal/wal.ts';
 
 /** Of the database, beside each other. */
@@ -81,8 +82,8 @@ export function nextDatabase(snapDir: string): string {
 }
 
 /** Puts the next database, which is whole, in the place of the one that is there. */
-export async function exchangeDatabase(disk: Disk, snapDir: string): Promise<string> {
-  const kept = `${snapDir}/${OLD}`;
+export async function exchangeDatabase(disk: Disk, snapDir: string, keepAs = OLD): Promise<string> {
+  const kept = `${snapDir}/${keepAs}`;
   await disk.remove(kept);
   await disk.syncDir(snapDir);
   await disk.rename(`${snapDir}/${HERE}`, kept);
@@ -99,11 +100,19 @@ export async function endExchange(disk: Disk, snapDir: string): Promise<void> {
   await disk.syncDir(snapDir);
 }
 
-/** Node cannot ask for such a lock itself. Where the program is missing, the ports have to tell. */
-function assureUnused(path: string): void {
-  const { status } = spawnSync('flock', ['-n', path, 'true']);
-  if (status === 1) throw new Error('an etcd is running on it: stop that first');
+/** A running etcd holds a lock on its last WAL segment. */
+async function assureUnused(disk: Disk, config: Settings): Promise<void> {
+  const { snapDir, walDir } = effective(config);
+  // Of two, since it may be moving on to a new segment.
+  for (const { file } of (await listSegments(disk, walDir)).slice(-2)) {
+    if (await isFileLocked(`${walDir}/${file}`, snapDir)) throw new Error(IN_USE);
+  }
+  // Go's etcdutl locks only the database. Without a flock program, that goes unnoticed.
+  if (spawnSync('flock', ['-n', `${snapDir}/${HERE}`, 'true']).status === 1)
+    throw new Error(IN_USE);
 }
+
+const IN_USE = 'an etcd is running on it: stop that first';
 
 /**
  * etcd: one that was ended within its first moments begins anew, or with what its log holds. A log
@@ -134,8 +143,7 @@ async function isEmpty(disk: Disk, path: string): Promise<boolean> {
  * is nothing in the one that is there.
  */
 async function makeDatabase(path: string, disk: Disk, config: Settings) {
-  const { snapDir } = effective(config);
-  assureUnused(`${snapDir}/${HERE}`);
+  await assureUnused(disk, config);
   if (await hasNotBegun(disk, config)) return null;
   await disk.remove(path);
   // LevelDB makes its files meanwhile. Whoever waits for the log hears of a failure.
@@ -171,7 +179,7 @@ async function load(engine: Engine, reading: Promise<RecoveredLog>, disk: Disk, 
 
 async function readLog(disk: Disk, config: Settings): Promise<RecoveredLog> {
   const { walDir } = effective(config);
-  const segments = (await disk.list(walDir)).map(parseSegmentFile).filter((name) => name !== null);
+  const segments = await listSegments(disk, walDir);
   if (segments.length === 0) throw new Error(`there is no log in ${walDir} (see --wal-dir)`);
   return recoverLog(disk, walDir, segments);
 }

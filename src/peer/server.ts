@@ -42,7 +42,8 @@ import type { Transport } from './transport.ts';
 /** Longer than etcd's members keep a connection on which nothing is said. */
 const KEEP_ALIVE_MS = 10_000;
 
-export function createPeerServer(transport: Transport, api: PeerApi): Server {
+/** Without `api`, only Raft traffic is served. */
+export function createPeerServer(transport: Transport, api: PeerApi | null): Server {
   const { boundary } = transport.context;
   const server = createServer(
     {
@@ -55,10 +56,12 @@ export function createPeerServer(transport: Transport, api: PeerApi): Server {
     },
     (request, response) => {
       const path = (request.url ?? '/').replace(/[?#].*$/s, '');
-      const serve = (): Promise<void> =>
-        path === '/raft' || path.startsWith('/raft/')
-          ? serveRaft(transport, path, request, response)
-          : serveApi({ transport, api }, path, request, response);
+      const serve = (): Promise<void> | void => {
+        if (path === '/raft' || path.startsWith('/raft/'))
+          return serveRaft(transport, path, request, response);
+        if (api === null) return answerLast(response, 503, 'member is repairing its storage');
+        return serveApi({ transport, api }, path, request, response);
+      };
       boundary.call('peers', serve, ({ message }) => {
         if (response.headersSent) response.destroy();
         else answerLast(response, 500, message);

@@ -46,6 +46,8 @@ interface TransportOptions {
   readonly observer?: PeerObserver;
   readonly dialer?: Dialer;
   readonly boundary: Boundary;
+  /** Called when an unknown sender announces its peer URLs. */
+  readonly onRemote?: ((id: MemberId, urls: readonly string[]) => void) | undefined;
 }
 
 /** Twice as often as the shortest interval that is to be kept. */
@@ -67,11 +69,13 @@ export class Transport implements Peers {
   readonly #closing = new AbortController();
   readonly #heartbeats: HeartbeatWatch;
   readonly #heartbeatMs: number;
+  readonly #onRemote: TransportOptions['onRemote'];
 
   constructor(options: TransportOptions) {
     const { observer = silentObserver, dialer = new Dialer(), heartbeatMs, ...rest } = options;
     this.#heartbeats = new HeartbeatWatch(heartbeatMs);
     this.#heartbeatMs = heartbeatMs;
+    this.#onRemote = options.onRemote;
     this.context = {
       ...rest,
       serverVersion: SERVER_VERSION,
@@ -171,6 +175,7 @@ export class Transport implements Peers {
     if (this.#remotes.size >= limits.peerRemotesMax) return;
     this.#remotes.set(id, new Remote(this.context, id, urls));
     log.info('added new remote peer', this.#fields(id, urls));
+    this.#onRemote?.(id, urls);
   }
 
   /** Why a message is not taken, which is logged; `null`: it is. */

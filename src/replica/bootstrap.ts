@@ -19,7 +19,7 @@ import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { Index as KeyIndex } from '../mvcc/build-index.ts';
 import type { Entry, HardState, SnapshotMetadata } from '../raft/messages.ts';
-import { Raft } from '../raft/raft.ts';
+import { Raft, type RestoredState } from '../raft/raft.ts';
 import type { RecoveredLog } from '../wal/recover.ts';
 import { type Recovered, Wal, type WalObserver, type WalOptions } from '../wal/wal.ts';
 import { BootstrapError, StaleBackendError } from './bootstrap-error.ts';
@@ -125,28 +125,7 @@ async function assemble(
     start === null && config.forceNewCluster ? await goAlone(state, recovered, confState) : null;
   if (forced !== null) await clearLostWal(options);
   const log = { ...recovered, ...forced };
-  const raft = new Raft({
-    id: memberId,
-    electionTicks: effective(config).electionTicks,
-    heartbeatTicks: 1,
-    preVote: config.preVote,
-    checkQuorum: true,
-    random: options.random,
-    appendBytesMax: limits.appendBytesMax,
-    appendsInflightMax: limits.appendsInflightMax,
-    applyBytesMax: limits.applyBytesMax,
-    decodeConfChange: ({ type, data }) =>
-      type === 'conf-change' ? decodeConfChange(data) : decodeConfChangeV2(data),
-    entryProblem,
-    abstains: await hasLostWal(options),
-    restored: {
-      hardState: log.hardState,
-      snapshot: log.snapshot,
-      confState,
-      entries: log.entries,
-      applied,
-    },
-  });
+  const raft = await restoreRaft(options, memberId, { ...log, confState, applied });
   return {
     memberId,
     clusterId,
@@ -159,6 +138,30 @@ async function assemble(
     repaired: log.repaired,
     forced,
   };
+}
+
+export async function restoreRaft(
+  options: Pick<BootstrapOptions, 'config' | 'random' | 'disk'>,
+  id: MemberId,
+  restored: RestoredState,
+): Promise<Raft> {
+  const { config } = options;
+  return new Raft({
+    id,
+    electionTicks: effective(config).electionTicks,
+    heartbeatTicks: 1,
+    preVote: config.preVote,
+    checkQuorum: true,
+    random: options.random,
+    appendBytesMax: limits.appendBytesMax,
+    appendsInflightMax: limits.appendsInflightMax,
+    applyBytesMax: limits.applyBytesMax,
+    decodeConfChange: ({ type, data }) =>
+      type === 'conf-change' ? decodeConfChange(data) : decodeConfChangeV2(data),
+    entryProblem,
+    abstains: await hasLostWal(options),
+    restored,
+  });
 }
 
 /**

@@ -69,7 +69,11 @@ export class Durability {
   /** The last write of the log that was asked for, until it is done. */
   #write: Promise<void> | null = null;
   /** Who waits for a flush; the one under way is for the first of them. */
-  #asked: { readonly resolve: () => void; readonly reject: (error: unknown) => void }[] = [];
+  #asked: {
+    readonly marks: boolean;
+    readonly resolve: () => void;
+    readonly reject: (error: unknown) => void;
+  }[] = [];
   /** What waits for 'idle', and is then installed. */
   #install: Install | null = null;
   #flushedIndex: Index;
@@ -111,11 +115,14 @@ export class Durability {
     });
   }
 
-  /** Makes everything applied so far durable in the engine. Rejects when the member fails. */
-  flush(): Promise<void> {
+  /**
+   * Makes everything applied so far durable in the engine, and with `marks` writes a snapshot
+   * record to the WAL. Rejects when the member fails.
+   */
+  flush(marks = false): Promise<void> {
     if (this.#isAbandoned) return Promise.reject(errors.stopped);
     return new Promise((resolve, reject) => {
-      this.#asked.push({ resolve, reject });
+      this.#asked.push({ marks, resolve, reject });
       this.advance();
     });
   }
@@ -142,9 +149,12 @@ export class Durability {
 
   /** Everything applied is durable, unless the member has failed, and nothing is under way. */
   async close(): Promise<void> {
-    if (!this.#isAbandoned) await this.flush();
-    this.#isAbandoned = true;
-    await Promise.allSettled([this.#stages, this.#write]);
+    try {
+      if (!this.#isAbandoned) await this.flush();
+    } finally {
+      this.#isAbandoned = true;
+      await Promise.allSettled([this.#stages, this.#write]);
+    }
   }
 
   #begin(stages: Promise<void>): void {
@@ -188,12 +198,17 @@ export class Durability {
     await rows.flush(positionRows(position), store.checkpointRows());
     this.#flushedIndex = position.index;
     observer.rowsFlushed((clock.monotonic() - this.#flushedMs) / 1000);
-    for (const { resolve } of this.#asked.splice(0, asked)) resolve();
-    if (!this.#isMarkDue(position.index)) return;
+    const mustMark = this.#asked.slice(0, asked).some(({ marks }) => marks);
+    const answer = (): void => {
+      for (const { resolve } of this.#asked.splice(0, asked)) resolve();
+    };
+    if (!mustMark) answer();
+    if (!mustMark && !this.#isMarkDue(position.index)) return;
 
     this.#stage = 'mark';
     await this.#inLog(() => wal.saveSnapshot(position));
     this.#markedIndex = position.index;
+    if (mustMark) answer();
 
     this.#stage = 'release';
     await wal.release(position.index);

@@ -40,7 +40,7 @@ import type { ConfChange, ConfChangeV2, ConfState, Entry, Message } from '../raf
 import type { Persist, Raft, RaftStatus, Ready, Role } from '../raft/raft.ts';
 import { isIdle } from '../raft/ready.ts';
 import { LOST_LOG } from '../raft/refusal.ts';
-import type { WalObserver } from '../wal/wal.ts';
+import type { Wal, WalObserver } from '../wal/wal.ts';
 import {
   type BootstrapOptions,
   type Bootstrapped,
@@ -399,6 +399,15 @@ export class Replica {
     return this.#durability.flush();
   }
 
+  /** Flushes, and records in the WAL that recovery can begin here. */
+  saveSnapshotRecord(): Promise<void> {
+    return this.#durability.flush(true);
+  }
+
+  get wal(): Pick<Wal, 'snapshotIndex' | 'extents' | 'endSegment'> {
+    return this.#started.wal;
+  }
+
   /**
    * Rejects what waits, writes what is applied, and leaves disk and engine to their owner, with
    * nothing of the replica's under way. After a failure nothing is written.
@@ -420,9 +429,12 @@ export class Replica {
     await this.#compaction.stop();
     await store.whenHashed();
     await this.#snapshots.close();
-    await this.#durability.close();
-    await this.peers.close();
-    await this.#started.wal.close();
+    try {
+      await this.#durability.close();
+    } finally {
+      await this.peers.close();
+      await this.#started.wal.close();
+    }
   }
 
   /** Nothing new begins; everybody who waits is told. */

@@ -6,8 +6,7 @@
  * every segment begins with the chain's crc, the metadata and the latest hard state; after a failed
  * disk operation nothing is ever written again.
  *
- * Another process is kept out by LevelDB's lock, which dies with its process: whoever owns a data
- * directory opens the engine before the log (`docs/decisions/0002-wal-sync.md`).
+ * The caller holds the lock of the data directory (`storage/lock.ts`).
  *
  * It refuses to know what entries mean, when a sync is due, and what to do when the disk fails: it
  * throws, and the owner ends the member.
@@ -132,6 +131,7 @@ export class Wal {
   #snapshotIndex: Index;
   #unmarkedBytes: number;
   #syncMs = 0;
+  #isCutWanted = false;
   #isBusy = false;
   #isClosed = false;
   #failure: unknown = null;
@@ -275,6 +275,29 @@ export class Wal {
   /** Bytes written since the last snapshot mark, all of which the next start has to read. */
   get unmarkedBytes(): number {
     return this.#unmarkedBytes;
+  }
+
+  /** Index of the last snapshot record. */
+  get snapshotIndex(): Index {
+    return this.#snapshotIndex;
+  }
+
+  /** All segments, and for the one being appended to, how far it is written. */
+  extents(): readonly { readonly file: string; readonly end: number | null }[] {
+    const last = this.#segments.at(-1);
+    return this.#segments.map((name) => ({
+      file: name.file,
+      end: name === last ? this.#head : null,
+    }));
+  }
+
+  /** Begins a new segment after the next append. */
+  endSegment(): void {
+    this.#isCutWanted = true;
+  }
+
+  get #isCutDue(): boolean {
+    return this.#isCutWanted || this.#head >= this.#segmentBytes;
   }
 
   /** Index of the last entry written, or of a snapshot beyond it. */
@@ -438,7 +461,7 @@ export class Wal {
       this.#failure = cause;
       throw cause;
     }
-    if (this.#head >= this.#segmentBytes) return this.#cutAndFinish();
+    if (this.#isCutDue) return this.#cutAndFinish();
     this.#finish();
     return null;
   }
@@ -460,7 +483,7 @@ export class Wal {
       this.#failure = cause;
       throw cause;
     }
-    if (this.#head >= this.#segmentBytes) await this.#cutAndFinish();
+    if (this.#isCutDue) await this.#cutAndFinish();
     else this.#finish();
   }
 
@@ -572,6 +595,7 @@ export class Wal {
     await this.#disk.syncDir(this.#dir);
     await this.#file.close();
     this.#segments.push(name);
+    this.#isCutWanted = false;
     this.#next = null;
     this.#file = file;
     this.#head = header.length;

@@ -128,7 +128,8 @@ function cut(line: string): [string, string] {
 }
 
 /** Families of Go's runtime and of parts that only etcd has; docs/compat.md says why (O1, O7). */
-const NOT_COMPARED = /^(go_|process_|promhttp_|etcd_debugging_store_(reads|writes)_total)/;
+const NOT_COMPARED =
+  /^(etcd_ext_|go_|process_|promhttp_|etcd_debugging_store_(reads|writes)_total)/;
 
 /** Figures that depend on time, on sizes on disk, or on how often something was flushed. */
 const VARIES = new RegExp(

@@ -32,6 +32,8 @@ const HEALTH_RANGE: RangeRequest = {
 /** etcd: the member asks as root, so that users and roles do not matter to its health. */
 const ITSELF: Caller = { ...LOCAL_CALLER, commonName: ROOT };
 
+export const STORAGE_DAMAGED = 'STORAGE DAMAGED';
+
 type Check = () => Promise<string | null>;
 
 export interface Health {
@@ -46,6 +48,7 @@ export function createHealth(
   replica: Replica,
   kv: Pick<Kv, 'range'>,
   observer: HealthObserver,
+  isDamaged: () => boolean = () => false,
 ): Health {
   async function read(linearizable: boolean): Promise<string | null> {
     try {
@@ -63,8 +66,10 @@ export function createHealth(
     readyz: new Map([
       [
         'data_corruption',
-        async () =>
-          replica.view().alarms.has(AlarmType.CORRUPT) ? 'alarm activated: CORRUPT' : null,
+        async () => {
+          if (isDamaged()) return STORAGE_DAMAGED;
+          return replica.view().alarms.has(AlarmType.CORRUPT) ? 'alarm activated: CORRUPT' : null;
+        },
       ],
       serializableRead,
       ['linearizable_read', () => read(true)],
@@ -80,6 +85,7 @@ export function createHealth(
 
   /** The first thing that is wrong, in etcd's order; empty when nothing is. */
   async function reason(query: URLSearchParams): Promise<string> {
+    if (isDamaged()) return STORAGE_DAMAGED;
     const excluded = query.getAll('exclude');
     for (const { alarm } of replica.view().alarms.list()) {
       const name = alarmName(alarm);

@@ -1,0 +1,36 @@
+/** Metrics of the background scrub and of self-repair, which etcd does not have. */
+
+import type { Families } from './instruments.ts';
+
+export type RepairMetrics = ReturnType<typeof repairMetrics>;
+
+export function repairMetrics(make: Families) {
+  const corruptions = make.counterVec(
+    'etcd_ext_storage_corruptions_total',
+    'The total number of times that damage was found on disk.',
+    ['part'],
+  );
+  const repairs = make.counterVec(
+    'etcd_ext_storage_repairs_total',
+    'The total number of times that the backend was rebuilt.',
+    ['source'],
+  );
+  for (const part of ['backend', 'wal']) corruptions.with({ part });
+  for (const source of ['peer', 'wal']) repairs.with({ source });
+  return {
+    corruptions,
+    repairs,
+    damaged: make.gauge(
+      'etcd_ext_storage_damaged',
+      'Whether the backend is damaged and not repaired yet (1) or not (0).',
+    ),
+    scrubbedBytes: make.counter(
+      'etcd_ext_storage_scrubbed_bytes_total',
+      'The total number of bytes that the background scrub has verified.',
+    ),
+    lastScrub: make.gauge(
+      'etcd_ext_storage_last_scrub_timestamp_seconds',
+      'When the last background scrub finished. 0 before the first.',
+    ),
+  };
+}

@@ -1,0 +1,193 @@
+/**
+ * Gets state from the cluster for a member whose WAL is intact but whose backend is gone. Any state
+ * at or after the WAL's last snapshot record will do; ordinary recovery continues from there.
+ *
+ * Each peer is asked for a snapshot first (`snapshot-request.ts`). Go's etcd sends one only as the
+ * leader of a follower that lags, so appends are rejected as if the log were empty. A leader never
+ * goes back behind what was acknowledged in its term, so this can take one change of leader.
+ *
+ * Safety: the log stays untouched, and only entries that it knows as committed are acknowledged.
+ * Terms and votes go through an ordinary Raft instance over that log, which has no configuration
+ * and so never campaigns.
+ */
+
+import { limits } from '../base/limits.ts';
+import { type Peers, pause, type SnapMessage } from '../base/ports.ts';
+import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
+import { EMPTY_CONF_STATE } from '../codec/raftpb.ts';
+import { effective } from '../config/start.ts';
+import type { Message } from '../raft/messages.ts';
+import type { Raft } from '../raft/raft.ts';
+import { LOST_LOG } from '../raft/refusal.ts';
+import type { Recovered } from '../wal/wal.ts';
+import { restoreRaft } from './bootstrap.ts';
+import { BootstrapError } from './bootstrap-error.ts';
+import type { IncomingState } from './durability.ts';
+import { lostWalError, markLostWal } from './lost-wal.ts';
+import { flushState, replay } from './replay.ts';
+import { type ReceiveOptions, receiveState } from './snapshot.ts';
+import { snapshotRequest } from './snapshot-request.ts';
+import type { StateMachine } from './state-machine.ts';
+
+export interface FetchOptions extends ReceiveOptions {
+  readonly recovered: Recovered;
+  /** Over the empty engine. */
+  readonly state: StateMachine;
+  readonly peers: Peers;
+  /** The other members, as far as they are known by now. All other senders are ignored. */
+  readonly members: ReadonlySet<MemberId>;
+  readonly signal: AbortSignal;
+}
+
+const POLL_MS = 10;
+const REQUEST_INTERVAL_MS = 500;
+/** How often each peer is asked in vain before a change of leader. Doubles after each attempt. */
+const ROUNDS = 3;
+
+/** Resolves when the state is durable in the engine. Waits for peers until it is aborted. */
+export async function fetchState(options: FetchOptions): Promise<void> {
+  const { recovered } = options;
+  const restored = { ...recovered, confState: EMPTY_CONF_STATE, applied: recovered.snapshot.index };
+  const raft = await restoreRaft(options, recovered.metadata.memberId, restored);
+  await new StateFetch(options, raft).run();
+}
+
+class StateFetch {
+  readonly #options: FetchOptions;
+  readonly #raft: Raft;
+  readonly #stop = new AbortController();
+  readonly #messages: Message[] = [];
+  #receiving: Promise<void> | null = null;
+  #incoming: IncomingState | null = null;
+  /** The last term whose leader knew that this member has more entries than it now asks for. */
+  #stuckTerm: number | null = null;
+  #requests = 0;
+  #leaderChanges = 0;
+
+  constructor(options: FetchOptions, raft: Raft) {
+    this.#options = { ...options, signal: AbortSignal.any([options.signal, this.#stop.signal]) };
+    this.#raft = raft;
+  }
+
+  async run(): Promise<void> {
+    const { clock, config, peers, members, state, recovered, signal } = this.#options;
+    peers.start({
+      message: (message) => {
+        const hasRoom = this.#messages.length < limits.messagesQueuedMax;
+        if (hasRoom && members.has(message.from)) this.#messages.push(message);
+      },
+      snapshot: (message, body) => this.#receive(message, body),
+      unreachable: () => {},
+      removed: () =>
+        this.#stop.abort(
+          new BootstrapError('the member has been permanently removed from the cluster'),
+        ),
+    });
+    const timers = [
+      clock.every(config.heartbeatInterval, () => this.#raft.tick()),
+      clock.every(REQUEST_INTERVAL_MS, () => this.#request()),
+    ];
+    try {
+      while (this.#incoming === null && state.appliedIndex < recovered.snapshot.index) {
+        await pause(clock, POLL_MS, signal);
+        signal.throwIfAborted();
+        for (const message of this.#messages.splice(0)) await this.#handle(message);
+      }
+    } finally {
+      for (const stop of timers) stop();
+      this.#stop.abort();
+      await Promise.allSettled([this.#receiving]);
+    }
+    await (this.#incoming?.replacement.commit(() => {}) ?? flushState(state));
+  }
+
+  async #receive(message: SnapMessage, body: AsyncIterable<Uint8Array>): Promise<void> {
+    const { members, state, recovered, signal } = this.#options;
+    signal.throwIfAborted();
+    if (this.#receiving !== null) throw new Error('another snapshot is being received');
+    if (!members.has(message.from)) throw new Error('the sender is not a known member');
+    if (message.snapshot.metadata.index < recovered.snapshot.index) {
+      throw new Error(`the WAL needs a snapshot at index ${recovered.snapshot.index} or later`);
+    }
+    this.#receiving = receiveState(this.#options, state, message, body, signal).then(
+      (incoming) => {
+        this.#incoming = incoming;
+      },
+      (error: unknown) => {
+        this.#receiving = null;
+        throw error;
+      },
+    );
+    await this.#receiving;
+  }
+
+  async #handle(message: Message): Promise<void> {
+    if (message.type === 'app') return this.#handleAppend(message);
+    if (message.type === 'vote' || message.type === 'pre-vote') return this.#step(message);
+    if (message.type !== 'heartbeat') return;
+    await this.#step(message);
+    if (message.commit > this.#options.state.appliedIndex) this.#stuckTerm = message.term;
+  }
+
+  async #step(message: Message): Promise<void> {
+    const { peers, recovered, config } = this.#options;
+    if (this.#raft.step(message) === LOST_LOG) {
+      await markLostWal(this.#options);
+      throw lostWalError(effective(config).walDir, 'it lacks entries that were acknowledged');
+    }
+    const { send, persist } = this.#raft.takeReady();
+    if (persist !== null) {
+      await recovered.wal.append(persist);
+      this.#raft.persisted();
+    }
+    peers.send([...send, ...(persist?.thenSend ?? [])]);
+  }
+
+  /** A leader that has never compacted its log has no snapshot, and sends every entry instead. */
+  async #handleAppend({
+    from,
+    to,
+    term,
+    index,
+    entries,
+  }: Extract<Message, { type: 'app' }>): Promise<void> {
+    const { peers, state, recovered, signal } = this.#options;
+    // The leader's heartbeats bring its term, and make it send again.
+    if (term !== this.#raft.term) return;
+    const response = { type: 'app-resp', from: to, to: from, term, logTerm: 0 } as const;
+    const applied = state.appliedIndex;
+    if (index > applied) {
+      // A leader that cannot go back would resend at once, in a busy loop.
+      if (term === this.#stuckTerm) return;
+      return peers.send([{ ...response, index, reject: true, rejectHint: applied }]);
+    }
+    const needed = entries.filter(
+      (entry) => entry.index > applied && entry.index <= recovered.snapshot.index,
+    );
+    await replay(state, needed, this.#options, signal);
+    peers.send([{ ...response, index: state.appliedIndex, reject: false, rejectHint: 0 }]);
+  }
+
+  #request(): void {
+    const { peers, members, recovered } = this.#options;
+    const active = [...members].filter((id) => peers.activeSinceMs(id) !== null);
+    const to = active[this.#requests % active.length];
+    if (to === undefined || this.#receiving !== null) return;
+    peers.send([snapshotRequest(this.#raft.id, to, recovered.snapshot.index)]);
+    this.#requests++;
+    if (this.#requests > ROUNDS * active.length * 2 ** this.#leaderChanges)
+      this.#changeLeader(active);
+  }
+
+  /** By a transfer if a peer can take over, else by showing the leader a later term. */
+  #changeLeader(active: readonly MemberId[]): void {
+    const { id, lead: to, term } = this.#raft;
+    if (to === null || term !== this.#stuckTerm) return;
+    const successor = active.filter((other) => other !== to)[this.#leaderChanges++];
+    this.#options.peers.send([
+      successor === undefined
+        ? { type: 'heartbeat-resp', from: id, to, term: term + 1, context: EMPTY_BYTES }
+        : { type: 'transfer-leader', from: successor, to, term },
+    ]);
+  }
+}

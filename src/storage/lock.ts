@@ -1,0 +1,126 @@
+/**
+ * An exclusive lock on a directory, which ends with its thread or process.
+ *
+ * Node has no file locks, so other processes are kept out by the lock of an empty LevelDB. On POSIX
+ * that lock belongs to the whole process, and a second attempt from inside it would release it. So
+ * a claim comes first: an open file whose name holds its own descriptor. All threads and module
+ * copies share descriptors, so each of them can tell whether a claim is held in this process.
+ */
+
+import { randomUUID } from 'node:crypto';
+import {
+  closeSync,
+  fstatSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statSync,
+} from 'node:fs';
+import { mkdtemp, rm, symlink } from 'node:fs/promises';
+import { join, resolve } from 'node:path';
+
+export type Unlock = () => Promise<void>;
+
+const CLAIM = /^claim-(\d{1,9})-/;
+
+/** Creates `dir`, which holds nothing but the lock. Resolves with `null` if the lock is taken. */
+export async function tryLock(dir: string): Promise<Unlock | null> {
+  mkdirSync(dir, { recursive: true, mode: 0o700 });
+  const own = claim(dir);
+  let unlock: Unlock | null = null;
+  try {
+    const others = readdirSync(dir).filter((name) => CLAIM.test(name) && name !== own.name);
+    if (others.some((name) => isHeldHere(dir, name))) return null;
+    unlock = await lockLevel(dir).catch(() => {
+      // Damage to a database that holds nothing must not prevent a start.
+      const files = readdirSync(dir).filter((name) => /^(CURRENT|MANIFEST|LOG|\d)/.test(name));
+      for (const name of files) rmSync(join(dir, name), { force: true });
+      return lockLevel(dir);
+    });
+    if (unlock === null) return null;
+    for (const name of others) rmSync(join(dir, name), { force: true });
+    const close = unlock;
+    let unlocked: Promise<void> | null = null;
+    return () => {
+      unlocked ??= close().finally(own.release);
+      return unlocked;
+    };
+  } finally {
+    if (unlock === null) own.release();
+  }
+}
+
+function claim(dir: string): { readonly name: string; readonly release: () => void } {
+  const id = randomUUID();
+  const unnamed = join(dir, `new-${id}`);
+  const fd = openSync(unnamed, 'wx', 0o600);
+  const name = `claim-${fd}-${id}`;
+  const release = (): void => {
+    closeSync(fd);
+    rmSync(join(dir, name), { force: true });
+  };
+  try {
+    renameSync(unnamed, join(dir, name));
+  } catch (error) {
+    release();
+    throw error;
+  }
+  return { name, release };
+}
+
+function isHeldHere(dir: string, name: string): boolean {
+  try {
+    const open = fstatSync(Number(CLAIM.exec(name)?.[1]), { bigint: true });
+    const named = statSync(join(dir, name), { bigint: true });
+    // On Windows, stat and fstat can disagree about the device.
+    return open.ino === named.ino && (open.dev === named.dev || process.platform === 'win32');
+  } catch {
+    // The descriptor is not an open file here, or the claim was just released.
+    return false;
+  }
+}
+
+async function lockLevel(dir: string): Promise<Unlock | null> {
+  const { ClassicLevel } = await import('classic-level');
+  const db = new ClassicLevel(dir);
+  try {
+    await db.open();
+    return () => db.close();
+  } catch (error) {
+    const { cause } = error as { readonly cause?: { readonly code?: string } };
+    if (cause?.code === 'LEVEL_LOCKED') return null;
+    throw cause ?? error;
+  }
+}
+
+/** libuv's UV_FS_O_EXLOCK on Windows: open without sharing. */
+const WINDOWS_EXCLUSIVE = 0x1000_0000;
+
+/**
+ * Whether another process holds a lock on the file, as Go's etcd does on its last WAL segment. On
+ * POSIX, LevelDB tests it through a symbolic link: its fcntl lock conflicts with etcd's lock on
+ * Linux (an open file description lock) and on macOS and the BSDs (flock). The link is made
+ * in the directory `scratch`.
+ */
+export async function isFileLocked(path: string, scratch: string): Promise<boolean> {
+  if (process.platform === 'win32') {
+    try {
+      closeSync(openSync(path, WINDOWS_EXCLUSIVE));
+      return false;
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code === 'EBUSY') return true;
+      throw error;
+    }
+  }
+  const dir = await mkdtemp(join(scratch, 'probe-'));
+  try {
+    await symlink(resolve(path), join(dir, 'LOCK'));
+    const unlock = await lockLevel(dir);
+    await unlock?.();
+    return unlock === null;
+  } finally {
+    await rm(dir, { recursive: true, force: true });
+  }
+}

@@ -1,0 +1,102 @@
+/** Verifies the backend and the WAL in the background, to find damage before a client does. */
+
+import { EtcdError } from '../base/errors.ts';
+import { type Clock, type Disk, pause } from '../base/ports.ts';
+import { Periodic } from '../cluster/periodic.ts';
+import { AlarmAction, AlarmType } from '../codec/gen/etcdserverpb.ts';
+import type { Settings } from '../config/flags.ts';
+import { effective } from '../config/start.ts';
+import type { Log } from '../log/log.ts';
+import type { RepairMetrics } from '../metrics/repair-families.ts';
+import type { Replica } from '../replica/replica.ts';
+import { EngineError } from '../storage/errors.ts';
+import type { LevelEngine } from '../storage/level-engine.ts';
+import { scanSegment } from '../wal/scan.ts';
+import { WalCorruptError } from '../wal/segment.ts';
+
+interface ScrubOptions {
+  readonly config: Settings;
+  readonly clock: Clock;
+  readonly disk: Disk;
+  readonly engine: Pick<LevelEngine, 'scrub'>;
+  readonly replica: Replica;
+  readonly log: Log;
+  readonly metrics: RepairMetrics;
+}
+
+type Pace = (bytes: number) => Promise<void>;
+
+const DEFAULT_INTERVAL_MS = 3_600_000;
+const BYTES_PER_MS = (8 * 1024 * 1024) / 1000;
+const PAUSE_MS_MIN = 20;
+
+export function createScrub(options: ScrubOptions): Periodic {
+  const { config, clock, engine, metrics } = options;
+  const retired = new Set<string>();
+  return new Periodic({
+    intervalMs: Math.max(0, config.extScrubInterval || DEFAULT_INTERVAL_MS),
+    async run(signal) {
+      const pace = pacer(options, signal);
+      try {
+        await engine.scrub(pace);
+        await scrubWal(options, retired, pace);
+        metrics.lastScrub.set(clock.now() / 1000);
+      } catch (error) {
+        // The engine reports its damage itself. Without a quorum, the next scrub tries again.
+        const isDamage = error instanceof EngineError && error.kind === 'corrupt';
+        if (!isDamage && !(error instanceof EtcdError)) throw error;
+      }
+    },
+  });
+}
+
+function pacer({ clock, metrics }: ScrubOptions, signal: AbortSignal): Pace {
+  let owedMs = 0;
+  return async (bytes) => {
+    metrics.scrubbedBytes.inc(bytes);
+    owedMs += bytes / BYTES_PER_MS;
+    if (owedMs >= PAUSE_MS_MIN) {
+      await pause(clock, Math.ceil(owedMs), signal);
+      owedMs = 0;
+    }
+    signal.throwIfAborted();
+  };
+}
+
+async function scrubWal(options: ScrubOptions, retired: Set<string>, pace: Pace): Promise<void> {
+  const { config, disk, replica, log, metrics } = options;
+  const { walDir } = effective(config);
+  const isKept = (file: string): boolean =>
+    replica.wal.extents().some((kept) => kept.file === file);
+  for (const { file, end } of replica.wal.extents()) {
+    if (retired.has(file)) continue;
+    const path = `${walDir}/${file}`;
+    try {
+      for await (const records of scanSegment(disk, path, end)) {
+        await pace(records.reduce((bytes, { data }) => bytes + data.length, 0));
+      }
+    } catch (error) {
+      const { code, message } = error as NodeJS.ErrnoException;
+      if (!(error instanceof WalCorruptError) && code !== 'ENOENT' && code !== 'EIO') throw error;
+      if (!isKept(file)) continue;
+      metrics.corruptions.with({ part: 'wal' }).inc();
+      log.warn('WAL segment is damaged; starting a new one', { path, error: message });
+      await retireSegments(replica);
+      retired.add(file);
+      log.warn('the damaged WAL segment is no longer needed for a restart', { path });
+    }
+  }
+}
+
+/**
+ * A running member still knows everything that its WAL held. Once a new segment has an entry and a
+ * snapshot record of it, recovery reads no earlier segment.
+ */
+async function retireSegments(replica: Replica): Promise<void> {
+  const noop = { action: AlarmAction.GET, memberId: replica.memberId, alarm: AlarmType.NONE };
+  replica.wal.endSegment();
+  // The first ends the old segment, the second goes into the new one.
+  await replica.propose('alarm', noop);
+  await replica.propose('alarm', noop);
+  await replica.saveSnapshotRecord();
+}
