@@ -8,6 +8,11 @@
  * nothing that was there before is touched.
  */
 
+import { Rewind } from './rewind.ts';
+import { findDatabase, whileLocked, withVerifiedCopy } from './stopped-member.ts';
+import type { BucketItems } from '../bbolt/reader.ts';
+import { readInOrder } from '../bbolt/in-order.ts';
+import { openImage } from '../replica/snapshot-file.ts';
 import { createHash } from 'node:crypto';
 import { must } from '../base/assert.ts';
 import { buckets, metaRows } from '../base/buckets.ts';
@@ -48,6 +53,8 @@ export interface RestoreOptions {
   readonly initialClusterToken: string;
   readonly initialAdvertisePeerUrls: string;
   readonly skipHashCheck: boolean;
+  /** Restores the keys as they were at this revision; 0: the latest. */
+  readonly revision: number;
   /** Added to the newest revision, which is then compacted; 0: neither. */
   readonly bumpRevision: bigint;
   /** Said and not used: nothing is mapped. */
@@ -82,10 +89,9 @@ export async function restoreSnapshot(options: RestoreOptions): Promise<void> {
     'initial-memory-map-size': options.memoryMapBytes,
   };
   log.info('restoring snapshot', fields);
-  await withFile(path, async (file) => {
-    await checkHash(file, options);
+  await withSource(options, async (items) => {
     try {
-      await makeFolder(file, cluster, options);
+      await makeFolder(items, cluster, options);
     } catch (error) {
       await systemDisk.remove(isThere ? buildingOf(dataDir) : dataDir);
       await systemDisk.remove(walDir);
@@ -94,6 +100,25 @@ export async function restoreSnapshot(options: RestoreOptions): Promise<void> {
     }
   });
   log.info('restored snapshot', fields);
+}
+
+type Items = AsyncIterable<BucketItems>;
+
+/** The source is a snapshot file, or a backend directory, which has checksums instead of a hash. */
+async function withSource(options: RestoreOptions, use: (items: Items) => Promise<void>) {
+  const { path, log, breathe } = options;
+  const database = await findDatabase(path);
+  if (database === null) {
+    return withFile(path, async (file) => {
+      await checkHash(file, options);
+      await use((await openSnapshot(file)).all());
+    });
+  }
+  log.warn('restoring a backend; writes that were only in its WAL are not included', { path: database });
+  return whileLocked(database, 1, () => withVerifiedCopy(database, options.signal, async (engine) => {
+    const image = await openImage(engine, breathe);
+    await use(readInOrder(image.read())).finally(() => image.close());
+  }));
 }
 
 /** The new cluster: its members, and what the log of each begins with. */
@@ -162,7 +187,7 @@ function buildingOf(dataDir: string): string {
 }
 
 async function makeFolder(
-  file: SnapshotFile,
+  items: Items,
   cluster: NewCluster,
   options: RestoreOptions,
 ): Promise<void> {
@@ -173,7 +198,7 @@ async function makeFolder(
   await systemDisk.makeDir(snapDir);
   const engine = await LevelEngine.open(join(snapDir, 'db'));
   try {
-    await fillRows(engine, file, cluster, options);
+    await fillRows(engine, items, cluster, options);
   } finally {
     await engine.close();
   }
@@ -188,18 +213,15 @@ async function makeFolder(
 
 async function fillRows(
   engine: Engine,
-  file: SnapshotFile,
+  items: Items,
   cluster: NewCluster,
   options: RestoreOptions,
 ): Promise<void> {
   const { signal, log, bumpRevision } = options;
-  let newest: RowKey | null = null;
+  const rewind = new Rewind(options.revision);
   const loaded = await replaceRows(engine, {
-    items: (await openSnapshot(file)).all(),
+    items: rewind.filter(items),
     without: [buckets.members, buckets.membersRemoved],
-    record: ({ key }) => {
-      newest = key;
-    },
     async breathe(bytes) {
       options.advance(bytes);
       await options.breathe();
@@ -208,7 +230,8 @@ async function fillRows(
   });
   await loaded.commit(() => undefined);
   const rows = await RowTable.open(engine);
-  if (bumpRevision > 0n) bump(rows, newest, bumpRevision, log);
+  await rewind.finish(rows, log);
+  if (bumpRevision > 0n) bump(rows, rewind.latest, bumpRevision, log);
   const members = await Members.open(rows, { learnersMax: 0 });
   members.replace(
     cluster.members.map((member) => ({ ...member, clientUrls: [], isLearner: false })),
@@ -227,8 +250,7 @@ async function fillRows(
 }
 
 /** Clients must not meet revisions again that they have seen: it goes on far beyond them. */
-function bump(rows: StagedRows, newest: RowKey | null, by: bigint, log: Log): void {
-  const latest = newest === null ? 0 : parseRecordKey(newest).main;
+function bump(rows: StagedRows, latest: number, by: bigint, log: Log): void {
   const sum = BigInt(latest) + by;
   if (sum > BigInt(Number.MAX_SAFE_INTEGER)) throw new Error(`revision ${sum} is too large`);
   const revision = Number(sum);

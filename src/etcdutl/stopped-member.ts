@@ -3,6 +3,10 @@
  * member that does run is left alone.
  */
 
+import { existsSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { tryLock, type Unlock } from '../storage/lock.ts';
+import { openCopy } from '../storage/open-copy.ts';
 import { pause } from '../base/ports.ts';
 import { join } from '../commands/files.ts';
 import { systemClock } from '../platform/clock.ts';
@@ -26,13 +30,53 @@ export async function findDatabase(path: string): Promise<string | null> {
   return null;
 }
 
-/** Waits so many milliseconds for the lock, 0 for as long as it takes. */
+/** Holds the directory lock until the engine is closed. A timeout of 0 waits indefinitely. */
 export async function openDatabase(folder: string, timeoutMs: number): Promise<LevelEngine> {
+  const unlock = await retryWhileLocked(timeoutMs, () => lockOwner(folder));
+  try {
+    return await retryWhileLocked(timeoutMs, () => LevelEngine.open(folder, { onClosed: unlock }));
+  } catch (error) {
+    await unlock();
+    throw error;
+  }
+}
+
+/** Keeps a member from starting while `read` runs. Works on a read-only file system too. */
+export async function whileLocked<T>(folder: string, timeoutMs: number, read: () => Promise<T>): Promise<T> {
+  const unlock = await retryWhileLocked(timeoutMs, () => lockOwner(folder)).catch((error: NodeJS.ErrnoException) => {
+    if (error.code === 'EROFS') return null;
+    throw error.cause instanceof EngineError ? error.cause : error;
+  });
+  return read().finally(unlock);
+}
+
+/** Runs `use` on a temporary copy of the backend, once all its checksums have been verified. */
+export async function withVerifiedCopy<T>(folder: string, signal: AbortSignal, use: (engine: LevelEngine) => Promise<T>): Promise<T> {
+  const engine = await openCopy(folder);
+  try {
+    await engine.scrub(async () => signal.throwIfAborted());
+    return await use(engine);
+  } finally {
+    await engine.close();
+  }
+}
+
+/** A copied backend, or a directory of an earlier release, has no directory lock. */
+async function lockOwner(folder: string): Promise<Unlock> {
+  const lock = resolve(folder, '..', '..', 'lock');
+  const isInDataDir = resolve(folder) === resolve(lock, '..', 'snap', 'db');
+  if (!isInDataDir || !existsSync(lock)) return async () => {};
+  const unlock = await tryLock(lock);
+  if (unlock === null) throw new EngineError('locked', folder, 'stop the member first');
+  return unlock;
+}
+
+async function retryWhileLocked<T>(timeoutMs: number, attempt: () => Promise<T>): Promise<T> {
   const { signal } = new AbortController();
   const since = systemClock.monotonic();
   for (;;) {
     try {
-      return await LevelEngine.open(folder);
+      return await attempt();
     } catch (error) {
       if (!(error instanceof EngineError) || error.kind !== 'locked') throw error;
       const waited = systemClock.monotonic() - since;

@@ -51,10 +51,10 @@ export async function openState(
     ),
     renewals: former?.lessor.renewals ?? 0,
   });
-  await load(rows, buckets.lease, lessor);
+  await loadBucket(rows, buckets.lease, lessor);
   if (lessor.size > 0) store.forEachLeased((key, lease) => lessor.attach(lease, key));
   const auth = new AuthStore({ ...options.auth, rows });
-  for (const table of auth.tables) await load(rows, table.bucket, table);
+  for (const table of auth.tables) await loadBucket(rows, table.bucket, table);
   const get = rows.get.bind(rows);
   return new StateMachine(
     {
@@ -74,7 +74,7 @@ export async function openState(
   );
 }
 
-async function load(
+export async function loadBucket(
   rows: StagedRows,
   bucket: Bucket,
   target: { load(rows: readonly Row[]): void },
