@@ -58,17 +58,29 @@ class Node {
     const { name, dataDir, initialCluster } = this;
     const urls = { listenClientUrls: [this.url], listenPeerUrls: [this.peerUrl] };
     const onFatal = (error: unknown) => fatal.push(error);
-    this.#etcd = await startEtcd({ name, dataDir, initialCluster, ...urls, snapshotCount: 10, onFatal, ...options });
+    this.#etcd = await startEtcd({
+      name,
+      dataDir,
+      initialCluster,
+      ...urls,
+      snapshotCount: 10,
+      onFatal,
+      ...options,
+    });
     started.push(this.#etcd);
   }
 
   /** `null` while a repair resets the connection. */
   get(path: string): Promise<string | null> {
-    return fetch(this.url + path).then((response) => response.text()).catch(() => null);
+    return fetch(this.url + path)
+      .then((response) => response.text())
+      .catch(() => null);
   }
 
   async metric(name: string): Promise<number> {
-    return Number.parseFloat((await this.get('/metrics'))?.split(`\netcd_ext_storage_${name} `)[1] ?? '');
+    return Number.parseFloat(
+      (await this.get('/metrics'))?.split(`\netcd_ext_storage_${name} `)[1] ?? '',
+    );
   }
 
   async state(): Promise<unknown> {
@@ -93,7 +105,8 @@ async function fill({ etcd: { client } }: Node): Promise<void> {
 async function cluster(size: number, origin: 'new' | 'restored', options: EtcdOptions = {}) {
   const nodes: Node[] = [];
   for (let i = 0; i < size; i++) nodes.push(new Node(`m${i}`, await freePort(), await freePort()));
-  for (const node of nodes) node.initialCluster = nodes.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join();
+  for (const node of nodes)
+    node.initialCluster = nodes.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join();
   if (origin === 'restored') await restore(nodes);
   await Promise.all(nodes.map((node) => node.start(options)));
   nodes.sort((a, b) => Number(b.etcd.isLeader) - Number(a.etcd.isLeader));
@@ -112,8 +125,15 @@ async function restore(nodes: readonly Node[]): Promise<void> {
   const dataDir = join(root, 'origin');
   await (await startEtcd({ dataDir, seed: { restored: 'yes' } })).close();
   for (const node of nodes) {
-    const flags = [`--name=${node.name}`, `--data-dir=${node.dataDir}`, `--initial-cluster=${node.initialCluster}`, `--initial-advertise-peer-urls=${node.peerUrl}`];
-    expect(await execute(etcdutl, ['snapshot', 'restore', dataDir, ...flags], { out() {}, err() {} })).toBe(0);
+    const flags = [
+      `--name=${node.name}`,
+      `--data-dir=${node.dataDir}`,
+      `--initial-cluster=${node.initialCluster}`,
+      `--initial-advertise-peer-urls=${node.peerUrl}`,
+    ];
+    expect(
+      await execute(etcdutl, ['snapshot', 'restore', dataDir, ...flags], { out() {}, err() {} }),
+    ).toBe(0);
   }
 }
 
@@ -174,8 +194,16 @@ describe('a single member', () => {
     await node.etcd.close();
     await node.start();
     await damageValue(node);
-    const body = JSON.stringify({ key: btoa('large'), ...(call === 'put' && { ignore_value: true }) });
-    await expect(fetch(`${node.url}/v3/kv/${call}`, { method: 'POST', body }).then(({ ok }) => ok, () => false)).resolves.toBe(false);
+    const body = JSON.stringify({
+      key: btoa('large'),
+      ...(call === 'put' && { ignore_value: true }),
+    });
+    await expect(
+      fetch(`${node.url}/v3/kv/${call}`, { method: 'POST', body }).then(
+        ({ ok }) => ok,
+        () => false,
+      ),
+    ).resolves.toBe(false);
     await node.healed(FROM_WAL);
     expect(await node.etcd.client.get('large')).toBe(VALUE);
     for (const error of takeUnexpected()) expect(error).toMatchObject({ kind: 'corrupt' });
@@ -241,7 +269,9 @@ describe('one of three members', { timeout: 60_000 }, () => {
     const starting = follower.start();
     await expect.poll(() => follower.get('/health')).toContain('STORAGE DAMAGED');
     expect(await follower.get('/livez')).toBe('ok\n');
-    await expect(startEtcd({ dataDir: follower.dataDir })).rejects.toMatchObject({ kind: 'locked' });
+    await expect(startEtcd({ dataDir: follower.dataDir })).rejects.toMatchObject({
+      kind: 'locked',
+    });
     await Promise.all([starting, third.start()]);
     expect([await follower.state(), await third.state()]).toEqual([state, state]);
   });
@@ -260,7 +290,9 @@ describe('one of three members', { timeout: 60_000 }, () => {
     await expect.poll(async () => (await fetch(`${third.peerUrl}/members`)).ok).toBe(true);
     starting.push(follower.start({ initialClusterState: 'existing' }));
     const marker = join(follower.dataDir, 'member', 'wal-lost');
-    await expect.poll(() => existsSync(marker) && lines.join().includes('peer became active')).toBe(true);
+    await expect
+      .poll(() => existsSync(marker) && lines.join().includes('peer became active'))
+      .toBe(true);
     await Promise.all([...starting, leader.start()]);
     expect(await follower.etcd.client.get('acknowledged')).toBe('yes');
     await expect.poll(() => existsSync(marker)).toBe(false);

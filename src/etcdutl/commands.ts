@@ -1,6 +1,5 @@
 /** The commands of etcdutl: their flags and texts, and what each one does. */
 
-import { verify } from './verify.ts';
 import { SERVER_VERSION } from '../base/version.ts';
 import {
   type Call,
@@ -29,6 +28,7 @@ import { openSnapshot, withFile } from './snapshot-file.ts';
 import { snapshotStatus } from './snapshot-status.ts';
 import { databaseOf, findDatabase } from './stopped-member.ts';
 import { toEtcd } from './to-etcd.ts';
+import { verify } from './verify.ts';
 
 const FORMATS = ['fields', 'json', 'protobuf', 'simple', 'table'];
 
@@ -129,7 +129,12 @@ const restoreFlags: readonly Flag[] = [
       'Initial memory map size of the database in bytes. ' +
       'It uses the default value if not defined or defined to 0',
   },
-  { name: 'revision', kind: 'uint', default: '0', usage: 'Restore the keys as they were at this revision (default: latest revision)' },
+  {
+    name: 'revision',
+    kind: 'uint',
+    default: '0',
+    usage: 'Restore the keys as they were at this revision (default: latest revision)',
+  },
   {
     name: 'bump-revision',
     kind: 'uint',
@@ -235,17 +240,27 @@ const hashKvCommand: Command = {
 const verifyCommand: Command = {
   use: 'verify <data-dir>',
   short: 'Checks the data directory of a stopped member for damage',
-  flags: [{ ...text('wal-dir', '', 'Path to the WAL directory, if it is not in the data directory'), isDirectory: true }],
+  flags: [
+    {
+      ...text('wal-dir', '', 'Path to the WAL directory, if it is not in the data directory'),
+      isDirectory: true,
+    },
+  ],
   async run(call) {
     const { flag, out } = call;
     const path = onlyArg(call, 'verify');
     const format = flag('write-out');
     if (format !== 'simple' && format !== 'json') {
-      throw new CommandError(Exit.BAD_FEATURE, 'verify supports the output formats simple and json');
+      throw new CommandError(
+        Exit.BAD_FEATURE,
+        'verify supports the output formats simple and json',
+      );
     }
     const options = { path, walDir: flag('wal-dir'), timeoutMs: Number(flag('timeout')) };
     const findings = await interruptible((signal) => verify({ ...options, signal }));
-    const lines = findings.map(({ part, ok, detail }) => `${part}: ${ok ? 'ok' : 'FAILED'}: ${detail}`);
+    const lines = findings.map(
+      ({ part, ok, detail }) => `${part}: ${ok ? 'ok' : 'FAILED'}: ${detail}`,
+    );
     out(`${format === 'json' ? JSON.stringify(findings) : lines.join('\n')}\n`);
     if (findings.some(({ ok }) => !ok)) throw new Error(`${path} failed verification`);
   },

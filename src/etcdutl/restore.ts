@@ -8,16 +8,13 @@
  * nothing that was there before is touched.
  */
 
-import { Rewind } from './rewind.ts';
-import { findDatabase, whileLocked, withVerifiedCopy } from './stopped-member.ts';
-import type { BucketItems } from '../bbolt/reader.ts';
-import { readInOrder } from '../bbolt/in-order.ts';
-import { openImage } from '../replica/snapshot-file.ts';
 import { createHash } from 'node:crypto';
 import { must } from '../base/assert.ts';
 import { buckets, metaRows } from '../base/buckets.ts';
 import type { Engine, StagedRows } from '../base/ports.ts';
-import { EMPTY_BYTES, hexId, type RowKey } from '../base/types.ts';
+import { EMPTY_BYTES, hexId } from '../base/types.ts';
+import { readInOrder } from '../bbolt/in-order.ts';
+import type { BucketItems } from '../bbolt/reader.ts';
 import { type FounderSettings, founderProblem, foundingOf, PeerUrls } from '../cluster/join.ts';
 import { EMPTY_CONF_STATE } from '../codec/raftpb.ts';
 import { exists, join } from '../commands/files.ts';
@@ -25,7 +22,7 @@ import { ValueError } from '../config/go-text.ts';
 import { initialClusterUrls } from '../config/start.ts';
 import { parseUrls } from '../config/url.ts';
 import type { Log } from '../log/log.ts';
-import { encodeRevisionMark, parseRecordKey, recordRowKey } from '../mvcc/record.ts';
+import { encodeRevisionMark, recordRowKey } from '../mvcc/record.ts';
 import { systemClock } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { resolveHost } from '../platform/hosts.ts';
@@ -38,11 +35,13 @@ import {
 } from '../replica/founding.ts';
 import { Members } from '../replica/members.ts';
 import { positionRows } from '../replica/position.ts';
-import { replaceRows } from '../replica/snapshot-file.ts';
+import { openImage, replaceRows } from '../replica/snapshot-file.ts';
 import { LevelEngine } from '../storage/level-engine.ts';
 import { RowTable } from '../storage/rows.ts';
 import { Wal } from '../wal/wal.ts';
+import { Rewind } from './rewind.ts';
 import { openSnapshot, type SnapshotFile, withFile } from './snapshot-file.ts';
+import { findDatabase, whileLocked, withVerifiedCopy } from './stopped-member.ts';
 
 export interface RestoreOptions {
   readonly path: string;
@@ -114,11 +113,15 @@ async function withSource(options: RestoreOptions, use: (items: Items) => Promis
       await use((await openSnapshot(file)).all());
     });
   }
-  log.warn('restoring a backend; writes that were only in its WAL are not included', { path: database });
-  return whileLocked(database, 1, () => withVerifiedCopy(database, options.signal, async (engine) => {
-    const image = await openImage(engine, breathe);
-    await use(readInOrder(image.read())).finally(() => image.close());
-  }));
+  log.warn('restoring a backend; writes that were only in its WAL are not included', {
+    path: database,
+  });
+  return whileLocked(database, 1, () =>
+    withVerifiedCopy(database, options.signal, async (engine) => {
+      const image = await openImage(engine, breathe);
+      await use(readInOrder(image.read())).finally(() => image.close());
+    }),
+  );
 }
 
 /** The new cluster: its members, and what the log of each begins with. */

@@ -1,7 +1,6 @@
 /** `snapshot restore --revision`: leaves out every change of a key after a revision. */
 
 import { buckets } from '../base/buckets.ts';
-import { errors } from '../base/errors.ts';
 import type { StagedRows } from '../base/ports.ts';
 import { hexId, type Revision } from '../base/types.ts';
 import type { BucketItems } from '../bbolt/reader.ts';
@@ -29,7 +28,8 @@ export class Rewind {
       let end = items.length;
       if (name === buckets.key.name && end > 0) {
         this.latest = mainRevisionAt(items, end - 1);
-        while (this.#revision > 0 && end > 0 && mainRevisionAt(items, end - 1) > this.#revision) end--;
+        while (this.#revision > 0 && end > 0 && mainRevisionAt(items, end - 1) > this.#revision)
+          end--;
       }
       yield { name, items: items.part(0, end) };
     }
@@ -40,17 +40,24 @@ export class Rewind {
     if (this.#revision === 0) return;
     const store = await KvStore.open(rows);
     if (this.#revision < store.compactRevision) {
-      throw new Error(`revision ${this.#revision} is compacted; the oldest is ${store.compactRevision}`);
+      throw new Error(
+        `revision ${this.#revision} is compacted; the oldest is ${store.compactRevision}`,
+      );
     }
     if (this.#revision > store.revision) {
-      throw new Error(`revision ${this.#revision} is in the future; the latest is ${store.revision}`);
+      throw new Error(
+        `revision ${this.#revision} is in the future; the latest is ${store.revision}`,
+      );
     }
     const lessor = new Lessor({ rows, minTtlSeconds: 1, renewals: 0 });
     await loadBucket(rows, buckets.lease, lessor);
     store.forEachLeased((_key, id) => {
       if (lessor.has(id)) return;
       lessor.grant(id, RECREATED_TTL_SECONDS);
-      log.warn('recreated a revoked lease; its keys expire unless it is renewed', { 'lease-id': hexId(id), 'ttl-seconds': RECREATED_TTL_SECONDS });
+      log.warn('recreated a revoked lease; its keys expire unless it is renewed', {
+        'lease-id': hexId(id),
+        'ttl-seconds': RECREATED_TTL_SECONDS,
+      });
     });
   }
 }

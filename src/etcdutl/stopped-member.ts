@@ -5,14 +5,14 @@
 
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { tryLock, type Unlock } from '../storage/lock.ts';
-import { openCopy } from '../storage/open-copy.ts';
 import { pause } from '../base/ports.ts';
 import { join } from '../commands/files.ts';
 import { systemClock } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { EngineError } from '../storage/errors.ts';
 import { hasDatabase, LevelEngine } from '../storage/level-engine.ts';
+import { tryLock, type Unlock } from '../storage/lock.ts';
+import { openCopy } from '../storage/open-copy.ts';
 
 /** etcd: how long until the lock is tried again. */
 const LOCK_RETRY_MS = 50;
@@ -42,16 +42,26 @@ export async function openDatabase(folder: string, timeoutMs: number): Promise<L
 }
 
 /** Keeps a member from starting while `read` runs. Works on a read-only file system too. */
-export async function whileLocked<T>(folder: string, timeoutMs: number, read: () => Promise<T>): Promise<T> {
-  const unlock = await retryWhileLocked(timeoutMs, () => lockOwner(folder)).catch((error: NodeJS.ErrnoException) => {
-    if (error.code === 'EROFS') return null;
-    throw error.cause instanceof EngineError ? error.cause : error;
-  });
+export async function whileLocked<T>(
+  folder: string,
+  timeoutMs: number,
+  read: () => Promise<T>,
+): Promise<T> {
+  const unlock = await retryWhileLocked(timeoutMs, () => lockOwner(folder)).catch(
+    (error: NodeJS.ErrnoException) => {
+      if (error.code === 'EROFS') return null;
+      throw error.cause instanceof EngineError ? error.cause : error;
+    },
+  );
   return read().finally(unlock);
 }
 
 /** Runs `use` on a temporary copy of the backend, once all its checksums have been verified. */
-export async function withVerifiedCopy<T>(folder: string, signal: AbortSignal, use: (engine: LevelEngine) => Promise<T>): Promise<T> {
+export async function withVerifiedCopy<T>(
+  folder: string,
+  signal: AbortSignal,
+  use: (engine: LevelEngine) => Promise<T>,
+): Promise<T> {
   const engine = await openCopy(folder);
   try {
     await engine.scrub(async () => signal.throwIfAborted());

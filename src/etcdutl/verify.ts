@@ -1,6 +1,5 @@
 /** `verify`: checks the backend and the WAL of a stopped member, and changes neither. */
 
-import { resolve } from 'node:path';
 import { EtcdError } from '../base/errors.ts';
 import { join, statOf } from '../commands/files.ts';
 import { KvStore } from '../mvcc/store.ts';
@@ -31,7 +30,8 @@ export interface Finding {
 
 export async function verify(options: VerifyOptions): Promise<readonly Finding[]> {
   const { path, timeoutMs, signal } = options;
-  if (!statOf(path).isDirectory()) throw new Error(`${path} is not a directory; check a snapshot file with "snapshot status"`);
+  if (!statOf(path).isDirectory())
+    throw new Error(`${path} is not a directory; check a snapshot file with "snapshot status"`);
   const isDataDir = (await systemDisk.list(path)).includes('member');
   if (!isDataDir && (await findDatabase(path)) === null) {
     throw new Error(`${path} is neither a data directory nor a copy of member/snap/db`);
@@ -87,13 +87,19 @@ async function verifyWal(dir: string) {
   const log = await recoverLog(systemDisk, dir, segments);
   const { snapshot, entries, last } = log;
   const torn = last.torn === null ? '' : '; the next start drops an interrupted append';
-  return { log, detail: `snapshot index ${snapshot.index}, last index ${snapshot.index + entries.length}${torn}` };
+  return {
+    log,
+    detail: `snapshot index ${snapshot.index}, last index ${snapshot.index + entries.length}${torn}`,
+  };
 }
 
 /** A start does not read these; only a rebuild of the backend does. */
 async function verifyOldSegments(dir: string, { snapshot }: RecoveredLog, signal: AbortSignal) {
   const segments = await listSegments(systemDisk, dir);
-  const old = segments.slice(0, segments.findLastIndex(({ firstIndex }) => firstIndex <= snapshot.index));
+  const old = segments.slice(
+    0,
+    segments.findLastIndex(({ firstIndex }) => firstIndex <= snapshot.index),
+  );
   for (const { file } of old) {
     for await (const _ of scanSegment(systemDisk, join(dir, file))) signal.throwIfAborted();
   }

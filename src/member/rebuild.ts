@@ -25,6 +25,7 @@ import { EngineError } from '../storage/errors.ts';
 import { LevelEngine } from '../storage/level-engine.ts';
 import { copyIntactPrefix } from '../storage/open-copy.ts';
 import { RowTable } from '../storage/rows.ts';
+import { v2Backend } from '../v2/backend.ts';
 import { readHistory } from '../wal/history.ts';
 import { type Recovered, Wal } from '../wal/wal.ts';
 import { openAuth } from './storage.ts';
@@ -113,7 +114,7 @@ async function withState<T>(
   const engine = await LevelEngine.open(path, { syncs: !config.unsafeNoFsync });
   try {
     await engine.scrub(() => breathe().then(() => signal.throwIfAborted()));
-    const parts = { ...options, engine, auth, space: () => true };
+    const parts = { ...options, engine, auth, v2: v2Backend, space: () => true };
     return await use(await openState(parts, await RowTable.open(engine)), parts);
   } finally {
     await auth.passwords.close();

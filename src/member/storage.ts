@@ -38,7 +38,7 @@ export interface StorageOptions
   extends World,
     Pick<
       ReplicaOptions,
-      'config' | 'start' | 'connect' | 'auth' | 'checkpointSizes' | 'onFatal' | 'onRemoved'
+      'config' | 'start' | 'connect' | 'auth' | 'v2' | 'checkpointSizes' | 'onFatal' | 'onRemoved'
     > {
   readonly folder: DataFolder;
   /** Of the process, as V8 was told. */

@@ -27,6 +27,7 @@ import { replaceRows } from '../replica/snapshot-file.ts';
 import { LevelEngine } from '../storage/level-engine.ts';
 import { isFileLocked } from '../storage/lock.ts';
 import { RowTable } from '../storage/rows.ts';
+import { v2Backend } from '../v2/backend.ts';
 import { type RecoveredLog, recoverLog } from '../wal/recover.ts';
 import { listSegments } from '../wal/scan.ts';
 import { Wal } from '../wal/wal.ts';
@@ -173,7 +174,11 @@ async function load(engine: Engine, reading: Promise<RecoveredLog>, disk: Disk, 
   } finally {
     await file.close();
   }
-  const applied = await settle(await RowTable.open(engine), log, disk, config);
+  const applied = await settle(await RowTable.open(engine), log, disk, config, {
+    backend: v2Backend,
+    clock: systemClock,
+    breathe,
+  });
   return { index, log, applied };
 }
 

@@ -56,7 +56,9 @@ describe('a scrape of a fresh member', () => {
     const applied = { version: 'v3', op: 'Put', success: 'true' };
     metrics.server.applyDurationSeconds.with(applied).observe(0.001);
     metrics.server.requestDurationSeconds.with({ type: 'Put', success: 'true' }).observe(0.001);
-    const shown = parseScrape(await metrics.render());
+    const shown = parseScrape(await metrics.render()).filter(
+      ({ name }) => !name.startsWith('etcd_ext_'),
+    );
     metrics.close();
     // Texts of go_* tell what the figure is in Node.
     const comparable = (each: Shown) =>

@@ -14,6 +14,7 @@ import {
   openFilesLimit,
 } from './process-families.ts';
 import type { Registry } from './prom-registry.ts';
+import { repairMetrics } from './repair-families.ts';
 import {
   grpcProxyMetrics,
   networkMetrics,
@@ -71,6 +72,7 @@ export function createMetrics(options: MetricsOptions) {
     mvcc: mvccMetrics(families),
     disk: diskMetrics(families),
     snap: snapMetrics(families),
+    repair: repairMetrics(families),
     lease: leaseMetrics(families),
     auth: authMetrics(families),
     grpc: grpcMetrics(families, options.grpcMethods, options.extensive),

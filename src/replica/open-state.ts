@@ -15,9 +15,11 @@ import { Alarms } from './alarms.ts';
 import { Members } from './members.ts';
 import { storedDowngrade, storedPosition, storedText } from './position.ts';
 import { StateMachine } from './state-machine.ts';
+import type { V2Backend } from './v2-port.ts';
 
 export interface StateOptions extends World {
   readonly config: Settings;
+  readonly v2?: V2Backend;
   readonly auth: Omit<AuthStoreOptions, 'rows'>;
   readonly checkpointSizes?: StoreOptions['checkpointSizes'];
   /** Whether so many more bytes fit below the quota. */
@@ -66,6 +68,7 @@ export async function openState(
       alarms: await Alarms.open(rows),
       auth,
       members: await Members.open(rows, { learnersMax: config.maxLearners }),
+      v2: await options.v2?.open(rows, storedPosition(get).index, options),
       position: storedPosition(get),
       clusterVersion: storedText(get, rowKey(buckets.cluster, 'clusterVersion')),
       downgradeInfo: storedDowngrade(get),

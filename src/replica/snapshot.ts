@@ -137,7 +137,7 @@ export class Snapshots {
     let opened: OpenedState;
     try {
       await this.#durability.flush();
-      opened = await openStateImage(engine, pace);
+      opened = await openStateImage(engine, pace, this.#options.v2);
     } catch (error) {
       if (stopping.aborted) return false;
       throw error;
@@ -213,6 +213,7 @@ export async function receiveState(
     checkPosition((key) => replacement?.get(key) ?? null, metadata);
     const rows = await former.rows.over(replacement);
     await reconcileMembers(rows, message.snapshot);
+    await options.v2?.restore(rows, message.snapshot, breathe);
     await rows.flush(positionRows(metadata));
     await replacement.write([receivedRow(metadata.index)]);
     const state = await openState({ ...options, breathe }, rows, index, former);
