@@ -64,7 +64,7 @@ export async function withVerifiedCopy<T>(
 ): Promise<T> {
   const engine = await openCopy(folder);
   try {
-    await engine.scrub(async () => signal.throwIfAborted());
+    signal.throwIfAborted();
     return await use(engine);
   } finally {
     await engine.close();

@@ -89,7 +89,7 @@ async function verifyWal(dir: string) {
   const torn = last.torn === null ? '' : '; the next start drops an interrupted append';
   return {
     log,
-    detail: `snapshot index ${snapshot.index}, last index ${snapshot.index + entries.length}${torn}`,
+    detail: `snapshot at ${snapshot.index}, last index ${snapshot.index + entries.length}${torn}`,
   };
 }
 

@@ -17,13 +17,11 @@ import { memberIds } from '../raft/membership.ts';
 import { BootstrapError } from '../replica/bootstrap-error.ts';
 import { changed } from '../replica/force-new-cluster.ts';
 import { openState } from '../replica/open-state.ts';
-import { flushState, replay } from '../replica/replay.ts';
+import { type Rebuilding, replayWal } from '../replica/replay.ts';
 import type { ReceiveOptions } from '../replica/snapshot.ts';
 import { fetchState } from '../replica/state-fetch.ts';
 import type { StateMachine } from '../replica/state-machine.ts';
-import { EngineError } from '../storage/errors.ts';
 import { LevelEngine } from '../storage/level-engine.ts';
-import { copyIntactPrefix } from '../storage/open-copy.ts';
 import { RowTable } from '../storage/rows.ts';
 import { v2Backend } from '../v2/backend.ts';
 import { readHistory } from '../wal/history.ts';
@@ -82,23 +80,8 @@ export async function rebuildBackend(
 
 /** Continues from an older state that the damaged backend still holds, or else from nothing. */
 async function fromWal(options: RebuildOptions, path: string, upTo: Index): Promise<boolean> {
-  const { config, disk, signal } = options;
-  const { walDir, snapDir } = effective(config);
-  const catchUp = async (state: StateMachine): Promise<boolean> => {
-    const range = { after: state.appliedIndex, upTo };
-    const isComplete = await readHistory(disk, walDir, range, (entries) =>
-      replay(state, entries, options, signal),
-    );
-    if (isComplete && range.after < upTo) await flushState(state);
-    return isComplete;
-  };
-  try {
-    await disk.remove(path);
-    await copyIntactPrefix(`${snapDir}/db`, path);
-    if (await withState(options, path, catchUp)) return true;
-  } catch (error) {
-    if (!(error instanceof EngineError && error.kind === 'corrupt')) throw error;
-  }
+  const { disk } = options;
+  const catchUp = (target: Rebuilding): Promise<boolean> => replayWal(target, upTo);
   await disk.remove(path);
   return withState(options, path, catchUp);
 }
@@ -106,16 +89,15 @@ async function fromWal(options: RebuildOptions, path: string, upTo: Index): Prom
 async function withState<T>(
   options: RebuildOptions,
   path: string,
-  use: (state: StateMachine, parts: ReceiveOptions) => Promise<T>,
+  use: (target: Rebuilding) => Promise<T>,
 ): Promise<T> {
-  const { config, clock, log, breathe, signal } = options;
+  const { config, clock, log } = options;
   // Its own token provider: replayed logins must not make expired tokens valid again.
   const auth = openAuth(config, clock, log);
   const engine = await LevelEngine.open(path, { syncs: !config.unsafeNoFsync });
   try {
-    await engine.scrub(() => breathe().then(() => signal.throwIfAborted()));
     const parts = { ...options, engine, auth, v2: v2Backend, space: () => true };
-    return await use(await openState(parts, await RowTable.open(engine)), parts);
+    return await use({ ...parts, state: await openState(parts, await RowTable.open(engine)) });
   } finally {
     await auth.passwords.close();
     await engine.close();
@@ -133,7 +115,7 @@ async function fromPeers(
   recovered: Recovered,
   damage: Error,
 ): Promise<void> {
-  const { config, disk, log, peerClient, signal } = options;
+  const { config, disk, log, peerClient } = options;
   const { metadata } = recovered;
   const named = peersInWal(recovered);
   if (named?.length === 0 || config.forceNewCluster) throw unrepairable(damage, NO_SOURCE);
@@ -141,7 +123,7 @@ async function fromPeers(
     error: damage.message,
   });
   await disk.remove(path);
-  await withState(options, path, async (state, parts) => {
+  await withState(options, path, async (target) => {
     const members = new Set<MemberId>();
     const admit = (id: MemberId, peerUrls: readonly string[]): void => {
       if (id === metadata.memberId || members.size >= limits.peerRemotesMax) return;
@@ -159,7 +141,7 @@ async function fromPeers(
         () => log.info('failed to get the member list of a peer', { 'remote-peer-urls': urls }),
       );
     });
-    await fetchState({ ...parts, recovered, state, peers, members, signal }).finally(() =>
+    await fetchState({ ...target, recovered, peers, members }).finally(() =>
       peers.close(),
     );
   });

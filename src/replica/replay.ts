@@ -1,5 +1,9 @@
 /** Applies committed entries to a backend that is being rebuilt, outside the Raft loop. */
 
+import type { ReceiveOptions } from './snapshot.ts';
+import { readHistory } from '../wal/history.ts';
+import { effective } from '../config/start.ts';
+import type { Index } from '../base/types.ts';
 import { limits } from '../base/limits.ts';
 import type { World } from '../base/ports.ts';
 import { changeMembership } from '../raft/membership.ts';
@@ -7,13 +11,25 @@ import type { Entry } from '../raft/messages.ts';
 import { positionRows } from './position.ts';
 import type { StateMachine } from './state-machine.ts';
 
+/** A backend under construction, and the state machine over it. */
+export interface Rebuilding extends ReceiveOptions {
+  readonly state: StateMachine;
+  readonly signal: AbortSignal;
+}
+
+/** Advances to the WAL's snapshot record at `upTo`. False if the WAL does not suffice for that. */
+export async function replayWal(target: Rebuilding, upTo: Index): Promise<boolean> {
+  const { disk, config, state } = target;
+  const range = { after: state.appliedIndex, upTo };
+  const { walDir } = effective(config);
+  const isComplete = await readHistory(disk, walDir, range, (entries) => replay(target, entries));
+  if (isComplete && range.after < upTo) await flushState(state);
+  return isComplete;
+}
+
 /** The last rows stay staged until `flushState`. */
-export async function replay(
-  state: StateMachine,
-  entries: readonly Entry[],
-  { clock, breathe }: World,
-  signal: AbortSignal,
-): Promise<void> {
+export async function replay(target: Rebuilding, entries: readonly Entry[]): Promise<void> {
+  const { state, clock, breathe, signal } = target;
   let untilMs = clock.monotonic() + limits.turnMsMax;
   const pace = async (): Promise<void> => {
     signal.throwIfAborted();

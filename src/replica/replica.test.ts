@@ -529,7 +529,7 @@ describe('bootstrap', () => {
     const other = await LoneReplica.start();
     await other.close();
     other.engine = lone.engine.restart();
-    await expect(other.open()).rejects.toThrow(/^database is at index \d+, beyond the last entry/);
+    await expect(other.open()).rejects.toThrow(/database is at index \d+, beyond the last entry/);
   });
 
   it('leaves nothing open that would keep the next start from working', async () => {

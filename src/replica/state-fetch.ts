@@ -24,19 +24,16 @@ import { restoreRaft } from './bootstrap.ts';
 import { BootstrapError } from './bootstrap-error.ts';
 import type { IncomingState } from './durability.ts';
 import { lostWalError, markLostWal } from './lost-wal.ts';
-import { flushState, replay } from './replay.ts';
+import { flushState, type Rebuilding, replay } from './replay.ts';
 import { type ReceiveOptions, receiveState } from './snapshot.ts';
 import { snapshotRequest } from './snapshot-request.ts';
 import type { StateMachine } from './state-machine.ts';
 
-export interface FetchOptions extends ReceiveOptions {
+export interface FetchOptions extends Rebuilding {
   readonly recovered: Recovered;
-  /** Over the empty engine. */
-  readonly state: StateMachine;
   readonly peers: Peers;
   /** The other members, as far as they are known by now. All other senders are ignored. */
   readonly members: ReadonlySet<MemberId>;
-  readonly signal: AbortSignal;
 }
 
 const POLL_MS = 10;
@@ -151,7 +148,7 @@ class StateFetch {
     index,
     entries,
   }: Extract<Message, { type: 'app' }>): Promise<void> {
-    const { peers, state, recovered, signal } = this.#options;
+    const { peers, state, recovered } = this.#options;
     // The leader's heartbeats bring its term, and make it send again.
     if (term !== this.#raft.term) return;
     const response = { type: 'app-resp', from: to, to: from, term, logTerm: 0 } as const;
@@ -164,7 +161,7 @@ class StateFetch {
     const needed = entries.filter(
       (entry) => entry.index > applied && entry.index <= recovered.snapshot.index,
     );
-    await replay(state, needed, this.#options, signal);
+    await replay(this.#options, needed);
     peers.send([{ ...response, index: state.appliedIndex, reject: false, rejectHint: 0 }]);
   }
 

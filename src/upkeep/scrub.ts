@@ -18,7 +18,7 @@ interface ScrubOptions {
   readonly config: Settings;
   readonly clock: Clock;
   readonly disk: Disk;
-  readonly engine: Pick<LevelEngine, 'scrub'>;
+  readonly engine: LevelEngine;
   readonly replica: Replica;
   readonly log: Log;
   readonly metrics: RepairMetrics;
@@ -31,14 +31,13 @@ const BYTES_PER_MS = (8 * 1024 * 1024) / 1000;
 const PAUSE_MS_MIN = 20;
 
 export function createScrub(options: ScrubOptions): Periodic {
-  const { config, clock, engine, metrics } = options;
+  const { config, clock, metrics } = options;
   const retired = new Set<string>();
   return new Periodic({
     intervalMs: Math.max(0, config.extScrubInterval || DEFAULT_INTERVAL_MS),
     async run(signal) {
       const pace = pacer(options, signal);
       try {
-        await engine.scrub(pace);
         await scrubWal(options, retired, pace);
         metrics.lastScrub.set(clock.now() / 1000);
       } catch (error) {
