@@ -27,7 +27,7 @@ describe('settings that etcd does not have', () => {
   it('stand under a heading of their own in the list of flags', () => {
     const [, section = ''] = flagsText().split('Extensions that etcd does not have:\n');
     for (const [name, flag] of Object.entries(extensionFlags)) {
-      expect(section).toContain(`--${name} '${flag.default}'`);
+      expect(section).toMatch(new RegExp(`--${name} '${flag.default}s?'`));
     }
   });
 

@@ -18,13 +18,10 @@ import { BootstrapError } from '../replica/bootstrap-error.ts';
 import { changed } from '../replica/force-new-cluster.ts';
 import { openState } from '../replica/open-state.ts';
 import { type Rebuilding, replayWal } from '../replica/replay.ts';
-import type { ReceiveOptions } from '../replica/snapshot.ts';
 import { fetchState } from '../replica/state-fetch.ts';
-import type { StateMachine } from '../replica/state-machine.ts';
 import { LevelEngine } from '../storage/level-engine.ts';
 import { RowTable } from '../storage/rows.ts';
 import { v2Backend } from '../v2/backend.ts';
-import { readHistory } from '../wal/history.ts';
 import { type Recovered, Wal } from '../wal/wal.ts';
 import { openAuth } from './storage.ts';
 import { exchangeDatabase, nextDatabase } from './take-over.ts';
@@ -141,9 +138,7 @@ async function fromPeers(
         () => log.info('failed to get the member list of a peer', { 'remote-peer-urls': urls }),
       );
     });
-    await fetchState({ ...target, recovered, peers, members }).finally(() =>
-      peers.close(),
-    );
+    await fetchState({ ...target, recovered, peers, members }).finally(() => peers.close());
   });
 }
 

@@ -1,14 +1,13 @@
 /** Applies committed entries to a backend that is being rebuilt, outside the Raft loop. */
 
-import type { ReceiveOptions } from './snapshot.ts';
-import { readHistory } from '../wal/history.ts';
-import { effective } from '../config/start.ts';
-import type { Index } from '../base/types.ts';
 import { limits } from '../base/limits.ts';
-import type { World } from '../base/ports.ts';
+import type { Index } from '../base/types.ts';
+import { effective } from '../config/start.ts';
 import { changeMembership } from '../raft/membership.ts';
 import type { Entry } from '../raft/messages.ts';
+import { readHistory } from '../wal/history.ts';
 import { positionRows } from './position.ts';
+import type { ReceiveOptions } from './snapshot.ts';
 import type { StateMachine } from './state-machine.ts';
 
 /** A backend under construction, and the state machine over it. */

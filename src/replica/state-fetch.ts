@@ -25,9 +25,8 @@ import { BootstrapError } from './bootstrap-error.ts';
 import type { IncomingState } from './durability.ts';
 import { lostWalError, markLostWal } from './lost-wal.ts';
 import { flushState, type Rebuilding, replay } from './replay.ts';
-import { type ReceiveOptions, receiveState } from './snapshot.ts';
+import { receiveState } from './snapshot.ts';
 import { snapshotRequest } from './snapshot-request.ts';
-import type { StateMachine } from './state-machine.ts';
 
 export interface FetchOptions extends Rebuilding {
   readonly recovered: Recovered;
