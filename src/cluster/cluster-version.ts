@@ -294,7 +294,23 @@ export class ClusterVersion {
     if (higher !== undefined && replica.isLeader) {
       log.warn('leader found higher-versioned member', { 'local-member-version': SERVER_VERSION });
     }
+    if (cluster !== null && this.#isHeldAt(cluster, answers)) servers.push(cluster);
     return { servers: [OWN, ...servers], cluster };
+  }
+
+  /**
+   * A cluster of 3.4 or 3.5 with v2 data behaves as if a member of that release were still there.
+   * Those releases refuse a higher cluster version, and no later etcd can read the data.
+   */
+  #isHeldAt(cluster: Version, answers: readonly (PeerVersions | null)[]): boolean {
+    const { replica } = this.#deps;
+    const servesV2 = (version: string): boolean => /^3\.[45]\./.test(version);
+    const known = answers.filter((answer) => answer !== null);
+    const hasNewerGo = known.some((one) => one.jointChanges !== true && !servesV2(one.server));
+    if (!servesV2(clusterVersionText(cluster)) || hasNewerGo) return false;
+    if (replica.view().v2?.hasData === true) return true;
+    // A member that is starting may not have applied the v2 entries yet.
+    return !replica.isLeader && known.some(({ v2Store }) => v2Store === 'data');
   }
 
   #others(): readonly PeerAddress[] {

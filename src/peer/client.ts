@@ -23,7 +23,13 @@ import { JsonScanner } from '../codec/json-scanner.ts';
 import { DecodeError, decode, encode } from '../codec/wire.ts';
 import type { Member } from '../replica/members.ts';
 import { type Answer, Dialer, type DialOptions, exchange } from './exchange.ts';
-import { CLUSTER_ID_MISMATCH, headerOf, JOINT_CHANGES_HEADER, parseClusterId } from './headers.ts';
+import {
+  CLUSTER_ID_MISMATCH,
+  headerOf,
+  JOINT_CHANGES_HEADER,
+  parseClusterId,
+  V2_STORE_HEADER,
+} from './headers.ts';
 import type { LeaseTimes } from './server.ts';
 
 export interface PeerMembers {
@@ -40,6 +46,8 @@ export interface PeerVersions {
    * `X-Etcd-Joint-Changes`, since the text is etcd's.
    */
   readonly jointChanges?: boolean;
+  /** See `V2_STORE_HEADER`. */
+  readonly v2Store?: string | undefined;
 }
 
 export interface PeerHash {
@@ -98,7 +106,8 @@ export class PeerClient {
       throw new Error('response has no version fields');
     }
     const jointChanges = headerOf(headers, JOINT_CHANGES_HEADER.toLowerCase()) === 'true';
-    return { server: etcdserver, cluster: etcdcluster, jointChanges };
+    const v2Store = headerOf(headers, V2_STORE_HEADER.toLowerCase()) || undefined;
+    return { server: etcdserver, cluster: etcdcluster, jointChanges, v2Store };
   }
 
   /** etcd: members before 3.5 do not know the question, and are taken as not having answered. */
