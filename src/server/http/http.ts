@@ -23,7 +23,15 @@ import { PAGE_PATH, type Page } from './page.ts';
 import { receiveOver } from './plain-http2.ts';
 import { acceptWebSocket, isWebSocket, webSocketToken } from './websocket.ts';
 
+/** Handles everything under `/v2/`. */
+export interface V2Api {
+  serve(exchange: Exchange): void | Promise<void>;
+  /** Ends the long polls, so that they do not delay a shutdown. */
+  close(): void;
+}
+
 export interface HttpDeps {
+  readonly v2?: V2Api;
   /** `null` with --enable-grpc-gateway=false. */
   readonly gateway: Gateway | null;
   readonly health: Health;
@@ -193,7 +201,7 @@ function hostAllowed(
   return whitelist.includes(name);
 }
 
-const ORIGIN_REFUSED = 'pages of this origin may not ask; see --cors\n';
+const ORIGIN_REFUSED = 'requests from this origin are not allowed; see --cors\n';
 
 /**
  * etcd lets pages of other sites write, and open watches, even where --cors does not name them:
@@ -227,6 +235,7 @@ function corsHeaders(origins: readonly string[], request: HttpRequest): readonly
 function route(deps: HttpDeps, scope: HttpScope, exchange: Exchange): void | Promise<void> {
   const { request } = exchange;
   const target = request.url ?? '/';
+  if (scope === 'client' && deps.v2 && target.startsWith('/v2/')) return deps.v2.serve(exchange);
   const found = requestPath(target);
   if (found.kind === 'malformed') return answerText(exchange, 400, BAD_REQUEST);
   if (found.kind === 'redirect') return redirect(exchange, found.location);

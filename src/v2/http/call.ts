@@ -1,0 +1,129 @@
+/** One v2 HTTP request, and the ways to respond to it. */
+
+import { answerMemory } from '../../base/memory-budget.ts';
+import { type Exchange, JSON_TYPE } from '../../server/http/http-exchange.ts';
+import { v2Limits } from '../limits.ts';
+
+export const TEXT_TYPE = 'text/plain; charset=utf-8';
+
+export interface Call extends Exchange {
+  readonly method: string;
+  /** The decoded path after the route's prefix. */
+  readonly rest: string;
+  readonly query: string;
+  readonly body: Buffer;
+}
+
+/** An error of the members, stats and auth endpoints. */
+export class HttpError extends Error {
+  readonly status: number;
+
+  constructor(status: number, message: string) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/** JSON with the characters escaped that Go escapes. */
+export function toJson(value: unknown): string {
+  return JSON.stringify(value).replace(
+    /[<>&\u2028\u2029]/g,
+    (found) => `\\u${found.charCodeAt(0).toString(16).padStart(4, '0')}`,
+  );
+}
+
+export function respond(
+  { response, common }: Exchange,
+  status: number,
+  headers: readonly string[],
+  body: string,
+): void {
+  if (response.destroyed || response.headersSent) return;
+  const length = status === 204 ? [] : ['Content-Length', String(Buffer.byteLength(body))];
+  response.writeHead(status, [...common, ...headers, ...length]);
+  response.end(body);
+  if (response.writableLength > 0) trackUnsent(response)();
+}
+
+export function respondJson(call: Exchange, status: number, value: unknown): void {
+  respond(call, status, ['Content-Type', JSON_TYPE], `${toJson(value)}\n`);
+}
+
+/** As Go's `http.Error` writes it. */
+export function respondText(
+  call: Exchange,
+  status: number,
+  text: string,
+  headers: readonly string[] = [],
+): void {
+  respond(
+    call,
+    status,
+    [...headers, 'Content-Type', TEXT_TYPE, 'X-Content-Type-Options', 'nosniff'],
+    `${text}\n`,
+  );
+}
+
+/** Call the result after each write: it charges unsent bytes to the budget for slow clients. */
+export function trackUnsent(response: Exchange['response']): () => void {
+  const hold = answerMemory.share(() => response.destroy());
+  response.once('close', () => hold(0));
+  return () => hold(response.destroyed ? 0 : response.writableLength);
+}
+
+export function isRead({ method }: Call): boolean {
+  return method === 'GET' || method === 'HEAD';
+}
+
+export function mediaType({ request }: Exchange): string {
+  return (request.headers['content-type']?.split(';', 1)[0] ?? '').trim().toLowerCase();
+}
+
+export function basicCredentials({ request }: Exchange): { name: string; password: string } | null {
+  const [, encoded = ''] = /^basic (.*)$/i.exec(request.headers.authorization ?? '') ?? [];
+  const text = Buffer.from(encoded, 'base64').toString();
+  const colon = text.indexOf(':');
+  return colon < 0 ? null : { name: text.slice(0, colon), password: text.slice(colon + 1) };
+}
+
+const INVALID_JSON = 'Invalid JSON in request body.';
+
+/** A JSON object of a request. As in Go, names ignore case and `null` counts as absent. */
+export class JsonFields {
+  readonly #fields: ReadonlyMap<string, unknown>;
+
+  static parse(body: Buffer): JsonFields {
+    if (body.length > v2Limits.jsonBytesMax) {
+      throw new HttpError(413, `Request body is larger than ${v2Limits.jsonBytesMax} bytes.`);
+    }
+    try {
+      return new JsonFields(JSON.parse(body.toString()));
+    } catch {
+      throw new HttpError(400, INVALID_JSON);
+    }
+  }
+
+  private constructor(json: unknown) {
+    if (typeof json !== 'object' || Array.isArray(json)) throw new HttpError(400, INVALID_JSON);
+    this.#fields = new Map(
+      Object.entries(json ?? {}).map(([name, value]) => [name.toLowerCase(), value]),
+    );
+  }
+
+  object(name: string): JsonFields {
+    return new JsonFields(this.#fields.get(name) ?? null);
+  }
+
+  string(name: string): string {
+    const value = this.#fields.get(name) ?? '';
+    if (typeof value !== 'string') throw new HttpError(400, INVALID_JSON);
+    return value;
+  }
+
+  strings(name: string): readonly string[] | null {
+    const value = this.#fields.get(name) ?? null;
+    if (value === null || (Array.isArray(value) && value.every((one) => typeof one === 'string')))
+      return value;
+    throw new HttpError(400, INVALID_JSON);
+  }
+}

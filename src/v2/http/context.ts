@@ -1,0 +1,34 @@
+/** What the v2 endpoints get from the member. */
+
+import type { Passwords } from '../../auth/token-provider.ts';
+import type { Boundary } from '../../base/boundary.ts';
+import type { World } from '../../base/ports.ts';
+import type { Settings } from '../../config/flags.ts';
+import type { Log } from '../../log/log.ts';
+import type { Replica } from '../../replica/replica.ts';
+import type { Method } from '../../server/calls/rpc.ts';
+import type { RpcGate } from '../../server/calls/rpc-gate.ts';
+import { JSON_TYPE } from '../../server/http/http-exchange.ts';
+import type { Replication } from '../replication.ts';
+import type { Traffic } from '../traffic.ts';
+
+export interface Context extends Pick<World, 'clock' | 'breathe'> {
+  readonly config: Settings;
+  readonly log: Log;
+  readonly boundary: Boundary;
+  readonly replica: Replica;
+  readonly replication: Replication;
+  readonly passwords: Passwords;
+  readonly traffic: Traffic;
+  /** Membership goes through the v3 methods, with their authorization and audit log. */
+  readonly methods: readonly Method[];
+  readonly gate: RpcGate;
+}
+
+/** The headers of a successful `/v2/keys` response. */
+export function indexHeaders({ replica }: Context, index: number): string[] {
+  return [
+    ...['Content-Type', JSON_TYPE, 'X-Etcd-Index', String(index)],
+    ...['X-Raft-Index', String(replica.commit), 'X-Raft-Term', String(replica.term)],
+  ];
+}

@@ -1,0 +1,106 @@
+/** Renders v2 events, errors and directory listings as etcd's JSON. */
+
+import { sorted } from '../../base/steps.ts';
+import type { KeyError } from '../store/errors.ts';
+import { describe, type EventNode, KEYS, type KeyEvent, type Node } from '../store/node.ts';
+import { toJson } from './call.ts';
+
+/** The children of each listed directory at one index, so rendering can take several turns. */
+export type Listing = ReadonlyMap<Node, readonly Node[]>;
+
+/** Field names and indexes of one listed node. */
+const NODE_TEXT_BYTES = 100;
+
+export function eventJson({ action, node, prevNode }: KeyEvent): string {
+  const previous = prevNode === undefined ? '' : `,"prevNode":${head(prevNode)}${tail(prevNode)}`;
+  return `{"action":"${action}","node":${head(node)}${tail(node)}${previous}}\n`;
+}
+
+export function errorJson({ errorCode, message, cause, index }: KeyError): string {
+  const shown = cause.startsWith(KEYS) ? cause.slice(KEYS.length) : cause;
+  return `${toJson({ errorCode, message, cause: shown || undefined, index })}\n`;
+}
+
+/** The fields before `nodes`. */
+function head({ key, value, dir, expiration, ttl }: EventNode): string {
+  let text = key === KEYS ? '{' : `{"key":${toJson(key.slice(KEYS.length))}`;
+  if (value !== undefined) text += `,"value":${toJson(value)}`;
+  if (dir) text += key === KEYS ? '"dir":true' : ',"dir":true';
+  if (expiration !== undefined) text += `,"expiration":"${expiration}"`;
+  return ttl ? `${text},"ttl":${ttl}` : text;
+}
+
+function tail({ modifiedIndex, createdIndex }: EventNode): string {
+  return modifiedIndex === 0
+    ? '}'
+    : `,"modifiedIndex":${modifiedIndex},"createdIndex":${createdIndex}}`;
+}
+
+/** Whether the listing would be longer than about `bytesMax`. Stops as soon as it knows. */
+export function isLongerThan(top: Node, recursive: boolean, bytesMax: number): boolean {
+  let bytes = 0;
+  const directories = [top];
+  for (const { children } of directories) {
+    for (const child of children?.values() ?? []) {
+      bytes += NODE_TEXT_BYTES + child.path.length + child.value.length;
+      if (bytes > bytesMax) return true;
+      if (recursive && child.children !== null) directories.push(child);
+    }
+  }
+  return false;
+}
+
+export function captureListing(top: Node, recursive: boolean): Listing {
+  const listing = new Map<Node, readonly Node[]>();
+  const directories = [top];
+  for (const directory of directories) {
+    if (directory.children === null) continue;
+    const nameStart = directory.path.length + 1;
+    const visible = [...directory.children.values()].filter(({ path }) => path[nameStart] !== '_');
+    if (visible.length > 0) listing.set(directory, visible);
+    if (recursive) for (const child of visible) if (child.children?.size) directories.push(child);
+  }
+  return listing;
+}
+
+/** Yields the response to a get in small parts, and '' after each step of sorting. */
+export function* listingJson(
+  top: Node,
+  listing: Listing,
+  sorts: boolean,
+  nowMs: number,
+): Generator<string> {
+  const open = [{ nodes: [top].values(), end: '}\n' }];
+  let before = '{"action":"get","node":';
+  for (let level = open.at(-1); level !== undefined; level = open.at(-1)) {
+    const node = level.nodes.next().value;
+    if (node === undefined) {
+      open.pop();
+      yield level.end;
+      continue;
+    }
+    const shown = describe(node, nowMs);
+    const children = listing.get(node);
+    yield before + head(shown) + (children === undefined ? tail(shown) : '');
+    before = children === undefined ? ',' : ',"nodes":[';
+    if (children === undefined) continue;
+    const nodes = sorts ? yield* sortByPath(children) : children;
+    open.push({ nodes: nodes.values(), end: `]${tail(shown)}` });
+  }
+}
+
+function* sortByPath(nodes: readonly Node[]): Generator<string, readonly Node[]> {
+  const steps = sorted(nodes, (a, b) => compareUtf8(a.path, b.path));
+  for (;;) {
+    const step = steps.next();
+    if (step.done === true) return step.value;
+    yield '';
+  }
+}
+
+/** UTF-16 and UTF-8 sort alike unless both strings have code units from the surrogates up. */
+function compareUtf8(a: string, b: string): number {
+  const high = /[\ud800-\uffff]/;
+  if (high.test(a) && high.test(b)) return Buffer.compare(Buffer.from(a), Buffer.from(b));
+  return a < b ? -1 : 1;
+}

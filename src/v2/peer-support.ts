@@ -1,0 +1,74 @@
+/** Which members keep the v2 store, as they last reported on their peer `/version` endpoint. */
+
+import type { PeerAddress } from '../base/ports.ts';
+import type { MemberId } from '../base/types.ts';
+import type { PeerRequests } from '../peer/client.ts';
+import type { Replica } from '../replica/replica.ts';
+import { lacksV2 } from './store/snapshot.ts';
+import type { Store } from './store/store.ts';
+
+/** What a member of this implementation reports about its store. */
+export type StoreStatus = 'data' | 'empty' | 'incomplete';
+/** `go`: etcd up to 3.5. `none`: a later etcd, or etcd-node without v2. `unknown`: never seen. */
+export type Support = StoreStatus | 'go' | 'none' | 'unknown';
+
+const TIMEOUT_MS = 1000;
+
+export function statusOf(store: Store): StoreStatus {
+  if (store.missedUpTo > 0) return 'incomplete';
+  return store.isEmpty ? 'empty' : 'data';
+}
+
+export class PeerSupport {
+  readonly #replica: Pick<Replica, 'memberId' | 'view'>;
+  readonly #peers: Pick<PeerRequests, 'version'>;
+  #known: ReadonlyMap<MemberId, Support> = new Map();
+  #refreshing: Promise<void> | null = null;
+
+  constructor(replica: Pick<Replica, 'memberId' | 'view'>, peers: Pick<PeerRequests, 'version'>) {
+    this.#replica = replica;
+    this.#peers = peers;
+  }
+
+  /** Whether every current member has been asked at least once. */
+  get isCurrent(): boolean {
+    return this.#others().every(({ id }) => this.#known.has(id));
+  }
+
+  of(id: MemberId): Support {
+    return this.#known.get(id) ?? 'unknown';
+  }
+
+  /** Another member with one of these kinds of support. */
+  find(...kinds: readonly Support[]): MemberId | undefined {
+    return this.#others().find(({ id }) => kinds.includes(this.of(id)))?.id;
+  }
+
+  refresh(): Promise<void> {
+    this.#refreshing ??= Promise.all(
+      this.#others().map(async (member) => [member.id, await this.#ask(member)] as const),
+    ).then((responses) => {
+      this.#known = new Map(responses);
+      this.#refreshing = null;
+    });
+    return this.#refreshing;
+  }
+
+  async #ask({ id, peerUrls }: PeerAddress): Promise<Support> {
+    for (const url of peerUrls) {
+      const response = await this.#peers.version(url, TIMEOUT_MS).catch(() => null);
+      if (response === null) continue;
+      const { server, v2Store } = response;
+      if (v2Store === 'data' || v2Store === 'empty' || v2Store === 'incomplete') return v2Store;
+      return lacksV2(server) ? 'none' : 'go';
+    }
+    // An unreachable member is still the same program, but its store may not be empty any more.
+    const last = this.of(id);
+    return last === 'empty' ? 'unknown' : last;
+  }
+
+  #others(): readonly PeerAddress[] {
+    const { members } = this.#replica.view();
+    return members.list().filter(({ id }) => id !== this.#replica.memberId);
+  }
+}
