@@ -31,14 +31,14 @@ const SHARED_TYPES = ['src/raft/messages.ts'];
 const PACKAGES: Readonly<Record<string, string>> = {
   '@grpc/grpc-js': 'src/client/channel.ts',
   bcrypt: 'src/platform/passwords.ts',
-  'classic-level': 'src/storage/level-engine.ts',
+  'classic-level': 'src/storage/level.ts',
   diff: 'src/ui/value.tsx',
   pino: 'src/log/lines.ts',
   preact: 'src/ui/',
   'prom-client': 'src/metrics/',
   vitest: 'src/vitest.ts',
   ws: 'src/server/http/websocket.ts',
-  yaml: 'src/config/file.ts',
+  yaml: 'src/config/yaml.ts',
 };
 /** Those that are a part of the built files and need not be installed. */
 const BUNDLED = ['diff', 'preact'];

@@ -109,7 +109,10 @@ export interface Row {
 export interface RowWrite {
   readonly key: RowKey;
   readonly value: Uint8Array | null;
-  /** False: the engine holds no value of `limits.largeValueBytesMin` and more for it. */
+  /**
+   * False saves the engine a lookup. It promises that the key occurs once in the batch, that the
+   * row has no value of `limits.largeValueBytesMin` or more, and that a deleted `key` row exists.
+   */
   readonly hadLarge?: boolean;
 }
 

@@ -35,8 +35,8 @@ async function walked(view: EngineSnapshot, range = ALL): Promise<readonly strin
 }
 
 /** As LevelDB itself tells it. */
-async function scanned(view: EngineSnapshot, range = ALL): Promise<readonly string[]> {
-  return shown(await view.scan({ ...range, limit: Number.POSITIVE_INFINITY }));
+async function scanned(range = ALL): Promise<readonly string[]> {
+  return shown(await engine.scan({ ...range, limit: Number.POSITIVE_INFINITY }));
 }
 
 describe('rows from tables', () => {
@@ -51,7 +51,8 @@ describe('rows from tables', () => {
       const from = random.below(10_000);
       return (sources[random.below(3)] ?? Buffer.alloc(0)).subarray(from, from + bytes);
     };
-    const views: EngineSnapshot[] = [];
+    const range = { from: 'k\x40' as RowKey, to: 'k\xc0' as RowKey };
+    const views = [];
     for (let batch = 0; batch < 40; batch++) {
       const rows: RowWrite[] = [];
       for (let i = random.below(200); i >= 0; i--) {
@@ -59,15 +60,16 @@ describe('rows from tables', () => {
         rows.push({ key, value: random.below(4) === 0 ? null : value() });
       }
       await engine.write(rows);
-      if (random.below(6) === 0) views.push(engine.snapshot());
+      if (random.below(6) === 0) {
+        views.push({ view: engine.snapshot(), all: await scanned(), part: await scanned(range) });
+      }
     }
     expect(views.length).toBeGreaterThan(1);
-    for (const view of views) {
-      const range = { from: 'k\x40' as RowKey, to: 'k\xc0' as RowKey };
-      expect(await walked(view)).toEqual(await scanned(view));
-      expect(await walked(view, range)).toEqual(await scanned(view, range));
+    for (const { view, all, part } of views) {
+      expect(await walked(view)).toEqual(all);
+      expect(await walked(view, range)).toEqual(part);
+      await view.close();
     }
-    await Promise.all(views.map((view) => view.close()));
   });
 
   it('stay there while LevelDB writes and merges', async () => {
@@ -78,7 +80,7 @@ describe('rows from tables', () => {
       }));
     await engine.write(rows(0));
     const view = engine.snapshot();
-    const before = await scanned(view);
+    const before = await scanned();
     const found: Row[] = [];
     let batch = 1;
     for await (const some of view.walk(ALL)) {
@@ -91,8 +93,7 @@ describe('rows from tables', () => {
     await view.close();
   });
 
-  it('come from LevelDB where the disk has no room for another table', async () => {
-    // A few are never read from tables.
+  it('come from the log where the disk has no room for another table', async () => {
     const keys = Array.from({ length: 1000 }, (_, i) => `k${1000 + i}` as RowKey);
     await engine.write(keys.map((key) => ({ key, value: Buffer.from('1') })));
     const statfs = vi.spyOn(fs, 'statfs');
@@ -101,7 +102,7 @@ describe('rows from tables', () => {
     try {
       statfs.mockResolvedValue({ blocks: 100, bavail: 0, bsize: 4096 } as never);
       expect(await walked(view)).toEqual(keys.map((key) => `${key}=1`));
-      expect((await fs.readdir(path)).filter((name) => name.endsWith('.ldb'))).toEqual([]);
+      expect((await fs.readdir(path)).filter((name) => name.endsWith('.ldb'))).toHaveLength(1);
     } finally {
       statfs.mockRestore();
       syncBuiltinESMExports();
@@ -150,9 +151,9 @@ describe('rows from tables', () => {
     await fs.writeFile(join(folder, '000007.ldb'), Buffer.alloc(1000));
     const range = {
       ...{ from: Buffer.alloc(0), to: Buffer.of(0xff) },
-      ...{ prefixBytes: 0, sequenceMax: 1 },
+      ...{ prefixBytes: 0 },
     };
     const entries = newestEntries(folder, [[{ number: '7', bytes: 1000 }]], range);
-    await expect(entries.next()).rejects.toMatchObject({ code: 'LEVEL_CORRUPTION' });
+    await expect(entries.next()).rejects.toMatchObject({ kind: 'corrupt' });
   });
 });

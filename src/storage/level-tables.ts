@@ -15,14 +15,15 @@
 import { type FileHandle, open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { crc32c } from '../base/bytes.ts';
+import { readError } from './errors.ts';
 
-interface TableFile {
+export interface TableFile {
   readonly number: string;
   readonly bytes: number;
 }
 
 /** Tables whose keys ascend from one to the next. */
-type Run = readonly TableFile[];
+export type Run = readonly TableFile[];
 
 /** Its bounds are keys as LevelDB has them. */
 export interface EntryRange {
@@ -30,8 +31,6 @@ export interface EntryRange {
   readonly to: Buffer;
   /** Bytes that all its keys begin with; they are left out of the entries. */
   readonly prefixBytes: number;
-  /** Versions after this one are not seen; `null`: all are, of each row the newest first. */
-  readonly sequenceMax: number | null;
 }
 
 /** LevelDB's property `leveldb.sstables`: a headline for each level, and a line for each table. */
@@ -46,13 +45,18 @@ export function runsOf(listing: string): readonly Run[] {
   return [...young.map((file) => [file]), ...older].filter((run) => run.length > 0);
 }
 
-/** The newest versions of a range, deletions included, in order, a few at a time. */
+/**
+ * The newest versions of a range, deletions included, in order, a few at a time. `logged` has the
+ * entries of the range that are not in a table yet.
+ */
 export async function* newestEntries(
   folder: string,
   runs: readonly Run[],
   range: EntryRange,
+  logged?: AsyncGenerator<Entries>,
 ): AsyncGenerator<Entries> {
   const heads = runs.map((run) => new Head(entriesOf(folder, run, range)));
+  if (logged !== undefined) heads.push(new Head(logged));
   try {
     await Promise.all(heads.map((head) => head.fill()));
     let merged = new Entries();
@@ -79,6 +83,23 @@ export async function* newestEntries(
   } finally {
     await Promise.all(heads.map((head) => head.close()));
   }
+}
+
+/** Checks every block of a table against its checksum, which LevelDB's binding never does. */
+export async function verifyTable(
+  folder: string,
+  file: TableFile,
+  pace?: (bytes: number) => Promise<void>,
+): Promise<void> {
+  const table = await Table.open(folder, file);
+  try {
+    await table.verify();
+  } catch (error) {
+    throw readError(table.path, error);
+  } finally {
+    await table.close();
+  }
+  await pace?.(file.bytes);
 }
 
 /** Entries of one run in a row that are handed on as they are; fewer are put together. */
@@ -167,6 +188,8 @@ async function* entriesOf(folder: string, run: Run, range: EntryRange): AsyncGen
         }
         if (decoder.isOver) break;
       }
+    } catch (error) {
+      throw readError(table.path, error);
     } finally {
       await table.close();
     }
@@ -189,7 +212,7 @@ async function firstTable(folder: string, run: Run, range: EntryRange): Promise<
 }
 
 /** The first index from `low` on where `holds` is true, if it is so from there on. */
-function lowest(low: number, high: number, holds: (i: number) => boolean): number {
+export function lowest(low: number, high: number, holds: (i: number) => boolean): number {
   let [from, to] = [low, high];
   while (from < to) {
     const middle = (from + to) >>> 1;
@@ -222,27 +245,56 @@ const VERSION_BYTES = 8;
 const READ_BYTES = 256 * 1024;
 
 class Table {
+  readonly path: string;
   readonly #handle: FileHandle;
   readonly #places: readonly BlockPlace[];
+  readonly #filters: readonly BlockPlace[];
 
-  private constructor(handle: FileHandle, places: readonly BlockPlace[]) {
+  private constructor(path: string, handle: FileHandle, filters: Buffer, index: Buffer) {
+    this.path = path;
     this.#handle = handle;
-    this.#places = places;
+    this.#filters = placesIn(filters);
+    this.#places = placesIn(index);
   }
 
   static async open(folder: string, { number, bytes }: TableFile): Promise<Table> {
-    const handle = await open(join(folder, `${number.padStart(6, '0')}.ldb`));
+    const path = join(folder, `${number.padStart(6, '0')}.ldb`);
+    let handle: FileHandle | undefined;
     try {
-      const footer = await read(handle, bytes - FOOTER_BYTES, FOOTER_BYTES);
-      if (!footer.subarray(-MAGIC.length).equals(MAGIC)) throw damaged('a table without an end');
-      const handles = new Varints(footer, 0);
-      handles.next();
-      handles.next();
-      const index = await read(handle, handles.next(), handles.next() + TRAILER_BYTES);
-      return new Table(handle, placesIn(index));
+      handle = await open(path);
+      const end = bytes - FOOTER_BYTES;
+      const footer = await read(handle, end, FOOTER_BYTES);
+      const numbers = new Varints(footer, 0);
+      const start = numbers.next();
+      const middle = start + numbers.next() + TRAILER_BYTES;
+      // The footer has no checksum, but the two index blocks that it locates lie right before it.
+      const fits = numbers.next() === middle && middle + numbers.next() + TRAILER_BYTES === end;
+      if (!fits || !footer.subarray(-MAGIC.length).equals(MAGIC)) throw damaged('invalid footer');
+      const both = await read(handle, start, end - start);
+      return new Table(
+        path,
+        handle,
+        both.subarray(0, middle - start),
+        both.subarray(middle - start),
+      );
     } catch (error) {
-      await handle.close();
-      throw error;
+      await handle?.close();
+      throw readError(path, error);
+    }
+  }
+
+  async verify(): Promise<void> {
+    const places = [...this.#places, ...this.#filters];
+    let window = Buffer.allocUnsafeSlow(READ_BYTES);
+    let [start, end] = [0, 0];
+    for (const { offset, bytes } of places) {
+      const length = bytes + TRAILER_BYTES;
+      if (offset + length > end) {
+        if (length > window.length) window = Buffer.allocUnsafeSlow(length);
+        start = offset;
+        end = offset + (await readAtLeast(this.#handle, window, offset, length));
+      }
+      verifyBlock(window, offset - start, offset - start + bytes);
     }
   }
 
@@ -291,13 +343,36 @@ class Table {
 
 async function read(handle: FileHandle, offset: number, length: number): Promise<Buffer> {
   const bytes = Buffer.allocUnsafeSlow(length);
+  await readAtLeast(handle, bytes, offset, length);
+  return bytes;
+}
+
+/** Returns how much of `target` was filled. */
+export async function readAtLeast(
+  handle: FileHandle,
+  target: Buffer,
+  offset: number,
+  length: number,
+): Promise<number> {
   let filled = 0;
   while (filled < length) {
-    const { bytesRead } = await handle.read(bytes, filled, length - filled, offset + filled);
-    if (bytesRead === 0) throw damaged('a table ends too early');
+    const { bytesRead } = await handle.read(
+      target,
+      filled,
+      target.length - filled,
+      offset + filled,
+    );
+    if (bytesRead === 0) throw damaged('the file is truncated');
     filled += bytesRead;
   }
-  return bytes;
+  return filled;
+}
+
+/** `end` is where the trailer begins. */
+function verifyBlock(bytes: Buffer, start: number, end: number): void {
+  if (bytes.readUInt32LE(end + 1) !== maskedSum(bytes, start, end + 1)) {
+    throw damaged('a block does not match its checksum');
+  }
 }
 
 function damaged(text: string): Error {
@@ -305,7 +380,7 @@ function damaged(text: string): Error {
 }
 
 /** Numbers of seven bits a byte, the lowest first. */
-class Varints {
+export class Varints {
   readonly #bytes: Buffer;
   at: number;
 
@@ -324,6 +399,13 @@ class Varints {
       if (byte < 0x80) return value;
       scale *= 128;
     }
+  }
+
+  /** A length followed by that many bytes. */
+  slice(): Buffer {
+    const length = this.next();
+    this.at += length;
+    return this.#bytes.subarray(this.at - length, this.at);
   }
 }
 
@@ -501,12 +583,12 @@ function copy(source: Memory, from: number, to: number, target: Memory, at: numb
 }
 
 /** The same bytes in two ways. */
-interface Memory {
+export interface Memory {
   readonly bytes: Buffer;
   readonly view: DataView;
 }
 
-function memoryOf(bytes: Buffer): Memory {
+export function memoryOf(bytes: Buffer): Memory {
   return { bytes, view: new DataView(bytes.buffer, bytes.byteOffset, bytes.length) };
 }
 
@@ -543,8 +625,6 @@ class Decoder {
     if (restarts < 0 || dataEnd < 0) throw damaged('a block without an end');
     const { entries } = this;
     const prefixBytes = this.#range?.prefixBytes ?? 0;
-    const newest = this.#range?.sequenceMax ?? null;
-    const sequenceMax = newest ?? Number.POSITIVE_INFINITY;
     let key = this.#key.bytes;
     let at = 0;
     while (at < dataEnd) {
@@ -577,7 +657,7 @@ class Decoder {
       this.#keyBytes = keyBytes;
       if (!isSame) this.#isTaken = false;
       const sequence = sequenceIn(key, keyBytes);
-      if (sequence > sequenceMax || (this.#isTaken && newest !== null)) continue;
+      if (this.#isTaken && this.#range !== null) continue;
       if (!isInside && this.#range !== null) {
         if (compareBytes(key, keyBytes, this.#range.from) < 0) continue;
         this.isOver = compareBytes(key, keyBytes, this.#range.to) >= 0;
@@ -621,9 +701,7 @@ class Unpacker {
 
   unpack(block: Buffer): Memory {
     const end = block.length - TRAILER_BYTES;
-    if (block.readUInt32LE(end + 1) !== maskedSum(block, 0, end + 1)) {
-      throw damaged('a block does not match its checksum');
-    }
+    verifyBlock(block, 0, end);
     switch (block[end]) {
       case 0:
         return memoryOf(block.subarray(0, end));

@@ -9,11 +9,13 @@
  * It knows nothing of what rows mean.
  */
 
-import { type FileHandle, open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { assert } from '../base/assert.ts';
 import { copyBytes } from '../base/bytes.ts';
 import type { PackedRows } from '../base/packed-rows.ts';
+import { createFile } from './files.ts';
+import { Tag } from './level-files.ts';
+import { LOG_BLOCK_BYTES, LOG_HEADER_BYTES } from './level-log.ts';
 import { FOOTER_BYTES, MAGIC, maskedSum, TRAILER_BYTES } from './level-tables.ts';
 
 /** Bytes after which a table takes no more blocks. LevelDB merges whole tables. */
@@ -24,7 +26,6 @@ const BLOCK_BYTES = 8 * 1024;
 const TABLES_AT_ONCE = 2;
 /** Entries among which LevelDB looks one after the other. */
 const RESTART_ENTRIES = 16;
-const FILE_MODE = 0o600;
 
 /** The folder is there, and empty. `rows` have the keys that LevelDB is to have, ascending. */
 export async function makeDatabase(
@@ -45,8 +46,8 @@ export async function makeDatabase(
     await tables.settled();
   }
   const manifest = `MANIFEST-${fileNumber(MANIFEST_NUMBER)}`;
-  await writeFile(join(folder, manifest), [manifestOf(tables.made)], syncs);
-  await writeFile(join(folder, 'CURRENT'), [Buffer.from(`${manifest}\n`)], syncs);
+  await createFile(join(folder, manifest), [manifestOf(tables.made)], syncs);
+  await createFile(join(folder, 'CURRENT'), [Buffer.from(`${manifest}\n`)], syncs);
 }
 
 interface MadeTable {
@@ -66,7 +67,7 @@ class Tables {
   readonly #syncs: boolean;
   readonly made: MadeTable[] = [];
   readonly #writing: Promise<Buffer>[] = [];
-  #bytes: Buffer = newRoom();
+  #bytes: Buffer = Buffer.allocUnsafeSlow(4 * BLOCK_BYTES);
   #at = 0;
   #blockStart = 0;
   #entries = 0;
@@ -153,12 +154,12 @@ class Tables {
     const number = MANIFEST_NUMBER + this.made.length;
     const path = join(this.#folder, `${fileNumber(number)}.ldb`);
     const room = this.#bytes;
-    const written = writeFile(path, [data, tail], this.#syncs).then(() => room);
+    const written = createFile(path, [data, tail], this.#syncs).then(() => room);
     // Whoever waits for it hears of a failure; it may come before somebody does.
     written.catch(() => {});
     this.#writing.push(written);
     const isBusy = this.#writing.length === TABLES_AT_ONCE;
-    this.#bytes = (isBusy ? await this.#writing.shift() : null) ?? newRoom();
+    this.#bytes = (isBusy ? await this.#writing.shift() : null) ?? Buffer.alloc(0);
     this.#at = 0;
     this.#blockStart = 0;
     this.#index = new IndexBlock();
@@ -170,11 +171,6 @@ class Tables {
     await Promise.allSettled(this.#writing);
     await Promise.all(this.#writing);
   }
-}
-
-/** For a table, and what the last row has too much. */
-function newRoom(): Buffer {
-  return Buffer.allocUnsafeSlow(TABLE_BYTES + 4 * BLOCK_BYTES);
 }
 
 function keyOf({ prefix, bytes, bounds }: PackedRows, at: number): Buffer {
@@ -252,15 +248,6 @@ function putVarint(target: Uint8Array, from: number, value: number): number {
 
 const MANIFEST_NUMBER = 1;
 const COMPARATOR = Buffer.from('leveldb.BytewiseComparator');
-const Tag = {
-  COMPARATOR: 1,
-  LOG_NUMBER: 2,
-  NEXT_FILE: 3,
-  LAST_SEQUENCE: 4,
-  NEW_FILE: 7,
-} as const;
-const LOG_BLOCK_BYTES = 32 * 1024;
-const LOG_HEADER_BYTES = 7;
 
 function manifestOf(tables: readonly MadeTable[]): Buffer {
   const parts: Buffer[] = [];
@@ -315,16 +302,4 @@ function logOf(record: Buffer): Buffer {
 
 function fileNumber(number: number): string {
   return String(number).padStart(6, '0');
-}
-
-async function writeFile(path: string, parts: readonly Buffer[], syncs: boolean): Promise<void> {
-  const file: FileHandle = await open(path, 'wx', FILE_MODE);
-  try {
-    for (const part of parts) {
-      for (let at = 0; at < part.length; ) at += (await file.write(part, at)).bytesWritten;
-    }
-    if (syncs) await file.datasync();
-  } finally {
-    await file.close();
-  }
 }

@@ -1,19 +1,95 @@
-/** Opens a stopped backend without changing it, for tools that verify or restore it. */
+/** Copies of a stopped backend, so that verifying, restoring or repairing it changes nothing. */
 
-import { cp, mkdtemp, rm } from 'node:fs/promises';
+import { appendFile, copyFile, mkdtemp, open, readdir, truncate } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { LevelEngine } from './level-engine.ts';
+import { join, relative, resolve } from 'node:path';
+import { systemDisk } from '../platform/disk.ts';
+import { LAST_BATCH_FILE, readNumberedLogs } from './batch-numbers.ts';
+import { EngineError } from './errors.ts';
+import { FILE_MODE } from './files.ts';
+import { FORMAT_FILE, generationPath, readGeneration } from './format.ts';
+import { legacyGeneration, readLegacyLogs } from './legacy.ts';
+import { LevelEngine, type LevelEngineOptions } from './level-engine.ts';
+import { readManifest } from './level-files.ts';
+
+type CopyOptions = Pick<LevelEngineOptions, 'onNotice'>;
 
 /** The copy is in the temporary directory and is removed when the engine closes. */
-export async function openCopy(path: string): Promise<LevelEngine> {
-  const copy = await mkdtemp(join(tmpdir(), 'etcd-backend-'));
-  const onClosed = (): Promise<void> => rm(copy, { recursive: true, force: true });
+export function openCopy(path: string, options: CopyOptions = {}): Promise<LevelEngine> {
+  return inCopy(path, options, async (engine) => engine);
+}
+
+/** Closes the copy after `use`. Errors name the files of the original. */
+export function withCopy<T>(
+  path: string,
+  options: CopyOptions,
+  use: (engine: LevelEngine) => Promise<T>,
+): Promise<T> {
+  return inCopy(path, options, (engine) => use(engine).finally(() => engine.close()));
+}
+
+async function inCopy<T>(
+  path: string,
+  options: CopyOptions,
+  use: (engine: LevelEngine) => Promise<T>,
+): Promise<T> {
+  const copy = resolve(await mkdtemp(join(tmpdir(), 'etcd-backend-')));
+  const onClosed = (): Promise<void> => systemDisk.remove(copy);
   try {
-    await cp(path, copy, { recursive: true });
-    return await LevelEngine.open(copy, { syncs: false, onClosed });
+    await copyTree(path, copy);
+    return await use(await LevelEngine.open(copy, { ...options, syncs: false, onClosed }));
   } catch (error) {
     await onClosed();
+    if (!(error instanceof EngineError) || !error.path.startsWith(copy)) throw error;
+    throw new EngineError(error.kind, join(path, relative(copy, error.path)), error.cause);
+  }
+}
+
+/**
+ * Copies a backend without the batches from the first damaged or missing one on. That is a
+ * consistent, older state, which the WAL may bring up to date. The copy is durable and fully
+ * verified. Rejects, leaving no copy, if there is other damage.
+ */
+export async function copyIntactPrefix(from: string, to: string): Promise<void> {
+  const isLegacy = !(await systemDisk.list(from)).includes(FORMAT_FILE);
+  const generation = await (isLegacy ? legacyGeneration : readGeneration)(from);
+  const directory = generationPath(from, generation);
+  const manifest = await readManifest(directory);
+  const { parts } = await (isLegacy ? readLegacyLogs : readNumberedLogs)(directory, manifest);
+  try {
+    await copyTree(from, to);
+    await systemDisk.remove(join(generationPath(to, generation), LAST_BATCH_FILE));
+    for (const { path, bytes } of parts) {
+      const log = join(to, relative(from, path));
+      await appendFile(log, '', { mode: FILE_MODE });
+      await truncate(log, bytes);
+    }
+    await syncTree(to);
+    const engine = await LevelEngine.open(to);
+    await engine.scrub(async () => {}).finally(() => engine.close());
+  } catch (error) {
+    await systemDisk.remove(to);
     throw error;
   }
+}
+
+async function copyTree(from: string, to: string): Promise<void> {
+  await systemDisk.makeDir(to);
+  for (const entry of await readdir(from, { withFileTypes: true })) {
+    // Closing a descriptor of LOCK would release a lock that this process holds on it.
+    if (entry.name === 'LOCK') continue;
+    await (entry.isDirectory() ? copyTree : copyFile)(join(from, entry.name), join(to, entry.name));
+  }
+}
+
+async function syncTree(directory: string): Promise<void> {
+  for (const entry of await readdir(directory, { withFileTypes: true })) {
+    const path = join(directory, entry.name);
+    if (entry.isDirectory()) await syncTree(path);
+    else {
+      const file = await open(path, 'r+');
+      await file.sync().finally(() => file.close());
+    }
+  }
+  await systemDisk.syncDir(directory);
 }

@@ -107,7 +107,8 @@ class Staged {
 
   *all(): Generator<RowWrite> {
     for (const { rows } of this.#added) {
-      for (const [key, value] of rows) yield { key, value, hadLarge: false };
+      // A row that was added and deleted again never reached the engine, which has to look it up.
+      for (const [key, value] of rows) yield { key, value, hadLarge: value === null };
     }
     for (const [key, value] of this.#others) yield { key, value, hadLarge: this.#large.has(key) };
   }

@@ -1,8 +1,7 @@
 // LevelDB against the engine's contract, and what only a durable engine has to promise.
-import { mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
+import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { ClassicLevel } from 'classic-level';
 import { afterAll, describe, expect, it } from 'vitest';
 import { errors } from '../../src/base/errors.ts';
 import { PackedRows } from '../../src/base/packed-rows.ts';
@@ -73,19 +72,6 @@ describe('level engine: a folder that it cannot open', () => {
     expect(error.message).toContain(path);
   });
 
-  it('is unreadable when its keys have no generation', async () => {
-    const path = newFolder();
-    const db = new ClassicLevel<string, string>(path);
-    await db.put('kold', 'row');
-    await db.close();
-    const error = await failure(LevelEngine.open(path));
-    expect(error.kind).toBe('unreadable');
-    expect(error.message).toContain(`${path}: its rows have the layout of an earlier version`);
-    const reopened = new ClassicLevel<string, string>(path);
-    expect(await reopened.keys().all()).toEqual(['kold']);
-    await reopened.close();
-  });
-
   it('is corrupt when its manifest is damaged', async () => {
     const path = newFolder();
     const engine = await LevelEngine.open(path);
@@ -143,7 +129,7 @@ describe('level engine: files of large values', () => {
     await replacement.write([row('a', 3)]);
     await replacement.commit(() => {});
     await engine.compact();
-    expect(await readdir(path)).toEqual(['1']);
+    expect(await readdir(path)).toEqual(['1', 'CURRENT', 'FORMAT']);
     expect(await filesIn(join(path, '1'))).toBe(1);
     expect(engine.get('a' as RowKey)).toEqual(Buffer.alloc(200_000, 3));
     await engine.close();
@@ -225,7 +211,8 @@ describe('level engine: files of large values', () => {
       async function* rows() {
         yield PackedRows.of({ from: 'k', to: 'l' }, [{ key: 'k', value }]);
       }
-      await expect(engine.beginReplacement(rows())).rejects.toThrow('no place in a file');
+      await (await engine.beginReplacement(rows())).commit(() => {});
+      expect(engine.get('k' as RowKey)).toEqual(value);
     }
     await engine.close();
   });
@@ -239,33 +226,9 @@ describe('level engine: files of large values', () => {
     await writeFile(join(path, 'large', '99'), 'torn');
     await writeFile(join(path, 'large', '.nfs000000000001'), '');
     engine = await LevelEngine.open(path);
-    expect(await filesIn(path)).toBe(1);
+    expect(await readdir(join(path, 'large'))).toEqual(['.nfs000000000001', '1']);
     await engine.write([row('a', 2)]);
     expect(engine.get('a' as RowKey)).toEqual(Buffer.alloc(200_000, 2));
-    expect(engine.get('b' as RowKey)).toEqual(Buffer.alloc(200_000, 1));
-    await engine.close();
-  });
-
-  it('once held a value each, and are read as long as their rows are there', async () => {
-    const path = newFolder();
-    let engine = await LevelEngine.open(path);
-    await engine.close();
-    const encodings = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const;
-    const db = new ClassicLevel<Buffer, Buffer>(path, encodings);
-    await mkdir(join(path, 'values'));
-    for (const [i, key] of ['a', 'b', 'c'].entries()) {
-      const stored = Buffer.from(`\0\0\0\x01${key}`, 'latin1');
-      const name = `${i + 1}-200000-${stored.toString('hex')}`;
-      await writeFile(join(path, 'values', name), Buffer.alloc(200_000, i));
-      // The last one is of a batch that never was.
-      if (key !== 'c') await db.put(stored, Buffer.from(`\xff\xfffile:${name}`, 'latin1'));
-    }
-    await db.close();
-    engine = await LevelEngine.open(path);
-    expect(await readdir(join(path, 'values'))).toHaveLength(2);
-    expect(engine.get('a' as RowKey)).toEqual(Buffer.alloc(200_000, 0));
-    await engine.write([row('a', null)]);
-    expect(await readdir(join(path, 'values'))).toHaveLength(1);
     expect(engine.get('b' as RowKey)).toEqual(Buffer.alloc(200_000, 1));
     await engine.close();
   });
@@ -300,11 +263,11 @@ describe('level engine: folders of replaced and unfinished states', () => {
     await last.commit(() => {});
     await (await engine.beginReplacement()).discard();
     await engine.compact();
-    expect(await readdir(path)).toEqual(['2', '3']);
+    expect(await readdir(path)).toEqual(['2', '3', 'CURRENT', 'FORMAT']);
     expect((await view.scan(all)).map(({ key }) => key)).toEqual(['third']);
     await view.close();
     await engine.close();
-    expect(await readdir(path)).toEqual(['3']);
+    expect(await readdir(path)).toEqual(['3', 'CURRENT', 'FORMAT']);
   });
 
   it('are removed at a start, whenever the life before has ended', async () => {
@@ -328,7 +291,7 @@ describe('level engine: folders of replaced and unfinished states', () => {
     expect(await readdir(path)).toEqual(expect.arrayContaining(['1', '2', 'CURRENT']));
     engine = await LevelEngine.open(path);
     expect(await keysOf(engine)).toEqual(['third']);
-    expect(await readdir(path)).toEqual(['1']);
+    expect(await readdir(path)).toEqual(['1', 'CURRENT', 'FORMAT']);
     await engine.close();
   });
 
@@ -340,7 +303,9 @@ describe('level engine: folders of replaced and unfinished states', () => {
     await replacement.commit(() => {});
     await engine.close();
     await rm(join(path, '1', 'CURRENT'));
-    expect((await failure(LevelEngine.open(path))).message).toContain('does not exist');
+    expect((await failure(LevelEngine.open(path))).message).toContain(
+      'CURRENT: the file is missing',
+    );
   });
 
   it('are left alone by who finds the database in use', async () => {
@@ -353,25 +318,5 @@ describe('level engine: folders of replaced and unfinished states', () => {
     expect((await failure(LevelEngine.open(path))).kind).toBe('locked');
     expect(await keysOf(engine)).toEqual(['new']);
     await engine.close();
-  });
-
-  it('once were rows of the same database, which go as well', async () => {
-    const path = newFolder();
-    const db = new ClassicLevel<Buffer, Buffer>(path, { keyEncoding: 'buffer' });
-    const stored = (state: number, key: string) =>
-      Buffer.from(`\0\0\0${String.fromCharCode(state)}${key}`);
-    for (const state of [1, 2, 3]) await db.put(stored(state, 'k'), Buffer.from([state]));
-    await db.put(Buffer.from('\xffgeneration', 'latin1'), stored(2, ''));
-    await db.close();
-    const engine = await LevelEngine.open(path);
-    expect(engine.get('k' as RowKey)).toEqual(Buffer.from([2]));
-    await engine.write([row('l')]);
-    await engine.close();
-    await db.open();
-    const keys = (await db.keys().all()).map((key) => key.toString('latin1'));
-    expect(keys).toEqual(
-      ['\0\0\x02k', '\0\0\x02l'].map((key) => `\0${key}`).concat(['\xffgeneration', '\xffwritten']),
-    );
-    await db.close();
   });
 });

@@ -32,7 +32,7 @@ it('one that cannot be read ends the walk of a slow reader, and nothing else', a
     // An error that nobody waits for fails this test.
     for await (const _ of view.walk({ from: 'b' as RowKey, to: 'd' as RowKey })) await sleep(20);
   };
-  await expect(walk()).rejects.toThrow('ENOENT');
+  await expect(walk()).rejects.toThrow('the file is missing');
   await view.close();
   await engine.close();
 });

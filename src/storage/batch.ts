@@ -1,0 +1,148 @@
+/**
+ * One atomic change to a database: rows, their values in files, and the metadata. The metadata in
+ * memory changes along the way, so the database takes no more writes if a batch fails.
+ */
+
+import { crc32c } from '../base/bytes.ts';
+import { limits } from '../base/limits.ts';
+import type { RowWrite } from '../base/ports.ts';
+import { breathe } from '../platform/clock.ts';
+import { isWriteOnce } from './digests.ts';
+import { type EngineError, isCorrupt } from './errors.ts';
+import type { Level, LevelBatch } from './level.ts';
+import { type Metadata, metadataChanges } from './metadata.ts';
+import {
+  checksumOf,
+  encodePointer,
+  encodeRecord,
+  isDisposable,
+  Keys,
+  latin1,
+  POINTER,
+  pointerOf,
+  storedKey,
+  verifyRecord,
+} from './record.ts';
+import { keysIn, type ValueFile } from './value-files.ts';
+import { SequentialReader } from './value-reader.ts';
+
+/** Work between two turns of the event loop, counted in small rows: a few milliseconds. */
+const WORK_PER_TURN = 2048;
+const WORK_PER_TURN_MAX = 4 * WORK_PER_TURN;
+const LOOKUP_WORK = 10;
+
+export class Batch {
+  readonly #level: Level;
+  readonly #metadata: Metadata;
+  readonly #chain: LevelBatch;
+  /** Records of this batch whose keys may come again. */
+  readonly #written = new Map<string, Buffer | null>();
+  #work = 0;
+  #turnEnd = WORK_PER_TURN;
+
+  constructor(level: Level, metadata: Metadata) {
+    this.#level = level;
+    this.#metadata = metadata;
+    this.#chain = level.batch();
+  }
+
+  async add(rows: Iterable<RowWrite>): Promise<void> {
+    for (const { key, value, hadLarge = true } of rows) {
+      if (this.#mustWait) await this.#wait();
+      const record = this.#set(key, value, hadLarge);
+      if (hadLarge) this.#written.set(key, record);
+    }
+  }
+
+  /** Moves the live values out of a file. Returns the damage that it met, if any data is lost. */
+  async collect(file: ValueFile): Promise<EngineError | null> {
+    const reader = new SequentialReader(this.#level.path);
+    /** The live row that is being read. */
+    let key: string | null = null;
+    file.isCollected = true;
+    try {
+      for await (const stored of keysIn(file, reader)) {
+        if (this.#mustWait) await this.#wait();
+        if (stored.toString('latin1', 0, 1) !== Keys.ROW) continue;
+        key = stored.toString('latin1', 1);
+        const record = this.#current(key, stored, crc32c(stored));
+        const pointer = record === null ? null : pointerOf(record);
+        if (pointer?.file === file.number) {
+          this.#written.set(key, record);
+          this.#written.set(key, this.#set(key, await reader.value(pointer), true));
+        }
+        key = null;
+      }
+      return null;
+    } catch (error) {
+      if (!isCorrupt(error)) throw error;
+      // The remaining values stay where they are, and so does the file.
+      return key === null || isDisposable(key) ? null : error;
+    }
+  }
+
+  /** Makes the next table overlap all others, so that a compaction rewrites them. */
+  spanAllKeys(): void {
+    this.#chain.del(latin1(Keys.START)).del(latin1(Keys.END));
+  }
+
+  async commit(): Promise<void> {
+    await this.#metadata.values.sync();
+    for (const [key, record] of metadataChanges(this.#metadata)) {
+      if (record === null) this.#chain.del(key);
+      else this.#chain.put(key, record);
+    }
+    await this.#level.write(this.#chain);
+    await this.#metadata.values.removeUnused();
+  }
+
+  #set(key: string, value: Uint8Array | null, hadLarge: boolean): Buffer | null {
+    const { digests, values } = this.#metadata;
+    const stored = storedKey(key);
+    const keySum = crc32c(stored);
+    this.#work += 1 + ((value?.length ?? 0) >>> 10);
+    if (value === null && !hadLarge && isWriteOnce(key)) digests.remove(key, keySum, 0);
+    else if (digests.mayHave(key)) this.#release(key, stored, keySum);
+    if (value === null) {
+      this.#chain.del(stored);
+      return null;
+    }
+    const record =
+      value.length < limits.largeValueBytesMin
+        ? encodeRecord(keySum, value)
+        : encodeRecord(keySum, encodePointer(values.append(stored, value)), POINTER);
+    digests.add(key, keySum, checksumOf(record));
+    this.#chain.put(stored, record);
+    return record;
+  }
+
+  /** Takes the current record of a key out of the metadata. */
+  #release(key: string, stored: Buffer, keySum: number): void {
+    const record = this.#current(key, stored, keySum);
+    if (record === null) return;
+    const pointer = pointerOf(record);
+    if (pointer !== null) this.#metadata.values.release(stored, pointer);
+    this.#metadata.digests.remove(key, keySum, checksumOf(record));
+  }
+
+  #current(key: string, stored: Buffer, keySum: number): Buffer | null {
+    const written = this.#written.get(key);
+    if (written !== undefined) return written;
+    this.#work += LOOKUP_WORK;
+    const record = this.#level.get(stored) ?? null;
+    if (record !== null) verifyRecord(this.#level.path, keySum, record);
+    return record;
+  }
+
+  get #mustWait(): boolean {
+    return this.#work >= this.#turnEnd || this.#metadata.values.needsDrain;
+  }
+
+  async #wait(): Promise<void> {
+    const { values } = this.#metadata;
+    await (values.needsDrain ? values.drain() : breathe());
+    // A busy member has long turns. A large batch takes larger steps, or it would fall behind.
+    const step = Math.min(WORK_PER_TURN_MAX, Math.max(WORK_PER_TURN, this.#work >>> 2));
+    this.#turnEnd = this.#work + step;
+  }
+}

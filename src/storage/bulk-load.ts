@@ -1,0 +1,78 @@
+/** Writes a new database from rows in key order: for a snapshot, a restore or a migration. */
+
+import { copyBytes, crc32c } from '../base/bytes.ts';
+import { limits } from '../base/limits.ts';
+import { PackedRows } from '../base/packed-rows.ts';
+import { encodeBatchNumber } from './batch-numbers.ts';
+import { Digests } from './digests.ts';
+import { makeDatabase } from './level-writer.ts';
+import { type Metadata, metadataChanges } from './metadata.ts';
+import {
+  checksumOf,
+  encodePointer,
+  INLINE,
+  Keys,
+  POINTER,
+  POINTER_BYTES,
+  sealRecord,
+  storedKey,
+  TRAILER_BYTES,
+} from './record.ts';
+import { ValueFiles } from './value-files.ts';
+
+export type RowSource = AsyncIterable<PackedRows> | Iterable<PackedRows>;
+
+/** The files are durable afterwards; their names are once `directory` has been synced. */
+export async function bulkLoad(directory: string, rows: RowSource, syncs: boolean): Promise<void> {
+  const metadata = { digests: new Digests(), values: new ValueFiles(directory, syncs) };
+  try {
+    await makeDatabase(directory, allRecords(rows, metadata), syncs);
+  } finally {
+    await metadata.values.close();
+  }
+}
+
+async function* allRecords(source: RowSource, metadata: Metadata): AsyncGenerator<PackedRows> {
+  for await (const rows of source) {
+    yield recordsOf(rows, metadata);
+    if (metadata.values.needsDrain) await metadata.values.drain();
+  }
+  await metadata.values.sync();
+  const records = [...metadataChanges(metadata)].flatMap(([key, value]) =>
+    value === null ? [] : [{ key: key.toString('latin1'), value }],
+  );
+  records.push({ key: Keys.BATCH, value: encodeBatchNumber(0) });
+  yield PackedRows.of({ from: '', to: '' }, records);
+}
+
+function recordsOf(rows: PackedRows, { digests, values }: Metadata): PackedRows {
+  const isLarge = (row: number): boolean => rows.valueBytesAt(row) >= limits.largeValueBytesMin;
+  let length = rows.end - rows.start + rows.length * TRAILER_BYTES;
+  for (let row = 0; row < rows.length; row++) {
+    if (isLarge(row)) length += POINTER_BYTES - rows.valueBytesAt(row);
+  }
+  const bytes = Buffer.allocUnsafe(length);
+  const bounds = new Uint32Array(rows.bounds.length);
+  const prefixSum = crc32c(storedKey(rows.prefix));
+  for (let row = 0, at = 0; row < rows.length; row++) {
+    const key = rows.keyAt(row);
+    const keyStart = rows.bounds[2 * row] as number;
+    const keyEnd = rows.bounds[2 * row + 1] as number;
+    const keySum = crc32c(rows.bytes, prefixSum, keyStart, keyEnd);
+    const start = at + keyEnd - keyStart;
+    if (isLarge(row)) {
+      copyBytes(bytes, at, rows.bytes, keyStart, keyEnd);
+      // The source reuses its memory, and the value is written later.
+      const pointer = values.append(storedKey(key), Buffer.from(rows.valueAt(row)));
+      bytes.set(encodePointer(pointer), start);
+      at = sealRecord(keySum, bytes, start, start + POINTER_BYTES, POINTER);
+    } else {
+      copyBytes(bytes, at, rows.bytes, keyStart, rows.bounds[2 * row + 2] as number);
+      at = sealRecord(keySum, bytes, start, start + rows.valueBytesAt(row), INLINE);
+    }
+    bounds[2 * row + 1] = start;
+    bounds[2 * row + 2] = at;
+    digests.add(key, keySum, checksumOf(bytes, at));
+  }
+  return new PackedRows(Keys.ROW + rows.prefix, bytes, bounds);
+}

@@ -1,0 +1,362 @@
+/**
+ * The rows in one LevelDB directory and its value files. Nothing is returned unverified.
+ *
+ * Batches, scans and the opening of views take turns in the order of their calls, as `level.ts`
+ * requires. `get` and open views do not wait.
+ */
+
+import { assert } from '../base/assert.ts';
+import { bucketRange, buckets } from '../base/buckets.ts';
+import { crc32c } from '../base/bytes.ts';
+import { Code, EtcdError, errors } from '../base/errors.ts';
+import { Exclusive } from '../base/exclusive.ts';
+import type { PackedRows } from '../base/packed-rows.ts';
+import type { DurableRows, EngineSnapshot, Row, RowRange, RowWrite } from '../base/ports.ts';
+import type { RowKey } from '../base/types.ts';
+import { Batch } from './batch.ts';
+import { DIGEST_ROWS, DigestCheck, Digests, isWriteOnce, type KeyRange } from './digests.ts';
+import { EngineError, engineError, isCorrupt } from './errors.ts';
+import { hasSpace } from './files.ts';
+import { COMPACTION_BYTES_MAX, Level, type LevelOptions } from './level.ts';
+import { readManifest } from './level-files.ts';
+import { type Metadata, readMetadata } from './metadata.ts';
+import {
+  checksumOf,
+  isDisposable,
+  payloadOf,
+  pointerOf,
+  storedKey,
+  verifyRecord,
+} from './record.ts';
+import type { ValueFile } from './value-files.ts';
+import { SequentialReader } from './value-reader.ts';
+import { ALL_ROWS, type Pace, View } from './view.ts';
+
+/** Free space that the garbage collector leaves to others. */
+const SPARE_BYTES = 4 * 1024 * 1024;
+/** Fraction of garbage at which a value file is collected: after a batch, and in a defrag. */
+const GARBAGE_AFTER_BATCH = 0.5;
+const GARBAGE_IN_DEFRAG = 0.1;
+/** Limit: size up to which a defragmentation rewrites all tables. */
+const REWRITE_BYTES_MAX = 64 * 1024 * 1024;
+
+export interface DatabaseOptions extends LevelOptions {
+  readonly onDamage: (error: EngineError) => void;
+}
+
+/** Returns false when it needs no more records. */
+type Visitor = (key: RowKey, record: Buffer) => boolean;
+
+export class Database implements DurableRows {
+  readonly path: string;
+  readonly #level: Level;
+  readonly #metadata: Metadata;
+  readonly #onDamage: DatabaseOptions['onDamage'];
+  readonly #turns = new Exclusive();
+  #isWriting = false;
+  #failure: Error | null = null;
+  #checkingMiss: Promise<void> | null = null;
+  /** Scans, views and whatever else needs the files. */
+  #readers = 0;
+  #isRetired = false;
+  #onIdle: () => void = () => {};
+
+  private constructor(level: Level, metadata: Metadata, options: DatabaseOptions) {
+    this.path = level.path;
+    this.#level = level;
+    this.#metadata = metadata;
+    this.#onDamage = options.onDamage;
+  }
+
+  /** `isNew`: the files were written just now. */
+  static async open(path: string, options: DatabaseOptions, isNew = false): Promise<Database> {
+    const level = await Level.open(path, options, isNew);
+    let database: Database | undefined;
+    try {
+      database = new Database(level, await readMetadata(level, options.syncs), options);
+      if (!isNew) await database.#validate();
+      return database;
+    } catch (error) {
+      await (database ?? level).close();
+      throw error;
+    }
+  }
+
+  async #validate(): Promise<void> {
+    // `get` cannot tell that a record is missing or outdated. Keys have their index for that, and
+    // leases are read by scans.
+    await this.#visit({ ...ALL_ROWS, to: buckets.key.letter }, () => true);
+    await this.#visit({ ...ALL_ROWS, from: bucketRange(buckets.lease).to }, () => true);
+    const { values } = this.#metadata;
+    const incomplete = values.incomplete();
+    if (incomplete.size > 0) {
+      // What is gone may be garbage or disposable.
+      await this.#visit(ALL_ROWS, (key, record) => {
+        const pointer = isDisposable(key) ? null : pointerOf(record);
+        if (pointer !== null && incomplete.has(pointer.file)) values.reader.value(pointer);
+        return true;
+      });
+    }
+    await values.removeOrphans();
+  }
+
+  get isWriting(): boolean {
+    return this.#isWriting;
+  }
+
+  get(key: RowKey): Uint8Array | null {
+    if (this.#isRetired) return null;
+    try {
+      const stored = storedKey(key);
+      const record = this.#level.get(stored);
+      if (record === undefined) {
+        if (isWriteOnce(key)) this.#checkMiss(key);
+        return null;
+      }
+      verifyRecord(this.path, crc32c(stored), record);
+      const pointer = pointerOf(record);
+      // A buffer from the addon costs 500 bytes while it is kept, a copy in Node's pool 150.
+      return pointer === null
+        ? Buffer.from(payloadOf(record))
+        : this.#metadata.values.reader.value(pointer);
+    } catch (error) {
+      if (isCorrupt(error) && isDisposable(key)) return null;
+      throw this.#report(error);
+    }
+  }
+
+  /** Only rows that the index knows are read from bucket `key`, so a miss suggests damage. */
+  #checkMiss(key: RowKey): void {
+    const done = (): void => {
+      this.#checkingMiss = null;
+    };
+    // The scan reports what it finds.
+    this.#checkingMiss ??= this.scan({ from: key, to: `${key}\0` as RowKey, limit: 1 }).then(
+      done,
+      done,
+    );
+  }
+
+  async write(rows: Iterable<RowWrite>): Promise<void> {
+    assert(!this.#isWriting, 'one batch at a time');
+    this.#isWriting = true;
+    try {
+      await this.#commit((batch) => batch.add(rows));
+      const [file] = this.#metadata.values.sparse(GARBAGE_AFTER_BATCH);
+      if (file !== undefined && (await hasSpace(this.path, file.liveBytes + SPARE_BYTES))) {
+        await this.#collect(file);
+      }
+    } finally {
+      this.#isWriting = false;
+    }
+  }
+
+  #collect(file: ValueFile): Promise<void> {
+    return this.#commit(async (batch) => {
+      const damage = file.liveBytes === 0 ? null : await batch.collect(file);
+      if (damage !== null) this.#onDamage(damage);
+    });
+  }
+
+  #commit(fill: (batch: Batch) => void | Promise<void>): Promise<void> {
+    return this.#inTurn(async () => {
+      try {
+        const batch = new Batch(this.#level, this.#metadata);
+        await fill(batch);
+        await batch.commit();
+      } catch (error) {
+        this.#failure = engineError(this.path, error, 'failed');
+        throw this.#failure;
+      }
+    });
+  }
+
+  /** After a failed batch the metadata in memory no longer describes the files. */
+  #inTurn<T>(work: () => Promise<T>): Promise<T> {
+    return this.#turns.run(async () => {
+      try {
+        if (this.#failure !== null) throw this.#failure;
+        return await work();
+      } catch (error) {
+        throw this.#report(error);
+      }
+    });
+  }
+
+  async scan(range: RowRange): Promise<readonly Row[]> {
+    if (range.limit <= 0 || range.from >= range.to || this.#isRetired) return [];
+    const endReading = this.#beginReading();
+    return this.#inTurn(() => this.#scan(range)).finally(endReading);
+  }
+
+  async #scan(range: RowRange): Promise<readonly Row[]> {
+    await this.#splitFirstDigest(range);
+    const { limit, bytesMax = Number.POSITIVE_INFINITY } = range;
+    const rows: { readonly key: RowKey; value: Buffer }[] = [];
+    let bytes = 0;
+    await this.#visit(range, (key, record) => {
+      bytes += key.length + (pointerOf(record) ?? record).length;
+      return rows.push({ key, value: record }) < limit && bytes < bytesMax;
+    });
+    const reader = new SequentialReader(this.path);
+    for (const row of rows) {
+      const pointer = pointerOf(row.value);
+      row.value =
+        pointer === null ? payloadOf(row.value) : Buffer.from(await reader.value(pointer));
+    }
+    return rows;
+  }
+
+  /** Keys that do not arrive in order grow one digest, which every page would read in full. */
+  async #splitFirstDigest({ from }: KeyRange): Promise<void> {
+    const { digests } = this.#metadata;
+    const [digest] = digests.within({ from, to: `${from}\0` });
+    if (digest === undefined || digest.count <= 2 * DIGEST_ROWS) return;
+    const parts = new Digests();
+    await this.#visit({ from: digest.from, to: `${digest.last}\0` }, (key, record) => {
+      parts.add(key, crc32c(storedKey(key)), checksumOf(record));
+      return true;
+    });
+    digests.split(digest, parts);
+  }
+
+  /** Resolves once the digests have confirmed the visited records. */
+  async #visit(range: KeyRange, visit: Visitor): Promise<void> {
+    const check = new DigestCheck(this.path, this.#metadata.digests, range);
+    let wantsMore = true;
+    for await (const entries of this.#level.entries(
+      storedKey(check.range.from),
+      storedKey(check.range.to),
+    )) {
+      for (const [stored, record] of entries) {
+        const keySum = crc32c(stored);
+        const isConfirmed = check.add(keySum, verifyRecord(this.path, keySum, record));
+        const key = stored.toString('latin1', 1) as RowKey;
+        if (wantsMore && key >= range.from && key < range.to) wantsMore = visit(key, record);
+        if (!wantsMore && isConfirmed) return;
+      }
+    }
+    check.end();
+  }
+
+  snapshot(): EngineSnapshot {
+    if (this.#isRetired) return NO_VIEW;
+    const { opening, close } = this.#openView();
+    return {
+      scan: async (range) =>
+        (await opening).scan(range).catch((error: unknown) => {
+          throw this.#report(error);
+        }),
+      walk: (range) => this.#walk(opening, range),
+      close,
+    };
+  }
+
+  #openView(): { readonly opening: Promise<View>; readonly close: () => Promise<void> } {
+    const endReading = this.#beginReading();
+    const opening = this.#inTurn(() => View.open(this.#level, this.#metadata));
+    // A failure reaches the readers of the view, if it has any.
+    const opened = opening.catch(() => null);
+    let closing: Promise<void> | undefined;
+    const close = (): Promise<void> => {
+      closing ??= opened.then((view) => view?.close()).finally(endReading);
+      return closing;
+    };
+    return { opening, close };
+  }
+
+  async *#walk(opening: Promise<View>, range: KeyRange): AsyncGenerator<PackedRows> {
+    try {
+      for await (const rows of (await opening).walk(range)) {
+        if (!this.#level.isOpen) throw errors.stopped;
+        yield rows;
+      }
+    } catch (error) {
+      throw this.#report(error);
+    }
+  }
+
+  async scrub(pace: Pace): Promise<void> {
+    const { opening, close } = this.#openView();
+    try {
+      await (await opening).verify(pace);
+      await readManifest(this.path);
+    } catch (error) {
+      throw error instanceof EngineError ? this.#report(error) : error;
+    } finally {
+      await close();
+    }
+  }
+
+  /**
+   * LevelDB compacts each level into the next but never rewrites the deepest one, so rows that were
+   * written and deleted within one memtable keep their space. In a small store that is most of it,
+   * and a second pass rewrites everything. In a large one it would stall writes for little gain.
+   */
+  async compact(): Promise<void> {
+    const { values } = this.#metadata;
+    const endReading = this.#beginReading();
+    try {
+      await this.#inTurn(() => values.endTail().then(() => values.removeUnused()));
+      await this.#requireSpace(0);
+      for (const file of values.sparse(GARBAGE_IN_DEFRAG)) {
+        await this.#requireSpace(file.liveBytes + SPARE_BYTES);
+        await this.#collect(file);
+      }
+      await this.#level.compact();
+      if ((await this.#level.sizeOnDisk()) > REWRITE_BYTES_MAX) return;
+      await this.#commit((batch) => batch.spanAllKeys());
+      await this.#level.compact();
+    } catch (error) {
+      throw error instanceof EtcdError ? error : this.#report(error);
+    } finally {
+      endReading();
+    }
+  }
+
+  async #requireSpace(bytes: number): Promise<void> {
+    const needed = Math.max(bytes, Math.min(await this.#level.sizeOnDisk(), COMPACTION_BYTES_MAX));
+    if (await hasSpace(this.path, needed)) return;
+    const text = `${this.path}: no space left on device: ${needed} bytes are needed temporarily`;
+    throw new EtcdError(Code.UNKNOWN, text);
+  }
+
+  async sizeOnDisk(): Promise<number> {
+    return (await this.#level.sizeOnDisk()) + this.#metadata.values.bytes;
+  }
+
+  async close(): Promise<void> {
+    this.#onIdle = () => {};
+    if (this.#checkingMiss !== null) await this.#checkingMiss;
+    await this.#level.close();
+    await this.#turns.run(() => this.#metadata.values.close());
+  }
+
+  /** Another database has replaced this one. `onIdle` is called once no view of it is open. */
+  retire(onIdle: () => void): void {
+    this.#isRetired = true;
+    this.#onIdle = onIdle;
+    if (this.#readers === 0) this.#onIdle();
+  }
+
+  #beginReading(): () => void {
+    this.#readers++;
+    return () => {
+      if (--this.#readers === 0) this.#onIdle();
+    };
+  }
+
+  /** The error to throw. Long reads may still be in flight when the member closes. */
+  #report(cause: unknown): Error {
+    if (!this.#level.isOpen) return errors.stopped;
+    const error = engineError(this.path, cause, 'failed');
+    if (isCorrupt(error) && !this.#isRetired) this.#onDamage(error);
+    return error;
+  }
+}
+
+const NO_VIEW: EngineSnapshot = {
+  scan: async () => [],
+  async *walk() {},
+  close: async () => undefined,
+};

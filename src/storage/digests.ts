@@ -1,0 +1,187 @@
+/**
+ * Detects rows that were lost, brought back or replaced by an older version. A record's own
+ * checksum cannot show that, and LevelDB's compactions give damaged blocks new checksums.
+ *
+ * The rows are divided into ranges of a few hundred. A digest holds the number of rows in its range
+ * and the sum of their checksums, and is written in the same batch as they are. Readers always
+ * cover whole ranges and compare.
+ *
+ * Rows of bucket `key` never change, so the checksum of their key stands for them. A compaction can
+ * then delete them without reading them again.
+ */
+
+import { must } from '../base/assert.ts';
+import { buckets } from '../base/buckets.ts';
+import { corrupt } from './errors.ts';
+import { latin1 } from './record.ts';
+
+/** A range takes no further rows at its end once it has this many. */
+export const DIGEST_ROWS = 512;
+const KEY_BUCKET = buckets.key.letter.charCodeAt(0);
+
+/** Covers the keys from `from` up to the next digest, within one bucket. */
+export interface Digest {
+  readonly from: string;
+  /** No row of the range has a greater key. */
+  last: string;
+  count: number;
+  /** Modulo 2^32. */
+  sum: number;
+}
+
+export interface KeyRange {
+  readonly from: string;
+  readonly to: string;
+}
+
+export function isWriteOnce(key: string): boolean {
+  return key.charCodeAt(0) === KEY_BUCKET;
+}
+
+export class Digests {
+  readonly #list: Digest[];
+  /** Not stored yet, by `from`; `null` for one that was removed. */
+  readonly #changed = new Map<string, Digest | null>();
+  #total = 0;
+
+  constructor(list: Digest[] = []) {
+    this.#list = list;
+    for (const { sum } of list) this.#total = (this.#total + sum) >>> 0;
+  }
+
+  /** Of all sums. It is stored too, so that a lost or outdated digest shows. */
+  get total(): number {
+    return this.#total;
+  }
+
+  copy(): Digests {
+    return new Digests(this.#list.map((digest) => ({ ...digest })));
+  }
+
+  /** False means that there is no such row. */
+  mayHave(key: string): boolean {
+    const digest = this.#list[this.#indexOf(key)];
+    return digest !== undefined && key <= digest.last;
+  }
+
+  add(key: string, keySum: number, checksum: number): void {
+    const at = this.#indexOf(key);
+    let digest = this.#list[at];
+    const isFirst = digest?.from.charCodeAt(0) !== key.charCodeAt(0);
+    if (digest === undefined || isFirst || (digest.count >= DIGEST_ROWS && key > digest.last)) {
+      digest = { from: isFirst ? key.slice(0, 1) : key, last: key, count: 0, sum: 0 };
+      this.#list.splice(at + 1, 0, digest);
+    }
+    if (key > digest.last) digest.last = key;
+    this.#change(digest, 1, isWriteOnce(key) ? keySum : checksum);
+  }
+
+  remove(key: string, keySum: number, checksum: number): void {
+    const digest = must(this.#list[this.#indexOf(key)], 'a row has a digest');
+    this.#change(digest, -1, -(isWriteOnce(key) ? keySum : checksum));
+  }
+
+  #change(digest: Digest, rows: number, sum: number): void {
+    digest.count += rows;
+    digest.sum = (digest.sum + sum) >>> 0;
+    this.#total = (this.#total + sum) >>> 0;
+    this.#changed.set(digest.from, digest);
+  }
+
+  /** The digests that may have rows of a range. */
+  within({ from, to }: KeyRange): readonly Digest[] {
+    const [first, last] = [this.#indexOf(from), this.#indexOf(to)];
+    const start = this.mayHave(from) ? first : first + 1;
+    return this.#list.slice(start, this.#list[last]?.from === to ? last : last + 1);
+  }
+
+  /** Replaces a digest by smaller ones of the same rows. */
+  split(digest: Digest, parts: Digests): void {
+    const list = parts.#list.map((part, i) => (i === 0 ? { ...part, from: digest.from } : part));
+    this.#list.splice(this.#indexOf(digest.from), 1, ...list);
+    for (const part of list) this.#changed.set(part.from, part);
+  }
+
+  /** What the next batch has to store. Ranges that have shrunk are merged first. */
+  takeChanges(): readonly (readonly [from: string, digest: Digest | null])[] {
+    for (const [from, digest] of [...this.#changed]) {
+      const at = this.#indexOf(from);
+      const before = this.#list[at - 1];
+      if (digest === null || before === undefined || before.from[0] !== from[0]) continue;
+      if (digest.count > 0 && before.count + digest.count > DIGEST_ROWS) continue;
+      before.count += digest.count;
+      before.sum = (before.sum + digest.sum) >>> 0;
+      before.last = digest.last;
+      this.#list.splice(at, 1);
+      this.#changed.set(before.from, before).set(from, null);
+    }
+    const changes = [...this.#changed];
+    this.#changed.clear();
+    return changes;
+  }
+
+  /** Of the last digest that begins at or before a key; -1 if there is none. */
+  #indexOf(key: string): number {
+    let [low, high] = [0, this.#list.length];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if ((this.#list[middle] as Digest).from <= key) low = middle + 1;
+      else high = middle;
+    }
+    return low - 1;
+  }
+}
+
+/** Compares the rows that a reader finds with their digests. */
+export class DigestCheck {
+  /** What to read: the requested range, extended to whole digests. */
+  readonly range: KeyRange;
+  readonly #path: string;
+  readonly #digests: readonly Digest[];
+  #at = 0;
+  #count = 0;
+  #sum = 0;
+
+  constructor(path: string, digests: Digests, { from, to }: KeyRange) {
+    const within = digests.within({ from, to });
+    const first = within[0]?.from ?? from;
+    const last = within.at(-1)?.last ?? '';
+    this.range = { from: first < from ? first : from, to: last < to ? to : `${last}\0` };
+    this.#path = path;
+    this.#digests = within.filter(({ count, sum }) => count !== 0 || sum !== 0);
+  }
+
+  /** Takes the next row. True if all rows so far are confirmed, so that the reader may stop. */
+  add(keySum: number, checksum: number): boolean {
+    const digest = this.#digests[this.#at];
+    if (digest === undefined) throw this.#mismatch();
+    this.#sum = (this.#sum + (isWriteOnce(digest.from) ? keySum : checksum)) | 0;
+    if (++this.#count < digest.count) return false;
+    if (this.#sum >>> 0 !== digest.sum) throw this.#mismatch();
+    this.#at++;
+    this.#count = 0;
+    this.#sum = 0;
+    return true;
+  }
+
+  /** The reader has reached the end of the range. */
+  end(): void {
+    if (this.#at < this.#digests.length) throw this.#mismatch();
+  }
+
+  #mismatch(): Error {
+    const from = latin1(this.#digests[this.#at]?.from ?? this.range.from).toString('hex', 0, 32);
+    return corrupt(this.#path, `a record from 0x${from} on is missing, outdated or was deleted`);
+  }
+}
+
+export function encodeDigest({ last, count, sum }: Digest): Buffer {
+  const bytes = Buffer.allocUnsafe(8 + last.length);
+  bytes.write(last, bytes.writeUInt32LE(sum, bytes.writeInt32LE(count, 0)), 'latin1');
+  return bytes;
+}
+
+export function decodeDigest(from: string, bytes: Buffer): Digest {
+  const last = bytes.toString('latin1', 8);
+  return { from, last, count: bytes.readInt32LE(0), sum: bytes.readUInt32LE(4) };
+}

@@ -1,0 +1,51 @@
+/** File operations that the parts of the backend share. `syncs` is false for --unsafe-no-fsync. */
+
+import { open, readFile, rm, statfs } from 'node:fs/promises';
+import { dirname } from 'node:path';
+import { systemDisk } from '../platform/disk.ts';
+import { readError } from './errors.ts';
+
+export const FILE_MODE = 0o600;
+
+export async function syncDirectory(path: string, syncs: boolean): Promise<void> {
+  if (syncs) await systemDisk.syncDir(path);
+}
+
+/** The content is durable afterwards; the name is once the directory has been synced. */
+export async function createFile(
+  path: string,
+  parts: readonly Buffer[],
+  syncs: boolean,
+): Promise<void> {
+  const file = await open(path, 'wx', FILE_MODE);
+  try {
+    for (const part of parts) {
+      for (let at = 0; at < part.length; ) at += (await file.write(part, at)).bytesWritten;
+    }
+    if (syncs) await file.datasync();
+  } finally {
+    await file.close();
+  }
+}
+
+/** Atomic and durable. */
+export async function replaceFile(path: string, text: string, syncs: boolean): Promise<void> {
+  const temporary = `${path}.tmp`;
+  await rm(temporary, { force: true });
+  await createFile(temporary, [Buffer.from(text)], syncs);
+  await systemDisk.rename(temporary, path);
+  await syncDirectory(dirname(path), syncs);
+}
+
+/** Reads a file that must exist. */
+export function readRequired(path: string): Promise<Buffer> {
+  return readFile(path).catch((error: unknown) => {
+    throw readError(path, error);
+  });
+}
+
+export async function hasSpace(path: string, bytes: number): Promise<boolean> {
+  const { blocks, bavail, bsize } = await statfs(path);
+  // Some file systems do not report their size.
+  return blocks === 0 || bavail * bsize >= bytes;
+}

@@ -1,0 +1,89 @@
+/**
+ * The layout of the backend's directory (`docs/storage.md`). It holds generations: 0 is the
+ * directory itself, and each replacement of all rows gets a numbered subdirectory. The file FORMAT
+ * names the format and the current generation, and replacing that file is what switches.
+ */
+
+import { join } from 'node:path';
+import { crc32c } from '../base/bytes.ts';
+import { systemDisk } from '../platform/disk.ts';
+import { corrupt, EngineError } from './errors.ts';
+import { readRequired, replaceFile, syncDirectory } from './files.ts';
+
+export const FORMAT = 3;
+export const FORMAT_FILE = 'FORMAT';
+/** Exists while generation 0 is first written, and is then renamed to FORMAT. */
+export const CREATING_FILE = 'CREATING';
+/**
+ * The content of CURRENT once generation 0 is gone. Earlier releases would take the directory for
+ * a new one and delete the subdirectories. With this they fail to open a file of this name.
+ */
+const GUARD = `storage-format-${FORMAT}-needs-a-newer-etcd-node\n`;
+/** The files of a generation, in any format. Others are not ours to remove. */
+const GENERATION_FILE =
+  /^(\d+\.(ldb|log|dbtmp)|MANIFEST-\d+|LOCK|LOG(\.old)?|LAST-BATCH|large|values)$/;
+
+/** Whether a directory with these entries is a backend, in any format or condition. */
+export function hasDatabase(names: readonly string[]): boolean {
+  return names.some((name) => /^(FORMAT|CURRENT|large|values|\d+(\.ldb|\.log)?)$/.test(name));
+}
+
+export function generationPath(path: string, generation: number): string {
+  return generation === 0 ? path : join(path, String(generation));
+}
+
+/** The numbered subdirectories, ascending. */
+export async function generationsIn(path: string): Promise<readonly number[]> {
+  const names = (await systemDisk.list(path)).filter((name) => /^[1-9]\d*$/.test(name));
+  return names.map(Number).sort((a, b) => a - b);
+}
+
+/** Every format keeps this frame: a line of JSON with `format`, and a line with its CRC-32C. */
+export function formatText(generation: number, format: number = FORMAT): string {
+  return withChecksum(JSON.stringify({ format, generation }));
+}
+
+function withChecksum(line: string): string {
+  return `${line}\n${crc32c(Buffer.from(line)).toString(16)}\n`;
+}
+
+export async function readGeneration(path: string): Promise<number> {
+  const file = join(path, FORMAT_FILE);
+  const text = (await readRequired(file)).toString();
+  const [line = ''] = text.split('\n');
+  if (text !== withChecksum(line)) throw corrupt(file, 'it does not match its checksum');
+  const { format, generation }: { format: number; generation: number } = JSON.parse(line);
+  if (format === FORMAT) return generation;
+  const reason = `it has format ${format}, and this release reads formats 1 to ${FORMAT}`;
+  throw new EngineError('format', path, `${reason}; upgrade etcd-node`);
+}
+
+/** Makes a generation, whose files are durable, the current one. */
+export async function switchGeneration(
+  path: string,
+  generation: number,
+  syncs: boolean,
+): Promise<void> {
+  await syncDirectory(generationPath(path, generation), syncs);
+  await syncDirectory(path, syncs);
+  await replaceFile(join(path, FORMAT_FILE), formatText(generation), syncs);
+}
+
+export async function removeGeneration(
+  path: string,
+  generation: number,
+  syncs: boolean,
+): Promise<void> {
+  if (generation !== 0) return systemDisk.remove(generationPath(path, generation));
+  const current = join(path, 'CURRENT');
+  const text = await readRequired(current).then(String, () => '');
+  if (text !== GUARD) await replaceFile(current, GUARD, syncs);
+  await removeGenerationFiles(path);
+}
+
+/** All of them but CURRENT. */
+export async function removeGenerationFiles(path: string): Promise<void> {
+  for (const name of await systemDisk.list(path)) {
+    if (GENERATION_FILE.test(name)) await systemDisk.remove(join(path, name));
+  }
+}

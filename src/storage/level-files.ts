@@ -1,0 +1,151 @@
+/**
+ * Validates a LevelDB directory by reading its files, without changing any. This comes before
+ * LevelDB opens it, because LevelDB skips what is damaged and then deletes the files that it no
+ * longer knows.
+ */
+
+import { join } from 'node:path';
+import { systemDisk } from '../platform/disk.ts';
+import { corrupt, type EngineError } from './errors.ts';
+import { readRequired } from './files.ts';
+import { parseLog } from './level-log.ts';
+import { type Run, type TableFile, Varints, verifyTable } from './level-tables.ts';
+
+/** Fields of a MANIFEST record (db/version_edit.cc). */
+export const Tag = {
+  COMPARATOR: 1,
+  LOG_NUMBER: 2,
+  NEXT_FILE: 3,
+  LAST_SEQUENCE: 4,
+  COMPACT_POINTER: 5,
+  DELETED_FILE: 6,
+  NEW_FILE: 7,
+  PREVIOUS_LOG_NUMBER: 9,
+} as const;
+const LEVELS = 7;
+/** Tables verified at once, so that one is read while another is checked. */
+const VERIFIERS = 2;
+
+/** A file and the length of its intact beginning. */
+export interface IntactPart {
+  readonly path: string;
+  readonly bytes: number;
+}
+
+export interface Manifest {
+  readonly runs: readonly Run[];
+  /** The oldest log that is not in tables yet; 0 if LevelDB has never opened the database. */
+  readonly logNumber: number;
+  readonly lastSequence: number;
+  /** Set if the last record is incomplete. */
+  readonly torn: IntactPart | null;
+}
+
+interface ListedTable extends TableFile {
+  /** Its first key, followed by eight bytes of version. */
+  readonly first: Buffer;
+}
+
+export async function readManifest(directory: string): Promise<Manifest> {
+  const current = join(directory, 'CURRENT');
+  const name = /^(MANIFEST-\d+)\n$/.exec((await readRequired(current)).toString('latin1'))?.[1];
+  if (name === undefined) throw corrupt(current, 'it does not name a MANIFEST');
+  const path = join(directory, name);
+  const file = await readRequired(path);
+  const { records, hasHole } = parseLog(file);
+  if (hasHole) throw corrupt(path, 'a record does not match its checksum');
+  const levels = Array.from({ length: LEVELS }, () => new Map<number, ListedTable>());
+  const numbers = new Map<number, number>();
+  for (const { bytes } of records) {
+    for (const fields = new Varints(bytes, 0); fields.at < bytes.length; ) {
+      const tag = fields.next();
+      if (tag === Tag.COMPARATOR) fields.slice();
+      else if (tag === Tag.COMPACT_POINTER) {
+        fields.next();
+        fields.slice();
+      } else if (tag === Tag.DELETED_FILE) levels[fields.next()]?.delete(fields.next());
+      else if (tag === Tag.NEW_FILE) {
+        const [level, number] = [fields.next(), fields.next()];
+        const table = { number: String(number), bytes: fields.next(), first: fields.slice() };
+        fields.slice();
+        levels[level]?.set(number, table);
+      } else numbers.set(tag, fields.next());
+    }
+  }
+  const logNumber = numbers.get(Tag.LOG_NUMBER);
+  const lastSequence = numbers.get(Tag.LAST_SEQUENCE);
+  if (logNumber === undefined || lastSequence === undefined) {
+    throw corrupt(path, 'a record is missing or does not match its checksum');
+  }
+  const [young = [], ...older] = levels.map((level) => [...level.values()].sort(byFirstKey));
+  const runs = [...young.map((table) => [table]), ...older].filter((run) => run.length > 0);
+  const bytes = records.at(-1)?.end ?? 0;
+  return { runs, logNumber, lastSequence, torn: bytes < file.length ? { path, bytes } : null };
+}
+
+/** Of two versions of one key, the newer comes first. */
+function byFirstKey({ first: a }: ListedTable, { first: b }: ListedTable): number {
+  const version = (key: Buffer): bigint => key.readBigUInt64LE(key.length - 8);
+  return a.subarray(0, -8).compare(b.subarray(0, -8)) || Number(version(b) - version(a));
+}
+
+export async function verifyTables(directory: string, runs: readonly Run[]): Promise<void> {
+  const tables = runs.flat().values();
+  const verify = async (): Promise<void> => {
+    for (const table of tables) await verifyTable(directory, table);
+  };
+  const verifiers = Array.from({ length: VERIFIERS }, verify);
+  await Promise.allSettled(verifiers);
+  await Promise.all(verifiers);
+}
+
+export interface Logs {
+  /** The batches before the first one that is damaged or missing. */
+  readonly batches: readonly Buffer[];
+  /** The part of each log that holds them. */
+  readonly parts: readonly IntactPart[];
+  readonly damage: EngineError | null;
+}
+
+/** `isNext` sees the batches in order, and says whether each continues those before it. */
+export async function readLogs(
+  directory: string,
+  { logNumber }: Manifest,
+  isNext: (batch: Buffer) => boolean,
+): Promise<Logs> {
+  const batches: Buffer[] = [];
+  const parts: IntactPart[] = [];
+  let damage: EngineError | null = null;
+  const paths = await logPaths(directory, logNumber);
+  const oldest = logPath(directory, logNumber);
+  if (logNumber > 0 && paths[0] !== oldest) {
+    damage = corrupt(oldest, 'the file is missing, or the MANIFEST that names it is out of date');
+    parts.push({ path: oldest, bytes: 0 });
+  }
+  for (const path of paths) {
+    const { records, hasHole } = parseLog(await readRequired(path));
+    let bytes = 0;
+    for (const record of records) {
+      if (damage === null && !isNext(record.bytes)) damage = corrupt(path, 'a batch is missing');
+      if (damage !== null) break;
+      batches.push(record.bytes);
+      bytes = record.end;
+    }
+    if (hasHole) damage ??= corrupt(path, `the batch at offset ${bytes} is damaged`);
+    parts.push({ path, bytes });
+  }
+  return { batches, parts, damage };
+}
+
+/** The logs from a number on, oldest first. */
+export async function logPaths(directory: string, from: number): Promise<readonly string[]> {
+  return (await systemDisk.list(directory))
+    .map((name) => Number(/^(\d+)\.log$/.exec(name)?.[1]))
+    .filter((number) => number >= from)
+    .sort((a, b) => a - b)
+    .map((number) => logPath(directory, number));
+}
+
+function logPath(directory: string, number: number): string {
+  return join(directory, `${String(number).padStart(6, '0')}.log`);
+}

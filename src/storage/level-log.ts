@@ -1,0 +1,106 @@
+/**
+ * Reads LevelDB's log format (doc/log_format.md), which its `.log` files and its MANIFEST use.
+ * LevelDB skips a damaged record and continues with the next. This reader stops there.
+ */
+
+import { breathe } from '../platform/clock.ts';
+import { Entries, type EntryRange, maskedSum, memoryOf, Varints } from './level-tables.ts';
+
+export const LOG_BLOCK_BYTES: number = 32 * 1024;
+/** Checksum, length and type of a fragment. */
+export const LOG_HEADER_BYTES = 7;
+const [FULL, FIRST, LAST] = [1, 2, 4];
+/** Sequence number and count of a batch. */
+const BATCH_HEADER_BYTES = 12;
+const ENTRIES_PER_TURN = 4096;
+
+export interface LogRecord {
+  readonly bytes: Buffer;
+  /** The offset in the file behind it. */
+  readonly end: number;
+}
+
+export interface ParsedLog {
+  /** The records before the first one that is damaged or incomplete. */
+  readonly records: readonly LogRecord[];
+  /** Another record begins after that one, so it is not a write that a crash interrupted. */
+  readonly hasHole: boolean;
+}
+
+/** Joins fragments in place, so `file` is changed. */
+export function parseLog(file: Buffer): ParsedLog {
+  const records: LogRecord[] = [];
+  let isBroken = false;
+  let start: number | null = null;
+  let joined = 0;
+  for (let block = 0; block < file.length; block += LOG_BLOCK_BYTES) {
+    const blockEnd = Math.min(file.length, block + LOG_BLOCK_BYTES);
+    for (let at = block, end = 0; at + LOG_HEADER_BYTES <= blockEnd; at = end) {
+      const body = at + LOG_HEADER_BYTES;
+      const type = file[body - 1];
+      end = body + file.readUInt16LE(at + 4);
+      if (end > blockEnd || file.readUInt32LE(at) !== maskedSum(file, body - 1, end)) {
+        isBroken = true;
+        // After zeros, nothing in this block is known to be a header.
+        if (type === 0) break;
+        continue;
+      }
+      if (type === FULL || type === FIRST) {
+        if (isBroken || start !== null) return { records, hasHole: true };
+        [start, joined] = [body, end];
+      } else if (start === null) isBroken = true;
+      else joined += file.copy(file, joined, body, end);
+      if (isBroken || start === null || (type !== FULL && type !== LAST)) continue;
+      records.push({ bytes: file.subarray(start, joined), end });
+      start = null;
+    }
+  }
+  return { records, hasHole: false };
+}
+
+/** LevelDB numbers the entries of a batch from `first` up to, but without, `next`. */
+export function sequencesOf(batch: Buffer): { readonly first: number; readonly next: number } {
+  const first = Number(batch.readBigUInt64LE(0));
+  return { first, next: first + batch.readUInt32LE(8) };
+}
+
+/** The newest version of each key of a range in some batches, in key order. */
+export async function* loggedEntries(
+  batches: readonly Buffer[],
+  range: EntryRange,
+): AsyncGenerator<Entries> {
+  const [from, to] = [range.from.toString('latin1'), range.to.toString('latin1')];
+  const newest = new Map<string, { readonly value: Buffer; readonly version: number }>();
+  for (const batch of batches) {
+    const reader = new Varints(batch, BATCH_HEADER_BYTES);
+    for (let sequence = sequencesOf(batch).first; reader.at < batch.length; sequence++) {
+      const isPut = reader.next() === 1;
+      const key = reader.slice().toString('latin1');
+      const value = isPut ? reader.slice() : PADDING.subarray(0, 0);
+      if (key >= from && key < to)
+        newest.set(key, { value, version: isPut ? sequence : -1 - sequence });
+      if (sequence % ENTRIES_PER_TURN === 0) await breathe();
+    }
+  }
+  let entries = new Entries();
+  for (const [key, { value, version }] of [...newest].sort((a, b) => (a[0] < b[0] ? -1 : 1))) {
+    const both = memoryOf(Buffer.concat([Buffer.from(key, 'latin1'), value, PADDING]));
+    entries.add(
+      both,
+      range.prefixBytes,
+      key.length,
+      both,
+      key.length,
+      key.length + value.length,
+      version,
+    );
+    if (!entries.isFull) continue;
+    yield entries;
+    entries = new Entries();
+    await breathe();
+  }
+  if (entries.length > 0) yield entries;
+}
+
+/** `Entries` copies whole words. */
+const PADDING = Buffer.alloc(4);

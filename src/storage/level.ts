@@ -1,0 +1,246 @@
+/**
+ * LevelDB 1.20 through classic-level, restricted to the uses that are safe in that version
+ * (`docs/decisions/0006-leveldb.md`).
+ *
+ * Invariant: no LevelDB snapshot is open while a batch is written, not even an iterator's. LevelDB
+ * would keep two versions of a key in one level and may then lose the newer one
+ * (google/leveldb#320). The owner runs `write`, `entries` and `pin` one at a time.
+ */
+
+import { existsSync } from 'node:fs';
+import { readFile, stat, truncate } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { ClassicLevel } from 'classic-level';
+import { assert } from '../base/assert.ts';
+import { limits } from '../base/limits.ts';
+import { systemDisk } from '../platform/disk.ts';
+import {
+  encodeBatchNumber,
+  lastBatchInTables,
+  noteLastBatch,
+  numberOfBatch,
+  readNumberedLogs,
+} from './batch-numbers.ts';
+import { corrupt, engineError, isMissing } from './errors.ts';
+import { hasSpace, syncDirectory } from './files.ts';
+import { logPaths, readManifest, verifyTables } from './level-files.ts';
+import { parseLog } from './level-log.ts';
+import { type Run, runsOf } from './level-tables.ts';
+import { Keys, latin1 } from './record.ts';
+
+type Binding = ClassicLevel<Buffer, Buffer>;
+export type LevelBatch = ReturnType<Binding['batch']>;
+
+/** The most that LevelDB writes in one compaction. It accepts no writes after one has failed. */
+export const COMPACTION_BYTES_MAX: number = 64 * 1024 * 1024;
+/** The binding keeps a copy of the last entries until the closed iterator is garbage collected. */
+const ENTRIES_PER_READ = 128;
+const READ_BYTES_MAX = 1024 * 1024;
+/** Above every key, and above `Keys.END`, which a defragmentation deletes. */
+const BEYOND = latin1(`${Keys.END}\0`);
+
+export interface LevelOptions {
+  readonly writeBufferBytes?: number;
+  /** False for --unsafe-no-fsync: a batch then survives the process, but not the machine. */
+  readonly syncs: boolean;
+}
+
+/** The content at one moment: table files that stay until `release`, and newer batches. */
+export interface Pinned {
+  readonly runs: readonly Run[];
+  readonly batches: readonly Buffer[];
+  release(): Promise<void>;
+}
+
+export class Level {
+  readonly path: string;
+  readonly #db: Binding;
+  readonly #syncs: boolean;
+  #lastBatch: number;
+  #lastBatchInTables: number;
+  #isBusy = false;
+
+  private constructor(db: Binding, syncs: boolean, lastBatch: number) {
+    this.path = db.location;
+    this.#db = db;
+    this.#syncs = syncs;
+    this.#lastBatch = lastBatch;
+    // Opening turns the logs into tables.
+    this.#lastBatchInTables = lastBatch;
+  }
+
+  /** Validates the files first. `isNew` skips that for files that were written just now. */
+  static async open(path: string, options: LevelOptions, isNew: boolean): Promise<Level> {
+    const lastBatch = isNew ? 0 : await validate(path);
+    const db = await bindingFor(path, {
+      cacheSize: limits.engineBlockCacheBytes,
+      writeBufferSize: options.writeBufferBytes ?? limits.engineWriteBufferBytes,
+    });
+    return new Level(db, options.syncs, lastBatch);
+  }
+
+  get isOpen(): boolean {
+    return this.#db.status === 'open';
+  }
+
+  /** Takes no snapshot, so it may run at any time. */
+  get(key: Buffer): Buffer | undefined {
+    return this.#db.getSync(key);
+  }
+
+  batch(): LevelBatch {
+    return this.#db.batch();
+  }
+
+  /** Atomic, and durable when it resolves. */
+  async write(batch: LevelBatch): Promise<void> {
+    this.#enter();
+    try {
+      batch.put(latin1(Keys.BATCH), encodeBatchNumber(this.#lastBatch + 1));
+      await batch.write({ sync: this.#syncs });
+      this.#lastBatch++;
+      // LevelDB may have begun a new log, and does not sync the directory when it does.
+      await syncDirectory(this.path, this.#syncs);
+      noteLastBatch(this.path, this.#lastBatch);
+    } finally {
+      this.#isBusy = false;
+    }
+  }
+
+  /** Keys and values with `from <= key < to`, a few at a time. */
+  async *entries(from: Buffer, to: Buffer): AsyncGenerator<readonly (readonly [Buffer, Buffer])[]> {
+    this.#enter();
+    let iterator: ReturnType<typeof iterate> | undefined;
+    const iterate = () =>
+      this.#db.iterator({ gte: from, lt: to, highWaterMarkBytes: READ_BYTES_MAX });
+    try {
+      iterator = iterate();
+      for (;;) {
+        const entries = await iterator.nextv(ENTRIES_PER_READ);
+        if (entries.length === 0) return;
+        yield entries;
+      }
+    } finally {
+      await iterator?.close();
+      this.#isBusy = false;
+    }
+  }
+
+  async pin(): Promise<Pinned> {
+    this.#enter();
+    try {
+      if (this.#lastBatchInTables === this.#lastBatch) return await this.#pinTables();
+      // Compacting an empty range only turns the memtable into a table. It reports no errors.
+      if (await hasSpace(this.path, COMPACTION_BYTES_MAX))
+        await this.#db.compactRange(BEYOND, BEYOND);
+      return await this.#pinWithLogs();
+    } finally {
+      this.#isBusy = false;
+    }
+  }
+
+  /** The logs are empty unless the disk was too full for another table. */
+  async #pinWithLogs(): Promise<Pinned> {
+    // Logs come first: one that LevelDB removes meanwhile is in the tables by then.
+    const logged: Buffer[] = [];
+    for (const path of await logPaths(this.path, 0)) {
+      const file = (await sizeOf(path)) === 0 ? null : await readFile(path).catch(nullIfMissing);
+      for (const { bytes } of file === null ? [] : parseLog(file).records) logged.push(bytes);
+    }
+    const pinned = await this.#pinTables();
+    try {
+      const inTables = await lastBatchInTables(this.path, pinned.runs);
+      const batches = logged.filter((batch) => (numberOfBatch(batch) ?? 0) > inTables);
+      if (inTables + batches.length !== this.#lastBatch)
+        throw corrupt(this.path, 'a batch is missing');
+      this.#lastBatchInTables = inTables;
+      return { ...pinned, batches };
+    } catch (error) {
+      await pinned.release();
+      throw error;
+    }
+  }
+
+  async #pinTables(): Promise<Pinned> {
+    for (;;) {
+      const listing = this.#db.getProperty('leveldb.sstables');
+      // An iterator keeps its table files until it closes, even after its snapshot is released.
+      const snapshot = this.#db.snapshot();
+      const iterator = this.#db.iterator({ gte: BEYOND, snapshot });
+      // A compaction on LevelDB's thread may have finished in between.
+      const isSame = listing === this.#db.getProperty('leveldb.sstables');
+      await snapshot.close();
+      if (isSame) return { runs: runsOf(listing), batches: [], release: () => iterator.close() };
+      await iterator.close();
+    }
+  }
+
+  #enter(): void {
+    assert(!this.#isBusy, 'no LevelDB snapshot is open during a write');
+    this.#isBusy = true;
+  }
+
+  compact(): Promise<void> {
+    return this.#db.compactRange(latin1(Keys.START), latin1(Keys.END));
+  }
+
+  async sizeOnDisk(): Promise<number> {
+    let bytes = 0;
+    for (const name of await systemDisk.list(this.path))
+      bytes += await sizeOf(join(this.path, name));
+    return bytes;
+  }
+
+  close(): Promise<void> {
+    return this.#db.close();
+  }
+}
+
+/** Returns the number of the last batch. */
+async function validate(path: string): Promise<number> {
+  try {
+    const manifest = await readManifest(path);
+    await verifyTables(path, manifest.runs);
+    const { damage, lastBatch } = await readNumberedLogs(path, manifest);
+    if (damage !== null) throw damage;
+    if (manifest.torn !== null) {
+      // Everything is there without the torn record, but LevelDB may refuse the file for it.
+      await assertUnlocked(path);
+      await truncate(manifest.torn.path, manifest.torn.bytes);
+    }
+    return lastBatch;
+  } catch (error) {
+    // The files of a database in use change while they are read.
+    await assertUnlocked(path);
+    throw error;
+  }
+}
+
+/** Rejects if LevelDB has the directory open. Only its diagnostic file `LOG` is touched. */
+export async function assertUnlocked(path: string): Promise<void> {
+  if (!existsSync(join(path, 'LOCK'))) return;
+  // LevelDB takes the lock and then fails, whether or not the database exists.
+  await bindingFor(path, { errorIfExists: true }).catch((cause: unknown) => {
+    const error = engineError(path, cause, 'unreadable');
+    if (error.kind === 'locked') throw error;
+  });
+}
+
+async function bindingFor(path: string, options: object): Promise<Binding> {
+  // In-memory members do not need it, and loading it takes longer than their start.
+  const { ClassicLevel } = await import('classic-level');
+  const encodings = { keyEncoding: 'buffer', valueEncoding: 'buffer' };
+  const db: Binding = new ClassicLevel(path, { ...encodings, createIfMissing: false, ...options });
+  await db.open();
+  return db;
+}
+
+async function sizeOf(path: string): Promise<number> {
+  return (await stat(path).catch(nullIfMissing))?.size ?? 0;
+}
+
+/** LevelDB removes files on its own thread. */
+function nullIfMissing(error: unknown): null {
+  if (isMissing(error)) return null;
+  throw error;
+}

@@ -1,0 +1,110 @@
+/**
+ * How format 3 stores a row in LevelDB. A record is a payload, a byte for its kind, and a CRC-32C
+ * of the LevelDB key, the payload and the kind. The payload is the value itself, or a pointer into
+ * a value file that includes the checksum of the value.
+ */
+
+import { copyBytes, crc32c, writeLatin1 } from '../base/bytes.ts';
+import { corrupt } from './errors.ts';
+
+/** LevelDB keys, or their first bytes, in ascending order. */
+export const Keys = {
+  START: '\x00',
+  ROW: '\x01',
+  DIGEST: '\x02',
+  HEAD: '\x03',
+  BATCH: '\x04',
+  END: '\x05',
+} as const;
+
+export const INLINE = 0;
+export const POINTER = 1;
+const CHECKSUM_BYTES = 4;
+export const TRAILER_BYTES: number = 1 + CHECKSUM_BYTES;
+export const POINTER_BYTES = 16;
+
+export interface Pointer {
+  readonly file: number;
+  readonly offset: number;
+  readonly length: number;
+  readonly checksum: number;
+}
+
+export function latin1(text: string): Buffer {
+  return Buffer.from(text, 'latin1');
+}
+
+export function storedKey(rowKey: string): Buffer {
+  const key = Buffer.allocUnsafe(1 + rowKey.length);
+  writeLatin1(key, writeLatin1(key, 0, Keys.ROW), rowKey);
+  return key;
+}
+
+/** Chunks of the index checkpoint can be rebuilt from other rows, so damage to one is no error. */
+export function isDisposable(rowKey: string): boolean {
+  return rowKey.startsWith('!copy\0');
+}
+
+/** `keySum` is the CRC-32C of the LevelDB key. */
+export function encodeRecord(keySum: number, payload: Uint8Array, kind: number = INLINE): Buffer {
+  const record = Buffer.allocUnsafe(payload.length + TRAILER_BYTES);
+  copyBytes(record, 0, payload, 0, payload.length);
+  sealRecord(keySum, record, 0, payload.length, kind);
+  return record;
+}
+
+/** Writes the trailer behind a payload, and returns the end of the record. */
+export function sealRecord(
+  keySum: number,
+  bytes: Buffer,
+  start: number,
+  payloadEnd: number,
+  kind: number,
+): number {
+  bytes[payloadEnd] = kind;
+  return bytes.writeUInt32LE(crc32c(bytes, keySum, start, payloadEnd + 1), payloadEnd + 1);
+}
+
+/** Returns the checksum of an intact record. `path` is for the error. */
+export function verifyRecord(
+  path: string,
+  keySum: number,
+  bytes: Buffer,
+  start = 0,
+  end: number = bytes.length,
+): number {
+  if (end - start >= TRAILER_BYTES) {
+    const checksum = checksumOf(bytes, end);
+    if (checksum === crc32c(bytes, keySum, start, end - CHECKSUM_BYTES)) return checksum;
+  }
+  throw corrupt(path, 'a record does not match its checksum');
+}
+
+export function checksumOf(bytes: Buffer, end: number = bytes.length): number {
+  return bytes.readUInt32LE(end - CHECKSUM_BYTES);
+}
+
+export function payloadOf(record: Buffer): Buffer {
+  return record.subarray(0, record.length - TRAILER_BYTES);
+}
+
+export function encodePointer({ file, offset, length, checksum }: Pointer): Buffer {
+  const bytes = Buffer.allocUnsafe(POINTER_BYTES);
+  bytes.writeUInt32LE(file, 0);
+  bytes.writeUInt32LE(offset, 4);
+  bytes.writeUInt32LE(length, 8);
+  bytes.writeUInt32LE(checksum, 12);
+  return bytes;
+}
+
+/** `null` if the record holds its value itself. */
+export function pointerOf(bytes: Buffer, end: number = bytes.length): Pointer | null {
+  if (bytes[end - TRAILER_BYTES] !== POINTER) return null;
+  const at = end - TRAILER_BYTES - POINTER_BYTES;
+  return {
+    file: bytes.readUInt32LE(at),
+    offset: bytes.readUInt32LE(at + 4),
+    length: bytes.readUInt32LE(at + 8),
+    checksum: bytes.readUInt32LE(at + 12),
+  };
+}

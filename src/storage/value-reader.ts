@@ -1,0 +1,124 @@
+/** Reads values from value files and verifies them against the checksums in their pointers. */
+
+import { closeSync, openSync, readSync } from 'node:fs';
+import { open } from 'node:fs/promises';
+import { join } from 'node:path';
+import { crc32 } from 'node:zlib';
+import { corrupt, readError } from './errors.ts';
+import { readAtLeast } from './level-tables.ts';
+import type { Pointer } from './record.ts';
+
+export const VALUES_DIRECTORY = 'large';
+const READ_AHEAD_BYTES_MAX = 4 * 1024 * 1024;
+const OPEN_FILES_MAX = 128;
+
+export function valueFilePath(database: string, file: number): string {
+  return join(database, VALUES_DIRECTORY, String(file));
+}
+
+/** zlib's CRC-32 is native, and several times faster than our CRC-32C at these sizes. */
+export function valueChecksum(value: Uint8Array): number {
+  return crc32(value);
+}
+
+function verified(database: string, { file, offset, checksum }: Pointer, value: Buffer): Buffer {
+  if (valueChecksum(value) === checksum) return value;
+  const reason = `the value at offset ${offset} does not match its checksum`;
+  throw corrupt(valueFilePath(database, file), reason);
+}
+
+/** Reads single values synchronously. */
+export class RandomReader {
+  readonly #database: string;
+  /** By file number, the least recently used first. */
+  readonly #descriptors = new Map<number, number>();
+
+  constructor(database: string) {
+    this.#database = database;
+  }
+
+  value(pointer: Pointer): Buffer {
+    const { file, offset, length } = pointer;
+    const value = Buffer.allocUnsafe(length);
+    try {
+      const descriptor = this.#descriptorOf(file);
+      for (let at = 0; at < length; ) {
+        const bytes = readSync(descriptor, value, at, length - at, offset + at);
+        if (bytes === 0)
+          throw corrupt(valueFilePath(this.#database, file), 'the file is truncated');
+        at += bytes;
+      }
+    } catch (error) {
+      throw readError(valueFilePath(this.#database, file), error);
+    }
+    return verified(this.#database, pointer, value);
+  }
+
+  #descriptorOf(file: number): number {
+    const descriptor =
+      this.#descriptors.get(file) ?? openSync(valueFilePath(this.#database, file), 'r');
+    this.#descriptors.delete(file);
+    this.#descriptors.set(file, descriptor);
+    for (const oldest of this.#descriptors.keys()) {
+      if (this.#descriptors.size <= OPEN_FILES_MAX) break;
+      this.closeFile(oldest);
+    }
+    return descriptor;
+  }
+
+  closeFile(file: number): void {
+    const descriptor = this.#descriptors.get(file);
+    this.#descriptors.delete(file);
+    if (descriptor !== undefined) closeSync(descriptor);
+  }
+
+  close(): void {
+    for (const file of this.#descriptors.keys()) this.closeFile(file);
+  }
+}
+
+/** Reads ahead while the requested values follow each other. Results share their memory. */
+export class SequentialReader {
+  readonly #database: string;
+  #file = -1;
+  #start = 0;
+  #window: Buffer = Buffer.alloc(0);
+  #aheadBytes = 0;
+
+  constructor(database: string) {
+    this.#database = database;
+  }
+
+  async value(pointer: Pointer): Promise<Buffer> {
+    const { file, offset, length } = pointer;
+    return verified(this.#database, pointer, await this.bytes(file, offset, length));
+  }
+
+  /** Not verified. */
+  bytes(file: number, offset: number, length: number): Buffer | Promise<Buffer> {
+    const at = offset - this.#start;
+    const isAhead = file === this.#file && at >= 0;
+    if (isAhead && at + length <= this.#window.length)
+      return this.#window.subarray(at, at + length);
+    const isNext = isAhead && at <= this.#window.length + length;
+    this.#aheadBytes = isNext ? Math.min(2 * this.#aheadBytes + length, READ_AHEAD_BYTES_MAX) : 0;
+    return this.#load(file, offset, length);
+  }
+
+  async #load(file: number, offset: number, length: number): Promise<Buffer> {
+    const path = valueFilePath(this.#database, file);
+    const window = Buffer.allocUnsafeSlow(Math.max(length, this.#aheadBytes));
+    try {
+      const handle = await open(path);
+      const filled = await readAtLeast(handle, window, offset, length).finally(() =>
+        handle.close(),
+      );
+      this.#window = window.subarray(0, filled);
+    } catch (error) {
+      throw readError(path, error);
+    }
+    this.#file = file;
+    this.#start = offset;
+    return window.subarray(0, length);
+  }
+}

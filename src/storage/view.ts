@@ -1,0 +1,163 @@
+/**
+ * The rows of a database at one moment, read from pinned files while writes continue.
+ *
+ * A record is verified before it is handed out. A missing or surplus one makes the read fail before
+ * it ends, so a hash, a backup or a snapshot for a peer is never completed from wrong rows.
+ */
+
+import { crc32c } from '../base/bytes.ts';
+import { commonPrefix, PackedRows } from '../base/packed-rows.ts';
+import type { Row, RowRange } from '../base/ports.ts';
+import { DigestCheck, type Digests, type KeyRange } from './digests.ts';
+import type { Level, Pinned } from './level.ts';
+import { loggedEntries } from './level-log.ts';
+import { type Entries, lowest, newestEntries, verifyTable } from './level-tables.ts';
+import type { Metadata } from './metadata.ts';
+import {
+  isDisposable,
+  type Pointer,
+  pointerOf,
+  storedKey,
+  TRAILER_BYTES,
+  verifyRecord,
+} from './record.ts';
+import { SequentialReader } from './value-reader.ts';
+
+export const ALL_ROWS: KeyRange = { from: '', to: '\xff\xff\xff' };
+/** Of the large values that are handed out together. */
+const BYTES_PER_STEP = 128 * 1024;
+
+/** Called after each step with the bytes read. It slows the reader down, or rejects to stop it. */
+export type Pace = (bytes: number) => Promise<void>;
+
+/** Verified records. A row with a pointer has no value yet. */
+interface Chunk {
+  readonly rows: PackedRows;
+  readonly pointers: ReadonlyMap<number, Pointer>;
+}
+
+export class View {
+  readonly #path: string;
+  readonly #pinned: Pinned;
+  readonly #digests: Digests;
+  readonly #releaseValues: () => Promise<void>;
+
+  private constructor(path: string, pinned: Pinned, { digests, values }: Metadata) {
+    this.#path = path;
+    this.#pinned = pinned;
+    this.#digests = digests.copy();
+    this.#releaseValues = values.pin();
+  }
+
+  /** No batch may be in flight until this resolves. */
+  static async open(level: Level, metadata: Metadata): Promise<View> {
+    return new View(level.path, await level.pin(), metadata);
+  }
+
+  async *walk(range: KeyRange): AsyncGenerator<PackedRows> {
+    if (range.from >= range.to) return;
+    const reader = new SequentialReader(this.#path);
+    for await (const { rows, pointers } of this.#chunks(range)) {
+      let done = lowest(0, rows.length, (at) => rows.keyAt(at) >= range.from);
+      const end = lowest(done, rows.length, (at) => rows.keyAt(at) >= range.to);
+      let large: Row[] = [];
+      let bytes = 0;
+      for (const [at, pointer] of pointers) {
+        if (at < done || at >= end) continue;
+        if (large.length > 0 && (at > done || bytes >= BYTES_PER_STEP)) {
+          yield PackedRows.of(range, large);
+          [large, bytes] = [[], 0];
+        }
+        if (at > done) yield rows.part(done, at);
+        large.push({ key: rows.keyAt(at), value: await reader.value(pointer) });
+        bytes += pointer.length;
+        done = at + 1;
+      }
+      if (large.length > 0) yield PackedRows.of(range, large);
+      if (done < end) yield rows.part(done, end);
+    }
+  }
+
+  async scan(range: RowRange): Promise<readonly Row[]> {
+    const { limit, bytesMax = Number.POSITIVE_INFINITY } = range;
+    const found: Row[] = [];
+    let bytes = 0;
+    if (limit <= 0) return found;
+    for await (const rows of this.walk(range)) {
+      for (const row of rows) {
+        found.push(row);
+        bytes += row.key.length + row.value.length;
+        if (found.length < limit && bytes < bytesMax) continue;
+        // The walk stops before it has compared the digest of the last rows.
+        for await (const _ of this.#chunks({ from: range.from, to: `${row.key}\0` }));
+        return found;
+      }
+    }
+    return found;
+  }
+
+  /** Verifies every table block, record, digest and value. */
+  async verify(pace: Pace): Promise<void> {
+    for (const table of this.#pinned.runs.flat()) await verifyTable(this.#path, table, pace);
+    const reader = new SequentialReader(this.#path);
+    for await (const { rows, pointers } of this.#chunks(ALL_ROWS)) {
+      let bytes = rows.end - rows.start;
+      for (const [at, pointer] of pointers) {
+        if (!isDisposable(rows.keyAt(at))) bytes += (await reader.value(pointer)).length;
+        if (bytes < BYTES_PER_STEP) continue;
+        await pace(bytes);
+        bytes = 0;
+      }
+      await pace(bytes);
+    }
+  }
+
+  /** Covers whole digests, so the first and last chunks may have rows outside the range. */
+  async *#chunks(range: KeyRange): AsyncGenerator<Chunk> {
+    const check = new DigestCheck(this.#path, this.#digests, range);
+    const prefix = commonPrefix(range);
+    const stored = {
+      from: storedKey(check.range.from),
+      to: storedKey(check.range.to),
+      prefixBytes: 1 + prefix.length,
+    };
+    const { runs, batches } = this.#pinned;
+    for await (const all of newestEntries(
+      this.#path,
+      runs,
+      stored,
+      loggedEntries(batches, stored),
+    )) {
+      const entries = all.withoutDeletions();
+      if (entries.length > 0) yield this.#unseal(entries, prefix, check);
+    }
+    check.end();
+  }
+
+  /** Verifies records and removes their trailers in place. */
+  #unseal(entries: Entries, prefix: string, check: DigestCheck): Chunk {
+    const { bytes } = entries.memory;
+    const prefixSum = crc32c(storedKey(prefix));
+    const bounds = entries.bounds.slice(0, 2 * entries.length + 1);
+    const pointers = new Map<number, Pointer>();
+    for (let at = 0; at < entries.length; at++) {
+      const keyStart = entries.bounds[2 * at] as number;
+      const start = entries.bounds[2 * at + 1] as number;
+      const end = entries.bounds[2 * at + 2] as number;
+      const keySum = crc32c(bytes, prefixSum, keyStart, start);
+      check.add(keySum, verifyRecord(this.#path, keySum, bytes, start, end));
+      const pointer = pointerOf(bytes, end);
+      if (pointer !== null) pointers.set(at, pointer);
+      const shift = at * TRAILER_BYTES;
+      bytes.copyWithin(keyStart - shift, keyStart, end - TRAILER_BYTES);
+      bounds[2 * at + 1] = start - shift;
+      bounds[2 * at + 2] = end - shift - TRAILER_BYTES;
+    }
+    return { rows: new PackedRows(prefix, bytes, bounds), pointers };
+  }
+
+  async close(): Promise<void> {
+    await this.#pinned.release();
+    await this.#releaseValues();
+  }
+}
