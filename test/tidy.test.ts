@@ -306,6 +306,9 @@ for (const path of deterministic) {
   }
 }
 
+// It sizes buffers from a value read at startup, which no result of an entry depends on.
+deterministic.delete('src/base/memory-limit.ts');
+
 /** What a file has against each rule. */
 const RULES: Readonly<Record<string, (source: Source) => readonly string[]>> = {
   'imports go from upper floors to lower ones': (source) => {

@@ -4,6 +4,7 @@
  */
 
 import { assert } from './assert.ts';
+import { withinMemory } from './memory-limit.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -30,13 +31,13 @@ export const limits = {
   /** Append messages in flight to one follower (etcd: maxInflightMsgs). */
   appendsInflightMax: 512,
   /** Bytes of entries in flight to one follower; the append that crosses it is still sent. */
-  appendsInflightBytesMax: 64 * MIB,
+  appendsInflightBytesMax: withinMemory(64 * MIB, 1 / 32),
   /** Bytes of proposals a leader keeps uncommitted before it refuses more. */
-  uncommittedBytesMax: 256 * MIB,
+  uncommittedBytesMax: withinMemory(256 * MIB, 1 / 16),
   /** Bytes of entries kept in memory for members that lag; beyond it they get the state instead. */
-  raftLogBytesMax: 256 * MIB,
+  raftLogBytesMax: withinMemory(256 * MIB, 1 / 16),
   /** The same while a member that was sent a state needs what follows it. */
-  raftLogBytesAwaitedMax: 1024 * MIB,
+  raftLogBytesAwaitedMax: withinMemory(1024 * MIB, 1 / 8),
   /** The same for a member without others, who might lag. */
   raftLogBytesAloneMax: 4 * MIB,
   /** etcd: entries beyond those to keep that are let go of at once. */
@@ -52,16 +53,16 @@ export const limits = {
   /** Staged bytes that trigger a flush: to sync many takes long, and the log's syncs wait. */
   stagedBytesFlush: 4 * MIB,
   /** Staged bytes beyond which proposals are refused until a flush has caught up. */
-  stagedBytesMax: 256 * MIB,
+  stagedBytesMax: withinMemory(256 * MIB, 1 / 16),
   /** Rows of one read that enter a full cache of rows; more would push out what others need. */
   rowsCachedPerReadMax: 20_000,
   /** LevelDB's cache of blocks; the rows above it have a cache of their own. */
-  engineBlockCacheBytes: 8 * MIB,
+  engineBlockCacheBytes: withinMemory(8 * MIB, 1 / 64),
   /**
    * LevelDB's write buffer, of which there may be two. Each that is full becomes a table that
    * spans all rows and is merged with many: fewer cost less. After a crash it is read again.
    */
-  engineWriteBufferBytes: 16 * MIB,
+  engineWriteBufferBytes: withinMemory(16 * MIB, 1 / 64),
   /** Bytes of a row's value from which on it lies in a file beside LevelDB's tables. */
   largeValueBytesMin: 1 * KIB,
   /**
@@ -76,9 +77,9 @@ export const limits = {
   /** Bytes of zeros written ahead of the WAL's head in one go, so that appends find space. */
   walReserveBytes: 1 * MIB,
   /** Bytes of log after which it is marked, however few entries they are: a start reads them. */
-  walUnmarkedBytesMax: 256 * MIB,
+  walUnmarkedBytesMax: withinMemory(256 * MIB, 1 / 16),
   /** The same for a member without others: they would need what is before the mark. */
-  walUnmarkedBytesAloneMax: 32 * MIB,
+  walUnmarkedBytesAloneMax: withinMemory(32 * MIB, 1 / 16),
   /** Bytes of entries after which a WAL append ends and the next one begins. */
   walPartBytes: 6 * MIB,
   /** Bytes of a WAL append's buffer kept for the next one. */
@@ -110,7 +111,7 @@ export const limits = {
   /** Bytes of events that are delivered together, less the last change. */
   watchGatheredBytesMax: 64 * KIB,
   /** Bytes of recent events kept for watchers that lag a little. */
-  watchRecentBytesMax: 8 * MIB,
+  watchRecentBytesMax: withinMemory(8 * MIB, 1 / 64),
   /** Bytes of answers buffered for one stream before its producer waits. */
   streamBufferedBytesMax: 4 * MIB,
   /** Keep-alive requests of one stream waiting for their answer. */
@@ -140,7 +141,7 @@ export const limits = {
   /** etcd: messages waiting for one stream to another member. */
   peerStreamQueueMax: 4096,
   /** Bytes of messages waiting for one stream; the one that crosses it is still taken. */
-  peerStreamQueueBytesMax: 128 * MIB,
+  peerStreamQueueBytesMax: withinMemory(128 * MIB, 1 / 16),
   /** Bytes that one write to a stream aims at. */
   peerWriteBytes: 256 * KIB,
   /** Bytes in the socket of a stream beyond which messages wait in their queue. */
@@ -157,7 +158,7 @@ export const limits = {
   /** Bytes of one message that another member posts. */
   peerPostBytesMax: 64 * MIB,
   /** Bytes of what other members post that have not been used, of all connections. */
-  peerPostsBytesMax: 512 * MIB,
+  peerPostsBytesMax: withinMemory(512 * MIB, 1 / 8),
   /** etcd: bytes of the message before a state. */
   peerSnapshotMessageBytesMax: 64 * MIB,
   /** Bytes per second of one state on its way to another member. */
@@ -213,13 +214,13 @@ export const limits = {
   /** Descriptors that clients never get: for other members, the log and the database. */
   descriptorsReserved: 2048,
   /** Bytes of requests that have not arrived as a whole, of all clients. */
-  incompleteRequestBytesMax: 512 * MIB,
+  incompleteRequestBytesMax: withinMemory(512 * MIB, 1 / 8),
   /** Milliseconds in which a request that has begun must go on by `memoryStepBytes`, or end. */
   requestIdleMsMax: 60_000,
   /** Bytes by which who holds shared memory must get on, so that it counts as progress. */
   memoryStepBytes: 16 * KIB,
   /** Bytes of answers that wait for their clients, of all connections. */
-  waitingAnswerBytesMax: 1024 * MIB,
+  waitingAnswerBytesMax: withinMemory(1024 * MIB, 1 / 4),
   /** Milliseconds without progress before which an answer need not make room for others. */
   answerPatienceMs: 5000,
   /** etcd: milliseconds of silence after which the system asks whether a client is there. */

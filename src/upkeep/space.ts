@@ -9,6 +9,7 @@
 
 import { must } from '../base/assert.ts';
 import { errors } from '../base/errors.ts';
+import { memoryLimitBytes } from '../base/memory-limit.ts';
 import type { Log } from '../log/log.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { View } from '../replica/state-machine.ts';
@@ -67,6 +68,18 @@ const HEAP_PART = 0.4;
  */
 const HEAP_PART_OF_DELETED = 0.7;
 
+/** Bytes outside the heap for each key, without its text, and each older revision (`leaf.ts`). */
+const INDEX_BYTES = { key: 52, revision: 16 } as const;
+/** The index's blocks are up to a third empty (`arena.ts`). */
+const INDEX_OVERHEAD = 1.5;
+/** What Node, the smallest caches and uncollected buffers need of a container under write load. */
+const CONTAINER_BYTES_TAKEN = 128 * 1024 * 1024;
+/** A container smaller than that still serves a small store under light load. */
+const CONTAINER_BYTES_LEFT = Math.max(
+  memoryLimitBytes - CONTAINER_BYTES_TAKEN,
+  memoryLimitBytes / 8,
+);
+
 export interface SpaceOptions {
   readonly size: DatabaseSize;
   /** `null`: no quota. */
@@ -79,7 +92,7 @@ export interface SpaceOptions {
 export class Space {
   readonly #options: SpaceOptions;
   #replica: Replica | null = null;
-  #isHeapFull = false;
+  #isMemoryFull = false;
 
   constructor(options: SpaceOptions) {
     this.#options = options;
@@ -97,32 +110,36 @@ export class Space {
     return (quotaBytes === null || size.total + cost < quotaBytes) && this.hasMemory;
   }
 
-  /** V8 ends a process whose heap is full, and one with as many keys would not even start. */
+  /**
+   * A process that outgrows V8's heap or its container is killed, and could not restart with the
+   * same keys. Usage is estimated from counts: the resident size includes an embedding program's
+   * memory, and does not shrink promptly after a compaction.
+   */
   get hasMemory(): boolean {
-    const { heapBytes, log } = this.#options;
-    const { usedBytes, isMostlyDeleted } = this.#memory;
-    const wasFull = this.#isHeapFull;
-    const part = isMostlyDeleted ? HEAP_PART_OF_DELETED : HEAP_PART;
-    this.#isHeapFull = usedBytes >= (heapBytes - HEAP_BYTES_TAKEN) * part;
-    if (this.#isHeapFull && !wasFull) {
-      log.warn('keys fill the memory; refusing to write more', {
-        'index-size-bytes': usedBytes,
-        'heap-size-limit-bytes': heapBytes,
-        advice: 'delete and compact, or start with a larger --max-old-space-size',
-      });
-    }
-    return !this.#isHeapFull;
-  }
-
-  get #memory(): { readonly usedBytes: number; readonly isMostlyDeleted: boolean } {
-    if (this.#replica === null) return { usedBytes: 0, isMostlyDeleted: false };
+    if (this.#replica === null) return true;
+    const { heapBytes, size, log } = this.#options;
     const { store, lessor } = this.#replica.view();
     const { keys, keyLength } = store.indexed;
-    const revisions = Math.max(0, this.#options.size.rows - keys - lessor.size);
+    const revisions = Math.max(0, size.rows - keys - lessor.size);
     const { key, revision, lease } = HEAP_BYTES;
-    const usedBytes =
+    const onHeap =
       keys * key + keyLength * KEY_TEXT_PART + revisions * revision + lessor.size * lease;
-    return { usedBytes, isMostlyDeleted: store.keyCount * 2 < keys };
+    const offHeap =
+      (keys * INDEX_BYTES.key + keyLength + revisions * INDEX_BYTES.revision) * INDEX_OVERHEAD;
+    const part = store.keyCount * 2 < keys ? HEAP_PART_OF_DELETED : HEAP_PART;
+    const isHeapFull = onHeap >= (heapBytes - HEAP_BYTES_TAKEN) * part;
+    const wasFull = this.#isMemoryFull;
+    this.#isMemoryFull = isHeapFull || onHeap + offHeap >= CONTAINER_BYTES_LEFT * part;
+    if (this.#isMemoryFull && !wasFull) {
+      const limit = isHeapFull ? '--max-old-space-size' : "the container's memory limit";
+      log.warn('key index has reached the memory limit; refusing writes', {
+        'index-size-bytes': Math.round(isHeapFull ? onHeap : onHeap + offHeap),
+        'heap-size-limit-bytes': heapBytes,
+        ...(isHeapFull ? {} : { 'memory-limit-bytes': memoryLimitBytes }),
+        advice: `delete keys and compact, or raise ${limit}; then disarm the NOSPACE alarm`,
+      });
+    }
+    return !this.#isMemoryFull;
   }
 
   /** Raises the alarm, and then refuses. */
