@@ -57,7 +57,7 @@ function deviation({ args, env = {}, file, log = [] }: Recorded): string | null 
   const last = JSON.stringify(log.at(-1) ?? '');
   if (args.includes('capnslog')) return 'the old default logger is accepted';
   if (args.some((each) => removedFlags.has(each.replace(/^--|=.*/g, '')))) return 'removed flag';
-  if ('ETCD_ENABLE_V2' in env) return 'variable of a removed flag';
+  if ('ETCD_ENABLE_V2' in env || args.includes('--enable-v2=true')) return 'the v2 API exists';
   if (file !== undefined && /(Duration|of type string")/.test(last) && !/array|object/.test(last)) {
     return 'scalars become text, and durations may be written as such';
   }
@@ -93,7 +93,7 @@ describe('recorded runs of etcd 3.7.1', () => {
 
 describe('settings table', () => {
   it('has the 113 flags of etcd 3.7.1 and its 15 ignored names', () => {
-    const etcds = flagNames.filter((name) => !name.startsWith('ext-'));
+    const etcds = flagNames.filter((name) => !name.startsWith('ext-') && name !== 'enable-v2');
     const reachable = etcds.filter((name) => specOf(name).fileOnly !== true);
     expect(reachable).toHaveLength(113);
     expect(ignoredFlags.size).toBe(15);
@@ -180,8 +180,6 @@ describe('command line', () => {
   });
 
   it.each([
-    ['--enable-v2=true', {}],
-    ['--enable-v2', {}],
     ['--debug', { logLevel: 'debug' }],
     ['--proxy=off', {}],
     ['--log-output=stdout', { logOutputs: ['stdout'] }],
@@ -317,7 +315,7 @@ peer-transport-security:
   });
 
   it('warns of TLS settings outside their block and of removed keys', () => {
-    const result = run([], { file: 'cert-file: /x\nenable-v2: yes\nmax-snapshots: 3\n' });
+    const result = run([], { file: 'cert-file: /x\nlog-package-levels: x\nmax-snapshots: 3\n' });
     const warnings = result.kind === 'run' ? result.notes.filter((n) => n.level === 'warn') : [];
     const text = warnings.map((n) => n.msg).join('\n');
     expect(text).toContain('no effect outside its block');

@@ -130,6 +130,7 @@ const memberFlags = {
   'socket-reuse-address': bool(false, 'Set SO_REUSEADDR on listeners.', {
     yaml: 'socket-options.reuse-address',
   }),
+  'enable-v2': bool(false, 'Serve the v2 API under /v2/, as etcd 3.4 does.'),
   'enable-grpc-gateway': bool(true, 'Serve the JSON API under /v3/.'),
   'raft-read-timeout': duration(5 * SECOND, 'Read timeout of connections between members.', {
     yaml: null,

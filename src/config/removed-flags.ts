@@ -68,8 +68,7 @@ const graduatedBools: readonly FlagName[] = [
 ];
 
 export const removedFlags: ReadonlyMap<string, RemovedFlag> = new Map([
-  ['enable-v2', ignored('the v2 API is gone', true)],
-  ['experimental-enable-v2v3', ignored('the v2 API is gone')],
+  ['experimental-enable-v2v3', ignored('use --enable-v2, which keeps v2 keys in their own store')],
   ['log-output', alias('log-outputs')],
   ['log-package-levels', ignored('use --log-level')],
   ['debug', { kind: 'switch', to: 'log-level', value: 'debug', isBool: true }],

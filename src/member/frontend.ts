@@ -33,7 +33,7 @@ import {
 } from '../server/front/listener.ts';
 import { createGateway, type Gateway } from '../server/http/gateway.ts';
 import { createHealth } from '../server/http/health.ts';
-import { createHttp, type HttpDeps, plainHandler } from '../server/http/http.ts';
+import { createHttp, type HttpDeps, plainHandler, type V2Api } from '../server/http/http.ts';
 import { BUILT_PAGE, readPage } from '../server/http/page.ts';
 import { logServingStatus } from '../server/services/grpc-health.ts';
 import type { Kv } from '../server/services/kv.ts';
@@ -49,6 +49,7 @@ export interface Served {
   readonly kv: Pick<Kv, 'range'>;
   readonly observation: Observation;
   readonly isDamaged: () => boolean;
+  readonly v2: (gate: RpcGate) => V2Api;
   readonly debugVars: () => string;
   readonly monotonic: () => number;
   /** What stands between clients and the gate. */
@@ -189,6 +190,7 @@ function frontendOf(given: Opened): Frontend {
   let peerServer: HttpServer | null = null;
   let gateway: Gateway | null = null;
   let gate: RpcGate | null = null;
+  let v2: V2Api | null = null;
   let end: Ending | null = null;
   let areClientsSevered = false;
   const forClients = opened.filter((listener) => !peers.includes(listener));
@@ -208,7 +210,8 @@ function frontendOf(given: Opened): Frontend {
       const { observation, monotonic } = served;
       gate = gateOf(given, served);
       const calls = { gate, observer: observation.calls, boundary, monotonic };
-      const http = httpDeps(config, served, calls);
+      v2 = served.v2(gate);
+      const http = { ...httpDeps(config, served, calls), v2 };
       gateway = http.gateway;
       const clientHttp = createHttp(http, 'client');
       const metricsHttp = createHttp(http, 'metrics');
@@ -266,6 +269,7 @@ function frontendOf(given: Opened): Frontend {
         listener.serve({ onHttp2: null, onHttp1: servedBy(status) });
       }
       gate?.close();
+      v2?.close();
       gate = null;
     },
     suspendPeers() {
@@ -287,6 +291,7 @@ function frontendOf(given: Opened): Frontend {
       for (const listener of forClients) listener.stopAccepting();
       if (gate === null) return;
       gate.close();
+      v2?.close();
       for (const connection of connections) connection.goaway();
       for (const http of https) http.close();
       await new Promise<void>((resolve, reject) => {

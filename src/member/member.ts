@@ -44,6 +44,8 @@ import { LevelEngine } from '../storage/level-engine.ts';
 import type { Unlock } from '../storage/lock.ts';
 import { createMonitors, type Monitors } from '../upkeep/monitors.ts';
 import { createScrub } from '../upkeep/scrub.ts';
+import { v2Backend } from '../v2/backend.ts';
+import { Traffic } from '../v2/traffic.ts';
 import { Wal } from '../wal/wal.ts';
 import { type Frontend, openFrontend } from './frontend.ts';
 import { debugVars, Observation } from './observation.ts';
@@ -63,6 +65,7 @@ import {
   type Storage,
 } from './storage.ts';
 import { type Ending, type Run, type RunHooks, Supervisor } from './supervisor.ts';
+import { createV2, type V2Parts } from './v2.ts';
 
 export interface MemberOptions {
   readonly config: Settings;
@@ -207,6 +210,7 @@ interface Parts {
   readonly served: Served;
   readonly clusterVersion: ClusterVersion;
   readonly monitors: Monitors;
+  readonly v2: V2Parts;
   /** `null` in memory. */
   readonly scrub: Periodic | null;
 }
@@ -318,6 +322,7 @@ async function openParts(options: SecuredOptions & RunHooks, signal: AbortSignal
   const world = { clock, random: systemRandom, breathe };
   const peerClient = newPeerClient(options);
   const auth = openAuth(config, clock, log);
+  const traffic = new Traffic(clock);
   let transport: Transport | null = null;
   const { over = (disk) => disk } = options;
   const folder = await openDataFolder(config, options.memory, log, options.onDamage);
@@ -329,10 +334,12 @@ async function openParts(options: SecuredOptions & RunHooks, signal: AbortSignal
     log,
     observation,
     auth,
+    v2: v2Backend,
     start: () => startOf(options, peerClient, signal),
     connect(ids) {
       transport = newTransport(options, ids, observation);
-      return options.between(transport);
+      const peers = options.between(transport);
+      return config.enableV2 ? traffic.observe(peers) : peers;
     },
     onFatal: options.onFatal,
     onRemoved: options.onRemoved,
@@ -363,7 +370,9 @@ async function openParts(options: SecuredOptions & RunHooks, signal: AbortSignal
     engine instanceof LevelEngine
       ? createScrub({ config, clock, disk, engine, replica, log, metrics: observation.repair })
       : null;
-  const rest = { scrub, peerClient, observation, served, clusterVersion, monitors };
+  const v3 = { replica, passwords: auth.passwords, methods: served.methods };
+  const v2 = createV2({ ...world, ...v3, config, log, boundary, traffic }, peerClient);
+  const rest = { v2, scrub, peerClient, observation, served, clusterVersion, monitors };
   const parts = {
     storage,
     auth,
@@ -451,12 +460,13 @@ async function openRun(
   const parts = await openParts(options, signal);
   const { storage, transport, observation, served, monitors } = parts;
   const { replica } = storage;
-  frontend.servePeers(createPeerServer(transport, served.peerApi));
+  frontend.servePeers(createPeerServer(transport, { ...served.peerApi, v2Store: parts.v2.status }));
   replica.start();
   const upkeep: Upkeep = {
     ...served.upkeep,
     connections: () => frontend.tick(systemClock.monotonic()),
     traces: (nowMs) => observation.tracer?.tick(nowMs),
+    'v2 expiry': parts.v2.expire,
     ...monitors.upkeep,
     scrub: (nowMs) => (options.isDamaged() ? undefined : parts.scrub?.tick(nowMs)),
   };
@@ -503,6 +513,7 @@ async function openRun(
       kv: served.services.kv,
       replica,
       observation,
+      v2: parts.v2.api,
       debugVars: () => debugVars(replica),
       monotonic: () => systemClock.monotonic(),
       before: options.before ?? ((gate) => gate),

@@ -24,7 +24,7 @@ import { decodeLeaseInternalRequest, encodeLeaseInternalResponse } from '../code
 import { DecodeError, decode, encode, type Reader } from '../codec/wire.ts';
 import type { PeerLog } from './context.ts';
 import { reasonOf } from './exchange.ts';
-import { CLUSTER_ID_MISMATCH, headerOf, JOINT_CHANGES_HEADER } from './headers.ts';
+import { CLUSTER_ID_MISMATCH, headerOf, JOINT_CHANGES_HEADER, V2_STORE_HEADER } from './headers.ts';
 import {
   allowMethod,
   answer,
@@ -80,6 +80,8 @@ export interface PeerApi {
   members(): string;
   /** The text of `/version`. */
   version(): string;
+  /** The value of `V2_STORE_HEADER`. */
+  v2Store?(): string;
   /**
    * The list of members afterwards. Rejects with `memberNotFound`, `memberNotLearner`,
    * `learnerNotReady`, or anything else that a promotion may end with.
@@ -147,6 +149,7 @@ function serveMembers({ api }: ApiDeps, _request: IncomingMessage, response: Ser
 function serveVersion({ api }: ApiDeps, _request: IncomingMessage, response: ServerResponse): void {
   if (!allowMethod(response, 'GET')) return;
   response.setHeader(JOINT_CHANGES_HEADER, 'true');
+  if (api.v2Store !== undefined) response.setHeader(V2_STORE_HEADER, api.v2Store());
   answer(response, { status: 200, type: JSON_TYPE, body: api.version() });
 }
 

@@ -285,8 +285,6 @@ const PLAIN: readonly Probe[] = [
   '/',
   '/members',
   '/raft',
-  '/v2/keys/',
-  '/v2/machines',
   '/debug/pprof/',
   '/debug/requests',
   '/config/local/log',
