@@ -4,16 +4,13 @@ import { expect, it } from 'vitest';
 import { type FlagName, flagGroups, flagNames, inertFlags, specOf } from '../src/config/flags.ts';
 import { featureGateNames, featureGateSpecs } from '../src/config/kinds.ts';
 
-const HEAD = `# Every flag
+const HEAD = `# Server flags
 
-This page and \`etcd --help\` are made from the same table.
+Each flag is also an environment variable (\`ETCD_DATA_DIR\`), a camelCase option
+(\`startEtcd({ dataDir })\`) and a key in the [configuration file](files.md). The key is the flag's
+name unless the table gives another. With \`--config-file\`, flags and variables are ignored.
 
-A flag can also be a variable, \`ETCD_\` and its name in capitals (\`ETCD_DATA_DIR\`), or a line of
-the file that \`--config-file\` names. With a file, flags and variables have no effect. A line has
-the flag's name, unless the table gives another. An embedding program gives it as an option in
-camelCase: \`startEtcd({ dataDir })\`.
-
-Flags of etcd 3.4 to 3.6 that 3.7 no longer knows are taken too; a warning says what to use.
+Flags from etcd 3.4 to 3.6 that 3.7 removed are accepted with a warning.
 `;
 
 function cell(text: string): string {
@@ -23,9 +20,8 @@ function cell(text: string): string {
 function row(name: FlagName): string {
   const { kind, default: value, help, yaml, fileOnly } = specOf(name);
   const notes = [
-    ...(fileOnly === true ? ['In a file only.'] : []),
-    ...(yaml === null ? ['Not in a file.'] : []),
-    ...(typeof yaml === 'string' ? [`In a file: \`${yaml}\`.`] : []),
+    ...(yaml === null ? ['No file key.'] : []),
+    ...(typeof yaml === 'string' ? [`File key: \`${yaml}\`.`] : []),
     ...(inertFlags.has(name) ? ['**Has no effect in this server.**'] : []),
   ];
   const shown = kind.show(value);
@@ -36,7 +32,7 @@ function row(name: FlagName): string {
 
 function table(title: string, names: readonly FlagName[]): string {
   const rows = names.map(row).join('\n');
-  return `## ${title}\n\n| flag | default | |\n|---|---|---|\n${rows}\n`;
+  return `## ${title}\n\n| flag | default | description |\n|---|---|---|\n${rows}\n`;
 }
 
 it('docs/flags.md says what --help says', async () => {
@@ -48,7 +44,7 @@ it('docs/flags.md says what --help says', async () => {
     HEAD,
     ...flagGroups.map(({ title, names }) => table(title, names)),
     table(
-      'In a file only',
+      'Configuration file only',
       flagNames.filter((name) => specOf(name).fileOnly === true),
     ),
     `## Feature gates\n\n| gate | default | stage |\n|---|---|---|\n${gates.join('\n')}\n`,

@@ -242,7 +242,7 @@ async function assignedId(
     const why = `last resolver error (${different})`;
     refuse(`PeerURLs: no match found for existing member ${who}, ${why}`);
   }
-  return assigned ?? refuse('the local member is not among them');
+  return assigned ?? refuse('the local member is not in the member list');
 }
 
 /**

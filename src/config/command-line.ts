@@ -517,6 +517,9 @@ const usageText = `Usage:
 
   etcd --config-file FILE
     Read the settings from a YAML or JSON file. Flags and environment variables are then ignored.
+
+  etcd dev | run | lab
+    Start a development server, run a command against a temporary server, or start a Patroni lab.
 `;
 
 const INERT = ' Has no effect in this server.';

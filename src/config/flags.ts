@@ -85,45 +85,48 @@ const MINUTE = 60 * SECOND;
 const HOUR = 60 * MINUTE;
 
 const memberFlags = {
-  name: text('default', 'Name of this member; it must be listed in --initial-cluster.'),
-  'data-dir': text('', 'Directory of all data; the name and .etcd when empty.'),
-  'wal-dir': text('', 'Separate directory for the write-ahead log.'),
-  'snapshot-count': uint64(10_000, 'Applied entries between two raft snapshots on disk.'),
-  'heartbeat-interval': uint(100, 'Milliseconds between two heartbeats of the leader.'),
-  'election-timeout': uint(1000, 'Milliseconds without a leader until an election starts.'),
-  'initial-election-tick-advance': bool(true, 'Shorten the first election timeout after a start.'),
-  'listen-peer-urls': urls(['http://localhost:2380'], 'URLs to listen on for other members.'),
+  name: text('default', 'Name of this member. It must appear in --initial-cluster.'),
+  'data-dir': text('', 'Path to the data directory; NAME.etcd if empty.'),
+  'wal-dir': text('', 'Path to a separate directory for the write-ahead log (WAL).'),
+  'snapshot-count': uint64(10_000, 'Number of applied entries between Raft snapshots.'),
+  'heartbeat-interval': uint(100, 'Leader heartbeat interval in milliseconds.'),
+  'election-timeout': uint(
+    1000,
+    'Milliseconds without a heartbeat before a follower starts an election.',
+  ),
+  'initial-election-tick-advance': bool(true, 'Shorten the first election timeout after startup.'),
+  'listen-peer-urls': urls(['http://localhost:2380'], 'URLs to listen on for peer traffic.'),
   'listen-client-urls': urls(
     ['http://localhost:2379'],
     'URLs to listen on for clients: gRPC, and HTTP unless --listen-client-http-urls is set.',
   ),
   'listen-client-http-urls': urls(
     [],
-    'URLs to listen on for clients that speak HTTP only; takes HTTP off --listen-client-urls.',
+    'URLs to listen on for HTTP clients. If set, --listen-client-urls serves only gRPC.',
   ),
   'max-snapshots': uint(5, 'Snapshot files to keep (0 keeps all). Deprecated.'),
-  'max-wals': uint(5, 'Write-ahead log files to keep (0 keeps all).'),
+  'max-wals': uint(5, 'Number of WAL files to keep; 0 keeps all.'),
   'memory-mlock': bool(false, 'Lock memory into RAM.'),
   'quota-backend-bytes': int64(
     0,
-    'Bytes of data at which the member raises an alarm and becomes read-only; 0 means 2 GiB.',
+    'Database size that raises the NOSPACE alarm and stops writes; 0 means 2 GiB.',
   ),
-  'backend-bbolt-freelist-type': text('', 'Kind of free list: array or map.'),
-  'backend-batch-interval': duration(0, 'Longest time until applied changes reach the backend.'),
-  'backend-batch-limit': int(0, 'Most applied changes until they reach the backend.'),
-  'max-txn-ops': uint(128, 'Operations permitted in each list of a transaction.'),
-  'max-request-bytes': uint(1_572_864, 'Bytes of the largest request that is accepted.'),
+  'backend-bbolt-freelist-type': text('', 'bbolt freelist type: array or map.'),
+  'backend-batch-interval': duration(0, 'Maximum time between backend commits.'),
+  'backend-batch-limit': int(0, 'Maximum operations per backend commit.'),
+  'max-txn-ops': uint(128, 'Maximum operations in each branch of a transaction.'),
+  'max-request-bytes': uint(1_572_864, 'Maximum request size in bytes.'),
   'max-concurrent-streams': flag(
     uint32Kind,
     4_294_967_295,
-    'Streams that one client connection can have open.',
+    'Maximum concurrent streams per client connection.',
   ),
-  'grpc-keepalive-min-time': duration(5 * SECOND, 'Shortest permitted interval of client pings.'),
+  'grpc-keepalive-min-time': duration(5 * SECOND, 'Minimum interval allowed between client pings.'),
   'grpc-keepalive-interval': duration(
     2 * HOUR,
-    'Idle time until the server pings a client; 0: off.',
+    'Idle time before the server pings a client; 0 disables pings.',
   ),
-  'grpc-keepalive-timeout': duration(20 * SECOND, 'Wait for the answer to such a ping; 0: off.'),
+  'grpc-keepalive-timeout': duration(20 * SECOND, 'Timeout for a keepalive ping; 0 disables it.'),
   'socket-reuse-port': bool(false, 'Set SO_REUSEPORT on listeners.', {
     yaml: 'socket-options.reuse-port',
   }),
@@ -132,46 +135,55 @@ const memberFlags = {
   }),
   'enable-v2': bool(false, 'Serve the v2 API under /v2/, as etcd 3.4 does.'),
   'enable-grpc-gateway': bool(true, 'Serve the JSON API under /v3/.'),
-  'raft-read-timeout': duration(5 * SECOND, 'Read timeout of connections between members.', {
+  'raft-read-timeout': duration(5 * SECOND, 'Read timeout for peer connections; at least 5s.', {
     yaml: null,
   }),
-  'raft-write-timeout': duration(5 * SECOND, 'Write timeout of connections between members.', {
+  'raft-write-timeout': duration(5 * SECOND, 'Write timeout for peer connections; at least 5s.', {
     yaml: null,
   }),
   'feature-gates': flag(
     featureGatesKind,
     noFeatureGates,
-    'Comma-separated Gate=true or Gate=false for optional behaviour.',
+    'Comma-separated Name=true or Name=false pairs for optional features.',
   ),
 };
 
 const featureFlags = {
-  'corrupt-check-time': duration(0, 'Time between comparisons of all data among members; 0: off.'),
-  'compact-hash-check-time': duration(MINUTE, 'Time between comparisons of compaction hashes.'),
-  'compaction-batch-limit': int(0, 'Revisions removed in one step of a compaction; 0 means 1000.'),
-  'compaction-sleep-interval': duration(0, 'Pause between these steps; 0 means 10ms.'),
+  'corrupt-check-time': duration(
+    0,
+    'Interval between cluster-wide corruption checks; 0 disables them.',
+  ),
+  'compact-hash-check-time': duration(MINUTE, 'Interval between compaction hash checks.'),
+  'compaction-batch-limit': int(0, 'Maximum revisions deleted per compaction batch; 0 means 1000.'),
+  'compaction-sleep-interval': duration(0, 'Pause between compaction batches; 0 means 10ms.'),
   'watch-progress-notify-interval': duration(
     0,
-    'Time between progress notifications of idle watches; 0 means 10m.',
+    'Interval between progress notifications on idle watches; 0 means 10m.',
   ),
-  'warning-apply-duration': duration(100, 'Warn when applying a request takes longer.'),
+  'warning-apply-duration': duration(
+    100,
+    'Log a warning if applying a request takes longer than this.',
+  ),
   'bootstrap-defrag-threshold-megabytes': uint(
     0,
-    'Defragment at the start when at least this much would be freed; 0: never.',
+    'Defragment at startup if that frees at least this many megabytes; 0 disables it.',
   ),
-  'max-learners': int(1, 'Learners that the cluster may have.'),
-  'downgrade-check-time': duration(5 * SECOND, 'Time between two checks of a downgrade.'),
-  'snapshot-catchup-entries': uint64(5000, 'Log entries kept for slow followers.'),
+  'max-learners': int(1, 'Maximum number of learners in the cluster.'),
+  'downgrade-check-time': duration(5 * SECOND, 'Interval between downgrade status checks.'),
+  'snapshot-catchup-entries': uint64(
+    5000,
+    'Log entries kept so that slow followers can catch up without a snapshot.',
+  ),
 };
 
 const unsafeFlags = {
   'force-new-cluster': bool(false, 'Start as a one-member cluster with the existing data.'),
-  'unsafe-no-fsync': bool(false, 'Do not wait for the disk. Acknowledged writes can be lost.'),
+  'unsafe-no-fsync': bool(false, 'Disable fsync. Acknowledged writes can be lost.'),
 };
 
 /** Known to the parser, not part of the printed list. */
 const commandFlags = {
-  'config-file': text('', 'YAML or JSON file with the settings.', { yaml: null }),
+  'config-file': text('', 'Path to a YAML or JSON configuration file.', { yaml: null }),
   version: bool(false, 'Print the version and exit.', { yaml: null }),
 };
 
@@ -180,77 +192,98 @@ const commandFlags = {
 const clusterFlags = {
   'initial-advertise-peer-urls': urls(
     ['http://localhost:2380'],
-    'URLs of this member that other members use.',
+    'Peer URLs to advertise to the other members.',
   ),
   'initial-cluster': text(
     'default=http://localhost:2380',
-    'Members of a new cluster: name=url, comma-separated.',
+    'Initial members, as comma-separated name=peer-url pairs.',
   ),
   'initial-cluster-state': flag(
     choiceKind(['new', 'existing']),
     'new',
-    'new to start a cluster, existing to join one; ignored after the first start.',
+    '"new" to bootstrap a cluster, "existing" to join one. Ignored after the first start.',
   ),
-  'initial-cluster-token': text('etcd-cluster', 'Text that sets this cluster apart from others.'),
-  'advertise-client-urls': urls(['http://localhost:2379'], 'URLs of this member for clients.'),
-  'discovery-token': text('', 'Token of the cluster at the discovery service.', {
+  'initial-cluster-token': text(
+    'etcd-cluster',
+    'Token that distinguishes this cluster from others at bootstrap.',
+  ),
+  'advertise-client-urls': urls(['http://localhost:2379'], 'URLs to advertise to clients.'),
+  'discovery-token': text('', 'Token that identifies this cluster to the discovery service.', {
     yaml: 'discovery-config.token',
   }),
   'discovery-endpoints': flag(textListSetKind, [], 'Endpoints of the discovery service.', {
     yaml: 'discovery-config.client.endpoints',
   }),
-  'discovery-dial-timeout': duration(2 * SECOND, 'Timeout of connecting to it.', {
+  'discovery-dial-timeout': duration(2 * SECOND, 'Connection timeout for the discovery service.', {
     yaml: 'discovery-config.client.dial-timeout',
   }),
-  'discovery-request-timeout': duration(5 * SECOND, 'Timeout of one request to it.', {
+  'discovery-request-timeout': duration(5 * SECOND, 'Request timeout for the discovery service.', {
     yaml: 'discovery-config.client.request-timeout',
   }),
-  'discovery-keepalive-time': duration(2 * SECOND, 'Time between pings to it.', {
-    yaml: 'discovery-config.client.keepalive-time',
-  }),
-  'discovery-keepalive-timeout': duration(6 * SECOND, 'Wait for the answer to such a ping.', {
-    yaml: 'discovery-config.client.keepalive-timeout',
-  }),
-  'discovery-insecure-transport': bool(true, 'Connect to it without TLS.', {
+  'discovery-keepalive-time': duration(
+    2 * SECOND,
+    'Keepalive interval for the discovery service.',
+    {
+      yaml: 'discovery-config.client.keepalive-time',
+    },
+  ),
+  'discovery-keepalive-timeout': duration(
+    6 * SECOND,
+    'Keepalive timeout for the discovery service.',
+    {
+      yaml: 'discovery-config.client.keepalive-timeout',
+    },
+  ),
+  'discovery-insecure-transport': bool(true, 'Connect to the discovery service without TLS.', {
     yaml: 'discovery-config.client.secure.insecure-transport',
   }),
-  'discovery-insecure-skip-tls-verify': bool(false, 'Do not verify its certificate.', {
-    yaml: 'discovery-config.client.secure.insecure-skip-tls-verify',
-  }),
-  'discovery-cert': text('', 'Client certificate file for it.', {
+  'discovery-insecure-skip-tls-verify': bool(
+    false,
+    "Do not verify the discovery service's certificate.",
+    {
+      yaml: 'discovery-config.client.secure.insecure-skip-tls-verify',
+    },
+  ),
+  'discovery-cert': text('', 'Path to the client certificate for the discovery service.', {
     yaml: 'discovery-config.client.secure.cert',
   }),
-  'discovery-key': text('', 'Key file of that certificate.', {
+  'discovery-key': text('', 'Path to the private key for --discovery-cert.', {
     yaml: 'discovery-config.client.secure.key',
   }),
-  'discovery-cacert': text('', 'File of the authorities that its certificate must come from.', {
+  'discovery-cacert': text('', 'Path to the CA bundle that verifies the discovery service.', {
     yaml: 'discovery-config.client.secure.cacert',
   }),
-  'discovery-server-name': text('', 'Name that its certificate must carry.', {
+  'discovery-server-name': text('', "Host name expected in the discovery service's certificate.", {
     yaml: 'discovery-config.client.secure.server-name',
     fileOnly: true,
   }),
-  'discovery-user': text('', 'User name, or name:password, at it.', {
+  'discovery-user': text('', 'User name, or name:password, for the discovery service.', {
     yaml: 'discovery-config.client.auth.username',
   }),
-  'discovery-password': text('', 'Password of that user.', {
+  'discovery-password': text('', 'Password for --discovery-user.', {
     yaml: 'discovery-config.client.auth.password',
   }),
   'discovery-fallback': flag(
     choiceKind(['exit', 'proxy']),
     'exit',
-    'What to do when discovery fails; only exit is left.',
+    'Action when discovery fails. Only "exit" is supported.',
     { yaml: null },
   ),
   'discovery-srv': text('', 'DNS domain whose SRV records list the members.'),
-  'discovery-srv-name': text('', 'Suffix of the service name in these records.'),
-  'strict-reconfig-check': bool(true, 'Refuse member changes that would endanger the quorum.'),
-  'pre-vote': bool(true, 'Ask for votes before an election disturbs the leader.'),
+  'discovery-srv-name': text('', 'Suffix for the service name in SRV queries.'),
+  'strict-reconfig-check': bool(true, 'Reject membership changes that would lose quorum.'),
+  'pre-vote': bool(
+    true,
+    'Use Raft pre-vote, so that a rejoining member does not disrupt the leader.',
+  ),
   'auto-compaction-retention': text(
     '0',
-    'History to keep: hours, a duration such as 5m, or revisions; 0 turns compaction off.',
+    'History to keep: hours, a duration such as 5m, or revisions; 0 disables auto-compaction.',
   ),
-  'auto-compaction-mode': text('periodic', 'How the retention is read: periodic or revision.'),
+  'auto-compaction-mode': text(
+    'periodic',
+    'Retain history by time ("periodic") or by count ("revision").',
+  ),
   'v2-deprecation': flag(
     choicesKind(['write-only', 'write-only-skip-check', 'write-only-drop-data', 'gone']),
     'write-only',
@@ -264,120 +297,159 @@ const CLIENT = 'client-transport-security';
 const PEER = 'peer-transport-security';
 
 const securityFlags = {
-  'cert-file': text('', 'Certificate of the client listeners.', { yaml: `${CLIENT}.cert-file` }),
-  'key-file': text('', 'Key of that certificate.', { yaml: `${CLIENT}.key-file` }),
-  'client-cert-auth': bool(false, 'Demand client certificates and take the user from them.', {
-    yaml: `${CLIENT}.client-cert-auth`,
+  'cert-file': text('', 'Path to the TLS certificate presented to clients.', {
+    yaml: `${CLIENT}.cert-file`,
   }),
-  'client-cert-file': text('', 'Certificate of the member when it is itself a client.', {
-    yaml: `${CLIENT}.client-cert-file`,
+  'key-file': text('', 'Path to the private key for --cert-file.', { yaml: `${CLIENT}.key-file` }),
+  'client-cert-auth': bool(
+    false,
+    'Require client certificates, and use the common name (CN) as the user name.',
+    {
+      yaml: `${CLIENT}.client-cert-auth`,
+    },
+  ),
+  'client-cert-file': text(
+    '',
+    'Path to the certificate this member presents when it acts as a client.',
+    {
+      yaml: `${CLIENT}.client-cert-file`,
+    },
+  ),
+  'client-key-file': text('', 'Path to the private key for --client-cert-file.', {
+    yaml: `${CLIENT}.client-key-file`,
   }),
-  'client-key-file': text('', 'Key of that certificate.', { yaml: `${CLIENT}.client-key-file` }),
-  'client-crl-file': text('', 'Revoked client certificates.', { yaml: null }),
+  'client-crl-file': text('', 'Path to the revocation list (CRL) for client certificates.', {
+    yaml: null,
+  }),
   'client-cert-allowed-hostname': flag(
     textListOrOneKind,
     [],
-    'Host names of which a client certificate must carry one.',
+    'Accept only client certificates valid for one of these host names.',
     { yaml: `${CLIENT}.allowed-hostname` },
   ),
   'client-cert-allowed-cn': flag(
     textListOrOneKind,
     [],
-    'Common names of which a client certificate must carry one.',
+    'Accept only client certificates with one of these common names.',
     { yaml: `${CLIENT}.allowed-cn`, fileOnly: true },
   ),
-  'client-skip-client-san-verification': bool(false, 'Not used on client listeners.', {
-    yaml: `${CLIENT}.skip-client-san-verification`,
-    fileOnly: true,
-  }),
-  'trusted-ca-file': text('', 'Authorities of client certificates; setting it demands them.', {
-    yaml: `${CLIENT}.trusted-ca-file`,
-  }),
-  'auto-tls': bool(false, 'Make a certificate for the client listeners.', {
+  'client-skip-client-san-verification': bool(
+    false,
+    "On metrics listeners, do not check a certificate's SANs against the client's address.",
+    {
+      yaml: `${CLIENT}.skip-client-san-verification`,
+      fileOnly: true,
+    },
+  ),
+  'trusted-ca-file': text(
+    '',
+    'Path to the CA bundle that verifies clients. If set, clients must present a certificate.',
+    {
+      yaml: `${CLIENT}.trusted-ca-file`,
+    },
+  ),
+  'auto-tls': bool(false, 'Generate a self-signed certificate for client traffic.', {
     yaml: `${CLIENT}.auto-tls`,
   }),
-  'peer-cert-file': text('', 'Certificate for traffic between members.', {
+  'peer-cert-file': text('', 'Path to the TLS certificate presented to peers.', {
     yaml: `${PEER}.cert-file`,
   }),
-  'peer-key-file': text('', 'Key of that certificate.', { yaml: `${PEER}.key-file` }),
-  'peer-client-cert-auth': bool(false, 'Demand certificates of other members.', {
+  'peer-key-file': text('', 'Path to the private key for --peer-cert-file.', {
+    yaml: `${PEER}.key-file`,
+  }),
+  'peer-client-cert-auth': bool(false, 'Require certificates from peers.', {
     yaml: `${PEER}.client-cert-auth`,
   }),
-  'peer-client-cert-file': text('', 'Separate certificate for connections to other members.', {
-    yaml: `${PEER}.client-cert-file`,
+  'peer-client-cert-file': text(
+    '',
+    'Path to a separate certificate for outgoing peer connections.',
+    {
+      yaml: `${PEER}.client-cert-file`,
+    },
+  ),
+  'peer-client-key-file': text('', 'Path to the private key for --peer-client-cert-file.', {
+    yaml: `${PEER}.client-key-file`,
   }),
-  'peer-client-key-file': text('', 'Key of that certificate.', { yaml: `${PEER}.client-key-file` }),
-  'peer-trusted-ca-file': text('', 'Authorities of member certificates; setting it demands them.', {
-    yaml: `${PEER}.trusted-ca-file`,
-  }),
+  'peer-trusted-ca-file': text(
+    '',
+    'Path to the CA bundle that verifies peers. If set, peers must present a certificate.',
+    {
+      yaml: `${PEER}.trusted-ca-file`,
+    },
+  ),
   'peer-cert-allowed-cn': flag(
     textListOrOneKind,
     [],
-    'Common names of which a member certificate must carry one.',
+    'Accept only peer certificates with one of these common names.',
     { yaml: `${PEER}.allowed-cn` },
   ),
   'peer-cert-allowed-hostname': flag(
     textListOrOneKind,
     [],
-    'Host names of which a member certificate must carry one.',
+    'Accept only peer certificates valid for one of these host names.',
     { yaml: `${PEER}.allowed-hostname` },
   ),
-  'peer-auto-tls': bool(false, 'Make a certificate for traffic between members.', {
+  'peer-auto-tls': bool(false, 'Generate a self-signed certificate for peer traffic.', {
     yaml: `${PEER}.auto-tls`,
   }),
-  'self-signed-cert-validity': uint(1, 'Years for which made certificates are valid.'),
-  'peer-crl-file': text('', 'Revoked member certificates.', { yaml: null }),
+  'self-signed-cert-validity': uint(1, 'Years until generated certificates expire.'),
+  'peer-crl-file': text('', 'Path to the revocation list (CRL) for peer certificates.', {
+    yaml: null,
+  }),
   'peer-skip-client-san-verification': bool(
     false,
-    'Do not compare the addresses in a member certificate with where it connects from.',
+    "Do not check a peer certificate's SANs against the peer's address.",
     { yaml: `${PEER}.skip-client-san-verification` },
   ),
-  'cipher-suites': flag(textListKind, [], "TLS 1.2 cipher suites, by Go's names."),
-  cors: flag(originsKind, ['*'], 'Origins that browsers may call from; * allows all.'),
+  'cipher-suites': flag(textListKind, [], 'Allowed TLS 1.2 cipher suites, by their Go names.'),
+  cors: flag(originsKind, ['*'], 'Allowed CORS origins; * allows all.'),
   'host-whitelist': flag(
     textSetKind,
     ['*'],
-    'Host names that plain HTTP requests may name; * allows all.',
+    'Allowed Host headers for HTTP requests without TLS; * allows all.',
   ),
-  'tls-min-version': text('TLS1.2', 'Lowest TLS version: TLS1.2 or TLS1.3.'),
-  'tls-max-version': text('', 'Highest TLS version: TLS1.2 or TLS1.3.'),
+  'tls-min-version': text('TLS1.2', 'Minimum TLS version: TLS1.2 or TLS1.3.'),
+  'tls-max-version': text('', 'Maximum TLS version: TLS1.2 or TLS1.3.'),
 };
 
 const authFlags = {
-  'auth-token': text('simple', 'Kind of auth tokens: simple, or jwt with its options.'),
-  'bcrypt-cost': uint(10, 'Cost of hashing a password, from 4 to 31.'),
-  'auth-token-ttl': uint(300, 'Seconds that a simple token lives.'),
+  'auth-token': text('simple', 'Auth token type: "simple", or "jwt" followed by its options.'),
+  'bcrypt-cost': uint(10, 'bcrypt cost for password hashes, from 4 to 31.'),
+  'auth-token-ttl': uint(300, 'Seconds until an unused simple token expires.'),
 };
 
 const monitoringFlags = {
   'enable-pprof': bool(false, 'Serve profiles under /debug/pprof/.'),
-  metrics: text('basic', 'basic, or extensive with histograms of every gRPC method.'),
+  metrics: text('basic', 'Metrics detail: "basic", or "extensive" to add gRPC latency histograms.'),
   'listen-metrics-urls': urls([], 'Additional URLs to listen on for metrics and health.'),
 };
 
 const loggingFlags = {
-  logger: text('zap', 'Only zap.'),
+  logger: text('zap', 'Logger type. Only "zap" is supported.'),
   'log-outputs': flag(
     textListSetKind,
     ['default'],
-    'default, stderr, stdout, systemd/journal or files, comma-separated.',
+    'Comma-separated log targets: default, stderr, stdout, systemd/journal or file paths.',
   ),
-  'log-level': text('info', 'debug, info, warn, error, panic or fatal.'),
-  'log-format': text('json', 'json or console.'),
-  'enable-log-rotation': bool(false, 'Rotate the log file that --log-outputs names.'),
+  'log-level': text('info', 'Log level: debug, info, warn, error, panic or fatal.'),
+  'log-format': text('json', 'Log format: json or console.'),
+  'enable-log-rotation': bool(false, 'Rotate the log file given in --log-outputs.'),
   'log-rotation-config-json': text(
     '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}',
-    'Rotation: maxsize in MB, maxage in days, maxbackups, localtime, compress.',
+    'Log rotation settings: maxsize (MB), maxage (days), maxbackups, localtime, compress.',
   ),
-  'warning-unary-request-duration': duration(300, 'Warn when a request takes longer.'),
+  'warning-unary-request-duration': duration(
+    300,
+    'Log a warning if a unary request takes longer than this.',
+  ),
 };
 
 const tracingFlags = {
-  'enable-distributed-tracing': bool(false, 'Export traces.'),
+  'enable-distributed-tracing': bool(false, 'Export OpenTelemetry traces.'),
   'distributed-tracing-address': text('localhost:4317', 'Address of the trace collector.'),
   'distributed-tracing-service-name': text('etcd', 'Service name in traces.'),
-  'distributed-tracing-instance-id': text('', 'Name of this instance in traces.'),
-  'distributed-tracing-sampling-rate': int(0, 'Traces exported of a million.'),
+  'distributed-tracing-instance-id': text('', 'Instance ID in traces.'),
+  'distributed-tracing-sampling-rate': int(0, 'Number of traces sampled per million.'),
 };
 
 // Settings that etcd does not have. Each one is off unless it is asked for.
@@ -389,31 +461,29 @@ export const extensionFlags = {
   ),
   'ext-space-warning-percent': uint(
     0,
-    'Warn when the database has reached this part of its quota, in percent; 0: never.',
+    'Log a warning when the database reaches this percentage of its quota; 0 disables it.',
   ),
   'ext-space-alarm-clear-percent': uint(
     0,
-    'Clear the NOSPACE alarm of this member, defragmenting if need be, once the data in use is ' +
-      'below this part of the quota, in percent; 0: never.',
+    'Defragment and clear the NOSPACE alarm once usage is below this percentage of the quota; 0 ' +
+      'disables it.',
   ),
   'ext-audit-log-path': text(
     '',
-    'File that gets a JSON line for every request of a client: who, from where, what, which ' +
-      'keys, and the outcome.',
+    'Path to an audit log with one JSON line per request: user, address, method, keys, result.',
   ),
   'ext-user-requests-per-second': uint(
     0,
-    'Requests per second of each user, and of each address without one, beyond which they are ' +
-      'refused; 0: any number.',
+    'Rate limit per user, or per address for anonymous clients; 0 means unlimited.',
   ),
   'ext-open-member-list': bool(
     false,
-    'List the members to callers of the JSON API who have no valid token, as etcd did before ' +
-      '3.6.10. Patroni before 4.0.10 needs it where authentication is on.',
+    'Allow listing members through the JSON API without a token, as etcd did before 3.6.10. ' +
+      'Patroni before 4.0.10 needs this when authentication is enabled.',
   ),
   'ext-ui': bool(
     false,
-    'Serve a page about the cluster and its keys under /ui/. It shows what the JSON API allows.',
+    'Serve the web UI at /ui/. It has the same access control as the JSON API.',
   ),
 };
 

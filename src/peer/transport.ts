@@ -272,7 +272,7 @@ export class Transport implements Peers {
   #deliver(message: Message): void {
     if (message.type === 'prop') this.#peers.get(message.from)?.proposed();
     if (message.type === 'snap') {
-      this.context.log.warn('rejected Raft message; a snapshot comes with its database', {
+      this.context.log.warn('rejected Raft message; snapshot has no database', {
         'local-member-id': hexId(this.context.memberId),
       });
     } else if (this.problemOf(message) === null) {
