@@ -46,7 +46,7 @@ export type ProposedChange = Omit<ConfChange, 'id'>;
 type Described = Pick<Member, 'id' | 'peerUrls' | 'isLearner'>;
 
 /** etcd: how long a connection must have lasted to count as healthy. */
-const HEALTHY_MS = 5000;
+export const HEALTHY_MS = 5000;
 /** etcd: the part of the leader's log that a learner must hold to become a voter. */
 const READY_PART = 0.9;
 

@@ -481,6 +481,11 @@ export const extensionFlags = {
     'Allow listing members through the JSON API without a token, as etcd did before 3.6.10. ' +
       'Patroni before 4.0.10 needs this when authentication is enabled.',
   ),
+  'ext-auto-promote-learners': bool(
+    false,
+    'As leader, promote learners that have caught up and been connected for 5s. ' +
+      'Set it on every member.',
+  ),
   'ext-ui': bool(
     false,
     'Serve the web UI at /ui/. It has the same access control as the JSON API.',

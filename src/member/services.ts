@@ -1,6 +1,7 @@
 /** The services of a member, and their methods as transports find them. */
 
 import type { World } from '../base/ports.ts';
+import { createAutoPromotion } from '../cluster/auto-promotion.ts';
 import { createLeaderCalls, createLeaderTransfer, type LeaderTransfer } from '../cluster/leader.ts';
 import { createPrimaryLeases, LeaseCheckpoints } from '../cluster/leases.ts';
 import {
@@ -127,6 +128,9 @@ export function createServices(options: ServiceOptions): Served {
       'auto compaction': (nowMs) => autoCompaction?.tick(nowMs),
       'space watch': (nowMs) => spaceWatch?.tick(nowMs),
       leases: (nowMs) => lease.tick(nowMs),
+      ...(config.extAutoPromoteLearners
+        ? { 'learner promotion': createAutoPromotion(replica, changes, log) }
+        : {}),
       'lease checkpoints': (nowMs) => (tellsTimes ? checkpoints.tick(nowMs) : undefined),
     },
   };
