@@ -103,7 +103,13 @@ const PURE_IMPORTS = ['src/replica/members.ts: node:crypto'];
  */
 const TIMERS = ['setTimeout', 'setInterval', 'setImmediate', 'AbortSignal.timeout'];
 const TIMER_MODULES = /^(node:)?timers\b/;
-const TIMER_OWNERS = ['src/platform/', 'src/etcdctl/', 'src/lab/', 'src/ui/'];
+const TIMER_OWNERS = [
+  'src/simulation/escapes.ts',
+  'src/platform/',
+  'src/etcdctl/',
+  'src/lab/',
+  'src/ui/',
+];
 
 const TEST_FUNCTION = /^(it|test|describe|suite)\b/;
 const TEST_SWITCHES = ['skip', 'only', 'todo', 'fails', 'retry'];

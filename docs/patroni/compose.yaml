@@ -1,21 +1,21 @@
-# Three PostgreSQL nodes under Patroni on three members of etcd, each in a container. In this folder:
+# Three PostgreSQL nodes under Patroni on three etcd members, each in a container. In this directory:
 #
 #   docker compose up --build --detach
 #   docker compose exec pg1 patronictl list
-#   docker compose kill pg1       whoever leads: another node takes over
-#   docker compose start pg1      and it comes back as a replica
+#   docker compose kill pg1       if pg1 is the leader, a replica takes over
+#   docker compose start pg1      it rejoins as a replica
 #   docker compose down
 #
-# A session that finds the leader:
+# Connect to the current leader:
 #   docker compose exec pg2 psql \
 #     'postgres://postgres:postgres@pg1,pg2,pg3/postgres?target_session_attrs=read-write'
 #
-# Data is in the containers, and goes with them. It needs Compose 2.23.1 or later and, in a clone, a
+# Removing the containers deletes the data. This needs Compose 2.23.1 or later and, in a clone, a
 # build: npm ci && npm run build.
 name: patroni-lab
 
 services:
-  # A member: etcd's flags, as variables. Of these, only the name and its own addresses differ.
+  # etcd's flags as environment variables. Members differ only in name and addresses.
   etcd1: &etcd
     build:
       context: ../..
@@ -23,7 +23,7 @@ services:
         FROM node:22-slim
         WORKDIR /opt/etcd
         COPY package.json ./
-        RUN npm install --omit=dev
+        RUN npm install --omit=dev --ignore-scripts
         COPY dist ./dist
         USER node
         WORKDIR /home/node
@@ -52,7 +52,7 @@ services:
       ETCD_ADVERTISE_CLIENT_URLS: http://etcd3:2379
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://etcd3:2380
 
-  # A node: Patroni, which runs PostgreSQL. The variables add what differs to the file below.
+  # Patroni runs PostgreSQL. The variables add each node's own settings to the file below.
   pg1: &postgres
     build:
       dockerfile_inline: |
@@ -63,7 +63,7 @@ services:
     configs:
       - source: patroni
         target: /etc/patroni/lab.yml
-    # PostgreSQL writes out what it has in memory.
+    # Time for PostgreSQL's shutdown checkpoint.
     stop_grace_period: 1m
     environment: &node
       PATRONI_NAME: pg1

@@ -25,7 +25,7 @@ function configOf(args: readonly string[], env: Record<string, string>) {
 
 it.each([true, false])('the server takes the file of each member, with TLS: %s', (isTls) => {
   const plan = { folder: '/lab', nodes: 3, isTls, firstPort: 12_300, binDir: '', password: '0' };
-  writeFiles(plan, into);
+  writeFiles({ ...plan, dcs: 'etcd3', isFailsafe: false }, into);
   for (const name of MEMBERS) {
     const config = configOf(['--config-file', join(into, `${name}.yml`)], {});
     expect(config.name).toBe(name);

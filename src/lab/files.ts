@@ -8,12 +8,20 @@ import { join } from 'node:path';
 
 export const MEMBERS = ['etcd1', 'etcd2', 'etcd3'] as const;
 export const SCOPE = 'lab';
+/** In seconds. Patroni allows no shorter `ttl`. */
+export const TTL = 20;
+export const LOOP_WAIT = 5;
+
+/** The section of Patroni's configuration; `etcd` uses the v2 API. */
+export type Dcs = 'etcd' | 'etcd3';
 
 export interface Plan {
   /** Where the files will lie. */
   readonly folder: string;
   readonly nodes: number;
+  readonly dcs: Dcs;
   readonly isTls: boolean;
+  readonly isFailsafe: boolean;
   /** The first of as many as `portsOf` says. */
   readonly firstPort: number;
   /** Where PostgreSQL's programs are. */
@@ -55,18 +63,18 @@ export function writeFiles(plan: Plan, into: string): void {
 /** Run once, in the folder; makes `tls/`. */
 export const CERTIFICATES = 'certificates.sh';
 
-function memberFile({ folder, firstPort, isTls }: Plan, name: string, i: number): string {
+function memberFile({ folder, firstPort, isTls, dcs }: Plan, name: string, i: number): string {
   const scheme = isTls ? 'https' : 'http';
   const { client, peer } = portsFrom(firstPort);
   const founders = MEMBERS.map((each, n) => `${each}=${scheme}://127.0.0.1:${peer(n + 1)}`);
   return `# One of three etcd members: etcd-node --config-file ${folder}/${name}.yml
-# Each key is the name of a flag. Everything here runs on one machine; give each member a machine
-# of its own, its address instead of 127.0.0.1, and etcd's usual ports, 2379 and 2380.
+# Each key is the name of a flag. In production, give each member its own machine, that machine's
+# address instead of 127.0.0.1, and the usual ports 2379 and 2380.
 
 name: ${name}
 data-dir: ${folder}/${name}
 
-# Where Patroni connects, and what it is told when it asks for all members.
+# Where Patroni connects, and the URL that it finds in the member list.
 listen-client-urls: ${scheme}://127.0.0.1:${client(i)}
 advertise-client-urls: ${scheme}://127.0.0.1:${client(i)}
 
@@ -74,16 +82,24 @@ advertise-client-urls: ${scheme}://127.0.0.1:${client(i)}
 listen-peer-urls: ${scheme}://127.0.0.1:${peer(i)}
 initial-advertise-peer-urls: ${scheme}://127.0.0.1:${peer(i)}
 
-# Read at the first start only: who founds the cluster. The same lines for all three.
+# The initial members, identical in all three files. Only read at the first start.
 initial-cluster: ${founders.join(',')}
 initial-cluster-token: ${SCOPE}
 initial-cluster-state: new
 
-# Patroni writes every few seconds and reads the present only: an hour of history is plenty.
+# Patroni writes every few seconds and only reads current values: keep an hour of history.
 auto-compaction-mode: periodic
 auto-compaction-retention: 1h
-${isTls ? memberTls(folder, name) : ''}`;
+
+# 32 MiB, so that the lab's fill-quota is quick. In production, remove this: the default is 2 GiB.
+quota-backend-bytes: 33554432
+${dcs === 'etcd' ? MEMBER_V2 : ''}${isTls ? memberTls(folder, name) : ''}`;
 }
+
+const MEMBER_V2 = `
+# Patroni's "etcd" section uses the v2 API.
+enable-v2: true
+`;
 
 function memberTls(folder: string, name: string): string {
   const files = `  cert-file: ${folder}/tls/${name}.crt
@@ -91,50 +107,50 @@ function memberTls(folder: string, name: string): string {
   trusted-ca-file: ${folder}/tls/ca.crt
 `;
   return `
-# With a trusted authority, whoever connects must show one of its certificates. client-cert-auth
-# stays off: with it, names in certificates are users, which Patroni's way to etcd does not allow.
+# With a trusted CA, clients must present a certificate that it issued. Leave client-cert-auth off:
+# it treats common names as users, which the JSON gateway that Patroni uses does not allow.
 client-transport-security:
 ${files}peer-transport-security:
 ${files}`;
 }
 
 function nodeFile(plan: Plan, name: string, i: number): string {
-  const { folder, firstPort, isTls, binDir, password } = plan;
+  const { folder, firstPort, dcs, isTls, isFailsafe, binDir, password } = plan;
   const { client, postgres, rest } = portsFrom(firstPort);
   const hosts = MEMBERS.map((_, n) => `"127.0.0.1:${client(n + 1)}"`).join(', ');
-  return `# One PostgreSQL node and the Patroni that looks after it: patroni ${folder}/${name}.yml
-# The files of all nodes are alike but for the name and the addresses. On machines of their own
-# the ports are 5432 and 8008.
+  return `# One PostgreSQL node under Patroni: patroni ${folder}/${name}.yml
+# The nodes differ only in name and addresses. The usual ports are 5432 and 8008.
 
 # The PostgreSQL cluster, and this node in it. Patroni's keys in etcd begin with /service/${SCOPE}/.
 scope: ${SCOPE}
 name: ${name}
 
-# Patroni answers here: GET /primary has status 200 at the leader alone, GET /replica at the others,
-# which is how load balancers find them.
+# For load balancers: GET /primary returns 200 only on the leader, GET /replica on the others.
 restapi:
   listen: 127.0.0.1:${rest(i)}
   connect_address: 127.0.0.1:${rest(i)}
 
-# All members, so that Patroni finds one that answers.
-etcd3:
+# List all members. To inject faults, the lab overrides these addresses with those of its proxies,
+# through Patroni's environment.
+${dcs}:
   hosts: [${hosts}]
 ${isTls ? nodeTls(folder) : ''}
 bootstrap:
   # Read by the node that creates the cluster, and kept in etcd from then on. To change it later:
   # patronictl -c ${folder}/${name}.yml edit-config
   dcs:
-    # The leader renews its key in etcd every loop_wait seconds. When it has not for ttl seconds,
-    # the others elect a new one: this is how long a failover takes. etcd may be silent for
-    # retry_timeout seconds, and ttl must be at least loop_wait + 2 * retry_timeout.
-    # In production, 30, 10 and 10 are usual.
-    ttl: 20
-    loop_wait: 5
+    # The leader renews its key every loop_wait seconds. The key expires after ttl seconds, and
+    # then a replica takes over. Requests to etcd are retried for retry_timeout seconds.
+    # ttl must be at least loop_wait + 2 * retry_timeout. The defaults are 30, 10 and 10.
+    ttl: ${TTL}
+    loop_wait: ${LOOP_WAIT}
     retry_timeout: 5
-    # A replica that lacks more than this many bytes does not become leader.
+    # If true, a leader that loses etcd stays writable while it can reach every other node.
+    failsafe_mode: ${isFailsafe}
+    # A replica that lags by more bytes than this is not promoted.
     maximum_lag_on_failover: 1048576
     postgresql:
-      # A leader that was lost comes back as a replica without a copy of everything.
+      # A former leader rejoins as a replica without a full copy.
       use_pg_rewind: true
       use_slots: true
   initdb:
@@ -151,12 +167,12 @@ postgresql:
   authentication:
     superuser: {username: postgres, password: '${password}'}
     replication: {username: replicator, password: '${password}'}
-  # Who may connect from where. On machines of their own: the addresses of all nodes and clients.
+  # In production, list the addresses of all nodes and clients.
   pg_hba:
     - host all all 127.0.0.1/32 scram-sha-256
     - host replication replicator 127.0.0.1/32 scram-sha-256
   parameters:
-    # Usually a folder such as /run/postgresql; the lab has none.
+    # Usually /run/postgresql. The lab only uses TCP.
     unix_socket_directories: ''
 `;
 }
@@ -172,7 +188,7 @@ function nodeTls(folder: string): string {
 function serviceFile({ folder, nodes, firstPort, password }: Plan): string {
   const ports = numbers(nodes).map(portsFrom(firstPort).postgres);
   return `# PGSERVICEFILE=${folder}/pg_service.conf psql service=${SCOPE}
-# PostgreSQL's clients try all nodes and stay with the one that takes writes.
+# libpq tries each node and uses the one that accepts writes.
 [${SCOPE}]
 host=${ports.map(() => '127.0.0.1').join(',')}
 port=${ports.join(',')}
@@ -185,8 +201,8 @@ password=${password}
 
 function certificatesFile(): string {
   return `#!/bin/sh
-# An authority, a certificate for each member, and one for Patroni. They hold for a year; members
-# and Patroni take new files without a restart.
+# Creates a CA and certificates for each member and for Patroni, valid for a year. Members and
+# Patroni pick up new files without a restart.
 set -eu
 umask 077
 mkdir -p "$(dirname "$0")/tls"

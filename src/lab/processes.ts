@@ -3,7 +3,7 @@
  * this process, however it ends. It knows nothing of what they do.
  */
 
-import { type ChildProcess, spawn } from 'node:child_process';
+import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, openSync, readFileSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
@@ -44,13 +44,16 @@ export class Processes {
     name: string,
     [file, ...args]: readonly [string, ...string[]],
     user: User | null,
+    env: Readonly<Record<string, string>> = {},
   ): Promise<void> {
     const log = openSync(logOf(name), 'a');
+    const account = user === null ? { env: process.env } : asUser(user);
     const child = spawn(file, args, {
       // A terminal's Ctrl-C is for the lab, which ends its programs in their order.
       detached: true,
       stdio: ['ignore', log, log],
-      ...(user === null ? {} : asUser(user)),
+      ...account,
+      env: { ...account.env, ...env },
     });
     closeSync(log);
     await once(child, 'spawn');
@@ -87,7 +90,7 @@ export class Processes {
   }
 }
 
-export function asUser({ uid, gid, home }: User): object {
+export function asUser({ uid, gid, home }: User): SpawnOptions {
   return { uid, gid, env: { ...process.env, HOME: home } };
 }
 
