@@ -36,6 +36,7 @@ export type { Watcher, WatchOptions } from './client/watch.ts';
 /** What a start rejects with. */
 export { ValueError } from './config/go-text.ts';
 export type { CallFault } from './embed/call-faults.ts';
+export type { AuthOptions, AuthUser } from './embed/credentials.ts';
 export type { DiskFault } from './embed/disk-faults.ts';
 export { type Etcd, type EtcdOptions, type MembershipStep, startEtcd } from './embed/embed.ts';
 export {
@@ -44,8 +45,16 @@ export {
   type LinkFault,
   startCluster,
 } from './embed/embed-cluster.ts';
-export { type EtcdInThread, startEtcdInThread, type ThreadOptions } from './embed/in-thread.ts';
-export type { Difference, Seed } from './embed/state.ts';
+export type { Fault } from './embed/fault.ts';
+export {
+  type EtcdInThread,
+  startEtcdInThread,
+  type ThreadFault,
+  type ThreadLink,
+  type ThreadOptions,
+} from './embed/in-thread.ts';
+export type { ClientLink, LinkOptions } from './embed/link.ts';
+export type { Difference, Seed, SeedValue } from './embed/state.ts';
 export type { Logger } from './log/log.ts';
 export { BootstrapError } from './replica/bootstrap.ts';
 export { ListenError } from './server/front/listener.ts';

@@ -1,12 +1,21 @@
-/** `import { test } from 'etcd-node/jest'`: an etcd of its own for each test of Jest. */
+/** `import { test } from 'etcd-node/jest'`: Jest's `test`, with a new etcd for each test. */
 
 import { ValueError } from './config/go-text.ts';
 import { type EtcdTest, testWith } from './embed/fixture.ts';
 
-type Register = (name: string, run: () => Promise<void>) => void;
+type Register = (name: string, run: () => Promise<void>, timeout?: number) => void;
 
-export const test: EtcdTest = testWith((name, run) => {
-  const { test: register } = globalThis as { readonly test?: Register };
-  if (register === undefined) throw new ValueError('etcd-node/jest is for files that Jest runs');
-  register(name, run);
+interface JestGlobals {
+  readonly test?: Register & { readonly skip: Register; readonly only: Register };
+  readonly afterAll?: (fn: () => Promise<void>) => void;
+}
+
+export const test: EtcdTest = testWith((name, run, { skip, only, timeout }, cleanUp) => {
+  const { test: base, afterAll } = globalThis as JestGlobals;
+  if (base === undefined) {
+    throw new ValueError("etcd-node/jest needs Jest's globals: run this file with Jest");
+  }
+  if (skip) return base.skip(name, run);
+  (only ? base.only : base)(name, run, timeout);
+  afterAll?.(cleanUp);
 });

@@ -1,6 +1,11 @@
-/** `import { test } from 'etcd-node/node-test'`: an etcd for each test of `node:test`. */
+/** `import { test } from 'etcd-node/node-test'`: `node:test`, with a new etcd for each test. */
 
 import { test as register } from 'node:test';
 import { type EtcdTest, testWith } from './embed/fixture.ts';
 
-export const test: EtcdTest = testWith((name, run) => void register(name, run));
+export const test: EtcdTest = testWith((name, run, options, cleanUp) => {
+  void register(name, options, (context) => {
+    context.after(cleanUp);
+    return run();
+  });
+});

@@ -1,29 +1,76 @@
-/** What runs in the thread of `startEtcdInThread`: a member, and an ear for its orders. */
+/** The worker of `startEtcdInThread`: it runs members and executes calls from the test's thread. */
 
-import { parentPort, workerData } from 'node:worker_threads';
+import { parentPort } from 'node:worker_threads';
 import { must } from './base/assert.ts';
-import { startEtcd } from './embed/embed.ts';
-import type { Answered, Asked } from './embed/in-thread.ts';
+import { ValueError } from './config/go-text.ts';
+import { type Etcd, startEtcd } from './embed/embed.ts';
+import type { EmbeddedEtcd } from './embed/embedded-etcd.ts';
+import type { Fault } from './embed/fault.ts';
+import type { RemoteLink, RemoteMember } from './embed/in-thread.ts';
+import type { ClientLink } from './embed/link.ts';
+import type { ThreadRequest, ThreadResponse } from './embed/thread-channel.ts';
+import { errorToSend } from './embed/thread-errors.ts';
 
-const test = must(parentPort, 'this file runs in a thread');
+type Methods = Readonly<Record<string, (...args: never[]) => unknown>>;
 
-function answer(id: number, work: () => Promise<Omit<Answered, 'id'>>): void {
-  work().then(
-    (result) => test.postMessage({ id, ...result } satisfies Answered),
-    (thrown: unknown) => {
-      const { name, message } = thrown instanceof Error ? thrown : new Error(String(thrown));
-      test.postMessage({ id, error: { name, message } } satisfies Answered);
-    },
-  );
+const test = must(parentPort, 'this file runs in a worker thread');
+/** Null for a member that was closed, so that its data can be freed. */
+const targets: (Methods | null)[] = [
+  { start: async (options) => exposeMember(await startEtcd(options)) },
+];
+
+function expose(methods: Methods): number {
+  return targets.push(methods) - 1;
 }
 
-answer(0, async () => {
-  const etcd = await startEtcd(workerData);
-  test.on('message', ({ id, order, given }: Asked) => {
-    answer(id, async () => {
-      await (etcd[order] as (...given: readonly unknown[]) => unknown)(...given);
-      return {};
-    });
+function exposeMember(etcd: Etcd): RemoteMember {
+  const { group, clientUrls, connectOptions, caFile } = etcd as EmbeddedEtcd;
+  const target: number = expose({
+    advance: (duration) => etcd.advance(duration),
+    expiredLeases: (ids) => group.expiredLeases(ids),
+    checkResettable: () => group.checkResettable(),
+    reset: () => etcd.reset(),
+    link: async () => exposeLink(await etcd.link()),
+    fail: (fault) => exposeFault(etcd.fail(fault)),
+    disturbDisk: (fault) => exposeFault(etcd.disturbDisk(fault)),
+    pause: () => exposeFault(etcd.pause()),
+    heal: () => etcd.heal(),
+    fork: async () => exposeMember(await etcd.fork()),
+    dump: () => etcd.dump(),
+    history: (key) => etcd.history(key),
+    diff: (from, to) => etcd.diff(from, to),
+    close() {
+      targets[target] = null;
+      return etcd.close();
+    },
   });
-  return { clientUrls: etcd.clientUrls };
-});
+  return { target, clientUrls, connectOptions, caFile };
+}
+
+function exposeLink(link: ClientLink): RemoteLink {
+  const target = expose({
+    cut: () => exposeFault(link.cut()),
+    delay: (duration) => exposeFault(link.delay(duration)),
+    blackHole: () => exposeFault(link.blackHole()),
+    heal: () => link.heal(),
+    close: () => link.close(),
+  });
+  return { target, clientUrls: link.clientUrls };
+}
+
+function exposeFault(fault: Fault): number {
+  return expose({ hits: () => fault.hits, clear: () => fault.clear() });
+}
+
+async function execute({ id, target, method, args }: ThreadRequest): Promise<void> {
+  try {
+    const methods = targets[target];
+    if (!methods) throw new ValueError('this etcd is closed: start a new one');
+    const result = await must(methods[method], method)(...(args as never[]));
+    test.postMessage({ id, result } satisfies ThreadResponse);
+  } catch (error) {
+    test.postMessage({ id, error: errorToSend(error) } satisfies ThreadResponse);
+  }
+}
+
+test.on('message', (request: ThreadRequest) => void execute(request));

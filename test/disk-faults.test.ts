@@ -50,9 +50,9 @@ describe.each([
 it('is refused when it is none', async () => {
   await using etcd = await startEtcd();
   expect(() => etcd.disturbDisk({ delay: 'long' })).toThrow(ValueError);
-  expect(() => etcd.disturbDisk({ dely: '1s' } as DiskFault)).toThrow('not by dely');
+  expect(() => etcd.disturbDisk({ dely: '1s' } as DiskFault)).toThrow('has no option dely');
   expect(() => etcd.disturbDisk({ error: 'EPERM' } as unknown as DiskFault)).toThrow(
-    `a disk fails with 'ENOSPC' or 'EIO', not "EPERM"`,
+    'option error must be one of ENOSPC, EIO, not EPERM',
   );
 });
 

@@ -1,11 +1,11 @@
 /** A whole cluster inside another program: what `startCluster` promises. */
 
 import { mkdtemp, rm } from 'node:fs/promises';
-import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { type Etcd, type EtcdCluster, startCluster, startEtcd } from '../src/index.ts';
+import { freePort } from './support/ports.ts';
 
 const FAST = { memory: true, heartbeatInterval: 20, electionTimeout: 200 } as const;
 
@@ -42,9 +42,7 @@ describe('a cluster of three in memory', () => {
     await put(first, 'k/a');
     await cluster.stop(first.name);
     expect(() => cluster.member(first.name)).toThrow(`${first.name} is stopped: restart it first`);
-    expect(() => cluster.member('m4')).toThrow(
-      'm4 is no member of the cluster: there are m1, m2, m3',
-    );
+    expect(() => cluster.member('m4')).toThrow('unknown member m4: the cluster has m1, m2, m3');
     const second = await cluster.leader();
     expect(second.name).not.toBe(first.name);
     await put(second, 'k/b');
@@ -124,7 +122,7 @@ describe('faults', () => {
   it('cut one direction: who cannot be heard cannot lead', async () => {
     await using cluster = await startCluster(3, { time: 'manual' });
     const first = await cluster.leader();
-    expect(() => cluster.disturb(first.name, 'm1', { loss: 2 })).toThrow('a share from 0 to 1');
+    expect(() => cluster.disturb(first.name, 'm1', { loss: 2 })).toThrow('must be from 0 to 1');
     for (const name of others(cluster, first)) cluster.disturb(first.name, name, { loss: 1 });
     await cluster.advance('10s');
     expect((await cluster.leader()).name).not.toBe(first.name);
@@ -152,7 +150,7 @@ describe('several members at once', () => {
     const leader = await cluster.leader();
     await put(leader, 'k/a');
     const [leaving = ''] = others(cluster, leader);
-    const url = await unusedUrl();
+    const url = `http://127.0.0.1:${await freePort()}`;
     const left = cluster.member(leaving).memberId;
     const ids = await leader.changeMembers([{ remove: left }, { add: [url] }]);
     expect(ids).toHaveLength(3);
@@ -202,12 +200,3 @@ describe('a cluster of three on disk', () => {
     for (const name of cluster.names) expect(await count(cluster.member(name), 'k/')).toBe(1);
   });
 });
-
-/** A peer URL on which nobody listens. */
-async function unusedUrl(): Promise<string> {
-  const server = createServer();
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-  const { port } = server.address() as AddressInfo;
-  await new Promise((resolve) => server.close(resolve));
-  return `http://127.0.0.1:${port}`;
-}

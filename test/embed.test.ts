@@ -186,7 +186,7 @@ describe('on disk', () => {
   });
 });
 
-it('says so where a file system takes no folders', async () => {
+it.runIf(process.platform === 'linux')('says so where a file system takes no folders', async () => {
   await expect(startEtcd({ dataDir: '/proc/none' })).rejects.toThrow('mkdir /proc/none: ');
 });
 
@@ -204,9 +204,11 @@ describe('options', () => {
       /^option listenClientUrls must be an array, not a/,
     ],
     [{ heartbeatInterval: '100' }, /^option heartbeatInterval must be a number, not a string$/],
-    [{ memory: true, dataDir: '/nowhere' }, /^memory and dataDir exclude each other/],
-    [{ memory: false }, /^memory: false needs dataDir/],
-    [{ walDir: '/nowhere' }, /^walDir needs dataDir/],
+    [{ clientTime: 'manual' }, /^clientTime: 'manual' requires time: 'manual'/],
+    [{ tls: true, listenClientUrls: ['http://127.0.0.1:0'] }, /^tls: true requires an https URL/],
+    [{ auth: { password: 'x' } }, /^auth has no option password, only rootPassword, users$/],
+    [{ auth: { users: { app: {} } } }, /^auth.users.app needs a password$/],
+    [{ logger: 'loud' }, /^unknown logger option/],
     [null, /^options must be an object such as { name: 'a' }, not null$/],
     [2379, /^options must be an object such as { name: 'a' }, not a number$/],
     [{ heartbeatInterval: 0.5 }, /^option heartbeatInterval must be a whole number, not 0.5$/],
@@ -250,7 +252,7 @@ describe('calls that are made to fail', () => {
       await refused.toMatchObject({ code: 'RESOURCE_EXHAUSTED' });
     }
     await etcd.client.put('a', 'b');
-    expect(() => etcd.fail({ method: 'putt' as 'put' })).toThrow('putt is no method');
+    expect(() => etcd.fail({ method: 'putt' as 'put' })).toThrow('unknown method putt');
   });
 
   it('may have been carried out', async () => {
@@ -350,9 +352,7 @@ describe('the content', () => {
     await expect(startEtcd({ seed: yaml })).rejects.toThrow('the value of flag must be text');
     await expect(startEtcd({ seed: 'seed.txt' })).rejects.toThrow('must end with .json');
     await writeFile(join(folder, 'SEED.YAML'), 'a: "1"\n  b: "2"\n');
-    await expect(startEtcd({ seed: join(folder, 'SEED.YAML') })).rejects.toThrow(
-      /SEED\.YAML: .*line/,
-    );
+    await expect(startEtcd({ seed: join(folder, 'SEED.YAML') })).rejects.toThrow(/SEED\.YAML.*\d/);
   });
 });
 

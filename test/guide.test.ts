@@ -1,25 +1,17 @@
 /** docs/testing.md keeps its promises: each of its examples runs, with the tests that it has. */
 
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import { describe, expect, it } from 'vitest';
 import { must } from '../src/base/assert.ts';
 import { testWith } from '../src/embed/fixture.ts';
 import * as face from '../src/index.ts';
 import { test } from '../src/vitest.ts';
 
-// A thread needs the build.
-const { startEtcdInThread } = createRequire(import.meta.url)('../dist/index.js');
-
 const MODULES: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
-  'etcd-node': { ...face, startEtcdInThread },
-  'node:child_process': {
-    execFileSync: (program: string, words: readonly string[]) =>
-      execFileSync(process.execPath, [`dist/${program}.js`, ...words]),
-  },
-  'etcd-node/node-test': { test: testWith((name, run) => it(name, run)) },
+  'etcd-node': face,
+  'etcd-node/jest': { test: testWith((name, run) => it(name, run)) },
+  '@jest/globals': { expect },
   'etcd-node/vitest': { test },
   'node:assert/strict': { default: assert },
   vitest: { expect },

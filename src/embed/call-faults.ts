@@ -1,85 +1,160 @@
-/** Calls of clients that fail because a test wants them to. */
+/** Injects errors into client calls, including streams that are already open. */
 
 import { Code, EtcdError } from '../base/errors.ts';
 import type { Rpc } from '../client/client.ts';
 import type { CodeName } from '../client/errors.ts';
 import { methodSchemas } from '../codec/gen/methods.ts';
 import { ValueError } from '../config/go-text.ts';
+import type { Output } from '../server/calls/rpc.ts';
 import type { RpcGate } from '../server/calls/rpc-gate.ts';
+import { checkFields } from './check-fields.ts';
+import { type Fault, FaultSet } from './fault.ts';
 
 export interface CallFault {
-  /** As in `client.rpc`, or `get` or `delete`; by default whatever is called next. */
+  /**
+   * A method of `client.rpc`, or `get` or `delete`. Open streams of this method fail at once. By
+   * default the next request of any method fails.
+   */
   readonly method?: keyof Rpc | 'get' | 'delete';
-  /** `UNAVAILABLE` by default, which clients repeat where that is safe. */
+  /** The gRPC status. Default: `UNAVAILABLE`, which clients retry where that is safe. */
   readonly code?: CodeName;
+  /** The text of the error. */
   readonly message?: string;
-  /** How many calls fail; 1 by default. */
+  /** How many calls fail. Default: 1. `Infinity` lasts until the fault is cleared. */
   readonly times?: number;
-  /** The call is carried out, and only its answer is lost. */
+  /** Execute the request, and replace only its response with the error. */
   readonly isCarriedOut?: boolean;
 }
 
-interface Due {
-  /** `null`: any. */
+interface Rule {
+  /** Null matches any method. */
   readonly method: string | null;
   readonly error: EtcdError;
   readonly isCarriedOut: boolean;
-  times: number;
+  readonly times: number;
 }
 
-const ALIASES: Readonly<Record<string, string>> = {
-  get: 'range',
-  delete: 'deleteRange',
-  leaseKeepAlives: 'leaseKeepAlive',
-};
+const FIELDS = {
+  method: 'a string',
+  code: Object.keys(Code).filter((name) => name !== 'OK'),
+  message: 'a string',
+  times: 'a number',
+  isCarriedOut: 'a boolean',
+} as const;
+
+const ALIASES = new Map([
+  ['get', 'range'],
+  ['delete', 'deleteRange'],
+  ['leaseKeepAlives', 'leaseKeepAlive'],
+]);
 
 export class CallFaults {
-  #due: Due[] = [];
+  readonly #faults = new FaultSet<Rule>();
+  /** Open streams, with the names of their methods. */
+  readonly #streams = new Map<Output<Uint8Array>, string>();
 
-  /** Throws a `ValueError` for a method that is none. */
-  add({ method, code = 'UNAVAILABLE', message, times = 1, isCarriedOut = false }: CallFault): void {
-    const text = message ?? 'this call was made to fail by a test';
-    if (Code[code] === undefined) throw new ValueError(`${code} is no code of gRPC`);
-    const error = new EtcdError(Code[code], text);
-    this.#due.push({
-      method: method === undefined ? null : nameOf(method),
-      error,
-      isCarriedOut,
-      times,
-    });
+  add(given: CallFault): Fault {
+    checkFields('fail()', given, FIELDS);
+    const { code = 'UNAVAILABLE', times = 1, isCarriedOut = false } = given;
+    if (times < 1 || Math.floor(times) !== times) {
+      throw new ValueError(`option times must be a positive integer or Infinity, not ${times}`);
+    }
+    const method = given.method === undefined ? null : protocolName(given.method);
+    const error = new EtcdError(
+      Code[code],
+      given.message ?? 'this call was made to fail by a test',
+    );
+    const fault = this.#faults.add({ method, error, isCarriedOut, times });
+    for (const [output, name] of isCarriedOut ? [] : [...this.#streams]) {
+      if (this.#take(name, (rule) => name === method && rule === fault.rule)) output.end(error);
+    }
+    return fault;
   }
 
-  /** The gate with these faults before it. */
-  readonly before = (gate: RpcGate): RpcGate => ({
-    ...gate,
-    unary: (method, request, caller) => {
-      const fault = this.#take(method.name);
-      if (fault === null) return gate.unary(method, request, caller);
-      if (!fault.isCarriedOut) throw fault.error;
-      return Promise.resolve(gate.unary(method, request, caller)).then(() => {
-        throw fault.error;
-      });
-    },
-    stream: (method, caller, output) => {
-      const fault = this.#take(method.name);
-      if (fault !== null) throw fault.error;
-      return gate.stream(method, caller, output);
-    },
-  });
+  clear(): void {
+    this.#faults.clear();
+  }
 
-  #take(name: string): Due | null {
-    const fault = this.#due.find(({ method }) => method === null || method === name);
+  /** `gate` with these faults in front of it. */
+  gate(gate: RpcGate): RpcGate {
+    return {
+      ...gate,
+      unary: (method, request, caller) => {
+        const rule = this.#take(method.name, () => true);
+        if (rule === null) return gate.unary(method, request, caller);
+        if (!rule.isCarriedOut) throw rule.error;
+        return Promise.resolve(gate.unary(method, request, caller)).then(() => {
+          throw rule.error;
+        });
+      },
+      stream: (method, caller, output) => {
+        const admit = (): void => {
+          const rule = this.#take(method.name, ({ isCarriedOut }) => !isCarriedOut);
+          if (rule !== null) throw rule.error;
+        };
+        const lose = (): Rule | null =>
+          this.#streams.has(output) ? this.#take(method.name, (rule) => rule.isCarriedOut) : null;
+        admit();
+        const input = gate.stream(method, caller, new LossyOutput(output, lose));
+        this.#streams.set(output, method.name);
+        return {
+          message(request) {
+            admit();
+            input.message(request);
+          },
+          halfClose: () => input.halfClose(),
+          close: () => {
+            this.#streams.delete(output);
+            input.close();
+          },
+        };
+      },
+    };
+  }
+
+  /** Uses the oldest matching fault once. */
+  #take(name: string, matches: (rule: Rule) => boolean): Rule | null {
+    const fault = this.#faults.active.find(
+      ({ rule }) => (rule.method ?? name) === name && matches(rule),
+    );
     if (fault === undefined) return null;
-    fault.times--;
-    this.#due = this.#due.filter(({ times }) => times > 0);
-    return fault;
+    if (++fault.hits >= fault.rule.times) fault.clear();
+    return fault.rule;
   }
 }
 
-/** As the protocol has it. */
-function nameOf(method: string): string {
-  const wanted = (ALIASES[method] ?? method).toLowerCase();
+/** Ends the stream in place of a response whenever `lose` returns a rule. */
+class LossyOutput implements Output<Uint8Array> {
+  readonly #inner: Output<Uint8Array>;
+  readonly #lose: () => Rule | null;
+
+  constructor(inner: Output<Uint8Array>, lose: () => Rule | null) {
+    this.#inner = inner;
+    this.#lose = lose;
+  }
+
+  get bufferedBytes(): number {
+    return this.#inner.bufferedBytes;
+  }
+
+  send(response: Uint8Array): void {
+    const rule = this.#lose();
+    if (rule === null) this.#inner.send(response);
+    else this.#inner.end(rule.error);
+  }
+
+  onDrain(fn: () => void): void {
+    this.#inner.onDrain(fn);
+  }
+
+  end(error: unknown): void {
+    this.#inner.end(error);
+  }
+}
+
+function protocolName(method: string): string {
+  const wanted = (ALIASES.get(method) ?? method).toLowerCase();
   const found = methodSchemas.find(({ name }) => name.toLowerCase() === wanted);
   if (found !== undefined) return found.name;
-  throw new ValueError(`${method} is no method: they are called as in client.rpc, such as put`);
+  throw new ValueError(`unknown method ${method}: use a name from client.rpc, such as put`);
 }

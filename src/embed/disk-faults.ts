@@ -1,48 +1,48 @@
-/** A disk that is slow, full or broken because a test wants it to be. */
+/** Makes the disk under a member's write-ahead log slow, full or broken. */
 
 import type { Clock, Disk, DiskFile } from '../base/ports.ts';
-import { ValueError } from '../config/go-text.ts';
-import { millisecondsOf } from './time.ts';
+import { checkFields } from './check-fields.ts';
+import { type Fault, FaultSet } from './fault.ts';
+import { delayOf } from './time.ts';
 
 export interface DiskFault {
-  /** How much longer each write of the log takes, such as '50ms' or a number of milliseconds. */
+  /** Added to each sync of the write-ahead log: a duration such as '50ms', or milliseconds. */
   readonly delay?: string | number;
-  /**
-   * What the next writes fail with: `ENOSPC` when the disk is full, `EIO` when it is broken. As in
-   * etcd, the first of them ends the member.
-   */
+  /** `ENOSPC` for a full disk, `EIO` for a broken one. The first failed write stops the member. */
   readonly error?: 'ENOSPC' | 'EIO';
 }
 
+interface Rule {
+  readonly delayMs: number;
+  readonly error: DiskFault['error'];
+}
+
 const TEXTS = { ENOSPC: 'no space left on device', EIO: 'input/output error' } as const;
+const isSlow = ({ delayMs }: Rule): boolean => delayMs > 0;
 
 export class DiskFaults {
+  /** Whether an error was injected, so that the member's failure is expected. */
+  hasFailed = false;
   readonly #clock: Pick<Clock, 'every'>;
-  #delayMs = 0;
-  #error: DiskFault['error'];
-  #hasFailed = false;
+  readonly #delayed = new Set<() => void>();
+  readonly #faults = new FaultSet<Rule>(() => {
+    for (const release of this.#delayed) release();
+  });
 
   constructor(clock: Pick<Clock, 'every'>) {
     this.#clock = clock;
   }
 
-  /** Whether a member was made to fail, so that its end is no accident. */
-  get hasFailed(): boolean {
-    return this.#hasFailed;
+  /** Replaces the previous fault. */
+  set(fault: DiskFault): Fault {
+    checkFields('disturbDisk()', fault, { delay: null, error: Object.keys(TEXTS) });
+    const rule = { delayMs: delayOf(fault.delay ?? 0), error: fault.error };
+    this.clear();
+    return this.#faults.add(rule);
   }
 
-  /** Takes the place of what was set before. */
-  set({ delay = 0, error, ...others }: DiskFault): void {
-    const [unknown] = Object.keys(others);
-    if (unknown !== undefined) {
-      throw new ValueError(`a disk is disturbed by its delay or error, not by ${unknown}`);
-    }
-    if (error !== undefined && !Object.hasOwn(TEXTS, error)) {
-      throw new ValueError(`a disk fails with 'ENOSPC' or 'EIO', not ${JSON.stringify(error)}`);
-    }
-    this.#delayMs = millisecondsOf(delay, 'delay');
-    this.#error = error;
-    this.#hasFailed = false;
+  clear(): void {
+    this.#faults.clear();
   }
 
   /** `disk` with these faults. */
@@ -60,7 +60,7 @@ export class DiskFaults {
 
   #file(file: DiskFile): DiskFile {
     return {
-      isSlow: () => this.#delayMs > 0,
+      isSlow: () => this.#faults.has(isSlow),
       size: () => file.size(),
       read: (offset, length) => file.read(offset, length),
       write: (offset, bytes) => {
@@ -90,18 +90,22 @@ export class DiskFaults {
   }
 
   #mayFail(code: keyof typeof TEXTS): void {
-    if (this.#error !== code) return;
-    this.#hasFailed = true;
-    throw Object.assign(new Error(`${code}: ${TEXTS[code]}, as a test wants it`), { code });
+    if (this.#faults.hit(({ error }) => error === code).length === 0) return;
+    this.hasFailed = true;
+    throw Object.assign(new Error(`${code}: ${TEXTS[code]} (injected by disturbDisk)`), { code });
   }
 
   #wait(): Promise<void> {
-    if (this.#delayMs === 0) return Promise.resolve();
+    const [rule] = this.#faults.hit(isSlow);
+    if (rule === undefined) return Promise.resolve();
     return new Promise((resolve) => {
-      const stop = this.#clock.every(this.#delayMs, () => {
+      const release = (): void => {
         stop();
+        this.#delayed.delete(release);
         resolve();
-      });
+      };
+      const stop = this.#clock.every(rule.delayMs, release);
+      this.#delayed.add(release);
     });
   }
 }

@@ -10,7 +10,7 @@ import { ValueError } from '../config/go-text.ts';
 import { splitUrl } from '../config/url.ts';
 import { after, memberClock } from '../platform/clock.ts';
 import { type Fault, FaultSet } from './fault.ts';
-import { millisecondsOf } from './time.ts';
+import { delayOf } from './time.ts';
 
 interface Rule {
   readonly kind: 'cut' | 'black hole' | 'delay';
@@ -70,7 +70,7 @@ export class FaultProxy {
   /** Delays traffic by `duration` in each direction. Each chunk of data is a hit. */
   delay(duration: string | number): Fault {
     this.#checkOpen();
-    return this.#faults.add({ kind: 'delay', delayMs: millisecondsOf(duration, 'delay') });
+    return this.#faults.add({ kind: 'delay', delayMs: delayOf(duration) });
   }
 
   /**

@@ -6,32 +6,83 @@ import type { Logger } from '../log/log.ts';
 import { type Etcd, type EtcdOptions, startEtcd } from './embed.ts';
 
 export interface Fixture {
-  /** Empty or as it was seeded, and closed after the test. */
+  /** A new member, closed after the test. */
   readonly etcd: Etcd;
   readonly client: EtcdClient;
 }
 
 export type Body = (fixture: Fixture) => Promise<void>;
 
-/** `test('name', async ({ client }) => …)`; options for its etcd stand before the function. */
-export type EtcdTest = (name: string, ...given: [Body] | [EtcdOptions, Body]) => void;
+/** Passed on to the test runner. */
+export interface RunnerOptions {
+  /** In milliseconds. */
+  readonly timeout?: number | undefined;
+  readonly skip?: boolean | string | undefined;
+  readonly only?: boolean | undefined;
+}
 
-/** `register` is how the runner is told of a test. */
-export function testWith(register: (name: string, run: () => Promise<void>) => void): EtcdTest {
-  return (name, ...given) => {
-    const [options, body] = given.length === 1 ? [{}, given[0]] : given;
-    if (typeof body !== 'function') throw new ValueError(`test ${name} needs a function`);
-    register(name, async () => {
-      const { etcd, showLog } = await startLogged(options);
+type Arguments =
+  | [body: Body, timeout?: number]
+  | [options: EtcdOptions & RunnerOptions, body: Body, timeout?: number];
+
+type Declare = (name: string, ...given: Arguments) => void;
+
+/** `test('name', options?, async ({ etcd, client }) => …, timeout?)`. */
+export interface EtcdTest extends Declare {
+  readonly skip: Declare;
+  readonly only: Declare;
+}
+
+/** The runner must call `cleanUp` after the test, because `run` never ends if the test hangs. */
+type Register = (
+  name: string,
+  run: () => Promise<void>,
+  options: RunnerOptions,
+  cleanUp: () => Promise<void>,
+) => void;
+
+export function testWith(register: Register): EtcdTest {
+  const declare =
+    (preset: RunnerOptions): Declare =>
+    (name, ...given) => {
+      const full = typeof given[0] === 'function' ? [{}, ...given] : given;
+      const [options, body, last] = full as [EtcdOptions & RunnerOptions, Body, number?];
+      if (typeof body !== 'function') throw new ValueError(`test ${name} needs a function`);
+      const { timeout = last, skip, only, ...etcdOptions } = options;
+      const { run, cleanUp } = testCase(etcdOptions, body);
+      register(name, run, { timeout, skip, only, ...preset }, cleanUp);
+    };
+  return Object.assign(declare({}), {
+    skip: declare({ skip: true }),
+    only: declare({ only: true }),
+  });
+}
+
+function testCase(options: EtcdOptions, body: Body) {
+  // A runner may retry a test whose first attempt still hangs.
+  const unfinished = new Set<ReturnType<typeof startLogged>>();
+  const finish = async (starting: ReturnType<typeof startLogged>, hasPassed: boolean) => {
+    if (!unfinished.delete(starting)) return;
+    const { etcd, showLog } = await starting;
+    if (!hasPassed) showLog();
+    await etcd.close();
+  };
+  return {
+    async run(): Promise<void> {
+      const starting = startLogged(options);
+      unfinished.add(starting);
+      let hasPassed = false;
       try {
+        const { etcd } = await starting;
         await body({ etcd, client: etcd.client });
-      } catch (error) {
-        showLog();
-        throw error;
+        hasPassed = true;
       } finally {
-        await etcd.close();
+        await finish(starting, hasPassed);
       }
-    });
+    },
+    async cleanUp(): Promise<void> {
+      for (const starting of unfinished) await finish(starting, false);
+    },
   };
 }
 

@@ -1,109 +1,157 @@
-/**
- * A member in a thread of its own, which answers while the test's thread does not: tests may wait
- * in `execFileSync('etcdctl', …)`. What it is told goes through messages.
- */
+/** `startEtcdInThread`: a member that keeps responding while the test's own thread is blocked. */
 
-import { Worker } from 'node:worker_threads';
-import { connect, type EtcdClient } from '../client/client.ts';
+import type { EtcdClient } from '../client/client.ts';
+import type { ConnectOptions } from '../client/connection.ts';
 import { ValueError } from '../config/go-text.ts';
-import { awake } from '../platform/clock.ts';
 import type { CallFault } from './call-faults.ts';
+import { Clients, mergeOptions } from './clients.ts';
 import type { DiskFault } from './disk-faults.ts';
 import type { Etcd, EtcdOptions } from './embed.ts';
+import { planOf, withDefaultDataDir } from './plan.ts';
+import { ThreadChannel } from './thread-channel.ts';
 
-/** Functions cannot go into another thread. */
-export type ThreadOptions = Omit<EtcdOptions, 'logger' | 'onFatal' | 'onRemoved' | 'keepAlive'>;
+/** Functions cannot be passed to a thread, and a client cannot share its time. */
+export type ThreadOptions = Omit<
+  EtcdOptions,
+  'logger' | 'onFatal' | 'onRemoved' | 'keepAlive' | 'clientTime'
+>;
 
-export interface EtcdInThread extends AsyncDisposable {
-  /** Where clients connect, for example `http://127.0.0.1:41234`. */
+type Shared =
+  | 'clientUrls'
+  | 'client'
+  | 'connectOptions'
+  | 'caFile'
+  | 'advance'
+  | 'reset'
+  | 'dump'
+  | 'history'
+  | 'diff'
+  | 'close';
+
+/**
+ * Has `clientUrls`, `client`, `connectOptions`, `caFile`, `advance`, `reset`, `dump`, `history`,
+ * `diff` and `close` as `Etcd` does. Its other methods resolve once they have taken effect.
+ */
+export interface EtcdInThread extends AsyncDisposable, Pick<Etcd, Shared> {
+  fail(fault?: CallFault): Promise<ThreadFault>;
+  disturbDisk(fault?: DiskFault): Promise<ThreadFault>;
+  pause(): Promise<ThreadFault>;
+  link(options?: ConnectOptions): Promise<ThreadLink>;
+  heal(): Promise<void>;
+  /** The copy runs in the same thread. */
+  fork(): Promise<EtcdInThread>;
+}
+
+/** A `Fault` in another thread. */
+export interface ThreadFault extends AsyncDisposable {
+  hits(): Promise<number>;
+  clear(): Promise<void>;
+}
+
+/** A `ClientLink` in another thread. */
+export interface ThreadLink extends AsyncDisposable {
   readonly clientUrls: readonly string[];
-  /** A client of this member, in the thread of the test, closed with it. */
   readonly client: EtcdClient;
-  /** As that of `startEtcd`. */
-  advance(duration: string | number): Promise<void>;
-  /** Resolves when the next calls will fail. */
-  fail(fault?: CallFault): Promise<void>;
-  /** Resolves when the disk is as it was asked for. */
-  disturbDisk(fault?: DiskFault): Promise<void>;
-  /** As that of `startEtcd`. */
-  reset(): Promise<void>;
+  cut(): Promise<ThreadFault>;
+  delay(duration: string | number): Promise<ThreadFault>;
+  blackHole(): Promise<ThreadFault>;
+  heal(): Promise<void>;
   close(): Promise<void>;
 }
 
-/** What the thread can be asked for. */
-export type Order = keyof Pick<Etcd, 'advance' | 'fail' | 'disturbDisk' | 'reset' | 'close'>;
-
-export interface Asked {
-  readonly id: number;
-  readonly order: Order;
-  readonly given: readonly unknown[];
+/** How the thread describes a member that it has started. */
+export interface RemoteMember extends Pick<Etcd, 'clientUrls' | 'connectOptions' | 'caFile'> {
+  readonly target: number;
 }
 
-/** Answers have the number of their question; that of the start is 0. */
-export interface Answered {
-  readonly id: number;
-  readonly clientUrls?: readonly string[];
-  /** An error loses its class on the way. */
-  readonly error?: { readonly name: string; readonly message: string };
-}
-
-/** Rejects as `startEtcd` does. */
+/** Starts a member in a thread, for tests that use `execFileSync`. Rejects as `startEtcd`. */
 export async function startEtcdInThread(options: ThreadOptions = {}): Promise<EtcdInThread> {
-  // What Node was told about the test's own files does not hold for this one.
-  const how = { workerData: options, execArgv: [] };
-  const worker = new Worker(new URL('./thread.mjs', import.meta.url), how);
-  const waiting = new Map<number, (answer: Answered | Error) => void>();
-  worker.on('message', (answer: Answered) => {
-    waiting.get(answer.id)?.(answer);
-    waiting.delete(answer.id);
-  });
-  const ended = (error: Error): void => {
-    for (const settle of waiting.values()) settle(error);
-    waiting.clear();
-  };
-  worker.on('error', ended);
-  worker.on('exit', () => ended(new Error('the thread of this etcd has ended')));
-  const answerTo = (id: number): Promise<Answered> =>
-    awake(
-      new Promise((resolve, reject) => {
-        waiting.set(id, (answer) => {
-          if (answer instanceof Error) reject(answer);
-          else if (answer.error !== undefined) reject(errorOf(answer.error));
-          else resolve(answer);
-        });
-      }),
-    );
-  // A forgotten `close` holds up nobody.
-  worker.unref();
-  const { clientUrls = [] } = await answerTo(0);
-  const client = connect(clientUrls);
-  let asked = 0;
-  const ask = async (order: Order, ...given: readonly unknown[]): Promise<void> => {
-    const question: Asked = { id: ++asked, order, given };
-    worker.postMessage(question);
-    await answerTo(question.id);
+  const { kit, settings, isInMemory } = withDefaultDataDir(planOf(options));
+  if (kit.clientTime === 'manual') {
+    throw new ValueError("clientTime: 'manual' does not work across threads: use startEtcd");
+  }
+  return openRemote(new ThreadChannel(), 0, 'start', { ...settings, ...kit, memory: isInMemory });
+}
+
+async function openRemote(
+  thread: ThreadChannel,
+  ...request: Parameters<ThreadChannel['call']>
+): Promise<EtcdInThread> {
+  thread.retain();
+  try {
+    return memberIn(thread, await thread.call(...request));
+  } catch (error) {
+    await thread.release();
+    throw error;
+  }
+}
+
+function memberIn(thread: ThreadChannel, { target, ...remote }: RemoteMember): EtcdInThread {
+  const clients = new Clients();
+  const opened: EtcdClient[] = [];
+  const connect = (urls: readonly string[], options: ConnectOptions): EtcdClient => {
+    const client = clients.connect(urls, mergeOptions(remote.connectOptions, options));
+    opened.push(client);
+    return client;
   };
   let closed: Promise<void> | null = null;
   const close = (): Promise<void> => {
-    closed ??= client
-      .close()
-      .then(() => ask('close'))
-      .finally(() => worker.terminate());
+    closed ??= Promise.all(opened.map((client) => client.close()))
+      .then(() => thread.cleanUp(target, 'close'))
+      .finally(() => thread.release());
     return closed;
   };
   return {
-    clientUrls,
-    client,
-    advance: (duration) => ask('advance', duration),
-    fail: (fault = {}) => ask('fail', fault),
-    disturbDisk: (fault = {}) => ask('disturbDisk', fault),
-    reset: () => ask('reset'),
+    ...remote,
+    client: connect(remote.clientUrls, {}),
+    async advance(duration) {
+      await thread.call(target, 'advance', duration);
+      clients.expire(await thread.call(target, 'expiredLeases', clients.leaseIds));
+    },
+    async reset() {
+      await thread.call(target, 'checkResettable');
+      clients.reset();
+      await thread.call(target, 'reset');
+    },
+    async link(options = {}) {
+      const link = await thread.call<RemoteLink>(target, 'link');
+      return linkIn(thread, link, connect(link.clientUrls, options));
+    },
+    fail: (fault) => faultIn(thread, target, 'fail', fault),
+    disturbDisk: (fault) => faultIn(thread, target, 'disturbDisk', fault),
+    pause: () => faultIn(thread, target, 'pause'),
+    heal: () => thread.call(target, 'heal'),
+    fork: () => openRemote(thread, target, 'fork'),
+    dump: () => thread.call(target, 'dump'),
+    history: (key) => thread.call(target, 'history', key),
+    diff: (from, to) => thread.call(target, 'diff', from, to),
     close,
     [Symbol.asyncDispose]: close,
   };
 }
 
-function errorOf({ name, message }: { readonly name: string; readonly message: string }): Error {
-  if (name === 'ValueError') return new ValueError(message);
-  return Object.assign(new Error(message), { name });
+export type RemoteLink = Pick<RemoteMember, 'target' | 'clientUrls'>;
+
+function linkIn(thread: ThreadChannel, link: RemoteLink, client: EtcdClient): ThreadLink {
+  const { target, clientUrls } = link;
+  const close = (): Promise<void> => client.close().then(() => thread.cleanUp(target, 'close'));
+  return {
+    clientUrls,
+    client,
+    cut: () => faultIn(thread, target, 'cut'),
+    delay: (duration) => faultIn(thread, target, 'delay', duration),
+    blackHole: () => faultIn(thread, target, 'blackHole'),
+    heal: () => thread.call(target, 'heal'),
+    close,
+    [Symbol.asyncDispose]: close,
+  };
+}
+
+async function faultIn(
+  thread: ThreadChannel,
+  ...request: Parameters<ThreadChannel['call']>
+): Promise<ThreadFault> {
+  const target = await thread.call<number>(...request);
+  const clear = (): Promise<void> => thread.cleanUp(target, 'clear');
+  return { hits: () => thread.call(target, 'hits'), clear, [Symbol.asyncDispose]: clear };
 }

@@ -1,76 +1,62 @@
-/** What a store contains, as tests write it down and read it. */
+/** The contents of a store as tests write and read them: seeds, dumps and differences. */
 
-import { readFile } from 'node:fs/promises';
+import { isUtf8 } from 'node:buffer';
 import { extname } from 'node:path';
+import { must } from '../base/assert.ts';
 import type { Row } from '../base/ports.ts';
 import { openBboltFile } from '../bbolt/source.ts';
+import { putAll } from '../client/bulk-put.ts';
 import type { EtcdClient } from '../client/client.ts';
 import { changesOf } from '../client/history.ts';
-import { type KeyValue, pairOf, type Text } from '../client/pairs.ts';
+import { type KeyValue, pairOf } from '../client/pairs.ts';
 import { op } from '../client/txn.ts';
-import { yaml } from '../config/file.ts';
 import { ValueError } from '../config/go-text.ts';
+import { type Pair, pairsOfObject, readKeyFile, textOrBase64 } from '../config/key-file.ts';
 import { parseRecordKey } from '../mvcc/record.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { rowsIn } from '../replica/snapshot-file.ts';
 
-/** Values by their keys, or the path of a file. */
-export type Seed = Readonly<Record<string, string>> | string;
+/** Text, bytes, or an entry with a binary key, in the form that `etcdctl export` writes. */
+export type SeedValue =
+  | string
+  | Uint8Array
+  | { readonly base64: string }
+  | {
+      readonly key: { readonly base64: string };
+      readonly value: string | { readonly base64: string };
+    };
 
-/** `null`: there was no such key. */
+/** Values by key, or the path of a `.json`, `.yaml` or `.db` file. */
+export type Seed = Readonly<Record<string, SeedValue>> | string;
+
+/** Null means that the key did not exist. Data that is not UTF-8 appears as `base64:…`. */
 export interface Difference {
   readonly from: string | null;
   readonly to: string | null;
 }
 
-/** etcd takes 128 in one transaction. */
-const PUTS_AT_ONCE = 100;
+/** Validates the whole seed. Rejects with a `ValueError`, or the file system's error. */
+export async function readSeed(seed: Seed): Promise<readonly Pair[]> {
+  if (typeof seed !== 'string') return pairsOfObject(seed, 'option seed');
+  const type = extname(seed).toLowerCase();
+  if (type === '.db') return pairsOfSnapshot(seed);
+  if (['.json', '.yaml', '.yml'].includes(type)) return readKeyFile(seed);
+  throw new ValueError(`seed ${seed} must end with .json, .yaml, .yml or .db`);
+}
 
-/** Rejects with a `ValueError` when the file is not what it should be. */
-export async function sow(client: EtcdClient, seed: Seed): Promise<void> {
-  const pairs = typeof seed === 'string' ? await pairsIn(seed) : textPairs(seed, 'option seed');
-  for (let at = 0; at < pairs.length; at += PUTS_AT_ONCE) {
-    const puts = pairs.slice(at, at + PUTS_AT_ONCE).map(([key, value]) => op.put(key, value));
-    await client
+export function writeSeed(client: EtcdClient, pairs: readonly Pair[]): Promise<void> {
+  const commit = (batch: readonly Pair[]): Promise<unknown> => {
+    // A value of the maximum size does not fit in a transaction.
+    if (batch.length === 1) return client.put(...must(batch[0], 'a pair'));
+    return client
       .txn()
-      .do(...puts)
+      .do(...batch.map(([key, value]) => op.put(key, value)))
       .commit();
-  }
+  };
+  return putAll(commit, pairs);
 }
 
-type Pairs = readonly (readonly [Text, Text])[];
-
-async function pairsIn(path: string): Promise<Pairs> {
-  const type = extname(path).toLowerCase();
-  if (type === '.db') return pairsOfSnapshot(path);
-  if (['.json', '.yaml', '.yml'].includes(type)) {
-    return textPairs(parse(await readFile(path, 'utf8'), path), path);
-  }
-  throw new ValueError(`seed ${path} must end with .json, .yaml or .db, which says what is in it`);
-}
-
-function parse(text: string, where: string): unknown {
-  try {
-    return yaml().parse(text);
-  } catch (error) {
-    throw new ValueError(`${where}: ${error instanceof Error ? error.message : String(error)}`);
-  }
-}
-
-function textPairs(seed: unknown, where: string): Pairs {
-  const pairs = typeof seed === 'object' && seed !== null ? Object.entries(seed) : null;
-  if (pairs === null || Array.isArray(seed))
-    throw new ValueError(`${where} must be a map of texts`);
-  return pairs.map(([key, value]) => {
-    if (typeof value === 'string') return [key, value];
-    // As `etcdctl export` writes what is no text.
-    const { base64 } = Object(value) as { readonly base64?: unknown };
-    if (typeof base64 === 'string') return [key, Buffer.from(base64, 'base64')];
-    throw new ValueError(`${where}: the value of ${key} must be text: write it in quotes`);
-  });
-}
-
-async function pairsOfSnapshot(path: string): Promise<Pairs> {
+async function pairsOfSnapshot(path: string): Promise<readonly Pair[]> {
   const file = await systemDisk.open(path, 'read');
   const present = new Map<string, KeyValue>();
   try {
@@ -83,11 +69,20 @@ async function pairsOfSnapshot(path: string): Promise<Pairs> {
     const items = (await openBboltFile(file)).all();
     for await (const _ of rowsIn({ items, record, breathe: async () => undefined }));
   } catch (cause) {
-    throw new ValueError(`seed ${path} is no snapshot of etcd`, { cause });
+    throw new ValueError(`seed ${path} is not an etcd snapshot`, { cause });
   } finally {
     await file.close();
   }
   return [...present.values()].map(({ keyBytes, bytes }) => [keyBytes, bytes]);
+}
+
+export async function dumpOf(client: EtcdClient): Promise<Record<string, SeedValue>> {
+  const found: [Uint8Array, SeedValue][] = [];
+  for await (const { keyBytes, bytes } of client.range({ prefix: '' })) {
+    const [key, value] = [textOrBase64(keyBytes), textOrBase64(bytes)];
+    found.push([keyBytes, typeof key === 'string' ? value : { key, value }]);
+  }
+  return byName(found);
 }
 
 export async function differences(
@@ -95,10 +90,27 @@ export async function differences(
   from: number,
   to?: number,
 ): Promise<Record<string, Difference>> {
-  const found: [string, Difference][] = [];
+  const found: [Uint8Array, Difference][] = [];
   for await (const [old, now] of changesOf(client, '', from, to)) {
-    const { key = '' } = now ?? old ?? {};
-    found.push([key, { from: old?.value ?? null, to: now?.value ?? null }]);
+    const { keyBytes } = must(now ?? old, 'a change has a side');
+    found.push([keyBytes, { from: old && shown(old.bytes), to: now && shown(now.bytes) }]);
   }
-  return Object.fromEntries(found);
+  return byName(found);
+}
+
+/** A binary key gets a name that no text key has. */
+function byName<T>(entries: readonly (readonly [Uint8Array, T])[]): Record<string, T> {
+  const named = new Map<string, T>();
+  for (const [key, value] of entries) if (isUtf8(key)) named.set(shown(key), value);
+  for (const [key, value] of entries.filter(([each]) => !isUtf8(each))) {
+    let name = shown(key);
+    while (named.has(name)) name += '_';
+    named.set(name, value);
+  }
+  return Object.fromEntries(named);
+}
+
+function shown(bytes: Uint8Array): string {
+  const data = textOrBase64(bytes);
+  return typeof data === 'string' ? data : `base64:${data.base64}`;
 }

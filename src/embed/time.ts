@@ -1,80 +1,89 @@
-/**
- * The time of embedded members: that of the process, or one in the hands of a test. Clients live in
- * the time of the process either way.
- */
+/** The time of embedded members and their clients: real time, or time that a test advances. */
 
-import type { Clock } from '../base/ports.ts';
+import { Exclusive } from '../base/exclusive.ts';
+import type { Clock, Stop } from '../base/ports.ts';
 import { ValueError } from '../config/go-text.ts';
 import { parseDuration } from '../go-forms/duration.ts';
-import { awake, memberClock } from '../platform/clock.ts';
+import { after, awake, memberClock, systemClock } from '../platform/clock.ts';
 import { Timeline } from '../platform/timeline.ts';
+import { Activity } from './activity.ts';
 
 export interface Time {
+  /** For members, which tolerate late timers: a long advance runs them in batches. */
   readonly clock: Clock;
-  /** Time passes until `work` has settled, and the process stays alive. */
+  /** The same time, with timers that are never late. */
+  readonly exactClock: Clock;
+  /** Advances with `clock`, and in real time in between, so that retries and timeouts work. */
+  readonly clientClock: Clock;
+  /** Manual time waits for the work reported here. */
+  readonly activity: Activity;
+  /** Keeps the process alive until `work` has settled, and lets time pass if `work` needs it. */
   during<T>(work: Promise<T>): Promise<T>;
-  /** Resolves when everything has happened that falls due meanwhile, and nothing moves any more. */
+  /** Resolves when everything that became due has happened. */
   advance(duration: string | number): Promise<void>;
 }
 
 export function openTime(time: 'real' | 'manual' = 'real'): Time {
-  if (time === 'manual') return new ManualTime();
-  if (time === 'real') return realTime;
-  throw new ValueError(`option time must be 'real' or 'manual', not ${JSON.stringify(time)}`);
+  return time === 'manual' ? new ManualTime() : realTime;
 }
 
 const realTime: Time = {
   clock: memberClock,
+  exactClock: memberClock,
+  clientClock: systemClock,
+  activity: new Activity(),
   during: awake,
   async advance() {
-    throw new ValueError("time passes by itself here: start with { time: 'manual' } to advance it");
+    throw new ValueError("advance() requires manual time: start with { time: 'manual' }");
   },
 };
 
-/**
- * Turns of the event loop without any work of a member, after which there is none on its way
- * either: what was written to a loopback connection can be read in the next turn, and a new
- * connection is there after a few.
- */
-const STILL_TURNS = 8;
-/** As much as Raft takes in at once. */
+/** As much as Raft accepts in one tick. */
 const LEAP_MS_MIN = 500;
-/** No link between members is taken for dead meanwhile. */
+/** Below the time after which an idle peer connection counts as dead. */
 const LEAP_MS_MAX = 4000;
-/** So that a long time takes hardly longer than a short one. */
+/** Steps per advance, within the two limits above. */
 const LEAPS = 1000;
-/** While something starts or ends, so much passes in each millisecond of the process. */
+/** While an operation waits, this much time passes per real millisecond. */
 const HURRY_MS = 50;
+
+interface ExactTimer {
+  remainingMs(): number;
+  /** Fires if it is due. */
+  poll(): void;
+}
 
 class ManualTime implements Time {
   readonly clock: Clock;
-  readonly #timeline = new Timeline(() => this.#still());
-  readonly #epochMs = memberClock.now();
-  #hasMoved = false;
+  readonly exactClock: Clock;
+  readonly clientClock: Clock;
+  readonly activity = new Activity();
+  readonly #timeline = new Timeline(() => this.activity.settled());
+  readonly #exactTimers = new Set<ExactTimer>();
+  readonly #driver = new Exclusive();
+  /** Real time spent outside of `#pass`, up to `#idleSinceMs`, which is null inside it. */
+  #idleMs = 0;
+  #idleSinceMs: number | null = systemClock.monotonic();
 
   constructor() {
-    const moving = (fn: () => void) => () => {
-      this.#hasMoved = true;
-      fn();
-    };
+    const epochMs = memberClock.now();
+    const monotonic = (): number => this.#timeline.nowMs;
+    const clientMs = (): number => monotonic() + Math.floor(this.#idleMs + this.#currentIdleMs());
     this.clock = {
-      now: () => Math.floor(this.#epochMs + this.#timeline.nowMs),
-      monotonic: () => this.#timeline.nowMs,
-      every: (ms, fn) => {
-        let isStopped = false;
-        const next = (): void => {
-          this.#timeline.after(ms, () => {
-            if (isStopped) return;
-            next();
-            moving(fn)();
-          });
-        };
-        next();
-        return () => {
-          isStopped = true;
-        };
-      },
-      defer: (fn) => memberClock.defer(moving(fn)),
+      now: () => Math.floor(epochMs + monotonic()),
+      monotonic,
+      every: (ms, fn) => this.#every(ms, fn),
+      defer: (fn) =>
+        memberClock.defer(() => {
+          this.activity.note();
+          fn();
+        }),
+    };
+    this.exactClock = { ...this.clock, every: (ms, fn) => this.#exactly(ms, fn, monotonic, null) };
+    this.clientClock = {
+      ...this.clock,
+      monotonic: clientMs,
+      every: (ms, fn) => this.#exactly(ms, fn, clientMs, systemClock),
     };
   }
 
@@ -86,47 +95,102 @@ class ManualTime implements Time {
     work.then(end, end);
     const hurry = async (): Promise<T> => {
       while (!isOver) {
-        await this.#timeline.run(this.#timeline.nowMs + HURRY_MS, () => isOver);
-        await aMillisecond();
+        await this.#pass(HURRY_MS, 0, () => isOver);
+        await new Promise<void>((resolve) => after(memberClock, 1, resolve));
       }
       return work;
     };
-    return awake(hurry());
+    return awake(Promise.race([work, hurry()]));
   }
 
   async advance(duration: string | number): Promise<void> {
-    await awake(this.#pass(millisecondsOf(duration, 'advance')));
-  }
-
-  async #pass(ms: number): Promise<void> {
+    const ms = millisecondsOf(duration, 'advance');
     const leapMs = Math.min(Math.max(ms / LEAPS, LEAP_MS_MIN), LEAP_MS_MAX);
-    await this.#still();
-    await this.#timeline.run(this.#timeline.nowMs + ms, () => false, leapMs);
-    await this.#still();
+    await awake(this.#pass(ms, leapMs, () => false));
   }
 
-  async #still(): Promise<void> {
-    for (let turns = 0; turns < STILL_TURNS; turns++) {
-      this.#hasMoved = false;
-      await new Promise<void>((resolve) => memberClock.defer(resolve));
-      if (this.#hasMoved) turns = 0;
-    }
+  #pass(ms: number, leapMs: number, isOver: () => boolean): Promise<void> {
+    return this.#driver.run(async () => {
+      this.#idleMs += this.#currentIdleMs();
+      this.#idleSinceMs = null;
+      try {
+        await this.activity.settled();
+        const untilMs = this.#timeline.nowMs + ms;
+        while (this.#timeline.nowMs < untilMs && !isOver()) {
+          await this.#step(untilMs, leapMs, isOver);
+        }
+      } finally {
+        this.#idleSinceMs = systemClock.monotonic();
+        for (const timer of [...this.#exactTimers]) timer.poll();
+      }
+    });
+  }
+
+  /** One leap, or less if an exact timer is due sooner. */
+  async #step(untilMs: number, leapMs: number, isOver: () => boolean): Promise<void> {
+    let stepMs = Math.max(leapMs, HURRY_MS);
+    for (const timer of this.#exactTimers) stepMs = Math.min(stepMs, timer.remainingMs());
+    await this.#timeline.run(Math.min(untilMs, this.#timeline.nowMs + stepMs), isOver, leapMs);
+    const due = [...this.#exactTimers].filter((timer) => timer.remainingMs() === 0);
+    for (const timer of due) timer.poll();
+    if (due.length > 0) await this.activity.settled();
+  }
+
+  #currentIdleMs(): number {
+    return this.#idleSinceMs === null ? 0 : systemClock.monotonic() - this.#idleSinceMs;
+  }
+
+  #every(ms: number, fn: () => void): Stop {
+    let live: (() => void) | null = fn;
+    const fire = (): void => {
+      if (live === null) return;
+      this.#timeline.after(ms, fire);
+      live();
+    };
+    this.#timeline.after(ms, fire);
+    return () => {
+      live = null;
+    };
+  }
+
+  /** `real` wakes the timer if `nowMs` also advances by itself. */
+  #exactly(ms: number, fn: () => void, nowMs: () => number, real: Clock | null): Stop {
+    const periodMs = Math.max(1, ms);
+    let dueMs = nowMs() + periodMs;
+    let stopReal: Stop | undefined;
+    const timer: ExactTimer = {
+      remainingMs: () => Math.max(0, Math.ceil(dueMs - nowMs())),
+      poll: () => {
+        if (!this.#exactTimers.has(timer)) return;
+        const isDue = timer.remainingMs() === 0;
+        if (isDue) dueMs = nowMs() + periodMs;
+        stopReal?.();
+        stopReal = real?.every(timer.remainingMs(), timer.poll);
+        if (isDue) fn();
+      },
+    };
+    this.#exactTimers.add(timer);
+    stopReal = real?.every(periodMs, timer.poll);
+    return () => {
+      stopReal?.();
+      this.#exactTimers.delete(timer);
+    };
   }
 }
 
-/** `what` is named where it is no duration. */
+/** `what` names the argument in the error. */
 export function millisecondsOf(duration: string | number, what: string): number {
   const ms = typeof duration === 'string' ? parseDuration(duration) : duration;
-  if (ms !== null && ms >= 0 && ms < Number.POSITIVE_INFINITY) return ms;
+  if (typeof ms === 'number' && ms >= 0 && ms < Number.POSITIVE_INFINITY) return ms;
   const given = JSON.stringify(duration);
   throw new ValueError(`${what} needs a duration such as '30s' or milliseconds, not ${given}`);
 }
 
-function aMillisecond(): Promise<void> {
-  return new Promise((resolve) => {
-    const stop = memberClock.every(1, () => {
-      stop();
-      resolve();
-    });
-  });
+/** Limit: Node fires a longer timer at once, which would inject no delay at all. */
+const DELAY_MS_MAX = 24 * 24 * 3_600_000;
+
+export function delayOf(duration: string | number): number {
+  const ms = millisecondsOf(duration, 'delay');
+  if (ms > DELAY_MS_MAX) throw new ValueError('delay must not exceed 24 days');
+  return ms;
 }

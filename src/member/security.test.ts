@@ -103,7 +103,7 @@ describe('an embedded member with certificates', () => {
     ],
     [
       { listenClientUrls: HTTPS, certFile: 'x' },
-      'KeyFile and CertFile must both be present[key: , cert: x]',
+      `KeyFile and CertFile must both be present[key: , cert: ${join(process.cwd(), 'x')}]`,
     ],
     [{ cipherSuites: ['x'] }, 'unexpected TLS cipher suite "x"'],
   ])('says what is missing from %j', async (options, text) => {

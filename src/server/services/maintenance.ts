@@ -49,7 +49,7 @@ const ALARM_NAMES: Readonly<Record<number, string>> = {
   [AlarmType.CORRUPT]: 'CORRUPT',
 };
 
-export type Maintenance = Service<typeof Rows>;
+export type Maintenance = Service<typeof Rows, 'Status'>;
 
 export function createMaintenance(
   basis: Basis,
@@ -88,7 +88,7 @@ export function createMaintenance(
       return { header: header(), alarms: outcome.alarms };
     },
 
-    async status() {
+    status() {
       const told: string[] = [];
       const { alarms, members, clusterVersion, downgradeInfo } = replica.view();
       if (replica.lead === null) told.push(errors.noLeader.message);
@@ -191,7 +191,10 @@ async function hashDatabase(engine: Engine, breathe: () => Promise<void>): Promi
   }
 }
 
-export function createSnapshot(basis: Basis, engine: Engine): Service<typeof Rows>['snapshot'] {
+export function createSnapshot(
+  basis: Basis,
+  engine: Engine,
+): Service<typeof Rows, 'Status'>['snapshot'] {
   let running = 0;
   return (_request, caller, output) => {
     // Each one keeps the space of rows that are deleted meanwhile.

@@ -1,0 +1,138 @@
+/**
+ * Validates the options of `startEtcd` and `startCluster` and separates the kit's options from
+ * etcd's settings. It runs before the first `await`, so relative paths cannot follow a later chdir.
+ */
+
+import { existsSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { ValueError } from '../config/go-text.ts';
+import { type Options, shapeOf } from '../config/options.ts';
+import { checkFields, type Fields } from './check-fields.ts';
+import { checkAuth } from './credentials.ts';
+import type { EtcdOptions } from './embed.ts';
+
+const KIT_FIELDS = {
+  memory: 'a boolean',
+  time: ['real', 'manual'],
+  clientTime: ['real', 'manual'],
+  keepAlive: 'a boolean',
+  seed: null,
+  tls: 'a boolean',
+  auth: null,
+  connectOptions: 'an object',
+  log: ['debug', 'info', 'warn', 'error', 'panic', 'fatal'],
+  logger: null,
+  onFatal: 'a function',
+  onRemoved: 'a function',
+} as const satisfies Fields;
+
+export interface Plan {
+  readonly kit: Pick<EtcdOptions, keyof typeof KIT_FIELDS>;
+  /** With listen URLs and absolute paths. */
+  readonly settings: Options;
+  readonly isInMemory: boolean;
+}
+
+const PATH_SETTING = /(Dir|File|Path)$|^discovery(Cert|Key|Cacert)$/;
+/** The lowest that bcrypt allows. etcd's default would add about 60 ms to every login. */
+const BCRYPT_COST = 4;
+
+/** Throws a `ValueError`. etcd's own settings are validated when a member opens. */
+export function planOf(options: EtcdOptions): Plan {
+  if (shapeOf(options) !== 'an object') {
+    throw new ValueError(
+      `options must be an object such as { name: 'a' }, not ${shapeOf(options)}`,
+    );
+  }
+  const entries = Object.entries(options)
+    .filter(([name, value]) => value !== undefined && !(value === '' && PATH_SETTING.test(name)))
+    .map(([name, value]): [string, unknown] => {
+      const isPath = typeof value === 'string' && (PATH_SETTING.test(name) || name === 'seed');
+      return [name, isPath ? resolve(value) : value];
+    });
+  const kit: Plan['kit'] = Object.fromEntries(entries.filter(isKitOption));
+  const given: Options = Object.fromEntries(entries.filter((entry) => !isKitOption(entry)));
+  const isInMemory = kit.memory ?? (given.dataDir === undefined && given.walDir === undefined);
+  checkKit(kit, isInMemory);
+  const hasTls = kit.tls === true || given.autoTls === true || given.certFile !== undefined;
+  const settings: Options = {
+    listenClientUrls: loopback(hasTls),
+    listenPeerUrls: loopback(given.peerAutoTls === true || given.peerCertFile !== undefined),
+    ...(kit.auth ? { bcryptCost: BCRYPT_COST } : {}),
+    ...(isInMemory ? without(given, ['dataDir', 'walDir']) : given),
+  };
+  if (kit.tls === true && !isSecure(settings.listenClientUrls)) {
+    throw new ValueError('tls: true requires an https URL in listenClientUrls');
+  }
+  return { kit, settings, isInMemory };
+}
+
+/** A string as `logger` is etcd's --logger flag. */
+function isKitOption([name, value]: [string, unknown]): boolean {
+  return Object.hasOwn(KIT_FIELDS, name) && !(name === 'logger' && typeof value === 'string');
+}
+
+function checkKit(kit: Plan['kit'], isInMemory: boolean): void {
+  checkFields('options', kit, KIT_FIELDS);
+  checkAuth(kit.auth);
+  checkClientTime(kit.clientTime, kit.time);
+  if (kit.time === 'manual' && !isInMemory) {
+    throw new ValueError("time: 'manual' requires in-memory members: remove the dataDir option");
+  }
+  if (kit.logger === undefined) return;
+  if (kit.log !== undefined) throw new ValueError('log and logger exclude each other: give one');
+  if (typeof Object(kit.logger).info !== 'function') {
+    throw new ValueError('option logger must be a logger such as pino()');
+  }
+}
+
+export function checkClientTime(clientTime: EtcdOptions['time'], time: EtcdOptions['time']): void {
+  if (clientTime === 'manual' && time !== 'manual') {
+    throw new ValueError("clientTime: 'manual' requires time: 'manual'");
+  }
+}
+
+const warnedDirs = new Set<string>();
+
+/** A single member on disk defaults to `NAME.etcd`, as etcd does. */
+export function withDefaultDataDir(plan: Plan): Plan {
+  const dataDir = resolve(`${plan.settings.name ?? 'default'}.etcd`);
+  if (!plan.isInMemory) return { ...plan, settings: { dataDir, ...plan.settings } };
+  if (plan.kit.memory === undefined && !warnedDirs.has(dataDir) && existsSync(dataDir)) {
+    warnedDirs.add(dataDir);
+    process.emitWarning(
+      `startEtcd() keeps its data in memory and ignores ${dataDir}. ` +
+        'Pass dataDir to use that directory, or memory: true to silence this warning.',
+      { code: 'ETCD_NODE_IGNORED_DATA_DIR' },
+    );
+  }
+  return plan;
+}
+
+/** Settings that tie a member to its addresses, files or cluster. */
+const NOT_FORKED = /Urls$|^(initialCluster|discovery)|^(dataDir|walDir)$/;
+
+/** A fork has the same behaviour and credentials, but is alone, in memory and on new ports. */
+export function forkPlan({ kit }: Plan, origin: Options): Plan {
+  const settings = {
+    ...without(
+      origin,
+      Object.keys(origin).filter((name) => NOT_FORKED.test(name)),
+    ),
+    listenClientUrls: loopback(isSecure(origin.listenClientUrls)),
+    listenPeerUrls: loopback(isSecure(origin.listenPeerUrls)),
+  };
+  return { kit, settings, isInMemory: true };
+}
+
+export function isSecure(urls: readonly string[] = []): boolean {
+  return Array.isArray(urls) && urls.some((url) => /^(https|unixs):/.test(url));
+}
+
+function loopback(hasTls: boolean): readonly string[] {
+  return [`${hasTls ? 'https' : 'http'}://127.0.0.1:0`];
+}
+
+function without(settings: Options, names: readonly string[]): Options {
+  return Object.fromEntries(Object.entries(settings).filter(([name]) => !names.includes(name)));
+}

@@ -1,0 +1,133 @@
+/** Seeds, forks, resets and credentials of embedded members, and options of earlier versions. */
+
+import { execFile } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { mkdtemp, readdir, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import type { LeaseId } from '../src/base/types.ts';
+import { connect, startCluster, startEtcd } from '../src/index.ts';
+import { runKitModel } from './support/kit-model.ts';
+
+let dataDir = '';
+beforeEach(async () => {
+  dataDir = await mkdtemp(join(tmpdir(), 'etcd-state-'));
+});
+afterEach(() => rm(dataDir, { recursive: true }));
+
+it.each([
+  { shape: 'thread', storage: 'disk', tls: true, auth: true },
+  { shape: 'cluster', storage: 'manual time', tls: false, auth: true },
+] as const)('matches the model: $shape, $storage', (each) => runKitModel(each, 1, 20));
+
+describe('state', () => {
+  it('follows call order when operations are not awaited', async () => {
+    await using etcd = await startEtcd({ seed: { a: '1' } });
+    await etcd.client.put('a', '2');
+    const [before, , after] = await Promise.all([etcd.fork(), etcd.reset(), etcd.fork()]);
+    expect([await before.dump(), await after.dump()]).toEqual([{ a: '2' }, { a: '1' }]);
+    await Promise.all([before.reset(), before.close(), after.close()]);
+    await expect(fetch(`${before.clientUrls[0]}/version`)).rejects.toThrow();
+  });
+
+  it('is read without credentials and without using up a fault', async () => {
+    await using etcd = await startEtcd({ seed: { a: Buffer.from([255]) }, auth: true });
+    await etcd.client.auth.changePassword('root', 'other');
+    const fault = etcd.fail();
+    expect(await etcd.dump()).toEqual({ a: { base64: '/w==' } });
+    expect(await etcd.diff(1)).toEqual({ a: { from: null, to: 'base64:/w==' } });
+    expect(await etcd.history('a')).toHaveLength(1);
+    expect(fault.hits).toBe(0);
+  });
+
+  it('of a fork lists only the fork as a member', async () => {
+    await using cluster = await startCluster(3, { time: 'manual' });
+    await using fork = await cluster.member('m2').fork();
+    const { peerUrls, clientUrls } = fork;
+    expect(await fork.client.cluster.members()).toMatchObject([{ peerUrls, clientUrls }]);
+  });
+
+  it.each([1, 3])('on disk is neither seeded again nor reset (%i)', async (size) => {
+    const options = { dataDir, seed: { a: 'seed' }, auth: true };
+    const start = () => (size === 1 ? startEtcd(options) : startCluster(size, options));
+    {
+      await using first = await start();
+      await first.client.put('a', 'written');
+    }
+    await using second = await start();
+    await expect(second.reset()).rejects.toThrow('would delete data that existed before');
+    expect(await second.client.get('a')).toBe('written');
+  });
+
+  it('keeps no part of a seed that failed', async () => {
+    const options = {
+      dataDir,
+      walDir: join(dataDir, 'log'),
+      seed: { a: '1', b: 'x'.repeat(5000) },
+    };
+    await expect(startEtcd({ ...options, maxRequestBytes: 2000 })).rejects.toThrow('too large');
+    await using etcd = await startEtcd(options);
+    expect(await etcd.dump()).toEqual(options.seed);
+  });
+});
+
+describe('credentials', () => {
+  it('give each user its prefixes, over verified TLS', async () => {
+    const app = { password: 'secret', read: ['config/'], readWrite: ['app/'] };
+    await using etcd = await startEtcd({ tls: true, auth: { users: { app } } });
+    const { clientUrls, connectOptions, caFile } = etcd;
+    expect(connectOptions.tls).toEqual({ ca: expect.stringContaining('BEGIN CERTIFICATE') });
+    await using user = connect(clientUrls, {
+      ...connectOptions,
+      username: 'app',
+      password: 'secret',
+    });
+    await user.put('app/a', '1');
+    expect(await user.get('config/a')).toBeNull();
+    await expect(user.put('config/a', '1')).rejects.toMatchObject({ code: 'PERMISSION_DENIED' });
+    expect(existsSync(caFile ?? '')).toBe(true);
+    await etcd.close();
+    expect(existsSync(caFile ?? '')).toBe(false);
+  });
+
+  it('in the settings make a cluster serve TLS', async () => {
+    await using cluster = await startCluster(2, { autoTls: true, peerAutoTls: true });
+    const urls = [...cluster.clientUrls, ...cluster.member('m1').peerUrls];
+    expect(urls.map((url) => new URL(url).protocol)).toEqual(['https:', 'https:', 'https:']);
+    expect(await cluster.client.get('a')).toBeNull();
+  });
+});
+
+describe('programs for earlier versions', () => {
+  it('can call the services', async () => {
+    await using etcd = await startEtcd({ logger: 'zap' });
+    const { lease, auth, maintenance, watch } = etcd.services;
+    const { id } = await lease.grant({ id: 7n as LeaseId, ttl: 60 });
+    expect((await lease.leases({})).leases).toEqual([{ id }]);
+    expect((await auth.status({})).enabled).toBe(false);
+    expect(maintenance.status().leader).toBe(BigInt(`0x${etcd.memberId}`));
+    expect([watch.streamCount, watch.methods.length]).toEqual([0, 1]);
+  });
+
+  it('find their directories, also after chdir, and are warned about an ignored one', async () => {
+    const script = `
+      import { startCluster, startEtcd } from '${new URL('../dist/index.mjs', import.meta.url)}';
+      for (const options of [{ memory: false }, { memory: true, dataDir: 'unused' }, {}, {}]) {
+        await (await startEtcd(options)).close();
+      }
+      await (await startCluster(1, { memory: false })).close();
+      const starting = startCluster(1, { dataDir: 'relative' });
+      process.chdir('default.etcd');
+      const cluster = await starting;
+      await cluster.client.put('a', 'kept');
+      console.log(await (await cluster.restart('m1')).client.get('a'));
+      await cluster.close();`;
+    const words = ['--input-type=module', '-e', script];
+    const { stdout, stderr } = await promisify(execFile)(process.execPath, words, { cwd: dataDir });
+    expect(stdout).toBe('kept\n');
+    expect(stderr.match(/ignores .*default\.etcd/g)).toHaveLength(1);
+    expect((await readdir(dataDir)).sort()).toEqual(['default.etcd', 'relative']);
+  });
+});
