@@ -24,9 +24,9 @@ import {
 
 /** What this program can do beside being a member: each is loaded by who asks for it. */
 const COMMANDS = new Map<string, () => Promise<(words: readonly string[]) => Promise<number>>>([
-  ['dev', async () => (await import('./embed/dev.ts')).dev],
+  ['dev', async () => (await import('./dev/dev.ts')).dev],
   ['lab', async () => (await import('./lab/patroni.ts')).lab],
-  ['run', async () => (await import('./embed/run.ts')).run],
+  ['run', async () => (await import('./dev/run.ts')).run],
 ]);
 
 async function main(): Promise<void> {

@@ -47,6 +47,18 @@ it('starts in memory, with what a file has, and tells what changes', async () =>
   expect([program.log, await readdir(folder)]).toEqual(['', ['keys.json']]);
 });
 
+it('accepts server flags', async () => {
+  const { url } = await ready('--port=0', '--max-request-bytes', '100');
+  await using client = connect(url);
+  await expect(client.put('a', 'x'.repeat(200))).rejects.toThrow('request is too large');
+});
+
+it('prints nothing on SIGTERM', async () => {
+  const { program } = await ready('--port=0');
+  expect(await program.stop('SIGTERM')).toEqual({ code: 0, signal: null });
+  expect(program.output + program.log).toMatch(/\/ui\/\n\n$/);
+});
+
 it('takes another port where nobody has named one that is taken', async () => {
   const { program, url } = await ready('--port=0');
   const { port } = new URL(url);
@@ -60,7 +72,7 @@ it('takes another port where nobody has named one that is taken', async () => {
 });
 
 it('says how it is called', async () => {
-  for (const wrong of [['--port=x'], ['a', 'b'], ['--name=m1']]) {
+  for (const wrong of [['--port=x'], ['a', 'b'], ['--no-such-flag']]) {
     const program = start([...ETCD, 'dev', ...wrong]);
     expect((await program.end()).code).toBe(2);
     expect(program.log).toMatch(/^usage: etcd-node dev/);

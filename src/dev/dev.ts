@@ -1,0 +1,118 @@
+/** `etcd-node dev`: an in-memory member that serves the web UI and prints each change. */
+
+import { styleText } from 'node:util';
+import { SERVER_VERSION } from '../base/version.ts';
+import type { WatchEvent } from '../client/watch.ts';
+import { type Etcd, startEtcd } from '../embed/embed.ts';
+import { ListenError } from '../server/front/listener.ts';
+import { type Arguments, type Syntax, UsageError, withArguments } from './arguments.ts';
+
+const SYNTAX: Syntax = {
+  usage: `usage: etcd-node dev [--port <number>] [server flags] [<file>]
+
+Starts an in-memory member on 127.0.0.1 with the web UI, and prints each change.
+The file (.json, .yaml or .db) holds the initial keys. See etcd-node --help for server flags.
+`,
+  ownFlag: { name: 'port', min: 0, max: 65_535 },
+  reserved: ['listen-client-urls'],
+};
+const PORT = 2379;
+/** Limit: changes printed in one second. */
+const CHANGES_TOLD_MAX = 20;
+const VALUE_SHOWN_MAX = 60;
+
+/** Returns the exit code. */
+export function dev(words: readonly string[]): Promise<number> {
+  return withArguments(words, SYNTAX, async (given) => {
+    const stopping = new AbortController();
+    const stopped = new Promise((resolve) => {
+      process.once('SIGINT', resolve).once('SIGTERM', resolve);
+    });
+    const etcd = await start(given);
+    const telling = tellChanges(etcd, stopping.signal);
+    greet(etcd, given);
+    await stopped;
+    stopping.abort();
+    await etcd.close();
+    await telling;
+    return 0;
+  });
+}
+
+/** Without --port it takes etcd's port, or a free one if that is in use. */
+async function start({ ownValue: port, options, positionals }: Arguments): Promise<Etcd> {
+  const [seed, extra] = positionals;
+  if (extra !== undefined) throw new UsageError(`unexpected argument ${extra}`);
+  const startAt = (chosen: number): Promise<Etcd> =>
+    startEtcd({
+      listenClientUrls: [`http://127.0.0.1:${chosen}`],
+      extUi: true,
+      // Keeps out other sites that are open in the user's browser.
+      hostWhitelist: ['127.0.0.1', 'localhost'],
+      cors: [`http://localhost:${PORT}`],
+      keepAlive: true,
+      log: 'error',
+      ...(seed === undefined ? {} : { seed }),
+      ...options,
+    });
+  try {
+    return await startAt(port ?? PORT);
+  } catch (error) {
+    if (port !== undefined || !(error instanceof ListenError)) throw error;
+    return startAt(0);
+  }
+}
+
+function greet({ clientUrls: [url = ''] }: Etcd, { options }: Arguments): void {
+  const line = (name: string, text: string): string => `  ${styled('dim', name)}  ${text}\n`;
+  const storage = options.dataDir || 'memory';
+  process.stdout.write(
+    `\n  ${styled('bold', 'etcd')} ${SERVER_VERSION}, data in ${storage}. Ctrl+C stops it.\n\n` +
+      line('clients', `export ETCDCTL_ENDPOINTS=${url}`) +
+      (options.extUi === false ? '\n' : line('web UI ', `${url}/ui/\n`)),
+  );
+}
+
+/** Until the member is closed. */
+async function tellChanges({ client }: Etcd, stopping: AbortSignal): Promise<void> {
+  let second = 0;
+  let told = 0;
+  try {
+    for await (const event of client.watch({ prefix: '' })) {
+      const now = new Date();
+      if (Math.floor(now.getTime() / 1000) !== second) {
+        if (told > CHANGES_TOLD_MAX) write(now, 'dim', `and ${told - CHANGES_TOLD_MAX} more`);
+        second = Math.floor(now.getTime() / 1000);
+        told = 0;
+      }
+      if (told++ < CHANGES_TOLD_MAX) tell(now, event);
+    }
+  } catch (error) {
+    if (stopping.aborted) return;
+    // For example, authentication was enabled.
+    write(new Date(), 'yellow', `stopped printing changes: ${(error as Error).message}`);
+  }
+}
+
+function tell(now: Date, { type, key, bytes, value }: WatchEvent): void {
+  if (type === 'delete') return write(now, 'red', `delete ${legible(key)}`);
+  const text = value.length > VALUE_SHOWN_MAX ? `${bytes.length} bytes` : legible(value);
+  write(now, 'green', `put ${legible(key)} ${styled('dim', text)}`);
+}
+
+/** What a client writes moves no cursor. */
+function legible(text: string): string {
+  return text.replace(/[^\P{C}]/gu, '·');
+}
+
+type Style = 'bold' | 'dim' | 'green' | 'red' | 'yellow';
+
+function write(now: Date, style: Style, text: string): void {
+  const [word = '', ...rest] = text.split(' ');
+  const time = styled('dim', now.toTimeString().slice(0, 8));
+  process.stdout.write(`${time} ${styled(style, word)} ${rest.join(' ')}\n`);
+}
+
+function styled(style: Style, text: string): string {
+  return process.stdout.isTTY && process.stdout.hasColors() ? styleText(style, text) : text;
+}
