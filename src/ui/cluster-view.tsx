@@ -36,7 +36,7 @@ export function ClusterView({ gateway, samples }: ClusterViewProps) {
         <thead>
           <tr>
             <th>Name</th>
-            <th>Id</th>
+            <th>ID</th>
             <th>Raft</th>
             <th>Clients</th>
             <th>Peers</th>

@@ -239,7 +239,7 @@ export class Gateway {
       };
     };
     const receive = ({ result, error }: WatchAnswer): void => {
-      if (result === undefined) return end(error?.message ?? 'the watch has ended');
+      if (result === undefined) return end(error?.message ?? 'the watch was canceled');
       if (result.created === true) hear.trouble(null);
       const compacted = Number(result.compact_revision ?? 0);
       if (compacted > 0) {
@@ -247,7 +247,7 @@ export class Gateway {
         ask();
         return hear.gap?.();
       }
-      if (result.canceled === true) return end(result.cancel_reason ?? 'the watch has ended');
+      if (result.canceled === true) return end(result.cancel_reason ?? 'the watch was canceled');
       const { events = [] } = result;
       if (events.length === 0) return;
       next = Number(result.header.revision) + 1;

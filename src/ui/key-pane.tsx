@@ -67,7 +67,7 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
     if (typeof current === 'string') return;
     try {
       const isDone = await gateway.remove(path, current.revision);
-      setTrouble(isDone ? null : 'not deleted: it has changed just now');
+      setTrouble(isDone ? null : 'not deleted: the key was just modified');
       if (isDone) onChange();
     } catch (error) {
       setTrouble(textOfError(error));
@@ -82,7 +82,7 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
         </button>
         <h2>{shown(path)}</h2>
       </header>
-      <nav class="tabs" aria-label="What to see">
+      <nav class="tabs" aria-label="View">
         <span class="choice">
           {VIEWS.map(([name, title, shortcut]) => (
             <button
@@ -103,7 +103,7 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
       </nav>
       <Trouble text={trouble} />
       {isThere && <Facts gateway={gateway} at={current} />}
-      {current === 'gone' && <p class="dim">This key is not there.</p>}
+      {current === 'gone' && <p class="dim">This key does not exist.</p>}
       {view === 'value' && isThere && <Forms value={current.value} />}
       {view === 'history' && <History gateway={gateway} path={path} current={current} />}
       {isEdited && current !== 'reading' && (
@@ -139,7 +139,7 @@ function Facts({ gateway, at }: { gateway: Gateway; at: KeyValue }) {
 
 function LeaseFact({ gateway, id }: { gateway: Gateway; id: string }) {
   const { answer: lease } = useAnswer(() => gateway.lease(id), id, LEASE_EVERY_MS);
-  const end = lease === null ? '' : `, ends in ${lease.left} s`;
+  const end = lease === null ? '' : `, expires in ${lease.left} s`;
   return <Fact name="lease">{`${hexOf(id)}${end}`}</Fact>;
 }
 
@@ -155,7 +155,7 @@ function Forms({ value }: { value: Bytes }) {
   return (
     <>
       {forms.length > 1 && (
-        <nav class="forms" aria-label="Shown as">
+        <nav class="forms" aria-label="Format">
           {forms.map((one) => (
             <button type="button" aria-pressed={one === form} onClick={() => setWanted(one)}>
               {one}
@@ -233,12 +233,12 @@ const LINES: Notation = {
   read: bytesOf,
 };
 const DOS_LINES: Notation = {
-  name: 'Value, with line breaks of DOS',
+  name: 'Value (CRLF line endings)',
   write: (value) => LINES.write(value).replaceAll('\r\n', '\n'),
   read: (text) => bytesOf(text.replaceAll('\n', '\r\n')),
 };
 const BASE64: Notation = {
-  name: 'Value, in base64',
+  name: 'Value (base64)',
   write: (value) => btoa(value),
   read: (text) => atob(text),
 };
@@ -261,7 +261,7 @@ export function Editor({ gateway, path, current, onDone }: EditorProps) {
     try {
       const isDone = await gateway.put(path, notation.read(text), seen?.revision ?? 0, ttl);
       if (isDone) return onDone(true);
-      setTrouble(`not saved: ${seen === null ? 'this key is there' : 'somebody has changed it'}`);
+      setTrouble(`not saved: ${seen === null ? 'the key already exists' : 'the key was modified'}`);
     } catch (error) {
       setTrouble(textOfError(error));
     }
@@ -290,22 +290,22 @@ export function Editor({ gateway, path, current, onDone }: EditorProps) {
       </label>
       {seen === null && (
         <label class="inline">
-          Ends after{' '}
+          Expires after{' '}
           <input
             type="number"
             min="0"
             value={ttl}
             onInput={({ currentTarget }) => setTtl(Number(currentTarget.value))}
           />{' '}
-          seconds; 0: never
+          seconds (0 = never)
         </label>
       )}
       <Trouble text={trouble} />
       {isOvertaken && (
         <p class="trouble">
-          It has changed since you began.{' '}
+          The key was modified while you were editing.{' '}
           <button type="button" onClick={() => setSeen(current)}>
-            Replace what is there now
+            Overwrite
           </button>
         </p>
       )}

@@ -22,7 +22,7 @@ interface KeysViewProps {
 export function KeysView(props: KeysViewProps) {
   const { answer: spans, trouble } = useAnswer(() => props.gateway.readable(), props.gateway);
   if (spans === null) return <Trouble text={trouble} />;
-  if (spans.length === 0) return <p class="empty">There is no key that you may read.</p>;
+  if (spans.length === 0) return <p class="empty">You do not have permission to read any keys.</p>;
   return <Keys {...props} spans={spans} />;
 }
 
@@ -69,8 +69,8 @@ function Keys({
           <input
             ref={search}
             type="search"
-            placeholder="Keys that begin with…  /"
-            aria-label="Keys that begin with"
+            placeholder="Key prefix…  /"
+            aria-label="Key prefix"
             value={filter}
             spellcheck={false}
             autocapitalize="none"
@@ -86,7 +86,7 @@ function Keys({
         <Trouble text={trouble} />
         {(isStale || trouble !== null) && (
           <button type="button" class="stale" onClick={refresh}>
-            {isStale ? 'Keys have changed: read them again' : 'Try again'}
+            {isStale ? 'Keys have changed: reload' : 'Try again'}
           </button>
         )}
         <TreeView
@@ -127,10 +127,10 @@ function Keys({
 }
 
 const SHORTCUTS = [
-  ['↑ ↓ ← →', 'go through the keys'],
-  ['/', 'search for the beginning of a key'],
+  ['↑ ↓ ← →', 'navigate'],
+  ['/', 'search by prefix'],
   ['n', 'new key'],
-  ['v  h  e', 'its value, its history, edit it'],
+  ['v  h  e', 'value, history, edit'],
 ] as const;
 
 function Hints() {

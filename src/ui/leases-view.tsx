@@ -32,7 +32,7 @@ export function LeasesView({ gateway, onSelect }: LeasesViewProps) {
           <thead>
             <tr>
               <th>Lease</th>
-              <th>Ends in</th>
+              <th>Expires in</th>
               <th>Keys</th>
               <th />
             </tr>
@@ -56,7 +56,7 @@ export function LeasesView({ gateway, onSelect }: LeasesViewProps) {
                 </td>
                 <td>
                   <Sure
-                    question={`Deletes ${keys.length} keys.`}
+                    question={`Deletes ${keys.length} ${keys.length === 1 ? 'key' : 'keys'}.`}
                     onSure={() => gateway.revoke(id).then(again, again)}
                   >
                     Revoke

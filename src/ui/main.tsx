@@ -91,7 +91,7 @@ function Cluster({ gateway }: { gateway: Gateway }) {
             {problem === null ? <b class="good">healthy</b> : <b class="bad">{problem}</b>}
             <span title="Revision">rev {status.revision.toLocaleString()}</span>
             <span>{Math.round(ratesOf(samples).at(-1) ?? 0).toLocaleString()} writes/s</span>
-            <span title="Size of the database">{sizeOf(status.bytes)}</span>
+            <span title="Database size">{sizeOf(status.bytes)}</span>
           </p>
         )}
         {gateway.user !== null && (
@@ -102,7 +102,7 @@ function Cluster({ gateway }: { gateway: Gateway }) {
       </header>
       {alarms?.map(({ kind, memberId }) => (
         <p class="alarm" role="alert">
-          Alarm {kind} at member {BigInt(memberId).toString(16)}
+          Alarm {kind} on member {BigInt(memberId).toString(16)}
         </p>
       ))}
       <Trouble text={trouble} />
@@ -130,7 +130,7 @@ function problemOf(
   alarms: readonly Alarm[],
 ): string | null {
   if (!hasLeader) return 'no leader';
-  if (!hasAnswer) return 'no answer';
+  if (!hasAnswer) return 'unreachable';
   return alarms.length > 0 ? 'alarm' : null;
 }
 

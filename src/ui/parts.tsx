@@ -68,8 +68,8 @@ export function useShortcuts(shortcuts: Readonly<Record<string, () => void>>): v
 
 export function textOfError(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
-  if (error.name === 'TimeoutError') return 'no answer in time';
-  return error.name === 'TypeError' ? 'the member does not answer' : error.message;
+  if (error.name === 'TimeoutError') return 'request timed out';
+  return error.name === 'TypeError' ? 'cannot reach the member' : error.message;
 }
 
 export function Trouble({ text }: { text: string | null }) {
@@ -113,7 +113,7 @@ export function Sure({ question, onSure, children }: SureProps) {
         {children}
       </button>{' '}
       <button type="button" onClick={() => setAsked(false)}>
-        Keep
+        Cancel
       </button>
     </span>
   );

@@ -161,7 +161,7 @@ function TreeRow({ row: { node, depth, isMore }, index, isSelected }: TreeRowPro
   if (isMore) {
     return (
       <div class="row dim" style={place}>
-        {node.kind === 'folder' && node.hasFailed ? 'not read' : 'reading…'}
+        {node.kind === 'folder' && node.hasFailed ? 'failed to load' : 'loading…'}
       </div>
     );
   }

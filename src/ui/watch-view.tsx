@@ -28,15 +28,15 @@ export function WatchView({ gateway, onSelect }: WatchViewProps) {
       <header>
         <input
           type="search"
-          placeholder="Keys that begin with…"
-          aria-label="Keys that begin with"
+          placeholder="Key prefix…"
+          aria-label="Key prefix"
           value={prefix}
           spellcheck={false}
           autocapitalize="none"
           onInput={({ currentTarget }) => setPrefix(currentTarget.value)}
         />
         <button type="button" aria-pressed={isPaused} onClick={() => setPaused(!isPaused)}>
-          {isPaused ? 'Go on' : 'Pause'}
+          {isPaused ? 'Resume' : 'Pause'}
         </button>
       </header>
       <Trouble text={trouble} />

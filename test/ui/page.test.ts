@@ -42,7 +42,7 @@ it('shows a key, what it was, and what others make of it meanwhile', async () =>
   await page.getByRole('button', { name: 'Value' }).click();
   await expect.poll(() => value.textContent()).toMatch(/^000000 {2}ff 41 .* ·A$/);
   await client.delete('app/config');
-  await page.getByText('This key is not there.').waitFor();
+  await page.getByText('This key does not exist.').waitFor();
 });
 
 it('is used with the keyboard alone', async () => {
@@ -88,18 +88,18 @@ it('overwrites nothing that nobody has seen', async () => {
   await page.getByRole('button', { name: 'Edit' }).click();
   await page.getByLabel('Value', { exact: true }).fill('mine');
   await client.put('shared', 'theirs, later');
-  await page.getByText('It has changed since you began.').waitFor();
+  await page.getByText('The key was modified while you were editing.').waitFor();
   await page.getByRole('button', { name: 'Save' }).click();
   await page.getByText('not saved').waitFor();
   expect(await client.get('shared')).toBe('theirs, later');
-  await page.getByRole('button', { name: 'Replace what is there now' }).click();
+  await page.getByRole('button', { name: 'Overwrite' }).click();
   await page.getByRole('button', { name: 'Save' }).click();
   await expect.poll(() => client.get('shared')).toBe('mine');
 
   await page.getByRole('button', { name: 'Delete' }).click();
   expect(await client.get('shared')).toBe('mine');
   await page.getByRole('button', { name: 'Delete' }).click();
-  await page.getByText('This key is not there.').waitFor();
+  await page.getByText('This key does not exist.').waitFor();
   expect(await client.get('shared')).toBe(null);
 });
 
@@ -129,7 +129,7 @@ it('says when the member is away, and goes on when it is back', async () => {
   const page = await shown.open();
   await page.getByRole('treeitem', { name: 'a' }).waitFor();
   await page.context().setOffline(true);
-  await page.getByText('no answer').waitFor();
+  await page.getByText('unreachable').waitFor();
   await shown.client.put('later', 'c');
   await page.context().setOffline(false);
   await page.getByText('healthy').waitFor();
@@ -194,7 +194,7 @@ describe('with users', () => {
   it('shows nothing to who may read nothing, and forgets who has left', async () => {
     const page = await guarded.open();
     await login(page, 'nobody');
-    await page.getByText('There is no key that you may read.').waitFor();
+    await page.getByText('You do not have permission to read any keys.').waitFor();
     await page.getByRole('button', { name: 'Log out nobody' }).click();
     await login(page, 'root');
     const rows = page.getByRole('treeitem');
@@ -270,7 +270,7 @@ it('shows what ends when, and ends it', async () => {
   const row = page.getByRole('row').last();
   await expect.poll(() => row.textContent()).toMatch(/\d+ of 600 ssession/);
   await row.getByRole('button', { name: 'Revoke' }).click();
-  await row.getByText('Deletes 1 keys.').waitFor();
+  await row.getByText('Deletes 1 key.').waitFor();
   expect(await client.get('session')).toBe('x');
   await row.getByRole('button', { name: 'Revoke' }).click();
   await page.getByText('There are no leases.').waitFor();
