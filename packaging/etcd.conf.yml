@@ -1,21 +1,21 @@
-# A member of its own, for this machine only. Each key is the name of a flag; see etcd --help.
+# A single member that listens on loopback. Each key is a flag name; see etcd --help.
 # With this file, other flags and ETCD_ variables have no effect.
 
 name: default
 data-dir: /var/lib/etcd/default.etcd
 
-# Where clients and other members connect to. Beyond this machine use https and certificates.
+# Client and peer URLs. Use https for any address other than loopback.
 listen-client-urls: http://127.0.0.1:2379
 advertise-client-urls: http://127.0.0.1:2379
 listen-peer-urls: http://127.0.0.1:2380
 initial-advertise-peer-urls: http://127.0.0.1:2380
 
-# Read at the first start only: all founding members, and whether the cluster is there already.
+# Bootstrap settings, read only at the first start.
 initial-cluster: default=http://127.0.0.1:2380
 initial-cluster-token: etcd-cluster
 initial-cluster-state: new
 
-# Space: the limit on the data, and how long history is kept.
+# Storage quota and history retention.
 quota-backend-bytes: 2147483648
 auto-compaction-mode: periodic
 auto-compaction-retention: "24h"
@@ -23,7 +23,7 @@ auto-compaction-retention: "24h"
 # Metrics and health without a certificate, for example for Prometheus:
 # listen-metrics-urls: http://127.0.0.1:2381
 
-# Certificates; a trusted CA means that who connects must show one too.
+# TLS. With a trusted CA, clients and peers must present a certificate.
 # client-transport-security:
 #   cert-file: /etc/etcd/server.crt
 #   key-file: /etc/etcd/server.key

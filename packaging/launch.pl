@@ -1,5 +1,5 @@
 # Opens datagram sockets to systemd and becomes the program, to which a variable for each names this
-# process and the descriptor (src/platform/launcher.ts). What cannot be opened is left out.
+# process and the descriptor (src/platform/service.ts). What cannot be opened is left out.
 use strict;
 use warnings;
 use Fcntl qw(F_GETFL F_SETFD F_SETFL O_NONBLOCK);
