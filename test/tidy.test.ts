@@ -30,8 +30,9 @@ const SHARED_TYPES = ['src/raft/messages.ts'];
 /** Every package that the product uses, and the only place that imports it. */
 const PACKAGES: Readonly<Record<string, string>> = {
   '@grpc/grpc-js': 'src/client/channel.ts',
-  bcrypt: 'src/platform/passwords.ts',
+  bcrypt: 'src/credentials/passwords.ts',
   'classic-level': 'src/storage/level.ts',
+  'cross-spawn': 'src/platform/child.ts',
   diff: 'src/ui/value.tsx',
   pino: 'src/log/lines.ts',
   preact: 'src/ui/',

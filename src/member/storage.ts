@@ -7,13 +7,13 @@ import type { Passwords, TokenProvider } from '../auth/token-provider.ts';
 import type { Clock, Disk, Engine, World } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
+import { openTokenProvider } from '../credentials/auth-token.ts';
+import { BcryptPasswords } from '../credentials/passwords.ts';
 import type { Log } from '../log/log.ts';
 import { copyIndex, type Index as KeyIndex } from '../mvcc/build-index.ts';
-import { openTokenProvider } from '../platform/auth-token.ts';
 import { systemClock } from '../platform/clock.ts';
 import { systemDisk, touchDir, unsyncedDisk } from '../platform/disk.ts';
 import { MemoryDisk } from '../platform/memory-disk.ts';
-import { BcryptPasswords } from '../platform/passwords.ts';
 import { systemRandom } from '../platform/random.ts';
 import {
   BootstrapError,

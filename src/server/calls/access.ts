@@ -12,8 +12,8 @@ import { type EtcdError, errors } from '../../base/errors.ts';
 import type { Stop } from '../../base/ports.ts';
 import type { Index, Key } from '../../base/types.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
+import { tokenFingerprint } from '../../credentials/auth-token.ts';
 import type { Log } from '../../log/log.ts';
-import { tokenFingerprint } from '../../platform/auth-token.ts';
 import type { Replica } from '../../replica/replica.ts';
 import type { AuthView } from '../../replica/state-machine.ts';
 

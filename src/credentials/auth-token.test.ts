@@ -7,8 +7,8 @@ import type { TokenProvider } from '../auth/token-provider.ts';
 import { errors } from '../base/errors.ts';
 import { ValueError } from '../config/go-text.ts';
 import { type LogFields, silentLog } from '../log/log.ts';
+import { seededRandom } from '../platform/random.ts';
 import { openTokenProvider } from './auth-token.ts';
-import { seededRandom } from './random.ts';
 
 let dir: string;
 let lines: [string, string, LogFields?][];
