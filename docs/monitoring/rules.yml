@@ -7,8 +7,8 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          action: Look at its journal; a member that was removed ends with code 0 and stays down.
+          summary: "{{ $labels.instance }} is down"
+          action: Check its log. A removed member exits with code 0 and stays down.
       - alert: EtcdQuorumAtRisk
         expr: sum by (job) (up{job=~".*etcd.*"}) < (count by (job) (up{job=~".*etcd.*"}) + 1) / 2
         for: 30s
@@ -21,7 +21,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} knows no leader"
+          summary: "{{ $labels.instance }} has no leader"
           action: Look at the round trips between members and at fsync times.
       - alert: EtcdLeaderChangesOften
         expr: changes(etcd_server_leader_changes_seen_total{job=~".*etcd.*"}[15m]) > 3
@@ -45,6 +45,22 @@ groups:
         annotations:
           summary: "alarm {{ $labels.alarm_type }} of member {{ $labels.server_id }}"
           action: "NOSPACE: compact, defragment, disarm. CORRUPT: replace the member by a fresh one."
+      - alert: EtcdStorageDamaged
+        expr: etcd_ext_storage_damaged{job=~".*etcd.*"} == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has not been able to repair its backend"
+          action: Its log names the file. Bring a healthy peer back, or restore a backup.
+      - alert: EtcdStorageCorruptionFound
+        # Not increase(): damage found at startup is counted before the first scrape.
+        expr: >-
+          etcd_ext_storage_corruptions_total{job=~".*etcd.*"} > 0
+          unless etcd_ext_storage_corruptions_total == etcd_ext_storage_corruptions_total offset 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} found damage in its {{ $labels.part }}"
+          action: Check the disk, even if the member has repaired itself.
       - alert: EtcdFsyncSlow
         expr: >-
           histogram_quantile(0.99, sum by (instance, le)
@@ -53,7 +69,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "1 % of the fsyncs of {{ $labels.instance }} take {{ $value | humanizeDuration }}"
-          action: Give the log a disk of its own; near the election timeout leaders are lost.
+          action: Put the WAL on its own disk. Latency near the election timeout causes elections.
       - alert: EtcdMembersFarApart
         expr: >-
           histogram_quantile(0.99, sum by (instance, To, le)
@@ -69,7 +85,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} fails {{ $value | humanize }} proposals a second"
-          action: There was no leader, no quorum, or no time; look at the alerts beside this one.
+          action: Check for leader changes, lost quorum and timeouts.
       - alert: EtcdApplyFallsBehind
         expr: >-
           etcd_server_proposals_committed_total{job=~".*etcd.*"}

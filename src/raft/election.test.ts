@@ -262,3 +262,24 @@ describe('a member that slept', () => {
     expect(raft.state).toBe('follower');
   });
 });
+
+describe('a member that has lost its log', () => {
+  const grants = (raft: Raft, type: 'vote' | 'pre-vote', term: number): boolean => {
+    raft.step({ type, from: TWO, to: ONE, term, index: 9, logTerm: 1, context: EMPTY_BYTES });
+    return settle(raft).some((message) => 'reject' in message && !message.reject);
+  };
+
+  test('neither votes nor campaigns', () => {
+    const raft = memberOne(3, { abstains: true });
+    expect([grants(raft, 'pre-vote', 2), grants(raft, 'vote', 2)]).toEqual([false, false]);
+    raft.step({ type: 'timeout-now', from: TWO, to: ONE, term: 2 });
+    for (let i = 0; i < 3 * ELECTION_TICKS; i++) raft.tick();
+    expect(settle(raft)).toEqual([]);
+  });
+
+  test('votes again from the term after it has caught up', () => {
+    const raft = memberOne(3, { abstains: true });
+    raft.resumeVoting();
+    expect([grants(raft, 'vote', 1), grants(raft, 'vote', 2)]).toEqual([false, true]);
+  });
+});

@@ -1,0 +1,307 @@
+// Embedded members on real directories whose backend or WAL is damaged.
+
+import { existsSync } from 'node:fs';
+import { cp, mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { pino } from 'pino';
+import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { must } from '../src/base/assert.ts';
+import { execute } from '../src/commands/command-line.ts';
+import { etcdutl } from '../src/etcdutl/commands.ts';
+import { type Etcd, type EtcdOptions, startEtcd } from '../src/index.ts';
+import { filesIn, flipBit, largeValue } from './support/damage.ts';
+import { freePort } from './support/ports.ts';
+import { takeUnexpected } from './support/unexpected.ts';
+
+const VALUE = largeValue();
+const SCRUB = { extScrubInterval: 100 };
+const FROM_WAL = 'repairs_total{source="wal"}';
+const FROM_PEER = 'repairs_total{source="peer"}';
+let root: string;
+const started: Etcd[] = [];
+const fatal: unknown[] = [];
+
+beforeEach(async () => {
+  root = await mkdtemp(join(tmpdir(), 'etcd-repair-'));
+});
+afterEach(async () => {
+  for (const etcd of started.splice(0)) await etcd.close();
+  await rm(root, { recursive: true, force: true });
+  expect(fatal.splice(0)).toEqual([]);
+});
+
+class Node {
+  readonly name: string;
+  readonly dataDir: string;
+  readonly db: string;
+  readonly wal: string;
+  readonly url: string;
+  readonly peerUrl: string;
+  initialCluster = '';
+  #etcd: Etcd | null = null;
+
+  constructor(name: string, port: number, peerPort: number) {
+    this.name = name;
+    this.dataDir = join(root, name);
+    this.db = join(this.dataDir, 'member', 'snap', 'db');
+    this.wal = join(this.dataDir, 'member', 'wal');
+    this.url = `http://127.0.0.1:${port}`;
+    this.peerUrl = `http://127.0.0.1:${peerPort}`;
+  }
+
+  get etcd(): Etcd {
+    return must(this.#etcd, 'it was started');
+  }
+
+  async start(options: EtcdOptions = {}): Promise<void> {
+    const { name, dataDir, initialCluster } = this;
+    const urls = { listenClientUrls: [this.url], listenPeerUrls: [this.peerUrl] };
+    const onFatal = (error: unknown) => fatal.push(error);
+    this.#etcd = await startEtcd({
+      name,
+      dataDir,
+      initialCluster,
+      ...urls,
+      snapshotCount: 10,
+      onFatal,
+      ...options,
+    });
+    started.push(this.#etcd);
+  }
+
+  /** `null` while a repair resets the connection. */
+  get(path: string): Promise<string | null> {
+    return fetch(this.url + path)
+      .then((response) => response.text())
+      .catch(() => null);
+  }
+
+  async metric(name: string): Promise<number> {
+    return Number.parseFloat(
+      (await this.get('/metrics'))?.split(`\netcd_ext_storage_${name} `)[1] ?? '',
+    );
+  }
+
+  async state(): Promise<unknown> {
+    const { client } = this.etcd;
+    const keys = await client.getAll({ prefix: '' });
+    const { hash } = await client.rpc.hashKV({ revision: 0 });
+    return { keys, hash, leases: (await client.rpc.leaseLeases({})).leases };
+  }
+
+  async healed(repairs: string, count = 1): Promise<void> {
+    await expect.poll(() => this.metric(repairs)).toBe(count);
+    await expect.poll(() => this.get('/health')).toContain('"true"');
+  }
+}
+
+async function fill({ etcd: { client } }: Node): Promise<void> {
+  for (let i = 0; i < 25; i++) await client.put(`key${i % 10}`, `${i}`);
+  await client.delete('key3');
+}
+
+/** Running members with some history. The first keys of `restored` ones are in no WAL. */
+async function cluster(size: number, origin: 'new' | 'restored', options: EtcdOptions = {}) {
+  const nodes: Node[] = [];
+  for (let i = 0; i < size; i++) nodes.push(new Node(`m${i}`, await freePort(), await freePort()));
+  for (const node of nodes)
+    node.initialCluster = nodes.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join();
+  if (origin === 'restored') await restore(nodes);
+  await Promise.all(nodes.map((node) => node.start(options)));
+  nodes.sort((a, b) => Number(b.etcd.isLeader) - Number(a.etcd.isLeader));
+  const leader = must(nodes[0], 'a member');
+  await leader.etcd.client.put('large', VALUE);
+  await leader.etcd.client.lease(1000);
+  await fill(leader);
+  await leader.etcd.client.rpc.compact({ revision: 15, physical: true });
+  await fill(leader);
+  const state = await leader.state();
+  for (const node of nodes) await expect.poll(() => node.state()).toEqual(state);
+  return { leader, follower: nodes[1] ?? leader, third: nodes[2] ?? leader, state };
+}
+
+async function restore(nodes: readonly Node[]): Promise<void> {
+  const dataDir = join(root, 'origin');
+  await (await startEtcd({ dataDir, seed: { restored: 'yes' } })).close();
+  for (const node of nodes) {
+    const flags = [
+      `--name=${node.name}`,
+      `--data-dir=${node.dataDir}`,
+      `--initial-cluster=${node.initialCluster}`,
+      `--initial-advertise-peer-urls=${node.peerUrl}`,
+    ];
+    expect(
+      await execute(etcdutl, ['snapshot', 'restore', dataDir, ...flags], { out() {}, err() {} }),
+    ).toBe(0);
+  }
+}
+
+const remove = (path: string) => rm(path, { recursive: true });
+const damageValue = (node: Node) => expect.poll(() => flipBit(node.db, VALUE)).not.toBeNull();
+
+/** Takes a copy of `path`, lets the member write more, and puts the copy back. */
+async function makeStale(node: Node, path: string): Promise<unknown> {
+  await node.etcd.close();
+  await cp(path, join(root, 'stale'), { recursive: true });
+  await node.start();
+  await fill(node);
+  const state = await node.state();
+  await node.etcd.close();
+  await remove(path);
+  await cp(join(root, 'stale'), path, { recursive: true });
+  return state;
+}
+
+describe('a single member', () => {
+  it('rebuilds a deleted backend from the WAL', async () => {
+    const { leader: node, state } = await cluster(1, 'new');
+    await node.etcd.close();
+    await remove(node.db);
+    await node.start();
+    expect(await node.state()).toEqual(state);
+    expect(await node.metric(FROM_WAL)).toBe(1);
+  });
+
+  it('does not replay the WAL of a restore into an empty store', async () => {
+    const { leader: node } = await cluster(1, 'restored');
+    await node.etcd.close();
+    await remove(node.db);
+    await expect(node.start()).rejects.toThrow(/snap.db.*cannot be repaired.*snapshot restore/);
+  });
+
+  it('brings a stale backend up to date', async () => {
+    const { leader: node } = await cluster(1, 'restored');
+    const state = await makeStale(node, node.db);
+    await node.start();
+    expect(await node.state()).toEqual(state);
+  });
+
+  it('repairs what the scrub finds, and gives up the fourth time', async () => {
+    const { leader: node, state } = await cluster(1, 'new', SCRUB);
+    for (const count of [1, 2, 3]) {
+      await damageValue(node);
+      await node.healed(FROM_WAL, count);
+      expect(await node.state()).toEqual(state);
+    }
+    expect(filesIn(`${node.db}.damaged`).size).toBeGreaterThan(0);
+    await damageValue(node);
+    await expect.poll(() => fatal.splice(0).join()).toContain('check the disk');
+  });
+
+  it.each(['range', 'put'])('repairs damage that a %s meets', async (call) => {
+    const { leader: node } = await cluster(1, 'new');
+    await node.etcd.close();
+    await node.start();
+    await damageValue(node);
+    const body = JSON.stringify({
+      key: btoa('large'),
+      ...(call === 'put' && { ignore_value: true }),
+    });
+    await expect(
+      fetch(`${node.url}/v3/kv/${call}`, { method: 'POST', body }).then(
+        ({ ok }) => ok,
+        () => false,
+      ),
+    ).resolves.toBe(false);
+    await node.healed(FROM_WAL);
+    expect(await node.etcd.client.get('large')).toBe(VALUE);
+    for (const error of takeUnexpected()) expect(error).toMatchObject({ kind: 'corrupt' });
+  });
+
+  it('fails health checks and serves intact keys when it cannot be repaired', async () => {
+    const { leader: node } = await cluster(1, 'restored', SCRUB);
+    await damageValue(node);
+    await expect.poll(() => node.get('/health')).toContain('STORAGE DAMAGED');
+    expect(await node.get('/readyz')).toContain('data_corruption failed');
+    await fill(node);
+    expect(await node.etcd.client.get('restored')).toBe('yes');
+    expect(await node.metric('damaged')).toBe(1);
+    expect(existsSync(`${node.db}.damaged`)).toBe(false);
+  });
+
+  it('restarts after the scrub has found damage in the WAL', async () => {
+    const { leader: node, state } = await cluster(1, 'new', SCRUB);
+    await expect.poll(() => node.metric('last_scrub_timestamp_seconds')).toBeGreaterThan(0);
+    expect(await node.metric('corruptions_total{part="wal"}')).toBe(0);
+    flipBit(node.wal, VALUE);
+    await expect.poll(() => node.metric('corruptions_total{part="wal"}')).toBe(1);
+    const found = Date.now() / 1000;
+    await expect.poll(() => node.metric('last_scrub_timestamp_seconds')).toBeGreaterThan(found);
+    await node.etcd.close();
+    await node.start();
+    expect(await node.state()).toEqual(state);
+  });
+
+  it.each([
+    ['damaged', (node: Node) => flipBit(node.wal, VALUE)],
+    ['missing', (node: Node) => remove(node.wal)],
+    ['stale', (node: Node) => makeStale(node, node.wal)],
+  ])('refuses to start on a %s WAL', async (kind, damage) => {
+    const { leader: node } = await cluster(1, 'new');
+    await node.etcd.close();
+    await damage(node);
+    await expect(node.start()).rejects.toThrow(/member.wal.*Nothing was deleted.*member remove/);
+    expect(existsSync(node.wal)).toBe(kind !== 'missing');
+  });
+});
+
+describe('one of three members', { timeout: 60_000 }, () => {
+  it('heals from a peer while it runs as the leader', async () => {
+    const { leader, follower } = await cluster(3, 'restored', SCRUB);
+    await damageValue(leader);
+    await leader.healed(FROM_PEER);
+    await fill(leader);
+    expect(await leader.state()).toEqual(await follower.state());
+  });
+
+  it('waits for a peer under its lock, and keeps entries that the peer lacks', async () => {
+    const { leader, follower, third } = await cluster(3, 'restored');
+    await follower.etcd.close();
+    await follower.start({ snapshotCount: 10_000 });
+    await third.state();
+    await third.etcd.close();
+    await fill(leader);
+    const state = await leader.state();
+    await follower.etcd.close();
+    await leader.etcd.close();
+    await remove(follower.db);
+    const starting = follower.start();
+    await expect.poll(() => follower.get('/health')).toContain('STORAGE DAMAGED');
+    expect(await follower.get('/livez')).toBe('ok\n');
+    await expect(startEtcd({ dataDir: follower.dataDir })).rejects.toMatchObject({
+      kind: 'locked',
+    });
+    await Promise.all([starting, third.start()]);
+    expect([await follower.state(), await third.state()]).toEqual([state, state]);
+  });
+
+  it('does not help a lagging member to lead after its directory was emptied', async () => {
+    const { leader, follower, third } = await cluster(3, 'new');
+    await third.etcd.close();
+    await leader.etcd.client.put('acknowledged', 'yes');
+    await follower.etcd.close();
+    await leader.etcd.close();
+    await remove(follower.dataDir);
+    const lines: string[] = [];
+    const logger = pino({}, { write: (line) => lines.push(line) });
+    const fast = { heartbeatInterval: 10, electionTimeout: 50 };
+    const starting = [third.start({ ...fast, logger })];
+    await expect.poll(async () => (await fetch(`${third.peerUrl}/members`)).ok).toBe(true);
+    starting.push(follower.start({ initialClusterState: 'existing' }));
+    const marker = join(follower.dataDir, 'member', 'wal-lost');
+    await expect
+      .poll(() => existsSync(marker) && lines.join().includes('peer became active'))
+      .toBe(true);
+    await Promise.all([...starting, leader.start()]);
+    expect(await follower.etcd.client.get('acknowledged')).toBe('yes');
+    await expect.poll(() => existsSync(marker)).toBe(false);
+  });
+
+  it('fails to start when the leader shows that its directory is an old copy', async () => {
+    const { follower } = await cluster(3, 'new', { electionTimeout: 5000 });
+    await makeStale(follower, follower.dataDir);
+    await expect(follower.start()).rejects.toThrow(/WAL in .* is truncated or lost/);
+    expect(existsSync(join(follower.dataDir, 'member', 'wal-lost'))).toBe(true);
+  });
+});
