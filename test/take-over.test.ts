@@ -174,7 +174,7 @@ describe('a folder that cannot be taken over', () => {
     expect(await readdir(join(dataDir, 'member/snap'))).toEqual(before);
   });
 
-  it('is in use', async () => {
+  it.runIf(process.platform === 'linux')('is in use', async () => {
     const dataDir = await copyOf(theirs);
     const holder = spawn('flock', [join(dataDir, 'member/snap/db'), 'sh', '-c', 'echo; exec cat']);
     try {

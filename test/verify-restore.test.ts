@@ -60,7 +60,13 @@ async function run(...words: string[]): Promise<{ code: number; text: string }> 
 
 async function restored(source: string, ...flags: string[]) {
   const dataDir = join(root, `${++count}`);
-  const { code, text } = await run('snapshot', 'restore', source, `--data-dir=${dataDir}`, ...flags);
+  const { code, text } = await run(
+    'snapshot',
+    'restore',
+    source,
+    `--data-dir=${dataDir}`,
+    ...flags,
+  );
   expect(existsSync(dataDir)).toBe(code === 0);
   if (code !== 0) throw new Error(text);
   const etcd = await startEtcd({ dataDir });
@@ -75,9 +81,15 @@ async function restored(source: string, ...flags: string[]) {
 describe('verify', () => {
   it('passes an intact directory or backend, and changes no data', async () => {
     const dir = await copyOf();
-    const files = () => [DB, 'member/wal'].map((part) => [...filesIn(join(dir, part))].map(([name, bytes]) => name + bytes.toString('base64')));
+    const files = () =>
+      [DB, 'member/wal'].map((part) =>
+        [...filesIn(join(dir, part))].map(([name, bytes]) => name + bytes.toString('base64')),
+      );
     const before = files();
-    expect(await run('verify', dir)).toEqual({ code: 0, text: expect.stringContaining('consistency: ok') });
+    expect(await run('verify', dir)).toEqual({
+      code: 0,
+      text: expect.stringContaining('consistency: ok'),
+    });
     expect(files()).toEqual(before);
     const { text } = await run('verify', await copyOf(DB), '-w', 'json');
     expect(JSON.parse(text)).toMatchObject([{ part: 'backend', ok: true }]);
@@ -110,14 +122,21 @@ describe('snapshot restore', () => {
   });
 
   it.each([COMPACTED, 5, LEASED, 7, LATEST])('restores revision %i', async (revision) => {
-    expect(await restored(await copyOf(DB), `--revision=${revision}`)).toEqual({ keys: dumps.get(revision), revision, leases: revision === LEASED ? 1 : 0 });
+    expect(await restored(await copyOf(DB), `--revision=${revision}`)).toEqual({
+      keys: dumps.get(revision),
+      revision,
+      leases: revision === LEASED ? 1 : 0,
+    });
   });
 
   it('rewinds a bbolt file, and bumps from the latest revision in it', async () => {
     const dir = await copyOf();
     await run('migrate', '--to-etcd', dir);
     const flags = ['--skip-hash-check', '--revision=5', '--bump-revision=100', '--mark-compacted'];
-    expect(await restored(join(dir, DB), ...flags)).toMatchObject({ keys: dumps.get(5), revision: LATEST + 100 });
+    expect(await restored(join(dir, DB), ...flags)).toMatchObject({
+      keys: dumps.get(5),
+      revision: LATEST + 100,
+    });
   });
 
   it.each([

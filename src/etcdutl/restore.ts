@@ -117,10 +117,14 @@ async function withSource(options: RestoreOptions, use: (items: Items) => Promis
     path: database,
   });
   return whileLocked(database, 1, () =>
-    withVerifiedCopy(database, options.signal, async (engine) => {
-      const image = await openImage(engine, breathe);
-      await use(readInOrder(image.read())).finally(() => image.close());
-    }),
+    withVerifiedCopy(
+      database,
+      { signal: options.signal, onNotice: (level, message, fields) => log[level](message, fields) },
+      async (engine) => {
+        const image = await openImage(engine, breathe);
+        await use(readInOrder(image.read())).finally(() => image.close());
+      },
+    ),
   );
 }
 

@@ -10,9 +10,10 @@ import { join } from '../commands/files.ts';
 import { systemClock } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { EngineError } from '../storage/errors.ts';
+import type { LevelEngineOptions } from '../storage/level-engine.ts';
 import { hasDatabase, LevelEngine } from '../storage/level-engine.ts';
 import { tryLock, type Unlock } from '../storage/lock.ts';
-import { openCopy } from '../storage/open-copy.ts';
+import { withCopy } from '../storage/open-copy.ts';
 
 /** etcd: how long until the lock is tried again. */
 const LOCK_RETRY_MS = 50;
@@ -59,16 +60,13 @@ export async function whileLocked<T>(
 /** Runs `use` on a temporary copy of the backend, once all its checksums have been verified. */
 export async function withVerifiedCopy<T>(
   folder: string,
-  signal: AbortSignal,
+  options: Pick<LevelEngineOptions, 'onNotice'> & { readonly signal: AbortSignal },
   use: (engine: LevelEngine) => Promise<T>,
 ): Promise<T> {
-  const engine = await openCopy(folder);
-  try {
-    signal.throwIfAborted();
-    return await use(engine);
-  } finally {
-    await engine.close();
-  }
+  return withCopy(folder, options, async (engine) => {
+    await engine.scrub(async () => options.signal.throwIfAborted());
+    return use(engine);
+  });
 }
 
 /** A copied backend, or a directory of an earlier release, has no directory lock. */

@@ -69,7 +69,13 @@ export async function verify(options: VerifyOptions): Promise<readonly Finding[]
 
 async function verifyBackend(path: string, signal: AbortSignal) {
   if (statOf(path).isFile()) throw new Error(FOREIGN);
-  return withVerifiedCopy(path, signal, async (engine) => {
+  // Migrating the copy of an older format reports the damage that it can detect.
+  const damage: string[] = [];
+  const onNotice = (level: string, message: string, fields: unknown): void => {
+    if (level === 'error') damage.push(`${message} ${JSON.stringify(fields)}`);
+  };
+  return withVerifiedCopy(path, { signal, onNotice }, async (engine) => {
+    if (damage.length > 0) throw new Error(damage.join('; '));
     const rows = await RowTable.open(engine);
     const get = rows.get.bind(rows);
     const applied = storedPosition(get).index;

@@ -20,6 +20,7 @@ import { openState } from '../replica/open-state.ts';
 import { type Rebuilding, replayWal } from '../replica/replay.ts';
 import { fetchState } from '../replica/state-fetch.ts';
 import { LevelEngine } from '../storage/level-engine.ts';
+import { copyIntactPrefix } from '../storage/open-copy.ts';
 import { RowTable } from '../storage/rows.ts';
 import { v2Backend } from '../v2/backend.ts';
 import { type Recovered, Wal } from '../wal/wal.ts';
@@ -77,8 +78,17 @@ export async function rebuildBackend(
 
 /** Continues from an older state that the damaged backend still holds, or else from nothing. */
 async function fromWal(options: RebuildOptions, path: string, upTo: Index): Promise<boolean> {
-  const { disk } = options;
+  const { config, disk } = options;
   const catchUp = (target: Rebuilding): Promise<boolean> => replayWal(target, upTo);
+  try {
+    await disk.remove(path);
+    await copyIntactPrefix(`${effective(config).snapDir}/db`, path);
+    if (await withState(options, path, catchUp)) return true;
+  } catch (error) {
+    // The other sources do not depend on the damaged files, whatever is wrong with them.
+    options.signal.throwIfAborted();
+    options.log.debug('the damaged backend holds no intact older state', { error: String(error) });
+  }
   await disk.remove(path);
   return withState(options, path, catchUp);
 }

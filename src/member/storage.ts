@@ -177,7 +177,7 @@ export async function openDataFolder(
   config: Settings,
   memory: MemoryFolder | null,
   log: Log,
-  _onDamage: (error: Error) => void,
+  onDamage: (error: Error) => void,
 ): Promise<DataFolder> {
   const { snapDir } = effective(config);
   if (memory !== null) {
@@ -190,6 +190,8 @@ export async function openDataFolder(
   const known = await takeOver(disk, config, log);
   const engine = await LevelEngine.open(`${snapDir}/db`, {
     syncs: !config.unsafeNoFsync,
+    onDamage,
+    onNotice: (level, message, fields) => log[level](message, fields),
   });
   return { ...known, disk, engine };
 }

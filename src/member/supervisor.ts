@@ -15,7 +15,7 @@ import { systemDisk } from '../platform/disk.ts';
 import { StaleBackendError } from '../replica/bootstrap-error.ts';
 import { LOST_WAL_REMEDY } from '../replica/lost-wal.ts';
 import type { Replica } from '../replica/replica.ts';
-import { EngineError } from '../storage/errors.ts';
+import { EngineError, isCorrupt } from '../storage/errors.ts';
 import { readHistory } from '../wal/history.ts';
 import { WalCorruptError } from '../wal/segment.ts';
 import { NO_SOURCE, type RepairSource, unrepairable } from './rebuild.ts';
@@ -117,7 +117,7 @@ export class Supervisor<R extends Run> {
     if (this.#damage !== null || rebuild === null) return;
     if (error instanceof StaleBackendError) {
       this.#damage = new EngineError('corrupt', `${effective(config).snapDir}/db`, error);
-    } else if (error instanceof EngineError && error.kind === 'corrupt') this.#damage = error;
+    } else if (isCorrupt(error)) this.#damage = error;
     else return;
     metrics.damaged.set(1);
     metrics.corruptions.with({ part: 'backend' }).inc();

@@ -9,7 +9,7 @@ import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import type { RepairMetrics } from '../metrics/repair-families.ts';
 import type { Replica } from '../replica/replica.ts';
-import { EngineError } from '../storage/errors.ts';
+import { isCorrupt } from '../storage/errors.ts';
 import type { LevelEngine } from '../storage/level-engine.ts';
 import { scanSegment } from '../wal/scan.ts';
 import { WalCorruptError } from '../wal/segment.ts';
@@ -31,19 +31,19 @@ const BYTES_PER_MS = (8 * 1024 * 1024) / 1000;
 const PAUSE_MS_MIN = 20;
 
 export function createScrub(options: ScrubOptions): Periodic {
-  const { config, clock, metrics } = options;
+  const { config, clock, engine, metrics } = options;
   const retired = new Set<string>();
   return new Periodic({
     intervalMs: Math.max(0, config.extScrubInterval || DEFAULT_INTERVAL_MS),
     async run(signal) {
       const pace = pacer(options, signal);
       try {
+        await engine.scrub(pace);
         await scrubWal(options, retired, pace);
         metrics.lastScrub.set(clock.now() / 1000);
       } catch (error) {
         // The engine reports its damage itself. Without a quorum, the next scrub tries again.
-        const isDamage = error instanceof EngineError && error.kind === 'corrupt';
-        if (!isDamage && !(error instanceof EtcdError)) throw error;
+        if (!isCorrupt(error) && !(error instanceof EtcdError)) throw error;
       }
     },
   });

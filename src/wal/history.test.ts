@@ -24,7 +24,8 @@ async function append(term: number, indexes: number[], commit: number, bytes = 8
   await wal.append({ entries, hardState: { term, vote: null, commit }, mustSync: true });
 }
 
-const snapshot = (term: number, index: number) => wal.saveSnapshot({ index, term, confState: EMPTY_CONF_STATE });
+const snapshot = (term: number, index: number) =>
+  wal.saveSnapshot({ index, term, confState: EMPTY_CONF_STATE });
 const segment = (at: number): string => `member/wal/${wal.extents()[at]?.file}`;
 
 /** The terms of the entries, or `null` if the WAL does not suffice. */
@@ -73,7 +74,8 @@ it('finds a truncation anywhere in the written part of a segment', async () => {
   await append(2, [1, 2], 1);
   const end = must(wal.extents()[0]?.end, 'it is being appended to');
   const scan = async (): Promise<void> => {
-    for await (const records of scanSegment(disk, segment(0), end)) expect(records.length).toBeLessThan(8);
+    for await (const records of scanSegment(disk, segment(0), end))
+      expect(records.length).toBeLessThan(8);
   };
   await scan();
   const file = await disk.open(segment(0), 'write');

@@ -2,12 +2,11 @@
 // last release is upgraded while clients write.
 
 import { execFile } from 'node:child_process';
-import { rename, rm } from 'node:fs/promises';
+import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { startEtcd } from '../../src/index.ts';
 import { flipBit, largeValue } from '../support/damage.ts';
 import { builtRelease } from '../support/releases.mjs';
 import { type Cluster, withCluster } from './support/cluster.ts';
@@ -87,7 +86,9 @@ it.each(others)('detects a running $label without the flock program', SLOW, (oth
 );
 
 function startOn(dataDir: string): Promise<unknown> {
-  const urls = ['listen-client', 'advertise-client', 'listen-peer'].map((name) => `--${name}-urls=http://127.0.0.1:0`);
+  const urls = ['listen-client', 'advertise-client', 'listen-peer'].map(
+    (name) => `--${name}-urls=http://127.0.0.1:0`,
+  );
   const args = ['dist/etcd.js', `--data-dir=${dataDir}`, ...urls];
   return promisify(execFile)(process.execPath, args, { env: { PATH: dataDir }, timeout: 30_000 });
 }
