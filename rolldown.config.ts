@@ -5,6 +5,15 @@ import manifest from './package.json' with { type: 'json' };
 import { declarations } from './scripts/declarations.ts';
 import { webUiAssets } from './scripts/web-ui-assets.ts';
 
+/** Globals that DOM test environments remove or replace. The global Buffer is also slower. */
+const inject: Record<string, [module: string, name: string]> = {
+  Buffer: ['node:buffer', 'Buffer'],
+  performance: ['node:perf_hooks', 'performance'],
+  TextDecoder: ['node:util', 'TextDecoder'],
+  URL: ['node:url', 'URL'],
+  URLSearchParams: ['node:url', 'URLSearchParams'],
+};
+
 /** `entries` maps file names in dist/ to modules in src/. */
 function forNode(name: string, format: 'cjs' | 'esm', entries: Record<string, string>) {
   const input = Object.entries(entries).map(([file, module]) => [file, `src/${module}.ts`]);
@@ -12,8 +21,7 @@ function forNode(name: string, format: 'cjs' | 'esm', entries: Record<string, st
     input: Object.fromEntries(input),
     platform: 'node',
     external: Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }),
-    // The global Buffer is a getter, which the hot path would call on every use.
-    transform: { target: 'node20', inject: { Buffer: ['node:buffer', 'Buffer'] } },
+    transform: { target: 'node20', inject },
     output: {
       dir: 'dist',
       format,

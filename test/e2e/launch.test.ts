@@ -9,15 +9,16 @@ it('loads dependencies from node_modules, and only when they are needed', async 
     const { dependencies } = require('./package.json');
     const isLoaded = (name) => require.resolve(name) in require.cache;
     const report = () => console.log(Object.keys(dependencies).filter(isLoaded).join());
-    const { connect, startEtcd } = require('etcd-node');
+    const { startEtcd } = require('etcd-node');
     startEtcd().then(async (etcd) => {
       report();
-      await connect(etcd.clientUrls).put('a', 'b');
+      await etcd.metricsRegistry();
+      await startEtcd({ log: 'error' });
       report();
       process.exit();
     });`;
   const { stdout } = await promisify(execFile)(process.execPath, ['-e', script]);
-  expect(stdout).toBe('\n@grpc/grpc-js\n');
+  expect(stdout).toBe('\npino,prom-client\n');
 });
 
 it('a program finds what it loads late', async () => {
