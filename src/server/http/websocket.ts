@@ -12,6 +12,7 @@ import type { Boundary } from '../../base/boundary.ts';
 import type { EtcdError } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { requestMemory } from '../../base/memory-budget.ts';
+import { unsandboxed } from '../../base/unsandboxed.ts';
 import { streamErrorBody } from './gateway-errors.ts';
 import type { LineSink } from './gateway-stream.ts';
 
@@ -111,7 +112,7 @@ export function acceptWebSocket(
   socket.on('error', () => undefined);
   const upgrade = async (): Promise<void> => {
     // Loaded with the first of these clients: it would take several milliseconds of each start.
-    const { WebSocketServer } = await import('ws');
+    const { WebSocketServer } = unsandboxed<typeof import('ws')>('ws') ?? (await import('ws'));
     new WebSocketServer(options).handleUpgrade(request, socket, head, begin);
   };
   boundary.call('websocket', upgrade, () => socket.destroy());
