@@ -25,6 +25,8 @@ import {
 /** What this program can do beside being a member: each is loaded by who asks for it. */
 const COMMANDS = new Map<string, () => Promise<(words: readonly string[]) => Promise<number>>>([
   ['dev', async () => (await import('./dev/dev.ts')).dev],
+  ['gateway', async () => (await import('./proxy/commands.ts')).proxyCommand('gateway')],
+  ['grpc-proxy', async () => (await import('./proxy/commands.ts')).proxyCommand('grpc-proxy')],
   ['lab', async () => (await import('./lab/patroni.ts')).lab],
   ['run', async () => (await import('./dev/run.ts')).run],
 ]);

@@ -89,6 +89,17 @@ it('endpoint status prints the Raft term once, as etcd 3.7.5 does', async () => 
   expect(out.match(/"RaftTerm"/g)).toHaveLength(1);
 });
 
+it('stops the command of a lock that is lost', async () => {
+  const started = join(dir, 'started');
+  const script = "fs.writeFileSync(process.argv[1], ''); setTimeout(() => {}, 60_000)";
+  const command = ['--', process.execPath, '-e', script, started];
+  const holding = run('lock', `--endpoints=${endpoint}`, 'lost', ...command);
+  await expect.poll(() => readdir(dir)).toContain('started');
+  await rm(started);
+  await run('del', '--prefix', 'lost/');
+  expect(await holding).toMatchObject({ code: 1, err: 'Error: session expired\n' });
+});
+
 it('a lock for no time is held as long as a session lasts by itself', async () => {
   const { code, err } = await run('lock', 'brief', '--ttl=0', 'true');
   expect(JSON.parse(err)).toMatchObject({ level: 'warn', 'current-session-ttl': 60 });

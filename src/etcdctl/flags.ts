@@ -16,7 +16,7 @@ export function int(name: string, usage: string, value = 0): Flag {
   return { name, kind: 'int', default: String(value), usage };
 }
 
-function duration(name: string, value: string, usage: string): Flag {
+export function duration(name: string, value: string, usage: string): Flag {
   return { name, kind: 'duration', default: value, usage };
 }
 

@@ -5,9 +5,14 @@ import { serviceResolver } from '../platform/hosts.ts';
 
 const LOOKUP_MS_MAX = 10_000;
 
-export async function endpointsOfDomain(domain: string, suffix: string): Promise<string[]> {
+interface ClientRecord {
+  readonly url: string;
+  readonly priority: number;
+}
+
+export async function recordsOfDomain(domain: string, suffix: string): Promise<ClientRecord[]> {
   const resolver = serviceResolver(AbortSignal.timeout(LOOKUP_MS_MAX));
-  const endpoints: string[] = [];
+  const endpoints: ClientRecord[] = [];
   const problems: string[] = [];
   for (const [scheme, service] of [
     ['https', 'etcd-client-ssl'],
@@ -15,8 +20,8 @@ export async function endpointsOfDomain(domain: string, suffix: string): Promise
   ] as const) {
     const name = suffix === '' ? service : `${service}-${suffix}`;
     try {
-      for (const { name: host, port } of await resolver.srv(name, domain)) {
-        endpoints.push(`${scheme}://${host.replace(/\.$/, '')}:${port}`);
+      for (const { name: host, port, priority } of await resolver.srv(name, domain)) {
+        endpoints.push({ url: `${scheme}://${host.replace(/\.$/, '')}:${port}`, priority });
       }
     } catch (error) {
       problems.push(error instanceof Error ? error.message : String(error));
@@ -24,4 +29,8 @@ export async function endpointsOfDomain(domain: string, suffix: string): Promise
   }
   if (problems.length < 2) return endpoints;
   throw new CommandError(Exit.ERROR, `dns lookup errors: ${problems.join(' and ')}`);
+}
+
+export async function endpointsOfDomain(domain: string, suffix: string): Promise<string[]> {
+  return (await recordsOfDomain(domain, suffix)).map(({ url }) => url);
 }
