@@ -97,8 +97,6 @@ const deprecated: readonly (readonly [FlagName, string])[] = [
   ],
 ];
 
-/** Other programs that etcd has in one with its server. */
-const subcommands: ReadonlySet<string> = new Set(['gateway', 'grpc-proxy']);
 const RAFT_TIMEOUT_MS_MIN = 5000;
 const WARNING_UNARY_MS = 300;
 
@@ -109,11 +107,6 @@ export function parseCommandLine(
   readFile: (path: string) => string,
   surroundings: Surroundings = {},
 ): CommandLine {
-  const [first = ''] = argv;
-  if (subcommands.has(first)) {
-    const stderr = `etcd ${first} is not part of this server; use etcd's own program for it\n`;
-    return { kind: 'print', stdout: '', stderr, exitCode: 1 };
-  }
   const reading: Reading = {
     ...{ draft: defaultDraft(), explicit: new Set(), notes: [], env },
     fileKeys: null,
@@ -517,6 +510,9 @@ const usageText = `Usage:
 
   etcd --config-file FILE
     Read the settings from a YAML or JSON file. Flags and environment variables are then ignored.
+
+  etcd gateway start | grpc-proxy start
+    Run a TCP gateway or a gRPC proxy in front of a cluster.
 
   etcd dev | run | lab
     Start a development server, run a command against a temporary server, or start a Patroni lab.

@@ -5,11 +5,12 @@
 
 import { createRequire } from 'node:module';
 import type * as Yaml from 'yaml';
+import { unsandboxed } from '../base/unsandboxed.ts';
 import { errorAt, type TextFile } from './text-file.ts';
 
 /** Loads the parser on first use, because that takes about 50 ms. */
 export function yaml(): typeof Yaml {
-  return createRequire(import.meta.url)('yaml') as typeof Yaml;
+  return unsandboxed<typeof Yaml>('yaml') ?? createRequire(import.meta.url)('yaml');
 }
 
 /** An unquoted scalar such as `1.10` or `010`, which may be meant as a number or as text. */
