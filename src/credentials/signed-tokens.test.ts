@@ -59,6 +59,12 @@ function faultOf(token: string): string {
   return warned.join('; ');
 }
 
+it('reads a signing key saved as UTF-16', () => {
+  const saved = Buffer.from(`\ufeff${privatePem(ed)}`, 'utf16le');
+  const { signed } = tokens(openSigningKey('EdDSA', publicPem(ed), saved));
+  expect(signed.info(signed.assign('u', 7))).toEqual({ user: 'u', revision: 7 });
+});
+
 describe('a signed token', () => {
   const methods: readonly (readonly [string, Pair])[] = [
     ...['RS256', 'RS384', 'RS512', 'PS256', 'PS384', 'PS512'].map((name) => [name, rsa] as const),

@@ -23,6 +23,7 @@ import {
 import type { TokenInfo, TokenProvider } from '../auth/token-provider.ts';
 import { Code, EtcdError, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { normalizePem } from '../config/pem.ts';
 import { jsonSyntaxError } from '../go-forms/json-syntax.ts';
 import type { Log } from '../log/log.ts';
 
@@ -442,7 +443,7 @@ function attempt(read: () => KeyObject | null): KeyObject | null {
 }
 
 function firstBlock(pem: Buffer): Buffer {
-  const text = pem.toString('latin1');
+  const text = normalizePem(pem).toString('latin1');
   const block = /-----BEGIN ([^\n]*?)-----[^\n]*\n([\s\S]*?)\n?-----END \1-----/.exec(text)?.[2];
   if (block === undefined) {
     throw new SigningKeyError('invalid key: Key must be a PEM encoded PKCS1 or PKCS8 key');
