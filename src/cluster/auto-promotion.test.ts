@@ -1,0 +1,40 @@
+import { expect, it } from 'vitest';
+import { type EtcdCluster, startCluster } from '../index.ts';
+
+const PROMOTING = { time: 'manual', extAutoPromoteLearners: true } as const;
+
+async function learnersAfterWaiting(cluster: EtcdCluster): Promise<number> {
+  await cluster.advance('8s');
+  const members = await cluster.member('m1').client.cluster.members();
+  expect(members).toHaveLength(2);
+  return members.filter(({ isLearner }) => isLearner).length;
+}
+
+it('leaves learners alone without the flag', async () => {
+  await using cluster = await startCluster(1, { time: 'manual' });
+  await cluster.addMember({ isLearner: true });
+  expect(await learnersAfterWaiting(cluster)).toBe(1);
+});
+
+it('promotes a learner only once it has caught up', async () => {
+  await using cluster = await startCluster(1, PROMOTING);
+  const { client } = cluster.member('m1');
+  // With this much history, one missing entry is within etcd's own 90 % rule.
+  for (let i = 0; i < 30; i++) await client.put('key', 'old');
+  const learner = await cluster.addMember({ isLearner: true });
+  cluster.disturb('m1', learner.name, { loss: 1 });
+  await client.put('key', 'new');
+  expect(await learnersAfterWaiting(cluster)).toBe(1);
+  cluster.heal();
+  expect(await learnersAfterWaiting(cluster)).toBe(0);
+  expect(await learner.dump()).toEqual({ key: 'new' });
+});
+
+it('does not promote a learner that has the whole log but is down', async () => {
+  await using cluster = await startCluster(1, PROMOTING);
+  const { name } = await cluster.addMember({ isLearner: true });
+  await cluster.crash(name);
+  expect(await learnersAfterWaiting(cluster)).toBe(1);
+  await cluster.restart(name);
+  expect(await learnersAfterWaiting(cluster)).toBe(0);
+});
