@@ -2,7 +2,9 @@
 
 import { errors } from '../base/errors.ts';
 import { type Pair, shownKey } from '../config/key-file.ts';
+import type { EtcdClient } from './client.ts';
 import { ClientError } from './errors.ts';
+import { op } from './txn.ts';
 
 /** These fit etcd's default --max-txn-ops and --max-request-bytes. */
 const BATCH_OPS_MAX = 128;
@@ -46,6 +48,17 @@ export async function putAll(
       else throw new BulkPutError(progressText(written, queue.length, batch, error), error);
     }
   }
+}
+
+/** The `commit` of `putAll` for a client. */
+export function putBatch(client: EtcdClient, batch: readonly Pair[]): Promise<unknown> {
+  const [first] = batch;
+  // A value at the size limit leaves no space for a transaction around it.
+  if (first !== undefined && batch.length === 1) return client.put(...first);
+  return client
+    .txn()
+    .do(...batch.map((pair) => op.put(...pair)))
+    .commit();
 }
 
 function sizeOf([key, value]: Pair): number {

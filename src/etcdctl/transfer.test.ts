@@ -59,6 +59,8 @@ describe.each(['json', 'yaml'])('round trip through %s', (format) => {
     const { out } = await run(source, 'export', '--format', format);
     expect(await run(target, 'import', saved(out, format))).toMatchObject({ code: 0, err: '' });
     expect(await contentOf(target)).toEqual(await contentOf(source));
+    await using seeded = await startEtcd({ seed: saved(out, format) });
+    expect(await contentOf(seeded)).toEqual(await contentOf(source));
     // A comment sends the file through the YAML library instead of the fast path.
     const parse = (text: string) => parseKeyFile({ name: 'keys', text });
     expect(parse(`# comment\n${out}`)).toEqual(parse(out));

@@ -1,8 +1,6 @@
 /** The `export` and `import` commands. Leases, revisions and users are not transferred. */
 
-import { BulkPutError, putAll } from '../client/bulk-put.ts';
-import type { EtcdClient } from '../client/client.ts';
-import { op } from '../client/txn.ts';
+import { BulkPutError, putAll, putBatch } from '../client/bulk-put.ts';
 import { type Command, CommandError, Exit } from '../commands/command.ts';
 import { pathError } from '../commands/files.ts';
 import { interruptible } from '../commands/interruptible.ts';
@@ -84,16 +82,6 @@ export const importCommand: Command = {
     );
   },
 };
-
-function putBatch(client: EtcdClient, batch: readonly Pair[]): Promise<unknown> {
-  const [first] = batch;
-  // A value at the size limit leaves no space for a transaction around it.
-  if (first !== undefined && batch.length === 1) return client.put(...first);
-  return client
-    .txn()
-    .do(...batch.map((pair) => op.put(...pair)))
-    .commit();
-}
 
 function readPairs(path: string): readonly Pair[] {
   try {
