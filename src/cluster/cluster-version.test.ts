@@ -94,6 +94,7 @@ const replica = {
   memberId: id(1n),
   isLeader: true,
   term: 2,
+  whenApplied: () => Promise.resolve(),
   state: {
     clusterVersion: '',
     downgradeInfo: NO_DOWNGRADE,
@@ -148,6 +149,28 @@ function says(of: number, server: string, cluster = 'not_decided'): void {
 
 const settle = () => new Promise((resolve) => setImmediate(resolve));
 const set = (ver: string) => ({ kind: 'clusterVersionSet', value: { ver } });
+
+it('reads the initial members from the log before it picks the form to publish in', async () => {
+  says(2, '3.4.23');
+  const { members } = replica.state;
+  replica.state.members = { ...members, list: () => [] };
+  const whenApplied = async () => Object.assign(replica.state, { members });
+  const versions = newClusterVersion({ replica: { ...replica, whenApplied } });
+  await versions.publish({ name: 'm1', clientUrls: [] });
+  expect(proposed).toMatchObject([{ kind: 'normal' }]);
+});
+
+it.each([
+  { hasData: true, jointChanges: true, expected: [] },
+  { hasData: false, jointChanges: true, expected: [set('3.7.0')] },
+  { hasData: true, jointChanges: false, expected: [set('3.7.0')] },
+])('holds version 3.4 only with v2 data and no newer Go member: %j', async (row) => {
+  const response = { server: '3.7.5', cluster: '3.4.0', jointChanges: row.jointChanges };
+  const state = { ...replica.state, clusterVersion: '3.4.0', v2: { hasData: row.hasData } };
+  const peers = { version: async () => response };
+  await newClusterVersion({ replica: { ...replica, state }, peers }).decide();
+  expect(proposed).toEqual(row.expected);
+});
 
 describe('the leader', () => {
   const tick = async (versions: ClusterVersion, ms: number): Promise<void> => {

@@ -31,7 +31,14 @@ import type { Replica } from '../replica/replica.ts';
 interface ClusterVersionDeps {
   readonly replica: Pick<
     Replica,
-    'memberId' | 'isLeader' | 'term' | 'view' | 'propose' | 'proposeEncoded'
+    | 'memberId'
+    | 'isLeader'
+    | 'term'
+    | 'view'
+    | 'propose'
+    | 'proposeEncoded'
+    | 'commit'
+    | 'whenApplied'
   >;
   readonly peers: Pick<PeerRequests, 'version'>;
   /** What a joiner knows of the others before it has applied the entries that name them. */
@@ -259,6 +266,8 @@ export class ClusterVersion {
     // Not to wait for anybody's answer where it makes no difference.
     const known = { servers: [], cluster: parseVersion(replica.view().clusterVersion) };
     const isKnown = known.cluster !== null && compareMinor(known.cluster, V3_SINCE) >= 0;
+    // Until the log is replayed the member table may be empty, and hide a member of 3.4.
+    if (!isKnown) await replica.whenApplied(replica.commit);
     const form = this.#formNow(isKnown ? known : await this.#census(PATIENCE_MS));
     if (form === null) return false;
     const value = { memberId: replica.memberId, memberAttributes };
