@@ -42,7 +42,7 @@ export async function toEtcd({
   await endExchange(disk, snapDir);
   statOf(path);
   if ((await findDatabase(path)) !== path) {
-    log.info("it is a data folder of Go's etcd", { 'data-dir': dataDir });
+    log.info("the data directory is already in etcd's format", { 'data-dir': dataDir });
     return;
   }
   // Its lock keeps a member from starting until all is in place.
@@ -64,7 +64,7 @@ export async function toEtcd({
 async function writeState(disk: Disk, engine: Engine, snapDir: string): Promise<SnapshotMetadata> {
   const { metadata, membership, image } = await openStateImage(engine, breathe, v2Backend);
   try {
-    if (metadata.index === 0) throw new Error('the member has not received anything yet');
+    if (metadata.index === 0) throw new Error('the member has not applied any entries yet');
     await writeFile(disk, nextDatabase(snapDir), async (file) => {
       let at = 0;
       for await (const piece of image.read()) {
@@ -108,7 +108,7 @@ async function markLog(disk: Disk, walDir: string, position: SnapshotMetadata): 
   if (isForeign || isJoint(position.confState)) {
     await log.wal.close();
     throw new Error(
-      "a change of several members at once is under way, which Go's etcd cannot read",
+      'etcd cannot read a joint membership change; start the member and let the change finish',
     );
   }
   await markPosition(log, position);
