@@ -49,7 +49,7 @@ import { Traffic } from '../v2/traffic.ts';
 import { Wal } from '../wal/wal.ts';
 import { type Frontend, openFrontend } from './frontend.ts';
 import { debugVars, Observation } from './observation.ts';
-import { publish } from './publish.ts';
+import { publish, whenPeersKnown } from './publish.ts';
 import { type RebuildOptions, rebuildBackend } from './rebuild.ts';
 import { createRepairStatus } from './repair-status.ts';
 import { openSecurity, type Security } from './security.ts';
@@ -504,6 +504,7 @@ async function openRun(
   };
   logServing(options, frontend, replica);
   const serve = async (): Promise<void> => {
+    await whenPeersKnown(replica, clock);
     await publish({ replica, clock }, parts.clusterVersion, config, frontend.advertisedUrls);
     if (stopped !== null) throw errors.stopped;
     logPublished(options, frontend, replica);

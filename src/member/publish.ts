@@ -48,6 +48,18 @@ export async function publish(
   });
 }
 
+/**
+ * Waits until the WAL is replayed and the other members are known. A member with a new or rebuilt
+ * backend would otherwise publish as if it were alone, in a form that crashes etcd 3.4.
+ */
+export function whenPeersKnown(replica: Replica, clock: Clock): Promise<void> {
+  const { commit } = replica;
+  return persistently({ replica, clock }, async () => {
+    await replica.whenApplied(commit);
+    return replica.remotes.length > 0 || replica.view().members.list().length > 0;
+  });
+}
+
 /** Until an attempt says that it has succeeded. Rejects when the member is stopped. */
 async function persistently(
   { replica: { stopping }, clock }: Publisher,
