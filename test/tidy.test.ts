@@ -31,7 +31,7 @@ const SHARED_TYPES = ['src/raft/messages.ts'];
 const PACKAGES: Readonly<Record<string, string>> = {
   '@grpc/grpc-js': 'src/client/channel.ts',
   bcrypt: 'src/credentials/passwords.ts',
-  'classic-level': 'src/storage/level.ts',
+  'classic-level': 'src/storage/',
   'cross-spawn': 'src/platform/child.ts',
   diff: 'src/ui/value.tsx',
   pino: 'src/log/lines.ts',

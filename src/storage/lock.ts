@@ -20,6 +20,7 @@ import {
 } from 'node:fs';
 import { mkdtemp, rm, symlink } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
+import { unsandboxed } from '../base/unsandboxed.ts';
 
 export type Unlock = () => Promise<void>;
 
@@ -83,7 +84,8 @@ function isHeldHere(dir: string, name: string): boolean {
 }
 
 async function lockLevel(dir: string): Promise<Unlock | null> {
-  const { ClassicLevel } = await import('classic-level');
+  const { ClassicLevel } =
+    unsandboxed<typeof import('classic-level')>('classic-level') ?? (await import('classic-level'));
   const db = new ClassicLevel(dir);
   try {
     await db.open();

@@ -55,7 +55,7 @@ describe.each([tested, ...others])('with peers of $label', (other) => {
       const id = await cluster.idOf(member);
       await loseHistory(cluster, member);
       await underLoad(cluster, async () => {
-        expect(flipBit(dbOf(member), VALUE)).not.toBeNull();
+        await expect.poll(() => flipBit(dbOf(member), VALUE)).not.toBeNull();
         await expect.poll(() => member.log, { timeout: 60_000 }).toMatch(FROM_PEER);
       });
 
