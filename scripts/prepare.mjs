@@ -1,30 +1,53 @@
 // npm's `prepare` hook: builds dist/ for `npm pack` and for installs from a git URL or a path.
 // Plain JavaScript, because it may run before any build tool is installed.
 import { execSync } from 'node:child_process';
-import { existsSync } from 'node:fs';
+import { cpSync, existsSync, mkdtempSync, realpathSync, rmSync, unlinkSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { basename, join } from 'node:path';
 
 const { env } = process;
-const isGlobal = env.npm_config_global === 'true' || env.npm_config_location === 'global';
-const hasTools = existsSync('node_modules/rolldown');
+/** Overrides the settings inherited from a global install. */
+const LOCAL = '--global=false --location=project --prefix=.';
 
-/** @param {string} command Its output goes to stderr, so that `npm pack --json` stays JSON. */
-function npm(command) {
-  execSync(`npm ${command}`, { stdio: ['ignore', 2, 2] });
+/**
+ * Output goes to stderr, so that `npm pack --json` stays JSON.
+ * @type {(command: string, cwd?: string) => void}
+ */
+function npm(command, cwd = '.') {
+  execSync(`npm ${command}`, { cwd, stdio: ['ignore', 2, 2] });
+}
+
+/** @param {string} directory */
+function installAndBuild(directory) {
+  npm(`ci ${LOCAL} --include=dev --ignore-scripts`, directory);
+  npm(`run build ${LOCAL}`, directory);
+}
+
+/**
+ * npm passes --global on to the install that should prepare its temporary clone. That installs no
+ * build tools, and makes the global package a link to the clone, through which npm is still
+ * unpacking dependencies. So build elsewhere, then replace the link with a copy.
+ */
+function prepareGlobalClone() {
+  const copy = mkdtempSync(join(tmpdir(), 'etcd-node-build-'));
+  try {
+    cpSync('.', copy, { recursive: true, filter: (path) => basename(path) !== 'node_modules' });
+    installAndBuild(copy);
+    cpSync(join(copy, 'dist'), 'dist', { recursive: true });
+  } finally {
+    rmSync(copy, { recursive: true });
+  }
+  const link = join(execSync('npm root', { encoding: 'utf8' }).trim(), env.npm_package_name);
+  if (!existsSync(link) || realpathSync(link) !== realpathSync('.')) return;
+  unlinkSync(link);
+  npm('install --install-links --ignore-scripts .');
 }
 
 // npm 10 runs this hook for `npm pack --ignore-scripts` too.
-if (env.npm_config_ignore_scripts === 'true') process.exit();
-// `npm ci --omit=dev` after a build.
-if (!hasTools && existsSync('dist')) process.exit();
-
-// npm installs no development dependencies for a path or for a global git URL.
-if (!hasTools)
-  npm('ci --global=false --location=project --prefix=. --include=dev --ignore-scripts');
-npm('run build --global=false --location=project --prefix=.');
-
-// For a global git URL, npm has just installed a link to its temporary clone, which it is about to
-// delete. Replace the link with a copy, as --install-links would have done.
-const isTemporaryClone = env._PACOTE_NO_PREPARE_ !== undefined;
-if (isGlobal && isTemporaryClone && env.npm_config_install_links !== 'true') {
-  npm('install --install-links --ignore-scripts .');
+if (env.npm_config_ignore_scripts !== 'true') {
+  const isGlobal = env.npm_config_global === 'true' || env.npm_config_location === 'global';
+  const isTemporaryClone = env._PACOTE_NO_PREPARE_ !== undefined;
+  if (isGlobal && isTemporaryClone) prepareGlobalClone();
+  else if (existsSync('node_modules/rolldown')) npm(`run build ${LOCAL}`);
+  else if (!existsSync('dist')) installAndBuild('.');
 }
