@@ -8,8 +8,8 @@ import { join } from 'node:path';
 import { systemDisk } from '../platform/disk.ts';
 import { corrupt, type EngineError } from './errors.ts';
 import { readRequired } from './files.ts';
-import { parseLog } from './level-log.ts';
-import { type Run, type TableFile, Varints, verifyTable } from './level-tables.ts';
+import { type LogRecord, parseLog } from './level-log.ts';
+import { type Run, type TableFile, tableName, Varints, verifyTable } from './level-tables.ts';
 
 /** Fields of a MANIFEST record (db/version_edit.cc). */
 export const Tag = {
@@ -37,7 +37,7 @@ export interface Manifest {
   /** The oldest log that is not in tables yet; 0 if LevelDB has never opened the database. */
   readonly logNumber: number;
   readonly lastSequence: number;
-  /** Set if the last record is incomplete. */
+  /** Set if a crash interrupted the last change. */
   readonly torn: IntactPart | null;
 }
 
@@ -54,6 +54,19 @@ export async function readManifest(directory: string): Promise<Manifest> {
   const file = await readRequired(path);
   const { records, hasHole } = parseLog(file);
   if (hasHole) throw corrupt(path, 'a record does not match its checksum');
+  const manifest = replay(path, records, file.length);
+  const names = new Set(await systemDisk.list(directory));
+  const hasFiles = ({ runs, logNumber }: Manifest): boolean =>
+    names.has(logPath('', logNumber)) && runs.flat().every((table) => names.has(tableName(table)));
+  // LevelDB writes the first two records when it opens the database.
+  if (hasFiles(manifest) || records.length <= 2) return manifest;
+  // It appends a record before it syncs the names of the new files, so after a power loss they can
+  // be missing. The files that they replace are still there in that case.
+  const before = replay(path, records.slice(0, -1), file.length);
+  return hasFiles(before) ? before : manifest;
+}
+
+function replay(path: string, records: readonly LogRecord[], fileBytes: number): Manifest {
   const levels = Array.from({ length: LEVELS }, () => new Map<number, ListedTable>());
   const numbers = new Map<number, number>();
   for (const { bytes } of records) {
@@ -80,7 +93,7 @@ export async function readManifest(directory: string): Promise<Manifest> {
   const [young = [], ...older] = levels.map((level) => [...level.values()].sort(byFirstKey));
   const runs = [...young.map((table) => [table]), ...older].filter((run) => run.length > 0);
   const bytes = records.at(-1)?.end ?? 0;
-  return { runs, logNumber, lastSequence, torn: bytes < file.length ? { path, bytes } : null };
+  return { runs, logNumber, lastSequence, torn: bytes < fileBytes ? { path, bytes } : null };
 }
 
 /** Of two versions of one key, the newer comes first. */

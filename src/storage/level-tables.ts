@@ -22,6 +22,10 @@ export interface TableFile {
   readonly bytes: number;
 }
 
+export function tableName({ number }: TableFile): string {
+  return `${number.padStart(6, '0')}.ldb`;
+}
+
 /** Tables whose keys ascend from one to the next. */
 export type Run = readonly TableFile[];
 
@@ -257,12 +261,12 @@ class Table {
     this.#places = placesIn(index);
   }
 
-  static async open(folder: string, { number, bytes }: TableFile): Promise<Table> {
-    const path = join(folder, `${number.padStart(6, '0')}.ldb`);
+  static async open(folder: string, file: TableFile): Promise<Table> {
+    const path = join(folder, tableName(file));
     let handle: FileHandle | undefined;
     try {
       handle = await open(path);
-      const end = bytes - FOOTER_BYTES;
+      const end = file.bytes - FOOTER_BYTES;
       const footer = await read(handle, end, FOOTER_BYTES);
       const numbers = new Varints(footer, 0);
       const start = numbers.next();

@@ -13,6 +13,7 @@ import { join } from 'node:path';
 import type { ClassicLevel } from 'classic-level';
 import { assert } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
+import { unsandboxed } from '../base/unsandboxed.ts';
 import { systemDisk } from '../platform/disk.ts';
 import {
   encodeBatchNumber,
@@ -228,7 +229,8 @@ export async function assertUnlocked(path: string): Promise<void> {
 
 async function bindingFor(path: string, options: object): Promise<Binding> {
   // In-memory members do not need it, and loading it takes longer than their start.
-  const { ClassicLevel } = await import('classic-level');
+  const { ClassicLevel } =
+    unsandboxed<typeof import('classic-level')>('classic-level') ?? (await import('classic-level'));
   const encodings = { keyEncoding: 'buffer', valueEncoding: 'buffer' };
   const db: Binding = new ClassicLevel(path, { ...encodings, createIfMissing: false, ...options });
   await db.open();
