@@ -1,0 +1,223 @@
+// Single cases of damage to the backend. damage-matrix.ts tries them at random.
+import { readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import type { RowWrite } from '../../src/base/ports.ts';
+import type { RowKey } from '../../src/base/types.ts';
+import { formatText } from '../../src/storage/format.ts';
+import { LevelEngine } from '../../src/storage/level-engine.ts';
+import { copyIntactPrefix } from '../../src/storage/open-copy.ts';
+import { storedKey } from '../../src/storage/record.ts';
+import { withLevel } from './legacy-writer.ts';
+import { ALL, del, filesIn, fingerprint, put, rowsOf, scratch, walked } from './rows.ts';
+
+const CORRUPT = { kind: 'corrupt' };
+const unpaced = async () => {};
+const onDamage = vi.fn();
+let path: string;
+
+beforeEach(async () => {
+  path = join(await scratch(onTestFinished), 'db');
+  onDamage.mockClear();
+});
+
+async function open(at = path) {
+  const engine = await LevelEngine.open(at, { syncs: false, onDamage });
+  onTestFinished(() => engine.close());
+  return engine;
+}
+
+async function write(...batches: RowWrite[][]) {
+  const engine = await open();
+  for (const batch of batches) await engine.write(batch);
+  await engine.close();
+}
+
+/** Flips a bit near a value, wherever that is stored, and returns the file. */
+async function flip({ value }: { value: Buffer }, offset = 30) {
+  for (const [name, content] of await filesIn(path)) {
+    const at = content.indexOf(value.subarray(0, 16));
+    if (at < 0) continue;
+    content.writeUInt8(content.readUInt8(at + offset) ^ 1, at + offset);
+    await writeFile(join(path, name), content, { flag: 'r+' });
+    return join(path, name);
+  }
+  throw new Error('the value is in no file');
+}
+
+async function expectRefusal(file: string, kind = 'corrupt') {
+  const before = await filesIn(path);
+  await expect(open()).rejects.toMatchObject({ kind, path: file });
+  expect(await filesIn(path)).toEqual(before);
+}
+
+async function expectNoBulkRead(engine: LevelEngine) {
+  await expect(engine.scan(ALL)).rejects.toMatchObject(CORRUPT);
+  await expect(walked(engine)).rejects.toMatchObject(CORRUPT);
+  await expect(engine.scrub(unpaced)).rejects.toMatchObject(CORRUPT);
+  expect(onDamage).toHaveBeenCalledOnce();
+}
+
+describe('at startup', () => {
+  it.each([1, 2])(
+    'damage to batch %i of the log is found, and those before it are kept',
+    async (i) => {
+      const rows = rowsOf('k', 3, 500);
+      await write(...rows.map((row) => [row]));
+      await expectRefusal(await flip(put(`k${10_000 + i}`, 500)));
+      await copyIntactPrefix(path, `${path}.copy`);
+      expect(await (await open(`${path}.copy`)).scan(ALL)).toEqual(rows.slice(0, i));
+    },
+  );
+
+  it('a MANIFEST that is one byte short is found', async () => {
+    await write([put('k', 500)]);
+    const file = join(path, (await readFile(join(path, 'CURRENT'), 'utf8')).trim());
+    await writeFile(file, (await readFile(file)).subarray(0, -1));
+    await expectRefusal(file);
+  });
+
+  it.each(['FORMAT', '1/CURRENT', '1/large/1'])('no data is deleted without %s', async (name) => {
+    const engine = await open();
+    await (await engine.beginReplacement()).commit(() => {});
+    await engine.write([put('k', 5000)]);
+    await engine.close();
+    const names = (await readdir(path, { recursive: true })).map((one) => one.toLowerCase());
+    expect(new Set(names).size, 'names that differ by more than case').toBe(names.length);
+    const file = join(path, name);
+    await rename(file, `${path}.kept`);
+    await expect(open()).rejects.toMatchObject({ ...CORRUPT, path: file });
+    await rename(`${path}.kept`, file);
+    expect(await (await open()).scan(ALL)).toEqual([put('k', 5000)]);
+  });
+
+  it('a newer format is refused by its number', async () => {
+    await write([put('k', 5)]);
+    await writeFile(join(path, 'FORMAT'), formatText(0, 4));
+    await expectRefusal(path, 'format');
+    await expect(open()).rejects.toThrow('it has format 4');
+  });
+});
+
+it.each([500, 5000])(
+  'a value of %i bytes that changes under an open engine is not read',
+  async (size) => {
+    const row = put('k', size);
+    await write([...rowsOf('j', 30, 500), row, ...rowsOf('kz', 30, 500)]);
+    const engine = await open();
+    const file = await flip(row);
+    expect(() => engine.get(row.key)).toThrow('does not match its checksum');
+    await expectNoBulkRead(engine);
+    await expect(engine.scrub(unpaced)).rejects.toMatchObject({ path: file });
+  },
+);
+
+describe('in tables with valid checksums', () => {
+  const rows = [...rowsOf('k', 1500, 20), put('o', 20)];
+  const key = 'k10700' as RowKey;
+
+  /** Changes a record behind the engine's back, as a compaction of a damaged table would. */
+  async function tamper(name: string, record: Buffer | undefined) {
+    const stored = storedKey(name);
+    await withLevel(path, async (db) => {
+      await (record === undefined ? db.del(stored) : db.put(stored, record));
+      await db.compactRange(stored, stored);
+    });
+  }
+
+  async function recordOf(name: string) {
+    let record: Buffer | undefined;
+    await withLevel(path, async (db) => {
+      record = db.getSync(storedKey(name));
+    });
+    return record;
+  }
+
+  it('a lost record is found, also by reads of a part', async () => {
+    await write(rows);
+    await tamper(key, undefined);
+    const engine = await open();
+    expect(engine.get(key)).toBeNull();
+    await expect.poll(() => onDamage.mock.calls.length).toBe(1);
+    const part = { ...ALL, from: key, limit: 1 };
+    await expect(engine.scan(part)).rejects.toMatchObject(CORRUPT);
+    await expect(engine.snapshot().scan(part)).rejects.toMatchObject(CORRUPT);
+    await expectNoBulkRead(engine);
+    expect(await engine.scan({ ...ALL, limit: 3 })).toEqual(rows.slice(0, 3));
+  });
+
+  it('a resurrected record is found', async () => {
+    await write(rows);
+    const record = await recordOf(key);
+    await write([del({ key })]);
+    await tamper(key, record);
+    await expectNoBulkRead(await open());
+  });
+
+  it("another key's record is found", async () => {
+    await write(rows);
+    await tamper(key, await recordOf('k10701'));
+    const engine = await open();
+    expect(() => engine.get(key)).toThrow('does not match its checksum');
+  });
+
+  it('an outdated record is found', async () => {
+    await write(rows);
+    const record = await recordOf('o');
+    await write([put('o', 20, 1)]);
+    await tamper('o', record);
+    await expect(open()).rejects.toMatchObject(CORRUPT);
+  });
+});
+
+describe('value files', () => {
+  it.each([-15, -12, -8, -3, 30])(
+    'damage at offset %i of a dead value is harmless',
+    async (offset) => {
+      const rows = rowsOf('k', 10, 30_000);
+      await write(rows, rows.slice(0, 9).map(del));
+      await flip(put('k10002', 30_000), offset);
+      await write([]);
+      const engine = await open();
+      await engine.compact();
+      await engine.scrub(unpaced);
+      expect(fingerprint(await engine.scan(ALL))).toBe(fingerprint(rows.slice(9)));
+      expect(onDamage).not.toHaveBeenCalled();
+    },
+  );
+
+  it('the garbage collector does not give a damaged value a new checksum', async () => {
+    const rows = rowsOf('k', 10, 30_000);
+    await write(rows, rows.slice(1).map(del));
+    await flip(put('k10000', 30_000));
+    const engine = await open();
+    await engine.compact();
+    expect(onDamage).toHaveBeenCalledOnce();
+    await expectNoBulkRead(engine);
+  });
+
+  it('a missing index checkpoint reads as absent, and its file number is not reused', async () => {
+    const chunk = put('!copy\0\0\0\0\0\0\0\x01', 5000);
+    await write([chunk]);
+    await rm(join(path, 'large', '1'));
+    const engine = await open();
+    await engine.write([put('k', 5000)]);
+    expect(await readdir(join(path, 'large'))).toEqual(['2']);
+    expect(engine.get(chunk.key)).toBeNull();
+    await engine.scrub(unpaced);
+    await engine.write([del(chunk)]);
+    expect(onDamage).not.toHaveBeenCalled();
+  });
+
+  it('a stalled view keeps no file that was created after it', async () => {
+    const engine = await open();
+    await engine.write([put('m', 5000)]);
+    const view = engine.snapshot();
+    for (let version = 1; version <= 5; version++) {
+      await engine.compact();
+      await engine.write([put('m', 5000, version)]);
+    }
+    expect(await readdir(join(path, 'large'))).toEqual(['1', '6']);
+    expect(await view.scan(ALL)).toEqual([put('m', 5000)]);
+  });
+});

@@ -1,0 +1,71 @@
+// A single member as a process, of this checkout or of a release, and the tools beside it.
+import { execFile } from 'node:child_process';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { onTestFinished } from 'vitest';
+import { connect, type EtcdClient } from '../../src/index.ts';
+import { freePort } from '../support/ports.ts';
+import { Program } from '../support/program.ts';
+import { noise } from './rows.ts';
+
+export const PROJECT = join(import.meta.dirname, '../..');
+export const EVERY_KEY = { key: Buffer.of(0), rangeEnd: Buffer.of(0) };
+
+export async function tool(name: string, args: string[], checkout = PROJECT): Promise<string> {
+  const command = [join(checkout, `dist/${name}.js`), ...args];
+  return (await promisify(execFile)(process.execPath, command, { timeout: 240_000 })).stdout;
+}
+
+export async function spawnMember(dataDir: string, checkout = PROJECT, flags: string[] = []) {
+  const url = `http://127.0.0.1:${await freePort()}`;
+  const program = new Program([
+    ...[process.execPath, join(checkout, 'dist/etcd.js'), '--data-dir', dataDir, ...flags],
+    ...['--listen-client-urls', url, '--advertise-client-urls', url],
+    ...['--listen-peer-urls', `http://127.0.0.1:${await freePort()}`],
+  ]);
+  onTestFinished(() => program.close());
+  return { url, program };
+}
+
+export async function startMember(...args: Parameters<typeof spawnMember>) {
+  const { url, program } = await spawnMember(...args);
+  await program.saw('ready to serve client requests');
+  const client = connect([url], { timeoutMs: 240_000 });
+  const stop = async (signal: NodeJS.Signals = 'SIGTERM') => {
+    await client.close();
+    await program.stop(signal);
+  };
+  return { url, program, client, stop };
+}
+
+/** Reads that together cover what a member stores. */
+export const READS: readonly ((client: EtcdClient) => Promise<unknown>)[] = [
+  async ({ rpc }) => {
+    const { kvs, header } = await rpc.range(EVERY_KEY);
+    return [header?.revision, ...kvs.map((kv) => Buffer.from(kv).toString('base64'))];
+  },
+  async ({ rpc }) => {
+    const { hash, compactRevision } = await rpc.hashKV({ revision: 0 });
+    return { hash, compactRevision };
+  },
+  async ({ rpc }) => (await rpc.leaseLeases({})).leases.map(({ id }) => id).sort(),
+  async ({ rpc }) => (await rpc.roleList({})).roles,
+  async ({ rpc }) => (await rpc.memberList({})).members.map(({ id }) => id),
+];
+
+export function readAll(client: EtcdClient): Promise<unknown[]> {
+  return Promise.all(READS.map((read) => read(client)));
+}
+
+/** Small and large values, overwrites, deletes, a lease, a role and a compaction. */
+export async function fill(client: EtcdClient, round: number): Promise<void> {
+  const { id: lease } = await client.rpc.leaseGrant({ ttl: 100_000 });
+  await client.rpc.roleAdd({ name: `role${round}` });
+  const puts = Array.from({ length: 40 }, (_, i) => {
+    const value = noise(`${round}/${i}`, i % 8 === 0 ? 4000 : 1 + 20 * i);
+    return client.rpc.put({ key: Buffer.from(`key${20 * round + i}`), value, lease });
+  });
+  await Promise.all(puts);
+  const { header } = await client.rpc.deleteRange({ key: Buffer.from(`key${20 * round + 8}`) });
+  await client.rpc.compact({ revision: (header?.revision ?? 0) - 10, physical: true });
+}

@@ -1,0 +1,89 @@
+// Backends of formats 1 and 2, whole and damaged. releases.slow.test.ts uses the real programs.
+import { readdir, readFile, rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { expect, it, onTestFinished } from 'vitest';
+import { LevelEngine } from '../../src/storage/level-engine.ts';
+import { RowTable } from '../../src/storage/rows.ts';
+import { bytes, PREFIX, pointer, withLevel, writeLegacy } from './legacy-writer.ts';
+import { ALL, filesIn, fingerprint, rowsOf, scratch } from './rows.ts';
+
+const ROWS = [...rowsOf('kb', 5, 3000), ...rowsOf('ks', 40, 100), ...rowsOf('m', 3, 2000)];
+const WHOLE = { content: fingerprint(ROWS), counted: ROWS.length, findings: [] };
+
+async function migrate(path: string) {
+  const findings: unknown[] = [];
+  const engine = await LevelEngine.open(path, {
+    syncs: false,
+    onNotice: (level, _, fields) => level === 'error' && findings.push(fields['error']),
+  });
+  const content = fingerprint(await engine.scan(ALL));
+  const counted = (await RowTable.open(engine)).liveRows;
+  await engine.close();
+  return { content, counted, findings };
+}
+
+it.each(['no prefix', 'inline', 'file per value', 'text pointers', 'pointers'] as const)(
+  'migrates the layout with %s',
+  async (layout) => {
+    const path = await scratch(onTestFinished);
+    await writeLegacy(path, ROWS, layout);
+    expect(await migrate(path)).toEqual(WHOLE);
+    expect(await readdir(path)).toEqual(['1', 'CURRENT', 'FORMAT']);
+    expect(await migrate(path)).toEqual(WHOLE);
+  },
+);
+
+it.each([
+  ['an unfinished install', '', '1'],
+  ['a lost marker', '4', '5'],
+])('finds the right generation despite %s', async (_, current, unfinished) => {
+  const path = await scratch(onTestFinished);
+  await writeLegacy(join(path, current), ROWS);
+  await writeLegacy(join(path, unfinished), ROWS.slice(9));
+  expect(await migrate(path)).toEqual(WHOLE);
+});
+
+it('reports and drops a deleted record that came back without its value', async () => {
+  const path = await scratch(onTestFinished);
+  await writeLegacy(path, ROWS);
+  await withLevel(path, (db) => db.put(bytes(`${PREFIX}ka`), pointer(1, 14, 5000)));
+  expect(await migrate(path)).toEqual({
+    ...WHOLE,
+    findings: [expect.stringMatching(/^1 deleted/)],
+  });
+});
+
+it('reports records that do not add up, and counts them again', async () => {
+  const path = await scratch(onTestFinished);
+  await writeLegacy(path, ROWS);
+  await withLevel(path, (db) => db.del(bytes(`${PREFIX}ks10003`)));
+  expect(await migrate(path)).toMatchObject({
+    counted: ROWS.length - 1,
+    findings: [expect.stringContaining('lost or have come back')],
+  });
+});
+
+it.each([/\.log$/, /\.ldb$/, /^large/, /^MANIFEST/, /^CURRENT/])(
+  'changes nothing if a file %s is damaged or missing',
+  async (kind) => {
+    const path = await scratch(onTestFinished);
+    await writeLegacy(path, ROWS);
+    const file = join(
+      path,
+      [...(await filesIn(path)).keys()].find((name) => kind.test(name)) ?? '',
+    );
+    const damaged = (await readFile(file)).fill('x', 12, 14);
+    for (const damage of [() => writeFile(file, damaged), () => rm(file)]) {
+      await damage();
+      const before = await filesIn(path);
+      await expect(migrate(path)).rejects.toMatchObject({ kind: 'corrupt', path: file });
+      expect(await filesIn(path)).toEqual(before);
+    }
+  },
+);
+
+it('does not migrate a database that is in use', async () => {
+  const path = await scratch(onTestFinished);
+  await writeLegacy(path, ROWS);
+  await withLevel(path, () => expect(migrate(path)).rejects.toMatchObject({ kind: 'locked' }));
+});

@@ -1,0 +1,60 @@
+// Seeded rows for the storage tests, and a fingerprint to compare an engine with a model.
+import { createHash } from 'node:crypto';
+import { mkdtemp, readdir, readFile, rm, stat } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import type { Engine, Row } from '../../src/base/ports.ts';
+import type { RowKey } from '../../src/base/types.ts';
+
+export const ALL = { from: 'a' as RowKey, to: 'z' as RowKey, limit: Number.POSITIVE_INFINITY };
+
+/** Bytes that do not compress. */
+export function noise(seed: string, outputLength: number): Buffer {
+  return createHash('shake128', { outputLength }).update(seed).digest();
+}
+
+export const put = (key: string, bytes: number, version = 0) => ({
+  key: key as RowKey,
+  value: noise(`${key}/${version}`, bytes),
+});
+
+export const del = ({ key }: { key: RowKey }) => ({ key, value: null });
+
+export function rowsOf(prefix: string, count: number, bytes: number, version = 0) {
+  return Array.from({ length: count }, (_, i) => put(`${prefix}${10_000 + i}`, bytes, version));
+}
+
+export function fingerprint(rows: Iterable<Row>): string {
+  const sorted = [...rows].sort((a, b) => (a.key < b.key ? -1 : 1));
+  const hash = createHash('sha1');
+  for (const { key, value } of sorted) hash.update(`${key}:${value.length}:`).update(value);
+  return `${sorted.length} rows ${hash.digest('hex')}`;
+}
+
+export async function walked(engine: Pick<Engine, 'snapshot'>, range = ALL): Promise<Row[]> {
+  const view = engine.snapshot();
+  const rows: Row[] = [];
+  try {
+    for await (const some of view.walk(range)) rows.push(...some);
+    return rows;
+  } finally {
+    await view.close();
+  }
+}
+
+/** The files below a directory, without LevelDB's lock and diagnostics. */
+export async function filesIn(root: string): Promise<Map<string, Buffer>> {
+  const files = new Map<string, Buffer>();
+  for (const name of (await readdir(root, { recursive: true })).sort()) {
+    if (/(LOCK|LOG(\.old)?)$/.test(name) || !(await stat(join(root, name))).isFile()) continue;
+    files.set(name.replaceAll('\\', '/'), await readFile(join(root, name)));
+  }
+  return files;
+}
+
+/** Pass `onTestFinished` or `afterAll`. */
+export async function scratch(after: (remove: () => Promise<void>) => void): Promise<string> {
+  const path = await mkdtemp(join(tmpdir(), 'etcd-storage-'));
+  after(() => rm(path, { recursive: true, force: true }));
+  return path;
+}
