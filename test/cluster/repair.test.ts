@@ -15,7 +15,8 @@ import type { Member } from './support/member.ts';
 import { findPrograms } from './support/programs.ts';
 
 const { tested, others, ctl } = await findPrograms();
-const OPTIONS = { ctl, flags: ['--snapshot-count=20'] };
+// By default, etcd 3.7 soon compacts its log and sends a snapshot; 3.4 sends all entries instead.
+const OPTIONS = { ctl };
 const SLOW = { timeout: 240_000 };
 const VALUE = largeValue();
 const FROM_PEER = /rebuilt the backend.*"source":"peer"/;
@@ -61,7 +62,8 @@ describe.each([tested, ...others])('with peers of $label', (other) => {
 
       await cluster.moveLeader(peer);
       await third.kill();
-      await cluster.ctl(['user', 'add', 'root:secret']);
+      // Through a peer: etcd 3.4 ignores the hashed password that newer members propose.
+      await cluster.ctl(['user', 'add', 'root:secret'], [peer]);
       await cluster.ctl(['auth', 'enable']);
       cluster.user = 'root:secret';
       await member.kill();
@@ -96,7 +98,7 @@ function startOn(dataDir: string): Promise<unknown> {
 it('loses nothing in a rolling upgrade from 50064bc', SLOW, async () => {
   const command = [process.execPath, join(await builtRelease('50064bc'), 'dist/etcd.js')];
   const old = { ...tested, label: '50064bc', command };
-  await withCluster(OPTIONS, async (cluster) => {
+  await withCluster({ ctl, flags: ['--snapshot-count=20'] }, async (cluster) => {
     await cluster.found([old, old, old]);
     await cluster.ctl(['put', 'large', VALUE]);
     await underLoad(cluster, async (load) => {

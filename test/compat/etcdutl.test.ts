@@ -266,7 +266,8 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
 /** Without LevelDB's log of its own doings, which whoever looks for the lock turns over. */
 async function filesIn(folder: string): Promise<readonly string[]> {
   const names = await readdir(folder, { recursive: true });
-  return names.filter((name) => !/\/LOG(\.old)?$/.test(name));
+  // A running member creates LAST-BATCH by itself.
+  return names.filter((name) => !/\/(LOG(\.old)?|LAST-BATCH)$/.test(name));
 }
 
 function commandLines(): readonly (readonly string[])[] {
