@@ -10,6 +10,8 @@ const { node, go, exact } = await findBinaries();
 describe.runIf(exact)('settings, as etcd 3.7 takes them', () => {
   it.each(cases)('%s', { timeout: 60_000 }, async (_, tried) => {
     const [ours, theirs] = await Promise.all([start(node, tried), start(go ?? [], tried)]);
-    expect(ours).toEqual(theirs);
+    // etcd ignores unknown settings silently (F2 in docs/compat.md).
+    const lines = ours.lines.filter((line) => !line.includes('ignoring an unknown setting'));
+    expect({ ...ours, lines }).toEqual(theirs);
   });
 });
