@@ -4,6 +4,7 @@
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { referenceProgram } from '../test/support/go-programs.mjs';
+import { builtRelease, RELEASES } from '../test/support/releases.mjs';
 
 const ROOT = join(import.meta.dirname, '..');
 const VITEST = [join(ROOT, 'node_modules/.bin/vitest'), 'run', '--project', 'cluster'];
@@ -17,7 +18,8 @@ if (probe.status !== 0) {
   process.exit(1);
 }
 
-// The namespace cannot reach the Go module proxy.
+// The namespace cannot reach the Go module proxy or the npm registry.
+for (const commit of RELEASES) await builtRelease(commit);
 for (const name of ['etcd', 'etcdctl', 'etcdutl']) await referenceProgram(name);
 
 const { status } = spawnSync('unshare', [...UNSHARE, ...VITEST, ...process.argv.slice(2)], {
