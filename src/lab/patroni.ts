@@ -22,6 +22,7 @@ import {
   startProgram,
   stopProgram,
 } from './lab.ts';
+import { untilVersionIsDecided } from './members.ts';
 import {
   failover,
   isLeader,
@@ -222,6 +223,7 @@ async function runLab(call: Call, signal: AbortSignal): Promise<void> {
 
 async function startAll(lab: Lab, print: Print): Promise<void> {
   for (const name of MEMBERS) await startProgram(lab, name);
+  await untilVersionIsDecided(lab);
   print('Started the etcd members\n');
   if (isQuotaFilled()) await freeQuota();
   const [first = '', ...others] = lab.nodes;

@@ -1,11 +1,12 @@
 /** Fills the quota of a lab's etcd, and recovers from that as an operator would. */
 
-import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { errors } from '../base/errors.ts';
 import { connect, type EtcdClient } from '../client/client.ts';
 import { ClientError } from '../client/errors.ts';
 import { MEMBERS } from './files.ts';
-import { configOf, dcsOf, labError } from './lab.ts';
+import { configOf, labError } from './lab.ts';
+import { endpoints, type MemberConfig, tlsOptions } from './members.ts';
 
 const MIB = 1024 * 1024;
 /** Limit: each member stores the filler twice, in its WAL and its backend. */
@@ -14,11 +15,6 @@ const TIMEOUT_MS = 30_000;
 const FILLER = '/lab-filler';
 /** The alarm survives a restart of the lab, and so does this file. */
 const MARKER = 'quota-filled';
-
-interface MemberConfig {
-  readonly 'advertise-client-urls': string;
-  readonly 'quota-backend-bytes'?: number;
-}
 
 export const isQuotaFilled = (): boolean => existsSync(MARKER);
 
@@ -66,16 +62,6 @@ export async function freeQuota(): Promise<void> {
   rmSync(MARKER);
 }
 
-function endpoints(): string[] {
-  return MEMBERS.flatMap((name) =>
-    configOf<MemberConfig>(name)['advertise-client-urls'].split(',', 1),
-  );
-}
-
-/** With the certificates of the first node. */
 function openClient(): EtcdClient {
-  const { cacert, cert, key } = configOf('pg1')[dcsOf('pg1')] ?? {};
-  const read = (path?: string) => (path === undefined ? undefined : readFileSync(path));
-  const tls = cacert ? { ca: read(cacert), cert: read(cert), key: read(key) } : undefined;
-  return connect(endpoints(), { tls, timeoutMs: TIMEOUT_MS });
+  return connect(endpoints(), { tls: tlsOptions(), timeoutMs: TIMEOUT_MS });
 }
