@@ -98,7 +98,9 @@ describe.runIf(exact)('space', { timeout: 240_000 }, () => {
         const { errors, dbSize, dbSizeInUse, dbSizeQuota } = await statusOf(server);
         const isShrunk = Number(dbSizeInUse) < Number(dbSize) / 2;
         const { status } = await httpRequest(server.port, { method: 'GET', path: '/health' });
-        told.push([errors, dbSizeQuota, isShrunk, status]);
+        // Go's protobuf text has one space or two, depending on the hash of the binary.
+        const alarms = (errors as string[] | undefined)?.map((text) => text.replace(/ +/g, ' '));
+        told.push([alarms, dbSizeQuota, isShrunk, status]);
         const body = { action: 'GET', alarm: 'NONE' };
         told.push(JSON.parse((await post(server, '/v3/maintenance/alarm', body)).slice(4)).alarms);
         const metrics = await httpRequest(server.port, { method: 'GET', path: '/metrics' });
