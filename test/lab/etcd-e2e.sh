@@ -10,8 +10,9 @@ case "${1:-}" in
   server)
     SERVER=${ETCD_CMD:-$OURS/etcd.js} CTL=/usr/bin/etcdctl LIST=e2e-known
     SELECTION='TLS|Auth|User|Role|TestEtcd(MultiPeer|UnixPeers|PeerNameAuth)|RevokedCRL|CipherSuites'
+    SELECTION+='|TestCtlV2|TestV2Curl|TestGateway|TestGrpcproxy'
     ;;
-  etcdctl) SERVER=/usr/bin/etcd CTL=${ETCDCTL_CMD:-$OURS/etcdctl.js} LIST=ctl-known SELECTION=TestCtlV3 ;;
+  etcdctl) SERVER=/usr/bin/etcd CTL=${ETCDCTL_CMD:-$OURS/etcdctl.js} LIST=ctl-known SELECTION='TestCtlV[23]' ;;
   *) sed -n '2s/^#/usage:/p' "$0" >&2; exit 2 ;;
 esac
 # The programs would take these for their own settings.
