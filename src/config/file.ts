@@ -18,8 +18,6 @@ import { removedFlags } from './removed-flags.ts';
 import { errorAt, lineAt, MIB, readTextFile, type TextFile } from './text-file.ts';
 import { parseYaml, type YamlEntry, YamlMapping, YamlNumber } from './yaml.ts';
 
-export { yaml } from './yaml.ts';
-
 const CONFIG_BYTES_MAX = MIB;
 /** Limit: a file that is not a configuration must not flood the log. */
 const WARNINGS_MAX = 100;

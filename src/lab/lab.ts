@@ -4,7 +4,7 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { CommandError, Exit } from '../commands/command.ts';
-import { yaml } from '../config/file.ts';
+import { yaml } from '../config/yaml.ts';
 import { FaultProxy } from '../embed/fault-proxy.ts';
 import type { Dcs } from './files.ts';
 import { asUser, type Processes, type User } from './processes.ts';
