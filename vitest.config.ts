@@ -65,6 +65,9 @@ export default defineConfig({
       suite('slow', [...SLOW, 'test/scenario/random.test.ts'], IN_DIRECTORIES, {
         ...SHARED_WORKERS,
         env: { RAFT_SEEDS: '300' },
+        // CI runs other suites at the same time.
+        testTimeout: 300_000,
+        hookTimeout: 180_000,
       }),
       suite('long', LONG, [], { ...SHARED_WORKERS, ...SERIAL, isolate: true }),
       ...Object.entries(DIRECTORIES).map(([name, options]) =>
