@@ -215,6 +215,10 @@ interface Parts {
   readonly scrub: Periodic | null;
 }
 
+interface RunOptions extends SecuredOptions, RunHooks {
+  readonly auth: AuthParts;
+}
+
 interface MemberRun extends Run {
   readonly parts: Parts;
 }
@@ -226,6 +230,7 @@ async function supervise(
   stopping: AbortController,
 ): Promise<Member> {
   const { config, log, memory, observation } = options;
+  let firstAuth: AuthParts | null = null;
   let unlock: Unlock | null = null;
   let member: Member | null = null;
   let closed: Promise<void> | null = null;
@@ -233,7 +238,11 @@ async function supervise(
     ...options,
     stopping,
     metrics: observation.repair,
-    open: (hooks) => openRun(frontend, { ...options, ...hooks }, stopping.signal),
+    open(hooks) {
+      const auth = firstAuth ?? openAuth(config, options.clock, log);
+      firstAuth = null;
+      return openRun(frontend, { ...options, ...hooks, auth }, stopping.signal);
+    },
     rebuild:
       memory === null ? (damage) => rebuild(frontend, options, damage, stopping.signal) : null,
   });
@@ -250,6 +259,8 @@ async function supervise(
     return closed;
   };
   try {
+    // An invalid --auth-token must fail before anything is created on disk.
+    firstAuth = openAuth(config, options.clock, log);
     if (memory === null) unlock = await lockDataDir(config, log);
     await supervisor.start(() => {
       member = memberOf(() => supervisor.run.parts, frontend, close);
@@ -316,12 +327,12 @@ function newPeerClient(options: SecuredOptions): PeerClient {
   return new PeerClient({ clock, dialer: dialerOf(options), around });
 }
 
-async function openParts(options: SecuredOptions & RunHooks, signal: AbortSignal): Promise<Parts> {
+async function openParts(options: RunOptions, signal: AbortSignal): Promise<Parts> {
   const { config, log, clock, boundary, observation } = options;
   const { requestTimeoutMs } = effective(config);
   const world = { clock, random: systemRandom, breathe };
   const peerClient = newPeerClient(options);
-  const auth = openAuth(config, clock, log);
+  const { auth } = options;
   const traffic = new Traffic(clock);
   let transport: Transport | null = null;
   const { over = (disk) => disk } = options;
@@ -453,7 +464,7 @@ async function closeParts(parts: Parts): Promise<void> {
 
 async function openRun(
   frontend: Frontend,
-  options: SecuredOptions & RunHooks,
+  options: RunOptions,
   signal: AbortSignal,
 ): Promise<MemberRun> {
   const { config, clock, log, boundary } = options;

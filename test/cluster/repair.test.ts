@@ -71,7 +71,7 @@ describe.each([tested, ...others])('with peers of $label', (other) => {
       await cluster.restart(member);
       expect(member.log).toMatch(FROM_PEER);
       expect(await cluster.ctl(['get', 'large'], [member])).toContain(VALUE);
-      await cluster.ctl(['auth', 'disable']);
+      await cluster.ctl(['auth', 'disable'], [peer]);
       await cluster.agree([member, peer]);
       expect(await cluster.idOf(member)).toBe(id);
     }),
