@@ -7,9 +7,10 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join, relative } from 'node:path';
 
+const CALLS = '(open|mkdir|unlink|rename|link)(at2?)?|p?write(v|64)?|f(data)?sync|f?truncate|rmdir';
 export const STRACE = [
   ...['-f', '--seccomp-bpf', '-qq', '-z', '-y', '-xx', '-s', '40000000', '-e', 'signal=none', '-e'],
-  'trace=/^(open|mkdir|unlink|rename|link)(at2?)?$|^p?write(v|64)?$|^f(data)?sync$|truncate$|^rmdir$',
+  `trace=/^(${CALLS})$`,
 ];
 
 interface File {

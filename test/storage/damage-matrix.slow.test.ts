@@ -1,0 +1,132 @@
+// Each kind of file of a single member × flip, truncate, delete, stale copy. The member returns the
+// right data or refuses and names a file. SEEDS is the number of cases per cell, SEED the first.
+import { rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import type { Random } from '../../src/base/ports.ts';
+import { startEtcd } from '../../src/index.ts';
+import { seededRandom } from '../../src/platform/random.ts';
+import { writeImage } from './crash-model.ts';
+import { fill, READS, readAll, tool } from './member.ts';
+import { filesIn, scratch } from './rows.ts';
+
+const SEEDS = Number(process.env['SEEDS'] ?? 1);
+const SEED = Number(process.env['SEED'] ?? 1);
+const KINDS = {
+  FORMAT: /FORMAT$/,
+  CURRENT: /db\/.*CURRENT$/,
+  MANIFEST: /db\/.*MANIFEST/,
+  'LAST-BATCH': /LAST-BATCH$/,
+  log: /db\/.*\.log$/,
+  table: /db\/.*\.ldb$/,
+  'value file': /large\//,
+  WAL: /\.wal$/,
+};
+type Files = Map<string, Buffer>;
+
+const work = await scratch(afterAll);
+const start = (dataDir: string) => startEtcd({ dataDir, unsafeNoFsync: true });
+const pick = <T>(items: readonly T[], random: Random) => items[random.below(items.length)] as T;
+/** Without the zeros that the WAL writes ahead. */
+const used = (content: Buffer) => content.findLastIndex((byte) => byte !== 0) + 1;
+/** The directories at earlier moments. */
+const earlier: Files[] = [];
+const outcomes = { right: 0, 'refused a read': 0, 'refused to start': 0 };
+
+const DAMAGES: Record<string, (content: Buffer, random: Random, stale: Buffer[]) => Buffer | null> =
+  {
+    flip(content, random) {
+      const [copy, at] = [Buffer.from(content), random.below(used(content))];
+      copy.writeUInt8(copy.readUInt8(at) ^ (1 << random.below(8)), at);
+      return copy;
+    },
+    truncate: (content, random) =>
+      content.subarray(0, random.below(3) === 0 ? used(content) - 1 : random.below(used(content))),
+    delete: () => null,
+    'stale copy': (_, random, stale) => pick(stale, random),
+  };
+
+/** Earlier contents of the file or, if it never changes, of others of its kind. */
+function staleCopies(name: string, content: Buffer, kind: RegExp): Buffer[] {
+  const all = earlier
+    .flatMap((files) => [...files])
+    .filter(([other, old]) => kind.test(other) && !old.equals(content));
+  const same = all.filter(([other]) => other === name);
+  return (same.length > 0 ? same : all).map(([, old]) => old);
+}
+
+async function live(dataDir: string, rounds: readonly number[]) {
+  let expected: unknown[] = [];
+  for (const round of rounds) {
+    const etcd = await start(dataDir);
+    await fill(etcd.client, round);
+    await tool('etcdctl', [
+      '--endpoints',
+      etcd.clientUrls.join(),
+      'snapshot',
+      'save',
+      `${dataDir}.db`,
+    ]);
+    earlier.push(await filesIn(dataDir));
+    await etcd.client.put(`last${round}`, 'x'.repeat(2000));
+    expected = await readAll(etcd.client);
+    await etcd.close();
+  }
+  return { files: await filesIn(dataDir), expected };
+}
+
+const members = new Map<string, Awaited<ReturnType<typeof live>>>();
+
+beforeAll(async () => {
+  const [first, second] = [join(work, 'first'), join(work, 'second')];
+  members.set('a complete WAL', await live(first, [0, 1]));
+  await tool('etcdutl', ['snapshot', 'restore', `${first}.db`, '--data-dir', second]);
+  members.set('a WAL that begins at a snapshot', await live(second, [2, 3]));
+}, 240_000);
+
+afterAll(() => console.info('damage matrix:', outcomes));
+
+async function outcomeOf(dataDir: string, expected: unknown[], label: string) {
+  const etcd = await start(dataDir).catch((error: Error) => error);
+  if (etcd instanceof Error) {
+    expect(etcd.message, label).toContain(dataDir);
+    return 'refused to start';
+  }
+  const results = await Promise.allSettled(READS.map((read) => read(etcd.client)));
+  await etcd.close();
+  for (const [i, result] of results.entries()) {
+    if (result.status === 'fulfilled') expect(result.value, label).toEqual(expected[i]);
+    else expect(String(result.reason), label).toMatch(/corrupt|damaged|repairing/);
+  }
+  return results.some(({ status }) => status === 'rejected') ? 'refused a read' : 'right';
+}
+
+describe.each(['a complete WAL', 'a WAL that begins at a snapshot'])('with %s', (member) => {
+  describe.each(Object.entries(KINDS))('%s', (_, kind) => {
+    it.each(Object.entries(DAMAGES))('%s', { timeout: 60_000 * SEEDS }, async (_, damage) => {
+      const { files, expected } = members.get(member) as Awaited<ReturnType<typeof live>>;
+      const candidates = [...files].filter(([name, { length }]) => kind.test(name) && length > 0);
+      for (let seed = SEED; seed < SEED + SEEDS; seed++) {
+        const random = seededRandom(seed);
+        const [name, content] = pick(candidates, random);
+        const image = new Map(files);
+        const damaged = damage(content, random, staleCopies(name, content, kind));
+        if (damaged === null) image.delete(name);
+        else image.set(name, damaged);
+        const dataDir = join(work, 'damaged');
+        await rm(dataDir, { recursive: true, force: true });
+        writeImage(dataDir, image);
+        const label = `seed ${seed}, ${name}`;
+        const outcome = await outcomeOf(dataDir, expected, label);
+        outcomes[outcome]++;
+        if (outcome !== 'refused to start') continue;
+        expect(member === 'a complete WAL' && kind !== KINDS.WAL, `${label}: not repaired`).toBe(
+          false,
+        );
+        // Nothing was deleted: with that one file put back, all data is there.
+        writeImage(dataDir, new Map([[name, content]]));
+        expect(await outcomeOf(dataDir, expected, label), label).toBe('right');
+      }
+    });
+  });
+});
