@@ -21,6 +21,7 @@ function forNode(name: string, format: 'cjs' | 'esm', entries: Record<string, st
     input: Object.fromEntries(input),
     platform: 'node',
     external: Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }),
+    checks: { ineffectiveDynamicImport: false }, // Lazy in one program, eager in another.
     transform: { target: 'node20', inject },
     output: {
       dir: 'dist',

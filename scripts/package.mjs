@@ -103,7 +103,8 @@ function dependencies() {
   if (found.status !== 0) throw new Error(`npm ${args.join(' ')}: ${found.stderr}`);
   const below = ({ dependencies: packages = {} }) =>
     Object.values(packages).flatMap((folder) => [folder.path, ...below(folder)]);
-  return new Set(below(JSON.parse(found.stdout)));
+  // Optional peers that are not installed are listed without a path.
+  return new Set(below(JSON.parse(found.stdout)).filter((path) => path !== undefined));
 }
 
 /** Native modules only of this machine's kind, and with GNU's C library. */
