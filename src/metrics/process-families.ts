@@ -8,6 +8,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { PerformanceObserver } from 'node:perf_hooks';
 import { getHeapStatistics, type HeapInfo } from 'node:v8';
+import { monotonicMs } from '../base/host.ts';
 import { type Families, type MetricType, renderLabels, type Sample } from './instruments.ts';
 
 /** Limit: durations of garbage collections kept for the quantiles. */
@@ -83,8 +84,15 @@ export function openFiles(): number | null {
   }
 }
 
+/** A test suite starts many members per second, and reading /proc is a part of each start. */
+const LIMIT_CACHE_MS = 1000;
+let filesLimit: { readonly value: number | null; readonly readMs: number } | null = null;
+
 export function openFilesLimit(): number | null {
-  return softLimit('Max open files');
+  if (filesLimit === null || monotonicMs() - filesLimit.readMs > LIMIT_CACHE_MS) {
+    filesLimit = { value: softLimit('Max open files'), readMs: monotonicMs() };
+  }
+  return filesLimit.value;
 }
 
 function readProc(path: string): string | null {

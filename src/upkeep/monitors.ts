@@ -77,7 +77,7 @@ export function createMonitors(deps: MonitorsDeps): Monitors {
           throw error;
         });
       }
-      files();
+      if (log.enabled('warn')) files();
       if (config.corruptCheckTime === 0) return;
       log.info('enabled corruption checking', {
         'local-member-id': hexId(replica.memberId),
