@@ -1,13 +1,14 @@
 // What an etcd inside a test costs, in one command, beside etcd's binary where there is one.
 //   node bench/embed.mjs [--other CMD] [--rounds 60] [--out FILE]
+//   node bench/embed.mjs --baseline DIR    only warm starts, beside the built checkout in DIR
 // Processor time is that of this process, garbage collection included; it says more than the clock
 // where others use the machine. All figures are of warm starts: the first ones are left out.
 
 import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { dirname, join } from 'node:path';
-import { fileURLToPath } from 'node:url';
+import { dirname, join, resolve } from 'node:path';
+import { fileURLToPath, pathToFileURL } from 'node:url';
 import { parseArgs } from 'node:util';
 import { Cluster } from './cluster.mjs';
 import { figure, spread } from './report.mjs';
@@ -27,6 +28,7 @@ const { values } = parseArgs({
   options: {
     other: { type: 'string', default: PROGRAMS.other },
     rounds: { type: 'string', default: '60' },
+    baseline: { type: 'string' },
     out: { type: 'string' },
     label: { type: 'string' },
   },
@@ -159,10 +161,49 @@ function summary({ cpuMs, wallMs }) {
   return { cpuMs: spread(cpuMs), wallMs: spread(wallMs) };
 }
 
+/**
+ * The builds take turns, so that both see the same load on the machine.
+ * @param {readonly (typeof import('../src/index.ts'))[]} builds
+ */
+async function compareStarts(builds) {
+  const seed = Object.fromEntries(Array.from({ length: KEYS }, (_, i) => [`key-${i}`, `${i}`]));
+  const sides = await Promise.all(
+    builds.map(async (build) => ({ ...build, seeded: await build.startEtcd({ seed }) })),
+  );
+  /** @type {Record<string, (side: (typeof sides)[number]) => Promise<Closable>>} */
+  const cases = {
+    start: (side) => side.startEtcd(),
+    'start to first write': async (side) => {
+      const etcd = await side.startEtcd();
+      await etcd.client.put('a', 'b');
+      return etcd;
+    },
+    [`fork with ${KEYS} keys`]: (side) => side.seeded.fork(),
+  };
+  process.stdout.write('| CPU ms, median (minimum) | this build | baseline |\n|---|---|---|\n');
+  for (const [name, begin] of Object.entries(cases)) {
+    const runs = sides.map((side) => ({ side, times: noTimes() }));
+    for (let round = -WARM_UP; round < rounds; round++) {
+      for (const { side, times } of runs) {
+        await (await timed(round < 0 ? noTimes() : times, () => begin(side))).close();
+      }
+    }
+    const cells = runs
+      .map(({ times }) => spread(times.cpuMs))
+      .map(({ median, min }) => `${figure(median)} (${figure(min)})`);
+    process.stdout.write(`| ${name} | ${cells.join(' | ')} |\n`);
+  }
+}
+
 const about = machine(tmpdir());
 say(machineText(about));
 const api = await import(ENTRY);
 const { startEtcd, startCluster } = api;
+if (values.baseline !== undefined) {
+  const entry = pathToFileURL(resolve(values.baseline, 'dist', 'index.mjs'));
+  await compareStarts([api, await import(entry.href)]);
+  process.exit(0);
+}
 const one = await livesOf(async () => {
   const etcd = await startEtcd();
   await etcd.client.put('a', 'b');
