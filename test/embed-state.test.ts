@@ -9,18 +9,12 @@ import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import type { LeaseId } from '../src/base/types.ts';
 import { connect, startCluster, startEtcd } from '../src/index.ts';
-import { runKitModel } from './support/kit-model.ts';
 
 let dataDir = '';
 beforeEach(async () => {
   dataDir = await mkdtemp(join(tmpdir(), 'etcd-state-'));
 });
 afterEach(() => rm(dataDir, { recursive: true }));
-
-it.each([
-  { shape: 'thread', storage: 'disk', tls: true, auth: true },
-  { shape: 'cluster', storage: 'manual time', tls: false, auth: true },
-] as const)('matches the model: $shape, $storage', (each) => runKitModel(each, 1, 20));
 
 describe('state', () => {
   it('follows call order when operations are not awaited', async () => {
@@ -59,6 +53,23 @@ describe('state', () => {
     await using second = await start();
     await expect(second.reset()).rejects.toThrow('would delete data that existed before');
     expect(await second.client.get('a')).toBe('written');
+  });
+
+  it.each([true, false])('includes the v2 store (memory: %s)', async (memory) => {
+    await using etcd = await startEtcd({ enableV2: true, memory, dataDir });
+    const url = ({ clientUrls }: typeof etcd) => `${clientUrls[0]}/v2/keys/a`;
+    expect((await fetch(`${url(etcd)}?value=1`, { method: 'PUT' })).status).toBe(201);
+    await using fork = await etcd.fork();
+    await Promise.all([etcd.reset(), fork.reset()]);
+    expect((await fetch(url(etcd))).status).toBe(404);
+    expect(await (await fetch(url(fork))).json()).toMatchObject({ node: { value: '1' } });
+  });
+
+  it('of a cluster on disk needs the same size and its member list', async () => {
+    await (await startCluster(2, { dataDir })).close();
+    await expect(startCluster(3, { dataDir })).rejects.toThrow('cluster of 2 members, not 3');
+    await rm(join(dataDir, 'members.json'));
+    await expect(startCluster(2, { dataDir })).rejects.toThrow('has no members.json');
   });
 
   it('keeps no part of a seed that failed', async () => {

@@ -56,6 +56,19 @@ describe('node:test', () => {
     expect(stdout).toMatch(/pass 2\n[\s\S]*fail 1\n/);
     expect(stderr).toMatch(/^The last lines of etcd's log:[\s\S]*ready to serve client requests/);
   });
+
+  it('takes skip, only and timeouts, and closes after a timeout', async () => {
+    const path = join(folder, 'options.mjs');
+    const source = `import { test } from 'etcd-node/node-test';
+      test('other', async () => console.log('must not run'));
+      test.skip('skipped', { only: true }, async () => console.log('must not run'));
+      test.only('hangs', { keepAlive: true, timeout: 123 }, () => new Promise(() => {}));`;
+    await writeFile(path, source);
+    const { NODE_TEST_CONTEXT: _, ...env } = process.env;
+    const { stdout } = await run('node', ['--test-only', path], { env }).catch((error) => error);
+    expect(stdout).toContain('timed out after 123ms');
+    expect(stdout).not.toContain('must not run');
+  });
 });
 
 describe('Jest', () => {

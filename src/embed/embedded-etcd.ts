@@ -25,7 +25,8 @@ export class EmbeddedEtcd implements Etcd {
   readonly name: string;
   readonly #group: Group;
   readonly #host: Host;
-  #client: EtcdClient;
+  /** Created on first use, which keeps it out of the start time. */
+  #client: EtcdClient | null = null;
   /** The member with which the client was closed. Its successor gets a new client. */
   #closedWith: Member | null = null;
 
@@ -33,7 +34,6 @@ export class EmbeddedEtcd implements Etcd {
     this.name = host.name;
     this.#group = group;
     this.#host = host;
-    this.#client = group.connect(host.clientUrls);
   }
 
   get group(): Group {
@@ -67,9 +67,11 @@ export class EmbeddedEtcd implements Etcd {
   get client(): EtcdClient {
     const { running } = this.#host;
     if (this.#closedWith !== null && running !== null && running !== this.#closedWith) {
-      this.#client = this.#group.connect(this.clientUrls);
+      this.#client = null;
       this.#closedWith = null;
     }
+    this.#client ??= this.#group.connect(this.clientUrls);
+    if (this.#closedWith !== null) void this.#client.close();
     return this.#client;
   }
 
@@ -156,9 +158,9 @@ export class EmbeddedEtcd implements Etcd {
     await Promise.all([this.closeClient(), this.#host.stop('alone')]);
   }
 
-  closeClient(): Promise<void> {
+  async closeClient(): Promise<void> {
     this.#closedWith = this.member;
-    return this.#client.close();
+    await this.#client?.close();
   }
 
   #read<T>(read: (client: EtcdClient) => Promise<T>): Promise<T> {

@@ -6,7 +6,6 @@
 import { readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { must } from '../base/assert.ts';
-import { allowManyListeners } from '../base/host.ts';
 import type { MemberId } from '../base/types.ts';
 import { configFromOptions, type Options } from '../config/options.ts';
 import { type Log, logOn, silentLog } from '../log/log.ts';
@@ -30,7 +29,6 @@ export interface Surroundings {
 /** From binding the ports to closing them. */
 interface Run {
   readonly opened: OpenedMember;
-  readonly stopping: AbortController;
   member: Member | null;
   onRunning: () => void;
   isReady: boolean;
@@ -90,8 +88,6 @@ export class Host {
   async listen(): Promise<void> {
     await this.#stopped;
     const { plan, time, network, isCluster } = this.#around;
-    const stopping = new AbortController();
-    allowManyListeners(stopping.signal);
     this.disk.hasFailed = false;
     const opened = await openMember({
       config: configFromOptions(this.settings).config,
@@ -100,7 +96,7 @@ export class Host {
       memory: this.folder,
       foundsTogether: isCluster && plan.isInMemory,
       between: (peers) => network.peers(this, peers),
-      aroundRequest: network.requests(this, stopping.signal),
+      aroundRequest: network.requests(this),
       over: this.disk.over,
       before: (gate) => this.pause.gate(this.calls.gate(gate)),
       onClient: (socket) => this.pause.silence(socket),
@@ -116,7 +112,7 @@ export class Host {
         if (this.#run === run) this.stop('alone').then(plan.kit.onRemoved).catch(throwUncaught);
       },
     });
-    const run: Run = { opened, stopping, member: null, onRunning: () => undefined, isReady: false };
+    const run: Run = { opened, member: null, onRunning: () => undefined, isReady: false };
     this.#run = run;
     this.configure({ listenClientUrls: opened.clientUrls, listenPeerUrls: opened.peerUrls });
   }
@@ -156,7 +152,6 @@ export class Host {
     const run = this.#run;
     if (run === null) return this.#stopped;
     this.#run = null;
-    run.stopping.abort();
     const stopped = run.member?.close(ending) ?? run.opened.close();
     // The caller gets the error. It must not prevent a later start.
     this.#stopped = stopped.catch(() => undefined);

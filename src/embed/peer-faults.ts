@@ -26,6 +26,7 @@ export interface NetworkNode {
   readonly memberId: MemberId | null;
   readonly peerUrls: readonly string[];
   readonly pause: Pause;
+  readonly running: { readonly replica: { readonly stopping: AbortSignal } } | null;
 }
 
 type End = NetworkNode | undefined;
@@ -97,12 +98,13 @@ export class PeerNetwork {
     };
   }
 
-  /** The requests of `self` with these faults. `stopped` ends their delays. */
-  requests(self: NetworkNode, stopped: AbortSignal): AroundRequest {
+  /** The requests of `self` with these faults. */
+  requests(self: NetworkNode): AroundRequest {
     const travel = async (from: End, to: End): Promise<void> => {
       const delayMs = this.#delayOf(from, to);
       if (delayMs === null || to?.pause.isPaused === true) throw unreachable();
-      if (delayMs > 0) await pause(this.#clock, delayMs, stopped);
+      const stopping = self.running?.replica.stopping;
+      if (delayMs > 0 && stopping !== undefined) await pause(this.#clock, delayMs, stopping);
     };
     return async (url, send) => {
       const other = this.#nodes.find(({ peerUrls }) => peerUrls.includes(url));

@@ -14,7 +14,15 @@ const FILE = 'members.json';
 /** The members to start: those recorded in `dataDir`, or new ones. */
 export function readRoster(dataDir: string | undefined, size: number): Roster {
   const fresh = Array.from({ length: size }, (_, i) => ({ name: `m${i + 1}` }));
-  if (dataDir === undefined || !existsSync(join(dataDir, FILE))) return fresh;
+  if (dataDir === undefined) return fresh;
+  if (!existsSync(join(dataDir, FILE))) {
+    if (size === 1 || !existsSync(join(dataDir, 'm2', 'member'))) return fresh;
+    // On new ports the members would wait for each other forever.
+    throw new ValueError(
+      `${dataDir} has no ${FILE} with the members' ports: ` +
+        'recover one member with startEtcd({ dataDir, forceNewCluster: true })',
+    );
+  }
   const roster = parse(join(dataDir, FILE));
   if (!roster.some(({ name }) => existsSync(join(dataDir, name)))) return fresh;
   if (roster.length === size) return roster;

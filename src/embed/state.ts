@@ -5,11 +5,10 @@ import { extname } from 'node:path';
 import { must } from '../base/assert.ts';
 import type { Row } from '../base/ports.ts';
 import { openBboltFile } from '../bbolt/source.ts';
-import { putAll } from '../client/bulk-put.ts';
+import { putAll, putBatch } from '../client/bulk-put.ts';
 import type { EtcdClient } from '../client/client.ts';
 import { changesOf } from '../client/history.ts';
 import { type KeyValue, pairOf } from '../client/pairs.ts';
-import { op } from '../client/txn.ts';
 import { ValueError } from '../config/go-text.ts';
 import { type Pair, pairsOfObject, readKeyFile, textOrBase64 } from '../config/key-file.ts';
 import { parseRecordKey } from '../mvcc/record.ts';
@@ -45,15 +44,7 @@ export async function readSeed(seed: Seed): Promise<readonly Pair[]> {
 }
 
 export function writeSeed(client: EtcdClient, pairs: readonly Pair[]): Promise<void> {
-  const commit = (batch: readonly Pair[]): Promise<unknown> => {
-    // A value of the maximum size does not fit in a transaction.
-    if (batch.length === 1) return client.put(...must(batch[0], 'a pair'));
-    return client
-      .txn()
-      .do(...batch.map(([key, value]) => op.put(key, value)))
-      .commit();
-  };
-  return putAll(commit, pairs);
+  return putAll((batch) => putBatch(client, batch), pairs);
 }
 
 async function pairsOfSnapshot(path: string): Promise<readonly Pair[]> {

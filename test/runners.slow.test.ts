@@ -1,0 +1,134 @@
+/** The built package under real Jest and Vitest, with fake timers and DOM environments. */
+
+import { execFile } from 'node:child_process';
+import { mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { promisify } from 'node:util';
+import { afterEach, beforeAll, beforeEach, expect, it } from 'vitest';
+import manifest from '../package.json' with { type: 'json' };
+import { cached } from './support/cache.mjs';
+
+const run = promisify(execFile);
+const PACKAGES = [
+  'jest@30.5.2',
+  'jest-environment-jsdom@30.5.2',
+  'happy-dom@21.0.4',
+  `vitest@${manifest.devDependencies.vitest}`,
+];
+
+let modules = '';
+let project = '';
+
+beforeAll(async () => {
+  const installed = await cached(`etcd-runners-${PACKAGES.join('-')}`, async (cwd) => {
+    await mkdir(cwd);
+    await writeFile(join(cwd, 'package.json'), '{}');
+    const flags = ['--ignore-scripts', '--no-audit', '--prefer-offline', '--legacy-peer-deps'];
+    await run('npm', ['install', ...flags, ...PACKAGES], { cwd });
+  });
+  modules = join(installed, 'node_modules');
+}, 300_000);
+
+beforeEach(async () => {
+  project = await mkdtemp(join(tmpdir(), 'etcd-runners-'));
+  await symlink(modules, join(project, 'node_modules'));
+  await writeFile(join(project, 'seed.yaml'), 'seeded: "yes"\n');
+});
+
+afterEach(() => rm(project, { recursive: true }));
+
+/** Uses every dependency of the package. `timers` is `jest` or `vi`. */
+const SCENARIOS = `
+  it('on disk', async () => {
+    timers.useFakeTimers();
+    const options = { dataDir: 'data', seed: 'seed.yaml', tls: true, auth: true, log: 'fatal' };
+    const etcd = await api.startEtcd(options);
+    const lock = await etcd.client.lock('lock');
+    timers.advanceTimersByTime(3_600_000);
+    const watcher = etcd.client.watch('a', { signal: new AbortController().signal });
+    await watcher.ready();
+    await etcd.client.put('a', new Uint8Array(2000).fill(98));
+    expect((await watcher[Symbol.asyncIterator]().next()).value.value).toBe('b'.repeat(2000));
+    expect(await etcd.history('a')).toHaveLength(1);
+    expect(lock.signal.aborted).toBe(false);
+    expect(await (await etcd.metricsRegistry()).metrics()).toContain('etcd_server_has_leader 1');
+    let bytes = 0;
+    for await (const chunk of etcd.client.maintenance.snapshot()) bytes += chunk.length;
+    expect(bytes).toBeGreaterThan(2000);
+    await (await etcd.fork()).close();
+    await etcd.reset();
+    expect(await etcd.dump()).toEqual({ seeded: 'yes' });
+    await etcd.close();
+  });
+  it('in a cluster', async () => {
+    timers.useFakeTimers();
+    const cluster = await api.startCluster(3, { time: 'manual' });
+    await cluster.crash('m1');
+    await cluster.leader();
+    const lease = await (await cluster.link()).client.lease(60);
+    await cluster.advance('65s');
+    expect(lease.signal.aborted).toBe(true);
+    await cluster.close();
+  });
+  it('in a thread', async () => {
+    const etcd = await api.startEtcdInThread({ seed: { a: '1' } });
+    expect(await etcd.client.get('a')).toBe('1');
+    await etcd.close();
+  });`;
+const PASSED = { 'on disk': 'passed', 'in a cluster': 'passed', 'in a thread': 'passed' };
+const TIMEOUT = '--testTimeout=60000';
+
+const built = (file: string): string => JSON.stringify(resolve('dist', file));
+
+/** The status of each test by name, or its failure. The runner must exit by itself. */
+async function results(runner: string, ...flags: string[]): Promise<Record<string, string>> {
+  const options = { cwd: project, timeout: 200_000 };
+  const { stdout } = await run(
+    process.execPath,
+    [join(modules, runner), TIMEOUT, ...flags],
+    options,
+  ).catch((error) => {
+    if (error.code === 1 && error.stdout !== '') return error;
+    throw error;
+  });
+  const [{ assertionResults, message }] = JSON.parse(stdout).testResults;
+  expect(assertionResults, message).not.toEqual([]);
+  const tests: { title: string; status: string; failureMessages: string[] }[] = assertionResults;
+  return Object.fromEntries(
+    tests.map((test) => [test.title, test.failureMessages[0] ?? test.status]),
+  );
+}
+
+async function jest(config: object, source: string): Promise<Record<string, string>> {
+  const jest = { transform: {}, cacheDirectory: join(project, 'cache'), ...config };
+  await writeFile(join(project, 'package.json'), JSON.stringify({ jest }));
+  await writeFile(join(project, 'a.test.js'), source);
+  return results('jest/bin/jest.js', '--json', '--runInBand');
+}
+
+it.each(['node', 'jsdom'])('works in Jest: %s, fake timers from the start', async (name) => {
+  const source = `const [api, timers] = [require(${built('index.js')}), jest];${SCENARIOS}`;
+  const config = { testEnvironment: name, fakeTimers: { enableGlobally: true } };
+  expect(await jest(config, source)).toEqual(PASSED);
+});
+
+it.each(['happy-dom', 'jsdom'])('works in Vitest: %s, fake timers', async (name) => {
+  const source = `import { createRequire } from 'node:module';
+    const [api, timers] = [createRequire(${built('.')})(${built('index.js')}), vi];${SCENARIOS}`;
+  await writeFile(join(project, 'a.test.mjs'), source);
+  const flags = ['--run', '--globals', '--no-cache', '--reporter=json', `--environment=${name}`];
+  expect(await results('vitest/vitest.mjs', ...flags)).toEqual(PASSED);
+});
+
+it('passes skip, only and timeouts to Jest, and closes after a timeout', async () => {
+  const source = `const { test } = require(${built('jest.cjs')});
+    test('other', async () => {});
+    test.skip('skipped', async () => {});
+    test.only('hangs', { keepAlive: true }, () => new Promise(() => {}), 123);`;
+  expect(await jest({}, source)).toEqual({
+    other: 'pending',
+    skipped: 'pending',
+    hangs: expect.stringContaining('timeout of 123 ms'),
+  });
+});
