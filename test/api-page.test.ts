@@ -4,10 +4,10 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 
-const HEAD = `# The programming interface
+const HEAD = `# API reference
 
-What \`import … from 'etcd-node'\` gives, with the words that an editor shows.
-[Testing](testing.md) and [the client](client.md) show how it is used; [every flag](flags.md) is an
+The exports of \`etcd-node\`, generated from its type declarations.
+[Testing](testing.md) and [the client](client.md) have examples; [every flag](flags.md) is an
 option of \`startEtcd\` as well.
 `;
 

@@ -195,9 +195,9 @@ describe('options', () => {
     [{ port: 2379 }, /^unknown option port: options are etcd's flags in camelCase/],
     [
       { 'listen-client-urls': [] },
-      /^unknown option listen-client-urls: it is called listenClientU/,
+      /^unknown option listen-client-urls: did you mean listenClientU/,
     ],
-    [{ listenClientUrl: [] }, /^unknown option listenClientUrl: it is called listenClientUrls$/],
+    [{ listenClientUrl: [] }, /^unknown option listenClientUrl: did you mean listenClientUrls\?$/],
     [{ configFile: 'etcd.yaml' }, /^unknown option configFile/],
     [
       { listenClientUrls: 'http://127.0.0.1:0' },

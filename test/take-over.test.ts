@@ -149,7 +149,7 @@ describe('a folder that cannot be taken over', () => {
   it.each([
     [
       'has no log',
-      'there is no log in',
+      'there is no WAL in',
       (dir: string) => rm(join(dir, 'member/wal'), { recursive: true }),
     ],
     [

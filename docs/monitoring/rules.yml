@@ -22,7 +22,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has no leader"
-          action: Look at the round trips between members and at fsync times.
+          action: Check peer round-trip and fsync latency.
       - alert: EtcdLeaderChangesOften
         expr: changes(etcd_server_leader_changes_seen_total{job=~".*etcd.*"}[15m]) > 3
         for: 5m
@@ -44,7 +44,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "alarm {{ $labels.alarm_type }} of member {{ $labels.server_id }}"
-          action: "NOSPACE: compact, defragment, disarm. CORRUPT: replace the member by a fresh one."
+          action: "NOSPACE: compact, defragment, disarm. CORRUPT: replace the member."
       - alert: EtcdStorageDamaged
         expr: etcd_ext_storage_damaged{job=~".*etcd.*"} == 1
         for: 5m

@@ -29,6 +29,7 @@ export const Code = {
 } as const;
 export type Code = (typeof Code)[keyof typeof Code];
 
+/** An error raised by the server, with etcd's gRPC status code and message. */
 export class EtcdError extends Error {
   override readonly name = 'EtcdError';
   readonly code: Code;

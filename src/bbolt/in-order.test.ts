@@ -98,6 +98,6 @@ describe('a file that arrives', () => {
     const key = second + image.readUInt32LE(second);
     expect(image.toString('latin1', key, key + 3)).toBe('key');
     image.writeUInt8(image.readUInt8(key + 6) ^ 1, key + 6);
-    await expect(arrived(image)).rejects.toThrow('another key');
+    await expect(arrived(image)).rejects.toThrow('does not match its child');
   });
 });

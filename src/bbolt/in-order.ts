@@ -87,22 +87,22 @@ export async function* readInOrder(all: AsyncIterable<Uint8Array>): AsyncGenerat
         throw new BboltError(pageId, 'names out of order');
       bucket = new Bucket(name);
       yield { name, items: NO_ITEMS };
-    } else if (bucket === null) throw new BboltError(pageId, 'it belongs to no bucket');
+    } else if (bucket === null) throw new BboltError(pageId, 'page belongs to no bucket');
     else if (flags === PageFlag.BRANCH) bucket.addBranch(page, pageId);
     else if (flags === PageFlag.LEAF) {
       for (const items of inSteps(bucket.addLeaf(page, pageId))) yield { name: bucket.name, items };
-    } else throw new BboltError(pageId, `flags ${flags} where a tree goes on`);
+    } else throw new BboltError(pageId, `unexpected page flags ${flags}`);
   }
   if (bucket !== null) roots.set(bucket.name, bucket.root());
   const root = await pages.next(meta.root, meta.pages);
   if (readHead(root).flags !== PageFlag.LEAF) throw new BboltError(meta.root, 'no root');
   for (const { key, value } of readLeaf(root, meta.root, ANYWHERE, BUCKET_ITEM)) {
     if (value.length !== BUCKET_HEADER_BYTES || roots.get(key) !== readU64(value as Buffer, 0)) {
-      throw new BboltError(meta.root, `bucket ${JSON.stringify(key)} is not what was read`);
+      throw new BboltError(meta.root, `bucket ${JSON.stringify(key)} has an unexpected root`);
     }
     roots.delete(key);
   }
-  if (roots.size > 0) throw new BboltError(meta.root, 'it lacks buckets that were read');
+  if (roots.size > 0) throw new BboltError(meta.root, 'buckets are missing from the root');
   for (let id = meta.root + root.length / PAGE_BYTES; id < meta.pages; id++) await pages.take(1);
 }
 
@@ -132,8 +132,8 @@ class Bucket {
     const children = readBranch(page, id, ANYWHERE);
     for (const child of children) {
       const first = this.#tops.get(child.page);
-      if (first === undefined) throw new BboltError(id, 'children that did not come');
-      if (first !== child.key) throw new BboltError(id, 'a child that begins with another key');
+      if (first === undefined) throw new BboltError(id, 'child pages are missing');
+      if (first !== child.key) throw new BboltError(id, 'branch key does not match its child');
       this.#tops.delete(child.page);
     }
     this.#tops.set(id, children[0]?.key ?? '');
@@ -142,7 +142,7 @@ class Bucket {
   root(): number {
     const [root] = this.#tops.keys();
     if (root === undefined || this.#tops.size > 1) {
-      throw new BboltError(null, `bucket ${JSON.stringify(this.name)} has not come as a whole`);
+      throw new BboltError(null, `bucket ${JSON.stringify(this.name)} is incomplete`);
     }
     return root;
   }
@@ -175,7 +175,7 @@ class Pages {
     const first = await this.take(1);
     if (isFree(first)) return first;
     const head = readHead(first);
-    if (head.id !== id) throw new BboltError(id, `calls itself page ${head.id}`);
+    if (head.id !== id) throw new BboltError(id, `header has page ID ${head.id}`);
     if (head.overflow === 0) return first;
     if (id + head.overflow >= end) throw new BboltError(id, 'overflows beyond the end');
     return this.take(1 + head.overflow, 1);

@@ -111,8 +111,13 @@ describe('meta pages', () => {
 describe('damage', () => {
   const ROOT = 2 * PAGE;
   const cases: readonly [string, (image: Buffer) => unknown, string, number | null][] = [
-    ['another page number', (i) => i.writeUInt8(3, ROOT), 'page 2: calls itself page 3', 2],
-    ['unknown flags', (i) => i.writeUInt16LE(0x10, ROOT + 8), 'page 2: flags 16', 2],
+    ['another page number', (i) => i.writeUInt8(3, ROOT), 'page 2: header has page ID 3', 2],
+    [
+      'unknown flags',
+      (i) => i.writeUInt16LE(0x10, ROOT + 8),
+      'page 2: unexpected page flags 16',
+      2,
+    ],
     ['too many elements', (i) => i.writeUInt16LE(60_000, ROOT + 10), '60000 elements', 2],
     ['too much overflow', (i) => i.writeUInt32LE(9, ROOT + 12), 'overflows by 9 pages', 2],
     ['a key beyond the page', (i) => i.writeUInt32LE(9999, ROOT + 20), 'beyond the end', 2],
@@ -135,7 +140,7 @@ describe('damage', () => {
 
   it('is told: the file ends too early', async () => {
     await expect(read(fixture('3keys').subarray(0, ROOT + 100))).rejects.toThrow(
-      'page 2: the file ends within',
+      'page 2: the file is truncated',
     );
   });
 

@@ -117,7 +117,7 @@ export class BboltReader {
       yield* inSteps(readLeaf(page, id, bounds, itemFlags));
       return;
     }
-    if (flags !== PageFlag.BRANCH) throw new BboltError(id, `flags ${flags} where a tree goes on`);
+    if (flags !== PageFlag.BRANCH) throw new BboltError(id, `unexpected page flags ${flags}`);
     const children = readBranch(page, id, bounds);
     for (const [i, child] of children.entries()) {
       const to = children[i + 1]?.key ?? bounds.to;
@@ -132,7 +132,7 @@ export class BboltReader {
       throw new BboltError(id, `beyond the file's ${pages} pages`);
     const first = await this.#read(id, 1);
     const head = readHead(first);
-    if (head.id !== id) throw new BboltError(id, `calls itself page ${head.id}`);
+    if (head.id !== id) throw new BboltError(id, `header has page ID ${head.id}`);
     if (head.overflow === 0) return first;
     if (id + head.overflow >= pages) {
       throw new BboltError(id, `overflows by ${head.overflow} pages, beyond the end`);
@@ -143,7 +143,7 @@ export class BboltReader {
   async #read(id: number, pages: number): Promise<Buffer> {
     const { pageBytes } = this.meta;
     const bytes = await this.#source.read(id * pageBytes, pages * pageBytes);
-    if (bytes.length < pages * pageBytes) throw new BboltError(id, 'the file ends within');
+    if (bytes.length < pages * pageBytes) throw new BboltError(id, 'the file is truncated');
     return bufferOf(bytes);
   }
 }
@@ -154,7 +154,7 @@ function bufferOf(bytes: Uint8Array): Buffer {
 
 function bucketOf(name: string, value: Buffer): BboltBucket {
   if (value.length < BUCKET_HEADER_BYTES)
-    throw new BboltError(null, `bucket ${JSON.stringify(name)} is cut off`);
+    throw new BboltError(null, `bucket ${JSON.stringify(name)} is truncated`);
   const root = readU64(value, 0);
   if (root !== 0) return { name, root };
   const inline = value.subarray(BUCKET_HEADER_BYTES);
@@ -192,12 +192,12 @@ export function readLeaf(
     const middle = start + page.readUInt32LE(at + 8);
     const itemEnd = middle + page.readUInt32LE(at + 12);
     if (itemEnd > page.length) throw new BboltError(id, 'an item reaches beyond the end');
-    if (start !== end) throw new BboltError(id, 'an item that does not follow the one before');
+    if (start !== end) throw new BboltError(id, 'items are not contiguous');
     bounds[2 * i + 1] = middle;
     bounds[2 * i + 2] = itemEnd;
     end = itemEnd;
     if (page.readUInt32LE(at) !== itemFlags) {
-      const what = itemFlags === BUCKET_ITEM ? 'is not a bucket' : 'is a bucket in another';
+      const what = itemFlags === BUCKET_ITEM ? 'is not a bucket' : 'is a nested bucket';
       throw new BboltError(null, `${JSON.stringify(items.restOfKeyAt(i))} ${what}`);
     }
     if (i > 0 && !ascends(page, bounds, i)) throw new BboltError(id, 'keys out of order');
@@ -226,7 +226,7 @@ function isBelow(key: string, end: string | null): boolean {
   return end === null || key < end;
 }
 
-const OUTSIDE = 'a key outside of what the page above says';
+const OUTSIDE = 'a key is outside the range of its parent';
 
 export function readBranch(
   page: Buffer,

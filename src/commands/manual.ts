@@ -16,7 +16,7 @@ import { defaultOf, useLine } from './usage.ts';
 export function manualCommand(program: () => Program): Command {
   return {
     use: 'manual',
-    short: 'Prints the manual page of the program',
+    short: 'Prints the manual page',
     isExtra: true,
     run: ({ out }) => out(manualOf(program())),
   };
@@ -33,7 +33,7 @@ export function manualOf(program: Program): string {
     `.B ${name}`,
     '.RI [ options ] " command " [ arguments ]',
     '.SH OPTIONS',
-    'All commands take these.',
+    'These options apply to all commands.',
     ...sharedFlags.flatMap(flagLines),
     '.SH COMMANDS',
     ...commandsOf([program]).flatMap(commandLines),

@@ -3,7 +3,7 @@
  * operators through `invalid value "x" for flag -name: …` and scripts match on them.
  */
 
-/** A value that is not accepted. Of a flag, variable or file, the message is Go's. */
+/** An invalid option, argument or setting. */
 export class ValueError extends Error {
   override readonly name = 'ValueError';
 }

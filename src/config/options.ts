@@ -73,7 +73,7 @@ function checkShapes(given: Options, defaults: Draft): void {
       const help =
         meant === undefined
           ? "options are etcd's flags in camelCase, for example listenClientUrls"
-          : `it is called ${meant}`;
+          : `did you mean ${meant}?`;
       throw new ValueError(`unknown option ${name}: ${help}`);
     }
     const [is, wanted] = [shapeOf(value), shapeOf(defaults[name as keyof Draft])];

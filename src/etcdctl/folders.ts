@@ -73,9 +73,9 @@ export async function proposeKeys(call: Call): Promise<readonly string[]> {
 
 export const lsCommand: Command = {
   use: 'ls [options] [prefix]',
-  short: 'Lists keys as a tree of folders, one level of it',
+  short: 'Lists one level of keys, like a directory',
   isExtra: true,
-  flags: [text('separator', '/', 'What folders end with')],
+  flags: [text('separator', '/', 'Separator between levels of a key')],
   propose: proposeKeys,
   run: (given) =>
     withCluster(given, async (cluster) => {

@@ -309,12 +309,12 @@ const migrateCommand: Command = {
       usage: 'Ignore migration failure and forcefully override storage version. Not recommended.',
     },
     {
-      ...text('to-etcd', '', "Path to a data dir of this server to make one of Go's etcd"),
+      ...text('to-etcd', '', "Path to a data directory to convert to Go etcd's format"),
       isDirectory: true,
       standsAlone: true,
     },
     {
-      ...text('wal-dir', '', 'With --to-etcd: path to the WAL directory, if it is not in there'),
+      ...text('wal-dir', '', 'With --to-etcd: path to the WAL directory, if it is separate'),
       isDirectory: true,
     },
   ],

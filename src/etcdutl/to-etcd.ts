@@ -51,7 +51,7 @@ export async function toEtcd({
     const position = await writeState(disk, engine, snapDir);
     await markLog(disk, walDir, position);
     const kept = await exchangeDatabase(disk, snapDir);
-    log.info("Go's etcd can start on it; the former database is kept until you delete it", {
+    log.info("Go's etcd can start on it; the old database is kept until you delete it", {
       'data-dir': dataDir,
       'applied-index': position.index,
       path: kept,
@@ -99,7 +99,7 @@ async function writeFile(
 
 async function markLog(disk: Disk, walDir: string, position: SnapshotMetadata): Promise<void> {
   if (!(await Wal.exists(disk, walDir))) {
-    throw new Error(`there is no log in ${walDir} (see --wal-dir)`);
+    throw new Error(`there is no WAL in ${walDir} (see --wal-dir)`);
   }
   const log = await Wal.open(disk, walDir, { clock: systemClock });
   const isForeign = log.entries.some(

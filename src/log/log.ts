@@ -38,7 +38,7 @@ export interface Log {
   readonly named: (name: string) => Log;
 }
 
-/** A logger of the embedding program: pino's, or one that is called in the same way. */
+/** A pino logger, or any logger with the same method signatures. */
 export interface Logger {
   debug(fields: object, msg: string): void;
   info(fields: object, msg: string): void;

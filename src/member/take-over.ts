@@ -46,7 +46,7 @@ export async function takeOver(disk: Disk, config: Settings, log: Log): Promise<
   await endExchange(disk, snapDir);
   const path = `${snapDir}/${HERE}`;
   if (statSync(path, { throwIfNoEntry: false })?.isFile() !== true) return {};
-  log.info('taking over the data folder of another etcd', { path });
+  log.info('taking over the data directory of Go etcd', { path });
   const since = systemClock.monotonic();
   const next = nextDatabase(snapDir);
   const made = await makeDatabase(next, disk, config).catch(async (cause: unknown) => {
@@ -60,11 +60,11 @@ export async function takeOver(disk: Disk, config: Settings, log: Log): Promise<
   });
   if (made === null) {
     await disk.remove(path);
-    log.info('its database was still empty; beginning without it', { path });
+    log.info('the etcd database is empty; starting without it', { path });
     return {};
   }
   const { index, log: read, applied } = made;
-  log.info('loaded its database', {
+  log.info('converted the etcd database', {
     'local-member-id': hexId(read.metadata.memberId),
     'cluster-id': hexId(read.metadata.clusterId),
     'applied-index': applied,
@@ -72,7 +72,7 @@ export async function takeOver(disk: Disk, config: Settings, log: Log): Promise<
     took: goDuration(systemClock.monotonic() - since),
   });
   const kept = await exchangeDatabase(disk, snapDir);
-  log.info('took over the data folder; the former database is kept until you delete it', {
+  log.info('took over the data directory; the old database is kept until you delete it', {
     path: kept,
   });
   return { index, log: read };
@@ -185,6 +185,6 @@ async function load(engine: Engine, reading: Promise<RecoveredLog>, disk: Disk, 
 async function readLog(disk: Disk, config: Settings): Promise<RecoveredLog> {
   const { walDir } = effective(config);
   const segments = await listSegments(disk, walDir);
-  if (segments.length === 0) throw new Error(`there is no log in ${walDir} (see --wal-dir)`);
+  if (segments.length === 0) throw new Error(`there is no WAL in ${walDir} (see --wal-dir)`);
   return recoverLog(disk, walDir, segments);
 }

@@ -108,7 +108,7 @@ function serverLabelled(make: Families) {
     /** Not etcd's, and not shown until there is one. */
     unexpectedErrors: make.counterVec(
       'etcd_ext_unexpected_errors_total',
-      'The total number of exceptions that have ended a call or a run of background work.',
+      'The total number of unexpected exceptions in requests and background tasks.',
       ['where'],
     ),
     healthchecksTotal: make.counterVec(

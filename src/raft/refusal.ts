@@ -13,14 +13,13 @@ import type { Core } from './core.ts';
 import { isConsistent } from './membership.ts';
 import type { Entry, Message } from './messages.ts';
 
-export const LOST_LOG = 'it commits beyond the log: was that truncated, damaged or lost?';
+export const LOST_LOG = 'commit index is beyond the log, which may be truncated, damaged or lost';
 
 /** Why `message` must not be looked at; `null`: it may be. */
 export function refusalOf(core: Core, message: Message): string | null {
-  if (message.from === core.id && !isForwarded(message))
-    return 'it says that it comes from this member';
-  if (message.from === 0n) return 'it comes from nobody';
-  if ('term' in message && isBeyond(message.term)) return 'no term is that late';
+  if (message.from === core.id && !isForwarded(message)) return 'sender ID is the local member ID';
+  if (message.from === 0n) return 'sender ID is 0';
+  if ('term' in message && isBeyond(message.term)) return 'term is out of range';
   switch (message.type) {
     case 'app':
       return entriesProblem(message.index, message.logTerm, message) ?? unknownEntry(core, message);
@@ -30,9 +29,9 @@ export function refusalOf(core: Core, message: Message): string | null {
       return heartbeatProblem(core, message);
     case 'snap': {
       const { index, term, confState } = message.snapshot.metadata;
-      if (isBeyond(index)) return 'no log is that long';
-      if (term > message.term) return 'its state is of a later term than itself';
-      return isConsistent(confState) ? null : 'its configuration is none';
+      if (isBeyond(index)) return 'index is out of range';
+      if (term > message.term) return 'snapshot term exceeds the message term';
+      return isConsistent(confState) ? null : 'snapshot configuration is invalid';
     }
     default:
       return null;
@@ -59,14 +58,14 @@ function entriesProblem(
   logTerm: Term,
   { entries, term }: { readonly entries: readonly Entry[]; readonly term: Term },
 ): string | null {
-  if (isBeyond(index)) return 'no log is that long';
+  if (isBeyond(index)) return 'index is out of range';
   let before = { index, term: logTerm };
   for (const entry of entries) {
-    if (entry.index !== before.index + 1) return 'its entries do not follow each other';
-    if (entry.term < before.term) return 'the terms of its entries fall';
+    if (entry.index !== before.index + 1) return 'entries are not consecutive';
+    if (entry.term < before.term) return 'entry terms decrease';
     before = entry;
   }
-  return before.term > term ? 'its entries are of a later term than itself' : null;
+  return before.term > term ? 'entry term exceeds the message term' : null;
 }
 
 function unknownEntry(

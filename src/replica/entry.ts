@@ -191,7 +191,7 @@ function commandProblem(data: Uint8Array): string | null {
 function versionProblem(command: Command): string | null {
   if (command.case !== 'clusterVersionSet') return null;
   const { ver } = command.value;
-  if (parseVersion(ver) === null) return 'the version of the cluster is none';
+  if (parseVersion(ver) === null) return 'invalid cluster version';
   return clusterVersionProblem(ver);
 }
 
@@ -227,7 +227,7 @@ function attributesOf(json: string): { name: string; clientUrls: string[] } {
   const attributes = { name: '', clientUrls: [] as string[] };
   const parsed: unknown = parseJson(json);
   if (typeof parsed !== 'object' || parsed === null) {
-    throw new DecodeError('v2 request: attributes of a member are an object');
+    throw new DecodeError('v2 request: member attributes must be an object');
   }
   for (const [key, value] of Object.entries(parsed)) {
     if (key.toLowerCase() === 'name') attributes.name = String(value);

@@ -51,9 +51,7 @@ function positionIn(rows: StagedRows, log: RecoveredLog): Pick<SnapshotMetadata,
   const entry = index === snapshot.index ? snapshot : entries[index - snapshot.index - 1];
   if (entry !== undefined) return { index, term: entry.term };
   const end = snapshot.index + entries.length;
-  throw new Error(
-    `it stands at entry ${index}, and the log has those from ${snapshot.index} to ${end}`,
-  );
+  throw new Error(`it is at index ${index}, but the WAL covers ${snapshot.index} to ${end}`);
 }
 
 /** Reads the `.snap` file that belongs to a snapshot record of the WAL. */

@@ -305,7 +305,7 @@ describe('a state that cannot be used', () => {
         const metadata = { ...snapshot.metadata, index: snapshot.metadata.index + 1 };
         return { message: { ...message, snapshot: { ...snapshot, metadata } }, body };
       },
-      reason: /it stands at index \d+/,
+      reason: /its applied index is \d+/,
     },
     'has a later term than it says': {
       make: ({ message, body }) => {
@@ -313,7 +313,7 @@ describe('a state that cannot be used', () => {
         const metadata = { ...snapshot.metadata, term: snapshot.metadata.term - 1 };
         return { message: { ...message, snapshot: { ...snapshot, metadata } }, body };
       },
-      reason: /its last entry is of term \d+, not \d+/,
+      reason: /its last entry has term \d+, not \d+/,
     },
     'lacks a bucket': {
       make: ({ message }) => ({
@@ -327,11 +327,11 @@ describe('a state that cannot be used', () => {
         message: { ...message, snapshot: { ...message.snapshot, data: Buffer.alloc(0) } },
         body: fileOf(message.snapshot.metadata, {}),
       }),
-      reason: /it has the members \[\], the configuration \[[0-9a-f]+ 5a6c8ce0aa5376d1\]/,
+      reason: /its members are \[\], but Raft expects \[[0-9a-f]+ 5a6c8ce0aa5376d1\]/,
     },
     'has no such position': {
       make: ({ message }) => ({ message, body: fileOf(message.snapshot.metadata, { meta: [] }) }),
-      reason: /it stands at index 0/,
+      reason: /its applied index is 0/,
     },
     'has records that are not named by revisions': {
       make: ({ message }) => ({
@@ -509,7 +509,7 @@ function snapshotOf(
 
 const NOTHING = Buffer.alloc(0);
 
-it('believes the file when it has the members of the configuration', async () => {
+it('believes the file when its members are of the configuration', async () => {
   const members = [member(1n), member(2n, { isLearner: true })];
   const rows = await rowsWith(members, [9n]);
   await reconcileMembers(rows, snapshotOf([1n], [2n], NOTHING));
@@ -544,7 +544,7 @@ it('refuses when neither has them', async () => {
     removed: new Set(),
     clusterVersion: '',
   });
-  const expected = 'it has the members [7], the configuration [1]';
+  const expected = 'its members are [7], but Raft expects [1]';
   await expect(reconcileMembers(rows, snapshotOf([1n], [], data))).rejects.toThrow(expected);
   await expect(reconcileMembers(rows, snapshotOf([1n], [], NOTHING))).rejects.toThrow(expected);
 });

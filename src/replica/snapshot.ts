@@ -224,7 +224,7 @@ export async function receiveState(
     await removeReceived(options);
     if (signal.aborted) throw signal.reason;
     const reason = cause instanceof Error ? cause.message : String(cause);
-    throw new Error(`the state at index ${metadata.index} cannot be used: ${reason}`, { cause });
+    throw new Error(`the snapshot at index ${metadata.index} cannot be used: ${reason}`, { cause });
   }
 }
 
@@ -299,10 +299,10 @@ async function loadFile(
 
 function checkPosition(get: GetRow, { index, term }: SnapshotMetadata): void {
   const found = storedNumber(get, metaRows.consistentIndex);
-  if (found !== index) throw new Error(`it stands at index ${found}`);
+  if (found !== index) throw new Error(`its applied index is ${found}`);
   // etcd: 3.4 stores no term, and for good keeps the one of a state that it was sent itself.
   const foundTerm = storedNumber(get, metaRows.term);
-  if (foundTerm > term) throw new Error(`its last entry is of term ${foundTerm}, not ${term}`);
+  if (foundTerm > term) throw new Error(`its last entry has term ${foundTerm}, not ${term}`);
 }
 
 /**
@@ -333,7 +333,7 @@ export async function reconcileMembers(
   const told = data.length === 0 ? null : parseMembershipStore(data);
   if (told === null || !agree(told.members, ids)) {
     const found = namesOf(table.list());
-    throw new Error(`it has the members ${found}, the configuration ${namesIn(ids)}`);
+    throw new Error(`its members are ${found}, but Raft expects ${namesIn(ids)}`);
   }
   table.replace(told.members.map(asConfigured), told.removed);
 }

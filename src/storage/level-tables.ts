@@ -398,7 +398,7 @@ export class Varints {
     let scale = 1;
     for (;;) {
       const byte = this.#bytes[this.at++];
-      if (byte === undefined) throw damaged('a number is cut off');
+      if (byte === undefined) throw damaged('truncated varint');
       value += (byte & 0x7f) * scale;
       if (byte < 0x80) return value;
       scale *= 128;
@@ -626,7 +626,7 @@ class Decoder {
     const block = memory.bytes;
     const restarts = block.length < 4 ? -1 : block.readUInt32LE(block.length - 4);
     const dataEnd = block.length - 4 - restarts * 4;
-    if (restarts < 0 || dataEnd < 0) throw damaged('a block without an end');
+    if (restarts < 0 || dataEnd < 0) throw damaged('truncated block');
     const { entries } = this;
     const prefixBytes = this.#range?.prefixBytes ?? 0;
     let key = this.#key.bytes;
@@ -646,7 +646,7 @@ class Decoder {
       const keyBytes = shared + added - VERSION_BYTES;
       const valueStart = at + added;
       const valueEnd = valueStart + valueBytes;
-      if (valueEnd > dataEnd || keyBytes < 0) throw damaged('an entry is cut off');
+      if (valueEnd > dataEnd || keyBytes < 0) throw damaged('truncated entry');
       if (shared + added > key.length) {
         this.#key = memoryOf(Buffer.concat([key], 2 * (shared + added)));
         key = this.#key.bytes;
@@ -719,7 +719,7 @@ class Unpacker {
         return memoryOf(this.#room.bytes.subarray(0, length));
       }
       default:
-        throw damaged('a block of an unknown kind');
+        throw damaged('unknown block type');
     }
   }
 }
@@ -747,7 +747,7 @@ function unsnap(packed: Memory, start: number, end: number, out: Memory, length:
         bytes = source.readUIntLE(at, more) + 1;
         at += more;
       }
-      if (at + bytes > end || filled + bytes > length) throw damaged('a bad block');
+      if (at + bytes > end || filled + bytes > length) throw damaged('invalid compressed block');
       copy(packed, at, at + bytes, out, filled);
       filled += bytes;
       at += bytes;
@@ -764,14 +764,15 @@ function unsnap(packed: Memory, start: number, end: number, out: Memory, length:
       back = source.readUInt32LE(at);
       at += 4;
     }
-    if (!(back > 0 && back <= filled) || filled + bytes > length) throw damaged('a bad block');
+    if (!(back > 0 && back <= filled) || filled + bytes > length)
+      throw damaged('invalid compressed block');
     const next = filled + bytes;
     if (back >= WORD_BYTES) copyBack(out.view, filled - back, filled, next);
     // What is copied is what this copy writes.
     else for (; filled < next; filled++) target[filled] = target[filled - back] as number;
     filled = next;
   }
-  if (filled !== length) throw damaged('a block of another length');
+  if (filled !== length) throw damaged('wrong block length');
 }
 
 /** A word is whole before it is read, if that is at least a word behind. */

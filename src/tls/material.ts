@@ -14,7 +14,7 @@ import type { Log } from '../log/log.ts';
 import { fileError, keyPairError } from './go-errors.ts';
 import { hasCertificate, type TlsInfo } from './tls-info.ts';
 
-/** Certificates or settings of TLS do not work; the text is Go's. */
+/** A certificate, key or TLS setting is invalid. The message matches etcd's. */
 export class TlsError extends Error {
   override readonly name = 'TlsError';
 }

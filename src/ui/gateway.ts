@@ -234,7 +234,7 @@ export class Gateway {
       socket.onmessage = ({ data }) => receive(JSON.parse(data));
       socket.onclose = () => {
         if (isOver) return;
-        hear.trouble('no connection; trying again');
+        hear.trouble('no connection; retrying');
         timer = window.setTimeout(connect, RECONNECT_MS);
       };
     };

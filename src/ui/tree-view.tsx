@@ -179,7 +179,7 @@ function TreeRow({ row: { node, depth, isMore }, index, isSelected }: TreeRowPro
       style={place}
     >
       <span class="fold">{isFolder ? (node.isOpen ? '▾' : '▸') : ''}</span>
-      <span class="name">{shown(node.name) || '(the folder itself)'}</span>
+      <span class="name">{shown(node.name) || '(the prefix itself)'}</span>
       {isFolder && node.keys !== null && <span class="count">{node.keys.toLocaleString()}</span>}
     </div>
   );

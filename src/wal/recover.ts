@@ -154,7 +154,7 @@ function placeEntries(segments: readonly Segment[], start: SnapshotMetadata): En
       for (; segment.snapshots[mark]?.entriesBefore === i; mark++) {
         const { metadata, offset } = must(segment.snapshots[mark], 'the mark just seen');
         if (!log.snapshot(metadata)) {
-          throw new WalCorruptError(file, offset, `snapshot ${start.index} has another term`);
+          throw new WalCorruptError(file, offset, `snapshot ${start.index} has a different term`);
         }
       }
       const entry = segment.entries[i];

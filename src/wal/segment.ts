@@ -253,12 +253,13 @@ class SegmentReader {
 
 function soundEntry(data: Uint8Array): Entry {
   const entry = decodeEntry(data);
-  if (entry.term === Number.MAX_SAFE_INTEGER) throw new DecodeError('wal: a member id for a term');
+  if (entry.term === Number.MAX_SAFE_INTEGER) throw new DecodeError('wal: term is out of range');
   return entry;
 }
 
 function soundState(data: Uint8Array): HardState {
   const state = decodeHardState(data);
-  if (encodeHardState(state).length < data.length) throw new DecodeError('wal: a state with data');
+  if (encodeHardState(state).length < data.length)
+    throw new DecodeError('wal: unexpected data in hard state');
   return state;
 }

@@ -73,7 +73,7 @@ export function judgeTail(bytes: Buffer, stop: Stop, append: AppendMark | null):
 /** What stands behind the bad frame and was written after its append had been synced. */
 function laterAppend(bytes: Buffer, offset: number, append: AppendMark | null): string | null {
   if (append !== null && offset < append.end && !isZero(bytes, append.end, bytes.length)) {
-    return `data behind the append's end at ${append.end}`;
+    return `data after the append's end at ${append.end}`;
   }
   const marked = isMarked(offset, append);
   let at = offset + WORD_BYTES;
@@ -83,7 +83,7 @@ function laterAppend(bytes: Buffer, offset: number, append: AppendMark | null): 
       continue;
     }
     if (appendMarkAt(bytes, at) !== null) return `an append at ${at}`;
-    if (!marked && chainedFramesAt(bytes, at)) return `a sound record at ${at}`;
+    if (!marked && chainedFramesAt(bytes, at)) return `a valid record at ${at}`;
     at += WORD_BYTES;
   }
   return null;

@@ -26,7 +26,7 @@ const SOME = 60;
 const SIZE = 3;
 const TEST_MS_MAX = 300_000;
 const FLAGS = ['--snapshot-count=100'];
-const TAKING_OVER = 'taking over the data folder';
+const TAKING_OVER = 'taking over the data directory';
 const TAKES_OR_HAS = new RegExp(`${TAKING_OVER}|restarting local member`);
 const READY = 'ready to serve client requests';
 const DOCUMENT = 'docs/migrating.md';

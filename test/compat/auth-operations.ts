@@ -72,7 +72,7 @@ export function randomManagement(prng: Prng, world: AuthWorld): Operation {
   const role = prng.pick([...ROLES, ...ROLES, ROOT, '', 'nothing']);
   switch (prng.weighted(WEIGHTS)) {
     case 'grant': {
-      // Go's sort keeps the order of equal keys up to here (A36).
+      // Go's sort keeps the order of equal keys up to here (A19).
       if ((world.grants.get(role) ?? 0) >= 12) {
         return { method: 'Auth/RoleDelete', request: { role } };
       }

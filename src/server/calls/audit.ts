@@ -51,7 +51,7 @@ export function openAuditFile(path: string, name: string, log: Log): AuditFile |
     compress: false,
   };
   const file = new RotatedFile(path, rotation, (error) =>
-    log.warn('rotated audit files are not in order', { error: String(error) }),
+    log.warn('failed to clean up rotated audit logs', { error: String(error) }),
   );
   const write = (line: string): void => file.write(Buffer.from(line, 'utf8'));
   write(`${JSON.stringify({ time: new Date().toISOString(), event: 'opened', member: name })}\n`);

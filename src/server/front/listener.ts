@@ -260,7 +260,7 @@ const BIND_REASONS: Readonly<Record<string, string>> = {
   EACCES: 'permission denied',
 };
 
-/** An address cannot be listened on; the text is Go's. */
+/** The member cannot listen on an address. The message matches etcd's. */
 export class ListenError extends Error {
   override readonly name = 'ListenError';
 }
