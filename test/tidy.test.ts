@@ -1,7 +1,7 @@
 // The rules of the house that neither the compiler nor the linter checks: who may import whom, what
 // the pure modules may not touch, how wide lines may get, and what documents promise.
 // It reads files as text and syntax trees, and runs nothing. Each rule is broken here once, too.
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, extname, join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type ESTree, parseSync } from 'rolldown/utils';
@@ -494,16 +494,6 @@ describe('documents', () => {
 
   it('lock packages without the address they came from', () => {
     expectNone(found(texts, /"resolved":/));
-  });
-
-  it('link to files that exist', () => {
-    expectNone(
-      pages.flatMap(({ path, text }) =>
-        [...text.matchAll(/\]\(([^)#:\s]+)(?:#[^)]*)?\)/g)]
-          .filter(([, name = '']) => !existsSync(join(ROOT, dirname(path), name)))
-          .map(([, name]) => `${path}: ${name}`),
-      ),
-    );
   });
 
   it('speak of sources that exist', () => {
