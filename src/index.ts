@@ -56,7 +56,7 @@ export {
 export type { ClientLink, LinkOptions } from './embed/link.ts';
 export type { Difference, Seed, SeedValue } from './embed/state.ts';
 export type { Logger } from './log/log.ts';
-export { BootstrapError } from './replica/bootstrap.ts';
+export { BootstrapError } from './replica/bootstrap-error.ts';
 export { ListenError } from './server/front/listener.ts';
 export type {
   SimulationClock,
