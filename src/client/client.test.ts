@@ -87,6 +87,17 @@ it('tells a refusal in the words of the server, well encoded or not', async () =
   await new Promise((resolve) => server.close(resolve));
 });
 
+it("reports an unknown outcome for a timeout whose code etcd's proxy has dropped", async () => {
+  const server = createServer().on('stream', (stream) => {
+    const status = { 'grpc-status': '2', 'grpc-message': 'etcdserver: request timed out' };
+    stream.respond({ 'content-type': 'application/grpc', ...status }, { endStream: true });
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  await using client = connect(`127.0.0.1:${(server.address() as AddressInfo).port}`);
+  await expect(client.put('a', 'b')).rejects.toMatchObject({ isOutcomeUnknown: true });
+  server.close();
+});
+
 it('never takes a part of an answer for the whole', async () => {
   const reading = new EventEmitter();
   const server = createServer().on('stream', async (stream) => {

@@ -6,6 +6,7 @@
  */
 
 import { inspect } from 'node:util';
+import { errors } from '../base/errors.ts';
 import type { Stop } from '../base/ports.ts';
 import type { LeaseId } from '../base/types.ts';
 import { ClientError, expectClientError, LeaseEndedError } from './errors.ts';
@@ -65,7 +66,7 @@ export class Lease implements AsyncDisposable {
     const granted = await requester.call(unaryMethods.leaseGrant, { ttl }, { ...options, onSend });
     waits.throwIfEnded(undefined);
     const lease = new Lease(requester, granted.id, granted.ttl, options.keepAlive ?? true);
-    lease.#extend(sentAt);
+    lease.#extend(sentAt, granted.ttl);
     return lease;
   }
 
@@ -82,7 +83,8 @@ export class Lease implements AsyncDisposable {
     const { ttl } = await this.#requester.call(unaryMethods.leaseKeepAlive, request, options);
     if (ttl <= 0) this.#end(expired());
     if (this.signal.aborted) throw reasonOf(this.signal);
-    this.#extend(sentAt);
+    // When etcd's proxy fails to renew, it responds with the time that is left.
+    this.#extend(sentAt, ttl);
   }
 
   /** Revokes the lease, which deletes its keys. */
@@ -92,7 +94,7 @@ export class Lease implements AsyncDisposable {
       await this.#requester.call(unaryMethods.leaseRevoke, { id: this.id as LeaseId }, options);
     } catch (error) {
       // Already gone, perhaps through an earlier attempt whose response was lost.
-      if (!(error instanceof ClientError && error.code === 'NOT_FOUND')) throw error;
+      if (!(error instanceof ClientError && error.is(errors.leaseNotFound))) throw error;
     }
   }
 
@@ -102,12 +104,12 @@ export class Lease implements AsyncDisposable {
     await this.revoke({ timeoutMs }).catch(expectClientError);
   }
 
-  #extend(sentAt: number): void {
+  #extend(sentAt: number, ttl: number): void {
     if (sentAt < this.#renewedAt || this.signal.aborted) return;
     this.#renewedAt = sentAt;
     this.#stopTimers();
     const { waits } = this.#requester;
-    const [ttlMs, ageMs] = [this.ttl * 1000, waits.now() - sentAt];
+    const [ttlMs, ageMs] = [ttl * 1000, waits.now() - sentAt];
     this.#stopExpiry = waits.after(ttlMs - ageMs, () =>
       this.#end(new LeaseEndedError('the lease has expired: it was not renewed in time')),
     );

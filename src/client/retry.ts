@@ -1,6 +1,6 @@
 /** Classifies failures: which are worth a retry, and what they say about the outcome of a call. */
 
-import { errors } from '../base/errors.ts';
+import { Code, errors } from '../base/errors.ts';
 import type { Random } from '../base/ports.ts';
 import { ClientError } from './errors.ts';
 
@@ -22,7 +22,10 @@ const TRANSIENT_TEXTS = [
   'context canceled',
   'client connection is closing',
   'Call cancelled',
-  'etcdserver: no leader',
+  // The proxy turns the code of most errors into UNKNOWN.
+  ...Object.values(errors).flatMap(({ code, message }) =>
+    code === Code.UNAVAILABLE ? [message] : [],
+  ),
 ];
 
 /** The member or the connection failed, not the request: another attempt may succeed. */

@@ -110,18 +110,38 @@ export class WatchMux {
     } catch (error) {
       void Promise.resolve().then(() => this.#fail(watch, error));
     }
-    return {
-      cancel: () => this.#detach(watch, 'over'),
-      pause: () => this.#detach(watch, 'paused'),
-      resume: () => {
-        if (watch.state !== 'paused') return;
-        watch.state = 'running';
-        this.#waiting.add(watch);
-        this.#advance();
-      },
-      requestProgress: () => this.requestProgress(),
-    };
+    return new WatchMux.#Handle(this, watch);
   }
+
+  /** A class, because four closures per watch take much more heap. */
+  static readonly #Handle = class implements Subscription {
+    readonly #mux: WatchMux;
+    readonly #watch: Watch;
+
+    constructor(mux: WatchMux, watch: Watch) {
+      this.#mux = mux;
+      this.#watch = watch;
+    }
+
+    cancel(): void {
+      this.#mux.#detach(this.#watch, 'over');
+    }
+
+    pause(): void {
+      this.#mux.#detach(this.#watch, 'paused');
+    }
+
+    resume(): void {
+      if (this.#watch.state !== 'paused') return;
+      this.#watch.state = 'running';
+      this.#mux.#waiting.add(this.#watch);
+      this.#mux.#advance();
+    }
+
+    requestProgress(): void {
+      this.#mux.requestProgress();
+    }
+  };
 
   requestProgress(): void {
     this.#isProgressDue = true;

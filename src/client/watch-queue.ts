@@ -10,9 +10,10 @@ const RESPONSE_OVERHEAD_BYTES = 400;
 
 export class WatchQueue implements WatchSink, AsyncIterable<WatchResponse> {
   readonly #subscription: Subscription;
-  readonly #responses: WatchResponse[] = [];
+  #responses: WatchResponse[] = [];
   #bytes = 0;
   #end: 'done' | { readonly error: unknown } | null = null;
+  #changed: Promise<void> | null = null;
   #wake: Stop | null = null;
 
   constructor(
@@ -28,43 +29,60 @@ export class WatchQueue implements WatchSink, AsyncIterable<WatchResponse> {
     this.#bytes += sizeOf(response);
     if (response.canceled || response.compactRevision > 0) this.#end = 'done';
     if (this.#bytes > BUFFERED_BYTES_MAX) this.#subscription.pause();
-    this.#wake?.();
+    this.#notify();
   }
 
   fail(error: unknown): void {
     this.#end = { error };
-    this.#wake?.();
+    this.#notify();
   }
 
   requestProgress(): void {
     this.#subscription.requestProgress();
   }
 
-  /** The next response, or null after the last. One call at a time. */
-  async take(): Promise<WatchResponse | null> {
-    if (this.#responses.length === 0 && this.#end === null) {
-      this.#subscription.resume();
-      await new Promise<void>((resolve) => {
-        this.#wake = resolve;
-      });
-      this.#wake = null;
+  /** The next response; null after the last; undefined if there is none yet. */
+  poll(): WatchResponse | null | undefined {
+    const response = this.#responses.shift();
+    if (response !== undefined) {
+      this.#bytes -= sizeOf(response);
+      // An emptied array keeps its capacity, and most watches are idle.
+      if (this.#responses.length === 0) this.#responses = [];
+      return response;
     }
-    const response = this.#responses.shift() ?? null;
-    if (response !== null) this.#bytes -= sizeOf(response);
-    else if (this.#end !== null && this.#end !== 'done') throw this.#end.error;
-    return response;
+    if (this.#end === 'done') return null;
+    if (this.#end !== null) throw this.#end.error;
+    this.#subscription.resume();
+    return undefined;
+  }
+
+  /** Resolves when `poll` has something new. */
+  changed(): Promise<void> {
+    this.#changed ??= new Promise((resolve) => {
+      this.#wake = resolve;
+    });
+    return this.#changed;
+  }
+
+  #notify(): void {
+    this.#wake?.();
+    this.#wake = null;
+    this.#changed = null;
   }
 
   close(): void {
     this.#subscription.cancel();
     this.#responses.length = 0;
     this.#end = 'done';
-    this.#wake?.();
+    this.#notify();
   }
 
   async *[Symbol.asyncIterator](): AsyncGenerator<WatchResponse, void, undefined> {
     try {
-      for (let next = await this.take(); next !== null; next = await this.take()) yield next;
+      for (let next = this.poll(); next !== null; next = this.poll()) {
+        if (next === undefined) await this.changed();
+        else yield next;
+      }
     } finally {
       this.close();
     }

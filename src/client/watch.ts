@@ -29,9 +29,7 @@ const NO_EVENTS: readonly Uint8Array[] = [];
 export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposable {
   readonly #queue: WatchQueue;
   readonly #signal: AbortSignal | undefined;
-  readonly #created: Promise<void>;
-  /** Shared by concurrent `next` calls, and kept once it has failed. */
-  #reading: Promise<void> | null;
+  #isCreated = false;
   #events = NO_EVENTS;
   #index = 0;
   #isDone = false;
@@ -44,15 +42,11 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
     const request = { key, rangeEnd, startRevision, prevKv, progressNotify: true };
     this.#queue = new WatchQueue(requester, request, options);
     this.#signal = options.signal;
-    this.#created = this.#read();
-    this.#reading = this.#created;
-    // Reported by `ready` and `next`.
-    this.#created.catch(() => undefined);
   }
 
   /** Resolves once the watch exists, so that no later change is missed. */
-  ready(): Promise<void> {
-    return this.#created;
+  async ready(): Promise<void> {
+    while (!this.#isCreated) if (!this.#read()) await this.#queue.changed();
   }
 
   async next(): Promise<IteratorResult<WatchEvent, undefined>> {
@@ -63,8 +57,7 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
         if (++this.#index === this.#events.length) this.#events = NO_EVENTS;
         return { done: false, value: eventOf(event) };
       }
-      this.#reading ??= this.#read();
-      await this.#reading;
+      if (!this.#read()) await this.#queue.changed();
     }
     return { done: true, value: undefined };
   }
@@ -88,13 +81,20 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
     return this;
   }
 
-  async #read(): Promise<void> {
-    const response = await this.#queue.take();
+  /** False if there is no response yet. */
+  #read(): boolean {
+    const response = this.#queue.poll();
+    if (response === undefined) return false;
     const error = response === null ? null : cancellationOf(response);
-    if (error !== null) throw error;
+    if (error !== null) {
+      // Later calls throw it too.
+      this.#queue.fail(error);
+      throw error;
+    }
+    this.#isCreated = true;
     this.#isDone ||= response === null;
     this.#events = response?.events ?? NO_EVENTS;
     this.#index = 0;
-    this.#reading = null;
+    return true;
   }
 }
