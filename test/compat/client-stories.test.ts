@@ -1,5 +1,6 @@
 // The client's stories, told by processes: this server's and a real etcd's.
 import { clientStories, type Subject } from '../support/client-stories.ts';
+import { startProxy } from '../support/proxies.ts';
 import { findBinaries } from './binaries.ts';
 import { Server } from './servers.ts';
 
@@ -20,3 +21,21 @@ for (const [label, command] of [
     };
   });
 }
+
+clientStories('the client, through our grpc-proxy to etcd', async (): Promise<Subject> => {
+  const server = await Server.start({ label: 'etcd', command: go });
+  const proxy = await startProxy(
+    'grpc-proxy',
+    `--endpoints=${server.endpoint}`,
+    '--advertise-client-url=',
+  );
+  return {
+    url: proxy.url,
+    stop: () => server.kill(),
+    start: () => server.launch(),
+    async close() {
+      await proxy[Symbol.asyncDispose]();
+      await server.close();
+    },
+  };
+});

@@ -77,8 +77,9 @@ function kinds(client: EtcdClient, other: EtcdClient): Readonly<Record<string, K
         const ended = client.txn().if(isSame).do(op.put('count', next)).commit();
         await ended.then(
           ({ succeeded }) => {
-            expect(succeeded).toBe(true);
-            counted.done++;
+            // An earlier attempt with an unknown outcome may have been applied late.
+            expect(succeeded || counted.unknown > 0).toBe(true);
+            if (succeeded) counted.done++;
           },
           (error: unknown) => {
             expectHonest(error);
@@ -92,6 +93,22 @@ function kinds(client: EtcdClient, other: EtcdClient): Readonly<Record<string, K
         expect(count).toBeLessThanOrEqual(counted.done + counted.unknown);
       },
     },
+    stm: {
+      async call() {
+        const increment = client.stm(async (stm) => {
+          const [a, b] = [await stm.get('stm/a'), await stm.get('stm/b')];
+          expect(a).toBe(b);
+          for (const name of ['stm/a', 'stm/b']) stm.put(name, String(Number(a) + 1));
+        });
+        await increment.catch(expectHonest);
+      },
+    },
+    watch: {
+      async call() {
+        await using watcher = client.watch('page/10', { from: 1 });
+        expect((await watcher.next()).value?.value).toBe('x');
+      },
+    },
     lock: {
       async call() {
         const hold = async (who: EtcdClient): Promise<void> => {
@@ -101,13 +118,14 @@ function kinds(client: EtcdClient, other: EtcdClient): Readonly<Record<string, K
           holders--;
           await lock.release();
         };
-        const ended = await Promise.allSettled([hold(client), hold(other)]);
-        for (const each of ended) if (each.status === 'rejected') expectHonest(each.reason);
+        await Promise.all([hold(client), hold(other)]);
       },
     },
     lease: {
       async call() {
-        await client.lease(30).then((lease) => lease.revoke(), expectHonest);
+        const lease = await client.lease(30);
+        await lease.renew();
+        await lease.revoke();
       },
     },
     snapshot: {
@@ -135,53 +153,73 @@ async function until(watcher: Watcher, last: number): Promise<readonly string[]>
   return seen;
 }
 
+/** Runs each kind of call in a loop during each of the faults, then checks what they did. */
+export async function callsDuring(
+  client: EtcdClient,
+  other: EtcdClient,
+  faults: readonly ((atWork: () => Promise<void>) => Promise<void>)[],
+  restMs = 0,
+): Promise<void> {
+  await client
+    .txn()
+    .do(...Array.from({ length: PAIRS }, (_, i) => op.put(`page/${10 + i}`, 'x')))
+    .commit();
+  await using session = await client.lease(60);
+  const { revision } = await client.put('session', 'x', { lease: session });
+  const watcher = client.watch({ prefix: '' }, { from: revision });
+  await watcher.ready();
+
+  let isOver = false;
+  const all = Object.entries(kinds(client, other));
+  const rounds = all.map(() => 0);
+  const working = all.map(async ([kind, { call }], i) => {
+    for (let round = 0; !isOver; round++) {
+      await call(round).catch((cause: unknown) => {
+        throw new Error(`${kind}, call ${round}`, { cause });
+      });
+      rounds[i] = round;
+      if (restMs > 0) await pause(restMs);
+    }
+  });
+  const failed = Promise.all(working);
+  const atWork = async (): Promise<void> => {
+    const before = [...rounds];
+    const isMoving = () => rounds.every((round, i) => round >= (before[i] ?? 0) + CALLS);
+    while (!isMoving()) await Promise.race([failed, pause(5)]);
+  };
+  try {
+    await atWork();
+    for (const fault of faults) {
+      await fault(atWork);
+      await atWork();
+    }
+  } finally {
+    isOver = true;
+  }
+  await failed;
+
+  for (const [, { check }] of all) await check?.();
+  expect(session.signal.aborted).toBe(false);
+  expect(await client.get('session')).toBe('x');
+  const { revision: last } = await client.put('last', '', { repeatable: true });
+  const seen = await until(watcher, last);
+  expect(seen).toEqual(await until(client.watch({ prefix: '' }, { from: revision }), last));
+}
+
 export function faultStories(name: string, open: () => Promise<Mortal>): void {
   it(
-    `${name}: each kind of call outlives members that die in the middle of it`,
+    `${name}: each kind of call survives members that are killed during it`,
     async () => {
       const subject = await open();
-      const options = { timeoutMs: PATIENCE_MS };
-      const [client, other] = [connect(subject.urls, options), connect(subject.urls, options)];
       try {
-        for (let i = 10; i < 10 + PAIRS; i++) await client.put(`page/${i}`, 'x');
-        const session = await client.lease(60);
-        const { revision } = await client.put('session', 'x', { lease: session });
-        const watcher = client.watch({ prefix: '' }, { from: revision });
-        await watcher.ready();
-
-        let isOver = false;
-        const all = Object.entries(kinds(client, other));
-        const rounds = all.map(() => 0);
-        const working = all.map(async ([kind, { call }], i) => {
-          for (let round = 0; !isOver; round++) {
-            await call(round).catch((cause: unknown) => {
-              throw new Error(`${kind}, call ${round}`, { cause });
-            });
-            rounds[i] = round;
-          }
-        });
-        const failed = Promise.all(working);
-        const atWork = async (): Promise<void> => {
-          const before = [...rounds];
-          const isMoving = () => rounds.every((round, i) => round >= (before[i] ?? 0) + CALLS);
-          while (!isMoving()) await Promise.race([failed, pause(5)]);
-        };
-        await atWork();
-        for (let strikes = 0; strikes < STRIKES; strikes++) {
-          await subject.strike();
-          await atWork();
-        }
-        isOver = true;
-        await failed;
-
-        for (const [, { check }] of all) await check?.();
-        expect(session.signal.aborted).toBe(false);
-        expect(await client.get('session')).toBe('x');
-        const { revision: last } = await client.put('last', '', { repeatable: true });
-        const seen = await until(watcher, last);
-        expect(seen).toEqual(await until(client.watch({ prefix: '' }, { from: revision }), last));
+        await using client = connect(subject.urls, { timeoutMs: PATIENCE_MS });
+        await using other = connect(subject.urls, { timeoutMs: PATIENCE_MS });
+        await callsDuring(
+          client,
+          other,
+          Array.from({ length: STRIKES }, () => () => subject.strike()),
+        );
       } finally {
-        await Promise.all([client.close(), other.close()]);
         await subject.close();
       }
     },
