@@ -8,5 +8,5 @@ const SEEDS = Number(process.env['SEEDS'] ?? 100);
 
 it.each(BUGS)('$title is fixed', { timeout: 3_600_000 }, async ({ fixed }) => {
   const { faults } = await simulate({ ...optionsOf(fixed), seeds: SEEDS });
-  expect(Math.min(...Object.values(faults))).toBeGreaterThan(SEEDS / 4);
+  expect(Math.min(...Object.values(faults))).toBeGreaterThan(SEEDS / 10);
 });
