@@ -10,7 +10,8 @@ import { Http1Connection } from './wire/http1.mjs';
 const [reference = 'etcd', parent = tmpdir()] = process.argv.slice(2);
 const KEYS = 1000;
 const BODY = `value=${'x'.repeat(256)}`;
-const WARM_UP_MS = 1500;
+/** V8 compiles by the number of calls, so a warm-up by time would not do on a slow machine. */
+const WARM_UP_REQUESTS = 20_000;
 const MEASURE_MS = 3000;
 const MICROSECONDS_PER_TICK = 10_000;
 const FORM = `Content-Type: application/x-www-form-urlencoded\r\nContent-Length: ${BODY.length}`;
@@ -30,20 +31,20 @@ function cpuMicroseconds({ pid }) {
 }
 
 /**
- * Runs for `ms`, and at least until every key was used. Resolves with the number of requests.
+ * Runs for `ms`, and for at least `count` requests. Resolves with the number of requests.
  * @param {Server} server
  * @param {readonly Buffer[]} requests
  * @param {number} clients
- * @param {number} ms
+ * @param {{ ms?: number, count?: number }} length
  */
-async function load({ port }, requests, clients, ms) {
+async function load({ port }, requests, clients, { ms = 0, count = KEYS }) {
   const end = performance.now() + ms;
   let sent = 0;
   const client = () =>
     new Promise((resolve, onFailure) => {
       /** @param {Http1Connection} connection */
       const next = (connection) => {
-        if (performance.now() < end || sent < KEYS) connection.send(requests[sent++ % KEYS]);
+        if (performance.now() < end || sent < count) connection.send(requests[sent++ % KEYS]);
         else resolve(connection.close());
       };
       const opened = Http1Connection.open({
@@ -71,10 +72,10 @@ for (const [label, command] of Object.entries({ 'etcd-node': ours, etcd: [refere
     await server.firstWrite(30_000);
     for (const method of ['PUT', 'GET']) {
       const requests = requestsOf(method);
+      await load(server, requests, 64, { count: WARM_UP_REQUESTS });
       for (const clients of [64, 1]) {
-        await load(server, requests, clients, WARM_UP_MS);
         const [startMs, startCpu] = [performance.now(), cpuMicroseconds(server)];
-        const count = await load(server, requests, clients, MEASURE_MS);
+        const count = await load(server, requests, clients, { ms: MEASURE_MS });
         results.push({
           server: label,
           method,

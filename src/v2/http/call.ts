@@ -26,10 +26,13 @@ export class HttpError extends Error {
 
 /** JSON with the characters escaped that Go escapes. */
 export function toJson(value: unknown): string {
-  return JSON.stringify(value).replace(
-    /[<>&\u2028\u2029]/g,
-    (found) => `\\u${found.charCodeAt(0).toString(16).padStart(4, '0')}`,
-  );
+  let json = JSON.stringify(value);
+  if (!/[<>&\u2028\u2029]/.test(json)) return json;
+  // A replacement callback takes several times as long on a value that is full of them.
+  for (const found of '<>&\u2028\u2029') {
+    json = json.split(found).join(`\\u${found.charCodeAt(0).toString(16).padStart(4, '0')}`);
+  }
+  return json;
 }
 
 export function respond(

@@ -4,9 +4,7 @@ import { sorted } from '../../base/steps.ts';
 import type { KeyError } from '../store/errors.ts';
 import { describe, type EventNode, KEYS, type KeyEvent, type Node } from '../store/node.ts';
 import { toJson } from './call.ts';
-
-/** The children of each listed directory at one index, so rendering can take several turns. */
-export type Listing = ReadonlyMap<Node, readonly Node[]>;
+import type { KeyRequest } from './key-request.ts';
 
 /** Field names and indexes of one listed node. */
 const NODE_TEXT_BYTES = 100;
@@ -50,25 +48,12 @@ export function isLongerThan(top: Node, recursive: boolean, bytesMax: number): b
   return false;
 }
 
-export function captureListing(top: Node, recursive: boolean): Listing {
-  const listing = new Map<Node, readonly Node[]>();
-  const directories = [top];
-  for (const directory of directories) {
-    if (directory.children === null) continue;
-    const nameStart = directory.path.length + 1;
-    const visible = [...directory.children.values()].filter(({ path }) => path[nameStart] !== '_');
-    if (visible.length > 0) listing.set(directory, visible);
-    if (recursive) for (const child of visible) if (child.children?.size) directories.push(child);
-  }
-  return listing;
-}
-
 /** Yields the response to a get in small parts, and '' after each step of sorting. */
 export function* listingJson(
   top: Node,
-  listing: Listing,
-  sorts: boolean,
+  request: Pick<KeyRequest, 'recursive' | 'sorted'>,
   nowMs: number,
+  childrenOf: (node: Node) => readonly Node[],
 ): Generator<string> {
   const open = [{ nodes: [top].values(), end: '}\n' }];
   let before = '{"action":"get","node":';
@@ -80,11 +65,12 @@ export function* listingJson(
       continue;
     }
     const shown = describe(node, nowMs);
-    const children = listing.get(node);
-    yield before + head(shown) + (children === undefined ? tail(shown) : '');
-    before = children === undefined ? ',' : ',"nodes":[';
-    if (children === undefined) continue;
-    const nodes = sorts ? yield* sortByPath(children) : children;
+    const all = request.recursive || node === top ? childrenOf(node) : [];
+    const visible = all.filter(({ path }) => path[node.path.length + 1] !== '_');
+    yield before + head(shown) + (visible.length === 0 ? tail(shown) : '');
+    before = visible.length === 0 ? ',' : ',"nodes":[';
+    if (visible.length === 0) continue;
+    const nodes = request.sorted && visible.length > 1 ? yield* sortByPath(visible) : visible;
     open.push({ nodes: nodes.values(), end: `]${tail(shown)}` });
   }
 }

@@ -1,5 +1,6 @@
 /** Parses the form of a `/v2/keys` request, with etcd's errors in etcd's order. */
 
+import { unescape as percentDecode } from 'node:querystring';
 import type { V2Request } from '../../codec/v2-request.ts';
 import { v2Limits } from '../limits.ts';
 import { KeyError, type KeyErrorKind } from '../store/errors.ts';
@@ -91,14 +92,20 @@ function formOf(call: Call): Form {
   for (const text of [hasForm ? call.body.toString() : '', call.query]) {
     if (text === '') continue;
     checkForm(text);
-    for (const [name, value] of new URLSearchParams(`&${text}`)) {
-      if (!form.has(name)) form.set(name, value);
+    for (const field of text.split('&')) {
+      const [rawName = ''] = field.split('=', 1);
+      const name = decodeField(rawName);
+      if (!form.has(name)) form.set(name, decodeField(field.slice(rawName.length + 1)));
     }
   }
   return form;
 }
 
-/** Go refuses what `URLSearchParams` would pass through. */
+function decodeField(text: string): string {
+  return /[%+]/.test(text) ? percentDecode(text.split('+').join(' ')) : text;
+}
+
+/** Go refuses what Node's decoder would pass through. */
 function checkForm(text: string): void {
   const { formFieldsMax } = v2Limits;
   if (text.split('&', formFieldsMax + 1).length > formFieldsMax) {

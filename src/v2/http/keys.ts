@@ -4,11 +4,11 @@ import { errors } from '../../base/errors.ts';
 import type { Accounts } from '../accounts.ts';
 import { v2Limits } from '../limits.ts';
 import { KeyError } from '../store/errors.ts';
-import type { Node } from '../store/node.ts';
+import { childrenOf } from '../store/tree.ts';
 import { mayAccessKey } from './auth.ts';
 import { type Call, isRead, respond, trackUnsent } from './call.ts';
 import { type Context, indexHeaders } from './context.ts';
-import { captureListing, eventJson, isLongerThan, listingJson } from './key-json.ts';
+import { eventJson, isLongerThan, listingJson } from './key-json.ts';
 import { type KeyRequest, parseKeyRequest } from './key-request.ts';
 import type { LongPolls } from './long-polls.ts';
 
@@ -66,12 +66,9 @@ export class Keys {
     if (isLongerThan(node, request.recursive, v2Limits.chunkBytes))
       return this.#queueListing(call, request);
     let body = '';
-    for (const part of this.#render(node, request)) body += part;
+    const nowMs = this.#context.clock.now();
+    for (const part of listingJson(node, request, nowMs, childrenOf)) body += part;
     respond(call, 200, indexHeaders(this.#context, store.index), body);
-  }
-
-  #render(node: Node, { recursive, sorted }: KeyRequest): Iterable<string> {
-    return listingJson(node, captureListing(node, recursive), sorted, this.#context.clock.now());
   }
 
   #queueListing(call: Call, request: KeyRequest): Promise<void> {
@@ -82,14 +79,21 @@ export class Keys {
     return listing;
   }
 
-  /** Does not wait for the client, which would hold up the queue. Unsent bytes have a budget. */
   async #writeListing({ response, common }: Call, request: KeyRequest): Promise<void> {
-    const { replication, breathe } = this.#context;
+    const { replication, breathe, clock } = this.#context;
     await breathe();
     if (response.destroyed) return;
     const store = replication.completeStore;
-    const parts = this.#render(store.get(request.path), request);
+    const node = store.get(request.path);
     response.writeHead(200, [...common, ...indexHeaders(this.#context, store.index)]);
+    await store.tree.withView((children) =>
+      this.#writeParts(response, listingJson(node, request, clock.now(), children)),
+    );
+  }
+
+  /** Does not wait for the client, which would hold up the queue. Unsent bytes have a budget. */
+  async #writeParts(response: Call['response'], parts: Iterable<string>): Promise<void> {
+    const { breathe } = this.#context;
     const charge = trackUnsent(response);
     let text = '';
     for (const part of parts) {

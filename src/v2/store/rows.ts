@@ -32,7 +32,7 @@ export interface RowReader {
 
 const META_ROW = 'vm' as RowKey;
 
-export function nodeRow(path: string): RowKey {
+function nodeRow(path: string): RowKey {
   return `vn${Buffer.from(path).toString('latin1')}` as RowKey;
 }
 
@@ -44,10 +44,17 @@ export function putMeta(rows: RowWriter, { index, historyStart, missedUpTo }: Me
   rows.put(META_ROW, Buffer.from(`[${index},${historyStart},${missedUpTo}]`));
 }
 
+function nodeJson({ value, children, created, modified, expires }: Node): string {
+  return JSON.stringify([children === null ? value : null, created, modified, String(expires)]);
+}
+
 export function putNode(rows: RowWriter, node: Node): void {
-  const { path, value, children, created, modified, expires } = node;
-  const fields = [children === null ? value : null, created, modified, String(expires)];
-  rows.put(nodeRow(path), Buffer.from(JSON.stringify(fields)));
+  rows.put(nodeRow(node.path), Buffer.from(nodeJson(node)));
+}
+
+/** Passing the size saves a read of the backend for each key of a deleted directory. */
+export function deleteNode(rows: RowWriter, node: Node): void {
+  rows.delete(nodeRow(node.path), Buffer.byteLength(nodeJson(node)));
 }
 
 /** Returns the size of the row. */

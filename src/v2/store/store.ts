@@ -25,7 +25,7 @@ import {
   NS_PER_MS,
   parentOf,
 } from './node.ts';
-import { type Meta, nodeRow, putMeta, putNode, type RowWriter } from './rows.ts';
+import { deleteNode, type Meta, putMeta, putNode, type RowWriter } from './rows.ts';
 import { newDirectory, stepTowards, type Tree } from './tree.ts';
 import { Waits } from './waits.ts';
 
@@ -237,10 +237,10 @@ export class Store implements V2State {
     const removed = this.tree.remove(top);
     this.#advance(event);
     let count = 0;
-    for (const { path, value } of removed) {
-      this.#rows.delete(nodeRow(path));
-      this.waits.notifyAt(path, event);
-      if (++count % REMOVED_PER_STEP === 0 || value.length > limits.largeValueBytesMin) yield;
+    for (const node of removed) {
+      deleteNode(this.#rows, node);
+      this.waits.notifyAt(node.path, event);
+      if (++count % REMOVED_PER_STEP === 0 || node.value.length > limits.largeValueBytesMin) yield;
     }
     return event;
   }

@@ -1,6 +1,6 @@
 /** The nodes of the v2 store in memory, with their total size and their order of expiry. */
 
-import { must } from '../../base/assert.ts';
+import { assert, must } from '../../base/assert.ts';
 import { ExpiryHeap } from './expiry-heap.ts';
 import { KEYS, type Node, parentOf } from './node.ts';
 
@@ -13,17 +13,24 @@ export function sizeOf({ path, value }: Pick<Node, 'path' | 'value'>): number {
 }
 
 function jsonBytes(text: string): number {
-  return Buffer.byteLength(JSON.stringify(text));
+  const isPlainAscii = !/[^ !#-[\]-~]/.test(text);
+  return isPlainAscii ? text.length + 2 : Buffer.byteLength(JSON.stringify(text));
 }
 
 export function newDirectory(path: string, index: number): Node {
   return { path, value: '', children: new Map(), created: index, modified: index, expires: 0n };
 }
 
+export function childrenOf({ children }: Node): readonly Node[] {
+  return children === null ? [] : [...children.values()];
+}
+
 export class Tree {
   readonly root: Node = newDirectory('', 0);
   readonly #expiring = new ExpiryHeap();
   #bytes = 0;
+  /** While a view is open: the former children of each directory that has changed since. */
+  #preserved: Map<Node['children'], readonly Node[]> | null = null;
 
   constructor() {
     this.root.children?.set(KEYS, newDirectory(KEYS, 0));
@@ -51,6 +58,18 @@ export class Tree {
       node = child;
     }
     return node;
+  }
+
+  /** Lets `read` see the tree as it is now, however long it takes. One view at a time. */
+  async withView(read: (childrenAtStart: typeof childrenOf) => Promise<void>): Promise<void> {
+    assert(this.#preserved === null, 'one view of the v2 tree is open at a time');
+    const preserved = new Map<Node['children'], readonly Node[]>();
+    this.#preserved = preserved;
+    try {
+      await read((node) => preserved.get(node.children) ?? childrenOf(node));
+    } finally {
+      this.#preserved = null;
+    }
   }
 
   /** Adds or replaces a node. Its parent must exist. */
@@ -85,8 +104,13 @@ export class Tree {
     if (node.expires !== 0n) this.#expiring.remove(node);
   }
 
+  /** For a caller that is about to change them. */
   #siblings({ path }: Node): Map<string, Node> {
-    return must(this.get(parentOf(path))?.children, 'the parent of a v2 node is a directory');
+    const siblings = must(this.get(parentOf(path))?.children, 'a v2 node is in a directory');
+    if (this.#preserved?.has(siblings) === false) {
+      this.#preserved.set(siblings, [...siblings.values()]);
+    }
+    return siblings;
   }
 }
 

@@ -1,0 +1,16 @@
+// A long listing reads the tree over several turns, and must show it at one index.
+import { expect, it } from 'vitest';
+import { childrenOf, newDirectory, Tree } from './tree.ts';
+
+it('hides writes and deletes from a view that was opened before them', async () => {
+  const tree = new Tree();
+  const paths = (children: typeof childrenOf, node = tree.root): string[] =>
+    children(node).flatMap((child) => [child.path, ...paths(children, child)]);
+  for (const path of ['/1/a', '/1/a/x', '/1/b']) tree.set(newDirectory(path, 1));
+  await tree.withView(async (children) => {
+    expect([...tree.remove(tree.closest('/1/a'))]).toHaveLength(2);
+    for (const path of ['/1/a', '/1/b/y']) tree.set(newDirectory(path, 2));
+    expect(paths(children)).toEqual(['/1', '/1/a', '/1/a/x', '/1/b']);
+    expect(paths(childrenOf)).toEqual(['/1', '/1/b', '/1/b/y', '/1/a']);
+  });
+});
