@@ -24,8 +24,6 @@ const FLOORS: readonly (readonly string[])[] = readFileSync(join(ROOT, 'ARCHITEC
   .reverse();
 /** Rooms whose files may share types with each other, though nothing that runs. */
 const PURE = ['raft/', 'mvcc/', 'lease/', 'auth/', 'wal/', 'bbolt/'];
-/** Vocabulary that lies in an upper room and may be known, as types, from anywhere. */
-const SHARED_TYPES = ['src/raft/messages.ts'];
 
 /** Every package that the product uses, and the only place that imports it. */
 const PACKAGES: Readonly<Record<string, string>> = {
@@ -327,7 +325,6 @@ const RULES: Readonly<Record<string, (source: Source) => readonly string[]>> = {
       const other = roomOf(target);
       if (!target.startsWith('src/') || target.endsWith('.test.ts')) return true;
       if (other === room || floorOf(other) < floorOf(room)) return false;
-      if (typeOnly && within(target, SHARED_TYPES)) return false;
       return !(typeOnly && PURE.includes(room) && PURE.includes(other));
     });
     return wrong.map(({ specifier }) => `${room} must not import ${specifier}`);

@@ -4,7 +4,6 @@
  */
 
 import { writeLatin1 } from './bytes.ts';
-import type { Row } from './ports.ts';
 import type { RowKey } from './types.ts';
 
 /** `from <= key < to`; both are latin1. */
@@ -16,6 +15,10 @@ interface KeyBounds {
 interface Item {
   readonly key: string;
   readonly value: Uint8Array;
+}
+
+interface Row extends Item {
+  readonly key: RowKey;
 }
 
 export class PackedRows implements Iterable<Row> {

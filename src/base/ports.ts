@@ -1,12 +1,11 @@
 /**
- * The outside world, as the inside sees it. Each port has one real twin in `platform/` (or `peer/`)
- * and one in memory; both pass the same contract tests. Nothing below `platform/` reaches time,
- * randomness, disk or network in another way.
+ * The outside world, as the inside sees it. Each port has a real implementation and one in memory;
+ * both pass the same contract tests. Nothing below `platform/` reaches time, randomness,
+ * disk or network in another way.
  */
 
-import type { Message } from '../raft/messages.ts';
 import type { PackedRows } from './packed-rows.ts';
-import type { MemberId, RowKey } from './types.ts';
+import type { RowKey } from './types.ts';
 
 export type Stop = () => void;
 
@@ -212,51 +211,9 @@ export interface StagedRows extends Rows {
   over(rows: DurableRows): Promise<StagedRows>;
 }
 
-export type SnapMessage = Extract<Message, { readonly type: 'snap' }>;
-
-/** What reaches this member from the others. */
-export interface PeerEvents {
-  message(message: Message): void;
-  /** Messages to this member were lost, or may have been. */
-  unreachable(id: MemberId): void;
-  /**
-   * A whole state arrives: the message, and the bytes of a bbolt file. Resolves once Raft has had
-   * the message. Rejects, with nothing changed, when the state cannot be used.
-   */
-  snapshot(message: SnapMessage, body: AsyncIterable<Uint8Array>): Promise<void>;
-  /** Another member says that this one was removed from the cluster for good. */
-  removed(): void;
-}
-
-export interface PeerAddress {
-  readonly id: MemberId;
-  readonly peerUrls: readonly string[];
-}
-
 /** The bytes of a bbolt file, made while they are read. Must be closed, read or not. */
 export interface StateImage {
   readonly bytes: number;
   read(): AsyncIterable<Uint8Array>;
-  close(): Promise<void>;
-}
-
-/**
- * The other members. Sending may drop, delay, repeat or reorder, and never waits. Only `prop` is
- * not repeated: what is proposed twice is carried out twice.
- */
-export interface Peers {
-  /** Called once, before anything is sent. */
-  start(events: PeerEvents): void;
-  /** Anything but `snap`; messages to members that are not known are dropped. */
-  send(messages: readonly Message[]): void;
-  /** True when the member has taken the state. Closes the image. */
-  sendSnapshot(message: SnapMessage, image: StateImage, signal: AbortSignal): Promise<boolean>;
-  /**
-   * Who is there, and who was removed for good. Members named in neither stay as they are: a
-   * joiner learns the others' addresses before it has applied the entries that added them.
-   */
-  setMembers(members: readonly PeerAddress[], removed: ReadonlySet<MemberId>): void;
-  /** Monotonic milliseconds since when messages have been getting through; `null`: they do not. */
-  activeSinceMs(id: MemberId): number | null;
   close(): Promise<void>;
 }

@@ -12,7 +12,6 @@
 
 import { must } from '../base/assert.ts';
 import { EtcdError } from '../base/errors.ts';
-import type { PeerAddress } from '../base/ports.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import {
   clusterVersionText,
@@ -25,6 +24,7 @@ import {
 } from '../base/version.ts';
 import type { Log } from '../log/log.ts';
 import type { PeerRequests, PeerVersions } from '../peer/client.ts';
+import type { PeerAddress } from '../raft/peers.ts';
 import { type CommandOf, encodeV2Attributes, encodeV2ClusterVersion } from '../replica/entry.ts';
 import type { Replica } from '../replica/replica.ts';
 

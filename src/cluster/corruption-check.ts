@@ -10,11 +10,11 @@
  */
 
 import { EtcdError, errors } from '../base/errors.ts';
-import type { PeerAddress } from '../base/ports.ts';
 import { hexId, type MemberId, type Revision } from '../base/types.ts';
 import type { Log, LogFields } from '../log/log.ts';
 import type { CompactionHash, HashResult } from '../mvcc/hash.ts';
 import { reasonOf } from '../peer/exchange.ts';
+import type { PeerAddress } from '../raft/peers.ts';
 import { BootstrapError } from '../replica/bootstrap.ts';
 
 /** What another member answers. */

@@ -6,7 +6,7 @@
  */
 
 import { limits } from '../base/limits.ts';
-import type { Disk, Peers, World } from '../base/ports.ts';
+import type { Disk, World } from '../base/ports.ts';
 import type { Index, MemberId } from '../base/types.ts';
 import type { WalMetadata } from '../codec/walpb.ts';
 import type { Settings } from '../config/flags.ts';
@@ -14,6 +14,7 @@ import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import type { PeerClient } from '../peer/client.ts';
 import { memberIds } from '../raft/membership.ts';
+import type { Peers } from '../raft/peers.ts';
 import { BootstrapError } from '../replica/bootstrap-error.ts';
 import { changed } from '../replica/force-new-cluster.ts';
 import { openState } from '../replica/open-state.ts';

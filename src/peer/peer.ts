@@ -6,11 +6,11 @@
 import type { ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { limits } from '../base/limits.ts';
-import type { SnapMessage } from '../base/ports.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { encodeMessage } from '../codec/raftpb.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Message } from '../raft/messages.ts';
+import type { SnapMessage } from '../raft/peers.ts';
 import { CommitNews } from './commit-news.ts';
 import { type PeerContext, PeerStatus, SOCKET_TIMEOUT_MS, UrlPicker } from './context.ts';
 import { type Answer, exchange, reasonOf } from './exchange.ts';

@@ -6,11 +6,11 @@
 
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { limits } from '../base/limits.ts';
-import type { SnapMessage } from '../base/ports.ts';
 import { hexId } from '../base/types.ts';
 import { decodeMessage } from '../codec/raftpb.ts';
 import { DecodeError } from '../codec/wire.ts';
 import type { Message } from '../raft/messages.ts';
+import type { SnapMessage } from '../raft/peers.ts';
 import { reasonOf } from './exchange.ts';
 import type { StreamKind } from './frames.ts';
 import {

@@ -10,8 +10,9 @@
 import type { ClientRequest, IncomingMessage } from 'node:http';
 import { writeU64BE } from '../base/bytes.ts';
 import { limits } from '../base/limits.ts';
-import type { SnapMessage, StateImage, Stop } from '../base/ports.ts';
+import type { StateImage, Stop } from '../base/ports.ts';
 import { encodeMessage } from '../codec/raftpb.ts';
+import type { SnapMessage } from '../raft/peers.ts';
 import type { PeerContext } from './context.ts';
 import type { Answer } from './exchange.ts';
 import { requestHeaders } from './headers.ts';

@@ -12,8 +12,9 @@ import {
   start,
   type TransportNode,
 } from '../../test/support/transports.ts';
-import type { SnapMessage, StateImage } from '../base/ports.ts';
+import type { StateImage } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
+import type { SnapMessage } from '../raft/peers.ts';
 
 afterEach(closeAll);
 

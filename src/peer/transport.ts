@@ -12,19 +12,12 @@ import { assert } from '../base/assert.ts';
 import type { Boundary } from '../base/boundary.ts';
 import { microtask } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
-import type {
-  Clock,
-  PeerAddress,
-  PeerEvents,
-  Peers,
-  SnapMessage,
-  StateImage,
-  Stop,
-} from '../base/ports.ts';
+import type { Clock, StateImage, Stop } from '../base/ports.ts';
 import { type ClusterId, hexId, type MemberId, type Term } from '../base/types.ts';
 import { MIN_CLUSTER_VERSION, SERVER_VERSION } from '../base/version.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Message } from '../raft/messages.ts';
+import type { PeerAddress, PeerEvents, Peers, SnapMessage } from '../raft/peers.ts';
 import { type PeerContext, type PeerLog, type PeerObserver, silentObserver } from './context.ts';
 import { Dialer } from './exchange.ts';
 import type { StreamKind } from './frames.ts';

@@ -10,7 +10,7 @@
 
 import { must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
-import type { Disk, Engine, PeerAddress, StagedRows } from '../base/ports.ts';
+import type { Disk, Engine, StagedRows } from '../base/ports.ts';
 import type { ClusterId, Index, MemberId } from '../base/types.ts';
 import { clusterVersionProblem } from '../base/version.ts';
 import { decodeConfChange, decodeConfChangeV2, EMPTY_CONF_STATE } from '../codec/raftpb.ts';
@@ -19,6 +19,7 @@ import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { Index as KeyIndex } from '../mvcc/build-index.ts';
 import type { Entry, HardState, SnapshotMetadata } from '../raft/messages.ts';
+import type { PeerAddress } from '../raft/peers.ts';
 import { Raft, type RestoredState } from '../raft/raft.ts';
 import type { RecoveredLog } from '../wal/recover.ts';
 import { type Recovered, Wal, type WalObserver, type WalOptions } from '../wal/wal.ts';

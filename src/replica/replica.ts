@@ -21,7 +21,7 @@ import { type Identity, NOBODY } from '../auth/identity.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import { allowManyListeners } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
-import type { PeerAddress, Peers, SnapMessage, Stop } from '../base/ports.ts';
+import type { Stop } from '../base/ports.ts';
 import type { Steps } from '../base/steps.ts';
 import {
   type ClusterId,
@@ -37,6 +37,7 @@ import { encode } from '../codec/wire.ts';
 import { type Effective, effective } from '../config/start.ts';
 import type { HashResult } from '../mvcc/hash.ts';
 import type { ConfChange, ConfChangeV2, ConfState, Entry, Message } from '../raft/messages.ts';
+import type { PeerAddress, Peers, SnapMessage } from '../raft/peers.ts';
 import type { Persist, Raft, RaftStatus, Ready, Role } from '../raft/raft.ts';
 import { isIdle } from '../raft/ready.ts';
 import { LOST_LOG } from '../raft/refusal.ts';

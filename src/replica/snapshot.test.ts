@@ -13,7 +13,6 @@ import {
 import type { LoneReplica } from '../../test/support/lone-replica.ts';
 import { crc32c } from '../base/bytes.ts';
 import { EtcdError } from '../base/errors.ts';
-import type { SnapMessage } from '../base/ports.ts';
 import { keyFromText, type LeaseId, type MemberId, type RowKey } from '../base/types.ts';
 import { BboltWriter } from '../bbolt/writer.ts';
 import { AlarmAction, AlarmType } from '../codec/gen/etcdserverpb.ts';
@@ -23,6 +22,7 @@ import { FROM_KEY } from '../mvcc/key-range.ts';
 import { readOptions } from '../mvcc/range.ts';
 import { EMPTY_CONF_STATE } from '../raft/membership.ts';
 import type { ConfState, Snapshot, SnapshotMetadata } from '../raft/messages.ts';
+import type { SnapMessage } from '../raft/peers.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 import { RowTable } from '../storage/rows.ts';
 import type { CommandOf, ProposalKind } from './entry.ts';

@@ -9,7 +9,7 @@
 import { assert } from '../base/assert.ts';
 import { metaRows } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
-import type { Disk, Peers, Replacement, Row, SnapMessage, StagedRows } from '../base/ports.ts';
+import type { Disk, Replacement, Row, StagedRows } from '../base/ports.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { beginOf, isInOrder, readInOrder } from '../bbolt/in-order.ts';
 import { openBboltFile } from '../bbolt/source.ts';
@@ -17,6 +17,7 @@ import { receivedFile } from '../codec/snappb.ts';
 import { effective } from '../config/start.ts';
 import { IndexBuilder } from '../mvcc/build-index.ts';
 import type { Snapshot, SnapshotMetadata } from '../raft/messages.ts';
+import type { Peers, SnapMessage } from '../raft/peers.ts';
 import type { BootstrapOptions } from './bootstrap.ts';
 import type { Durability, IncomingState } from './durability.ts';
 import { type Member, Members, parseMembershipStore } from './members.ts';

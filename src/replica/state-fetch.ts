@@ -12,11 +12,12 @@
  */
 
 import { limits } from '../base/limits.ts';
-import { type Peers, pause, type SnapMessage } from '../base/ports.ts';
+import { pause } from '../base/ports.ts';
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
 import { EMPTY_CONF_STATE } from '../codec/raftpb.ts';
 import { effective } from '../config/start.ts';
 import type { Message } from '../raft/messages.ts';
+import type { Peers, SnapMessage } from '../raft/peers.ts';
 import type { Raft } from '../raft/raft.ts';
 import { LOST_LOG } from '../raft/refusal.ts';
 import type { Recovered } from '../wal/wal.ts';

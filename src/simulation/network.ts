@@ -4,18 +4,12 @@
  */
 
 import { must } from '../base/assert.ts';
-import type {
-  PeerAddress,
-  PeerEvents,
-  Peers,
-  Random,
-  SnapMessage,
-  StateImage,
-} from '../base/ports.ts';
+import type { Random, StateImage } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import { decodeMessage, encodeMessage } from '../codec/raftpb.ts';
 import type { Timeline } from '../platform/timeline.ts';
 import type { Message } from '../raft/messages.ts';
+import type { PeerAddress, PeerEvents, Peers, SnapMessage } from '../raft/peers.ts';
 import type { Life } from './life.ts';
 import type { Trace } from './trace.ts';
 

@@ -1,8 +1,9 @@
 /** Counts Raft's append messages for `/v2/stats`. It wraps the transport only with --enable-v2. */
 
-import type { Clock, Peers } from '../base/ports.ts';
+import type { Clock } from '../base/ports.ts';
 import type { MemberId, Term } from '../base/types.ts';
 import type { Message } from '../raft/messages.ts';
+import type { Peers } from '../raft/peers.ts';
 
 interface Follower {
   success: number;

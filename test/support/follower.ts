@@ -1,9 +1,9 @@
 /** A learner that gets whole states from a leader, both in memory; what lies between is by hand. */
 
 import { must } from '../../src/base/assert.ts';
-import type { SnapMessage } from '../../src/base/ports.ts';
 import type { MemberId } from '../../src/base/types.ts';
 import type { Settings } from '../../src/config/flags.ts';
+import type { SnapMessage } from '../../src/raft/peers.ts';
 import type { BootstrapOptions } from '../../src/replica/bootstrap.ts';
 import { memberJson } from '../../src/replica/members.ts';
 import { openStateImage } from '../../src/replica/snapshot-file.ts';

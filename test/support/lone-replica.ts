@@ -1,7 +1,7 @@
 /** A member of one over a disk and an engine in memory, with a clock moved by hand. */
 
 import { must } from '../../src/base/assert.ts';
-import type { PeerEvents, Peers, StagedRows } from '../../src/base/ports.ts';
+import type { StagedRows } from '../../src/base/ports.ts';
 import { keyFromText, type LeaseId, NO_LEASE } from '../../src/base/types.ts';
 import type { Settings } from '../../src/config/flags.ts';
 import { configFromOptions } from '../../src/config/options.ts';
@@ -9,6 +9,7 @@ import { silentLog } from '../../src/log/log.ts';
 import { openStorage, type Storage, type StorageOptions } from '../../src/member/storage.ts';
 import { MemoryDisk } from '../../src/platform/memory-disk.ts';
 import { seededRandom } from '../../src/platform/random.ts';
+import type { PeerEvents, Peers } from '../../src/raft/peers.ts';
 import { type Bootstrapped, makeFolders, type Start } from '../../src/replica/bootstrap.ts';
 import type { Replica, ReplicaObserver, ReplicaOptions } from '../../src/replica/replica.ts';
 import type { StateMachine } from '../../src/replica/state-machine.ts';

@@ -2,7 +2,7 @@
 
 import type { Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import type { Clock, PeerEvents, SnapMessage } from '../../src/base/ports.ts';
+import type { Clock } from '../../src/base/ports.ts';
 import type { ClusterId, MemberId } from '../../src/base/types.ts';
 import type { LogFields } from '../../src/log/log.ts';
 import type { PeerLog, PeerObserver } from '../../src/peer/context.ts';
@@ -11,6 +11,7 @@ import { createPeerServer } from '../../src/peer/server.ts';
 import { Transport } from '../../src/peer/transport.ts';
 import { systemClock } from '../../src/platform/clock.ts';
 import type { Message } from '../../src/raft/messages.ts';
+import type { PeerEvents, SnapMessage } from '../../src/raft/peers.ts';
 import type { HandClock } from './hand-clock.ts';
 import { quietBoundary } from './unexpected.ts';
 
