@@ -226,11 +226,37 @@ export function lowest(low: number, high: number, holds: (i: number) => boolean)
   return from;
 }
 
-interface BlockPlace {
-  /** At least the last key in it, and not above the first one of the next. */
-  readonly last: string;
-  readonly offset: number;
-  readonly bytes: number;
+/** The blocks of a table. It has thousands and is often opened for one, so none gets an object. */
+class BlockIndex {
+  readonly #entries: Entries;
+
+  constructor(block: Buffer) {
+    const decoder = new Decoder(null);
+    decoder.read({ bytes: block, isInside: true });
+    this.#entries = decoder.entries;
+  }
+
+  get length(): number {
+    return this.#entries.length;
+  }
+
+  /** Whether the keys of this block, and of all before it, are known to be below `key`. */
+  isBelow(at: number, key: Buffer): boolean {
+    const { memory, bounds } = this.#entries;
+    return key.compare(memory.bytes, bounds[2 * at], bounds[2 * at + 1]) > 0;
+  }
+
+  countBelow(key: Buffer): number {
+    return lowest(0, this.length, (at) => !this.isBelow(at, key));
+  }
+
+  /** Where a block lies in the file, with its trailer. */
+  place(at: number): { readonly start: number; readonly end: number } {
+    const { memory, bounds } = this.#entries;
+    const numbers = new Varints(memory.bytes, bounds[2 * at + 1] as number);
+    const start = numbers.next();
+    return { start, end: start + numbers.next() + TRAILER_BYTES };
+  }
 }
 
 /** As it lies in the file. */
@@ -251,14 +277,14 @@ const READ_BYTES = 256 * 1024;
 class Table {
   readonly path: string;
   readonly #handle: FileHandle;
-  readonly #places: readonly BlockPlace[];
-  readonly #filters: readonly BlockPlace[];
+  readonly #blocks: BlockIndex;
+  readonly #filterIndex: Buffer;
 
   private constructor(path: string, handle: FileHandle, filters: Buffer, index: Buffer) {
     this.path = path;
     this.#handle = handle;
-    this.#filters = placesIn(filters);
-    this.#places = placesIn(index);
+    this.#filterIndex = filters;
+    this.#blocks = new BlockIndex(index);
   }
 
   static async open(folder: string, file: TableFile): Promise<Table> {
@@ -288,56 +314,55 @@ class Table {
   }
 
   async verify(): Promise<void> {
-    const places = [...this.#places, ...this.#filters];
     let window = Buffer.allocUnsafeSlow(READ_BYTES);
-    let [start, end] = [0, 0];
-    for (const { offset, bytes } of places) {
-      const length = bytes + TRAILER_BYTES;
-      if (offset + length > end) {
-        if (length > window.length) window = Buffer.allocUnsafeSlow(length);
-        start = offset;
-        end = offset + (await readAtLeast(this.#handle, window, offset, length));
+    let [from, to] = [0, 0];
+    for (const index of [this.#blocks, new BlockIndex(this.#filterIndex)]) {
+      for (let at = 0; at < index.length; at++) {
+        const { start, end } = index.place(at);
+        if (end > to) {
+          if (end - start > window.length) window = Buffer.allocUnsafeSlow(end - start);
+          from = start;
+          to = start + (await readAtLeast(this.#handle, window, start, end - start));
+        }
+        verifyBlock(window, start - from, end - from - TRAILER_BYTES);
       }
-      verifyBlock(window, offset - start, offset - start + bytes);
     }
   }
 
   endsBefore(range: EntryRange): boolean {
-    return (this.#places.at(-1)?.last ?? '') < range.from.toString('latin1');
+    return this.#blocks.isBelow(this.#blocks.length - 1, range.from);
   }
 
-  /** Its blocks from the range's begin on, as many at once as one read brings. */
+  /** The blocks that may have keys of the range, as many at once as one read brings. */
   async *blocksFrom(range: EntryRange): AsyncGenerator<readonly Block[]> {
-    const [first, last] = [range.from.toString('latin1'), range.to.toString('latin1')];
-    let at = lowest(0, this.#places.length, (i) => (this.#places[i]?.last ?? '') >= first);
-    const isInside = (i: number): boolean =>
-      (this.#places[i - 1]?.last ?? '') >= first && (this.#places[i]?.last ?? '') < last;
-    let ahead = this.#read(at);
-    while (at < this.#places.length) {
+    const first = this.#blocks.countBelow(range.from);
+    const last = this.#blocks.countBelow(range.to);
+    // One more, so that the reader meets a key beyond the range and stops.
+    const end = Math.min(last + 2, this.#blocks.length);
+    let ahead = this.#read(first, end);
+    for (let at = first; at < end; ) {
       const blocks = await ahead;
       const from = at;
       at += blocks.length;
-      ahead = this.#read(at);
+      ahead = this.#read(at, end);
       // Whoever waits for it hears of a failure; it may come before somebody does.
       ahead.catch(() => {});
-      yield blocks.map((bytes, i) => ({ bytes, isInside: isInside(from + i) }));
+      yield blocks.map((bytes, i) => ({ bytes, isInside: from + i > first && from + i < last }));
     }
   }
 
-  async #read(at: number): Promise<readonly Buffer[]> {
-    const first = this.#places[at];
-    if (first === undefined) return [];
-    let end = at + 1;
-    const bytesTo = (i: number): number => {
-      const { offset, bytes } = this.#places[i] ?? first;
-      return offset + bytes + TRAILER_BYTES - first.offset;
-    };
-    while (end < this.#places.length && bytesTo(end) <= READ_BYTES) end++;
-    const window = await read(this.#handle, first.offset, bytesTo(end - 1));
-    return this.#places.slice(at, end).map(({ offset, bytes }) => {
-      const start = offset - first.offset;
-      return window.subarray(start, start + bytes + TRAILER_BYTES);
-    });
+  async #read(from: number, to: number): Promise<readonly Buffer[]> {
+    if (from >= to) return [];
+    const offset = this.#blocks.place(from).start;
+    const places = [];
+    let length = 0;
+    for (let at = from; at < to && length < READ_BYTES; at++) {
+      const place = this.#blocks.place(at);
+      places.push(place);
+      length = place.end - offset;
+    }
+    const window = await read(this.#handle, offset, length);
+    return places.map(({ start, end }) => window.subarray(start - offset, end - offset));
   }
 
   close(): Promise<void> {
@@ -411,17 +436,6 @@ export class Varints {
     this.at += length;
     return this.#bytes.subarray(this.at - length, this.at);
   }
-}
-
-function placesIn(index: Buffer): readonly BlockPlace[] {
-  const decoder = new Decoder(null);
-  decoder.read({ bytes: index, isInside: true });
-  const { entries } = decoder;
-  return Array.from({ length: entries.length }, (_, i) => {
-    const place = new Varints(entries.valueAt(i), 0);
-    const last = entries.keyAt(i).toString('latin1');
-    return { last, offset: place.next(), bytes: place.next() };
-  });
 }
 
 /** Entries handed out at once, so that what is done with them takes about a millisecond. */
