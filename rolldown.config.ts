@@ -31,10 +31,24 @@ function forNode(name: string, format: 'cjs' | 'esm', entries: Record<string, st
       strict: format === 'cjs',
       dynamicImportInCjs: false, // Jest supports import() only behind a flag.
       comments: false,
+      // One character above U+00FF would make V8 keep the whole source at two bytes a character.
+      minify: {
+        compress: false,
+        mangle: false,
+        codegen: { asciiOnly: true, removeWhitespace: false },
+      },
       sourcemap: true,
       sourcemapExcludeSources: true, // The package includes src/.
     },
   } satisfies RolldownOptions;
+}
+
+/** CommonJS starts faster than ES modules, but calls between its chunks are slow. */
+function program(name: string): RolldownOptions {
+  const options = forNode(name, 'cjs', { [`${name}.js`]: 'launch', [`${name}.cjs`]: name });
+  const test = (id: string): boolean => !id.endsWith('launch.ts');
+  const codeSplitting = { groups: [{ name: 'core', tags: ['$initial' as const], test }] };
+  return { ...options, output: { ...options.output, codeSplitting } };
 }
 
 const esm = forNode('index', 'esm', {
@@ -52,10 +66,7 @@ export default defineConfig([
     'node-test.cjs': 'node-test',
     'jest.cjs': 'jest',
   }),
-  // CommonJS programs start faster than ES modules.
-  ...['etcd', 'etcdctl', 'etcdutl'].map((name) =>
-    forNode(name, 'cjs', { [`${name}.js`]: 'launch', [`${name}.cjs`]: name }),
-  ),
+  ...['etcd', 'etcdctl', 'etcdutl'].map(program),
   {
     input: 'src/ui/main.tsx',
     platform: 'browser',

@@ -3,7 +3,7 @@
  * describes either an ES module or a CommonJS one, so each goes to both dist/esm and dist/cjs.
  */
 
-import { readFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { posix } from 'node:path';
 import type { Plugin } from 'rolldown';
 import { type FlagName, flagNames, settingName, specOf } from '../src/config/flags.ts';
@@ -15,9 +15,12 @@ const RELATIVE_IMPORT = /(?:from |import\()['"](\.[^'"]+)\.[jt]s['"]/g;
 export function declarations(): Plugin {
   return {
     name: 'declarations',
-    generateBundle() {
-      const emit = (fileName: string, source: string): string =>
-        this.emitFile({ type: 'asset', fileName, source });
+    // Written directly, because the bundler would print a line for each of these hundreds of files.
+    writeBundle({ dir = '.' }) {
+      const emit = (name: string, text: string): void => {
+        mkdirSync(posix.join(dir, posix.dirname(name)), { recursive: true });
+        writeFileSync(posix.join(dir, name), text);
+      };
       emit('package.json', '{"type":"commonjs"}\n');
       emit('esm/package.json', '{"type":"module"}\n');
       for (const [module, text] of publicDeclarations()) {
