@@ -47,6 +47,11 @@ export function wholeNumber(name: string, value: number): number {
   throw new RangeError(`${name} must be a non-negative integer, not ${inspect(value)}`);
 }
 
+export function integer(name: string, value: number): number {
+  if (Number.isSafeInteger(value)) return value;
+  throw new RangeError(`${name} must be an integer, not ${inspect(value)}`);
+}
+
 export function oneOf<T>(name: string, given: string, choices: Readonly<Record<string, T>>): T {
   if (Object.hasOwn(choices, given)) return choices[given] as T;
   throw new TypeError(

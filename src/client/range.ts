@@ -9,7 +9,7 @@ import {
   SortTarget,
 } from '../codec/gen/etcdserverpb.ts';
 import { keyOf } from '../codec/key-value.ts';
-import { type CallOptions, oneOf, wholeNumber } from './options.ts';
+import { type CallOptions, integer, oneOf, wholeNumber } from './options.ts';
 import { rangeOf, type Target } from './pairs.ts';
 import type { Requester } from './requester.ts';
 import { unaryMethods } from './rpc.ts';
@@ -55,8 +55,9 @@ export function rangeRequest(target: Target, options: RangeOptions = {}): RangeR
   return {
     key,
     rangeEnd,
-    limit: limit === Number.POSITIVE_INFINITY ? 0 : wholeNumber('limit', limit),
-    revision: wholeNumber('revision', revision),
+    // etcd: a negative limit or revision means the same as 0.
+    limit: limit === Number.POSITIVE_INFINITY ? 0 : Math.max(0, integer('limit', limit)),
+    revision: Math.max(0, integer('revision', revision)),
     sortOrder:
       sortBy === 'key' && order === 'ascend' ? SortOrder.NONE : oneOf('order', order, ORDERS),
     sortTarget: oneOf('sortBy', sortBy, TARGETS),

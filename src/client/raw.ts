@@ -88,6 +88,8 @@ function checkedMessage(path: string, given: unknown, defaults: object): object 
   const message: Record<string, unknown> = { ...defaults };
   for (const [name, value] of Object.entries(given)) {
     if (value === undefined || value === null) continue;
+    // A response may be passed on as a request, so only a misspelt field is an error.
+    if (!Object.hasOwn(message, name) && !isMisspelt(name, message)) continue;
     const fallback = oneOf(`a field of rpc.${path}`, name, message);
     const [at, cases] = [`${path}.${name}`, UNIONS[name]];
     if (cases !== undefined) {
@@ -99,6 +101,11 @@ function checkedMessage(path: string, given: unknown, defaults: object): object 
     } else message[name] = checkedValue(at, value, fallback ?? NESTED[name]);
   }
   return message;
+}
+
+function isMisspelt(name: string, message: object): boolean {
+  const plain = name.replaceAll('_', '').toLowerCase();
+  return Object.keys(message).some((field) => field.toLowerCase() === plain);
 }
 
 function checkedValue(path: string, value: unknown, shape: unknown): unknown {

@@ -201,7 +201,7 @@ it.each<[string, (client: EtcdClient) => unknown]>([
   ['one character per byte', ({ rpc }) => rpc.put({ key: 'ключ' })],
   ["not 'range_end'", ({ rpc }) => rpc.range({ range_end: 'a' } as never)],
   ['delete has no limit', (client) => client.delete(ALL, { limit: 1 } as never)],
-  ['limit must be', (client) => client.keys(ALL, { limit: -1 })],
+  ['limit must be', (client) => client.keys(ALL, { limit: 1.5 })],
   ['timeoutMs must be', (client) => client.get('a', { timeoutMs: '5s' as never })],
   ['a comparison must be', () => key('a').version('>=' as never, 1)],
   ['permission type must be', ({ auth }) => auth.grantPermission('r', 'rw' as never, 'a')],
@@ -209,4 +209,13 @@ it.each<[string, (client: EtcdClient) => unknown]>([
 ])('rejects a mistake with "%s"', async (message, call) => {
   await using client = connect('http://127.0.0.1:1');
   await expect(async () => call(client)).rejects.toThrow(message);
+});
+
+it('accepts a response as a request, and negative numbers where etcd does', async () => {
+  await using etcd = await startEtcd({ seed: { a: '1' } });
+  const { client } = etcd;
+  await client.rpc.leaseRevoke(await client.rpc.leaseGrant({ ttl: 60 }));
+  expect((await client.rpc.leaseLeases({})).leases).toEqual([]);
+  expect(await client.keys(ALL, { limit: -1, revision: -1 })).toEqual(['a']);
+  expect((await client.txn().if(key('b').version('>', -1)).commit()).succeeded).toBe(true);
 });

@@ -15,7 +15,7 @@ import {
   type RequestOp,
   type ResponseOp,
 } from '../codec/gen/etcdserverpb.ts';
-import { type CallOptions, oneOf, wholeNumber } from './options.ts';
+import { type CallOptions, integer, oneOf } from './options.ts';
 import { bytesOf, type KeyValue, keyOf, pairOf, rangeOf, type Target, type Text } from './pairs.ts';
 import { rangeRequest, type Selection } from './range.ts';
 import type { Requester } from './requester.ts';
@@ -97,7 +97,7 @@ export function key(name: Text) {
     targetUnion,
   });
   const version = (sign: Sign, value: number): Condition =>
-    compare(sign, CompareTarget.VERSION, { case: 'version', value: wholeNumber('version', value) });
+    compare(sign, CompareTarget.VERSION, { case: 'version', value: integer('version', value) });
   return {
     exists: () => version('>', 0),
     isMissing: () => version('=', 0),
@@ -107,12 +107,12 @@ export function key(name: Text) {
     createRevision: (sign: Sign, value: number): Condition =>
       compare(sign, CompareTarget.CREATE, {
         case: 'createRevision',
-        value: wholeNumber('createRevision', value),
+        value: integer('createRevision', value),
       }),
     modRevision: (sign: Sign, value: number): Condition =>
       compare(sign, CompareTarget.MOD, {
         case: 'modRevision',
-        value: wholeNumber('modRevision', value),
+        value: integer('modRevision', value),
       }),
     lease: (sign: Sign, id: bigint): Condition =>
       compare(sign, CompareTarget.LEASE, { case: 'lease', value: id as LeaseId }),
