@@ -33,8 +33,10 @@ describe('raft stories', () => {
   test('are all in the table, and the table names no others', () => {
     const table = readFileSync(new URL('README.md', folder), 'utf8');
     const cells = table.split('\n').filter((line) => line.startsWith('|'));
-    const told = cells.flatMap((line) => line.match(/`\w+`/g) ?? []);
-    const stories = names.map((name) => name.replace(/(.*)\.txt/, '`$1`'));
-    expect([...new Set(told)].sort()).toEqual(stories.sort());
+    const patterns = cells
+      .flatMap((line) => [...line.matchAll(/`(\w+)(\*?)`/g)])
+      .map(([, start, star]) => (star === '' ? `${start}.txt` : `${start}`));
+    expect(names.filter((name) => !patterns.some((start) => name.startsWith(start)))).toEqual([]);
+    expect(patterns.filter((start) => !names.some((name) => name.startsWith(start)))).toEqual([]);
   });
 });
