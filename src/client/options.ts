@@ -42,14 +42,22 @@ export function checkTimeout(ms: unknown): void {
   throw new TypeError(`timeoutMs must be a number of milliseconds, not ${inspect(ms)}`);
 }
 
-export function wholeNumber(name: string, value: number): number {
-  if (Number.isSafeInteger(value) && value >= 0) return value;
-  throw new RangeError(`${name} must be a non-negative integer, not ${inspect(value)}`);
+/** Revisions often arrive as decimal text, from a file or etcd's JSON, or as null for "none". */
+function numberOf(given: number | string | null): number {
+  if (typeof given !== 'string') return given === null ? 0 : given;
+  return /^-?\d+$/.test(given) ? Number(given) : Number.NaN;
 }
 
-export function integer(name: string, value: number): number {
+export function wholeNumber(name: string, given: number): number {
+  const value = numberOf(given);
+  if (Number.isSafeInteger(value) && value >= 0) return value;
+  throw new RangeError(`${name} must be a non-negative integer, not ${inspect(given)}`);
+}
+
+export function integer(name: string, given: number): number {
+  const value = numberOf(given);
   if (Number.isSafeInteger(value)) return value;
-  throw new RangeError(`${name} must be an integer, not ${inspect(value)}`);
+  throw new RangeError(`${name} must be an integer, not ${inspect(given)}`);
 }
 
 export function oneOf<T>(name: string, given: string, choices: Readonly<Record<string, T>>): T {

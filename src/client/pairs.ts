@@ -85,7 +85,8 @@ export function rangeOf(target: Target): KeyRange {
   if (!('prefix' in target || 'from' in target)) {
     throw new TypeError('expected a key, { prefix } or { from, to }');
   }
-  if ('limit' in target) throw new TypeError('pass limit in the options, not in the target');
+  if ('limit' in target && target.limit !== undefined)
+    throw new TypeError('pass limit in the options, not in the target');
   if ('prefix' in target) {
     const prefix = keyOf(target.prefix);
     return { key: prefix === '' ? NO_END : prefix, rangeEnd: endOfPrefix(prefix) };

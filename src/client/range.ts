@@ -9,7 +9,7 @@ import {
   SortTarget,
 } from '../codec/gen/etcdserverpb.ts';
 import { keyOf } from '../codec/key-value.ts';
-import { type CallOptions, integer, oneOf, wholeNumber } from './options.ts';
+import { type CallOptions, integer, oneOf } from './options.ts';
 import { rangeOf, type Target } from './pairs.ts';
 import type { Requester } from './requester.ts';
 import { unaryMethods } from './rpc.ts';
@@ -90,7 +90,7 @@ export async function* pagesOf(
   undefined
 > {
   const first = rangeRequest(target, options);
-  const pageSize = wholeNumber('pageSize', options.pageSize ?? PAGE_SIZE);
+  const pageSize = integer('pageSize', options.pageSize ?? PAGE_SIZE);
   const isPaged = first.sortOrder === SortOrder.NONE && pageSize > 0;
   let { key, revision } = first;
   let { timeoutMs } = options;

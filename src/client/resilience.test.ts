@@ -219,3 +219,20 @@ it('accepts a response as a request, and negative numbers where etcd does', asyn
   expect(await client.keys(ALL, { limit: -1, revision: -1 })).toEqual(['a']);
   expect((await client.txn().if(key('b').version('>', -1)).commit()).succeeded).toBe(true);
 });
+
+it('accepts revisions as decimal text, and null or undefined for an unused option', async () => {
+  await using etcd = await startEtcd({ seed: { a: '1' } });
+  const { client } = etcd;
+  const [two, none] = ['2' as never, null as never];
+  await client.put('a', '2');
+  expect(await client.get('a', { revision: two })).toBe('1');
+  expect(await client.get('a', { revision: none, signal: none })).toBe('2');
+  await expect(client.get('a', { revision: '2x' as never })).rejects.toThrow("not '2x'");
+  await using watcher = client.watch('a', { from: two, signal: none });
+  expect((await watcher.next()).value).toMatchObject({ value: '1' });
+  expect((await client.txn().if(key('a').createRevision('=', two)).commit()).succeeded).toBe(true);
+  await (await client.lock('job', { signal: none })).release();
+  const target = { ...ALL, limit: undefined };
+  expect(await client.keys(target, { pageSize: -1 })).toEqual(['a']);
+  expect((await client.delete('a', { limit: undefined } as never)).deleted).toBe(1);
+});

@@ -224,6 +224,7 @@ export function putRequest(name: Text, value: Text, options: PutOptions): PutReq
 }
 
 export function deleteRequest(target: Target, options: DeleteOptions = {}): DeleteRangeRequest {
-  if ('limit' in options) throw new TypeError('delete has no limit: it deletes the whole range');
+  if (Object(options).limit !== undefined)
+    throw new TypeError('delete has no limit: it deletes the whole range');
   return { ...rangeOf(target), prevKv: options.previous ?? false };
 }

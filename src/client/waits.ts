@@ -51,8 +51,7 @@ export class Waits {
   /** Calls `fn` with the reason when the signal aborts or the client closes. */
   onEnd(signal: AbortSignal | undefined, fn: (reason: unknown) => void): Stop {
     const end = (reason: unknown): void => fn(reason);
-    const forget =
-      signal === undefined ? undefined : this.#onAbort(signal, () => end(reasonOf(signal)));
+    const forget = signal ? this.#onAbort(signal, () => end(reasonOf(signal))) : undefined;
     this.#onClose.add(end);
     return () => {
       this.#onClose.delete(end);
