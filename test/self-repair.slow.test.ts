@@ -1,7 +1,7 @@
 // Embedded members on real directories whose backend or WAL is damaged.
 
 import { existsSync } from 'node:fs';
-import { cp, mkdtemp, rm } from 'node:fs/promises';
+import { cp, mkdtemp, rename, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pino } from 'pino';
@@ -161,6 +161,14 @@ describe('a single member', () => {
     await node.start();
     expect(await node.state()).toEqual(state);
     expect(await node.metric(FROM_WAL)).toBe(1);
+  });
+
+  it('rebuilds a backend that disappears while it runs', async () => {
+    const { leader: node, state } = await cluster(1, 'new', SCRUB);
+    await node.etcd.client.rpc.hash({});
+    await rename(node.db, join(root, 'moved'));
+    await node.healed(FROM_WAL);
+    expect(await node.state()).toEqual(state);
   });
 
   it('does not replay the WAL of a restore into an empty store', async () => {

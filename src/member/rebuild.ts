@@ -67,6 +67,8 @@ export async function rebuildBackend(
     const isFromWal = await fromWal(options, path, recovered.snapshot.index);
     if (!isFromWal) await fromPeers(options, path, recovered, damage);
     await disk.syncDir(path);
+    // The damage may be that the whole directory is gone.
+    await disk.makeDir(`${snapDir}/db`);
     await disk.remove(nextDatabase(snapDir));
     await disk.rename(path, nextDatabase(snapDir));
     const kept = await exchangeDatabase(disk, snapDir, 'db.damaged');
