@@ -113,7 +113,7 @@ async function withSource(options: RestoreOptions, use: (items: Items) => Promis
       await use((await openSnapshot(file)).all());
     });
   }
-  log.warn('restoring a backend; writes that were only in its WAL are not included', {
+  log.warn('restoring a backend; v2 data and writes that were only in its WAL are not included', {
     path: database,
   });
   return whileLocked(database, 1, () =>
