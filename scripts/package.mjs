@@ -163,7 +163,7 @@ function buildDeb(tree, work, out) {
   const sums = files.map((path) => `${digest('md5', path)}  ${relative(tree, path)}\n`);
   write(join(root, 'DEBIAN/md5sums'), sums.sort().join(''));
   const path = join(out, `etcd_${texts.VERSION}-1_${texts.DEB_ARCH}.deb`);
-  quietly('dpkg-deb', ['--root-owner-group', '-Zxz', '--build', root, path]);
+  quietly('dpkg-deb', ['--root-owner-group', '-Zxz', '-z1', '--build', root, path]);
   return path;
 }
 

@@ -101,7 +101,8 @@ export class Transcript {
 
   async post(path: string, body: string, seat: Seat): Promise<void> {
     const answer = await httpRequest(seat.port, { method: 'POST', path, body });
-    const text = newestErrorBody(answer.body);
+    // Go's protobuf JSON has a space after commas or not, depending on the hash of the binary.
+    const text = newestErrorBody(answer.body).replace(/, (?=["{])/g, ',');
     this.#chapter.push(`${path} @${seat.name}\nhttp ${answer.status} ${this.#mask(text)}`);
   }
 

@@ -121,6 +121,14 @@ describe.runIf(exact)('space', { timeout: 240_000 }, () => {
       const { header } = (await statusOf(server)) as { header: { revision: string } };
       const compaction = { revision: header.revision, physical: true };
       told.push(errorOf(await post(server, '/v3/kv/compaction', compaction)));
+      // bbolt counts freed pages only after later commits, which a hash forces.
+      await expect
+        .poll(async () => {
+          await post(server, '/v3/maintenance/hash', {});
+          const { dbSize, dbSizeInUse } = await statusOf(server);
+          return Number(dbSizeInUse) / Number(dbSize);
+        })
+        .toBeLessThan(0.5);
       await said();
       told.push(errorOf(await post(server, '/v3/maintenance/defragment', {})));
       await said();

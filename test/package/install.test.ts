@@ -173,8 +173,8 @@ it('leaves alone what is there when it comes, also another package of etcd', asy
   expect(await machine.sh('cat /etc/etcd/*')).toBe('name: mine\nsecret');
 });
 
-it('also makes an RPM of the same files, where rpmbuild is there', async () => {
-  if (rpmFile === undefined) return;
+it('also makes an RPM of the same files, where rpmbuild is there', async ({ skip }) => {
+  skip(rpmFile === undefined);
   await forgetEtcd();
   const list = 'rpm -qpl /tmp/etcd.rpm 2>/dev/null | sort';
   const files = (await machine.sh(list)).split('\n');

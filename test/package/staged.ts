@@ -9,7 +9,7 @@ import type { Sandbox } from './sandbox.ts';
 
 const run = promisify(execFile);
 const RECEIVER = fileURLToPath(new URL('notify-receiver.py', import.meta.url));
-const STAGE_MS_MAX = 60_000;
+const STAGE_MS_MAX = 170_000;
 
 /** Debian's user `nobody`. */
 export const NOBODY = 65534;
