@@ -247,8 +247,9 @@ export class Connection implements Streamer {
         try {
           return authenticate.decode(await this.#ask(link, authenticate, request, {}, own)).token;
         } catch (error) {
-          if (error instanceof ClientError) this.#noteFailure(link, null, error);
-          throw error;
+          if (!(error instanceof ClientError)) throw error;
+          this.#noteFailure(link, null, error);
+          throw named(error, authenticate);
         }
       });
     } catch (error) {
