@@ -53,8 +53,10 @@ it(`equals a model after each of ${ROUNDS} rounds`, { timeout: ROUNDS * 300_000 
   for (let round = 1; round <= ROUNDS; round++) {
     const { client, url, program } = member;
     const save = () => tool('etcdctl', ['--endpoints', url, 'snapshot', 'save', backup]);
-    await write(client, KEYS, (i) => pair(`/${i % 200 === 0 ? 'kept' : 'gone'}/${round}/${i}`, i));
-    await client.rpc.deleteRange({ key: Buffer.from('/gone/'), rangeEnd: Buffer.from('/gone0') });
+    await write(client, KEYS, (i) =>
+      pair(`/${i % 200 === 0 ? 'kept' : `gone${i % 8}`}/${round}/${i}`, i),
+    );
+    for (let part = 0; part < 8; part++) await client.delete({ prefix: `/gone${part}/` });
     const { header } = await client.rpc.put({ key: Buffer.from('round') });
     await Promise.all([
       client.rpc.compact({ revision: header?.revision ?? 0, physical: true }),
