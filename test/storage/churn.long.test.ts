@@ -7,7 +7,7 @@ import type { EtcdClient } from '../../src/index.ts';
 import { startMember, tool } from './member.ts';
 import { noise, scratch } from './rows.ts';
 
-const ROUNDS = Number(process.env['ROUNDS'] ?? 9);
+const ROUNDS = Number(process.env['CHURN_ROUNDS'] ?? 9);
 const KEYS = 400_000;
 const KEYS_PER_TXN = 125;
 

@@ -1,5 +1,5 @@
 // Each kind of file of a single member × flip, truncate, delete, stale copy. The member returns the
-// right data or refuses and names a file. SEEDS is the number of cases per cell, SEED the first.
+// right data or refuses and names a file. DAMAGE_SEEDS is the number of cases per cell.
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
@@ -10,7 +10,7 @@ import { writeImage } from './crash-model.ts';
 import { fill, READS, readAll, tool } from './member.ts';
 import { filesIn, scratch } from './rows.ts';
 
-const SEEDS = Number(process.env['SEEDS'] ?? 1);
+const SEEDS = Number(process.env['DAMAGE_SEEDS'] ?? 1);
 const SEED = Number(process.env['SEED'] ?? 1);
 const KINDS = {
   FORMAT: /FORMAT$/,
