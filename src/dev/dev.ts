@@ -2,7 +2,7 @@
 
 import { styleText } from 'node:util';
 import { SERVER_VERSION } from '../base/version.ts';
-import type { WatchEvent } from '../client/watch.ts';
+import type { WatchEvent, Watcher } from '../client/watch.ts';
 import { type Etcd, startEtcd } from '../embed/embed.ts';
 import { ListenError } from '../server/front/listener.ts';
 import { type Arguments, type Syntax, UsageError, withArguments } from './arguments.ts';
@@ -29,7 +29,10 @@ export function dev(words: readonly string[]): Promise<number> {
       process.once('SIGINT', resolve).once('SIGTERM', resolve);
     });
     const etcd = await start(given);
-    const telling = tellChanges(etcd, stopping.signal);
+    const changes = etcd.client.watch({ prefix: '' });
+    // Every change after the greeting is printed. A failure is reported by the loop.
+    await changes.ready().catch(() => {});
+    const telling = tellChanges(changes, stopping.signal);
     greet(etcd, given);
     await stopped;
     stopping.abort();
@@ -74,11 +77,11 @@ function greet({ clientUrls: [url = ''] }: Etcd, { options }: Arguments): void {
 }
 
 /** Until the member is closed. */
-async function tellChanges({ client }: Etcd, stopping: AbortSignal): Promise<void> {
+async function tellChanges(changes: Watcher, stopping: AbortSignal): Promise<void> {
   let second = 0;
   let told = 0;
   try {
-    for await (const event of client.watch({ prefix: '' })) {
+    for await (const event of changes) {
       const now = new Date();
       if (Math.floor(now.getTime() / 1000) !== second) {
         if (told > CHANGES_TOLD_MAX) write(now, 'dim', `and ${told - CHANGES_TOLD_MAX} more`);
