@@ -22,6 +22,12 @@ export interface KeyValue {
   readonly lease: string;
 }
 
+export interface Lookup {
+  readonly found: KeyValue | null;
+  /** The store's revision at the time of the read. */
+  readonly revision: number;
+}
+
 export interface Change {
   readonly kind: 'put' | 'delete';
   readonly at: KeyValue;
@@ -163,13 +169,14 @@ export class Gateway {
   /** The first keys of a span, without their values. */
   async keys({ from, to }: Span, limit: number) {
     const request = { key: btoa(from), range_end: btoa(to), limit, keys_only: true };
-    const { kvs = [], count = 0 } = await this.#call('kv/range', request);
-    return { keys: kvs.map((kv) => atob(kv.key)), count: Number(count) };
+    const { header, kvs = [], count = 0 } = await this.#call('kv/range', request);
+    const keys = kvs.map((kv) => atob(kv.key));
+    return { keys, count: Number(count), revision: Number(header.revision) };
   }
 
-  async get(key: Bytes): Promise<KeyValue | null> {
-    const { kvs: [found] = [] } = await this.#call('kv/range', { key: btoa(key) });
-    return found === undefined ? null : keyValueOf(found);
+  async get(key: Bytes): Promise<Lookup> {
+    const { header, kvs: [kv] = [] } = await this.#call('kv/range', { key: btoa(key) });
+    return { found: kv === undefined ? null : keyValueOf(kv), revision: Number(header.revision) };
   }
 
   /**
@@ -240,7 +247,12 @@ export class Gateway {
     };
     const receive = ({ result, error }: WatchAnswer): void => {
       if (result === undefined) return end(error?.message ?? 'the watch was canceled');
-      if (result.created === true) hear.trouble(null);
+      if (result.created === true) {
+        // A reconnection resumes here, even if no event has arrived yet.
+        next ||= Number(result.header.revision) + 1;
+        hear.trouble(null);
+        hear.created?.();
+      }
       const compacted = Number(result.compact_revision ?? 0);
       if (compacted > 0) {
         next = compacted;
@@ -250,7 +262,8 @@ export class Gateway {
       if (result.canceled === true) return end(result.cancel_reason ?? 'the watch was canceled');
       const { events = [] } = result;
       if (events.length === 0) return;
-      next = Number(result.header.revision) + 1;
+      // While a watch catches up, the header is ahead of the events.
+      next = Number(events.at(-1)?.kv.mod_revision) + 1;
       hear.changes(
         events.map(({ type, kv }) => ({
           kind: type === 'DELETE' ? 'delete' : 'put',
@@ -303,6 +316,8 @@ export interface Hearing {
   changes(changes: readonly Change[]): void;
   /** What is wrong; `null`: nothing any more. */
   trouble(text: string | null): void;
+  /** The member has created the watch. Called again after each reconnection. */
+  created?(): void;
   /** Changes were compacted before they could be heard of. */
   gap?(): void;
 }
@@ -326,7 +341,7 @@ interface Answers {
   };
   'maintenance/alarm': { alarms?: { memberID?: string; alarm: string }[] };
   'cluster/member/list': { members?: WireMember[] };
-  'kv/range': { kvs?: WireKeyValue[]; count?: string };
+  'kv/range': { header: Header; kvs?: WireKeyValue[]; count?: string };
   'kv/txn': { succeeded?: boolean };
   'lease/grant': { ID: string };
   'lease/revoke': object;

@@ -2,7 +2,7 @@
 
 import { useEffect, useMemo, useState } from 'preact/hooks';
 import { type Bytes, bytesOf, only, shown, textOf } from './bytes.ts';
-import type { Change, Gateway, KeyValue } from './gateway.ts';
+import type { Change, Gateway, KeyValue, Lookup } from './gateway.ts';
 import { indented } from './json.ts';
 import { Fact, focused, Sure, Trouble, textOfError, useAnswer, useShortcuts } from './parts.tsx';
 import { Difference, type Form, formsOf, sizeOf, Value } from './value.tsx';
@@ -49,10 +49,10 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
       const last = all.at(-1);
       if (last !== undefined) setCurrent(last.kind === 'put' ? last.at : 'gone');
     };
-    const follow = (found: KeyValue | null): void => {
+    const follow = ({ found, revision }: Lookup): void => {
       if (isOver) return;
       setCurrent(found ?? 'gone');
-      const next = (found?.revision ?? 0) + 1;
+      const next = revision + 1;
       stop = gateway.watch(only(path), next, { changes, trouble: setTrouble, gap: begin });
     };
     begin();

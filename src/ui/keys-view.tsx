@@ -5,7 +5,7 @@ import { type Bytes, bytesOf, type Span, textOf } from './bytes.ts';
 import type { Gateway } from './gateway.ts';
 import { Editor, KeyPane } from './key-pane.tsx';
 import { Trouble, textOfError, useAnswer, useShortcuts } from './parts.tsx';
-import { type Folder, Tree } from './tree.ts';
+import { type Folder, type ReadKeys, Tree } from './tree.ts';
 import { TreeView } from './tree-view.tsx';
 
 /** Up to here the tree follows changes by itself; beyond it somebody has to ask. */
@@ -34,8 +34,15 @@ function Keys({
   spans,
 }: KeysViewProps & { spans: readonly Span[] }) {
   const [filter, setFilter] = useState('');
-  const [tree, setTree] = useState(() => newTree(gateway, spans, ''));
   const [readAt, setReadAt] = useState(revision);
+  const readKeys: ReadKeys = async (span, limit) => {
+    const read = await gateway.keys(span, limit);
+    // The tree is as old as its oldest read, which may precede the first status.
+    setReadAt((last) => Math.min(last || read.revision, read.revision));
+    return read;
+  };
+  const [tree, setTree] = useState(() => new Tree(readKeys, spans));
+  const [, redraw] = useState({});
   const [trouble, setTrouble] = useState<string | null>(null);
   const [folder, setFolder] = useState<Bytes>('');
   const [isNew, setNew] = useState(false);
@@ -53,15 +60,16 @@ function Keys({
     }
     isReading.current = false;
     setReadAt(revision);
+    redraw({});
   };
   useEffect(() => {
-    // At first nothing is known of the member but its keys.
-    if (readAt === 0) setReadAt(revision);
+    if (revision === 0) return;
+    if (readAt === 0) setReadAt((last) => last || revision);
     else if (revision !== readAt && tree.rows.length <= ROWS_FOLLOWED_MAX) void refresh();
     // It may have grown while the tree was read.
   }, [revision, readAt]);
   useShortcuts({ '/': () => search.current?.focus(), n: () => setNew(true) });
-  const isStale = readAt !== 0 && revision !== readAt && tree.rows.length > ROWS_FOLLOWED_MAX;
+  const isStale = readAt !== 0 && revision > readAt && tree.rows.length > ROWS_FOLLOWED_MAX;
   return (
     <div class={`split ${selected !== null || isNew ? 'with-pane' : ''}`}>
       <section class="list" aria-label="Keys">
@@ -76,7 +84,7 @@ function Keys({
             autocapitalize="none"
             onInput={({ currentTarget: { value } }) => {
               setFilter(value);
-              setTree(newTree(gateway, spans, bytesOf(value)));
+              setTree(new Tree(readKeys, spans, bytesOf(value)));
             }}
           />
           <button type="button" title="n" onClick={() => setNew(true)}>
@@ -147,10 +155,6 @@ function Hints() {
       </dl>
     </section>
   );
-}
-
-function newTree(gateway: Gateway, spans: readonly Span[], prefix: Bytes): Tree {
-  return new Tree((span, limit) => gateway.keys(span, limit), spans, prefix);
 }
 
 interface NewKeyProps {

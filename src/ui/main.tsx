@@ -4,7 +4,7 @@
  */
 
 import { render } from 'preact';
-import { useEffect, useState } from 'preact/hooks';
+import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 import type { Bytes } from './bytes.ts';
 import { ClusterView, ratesOf, SAMPLES_MAX, type Sample } from './cluster-view.tsx';
 import { type Alarm, Gateway } from './gateway.ts';
@@ -42,7 +42,7 @@ function goTo(view: View, key: Bytes | null = null): void {
 
 function usePlace(): Place {
   const [place, setPlace] = useState(() => placeOf(location.hash));
-  useEffect(() => {
+  useLayoutEffect(() => {
     const follow = (): void => setPlace(placeOf(location.hash));
     window.addEventListener('hashchange', follow);
     return () => window.removeEventListener('hashchange', follow);

@@ -1,7 +1,7 @@
 /** Small things that all views have: answers that are awaited, and what to do about a refusal. */
 
 import type { ComponentChildren } from 'preact';
-import { useCallback, useEffect, useState } from 'preact/hooks';
+import { useCallback, useEffect, useLayoutEffect, useState } from 'preact/hooks';
 
 export interface Asked<T> {
   readonly answer: T | null;
@@ -52,7 +52,8 @@ export function focused(element: HTMLElement | null): void {
 
 /** Keys that do something while nobody types. */
 export function useShortcuts(shortcuts: Readonly<Record<string, () => void>>): void {
-  useEffect(() => {
+  // An ordinary effect runs after the paint, and would miss a key pressed in between.
+  useLayoutEffect(() => {
     const onKey = (event: KeyboardEvent): void => {
       const isTyping = event.target instanceof Element && event.target.matches('input, textarea');
       if (isTyping || event.ctrlKey || event.altKey || event.metaKey) return;

@@ -61,6 +61,7 @@ interface ChangesProps extends WatchViewProps {
 function Changes({ gateway, spans, isPaused, onSelect }: ChangesProps) {
   const [shownOnes, setShown] = useState<readonly Heard[]>([]);
   const [trouble, setTrouble] = useState<string | null>(null);
+  const [isWatching, setWatching] = useState(spans.length === 0);
   const latest = useRef<readonly Heard[]>([]);
   const paused = useRef(isPaused);
   useEffect(() => {
@@ -80,7 +81,14 @@ function Changes({ gateway, spans, isPaused, onSelect }: ChangesProps) {
       // However many come, they are drawn once per frame.
       if (frame === 0) frame = requestAnimationFrame(draw);
     };
-    const ends = spans.map((span) => gateway.watch(span, 0, { changes, trouble: setTrouble }));
+    const pending = new Set(spans);
+    const ends = spans.map((span) => {
+      const created = (): void => {
+        pending.delete(span);
+        setWatching(pending.size === 0);
+      };
+      return gateway.watch(span, 0, { changes, created, trouble: setTrouble });
+    });
     return () => {
       for (const end of ends) end();
       cancelAnimationFrame(frame);
@@ -89,7 +97,9 @@ function Changes({ gateway, spans, isPaused, onSelect }: ChangesProps) {
   return (
     <>
       <Trouble text={trouble} />
-      {shownOnes.length === 0 && <p class="empty">Waiting for a change.</p>}
+      {shownOnes.length === 0 && (
+        <p class="empty">{isWatching ? 'Waiting for a change.' : 'Connecting…'}</p>
+      )}
       <ol class="changes" aria-live="off">
         {shownOnes.map(({ kind, at, time }) => (
           <li key={`${at.revision} ${at.key}`}>

@@ -1,6 +1,6 @@
 // The page at /ui/ as people use it: with a mouse, with the keyboard alone, on a phone, with rights
 // and without; and with keys and values of people who would like to run something in it.
-import type { Browser, Page } from 'playwright-core';
+import type { Browser, Page, Route, WebSocketRoute } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { connect } from '../../src/client/client.ts';
 import { AlarmAction, AlarmType } from '../../src/codec/gen/etcdserverpb.ts';
@@ -134,6 +134,65 @@ it('says when the member is away, and goes on when it is back', async () => {
   await page.context().setOffline(false);
   await page.getByText('healthy').waitFor();
   await page.getByRole('treeitem', { name: 'later' }).waitFor();
+});
+
+it('shows a key that is written before the first status arrives', async () => {
+  await shown.client.put('a', 'b');
+  const page = await shown.open();
+  const held: Route[] = [];
+  await page.route('**/maintenance/status', (route) => void held.push(route));
+  await page.reload();
+  await page.getByRole('treeitem', { name: 'a' }).waitFor();
+  await shown.client.put('later', 'c');
+  await page.route('**/maintenance/status', (route) => route.continue());
+  // A request from before the reload may be gone.
+  await Promise.allSettled(held.map((route) => route.continue()));
+  await page.getByRole('treeitem', { name: 'later' }).waitFor();
+});
+
+it('waits for changes only once its watch exists, and misses none while it reconnects', async () => {
+  const page = await shown.open();
+  const sockets: WebSocketRoute[] = [];
+  const requests: string[] = [];
+  await page.routeWebSocket('**/v3/watch', (socket) => {
+    sockets.push(socket);
+    socket.onMessage((request) => requests.push(String(request)));
+  });
+  const connectNext = async () => {
+    await expect.poll(() => requests.length).toBe(1);
+    const socket = sockets.pop();
+    socket?.connectToServer().send(String(requests.pop()));
+    return socket;
+  };
+  await page.reload();
+  await page.getByRole('link', { name: 'watch' }).click();
+  await expect.poll(() => requests.length).toBe(1);
+  expect(await page.getByText('Waiting for a change.').count()).toBe(0);
+  const first = await connectNext();
+  await page.getByText('Waiting for a change.').waitFor();
+
+  await first?.close();
+  await page.getByText('no connection').waitFor();
+  await shown.client.put('meanwhile', 'x');
+  await connectNext();
+  await page.getByText('meanwhile').waitFor();
+});
+
+it('follows a key that was last modified before the compaction, on one watch', async () => {
+  const { client } = shown;
+  await client.put('old', 'first');
+  await client.put('other', '1');
+  await client.compact((await client.put('other', '2')).revision);
+  const page = await shown.open('leases');
+  const received: string[] = [];
+  page.on('websocket', (socket) =>
+    socket.on('framereceived', ({ payload }) => received.push(String(payload))),
+  );
+  await page.goto(`${shown.url}/ui/#keys/old`);
+  await expect.poll(() => received.length).toBeGreaterThan(0);
+  await client.put('old', 'second');
+  await page.locator('.value', { hasText: 'second' }).waitFor();
+  expect(received.join()).not.toContain('compact_revision');
 });
 
 describe('with users', () => {

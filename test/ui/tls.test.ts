@@ -37,11 +37,8 @@ it('works over TLS, also where --cors names nobody but others', async () => {
     const page = await browser.newPage({ ignoreHTTPSErrors: true });
     await page.goto(`${url}/ui/#watch`);
     await page.getByText('Waiting for a change.').waitFor();
-    const write = async () => {
-      await client.put('greeting', 'hello');
-      return page.getByText('greeting').count();
-    };
-    await expect.poll(write).toBeGreaterThan(0);
+    await client.put('greeting', 'hello');
+    await page.getByText('greeting').waitFor();
     const protocol = 'performance.getEntriesByType("navigation")[0].nextHopProtocol';
     expect(await page.evaluate(protocol)).toBe('h2');
   } finally {
