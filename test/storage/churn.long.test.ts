@@ -77,6 +77,7 @@ it(`equals a model after each of ${ROUNDS} rounds`, { timeout: ROUNDS * 300_000 
       member = await startMember(dataDir);
     }
     await expectModel(member.client);
+    console.info(`round ${round}: ${model.size} keys equal the model`);
   }
   await member.stop();
   await tool('etcdutl', ['verify', dataDir]);

@@ -1,59 +1,25 @@
 // Each kind of file of a single member × flip, truncate, delete, stale copy. The member returns the
-// right data or refuses and names a file. DAMAGE_SEEDS is the number of cases per cell.
+// right data or refuses and names a file. DAMAGE_SEEDS is the number of draws per cell; a draw that
+// repeats an earlier one is not run or counted.
+import { createHash } from 'node:crypto';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import type { Random } from '../../src/base/ports.ts';
 import { startEtcd } from '../../src/index.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import { writeImage } from './crash-model.ts';
+import { DAMAGES, type Files, KINDS, pick, staleCopies } from './damages.ts';
 import { fill, READS, readAll, tool } from './member.ts';
 import { filesIn, scratch } from './rows.ts';
 
 const SEEDS = Number(process.env['DAMAGE_SEEDS'] ?? 1);
 const SEED = Number(process.env['SEED'] ?? 1);
-const KINDS = {
-  FORMAT: /FORMAT$/,
-  CURRENT: /db\/.*CURRENT$/,
-  MANIFEST: /db\/.*MANIFEST/,
-  'LAST-BATCH': /LAST-BATCH$/,
-  log: /db\/.*\.log$/,
-  table: /db\/.*\.ldb$/,
-  'value file': /large\//,
-  WAL: /\.wal$/,
-};
-type Files = Map<string, Buffer>;
 
 const work = await scratch(afterAll);
 const start = (dataDir: string) => startEtcd({ dataDir, unsafeNoFsync: true });
-const pick = <T>(items: readonly T[], random: Random) => items[random.below(items.length)] as T;
-/** Without the zeros that the WAL writes ahead. */
-const used = (content: Buffer) => content.findLastIndex((byte) => byte !== 0) + 1;
 /** The directories at earlier moments. */
 const earlier: Files[] = [];
 const outcomes = { right: 0, 'refused a read': 0, 'refused to start': 0 };
-
-const DAMAGES: Record<string, (content: Buffer, random: Random, stale: Buffer[]) => Buffer | null> =
-  {
-    flip(content, random) {
-      const [copy, at] = [Buffer.from(content), random.below(used(content))];
-      copy.writeUInt8(copy.readUInt8(at) ^ (1 << random.below(8)), at);
-      return copy;
-    },
-    truncate: (content, random) =>
-      content.subarray(0, random.below(3) === 0 ? used(content) - 1 : random.below(used(content))),
-    delete: () => null,
-    'stale copy': (_, random, stale) => pick(stale, random),
-  };
-
-/** Earlier contents of the file or, if it never changes, of others of its kind. */
-function staleCopies(name: string, content: Buffer, kind: RegExp): Buffer[] {
-  const all = earlier
-    .flatMap((files) => [...files])
-    .filter(([other, old]) => kind.test(other) && !old.equals(content));
-  const same = all.filter(([other]) => other === name);
-  return (same.length > 0 ? same : all).map(([, old]) => old);
-}
 
 async function live(dataDir: string, rounds: readonly number[]) {
   let expected: unknown[] = [];
@@ -106,11 +72,19 @@ describe.each(['a complete WAL', 'a WAL that begins at a snapshot'])('with %s', 
     it.each(Object.entries(DAMAGES))('%s', { timeout: 60_000 * SEEDS }, async (_, damage) => {
       const { files, expected } = members.get(member) as Awaited<ReturnType<typeof live>>;
       const candidates = [...files].filter(([name, { length }]) => kind.test(name) && length > 0);
+      const drawn = new Set<string>();
       for (let seed = SEED; seed < SEED + SEEDS; seed++) {
         const random = seededRandom(seed);
         const [name, content] = pick(candidates, random);
         const image = new Map(files);
-        const damaged = damage(content, random, staleCopies(name, content, kind));
+        const damaged = damage(content, random, staleCopies(earlier, name, content, kind));
+        const id =
+          name +
+          createHash('sha1')
+            .update(damaged ?? '')
+            .digest('hex');
+        if (drawn.has(id)) continue;
+        drawn.add(id);
         if (damaged === null) image.delete(name);
         else image.set(name, damaged);
         const dataDir = join(work, 'damaged');
