@@ -1,7 +1,7 @@
 // `etcdutl verify`, and `snapshot restore` from a backend directory and at a revision.
 
 import { existsSync } from 'node:fs';
-import { cp, mkdtemp, rm } from 'node:fs/promises';
+import { cp, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
@@ -111,6 +111,39 @@ describe('verify', () => {
     expect(text).toContain('stop the member first');
     expect((await run('verify', join(dataDir, 'member/wal'))).text).toContain('neither');
   });
+});
+
+describe('verify and migrate --to-etcd', () => {
+  async function expectRefusal(dir: string, reason: string) {
+    const refused = { code: 1, text: expect.stringContaining(reason) };
+    const names = await readdir(join(dir, 'member/snap'));
+    expect(await run('verify', dir)).toEqual(refused);
+    expect(await run('migrate', '--to-etcd', dir)).toEqual(refused);
+    expect(await readdir(join(dir, 'member/snap'))).toEqual(names);
+  }
+
+  it.each([
+    [DB, 'start the member, so that it rebuilds its backend'],
+    ['member/wal', 'is truncated or lost'],
+  ])('refuse a stale %s', async (part, reason) => {
+    const dataDir = await copyOf();
+    const etcd = await startEtcd({ dataDir, snapshotCount: 2 });
+    for (let i = 0; i < 10; i++) await etcd.client.put('later', `${i}`);
+    await etcd.close();
+    await rm(join(dataDir, part), { recursive: true });
+    await cp(join(root, 'origin', part), join(dataDir, part), { recursive: true });
+    await expectRefusal(dataDir, reason);
+  });
+
+  it('refuse a member that has lost its WAL and not caught up', async () => {
+    const dataDir = await copyOf();
+    await writeFile(join(dataDir, 'member/wal-lost'), '');
+    await expectRefusal(dataDir, 'has not caught up');
+  });
+});
+
+it('snapshot status points to verify for a backend directory', async () => {
+  expect((await run('snapshot', 'status', await copyOf(DB))).text).toContain('etcdutl verify');
 });
 
 describe('snapshot restore', () => {

@@ -67,6 +67,9 @@ const statusCommand: Command = {
   async run(call) {
     const path = onlyArg(call, 'snapshot status');
     const { size } = statOf(path);
+    if ((await findDatabase(path)) !== null) {
+      throw new Error(`${path} is not a snapshot file; check a directory with "etcdutl verify"`);
+    }
     const print = printerOf(call);
     const progress = progressOf('Checking snapshot', size, process.stderr);
     const status = await withFile(path, async (file) =>

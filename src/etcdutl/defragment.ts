@@ -11,7 +11,7 @@ export async function defragment(dataDir: string, timeoutMs: number, log: Log): 
   const path = databaseOf(dataDir);
   statOf(path);
   if ((await findDatabase(path)) !== path) throw new Error(FOREIGN);
-  const engine = await openDatabase(path, timeoutMs);
+  const engine = await openDatabase(path, timeoutMs, log);
   try {
     const since = systemClock.monotonic();
     const before = await engine.sizeOnDisk();

@@ -8,7 +8,7 @@ import { KvStore } from '../mvcc/store.ts';
 import { RowTable } from '../storage/rows.ts';
 import { openFileRows } from './file-rows.ts';
 import { openSnapshot, withFile } from './snapshot-file.ts';
-import { openDatabase } from './stopped-member.ts';
+import { readDatabase } from './stopped-member.ts';
 
 export interface Hashing {
   readonly revision: number;
@@ -24,17 +24,14 @@ export function hashOfFile(path: string, hashing: Hashing): Promise<HashResult> 
   });
 }
 
-export async function hashOfDatabase(
+export function hashOfDatabase(
   folder: string,
   timeoutMs: number,
   hashing: Hashing,
 ): Promise<HashResult> {
-  const engine = await openDatabase(folder, timeoutMs);
-  try {
-    return await hashOf(await RowTable.open(engine), hashing);
-  } finally {
-    await engine.close();
-  }
+  return readDatabase(folder, timeoutMs, async (engine) =>
+    hashOf(await RowTable.open(engine), hashing),
+  );
 }
 
 async function hashOf(rows: Rows, { revision, breathe }: Hashing): Promise<HashResult> {

@@ -11,7 +11,7 @@ import { statOf } from '../commands/files.ts';
 import { goQuote } from '../config/go-text.ts';
 import type { Log } from '../log/log.ts';
 import { FOREIGN } from './defragment.ts';
-import { databaseOf, findDatabase, openDatabase } from './stopped-member.ts';
+import { databaseOf, findDatabase, readDatabase } from './stopped-member.ts';
 
 const MINOR_MIN = 5;
 
@@ -20,8 +20,7 @@ export async function migrate({ flag }: Call, log: Log): Promise<void> {
   const path = databaseOf(flag('data-dir'));
   statOf(path);
   if ((await findDatabase(path)) !== path) throw new Error(FOREIGN);
-  const engine = await openDatabase(path, Number(flag('timeout')));
-  try {
+  await readDatabase(path, Number(flag('timeout')), async (engine) => {
     const stored = engine.get(metaRows.storageVersion);
     const current = stored === null ? null : parseVersion(Buffer.from(stored).toString('utf8'));
     if (current === null) throw new Error('the database has no storage version yet');
@@ -30,9 +29,7 @@ export async function migrate({ flag }: Call, log: Log): Promise<void> {
       throw new Error(`a database ${from} cannot be migrated to ${goQuote(shortText(target))}`);
     }
     log.info('storage version up-to-date', { 'storage-version': shortText(current) });
-  } finally {
-    await engine.close();
-  }
+  });
 }
 
 function targetOf(text: string): Version {

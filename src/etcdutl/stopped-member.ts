@@ -7,9 +7,13 @@ import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { pause } from '../base/ports.ts';
 import { join } from '../commands/files.ts';
+import type { Log } from '../log/log.ts';
 import { systemClock } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { EngineError } from '../storage/errors.ts';
+import { FORMAT_FILE, generationPath } from '../storage/format.ts';
+import { legacyGeneration } from '../storage/legacy.ts';
+import { assertUnlocked } from '../storage/level.ts';
 import type { LevelEngineOptions } from '../storage/level-engine.ts';
 import { hasDatabase, LevelEngine } from '../storage/level-engine.ts';
 import { tryLock, type Unlock } from '../storage/lock.ts';
@@ -31,15 +35,44 @@ export async function findDatabase(path: string): Promise<string | null> {
   return null;
 }
 
-/** Holds the directory lock until the engine is closed. A timeout of 0 waits indefinitely. */
-export async function openDatabase(folder: string, timeoutMs: number): Promise<LevelEngine> {
+/**
+ * Holds the directory lock until the engine is closed. A timeout of 0 waits indefinitely. An older
+ * format is migrated, and `log` is the only one to learn of damage that the migration finds.
+ */
+export async function openDatabase(
+  folder: string,
+  timeoutMs: number,
+  log: Log | null,
+): Promise<LevelEngine> {
   const unlock = await retryWhileLocked(timeoutMs, () => lockOwner(folder));
+  const options: LevelEngineOptions = {
+    onClosed: unlock,
+    onNotice: (level, message, fields) => log?.[level](message, fields),
+  };
   try {
-    return await retryWhileLocked(timeoutMs, () => LevelEngine.open(folder, { onClosed: unlock }));
+    return await retryWhileLocked(timeoutMs, () => LevelEngine.open(folder, options));
   } catch (error) {
     await unlock();
     throw error;
   }
+}
+
+/** For commands that only read. An older format is read from a copy, since migration is one-way. */
+export async function readDatabase<T>(
+  folder: string,
+  timeoutMs: number,
+  read: (engine: LevelEngine) => Promise<T>,
+): Promise<T> {
+  if (await isOlderFormat(folder)) {
+    return whileLocked(folder, timeoutMs, () => withCopy(folder, {}, read));
+  }
+  const engine = await openDatabase(folder, timeoutMs, null);
+  return read(engine).finally(() => engine.close());
+}
+
+async function isOlderFormat(folder: string): Promise<boolean> {
+  const names = await systemDisk.list(folder).catch((): readonly string[] => []);
+  return hasDatabase(names) && !names.includes(FORMAT_FILE);
 }
 
 /** Keeps a member from starting while `read` runs. Works on a read-only file system too. */
@@ -73,6 +106,10 @@ export async function withVerifiedCopy<T>(
 async function lockOwner(folder: string): Promise<Unlock> {
   const lock = resolve(folder, '..', '..', 'lock');
   const isInDataDir = resolve(folder) === resolve(lock, '..', 'snap', 'db');
+  // A running member of an earlier release holds only LevelDB's lock.
+  if (isInDataDir && (await isOlderFormat(folder))) {
+    await assertUnlocked(generationPath(folder, await legacyGeneration(folder)));
+  }
   if (!isInDataDir || !existsSync(lock)) return async () => {};
   const unlock = await tryLock(lock);
   if (unlock === null) throw new EngineError('locked', folder, 'stop the member first');

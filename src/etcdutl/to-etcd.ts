@@ -19,6 +19,7 @@ import { markPosition } from '../replica/bootstrap.ts';
 import { openStateImage } from '../replica/snapshot-file.ts';
 import { v2Backend } from '../v2/backend.ts';
 import { Wal } from '../wal/wal.ts';
+import { backendPosition, checkConsistency, readWal } from './consistency.ts';
 import { databaseOf, findDatabase, openDatabase } from './stopped-member.ts';
 
 export interface ToEtcdOptions {
@@ -46,8 +47,15 @@ export async function toEtcd({
     return;
   }
   // Its lock keeps a member from starting until all is in place.
-  const engine = await openDatabase(path, timeoutMs);
+  const engine = await openDatabase(path, timeoutMs, log);
   try {
+    // The new snapshot record would hide a truncated WAL, and etcd would vote with it.
+    const member = { disk, dataDir, walDir };
+    await checkConsistency(
+      member,
+      backendPosition((key) => engine.get(key)),
+      await readWal(member),
+    );
     const position = await writeState(disk, engine, snapDir);
     await markLog(disk, walDir, position);
     const kept = await exchangeDatabase(disk, snapDir);
@@ -98,9 +106,6 @@ async function writeFile(
 }
 
 async function markLog(disk: Disk, walDir: string, position: SnapshotMetadata): Promise<void> {
-  if (!(await Wal.exists(disk, walDir))) {
-    throw new Error(`there is no WAL in ${walDir} (see --wal-dir)`);
-  }
   const log = await Wal.open(disk, walDir, { clock: systemClock });
   const isForeign = log.entries.some(
     ({ type, index }) => type === 'conf-change-v2' && index > position.index,

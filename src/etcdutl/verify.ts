@@ -5,11 +5,11 @@ import { join, statOf } from '../commands/files.ts';
 import { KvStore } from '../mvcc/store.ts';
 import { breathe } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
-import { checkPosition } from '../replica/bootstrap.ts';
-import { receivedIndex, storedPosition } from '../replica/position.ts';
 import { RowTable } from '../storage/rows.ts';
-import { type RecoveredLog, recoverLog } from '../wal/recover.ts';
+import type { RecoveredLog } from '../wal/recover.ts';
 import { listSegments, scanSegment } from '../wal/scan.ts';
+import { WalCorruptError } from '../wal/segment.ts';
+import { backendPosition, checkConsistency, readWal, type StoppedMember } from './consistency.ts';
 import { FOREIGN } from './defragment.ts';
 import { databaseOf, findDatabase, whileLocked, withVerifiedCopy } from './stopped-member.ts';
 
@@ -38,6 +38,7 @@ export async function verify(options: VerifyOptions): Promise<readonly Finding[]
   }
   const database = isDataDir ? databaseOf(path) : path;
   const walDir = options.walDir || join(path, 'member', 'wal');
+  const member = { disk: systemDisk, dataDir: path, walDir };
   const findings: Finding[] = [];
   const check = async <T extends { detail: string }>(part: string, run: () => Promise<T>) => {
     try {
@@ -53,14 +54,12 @@ export async function verify(options: VerifyOptions): Promise<readonly Finding[]
   await whileLocked(database, timeoutMs, async () => {
     const backend = await check('backend', () => verifyBackend(database, signal));
     if (!isDataDir) return;
-    const wal = await check('wal', () => verifyWal(walDir));
+    const wal = await check('wal', () => verifyWal(member));
     if (wal === null) return;
     await check('old wal segments', () => verifyOldSegments(walDir, wal.log, signal));
     if (backend === null) return;
     await check('consistency', async () => {
-      // A received snapshot is installed before its record is written to the WAL.
-      const isAhead = backend.isReceived && backend.applied > wal.log.snapshot.index;
-      if (!isAhead) checkPosition(backend.applied, wal.log, walDir);
+      await checkConsistency(member, backend, wal.log);
       return { detail: 'the WAL continues from the backend' };
     });
   });
@@ -77,20 +76,18 @@ async function verifyBackend(path: string, signal: AbortSignal) {
   return withVerifiedCopy(path, { signal, onNotice }, async (engine) => {
     if (damage.length > 0) throw new Error(damage.join('; '));
     const rows = await RowTable.open(engine);
-    const get = rows.get.bind(rows);
-    const applied = storedPosition(get).index;
+    const position = backendPosition((key) => rows.get(key));
     const store = await KvStore.open(rows, { breathe });
     const hashed = await store.hashKv(0, signal);
     if (hashed instanceof EtcdError) throw hashed;
+    const { applied } = position;
     const detail = `applied index ${applied}, revision ${store.revision}, hash ${hashed.hash}`;
-    return { applied, isReceived: receivedIndex(get) === applied, detail };
+    return { ...position, detail };
   });
 }
 
-async function verifyWal(dir: string) {
-  const segments = await listSegments(systemDisk, dir);
-  if (segments.length === 0) throw new Error(`there is no WAL in ${dir} (see --wal-dir)`);
-  const log = await recoverLog(systemDisk, dir, segments);
+async function verifyWal(member: StoppedMember) {
+  const log = await readWal(member);
   const { snapshot, entries, last } = log;
   const torn = last.torn === null ? '' : '; the next start drops an interrupted append';
   return {
@@ -106,8 +103,13 @@ async function verifyOldSegments(dir: string, { snapshot }: RecoveredLog, signal
     0,
     segments.findLastIndex(({ firstIndex }) => firstIndex <= snapshot.index),
   );
-  for (const { file } of old) {
-    for await (const _ of scanSegment(systemDisk, join(dir, file))) signal.throwIfAborted();
+  try {
+    for (const { file } of old) {
+      for await (const _ of scanSegment(systemDisk, join(dir, file))) signal.throwIfAborted();
+    }
+  } catch (cause) {
+    if (!(cause instanceof WalCorruptError)) throw cause;
+    throw new Error(`${cause.message}; a start does not need this segment`, { cause });
   }
   return { detail: `${old.length} checked` };
 }

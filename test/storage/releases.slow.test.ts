@@ -1,6 +1,8 @@
 // Data directories that the released commits wrote open whole, and those commits leave ours alone.
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
+import { execute } from '../../src/commands/command-line.ts';
+import { etcdutl } from '../../src/etcdutl/commands.ts';
 import { builtRelease, RELEASES } from '../support/releases.mjs';
 import { fill, PROJECT, readAll, spawnMember, startMember, tool } from './member.ts';
 import { scratch } from './rows.ts';
@@ -54,6 +56,37 @@ it.each([
     await expectWhole(dataDir, expected);
   },
 );
+
+it('etcdutl leaves a directory of 50064bc to that release unless it writes', TIMEOUT, async () => {
+  const release = await builtRelease('50064bc');
+  const work = await scratch(onTestFinished);
+  const dataDir = join(work, 'data');
+  const first = await startMember(dataDir, release);
+  await fill(first.client, 0);
+  const expected = await readAll(first.client);
+  const restore = ['snapshot', 'restore', dataDir, '--data-dir', join(work, 'restored')];
+  for (const args of [['verify', dataDir, '--timeout=1ms'], restore]) {
+    await expect(tool('etcdutl', args)).rejects.toThrow('another process uses');
+  }
+  await first.stop();
+  const check = ['migrate', '--data-dir', dataDir, '--target-version=3.7'];
+  for (const args of [['verify', dataDir], ['hashkv', dataDir], check, restore]) {
+    await tool('etcdutl', args);
+  }
+  const second = await startMember(dataDir, release);
+  expect(await readAll(second.client)).toEqual(expected);
+  await second.stop();
+  let log = '';
+  const output = {
+    out() {},
+    err: (line: string) => {
+      log += line;
+    },
+  };
+  expect(await execute(etcdutl, ['defrag', '--data-dir', dataDir], output)).toBe(0);
+  expect(log).toContain('earlier releases cannot open it');
+  await expectWhole(dataDir, expected);
+});
 
 it('a new directory survives a start of each release', TIMEOUT, async () => {
   const dataDir = await scratch(onTestFinished);
