@@ -12,7 +12,6 @@ import { etcdutl } from '../src/etcdutl/commands.ts';
 import { type Etcd, type EtcdOptions, startEtcd } from '../src/index.ts';
 import { filesIn, flipBit, largeValue } from './support/damage.ts';
 import { freePort } from './support/ports.ts';
-import { takeUnexpected } from './support/unexpected.ts';
 
 const VALUE = largeValue();
 const SCRUB = { extScrubInterval: 100 };
@@ -214,7 +213,6 @@ describe('a single member', () => {
     ).resolves.toBe(false);
     await node.healed(FROM_WAL);
     expect(await node.etcd.client.get('large')).toBe(VALUE);
-    for (const error of takeUnexpected()) expect(error).toMatchObject({ kind: 'corrupt' });
   });
 
   it('fails health checks and serves intact keys when it cannot be repaired', async () => {
@@ -227,6 +225,19 @@ describe('a single member', () => {
     expect(await node.metric('damaged')).toBe(1);
     expect(existsSync(`${node.db}.damaged`)).toBe(false);
   });
+
+  it.each(['kv/range', 'maintenance/hashkv', 'maintenance/snapshot'])(
+    'names the damage in the response to %s',
+    async (call) => {
+      const { leader: node } = await cluster(1, 'restored');
+      await node.etcd.close();
+      await node.start();
+      await damageValue(node);
+      const body = JSON.stringify({ key: btoa('large') });
+      const response = await fetch(`${node.url}/v3/${call}`, { method: 'POST', body });
+      expect(await response.text()).toContain("etcdserver: member's storage is damaged");
+    },
+  );
 
   it('restarts after the scrub has found damage in the WAL', async () => {
     const { leader: node, state } = await cluster(1, 'new', SCRUB);

@@ -7,7 +7,7 @@ import type { Socket } from 'node:net';
 import { availableParallelism } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
 import { must } from '../base/assert.ts';
-import { Boundary } from '../base/boundary.ts';
+import type { Boundary } from '../base/boundary.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import type { Clock, Disk, Engine } from '../base/ports.ts';
 import { type ClusterId, hexId, type MemberId } from '../base/types.ts';
@@ -48,6 +48,7 @@ import { createScrub } from '../upkeep/scrub.ts';
 import { v2Backend } from '../v2/backend.ts';
 import { Traffic } from '../v2/traffic.ts';
 import { Wal } from '../wal/wal.ts';
+import { DamageBoundary } from './damage-boundary.ts';
 import { type Frontend, openFrontend } from './frontend.ts';
 import { debugVars, Observation } from './observation.ts';
 import { publish, whenPeersKnown } from './publish.ts';
@@ -133,7 +134,7 @@ export type { Ending };
 
 export async function openMember(options: MemberOptions): Promise<OpenedMember> {
   const { log } = options;
-  const boundary = new Boundary(log);
+  const boundary = new DamageBoundary(log);
   const inMemory = options.memory !== null;
   const security = openSecurity(options.config, { log, boundary, inMemory });
   const frontend = await openListeners(options, security, boundary);

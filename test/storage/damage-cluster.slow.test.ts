@@ -6,7 +6,6 @@ import { expect, it, onTestFinished } from 'vitest';
 import { type Etcd, startEtcd } from '../../src/index.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import { freePort } from '../support/ports.ts';
-import { takeUnexpected } from '../support/unexpected.ts';
 import { DAMAGES, type Files, KINDS, pick, staleCopies } from './damages.ts';
 import { fill, READS, readAll, tool } from './member.ts';
 import { filesIn, scratch } from './rows.ts';
@@ -91,7 +90,6 @@ it(`heals in each of ${CASES} cases`, { timeout: 120_000 + CASES * 30_000 }, asy
     await expect.poll(scrubbed, { message: label }).toBeGreaterThan(0);
     expect(await readAll(client), label).toEqual(expected);
     expect([member.memberId, fatal], label).toEqual([memberId, []]);
-    for (const error of takeUnexpected()) expect(error, label).toMatchObject({ kind: 'corrupt' });
     if ((await metric(member, 'repairs_total{source="peer"}')) > 0) repairs.peer++;
     else if ((await metric(member, 'repairs_total{source="wal"}')) > 0) repairs.wal++;
     else repairs['none needed']++;
