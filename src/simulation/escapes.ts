@@ -44,9 +44,14 @@ export function trapGlobals(report: Report): Stop {
   trap(performance, 'performance.now', USE_NOW);
   trap(process.hrtime, 'process.hrtime.bigint', USE_NOW);
   trap(process, 'process.hrtime', USE_NOW);
+  trap(process, 'process.uptime', USE_NOW);
 
   // The real Date is left unchanged: test runners keep it to timestamp console output.
   const date = new Proxy(Date, {
+    apply(real) {
+      used('Date()', USE_NOW);
+      return real();
+    },
     construct(real, args, newTarget) {
       if (args.length === 0) used('new Date()', USE_NOW);
       return Reflect.construct(real, args, newTarget);

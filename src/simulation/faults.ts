@@ -18,7 +18,7 @@ export class Faults {
   #kinds: readonly Fault[];
   readonly #pauseMs: number;
 
-  /** Without `groups`: everything but compaction, and some seeds have no faults at all. */
+  /** Without `groups`: every kind, and some seeds have no faults at all. */
   constructor(cluster: SimulatedCluster, random: Random, groups?: readonly SimulationFault[]) {
     this.#cluster = cluster;
     this.#random = random;
@@ -56,8 +56,7 @@ export class Faults {
       ['failed fsync', 'disk', (machine) => this.#loseWrite(machine)],
       ['crash of all members', 'member-crash', () => this.#restartAll()],
     ];
-    const compaction: Fault = ['compaction', 'compaction', (machine) => this.#compact(machine)];
-    const allowed = groups ? [...all, compaction].filter(([, one]) => groups.includes(one)) : all;
+    const allowed = groups ? all.filter(([, one]) => groups.includes(one)) : all;
     this.#kinds = allowed.filter(() => random.below(2) === 0);
     if (groups && allowed.length > 0) this.#kinds = [...this.#kinds, oneOf(random, allowed)];
     // Bugs of workers need a cluster that is up most of the time.
@@ -276,14 +275,6 @@ export class Faults {
     for (let ms = 400; ms <= 2000; ms += 400) timeline.after(ms, () => this.#bootAll());
     timeline.after(2000 + this.#random.below(1500), () => {
       if (this.#cluster.isBusy) for (const machine of machines) machine.losePower();
-    });
-  }
-
-  #compact({ running }: Machine): void {
-    running?.life.run(() => {
-      const { revision } = running.replica.view().store;
-      // It fails without a quorum, or if there is nothing to compact.
-      running.replica.propose('compaction', { revision, physical: false }).catch(() => {});
     });
   }
 

@@ -5,6 +5,7 @@ import type { Random } from '../base/ports.ts';
 import { systemClock } from '../platform/clock.ts';
 import { seededRandom } from '../platform/random.ts';
 import { oneOf, SimulatedCluster } from './cluster.ts';
+import { startCompactions } from './compactions.ts';
 import { Escape, trapGlobals, trapResources } from './escapes.ts';
 import { Faults } from './faults.ts';
 import { type Frontend, serveClients } from './frontend.ts';
@@ -95,6 +96,7 @@ export class Run<State> {
     const faults = new Faults(cluster, this.#fork(), plan.faults);
     faults.start();
     for (const worker of workers) startWorkerFaults(cluster, worker, plan, this.#fork());
+    if (plan.faults.includes('compaction')) startCompactions(cluster, this.#fork());
     await this.#until(plan.durationMs, () => workers.every(({ isDone }) => isDone));
     cluster.isBusy = false;
     cluster.trace.note(cluster.timeline.nowMs, 'all faults are healed');

@@ -85,6 +85,12 @@ describe('a fault takes effect:', () => {
   });
 });
 
+it("compacts regularly among 'all' faults", async () => {
+  const options = { seeds: 4, members: 1, duration: '10s', faults: 'all' } as const;
+  const { faults } = await simulate({ ...options, workers: [writer] });
+  expect(faults.compaction).toBeGreaterThanOrEqual(options.seeds);
+});
+
 describe('a run fails', () => {
   it('with what a worker threw', async () => {
     const cause = new RangeError('too far');
@@ -115,6 +121,8 @@ describe('nondeterminism', () => {
   it.each<[string, SimulationWorker]>([
     ['Date.now()', () => Date.now()],
     ['new Date()', () => new Date()],
+    ['Date()', () => Date()],
+    ['process.uptime()', () => process.uptime()],
     ['performance.now()', () => performance.now()],
     ['process.hrtime.bigint()', () => process.hrtime.bigint()],
     ['Math.random()', () => Math.random()],
