@@ -1,7 +1,9 @@
 /** Each fault of the test kit injects what it says, counts it, and leaves other faults alone. */
 
+import { createRequire } from 'node:module';
 import { describe, expect, it } from 'vitest';
 import { must } from '../src/base/assert.ts';
+import type * as api from '../src/index.ts';
 import { type EtcdCluster, startCluster, startEtcd, ValueError } from '../src/index.ts';
 
 const MANUAL = { time: 'manual' } as const;
@@ -48,6 +50,7 @@ describe('between members', () => {
       () => cluster.partition('m1' as never),
       () => cluster.isolate('m1', { client: true } as never),
       () => cluster.disturb('m1', 'm1', { lose: 1 } as never),
+      () => cluster.disturb('m1', 'm1', { loss: 1 }),
       () => cluster.pause('m2'),
       () => member.fail({ methods: 'put' } as never),
       () => member.fail('put' as never),
@@ -99,6 +102,26 @@ describe('members', () => {
     await cluster.removeMember('m1');
     expect(cluster.names).toEqual(['m2', 'm3']);
     expect([await cluster.client.get('a'), await link.client.get('a')]).toEqual(['1', '1']);
+  });
+});
+
+describe('the client of a link', () => {
+  // A thread needs the build.
+  const built = (): typeof api => createRequire(import.meta.url)('../dist/index.js');
+
+  it.each([
+    ['a member', () => startEtcd({ tls: true, auth: true })],
+    ['a cluster', () => startCluster(3, MANUAL)],
+    ['a thread', () => built().startEtcdInThread()],
+  ])('to %s stays behind it after syncing its endpoints', async (_, start) => {
+    await using system = await start();
+    await using link = await system.link();
+    await link.client.syncEndpoints();
+    await link.client.put('a', '1');
+    await link.cut();
+    await expect(link.client.get('a', { timeoutMs: 300 })).rejects.toThrow();
+    await link.heal();
+    expect(await link.client.get('a')).toBe('1');
   });
 });
 

@@ -13,7 +13,8 @@ import { type Fault, FaultSet } from './fault.ts';
 export interface CallFault {
   /**
    * A method of `client.rpc`, or `get` or `delete`. Open streams of this method fail at once. By
-   * default the next request of any method fails.
+   * default the next request of any method fails. `client.lock` and `client.campaign` do not use
+   * the RPCs of those names, but `leaseGrant`, `txn` and `watch`.
    */
   readonly method?: keyof Rpc | 'get' | 'delete';
   /** The gRPC status. Default: `UNAVAILABLE`, which clients retry where that is safe. */

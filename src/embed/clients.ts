@@ -14,6 +14,13 @@ import type { Activity } from './activity.ts';
 import { Pause } from './pause.ts';
 import type { Time } from './time.ts';
 
+/** What a link adds to its client. */
+export interface Detour {
+  readonly pause?: Pause;
+  /** The link's URL for a member's own URL, which the client may learn from the member list. */
+  route(url: string): string | undefined;
+}
+
 export class Clients {
   readonly #leases = new Set<{ readonly id: bigint; readonly expire: () => void }>();
   readonly #resets = new Set<(error: ClientError) => void>();
@@ -23,11 +30,13 @@ export class Clients {
     urls: readonly string[],
     options: ConnectOptions,
     shared: Time | null = null,
-    pause: Pause = new Pause(),
+    detour?: Detour,
   ): EtcdClient {
+    const pause = detour?.pause ?? new Pause();
+    const open = shared === null ? systemRuntime.openChannel : reportingTo(shared.activity);
     return connectWith(urls, options, {
       clock: pause.clock(shared?.clientClock ?? systemClock),
-      openChannel: shared === null ? systemRuntime.openChannel : reportingTo(shared.activity),
+      openChannel: (url, given) => open(detour?.route(url) ?? url, given),
       trackLease: (id, expire) => register(this.#leases, { id, expire: () => pause.run(expire) }),
       onReset: (reset) => register(this.#resets, reset),
     });

@@ -17,13 +17,12 @@ import type { Options } from '../config/options.ts';
 import type { Member } from '../member/member.ts';
 import type { MemoryFolder } from '../member/storage.ts';
 import { checkFields } from './check-fields.ts';
-import { Clients, mergeOptions } from './clients.ts';
+import { Clients, type Detour, mergeOptions } from './clients.ts';
 import { copyStore } from './copy-store.ts';
 import { type Certificate, enableAuth, rootLogin, writeCertificate } from './credentials.ts';
 import { Host } from './host.ts';
 import { type ClientLink, Link, type LinkOptions } from './link.ts';
 import { withLocalClient } from './local-client.ts';
-import type { Pause } from './pause.ts';
 import { PeerNetwork } from './peer-faults.ts';
 import { checkClientTime, forkPlan, isSecure, type Plan } from './plan.ts';
 import { hasQuorum, leaderOf, newestReplica } from './quorum.ts';
@@ -285,19 +284,19 @@ export class Group {
     return ids.filter((id) => replica.view().lessor.get(id as LeaseId) === null);
   }
 
-  connect(urls: readonly string[], options: LinkOptions = {}, pause?: Pause): EtcdClient {
+  connect(urls: readonly string[], options: LinkOptions = {}, detour?: Detour): EtcdClient {
     const { clientTime = this.plan.kit.clientTime, ...own } = options;
     checkFields('link()', { clientTime }, { clientTime: ['real', 'manual'] });
     checkClientTime(clientTime, this.plan.kit.time);
     const shared = clientTime === 'manual' ? this.time : null;
-    return this.#clients.connect(urls, mergeOptions(this.connectOptions, own), shared, pause);
+    return this.#clients.connect(urls, mergeOptions(this.connectOptions, own), shared, detour);
   }
 
   link(targets: () => readonly string[], options: LinkOptions): Promise<ClientLink> {
     return this.#enqueue(async () => {
       const link: Link = new Link(
         this.time.exactClock,
-        (urls, pause) => this.connect(urls, options, pause),
+        (urls, detour) => this.connect(urls, options, detour),
         () => this.#links.delete(link),
       );
       this.#links.set(link, targets);

@@ -90,7 +90,9 @@ function memberIn(thread: ThreadChannel, { target, ...remote }: RemoteMember): E
   const clients = new Clients();
   const opened: EtcdClient[] = [];
   const connect = (urls: readonly string[], options: ConnectOptions): EtcdClient => {
-    const client = clients.connect(urls, mergeOptions(remote.connectOptions, options));
+    const route = (url: string): string | undefined => urls[remote.clientUrls.indexOf(url)];
+    const merged = mergeOptions(remote.connectOptions, options);
+    const client = clients.connect(urls, merged, null, { route });
     opened.push(client);
     return client;
   };

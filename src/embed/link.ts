@@ -3,6 +3,7 @@
 import type { Clock } from '../base/ports.ts';
 import type { EtcdClient } from '../client/client.ts';
 import type { ConnectOptions } from '../client/connection.ts';
+import type { Detour } from './clients.ts';
 import type { Fault } from './fault.ts';
 import { FaultProxy } from './fault-proxy.ts';
 import { Pause } from './pause.ts';
@@ -17,7 +18,7 @@ export interface LinkOptions extends ConnectOptions {
 export interface ClientLink extends AsyncDisposable {
   /** One loopback URL for each client URL of the members. */
   readonly clientUrls: readonly string[];
-  /** A client that uses these URLs. It is closed with the link. */
+  /** A client that uses these URLs, even after `syncEndpoints`. It is closed with the link. */
   readonly client: EtcdClient;
   /** Closes open connections, and new ones as they arrive. */
   cut(): Fault;
@@ -35,7 +36,7 @@ export interface ClientLink extends AsyncDisposable {
 export class Link implements ClientLink {
   readonly #proxy: FaultProxy;
   readonly #pause = new Pause();
-  readonly #connect: (urls: readonly string[], pause: Pause) => EtcdClient;
+  readonly #connect: (urls: readonly string[], detour: Detour) => EtcdClient;
   readonly #onClose: () => void;
   /** Proxy URLs by their targets. */
   #routes = new Map<string, string>();
@@ -43,7 +44,7 @@ export class Link implements ClientLink {
 
   constructor(
     clock: Clock,
-    connect: (urls: readonly string[], pause: Pause) => EtcdClient,
+    connect: (urls: readonly string[], detour: Detour) => EtcdClient,
     onClose: () => void,
   ) {
     this.#proxy = new FaultProxy(clock);
@@ -66,7 +67,10 @@ export class Link implements ClientLink {
   }
 
   get client(): EtcdClient {
-    this.#client ??= this.#connect(this.clientUrls, this.#pause);
+    this.#client ??= this.#connect(this.clientUrls, {
+      pause: this.#pause,
+      route: (url) => this.#routes.get(url),
+    });
     return this.#client;
   }
 
