@@ -5,7 +5,7 @@ import { setImmediate } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import { clientStories, type Subject } from '../../test/support/client-stories.ts';
 import { must } from '../base/assert.ts';
-import { connect, type EtcdClient, startCluster } from '../index.ts';
+import { connect, type EtcdClient, key, startCluster, startEtcd } from '../index.ts';
 
 async function inMemory(): Promise<Subject> {
   const cluster = await startCluster(1, { memory: true });
@@ -157,6 +157,13 @@ it.each<[string, (client: EtcdClient) => Promise<unknown>, string]>([
     (client) => client.getAll({ prefx: 'a' } as never),
     'expected a key, { prefix }',
   ],
+  ['a misspelt end', (client) => client.delete({ from: 'a', end: 'b' } as never), 'no field end'],
+  ['a prefix with a start', (client) => client.delete({ prefix: 'a', from: 'ab' }), 'not both'],
+  ['a bare callback', (client) => client.mirror('a', (() => {}) as never), 'as { onChange'],
+  ['a lock on a lease id', (client) => client.lock('a', { lease: 5n as never }), 'not its id'],
+  ['a boolean condition', async (client) => client.txn().if(true as never), 'takes conditions'],
+  ['a list of operations', async (client) => client.txn().do([] as never), 'an array: spread it'],
+  ['no operation', async (client) => client.txn().else(undefined as never), 'takes operations'],
   ['a time to live', (client) => client.put('a', 'b', { ttl: 5 } as never), 'no ttl option'],
   [
     'a lease by number',
@@ -181,6 +188,15 @@ it.each<[string, (client: EtcdClient) => Promise<unknown>, string]>([
 ])('refuses %s, with what to do', async (_, call, message) => {
   await using client = connect('http://127.0.0.1:1');
   await expect(call(client)).rejects.toThrow(message);
+});
+
+it("compares a key's lease with a lease or its id", async () => {
+  await using etcd = await startEtcd();
+  const lease = await etcd.client.lease(60);
+  await etcd.client.put('a', '1', { lease });
+  const holds = async (given: typeof lease | bigint) =>
+    (await etcd.client.txn().if(key('a').lease('=', given)).commit()).succeeded;
+  expect(await Promise.all([lease, lease.id, 0n].map(holds))).toEqual([true, true, false]);
 });
 
 it('ends everything that waits when it is closed', async () => {

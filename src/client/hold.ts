@@ -24,7 +24,10 @@ import { WatchQueue } from './watch-queue.ts';
 export interface HoldOptions {
   /** Stops waiting and leaves the queue. It has no effect once the lock is acquired. */
   readonly signal?: AbortSignal | undefined;
-  /** How long to wait before failing with DEADLINE_EXCEEDED. Default: no limit. */
+  /**
+   * How long to wait before failing with DEADLINE_EXCEEDED. Default: no limit, but the wait fails
+   * if an outage outlasts the lease, or one of its requests exceeds the client's timeout.
+   */
   readonly timeoutMs?: number | undefined;
   /** Seconds until the lock is freed if this process dies. Default: 10. */
   readonly ttl?: number | undefined;
@@ -79,6 +82,9 @@ export class Hold implements AsyncDisposable {
     const { waits } = requester;
     const { signal, ttl = TTL, timeoutMs = NEVER } = options;
     checkTimeout(timeoutMs);
+    if (options.lease != null && typeof options.lease.id !== 'bigint') {
+      throw new TypeError('option lease must be a lease from `client.lease`, not its id');
+    }
     waits.throwIfEnded(signal);
     const prefix = queuePrefix(name);
     const deadline = waits.now() + timeoutMs;

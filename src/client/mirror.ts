@@ -57,7 +57,10 @@ export class Mirror implements AsyncDisposable {
   }
 
   static async open(requester: Requester, target: Target, options: MirrorOptions): Promise<Mirror> {
-    const { signal, timeoutMs } = options;
+    const { signal, timeoutMs, onChange } = options;
+    if (typeof options === 'function' || (onChange != null && typeof onChange !== 'function')) {
+      throw new TypeError('mirror takes its callback as { onChange: (event) => … }');
+    }
     const mirror = new Mirror(requester, target, options);
     await mirror.#list({ signal, timeoutMs });
     requester.waits.throwIfEnded(signal);

@@ -88,12 +88,24 @@ export function rangeOf(target: Target): KeyRange {
   if ('limit' in target && target.limit !== undefined)
     throw new TypeError('pass limit in the options, not in the target');
   if ('prefix' in target) {
+    // Ignoring these would read or delete more keys, or start a watch at the wrong revision.
+    const { from, to } = target as { readonly from?: unknown; readonly to?: unknown };
+    if (from !== undefined || to !== undefined) {
+      throw new TypeError(
+        "give { prefix } or { from, to }, not both; a watch's first revision goes in its options",
+      );
+    }
     const prefix = keyOf(target.prefix);
     return { key: prefix === '' ? NO_END : prefix, rangeEnd: endOfPrefix(prefix) };
   }
   const from = keyOf(target.from);
   const key = from === '' ? NO_END : from;
-  if (target.to === undefined) return { key, rangeEnd: NO_END };
+  if (target.to === undefined) {
+    // A misspelt `to` would extend the range to the last key.
+    const unknown = Object.keys(target).find((name) => !['from', 'to', 'limit'].includes(name));
+    if (unknown === undefined) return { key, rangeEnd: NO_END };
+    throw new TypeError(`a range has no field ${unknown}: its end is \`to\``);
+  }
   const rangeEnd = keyOf(target.to);
   // On the wire an empty end would mean the first key alone.
   if (rangeEnd <= key) throw new RangeError('`to` must come after `from`');

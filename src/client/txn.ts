@@ -3,6 +3,7 @@
  * revision or not at all. The type of the outcome follows from the operations.
  */
 
+import { inspect } from 'node:util';
 import { must } from '../base/assert.ts';
 import type { LeaseId } from '../base/types.ts';
 import {
@@ -114,8 +115,13 @@ export function key(name: Text) {
         case: 'modRevision',
         value: integer('modRevision', value),
       }),
-    lease: (sign: Sign, id: bigint): Condition =>
-      compare(sign, CompareTarget.LEASE, { case: 'lease', value: id as LeaseId }),
+    lease: (sign: Sign, lease: { readonly id: bigint } | bigint): Condition =>
+      compare(sign, CompareTarget.LEASE, {
+        case: 'lease',
+        value: (typeof lease === 'object'
+          ? leaseIdOf('a compared lease', lease)
+          : lease) as LeaseId,
+      }),
   };
 }
 
@@ -152,6 +158,7 @@ export class Txn<
 
   /** Adds conditions, all of which must be true. */
   if(...conditions: readonly Condition[]): Txn<Done, Otherwise> {
+    checkArguments('if', conditions, 'key', "conditions such as key('a').exists()");
     const all = [...this.#parts.conditions, ...conditions];
     return new Txn(this.#connection, { ...this.#parts, conditions: all });
   }
@@ -160,6 +167,7 @@ export class Txn<
   do<Results extends readonly unknown[]>(
     ...more: Operations<Results>
   ): Txn<[...Done, ...Results], Otherwise> {
+    checkArguments('do', more, 'request', OPERATIONS);
     return new Txn(this.#connection, { ...this.#parts, done: [...this.#parts.done, ...more] });
   }
 
@@ -167,6 +175,7 @@ export class Txn<
   else<Results extends readonly unknown[]>(
     ...more: Operations<Results>
   ): Txn<Done, [...Otherwise, ...Results]> {
+    checkArguments('else', more, 'request', OPERATIONS);
     const otherwise = [...this.#parts.otherwise, ...more];
     return new Txn(this.#connection, { ...this.#parts, otherwise });
   }
@@ -192,6 +201,23 @@ export class Txn<
   }
 }
 
+const OPERATIONS = "operations such as op.put('a', '1')";
+
+/** Each argument must be an object with this field. */
+function checkArguments(method: string, all: readonly unknown[], field: string, wanted: string) {
+  for (const given of all) {
+    if (field in Object(given)) continue;
+    const found = Array.isArray(given) ? 'an array: spread it' : inspect(given, { depth: 0 });
+    throw new TypeError(`txn().${method}() takes ${wanted}, not ${found}`);
+  }
+}
+
+function leaseIdOf(name: string, lease: { readonly id: bigint } | bigint): LeaseId {
+  const id = typeof lease === 'bigint' ? lease : lease?.id;
+  if (typeof id === 'bigint') return id as LeaseId;
+  throw new TypeError(`${name} must be a lease from \`client.lease\` or a bigint id`);
+}
+
 function requestsOf(operations: readonly Operation<unknown>[]): readonly RequestOp[] {
   return operations.map(({ request }) => request);
 }
@@ -205,10 +231,7 @@ export function rangeOperation(value: RangeRequest): Operation<readonly KeyValue
 
 export function putRequest(name: Text, value: Text, options: PutOptions): PutRequest {
   const { lease = 0n, previous = false } = options;
-  const id = typeof lease === 'bigint' ? lease : lease?.id;
-  if (typeof id !== 'bigint') {
-    throw new TypeError('option lease must be a lease from `client.lease` or a bigint id');
-  }
+  const id = leaseIdOf('option lease', lease);
   // Passed over, it would leave a key that never ends.
   if ('ttl' in options) {
     throw new TypeError('put has no ttl option: use { lease: await client.lease(10) }');
@@ -216,7 +239,7 @@ export function putRequest(name: Text, value: Text, options: PutOptions): PutReq
   return {
     key: keyOf(name),
     value: bytesOf(value),
-    lease: id as LeaseId,
+    lease: id,
     prevKv: previous,
     ignoreValue: false,
     ignoreLease: false,
