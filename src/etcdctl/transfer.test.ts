@@ -67,6 +67,12 @@ describe.each(['json', 'yaml'])('round trip through %s', (format) => {
   });
 });
 
+it('refuses a second prefix instead of leaving its keys out', async () => {
+  await using etcd = await startEtcd();
+  const refusal = { code: 128, out: '', err: 'Error: export takes one prefix\n' };
+  expect(await run(etcd, 'export', 'a', 'b')).toEqual(refusal);
+});
+
 function valuesOf(count: number, bytes: number): Record<string, string> {
   return Object.fromEntries(Array.from({ length: count }, (_, i) => [`k${i}`, 'x'.repeat(bytes)]));
 }

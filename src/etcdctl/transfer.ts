@@ -39,6 +39,7 @@ export const exportCommand: Command = {
     if (format !== 'json' && format !== 'yaml') {
       throw new CommandError(Exit.BAD_FEATURE, `unknown format ${format}`);
     }
+    if (given.args.length > 1) throw new CommandError(Exit.BAD_ARGS, 'export takes one prefix');
     return withCluster(given, async (cluster) => {
       const { out, err, args } = cluster.call;
       const [prefix = ''] = args;
