@@ -35,6 +35,11 @@ it.each([
   ['"b": {"base64": "not base64!"}', 'the value of b is not valid base64'],
   ['"b": {"base64": "AA==AA=="}', 'the value of b is not valid base64'],
   ['"b": {"base64": "AAAAA"}', 'the value of b is not valid base64'],
+  ['"b": {"base64": "hello world"}', 'the value of b is not valid base64'],
+  ['"b": {"base64": "iVBOw=="}', 'the value of b is not valid base64'],
+  ['"b": {"base64": 1234}', 'the value of b must be text: put it in quotes'],
+  ['"b": {"c": "d"}', 'the value of b must be text, not a mapping or list: use flat keys'],
+  ['"b": ["c"]', 'the value of b must be text, not a mapping or list'],
   ['"b": "\\ud800"', 'the value of b contains an unpaired UTF-16 surrogate'],
   ['"a": "2"', 'the key a appears twice'],
   ['"b": {"key": {"base64": "YQ=="}, "value": "2"}', 'the key b appears twice'],
@@ -44,6 +49,10 @@ it.each([
 ])('refuses %s', (entry, cause) => {
   expect(() => read(`"a": "1"\n${entry}\n`)).toThrow(`${path}: line 2: ${cause}`);
   expect(() => read(`{"a": "1",\n${entry}}`)).toThrow(`${path}: line 2: ${cause}`);
+});
+
+it.each(['+/8=', '+/8', '-_8', '+/\\n8='])('reads the base64 %s', (text) => {
+  expect(read(`{"a": {"base64": "${text}"}}`)).toEqual([['a', Buffer.of(251, 255)]]);
 });
 
 it('refuses a JavaScript comment, a legacy encoding and every truncation of a JSON file', () => {

@@ -9,7 +9,7 @@ import { types } from 'node:util';
 import { ValueError } from './go-text.ts';
 import { scanJsonEntries } from './json-entries.ts';
 import { errorAt, lineAt, MIB, readTextFile, type STDIN, type TextFile } from './text-file.ts';
-import { parseYaml, YamlMapping, type YamlValue } from './yaml.ts';
+import { parseYaml, YamlMapping, YamlNumber, type YamlValue } from './yaml.ts';
 
 /** Limit: the file is held as one string, and V8's longest has just under 512 Mi characters. */
 export const KEY_FILE_BYTES_MAX = 500 * MIB;
@@ -88,13 +88,23 @@ function dataOf(given: unknown, refuse: (problem: string) => never): Data {
   }
   if (types.isUint8Array(given)) return given;
   const [base64] = fieldsOf(given, ['base64']) ?? [];
-  if (typeof base64 !== 'string') {
-    return refuse('must be text: put it in quotes, or write binary data as {"base64": "..."}');
+  if (typeof base64 === 'string') return decodeBase64(base64) ?? refuse('is not valid base64');
+  const binary = 'write binary data as {"base64": "..."}';
+  const isNested = typeof given === 'object' && given !== null && !(given instanceof YamlNumber);
+  // Digits after "base64:" are a number in YAML, and only need quotes.
+  if (isNested && base64 === undefined) {
+    return refuse(`must be text, not a mapping or list: use flat keys such as a/b, and ${binary}`);
   }
-  // Buffer.from skips invalid characters silently.
-  const digits = base64.replace(/\s/g, '').replace(/={1,2}$/, '');
-  if (/[^\w+/-]/.test(digits) || digits.length % 4 === 1) return refuse('is not valid base64');
-  return Buffer.from(digits, 'base64');
+  return refuse(`must be text: put it in quotes, or ${binary}`);
+}
+
+/** Accepts both alphabets, line breaks and omitted padding. */
+function decodeBase64(text: string): Buffer | null {
+  const given = text.replace(/\s/g, '').replaceAll('-', '+').replaceAll('_', '/');
+  const bytes = Buffer.from(given, 'base64');
+  // Buffer.from silently skips invalid characters, wrong padding and leftover bits.
+  const canonical = bytes.toString('base64');
+  return given === canonical || given === canonical.replace(/={1,2}$/, '') ? bytes : null;
 }
 
 /** The values of a mapping that has exactly these fields, otherwise null. */
