@@ -2,6 +2,7 @@
 
 import type { ClientHttp2Session } from 'node:http2';
 import { percentDecode } from '../h2/status-text.ts';
+import { socketLookup } from './name-lookup.ts';
 
 const PATH = '/opentelemetry.proto.collector.trace.v1.TraceService/Export';
 
@@ -17,7 +18,8 @@ export function createOtlpExporter(address: string, timeoutMs: number): SpanExpo
   const open = (): ClientHttp2Session => {
     if (session !== null && !session.closed && !session.destroyed) return session;
     // Loading it takes several milliseconds of a start, and few members are traced.
-    const opened = process.getBuiltinModule('node:http2').connect(`http://${address}`);
+    const { connect } = process.getBuiltinModule('node:http2');
+    const opened = connect(`http://${address}`, { lookup: socketLookup });
     // What goes wrong with the connection is told by the call on it.
     opened.on('error', () => {});
     opened.on('close', () => {
