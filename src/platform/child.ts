@@ -4,8 +4,13 @@ import { constants } from 'node:os';
 // Unlike Node's spawn, it starts .cmd and .bat programs such as npm on Windows.
 import spawn from 'cross-spawn';
 
+const NOT_EXECUTABLE = 126;
 const NOT_FOUND = 127;
 const SIGNALED = 128;
+const CAUSES: Readonly<Record<string, string>> = {
+  ENOENT: 'command not found',
+  EACCES: 'permission denied',
+};
 
 /** Resolves with the exit code as a shell would report it. */
 export function runChild(
@@ -18,9 +23,8 @@ export function runChild(
   const child = spawn(program, args, { stdio: 'inherit', env });
   return new Promise((resolve) => {
     child.on('error', (error: NodeJS.ErrnoException) => {
-      const cause = error.code === 'ENOENT' ? 'command not found' : error.message;
-      process.stderr.write(`${program}: ${cause}\n`);
-      resolve(NOT_FOUND);
+      process.stderr.write(`${program}: ${CAUSES[error.code ?? ''] ?? error.message}\n`);
+      resolve(error.code === 'ENOENT' ? NOT_FOUND : NOT_EXECUTABLE);
     });
     child.on('exit', (code, signal) => {
       resolve(code ?? SIGNALED + (signal === null ? 0 : constants.signals[signal]));

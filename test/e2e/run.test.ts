@@ -31,6 +31,14 @@ it.each([
   });
 });
 
+it.runIf(process.platform !== 'win32').each([
+  ['no-such-program', 127, 'command not found'],
+  ['./LICENSE', 126, 'permission denied'],
+])('reports %s as a shell does', async (program, code, cause) => {
+  const stderr = `${program}: ${cause}\n`;
+  await expect(run('--', program)).rejects.toMatchObject({ code, stderr });
+});
+
 it.runIf(process.platform !== 'win32')('delivers each SIGINT to the program once', async () => {
   // Two round trips to the member give `run` time to forward a signal before the count is printed.
   const script = `let count = 0;
