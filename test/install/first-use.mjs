@@ -5,7 +5,7 @@ import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
-import { dirname, join, resolve } from 'node:path';
+import { delimiter, dirname, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { connect, startCluster } from 'etcd-node';
 
@@ -109,5 +109,7 @@ const isWindows = process.platform === 'win32';
 const script = path(isWindows ? 'show.cmd' : 'show');
 const text = isWindows ? '@echo %ETCD_ENDPOINTS%\r\n' : '#!/bin/sh\necho $ETCD_ENDPOINTS\n';
 writeFileSync(script, text, { mode: 0o755 });
-assert.match(await run('etcd', 'run', '--', script), /^http:\/\/127\.0\.0\.1:\d+\s+$/);
+// By name, as `npm` is run. Wine's cmd.exe cannot start a path with escaped spaces.
+process.env.PATH += `${delimiter}${resolve(directory)}`;
+assert.match(await run('etcd', 'run', '--', 'show'), /^http:\/\/127\.0\.0\.1:\d+\s+$/);
 console.log('run');
