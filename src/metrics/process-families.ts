@@ -168,7 +168,7 @@ export function addRuntimeFamilies(families: Families): () => void {
     addReading(families, type, `go_${name}`, help, read);
   families.add({
     name: 'go_gc_duration_seconds',
-    help: 'Durations of garbage collections of V8.',
+    help: 'V8 garbage collection durations.',
     type: 'summary',
     labelNames: [],
     samples: () => collections.samples(),
@@ -181,22 +181,23 @@ export function addRuntimeFamilies(families: Families): () => void {
     samples: () => [{ suffix: '', labels: renderLabels(['version'], [process.version]), value: 1 }],
   });
   add('gauge', 'gc_gogc_percent', 'Always 100: no counterpart in Node.js.', () => 100);
-  add('gauge', 'gc_gomemlimit_bytes', 'Limit of the heap of V8.', () => heap().heap_size_limit);
-  add('gauge', 'goroutines', 'Resources that keep the event loop of Node.js alive.', () => {
+  add('gauge', 'gc_gomemlimit_bytes', 'V8 heap size limit.', () => heap().heap_size_limit);
+  add('gauge', 'goroutines', 'Active resources of the Node.js event loop.', () => {
     return process.getActiveResourcesInfo().length;
   });
-  add('gauge', 'sched_gomaxprocs_threads', 'Processors that can be used.', availableParallelism);
-  add('gauge', 'threads', 'Threads of the process.', () => statField(19));
+  add('gauge', 'sched_gomaxprocs_threads', 'Number of usable CPUs.', availableParallelism);
+  add('gauge', 'threads', 'Number of OS threads.', () => statField(19));
   add('gauge', 'memstats_last_gc_time_seconds', 'Unix time of the last garbage collection.', () => {
     return collections.lastAt;
   });
   let allocated = 0;
-  add('counter', 'memstats_alloc_bytes_total', 'Largest size the heap of V8 has had.', () => {
+  add('counter', 'memstats_alloc_bytes_total', 'Peak V8 heap usage seen by a scrape.', () => {
     allocated = Math.max(allocated, heap().used_heap_size);
     return allocated;
   });
   for (const [name, type, read] of memory) {
-    const help = read === null ? 'No counterpart in Node.js, always 0.' : 'Memory of V8.';
+    const help =
+      read === null ? 'No counterpart in Node.js, always 0.' : 'V8 heap statistic, in bytes.';
     add(type, `memstats_${name}`, help, () => read?.(heap()) ?? 0);
   }
   return () => collections.close();
