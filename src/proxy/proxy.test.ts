@@ -2,11 +2,15 @@ import { once } from 'node:events';
 import { rmSync } from 'node:fs';
 import { connect as connectHttp2 } from 'node:http2';
 import { dirname } from 'node:path';
+import { buffer } from 'node:stream/consumers';
+import { connect as connectTls } from 'node:tls';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { Authority } from '../../test/support/certificates.ts';
 import { freePort } from '../../test/support/ports.ts';
 import { startProxy } from '../../test/support/proxies.ts';
 import { startRelay } from '../../test/support/relay.ts';
+import { encodeLeaseKeepAliveRequest } from '../codec/gen/etcdserverpb.ts';
+import { encode } from '../codec/wire.ts';
 import {
   CompactedError,
   type ConnectOptions,
@@ -19,6 +23,8 @@ import { Batcher } from './batcher.ts';
 
 const ALL = { prefix: '' };
 const CACHED = { serializable: true };
+/** A WatchRequest that creates a watch on the key `a`. */
+const WATCH_A = Buffer.from('0a030a0161', 'hex');
 
 function kept<T extends AsyncDisposable>(resource: T): T {
   onTestFinished(async () => resource[Symbol.asyncDispose]());
@@ -42,6 +48,21 @@ async function setUp(command: string, ...flags: string[]) {
 
 const createRequest = <T>(value: T) =>
   ({ requestUnion: { case: 'createRequest', value } }) as const;
+
+/** A gRPC call without our client, which would retry and set its own headers. */
+function rawCall(url: string, method: string, messages: readonly Uint8Array[], headers = {}) {
+  const session = connectHttp2(url);
+  onTestFinished(() => session.destroy());
+  const frames = messages.flatMap((message) => [Buffer.of(0, 0, 0, 0, message.length), message]);
+  return session
+    .request({
+      ':method': 'POST',
+      ':path': `/etcdserverpb.${method}`,
+      'content-type': 'application/grpc',
+      ...headers,
+    })
+    .end(Buffer.concat(frames));
+}
 
 describe('grpc-proxy', () => {
   it('serves 1000 watchers from one upstream watch', async () => {
@@ -98,6 +119,17 @@ describe('grpc-proxy', () => {
     let count = 0;
     while (count < 16) count += (await slow.next()).value?.events.length ?? Number.NaN;
     expect(count).toBe(16);
+  });
+
+  it('shares upstream renewals among concurrent keep-alives, and responds to each', async () => {
+    const { proxy, direct, metric } = await setUp('grpc-proxy');
+    const { id } = await direct.rpc.leaseGrant({ ttl: 600 });
+    const requests = Array(100).fill(encode(encodeLeaseKeepAliveRequest, { id }));
+    const responses = await buffer(rawCall(proxy.url, 'Lease/LeaseKeepAlive', requests));
+    expect(responses.length).toBe(100 * (5 + responses.readUInt32BE(1)));
+    const renewals = await metric('/metrics', 'lease_renewed_total');
+    expect(renewals).toBeGreaterThan(0);
+    expect(renewals).toBeLessThan(50);
   });
 
   it('caches serializable ranges until the store changes', async () => {
@@ -173,9 +205,13 @@ describe('grpc-proxy', () => {
     const { url, relay, proxy, client, direct } = await setUp('grpc-proxy');
     const watcher = client.watch('a');
     await watcher.ready();
+    const needsLeader = rawCall(proxy.url, 'Watch/Watch', [WATCH_A], { hasleader: 'true' });
+    await once(needsLeader, 'data');
+    const ended = once(needsLeader, 'trailers');
     relay.redirect(null);
     expect((await fetch(`${proxy.url}/health`)).status).toBe(503);
     await expect(client.put('a', '0')).rejects.toThrow('no etcd member is reachable');
+    expect(decodeURIComponent((await ended)[0]['grpc-message'])).toBe('etcdserver: no leader');
     await direct.put('a', '1');
     relay.redirect(url);
     expect((await watcher.next()).value?.value).toBe('1');
@@ -223,9 +259,30 @@ describe('grpc-proxy', () => {
     ).rejects.toThrow('non empty Common Name');
   });
 
+  it('offers only --listen-cipher-suites', async () => {
+    const ca = new Authority();
+    onTestFinished(() => rmSync(dirname(ca.certFile), { recursive: true }));
+    const { certFile, keyFile } = ca.issue();
+    const { url } = kept(
+      await startProxy(
+        'grpc-proxy',
+        '--endpoints=127.0.0.1:1',
+        `--cert-file=${certFile}`,
+        `--key-file=${keyFile}`,
+        '--listen-cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384',
+      ),
+    );
+    const handshake = (ciphers: string) => {
+      const options = { ca: ca.cert, ciphers, maxVersion: 'TLSv1.2' } as const;
+      const socket = connectTls(Number(new URL(url).port), '127.0.0.1', options);
+      return once(socket, 'secureConnect').finally(() => socket.destroy());
+    };
+    await handshake('ECDHE-ECDSA-AES256-GCM-SHA384');
+    await expect(handshake('ECDHE-ECDSA-AES128-GCM-SHA256')).rejects.toThrow('handshake failure');
+  });
+
   it('fails only the call whose request is malformed', async () => {
     const { proxy, client } = await setUp('grpc-proxy', '--experimental-serializable-ordering');
-    const session = connectHttp2(proxy.url);
     const statuses = [];
     for (const name of [
       'KV/Range',
@@ -235,15 +292,9 @@ describe('grpc-proxy', () => {
       'Lease/LeaseKeepAlive',
       'KV/None',
     ]) {
-      const request = session.request({
-        ':method': 'POST',
-        ':path': `/etcdserverpb.${name}`,
-        'content-type': 'application/grpc',
-      });
-      const [head] = await once(request.end(Buffer.from([0, 0, 0, 0, 1, 0xff])), 'response');
+      const [head] = await once(rawCall(proxy.url, name, [Buffer.of(0xff)]), 'response');
       statuses.push(head['grpc-status']);
     }
-    session.destroy();
     expect(statuses).toEqual(['13', '13', '13', '13', '13', '12']);
     expect(await client.get('a', CACHED)).toBeNull();
   });

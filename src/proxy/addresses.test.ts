@@ -1,0 +1,49 @@
+import { rmSync } from 'node:fs';
+import { dirname } from 'node:path';
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { Authority } from '../../test/support/certificates.ts';
+import { startProxy } from '../../test/support/proxies.ts';
+import { connect, type EtcdOptions, startEtcd } from '../index.ts';
+import type { Endpoint } from './addresses.ts';
+
+const records = vi.hoisted((): Endpoint[] => []);
+vi.mock('../etcdctl/srv.ts', () => ({ recordsOfDomain: async () => records }));
+
+/** Starts a member whose key `id` tells it apart, and lists it in the SRV records. */
+async function publish(id: string, priority: number, options: EtcdOptions = {}): Promise<void> {
+  const etcd = await startEtcd({ ...options, seed: { id } });
+  records.push({ url: etcd.clientUrls[0] ?? '', priority });
+  onTestFinished(async () => {
+    records.length = 0;
+    await etcd.close();
+  });
+}
+
+const DISCOVERY = ['--discovery-srv=etcd.test', '--endpoints='];
+
+it('prefers the SRV record with the lowest priority', async () => {
+  await publish('second', 2);
+  await publish('first', 1);
+  await using gateway = await startProxy('gateway', ...DISCOVERY, '--insecure-discovery');
+  for (let i = 0; i < 2; i++) {
+    await using client = connect(gateway.url);
+    expect(await client.get('id')).toBe('first');
+  }
+});
+
+it('uses only discovered endpoints that have a certificate for the domain', async () => {
+  const ca = new Authority();
+  onTestFinished(() => rmSync(dirname(ca.certFile), { recursive: true }));
+  const secure = (domain: string): EtcdOptions => {
+    const { certFile, keyFile } = ca.issue({ names: [domain, '127.0.0.1'] });
+    return { listenClientUrls: ['https://127.0.0.1:0'], certFile, keyFile };
+  };
+  const start = () => startProxy('grpc-proxy', ...DISCOVERY, `--cacert=${ca.certFile}`);
+  await publish('plain', 0);
+  await publish('other', 0, secure('other.test'));
+  await expect(start()).rejects.toThrow('no endpoints found');
+  await publish('verified', 1, secure('etcd.test'));
+  await using proxy = await start();
+  await using client = connect(proxy.url);
+  expect(await client.get('id')).toBe('verified');
+});
