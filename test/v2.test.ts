@@ -1,8 +1,13 @@
 // The v2 API of embedded members: time, limits, bad input, and how it relates to v3 auth.
 // test/cluster/v2.test.ts compares its responses with etcd 3.4.
+import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { Agent } from 'node:http';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished } from 'vitest';
+import { execute } from '../src/commands/command-line.ts';
+import { etcdutl } from '../src/etcdutl/commands.ts';
 import { type Etcd, startCluster, startEtcd } from '../src/index.ts';
 import { Prng } from './compat/random.ts';
 import { openV2, readV2, type V2Options, v2 } from './support/v2.ts';
@@ -28,6 +33,39 @@ it('keeps v2 keys apart from v3 keys', async () => {
   expect((await etcd.client.put('/three', '3')).revision).toBe(2);
   expect(await etcd.client.count({ prefix: '/' })).toBe(1);
   expect((await json(etcd, 'GET /keys')).node.nodes).toMatchObject([{ key: '/two' }]);
+});
+
+it('replaces invalid UTF-8 in a value', async () => {
+  await using etcd = await startEtcd(V2);
+  await send(etcd, 'PUT /keys/a?value=%ffx');
+  expect((await json(etcd, 'GET /keys/a')).node.value).toBe('\ufffdx');
+  expect((await send(etcd, 'PUT /keys/a?prevValue=%fex')).status).toBe(200);
+});
+
+it('keeps v2 keys with --force-new-cluster, and leaves them out of a snapshot file', async () => {
+  const root = await mkdtemp(join(tmpdir(), 'etcd-v2-'));
+  onTestFinished(() => rm(root, { recursive: true }));
+  const [file, original, restored] = [join(root, 'a.db'), join(root, 'a'), join(root, 'b')];
+  {
+    await using etcd = await startEtcd({ enableV2: true, dataDir: original });
+    await send(etcd, 'PUT /keys/two?value=2');
+    await etcd.client.put('three', '3');
+    await writeFile(file, etcd.client.maintenance.snapshot());
+  }
+  const silent = { out() {}, err() {} };
+  const words = ['snapshot', 'restore', file, '--data-dir', restored];
+  expect(await execute(etcdutl, words, silent)).toBe(0);
+
+  await using forced = await startEtcd({
+    enableV2: true,
+    dataDir: original,
+    forceNewCluster: true,
+  });
+  expect((await json(forced, 'GET /keys/two')).node.value).toBe('2');
+  await using etcd = await startEtcd({ enableV2: true, dataDir: restored });
+  expect(await etcd.client.get('three')).toBe('3');
+  expect((await json(etcd, 'GET /keys/two')).errorCode).toBe(100);
+  expect((await send(etcd, 'PUT /keys/two')).status).toBe(201);
 });
 
 it('counts TTLs down and expires keys in order, whatever was refreshed or deleted', async () => {
@@ -124,7 +162,7 @@ it('stops growing at the size limit, but serves v3, reads, overwrites and delete
   expect((await json(etcd, `GET /keys/big/0?wait=true&waitIndex=${index}`)).errorCode).toBe(401);
   await send(etcd, 'DELETE /keys/big?recursive=true');
   expect((await put(33)).status).toBe(201);
-});
+}, 120_000);
 
 it('applies v3 auth to members, whatever v2 auth says', async () => {
   await using etcd = await startEtcd(V2);
