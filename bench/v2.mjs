@@ -1,5 +1,6 @@
 // v2 set and get on one member, against etcd 3.4: requests per second and server CPU time per
-// request. Takes about 40 seconds. Usage: node bench/v2.mjs [ETCD_3_4] [DIRECTORY]
+// request, as medians of alternating rounds. Takes about two minutes.
+// Usage: node bench/v2.mjs [ETCD_3_4] [DIRECTORY]
 
 import { readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -8,6 +9,7 @@ import { assertRealDisk, HOST, Server } from './server.mjs';
 import { Http1Connection } from './wire/http1.mjs';
 
 const [reference = 'etcd', parent = tmpdir()] = process.argv.slice(2);
+const ROUNDS = 3;
 const KEYS = 1000;
 const BODY = `value=${'x'.repeat(256)}`;
 /** V8 compiles by the number of calls, so a warm-up by time would not do on a slow machine. */
@@ -62,11 +64,16 @@ async function load({ port }, requests, clients, { ms = 0, count = KEYS }) {
   return sent;
 }
 
-assertRealDisk(parent);
-const ours = [process.execPath, fileURLToPath(new URL('../dist/etcd.js', import.meta.url))];
-const results = [];
-for (const [label, command] of Object.entries({ 'etcd-node': ours, etcd: [reference] })) {
-  const server = new Server({ label, command: [...command, '--enable-v2'], parent });
+/** @typedef {{ workload: string, rate: number, cpu: number }} Sample */
+
+/**
+ * One round on a new server.
+ * @param {readonly string[]} command
+ */
+async function measure(command) {
+  const server = new Server({ label: 'v2', command: [...command, '--enable-v2'], parent });
+  /** @type {Sample[]} */
+  const samples = [];
   try {
     await server.start();
     await server.firstWrite(30_000);
@@ -76,17 +83,48 @@ for (const [label, command] of Object.entries({ 'etcd-node': ours, etcd: [refere
       for (const clients of [64, 1]) {
         const [startMs, startCpu] = [performance.now(), cpuMicroseconds(server)];
         const count = await load(server, requests, clients, { ms: MEASURE_MS });
-        results.push({
-          server: label,
-          method,
-          clients,
-          'requests/s': Math.floor((1000 * count) / (performance.now() - startMs)),
-          'CPU µs/request': Math.ceil((cpuMicroseconds(server) - startCpu) / count),
+        samples.push({
+          workload: `${method} × ${clients}`,
+          rate: (1000 * count) / (performance.now() - startMs),
+          cpu: (cpuMicroseconds(server) - startCpu) / count,
         });
       }
     }
   } finally {
     await server.remove();
   }
+  return samples;
 }
-console.table(results);
+
+/** @param {readonly number[]} values */
+const median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];
+
+assertRealDisk(parent);
+const program = fileURLToPath(new URL('../dist/etcd.js', import.meta.url));
+/** @type {{ command: string[], samples: Sample[] }[]} */
+const sides = [[process.execPath, program], [reference]].map((command) => ({
+  command,
+  samples: [],
+}));
+for (let round = 0; round < ROUNDS; round++) {
+  for (const { command, samples } of round % 2 === 0 ? sides : sides.toReversed())
+    samples.push(...(await measure(command)));
+}
+const rows = [...new Set(sides[0].samples.map(({ workload }) => workload))].map((workload) => {
+  const both = sides.map(({ samples }) => samples.filter((one) => one.workload === workload));
+  const ratios = both[0].map(({ rate }, round) => rate / both[1][round].rate);
+  const [middle, least, most] = [median(ratios), Math.min(...ratios), Math.max(...ratios)].map(
+    (ratio) => (Math.floor(100 * ratio) / 100).toFixed(2),
+  );
+  /** @param {'rate' | 'cpu'} field */
+  const medians = (field) =>
+    both.map((samples) => Math.floor(median(samples.map((one) => one[field])))).join(' / ');
+  return {
+    'method × clients': workload,
+    'requests/s': medians('rate'),
+    ratio: `${middle} (${least}–${most})`,
+    'CPU µs/request': medians('cpu'),
+  };
+});
+console.log('etcd-node / etcd');
+console.table(rows);
