@@ -24,13 +24,18 @@ const REST_MS = 200;
 /** `meanwhile` resolves once every kind of call has worked during the fault. */
 type Fault = (cluster: Cluster, victim: Member, meanwhile: () => Promise<unknown>) => Promise<void>;
 
-const frozen: Fault = async (cluster, victim, meanwhile) => {
-  const isGoLeader = victim.program === go && victim === (await cluster.leader());
+const frozen: Fault = async (_cluster, victim, meanwhile) => {
+  victim.freeze();
+  await Promise.all([meanwhile(), pause(OUTAGE_MS)]);
+  victim.thaw();
+};
+
+const frozenLeader: Fault = async (cluster, victim, meanwhile) => {
+  if (victim.program !== go) return frozen(cluster, victim, meanwhile);
   victim.freeze();
   await Promise.all([meanwhile(), pause(OUTAGE_MS)]);
   // A Go leader that thaws may revoke the leases that it believes expired, whatever clients do.
-  if (isGoLeader) await victim.kill();
-  else victim.thaw();
+  await victim.kill();
 };
 
 const partitioned: Fault = async (cluster, victim, meanwhile) => {
@@ -58,7 +63,7 @@ const FAULTS = [
   ['token expiry and a rolling restart', restarted, false],
   ['a frozen follower', frozen, false],
   ['a partitioned follower', partitioned, false],
-  ['a frozen leader', frozen, true],
+  ['a frozen leader', frozenLeader, true],
   ['a partitioned leader', partitioned, true],
 ] as const;
 
@@ -73,7 +78,7 @@ for (const [side, program, isProxied] of isFull ? SIDES : SIDES.slice(0, 1)) {
   for (const [name, fault, hitsLeader] of FAULTS) {
     if (hitsLeader && !isFull) continue;
     // Not covered: the leader is killed, and Go's proxy then keeps an idle watch open but silent.
-    if (isProxied && program === go && fault === frozen && hitsLeader) continue;
+    if (isProxied && program === go && fault === frozenLeader) continue;
     const flags = ['--bcrypt-cost=4', `--auth-token-ttl=${TOKEN_TTL}`];
     it(`${side}: no lock or event is lost to ${name}`, ({ onTestFinished }) =>
       withCluster({ ctl, flags }, async (cluster) => {
