@@ -4,6 +4,7 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { Authority } from '../../test/support/certificates.ts';
 import { startProxy } from '../../test/support/proxies.ts';
 import { connect, type EtcdOptions, startEtcd } from '../index.ts';
+import { nameLookup } from '../platform/name-lookup.ts';
 import type { Endpoint } from './addresses.ts';
 
 const records = vi.hoisted((): Endpoint[] => []);
@@ -46,4 +47,15 @@ it('uses only discovered endpoints that have a certificate for the domain', asyn
   await using proxy = await start();
   await using client = connect(proxy.url);
   expect(await client.get('id')).toBe('verified');
+});
+
+it("resolves the gateway's endpoints outside libuv's thread pool", async () => {
+  await using etcd = await startEtcd({ seed: { id: 'member' } });
+  const { port } = new URL(etcd.clientUrls[0] ?? '');
+  const addresses = vi.spyOn(nameLookup, 'addresses');
+  onTestFinished(() => addresses.mockRestore());
+  await using gateway = await startProxy('gateway', `--endpoints=localhost:${port}`);
+  await using client = connect(gateway.url);
+  expect(await client.get('id')).toBe('member');
+  expect(addresses.mock.calls.map(([name]) => name)).toContain('localhost');
 });

@@ -8,6 +8,7 @@ import type { Call } from '../commands/command.ts';
 import { joinHostPort } from '../config/url.ts';
 import type { Log } from '../log/log.ts';
 import { systemClock } from '../platform/clock.ts';
+import { socketLookup } from '../platform/name-lookup.ts';
 import { type Address, endpointsOf, parseAddress, type RunningProxy } from './addresses.ts';
 
 const DIAL_TIMEOUT_MS = 2000;
@@ -56,7 +57,7 @@ export async function startGateway(call: Call, log: Log): Promise<RunningProxy> 
       if (client.destroyed) return;
       const { host, port } = remote;
       remote.lastTurn = ++turn;
-      const member = own(connect({ ...SOCKET, host, port }));
+      const member = own(connect({ ...SOCKET, host, port, lookup: socketLookup }));
       try {
         await waits.join({ deadline: waits.now() + DIAL_TIMEOUT_MS }, once(member, 'connect'));
         remote.retryAt = 0;
