@@ -113,7 +113,7 @@ export class MachineDisk {
   }
 
   #mayFail(life: Life): void {
-    if (life.isOver) throw new InjectedFault('the process is over');
+    if (life.isOver) throw new InjectedFault('the process has exited');
     if (this.#operationsLeft !== null && --this.#operationsLeft < 0) {
       this.#operationsLeft = null;
       this.#onInterrupted?.();

@@ -286,11 +286,11 @@ export class Machine {
       },
       snapshotSaved: (index) => {
         trace.count('snapshots');
-        this.say(`has marked a snapshot at ${index}`);
+        this.say(`saved a snapshot at ${index}`);
       },
       snapshotInstalled: (index) => {
         trace.count('states installed');
-        this.say(`has installed a state at ${index}`);
+        this.say(`installed a snapshot at ${index}`);
       },
     };
   }

@@ -224,7 +224,7 @@ export class SimPeers implements Peers {
     trace.add(timeline.nowMs, `${name} begins`);
     const taken = target === null ? false : await this.#stream(message, image, target, signal);
     trace.add(timeline.nowMs, `${name} ${taken ? 'taken' : 'not taken'}`);
-    trace.count(taken ? 'states sent' : 'states not taken');
+    trace.count(taken ? 'snapshots sent' : 'snapshots refused');
     await image.close();
     return taken;
   }
