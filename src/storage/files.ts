@@ -1,11 +1,24 @@
 /** File operations that the parts of the backend share. `syncs` is false for --unsafe-no-fsync. */
 
+import { existsSync } from 'node:fs';
 import { open, readFile, rm, statfs } from 'node:fs/promises';
-import { dirname } from 'node:path';
+import { dirname, join } from 'node:path';
 import { systemDisk } from '../platform/disk.ts';
 import { readError } from './errors.ts';
 
 export const FILE_MODE = 0o600;
+
+const UPPER_CASE_NAME = /^(format|creating|current|lock|log|last-batch|manifest-\d+)(?=(\.old)?$)/;
+
+/** The names as they were created: some case-insensitive file systems list them in lower case. */
+export async function listBackend(path: string): Promise<readonly string[]> {
+  const names = await systemDisk.list(path);
+  return names.map((name) => {
+    const upper = name.replace(UPPER_CASE_NAME, (stem) => stem.toUpperCase());
+    const isFolded = upper !== name && !names.includes(upper) && existsSync(join(path, upper));
+    return isFolded ? upper : name;
+  });
+}
 
 export async function syncDirectory(path: string, syncs: boolean): Promise<void> {
   if (syncs) await systemDisk.syncDir(path);

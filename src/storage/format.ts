@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { crc32c } from '../base/bytes.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { corrupt, EngineError } from './errors.ts';
-import { readRequired, replaceFile, syncDirectory } from './files.ts';
+import { listBackend, readRequired, replaceFile, syncDirectory } from './files.ts';
 
 export const FORMAT = 3;
 export const FORMAT_FILE = 'FORMAT';
@@ -83,7 +83,7 @@ export async function removeGeneration(
 
 /** All of them but CURRENT. */
 export async function removeGenerationFiles(path: string): Promise<void> {
-  for (const name of await systemDisk.list(path)) {
+  for (const name of await listBackend(path)) {
     if (GENERATION_FILE.test(name)) await systemDisk.remove(join(path, name));
   }
 }

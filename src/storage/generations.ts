@@ -11,7 +11,7 @@ import { systemDisk } from '../platform/disk.ts';
 import { bulkLoad, type RowSource } from './bulk-load.ts';
 import { Database, type DatabaseOptions } from './database.ts';
 import { EngineError } from './errors.ts';
-import { createFile, syncDirectory } from './files.ts';
+import { createFile, listBackend, syncDirectory } from './files.ts';
 import {
   CREATING_FILE,
   FORMAT,
@@ -43,7 +43,7 @@ export interface Generation {
 }
 
 export async function openCurrent(path: string, options: GenerationOptions): Promise<Generation> {
-  const names = await systemDisk.list(path);
+  const names = await listBackend(path);
   const hasFormat = names.includes(FORMAT_FILE);
   if (!hasFormat && (names.includes(CREATING_FILE) || !hasDatabase(names)))
     return create(path, options);

@@ -36,7 +36,7 @@ export async function tryLock(dir: string): Promise<Unlock | null> {
     if (others.some((name) => isHeldHere(dir, name))) return null;
     unlock = await lockLevel(dir).catch(() => {
       // Damage to a database that holds nothing must not prevent a start.
-      const files = readdirSync(dir).filter((name) => /^(CURRENT|MANIFEST|LOG|\d)/.test(name));
+      const files = readdirSync(dir).filter((name) => /^(CURRENT|MANIFEST|LOG|\d)/i.test(name));
       for (const name of files) rmSync(join(dir, name), { force: true });
       return lockLevel(dir);
     });

@@ -6,7 +6,7 @@ import { join, relative, resolve } from 'node:path';
 import { systemDisk } from '../platform/disk.ts';
 import { LAST_BATCH_FILE, readNumberedLogs } from './batch-numbers.ts';
 import { EngineError } from './errors.ts';
-import { FILE_MODE } from './files.ts';
+import { FILE_MODE, listBackend } from './files.ts';
 import { FORMAT_FILE, generationPath, readGeneration } from './format.ts';
 import { legacyGeneration, readLegacyLogs } from './legacy.ts';
 import { LevelEngine, type LevelEngineOptions } from './level-engine.ts';
@@ -51,7 +51,7 @@ async function inCopy<T>(
  * verified. Rejects, leaving no copy, if there is other damage.
  */
 export async function copyIntactPrefix(from: string, to: string): Promise<void> {
-  const isLegacy = !(await systemDisk.list(from)).includes(FORMAT_FILE);
+  const isLegacy = !(await listBackend(from)).includes(FORMAT_FILE);
   const generation = await (isLegacy ? legacyGeneration : readGeneration)(from);
   const directory = generationPath(from, generation);
   const manifest = await readManifest(directory);
@@ -77,7 +77,7 @@ async function copyTree(from: string, to: string): Promise<void> {
   await systemDisk.makeDir(to);
   for (const entry of await readdir(from, { withFileTypes: true })) {
     // Closing a descriptor of LOCK would release a lock that this process holds on it.
-    if (entry.name === 'LOCK') continue;
+    if (entry.name.toUpperCase() === 'LOCK') continue;
     await (entry.isDirectory() ? copyTree : copyFile)(join(from, entry.name), join(to, entry.name));
   }
 }
