@@ -15,6 +15,8 @@ import { inTurns, machine, machineText, PROGRAMS, say, side, writeResults } from
 const PACKAGE = 'etcd3@1.1.2';
 const READY_MS_MAX = 30_000;
 const AT_ONCE = [1, 64];
+/** By count, not time: on a slow machine the first load would otherwise measure V8's compiler. */
+const WARM_UP_CALLS = 6400;
 const ENTRY = join(dirname(fileURLToPath(import.meta.url)), '..', 'dist', 'index.mjs');
 
 const { values } = parseArgs({
@@ -52,6 +54,9 @@ const CLIENTS = [
 function program({ setUp, put, get }, url) {
   return `const url = ${JSON.stringify(url)};
     ${setUp}
+    await Promise.all(Array.from({ length: 64 }, async () => {
+      for (let i = 0; i < ${WARM_UP_CALLS / 64}; i++) await (i % 2 === 0 ? ${put} : ${get});
+    }));
     const results = {};
     for (const [name, call] of [['put', () => ${put}], ['get', () => ${get}]]) {
       for (const atOnce of ${JSON.stringify(AT_ONCE)}) {
