@@ -253,6 +253,8 @@ it('starts v2 after a rolling upgrade, and never serves a store with gaps', asyn
     for (const member of cluster.members) expect(await read(member)).toBe(await read(first));
 
     const late = await cluster.join(older, true);
+    // Stopped any earlier, it would not flush, and the new program would apply the v2 entries.
+    await late.api.must('Maintenance/Status', {});
     await late.stop();
     late.program = ours;
     await cluster.restart(late);
