@@ -99,7 +99,7 @@ function lettersOf(name: string): string {
 
 /** What it is, in words. */
 export function shapeOf(value: unknown): string {
-  if (value === null) return 'null';
+  if (value === null || value === undefined) return String(value);
   if (Array.isArray(value)) return 'an array';
   return typeof value === 'object' ? 'an object' : `a ${typeof value}`;
 }
