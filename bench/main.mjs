@@ -7,15 +7,13 @@ import { benchmarkTool, referenceProgram } from '../test/support/go-programs.mjs
 import { builtRelease, RELEASES } from '../test/support/releases.mjs';
 import { compareWithGenerator, guard } from './compare.mjs';
 import { HELP, parseOptions, TOOL_NAMES } from './options.mjs';
-import { publishResults } from './publish.mjs';
+import { appended, publishResults } from './publish.mjs';
 import { compareWithTool } from './rounds.mjs';
 import { assertRealDisk } from './server.mjs';
 import { commit, machine, say, side, writeResults } from './sides.mjs';
 import { markdownOf } from './tables.mjs';
 
 /** @typedef {import('./options.mjs').Options} Options */
-
-const CURRENT = join(import.meta.dirname, 'results/current.json');
 
 /** @param {Options} options */
 async function etcdSide({ other }) {
@@ -35,11 +33,11 @@ async function commitSide(revision) {
  * @param {string} path
  * @param {Options} options
  */
-function show(path, { publish }) {
+function show(path, { publish, append }) {
   const results = JSON.parse(readFileSync(path, 'utf8'));
   if (!Array.isArray(results.comparisons)) throw new Error(`${path} is not a run of etcd's tool`);
   console.log(markdownOf(results));
-  if (publish) publishResults(results);
+  if (publish) publishResults(append ? appended(results) : results);
 }
 
 /** @param {Options} options */
@@ -63,11 +61,11 @@ async function measure(options) {
     comparisons.push(await compareWithTool([ours, await etcdSide(options)], ['startup'], setup));
   }
   const path = writeResults(
-    { ...options, out: options.out ?? (options.publish ? CURRENT : undefined) },
+    { ...options, out: options.out ?? (options.publish ? join(parent, 'run.json') : undefined) },
     { ...about, members: options.cluster ? 3 : 1, comparisons },
   );
   show(path, options);
-  say(`written: ${path}`);
+  say(options.publish ? 'published in bench/README.md' : `written: ${path}`);
 }
 
 function optionsOrExit() {

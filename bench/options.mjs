@@ -23,6 +23,7 @@ Compares this build with etcd, using etcd's own benchmark tool.
   --out FILE, --label TEXT the result file (default bench/results/DATE-LABEL.json)
   --calm CORES             before a round, wait until other programs use fewer cores than this
   --publish                make this run the table and plot of bench/README.md
+  --append                 with --publish, add this run's tables below the published ones
   --from FILE              print or publish a result file instead of measuring
   --against COMMIT         a short run: puts and ranges beside that commit, startup beside both
 
@@ -49,7 +50,14 @@ const SHARED = {
   calm: TEXT,
   help: SWITCH,
 };
-const FOR_TOOL = { scale: TEXT, cluster: SWITCH, tool: TEXT, publish: SWITCH, from: TEXT };
+const FOR_TOOL = {
+  scale: TEXT,
+  cluster: SWITCH,
+  tool: TEXT,
+  publish: SWITCH,
+  append: SWITCH,
+  from: TEXT,
+};
 const FOR_GENERATOR = {
   seconds: TEXT,
   warmup: TEXT,
@@ -73,6 +81,7 @@ export function parseOptions(args) {
   if (unknown !== undefined) throw new Error(`"${unknown}" is not one of ${names.join(', ')}`);
   const misplaced = Object.keys(values).find((name) => useGenerator && name in FOR_TOOL);
   if (misplaced) throw new Error(`--${misplaced} does not apply to the project's load generator`);
+  if (values.append && !values.publish) throw new Error('--append needs --publish');
   if (values.publish && values.against) throw new Error('--publish does not apply to --against');
 
   /** @type {(name: keyof typeof values, fallback: number, min: number) => number} */

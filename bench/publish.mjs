@@ -8,8 +8,20 @@ import { markdownOf } from './tables.mjs';
 const GENERATED = /(?<=<!-- results -->\n).*(?=<!-- \/results -->)/s;
 const LINKS = '![Ratios to etcd](results/current.svg)\n\n[Every round](results/current.json)';
 
+/** @typedef {import('./tables.mjs').Results} Results */
+
 /**
- * @param {import('./tables.mjs').Results} results
+ * The published run, followed by one more.
+ * @param {Results} results
+ * @param {string} directory
+ */
+export function appended(results, directory = import.meta.dirname) {
+  const published = JSON.parse(readFileSync(join(directory, 'results/current.json'), 'utf8'));
+  return { ...published, appended: [...(published.appended ?? []), results] };
+}
+
+/**
+ * @param {Results & { appended?: Results[] }} results
  * @param {string} directory holds README.md and results/
  */
 export function publishResults(results, directory = import.meta.dirname) {
@@ -18,8 +30,9 @@ export function publishResults(results, directory = import.meta.dirname) {
   if (!GENERATED.test(page)) throw new Error(`${path} has no <!-- results --> section`);
   writeFileSync(join(directory, 'results/current.json'), `${JSON.stringify(results, null, 1)}\n`);
   writeFileSync(join(directory, 'results/current.svg'), ratioPlot(results.comparisons[0]));
+  const parts = [markdownOf(results), LINKS, ...(results.appended ?? []).map(markdownOf)];
   writeFileSync(
     path,
-    page.replace(GENERATED, () => `${markdownOf(results)}\n\n${LINKS}\n`),
+    page.replace(GENERATED, () => `${parts.join('\n\n')}\n`),
   );
 }

@@ -8,7 +8,7 @@ import { promisify } from 'node:util';
 import { afterAll, expect, it } from 'vitest';
 import { LOADS } from './etcd-tool.mjs';
 import { parseOptions } from './options.mjs';
-import { publishResults } from './publish.mjs';
+import { appended, publishResults } from './publish.mjs';
 
 const run = promisify(execFile);
 const directory = mkdtempSync(join(tmpdir(), 'etcd-bench-smoke-'));
@@ -32,6 +32,8 @@ it('measures every load and generates the page and plot from the result', async 
   publishResults(JSON.parse(read('out.json')), directory);
   expect(read('README.md')).toContain(stdout);
   expect(read('results/current.svg').match(/<circle/g)).toHaveLength(6 * LOADS.length);
+  publishResults(appended(JSON.parse(read('out.json')), directory), directory);
+  expect(read('README.md').split(stdout)).toHaveLength(3);
 });
 
 it.each([
@@ -51,6 +53,7 @@ it("runs the project's own generator", async () => {
 
 it.each([
   ['--rounds=0', '--rounds must be'],
+  ['--append', '--append needs --publish'],
   ['--only=nothing', '"nothing" is not one of'],
   ['--only=put --publish', '--publish does not apply'],
 ])('refuses %s', (args, message) => {

@@ -1,5 +1,6 @@
 // Renders a result file of `npm run bench` as Markdown.
 
+import { LOADS } from './etcd-tool.mjs';
 import { figure, spread, table } from './report.mjs';
 import { machineText } from './sides.mjs';
 
@@ -82,7 +83,10 @@ function startupTable(servers, { keys, rounds }) {
 
 /** @param {Results} results */
 export function markdownOf({ date, commit, machine, rounds, members, comparisons }) {
+  const [load] = comparisons[0].loads;
+  const scale = load ? load.total / (LOADS.find(({ name }) => name === load.name)?.total ?? 1) : 1;
   const parts = [
+    `### Node ${machine.node.slice(1)}${scale === 1 ? '' : `, ${figure(scale)} times the size`}`,
     `Commit ${commit}, ${date}; members: ${members}, rounds: ${rounds}.\n${machineText(machine)}.`,
   ];
   for (const comparison of comparisons) {
