@@ -14,6 +14,8 @@ const NETWORKS_MAX = 200;
 const HOSTS_MAX = 200;
 /** Host part of the address at which the tests themselves are. */
 const OWN = 254;
+/** A network on loopback has no interface to show that its number is taken. */
+let loopbackNetworks = 0;
 
 /** A place where one member runs. */
 export interface Host {
@@ -38,12 +40,13 @@ export class Network {
   }
 
   static async create(): Promise<Network> {
+    if (!isIsolated()) return new Network(1 + (loopbackNetworks++ % NETWORKS_MAX), false);
     const used = Object.values(networkInterfaces()).flatMap((list) => list ?? []);
     const isFree = (n: number) => !used.some(({ address }) => address.startsWith(`10.77.${n}.`));
     const number = Array.from({ length: NETWORKS_MAX }, (_, i) => i + 1).find(isFree);
     if (number === undefined) throw new Error('no free network');
-    const network = new Network(number, isIsolated());
-    if (network.canCut) await network.#build();
+    const network = new Network(number, true);
+    await network.#build();
     return network;
   }
 
