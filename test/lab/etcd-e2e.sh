@@ -17,6 +17,8 @@ case "${1:-}" in
 esac
 # The programs would take these for their own settings.
 unset "${!ETCD@}"
+# Node would parse this bundle at each of the dozens of starts in a test that has 15 s.
+unset NODE_EXTRA_CA_CERTS
 
 WORK=$(mktemp -d -t etcd-e2e.XXXXXX)
 trap 'rm -rf "$WORK"' EXIT
