@@ -12,6 +12,7 @@
 import { afterPromises } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
 import type { Hearing } from '../base/receiving.ts';
+import { BandwidthPings } from './bandwidth-pings.ts';
 import { FrameReader, type FrameSink } from './frame-reader.ts';
 import {
   CLIENT_PREFACE,
@@ -81,6 +82,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   readonly #reader = new FrameReader(this);
   readonly #heads: HeadDecoder;
   readonly #pings: PingPolicy;
+  readonly #bandwidthPings: BandwidthPings;
   readonly #idle: IdleWatch;
   readonly #hearing: Hearing;
   readonly #faults: RateBudget;
@@ -120,6 +122,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     // Promises that are settled already may answer too before the buffer leaves.
     this.output = new Output(socket, () => afterPromises(this.#flush));
     this.#pings = new PingPolicy(options.keepalive.minTimeMs);
+    this.#bandwidthPings = new BandwidthPings(this.output);
     this.#idle = new IdleWatch(options.keepalive, nowMs);
     this.#streamsMax = Math.min(options.maxConcurrentStreams, limits.h2StreamsMax);
     this.#heads = new HeadDecoder(options.headerBytesMax);
@@ -164,6 +167,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
       return;
     }
     if (this.#phase === 'closed') return;
+    this.#bandwidthPings.release();
     if (this.#deadlines > 0) this.#expire(nowMs);
     if (this.#phase === 'draining' && nowMs >= this.#phaseEndsMs) this.#refuseMore();
     const verdict = this.#idle.tick(nowMs);
@@ -428,7 +432,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
       if (this.#phase === 'draining' && DRAIN_PING.equals(data)) this.#refuseMore();
       return;
     }
-    this.output.ping(Flag.ACK, data);
+    this.#bandwidthPings.acknowledge(data);
     if (!this.#pings.admit(this.#options.monotonic(), this.#streams.size)) {
       throw new ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, 'too_many_pings');
     }
@@ -612,6 +616,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   readonly #flush = (): void => {
     if (this.#answeredEarly.length > 0) this.#resetAnswered();
+    this.#bandwidthPings.releaseIfBusy();
     this.output.flush();
   };
 

@@ -39,6 +39,7 @@ export class Output {
   #length = 0;
   /** Bytes in the socket after the last write; too high once some of them have left. */
   #backlog = 0;
+  #flushedBytes = 0;
 
   constructor(socket: Duplex, onFirst: () => void) {
     this.#socket = socket;
@@ -49,6 +50,11 @@ export class Output {
   /** Bytes that the network has not taken yet. */
   get pendingBytes(): number {
     return this.#backlog + this.#length;
+  }
+
+  /** Bytes of all frames so far. */
+  get totalBytes(): number {
+    return this.#flushedBytes + this.#length;
   }
 
   /** The socket has taken everything. */
@@ -63,6 +69,7 @@ export class Output {
     const used = this.#length;
     this.#buffer = NO_BUFFER;
     this.#length = 0;
+    this.#flushedBytes += used;
     if (used === 0 || !socket.writable) {
       release(buffer);
       return;

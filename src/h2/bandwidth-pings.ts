@@ -1,0 +1,45 @@
+/**
+ * grpc-go's client estimates bandwidth with a PING whenever data arrives and none is outstanding
+ * (`bdp_estimator.go`). With small responses that doubles the packets and system calls on both
+ * sides. Holding back the acknowledgement suppresses further pings. The estimate only serves to
+ * enlarge flow-control windows, so it is released as soon as the traffic could need that.
+ */
+
+import { Flag } from './frames.ts';
+import type { Output } from './output.ts';
+
+const PAYLOAD = Buffer.from([2, 4, 16, 16, 9, 14, 7, 7]);
+/** Well below the two thirds of the initial window at which the client would enlarge it. */
+const HELD_BYTES_MAX = 16 * 1024;
+
+export class BandwidthPings {
+  readonly #output: Pick<Output, 'ping' | 'totalBytes'>;
+  #isHeld = false;
+  #acknowledgedAtBytes = 0;
+
+  constructor(output: Pick<Output, 'ping' | 'totalBytes'>) {
+    this.#output = output;
+  }
+
+  /** Acknowledges a ping. Only one that estimates bandwidth may have to wait. */
+  acknowledge(payload: Uint8Array): void {
+    if (this.#isHeld || !PAYLOAD.equals(payload)) {
+      this.#output.ping(Flag.ACK, payload);
+      return;
+    }
+    this.#isHeld = true;
+    this.releaseIfBusy();
+  }
+
+  releaseIfBusy(): void {
+    if (this.#output.totalBytes - this.#acknowledgedAtBytes >= HELD_BYTES_MAX) this.release();
+  }
+
+  /** The owner calls this on every tick, which bounds the wait. */
+  release(): void {
+    if (!this.#isHeld) return;
+    this.#isHeld = false;
+    this.#output.ping(Flag.ACK, PAYLOAD);
+    this.#acknowledgedAtBytes = this.#output.totalBytes;
+  }
+}
