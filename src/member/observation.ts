@@ -370,8 +370,18 @@ function callObserver({ grpc, network, server }: Metrics, stats: RequestStats): 
     }
     return known;
   };
-  const unary = server.clientRequestsTotal.with({ type: 'unary', client_api_version: 'unknown' });
-  const stream = server.clientRequestsTotal.with({ type: 'stream', client_api_version: 'unknown' });
+  /** Clients rarely differ in version, so the last counter is kept. */
+  const requestsOf = (type: 'unary' | 'stream') => {
+    let version = 'unknown';
+    let counter = server.clientRequestsTotal.with({ type, client_api_version: version });
+    return (wanted: string) => {
+      if (wanted === version) return counter;
+      version = wanted;
+      counter = server.clientRequestsTotal.with({ type, client_api_version: version });
+      return counter;
+    };
+  };
+  const [unary, stream] = [requestsOf('unary'), requestsOf('stream')];
   const failure = (method: Method, Type: 'receive' | 'send'): void => {
     if (method.kind !== 'bidi') return;
     const API = method.name === 'Watch' ? 'watch' : 'lease-keepalive';
@@ -381,11 +391,7 @@ function callObserver({ grpc, network, server }: Metrics, stats: RequestStats): 
     answered: (call) => stats.answered(call),
     started(method, clientApiVersion) {
       of(method).started++;
-      const type = method.kind === 'unary' ? 'unary' : 'stream';
-      if (clientApiVersion === null) (type === 'unary' ? unary : stream).value++;
-      else {
-        server.clientRequestsTotal.with({ type, client_api_version: clientApiVersion }).inc();
-      }
+      (method.kind === 'unary' ? unary : stream)(clientApiVersion ?? 'unknown').value++;
     },
     received(method, bytes) {
       of(method).received++;

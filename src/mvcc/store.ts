@@ -270,14 +270,17 @@ export class KvStore {
   write(): WriteTxn {
     assert(!this.#writing, 'one write transaction at a time');
     this.#writing = true;
-    const ended = (revision: Revision, changes: number): void => {
+    return new WriteTxn(this.#source, this.#writeOwner, this.#revision);
+  }
+
+  readonly #writeOwner = {
+    read: this.rangeSteps.bind(this),
+    ended: (revision: Revision, changes: number): void => {
       this.#writing = false;
       this.#revision = revision;
       this.#checkpoints.changed(changes);
-    };
-    const read = this.rangeSteps.bind(this);
-    return new WriteTxn(this.#source, { read, ended }, this.#revision);
-  }
+    },
+  };
 
   /** Takes effect at once for readers. What it made unreachable is deleted by `runCompaction`. */
   compact(revision: Revision): EtcdError | null {

@@ -117,7 +117,7 @@ export function applyPut(request: PutRequest, state: TxnState): PutOutcome | Etc
   const before = operations(state.counts);
   const refused = checkPut(request, state);
   if (refused !== null) return refused;
-  const change = { ...begin(state), before };
+  const change = begin(state, before);
   const prevKv = put(request, change);
   return { revision: finish(change), prevKv };
 }
@@ -151,8 +151,8 @@ interface Change {
   readonly before: number;
 }
 
-function begin(state: TxnState): Change {
-  return { write: state.store.write(), state, before: operations(state.counts) };
+function begin(state: TxnState, before = operations(state.counts)): Change {
+  return { write: state.store.write(), state, before };
 }
 
 /** Ends a write and tells watchers, with nothing in between. Returns the store revision. */
@@ -331,10 +331,21 @@ function readsBefore({ prevKv, ignoreValue, ignoreLease }: PutRequest): boolean 
 function* runOps(path: Path, change: Change): Steps<ResponseOp[]> {
   const responses: ResponseOp[] = [];
   for (const op of path.ops) {
-    responses.push({ response: yield* runOp(op, path, change) });
+    // A put is one step, and a generator would cost as much again.
+    const response =
+      op.request?.case === 'requestPut'
+        ? runPut(op.request.value, change)
+        : yield* runOp(op, path, change);
+    responses.push({ response });
     if (responses.length % OPS_PER_STEP === 0) yield;
   }
   return responses;
+}
+
+function runPut(request: PutRequest, change: Change): ResponseOp['response'] {
+  if (readsBefore(request)) change.state.counts.ranges++;
+  const prevKv = put(request, change);
+  return { case: 'responsePut', value: { header: nestedHeader(change.write.revision), prevKv } };
 }
 
 function* runOp(op: RequestOp, path: Path, change: Change): Steps<ResponseOp['response']> {
@@ -343,11 +354,6 @@ function* runOp(op: RequestOp, path: Path, change: Change): Steps<ResponseOp['re
     case 'requestRange': {
       const found = yield* write.range(op.request.value);
       return { case: 'responseRange', value: rangeResponse(found, state) };
-    }
-    case 'requestPut': {
-      if (readsBefore(op.request.value)) state.counts.ranges++;
-      const prevKv = put(op.request.value, change);
-      return { case: 'responsePut', value: { header: nestedHeader(write.revision), prevKv } };
     }
     case 'requestDeleteRange': {
       const { deleted, prevKvs } = yield* deleteRange(op.request.value, change);
