@@ -164,6 +164,14 @@ function tabled(bytes: Uint8Array, register: number, from: number, to: number): 
       (t1[bytes[i + 6] as number] as number) ^
       (t0[bytes[i + 7] as number] as number);
   }
+  if (i + 4 <= to) {
+    crc =
+      (t3[(crc ^ (bytes[i] as number)) & 0xff] as number) ^
+      (t2[((crc >>> 8) ^ (bytes[i + 1] as number)) & 0xff] as number) ^
+      (t1[((crc >>> 16) ^ (bytes[i + 2] as number)) & 0xff] as number) ^
+      (t0[(crc >>> 24) ^ (bytes[i + 3] as number)] as number);
+    i += 4;
+  }
   for (; i < to; i++) crc = (crc >>> 8) ^ (t0[(crc ^ (bytes[i] as number)) & 0xff] as number);
   return crc;
 }

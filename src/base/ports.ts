@@ -127,6 +127,11 @@ export interface RowRange {
 /** A set of ordered, durable rows. Bytes handed over must not be changed afterwards. */
 export interface DurableRows {
   get(key: RowKey): Uint8Array | null;
+  /**
+   * A shortcut to a row of bucket `key` that is known to exist, for callers that read many in
+   * order. `null` means only that `get` has to be asked.
+   */
+  readAhead?(key: RowKey): Uint8Array | null;
   /** Atomic and synced before it resolves. One at a time. */
   write(batch: Iterable<RowWrite>): Promise<void>;
   /** The rows as they are at the moment of the call. */
@@ -182,6 +187,8 @@ export interface EngineSnapshot {
 export interface Rows {
   /** `isOnce`: one of so many that they would push all others out of a cache that is full. */
   get(key: RowKey, isOnce?: boolean): Uint8Array | null;
+  /** Like `get`, for one of many rows of bucket `key` that are known to exist. */
+  getListed?(key: RowKey, isOnce: boolean): Uint8Array | null;
   put(key: RowKey, value: Uint8Array): void;
   /** `valueBytes` from a caller that has just read the row saves looking for it. */
   delete(key: RowKey, valueBytes?: number): void;

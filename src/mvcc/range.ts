@@ -100,6 +100,12 @@ export interface RangeSource {
 /** Where the pairs of one read come from. */
 type Pairs = { readonly rows: Pick<Rows, 'get'> };
 
+function listedPairs(rows: Rows, isOnce: boolean): Pairs {
+  const get = (key: RowKey): Uint8Array | null =>
+    rows.getListed === undefined ? rows.get(key, isOnce) : rows.getListed(key, isOnce);
+  return { rows: { get } };
+}
+
 /** A pair that filters and sorting look at. */
 interface Hit {
   readonly key: Key;
@@ -133,7 +139,7 @@ export function* readRange(
   const plain = isPlain(options);
   const max = fetchMax(options, plain);
   const isLong = Math.min(present, max) > limits.rowsCachedPerReadMax;
-  const pairs = isLong ? { rows: { get: (key: RowKey) => source.rows.get(key, true) } } : source;
+  const pairs = listedPairs(source.rows, isLong);
   const kvs: EncodedKeyValue[] = [];
   const sorting = sortingOf(options);
   let hits: Hit[] = [];
@@ -304,6 +310,7 @@ export function readChunk(
   let next: Key | null = null;
   let isFull = false;
   let left = keysMax;
+  const pairs = listedPairs(source.rows, false);
   source.tree.scan(from, to, (entry) => {
     const at = visibleAt(entry, pinned);
     isFull = at !== ABSENT && kvs.length === pairsMax;
@@ -311,7 +318,7 @@ export function readChunk(
       next = entry.key;
       return false;
     }
-    if (at !== ABSENT) kvs.push(pairAt(source, options, entry, at));
+    if (at !== ABSENT) kvs.push(pairAt(pairs, options, entry, at));
     return true;
   });
   return { kvs, next, isFull };

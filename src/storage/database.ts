@@ -20,6 +20,7 @@ import { hasSpace } from './files.ts';
 import { COMPACTION_BYTES_MAX, Level, type LevelOptions } from './level.ts';
 import { readManifest } from './level-files.ts';
 import { type Metadata, readMetadata } from './metadata.ts';
+import { ReadAhead } from './read-ahead.ts';
 import {
   checksumOf,
   isDisposable,
@@ -51,6 +52,7 @@ export class Database implements DurableRows {
   readonly path: string;
   readonly #level: Level;
   readonly #metadata: Metadata;
+  readonly #readAhead: ReadAhead;
   readonly #onDamage: DatabaseOptions['onDamage'];
   readonly #turns = new Exclusive();
   #isWriting = false;
@@ -65,6 +67,7 @@ export class Database implements DurableRows {
     this.path = level.path;
     this.#level = level;
     this.#metadata = metadata;
+    this.#readAhead = new ReadAhead(level);
     this.#onDamage = options.onDamage;
   }
 
@@ -123,6 +126,10 @@ export class Database implements DurableRows {
       if (isCorrupt(error) && isDisposable(key)) return null;
       throw this.#report(error);
     }
+  }
+
+  readAhead(key: RowKey): Uint8Array | null {
+    return this.#isRetired || !this.#level.isOpen ? null : this.#readAhead.get(key);
   }
 
   /** Only rows that the index knows are read from bucket `key`, so a miss suggests damage. */

@@ -43,6 +43,8 @@ export class Digests {
   /** Not stored yet, by `from`; `null` for one that was removed. */
   readonly #changed = new Map<string, Digest | null>();
   #total = 0;
+  /** The position that the last search found. */
+  #recent = 0;
 
   constructor(list: Digest[] = []) {
     this.#list = list;
@@ -122,12 +124,21 @@ export class Digests {
 
   /** Of the last digest that begins at or before a key; -1 if there is none. */
   #indexOf(key: string): number {
-    let [low, high] = [0, this.#list.length];
+    const list = this.#list;
+    // A batch mostly adds to one digest after another.
+    const recent = this.#recent;
+    if (recent + 1 < list.length) {
+      if ((list[recent] as Digest).from <= key && key < (list[recent + 1] as Digest).from) {
+        return recent;
+      }
+    }
+    let [low, high] = [0, list.length];
     while (low < high) {
       const middle = (low + high) >>> 1;
-      if ((this.#list[middle] as Digest).from <= key) low = middle + 1;
+      if ((list[middle] as Digest).from <= key) low = middle + 1;
       else high = middle;
     }
+    this.#recent = Math.max(0, low - 1);
     return low - 1;
   }
 }

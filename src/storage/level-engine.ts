@@ -78,6 +78,10 @@ export class LevelEngine implements Engine {
     return this.#current.database.get(key);
   }
 
+  readAhead(key: RowKey): Uint8Array | null {
+    return this.#current.database.readAhead(key);
+  }
+
   async write(batch: Iterable<RowWrite>): Promise<void> {
     if (this.#failure !== null) throw this.#failure;
     await this.#current.database.write(batch);
@@ -118,6 +122,7 @@ export class LevelEngine implements Engine {
     };
     return {
       get: (key) => database.get(key),
+      readAhead: (key) => database.readAhead(key),
       write: (batch) => database.write(batch),
       scan: (range) => database.scan(range),
       snapshot: () => database.snapshot(),

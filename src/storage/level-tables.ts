@@ -227,7 +227,7 @@ export function lowest(low: number, high: number, holds: (i: number) => boolean)
 }
 
 /** The blocks of a table. It has thousands and is often opened for one, so none gets an object. */
-class BlockIndex {
+export class BlockIndex {
   readonly #entries: Entries;
 
   constructor(block: Buffer) {
@@ -274,6 +274,17 @@ export const TRAILER_BYTES = 5;
 const VERSION_BYTES = 8;
 const READ_BYTES = 256 * 1024;
 
+/** Where the index of filters starts, and that of blocks. `end` is the offset of the footer. */
+export function parseFooter(footer: Buffer, end: number): { start: number; middle: number } {
+  const numbers = new Varints(footer, 0);
+  const start = numbers.next();
+  const middle = start + numbers.next() + TRAILER_BYTES;
+  // The footer has no checksum, but the two index blocks that it locates lie right before it.
+  const fits = numbers.next() === middle && middle + numbers.next() + TRAILER_BYTES === end;
+  if (!fits || !footer.subarray(-MAGIC.length).equals(MAGIC)) throw damaged('invalid footer');
+  return { start, middle };
+}
+
 class Table {
   readonly path: string;
   readonly #handle: FileHandle;
@@ -293,13 +304,7 @@ class Table {
     try {
       handle = await open(path);
       const end = file.bytes - FOOTER_BYTES;
-      const footer = await read(handle, end, FOOTER_BYTES);
-      const numbers = new Varints(footer, 0);
-      const start = numbers.next();
-      const middle = start + numbers.next() + TRAILER_BYTES;
-      // The footer has no checksum, but the two index blocks that it locates lie right before it.
-      const fits = numbers.next() === middle && middle + numbers.next() + TRAILER_BYTES === end;
-      if (!fits || !footer.subarray(-MAGIC.length).equals(MAGIC)) throw damaged('invalid footer');
+      const { start, middle } = parseFooter(await read(handle, end, FOOTER_BYTES), end);
       const both = await read(handle, start, end - start);
       return new Table(
         path,
@@ -611,7 +616,7 @@ export function memoryOf(bytes: Buffer): Memory {
 }
 
 /** Makes entries of a run's blocks, in their order: of a row, the newest version that is seen. */
-class Decoder {
+export class Decoder {
   readonly #range: EntryRange | null;
   readonly #unpacker = new Unpacker();
   entries: Entries = new Entries();
@@ -633,6 +638,12 @@ class Decoder {
     const { entries } = this;
     this.entries = new Entries();
     return entries;
+  }
+
+  /** Drops the entries and keeps their memory. */
+  clear(): void {
+    this.entries.length = 0;
+    this.entries.deletions = 0;
   }
 
   read({ bytes, isInside }: Block): void {

@@ -89,6 +89,11 @@ export class Level {
     return this.#db.getSync(key);
   }
 
+  /** The current table files by level, with their first and last keys. */
+  tableListing(): string {
+    return this.#db.getProperty('leveldb.sstables');
+  }
+
   batch(): LevelBatch {
     return this.#db.batch();
   }
@@ -164,12 +169,12 @@ export class Level {
 
   async #pinTables(): Promise<Pinned> {
     for (;;) {
-      const listing = this.#db.getProperty('leveldb.sstables');
+      const listing = this.tableListing();
       // An iterator keeps its table files until it closes, even after its snapshot is released.
       const snapshot = this.#db.snapshot();
       const iterator = this.#db.iterator({ gte: BEYOND, snapshot });
       // A compaction on LevelDB's thread may have finished in between.
-      const isSame = listing === this.#db.getProperty('leveldb.sstables');
+      const isSame = listing === this.tableListing();
       await snapshot.close();
       if (isSame) return { runs: runsOf(listing), batches: [], release: () => iterator.close() };
       await iterator.close();

@@ -135,7 +135,7 @@ class Generation {
 
   get(key: RowKey, hash: number): Uint8Array | undefined {
     const position = this.#find(key, hash);
-    if (position === 0) return this.#long.get(key);
+    if (position === 0) return this.#long.size === 0 ? undefined : this.#long.get(key);
     const chunk = this.#chunkOf(position);
     const place = placeOf(position);
     const length = readU16(chunk, place - 2);
@@ -157,7 +157,8 @@ class Generation {
       this.#long.set(key, value);
       return;
     }
-    this.#long.delete(key);
+    // A lookup would hash the key once more.
+    if (this.#long.size > 0) this.#long.delete(key);
     const table = this.#tableOf(hash);
     const { slots } = table;
     let slot = this.#slotOf(slots, key, hash);

@@ -14,7 +14,7 @@
  * It knows nothing of what rows mean, except that rows of the append-only bucket are written once.
  */
 
-import { assert, must } from '../base/assert.ts';
+import { assert } from '../base/assert.ts';
 import {
   buckets,
   decodeTotals,
@@ -26,6 +26,7 @@ import { limits } from '../base/limits.ts';
 import { PackedRows } from '../base/packed-rows.ts';
 import type { DurableRows, Row, RowRange, RowWrite, StagedRows } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
+import { lowest } from './level-tables.ts';
 import { RowCache, rowCacheBytes } from './row-cache.ts';
 
 interface RowTableOptions {
@@ -39,13 +40,6 @@ const FIRST_ROW = '"' as RowKey;
 const ROWS_END = '\u00ff' as RowKey;
 /** Of a walk over rows that the engine does not have yet. */
 const STAGED_PER_STEP = 512;
-/** Rows in one map: a larger one takes milliseconds to grow. */
-const ROWS_PER_MAP = 4096;
-
-interface Added {
-  readonly first: RowKey;
-  readonly rows: Map<RowKey, Uint8Array | null>;
-}
 
 /**
  * Rows on their way to the engine, `null` for deleted ones. One transaction may have added hundreds
@@ -53,62 +47,57 @@ interface Added {
  * Invariant: these ascend in the order of adding.
  */
 class Staged {
-  readonly #added: Added[] = [];
+  readonly #addedKeys: RowKey[] = [];
+  readonly #addedValues: (Uint8Array | null)[] = [];
   readonly #others = new Map<RowKey, Uint8Array | null>();
   /** Of the others, rows of which the engine may hold a large value. */
   readonly #large = new Set<RowKey>();
-  #size = 0;
 
   get size(): number {
-    return this.#size;
+    return this.#addedKeys.length + this.#others.size;
   }
 
   get(key: RowKey): Uint8Array | null | undefined {
-    if (this.#size === 0) return undefined;
-    const value = this.#addedWith(key)?.get(key);
-    return value === undefined ? this.#others.get(key) : value;
+    const at = this.#indexOf(key);
+    if (at >= 0) return this.#addedValues[at];
+    return this.#others.size === 0 ? undefined : this.#others.get(key);
   }
 
-  /** The one map of added rows that may have the key. */
-  #addedWith(key: RowKey): Added['rows'] | undefined {
-    let low = 0;
-    let high = this.#added.length;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (must(this.#added[middle], 'a map in between').first <= key) low = middle + 1;
-      else high = middle;
-    }
-    // Most readers want older rows, and to look for an element -1 is slow.
-    return low === 0 ? undefined : this.#added[low - 1]?.rows;
+  /** The position of an added row, or -1. */
+  #indexOf(key: RowKey): number {
+    const at = this.#countBelow(key);
+    return at < this.#addedKeys.length && this.#addedKeys[at] === key ? at : -1;
+  }
+
+  #countBelow(key: RowKey): number {
+    const keys = this.#addedKeys;
+    // Most readers want older rows.
+    if (keys.length === 0 || key <= (keys[0] as RowKey)) return 0;
+    return lowest(1, keys.length, (at) => (keys[at] as RowKey) >= key);
   }
 
   /** A row of the append-only bucket. */
   add(key: RowKey, value: Uint8Array): void {
-    let newest = this.#added.at(-1);
-    if (newest === undefined || newest.rows.size === ROWS_PER_MAP) {
-      newest = { first: key, rows: new Map() };
-      this.#added.push(newest);
-    }
-    const { size } = newest.rows;
-    newest.rows.set(key, value);
-    assert(newest.rows.size > size, 'a row of the append-only bucket is written once');
-    this.#size++;
+    const keys = this.#addedKeys;
+    const ascends = keys.length === 0 || (keys[keys.length - 1] as RowKey) < key;
+    assert(ascends, 'rows of the append-only bucket are written once, in order');
+    keys.push(key);
+    this.#addedValues.push(value);
   }
 
   /** `formerBytes`: of the value that the row has had until now. */
   set(key: RowKey, value: Uint8Array | null, formerBytes: number): void {
     if (formerBytes >= limits.largeValueBytesMin) this.#large.add(key);
-    const added = this.#addedWith(key);
-    const rows = added?.has(key) === true ? added : this.#others;
-    this.#size -= rows.size;
-    rows.set(key, value);
-    this.#size += rows.size;
+    const at = this.#indexOf(key);
+    if (at >= 0) this.#addedValues[at] = value;
+    else this.#others.set(key, value);
   }
 
   *all(): Generator<RowWrite> {
-    for (const { rows } of this.#added) {
+    for (let at = 0; at < this.#addedKeys.length; at++) {
+      const value = this.#addedValues[at] ?? null;
       // A row that was added and deleted again never reached the engine, which has to look it up.
-      for (const [key, value] of rows) yield { key, value, hadLarge: value === null };
+      yield { key: this.#addedKeys[at] as RowKey, value, hadLarge: value === null };
     }
     for (const [key, value] of this.#others) yield { key, value, hadLarge: this.#large.has(key) };
   }
@@ -119,16 +108,11 @@ class Staged {
     for (const [key, value] of this.#others) {
       if (key >= from && key < to) found.push({ key, value });
     }
-    let left = limit;
-    for (const [i, { rows }] of this.#added.entries()) {
-      const next = this.#added[i + 1];
-      if (next !== undefined && next.first <= from) continue;
-      for (const [key, value] of rows) {
-        if (key < from) continue;
-        if (key >= to || left === 0) return found;
-        found.push({ key, value });
-        if (value !== null) left--;
-      }
+    const end = this.#countBelow(to);
+    for (let at = this.#countBelow(from), left = limit; at < end && left > 0; at++) {
+      const value = this.#addedValues[at] ?? null;
+      found.push({ key: this.#addedKeys[at] as RowKey, value });
+      if (value !== null) left--;
     }
     return found;
   }
@@ -148,6 +132,7 @@ export class RowTable implements StagedRows {
   #liveBytes: number;
   #peakBytes: number;
   #liveRows: number;
+  #isReadingAhead = false;
 
   private constructor(engine: DurableRows, totals: RowTotals, options: RowTableOptions) {
     this.#engine = engine;
@@ -193,15 +178,29 @@ export class RowTable implements StagedRows {
   }
 
   get(key: RowKey, isOnce = false): Uint8Array | null {
+    const held = this.#inMemory(key);
+    if (held !== undefined) return held;
+    const stored = this.#engine.get(key);
+    if (stored !== null && (!isOnce || this.#cache.hasRoom)) this.#cache.set(key, stored);
+    return stored;
+  }
+
+  /** Rows that are read ahead cost less than it would to cache them. */
+  getListed(key: RowKey, isOnce: boolean): Uint8Array | null {
+    // After a row that was read ahead, the next one is most likely in the same block.
+    const held = this.#isReadingAhead ? undefined : this.#inMemory(key);
+    if (held !== undefined) return held;
+    const ahead = this.#engine.readAhead?.(key) ?? null;
+    this.#isReadingAhead = ahead !== null;
+    return ahead ?? this.get(key, isOnce);
+  }
+
+  #inMemory(key: RowKey): Uint8Array | null | undefined {
     const staged = this.#staged.get(key);
     if (staged !== undefined) return staged;
     const inFlight = this.#inFlight.get(key);
     if (inFlight !== undefined) return inFlight;
-    const cached = this.#cache.get(key);
-    if (cached !== undefined) return cached;
-    const stored = this.#engine.get(key);
-    if (stored !== null && (!isOnce || this.#cache.hasRoom)) this.#cache.set(key, stored);
-    return stored;
+    return this.#cache.get(key);
   }
 
   put(key: RowKey, value: Uint8Array): void {
@@ -308,7 +307,8 @@ export class RowTable implements StagedRows {
       else this.#cache.set(row.key, row.value);
       yield row;
     }
-    yield* own;
+    // One shape for all rows keeps the engine's loop optimized.
+    for (const { key, value, hadLarge = true } of own) yield { key, value, hadLarge };
   }
 
   over(engine: DurableRows): Promise<RowTable> {

@@ -1,0 +1,192 @@
+/**
+ * Reads neighbouring rows of bucket `key` a table block at a time, which costs a fraction of one
+ * LevelDB lookup per row. Keys that were written in order, as by an import, are listed that way.
+ *
+ * Safety: these rows never change, so any table that has one has it right, and nothing is pinned.
+ * But a newer table may have deleted it, so the caller must know that the row exists. Whatever goes
+ * wrong here is a miss: the caller then asks LevelDB, which finds the row or the damage.
+ */
+
+import { closeSync, openSync, readSync } from 'node:fs';
+import { join } from 'node:path';
+import { copyBytes, crc32c } from '../base/bytes.ts';
+import { withinMemory } from '../base/memory-limit.ts';
+import type { Level } from './level.ts';
+import {
+  BlockIndex,
+  Decoder,
+  FOOTER_BYTES,
+  parseFooter,
+  type TableFile,
+  tableName,
+} from './level-tables.ts';
+import { INLINE, Keys, storedKey, TRAILER_BYTES, verifyRecord } from './record.ts';
+
+/** Ascending reads of nearby rows after which a block is read. */
+const STREAK_MIN = 4;
+/** Further reads to wait after an attempt failed, as it does for rows in LevelDB's memtable. */
+const BACKOFF_READS = 500;
+/** The bucket's letter and all but the last byte of the revision. */
+const NEARBY_PREFIX = 8;
+/** Roughly what the block index of one table takes in memory. */
+const INDEX_BYTES = 256 * 1024;
+const INDEXES_MAX = withinMemory(64 * INDEX_BYTES, 1 / 64) / INDEX_BYTES;
+
+/** A line of `leveldb.sstables`: number, size, and the escaped first and last keys. */
+const TABLE_LINE = /^ (\d+):(\d+)\['(.*)' @ \d+ : \d \.\. '(.*)' @ \d+ : \d\]$/gm;
+
+interface BoundedTable extends TableFile {
+  readonly first: string;
+  readonly last: string;
+}
+
+export class ReadAhead {
+  readonly #level: Pick<Level, 'path' | 'tableListing'>;
+  /** Deepest level first. Possibly outdated. */
+  #tables: readonly BoundedTable[] = [];
+  readonly #indexes = new Map<string, BlockIndex>();
+  /** Holds the current block. */
+  #decoder: Decoder | null = null;
+  /** The entry of that block that is expected next. */
+  #next = 0;
+  #previousKey = '';
+  #streak = 0;
+
+  constructor(level: Pick<Level, 'path' | 'tableListing'>) {
+    this.#level = level;
+  }
+
+  /** The verified value, or `null` if the caller has to look it up. */
+  get(key: string): Uint8Array | null {
+    try {
+      const value = this.#take(key);
+      if (value !== null) {
+        this.#previousKey = key;
+        this.#streak++;
+        return value;
+      }
+      return this.#continuesStreak(key) ? this.#load(key) : null;
+    } catch {
+      // LevelDB has removed the table, or it is damaged.
+      this.#decoder = null;
+      this.#tables = [];
+      this.#streak = -BACKOFF_READS;
+      return null;
+    }
+  }
+
+  #continuesStreak(key: string): boolean {
+    const previous = this.#previousKey;
+    this.#previousKey = key;
+    if (key > previous && key.startsWith(previous.slice(0, NEARBY_PREFIX))) this.#streak++;
+    else this.#streak = Math.min(0, this.#streak + 1);
+    return this.#streak >= STREAK_MIN;
+  }
+
+  #load(key: string): Uint8Array | null {
+    let value = this.#search(key);
+    if (value === null) {
+      this.#tables = parseListing(this.#level.tableListing());
+      value = this.#search(key);
+    }
+    this.#streak = value === null ? -BACKOFF_READS : 0;
+    return value;
+  }
+
+  #search(key: string): Uint8Array | null {
+    const stored = storedKey(key);
+    const text = stored.toString('latin1');
+    for (const table of this.#tables) {
+      if (text < table.first || text > table.last) continue;
+      this.#readBlock(table, stored);
+      const value = this.#take(key);
+      if (value !== null) return value;
+    }
+    return null;
+  }
+
+  #readBlock(table: TableFile, stored: Buffer): void {
+    this.#decoder ??= new Decoder(null);
+    this.#decoder.clear();
+    this.#next = 0;
+    const fd = openSync(join(this.#level.path, tableName(table)), 'r');
+    try {
+      const index = this.#indexOf(table, fd);
+      const at = index.countBelow(stored);
+      if (at === index.length) return;
+      const { start, end } = index.place(at);
+      this.#decoder.read({ bytes: readRange(fd, start, end), isInside: true });
+    } finally {
+      closeSync(fd);
+    }
+  }
+
+  #indexOf(table: TableFile, fd: number): BlockIndex {
+    const known = this.#indexes.get(table.number);
+    if (known !== undefined) return known;
+    const end = table.bytes - FOOTER_BYTES;
+    const { middle } = parseFooter(readRange(fd, end, table.bytes), end);
+    const index = new BlockIndex(readRange(fd, middle, end));
+    const [oldest = ''] = this.#indexes.keys();
+    if (this.#indexes.size >= INDEXES_MAX) this.#indexes.delete(oldest);
+    this.#indexes.set(table.number, index);
+    return index;
+  }
+
+  /** Looks for a row in the rest of the current block. */
+  #take(key: string): Uint8Array | null {
+    if (this.#decoder === null) return null;
+    const { entries } = this.#decoder;
+    const { bytes } = entries.memory;
+    for (; this.#next < entries.length; this.#next++) {
+      const keyStart = entries.bounds[2 * this.#next] as number;
+      const start = entries.bounds[2 * this.#next + 1] as number;
+      const order = compareRowKey(bytes, keyStart, start, key);
+      if (order < 0) continue;
+      const end = entries.bounds[2 * this.#next + 2] as number;
+      if (order > 0 || entries.isDeletedAt(this.#next)) return null;
+      // A pointer does change, when the garbage collector moves its value.
+      if (bytes[end - TRAILER_BYTES] !== INLINE) return null;
+      verifyRecord(this.#level.path, crc32c(bytes, 0, keyStart, start), bytes, start, end);
+      const value = Buffer.allocUnsafe(end - TRAILER_BYTES - start);
+      copyBytes(value, 0, bytes, start, end - TRAILER_BYTES);
+      this.#next++;
+      return value;
+    }
+    return null;
+  }
+}
+
+/** Compares the LevelDB key in `bytes` with that of a row. */
+function compareRowKey(bytes: Buffer, start: number, end: number, key: string): number {
+  let order = (bytes[start] as number) - Keys.ROW.charCodeAt(0);
+  const length = end - start - 1;
+  for (let i = 0; order === 0 && i < length && i < key.length; i++) {
+    order = (bytes[start + 1 + i] as number) - key.charCodeAt(i);
+  }
+  return order === 0 ? length - key.length : order;
+}
+
+function parseListing(listing: string): readonly BoundedTable[] {
+  const tables = [...listing.matchAll(TABLE_LINE)].map(
+    ([, number = '', bytes, first = '', last = '']) => ({
+      number,
+      bytes: Number(bytes),
+      first: unescaped(first),
+      last: unescaped(last),
+    }),
+  );
+  return tables.reverse();
+}
+
+/** LevelDB does not escape a backslash, so the result can be wrong. That only causes a miss. */
+function unescaped(text: string): string {
+  return text.replace(/\\x([0-9a-f]{2})/g, (_, hex) => String.fromCharCode(parseInt(hex, 16)));
+}
+
+/** A short read leaves bytes that fail the block's checksum. */
+function readRange(fd: number, start: number, end: number): Buffer {
+  const bytes = Buffer.allocUnsafe(end - start);
+  readSync(fd, bytes, 0, bytes.length, start);
+  return bytes;
+}
