@@ -1,6 +1,6 @@
 /**
  * Bounds of what could grow and several parts of a member share, each with its unit. What is a flag
- * of etcd's is one here (`config/flags.ts`); a bound of one file alone stands at that file's head.
+ * of etcd's is one here (`config/flags.ts`). Other limits are constants beside their use.
  */
 
 import { assert } from './assert.ts';
