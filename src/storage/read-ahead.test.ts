@@ -41,6 +41,13 @@ it('serves rows that are read in order, across blocks and tables', async () => {
   expect(hits(engine, batches.flat())).toBeGreaterThan(5900);
 });
 
+it('keeps its place when a key in between was overwritten', async () => {
+  const [rows, newer] = [revisions(1, 3000), revisions(1000, 150)];
+  const { engine } = await engineWith(rows, newer);
+  const listed = rows.map((row, i) => (i % 20 === 10 ? (newer[(i - 10) / 20] ?? row) : row));
+  expect(hits(engine, listed)).toBeGreaterThan(2700);
+});
+
 it('reads no block for scattered rows', async () => {
   const rows = revisions(1, 3000);
   const { engine } = await engineWith(rows);

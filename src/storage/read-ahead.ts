@@ -15,6 +15,7 @@ import type { Level } from './level.ts';
 import {
   BlockIndex,
   Decoder,
+  type Entries,
   FOOTER_BYTES,
   parseFooter,
   type TableFile,
@@ -138,23 +139,30 @@ export class ReadAhead {
     if (this.#decoder === null) return null;
     const { entries } = this.#decoder;
     const { bytes } = entries.memory;
-    for (; this.#next < entries.length; this.#next++) {
-      const keyStart = entries.bounds[2 * this.#next] as number;
-      const start = entries.bounds[2 * this.#next + 1] as number;
-      const order = compareRowKey(bytes, keyStart, start, key);
-      if (order < 0) continue;
-      const end = entries.bounds[2 * this.#next + 2] as number;
-      if (order > 0 || entries.isDeletedAt(this.#next)) return null;
-      // A pointer does change, when the garbage collector moves its value.
-      if (bytes[end - TRAILER_BYTES] !== INLINE) return null;
-      verifyRecord(this.#level.path, crc32c(bytes, 0, keyStart, start), bytes, start, end);
-      const value = Buffer.allocUnsafe(end - TRAILER_BYTES - start);
-      copyBytes(value, 0, bytes, start, end - TRAILER_BYTES);
-      this.#next++;
-      return value;
-    }
-    return null;
+    // The position stays on a miss: an overwritten key has its row far from its neighbours'.
+    const at = findRow(entries, this.#next, key);
+    if (at < 0 || entries.isDeletedAt(at)) return null;
+    const keyStart = entries.bounds[2 * at] as number;
+    const start = entries.bounds[2 * at + 1] as number;
+    const end = entries.bounds[2 * at + 2] as number;
+    // A pointer does change, when the garbage collector moves its value.
+    if (bytes[end - TRAILER_BYTES] !== INLINE) return null;
+    verifyRecord(this.#level.path, crc32c(bytes, 0, keyStart, start), bytes, start, end);
+    const value = Buffer.allocUnsafe(end - TRAILER_BYTES - start);
+    copyBytes(value, 0, bytes, start, end - TRAILER_BYTES);
+    this.#next = at + 1;
+    return value;
   }
+}
+
+/** The position of a row among the entries from `from` on, or -1. */
+function findRow({ memory, bounds, length }: Entries, from: number, key: string): number {
+  for (let at = from; at < length; at++) {
+    const [start, end] = [bounds[2 * at] as number, bounds[2 * at + 1] as number];
+    const order = compareRowKey(memory.bytes, start, end, key);
+    if (order >= 0) return order === 0 ? at : -1;
+  }
+  return -1;
 }
 
 /** Compares the LevelDB key in `bytes` with that of a row. */
