@@ -41,7 +41,8 @@ function medians(values) {
 /** @param {number[][]} values */
 function withRatio(values) {
   const { median, min, max } = ratioOf(values);
-  return [medians(values), `${median.toFixed(2)} (${min.toFixed(2)}–${max.toFixed(2)})`];
+  const range = values[0].length > 1 ? ` (${min.toFixed(2)}–${max.toFixed(2)})` : '';
+  return [medians(values), `${median.toFixed(2)}${range}`];
 }
 
 /** @param {Comparison} comparison */
