@@ -124,6 +124,17 @@ export interface RowRange {
   readonly bytesMax?: number;
 }
 
+/** A range of any size. */
+export interface WalkRange extends Pick<RowRange, 'from' | 'to'> {
+  /** For bucket `key`: a pair may come without its value, where that saves reading it. */
+  readonly outlines?: boolean;
+}
+
+/** Whether a read of rows failed because they are damaged on disk. Other rows may be intact. */
+export function isDamage(error: unknown): boolean {
+  return typeof error === 'object' && error !== null && Reflect.get(error, 'kind') === 'corrupt';
+}
+
 /** A set of ordered, durable rows. Bytes handed over must not be changed afterwards. */
 export interface DurableRows {
   get(key: RowKey): Uint8Array | null;
@@ -132,6 +143,8 @@ export interface DurableRows {
    * order. `null` means only that `get` has to be asked.
    */
   readAhead?(key: RowKey): Uint8Array | null;
+  /** The length of what `get` would return, where that costs less than to read it. */
+  valueBytes?(key: RowKey): number | null;
   /** Atomic and synced before it resolves. One at a time. */
   write(batch: Iterable<RowWrite>): Promise<void>;
   /** The rows as they are at the moment of the call. */
@@ -176,7 +189,7 @@ export interface Replacement extends DurableRows {
 export interface EngineSnapshot {
   scan(range: RowRange): Promise<readonly Row[]>;
   /** All rows with `from <= key < to`, ascending, a few at a time; other work runs in between. */
-  walk(range: Pick<RowRange, 'from' | 'to'>): AsyncGenerator<PackedRows>;
+  walk(range: WalkRange): AsyncGenerator<PackedRows>;
   close(): Promise<void>;
 }
 
@@ -195,7 +208,7 @@ export interface Rows {
   /** Staged and engine rows merged, as they are at the moment of the call. */
   scan(range: RowRange): Promise<readonly Row[]>;
   /** The same for a range of any size: all its rows, a few at a time. */
-  walk(range: Pick<RowRange, 'from' | 'to'>): AsyncGenerator<PackedRows>;
+  walk(range: WalkRange): AsyncGenerator<PackedRows>;
 }
 
 /** What the owner of the write-behind table sees beside reading and staging. */

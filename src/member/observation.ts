@@ -645,7 +645,7 @@ function compactionObserver(
         'compact-revision': revision,
         took: goDuration(milliseconds),
         'number-of-keys-compacted': rowsDeleted,
-        hash,
+        hash: hash ?? 'unavailable',
         ...sized('current-db-size', size.total),
         ...sized('current-db-size-in-use', size.inUse),
       });

@@ -47,7 +47,7 @@ export async function buildIndex(
   const copy = await readCheckpoint(rows, compaction, breathe);
   const index = copy === null ? new IndexBuilder() : new IndexBuilder(copy);
   const from = copy === null ? keyRecords.from : firstRowOf(copy.revision + 1);
-  await visitPages(rows, { ...keyRecords, from }, (page) => {
+  await visitPages(rows, { ...keyRecords, from, outlines: true }, (page) => {
     index.addAll(page);
     return breathe();
   });

@@ -182,6 +182,72 @@ describe('the physical job', () => {
   });
 });
 
+describe('a job that cannot read its rows in time', () => {
+  const unhurried = ['12', '13t'];
+
+  function fill(): void {
+    for (let i = 0; i < 8; i++) put(i % 2 === 0 ? 'a' : 'gone');
+    remove('gone');
+    put('b');
+    put('a');
+    remove('b');
+    expect(store.compact(13)).toBeNull();
+  }
+
+  function putLarge(): void {
+    const txn = store.write();
+    txn.put(k('large'), Buffer.alloc(3 << 20), NO_LEASE);
+    txn.end();
+  }
+
+  it('has a hash when nothing is in its way', async () => {
+    fill();
+    await store.runCompaction(noPause, never);
+    expect(await entries()).toEqual(unhurried);
+    expect(store.compactionHashes()).toHaveLength(1);
+  });
+
+  it('does not wait for the disk while writes outrun it, and has no hash', async () => {
+    fill();
+    rows.walk = async function* () {
+      putLarge();
+      yield await new Promise<never>(() => {});
+    };
+    await store.runCompaction(noPause, never);
+    expect(await entries()).toEqual([...unhurried, '14']);
+    expect(store.compactionHashes()).toEqual([]);
+  });
+
+  it('does not pause while it is behind', async () => {
+    store = await KvStore.open(rows, { compactionBatchLimit: 2 });
+    fill();
+    for (let i = 0; i < 3; i++) putLarge();
+    await store.runCompaction(() => Promise.reject(new Error('a pause')), never);
+    expect(await entries()).toEqual([...unhurried, '14', '15', '16']);
+  });
+
+  it.each([0, 1, 5, 11])('deletes the rest after damage behind %i rows', async (intact) => {
+    fill();
+    const walk = rows.walk.bind(rows);
+    rows.walk = async function* (range) {
+      for await (const step of walk(range)) if (intact > 0) yield step.part(0, intact);
+      throw Object.assign(new Error('a bad value'), { kind: 'corrupt' });
+    };
+    await store.runCompaction(noPause, never);
+    expect(await entries()).toEqual(unhurried);
+    expect(store.compactionHashes()).toEqual([]);
+  });
+
+  it('fails on any other error', async () => {
+    fill();
+    rows.walk = async function* () {
+      yield await Promise.reject(new Error('too many open files'));
+    };
+    await expect(store.runCompaction(noPause, never)).rejects.toThrow('too many open files');
+    expect(store.compactionPending).toBe(true);
+  });
+});
+
 describe('waiting for the physical job', () => {
   it('ends at once when there is nothing to do', async () => {
     await store.whenCompacted(never);

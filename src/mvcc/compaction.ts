@@ -2,42 +2,41 @@
  * Physical compaction: forgetting, in the background, what a compaction has made unreachable. The
  * logical effect took place when the entry was applied; nothing here changes an answer.
  *
- * A job waits for reads that have begun before it. Then it trims the index, deletes rows in
- * batches, and hashes the rows on the way as they were before. Afterwards it notes the finished
- * revision, so that a job that was interrupted is done again from the beginning.
+ * A job waits for reads that have begun before it. Then it trims the index and deletes rows
+ * (`sweep.ts`). Afterwards it notes the finished revision, so that a job that was interrupted is
+ * done again from the beginning.
  *
  * Invariant: jobs run one after the other in the order of their revisions; at most two wait, since
  * a later one makes one that has not begun superfluous.
  */
 
-import { buckets, metaRows } from '../base/buckets.ts';
-import type { Exclusive } from '../base/exclusive.ts';
+import { metaRows } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
-import type { Rows } from '../base/ports.ts';
-import { EMPTY_KEY, type Key, type Revision, type RowKey } from '../base/types.ts';
+import { EMPTY_KEY, type Key, type Revision } from '../base/types.ts';
 import { type CompactionHashes, Hasher } from './hash.ts';
 import { KeptRecords } from './kept-records.ts';
 import { compactEntry, knows, mainAt, subAt } from './key-index.ts';
-import { encodeRevisionMark, firstRowOf } from './record.ts';
+import { encodeRevisionMark } from './record.ts';
+import { Sweep, type SweepDeps } from './sweep.ts';
 import type { Tree } from './tree.ts';
 
 export interface CompactionJob {
   readonly revision: Revision;
   /** The compact revision before; -1 if none. */
   readonly previous: Revision;
-  /** Whether the compaction before had finished, so that the hash covers exactly what it should. */
-  readonly keepHash: boolean;
+  /** It was interrupted, so the index may no longer know all the rows to delete. */
+  readonly isResumed: boolean;
 }
 
-export interface CompactorDeps {
+interface Scheduled extends CompactionJob {
+  /** Whether the compaction before had finished, so that the hash covers exactly what it should. */
+  readonly keepHash: boolean;
+  readonly sweep: Sweep;
+}
+
+export interface CompactorDeps extends SweepDeps {
   readonly tree: Tree;
-  readonly rows: Rows;
-  /** Keeps deletions apart from hashing. */
-  readonly exclusive: Exclusive;
   readonly hashes: CompactionHashes;
-  readonly batchRowsMax: number;
-  /** Lets other work run between slices of the index. */
-  readonly breathe: () => Promise<void>;
 }
 
 export interface CompactionRun {
@@ -60,9 +59,9 @@ export interface CompactionProgress {
 export interface FinishedCompaction {
   readonly revision: Revision;
   readonly rowsDeleted: number;
-  /** Of the rows that were there, before any was deleted. */
-  readonly hash: number;
-  /** False when it does not cover everything since the compaction before. */
+  /** Of the rows that were there, before any was deleted; `null` if it is unavailable. */
+  readonly hash: number | null;
+  /** False when the compaction before had not finished, or this one was interrupted. */
   readonly hashKept: boolean;
 }
 
@@ -73,7 +72,7 @@ interface Waiter {
 
 export class Compactor {
   readonly #deps: CompactorDeps;
-  readonly #jobs: CompactionJob[] = [];
+  readonly #jobs: Scheduled[] = [];
   readonly #waiters = new Set<Waiter>();
   /** What long reads look at. */
   readonly #held = new Set<{ readonly revision: Revision }>();
@@ -103,8 +102,15 @@ export class Compactor {
   }
 
   schedule(job: CompactionJob): void {
-    if (this.#jobs.length > 1) this.#jobs.pop();
-    this.#jobs.push(job);
+    const superfluous = this.#jobs.length > 1 ? this.#jobs.pop() : undefined;
+    const keepHash = !job.isResumed && this.#finished === job.previous;
+    const sweep = superfluous?.sweep ?? new Sweep(this.#deps, this.#deps.tree.size);
+    this.#jobs.push({ ...job, keepHash, sweep });
+  }
+
+  /** Jobs keep pace with what is written while they wait or run. */
+  wrote(rows: number, bytes: number): void {
+    for (const { sweep } of this.#jobs) sweep.wrote(rows, bytes);
   }
 
   /** Runs all jobs, including those scheduled meanwhile. A second call joins the first. */
@@ -175,75 +181,53 @@ export class Compactor {
   async #runAll(run: CompactionRun): Promise<void> {
     const { signal, progress } = run;
     for (let job = this.#jobs[0]; job !== undefined && !signal.aborted; job = this.#jobs[0]) {
-      const { tree, breathe } = this.#deps;
       await this.#whenFree(job.revision, signal);
       if (signal.aborted) return;
-      this.#begun = job.revision;
-      progress?.began(job.revision);
-      const kept = new KeptRecords(tree.size, job.revision, (main, sub, key) => {
-        const entry = tree.get(key);
-        return entry !== null && knows(entry, main, sub);
+      const { revision, keepHash: hashKept, sweep } = job;
+      this.#begun = revision;
+      // In case it does not come to its end.
+      this.#jobs[0] = { ...job, isResumed: true, keepHash: false };
+      progress?.began(revision);
+      const hash = await this.#carryOut(job, run).catch((error: unknown) => {
+        if (signal.aborted && error === signal.reason) return undefined;
+        throw error;
       });
-      const isAnyKept = await trimIndex(tree, job.revision, breathe, kept, () => signal.aborted);
-      progress?.indexTrimmed();
-      const compactRevision = job.previous;
-      const hasher = new Hasher({ compactRevision, kept: isAnyKept ? kept : null });
-      const rowsDeleted = await this.#deleteRows(job, kept, hasher, run);
-      if (rowsDeleted === null) {
-        // The next run no longer meets all the rows that the hash covers.
-        this.#jobs[0] = { ...job, keepHash: false };
-        return;
-      }
-      const hash = hasher.sum();
+      if (hash === undefined) return;
       this.#finish(job, hash);
-      const { revision, keepHash: hashKept } = job;
-      progress?.finished({ revision, rowsDeleted, hash, hashKept });
+      progress?.finished({ revision, rowsDeleted: sweep.rowsDeleted, hash, hashKept });
     }
   }
 
-  /** The number of deleted rows; `null` when it did not come to the end. */
-  async #deleteRows(
-    job: CompactionJob,
-    kept: KeptRecords,
-    hasher: Hasher,
-    run: CompactionRun,
-  ): Promise<number | null> {
-    const { rows, exclusive, batchRowsMax } = this.#deps;
-    const range = { from: buckets.key.letter as RowKey, to: firstRowOf(job.revision + 1) };
-    let batchRows = 0;
-    let deleted = 0;
-    // Only this changes rows at or below the revision.
-    for await (const step of rows.walk(range)) {
-      for (let at = 0; at < step.length; ) {
-        if (run.signal.aborted) return null;
-        const part = step.part(at, Math.min(step.length, at + batchRowsMax - batchRows));
-        await exclusive.run(async () => {
-          hasher.add(part);
-          for (let i = 0; i < part.length; i++) {
-            if (kept.has(part, i)) continue;
-            rows.delete(part.keyAt(i), part.valueBytesAt(i));
-            deleted++;
-          }
-        });
-        at += part.length;
-        batchRows += part.length;
-        // etcd: the pause comes after whole batches, so a small compaction has finished, and its
-        // hash is known, as soon as it was asked for.
-        if (batchRows < batchRowsMax) continue;
-        batchRows = 0;
-        run.progress?.rowsSeen();
-        await run.pause();
-      }
+  /** Resolves with the hash, if there is one. */
+  async #carryOut(job: Scheduled, run: CompactionRun): Promise<number | null> {
+    const { tree, breathe } = this.#deps;
+    const { revision, sweep } = job;
+    const kept = new KeptRecords(tree.size, revision, (main, sub, key) => {
+      const entry = tree.get(key);
+      return entry !== null && knows(entry, main, sub);
+    });
+    const dropped: Float64Array[] = [];
+    const isAnyKept = await trimIndex(tree, revision, breathe, {
+      kept,
+      dropped,
+      signal: run.signal,
+    });
+    run.progress?.indexTrimmed();
+    run.signal.throwIfAborted();
+    if (job.isResumed) {
+      await sweep.byOutlines(revision, kept, run);
+      return null;
     }
-    run.progress?.rowsSeen();
-    return deleted;
+    const hasher = new Hasher({ compactRevision: job.previous, kept: isAnyKept ? kept : null });
+    if (job.keepHash && (await sweep.hashing(revision, kept, hasher, run))) return hasher.sum();
+    await sweep.byIndex(dropped, run);
+    return null;
   }
 
-  #finish(job: CompactionJob, hash: number): void {
+  #finish({ revision, previous }: CompactionJob, hash: number | null): void {
     const { rows, hashes } = this.#deps;
-    const { revision, previous } = job;
     rows.put(metaRows.finishedCompactRev, encodeRevisionMark(revision));
-    if (job.keepHash) hashes.add({ hash, revision, compactRevision: previous });
+    if (hash !== null) hashes.add({ hash, revision, compactRevision: previous });
     this.#jobs.shift();
     this.#finishedAt(revision);
   }
@@ -258,21 +242,26 @@ export class Compactor {
   }
 }
 
-/**
- * Forgets what a compaction makes unreachable, and notes the records at or below it that survive.
- * Whether there are any.
- */
+interface TrimNotes {
+  /** The records at or below the revision that survive. */
+  readonly kept: Pick<KeptRecords, 'add'>;
+  /** Those that do not, in the form of `KeyEntry.history`. */
+  readonly dropped: Float64Array[];
+  readonly signal: AbortSignal;
+}
+
+/** Forgets what a compaction makes unreachable. Whether a record at or below it survives. */
 export async function trimIndex(
   tree: Tree,
   revision: Revision,
   breathe: () => Promise<void>,
-  records: Pick<KeptRecords, 'add'> | null = null,
-  isOver: () => boolean = () => false,
+  notes?: TrimNotes,
 ): Promise<boolean> {
   let from: Key | null = EMPTY_KEY;
   let kept = false;
-  while (from !== null && !isOver()) {
+  while (from !== null && notes?.signal.aborted !== true) {
     const empty: Key[] = [];
+    const dropped: number[] = [];
     let left: number = limits.stepKeysMax;
     let next: Key | null = null;
     tree.scan(from, null, (entry) => {
@@ -280,15 +269,16 @@ export async function trimIndex(
         next = entry.key;
         return false;
       }
-      const compacted = compactEntry(entry, revision);
+      const compacted = compactEntry(entry, revision, notes && dropped);
       if (compacted === 'empty') empty.push(entry.key);
       else if (compacted === 'kept') {
         kept = true;
-        records?.add(mainAt(entry, 0), subAt(entry, 0));
+        notes?.kept.add(mainAt(entry, 0), subAt(entry, 0));
       }
       return true;
     });
     for (const key of empty) tree.delete(key);
+    if (dropped.length > 0) notes?.dropped.push(Float64Array.from(dropped));
     from = next;
     await breathe();
   }

@@ -182,12 +182,18 @@ export type Compacted =
   /** Only newer revisions are left. */
   | 'newer';
 
-export function compactEntry(entry: KeyEntry, revision: Revision): Compacted {
+/** `dropped` gets the forgotten revisions, oldest first, in the form of `history`. */
+export function compactEntry(entry: KeyEntry, revision: Revision, dropped?: number[]): Compacted {
   const at = floor(entry, revision);
   if (at === ABSENT) return 'newer';
   const drop = isTombstoneAt(entry, at) && mainAt(entry, at) < revision;
   const first = drop ? at + 1 : at;
   const top = newest(entry);
+  if (dropped !== undefined && first > 0) {
+    const history = entry.history ?? [];
+    for (let i = 0; i < Math.min(first, top) * 2; i++) dropped.push(history[i] as number);
+    if (first > top) dropped.push(entry.modRevision, entry.modSub * 2 + 1);
+  }
   if (first > top) return 'empty';
   if (first === top) entry.history = null;
   else if (first > 0 && entry.history !== null) entry.history = entry.history.slice(first * 2);

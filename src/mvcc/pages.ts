@@ -5,7 +5,7 @@
 
 import { limits } from '../base/limits.ts';
 import type { PackedRows } from '../base/packed-rows.ts';
-import type { Row, RowRange, Rows } from '../base/ports.ts';
+import type { Row, Rows, WalkRange } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 
 const FIRST_PAGE_ROWS = 64;
@@ -47,7 +47,7 @@ export function pagesOf(rows: Rows, { from, to, rowsMax }: PageOptions): Pager {
 /** Visits all rows of a range, as they are at the moment of the call. */
 export async function visitPages(
   rows: Rows,
-  range: Pick<RowRange, 'from' | 'to'>,
+  range: WalkRange,
   visit: (page: PackedRows) => void | Promise<void>,
 ): Promise<void> {
   for await (const page of rows.walk(range)) await visit(page);

@@ -118,7 +118,7 @@ export class KvStore {
     );
     this.#checkpoints = new IndexCheckpoints(rows, index, options.checkpointSizes);
     if (scheduled > finished) {
-      this.#compactor.schedule({ revision: scheduled, previous: finished, keepHash: false });
+      this.#compactor.schedule({ revision: scheduled, previous: finished, isResumed: true });
     }
   }
 
@@ -275,10 +275,11 @@ export class KvStore {
 
   readonly #writeOwner = {
     read: this.rangeSteps.bind(this),
-    ended: (revision: Revision, changes: number): void => {
+    ended: (revision: Revision, changes: number, bytes: number): void => {
       this.#writing = false;
       this.#revision = revision;
       this.#checkpoints.changed(changes);
+      this.#compactor.wrote(changes, bytes);
     },
   };
 
@@ -290,8 +291,7 @@ export class KvStore {
     const previous = this.#compactRevision;
     this.#rows.put(metaRows.scheduledCompactRev, encodeRevisionMark(revision));
     this.#compactRevision = revision;
-    const keepHash = this.#compactor.finished === previous;
-    this.#compactor.schedule({ revision, previous, keepHash });
+    this.#compactor.schedule({ revision, previous, isResumed: false });
     return null;
   }
 

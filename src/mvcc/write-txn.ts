@@ -42,7 +42,7 @@ export interface WriteResult {
 
 interface Owner {
   read(options: ReadOptions, current: Revision): Steps<RangeResult | EtcdError>;
-  ended(revision: Revision, changes: number): void;
+  ended(revision: Revision, changes: number, bytes: number): void;
 }
 
 export class WriteTxn {
@@ -51,6 +51,7 @@ export class WriteTxn {
   readonly #base: Revision;
   #events: Event[] = [];
   #changes = 0;
+  #bytes = 0;
   #ended = false;
 
   constructor(source: RangeSource & { newest: Revision }, owner: Owner, base: Revision) {
@@ -91,6 +92,7 @@ export class WriteTxn {
     const heldLease = lease === NO_LEASE ? NO_LEASE : lease;
     const kv = encodeFields(key, createRevision, main, version, value, heldLease);
     rows.put(recordRowKey(main, sub), kv);
+    this.#bytes += kv.length;
     if (entry === null) {
       const state = { createRevision, modRevision: main, version, lease: heldLease };
       tree.insert(newEntry(key, state, sub));
@@ -146,7 +148,7 @@ export class WriteTxn {
   end(): WriteResult {
     assert(!this.#ended, 'a transaction ends once');
     this.#ended = true;
-    this.#owner.ended(this.revision, this.#changes);
+    this.#owner.ended(this.revision, this.#changes, this.#bytes);
     const hasAllEvents = this.#events.length === this.#changes;
     return { revision: this.revision, events: this.#events, hasAllEvents };
   }

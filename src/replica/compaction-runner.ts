@@ -1,7 +1,7 @@
 /** Carries out the compactions that were scheduled, one at a time, with pauses for other work. */
 
 import type { Clock } from '../base/ports.ts';
-import { pause } from '../base/ports.ts';
+import { isDamage, pause } from '../base/ports.ts';
 import type { Revision } from '../base/types.ts';
 import type { CompactionProgress, FinishedCompaction } from '../mvcc/compaction.ts';
 import type { KvStore } from '../mvcc/store.ts';
@@ -25,6 +25,8 @@ export interface CompactionRunnerOptions {
   readonly failed: (error: unknown) => void;
 }
 
+const DAMAGE_RETRY_MS = 10_000;
+
 export class CompactionRunner {
   readonly #options: CompactionRunnerOptions;
   #underWay: Promise<void> | null = null;
@@ -45,7 +47,11 @@ export class CompactionRunner {
       await pause(clock, pauseMs, signal);
       stopwatch.paused();
     };
-    this.#underWay = store.runCompaction(between, signal, stopwatch).then(
+    // The engine has reported the damage. Until it is repaired, only space is lost.
+    const postpone = (error: unknown): Promise<void> =>
+      isDamage(error) ? pause(clock, DAMAGE_RETRY_MS, signal) : Promise.reject(error);
+    const running = store.runCompaction(between, signal, stopwatch).catch(postpone);
+    this.#underWay = running.then(
       () => {
         this.#underWay = null;
         // One that was scheduled while the last one was ending.

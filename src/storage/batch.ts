@@ -18,6 +18,7 @@ import {
   isDisposable,
   Keys,
   latin1,
+  outlineOf,
   POINTER,
   pointerOf,
   storedKey,
@@ -110,7 +111,11 @@ export class Batch {
     const record =
       value.length < limits.largeValueBytesMin
         ? encodeRecord(keySum, value)
-        : encodeRecord(keySum, encodePointer(values.append(stored, value)), POINTER);
+        : encodeRecord(
+            keySum,
+            Buffer.concat([outlineOf(key, value), encodePointer(values.append(stored, value))]),
+            POINTER,
+          );
     digests.add(key, keySum, checksumOf(record));
     this.#chain.put(stored, record);
     return record;

@@ -12,6 +12,7 @@ import {
   encodePointer,
   INLINE,
   Keys,
+  outlineOf,
   POINTER,
   POINTER_BYTES,
   sealRecord,
@@ -46,10 +47,14 @@ async function* allRecords(source: RowSource, metadata: Metadata): AsyncGenerato
 }
 
 function recordsOf(rows: PackedRows, { digests, values }: Metadata): PackedRows {
-  const isLarge = (row: number): boolean => rows.valueBytesAt(row) >= limits.largeValueBytesMin;
+  /** Of the large rows. */
+  const outlines = new Map<number, Uint8Array>();
   let length = rows.end - rows.start + rows.length * TRAILER_BYTES;
   for (let row = 0; row < rows.length; row++) {
-    if (isLarge(row)) length += POINTER_BYTES - rows.valueBytesAt(row);
+    if (rows.valueBytesAt(row) < limits.largeValueBytesMin) continue;
+    const outline = outlineOf(rows.keyAt(row), rows.valueAt(row));
+    outlines.set(row, outline);
+    length += outline.length + POINTER_BYTES - rows.valueBytesAt(row);
   }
   const bytes = Buffer.allocUnsafe(length);
   const bounds = new Uint32Array(rows.bounds.length);
@@ -60,12 +65,14 @@ function recordsOf(rows: PackedRows, { digests, values }: Metadata): PackedRows 
     const keyEnd = rows.bounds[2 * row + 1] as number;
     const keySum = crc32c(rows.bytes, prefixSum, keyStart, keyEnd);
     const start = at + keyEnd - keyStart;
-    if (isLarge(row)) {
+    const outline = outlines.get(row);
+    if (outline !== undefined) {
       copyBytes(bytes, at, rows.bytes, keyStart, keyEnd);
       // The source reuses its memory, and the value is written later.
       const pointer = values.append(storedKey(key), Buffer.from(rows.valueAt(row)));
-      bytes.set(encodePointer(pointer), start);
-      at = sealRecord(keySum, bytes, start, start + POINTER_BYTES, POINTER);
+      bytes.set(outline, start);
+      bytes.set(encodePointer(pointer), start + outline.length);
+      at = sealRecord(keySum, bytes, start, start + outline.length + POINTER_BYTES, POINTER);
     } else {
       copyBytes(bytes, at, rows.bytes, keyStart, rows.bounds[2 * row + 2] as number);
       at = sealRecord(keySum, bytes, start, start + rows.valueBytesAt(row), INLINE);

@@ -11,7 +11,14 @@ import { crc32c } from '../base/bytes.ts';
 import { Code, EtcdError, errors } from '../base/errors.ts';
 import { Exclusive } from '../base/exclusive.ts';
 import type { PackedRows } from '../base/packed-rows.ts';
-import type { DurableRows, EngineSnapshot, Row, RowRange, RowWrite } from '../base/ports.ts';
+import type {
+  DurableRows,
+  EngineSnapshot,
+  Row,
+  RowRange,
+  RowWrite,
+  WalkRange,
+} from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 import { Batch } from './batch.ts';
 import { DIGEST_ROWS, DigestCheck, Digests, isWriteOnce, type KeyRange } from './digests.ts';
@@ -124,6 +131,19 @@ export class Database implements DurableRows {
         : this.#metadata.values.reader.value(pointer);
     } catch (error) {
       if (isCorrupt(error) && isDisposable(key)) return null;
+      throw this.#report(error);
+    }
+  }
+
+  valueBytes(key: RowKey): number | null {
+    if (this.#isRetired) return null;
+    try {
+      const stored = storedKey(key);
+      const record = this.#level.get(stored);
+      if (record === undefined) return null;
+      verifyRecord(this.path, crc32c(stored), record);
+      return (pointerOf(record) ?? payloadOf(record)).length;
+    } catch (error) {
       throw this.#report(error);
     }
   }
@@ -272,7 +292,7 @@ export class Database implements DurableRows {
     return { opening, close };
   }
 
-  async *#walk(opening: Promise<View>, range: KeyRange): AsyncGenerator<PackedRows> {
+  async *#walk(opening: Promise<View>, range: WalkRange): AsyncGenerator<PackedRows> {
     try {
       for await (const rows of (await opening).walk(range)) {
         if (!this.#level.isOpen) throw errors.stopped;

@@ -82,6 +82,10 @@ export class LevelEngine implements Engine {
     return this.#current.database.readAhead(key);
   }
 
+  valueBytes(key: RowKey): number | null {
+    return this.#current.database.valueBytes(key);
+  }
+
   async write(batch: Iterable<RowWrite>): Promise<void> {
     if (this.#failure !== null) throw this.#failure;
     await this.#current.database.write(batch);
@@ -123,6 +127,7 @@ export class LevelEngine implements Engine {
     return {
       get: (key) => database.get(key),
       readAhead: (key) => database.readAhead(key),
+      valueBytes: (key) => database.valueBytes(key),
       write: (batch) => database.write(batch),
       scan: (range) => database.scan(range),
       snapshot: () => database.snapshot(),

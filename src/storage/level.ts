@@ -37,6 +37,8 @@ export const COMPACTION_BYTES_MAX: number = 64 * 1024 * 1024;
 /** The binding keeps a copy of the last entries until the closed iterator is garbage collected. */
 const ENTRIES_PER_READ = 128;
 const READ_BYTES_MAX = 1024 * 1024;
+/** Up to this size, reading the logs costs a view less than turning them into a table. */
+const LOG_READ_BYTES_MAX = 128 * 1024;
 /** Above every key, and above `Keys.END`, which a defragmentation deletes. */
 const BEYOND = latin1(`${Keys.END}\0`);
 
@@ -137,7 +139,10 @@ export class Level {
     try {
       if (this.#lastBatchInTables === this.#lastBatch) return await this.#pinTables();
       // Compacting an empty range only turns the memtable into a table. It reports no errors.
-      if (await hasSpace(this.path, COMPACTION_BYTES_MAX))
+      if (
+        (await this.#logBytes()) > LOG_READ_BYTES_MAX &&
+        (await hasSpace(this.path, COMPACTION_BYTES_MAX))
+      )
         await this.#db.compactRange(BEYOND, BEYOND);
       return await this.#pinWithLogs();
     } finally {
@@ -145,7 +150,12 @@ export class Level {
     }
   }
 
-  /** The logs are empty unless the disk was too full for another table. */
+  async #logBytes(): Promise<number> {
+    const sizes = await Promise.all((await logPaths(this.path, 0)).map(sizeOf));
+    return sizes.reduce((sum, bytes) => sum + bytes, 0);
+  }
+
+  /** The logs are short unless the disk was too full for another table. */
   async #pinWithLogs(): Promise<Pinned> {
     // Logs come first: one that LevelDB removes meanwhile is in the tables by then.
     const logged: Buffer[] = [];

@@ -1,10 +1,15 @@
 /**
  * How format 3 stores a row in LevelDB. A record is a payload, a byte for its kind, and a CRC-32C
  * of the LevelDB key, the payload and the kind. The payload is the value itself, or a pointer into
- * a value file that includes the checksum of the value.
+ * a value file that includes the checksum of the value. An outline may precede the pointer.
  */
 
+import { buckets } from '../base/buckets.ts';
 import { copyBytes, crc32c, writeLatin1 } from '../base/bytes.ts';
+import { limits } from '../base/limits.ts';
+import { EMPTY_BYTES } from '../base/types.ts';
+import { decodeKeyState, encodeKeyValue } from '../codec/key-value.ts';
+import { DecodeError } from '../codec/wire.ts';
 import { corrupt } from './errors.ts';
 
 /** LevelDB keys, or their first bytes, in ascending order. */
@@ -95,6 +100,23 @@ export function encodePointer({ file, offset, length, checksum }: Pointer): Buff
   bytes.writeUInt32LE(length, 8);
   bytes.writeUInt32LE(checksum, 12);
   return bytes;
+}
+
+/**
+ * A large pair of bucket `key` without its value. With it, the index can be built and the history
+ * compacted without the value files, so a damaged value concerns only those who read it. Empty for
+ * other rows and for long keys.
+ */
+export function outlineOf(rowKey: string, value: Uint8Array): Uint8Array {
+  if (rowKey[0] !== buckets.key.letter) return EMPTY_BYTES;
+  try {
+    const pair = decodeKeyState(value);
+    if (pair.key.length >= limits.largeValueBytesMin) return EMPTY_BYTES;
+    return encodeKeyValue({ ...pair, value: EMPTY_BYTES });
+  } catch (error) {
+    if (error instanceof DecodeError) return EMPTY_BYTES;
+    throw error;
+  }
 }
 
 /** `null` if the record holds its value itself. */

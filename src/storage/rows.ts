@@ -24,7 +24,7 @@ import {
 } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
 import { PackedRows } from '../base/packed-rows.ts';
-import type { DurableRows, Row, RowRange, RowWrite, StagedRows } from '../base/ports.ts';
+import type { DurableRows, Row, RowRange, RowWrite, StagedRows, WalkRange } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 import { lowest } from './level-tables.ts';
 import { RowCache, rowCacheBytes } from './row-cache.ts';
@@ -223,15 +223,18 @@ export class RowTable implements StagedRows {
    * that has just read the row, saves looking for it; such a caller must be sure that it exists.
    */
   delete(key: RowKey, valueBytes?: number): void {
-    let bytes = valueBytes;
-    if (bytes === undefined) {
-      const old = this.get(key);
-      if (old === null) return;
-      bytes = old.length;
-    }
+    const bytes = valueBytes ?? this.#valueBytes(key);
+    if (bytes === null) return;
     this.#liveBytes -= key.length + bytes;
     this.#liveRows--;
     this.#stage(key, null, bytes);
+  }
+
+  #valueBytes(key: RowKey): number | null {
+    const held = this.#inMemory(key);
+    if (held !== undefined) return held?.length ?? null;
+    if (this.#engine.valueBytes !== undefined) return this.#engine.valueBytes(key);
+    return this.#engine.get(key)?.length ?? null;
   }
 
   scan(range: RowRange): Promise<readonly Row[]> {
@@ -246,7 +249,7 @@ export class RowTable implements StagedRows {
     return stored.then((rows) => merge(rows, overlay, range.limit));
   }
 
-  async *walk(range: Pick<RowRange, 'from' | 'to'>): AsyncGenerator<PackedRows> {
+  async *walk(range: WalkRange): AsyncGenerator<PackedRows> {
     // Both in one step, so that they fit together.
     const overlay = this.#overlay({ ...range, limit: Number.POSITIVE_INFINITY });
     const view = this.#engine.snapshot();

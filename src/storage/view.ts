@@ -7,7 +7,7 @@
 
 import { crc32c } from '../base/bytes.ts';
 import { commonPrefix, PackedRows } from '../base/packed-rows.ts';
-import type { Row, RowRange } from '../base/ports.ts';
+import type { Row, RowRange, WalkRange } from '../base/ports.ts';
 import { DigestCheck, type Digests, type KeyRange } from './digests.ts';
 import type { Level, Pinned } from './level.ts';
 import { loggedEntries } from './level-log.ts';
@@ -15,6 +15,7 @@ import { type Entries, lowest, newestEntries, verifyTable } from './level-tables
 import type { Metadata } from './metadata.ts';
 import {
   isDisposable,
+  POINTER_BYTES,
   type Pointer,
   pointerOf,
   storedKey,
@@ -54,7 +55,7 @@ export class View {
     return new View(level.path, await level.pin(), metadata);
   }
 
-  async *walk(range: KeyRange): AsyncGenerator<PackedRows> {
+  async *walk(range: KeyRange & Pick<WalkRange, 'outlines'>): AsyncGenerator<PackedRows> {
     if (range.from >= range.to) return;
     const reader = new SequentialReader(this.#path);
     for await (const { rows, pointers } of this.#chunks(range)) {
@@ -69,8 +70,11 @@ export class View {
           [large, bytes] = [[], 0];
         }
         if (at > done) yield rows.part(done, at);
-        large.push({ key: rows.keyAt(at), value: await reader.value(pointer) });
-        bytes += pointer.length;
+        const outline = rows.valueAt(at).subarray(0, -POINTER_BYTES);
+        const isEnough = range.outlines === true && outline.length > 0;
+        const value = isEnough ? outline : await reader.value(pointer);
+        large.push({ key: rows.keyAt(at), value });
+        bytes += value.length;
         done = at + 1;
       }
       if (large.length > 0) yield PackedRows.of(range, large);

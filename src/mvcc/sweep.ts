@@ -1,0 +1,171 @@
+/**
+ * Deletes the rows of one compaction, at least as fast as new ones are written.
+ *
+ * etcd's hash of a compaction covers every row up to its revision, so the first choice is to read
+ * them all. That waits for the disk and fails on a damaged value. If writes outrun it, or it meets
+ * damage, the hash is given up and the index names the remaining rows, whose values are not read.
+ *
+ * Invariant: the rows of one key are deleted oldest first, so that a crash revives none.
+ */
+
+import { buckets } from '../base/buckets.ts';
+import type { Exclusive } from '../base/exclusive.ts';
+import { limits } from '../base/limits.ts';
+import type { PackedRows } from '../base/packed-rows.ts';
+import { isDamage, type Rows } from '../base/ports.ts';
+import type { Revision, RowKey } from '../base/types.ts';
+import type { Hasher } from './hash.ts';
+import type { KeptRecords } from './kept-records.ts';
+import { firstRowOf, recordRowKey, tombstoneRowKey } from './record.ts';
+
+export interface SweepDeps {
+  readonly rows: Rows;
+  /** Keeps deletions apart from hashing. */
+  readonly exclusive: Exclusive;
+  readonly batchRowsMax: number;
+  /** Lets other work run between slices of the index. */
+  readonly breathe: () => Promise<void>;
+}
+
+/** Each way to sweep rejects with the reason of the signal, once that is aborted. */
+interface Run {
+  readonly pause: () => Promise<void>;
+  readonly signal: AbortSignal;
+  readonly progress?: { rowsSeen(): void };
+}
+
+/** Bytes that may be written before a sweep has to show progress, and more for each key to trim. */
+const HEAD_START_BYTES = 2 * 1024 * 1024;
+const HEAD_START_BYTES_PER_KEY = 16;
+/** How many times as fast as the writes it has to be. */
+const LEAD = 4;
+
+export class Sweep {
+  rowsDeleted = 0;
+  readonly #deps: SweepDeps;
+  readonly #headStartBytes: number;
+  readonly #written = { rows: 0, bytes: 0 };
+  readonly #seen = { rows: 0, bytes: 0 };
+  #batchRows = 0;
+  /** Rows up to this one have been dealt with. */
+  #lastRow = '';
+  #onOutrun: (() => void) | null = null;
+
+  constructor(deps: SweepDeps, keys: number) {
+    this.#deps = deps;
+    this.#headStartBytes = HEAD_START_BYTES + keys * HEAD_START_BYTES_PER_KEY;
+  }
+
+  wrote(rows: number, bytes: number): void {
+    this.#written.rows += rows;
+    this.#written.bytes += bytes;
+    if (this.#isOutrun) this.#onOutrun?.();
+  }
+
+  get #isOutrun(): boolean {
+    return this.#written.bytes > this.#headStartBytes + this.#seen.bytes / LEAD;
+  }
+
+  /** False if it gave up; `byIndex` then deletes the rest. */
+  async hashing(revision: Revision, kept: KeptRecords, hasher: Hasher, run: Run): Promise<boolean> {
+    if (this.#isOutrun) return false;
+    const steps = this.#deps.rows.walk(upTo(revision));
+    const outrun = new Promise<null>((resolve) => {
+      this.#onOutrun = () => resolve(null);
+    });
+    let isReading = false;
+    try {
+      for (;;) {
+        const step = await Promise.race([outrun, steps.next()]);
+        isReading = step === null;
+        if (step === null) return false;
+        if (step.done === true) break;
+        await this.#sweep(step.value, kept, hasher, run);
+      }
+    } catch (error) {
+      if (isDamage(error)) return false;
+      throw error;
+    } finally {
+      const closing = steps.return(undefined);
+      // That waits for the read in flight, whose result no longer matters.
+      if (isReading) closing.catch(() => {});
+      else await closing;
+    }
+    run.progress?.rowsSeen();
+    return true;
+  }
+
+  /** For rows that the index has already forgotten. */
+  async byOutlines(revision: Revision, kept: KeptRecords, run: Run): Promise<void> {
+    for await (const step of this.#deps.rows.walk({ ...upTo(revision), outlines: true })) {
+      await this.#sweep(step, kept, null, run);
+    }
+    run.progress?.rowsSeen();
+  }
+
+  /** `dropped`: revisions in the form of `KeyEntry.history`. */
+  async byIndex(dropped: readonly Float64Array[], run: Run): Promise<void> {
+    const { rows, breathe } = this.#deps;
+    for (const revisions of dropped) {
+      await this.#inBatches(revisions.length / 2, run, breathe, (from, to) => {
+        for (let at = from; at < to; at++) {
+          const [main, sub] = [revisions[2 * at] as number, revisions[2 * at + 1] as number];
+          const key = (sub % 2 === 1 ? tombstoneRowKey : recordRowKey)(main, Math.floor(sub / 2));
+          if (key <= this.#lastRow) continue;
+          rows.delete(key);
+          this.rowsDeleted++;
+        }
+      });
+    }
+    run.progress?.rowsSeen();
+  }
+
+  /** Only a compaction changes rows at or below its revision, so `step` is up to date. */
+  async #sweep(step: PackedRows, kept: KeptRecords, hasher: Hasher | null, run: Run) {
+    const { rows, breathe } = this.#deps;
+    await this.#inBatches(step.length, run, hasher === null ? breathe : null, (from, to) => {
+      const part = step.part(from, to);
+      hasher?.add(part);
+      for (let at = 0; at < part.length; at++) {
+        if (kept.has(part, at)) continue;
+        // An outline does not tell the size of its row.
+        rows.delete(part.keyAt(at), hasher === null ? undefined : part.valueBytesAt(at));
+        this.rowsDeleted++;
+      }
+      this.#seen.bytes += part.end - part.start;
+      this.#lastRow = part.keyAt(part.length - 1);
+    });
+  }
+
+  /** With `breathe`, for work that looks rows up, other work also runs within a batch. */
+  async #inBatches(
+    length: number,
+    run: Run,
+    breathe: (() => Promise<void>) | null,
+    work: (from: number, to: number) => void,
+  ): Promise<void> {
+    const { exclusive, batchRowsMax } = this.#deps;
+    const stepRowsMax = breathe === null ? batchRowsMax : limits.stepKeysMax;
+    for (let at = 0; at < length; ) {
+      run.signal.throwIfAborted();
+      const count = Math.min(length - at, batchRowsMax - this.#batchRows, stepRowsMax);
+      await exclusive.run(async () => work(at, at + count));
+      at += count;
+      this.#seen.rows += count;
+      this.#batchRows += count;
+      if (breathe !== null) await breathe();
+      // etcd: the pause comes after whole batches, so a small compaction has finished, and its
+      // hash is known, as soon as it was asked for.
+      if (this.#batchRows < batchRowsMax) continue;
+      this.#batchRows = 0;
+      run.progress?.rowsSeen();
+      const { rows, bytes } = this.#written;
+      const isBehind = bytes > HEAD_START_BYTES && this.#seen.rows < LEAD * rows;
+      await (isBehind ? this.#deps.breathe() : run.pause());
+    }
+  }
+}
+
+function upTo(revision: Revision): { readonly from: RowKey; readonly to: RowKey } {
+  return { from: buckets.key.letter as RowKey, to: firstRowOf(revision + 1) };
+}
