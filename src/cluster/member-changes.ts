@@ -71,7 +71,7 @@ export class MemberChanges {
   async add(peerUrls: readonly string[], isLearner: boolean): Promise<Member> {
     const member = this.newMember(peerUrls, isLearner);
     this.checkAdd(member);
-    await this.#propose(addition(member));
+    await this.#propose(addition(member, this.#deps.replica.view().members.learnersMax));
     return member;
   }
 
@@ -258,9 +258,9 @@ export class MemberChanges {
   }
 }
 
-export function addition(member: Member): ProposedChange {
+export function addition(member: Member, learnersMax?: number): ProposedChange {
   const type = member.isLearner ? 'add-learner-node' : 'add-node';
-  return { type, nodeId: member.id, context: Buffer.from(memberJson(member)) };
+  return { type, nodeId: member.id, context: Buffer.from(memberJson(member, { learnersMax })) };
 }
 
 export function removal(id: MemberId): ProposedChange {
@@ -345,7 +345,7 @@ export function createJointChanges(deps: JointChangesDeps): ChangeMembers {
     if ('add' in step) {
       const member = changes.newMember(step.add, step.isLearner === true);
       const type = member.isLearner ? 'add-learner-node' : 'add-node';
-      return { type, nodeId: member.id, member };
+      return { type, nodeId: member.id, member, learnersMax: replica.view().members.learnersMax };
     }
     if ('remove' in step) return { type: 'remove-node', nodeId: step.remove, member: null };
     await changes.checkPromote(step.promote);

@@ -63,6 +63,8 @@ interface Waiter {
 }
 
 interface Lease extends LeaseView {
+  /** As its entry says, so that the row does not depend on this member's minimum. */
+  readonly storedTtl: number;
   remainingTtl: number;
   /** Infinite unless this lessor is primary. */
   expiryMs: number;
@@ -93,6 +95,10 @@ export class Lessor {
     return this.#leases.size;
   }
 
+  get minTtlSeconds(): number {
+    return this.#options.minTtlSeconds;
+  }
+
   /** Entries of the expiry heap: leases and what revoked ones left behind. */
   get heapSize(): number {
     return this.#heap.size;
@@ -112,7 +118,7 @@ export class Lessor {
     for (const { value } of rows) {
       const { id, ttl, remainingTtl } = decode(decodeLease, value);
       const ttlSeconds = Math.max(ttl, this.#options.minTtlSeconds);
-      this.#leases.set(id, newLease(id, ttlSeconds, remainingTtl));
+      this.#leases.set(id, newLease(id, ttl, ttlSeconds, remainingTtl));
     }
   }
 
@@ -127,7 +133,7 @@ export class Lessor {
     if (id === NO_LEASE) return errors.leaseNotFound;
     if (ttl > limits.leaseTtlSecondsMax) return errors.leaseTtlTooLarge;
     if (this.#leases.has(id)) return errors.leaseExist;
-    const lease = newLease(id, Math.max(ttl, this.#options.minTtlSeconds), 0);
+    const lease = newLease(id, ttl, Math.max(ttl, this.#options.minTtlSeconds), 0);
     this.#leases.set(id, lease);
     if (this.#primary) {
       lease.expiryMs = this.#nowMs + lease.ttlSeconds * 1000;
@@ -306,14 +312,15 @@ export class Lessor {
   }
 
   #store(lease: Lease): void {
-    const { id, ttlSeconds: ttl, remainingTtl } = lease;
+    const { id, storedTtl: ttl, remainingTtl } = lease;
     this.#options.rows.put(leaseRow(id), encode(encodeLease, { id, ttl, remainingTtl }));
   }
 }
 
-function newLease(id: LeaseId, ttlSeconds: number, remainingTtl: number): Lease {
+function newLease(id: LeaseId, storedTtl: number, ttlSeconds: number, remainingTtl: number): Lease {
   return {
     id,
+    storedTtl,
     ttlSeconds,
     remainingTtl,
     expiryMs: FOREVER,

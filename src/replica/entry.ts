@@ -273,6 +273,7 @@ export interface MemberChange {
   readonly member: Member | null;
   /** A learner that is there becomes a voter. */
   readonly promote?: boolean;
+  readonly learnersMax?: number;
 }
 
 export interface JointChange {
@@ -294,8 +295,8 @@ export function encodeJointChange(
   changes: readonly MemberChange[],
   transition: ConfChangeTransition = 'auto',
 ): Uint8Array {
-  const members = changes.map(({ member, promote }) =>
-    member === null ? 'null' : memberJson(member, { promote: promote === true }),
+  const members = changes.map(({ member, promote, learnersMax }) =>
+    member === null ? 'null' : memberJson(member, { promote: promote === true, learnersMax }),
   );
   return encodeConfChangeV2({
     transition,

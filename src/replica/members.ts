@@ -31,6 +31,14 @@ interface MemberContext {
   readonly clientUrls: readonly string[];
   readonly isLearner: boolean;
   readonly isPromote: boolean;
+  /** `null`: the entry does not say. */
+  readonly learnersMax: number | null;
+}
+
+interface ContextOptions {
+  readonly promote?: boolean;
+  /** The proposer's limit, so that no later or other setting changes the verdict. etcd skips it. */
+  readonly learnersMax?: number | undefined;
 }
 
 function firstEightBytes(hash: Buffer): bigint {
@@ -74,12 +82,15 @@ export function goJson(value: string | readonly string[]): string {
 }
 
 /** etcd's JSON of a member. Ids exceed 2^53, so `JSON.stringify` must not see them as numbers. */
-export function memberJson(member: Member, options: { readonly promote?: boolean } = {}): string {
+export function memberJson(member: Member, options: ContextOptions = {}): string {
   const parts = [`"id":${member.id}`, `"peerURLs":${goJson(member.peerUrls)}`];
   if (member.isLearner) parts.push('"isLearner":true');
   if (member.name !== '') parts.push(`"name":${goJson(member.name)}`);
   if (member.clientUrls.length > 0) parts.push(`"clientURLs":${goJson(member.clientUrls)}`);
   if (options.promote === true) parts.push('"isPromote":true');
+  else if (member.isLearner && options.learnersMax !== undefined) {
+    parts.push(`"maxLearners":${options.learnersMax}`);
+  }
   return `{${parts.join(',')}}`;
 }
 
@@ -93,8 +104,10 @@ function parseMember(text: string, id: MemberId): MemberContext {
     const value = fields.get(name);
     return Array.isArray(value) ? value.map(String) : [];
   };
+  const learnersMax = fields.get('maxlearners');
   return {
     id,
+    learnersMax: typeof learnersMax === 'number' ? learnersMax : null,
     name: typeof fields.get('name') === 'string' ? String(fields.get('name')) : '',
     peerUrls: strings('peerurls'),
     clientUrls: strings('clienturls'),
@@ -105,7 +118,7 @@ function parseMember(text: string, id: MemberId): MemberContext {
 
 /** A member from its JSON. */
 export function memberOf(text: string, id: MemberId): Member {
-  const { isPromote: _, ...member } = parseMember(text, id);
+  const { isPromote: _, learnersMax: __, ...member } = parseMember(text, id);
   return member;
 }
 
@@ -116,11 +129,12 @@ export class Members {
   readonly #rows: Pick<Rows, 'put' | 'delete'>;
   readonly #members = new Map<MemberId, Member>();
   readonly #removed = new Set<MemberId>();
-  readonly #learnersMax: number;
+  /** Of this member. It counts only for entries that do not name their own. */
+  readonly learnersMax: number;
 
   private constructor(rows: Pick<Rows, 'put' | 'delete'>, learnersMax: number) {
     this.#rows = rows;
-    this.#learnersMax = learnersMax;
+    this.learnersMax = learnersMax;
   }
 
   static async open(rows: Rows, options: { readonly learnersMax: number }): Promise<Members> {
@@ -198,14 +212,14 @@ export class Members {
     if (this.#urlInUse(context.peerUrls, null)) return errors.peerUrlExist;
     if (change.type === 'add-learner-node') {
       const learners = this.list().filter((member) => member.isLearner).length;
-      if (learners + 1 > this.#learnersMax) return errors.tooManyLearners;
+      if (learners + 1 > (context.learnersMax ?? this.learnersMax)) return errors.tooManyLearners;
     }
     return null;
   }
 
   /** The verdict on changes made in one step: each is judged as if those before it were made. */
   validateAll(changes: readonly ConfChange[]): EtcdError | null {
-    const draft = new Members(UNWRITTEN, this.#learnersMax);
+    const draft = new Members(UNWRITTEN, this.learnersMax);
     for (const [id, member] of this.#members) draft.#members.set(id, member);
     for (const id of this.#removed) draft.#removed.add(id);
     for (const change of changes) {
@@ -233,7 +247,7 @@ export class Members {
     } else if (context.isPromote && existing !== null) {
       this.#store({ ...existing, isLearner: false });
     } else {
-      const { isPromote: _, ...member } = context;
+      const { isPromote: _, learnersMax: __, ...member } = context;
       this.#store({ ...member, isLearner: change.type === 'add-learner-node' });
     }
   }

@@ -109,6 +109,7 @@ export type LessorView = Pick<
   Lessor,
   | 'isPrimary'
   | 'size'
+  | 'minTtlSeconds'
   | 'renewals'
   | 'has'
   | 'get'
@@ -122,7 +123,7 @@ export type AuthView = Pick<
   AuthStore,
   'enabled' | 'revision' | 'root' | 'user' | 'hasRole' | 'check' | 'checkAdmin'
 >;
-export type MembersView = Pick<Members, 'get' | 'list' | 'isRemoved' | 'removed'>;
+export type MembersView = Pick<Members, 'get' | 'list' | 'isRemoved' | 'removed' | 'learnersMax'>;
 
 export interface StateMachineParts {
   readonly rows: StagedRows;

@@ -107,7 +107,8 @@ export function createLease(
       // The id is drawn before proposing, so that every member grants the same one.
       const id = request.id === NO_LEASE ? replica.requestIds.nextLease() : request.id;
       const who = await access.known(caller);
-      const granted = await replica.propose('leaseGrant', { id, ttl: request.ttl }, who);
+      const ttl = Math.max(request.ttl, replica.view().lessor.minTtlSeconds);
+      const granted = await replica.propose('leaseGrant', { id, ttl }, who);
       return {
         header: header(granted.revision),
         id: granted.id,
