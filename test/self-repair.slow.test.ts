@@ -1,143 +1,25 @@
 // Embedded members on real directories whose backend or WAL is damaged.
 
 import { existsSync } from 'node:fs';
-import { cp, mkdtemp, rename, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { cp, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import { pino } from 'pino';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { must } from '../src/base/assert.ts';
-import { execute } from '../src/commands/command-line.ts';
-import { etcdutl } from '../src/etcdutl/commands.ts';
-import { type Etcd, type EtcdOptions, startEtcd } from '../src/index.ts';
-import { filesIn, flipBit, largeValue } from './support/damage.ts';
-import { freePort } from './support/ports.ts';
-
-const VALUE = largeValue();
-const SCRUB = { extScrubInterval: 100 };
-const FROM_WAL = 'repairs_total{source="wal"}';
-const FROM_PEER = 'repairs_total{source="peer"}';
-let root: string;
-const started: Etcd[] = [];
-const fatal: unknown[] = [];
-
-beforeEach(async () => {
-  root = await mkdtemp(join(tmpdir(), 'etcd-repair-'));
-});
-afterEach(async () => {
-  for (const etcd of started.splice(0)) await etcd.close();
-  await rm(root, { recursive: true, force: true });
-  expect(fatal.splice(0)).toEqual([]);
-});
-
-class Node {
-  readonly name: string;
-  readonly dataDir: string;
-  readonly db: string;
-  readonly wal: string;
-  readonly url: string;
-  readonly peerUrl: string;
-  initialCluster = '';
-  #etcd: Etcd | null = null;
-
-  constructor(name: string, port: number, peerPort: number) {
-    this.name = name;
-    this.dataDir = join(root, name);
-    this.db = join(this.dataDir, 'member', 'snap', 'db');
-    this.wal = join(this.dataDir, 'member', 'wal');
-    this.url = `http://127.0.0.1:${port}`;
-    this.peerUrl = `http://127.0.0.1:${peerPort}`;
-  }
-
-  get etcd(): Etcd {
-    return must(this.#etcd, 'it was started');
-  }
-
-  async start(options: EtcdOptions = {}): Promise<void> {
-    const { name, dataDir, initialCluster } = this;
-    const urls = { listenClientUrls: [this.url], listenPeerUrls: [this.peerUrl] };
-    const onFatal = (error: unknown) => fatal.push(error);
-    this.#etcd = await startEtcd({
-      name,
-      dataDir,
-      initialCluster,
-      ...urls,
-      snapshotCount: 10,
-      onFatal,
-      ...options,
-    });
-    started.push(this.#etcd);
-  }
-
-  /** `null` while a repair resets the connection. */
-  get(path: string): Promise<string | null> {
-    return fetch(this.url + path)
-      .then((response) => response.text())
-      .catch(() => null);
-  }
-
-  async metric(name: string): Promise<number> {
-    return Number.parseFloat(
-      (await this.get('/metrics'))?.split(`\netcd_ext_storage_${name} `)[1] ?? '',
-    );
-  }
-
-  async state(): Promise<unknown> {
-    const { client } = this.etcd;
-    const keys = await client.getAll({ prefix: '' });
-    const { hash } = await client.rpc.hashKV({ revision: 0 });
-    return { keys, hash, leases: (await client.rpc.leaseLeases({})).leases };
-  }
-
-  async healed(repairs: string, count = 1): Promise<void> {
-    await expect.poll(() => this.metric(repairs)).toBe(count);
-    await expect.poll(() => this.get('/health')).toContain('"true"');
-  }
-}
-
-async function fill({ etcd: { client } }: Node): Promise<void> {
-  for (let i = 0; i < 25; i++) await client.put(`key${i % 10}`, `${i}`);
-  await client.delete('key3');
-}
-
-/** Running members with some history. The first keys of `restored` ones are in no WAL. */
-async function cluster(size: number, origin: 'new' | 'restored', options: EtcdOptions = {}) {
-  const nodes: Node[] = [];
-  for (let i = 0; i < size; i++) nodes.push(new Node(`m${i}`, await freePort(), await freePort()));
-  for (const node of nodes)
-    node.initialCluster = nodes.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join();
-  if (origin === 'restored') await restore(nodes);
-  await Promise.all(nodes.map((node) => node.start(options)));
-  nodes.sort((a, b) => Number(b.etcd.isLeader) - Number(a.etcd.isLeader));
-  const leader = must(nodes[0], 'a member');
-  await leader.etcd.client.put('large', VALUE);
-  await leader.etcd.client.lease(1000);
-  await fill(leader);
-  await leader.etcd.client.rpc.compact({ revision: 15, physical: true });
-  await fill(leader);
-  const state = await leader.state();
-  for (const node of nodes) await expect.poll(() => node.state()).toEqual(state);
-  return { leader, follower: nodes[1] ?? leader, third: nodes[2] ?? leader, state };
-}
-
-async function restore(nodes: readonly Node[]): Promise<void> {
-  const dataDir = join(root, 'origin');
-  await (await startEtcd({ dataDir, seed: { restored: 'yes' } })).close();
-  for (const node of nodes) {
-    const flags = [
-      `--name=${node.name}`,
-      `--data-dir=${node.dataDir}`,
-      `--initial-cluster=${node.initialCluster}`,
-      `--initial-advertise-peer-urls=${node.peerUrl}`,
-    ];
-    expect(
-      await execute(etcdutl, ['snapshot', 'restore', dataDir, ...flags], { out() {}, err() {} }),
-    ).toBe(0);
-  }
-}
-
-const remove = (path: string) => rm(path, { recursive: true });
-const damageValue = (node: Node) => expect.poll(() => flipBit(node.db, VALUE)).not.toBeNull();
+import { describe, expect, it } from 'vitest';
+import { startEtcd } from '../src/index.ts';
+import {
+  cluster,
+  damageValue,
+  FROM_PEER,
+  FROM_WAL,
+  fatal,
+  fill,
+  type Node,
+  remove,
+  root,
+  SCRUB,
+  VALUE,
+} from './storage/nodes.ts';
+import { filesIn, flipBit } from './support/damage.ts';
 
 /** Takes a copy of `path`, lets the member write more, and puts the copy back. */
 async function makeStale(node: Node, path: string): Promise<unknown> {

@@ -167,6 +167,8 @@ export const errors = {
   electionNotLeader: new EtcdError(Code.UNKNOWN, 'election: not leader'),
   electionNoLeader: new EtcdError(Code.UNKNOWN, 'election: no leader'),
   sessionExpired: new EtcdError(Code.UNKNOWN, 'mutex: session is expired'),
+  /** Not etcd's. Unavailable, so that clients retry on another member or after the repair. */
+  storageDamaged: etcd(Code.UNAVAILABLE, "member's storage is damaged"),
   /** Not etcd's, which would end: a bug was met, and the log says which. */
   internal: new EtcdError(Code.INTERNAL, 'etcdserver: internal error'),
 } as const;

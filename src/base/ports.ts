@@ -6,6 +6,7 @@
 
 import type { PackedRows } from './packed-rows.ts';
 import type { RowKey } from './types.ts';
+import type { WriteSums } from './write-sums.ts';
 
 export type Stop = () => void;
 
@@ -222,6 +223,8 @@ export interface StagedRows extends Rows {
   /** The most there were of them since `forgetPeak`; survives a restart. */
   readonly peakBytes: number;
   forgetPeak(): void;
+  /** `null` for rows in memory, which are never rebuilt. */
+  readonly writes: WriteSums | null;
   /**
    * Makes everything staged before the call durable, with `extra`, in one batch. One at a time.
    * `own` are rows below every bucket, which are the member's own affair and not counted.

@@ -26,7 +26,11 @@ type ChangingReplica = Pick<
   'memberId' | 'clusterId' | 'commit' | 'whenApplied' | 'raftStatus' | 'changeMembership'
 > & {
   view(): {
-    readonly members: { get(id: MemberId): Member | null; list(): readonly Member[] };
+    readonly members: {
+      readonly learnersMax?: number;
+      get(id: MemberId): Member | null;
+      list(): readonly Member[];
+    };
   };
   readonly peers: { activeSinceMs(id: MemberId): number | null } | null;
 };
@@ -321,7 +325,11 @@ export type MemberStep =
 interface JointChangesDeps {
   readonly replica: Pick<Replica, 'memberId' | 'proposeEncoded'> & {
     view(): {
-      readonly members: { get(id: MemberId): Member | null; list(): readonly Member[] };
+      readonly members: {
+        readonly learnersMax?: number;
+        get(id: MemberId): Member | null;
+        list(): readonly Member[];
+      };
     };
   };
   readonly changes: Pick<MemberChanges, 'newMember' | 'checkPromote' | 'checkVoters'>;

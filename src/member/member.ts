@@ -38,6 +38,9 @@ import { systemDisk } from '../platform/disk.ts';
 import { resolveHost, serviceResolver } from '../platform/hosts.ts';
 import { systemRandom } from '../platform/random.ts';
 import type { Peers } from '../raft/peers.ts';
+import { Mending } from '../repair/mend.ts';
+import { pageOfEngine } from '../repair/pages.ts';
+import { type Donors, RowExchange } from '../repair/row-exchange.ts';
 import type { Start } from '../replica/bootstrap.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { RpcGate } from '../server/calls/rpc-gate.ts';
@@ -213,6 +216,7 @@ interface Parts {
   readonly clusterVersion: ClusterVersion;
   readonly monitors: Monitors;
   readonly v2: V2Parts;
+  readonly donors: Donors;
   /** `null` in memory. */
   readonly scrub: Periodic | null;
 }
@@ -311,6 +315,7 @@ async function rebuild(
   frontend.suspendClients(createRepairStatus(() => observation.renderMetrics()));
   const peerClient = newPeerClient(options);
   const connect: RebuildOptions['connect'] = (ids, onRemote) => {
+    frontend.suspendPeers();
     const transport = newTransport(options, ids, observation, onRemote);
     frontend.servePeers(createPeerServer(transport, null));
     return options.between(transport);
@@ -337,9 +342,10 @@ async function openParts(options: RunOptions, signal: AbortSignal): Promise<Part
   const { auth } = options;
   const traffic = new Traffic(clock);
   let transport: Transport | null = null;
+  let donors: Donors | null = null;
   const { over = (disk) => disk } = options;
   const folder = await openDataFolder(config, options.memory, log, options.onDamage);
-  const storage = await openStorage({
+  const storage: Storage = await openStorage({
     ...world,
     config,
     folder: { ...folder, disk: over(folder.disk) },
@@ -351,15 +357,26 @@ async function openParts(options: RunOptions, signal: AbortSignal): Promise<Part
     start: () => startOf(options, peerClient, signal),
     connect(ids) {
       transport = newTransport(options, ids, observation);
-      const peers = options.between(transport);
-      return config.enableV2 ? traffic.observe(peers) : peers;
+      const exchange = new RowExchange(options.between(transport), {
+        self: ids.memberId,
+        clock,
+        log,
+        members: () =>
+          storage.replica
+            .view()
+            .members.list()
+            .map(({ id }) => id),
+        read: (range) => pageOfEngine(folder.engine, `${effective(config).snapDir}/db`, range),
+      });
+      donors = exchange;
+      return config.enableV2 ? traffic.observe(exchange.peers) : exchange.peers;
     },
     onFatal: options.onFatal,
     onRemoved: options.onRemoved,
   });
   const { replica, size } = storage;
   const services = { ...world, config, log, storage, auth, observation, peers: peerClient };
-  const served = createServices(services);
+  const served = createServices({ ...services, isDamaged: options.isDamaged });
   observation.observe({ replica, size, watch: served.services.watch });
   const clusterVersion = new ClusterVersion({
     replica,
@@ -390,6 +407,7 @@ async function openParts(options: RunOptions, signal: AbortSignal): Promise<Part
     storage,
     auth,
     transport: must<Transport>(transport, 'the replica was connected'),
+    donors: must<Donors>(donors, 'the replica was connected'),
     ...rest,
   };
   try {
@@ -537,7 +555,11 @@ async function openRun(
     // The first leader decides the version of its cluster, for which others may be waiting.
     tick();
   };
-  return { parts, replica, serve, stop: stopOnce };
+  const mending = (damage: Error): Mending | null =>
+    storage.engine instanceof LevelEngine
+      ? new Mending(storage.engine, parts.donors, damage)
+      : null;
+  return { parts, replica, serve, mending, stop: stopOnce };
 }
 
 /** The settings that the member starts with, told in the log. */

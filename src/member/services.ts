@@ -58,6 +58,7 @@ export interface ServiceOptions extends World {
   readonly auth: AuthParts;
   readonly observation: Observation;
   readonly peers: PeerCalls;
+  readonly isDamaged?: () => boolean;
 }
 
 export interface Served {
@@ -91,7 +92,12 @@ export function createServices(options: ServiceOptions): Served {
   const watch = createWatch(basis);
   const lease = createLease(basis, primary, askLeader, peers);
   const cluster = createCluster(basis, changes, askLeader, peers);
-  const maintenance = createMaintenance(basis, storage, serving, leaderTransfer);
+  const maintenance = createMaintenance(
+    basis,
+    { ...storage, isDamaged: options.isDamaged },
+    serving,
+    leaderTransfer,
+  );
   const auth = createAuth(basis, given.tokens, given.passwords);
   const concurrency = { kv, lease, hub: replica.view().hub };
   const election = createElection(concurrency, access);

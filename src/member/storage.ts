@@ -3,6 +3,7 @@
  * and those of tests are opened here alike; they differ in the folder and the world that they get.
  */
 
+import { existsSync, statSync } from 'node:fs';
 import type { Passwords, TokenProvider } from '../auth/token-provider.ts';
 import type { Clock, Disk, Engine, World } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
@@ -15,12 +16,14 @@ import { systemClock } from '../platform/clock.ts';
 import { systemDisk, touchDir, unsyncedDisk } from '../platform/disk.ts';
 import { MemoryDisk } from '../platform/memory-disk.ts';
 import { systemRandom } from '../platform/random.ts';
+import { digestWriter, readDigest, removeDigest } from '../repair/digest-file.ts';
 import {
   BootstrapError,
   type KnownState,
   makeFolders,
   markPosition,
 } from '../replica/bootstrap.ts';
+import { StaleBackendError } from '../replica/bootstrap-error.ts';
 import { storedPosition } from '../replica/position.ts';
 import { Replica, type ReplicaOptions } from '../replica/replica.ts';
 import { EngineError } from '../storage/errors.ts';
@@ -32,7 +35,7 @@ import { Defragmentation } from '../upkeep/defragmentation.ts';
 import { DatabaseSize, Space } from '../upkeep/space.ts';
 import { Wal } from '../wal/wal.ts';
 import type { Observation } from './observation.ts';
-import { takeOver } from './take-over.ts';
+import { nextDatabase, takeOver } from './take-over.ts';
 
 export interface StorageOptions
   extends World,
@@ -70,7 +73,10 @@ async function openReplica(options: StorageOptions): Promise<Storage> {
   const { config, clock, heapBytes, log, observation } = given;
   const { disk, engine } = folder;
   // What lies in memory is not kept there twice.
-  const rows = await RowTable.open(engine, engine instanceof MemoryEngine ? { cacheBytes: 0 } : {});
+  const rows = await RowTable.open(
+    engine,
+    engine instanceof MemoryEngine ? { cacheBytes: 0 } : { keepsSums: true },
+  );
   let replica: Replica | null = null;
   const size = new DatabaseSize(() => replica?.view().rows ?? rows);
   const defragmentation = new Defragmentation({
@@ -87,6 +93,7 @@ async function openReplica(options: StorageOptions): Promise<Storage> {
     disk,
     engine,
     rows,
+    recordDigest: digestWriter(effective(config).snapDir, log),
     space: (cost: number) => space.fits(cost),
     observer: { ...observation.replica, compactions: observation.compactions(size) },
   };
@@ -179,7 +186,7 @@ export async function openDataFolder(
   log: Log,
   onDamage: (error: Error) => void,
 ): Promise<DataFolder> {
-  const { snapDir } = effective(config);
+  const { snapDir, walDir } = effective(config);
   if (memory !== null) {
     await makeFolders(memory.disk, config);
     // Where all folders lie was there before them on a real disk.
@@ -187,13 +194,33 @@ export async function openDataFolder(
     return memory.reopen();
   }
   const disk = diskOf(config);
+  const hasWal = await Wal.exists(disk, walDir);
+  if (!hasWal) await removeDigest(snapDir);
+  else if (await isBackendMissing(disk, snapDir)) throw new StaleBackendError('it is missing');
   const known = await takeOver(disk, config, log);
   const engine = await LevelEngine.open(`${snapDir}/db`, {
     syncs: !config.unsafeNoFsync,
     onDamage,
     onNotice: (level, message, fields) => log[level](message, fields),
   });
-  return { ...known, disk, engine };
+  try {
+    const { index } = storedPosition((key) => engine.get(key));
+    const recorded = (await readDigest(snapDir))?.index ?? 0;
+    if (index >= recorded) return { ...known, disk, engine };
+    throw new StaleBackendError(`database is at index ${index}, but had reached ${recorded}`);
+  } catch (error) {
+    await engine.close();
+    throw error;
+  }
+}
+
+/** It is created before the WAL. Replaying the WAL into a new one is a repair, and is checked. */
+async function isBackendMissing(disk: Disk, snapDir: string): Promise<boolean> {
+  if (existsSync(nextDatabase(snapDir))) return false;
+  const stats = statSync(`${snapDir}/db`, { throwIfNoEntry: false });
+  return (
+    stats === undefined || (stats.isDirectory() && (await disk.list(`${snapDir}/db`)).length === 0)
+  );
 }
 
 function touchFolders(folders: Readonly<Record<string, string>>, log: Log): void {

@@ -1,6 +1,7 @@
 /**
- * Decides what happens when a member fails. If its backend is damaged, the current run is stopped,
- * the backend is rebuilt, and a new run begins with the same listeners and directory lock.
+ * Decides what happens when a member fails. Damaged values are replaced while it runs. For other
+ * damage to its backend, the current run is stopped, the backend is rebuilt, and a new run begins
+ * with the same listeners and directory lock.
  * Any other failure rejects the start or, later, goes to the member's owner.
  */
 
@@ -12,13 +13,14 @@ import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import type { RepairMetrics } from '../metrics/repair-families.ts';
 import { systemDisk } from '../platform/disk.ts';
-import { StaleBackendError } from '../replica/bootstrap-error.ts';
+import { isInValues, type Mending } from '../repair/mend.ts';
+import { BootstrapError, StaleBackendError } from '../replica/bootstrap-error.ts';
 import { LOST_WAL_REMEDY } from '../replica/lost-wal.ts';
 import type { Replica } from '../replica/replica.ts';
 import { EngineError, isCorrupt } from '../storage/errors.ts';
 import { readHistory } from '../wal/history.ts';
 import { WalCorruptError } from '../wal/segment.ts';
-import { NO_SOURCE, type RepairSource, unrepairable } from './rebuild.ts';
+import { NO_SOURCE, type Rebuilt, unrepairable } from './rebuild.ts';
 
 /**
  * A leader hands over to another member, unless all stop together. A member that is killed sends no
@@ -31,6 +33,8 @@ export interface Run {
   readonly replica: Replica;
   /** Resolves when clients are served. */
   serve(): Promise<void>;
+  /** `null` for a member in memory. */
+  mending(damage: Error): Mending | null;
   /** Only the first call counts. `repair` keeps the listeners, and flushes nothing. */
   stop(how: Ending | 'repair'): Promise<void>;
 }
@@ -49,13 +53,15 @@ interface SupervisorOptions<R> {
   readonly stopping: AbortController;
   readonly open: (hooks: RunHooks) => Promise<R>;
   /** `null` for a member in memory. */
-  readonly rebuild: ((damage: Error) => Promise<{ source: RepairSource; kept: string }>) | null;
+  readonly rebuild: ((damage: Error) => Promise<Rebuilt>) | null;
   readonly onFatal: (error: unknown) => void;
 }
 
 /** Limit: a disk that keeps damaging data needs an operator, not an endless series of repairs. */
 const REPAIRS_PER_HOUR_MAX = 3;
 const HOUR_MS = 3_600_000;
+/** How often peers are asked again for values that none of them had. */
+const MEND_INTERVAL_MS = 1000;
 
 export class Supervisor<R extends Run> {
   readonly #options: SupervisorOptions<R>;
@@ -64,6 +70,8 @@ export class Supervisor<R extends Run> {
   #damage: Error | null = null;
   #failure: { readonly error: unknown } | null = null;
   #repairsMs: number[] = [];
+  /** Why the last rebuild failed, while the member serves what is intact instead. */
+  #refusal: BootstrapError | null = null;
   /** The start or the recovery in progress. */
   #work: Promise<void> | null = null;
 
@@ -97,7 +105,9 @@ export class Supervisor<R extends Run> {
       this.#noteDamage(error);
       if (this.#isServing) this.#beginRecovery();
       // Ends the wait for a quorum.
-      else if (this.#run?.replica.stopping.aborted === false) this.#run.replica.abandon();
+      else if (this.#mustRebuild && this.#run?.replica.stopping.aborted === false) {
+        this.#run.replica.abandon();
+      }
     },
     onFatal: (error) => {
       const { stopping, log, onFatal } = this.#options;
@@ -113,14 +123,19 @@ export class Supervisor<R extends Run> {
   };
 
   #noteDamage(error: unknown): void {
-    const { config, metrics, rebuild } = this.#options;
+    const { config, log, metrics, rebuild } = this.#options;
     if (this.#damage !== null || rebuild === null) return;
     if (error instanceof StaleBackendError) {
       this.#damage = new EngineError('corrupt', `${effective(config).snapDir}/db`, error);
     } else if (isCorrupt(error)) this.#damage = error;
     else return;
+    log.error('found damage in the backend', { error: this.#damage.message });
     metrics.damaged.set(1);
     metrics.corruptions.with({ part: 'backend' }).inc();
+  }
+
+  get #mustRebuild(): boolean {
+    return this.#damage !== null && !isInValues(this.#damage);
   }
 
   /** A lost record fails an assertion first. The engine reports it by the time it is closed. */
@@ -130,18 +145,22 @@ export class Supervisor<R extends Run> {
   }
 
   async #bringUp(onRunning?: () => void): Promise<void> {
-    const { config, stopping } = this.#options;
+    const { stopping } = this.#options;
     try {
       do {
         stopping.signal.throwIfAborted();
         if (this.#damage !== null) await this.#repair(this.#damage);
       } while (!(await this.#tryRun(this.#run === null ? onRunning : undefined)));
     } catch (error) {
-      if (error instanceof WalCorruptError) {
-        error.message += ` (in ${effective(config).walDir}). ${LOST_WAL_REMEDY}`;
-      }
-      throw error;
+      throw this.#explained(error);
     }
+  }
+
+  #explained(error: unknown): unknown {
+    if (error instanceof WalCorruptError) {
+      error.message += ` (in ${effective(this.#options.config).walDir}). ${LOST_WAL_REMEDY}`;
+    }
+    return error;
   }
 
   /** False if it met damage. */
@@ -151,10 +170,11 @@ export class Supervisor<R extends Run> {
       this.#run = await open(this.#hooks);
       onRunning?.();
       stopping.signal.throwIfAborted();
-      if (this.#damage === null) await this.#run.serve();
-      if (this.#damage !== null || this.#failure !== null) throw errors.stopped;
+      if (!this.#mustRebuild) await this.#run.serve();
+      if (this.#mustRebuild || this.#failure !== null) throw errors.stopped;
       this.#isServing = true;
       this.#work = null;
+      if (this.#damage !== null) this.#beginRecovery();
       return true;
     } catch (thrown) {
       const error = this.#failure === null ? thrown : this.#failure.error;
@@ -174,48 +194,117 @@ export class Supervisor<R extends Run> {
   }
 
   async #recover(): Promise<void> {
-    if (this.#damage !== null && !this.#shouldStop()) await this.#waitForSource(this.#damage);
+    const isMended = this.#damage !== null && (await this.#repairWhileServing(this.#damage));
+    if (isMended && this.#failure === null) {
+      this.#damage = null;
+      this.#refusal = null;
+      this.#work = null;
+      this.#options.metrics.damaged.set(0);
+      return;
+    }
+    const hasFailed = this.run.replica.stopping.aborted;
     await this.run.stop('repair');
     this.#isServing = false;
-    if (this.#damage === null) throw this.#failure?.error;
+    const damage = this.#damage;
+    if (damage === null) throw this.#failure?.error;
+    try {
+      await this.#repair(damage);
+    } catch (error) {
+      if (hasFailed || !(error instanceof BootstrapError) || this.#isWornOut)
+        throw this.#explained(error);
+      return this.#resume(damage, error);
+    }
     await this.#bringUp();
   }
 
-  /** Whether the replica has stopped anyway, or a peer is connected to rebuild from. */
-  #shouldStop(): boolean {
-    const { replica } = this.run;
-    const members = replica.view().members.list();
-    return (
-      replica.stopping.aborted || members.some(({ id }) => replica.peers.activeSinceMs(id) !== null)
-    );
+  /** No source gave a backend that could be trusted, so the damaged one serves again. */
+  async #resume(damage: Error, refusal: BootstrapError): Promise<void> {
+    this.#damage = null;
+    this.#refusal = refusal;
+    if (!(await this.#tryRun())) throw refusal;
+    this.#damage ??= damage;
+    this.#beginRecovery();
   }
 
-  /** While there is nothing to rebuild from, the member keeps serving the data that is intact. */
-  async #waitForSource(damage: Error): Promise<void> {
-    const { config, clock, log } = this.#options;
-    const { signal } = this.#options.stopping;
+  /**
+   * Keeps serving the data that is intact until the damage is gone (true), or a rebuild is possible
+   * or the replica has stopped anyway (false).
+   */
+  async #repairWhileServing(damage: Error): Promise<boolean> {
+    const { config, clock, log, metrics, stopping } = this.#options;
+    const { replica } = this.run;
+    const signal = AbortSignal.any([stopping.signal, replica.stopping]);
+    const hasPeer = (): boolean =>
+      replica
+        .view()
+        .members.list()
+        .some(({ id }) => replica.peers.activeSinceMs(id) !== null);
+    const mending = this.run.mending(damage);
+    try {
+      for (let isFirst = true; ; isFirst = false) {
+        signal.throwIfAborted();
+        const outcome = (await mending?.attempt(signal)) ?? 'rebuild';
+        if (outcome === 'mended') break;
+        if (outcome === 'rebuild' && hasPeer()) return false;
+        if (isFirst && this.#refusal === null && (await this.#hasHistory(signal))) return false;
+        if (isFirst) {
+          const { message } = this.#refusal ?? unrepairable(damage, NO_SOURCE);
+          log.error('backend is damaged', { error: message });
+        }
+        await pause(
+          clock,
+          outcome === 'waiting' ? MEND_INTERVAL_MS : config.heartbeatInterval,
+          signal,
+        );
+      }
+    } catch (error) {
+      stopping.signal.throwIfAborted();
+      if (signal.aborted) return false;
+      throw error;
+    }
+    const values = mending?.replaced ?? 0;
+    if (values === 0) log.warn('the damaged values are no longer needed');
+    else {
+      const evidence = ['the checksums stored in the backend'];
+      log.warn('replaced damaged values', { source: 'peer', values, evidence });
+      metrics.repairs.with({ source: 'peer' }).inc();
+    }
+    return true;
+  }
+
+  #hasHistory(signal: AbortSignal): Promise<boolean> {
     const range = { after: 0, upTo: this.run.replica.wal.snapshotIndex };
     const skip = async (): Promise<void> => signal.throwIfAborted();
-    if (await readHistory(systemDisk, effective(config).walDir, range, skip)) return;
-    if (this.#shouldStop()) return;
-    log.error('backend is damaged', { error: unrepairable(damage, NO_SOURCE).message });
-    while (!this.#shouldStop() && !signal.aborted)
-      await pause(clock, config.heartbeatInterval, signal);
+    return readHistory(systemDisk, effective(this.#options.config).walDir, range, skip);
+  }
+
+  get #isWornOut(): boolean {
+    return this.#repairsMs.length > REPAIRS_PER_HOUR_MAX;
   }
 
   async #repair(damage: Error): Promise<void> {
     const { clock, log, metrics, rebuild } = this.#options;
     const nowMs = clock.monotonic();
     this.#repairsMs = [...this.#repairsMs.filter((ms) => nowMs - ms < HOUR_MS), nowMs];
-    if (this.#repairsMs.length > REPAIRS_PER_HOUR_MAX) {
+    if (this.#isWornOut) {
       throw unrepairable(
         damage,
         `it was rebuilt ${REPAIRS_PER_HOUR_MAX} times within an hour, so check the disk`,
       );
     }
     log.warn('backend is damaged; rebuilding it', { error: damage.message });
-    const { source, kept } = await must(rebuild, 'only a backend on disk is damaged')(damage);
-    log.warn('rebuilt the backend; the damaged one can be deleted', { source, path: kept });
+    const rebuilt = await must(rebuild, 'only a backend on disk is damaged')(damage);
+    const { source, kept: path, evidence, isVerified } = rebuilt;
+    const fields = { source, path, evidence };
+    if (isVerified) log.warn('rebuilt the backend; the damaged one can be deleted', fields);
+    else {
+      log.error(
+        'rebuilt the backend, but it is unverified; compare it with a peer or a backup',
+        fields,
+      );
+      metrics.unverified.inc();
+    }
+    this.#refusal = null;
     this.#damage = null;
     this.#failure = null;
     metrics.damaged.set(0);

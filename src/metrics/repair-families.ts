@@ -12,7 +12,7 @@ export function repairMetrics(make: Families) {
   );
   const repairs = make.counterVec(
     'etcd_ext_storage_repairs_total',
-    'The total number of times that the backend was rebuilt.',
+    'The total number of times that the backend was repaired.',
     ['source'],
   );
   for (const part of ['backend', 'wal']) corruptions.with({ part });
@@ -20,6 +20,10 @@ export function repairMetrics(make: Families) {
   return {
     corruptions,
     repairs,
+    unverified: make.counter(
+      'etcd_ext_storage_unverified_repairs_total',
+      'The total number of rebuilt backends that no evidence could confirm.',
+    ),
     damaged: make.gauge(
       'etcd_ext_storage_damaged',
       'Whether the backend is damaged and not repaired yet (1) or not (0).',

@@ -25,6 +25,7 @@ import type { Persist, Raft } from '../raft/raft.ts';
 import type { Wal } from '../wal/wal.ts';
 import type { CompactionRunner } from './compaction-runner.ts';
 import { positionRows } from './position.ts';
+import { digestRow } from './state-digest.ts';
 import type { StateMachine } from './state-machine.ts';
 
 export interface DurabilityObserver {
@@ -51,6 +52,7 @@ export interface DurabilityOptions {
   /** Changes rows beside the applying of entries, and must not while they are replaced. */
   readonly compaction: Pick<CompactionRunner, 'stop'>;
   readonly failed: (error: unknown) => void;
+  readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
 }
 
 interface Install {
@@ -195,7 +197,9 @@ export class Durability {
     assert(position.index <= raft.durableIndex, 'what is applied is durable in the log');
     const asked = this.#asked.length;
     this.#flushedMs = clock.monotonic();
-    await rows.flush(positionRows(position), store.checkpointRows());
+    const digest = digestRow(this.#state);
+    await rows.flush(positionRows(position), store.checkpointRows().concat(digest ?? []));
+    if (digest !== null) this.#options.recordDigest?.(digest.value);
     this.#flushedIndex = position.index;
     observer.rowsFlushed((clock.monotonic() - this.#flushedMs) / 1000);
     const mustMark = this.#asked.slice(0, asked).some(({ marks }) => marks);

@@ -273,7 +273,7 @@ export interface MemberChange {
   readonly member: Member | null;
   /** A learner that is there becomes a voter. */
   readonly promote?: boolean;
-  readonly learnersMax?: number;
+  readonly learnersMax?: number | undefined;
 }
 
 export interface JointChange {

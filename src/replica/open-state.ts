@@ -14,6 +14,7 @@ import { WatchHub } from '../mvcc/watch-hub.ts';
 import { Alarms } from './alarms.ts';
 import { Members } from './members.ts';
 import { storedDowngrade, storedPosition, storedText } from './position.ts';
+import { resumeSums } from './state-digest.ts';
 import { StateMachine } from './state-machine.ts';
 import type { V2Backend } from './v2-port.ts';
 
@@ -38,6 +39,7 @@ export async function openState(
 ): Promise<StateMachine> {
   const { config, clock, breathe, checkpointSizes } = options;
   const { compactionBatchLimit, electionTicks } = effective(config);
+  resumeSums(rows);
   const store = await KvStore.open(rows, {
     compactionBatchLimit,
     breathe,

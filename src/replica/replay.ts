@@ -8,12 +8,15 @@ import type { Entry } from '../raft/messages.ts';
 import { readHistory } from '../wal/history.ts';
 import { positionRows } from './position.ts';
 import type { ReceiveOptions } from './snapshot.ts';
+import { digestRow } from './state-digest.ts';
 import type { StateMachine } from './state-machine.ts';
 
 /** A backend under construction, and the state machine over it. */
 export interface Rebuilding extends ReceiveOptions {
   readonly state: StateMachine;
   readonly signal: AbortSignal;
+  /** Called after each entry, once its compaction has finished. */
+  readonly onApplied?: (state: StateMachine) => Promise<void>;
 }
 
 /** Advances to the WAL's snapshot record at `upTo`. False if the WAL does not suffice for that. */
@@ -21,9 +24,7 @@ export async function replayWal(target: Rebuilding, upTo: Index): Promise<boolea
   const { disk, config, state } = target;
   const range = { after: state.appliedIndex, upTo };
   const { walDir } = effective(config);
-  const isComplete = await readHistory(disk, walDir, range, (entries) => replay(target, entries));
-  if (isComplete && range.after < upTo) await flushState(state);
-  return isComplete;
+  return readHistory(disk, walDir, range, (entries) => replay(target, entries));
 }
 
 /** The last rows stay staged until `flushState`. */
@@ -44,6 +45,7 @@ export async function replay(target: Rebuilding, entries: readonly Entry[]): Pro
     const result = confChange === null ? null : changeMembership(state.confState, confChange);
     if (result?.ok === true) state.confState = result.config;
     if (state.store.compactionPending) await state.store.runCompaction(pace, signal);
+    await target.onApplied?.(state);
     const { stagedRows, stagedBytes } = state.rows;
     if (stagedRows >= limits.stagedRowsFlush || stagedBytes >= limits.stagedBytesFlush) {
       await flushState(state);
@@ -53,5 +55,6 @@ export async function replay(target: Rebuilding, entries: readonly Entry[]): Pro
 }
 
 export function flushState(state: StateMachine): Promise<void> {
-  return state.rows.flush(positionRows(state.position));
+  const digest = digestRow(state);
+  return state.rows.flush(positionRows(state.position), digest === null ? [] : [digest]);
 }

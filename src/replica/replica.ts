@@ -94,6 +94,8 @@ export interface ReplicaOptions extends BootstrapOptions {
   readonly onFatal: (error: unknown) => void;
   /** This member was removed from the cluster for good, and has to end. */
   readonly onRemoved: () => void;
+  /** Gets the digest of the state after each flush. */
+  readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
 }
 
 /** etcd: how long the leader waits for its own applying before it answers about leases. */
@@ -195,6 +197,7 @@ export class Replica {
       snapshotEntries: this.#times.snapshotCount,
       observer,
       compaction: this.#compaction,
+      recordDigest: options.recordDigest,
       failed,
     });
     this.#snapshots = new Snapshots(options, peers, this.#durability, this.stopping);

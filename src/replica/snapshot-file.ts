@@ -36,6 +36,7 @@ import {
 import type { SnapshotMetadata } from '../raft/messages.ts';
 import { Members, membershipStoreJson } from './members.ts';
 import { type GetRow, storedPosition, storedText } from './position.ts';
+import { hashView, withHash } from './state-hash.ts';
 import { V2_ROWS, type V2Backend } from './v2-port.ts';
 
 /** etcd: bytes of the image in one message to a client. */
@@ -60,11 +61,15 @@ export async function openImage(engine: Pick<Engine, 'snapshot'>, pace: Pace): P
   return closingOnError(view, () => imageOf(view, IMAGE_PIECE_BYTES, pace));
 }
 
-/** The same as one member sends it to another. Everything comes from one view. */
+/**
+ * The same as one member sends it to another. Everything comes from one view, which `isHashed`
+ * reads twice.
+ */
 export async function openStateImage(
   engine: Pick<Engine, 'snapshot'>,
   pace: Pace,
   v2?: V2Backend,
+  isHashed = false,
 ): Promise<OpenedState> {
   const view = engine.snapshot();
   return closingOnError(view, async () => {
@@ -75,7 +80,8 @@ export async function openStateImage(
       removed: members.removed(),
       clusterVersion: await clusterVersionOf(view),
     };
-    const membership = (await v2?.save(view, cluster, pace)) ?? membershipStoreJson(cluster);
+    const json = (await v2?.save(view, cluster, pace)) ?? membershipStoreJson(cluster);
+    const membership = isHashed ? withHash(json, await hashView(view, pace)) : json;
     return { metadata, membership, image: await imageOf(view, STATE_PIECE_BYTES, pace) };
   });
 }

@@ -9,7 +9,7 @@
 import { assert } from '../base/assert.ts';
 import { metaRows } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
-import type { Disk, Replacement, Row, StagedRows } from '../base/ports.ts';
+import { type Disk, isDamage, type Replacement, type Row, type StagedRows } from '../base/ports.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { beginOf, isInOrder, readInOrder } from '../bbolt/in-order.ts';
 import { openBboltFile } from '../bbolt/source.ts';
@@ -138,9 +138,10 @@ export class Snapshots {
     let opened: OpenedState;
     try {
       await this.#durability.flush();
-      opened = await openStateImage(engine, pace, this.#options.v2);
+      opened = await openStateImage(engine, pace, this.#options.v2, message.term === REQUEST_TERM);
     } catch (error) {
-      if (stopping.aborted) return false;
+      // The engine has reported its damage, and the member may be able to keep serving.
+      if (stopping.aborted || isDamage(error)) return false;
       throw error;
     }
     const { metadata, membership, image } = opened;

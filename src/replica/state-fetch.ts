@@ -11,9 +11,10 @@
  * and so never campaigns.
  */
 
+import { must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import { pause } from '../base/ports.ts';
-import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
+import { EMPTY_BYTES, type Index, type MemberId } from '../base/types.ts';
 import { EMPTY_CONF_STATE } from '../codec/raftpb.ts';
 import { effective } from '../config/start.ts';
 import type { Message } from '../raft/messages.ts';
@@ -28,12 +29,25 @@ import { lostWalError, markLostWal } from './lost-wal.ts';
 import { flushState, type Rebuilding, replay } from './replay.ts';
 import { receiveState } from './snapshot.ts';
 import { snapshotRequest } from './snapshot-request.ts';
+import { hashIn } from './state-hash.ts';
+import type { StateMachine } from './state-machine.ts';
 
 export interface FetchOptions extends Rebuilding {
   readonly recovered: Recovered;
+  /** The least index that the state must have. The WAL knows that it is committed. */
+  readonly index: Index;
   readonly peers: Peers;
   /** The other members, as far as they are known by now. All other senders are ignored. */
   readonly members: ReadonlySet<MemberId>;
+  /** Members whose state has turned out to be wrong. */
+  readonly distrusted: ReadonlySet<MemberId>;
+}
+
+export interface Fetched {
+  readonly state: StateMachine;
+  readonly donor: MemberId;
+  /** Of the donor's whole backend, if it told it. */
+  readonly hash: number | null;
 }
 
 const POLL_MS = 10;
@@ -42,11 +56,11 @@ const REQUEST_INTERVAL_MS = 500;
 const ROUNDS = 3;
 
 /** Resolves when the state is durable in the engine. Waits for peers until it is aborted. */
-export async function fetchState(options: FetchOptions): Promise<void> {
+export async function fetchState(options: FetchOptions): Promise<Fetched> {
   const { recovered } = options;
   const restored = { ...recovered, confState: EMPTY_CONF_STATE, applied: recovered.snapshot.index };
   const raft = await restoreRaft(options, recovered.metadata.memberId, restored);
-  await new StateFetch(options, raft).run();
+  return new StateFetch(options, raft).run();
 }
 
 class StateFetch {
@@ -58,6 +72,7 @@ class StateFetch {
   #incoming: IncomingState | null = null;
   /** The last term whose leader knew that this member has more entries than it now asks for. */
   #stuckTerm: number | null = null;
+  #fetched: Fetched | null = null;
   #requests = 0;
   #leaderChanges = 0;
 
@@ -66,8 +81,8 @@ class StateFetch {
     this.#raft = raft;
   }
 
-  async run(): Promise<void> {
-    const { clock, config, peers, members, state, recovered, signal } = this.#options;
+  async run(): Promise<Fetched> {
+    const { clock, config, peers, members, state, signal } = this.#options;
     peers.start({
       message: (message) => {
         const hasRoom = this.#messages.length < limits.messagesQueuedMax;
@@ -85,7 +100,7 @@ class StateFetch {
       clock.every(REQUEST_INTERVAL_MS, () => this.#request()),
     ];
     try {
-      while (this.#incoming === null && state.appliedIndex < recovered.snapshot.index) {
+      while (this.#incoming === null && state.appliedIndex < this.#options.index) {
         await pause(clock, POLL_MS, signal);
         signal.throwIfAborted();
         for (const message of this.#messages.splice(0)) await this.#handle(message);
@@ -96,19 +111,26 @@ class StateFetch {
       await Promise.allSettled([this.#receiving]);
     }
     await (this.#incoming?.replacement.commit(() => {}) ?? flushState(state));
+    return must(this.#fetched, 'a state has a donor');
   }
 
   async #receive(message: SnapMessage, body: AsyncIterable<Uint8Array>): Promise<void> {
-    const { members, state, recovered, signal } = this.#options;
+    const { members, state, index, signal } = this.#options;
     signal.throwIfAborted();
     if (this.#receiving !== null) throw new Error('another snapshot is being received');
     if (!members.has(message.from)) throw new Error('the sender is not a known member');
-    if (message.snapshot.metadata.index < recovered.snapshot.index) {
-      throw new Error(`the WAL needs a snapshot at index ${recovered.snapshot.index} or later`);
+    if (this.#options.distrusted.has(message.from)) throw new Error('its last snapshot was wrong');
+    if (message.snapshot.metadata.index < index) {
+      throw new Error(`the WAL needs a snapshot at index ${index} or later`);
     }
     this.#receiving = receiveState(this.#options, state, message, body, signal).then(
       (incoming) => {
         this.#incoming = incoming;
+        this.#fetched = {
+          state: incoming.state,
+          donor: message.from,
+          hash: hashIn(message.snapshot.data),
+        };
       },
       (error: unknown) => {
         this.#receiving = null;
@@ -148,9 +170,9 @@ class StateFetch {
     index,
     entries,
   }: Extract<Message, { type: 'app' }>): Promise<void> {
-    const { peers, state, recovered } = this.#options;
+    const { peers, state } = this.#options;
     // The leader's heartbeats bring its term, and make it send again.
-    if (term !== this.#raft.term) return;
+    if (term !== this.#raft.term || this.#options.distrusted.has(from)) return;
     const response = { type: 'app-resp', from: to, to: from, term, logTerm: 0 } as const;
     const applied = state.appliedIndex;
     if (index > applied) {
@@ -159,18 +181,20 @@ class StateFetch {
       return peers.send([{ ...response, index, reject: true, rejectHint: applied }]);
     }
     const needed = entries.filter(
-      (entry) => entry.index > applied && entry.index <= recovered.snapshot.index,
+      (entry) => entry.index > applied && entry.index <= this.#options.index,
     );
     await replay(this.#options, needed);
+    if (this.#incoming === null) this.#fetched = { state, donor: from, hash: null };
     peers.send([{ ...response, index: state.appliedIndex, reject: false, rejectHint: 0 }]);
   }
 
   #request(): void {
-    const { peers, members, recovered } = this.#options;
+    const { peers, members, index } = this.#options;
     const active = [...members].filter((id) => peers.activeSinceMs(id) !== null);
-    const to = active[this.#requests % active.length];
+    const donors = active.filter((id) => !this.#options.distrusted.has(id));
+    const to = donors[this.#requests % donors.length];
     if (to === undefined || this.#receiving !== null) return;
-    peers.send([snapshotRequest(this.#raft.id, to, recovered.snapshot.index)]);
+    peers.send([snapshotRequest(this.#raft.id, to, index)]);
     this.#requests++;
     if (this.#requests > ROUNDS * active.length * 2 ** this.#leaderChanges)
       this.#changeLeader(active);

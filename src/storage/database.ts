@@ -20,6 +20,7 @@ import type {
   WalkRange,
 } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
+import { breathe } from '../platform/clock.ts';
 import { Batch } from './batch.ts';
 import { DIGEST_ROWS, DigestCheck, Digests, isWriteOnce, type KeyRange } from './digests.ts';
 import { EngineError, engineError, isCorrupt } from './errors.ts';
@@ -31,14 +32,15 @@ import { ReadAhead } from './read-ahead.ts';
 import {
   checksumOf,
   isDisposable,
+  type Pointer,
   payloadOf,
   pointerOf,
   storedKey,
   verifyRecord,
 } from './record.ts';
 import type { ValueFile } from './value-files.ts';
-import { SequentialReader } from './value-reader.ts';
-import { ALL_ROWS, type Pace, View } from './view.ts';
+import { isValueOf, SequentialReader } from './value-reader.ts';
+import { ALL_ROWS, type LostValue, type OnLost, type Pace, View } from './view.ts';
 
 /** Free space that the garbage collector leaves to others. */
 const SPARE_BYTES = 4 * 1024 * 1024;
@@ -303,16 +305,51 @@ export class Database implements DurableRows {
     }
   }
 
-  async scrub(pace: Pace): Promise<void> {
+  async scrub(pace: Pace, onLost?: OnLost): Promise<void> {
+    // The damaged file may be the one that takes new values.
+    if (onLost !== undefined) await this.#inTurn(() => this.#metadata.values.endTail());
     const { opening, close } = this.#openView();
     try {
-      await (await opening).verify(pace);
+      await (await opening).verify(pace, onLost);
       await readManifest(this.path);
     } catch (error) {
       throw error instanceof EngineError ? this.#report(error) : error;
     } finally {
       await close();
     }
+  }
+
+  /** Those whose rows still point to the same place. */
+  async stillLost(lost: readonly LostValue[]): Promise<readonly LostValue[]> {
+    const left: LostValue[] = [];
+    for (const value of lost) {
+      const pointer = this.#pointerAt(value.key);
+      const { file, offset } = value.pointer;
+      if (pointer?.file === file && pointer.offset === offset) left.push(value);
+      await breathe();
+    }
+    return left;
+  }
+
+  /** Writes large values anew. A value that is not, or no longer, that of its row is skipped. */
+  replaceValues(rows: readonly Row[]): Promise<void> {
+    const isOfRow = ({ key, value }: Row): boolean => {
+      const pointer = this.#pointerAt(key);
+      return pointer !== null && isValueOf(pointer, value);
+    };
+    function* current(): Generator<Row> {
+      for (const row of rows) if (isOfRow(row)) yield row;
+    }
+    const endReading = this.#beginReading();
+    return this.#commit((batch) => batch.add(current())).finally(endReading);
+  }
+
+  #pointerAt(key: RowKey): Pointer | null {
+    const stored = storedKey(key);
+    const record = this.#level.get(stored);
+    if (record === undefined) return null;
+    verifyRecord(this.path, crc32c(stored), record);
+    return pointerOf(record);
   }
 
   /**

@@ -24,17 +24,17 @@ import {
   type GenerationOptions,
   openCurrent,
 } from './generations.ts';
-import type { Pace } from './view.ts';
+import type { LostValue, OnLost, Pace } from './view.ts';
 
 export { hasDatabase } from './format.ts';
 
 export interface LevelEngineOptions extends Partial<GenerationOptions> {
-  /** Called once, for the first damage found after opening. The read that met it throws too. */
+  /** Called for the first damage after opening or `forgetDamage`. Its read throws too. */
   readonly onDamage?: (error: EngineError) => void;
   readonly onClosed?: () => Promise<void>;
 }
 
-type Options = LevelEngineOptions & GenerationOptions;
+type Options = LevelEngineOptions & GenerationOptions & { readonly listen: () => void };
 
 export class LevelEngine implements Engine {
   readonly #path: string;
@@ -64,10 +64,13 @@ export class LevelEngine implements Engine {
       listener = undefined;
       first?.(error);
     };
-    const options = { syncs: true, ...given, onDamage };
+    const listen = (): void => {
+      listener = given.onDamage;
+    };
+    const options = { syncs: true, ...given, onDamage, listen };
     try {
       const current = await openCurrent(path, options);
-      listener = given.onDamage;
+      listen();
       return new LevelEngine(path, options, current);
     } catch (error) {
       throw engineError(path, error, 'unreadable');
@@ -100,12 +103,25 @@ export class LevelEngine implements Engine {
   }
 
   /** Verifies everything on disk. Rejects with the damage, or with what `pace` rejects with. */
-  async scrub(pace: Pace): Promise<void> {
-    await this.#current.database.scrub(pace);
+  async scrub(pace: Pace, onLost?: OnLost): Promise<void> {
+    await this.#current.database.scrub(pace, onLost);
     await readGeneration(this.#path).catch((error: unknown) => {
       if (isCorrupt(error)) this.#options.onDamage(error);
       throw error;
     });
+  }
+
+  stillLost(lost: readonly LostValue[]): Promise<readonly LostValue[]> {
+    return this.#current.database.stillLost(lost);
+  }
+
+  async replaceValues(rows: readonly Row[]): Promise<void> {
+    if (this.#failure !== null) throw this.#failure;
+    await this.#current.database.replaceValues(rows);
+  }
+
+  forgetDamage(): void {
+    this.#options.listen();
   }
 
   async beginReplacement(rows: RowSource = []): Promise<Replacement> {

@@ -53,14 +53,21 @@ export function runsOf(listing: string): readonly Run[] {
  * The newest versions of a range, deletions included, in order, a few at a time. `logged` has the
  * entries of the range that are not in a table yet.
  */
-export async function* newestEntries(
+export function newestEntries(
   folder: string,
   runs: readonly Run[],
   range: EntryRange,
   logged?: AsyncGenerator<Entries>,
 ): AsyncGenerator<Entries> {
-  const heads = runs.map((run) => new Head(entriesOf(folder, run, range)));
-  if (logged !== undefined) heads.push(new Head(logged));
+  const sources = runs.map((run) => entriesOf(folder, run, range));
+  return mergeNewest(logged === undefined ? sources : [...sources, logged]);
+}
+
+/** Each source is in order. */
+export async function* mergeNewest(
+  sources: readonly AsyncGenerator<Entries>[],
+): AsyncGenerator<Entries> {
+  const heads = sources.map((source) => new Head(source));
   try {
     await Promise.all(heads.map((head) => head.fill()));
     let merged = new Entries();
@@ -285,7 +292,7 @@ export function parseFooter(footer: Buffer, end: number): { start: number; middl
   return { start, middle };
 }
 
-class Table {
+export class Table {
   readonly path: string;
   readonly #handle: FileHandle;
   readonly #blocks: BlockIndex;
@@ -673,6 +680,7 @@ export class Decoder {
       const valueEnd = valueStart + valueBytes;
       if (valueEnd > dataEnd || keyBytes < 0) throw damaged('truncated entry');
       if (shared + added > key.length) {
+        if (shared > key.length) throw damaged('invalid key');
         this.#key = memoryOf(Buffer.concat([key], 2 * (shared + added)));
         key = this.#key.bytes;
       }

@@ -85,6 +85,11 @@ export function verifyRecord(
   throw corrupt(path, 'a record does not match its checksum');
 }
 
+export function isIntact(keySum: number, record: Buffer): boolean {
+  const end = record.length - CHECKSUM_BYTES;
+  return record.length >= TRAILER_BYTES && checksumOf(record) === crc32c(record, keySum, 0, end);
+}
+
 export function checksumOf(bytes: Buffer, end: number = bytes.length): number {
   return bytes.readUInt32LE(end - CHECKSUM_BYTES);
 }

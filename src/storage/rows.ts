@@ -22,15 +22,19 @@ import {
   type RowTotals,
   TOTALS_ROW,
 } from '../base/buckets.ts';
+import { crc32c } from '../base/bytes.ts';
 import { limits } from '../base/limits.ts';
 import { PackedRows } from '../base/packed-rows.ts';
 import type { DurableRows, Row, RowRange, RowWrite, StagedRows, WalkRange } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
+import { partOf, WriteSums } from '../base/write-sums.ts';
 import { lowest } from './level-tables.ts';
 import { RowCache, rowCacheBytes } from './row-cache.ts';
+import { checksumOnce } from './value-reader.ts';
 
 interface RowTableOptions {
   readonly cacheBytes?: number;
+  readonly keepsSums?: boolean;
   /** Letter of the bucket whose rows are never replaced, so that a put needs no look at the old. */
   readonly appendOnlyBucket?: string;
 }
@@ -121,6 +125,7 @@ class Staged {
 const NO_ROWS = new Staged();
 
 export class RowTable implements StagedRows {
+  readonly writes: WriteSums | null;
   readonly #engine: DurableRows;
   readonly #cache: RowCache;
   readonly #options: RowTableOptions;
@@ -135,6 +140,7 @@ export class RowTable implements StagedRows {
   #isReadingAhead = false;
 
   private constructor(engine: DurableRows, totals: RowTotals, options: RowTableOptions) {
+    this.writes = options.keepsSums === true ? new WriteSums() : null;
     this.#engine = engine;
     this.#liveBytes = totals.bytes;
     this.#peakBytes = totals.peakBytes;
@@ -206,6 +212,7 @@ export class RowTable implements StagedRows {
   put(key: RowKey, value: Uint8Array): void {
     if (key.charCodeAt(0) === this.#appendOnly) {
       this.#staged.add(key, value);
+      this.writes?.addPair(checksumOnce(value));
       this.#stagedBytes += key.length + value.length;
       this.#liveBytes += key.length + value.length;
       this.#liveRows++;
@@ -323,6 +330,12 @@ export class RowTable implements StagedRows {
     this.#stagedBytes += value === null ? 0 : value.length;
     this.#stagedBytes -= before === undefined ? -key.length : before === null ? 0 : before.length;
     this.#staged.set(key, value, formerBytes);
+    // Only compactions delete from the append-only bucket, and at no fixed index.
+    const isSummed = this.writes !== null && key.charCodeAt(0) !== this.#appendOnly;
+    const part = isSummed ? partOf(key) : null;
+    if (part === null) return;
+    const keySum = crc32c(Buffer.from(key, 'latin1'));
+    this.writes?.add(part, value === null ? ~keySum : crc32c(value, keySum));
   }
 
   /** Rows of the range that the engine may not have yet, sorted; `null` marks a deleted one. */

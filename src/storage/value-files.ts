@@ -15,10 +15,10 @@ import { corrupt } from './errors.ts';
 import { FILE_MODE, syncDirectory } from './files.ts';
 import type { Pointer } from './record.ts';
 import {
+  checksumOnce,
   RandomReader,
   type SequentialReader,
   VALUES_DIRECTORY,
-  valueChecksum,
   valueFilePath,
 } from './value-reader.ts';
 
@@ -126,7 +126,7 @@ export class ValueFiles {
     const offset = file.bytes + header.length;
     file.bytes += header.length + value.length;
     file.liveBytes += header.length + value.length;
-    return { file: file.number, offset, length: value.length, checksum: valueChecksum(value) };
+    return { file: file.number, offset, length: value.length, checksum: checksumOnce(value) };
   }
 
   /** The record with this pointer is being replaced or deleted. */

@@ -2,8 +2,10 @@
 
 import { closeSync, openSync, readSync } from 'node:fs';
 import { open } from 'node:fs/promises';
-import { join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { crc32 } from 'node:zlib';
+import { crc32c } from '../base/bytes.ts';
+import { limits } from '../base/limits.ts';
 import { corrupt, readError } from './errors.ts';
 import { readAtLeast } from './level-tables.ts';
 import type { Pointer } from './record.ts';
@@ -17,8 +19,27 @@ export function valueFilePath(database: string, file: number): string {
 }
 
 /** zlib's CRC-32 is native, and several times faster than our CRC-32C at these sizes. */
-export function valueChecksum(value: Uint8Array): number {
+function valueChecksum(value: Uint8Array): number {
   return crc32(value);
+}
+
+/** Of the large values that are on their way to a file, so that each is read only once. */
+const knownChecksums = new WeakMap<Uint8Array, number>();
+
+/** For a value that never changes. For a large one, this is the checksum in its pointer. */
+export function checksumOnce(value: Uint8Array): number {
+  if (value.length < limits.largeValueBytesMin) return crc32c(value);
+  const checksum = knownChecksums.get(value) ?? valueChecksum(value);
+  knownChecksums.set(value, checksum);
+  return checksum;
+}
+
+export function isValueOf({ length, checksum }: Pointer, value: Uint8Array): boolean {
+  return value.length === length && valueChecksum(value) === checksum;
+}
+
+export function isValueFile(path: string): boolean {
+  return basename(dirname(path)) === VALUES_DIRECTORY;
 }
 
 function verified(database: string, { file, offset, checksum }: Pointer, value: Buffer): Buffer {

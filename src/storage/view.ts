@@ -8,7 +8,9 @@
 import { crc32c } from '../base/bytes.ts';
 import { commonPrefix, PackedRows } from '../base/packed-rows.ts';
 import type { Row, RowRange, WalkRange } from '../base/ports.ts';
+import type { RowKey } from '../base/types.ts';
 import { DigestCheck, type Digests, type KeyRange } from './digests.ts';
+import { isCorrupt } from './errors.ts';
 import type { Level, Pinned } from './level.ts';
 import { loggedEntries } from './level-log.ts';
 import { type Entries, lowest, newestEntries, verifyTable } from './level-tables.ts';
@@ -30,6 +32,14 @@ const BYTES_PER_STEP = 128 * 1024;
 
 /** Called after each step with the bytes read. It slows the reader down, or rejects to stop it. */
 export type Pace = (bytes: number) => Promise<void>;
+
+/** A row whose record is intact, and whose large value is not. */
+export interface LostValue {
+  readonly key: RowKey;
+  readonly pointer: Pointer;
+}
+
+export type OnLost = (value: LostValue) => void;
 
 /** Verified records. A row with a pointer has no value yet. */
 interface Chunk {
@@ -100,14 +110,20 @@ export class View {
     return found;
   }
 
-  /** Verifies every table block, record, digest and value. */
-  async verify(pace: Pace): Promise<void> {
+  /** Verifies every table block, record, digest and value. With `onLost` it goes past bad values. */
+  async verify(pace: Pace, onLost?: OnLost): Promise<void> {
     for (const table of this.#pinned.runs.flat()) await verifyTable(this.#path, table, pace);
     const reader = new SequentialReader(this.#path);
     for await (const { rows, pointers } of this.#chunks(ALL_ROWS)) {
       let bytes = rows.end - rows.start;
       for (const [at, pointer] of pointers) {
-        if (!isDisposable(rows.keyAt(at))) bytes += (await reader.value(pointer)).length;
+        const key = rows.keyAt(at);
+        if (isDisposable(key)) continue;
+        await reader.value(pointer).catch((error: unknown) => {
+          if (onLost === undefined || !isCorrupt(error)) throw error;
+          onLost({ key, pointer });
+        });
+        bytes += pointer.length;
         if (bytes < BYTES_PER_STEP) continue;
         await pace(bytes);
         bytes = 0;

@@ -4,12 +4,10 @@
  */
 
 import { createHash } from 'node:crypto';
-import { allBuckets, bucketRange, buckets, metaRows } from '../../base/buckets.ts';
-import { crc32c } from '../../base/bytes.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import type { Engine } from '../../base/ports.ts';
-import type { MemberId, Revision, RowKey } from '../../base/types.ts';
+import type { MemberId, Revision } from '../../base/types.ts';
 import {
   clusterVersionText,
   oneMinorBelow,
@@ -19,6 +17,7 @@ import {
 import type { LeaderTransfer } from '../../cluster/leader.ts';
 import {
   AlarmAction,
+  type AlarmMember,
   AlarmType,
   DowngradeAction,
   type DowngradeRequest,
@@ -30,6 +29,7 @@ import type { Maintenance as Rows } from '../../codec/gen/methods.ts';
 import { gateEnabled } from '../../config/kinds.ts';
 import { shownQuota } from '../../config/start.ts';
 import { openImage } from '../../replica/snapshot-file.ts';
+import { hashDatabase } from '../../replica/state-hash.ts';
 import type { Defragmentation } from '../../upkeep/defragmentation.ts';
 import type { DatabaseSize } from '../../upkeep/space.ts';
 import type { Caller } from '../calls/access.ts';
@@ -42,6 +42,7 @@ export interface Database {
   readonly engine: Engine;
   readonly size: DatabaseSize;
   readonly defragmentation: Defragmentation;
+  readonly isDamaged?: (() => boolean) | undefined;
 }
 
 const ALARM_NAMES: Readonly<Record<number, string>> = {
@@ -53,7 +54,7 @@ export type Maintenance = Service<typeof Rows, 'Status'>;
 
 export function createMaintenance(
   basis: Basis,
-  { engine, size, defragmentation }: Database,
+  { engine, size, defragmentation, isDamaged = () => false }: Database,
   serving: Serving,
   leaderTransfer: LeaderTransfer,
 ): Maintenance {
@@ -76,6 +77,13 @@ export function createMaintenance(
       hashes--;
     }
   };
+  /** Damage is shown as an alarm. It is not raised, since that would stop the whole cluster. */
+  const withDamage = (alarms: readonly AlarmMember[]): readonly AlarmMember[] => {
+    const own = { memberId: replica.memberId, alarm: AlarmType.CORRUPT };
+    const isOwn = ({ memberId, alarm }: AlarmMember) =>
+      memberId === own.memberId && alarm === own.alarm;
+    return !isDamaged() || alarms.some(isOwn) ? alarms : [...alarms, own];
+  };
   return {
     async alarm(request, caller) {
       if (request.action === AlarmAction.GET) await access.known(caller);
@@ -85,13 +93,16 @@ export function createMaintenance(
         throw new EtcdError(Code.INVALID_ARGUMENT, 'etcdserver: unknown alarm action');
       }
       const outcome = await replica.propose('alarm', request);
-      return { header: header(), alarms: outcome.alarms };
+      const { action, alarm } = request;
+      const isListing = action === GET && (alarm === AlarmType.NONE || alarm === AlarmType.CORRUPT);
+      return { header: header(), alarms: isListing ? withDamage(outcome.alarms) : outcome.alarms };
     },
 
     status() {
       const told: string[] = [];
       const { alarms, members, clusterVersion, downgradeInfo } = replica.view();
       if (replica.lead === null) told.push(errors.noLeader.message);
+      if (isDamaged()) told.push(errors.storageDamaged.message);
       for (const { memberId, alarm } of alarms.list()) {
         told.push(`memberID:${memberId} alarm:${ALARM_NAMES[alarm] ?? alarm}`);
       }
@@ -157,38 +168,6 @@ export function createMaintenance(
 
     snapshot: createSnapshot(basis, engine),
   };
-}
-
-/** Depends on when the member last wrote; etcd 3.7 leaves it out too. */
-const LEFT_OUT: ReadonlySet<RowKey> = new Set([
-  metaRows.consistentIndex,
-  metaRows.term,
-  metaRows.storageVersion,
-]);
-
-/** CRC-32C over every bucket's name, keys and values in order. */
-async function hashDatabase(engine: Engine, breathe: () => Promise<void>): Promise<number> {
-  const snapshot = engine.snapshot();
-  try {
-    let crc = 0;
-    for (const bucket of allBuckets) {
-      crc = crc32c(Buffer.from(bucket.name, 'latin1'), crc);
-      for await (const rows of snapshot.walk(bucketRange(bucket))) {
-        if (bucket !== buckets.meta) crc = crc32c(rows.bytes, crc, rows.start, rows.end);
-        else {
-          for (let at = 0; at < rows.length; at++) {
-            if (LEFT_OUT.has(rows.keyAt(at))) continue;
-            const { bytes, start, end } = rows.part(at, at + 1);
-            crc = crc32c(bytes, crc, start, end);
-          }
-        }
-        await breathe();
-      }
-    }
-    return crc;
-  } finally {
-    await snapshot.close();
-  }
 }
 
 export function createSnapshot(

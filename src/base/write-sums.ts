@@ -1,0 +1,60 @@
+/**
+ * Checksums of all that entries have written since some index, by part of the state. Replaying the
+ * same entries must give the same sums, whenever compactions and flushes happen to run.
+ */
+
+import { buckets } from './buckets.ts';
+import type { Index, RowKey } from './types.ts';
+
+/** The first characters of the row keys of each part. Of the v2 store, only the nodes count. */
+const PARTS = {
+  keys: [buckets.key.letter],
+  leases: [buckets.lease.letter],
+  users: [buckets.auth.letter, buckets.authRoles.letter, buckets.authUsers.letter],
+  members: [buckets.members.letter, buckets.membersRemoved.letter, buckets.cluster.letter],
+  alarms: [buckets.alarm.letter],
+  'v2 keys': ['vn'],
+} as const;
+
+export type Part = keyof typeof PARTS;
+export type Sums = Readonly<Record<Part, number>>;
+
+const NAMES = Object.keys(PARTS) as Part[];
+const ZERO: Sums = { keys: 0, leases: 0, users: 0, members: 0, alarms: 0, 'v2 keys': 0 };
+const MULTIPLIER = 0x9e37_79b1;
+
+/** `null` for rows that depend on timing, or are the member's own. */
+export function partOf(key: RowKey): Part | null {
+  return NAMES.find((name) => PARTS[name].some((start) => key.startsWith(start))) ?? null;
+}
+
+export class WriteSums {
+  /** The sums cover the entries after this one. */
+  since: Index = 0;
+  readonly #sums = new Int32Array(NAMES.length);
+
+  restart(since: Index, sums: Sums = ZERO): void {
+    this.since = since;
+    this.#sums.set(NAMES.map((name) => sums[name]));
+  }
+
+  get sums(): Sums {
+    return Object.fromEntries(NAMES.map((name, at) => [name, this.#sums[at]])) as Sums;
+  }
+
+  /** A new row of bucket `key`. Their order counts. */
+  addPair(checksum: number): void {
+    this.#sums[0] = mixed((this.#sums[0] as number) ^ checksum) + 1;
+  }
+
+  /** A change of another row. Within an entry their order may vary, so it does not count. */
+  add(part: Part, checksum: number): void {
+    const at = NAMES.indexOf(part);
+    this.#sums[at] = (this.#sums[at] as number) + mixed(checksum);
+  }
+}
+
+function mixed(bits: number): number {
+  const product = Math.imul(bits, MULTIPLIER);
+  return product ^ (product >>> 15);
+}

@@ -1,0 +1,206 @@
+/**
+ * Rebuilds a backend with the help of peers: from the rows that it lacks if they can supply those,
+ * or from a whole snapshot, whichever is there first.
+ */
+
+import { bucketRange, buckets, keyInBucket } from '../base/buckets.ts';
+import { limits } from '../base/limits.ts';
+import { pause } from '../base/ports.ts';
+import { hexId, type MemberId } from '../base/types.ts';
+import type { WalMetadata } from '../codec/walpb.ts';
+import { effective } from '../config/start.ts';
+import type { PeerClient } from '../peer/client.ts';
+import { memberIds } from '../raft/membership.ts';
+import type { Peers } from '../raft/peers.ts';
+import { compareRevisions, Mismatch, type Proof } from '../repair/evidence.ts';
+import type { Merge } from '../repair/merge.ts';
+import { pageOfRemains } from '../repair/pages.ts';
+import { compareHashes } from '../repair/peer-hashes.ts';
+import { type Donors, RowExchange } from '../repair/row-exchange.ts';
+import { changed } from '../replica/force-new-cluster.ts';
+import { memberOf } from '../replica/members.ts';
+import type { Rebuilding } from '../replica/replay.ts';
+import { type Fetched, fetchState } from '../replica/state-fetch.ts';
+import type { Recovered } from '../wal/wal.ts';
+import { catchUp, type Site, type SiteOptions } from './rebuild-site.ts';
+
+export interface PeerOptions extends SiteOptions {
+  readonly peerClient: Pick<PeerClient, 'members' | 'hashKv'>;
+  /** Creates a transport that serves the peer port. */
+  readonly connect: (
+    ids: WalMetadata,
+    onRemote: (id: MemberId, urls: readonly string[]) => void,
+  ) => Peers;
+}
+
+const GATHER_INTERVAL_MS = 100;
+const GATHER_INTERVAL_MS_MAX = 5000;
+const GATHERED = Symbol('the lost rows are there');
+
+/** Waits for peers until it is aborted. `null`: there are none, or all have sent a wrong state. */
+export async function fromPeers(
+  options: PeerOptions,
+  site: Site,
+  givenMerge: Merge | null,
+  damage: Error,
+): Promise<Proof | null> {
+  const named = await site.withWal(async (recovered) => peersInWal(recovered));
+  if (named?.length === 0 || options.config.forceNewCluster) return null;
+  options.log.warn('waiting for a snapshot from a peer; if none is left, restore a backup', {
+    error: damage.message,
+  });
+  const cluster: Cluster = { named, urls: new Map(), distrusted: new Set() };
+  let merge = givenMerge;
+  do {
+    await options.disk.remove(site.path);
+    const result = await site.withWal((recovered) =>
+      site.withState((target) => attempt({ options, site, cluster, recovered, merge }, target)),
+    );
+    const proof = result === GATHERED ? await (merge && site.buildMerged(merge)) : result;
+    if (proof !== null) return proof;
+    if (result === GATHERED) merge = null;
+  } while ([...(named ?? []), ...cluster.urls.keys()].some((id) => !cluster.distrusted.has(id)));
+  return null;
+}
+
+interface Cluster {
+  /** The other members according to the WAL. */
+  readonly named: readonly MemberId[] | null;
+  /** Of those that were admitted. */
+  readonly urls: Map<MemberId, readonly string[]>;
+  readonly distrusted: Set<MemberId>;
+}
+
+interface Attempt {
+  readonly options: PeerOptions;
+  readonly site: Site;
+  readonly cluster: Cluster;
+  readonly recovered: Recovered;
+  readonly merge: Merge | null;
+}
+
+async function attempt(
+  given: Attempt,
+  target: Rebuilding,
+): Promise<Proof | typeof GATHERED | null> {
+  const { options, site, cluster, recovered, merge } = given;
+  const { exchange, members } = await connect(given);
+  const over = new AbortController();
+  const signal = AbortSignal.any([options.signal, over.signal]);
+  const gathering = merge && gather(options, merge, exchange, signal).then(() => GATHERED);
+  const end = (reason: unknown): void => over.abort(reason);
+  gathering?.then(end, end);
+  const { digest, position } = site.witnesses;
+  // If replaying this member's log has gone wrong, the state has to be beyond what it applied.
+  const applied = site.mismatch === null ? 0 : Math.max(digest?.index ?? 0, position?.index ?? 0);
+  const index = Math.max(1, recovered.snapshot.index, applied);
+  const from = { peers: exchange.peers, members, distrusted: cluster.distrusted };
+  let fetched: Fetched;
+  try {
+    fetched = await fetchState({ ...target, ...from, recovered, index, signal });
+  } catch (error) {
+    if (error === GATHERED) return GATHERED;
+    throw error;
+  } finally {
+    over.abort();
+    await Promise.allSettled([gathering]);
+    await exchange.peers.close();
+  }
+  return check(given, { ...target, state: fetched.state }, fetched);
+}
+
+async function gather(options: PeerOptions, merge: Merge, donors: Donors, signal: AbortSignal) {
+  for (let waitMs = GATHER_INTERVAL_MS; ; ) {
+    await pause(options.clock, waitMs, signal);
+    signal.throwIfAborted();
+    if (donors.active().length === 0) continue;
+    await merge.gather(donors, signal);
+    if (merge.isComplete) return;
+    waitMs = Math.min(2 * waitMs, GATHER_INTERVAL_MS_MAX);
+  }
+}
+
+/** A peer's state may differ in passwords' salts and the like, so only some evidence applies. */
+async function check(given: Attempt, target: Rebuilding, fetched: Fetched): Promise<Proof | null> {
+  const { options, site, cluster, recovered } = given;
+  const { state } = target;
+  const source = `member ${hexId(fetched.donor)}`;
+  const { clusterId } = recovered.metadata;
+  const { requestTimeoutMs } = effective(options.config);
+  const ask = (url: string, revision: number) =>
+    options.peerClient.hashKv(url, revision, clusterId, requestTimeoutMs, options.signal);
+  const received = await site.unlessWrong(source, async () => {
+    const count = await compareRevisions(site.witnesses, state.rows, state.store);
+    const hashes = await compareHashes(target, fetched, cluster.urls, ask);
+    const revisions = count === 0 ? [] : [`${count} revisions of keys in the damaged backend`];
+    return { ...hashes, evidence: [...hashes.evidence, ...revisions] };
+  });
+  if (received === null) cluster.distrusted.add(fetched.donor);
+  if (received === null) return null;
+  const replayed = await site.unlessWrong(`${source} and the WAL`, async () => {
+    const proof = await catchUp(target, recovered, { ...site.witnesses, backend: null });
+    if (proof === null) throw new Mismatch('it is older than the damaged backend');
+    return proof;
+  });
+  if (replayed === null) return null;
+  return {
+    evidence: [...received.evidence, ...replayed.evidence],
+    isVerified: received.isVerified && replayed.isVerified,
+  };
+}
+
+/**
+ * Peer URLs were in the backend and may be lost, but peers dial this member and announce theirs.
+ * Only members that the WAL names, or that one of those lists, are trusted: after
+ * `--force-new-cluster`, a removed member has the same cluster ID and a different history.
+ */
+async function connect({ options, site, cluster, recovered }: Attempt) {
+  const { config, clock, log, peerClient } = options;
+  const { backend } = site.witnesses;
+  const self = recovered.metadata.memberId;
+  const members = new Set<MemberId>();
+  const admit = (id: MemberId, peerUrls: readonly string[]): void => {
+    if (id === self || members.size >= limits.peerRemotesMax) return;
+    members.add(id);
+    cluster.urls.set(id, peerUrls);
+    peers.setMembers([{ id, peerUrls }], new Set());
+  };
+  const meet = (id: MemberId, urls: readonly string[]): void => {
+    if (cluster.named?.includes(id) === false || id === self) return;
+    admit(id, urls);
+    const { requestTimeoutMs } = effective(config);
+    Promise.any(urls.map((url) => peerClient.members(url, requestTimeoutMs))).then(
+      (listed) => {
+        for (const member of listed.members) admit(member.id, member.peerUrls);
+      },
+      () => log.info('failed to get the member list of a peer', { 'remote-peer-urls': urls }),
+    );
+  };
+  // Members that are all being repaired have nobody to dial them. An outdated list is of no use.
+  const stored = new Map<MemberId, readonly string[]>();
+  const isCurrent = (site.witnesses.position?.index ?? Infinity) >= recovered.snapshot.index;
+  for await (const row of (isCurrent && backend?.rows(bucketRange(buckets.members))) || []) {
+    const id = BigInt(`0x${keyInBucket(row.key)}`) as MemberId;
+    const json = await backend?.valueOf(row);
+    if (json) stored.set(id, memberOf(json.toString(), id).peerUrls);
+  }
+  const peers = options.connect(recovered.metadata, meet);
+  for (const [id, urls] of stored) meet(id, urls);
+  const exchange = new RowExchange(peers, {
+    self,
+    clock,
+    log,
+    members: () => [...members],
+    read: (range) => pageOfRemains(backend, range),
+  });
+  return { exchange, members };
+}
+
+/** `null`: unknown, because etcd 3.4 stores no configuration in its snapshot records. */
+function peersInWal({ snapshot, entries, hardState, metadata }: Recovered): MemberId[] | null {
+  if (snapshot.index > 0 && snapshot.confState.voters.length === 0) return null;
+  const committed = entries.filter(({ index }) => index <= hardState.commit);
+  return [committed, entries]
+    .flatMap((part) => memberIds(part.reduce(changed, snapshot.confState)))
+    .filter((id) => id !== metadata.memberId);
+}

@@ -1,0 +1,45 @@
+/**
+ * The latest state digest, in a file beside the backend, where it outlives the backend's loss.
+ *
+ * It is written after the flush that it describes and is never synced. Whatever a power loss leaves
+ * of it is true of an earlier index, or fails its checksum and is ignored.
+ */
+
+import { closeSync, constants, openSync, writeSync } from 'node:fs';
+import { readFile, rm } from 'node:fs/promises';
+import type { Log } from '../log/log.ts';
+import { parseDigest, type StateDigest } from '../replica/state-digest.ts';
+import { FILE_MODE } from '../storage/files.ts';
+
+function pathIn(snapDir: string): string {
+  return `${snapDir}/db.digest`;
+}
+
+/** A member that cannot write the file goes on; its next repair has less evidence. */
+export function digestWriter(snapDir: string, log: Log): (digest: Uint8Array) => void {
+  const path = pathIn(snapDir);
+  let hasFailed = false;
+  return (digest) => {
+    try {
+      const file = openSync(path, constants.O_WRONLY | constants.O_CREAT, FILE_MODE);
+      try {
+        writeSync(file, digest, 0, digest.length, 0);
+      } finally {
+        closeSync(file);
+      }
+      hasFailed = false;
+    } catch (error) {
+      if (!hasFailed) log.warn('failed to record the state digest', { path, error: String(error) });
+      hasFailed = true;
+    }
+  };
+}
+
+/** `null` if it is missing, unreadable or damaged. */
+export function readDigest(snapDir: string): Promise<StateDigest | null> {
+  return readFile(pathIn(snapDir), 'utf8').then(parseDigest, () => null);
+}
+
+export function removeDigest(snapDir: string): Promise<void> {
+  return rm(pathIn(snapDir), { force: true });
+}

@@ -1,0 +1,35 @@
+/** The rows that a member gives to a peer: whatever is intact, even if its own backend is not. */
+
+import { type Engine, isDamage, type Row } from '../base/ports.ts';
+import type { RowKey } from '../base/types.ts';
+import { DamagedBackend } from '../storage/damaged-backend.ts';
+import type { KeyRange } from '../storage/digests.ts';
+import { PAGE_BYTES, PAGE_ROWS, type Page } from './row-exchange.ts';
+
+/** Of a running member whose backend is in `path`. */
+export async function pageOfEngine(engine: Engine, path: string, range: KeyRange): Promise<Page> {
+  const [from, to] = [range.from as RowKey, range.to as RowKey];
+  try {
+    const rows = await engine.scan({ from, to, limit: PAGE_ROWS, bytesMax: PAGE_BYTES });
+    const last = rows.at(-1);
+    return { rows, next: last === undefined ? null : `${last.key}\0` };
+  } catch (error) {
+    if (!isDamage(error)) throw error;
+    return pageOfRemains(await DamagedBackend.open(path), range);
+  }
+}
+
+export async function pageOfRemains(
+  backend: DamagedBackend | null,
+  range: KeyRange,
+): Promise<Page> {
+  const rows: Row[] = [];
+  let [count, bytes] = [0, 0];
+  for await (const row of backend?.rows(range) ?? []) {
+    if (count++ === PAGE_ROWS || bytes >= PAGE_BYTES) return { rows, next: row.key };
+    const value = (await backend?.valueOf(row)) ?? null;
+    if (value !== null) rows.push({ key: row.key, value });
+    bytes += (row.pointer ?? row.record).length;
+  }
+  return { rows, next: null };
+}

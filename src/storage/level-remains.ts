@@ -1,0 +1,70 @@
+/**
+ * Reads what is left of damaged LevelDB tables. A put is returned only if its record matches its own
+ * checksum, but it may be outdated, since a newer version may be lost. Digests have to confirm it.
+ */
+
+import { crc32c } from '../base/bytes.ts';
+import { isCorrupt, readError } from './errors.ts';
+import {
+  Decoder,
+  type Entries,
+  type EntryRange,
+  maskedSum,
+  type Run,
+  Table,
+  TRAILER_BYTES,
+  Varints,
+} from './level-tables.ts';
+import { isIntact } from './record.ts';
+
+/** Snappy's longest copy takes three bytes and gives 64. */
+const EXPANSION_MAX = 22;
+
+/** The newest versions within one run. `range` leaves out no prefix. */
+export async function* remainsOf(
+  directory: string,
+  run: Run,
+  range: EntryRange,
+): AsyncGenerator<Entries> {
+  const decoder = new Decoder(range);
+  for (const file of run) {
+    let table: Table | undefined;
+    try {
+      table = await Table.open(directory, file);
+      for await (const blocks of table.blocksFrom(range)) {
+        for (const block of blocks) {
+          const end = block.bytes.length - TRAILER_BYTES + 1;
+          if (block.bytes.readUInt32LE(end) === maskedSum(block.bytes, 0, end)) decoder.read(block);
+          else rescue(block.bytes, range, decoder.entries);
+          if (decoder.entries.isFull) yield decoder.take();
+        }
+      }
+    } catch (error) {
+      const known = readError(table?.path ?? directory, error);
+      if (!isCorrupt(known)) throw known;
+    } finally {
+      await table?.close();
+    }
+    if (decoder.isOver) break;
+  }
+  if (decoder.entries.length > 0) yield decoder.take();
+}
+
+/** Decodes a block that fails its checksum. A wrong deletion only hides a row. */
+function rescue(block: Buffer, range: EntryRange, target: Entries): void {
+  const end = block.length - TRAILER_BYTES + 1;
+  block.writeUInt32LE(maskedSum(block, 0, end), end);
+  const decoder = new Decoder(range);
+  try {
+    if (block[end - 1] !== 0 && new Varints(block, 0).next() > EXPANSION_MAX * end) return;
+    decoder.read({ bytes: block, isInside: false });
+  } catch {
+    // Whatever stops the decoder here is the damage. The entries before it may be intact.
+  }
+  const { entries } = decoder;
+  for (let at = 0; at < entries.length; at++) {
+    if (entries.isDeletedAt(at) || isIntact(crc32c(entries.keyAt(at)), entries.valueAt(at))) {
+      target.append(entries, at, at + 1);
+    }
+  }
+}
