@@ -12,7 +12,7 @@ import { effective } from '../config/start.ts';
 import type { PeerClient } from '../peer/client.ts';
 import { memberIds } from '../raft/membership.ts';
 import type { Peers } from '../raft/peers.ts';
-import { compareRevisions, Mismatch, type Proof } from '../repair/evidence.ts';
+import { compareRevisions, Mismatch, type Proof, type Witnesses } from '../repair/evidence.ts';
 import type { Merge } from '../repair/merge.ts';
 import { pageOfRemains } from '../repair/pages.ts';
 import { compareHashes } from '../repair/peer-hashes.ts';
@@ -44,12 +44,15 @@ export async function fromPeers(
   givenMerge: Merge | null,
   damage: Error,
 ): Promise<Proof | null> {
-  const named = await site.withWal(async (recovered) => peersInWal(recovered));
+  const { named, stored } = await site.withWal(async (recovered) => {
+    const stored = await storedPeers(site.witnesses, recovered);
+    return { stored, named: namedPeers(recovered, site.witnesses, stored) };
+  });
   if (named?.length === 0 || options.config.forceNewCluster) return null;
   options.log.warn('waiting for a snapshot from a peer; if none is left, restore a backup', {
     error: damage.message,
   });
-  const cluster: Cluster = { named, urls: new Map(), distrusted: new Set() };
+  const cluster: Cluster = { named, stored, urls: new Map(), distrusted: new Set() };
   let merge = givenMerge;
   do {
     await options.disk.remove(site.path);
@@ -63,9 +66,12 @@ export async function fromPeers(
   return null;
 }
 
+type PeerUrls = ReadonlyMap<MemberId, readonly string[]>;
+
 interface Cluster {
   /** The other members according to the WAL. */
   readonly named: readonly MemberId[] | null;
+  readonly stored: PeerUrls;
   /** Of those that were admitted. */
   readonly urls: Map<MemberId, readonly string[]>;
   readonly distrusted: Set<MemberId>;
@@ -84,7 +90,7 @@ async function attempt(
   target: Rebuilding,
 ): Promise<Proof | typeof GATHERED | null> {
   const { options, site, cluster, recovered, merge } = given;
-  const { exchange, members } = await connect(given);
+  const { exchange, members } = connect(given);
   const over = new AbortController();
   const signal = AbortSignal.any([options.signal, over.signal]);
   const gathering = merge && gather(options, merge, exchange, signal).then(() => GATHERED);
@@ -154,7 +160,7 @@ async function check(given: Attempt, target: Rebuilding, fetched: Fetched): Prom
  * Only members that the WAL names, or that one of those lists, are trusted: after
  * `--force-new-cluster`, a removed member has the same cluster ID and a different history.
  */
-async function connect({ options, site, cluster, recovered }: Attempt) {
+function connect({ options, site, cluster, recovered }: Attempt) {
   const { config, clock, log, peerClient } = options;
   const { backend } = site.witnesses;
   const self = recovered.metadata.memberId;
@@ -176,16 +182,9 @@ async function connect({ options, site, cluster, recovered }: Attempt) {
       () => log.info('failed to get the member list of a peer', { 'remote-peer-urls': urls }),
     );
   };
-  // Members that are all being repaired have nobody to dial them. An outdated list is of no use.
-  const stored = new Map<MemberId, readonly string[]>();
-  const isCurrent = (site.witnesses.position?.index ?? Infinity) >= recovered.snapshot.index;
-  for await (const row of (isCurrent && backend?.rows(bucketRange(buckets.members))) || []) {
-    const id = BigInt(`0x${keyInBucket(row.key)}`) as MemberId;
-    const json = await backend?.valueOf(row);
-    if (json) stored.set(id, memberOf(json.toString(), id).peerUrls);
-  }
   const peers = options.connect(recovered.metadata, meet);
-  for (const [id, urls] of stored) meet(id, urls);
+  // Members that are all being repaired have nobody to dial them.
+  for (const [id, urls] of cluster.stored) meet(id, urls);
   const exchange = new RowExchange(peers, {
     self,
     clock,
@@ -196,11 +195,31 @@ async function connect({ options, site, cluster, recovered }: Attempt) {
   return { exchange, members };
 }
 
-/** `null`: unknown, because etcd 3.4 stores no configuration in its snapshot records. */
-function peersInWal({ snapshot, entries, hardState, metadata }: Recovered): MemberId[] | null {
-  if (snapshot.index > 0 && snapshot.confState.voters.length === 0) return null;
+/** As far as the damaged backend tells them, unless it is outdated. */
+async function storedPeers({ backend, position }: Witnesses, wal: Recovered): Promise<PeerUrls> {
+  const stored = new Map<MemberId, readonly string[]>();
+  if (backend === null || (position !== null && position.index < wal.snapshot.index)) return stored;
+  for await (const row of backend.rows(bucketRange(buckets.members))) {
+    const id = BigInt(`0x${keyInBucket(row.key)}`) as MemberId;
+    const json = await backend.valueOf(row);
+    if (json !== null) stored.set(id, memberOf(json.toString(), id).peerUrls);
+  }
+  return stored;
+}
+
+/** The other members; `null` if they are unknown. */
+function namedPeers(wal: Recovered, { digest }: Witnesses, stored: PeerUrls): MemberId[] | null {
+  const { snapshot, entries, hardState, metadata } = wal;
+  let { confState } = snapshot;
+  // etcd: 3.4 stores no configuration in its snapshot records.
+  if (snapshot.index > 0 && confState.voters.length === 0) {
+    const recorded = digest !== null && digest.index >= snapshot.index ? digest.memberIds : null;
+    const voters = recorded?.map((id) => BigInt(`0x${id}`) as MemberId) ?? [...stored.keys()];
+    if (voters.length === 0) return null;
+    confState = { ...confState, voters };
+  }
   const committed = entries.filter(({ index }) => index <= hardState.commit);
   return [committed, entries]
-    .flatMap((part) => memberIds(part.reduce(changed, snapshot.confState)))
+    .flatMap((part) => memberIds(part.reduce(changed, confState)))
     .filter((id) => id !== metadata.memberId);
 }

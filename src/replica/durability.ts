@@ -89,6 +89,9 @@ export class Durability {
     this.#flushedIndex = options.state.appliedIndex;
     this.#flushedMs = options.clock.monotonic();
     this.#markedIndex = options.snapshotIndex;
+    // A state that another program has written has no digest yet.
+    const digest = this.#flushedIndex > 0 ? digestRow(options.state) : null;
+    if (digest !== null) options.recordDigest?.(digest.value);
   }
 
   /** This member's state: the one pointer to it, which an install swaps. */

@@ -19,6 +19,7 @@ import type { ConfState, Entry, SnapshotMetadata } from '../raft/messages.ts';
 import type { RecoveredLog } from '../wal/recover.ts';
 import { type Command, commandOf } from './entry.ts';
 import { Members, type Membership, parseMembershipStore } from './members.ts';
+import { ambiguousEntry } from './older-rules.ts';
 import { positionRows, storedNumber, storedText } from './position.ts';
 import type { V2Backend, V2State } from './v2-port.ts';
 
@@ -28,16 +29,24 @@ export async function settle(
   log: RecoveredLog,
   disk: Disk,
   config: Settings,
-  v2?: { readonly backend: V2Backend } & Pick<World, 'clock' | 'breathe'>,
+  v2: { readonly backend: V2Backend } & Pick<World, 'clock' | 'breathe'>,
 ): Promise<Index> {
   const { index, term } = positionIn(rows, log);
   const snapshot = log.snapshot.index === 0 ? null : await readSnapshot(disk, config, log.snapshot);
   const told = snapshot === null ? null : parseMembershipStore(snapshot.data);
-  if (snapshot !== null) await v2?.backend.restore(rows, snapshot, v2.breathe);
-  const store = await v2?.backend.open(rows, log.snapshot.index, v2);
+  if (snapshot !== null) await v2.backend.restore(rows, snapshot, v2.breathe);
+  const store = await v2.backend.open(rows, log.snapshot.index, v2);
   const table = await Members.open(rows, { learnersMax: config.maxLearners });
   const confState = membersAt(index, table, told, log, store);
   await rows.flush(positionRows({ index, term, confState }));
+  const rest = log.entries.filter((entry) => entry.index > index);
+  const ambiguous = await ambiguousEntry({ ...v2, config }, rows, rest);
+  if (ambiguous !== null) {
+    throw new Error(
+      `entry ${ambiguous} of its WAL is a transaction that its user may no longer make, but that ` +
+        'etcd may have acknowledged. Start that etcd, write any key, and stop it with SIGTERM',
+    );
+  }
   return index;
 }
 

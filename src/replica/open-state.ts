@@ -32,7 +32,7 @@ export interface StateOptions extends World {
  * place of `former`, and goes on with what outlives a state. Of its rows there is an index already.
  */
 export async function openState(
-  options: StateOptions,
+  options: Omit<StateOptions, 'random'>,
   rows: StagedRows,
   index: KeyIndex | null = null,
   former: StateMachine | null = null,

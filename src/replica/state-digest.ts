@@ -14,6 +14,8 @@ export interface StateDigest {
   readonly index: Index;
   /** Of the whole state, however it came about. */
   readonly totals: Readonly<Record<string, number | string>>;
+  /** In hexadecimal. */
+  readonly memberIds: readonly string[];
   /** 0, or the index at which the state came from a restore, a peer or another program. */
   readonly since: Index;
   readonly sums: Sums;
@@ -35,7 +37,7 @@ export function digestOf(state: StateMachine, { since, sums }: WriteSums): State
       .map(({ id, isLearner }) => hexId(id) + (isLearner ? ' (learner)' : ''))
       .join(),
   };
-  return { index, totals, since, sums };
+  return { index, totals, memberIds: members.list().map(({ id }) => hexId(id)), since, sums };
 }
 
 /** For the batch that flushes `state`. `null` for rows that keep no sums. */

@@ -37,7 +37,7 @@ export class Node {
   readonly url: string;
   readonly peerUrl: string;
   initialCluster = '';
-  /** Of all its runs. */
+  /** The warnings and errors of all its runs, but those about connections. */
   readonly lines: string[] = [];
   #etcd: Etcd | null = null;
 
@@ -65,7 +65,10 @@ export class Node {
       ...urls,
       snapshotCount: 10,
       onFatal,
-      logger: pino({}, { write: (line) => this.lines.push(line) }),
+      logger: pino(
+        { level: 'warn', base: null },
+        { write: (line) => /remote peer/.test(line) || this.lines.push(line) },
+      ),
       ...options,
     });
     started.push(this.#etcd);
@@ -91,8 +94,14 @@ export class Node {
     return { keys, hash, leases: (await client.rpc.leaseLeases({})).leases };
   }
 
-  async healed(repairs: string, count = 1): Promise<void> {
-    await expect.poll(() => this.metric(repairs)).toBe(count);
+  /** Without `repairs`: until a scrub that began after this call has found no damage. */
+  async healed(repairs?: string, count = 1): Promise<void> {
+    const scrubbed = () => this.metric('last_scrub_timestamp_seconds');
+    if (repairs !== undefined) await expect.poll(() => this.metric(repairs)).toBe(count);
+    for (let i = 0; i < 2 && repairs === undefined; i++) {
+      const since = Date.now() / 1000;
+      await expect.poll(scrubbed, { timeout: 60_000 }).toBeGreaterThan(since);
+    }
     await expect.poll(() => this.get('/health')).toContain('"true"');
   }
 }

@@ -1,0 +1,203 @@
+// Damage costs only what was damaged: members keep serving the rest, and heal from each other.
+// HEAL_SEEDS is the number of random cases for three members.
+import { createHash } from 'node:crypto';
+import { rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { afterEach, describe, expect, it, vi } from 'vitest';
+import { BboltWriter } from '../../src/bbolt/writer.ts';
+import { type EtcdClient, etcdErrors } from '../../src/index.ts';
+import { seededRandom } from '../../src/platform/random.ts';
+import { flipBit } from '../support/damage.ts';
+import { DAMAGES, KINDS, pick } from './damages.ts';
+import { tool } from './member.ts';
+import { cluster, FROM_PEER, type Node, newNodes, remove, restore, SCRUB } from './nodes.ts';
+import { filesIn } from './rows.ts';
+
+const SEEDS = Number(process.env['HEAL_SEEDS'] ?? 3);
+const SEED = Number(process.env['SEED'] ?? 1);
+const CORRUPT = 2;
+
+afterEach(() => void vi.restoreAllMocks());
+
+/** Text that does not compress, so that a file holds it verbatim. */
+const text = (seed: string, bytes: number) =>
+  createHash('shake128', { outputLength: (bytes * 3) / 4 })
+    .update(seed)
+    .digest('base64');
+
+/** Every tenth is large. */
+const PAIRS = Array.from({ length: 1200 }, (_, i): [string, string] => [
+  `key${1000 + i}`,
+  text(`${i}`, i % 10 === 0 ? 4000 : 80),
+]);
+const putAll = (client: EtcdClient, pairs = PAIRS) =>
+  Promise.all(pairs.map(([key, value]) => client.put(key, value)));
+
+function damage(node: Node, value: string): void {
+  expect(flipBit(node.db, value.slice(20, 44))).not.toBeNull();
+}
+
+async function valuesAt({ etcd }: Node): Promise<unknown> {
+  const { kvs } = await etcd.client.rpc.range({ key: 'key', rangeEnd: 'kez' });
+  return kvs.length === PAIRS.length && (await etcd.client.getAll({ prefix: 'key' }));
+}
+
+describe('a single member that has nothing to repair from', () => {
+  const [OLD, LIVE] = [text('old', 4000), text('live', 4000)];
+
+  async function restored(): Promise<Node> {
+    const [node] = (await newNodes(1)) as [Node];
+    await restore([node], async (client) => {
+      await client.put('a', OLD);
+      await client.put('a', 'new');
+      await client.put('b', LIVE);
+    });
+    return node;
+  }
+
+  it('compacts a damaged value away, and is healthy afterwards', async () => {
+    const node = await restored();
+    damage(node, OLD);
+    await node.start();
+    await node.etcd.client.rpc.compact({ revision: 4, physical: true });
+    await expect.poll(() => node.lines.join()).toContain('no longer needed');
+    expect(await node.get('/health')).toContain('"true"');
+    await node.etcd.close();
+    await node.start();
+    expect([await node.etcd.client.get('a'), await node.etcd.client.get('b')]).toEqual([
+      'new',
+      LIVE,
+    ]);
+    await node.etcd.close();
+    expect(await tool('etcdutl', ['verify', node.dataDir])).toContain('backend');
+  });
+
+  it('starts with a damaged live value, fails only its reads, and shows the damage', async () => {
+    const node = await restored();
+    damage(node, LIVE);
+    await node.start();
+    const { client, memberId } = node.etcd;
+    const read = await fetch(`${node.url}/v3/kv/range`, { method: 'POST', body: '{"key":"Yg=="}' });
+    expect(await read.text()).toContain(etcdErrors.storageDamaged.message);
+    expect(await client.get('a')).toBe('new');
+
+    expect((await client.rpc.status({})).errors).toEqual([etcdErrors.storageDamaged.message]);
+    expect((await client.rpc.alarm({})).alarms).toEqual([
+      { memberId: BigInt(`0x${memberId}`), alarm: CORRUPT },
+    ]);
+    expect(node.lines.join()).toContain('found damage in the backend');
+    await expect(tool('etcdctl', ['--endpoints', node.url, 'endpoint', 'health'])).rejects.toThrow(
+      'CORRUPT',
+    );
+
+    const { revision } = await client.put('b', 'replaced');
+    await client.rpc.compact({ revision, physical: true });
+    await expect.poll(() => node.get('/health')).toContain('"true"');
+    expect((await client.rpc.alarm({})).alarms).toEqual([]);
+  });
+});
+
+describe('three members', { timeout: 120_000 }, () => {
+  async function restored(): Promise<Node[]> {
+    const nodes = await newNodes(3);
+    await restore(nodes, putAll);
+    return nodes;
+  }
+
+  it('replace different damaged values without a stop', async () => {
+    const nodes = await restored();
+    for (const [at, node] of nodes.entries()) damage(node, PAIRS[10 * at]?.[1] ?? '');
+    await Promise.all(nodes.map((node) => node.start(SCRUB)));
+    for (const node of nodes) await node.healed(FROM_PEER);
+    for (const node of nodes) {
+      expect(node.lines.join()).not.toContain('rebuilding');
+      for (const [key, value] of PAIRS.slice(0, 30))
+        expect(await node.etcd.client.get(key)).toBe(value);
+    }
+  });
+
+  it('keep serving the rest if all have lost the same value', async () => {
+    const nodes = await restored();
+    for (const node of nodes) damage(node, PAIRS[0]?.[1] ?? '');
+    await Promise.all(nodes.map((node) => node.start(SCRUB)));
+    for (const node of nodes)
+      await expect.poll(() => node.lines.join()).toContain('cannot be repaired');
+    for (const node of nodes) {
+      expect(await node.get('/health')).toContain('STORAGE DAMAGED');
+      expect(await node.etcd.client.get('key1010')).toBe(PAIRS[10]?.[1]);
+    }
+  });
+
+  it.each(Array.from({ length: SEEDS }, (_, i) => SEED + i))(
+    'heal disjoint damage, seed %i',
+    async (seed) => {
+      const random = seededRandom(seed);
+      const nodes = await restored();
+      const start = (options = {}) => Promise.all(nodes.map((node) => node.start(options)));
+      await start();
+      const [first] = nodes as [Node];
+      await first.etcd.client.rpc.leaseGrant({ ttl: 10_000 });
+      await first.etcd.client.put('later', 'yes');
+      const [state, values] = [await first.state(), await valuesAt(first)];
+      for (const node of nodes) await expect.poll(() => node.state()).toEqual(state);
+      await Promise.all(nodes.map((node) => node.etcd.close()));
+
+      const isRunning = random.below(3) === 0;
+      if (isRunning) await start(SCRUB);
+      // Each member owns every third group of ten keys, and loses some of those.
+      for (const [at, node] of nodes.entries()) {
+        const own = PAIRS.filter((_, i) => Math.floor(i / 10) % 3 === at);
+        const large = own.filter(([, value]) => value.length > 1000);
+        const chosen = Array.from({ length: 1 + random.below(4) }, () =>
+          pick(pick([own, large], random), random),
+        );
+        for (const [, value] of new Set(chosen)) {
+          // A running member may already be moving its files.
+          if (isRunning) flipBit(node.db, value.slice(20, 44));
+          else damage(node, value);
+        }
+      }
+      if (!isRunning && random.below(2) === 0) {
+        // One may have lost anything: the other two still have every row between them.
+        const files = [...(await filesIn(first.dataDir))].filter(
+          ([name, { length }]) => length > 0 && name.includes('/db/') && !KINDS.WAL.test(name),
+        );
+        const [name, content] = pick(files, random);
+        const damaged = DAMAGES[pick(['flip', 'truncate', 'delete'], random)]?.(
+          content,
+          random,
+          [],
+        );
+        await (damaged
+          ? writeFile(join(first.dataDir, name), damaged)
+          : rm(join(first.dataDir, name)));
+      }
+      if (!isRunning) await start(SCRUB);
+
+      for (const node of nodes) await node.healed();
+      for (const node of nodes) {
+        expect(await node.state()).toEqual(state);
+        expect(await valuesAt(node)).toEqual(values);
+      }
+    },
+  );
+
+  it('discard a snapshot that differs from its sender, and take the next', async () => {
+    const { follower, state } = await cluster(3, 'restored');
+    await follower.etcd.close();
+    await remove(follower.db);
+    const { putRows } = BboltWriter.prototype;
+    const spy = vi.spyOn(BboltWriter.prototype, 'putRows');
+    spy.mockImplementation(function (this: BboltWriter, rows) {
+      const at = rows.bytes.indexOf('yes', rows.start);
+      if (at >= 0 && at < rows.end) {
+        rows.bytes.write('not', at);
+        spy.mockRestore();
+      }
+      putRows.call(this, rows);
+    });
+    await follower.start();
+    expect(await follower.state()).toEqual(state);
+    expect(follower.lines.join()).toMatch(/differs from the hash.*discarded.*can be deleted/s);
+  });
+});
