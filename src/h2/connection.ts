@@ -63,6 +63,8 @@ const ALIVE_PING = Buffer.from('alive???', 'latin1');
 const FRAMES_PER_TURN = 1000;
 /** Read of one connection while others wait to be heard. */
 const FRAMES_AMONG_OTHERS = 64;
+/** Decompressed at once, plus one frame: gzip can make a megabyte of a kilobyte. */
+const DECOMPRESSED_BYTES_PER_TURN = 1024 * 1024;
 const STREAMS_UNLIMITED = 0xffffffff;
 
 class Connection implements Http2Connection, StreamHost, FrameSink {
@@ -76,6 +78,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   streamWindow: number = WINDOW_BYTES_DEFAULT;
   turnBytes: number = limits.h2SendBufferBytesMax;
   peerFrameBytesMax: number = FRAME_BYTES_DEFAULT;
+  decompressedBytes = 0;
 
   readonly #socket: Http2Socket;
   readonly #options: Http2Options;
@@ -211,6 +214,10 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     return this.#phase === 'closing' || this.#phase === 'closed';
   }
 
+  get mustYield(): boolean {
+    return this.decompressedBytes >= DECOMPRESSED_BYTES_PER_TURN;
+  }
+
   onFrame(
     type: number,
     flags: number,
@@ -266,7 +273,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     const stream = this.#streams.get(streamId);
     if (stream === undefined) {
       if (isIdle(streamId, this.#lastStreamId)) throw protocolError('DATA on an idle stream');
-      this.output.reset(streamId, ErrorCode.STREAM_CLOSED);
+      // RFC 9113, 5.1: it may have been sent before the peer saw our reset.
       return;
     }
     const last = (flags & Flag.END_STREAM) !== 0;
@@ -565,6 +572,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   /** Returns what is left for the next time. */
   #read(chunk: Buffer): Buffer | null {
     this.#idle.heard();
+    this.decompressedBytes = 0;
     let left: Buffer | null = null;
     try {
       const rest = this.#prefaceBytes < CLIENT_PREFACE.length ? this.#readPreface(chunk) : chunk;

@@ -12,6 +12,8 @@ import { ConnectionError, ErrorCode, FRAME_BYTES_DEFAULT, FRAME_HEADER_BYTES } f
 export interface FrameSink {
   /** True once further frames are of no interest. */
   readonly closed: boolean;
+  /** True once the frames of this read have cost enough; the rest is returned. */
+  readonly mustYield: boolean;
   /** The payload is `chunk` from `start` to `end`. */
   onFrame(
     type: number,
@@ -45,7 +47,7 @@ export class FrameReader {
     for (let frames = 0; chunk.length - pos >= FRAME_HEADER_BYTES && !sink.closed; frames++) {
       const end = pos + frameBytes(chunk, pos);
       if (end > chunk.length) break;
-      if (frames === framesMax) return chunk.subarray(pos);
+      if (frames === framesMax || sink.mustYield) return chunk.subarray(pos);
       emit(sink, chunk, pos, end);
       pos = end;
     }

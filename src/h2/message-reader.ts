@@ -14,6 +14,8 @@ import { EMPTY_BYTES } from '../base/types.ts';
 export interface MessageSink {
   readonly closed: boolean;
   onBytes(message: Uint8Array): void;
+  /** The cost of a compressed message, whether or not it was valid. */
+  onDecompressed(bytes: number): void;
   onBadMessage(code: Code, text: string): void;
 }
 
@@ -117,9 +119,11 @@ export class MessageReader {
       try {
         message = gunzipSync(bytes, { maxOutputLength: this.#bytesMax });
       } catch (error) {
+        sink.onDecompressed(this.#bytesMax);
         this.#refuse(error, sink);
         return;
       }
+      sink.onDecompressed(message.length);
       sink.onBytes(message);
     }
   }

@@ -13,6 +13,7 @@ import {
 } from '../../test/support/http2-peer.ts';
 import { Code } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { Receiving } from '../base/receiving.ts';
 import { CLIENT_PREFACE, ErrorCode, Flag, FrameType, Setting } from './frames.ts';
 
 const END_BOTH = Flag.END_HEADERS | Flag.END_STREAM;
@@ -183,11 +184,22 @@ describe('a stream is reset after', () => {
     },
   );
 
-  it('data after it is over', async () => {
+  it.each([
+    ['the client', [request(1), frame(FrameType.RST_STREAM, 0, 1, word(ErrorCode.CANCEL))], 0],
+    ['a refused message', [request(1), data(1, Buffer.of(0, 1, 0, 0, 0))], 1],
+    ['a refused header', [request(1, [['content-type', 'text/plain']])], 1],
+    ['a protocol error', [request(1), frame(FrameType.WINDOW_UPDATE, 0, 1, word(0))], 1],
+  ])('frames in flight are ignored after a reset by %s', async (_, frames, resets) => {
     const peer = await Http2Peer.greeted();
-    peer.send(request(1), frame(FrameType.RST_STREAM, 0, 1, word(ErrorCode.CANCEL)));
-    peer.send(data(1, HELLO));
-    expect(await peer.resetCode(1)).toBe(ErrorCode.STREAM_CLOSED);
+    peer.send(...frames);
+    await peer.settled();
+    peer.send(
+      ...Array.from({ length: 50 }, () => data(1, HELLO)),
+      frame(FrameType.WINDOW_UPDATE, 0, 1, word(1)),
+      frame(FrameType.RST_STREAM, 0, 1, word(ErrorCode.CANCEL)),
+    );
+    await peer.settled();
+    expect(peer.frames.filter(({ type }) => type === FrameType.RST_STREAM)).toHaveLength(resets);
   });
 
   it('a pseudo header among the others', async () => {
@@ -383,5 +395,27 @@ describe('a request is refused, in the words of grpc-go,', () => {
     );
     peer.send(request(1, [['grpc-encoding', 'gzip']]), data(1, packed(1000), Flag.END_STREAM));
     await peer.until(() => peer.dataBytes(1) === 1005);
+  });
+
+  it.each([
+    ['valid', 1_500_000],
+    ['too large', 3_000_000],
+  ])('other work runs between large compressed messages that are %s', async (_, bytes) => {
+    const callsPerRead: number[] = [];
+    const measured = (work: () => void): void => {
+      const before = peer.calls.length;
+      work();
+      callsPerRead.push(peer.calls.length - before);
+    };
+    const receiving = new Receiving({ monotonic: () => 0, defer: setImmediate });
+    const { take, wait } = Receiving.prototype;
+    receiving.take = (hearing, work) => take.call(receiving, hearing, () => measured(work));
+    receiving.wait = (hearing, work) => wait.call(receiving, hearing, () => measured(work));
+    const peer = new Http2Peer(undefined, { receiving });
+    const message = packed(bytes);
+    const call = (id: number) => [request(id, [['grpc-encoding', 'gzip']]), data(id, message)];
+    peer.send(CLIENT_PREFACE, settings(), ...[1, 3, 5, 7].flatMap(call));
+    await peer.settled();
+    expect(callsPerRead.filter((calls) => calls > 0)).toEqual([1, 1, 1, 1]);
   });
 });

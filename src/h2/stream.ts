@@ -39,6 +39,8 @@ export interface StreamHost {
   onAnswer(): void;
   /** Bytes that long answers may still send before other work has its turn. */
   turnBytes: number;
+  /** Request bytes decompressed in the current read; streams add to it. */
+  decompressedBytes: number;
   /** Calls `pump` when the connection takes more again. */
   awaitRoom(stream: Stream): void;
   /** Calls `pump` when `streamWindow` has grown. */
@@ -174,6 +176,10 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
 
   onBytes(message: Uint8Array): void {
     this.onMessage(message);
+  }
+
+  onDecompressed(bytes: number): void {
+    this.#host.decompressedBytes += bytes;
   }
 
   /** etcd: the status is sent at once, whatever the handler does. */
