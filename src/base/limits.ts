@@ -215,6 +215,8 @@ export const limits = {
   descriptorsReserved: 2048,
   /** Bytes of requests that have not arrived as a whole, of all clients. */
   incompleteRequestBytesMax: withinMemory(512 * MIB, 1 / 8),
+  /** Bytes of decompressed requests that are being served, and separately of watched ranges. */
+  admittedRequestBytesMax: withinMemory(512 * MIB, 1 / 8),
   /** Milliseconds in which a request that has begun must go on by `memoryStepBytes`, or end. */
   requestIdleMsMax: 60_000,
   /** Bytes by which who holds shared memory must get on, so that it counts as progress. */
