@@ -115,6 +115,34 @@ export const answerMemory = new MemoryBudget({
   patienceMs: limits.answerPatienceMs,
 });
 
+/** Smaller requests are limited by their number, and are served however full the budget is. */
+const SMALL_REQUEST_BYTES = 1024;
+
+/**
+ * Complete, decompressed requests that are being served. Their memory cannot be taken back, so a
+ * full budget refuses the next one before it is executed.
+ */
+export class RequestBudget {
+  #bytes = 0;
+
+  static counts(bytes: number): boolean {
+    return bytes > SMALL_REQUEST_BYTES;
+  }
+
+  /** False if there is no room. The request that crosses the limit is still admitted. */
+  admit(bytes: number): boolean {
+    if (!RequestBudget.counts(bytes)) return true;
+    if (this.#bytes >= limits.admittedRequestBytesMax) return false;
+    this.#bytes += bytes;
+    return true;
+  }
+
+  /** Once for each admitted request, with the same size. */
+  release(bytes: number): void {
+    if (RequestBudget.counts(bytes)) this.#bytes -= bytes;
+  }
+}
+
 /**
  * A request that comes in pieces, in one buffer that grows with them: many tiny pieces cost neither
  * an object each nor a copy of all that came before.

@@ -1,6 +1,7 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import { FakeCaller, FakeOutput } from '../../../test/support/services.ts';
 import { errors } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
 import { keyFromText, type MemberId } from '../../base/types.ts';
 import { encodeRangeRequest } from '../../codec/gen/etcdserverpb.ts';
 import { Cluster, KV, Lease, Maintenance, Watch } from '../../codec/gen/methods.ts';
@@ -161,4 +162,33 @@ describe('a stream', () => {
     expect(over.output.ended).toBeUndefined();
     expect(closed).toBe(1);
   });
+});
+
+it('refuses large requests while those in progress fill the memory budget', async () => {
+  const large = new Uint8Array(limits.admittedRequestBytesMax / 64);
+  const settlers: (() => void)[] = [];
+  const slow: UnaryMethod = {
+    ...echo,
+    call: () =>
+      new Promise((resolve, reject) => {
+        settlers.push(settlers.length % 2 ? () => resolve(NOTHING) : () => reject(errors.timeout));
+      }),
+  };
+  const failing: UnaryMethod = {
+    ...echo,
+    call() {
+      throw errors.keyNotFound;
+    },
+  };
+  // The second round shows that every outcome releases its bytes.
+  for (let round = 0; round < 2; round++) {
+    expect(gate.unary(echo, large, caller())).toBe(large);
+    expect(() => gate.unary(failing, large, caller())).toThrow(errors.keyNotFound);
+    const pending = Array.from({ length: 64 }, () => gate.unary(slow, large, caller()));
+    expect(() => gate.unary(slow, large, caller())).toThrow(errors.overloaded);
+    expect(settlers).toHaveLength(64);
+    expect(gate.unary(echo, new Uint8Array(1024), caller())).toHaveLength(1024);
+    for (const settle of settlers.splice(0)) settle();
+    await Promise.allSettled(pending);
+  }
 });

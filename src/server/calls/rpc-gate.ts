@@ -9,6 +9,7 @@
 import { ROOT } from '../../auth/auth-store.ts';
 import { type EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
+import { RequestBudget } from '../../base/memory-budget.ts';
 import { RateBudget } from '../../h2/rate-budget.ts';
 import type { Replica } from '../../replica/replica.ts';
 import type { Caller } from './access.ts';
@@ -35,6 +36,7 @@ export function createRpcGate(
   electionTimeoutMs: number,
 ): RpcGate {
   const streams = new Set<OpenStream>();
+  const budget = new RequestBudget();
   let closed = false;
   let leaderlessSinceMs: number | null = null;
   const requiresLeader = (caller: Caller): boolean => caller.metadata('hasleader') === 'true';
@@ -55,7 +57,8 @@ export function createRpcGate(
   return {
     unary(method, request, caller) {
       admit(caller, () => learnerAnswers(method, request));
-      return method.call(request, caller);
+      if (!RequestBudget.counts(request.length)) return method.call(request, caller);
+      return withinBudget(budget, request.length, () => method.call(request, caller));
     },
     stream(method, caller, output) {
       admit(caller, () => method.learner === 'ALWAYS');
@@ -85,6 +88,24 @@ export function createRpcGate(
       endStreams(() => true, errors.stopped);
     },
   };
+}
+
+/** A cancelled call counts until its work is done: a queued proposal still holds its bytes. */
+function withinBudget(
+  budget: RequestBudget,
+  bytes: number,
+  call: () => Uint8Array | Promise<Uint8Array>,
+): Uint8Array | Promise<Uint8Array> {
+  if (!budget.admit(bytes)) throw errors.overloaded;
+  const release = (): void => budget.release(bytes);
+  let response: Uint8Array | Promise<Uint8Array> | undefined;
+  try {
+    response = call();
+    return response;
+  } finally {
+    if (response instanceof Promise) response.then(release, release);
+    else release();
+  }
 }
 
 /** Whether a learner, which may lag behind for long, answers this call. */

@@ -1,4 +1,4 @@
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { putRequest } from '../../../test/support/put-request.ts';
 import {
   type OpenStream,
@@ -511,4 +511,21 @@ describe('fragments', () => {
       expect(stream.output.take()).toHaveLength(count);
     }
   });
+});
+
+it('refuses watches on large keys beyond the memory budget, until others end', () => {
+  const key = 'k'.repeat(4096);
+  const spy = vi.spyOn(limits, 'admittedRequestBytesMax', 'get').mockReturnValue(256 * key.length);
+  onTestFinished(() => spy.mockRestore());
+  const refusals = (count: number): string[] => {
+    for (let i = 0; i < count; i++) create(key);
+    return stream.output.take().flatMap(({ cancelReason }) => cancelReason || []);
+  };
+  expect(refusals(257)).toEqual([expect.stringContaining('ResourceExhausted')]);
+  create('small');
+  cancel(0);
+  expect(refusals(2)).toHaveLength(1);
+  stream.input.close();
+  stream = openStream();
+  expect(refusals(257)).toHaveLength(1);
 });

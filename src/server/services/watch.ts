@@ -8,6 +8,7 @@
 import { type Identity, NOBODY } from '../../auth/identity.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
+import { RequestBudget } from '../../base/memory-budget.ts';
 import { EMPTY_BYTES, type Key, type Revision } from '../../base/types.ts';
 import {
   encodeWatchResponse,
@@ -51,13 +52,16 @@ interface Watch {
   /** Nothing was sent since the last tick of the progress timer. */
   quiet: boolean;
   readonly right: ReadRight;
+  /** What it takes of the budget. */
+  readonly bytes: number;
 }
 
 export function createWatch(basis: Basis): WatchService {
   const streams = new Set<WatchStream>();
+  const budget = new RequestBudget();
   return {
     watch(caller, output) {
-      const stream = new WatchStream(basis, caller, output, () => streams.delete(stream));
+      const stream = new WatchStream(basis, budget, caller, output, () => streams.delete(stream));
       streams.add(stream);
       return stream;
     },
@@ -71,6 +75,8 @@ export function createWatch(basis: Basis): WatchService {
 
 class WatchStream implements Input<WatchRequest>, WatchSink {
   readonly #basis: Basis;
+  /** For the keys of all streams' watches. */
+  readonly #budget: RequestBudget;
   readonly #caller: Caller;
   readonly #output: Output<Answer>;
   readonly #onClose: () => void;
@@ -89,8 +95,15 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   #held: WatchRequest[] | null = null;
   #closed = false;
 
-  constructor(basis: Basis, caller: Caller, output: Output<Answer>, onClose: () => void) {
+  constructor(
+    basis: Basis,
+    budget: RequestBudget,
+    caller: Caller,
+    output: Output<Answer>,
+    onClose: () => void,
+  ) {
     this.#basis = basis;
+    this.#budget = budget;
     this.#caller = caller;
     this.#output = output;
     this.#onClose = onClose;
@@ -130,11 +143,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   close(): void {
     this.#closed = true;
-    for (const { watcher } of this.#watches.values())
-      this.#basis.replica.view().hub.cancel(watcher);
-    this.#watches.clear();
-    this.#byWatcher.clear();
-    this.#blocked.clear();
+    for (const { id, watcher } of this.#watches.values()) this.#forget(id, watcher);
     this.#onClose();
   }
 
@@ -247,7 +256,11 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     }
     const id = this.#takeId(request.watchId);
     if (id === null) return this.#refuse('mvcc: duplicate watch ID provided on the WatchStream');
+    const bytes = key.length + rangeEnd.length;
+    if (!this.#budget.admit(bytes)) return this.#refuse(statusText(errors.overloaded));
     this.#send({ header: this.#header(), watchId: id, created: true });
+    // A response that finds no room ends the stream.
+    if (this.#closed) return this.#budget.release(bytes);
     const watch: Watch = {
       id,
       watcher: this.#basis.replica.view().hub.watch(key, rangeEnd, request.startRevision, this),
@@ -259,6 +272,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
       progressNotify: request.progressNotify,
       quiet: true,
       right: new ReadRight(this.#basis.access, { user: who.user, key, rangeEnd }),
+      bytes,
     };
     this.#watches.set(id, watch);
     this.#byWatcher.set(watch.watcher, watch);
@@ -289,6 +303,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   #forget(id: number, watcher: Watcher): void {
     this.#basis.replica.view().hub.cancel(watcher);
+    this.#budget.release(this.#watches.get(id)?.bytes ?? 0);
     this.#watches.delete(id);
     this.#byWatcher.delete(watcher);
     this.#blocked.delete(watcher);
@@ -404,6 +419,7 @@ const TOLD: readonly EtcdError[] = [
 const CODE_NAMES: Readonly<Record<number, string>> = {
   [Code.INVALID_ARGUMENT]: 'InvalidArgument',
   [Code.PERMISSION_DENIED]: 'PermissionDenied',
+  [Code.RESOURCE_EXHAUSTED]: 'ResourceExhausted',
   [Code.UNAUTHENTICATED]: 'Unauthenticated',
 };
 
