@@ -2,6 +2,7 @@
 
 import { Code, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { RequestBudget } from '../base/memory-budget.ts';
 import type { Metadata } from '../client/runtime.ts';
 import type { GrpcCall } from '../h2/grpc-call.ts';
 import { metadataOf, type Upstream } from './upstream.ts';
@@ -10,12 +11,15 @@ import { metadataOf, type Upstream } from './upstream.ts';
 const QUEUED_PAUSE = 16;
 const QUEUED_BYTES_MAX = 32 * 1024 * 1024;
 const REQUEST_OVERHEAD_BYTES = 100;
+const budget = new RequestBudget();
 
 export class Downstream {
   readonly #call: GrpcCall;
   readonly #upstream: Upstream;
   readonly #ended = new AbortController();
   readonly #requests: Uint8Array[] = [];
+  /** Sizes of the requests last read and of the queued ones, which count against the budget. */
+  readonly #admitted: number[] = [];
   #queuedBytes = 0;
   #isHalfClosed = false;
   #wake: (() => void) | undefined;
@@ -26,6 +30,8 @@ export class Downstream {
     this.#call = call;
     this.#upstream = upstream;
     call.onMessage = (request) => {
+      if (!budget.admit(request.length)) return this.end(errors.overloaded);
+      this.#admitted.push(request.length);
       this.#queuedBytes += request.length + REQUEST_OVERHEAD_BYTES;
       const count = this.#requests.push(request);
       if (count > 1 && this.#queuedBytes > QUEUED_BYTES_MAX) this.end(errors.overloaded);
@@ -62,6 +68,7 @@ export class Downstream {
 
   /** Up to `count` requests, once there is room for responses. Empty after the last request. */
   async read(count: number): Promise<readonly Uint8Array[]> {
+    this.#release(this.#admitted.length - this.#requests.length);
     while (!this.signal.aborted) {
       if (!this.isFull && (this.#requests.length > 0 || this.#isHalfClosed)) {
         const requests = this.#requests.splice(0, count);
@@ -88,7 +95,12 @@ export class Downstream {
     this.#close();
   }
 
+  #release(count: number): void {
+    for (const bytes of this.#admitted.splice(0, count)) budget.release(bytes);
+  }
+
   #close(): void {
+    this.#release(this.#admitted.length);
     this.#ended.abort(errors.contextCanceled);
     this.#wake?.();
   }
