@@ -1,12 +1,27 @@
 /** The container's (cgroup's) memory limit, read once at startup. */
 
+import { cgroupMemoryLimit } from './memory-cgroup.ts';
+
 const MIB = 1024 * 1024;
 /** A member cannot run in less, so caches stop shrinking here. */
 const MEMORY_BYTES_MIN = 128 * MIB;
 
-/** Without a limit, Node reports 0, undefined or about 2^64. Browsers have no `process`. */
-export const memoryLimitBytes: number =
-  globalThis.process?.constrainedMemory?.() || Number.POSITIVE_INFINITY;
+/**
+ * Node reads only the process's own cgroup, and without a limit reports 0, undefined or about 2^64.
+ * Browsers have no `process`.
+ */
+export const memoryLimitBytes: number = Math.min(
+  globalThis.process?.constrainedMemory?.() || Number.POSITIVE_INFINITY,
+  cgroupMemoryLimit(readIfPresent),
+);
+
+function readIfPresent(path: string): string {
+  try {
+    return process.getBuiltinModule('node:fs').readFileSync(path, 'utf8');
+  } catch {
+    return '';
+  }
+}
 
 /** `bytes`, or `share` of the memory limit if that is less. */
 export function withinMemory(bytes: number, share: number): number {
