@@ -13,13 +13,13 @@
  */
 
 import { totalmem } from 'node:os';
+import { memoryLimitBytes } from '../base/memory-limit.ts';
 import type { RowKey } from '../base/types.ts';
 import { systemRandom } from '../platform/random.ts';
 
 const MIB = 1024 * 1024;
 
-/** Where there is no limit, Node says 0, nothing, or more than there is. */
-const memoryBytes = Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY);
+const memoryBytes = Math.min(totalmem(), memoryLimitBytes);
 
 /** What the cache of a member may take: an eighth of what the process may have, within bounds. */
 export const rowCacheBytes = Math.min(1024 * MIB, Math.max(32 * MIB, memoryBytes / 8));
