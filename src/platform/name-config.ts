@@ -1,12 +1,11 @@
 /** How this machine resolves host names: its hosts file, resolv.conf and nsswitch.conf. */
 
-import { readFileSync } from 'node:fs';
-import { isIP } from 'node:net';
+import { readFileSync, statSync } from 'node:fs';
 import { hostname } from 'node:os';
+import { HostsFile } from './hosts-file.ts';
 
 export interface NameConfig {
-  /** Addresses by lower-case name. */
-  readonly hosts: ReadonlyMap<string, readonly string[]>;
+  readonly hosts: HostsFile;
   readonly search: readonly string[];
   /** A name with at least this many dots is tried as it is before the search domains. */
   readonly ndots: number;
@@ -37,7 +36,7 @@ export function readNameConfig({ platform, hostname, env, read }: Machine): Name
   const sources = linesOf('nsswitch.conf').find(([key]) => key?.startsWith('hosts:'));
   const isPlain = sources === undefined || sources.join(' ') === 'hosts: files dns';
   return {
-    hosts: hostsOf(linesOf('hosts')),
+    hosts: new HostsFile(read(`${etc}/hosts`)),
     search: search.filter((domain) => domain !== '.'),
     ndots: Number(options.findLast((option) => /^ndots:\d+$/.test(option))?.split(':')[1] ?? 1),
     hasOtherSources: platform !== 'linux' || !isPlain,
@@ -48,19 +47,6 @@ function wordsOf(text: string): string[] {
   return text.match(/\S+/g) ?? [];
 }
 
-function hostsOf(lines: readonly string[][]): NameConfig['hosts'] {
-  const hosts = new Map<string, string[]>();
-  for (const [address = '', ...names] of lines) {
-    if (isIP(address) === 0) continue;
-    for (const name of names.map((each) => each.toLowerCase().replace(/\.$/, ''))) {
-      hosts.set(name, [...(hosts.get(name) ?? []), address]);
-    }
-  }
-  // Windows and minimal container images do not list it.
-  if (!hosts.has('localhost')) hosts.set('localhost', ['127.0.0.1', '::1']);
-  return hosts;
-}
-
 /** The names to query, in the order of resolv.conf(5). */
 export function searchNames(name: string, { search, ndots }: NameConfig): string[] {
   if (name.endsWith('.')) return [name];
@@ -69,16 +55,52 @@ export function searchNames(name: string, { search, ndots }: NameConfig): string
 }
 
 /** As in Go, changes to the files take effect within five seconds. */
-const CACHE_MS = 5000;
-let cached: { readonly config: NameConfig; readonly readAtMs: number } | null = null;
+const CHECK_MS = 5000;
 
-export function systemNameConfig(): NameConfig {
-  if (cached === null || performance.now() - cached.readAtMs > CACHE_MS) {
-    const { platform, env } = process;
-    const config = readNameConfig({ platform, env, hostname: hostname(), read: readIfPresent });
-    cached = { config, readAtMs: performance.now() };
+/** Returns the current configuration, which is read again only after one of its files changed. */
+export function cachedNameConfig(
+  machine: () => Machine,
+  versionOf: (path: string) => string,
+  now: () => number,
+): () => NameConfig {
+  const versions = new Map<string, string>();
+  let config: NameConfig | null = null;
+  let checkedMs = 0;
+  let host = '';
+  return () => {
+    if (config !== null && now() - checkedMs <= CHECK_MS) return config;
+    checkedMs = now();
+    const current = machine();
+    const isSame = [...versions].every(([path, version]) => versionOf(path) === version);
+    if (config !== null && isSame && current.hostname === host) return config;
+    host = current.hostname;
+    const read = (path: string): string => {
+      versions.set(path, versionOf(path));
+      return current.read(path);
+    };
+    config = readNameConfig({ ...current, read });
+    return config;
+  };
+}
+
+export const systemNameConfig = cachedNameConfig(
+  () => ({
+    platform: process.platform,
+    env: process.env,
+    hostname: hostname(),
+    read: readIfPresent,
+  }),
+  fileVersion,
+  () => performance.now(),
+);
+
+function fileVersion(path: string): string {
+  try {
+    const { ino, size, ctimeMs } = statSync(path);
+    return `${ino} ${size} ${ctimeMs}`;
+  } catch {
+    return '';
   }
-  return cached.config;
 }
 
 function readIfPresent(path: string): string {

@@ -1,5 +1,5 @@
 import { expect, it, vi } from 'vitest';
-import { readNameConfig, searchNames } from './name-config.ts';
+import { cachedNameConfig, readNameConfig, searchNames } from './name-config.ts';
 import { NameLookup } from './name-lookup.ts';
 
 function configOf(files: Record<string, string>, platform = 'linux') {
@@ -31,6 +31,37 @@ it('reads the hosts file first, and puts IPv4 before IPv6', async () => {
   expect(await lookup.addresses('m1.LAB.')).toEqual(['127.0.0.1']);
   expect(await lookup.names('127.0.0.1')).toEqual(['localhost', 'm1.lab']);
   await expect(lookup.addresses('m2')).rejects.toThrow('ENOTFOUND');
+});
+
+it('matches whole names and addresses in the hosts file, outside comments', () => {
+  const hosts = `#10.0.0.1 db
+10.0.0.2 db.lab db-1 mydb aXb # db
+10.0.0.22 a.b\tDB.;db2
+bad db
+10.0.0.3 db db 10.0.0.2`;
+  const file = configOf({ hosts }).hosts;
+  expect(file.addresses('db')).toEqual(['10.0.0.22', '10.0.0.3']);
+  expect(file.addresses('a.b')).toEqual(['10.0.0.22']);
+  expect(['db2', '', '.', '(', 'db db'].flatMap((name) => file.addresses(name))).toEqual([]);
+  expect(file.names('10.0.0.2')).toEqual(['db.lab', 'db-1', 'mydb', 'axb']);
+  expect(file.names('10.0.0.1')).toEqual([]);
+  expect(file.names('::1')).toEqual(['localhost']);
+});
+
+it('reads a large hosts file again only after it has changed', () => {
+  const blocked = Array.from({ length: 300_000 }, (_, i) => `0.0.0.0 host-${i}.test\n`).join('');
+  let [address, nowMs] = ['10.0.0.1', 0];
+  const read = vi.fn((path: string) => (path === '/etc/hosts' ? `${blocked}${address} m1` : ''));
+  const config = cachedNameConfig(
+    () => ({ platform: 'linux', hostname: 'vm', env: {}, read }),
+    (path) => (path === '/etc/hosts' ? address : ''),
+    () => nowMs,
+  );
+  for (; nowMs < 60_000; nowMs += 1000) expect(config().hosts.addresses('m1')).toEqual([address]);
+  expect(read.mock.calls.filter(([path]) => path === '/etc/hosts')).toHaveLength(1);
+  address = '10.0.0.2';
+  nowMs += 5001;
+  expect(config().hosts.addresses('m1')).toEqual([address]);
 });
 
 it('follows the search domains and ndots', async () => {

@@ -40,16 +40,16 @@ export class NameLookup {
   async addresses(name: string): Found {
     if (isIP(name) !== 0) return [name];
     const config = this.#sources.config();
-    const found =
-      config.hosts.get(name.toLowerCase().replace(/\.$/, '')) ??
-      (await this.#find(name, () => this.#query(searchNames(name, config))));
+    const listed = config.hosts.addresses(name);
+    const query = (): Found => this.#query(searchNames(name, config));
+    const found = listed.length > 0 ? listed : await this.#find(name, query);
     return found.toSorted((a, b) => isIP(a) - isIP(b));
   }
 
   /** Reverse lookup. */
   async names(address: string): Found {
-    const listed = [...this.#sources.config().hosts].filter(([, all]) => all.includes(address));
-    if (listed.length > 0) return listed.map(([name]) => name);
+    const listed = this.#sources.config().hosts.names(address);
+    if (listed.length > 0) return listed;
     return this.#find(address, () => this.#sources.dns().reverse(address));
   }
 
