@@ -68,6 +68,22 @@ it('refuses files beyond the limits without parsing them', () => {
   expect(() => readKeyFile(path)).toThrow('larger than the limit of 500 MiB');
 });
 
+it.each([
+  ['a JSON array', `{"a":[${'1,'.repeat(500_000)}1]}`, 'expected "key": "value"; a value must be'],
+  ['JSON records', `{"a":[${'{"b":1},'.repeat(130_000)}1]}`, 'expected "key": "value"; a value'],
+  ['a YAML list', `a: [${'b,'.repeat(500_000)}]`, 'too many list items'],
+  ['a YAML set', `{${'b,'.repeat(500_000)}}`, 'too many list items'],
+  ['brackets', ']'.repeat(1_000_000), 'too many list items'],
+  ['a YAML mapping', `{${'b: ,'.repeat(1_000_001)}}`, 'YAML is limited to 1000000 keys'],
+])('refuses one long line with %s without parsing it', (_, text, cause) => {
+  expect(() => read(text)).toThrow(`line 1: ${cause}`);
+});
+
+it('reads many keys from one line of YAML', () => {
+  const entries = Array.from({ length: 20_000 }, (_, i) => `'k${i}': 'v'`);
+  expect(read(`{${entries.join(', ')}}`)).toHaveLength(entries.length);
+});
+
 it('validates an object like a file', () => {
   expect(pairsOfObject({ a: { base64: '/w' } }, 'seed')).toEqual([['a', Buffer.of(255)]]);
   expect(() => pairsOfObject({ a: 1 }, 'seed')).toThrow('seed: the value of a must be text');

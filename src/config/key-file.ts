@@ -17,6 +17,8 @@ export const KEY_FILE_KEYS_MAX = 4_000_000;
 /** Limit: the YAML parser keeps a syntax tree of over a kilobyte for each entry. */
 const YAML_LENGTH_MAX = 16 * MIB;
 const YAML_LINES_MAX = 500_000;
+/** JSON that the scanner refuses is invalid; the YAML parser only gives a better message. */
+const DIAGNOSED_JSON_LENGTH_MAX = 64 * 1024;
 /** YAML requires the `? key` form for longer keys. */
 const YAML_IMPLICIT_KEY_MAX = 1000;
 
@@ -53,11 +55,24 @@ function documentOf(file: TextFile): YamlValue {
   const scanned = scanJsonEntries(text, KEY_FILE_KEYS_MAX);
   if (scanned instanceof YamlMapping) return scanned;
   if (text.length <= YAML_LENGTH_MAX && lineAt(text, text.length - 1) <= YAML_LINES_MAX) {
+    if (text.length > DIAGNOSED_JSON_LENGTH_MAX && isJson(text)) {
+      const cause = 'expected "key": "value"; a value must be text or {"base64": "..."}';
+      throw errorAt(file, scanned, `${cause}, but found ${shownKey(text.slice(scanned))}`);
+    }
     return parseYaml(file, '1.2');
   }
   const limit = `the limit of ${YAML_LENGTH_MAX / MIB} MiB or ${YAML_LINES_MAX} lines`;
   const cause = `expected "key": "value" as export writes it; other YAML cannot exceed ${limit}`;
   throw errorAt(file, scanned, cause);
+}
+
+function isJson(text: string): boolean {
+  try {
+    JSON.parse(text);
+    return true;
+  } catch {
+    return false;
+  }
 }
 
 function pairsOf<Entry extends { readonly key: string; readonly value: unknown }>(

@@ -49,7 +49,9 @@ export function parseYaml(file: TextFile, version: '1.1' | '1.2'): YamlValue {
     throw errorAt(file, control, `control character ${codePoint(file.text.charAt(control))}`);
   }
   // The parser does not take a lone CR for a line break.
-  const documents = yaml().parseAllDocuments(file.text.replace(/\r(?!\n)/g, '\n'), {
+  const text = file.text.replace(/\r(?!\n)/g, '\n');
+  checkSize({ ...file, text });
+  const documents = yaml().parseAllDocuments(text, {
     version,
     intAsBigInt: true,
     // The parser's check takes quadratic time.
@@ -72,6 +74,29 @@ export function parseYaml(file: TextFile, version: '1.1' | '1.2'): YamlValue {
     result ??= value;
   }
   return result;
+}
+
+/** Limit: the parser needs up to a kilobyte for each token, where the lexer keeps nothing. */
+const KEYS_MAX = 1_000_000;
+/** Beyond those that an entry can have: `? &a !!str key: &b !!str value,`. */
+const SPARE_TOKENS_MAX = 50_000;
+const TOKENS_PER_KEY = 10;
+
+function checkSize(file: TextFile): void {
+  if (file.text.length <= SPARE_TOKENS_MAX) return;
+  const { CST, Lexer } = yaml();
+  const markers: string[] = [CST.DOCUMENT, CST.FLOW_END, CST.SCALAR];
+  let [offset, keys, tokens] = [0, 0, 0];
+  for (const token of new Lexer().lex(file.text)) {
+    if (markers.includes(token)) continue;
+    if (token === ':') keys++;
+    else if (/^[^\s#]/.test(token)) tokens++;
+    if (keys > KEYS_MAX) throw errorAt(file, offset, `YAML is limited to ${KEYS_MAX} keys`);
+    if (tokens > SPARE_TOKENS_MAX + TOKENS_PER_KEY * keys) {
+      throw errorAt(file, offset, 'too many list items or other values without a key');
+    }
+    offset += token.length;
+  }
 }
 
 function convert(file: TextFile, root: Yaml.ParsedNode | null): YamlValue {
