@@ -3,8 +3,8 @@
  * caller, msg, fields), or the same separated by tabs for the console, or less of it for a
  * terminal. pino writes them, and is loaded by whoever imports this file.
  *
- * Invariants: a line is handed to the operating system before the call returns, so none is lost at
- * exit; a line never spans two lines unless it carries a console stack trace.
+ * Invariants: logging never waits for a reader (`outputs.ts`); a line never spans two lines unless
+ * it carries a console stack trace.
  */
 
 import { pino } from 'pino';
@@ -38,7 +38,9 @@ export function createLog(options: LogOptions): Log {
   const now = options.now ?? microsecondClock();
   const onProblem = (error: unknown): void =>
     log.warn('failed to compress or remove rotated log files', { error: String(error) });
-  const write = options.write ?? openOutputs({ outputs, rotation, journal, onProblem });
+  const onDropped = (output: string, lines: number): void =>
+    log.error('dropped log lines; the reader of the log was too slow', { output, lines });
+  const write = options.write ?? openOutputs({ outputs, rotation, journal, onProblem, onDropped });
   const lines = pino(
     {
       level,

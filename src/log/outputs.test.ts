@@ -1,7 +1,8 @@
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { lstatSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { Fifo } from '../../test/support/fifo.ts';
 import { createLog } from './lines.ts';
 import { journalEntry } from './outputs.ts';
 
@@ -36,6 +37,28 @@ describe('outputs', () => {
     log.info('one');
     expect(readFileSync(path, 'utf8').split('\n')).toHaveLength(2);
     rmSync(dir, { recursive: true });
+  });
+
+  it('drop lines beyond a limit while the reader stalls, and count them afterwards', async () => {
+    using fifo = new Fifo();
+    const rotation = { maxSize: 1, maxAge: 0, maxBackups: 0, localTime: false, compress: false };
+    const exit = () => undefined as never;
+    const log = createLog({ level: 'info', format: 'json', outputs: [fifo.path], rotation, exit });
+    const messages = Array.from({ length: 100 }, (_, i) => `line ${i}`);
+    for (const message of messages) log.info(message, { text: 'x'.repeat(70_000) });
+    log.fatal('last words');
+    await expect.poll(() => fifo.read().slice(-5000), { interval: 1 }).toContain('dropped log');
+    const records = fifo.records();
+    const kept = records.length - 2;
+    expect(kept).toBeLessThan(100);
+    expect(records).toMatchObject([
+      ...messages.slice(0, kept).map((msg) => ({ msg })),
+      { msg: 'last words' },
+      { msg: expect.stringContaining('dropped log lines'), output: fifo.path, lines: 100 - kept },
+    ]);
+    log.info('later');
+    expect(fifo.records().at(-1)).toMatchObject({ msg: 'later' });
+    expect(lstatSync(fifo.path).isFIFO()).toBe(true);
   });
 
   it('/dev/null silences all others', () => {

@@ -1,12 +1,23 @@
 /**
  * Where lines of the log go: the standard streams, files, files that rotate, the journal. A line is
- * with the operating system when `write` returns. It refuses to know what a line says.
+ * with the operating system when `write` returns, unless the reader of a pipe, socket or terminal
+ * is behind: then it is queued, and beyond a limit dropped and counted.
  */
 
-import { closeSync, existsSync, openSync, writeSync } from 'node:fs';
+import { closeSync, existsSync, openSync } from 'node:fs';
 import { dirname, isAbsolute } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type LogRotation, RotatedFile } from './rotation.ts';
+import {
+  droppedLines,
+  openStream,
+  QUEUED_BYTES_MAX,
+  STDERR,
+  STDOUT,
+  type Standard,
+  standardQueue,
+} from './streams.ts';
+import { WriteQueue } from './write-queue.ts';
 
 /** `record` is the line in JSON, where that is not its form. Throws when it cannot be written. */
 type Output = (line: string, record?: string) => void;
@@ -22,6 +33,8 @@ interface Opening {
   readonly journal: number | null;
   /** Hears of rotated files that could not be compressed or removed. */
   readonly onProblem: (error: unknown) => void;
+  /** Called when the reader of an output has caught up. */
+  readonly onDropped: (output: string, lines: number) => void;
 }
 
 /** An output cannot be written to; the text is Go's. */
@@ -30,10 +43,8 @@ export class LogOutputError extends Error {
 }
 
 const JOURNAL_SOCKET = '/run/systemd/journal/socket';
-const [STDOUT, STDERR] = [1, 2];
+const JOURNAL = 'systemd/journal';
 const FILE_MODE = 0o666;
-/** Limit: waits of 1 ms for a full pipe before a line is dropped. */
-const FULL_PIPE_WAITS_MAX = 1000;
 
 /** All as one, which does not throw. Throws a `LogOutputError` when one cannot be opened. */
 export function openOutputs(opening: Opening): Output {
@@ -43,28 +54,39 @@ export function openOutputs(opening: Opening): Output {
   };
 }
 
+/** A standard stream for other lines that may be dropped as the log's are. */
+export function standardLog(descriptor: Standard, onDropped: (lines: number) => void): Output {
+  const queue = standardQueue(descriptor);
+  return queuedOutput(queue, onDropped, (line) => queue.write(Buffer.from(line), () => undefined));
+}
+
 /** A log that cannot be written must not stop the member. As zap does, stderr is told. */
 export function attempt(write: () => void): void {
   try {
     write();
   } catch (error) {
-    try {
-      writeSync(STDERR, `${new Date().toISOString()} write error: ${(error as Error).message}\n`);
-    } catch {
-      // Nobody is left to be told.
-    }
+    reportFailure(error as Error);
   }
+}
+
+function reportFailure(error: Error | null): void {
+  if (error === null) return;
+  droppedLines.server++;
+  const stderr = standardQueue(STDERR);
+  const line = Buffer.from(`${new Date().toISOString()} write error: ${error.message}\n`);
+  if (stderr.bytes < QUEUED_BYTES_MAX) stderr.write(line, () => undefined);
 }
 
 /** etcd: each output once, and /dev/null silences all of them. */
 function openEach(opening: Opening): readonly Output[] {
   const { outputs, journal } = opening;
-  const isJournal = outputs.includes('systemd/journal') && !outputs.includes('/dev/null');
+  const isJournal = outputs.includes(JOURNAL) && !outputs.includes('/dev/null');
   if (journal !== null && !isJournal) closeSync(journal);
   if (outputs.includes('/dev/null')) return [];
   if (isJournal) {
     requireJournal();
-    return [journal === null ? descriptorOutput(STDERR) : journalOutput(journal)];
+    const stderr = openOutput('stderr', opening);
+    return [journal === null ? stderr : journalOutput(journal, opening, stderr)];
   }
   const targets = new Set(outputs.map((output) => (output === 'default' ? 'stderr' : output)));
   const opened: Output[] = [];
@@ -80,11 +102,15 @@ function openEach(opening: Opening): readonly Output[] {
   return opened;
 }
 
-function openOutput(target: string, { rotation, onProblem }: Opening): Output {
-  if (target === 'stderr') return descriptorOutput(STDERR);
-  if (target === 'stdout') return descriptorOutput(STDOUT);
-  if (rotation === null) return descriptorOutput(openSync(pathOf(target), 'a', FILE_MODE));
-  const file = new RotatedFile(target, rotation, onProblem);
+function openOutput(target: string, { rotation, onProblem, onDropped }: Opening): Output {
+  const queued = (queue: WriteQueue) => queuedOutput(queue, (lines) => onDropped(target, lines));
+  if (target === 'stderr') return queued(standardQueue(STDERR));
+  if (target === 'stdout') return queued(standardQueue(STDOUT));
+  const path = rotation === null ? pathOf(target) : target;
+  const stream = openStream(path);
+  if (stream !== null) return queued(stream.queue);
+  if (rotation === null) return queued(new WriteQueue(openSync(path, 'a', FILE_MODE)));
+  const file = new RotatedFile(path, rotation, onProblem);
   return (line) => file.write(Buffer.from(line, 'utf8'));
 }
 
@@ -116,20 +142,39 @@ function requireJournal(): void {
   throw new LogOutputError(`can't find journal (${dial})`);
 }
 
-function descriptorOutput(descriptor: number): Output {
-  return (line) => writeAll(descriptor, Buffer.from(line, 'utf8'));
+/**
+ * Once the queue is full, lines are dropped until the reader has caught up, so that one message
+ * reports the gap. A fatal line is the last one, and is always queued.
+ */
+function queuedOutput(
+  queue: WriteQueue,
+  onDropped: (lines: number) => void,
+  write: Output = (line) => queue.write(Buffer.from(line, 'utf8'), reportFailure),
+): Output {
+  let dropped = 0;
+  const endGap = (): void => {
+    const lines = dropped;
+    dropped = 0;
+    onDropped(lines);
+  };
+  return (line, record = line) => {
+    const hasRoom = dropped === 0 && queue.bytes < QUEUED_BYTES_MAX;
+    if (hasRoom || record.startsWith('{"level":"fatal"')) return write(line, record);
+    droppedLines.server++;
+    if (dropped++ === 0) queue.afterQueued(endGap);
+  };
 }
 
 /** etcd: what the journal does not take goes to stderr, entries beyond one datagram among it. */
-function journalOutput(descriptor: number): Output {
-  return (line, record = line) => {
+function journalOutput(descriptor: number, { onDropped }: Opening, stderr: Output): Output {
+  const queue = new WriteQueue(descriptor);
+  const report = (lines: number): void => onDropped(JOURNAL, lines);
+  return queuedOutput(queue, report, (line, record = line) => {
     const { level, caller } = JSON.parse(record);
-    try {
-      writeAll(descriptor, journalEntry(line, level, caller));
-    } catch {
-      writeAll(STDERR, Buffer.from(line, 'utf8'));
-    }
-  };
+    queue.write(journalEntry(line, level, caller), (error) => {
+      if (error !== null) stderr(line, record);
+    });
+  });
 }
 
 /** etcd: syslog's priorities, where both ways to end are critical. */
@@ -162,19 +207,4 @@ function journalField(name: string, value: string): Buffer {
   const length = Buffer.alloc(8);
   length.writeBigUInt64LE(BigInt(bytes.length));
   return Buffer.concat([Buffer.from(`${name}\n`, 'utf8'), length, bytes, Buffer.from('\n')]);
-}
-
-/** A pipe may be non-blocking and full: its reader gets a moment to catch up. */
-function writeAll(descriptor: number, bytes: Uint8Array): void {
-  let at = 0;
-  let waits = 0;
-  while (at < bytes.length) {
-    try {
-      at += writeSync(descriptor, bytes, at);
-    } catch (error) {
-      const full = error instanceof Error && 'code' in error && error.code === 'EAGAIN';
-      if (!full || ++waits > FULL_PIPE_WAITS_MAX) throw error;
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1);
-    }
-  }
 }

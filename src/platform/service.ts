@@ -8,6 +8,7 @@ import { closeSync, writeFileSync, writeSync } from 'node:fs';
 import { basename } from 'node:path';
 import { promisify } from 'node:util';
 import type { Log } from '../log/log.ts';
+import { drainQueues } from '../log/write-queue.ts';
 
 // As in etcd, SIGTERM and SIGINT stop the program in good order once it is ready, and it then ends
 // by that same signal, which systemd takes for a success. Until then they end it at once.
@@ -50,6 +51,7 @@ export function stopOnSignals(stop: (name: string) => Promise<void>): void {
 function endBy(signal: StopSignal): void {
   if (process.pid === 1) process.exit(0);
   for (const each of Object.keys(STOPPING)) process.removeAllListeners(each);
+  drainQueues();
   process.kill(process.pid, signal);
 }
 

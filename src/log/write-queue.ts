@@ -1,0 +1,153 @@
+/**
+ * Ordered writes to a descriptor whose reader may be slow. What a non-blocking descriptor does not
+ * take at once is queued and retried. Unlike a stream's buffer, the queue can also be drained
+ * synchronously, which an exiting process needs.
+ *
+ * Limit: none of its own. Callers look at `bytes`, and then drop, refuse or wait.
+ */
+
+import { writeSync } from 'node:fs';
+import timers from 'node:timers';
+import { monotonicMs } from '../base/host.ts';
+
+// Captured at load: fake timers replace it.
+const { setTimeout } = timers;
+
+/** The pause before a retry doubles while the reader takes nothing. */
+const RETRY_MS_MIN = 0.05;
+const RETRY_MS_MAX = 50;
+/** A reader that is this far behind counts as stalled. */
+const STALL_MS = 1000;
+/** Limit: the wait for each reader when the process exits. */
+export const EXIT_WAIT_MS = 1000;
+
+/** Called once, possibly before `write` returns; `null` means written. Must not throw. */
+export type Done = (error: NodeJS.ErrnoException | null) => void;
+
+interface Entry {
+  rest: Uint8Array;
+  readonly done: Done;
+  readonly queuedMs: number;
+  next: Entry | null;
+}
+
+/** Queues with a retry pending. */
+const behind = new Set<WriteQueue>();
+
+/** Gives slow readers a last chance. It runs at exit; call it before exiting by a signal. */
+export function drainQueues(): void {
+  for (const queue of behind) queue.drain(0, EXIT_WAIT_MS);
+}
+
+export class WriteQueue {
+  readonly #descriptor: number;
+  readonly #waiters = new Set<() => void>();
+  #first: Entry | null = null;
+  #last: Entry | null = null;
+  #bytes = 0;
+  #retryMs = RETRY_MS_MIN;
+
+  constructor(descriptor: number) {
+    this.#descriptor = descriptor;
+  }
+
+  /** Not yet with the operating system. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  write(bytes: Uint8Array, done: Done): void {
+    const entry = { rest: bytes, done, queuedMs: monotonicMs(), next: null };
+    if (this.#last === null) this.#first = entry;
+    else this.#last.next = entry;
+    this.#last = entry;
+    this.#bytes += bytes.length;
+    this.#flush();
+    this.#retryLater();
+  }
+
+  /** Calls `done` after everything that is queued now. */
+  afterQueued(done: () => void): void {
+    this.write(new Uint8Array(0), done);
+  }
+
+  /** Resolves after everything that is queued now, or once the reader stalls. Null: no wait. */
+  written(): Promise<void> | null {
+    if (this.#first === null || this.#isStalled()) return null;
+    return new Promise((resolve) => {
+      this.#waiters.add(resolve);
+      this.afterQueued(() => {
+        this.#waiters.delete(resolve);
+        resolve();
+      });
+    });
+  }
+
+  /** Blocks the thread until at most `bytesLeft` are queued, or for `msMax`. */
+  drain(bytesLeft = 0, msMax = Number.POSITIVE_INFINITY): void {
+    const endMs = monotonicMs() + msMax;
+    while (this.#bytes > bytesLeft && monotonicMs() < endMs) {
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, this.#backOff());
+      this.#flush();
+    }
+  }
+
+  /** Fails what is queued, so that the descriptor can be closed. */
+  abort(error: Error): void {
+    while (this.#first !== null) this.#finish(this.#first, error);
+  }
+
+  #flush(): void {
+    for (let entry = this.#first; entry !== null; entry = this.#first) {
+      const error = this.#writeRest(entry);
+      if (error?.code === 'EAGAIN') return;
+      this.#finish(entry, error);
+    }
+  }
+
+  #writeRest(entry: Entry): NodeJS.ErrnoException | null {
+    try {
+      while (entry.rest.length > 0) {
+        const count = writeSync(this.#descriptor, entry.rest);
+        entry.rest = entry.rest.subarray(count);
+        this.#bytes -= count;
+        this.#retryMs = RETRY_MS_MIN;
+      }
+      return null;
+    } catch (error) {
+      return error as NodeJS.ErrnoException;
+    }
+  }
+
+  #finish({ rest, next, done }: Entry, error: Error | null): void {
+    this.#bytes -= rest.length;
+    this.#first = next;
+    if (next === null) this.#last = null;
+    done(error);
+  }
+
+  #retryLater(): void {
+    if (this.#first === null || behind.has(this)) return;
+    if (behind.size === 0) process.on('exit', drainQueues);
+    behind.add(this);
+    const retry = (): void => {
+      behind.delete(this);
+      if (behind.size === 0) process.off('exit', drainQueues);
+      this.#flush();
+      this.#retryLater();
+      if (!this.#isStalled()) return;
+      for (const resolve of this.#waiters) resolve();
+      this.#waiters.clear();
+    };
+    setTimeout(retry, Math.ceil(this.#backOff())).unref();
+  }
+
+  #backOff(): number {
+    this.#retryMs = Math.min(2 * this.#retryMs, RETRY_MS_MAX);
+    return this.#retryMs;
+  }
+
+  #isStalled(): boolean {
+    return this.#first !== null && monotonicMs() - this.#first.queuedMs > STALL_MS;
+  }
+}
