@@ -8,8 +8,9 @@ import { quietBoundary } from '../../../test/support/unexpected.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { KV, Watch } from '../../codec/gen/methods.ts';
 import { type Etcd, startEtcd } from '../../embed/embed.ts';
-import { createLog } from '../../log/lines.ts';
-import { audited, openAuditFile } from './audit.ts';
+import { silentLog } from '../../log/log.ts';
+import { audited } from './audit.ts';
+import { openAuditFile } from './audit-file.ts';
 import type { RpcGate } from './rpc-gate.ts';
 
 interface Line {
@@ -95,20 +96,12 @@ describe('the audit log', () => {
 
 describe('a line', () => {
   const written: string[] = [];
-  const told: string[] = [];
-  const log = createLog({
-    level: 'error',
-    format: 'json',
-    outputs: [],
-    write: (line) => told.push(line),
-  });
-  let write: (line: string) => void;
+  let pending: Promise<void> | null;
   let gate: RpcGate;
 
   beforeEach(() => {
     written.length = 0;
-    told.length = 0;
-    write = (line) => written.push(line);
+    pending = null;
     const plain: RpcGate = {
       unary(_method, request) {
         if (request[0] === 1) throw errors.keyNotFound;
@@ -118,20 +111,27 @@ describe('a line', () => {
       tick() {},
       close() {},
     };
-    const deps = { write: (line: string) => write(line), nameOf: () => 'me', now: () => 0 };
-    const gated = { ...deps, log, boundary: quietBoundary() };
-    gate = audited(plain, gated);
+    const file = { write: (line: string) => written.push(line), written: () => pending };
+    gate = audited(plain, { file, nameOf: () => 'me', now: () => 0, boundary: quietBoundary() });
   });
 
   const put = { ...KV.Put, call: (request: Uint8Array) => request };
 
-  it('that cannot be written is told, and its request is served', () => {
-    write = () => {
-      throw new Error('ENOSPC');
-    };
-    const request = new Uint8Array(0);
-    expect(gate.unary(put, request, new FakeCaller())).toBe(request);
-    expect(told.join('')).toContain('audit line could not be written');
+  it('is written before its response or error is sent', async () => {
+    let finish = (): void => undefined;
+    pending = new Promise((resolve) => {
+      finish = resolve;
+    });
+    const outcomes: unknown[] = [];
+    const note = (outcome: unknown) => outcomes.push(outcome);
+    const calls = [0, 1].map((byte) =>
+      Promise.resolve(gate.unary(put, Uint8Array.of(byte), new FakeCaller())).then(note, note),
+    );
+    await new Promise((resolve) => setImmediate(resolve));
+    expect(outcomes).toEqual([]);
+    finish();
+    await Promise.all(calls);
+    expect(outcomes).toEqual([Uint8Array.of(0), errors.keyNotFound]);
   });
 
   it('of a request that is malformed or very long has no fields of it', () => {
@@ -171,10 +171,9 @@ describe('a line', () => {
       close() {},
     };
     audited(ending, {
-      write,
+      file: { write: (line) => written.push(line), written: () => null },
       nameOf: () => '',
       now: () => 0,
-      log,
       boundary: quietBoundary(),
     }).stream(watch, new FakeCaller(), output);
     seen.end(new EtcdError(Code.UNAVAILABLE, 'gone'));
@@ -183,7 +182,5 @@ describe('a line', () => {
 });
 
 it('needs a path', () => {
-  expect(openAuditFile('', 'me', createLog({ level: 'error', format: 'json', outputs: [] }))).toBe(
-    null,
-  );
+  expect(openAuditFile('', 'me', silentLog())).toBe(null);
 });

@@ -3,12 +3,11 @@
  * where, for what, and with which outcome. An extension that is off unless it is asked for.
  *
  * Safety: only fields that `proto/` marks as audited are told, so values, passwords, hashes and
- * tokens never are. A line is with the operating system before its request is answered. One that
- * cannot be written is counted and told in the log, and its request is served: a full disk must not
- * become an outage.
+ * tokens never are. A unary response waits for its line; `audit-file.ts` says for how long, and
+ * what happens to a line that cannot be written.
  *
- * Limits: limits.auditRequestBytesMax bytes of one request, limits.auditFiles* for the files. It
- * does not see other members' requests, and not the health and metrics endpoints.
+ * Limits: limits.auditRequestBytesMax bytes of one request. It does not see other members'
+ * requests, and not the health and metrics endpoints.
  */
 
 import type { Boundary } from '../../base/boundary.ts';
@@ -17,45 +16,18 @@ import { limits } from '../../base/limits.ts';
 import { messageSchemas } from '../../codec/gen/schema.ts';
 import { jsonFromWire } from '../../codec/json.ts';
 import { DecodeError } from '../../codec/wire.ts';
-import type { Log } from '../../log/log.ts';
-import { RotatedFile } from '../../log/rotation.ts';
 import type { Caller } from './access.ts';
+import type { AuditFile } from './audit-file.ts';
 import type { StreamMethod, UnaryMethod } from './rpc.ts';
 import type { RpcGate } from './rpc-gate.ts';
 
 export interface AuditDeps {
-  /** Throws when the line cannot be written. */
-  readonly write: (line: string) => void;
+  readonly file: Pick<AuditFile, 'write' | 'written'>;
   /** The name that a caller goes by; '' for none. */
   readonly nameOf: (caller: Caller) => string;
   /** Milliseconds since the epoch. */
   readonly now: () => number;
-  readonly log: Log;
   readonly boundary: Boundary;
-}
-
-/** Where lines go. */
-export interface AuditFile {
-  readonly write: (line: string) => void;
-  close(): void;
-}
-
-/** `null` without a path. Throws when the file cannot be written. */
-export function openAuditFile(path: string, name: string, log: Log): AuditFile | null {
-  if (path === '') return null;
-  const rotation = {
-    maxSize: limits.auditFileMibMax,
-    maxBackups: limits.auditFilesMax,
-    maxAge: 0,
-    localTime: false,
-    compress: false,
-  };
-  const file = new RotatedFile(path, rotation, (error) =>
-    log.warn('failed to clean up rotated audit logs', { error: String(error) }),
-  );
-  const write = (line: string): void => file.write(Buffer.from(line, 'utf8'));
-  write(`${JSON.stringify({ time: new Date().toISOString(), event: 'opened', member: name })}\n`);
-  return { write, close: () => file.close() };
 }
 
 type Method = UnaryMethod | StreamMethod;
@@ -66,13 +38,15 @@ export function audited(gate: RpcGate, deps: AuditDeps): RpcGate {
     ...gate,
     unary(method, request, caller) {
       const record = recordOf(deps, method, caller);
-      const succeed = (answer: Uint8Array): Uint8Array => {
+      const succeed = (answer: Uint8Array): Uint8Array | Promise<Uint8Array> => {
         tell(deps, record, { request, code: Code.OK });
-        return answer;
+        return deps.file.written()?.then(() => answer) ?? answer;
       };
-      const fail = (error: unknown): never => {
+      const fail = (error: unknown): Promise<never> => {
         tell(deps, record, { request, code: codeOf(error) });
-        throw error;
+        const written = deps.file.written();
+        if (written === null) throw error;
+        return written.then(() => Promise.reject(error));
       };
       try {
         const answer = gate.unary(method, request, caller);
@@ -127,7 +101,7 @@ function recordOf({ nameOf }: AuditDeps, method: Method, caller: Caller): Asked 
 }
 
 function tell(
-  { write, now, log, boundary }: AuditDeps,
+  { file, now, boundary }: AuditDeps,
   { user, remote, method }: Asked,
   { request, code }: { readonly request: Uint8Array | null; readonly code: Code },
 ): void {
@@ -141,11 +115,7 @@ function tell(
     ...(fields ?? UNTOLD),
     code: CODE_NAMES.get(code) ?? code,
   };
-  try {
-    write(`${JSON.stringify(line)}\n`);
-  } catch (error) {
-    log.error('audit line could not be written', { error: String(error) });
-  }
+  file.write(`${JSON.stringify(line)}\n`);
 }
 
 /** Of a request that could not be told, which is no reason to keep silent about it. */
