@@ -15,7 +15,8 @@ import { openFilesLimit } from '../metrics/process-families.ts';
 import { receiving, systemClock } from '../platform/clock.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { Caller } from '../server/calls/access.ts';
-import { type AuditFile, audited, openAuditFile } from '../server/calls/audit.ts';
+import { audited } from '../server/calls/audit.ts';
+import { type AuditFile, openAuditFile } from '../server/calls/audit-file.ts';
 import type { Calls } from '../server/calls/calls.ts';
 import { createGrpc } from '../server/calls/grpc.ts';
 import type { Method } from '../server/calls/rpc.ts';
@@ -351,7 +352,7 @@ function withPort(url: string, clients: readonly Listener[]): string {
 }
 
 /** The outermost sees every call: what is refused is audited too. */
-function gateOf({ config, log, boundary, audit }: Opened, served: Served): RpcGate {
+function gateOf({ config, boundary, audit }: Opened, served: Served): RpcGate {
   const { nameOf, monotonic } = served;
   const { tracer } = served.observation;
   const perSecond = config.extUserRequestsPerSecond;
@@ -359,7 +360,7 @@ function gateOf({ config, log, boundary, audit }: Opened, served: Served): RpcGa
   if (tracer !== null) gate = traced(gate, tracer);
   if (perSecond > 0) gate = limitedPerUser(gate, { perSecond, nameOf, monotonic });
   if (audit === null) return gate;
-  return audited(gate, { write: audit.write, nameOf, now: () => systemClock.now(), log, boundary });
+  return audited(gate, { file: audit, nameOf, now: () => systemClock.now(), boundary });
 }
 
 interface Http2Parts {

@@ -16,6 +16,7 @@ import { DEFAULT_QUOTA_BYTES, effective, shownQuota } from '../config/start.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
 import type { Log, LogFields } from '../log/log.ts';
+import { droppedLines } from '../log/streams.ts';
 import type { GrpcMethod, GrpcMethodMetrics, GrpcType } from '../metrics/grpc-families.ts';
 import { createMetrics, type LeaseMetrics, type Metrics } from '../metrics/metrics.ts';
 import { openFilesLimit } from '../metrics/process-families.ts';
@@ -100,6 +101,9 @@ export class Observation {
     metrics.onScrape(() => {
       for (const [where, count] of boundary.counts) {
         metrics.server.unexpectedErrors.with({ where }).value = count;
+      }
+      for (const [log, count] of Object.entries(droppedLines)) {
+        if (count > 0) metrics.server.droppedLogLines.with({ log }).value = count;
       }
     });
   }

@@ -111,6 +111,11 @@ function serverLabelled(make: Families) {
       'The total number of unexpected exceptions in requests and background tasks.',
       ['where'],
     ),
+    droppedLogLines: make.counterVec(
+      'etcd_ext_log_lines_dropped_total',
+      'The total number of lines of the server or audit log that could not be written.',
+      ['log'],
+    ),
     healthchecksTotal: make.counterVec(
       'etcd_server_healthchecks_total',
       'The total number of each kind of healthcheck.',
