@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { limits } from '../base/limits.ts';
-import { breathe } from './clock.ts';
+import { after, breathe, systemClock, timeoutSignal } from './clock.ts';
 
 /** Turns of the event loop that the process has begun. */
 function countTurns(): { readonly count: () => number; readonly stop: () => void } {
@@ -56,4 +56,20 @@ it('does not wait for the next turn after each short step', async () => {
   for (let step = 0; step < 1000; step++) await breathe();
   turns.stop();
   expect(turns.count()).toBeLessThan(500);
+});
+
+it('does not fire early for periods beyond the range of Node timers', async () => {
+  let fired = 0;
+  const periods = [2 ** 31, 2 ** 53, Number.POSITIVE_INFINITY];
+  const stops = periods.map((ms) => systemClock.every(ms, () => fired++));
+  const signals = periods.map(timeoutSignal);
+  await new Promise<void>((resolve) => after(systemClock, 20, resolve));
+  for (const stop of stops) stop();
+  expect(fired).toBe(0);
+  expect(signals.filter(({ aborted }) => aborted)).toEqual([]);
+});
+
+it.each([-1, 0, 1e-6, 1.5])('times out after %d ms', async (ms) => {
+  const signal = timeoutSignal(ms);
+  await expect.poll(() => signal.aborted).toBe(true);
 });

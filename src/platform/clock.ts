@@ -15,13 +15,32 @@ import type { Steps } from '../base/steps.ts';
 // Captured at load, and not from the globals: fake timers and DOM environments replace those.
 const { setInterval, clearInterval, setImmediate } = timers;
 
+/** About 25 days. Node fires a longer timer after one millisecond. */
+const TIMER_MS_MAX = 2 ** 31 - 1;
+
+/** The nearest delay that all of Node's timers accept, for a duration that a user gave. */
+export function timerMs(ms: number): number {
+  return Math.min(Math.max(0, Math.ceil(ms)), TIMER_MS_MAX);
+}
+
+/** `AbortSignal.timeout` for any duration. */
+export function timeoutSignal(ms: number): AbortSignal {
+  return AbortSignal.timeout(timerMs(ms));
+}
+
 function every(ms: number, fn: () => void, keepsAlive: boolean): Stop {
   let isStopped = false;
-  const timer = setInterval(() => {
-    setImmediate(() => {
-      if (!isStopped) fn();
-    });
-  }, ms);
+  const parts = ms > TIMER_MS_MAX ? Math.ceil(ms / TIMER_MS_MAX) : 1;
+  let fired = 0;
+  const timer = setInterval(
+    () => {
+      if (++fired % parts !== 0) return;
+      setImmediate(() => {
+        if (!isStopped) fn();
+      });
+    },
+    Number.isFinite(parts) ? ms / parts : TIMER_MS_MAX,
+  );
   if (!keepsAlive) timer.unref();
   return () => {
     isStopped = true;
