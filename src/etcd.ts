@@ -10,10 +10,12 @@ import { type LogNote, writeNotes } from './config/note.ts';
 import { createLog, type LogOptions } from './log/lines.ts';
 import type { Log } from './log/log.ts';
 import { LogOutputError } from './log/outputs.ts';
+import { STDERR, standardQueue } from './log/streams.ts';
 import { type Member, startMember } from './member/member.ts';
 import { announceStart } from './member/start-up.ts';
 import { memberClock } from './platform/clock.ts';
 import { defaultHost } from './platform/hosts.ts';
+import { honorNohup } from './platform/nohup.ts';
 import {
   type Launched,
   notifyReady,
@@ -21,6 +23,7 @@ import {
   stopOnSignals,
   takeLaunched,
 } from './platform/service.ts';
+import { flushStdio, stdio } from './platform/stdio.ts';
 
 /** What this program can do beside being a member: each is loaded by who asks for it. */
 const COMMANDS = new Map<string, () => Promise<(words: readonly string[]) => Promise<number>>>([
@@ -32,8 +35,13 @@ const COMMANDS = new Map<string, () => Promise<(words: readonly string[]) => Pro
 ]);
 
 async function main(): Promise<void> {
+  honorNohup();
   const load = COMMANDS.get(process.argv[2] ?? '');
-  if (load !== undefined) process.exit(await (await load())(process.argv.slice(3)));
+  if (load !== undefined) {
+    const exitCode = await (await load())(process.argv.slice(3));
+    await flushStdio();
+    process.exit(exitCode);
+  }
   prepareForSignals();
   const launched = takeLaunched(process.env, process.pid);
   const parsed = parseCommandLine(process.argv.slice(2), process.env, loadConfigText, {
@@ -41,8 +49,9 @@ async function main(): Promise<void> {
     defaultHost: defaultHost(),
   });
   if (parsed.kind === 'print') {
-    process.stdout.write(parsed.stdout);
-    process.stderr.write(parsed.stderr);
+    stdio.out(parsed.stdout);
+    stdio.err(parsed.stderr);
+    await flushStdio();
     process.exitCode = parsed.exitCode;
     return;
   }
@@ -50,7 +59,8 @@ async function main(): Promise<void> {
   const isForPeople = !parsed.isLogSet && isatty(STDERR);
   if (parsed.kind === 'fail') {
     openLogs(parsed.log, parsed.notes, isForPeople);
-    process.stderr.write(parsed.stderr);
+    stdio.err(parsed.stderr);
+    await flushStdio();
     process.exitCode = parsed.exitCode;
     return;
   }
@@ -109,7 +119,6 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
   await notifyReady(launched.notify, log);
 }
 
-const STDERR = 2;
 const DEFAULT_LOG = { level: 'info', format: 'json', outputs: ['default'] } as const;
 
 /**
@@ -151,6 +160,7 @@ function textOf(error: unknown): string {
 main().catch((error: unknown) => {
   // As Go ends after a panic.
   const stack = error instanceof Error ? `\n\n${error.stack ?? ''}` : '';
-  process.stderr.write(`panic: ${error instanceof Error ? error.message : error}${stack}\n`);
+  const text = `panic: ${error instanceof Error ? error.message : error}${stack}\n`;
+  standardQueue(STDERR).write(Buffer.from(text), () => undefined);
   process.exit(2);
 });

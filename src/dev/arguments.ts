@@ -12,6 +12,7 @@ import {
 } from '../config/flags.ts';
 import { ValueError } from '../config/go-text.ts';
 import type { EtcdOptions } from '../embed/embed.ts';
+import { stdio } from '../platform/stdio.ts';
 
 export interface Syntax {
   readonly usage: string;
@@ -46,7 +47,7 @@ export async function withArguments(
   command: (given: Arguments) => Promise<number>,
 ): Promise<number> {
   if (words.includes('--help') || words.includes('-h')) {
-    process.stdout.write(syntax.usage);
+    stdio.out(syntax.usage);
     return 0;
   }
   try {
@@ -54,7 +55,7 @@ export async function withArguments(
   } catch (error) {
     if (!(error instanceof Error) || error.name === 'AssertionError') throw error;
     const isUsage = error instanceof UsageError;
-    process.stderr.write(`${isUsage ? `${syntax.usage}\nerror: ` : ''}${error.message}\n`);
+    stdio.err(`${isUsage ? `${syntax.usage}\nerror: ` : ''}${error.message}\n`);
     return isUsage ? 2 : 1;
   }
 }

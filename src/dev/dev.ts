@@ -4,6 +4,9 @@ import { styleText } from 'node:util';
 import { SERVER_VERSION } from '../base/version.ts';
 import type { WatchEvent, Watcher } from '../client/watch.ts';
 import { type Etcd, startEtcd } from '../embed/embed.ts';
+import { standardLog } from '../log/outputs.ts';
+import { STDOUT } from '../log/streams.ts';
+import { stdio } from '../platform/stdio.ts';
 import { ListenError } from '../server/front/listener.ts';
 import { type Arguments, type Syntax, UsageError, withArguments } from './arguments.ts';
 
@@ -69,7 +72,7 @@ async function start({ ownValue: port, options, positionals }: Arguments): Promi
 function greet({ clientUrls: [url = ''] }: Etcd, { options }: Arguments): void {
   const line = (name: string, text: string): string => `  ${styled('dim', name)}  ${text}\n`;
   const storage = options.dataDir || 'memory';
-  process.stdout.write(
+  print(
     `\n  ${styled('bold', 'etcd')} ${SERVER_VERSION}, data in ${storage}. Ctrl+C stops it.\n\n` +
       line('clients', `export ETCDCTL_ENDPOINTS=${url}`) +
       (options.extUi === false ? '\n' : line('web UI ', `${url}/ui/\n`)),
@@ -113,8 +116,17 @@ type Style = 'bold' | 'dim' | 'green' | 'red' | 'yellow';
 function write(now: Date, style: Style, text: string): void {
   const [word = '', ...rest] = text.split(' ');
   const time = styled('dim', now.toTimeString().slice(0, 8));
-  process.stdout.write(`${time} ${styled(style, word)} ${rest.join(' ')}\n`);
+  print(`${time} ${styled(style, word)} ${rest.join(' ')}\n`);
 }
+
+/**
+ * The output is a log: a reader that stalls or goes away must not stop the member. A Windows
+ * console needs Node's stream, which converts the text.
+ */
+const print =
+  process.platform === 'win32'
+    ? stdio.out
+    : standardLog(STDOUT, (lines) => write(new Date(), 'yellow', `dropped ${lines} unread lines`));
 
 function styled(style: Style, text: string): string {
   return process.stdout.isTTY && process.stdout.hasColors() ? styleText(style, text) : text;

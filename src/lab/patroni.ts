@@ -9,6 +9,7 @@ import { join } from 'node:path';
 import { type Call, type Command, CommandError, nameOf } from '../commands/command.ts';
 import { execute } from '../commands/command-line.ts';
 import { untilSignal } from '../commands/interruptible.ts';
+import { stdio } from '../platform/stdio.ts';
 import { ask, listen, type Perform, prompt, SOCKET, serve } from './control.ts';
 import { DcsFaults } from './dcs-faults.ts';
 import { MEMBERS } from './files.ts';
@@ -158,10 +159,7 @@ export function lab(words: readonly string[]): Promise<number> {
     short: 'An etcd in TypeScript',
     commands: [{ use: 'lab', short: 'Run a local cluster for experiments', commands: [patroni] }],
   };
-  return execute(program, ['lab', ...words], {
-    out: (text) => process.stdout.write(text),
-    err: (text) => process.stderr.write(text),
-  });
+  return execute(program, ['lab', ...words], stdio);
 }
 
 /** Creates the lab's directory if necessary, and makes it the current one. */

@@ -3,6 +3,7 @@
 import { constants } from 'node:os';
 // Unlike Node's spawn, it starts .cmd and .bat programs such as npm on Windows.
 import spawn from 'cross-spawn';
+import { stdio } from './stdio.ts';
 
 const NOT_EXECUTABLE = 126;
 const NOT_FOUND = 127;
@@ -23,7 +24,7 @@ export function runChild(
   const child = spawn(program, args, { stdio: 'inherit', env });
   return new Promise((resolve) => {
     child.on('error', (error: NodeJS.ErrnoException) => {
-      process.stderr.write(`${program}: ${CAUSES[error.code ?? ''] ?? error.message}\n`);
+      stdio.err(`${program}: ${CAUSES[error.code ?? ''] ?? error.message}\n`);
       resolve(error.code === 'ENOENT' ? NOT_FOUND : NOT_EXECUTABLE);
     });
     child.on('exit', (code, signal) => {

@@ -1,5 +1,5 @@
 // How the program ends: by which signal, when, and what its log says. Expects a fresh build.
-import { mkdtemp, rm } from 'node:fs/promises';
+import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, it } from 'vitest';
@@ -86,6 +86,22 @@ it('is ended by SIGHUP, and by SIGQUIT with code 2, as a Go program', async () =
   const second = start();
   await second.saw(READY);
   expect(await second.stop('SIGQUIT')).toEqual({ code: 2, signal: null });
+});
+
+it.each(['member', 'dev', 'gateway'])('%s survives SIGHUP under nohup', async (kind) => {
+  const log = join(folder, 'nohup.out');
+  const nohup = ['sh', '-c', 'exec nohup "$@" >"$0" 2>&1', log, ...ETCD];
+  const others: Record<string, string[]> = {
+    dev: ['dev', `--port=${ports[0]}`],
+    gateway: ['gateway', 'start', `--listen-addr=127.0.0.1:${ports[0]}`, '--endpoints=127.0.0.1:1'],
+  };
+  const args = others[kind];
+  const program = args === undefined ? start('', nohup) : new Program([...nohup, ...args]);
+  programs.push(program);
+  await expect.poll(() => readFile(log, 'utf8')).toMatch(/Ctrl\+C|successfully notified/);
+  // The lower signal number is delivered first.
+  program.kill('SIGHUP');
+  expect((await program.stop('SIGTERM')).signal).toBe(kind === 'dev' ? null : 'SIGTERM');
 });
 
 it('opens no debugger when it is sent SIGUSR1', async () => {

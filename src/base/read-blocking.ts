@@ -1,0 +1,31 @@
+/** Synchronous reads from standard input, which Node or another process may make non-blocking. */
+
+import { readSync } from 'node:fs';
+
+const RETRY_MS = 1;
+const CHUNK_BYTES = 64 * 1024;
+
+/** Like `readSync`, but waits for a slow writer. Returns 0 at the end. */
+export function readBlocking(descriptor: number, buffer: Buffer): number {
+  for (;;) {
+    try {
+      return readSync(descriptor, buffer);
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'EAGAIN') throw error;
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, RETRY_MS);
+    }
+  }
+}
+
+/** Everything up to the end; null if that is more than `bytesMax`. */
+export function readToEnd(descriptor: number, bytesMax: number): Buffer | null {
+  const buffer = Buffer.allocUnsafe(CHUNK_BYTES);
+  const chunks: Buffer[] = [];
+  for (let total = 0; total <= bytesMax; ) {
+    const length = readBlocking(descriptor, buffer);
+    if (length === 0) return Buffer.concat(chunks);
+    chunks.push(Buffer.from(buffer.subarray(0, length)));
+    total += length;
+  }
+  return null;
+}

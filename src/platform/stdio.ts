@@ -1,0 +1,56 @@
+/**
+ * The output of a command. It is never dropped: a few megabytes are queued, so
+ * that a slow reader does not delay lease renewals, and beyond that the command waits.
+ */
+
+import { isatty } from 'node:tty';
+import { QUEUED_BYTES_MAX, STDERR, STDOUT, type Standard, standardQueue } from '../log/streams.ts';
+import type { Done } from '../log/write-queue.ts';
+
+/** What a shell reports for a program that SIGPIPE has killed. */
+const BROKEN_PIPE = 141;
+
+export const stdio = {
+  out: (text: string | Uint8Array): void => write(STDOUT, text, exitOnError),
+  /** A failure does not interrupt the work; the exit code still reports its result. */
+  err: (text: string): void => write(STDERR, text, () => undefined),
+};
+
+/** Node's streams for the terminals in use. They convert text for Windows consoles. */
+const terminals = new Map<Standard, NodeJS.WriteStream | null>();
+
+function write(descriptor: Standard, text: string | Uint8Array, done: Done): void {
+  if (!terminals.has(descriptor)) {
+    const stream = isatty(descriptor) ? process[descriptor === STDOUT ? 'stdout' : 'stderr'] : null;
+    terminals.set(descriptor, stream?.on('error', done) ?? null);
+  }
+  const terminal = terminals.get(descriptor);
+  if (terminal) return void terminal.write(text);
+  const queue = standardQueue(descriptor);
+  queue.write(typeof text === 'string' ? Buffer.from(text) : text, done);
+  if (queue.bytes > QUEUED_BYTES_MAX) queue.drain(QUEUED_BYTES_MAX / 2);
+}
+
+/** Output that was lost, such as an export to a full disk, must not look like success. */
+function exitOnError(error: NodeJS.ErrnoException | null): void {
+  if (error === null) return;
+  // The reader has gone, as `head` does.
+  if (['EPIPE', 'EOF', 'ECONNRESET'].includes(error.code ?? '')) process.exit(BROKEN_PIPE);
+  stdio.err(`Error: cannot write to standard output: ${error.message}\n`);
+  process.exit(1);
+}
+
+/** Blocks until pipes have taken all output. Call it before a child process writes to them. */
+export function drainStdio(): void {
+  for (const descriptor of terminals.keys()) {
+    if (terminals.get(descriptor) === null) standardQueue(descriptor).drain();
+  }
+}
+
+/** Call it before exiting. */
+export async function flushStdio(): Promise<void> {
+  drainStdio();
+  for (const terminal of terminals.values()) {
+    if (terminal !== null) await new Promise((resolve) => terminal.write('', resolve));
+  }
+}
