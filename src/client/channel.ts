@@ -7,7 +7,7 @@ import { isIP, type Socket } from 'node:net';
 import { connect as connectSecurely, type TLSSocket } from 'node:tls';
 import type * as Grpc from '@grpc/grpc-js';
 import type { Stop } from '../base/ports.ts';
-import { systemClock } from '../platform/clock.ts';
+import { systemClock, timerMs } from '../platform/clock.ts';
 import { isolatedRequire } from '../platform/isolated-require.ts';
 import { hostnameProblem } from '../tls/certificate.ts';
 import { chainError, chainVerdict, handshakeError } from '../tls/go-errors.ts';
@@ -58,8 +58,8 @@ class GrpcChannel implements Channel {
       'grpc.initial_reconnect_backoff_ms': 50,
       'grpc.max_reconnect_backoff_ms': 1000,
       'grpc.dns_min_time_between_resolutions_ms': 1000,
-      'grpc.keepalive_time_ms': keepAlive.intervalMs,
-      'grpc.keepalive_timeout_ms': keepAlive.timeoutMs,
+      'grpc.keepalive_time_ms': timerMs(keepAlive.intervalMs),
+      'grpc.keepalive_timeout_ms': timerMs(keepAlive.timeoutMs),
       // What is closed is closed, even if another client has the same endpoint.
       'grpc.use_local_subchannel_pool': 1,
       // Which calls may be repeated is decided by the caller, and etcd is not behind a proxy.

@@ -1,5 +1,7 @@
 /** Work that an operator may end, by the signals that would end the program. */
 
+import { drainQueues } from '../log/write-queue.ts';
+
 const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 
 /** The work cleans up after itself; then the program ends by the signal it was sent, as etcd's. */
@@ -10,7 +12,10 @@ export async function interruptible<T>(work: (signal: AbortSignal) => Promise<T>
       ended = signal;
     });
   } finally {
-    if (ended !== null) process.kill(process.pid, ended);
+    if (ended !== null) {
+      drainQueues();
+      process.kill(process.pid, ended);
+    }
   }
 }
 

@@ -1,12 +1,12 @@
 /** Reads a text file as editors and shells save it: UTF-8 or UTF-16, with or without a BOM. */
 
 import { isUtf8 } from 'node:buffer';
-import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
+import { closeSync, fstatSync, openSync } from 'node:fs';
+import { readToEnd } from '../base/read-blocking.ts';
 import { ValueError } from './go-text.ts';
 
 export const MIB = 1024 * 1024;
 export const STDIN = 0;
-const CHUNK_BYTES = 64 * 1024;
 
 /** A file's content, and the name under which errors report it. */
 export interface TextFile {
@@ -19,26 +19,13 @@ export function readTextFile(path: string | typeof STDIN, bytesMax: number): Tex
   const name = path === STDIN ? 'standard input' : path;
   const fd = path === STDIN ? path : openSync(path, 'r');
   try {
-    const bytes = readUpTo(fd, bytesMax);
+    // Pipes report no size, so the bytes are counted as well.
+    const bytes = fstatSync(fd).size > bytesMax ? null : readToEnd(fd, bytesMax);
     if (bytes !== null) return { name, text: decodeText(bytes, name) };
     throw new ValueError(`${name}: the file is larger than the limit of ${bytesMax / MIB} MiB`);
   } finally {
     if (path !== STDIN) closeSync(fd);
   }
-}
-
-/** Returns null beyond the limit. Pipes report no size, so the bytes are counted as well. */
-function readUpTo(fd: number, bytesMax: number): Buffer | null {
-  if (fstatSync(fd).size > bytesMax) return null;
-  const buffer = Buffer.allocUnsafe(CHUNK_BYTES);
-  const chunks: Buffer[] = [];
-  for (let total = 0; total <= bytesMax; ) {
-    const length = readSync(fd, buffer);
-    if (length === 0) return Buffer.concat(chunks);
-    chunks.push(Buffer.from(buffer.subarray(0, length)));
-    total += length;
-  }
-  return null;
 }
 
 /** Detects the encoding from the BOM or the zero bytes of the first character, as YAML does. */

@@ -4,8 +4,8 @@
  */
 
 import { spawnSync } from 'node:child_process';
-import { readSync } from 'node:fs';
 import { errors } from '../base/errors.ts';
+import { readBlocking } from '../base/read-blocking.ts';
 import { EtcdClient } from '../client/client.ts';
 import { Connection, type ConnectOptions } from '../client/connection.ts';
 import { ClientError, type Peer } from '../client/errors.ts';
@@ -251,7 +251,7 @@ export function askSecret(prompt: string, out: Call['out']): string {
 export function readLine(): string {
   const bytes: number[] = [];
   const byte = Buffer.alloc(1);
-  while (readSync(0, byte) === 1 && byte[0] !== 0x0a) bytes.push(byte[0] ?? 0);
+  while (readBlocking(0, byte) === 1 && byte[0] !== 0x0a) bytes.push(byte[0] ?? 0);
   return Buffer.from(bytes).toString('utf8');
 }
 

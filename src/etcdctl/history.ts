@@ -4,6 +4,7 @@ import { type Change, changesOf } from '../client/history.ts';
 import type { KeyValue } from '../client/pairs.ts';
 import type { WatchEvent } from '../client/watch.ts';
 import { type Command, CommandError, Exit } from '../commands/command.ts';
+import { timeoutSignal } from '../platform/clock.ts';
 import { type Cluster, withCluster } from './cluster.ts';
 import { proposeKeys } from './folders.ts';
 import { goJsonObject } from './go-json.ts';
@@ -37,7 +38,7 @@ export const historyCommand: Command = {
 
 async function eventsOf(cluster: Cluster, key: string): Promise<readonly WatchEvent[]> {
   try {
-    const signal = AbortSignal.timeout(cluster.timeoutMs);
+    const signal = timeoutSignal(cluster.timeoutMs);
     return await cluster.client().history(key, { signal });
   } catch (error) {
     if (!(error instanceof DOMException)) throw error;

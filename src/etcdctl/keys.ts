@@ -3,7 +3,6 @@
  * transaction are the same commands without a client.
  */
 
-import { readFileSync } from 'node:fs';
 import type { Key, LeaseId } from '../base/types.ts';
 import { rangeOf } from '../client/pairs.ts';
 import {
@@ -17,11 +16,12 @@ import {
   SortTarget,
 } from '../codec/gen/etcdserverpb.ts';
 import { type Call, type Command, CommandError, Exit, type Output } from '../commands/command.ts';
-import { systemClock } from '../platform/clock.ts';
+import { systemClock, timeoutSignal } from '../platform/clock.ts';
 import { type Cluster, withCluster } from './cluster.ts';
 import { int, isSet, text } from './flags.ts';
 import { proposeKeys } from './folders.ts';
 import { KEYS } from './groups.ts';
+import { inputBytes } from './lines.ts';
 import { decimalOf, revisionOf, signedHexOf } from './numbers.ts';
 import { headerFields, isHex, message, type Part, pairFields, pairLines, show } from './output.ts';
 
@@ -157,7 +157,7 @@ export const getCommand: Command = {
 /** The parts of a streamed answer, put together. */
 async function streamed(cluster: Cluster, request: RangeRequest): Promise<RangeResponse> {
   const { rpc } = cluster.client();
-  const signal = AbortSignal.timeout(cluster.timeoutMs);
+  const signal = timeoutSignal(cluster.timeoutMs);
   let whole: RangeResponse = { header: null, kvs: [], more: false, count: 0 };
   const kvs: Uint8Array[] = [];
   for await (const { rangeResponse: part } of rpc.rangeStream([request], { signal })) {
@@ -200,7 +200,7 @@ export function putRequest(call: Words, encoding: Encoding = 'utf8'): PutRequest
   if (has('ignore-value') && value !== undefined) {
     throw badArgs("put command needs only 1 argument when 'ignore-value' is set");
   }
-  const given = has('ignore-value') ? Buffer.alloc(0) : (value ?? readFileSync(0));
+  const given = has('ignore-value') ? Buffer.alloc(0) : (value ?? inputBytes());
   if (!has('ignore-value') && value === undefined && given.length === 0) throw badArgs(PUT_ARGS);
   const lease = signedHexOf(flag('lease'));
   if (typeof lease === 'string') throw badArgs(`bad lease ID (${lease}), expecting ID in Hex`);

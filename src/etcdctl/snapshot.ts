@@ -9,7 +9,7 @@ import { interruptible } from '../commands/interruptible.ts';
 import { progressOf } from '../commands/progress.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
-import { systemClock } from '../platform/clock.ts';
+import { systemClock, timeoutSignal } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { type Cluster, statusText, textOf, withCluster } from './cluster.ts';
 import { MAINTENANCE } from './groups.ts';
@@ -74,7 +74,7 @@ async function save(cluster: Cluster, path: string, interrupt: AbortSignal): Pro
   try {
     log.info('created temporary db file', { path: part });
     // etcd: a snapshot takes as long as it takes, unless it is told otherwise.
-    const limits = call.isGiven('command-timeout') ? [AbortSignal.timeout(cluster.timeoutMs)] : [];
+    const limits = call.isGiven('command-timeout') ? [timeoutSignal(cluster.timeoutMs)] : [];
     const version = await receive(cluster, file, AbortSignal.any([interrupt, ...limits]));
     await file.sync();
     await file.close();

@@ -12,6 +12,7 @@ import { decodeKeyValue } from '../codec/key-value.ts';
 import { type Call, type Command, CommandError, Exit, type Output } from '../commands/command.ts';
 import { readCommand } from '../commands/command-line.ts';
 import { goQuote, goQuoteBytes } from '../config/go-text.ts';
+import { drainStdio } from '../platform/stdio.ts';
 import { type Cluster, textOf, withCluster } from './cluster.ts';
 import { int, isSet } from './flags.ts';
 import { proposeKeys } from './folders.ts';
@@ -235,6 +236,7 @@ function runFor(
     ETCD_WATCH_KEY: goQuoteBytes(key),
     ETCD_WATCH_VALUE: goQuoteBytes(Buffer.from(value).toString('latin1')),
   };
+  drainStdio();
   const ended = spawnSync(name, args, { env, stdio: ['ignore', 'inherit', 'inherit'] });
   const problem = problemOf(name, ended);
   if (problem === null) return;

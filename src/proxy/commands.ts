@@ -1,7 +1,6 @@
 /** The command lines of `etcd gateway start` and `etcd grpc-proxy start`, with etcd's flags. */
 
 import { once } from 'node:events';
-import { writeSync } from 'node:fs';
 import {
   type Call,
   type Command,
@@ -16,6 +15,7 @@ import { duration, int, isSet, text } from '../etcdctl/flags.ts';
 import { createLog } from '../log/lines.ts';
 import type { Log } from '../log/log.ts';
 import { notifyReady, prepareForSignals, takeLaunched } from '../platform/service.ts';
+import { stdio } from '../platform/stdio.ts';
 import type { RunningProxy } from './addresses.ts';
 import { startGateway } from './gateway.ts';
 import { startGrpcProxy } from './grpc-proxy.ts';
@@ -113,6 +113,5 @@ export const proxies: Program = {
 };
 
 export function proxyCommand(name: string): (words: readonly string[]) => Promise<number> {
-  const to = (fd: number) => (text: string | Uint8Array) => void writeSync(fd, Buffer.from(text));
-  return (words) => execute(proxies, [name, ...words], { out: to(1), err: to(2) });
+  return (words) => execute(proxies, [name, ...words], stdio);
 }

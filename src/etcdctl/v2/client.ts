@@ -5,6 +5,7 @@ import { request as httpsRequest } from 'node:https';
 import { text as readText } from 'node:stream/consumers';
 import { type Call, CommandError } from '../../commands/command.ts';
 import { variableOf } from '../../commands/environment.ts';
+import { timeoutSignal, timerMs } from '../../platform/clock.ts';
 import { contextOf } from '../certificates.ts';
 import { loginOf } from '../cluster.ts';
 import { logTo } from '../log.ts';
@@ -94,7 +95,7 @@ export class Client {
 
   deadline(): AbortSignal | undefined {
     const ms = Math.ceil(Number(this.#call.flag('total-timeout')));
-    return ms > 0 ? AbortSignal.timeout(ms) : undefined;
+    return ms > 0 ? timeoutSignal(ms) : undefined;
   }
 
   async sendTo(
@@ -112,7 +113,7 @@ export class Client {
       socketPath,
       signal,
       agent: false,
-      timeout: Number(this.#call.flag('timeout')),
+      timeout: timerMs(Number(this.#call.flag('timeout'))),
       headers: body === undefined ? {} : { 'Content-Type': body.type },
     });
     const response = await new Promise<IncomingMessage>((resolve, reject) => {

@@ -9,7 +9,7 @@ import { authCommand, roleCommand, userCommand } from './auth.ts';
 import { keyCommands } from './keys.ts';
 import { clusterHealthCommand, memberCommand } from './members.ts';
 
-const program: Program = {
+export const program: Program = {
   use: 'etcdctl',
   short: 'A command line client for the v2 API of etcd. Unset ETCDCTL_API for the v3 commands.',
   flags: [{ ...isSet('version', 'print the version'), shorthand: 'v' }],
