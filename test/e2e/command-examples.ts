@@ -179,7 +179,7 @@ export const EXAMPLES: Readonly<Record<string, Make>> = {
   'etcdutl completion': v3('bash'),
   'etcdutl defrag': stopped('--data-dir=data'),
   'etcdutl hashkv': snapshot(),
-  'etcdutl migrate': stopped('--data-dir=data --to-etcd=converted'),
+  'etcdutl migrate': stopped('--to-etcd=data'),
   'etcdutl snapshot restore': snapshot('--data-dir=restored'),
   'etcdutl snapshot status': snapshot(),
   'etcdutl verify': stopped('data'),
