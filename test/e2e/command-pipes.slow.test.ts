@@ -1,5 +1,5 @@
 // A command for each way of reading, writing and waiting; the long suite runs all commands.
-import { spawn } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
@@ -15,6 +15,13 @@ it('has examples only for commands that exist', () => {
 it.each(['etcdctl user add', 'etcdctl snapshot save', 'etcdutl snapshot status'])('%s', (name) =>
   checkPipesAndTimeouts(name),
 );
+
+it.each(['put k', 'txn'])('%s refuses an endless input', (command) => {
+  const script = `exec "$0" dist/etcdctl.js --endpoints=127.0.0.1:1 ${command} </dev/zero`;
+  const { status, stderr } = spawnSync('sh', ['-c', script, process.execPath], { timeout: 60_000 });
+  expect(String(stderr)).toContain('the input is longer than 256 MiB');
+  expect(status).toBe(3);
+});
 
 it('an export waits for its reader instead of buffering everything', async () => {
   const PAGES = 4;
