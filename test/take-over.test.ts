@@ -123,7 +123,7 @@ describe('an etcd that ended within its first moments', () => {
     const etcd = await startEtcd({ dataDir });
     await etcd.client.put('key', 'value');
     await etcd.close();
-    expect(await readdir(snapDir)).toEqual(['db']);
+    expect(await readdir(snapDir)).toEqual(['db', 'db.digest']);
   });
 
   it('before the state that it received was its database', async () => {

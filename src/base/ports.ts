@@ -133,7 +133,7 @@ export interface WalkRange extends Pick<RowRange, 'from' | 'to'> {
 
 /** Whether a read of rows failed because they are damaged on disk. Other rows may be intact. */
 export function isDamage(error: unknown): boolean {
-  return typeof error === 'object' && error !== null && Reflect.get(error, 'kind') === 'corrupt';
+  return typeof error === 'object' && error !== null && 'kind' in error && error.kind === 'corrupt';
 }
 
 /** A set of ordered, durable rows. Bytes handed over must not be changed afterwards. */

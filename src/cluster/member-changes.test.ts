@@ -63,7 +63,9 @@ describe('adding a member', () => {
   it('as a learner says so in the entry', async () => {
     const { id } = await changes().add([URL_4], true);
     expect(cluster.proposed).toMatchObject([{ type: 'add-learner-node', nodeId: id }]);
-    expect(contexts()).toEqual([`{"id":${id},"peerURLs":["${URL_4}"],"isLearner":true}`]);
+    expect(contexts()).toEqual([
+      `{"id":${id},"peerURLs":["${URL_4}"],"isLearner":true,"maxLearners":1}`,
+    ]);
   });
 
   it.each([

@@ -195,8 +195,8 @@ export async function openDataFolder(
   }
   const disk = diskOf(config);
   const hasWal = await Wal.exists(disk, walDir);
-  if (!hasWal) await removeDigest(snapDir);
-  else if (await isBackendMissing(disk, snapDir)) throw new StaleBackendError('it is missing');
+  if (hasWal && (await isBackendMissing(disk, snapDir)))
+    throw new StaleBackendError('it is missing');
   const known = await takeOver(disk, config, log);
   const engine = await LevelEngine.open(`${snapDir}/db`, {
     syncs: !config.unsafeNoFsync,
@@ -205,8 +205,9 @@ export async function openDataFolder(
   });
   try {
     const { index } = storedPosition((key) => engine.get(key));
+    if (!hasWal && index === 0) await removeDigest(snapDir);
     const recorded = (await readDigest(snapDir))?.index ?? 0;
-    if (index >= recorded) return { ...known, disk, engine };
+    if (!hasWal || index >= recorded) return { ...known, disk, engine };
     throw new StaleBackendError(`database is at index ${index}, but had reached ${recorded}`);
   } catch (error) {
     await engine.close();

@@ -10,6 +10,7 @@
 import { assert, must } from '../base/assert.ts';
 import type { EtcdError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { isDamage } from '../base/ports.ts';
 import type { Steps } from '../base/steps.ts';
 import { type Key, type LeaseId, NO_LEASE, type Revision } from '../base/types.ts';
 import { type EncodedKeyValue, encodeFields, encodeTombstone } from '../codec/key-value.ts';
@@ -46,6 +47,8 @@ interface Owner {
 }
 
 export class WriteTxn {
+  /** A pair that only the response needs is damaged. The changes do not depend on it. */
+  lacksPair = false;
   readonly #source: RangeSource & { newest: Revision };
   readonly #owner: Owner;
   readonly #base: Revision;
@@ -66,8 +69,13 @@ export class WriteTxn {
   }
 
   /** With a revision of 0 or below it sees the changes made so far. */
-  range(options: ReadOptions): Steps<RangeResult | EtcdError> {
-    return this.#owner.read(options, this.revision);
+  *range(options: ReadOptions): Steps<RangeResult | EtcdError> {
+    try {
+      return yield* this.#owner.read(options, this.revision);
+    } catch (error) {
+      this.#goWithout(error);
+      return { kvs: [], count: 0, more: false, revision: this.revision };
+    }
   }
 
   /** The newest pair of a key, as the changes made so far have left it. */
@@ -85,7 +93,7 @@ export class WriteTxn {
     this.#source.newest = main;
     const entry = tree.get(key);
     const live = entry !== null && isLive(entry);
-    const prev = live && wantPrev ? this.#row(entry) : null;
+    const prev = live && wantPrev ? this.#prev(entry) : null;
     const prevLease = live ? entry.lease : NO_LEASE;
     const createRevision = live ? entry.createRevision : main;
     const version = live ? entry.version + 1 : 1;
@@ -120,7 +128,7 @@ export class WriteTxn {
     let last = key;
     const steps = scanSteps(this.#source, keyBounds(key, rangeEnd), (entry) => {
       if (!isLive(entry)) return 0;
-      const prev = wantPrev ? this.#row(entry) : null;
+      const prev = wantPrev ? this.#prev(entry) : null;
       const prevLease = entry.lease;
       last = this.#delete(entry);
       first ??= last;
@@ -172,6 +180,20 @@ export class WriteTxn {
     recordDelete(entry, main, sub);
     this.#tell(deleteEvent(key, main));
     return key;
+  }
+
+  #prev(entry: KeyEntry): EncodedKeyValue | null {
+    try {
+      return this.#row(entry);
+    } catch (error) {
+      this.#goWithout(error);
+      return null;
+    }
+  }
+
+  #goWithout(error: unknown): void {
+    if (!isDamage(error)) throw error;
+    this.lacksPair = true;
   }
 
   #row(entry: KeyEntry): EncodedKeyValue {

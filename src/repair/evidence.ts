@@ -9,11 +9,14 @@ import type { Index, RowKey } from '../base/types.ts';
 import { type Part, partOf } from '../base/write-sums.ts';
 import { decodeRevisionMark, parseRecordKey } from '../mvcc/record.ts';
 import { type GetRow, storedNumber } from '../replica/position.ts';
+import type { Rebuilding } from '../replica/replay.ts';
 import { digestOf, type StateDigest } from '../replica/state-digest.ts';
-import type { StateMachine } from '../replica/state-machine.ts';
 import type { DamagedBackend, Remnant, Stretch } from '../storage/damaged-backend.ts';
 import { payloadOf } from '../storage/record.ts';
 import { isValueOf } from '../storage/value-reader.ts';
+
+/** One that is being rebuilt, outside any replica. */
+type State = Rebuilding['state'];
 
 /** The rebuilt state is wrong, and must not be served. */
 export class Mismatch extends Error {}
@@ -73,7 +76,7 @@ export class ReplayCheck {
   }
 
   /** After each entry and its compaction. Rejects with a `Mismatch`. */
-  async applied(state: StateMachine): Promise<void> {
+  async applied(state: State): Promise<void> {
     const { digest, backend, position, pace } = this.#witnesses;
     const index = state.appliedIndex;
     if (index === digest?.since) state.rows.writes?.restart(index);
@@ -86,7 +89,7 @@ export class ReplayCheck {
     if ([...gaps].every((part) => part === 'keys')) this.#confirmed = index;
   }
 
-  #compareDigest(state: StateMachine, recorded: StateDigest): void {
+  #compareDigest(state: State, recorded: StateDigest): void {
     const { writes } = state.rows;
     if (writes === null) return;
     const rebuilt = digestOf(state, writes);
@@ -105,7 +108,7 @@ export class ReplayCheck {
     if (isWhole) this.#confirmed = recorded.index;
   }
 
-  proofOf({ appliedIndex }: StateMachine): Proof {
+  proofOf({ appliedIndex }: State): Proof {
     const isVerified = this.#confirmed === appliedIndex && appliedIndex > 0;
     return { evidence: this.#evidence, isVerified };
   }
@@ -115,7 +118,7 @@ export class ReplayCheck {
 async function compareStates(
   backend: DamagedBackend,
   position: Position,
-  state: StateMachine,
+  state: State,
   pace: () => Promise<void>,
 ): Promise<{ readonly rows: number; readonly gaps: ReadonlySet<Part> }> {
   const { compactRevision } = state.store;

@@ -92,7 +92,7 @@ export function* applyTxn(request: TxnRequest, state: TxnState): Steps<TxnOutcom
   if (refused !== null) return refused;
   const change = begin(state);
   const responses = yield* runOps(path, change);
-  return { revision: finish(change), succeeded: path.succeeded, responses };
+  return unlessDamaged(change, { revision: finish(change), succeeded: path.succeeded, responses });
 }
 
 /**
@@ -119,16 +119,16 @@ export function applyPut(request: PutRequest, state: TxnState): PutOutcome | Etc
   if (refused !== null) return refused;
   const change = begin(state, before);
   const prevKv = put(request, change);
-  return { revision: finish(change), prevKv };
+  return unlessDamaged(change, { revision: finish(change), prevKv });
 }
 
 export function* applyDeleteRange(
   request: DeleteRangeRequest,
   state: TxnState,
-): Steps<DeleteRangeOutcome> {
+): Steps<DeleteRangeOutcome | EtcdError> {
   const change = begin(state);
   const deleted = yield* deleteRange(request, change);
-  return { revision: finish(change), ...deleted };
+  return unlessDamaged(change, { revision: finish(change), ...deleted });
 }
 
 /** Deletes the keys of a lease, which then goes as a whole. */
@@ -162,6 +162,11 @@ function finish({ write, state, before }: Change): Revision {
   if (!hasAllEvents) state.hub.publishUnread(revision);
   else if (events.length > 0) state.hub.publish(revision, events);
   return revision;
+}
+
+/** The request is applied all the same. Its client is told no more than after a timeout. */
+function unlessDamaged<T>({ write }: Change, outcome: T): T | EtcdError {
+  return write.lacksPair ? errors.storageDamaged : outcome;
 }
 
 function operations({ ranges, puts, deletes }: MvccCounts): number {

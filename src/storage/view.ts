@@ -110,7 +110,7 @@ export class View {
     return found;
   }
 
-  /** Verifies every table block, record, digest and value. With `onLost` it goes past bad values. */
+  /** Verifies every table block, record, digest and value. `onLost` takes damaged values. */
   async verify(pace: Pace, onLost?: OnLost): Promise<void> {
     for (const table of this.#pinned.runs.flat()) await verifyTable(this.#path, table, pace);
     const reader = new SequentialReader(this.#path);

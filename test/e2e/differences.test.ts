@@ -116,7 +116,7 @@ it('keeps its state in a LevelDB folder where etcd has one bbolt file', async ()
   const dataDir = await mkdtemp(join(tmpdir(), 'etcd-differences-'));
   const other = await startEtcd({ dataDir });
   await other.close();
-  expect(await readdir(join(dataDir, 'member/snap'))).toEqual(['db']);
+  expect(await readdir(join(dataDir, 'member/snap'))).toEqual(['db', 'db.digest']);
   expect(await readdir(join(dataDir, 'member/snap/db'))).toContain('CURRENT');
   await rm(dataDir, { recursive: true });
 });

@@ -97,6 +97,21 @@ describe('a single member that has nothing to repair from', () => {
   });
 });
 
+it.each([
+  ['put', { key: 'Yg==', prev_kv: true }, ''],
+  ['deleterange', { key: 'Yg==', prev_kv: true }, null],
+  ['txn', { success: [{ request_range: { key: 'Yg==' } }, { request_put: { key: 'Yg==' } }] }, ''],
+])('a %s whose response needs a damaged value is applied, and fails', async (call, body, after) => {
+  const [node] = (await newNodes(1)) as [Node];
+  await restore([node], (client) => client.put('b', text('b', 4000)));
+  damage(node, text('b', 4000));
+  await node.start();
+  const request = { method: 'POST', body: JSON.stringify(body) };
+  const response = await fetch(`${node.url}/v3/kv/${call}`, request);
+  expect(await response.text()).toContain(etcdErrors.storageDamaged.message);
+  expect((await node.etcd.client.get('b')) ?? null).toBe(after);
+});
+
 describe('three members', { timeout: 120_000 }, () => {
   async function restored(): Promise<Node[]> {
     const nodes = await newNodes(3);
