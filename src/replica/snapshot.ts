@@ -197,10 +197,12 @@ export async function receiveState(
   const { metadata } = message.snapshot;
   await removeReceived(options);
   let replacement: Replacement | null = null;
+  let isReceived = false;
   try {
+    // The state keeps this, and outlives the signal.
     const breathe = async (): Promise<void> => {
       await options.breathe();
-      signal.throwIfAborted();
+      if (!isReceived) signal.throwIfAborted();
     };
     const index = new IndexBuilder();
     const load = { record: (row: Row) => index.add(row), breathe };
@@ -220,6 +222,7 @@ export async function receiveState(
     await replacement.write([receivedRow(metadata.index)]);
     const state = await openState({ ...options, breathe }, rows, index, former);
     await removeReceived(options);
+    isReceived = true;
     return { state, replacement };
   } catch (cause) {
     await replacement?.discard();

@@ -19,7 +19,7 @@ const { tested, others, ctl } = await findPrograms();
 const OPTIONS = { ctl };
 const SLOW = { timeout: 240_000 };
 const VALUE = largeValue();
-const FROM_PEER = /rebuilt the backend.*"source":"peer"/;
+const FROM_PEER = /(can be deleted|replaced damaged values).*"source":"peer"/;
 const dbOf = ({ dataDir }: Member): string => join(dataDir, 'member/snap/db');
 
 /** Leaves the member running, with a WAL that no longer reaches back to the first entry. */
