@@ -18,7 +18,13 @@ import { limits } from '../base/limits.ts';
 import type { Receiving } from '../base/receiving.ts';
 import { peerName } from '../h2/peer-name.ts';
 import type { Log, LogFields } from '../log/log.ts';
-import { commonNameOf, namesOf, type Resolver, sourceProblem } from './certificate.ts';
+import {
+  commonNameOf,
+  namesOf,
+  presentedWith,
+  type Resolver,
+  sourceProblem,
+} from './certificate.ts';
 import { ClientHello } from './client-hello.ts';
 import { type ChainVerdict, chainError, chainVerdict, handshakeError } from './go-errors.ts';
 import { FileBacked, Material, TlsError } from './material.ts';
@@ -130,7 +136,8 @@ export class ServerTls {
     onSecure: OnSecure,
   ): Promise<void> {
     const cert = this.#demandsCertificate ? socket.getPeerX509Certificate() : undefined;
-    if (cert !== undefined) {
+    if (this.#demandsCertificate) {
+      if (cert === undefined) return handshake.refuse("tls: client didn't provide a certificate");
       const problem = await this.#problem(cert, verdict, socket);
       if (problem !== null) return handshake.refuse(problem, cert);
     }
@@ -156,7 +163,7 @@ export class ServerTls {
     return this.#revocation(cert);
   }
 
-  /** etcd: an unreadable list refuses everybody. */
+  /** etcd: every presented certificate counts, and an unreadable list refuses everybody. */
   #revocation(leaf: X509Certificate): string | null {
     if (this.#revoked === null) return null;
     let revoked: ReadonlySet<string>;
@@ -166,23 +173,12 @@ export class ServerTls {
       if (error instanceof TlsError || error instanceof DerError) return error.message;
       throw error;
     }
-    for (const cert of sentChain(leaf)) {
+    for (const cert of presentedWith(leaf)) {
       const serial = serialKey(cert.serialNumber);
       if (revoked.has(serial)) return `transport: certificate serial ${serial} revoked`;
     }
     return null;
   }
-}
-
-/** The leaf, and above it what is not a root: roots are not sent. */
-function sentChain(leaf: X509Certificate): readonly X509Certificate[] {
-  const chain = [leaf];
-  let above = leaf.issuerCertificate;
-  while (above !== undefined && !above.checkIssued(above)) {
-    chain.push(above);
-    above = above.issuerCertificate;
-  }
-  return chain;
 }
 
 interface HandshakeOptions {

@@ -96,12 +96,18 @@ export function derOid(dotted: string): Buffer {
 // Revocation lists, read for their serial numbers. etcd: neither signature, issuer nor age of the
 // list is looked at.
 
-/** Revoked serials as `serialKey` writes them. Takes DER and PEM. Throws `DerError`. */
+const CRL = /-----BEGIN X509 CRL-----([^-]*)-----END X509 CRL-----/g;
+
+/** The serials of every list in a DER or PEM file, as `serialKey` writes them. Throws `DerError`. */
 export function revokedSerials(file: Buffer): ReadonlySet<string> {
-  const pem = /-----BEGIN X509 CRL-----([^-]*)-----END X509 CRL-----/.exec(file.toString('latin1'));
-  const bytes = pem?.[1] === undefined ? file : Buffer.from(pem[1], 'base64');
+  const text = file.toString('latin1');
+  const blocks = [...text.matchAll(CRL)].map(([, body = '']) => Buffer.from(body, 'base64'));
   try {
-    return serialsOf(bytes);
+    const lists = blocks.length === 0 ? readDer(file) : blocks.flatMap(readDer);
+    // Safety: a file that is being written must not pass for one that revokes less.
+    const begun = text.split('-----BEGIN X509 CRL').length - 1;
+    if (lists.length < Math.max(1, begun)) throw new DerError('truncated file');
+    return new Set(lists.flatMap(serialsOf));
   } catch (error) {
     if (!(error instanceof DerError)) throw error;
     throw new DerError('x509: malformed crl', { cause: error });
@@ -114,8 +120,8 @@ export function serialKey(hex: string): string {
   return digits.length % 2 === 0 ? digits : `0${digits}`;
 }
 
-function serialsOf(bytes: Buffer): ReadonlySet<string> {
-  const [list] = sequenceOf(readDer(bytes)[0]);
+function serialsOf(signedList: DerItem): readonly string[] {
+  const [list] = sequenceOf(signedList);
   const fields = [...sequenceOf(list)];
   // version, signature, issuer, thisUpdate, and nextUpdate where it is given.
   if (fields[0]?.tag === Tag.INTEGER) fields.shift();
@@ -124,16 +130,14 @@ function serialsOf(bytes: Buffer): ReadonlySet<string> {
   sequenceOf(issuer);
   if (!isTime(updated)) throw new DerError('missing thisUpdate field');
   if (isTime(fields[0])) fields.shift();
-  const serials = new Set<string>();
   const [revoked] = fields;
   // The list may be missing; what follows then is marked as extensions.
-  if (revoked?.tag !== Tag.SEQUENCE) return serials;
-  for (const entry of readDer(revoked.content)) {
+  if (revoked?.tag !== Tag.SEQUENCE) return [];
+  return readDer(revoked.content).map((entry) => {
     const [serial] = sequenceOf(entry);
     if (serial?.tag !== Tag.INTEGER) throw new DerError('no serial number');
-    serials.add(serialKey(serial.content.toString('hex')));
-  }
-  return serials;
+    return serialKey(serial.content.toString('hex'));
+  });
 }
 
 function isTime(item: DerItem | undefined): boolean {

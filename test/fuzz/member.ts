@@ -208,7 +208,7 @@ function watchFlags(auditPath: string, collector: string): string[] {
 }
 
 function tlsFlags(dir: string): string[] {
-  const authority = new Authority('fuzz', dir);
+  const authority = new Authority('fuzz', { folder: dir });
   const { certFile, keyFile } = authority.issue();
   return [
     `--cert-file=${certFile}`,

@@ -3,7 +3,7 @@
  * that must be refused. Keys are P-256, which is quick.
  */
 
-import { generateKeyPairSync, type KeyObject, randomBytes, sign } from 'node:crypto';
+import { createHash, generateKeyPairSync, type KeyObject, randomBytes, sign } from 'node:crypto';
 import { mkdtempSync, writeFileSync } from 'node:fs';
 import { isIPv4 } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -11,7 +11,16 @@ import { join } from 'node:path';
 import { der, derInteger, derOid, Tag } from '../../src/tls/x509.ts';
 
 const DAY_MS = 86_400_000;
-const ECDSA_WITH_SHA256 = der(Tag.SEQUENCE, derOid('1.2.840.10045.4.3.2'));
+const SIGNATURES: Readonly<Record<string, string>> = {
+  'ec sha1': '1.2.840.10045.4.1',
+  'ec sha224': '1.2.840.10045.4.3.1',
+  'ec sha256': '1.2.840.10045.4.3.2',
+  'ec sha384': '1.2.840.10045.4.3.3',
+  'rsa sha1': '1.2.840.113549.1.1.5',
+  'rsa sha224': '1.2.840.113549.1.1.14',
+  'rsa sha256': '1.2.840.113549.1.1.11',
+  'rsa sha384': '1.2.840.113549.1.1.12',
+};
 const YES = der(Tag.BOOLEAN, Buffer.from([0xff]));
 
 export interface CertificateOptions {
@@ -21,10 +30,36 @@ export interface CertificateOptions {
   /** Object ids of extended key usages; none by default, as Pigsty makes them. */
   readonly usages?: readonly string[];
   readonly serial?: Buffer;
+  readonly isSerialNegative?: boolean;
   /** Days from now; the default is from yesterday to ten days ahead. */
   readonly validDays?: readonly [number, number];
   readonly isAuthority?: boolean;
   readonly unknownCritical?: boolean;
+  /** A new P-256 pair by default. */
+  readonly keys?: KeyPair;
+  /** Of the issuer's signature. */
+  readonly hash?: 'sha1' | 'sha224' | 'sha256' | 'sha384';
+  /** Adds the subject and authority key identifiers. */
+  readonly hasKeyIds?: boolean;
+  /** Changes the list of encoded extensions. Without any, the certificate is of version 1. */
+  readonly extensions?: (usual: readonly Buffer[]) => readonly Buffer[];
+  /** Encoded, in place of the issuer's subject. */
+  readonly issuerName?: Buffer;
+}
+
+export interface KeyPair {
+  readonly publicKey: KeyObject;
+  readonly privateKey: KeyObject;
+}
+
+export const ecKeys = (namedCurve = 'P-256'): KeyPair => generateKeyPairSync('ec', { namedCurve });
+export const rsaKeys = (modulusLength: number): KeyPair =>
+  generateKeyPairSync('rsa', { modulusLength });
+
+export interface AuthorityOptions extends CertificateOptions {
+  /** Makes it an intermediate CA. */
+  readonly issuer?: Authority;
+  readonly folder?: string;
 }
 
 /** PEM, and as files. */
@@ -42,24 +77,24 @@ export class Authority implements Certificate {
   readonly key: string;
   readonly certFile: string;
   readonly keyFile: string;
-  readonly #key: KeyObject;
+  readonly keys: KeyPair;
   readonly #name: Buffer;
   readonly #folder: string;
   #made = 0;
 
-  constructor(commonName = 'test authority', folder = mkdtempSync(join(tmpdir(), 'etcd-tls-'))) {
-    const pair = generateKeyPairSync('ec', { namedCurve: 'P-256' });
-    this.#key = pair.privateKey;
-    this.#folder = folder;
+  constructor(commonName = 'test authority', options: AuthorityOptions = {}) {
+    const { issuer = this, keys = ecKeys() } = options;
+    this.keys = keys;
+    this.#folder = options.folder ?? mkdtempSync(join(tmpdir(), 'etcd-tls-'));
     this.#name = nameOf(commonName);
-    this.cert = this.#sign(pair.publicKey, { commonName, isAuthority: true });
-    this.key = keyPem(pair.privateKey);
+    this.cert = issuer.#sign(keys.publicKey, { commonName, isAuthority: true, ...options });
+    this.key = keyPem(keys.privateKey);
     [this.certFile, this.keyFile] = this.#write('ca', this.cert, this.key);
   }
 
   /** A certificate signed by this authority, with files of its own. */
   issue(options: CertificateOptions = {}): Certificate {
-    const pair = generateKeyPairSync('ec', { namedCurve: 'P-256' });
+    const pair = options.keys ?? ecKeys();
     const cert = this.#sign(pair.publicKey, { names: ['127.0.0.1', 'localhost'], ...options });
     const key = keyPem(pair.privateKey);
     const [certFile, keyFile] = this.#write(`cert${this.#made++}`, cert, key);
@@ -72,13 +107,13 @@ export class Authority implements Certificate {
     const list = der(
       Tag.SEQUENCE,
       derInteger(Buffer.from([1])),
-      ECDSA_WITH_SHA256,
+      algorithmOf(this.keys.privateKey, 'sha256'),
       this.#name,
       time(0),
       time(DAY_MS),
       ...(entries.length === 0 ? [] : [der(Tag.SEQUENCE, ...entries)]),
     );
-    return signed(list, this.#key);
+    return signed(list, this.keys.privateKey, 'sha256');
   }
 
   /** A file beside those of this authority. */
@@ -94,18 +129,27 @@ export class Authority implements Certificate {
 
   #sign(publicKey: KeyObject, options: CertificateOptions): string {
     const [from, to] = options.validDays ?? [-1, 10];
+    const { extensions: change = (usual) => usual, hash = 'sha256' } = options;
+    const keyIds = [
+      extension('2.5.29.14', der(Tag.OCTET_STRING, keyId(publicKey))),
+      extension('2.5.29.35', der(Tag.SEQUENCE, der(0x80, keyId(this.keys.publicKey)))),
+    ];
+    const extensions = change([...extensionsOf(options), ...(options.hasKeyIds ? keyIds : [])]);
+    const isVersion1 = extensions.length === 0;
     const body = der(
       Tag.SEQUENCE,
-      der(0xa0, derInteger(Buffer.from([2]))),
-      derInteger(options.serial ?? randomBytes(8)),
-      ECDSA_WITH_SHA256,
-      this.#name,
+      ...(isVersion1 ? [] : [der(0xa0, derInteger(Buffer.from([2])))]),
+      options.isSerialNegative
+        ? der(Tag.INTEGER, Buffer.from([0x80]), randomBytes(7))
+        : derInteger(options.serial ?? randomBytes(8)),
+      algorithmOf(this.keys.privateKey, hash),
+      options.issuerName ?? this.#name,
       der(Tag.SEQUENCE, time(from * DAY_MS), time(to * DAY_MS)),
       nameOf(options.commonName ?? ''),
       publicKey.export({ type: 'spki', format: 'der' }),
-      der(0xa3, der(Tag.SEQUENCE, ...extensionsOf(options))),
+      ...(isVersion1 ? [] : [der(0xa3, der(Tag.SEQUENCE, ...extensions))]),
     );
-    return pem('CERTIFICATE', signed(body, this.#key));
+    return pem('CERTIFICATE', signed(body, this.keys.privateKey, hash));
   }
 }
 
@@ -126,17 +170,17 @@ function extensionsOf(options: CertificateOptions): Buffer[] {
   if (usages.length > 0) {
     found.push(extension('2.5.29.37', der(Tag.SEQUENCE, ...usages.map(derOid))));
   }
-  if (unknownCritical === true) found.push(extension('1.2.3.4', der(Tag.SEQUENCE), YES));
+  if (unknownCritical === true) found.push(extension('1.2.3.4', der(Tag.SEQUENCE), true));
   return found;
 }
 
-function extension(oid: string, value: Buffer, critical: Buffer = Buffer.alloc(0)): Buffer {
-  return der(Tag.SEQUENCE, derOid(oid), critical, der(Tag.OCTET_STRING, value));
+export function extension(oid: string, value: Buffer, isCritical = false): Buffer {
+  return der(Tag.SEQUENCE, derOid(oid), ...(isCritical ? [YES] : []), der(Tag.OCTET_STRING, value));
 }
 
-function nameOf(commonName: string): Buffer {
+export function nameOf(commonName: string, tag: number = Tag.UTF8): Buffer {
   if (commonName === '') return der(Tag.SEQUENCE);
-  const text = der(Tag.UTF8, Buffer.from(commonName));
+  const text = der(tag, Buffer.from(commonName));
   return der(Tag.SEQUENCE, der(Tag.SET, der(Tag.SEQUENCE, derOid('2.5.4.3'), text)));
 }
 
@@ -145,11 +189,23 @@ function time(fromNowMs: number): Buffer {
   return der(Tag.UTC_TIME, Buffer.from(digits.slice(2), 'latin1'));
 }
 
-function signed(body: Buffer, key: KeyObject): Buffer {
-  const signature = der(Tag.BIT_STRING, Buffer.from([0]), sign('sha256', body, key));
-  return der(Tag.SEQUENCE, body, ECDSA_WITH_SHA256, signature);
+function algorithmOf({ asymmetricKeyType: type }: KeyObject, hash: string): Buffer {
+  const oid = derOid(SIGNATURES[`${type} ${hash}`] ?? '');
+  return type === 'rsa' ? der(Tag.SEQUENCE, oid, der(0x05)) : der(Tag.SEQUENCE, oid);
+}
+
+function signed(body: Buffer, key: KeyObject, hash: string): Buffer {
+  const signature = der(Tag.BIT_STRING, Buffer.from([0]), sign(hash, body, key));
+  return der(Tag.SEQUENCE, body, algorithmOf(key, hash), signature);
+}
+
+function keyId(key: KeyObject): Buffer {
+  return createHash('sha1')
+    .update(key.export({ type: 'spki', format: 'der' }))
+    .digest();
 }
 
 function keyPem(key: KeyObject): string {
-  return key.export({ type: 'sec1', format: 'pem' }).toString();
+  const type = key.asymmetricKeyType === 'ec' ? 'sec1' : 'pkcs8';
+  return key.export({ type, format: 'pem' }).toString();
 }

@@ -11,7 +11,7 @@ import { launch } from './browser.ts';
 
 it('works over TLS, also where --cors names nobody but others', async () => {
   const folder = await mkdtemp(join(tmpdir(), 'etcd-ui-tls-'));
-  const authority = new Authority('authority', folder);
+  const authority = new Authority('authority', { folder });
   const { certFile, keyFile } = authority.issue({ names: ['127.0.0.1'] });
   const [url, peer] = [
     `https://127.0.0.1:${await freePort()}`,
