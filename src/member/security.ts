@@ -8,9 +8,10 @@ import type { Settings } from '../config/flags.ts';
 import { goQuote } from '../config/go-text.ts';
 import { splitUrl } from '../config/url.ts';
 import type { Log } from '../log/log.ts';
-import { receiving, systemClock } from '../platform/clock.ts';
+import { receiving } from '../platform/clock.ts';
 import { nameLookup } from '../platform/name-lookup.ts';
 import { ListenError } from '../server/front/listener.ts';
+import { realTimeMs } from '../tls/certificate.ts';
 import { ClientTls } from '../tls/client-tls.ts';
 import { TlsError, unknownSuite } from '../tls/material.ts';
 import { ServerTls } from '../tls/server-tls.ts';
@@ -37,7 +38,7 @@ export interface SecurityOptions {
 /** Makes certificates for --auto-tls where there are none. */
 export function openSecurity(config: Settings, given: SecurityOptions): Security {
   const { log, boundary, inMemory } = given;
-  const { now } = systemClock;
+  const now = realTimeMs;
   // etcd makes each side's certificate when it comes to that side's listeners.
   const options = { inMemory, nowMs: now() };
   const peer = once(() => peerTls(config, log, options));

@@ -5,6 +5,15 @@
 
 import type { X509Certificate } from 'node:crypto';
 import { isIP, isIPv6 } from 'node:net';
+import { runInNewContext } from 'node:vm';
+
+let realNow: (() => number) | undefined;
+
+/** The time that OpenSSL checks certificates by, even if a test has replaced `Date`. */
+export function realTimeMs(): number {
+  realNow ??= runInNewContext('Date.now') as () => number;
+  return realNow();
+}
 
 interface CertificateNames {
   readonly ipAddresses: readonly string[];
@@ -13,7 +22,8 @@ interface CertificateNames {
 
 /**
  * The peer's certificate and all that were sent with it. Safety: on a socket's certificate,
- * `issuerCertificate` is merely the next one that was sent, so the peer chooses the order.
+ * `issuerCertificate` is merely the next one that was sent, so the peer chooses the order. Before
+ * Node 24, only the first call of `getPeerX509Certificate()` returns them.
  */
 export function presentedWith(leaf: X509Certificate): readonly X509Certificate[] {
   const presented = [leaf];
@@ -77,11 +87,19 @@ export function hostnameProblem(cert: X509Certificate, host: string): string | n
   return `x509: certificate is not valid for any names, but wanted to match ${host}`;
 }
 
-/** Go: a `*` stands for the first label and nothing else, however few labels follow. */
+/**
+ * Go: a `*` stands for the first label and nothing else, and at least one label follows it. Names
+ * that are not valid host names match only literally.
+ */
 function matches(pattern: string, host: string): boolean {
+  const isValid = (name: string): boolean =>
+    name.split('.').every((part) => /^\w[\w-]*$/.test(part));
+  if (!isValid(host.replace(/\.$/, '')) || !isValid(pattern.replace(/^\*\./, ''))) {
+    return !/^\.?$/.test(host) && pattern.toLowerCase() === host.toLowerCase();
+  }
   const labels = host.toLowerCase().replace(/\.$/, '').split('.');
   const patterns = pattern.toLowerCase().split('.');
-  if (host === '' || labels.length !== patterns.length) return false;
+  if (labels.length !== patterns.length) return false;
   return patterns.every((part, i) => part === labels[i] || (i === 0 && part === '*'));
 }
 

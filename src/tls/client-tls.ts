@@ -4,12 +4,12 @@
  */
 
 import type { LookupFunction } from 'node:net';
-import { connect, type TLSSocket } from 'node:tls';
+import { connect, type SecureContext, type TLSSocket } from 'node:tls';
 import { limits } from '../base/limits.ts';
 import type { Log } from '../log/log.ts';
-import { hostnameProblem } from './certificate.ts';
-import { chainError, chainVerdict, handshakeError } from './go-errors.ts';
-import { Material, TlsError } from './material.ts';
+import { serverProblem } from './dial.ts';
+import { handshakeError } from './go-errors.ts';
+import { Material, TlsError, trustOf } from './material.ts';
 import { allowedProblem, hasCertificate, settingsProblem, type TlsInfo } from './tls-info.ts';
 
 export interface Target {
@@ -49,12 +49,14 @@ export class ClientTls {
       onConnected(error, socket);
     };
     let socket: TLSSocket;
+    let secureContext: SecureContext;
     try {
+      secureContext = this.#material.context();
       socket = connect({
         ...(path === null ? { host, port, ...from } : { path }),
         // An address is not sent as a name.
         ...(/^[\d.]+$|:/.test(host) ? {} : { servername: host }),
-        secureContext: this.#material.context(),
+        secureContext,
         // The verdict is ours, in Go's words, below.
         rejectUnauthorized: false,
       });
@@ -74,7 +76,7 @@ export class ClientTls {
     });
     socket.on('close', () => fail(new TlsError('EOF')));
     socket.once('secureConnect', () => {
-      const problem = this.#problem(socket, host);
+      const problem = this.#problem(socket, host, secureContext);
       if (problem !== null) return fail(new TlsError(problem));
       socket.setTimeout(0);
       end(null, socket);
@@ -82,16 +84,13 @@ export class ClientTls {
   }
 
   /** etcd: a member with a certificate of its own making believes everybody. */
-  #problem(socket: TLSSocket, host: string): string | null {
+  #problem(socket: TLSSocket, host: string, context: SecureContext): string | null {
     const cert = socket.getPeerX509Certificate();
     if (cert === undefined) return 'tls: no certificate';
-    if (!this.#info.selfSigned) {
-      const verdict = chainVerdict(socket);
-      if (verdict !== null) return chainError(verdict, cert, this.#now());
-      const foreign = hostnameProblem(cert, host);
-      if (foreign !== null) return `tls: failed to verify certificate: ${foreign}`;
-    }
-    return allowedProblem(this.#info, cert);
+    const problem = this.#info.selfSigned
+      ? null
+      : serverProblem(socket, cert, host, trustOf(context), this.#now());
+    return problem ?? allowedProblem(this.#info, cert);
   }
 }
 

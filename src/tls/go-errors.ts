@@ -8,25 +8,31 @@ interface CodedError {
   readonly message: string;
 }
 
+export const VERIFY_FAILED = 'tls: failed to verify certificate: x509: ';
+export const UNKNOWN_AUTHORITY = 'certificate signed by unknown authority';
+export const WRONG_ISSUER =
+  `${VERIFY_FAILED}${UNKNOWN_AUTHORITY} (a CA with the issuer's subject has not signed it; ` +
+  'if two CAs share a subject, trust both and present only the issuer)';
+
 /** What OpenSSL finds wrong with a chain; the texts are those of Go's verifier. */
 const CHAIN_ERRORS: Readonly<Record<string, string>> = {
-  UNABLE_TO_VERIFY_LEAF_SIGNATURE: 'certificate signed by unknown authority',
-  UNABLE_TO_GET_ISSUER_CERT: 'certificate signed by unknown authority',
-  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: 'certificate signed by unknown authority',
-  SELF_SIGNED_CERT_IN_CHAIN: 'certificate signed by unknown authority',
-  DEPTH_ZERO_SELF_SIGNED_CERT: 'certificate signed by unknown authority',
-  CERT_SIGNATURE_FAILURE: 'certificate signed by unknown authority',
-  CERT_UNTRUSTED: 'certificate signed by unknown authority',
-  CERT_REJECTED: 'certificate signed by unknown authority',
+  UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNKNOWN_AUTHORITY,
+  UNABLE_TO_GET_ISSUER_CERT: UNKNOWN_AUTHORITY,
+  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: UNKNOWN_AUTHORITY,
+  SELF_SIGNED_CERT_IN_CHAIN: UNKNOWN_AUTHORITY,
+  DEPTH_ZERO_SELF_SIGNED_CERT: UNKNOWN_AUTHORITY,
+  CERT_SIGNATURE_FAILURE: UNKNOWN_AUTHORITY,
+  CERT_UNTRUSTED: UNKNOWN_AUTHORITY,
+  CERT_REJECTED: UNKNOWN_AUTHORITY,
   INVALID_PURPOSE: 'certificate specifies an incompatible key usage',
-  INVALID_CA: 'certificate signed by unknown authority',
+  INVALID_CA: UNKNOWN_AUTHORITY,
   PATH_LENGTH_EXCEEDED: 'too many intermediates for path length constraint',
 };
 
 /** The same, by OpenSSL's text, where Node has no code for it. */
 const CHAIN_TEXTS: Readonly<Record<string, string>> = {
   'unhandled critical extension': 'unhandled critical extension',
-  'key usage does not include certificate signing': 'certificate signed by unknown authority',
+  'key usage does not include certificate signing': UNKNOWN_AUTHORITY,
   'permitted subtree violation':
     'a root or intermediate certificate is not authorized to sign for this name',
   'excluded subtree violation':
@@ -42,19 +48,34 @@ export interface ChainVerdict {
 /** Why the chain of a certificate was refused. */
 export function chainError(verdict: ChainVerdict, cert: X509Certificate, nowMs: number): string {
   const { code, message } = verdict;
-  const prefix = 'tls: failed to verify certificate: x509: ';
-  const now = `current time ${stamp(nowMs)} is`;
-  const untimely = `${prefix}certificate has expired or is not yet valid: ${now}`;
-  if (code === 'CERT_HAS_EXPIRED') return `${untimely} after ${stamp(Date.parse(cert.validTo))}`;
-  if (code === 'CERT_NOT_YET_VALID') {
-    return `${untimely} before ${stamp(Date.parse(cert.validFrom))}`;
-  }
+  const untimely = timeProblem(nowMs, Date.parse(cert.validFrom), Date.parse(cert.validTo));
+  if (untimely !== null) return VERIFY_FAILED + untimely;
   // OpenSSL takes it for self-signed without checking the signature, and never looks for the CA.
   if (code === 'DEPTH_ZERO_SELF_SIGNED_CERT' && !isSelfSigned(cert)) {
     const advice = 'it has the same subject as its issuer; reissue it with a different subject';
-    return `${prefix}${CHAIN_ERRORS[code]} (${advice})`;
+    return `${VERIFY_FAILED}${UNKNOWN_AUTHORITY} (${advice})`;
   }
-  return `${prefix}${CHAIN_ERRORS[code] ?? CHAIN_TEXTS[message] ?? message}`;
+  return (
+    VERIFY_FAILED + (CHAIN_ERRORS[code] ?? CHAIN_TEXTS[message] ?? weakness(message) ?? message)
+  );
+}
+
+/** Null while a certificate is valid. */
+export function timeProblem(nowMs: number, notBefore: number, notAfter: number): string | null {
+  if (nowMs >= notBefore && nowMs <= notAfter) return null;
+  const when = nowMs < notBefore ? `before ${stamp(notBefore)}` : `after ${stamp(notAfter)}`;
+  return `certificate has expired or is not yet valid: current time ${stamp(nowMs)} is ${when}`;
+}
+
+/** The reason and the remedy, if OpenSSL's message is about its security level; otherwise null. */
+export function weakness(message: string): string | null {
+  if (/md too weak|digest algorithm too weak/.test(message)) {
+    return 'a certificate is signed with SHA-1 or MD5; reissue it with SHA-256';
+  }
+  const whose = /\b(ee|ca) (?:certificate )?key too (?:small|weak)/i.exec(message)?.[1];
+  if (whose === undefined) return null;
+  const key = `the ${whose.toLowerCase() === 'ca' ? "CA's" : "certificate's"} key`;
+  return `${key} is too short for OpenSSL; reissue it with P-256, or RSA of at least 2048 bits`;
 }
 
 function isSelfSigned(cert: X509Certificate): boolean {
@@ -111,15 +132,8 @@ const HANDSHAKE_ERRORS: Readonly<Record<string, string>> = {
 export function handshakeError({ code = '', message }: CodedError): string {
   const alert = /^ERR_SSL_(?:TLSV1|TLSV13|SSLV3|SSL\/TLS)_ALERT_(.+)$/.exec(code)?.[1];
   if (alert !== undefined) return `remote error: tls: ${ALERTS[alert] ?? alert.toLowerCase()}`;
-  return HANDSHAKE_ERRORS[code] ?? message;
-}
-
-/** What is wrong with certificate and key that were read. */
-export function keyPairError({ code = '', message }: CodedError): string {
-  if (code === 'ERR_OSSL_X509_KEY_VALUES_MISMATCH') {
-    return 'tls: private key does not match public key';
-  }
-  return message;
+  if (message.includes('ASN1_item_verify')) return WRONG_ISSUER;
+  return HANDSHAKE_ERRORS[code] ?? weakness(message) ?? message;
 }
 
 /** Why a file could not be read, as Go says it. */

@@ -6,18 +6,27 @@
  * those that were known.
  */
 
-import { constants, X509Certificate } from 'node:crypto';
+import { constants, createPrivateKey, X509Certificate } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
-import { createSecureContext, getCiphers, type SecureContext } from 'node:tls';
+import {
+  createSecureContext,
+  getCiphers,
+  type SecureContext,
+  type SecureContextOptions,
+} from 'node:tls';
 import { normalizePem } from '../config/pem.ts';
 import type { Log } from '../log/log.ts';
-import { fileError, keyPairError } from './go-errors.ts';
+import { fileError, weakness } from './go-errors.ts';
 import { hasCertificate, type TlsInfo } from './tls-info.ts';
+import { certificatesIn, systemTrust, Trust } from './trust.ts';
 
 /** A certificate, key or TLS setting is invalid. The message matches etcd's. */
 export class TlsError extends Error {
   override readonly name = 'TlsError';
 }
+
+/** OpenSSL rejects a certificate or key. Go has no text for that, so the message is our own. */
+export class RejectedFileError extends TlsError {}
 
 /** A value made of files, and made again when one of them is another one. */
 export class FileBacked<T> {
@@ -68,8 +77,15 @@ type Told = Pick<Log, 'info' | 'warn'>;
 
 interface Made {
   readonly pair: KeyPair | null;
-  readonly authorities: readonly string[] | null;
+  readonly authorities: Trust | null;
   readonly context: SecureContext;
+}
+
+const trusts = new WeakMap<SecureContext, Trust>();
+
+/** The CAs in a context that a `Material` made; null for any other context. */
+export function trustOf(context: SecureContext): Trust | null {
+  return trusts.get(context) ?? null;
 }
 
 /** The files of one side, and the contexts that they make. */
@@ -79,9 +95,9 @@ export class Material {
   readonly #log: Told;
   readonly #files: readonly [string, string];
   readonly #pair: FileBacked<KeyPair> | null;
-  readonly #authorities: FileBacked<readonly string[]> | null;
+  readonly #authorities: FileBacked<Trust> | null;
   /** The last ones that could be read. */
-  #trusted: readonly string[] | null;
+  #trusted: Trust | null;
   #reloadError = '';
   #made: Made | null = null;
 
@@ -94,9 +110,16 @@ export class Material {
       role === 'client' && info.clientCertFile !== ''
         ? [info.clientCertFile, info.clientKeyFile]
         : [info.certFile, info.keyFile];
-    this.#pair = this.#files[0] === '' ? null : new FileBacked(this.#files, keyPair);
+    this.#pair =
+      this.#files[0] === ''
+        ? null
+        : new FileBacked(this.#files, (read) => keyPair(this.#files, read));
     this.#authorities =
-      info.trustedCaFile === '' ? null : new FileBacked([info.trustedCaFile], authorities);
+      info.trustedCaFile === ''
+        ? null
+        : new FileBacked([info.trustedCaFile], (read) =>
+            authorities(info.trustedCaFile, read, log),
+          );
     // etcd: at start it is the caller who says what is wrong.
     this.#pair?.get();
     this.#trusted = this.#authorities?.get() ?? null;
@@ -110,7 +133,9 @@ export class Material {
     this.#reloadTrusted();
     const trusted = this.#trusted;
     if (this.#made?.pair === pair && this.#made.authorities === trusted) return this.#made.context;
-    const context = makeContext(this.#info, pair, trusted);
+    const trust = trusted ?? systemTrust(this.#role);
+    const context = makeContext(this.#info, this.#role, pair, trust);
+    trusts.set(context, trust);
     this.#made = { pair, authorities: trusted, context };
     return context;
   }
@@ -155,9 +180,10 @@ export class Material {
   }
 }
 
-const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g;
-
-function keyPair([cert, key]: readonly Buffer[]): KeyPair {
+function keyPair(
+  [certFile, keyFile]: readonly [string, string],
+  [cert, key]: readonly Buffer[],
+): KeyPair {
   const [certPem, keyPem] = [cert ?? Buffer.alloc(0), key ?? Buffer.alloc(0)];
   if (!certPem.includes('-----BEGIN ')) {
     throw new TlsError('tls: failed to find any PEM data in certificate input');
@@ -165,36 +191,62 @@ function keyPair([cert, key]: readonly Buffer[]): KeyPair {
   if (!keyPem.includes('-----BEGIN ')) {
     throw new TlsError('tls: failed to find any PEM data in key input');
   }
-  try {
-    createSecureContext({ cert: certPem, key: keyPem });
-  } catch (error) {
-    throw new TlsError(keyPairError(error as NodeJS.ErrnoException), { cause: error });
+  const certProblem = openSslProblem({ cert: certPem });
+  if (certProblem !== null) {
+    const reason = weakness(certProblem) ?? `${certProblem}; it must be a PEM certificate chain`;
+    throw new RejectedFileError(`cannot use the certificate file ${certFile}: ${reason}`);
+  }
+  const keyProblem = openSslProblem({ key: keyPem });
+  if (keyProblem !== null) {
+    const reason = keyPem.includes('ENCRYPTED')
+      ? 'it is encrypted; decrypt it with `openssl pkey`'
+      : `${keyProblem}; it must be an RSA, ECDSA or Ed25519 private key in PEM`;
+    throw new RejectedFileError(`cannot use the key file ${keyFile}: ${reason}`);
+  }
+  // A context would take a key of another type, and then fail every handshake.
+  if (!new X509Certificate(certPem).checkPrivateKey(createPrivateKey(keyPem))) {
+    throw new TlsError('tls: private key does not match public key');
   }
   return { cert: certPem, key: keyPem };
 }
 
+function openSslProblem(options: SecureContextOptions): string | null {
+  try {
+    createSecureContext(options);
+    return null;
+  } catch (error) {
+    return (error as Error).message;
+  }
+}
+
 /** etcd: what is not a certificate is passed over, and a file without any trusts nobody. */
-function authorities([file]: readonly Buffer[]): readonly string[] {
-  const found = file?.toString('latin1').match(CERTIFICATE) ?? [];
-  for (const pem of found) {
+function authorities(path: string, [file]: readonly Buffer[], log: Told): Trust {
+  const trust = new Trust(certificatesIn(file?.toString('latin1') ?? ''));
+  for (const pem of trust.pems) {
     try {
       new X509Certificate(pem);
     } catch (error) {
       throw new TlsError('x509: malformed certificate', { cause: error });
     }
   }
-  return found;
+  // A warning only, since the other CAs of the file still work.
+  for (const { raw, flaw, keyProblem, rsaBits, signatureProblem } of trust.certificates) {
+    const isSuspect = signatureProblem !== null || (rsaBits ?? 2048) < 2048;
+    if (!isSuspect && flaw === null && keyProblem === null) continue;
+    const ca = new X509Certificate(raw);
+    const error = flaw ?? keyProblem ?? weakness(openSslProblem({ cert: ca.toString() }) ?? '');
+    if (error === null) continue;
+    log.warn('unusable CA in trusted CA file', { 'ca-file': path, subject: ca.subject, error });
+  }
+  return trust;
 }
 
-function makeContext(
-  info: TlsInfo,
-  pair: KeyPair | null,
-  known: readonly string[] | null,
-): SecureContext {
+function makeContext(info: TlsInfo, role: Role, pair: KeyPair | null, trust: Trust): SecureContext {
   const min = info.minVersion === 'TLS1.3' ? 'TLSv1.3' : 'TLSv1.2';
   return createSecureContext({
-    ...(pair ?? {}),
-    ca: [...(known ?? systemAuthorities())],
+    ...(pair && { cert: trust.completed(pair.cert.toString()), key: pair.key }),
+    // A server's handshake may break off if OpenSSL tries the wrong namesake; see chain.ts.
+    ca: role === 'server' && trust.hasNamesakes ? [] : [...trust.pems],
     ciphers: openSslCiphers(info.cipherSuites),
     minVersion: min,
     maxVersion: info.maxVersion === 'TLS1.2' ? 'TLSv1.2' : 'TLSv1.3',
@@ -206,24 +258,6 @@ function makeContext(
       constants.SSL_OP_NO_RENEGOTIATION |
       constants.SSL_OP_CIPHER_SERVER_PREFERENCE,
   });
-}
-
-/** Where systems keep the authorities that everybody trusts; the first that is there counts. */
-const SYSTEM_FILES = [
-  '/etc/ssl/certs/ca-certificates.crt',
-  '/etc/pki/tls/certs/ca-bundle.crt',
-  '/etc/ssl/ca-bundle.pem',
-  '/etc/pki/tls/cacert.pem',
-  '/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem',
-  '/etc/ssl/cert.pem',
-];
-
-let system: readonly string[] | null = null;
-
-function systemAuthorities(): readonly string[] {
-  const file = SYSTEM_FILES.find((path) => signatureOf(path) !== 'gone');
-  system ??= file === undefined ? [] : (readFile(file).toString('latin1').match(CERTIFICATE) ?? []);
-  return system;
 }
 
 // Cipher suites by Go's names. The defaults are Go's too, so that a client is refused here where

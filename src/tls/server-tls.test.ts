@@ -2,14 +2,21 @@ import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
 import { type ConnectionOptions, connect as connectTls, type TLSSocket } from 'node:tls';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { Authority, type Certificate, pem, Usage } from '../../test/support/certificates.ts';
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import {
+  Authority,
+  type Certificate,
+  extension,
+  pem,
+  Usage,
+} from '../../test/support/certificates.ts';
 import { SAVED_AS } from '../../test/support/saved-files.ts';
 import { quietBoundary, takeUnexpected } from '../../test/support/unexpected.ts';
 import { Receiving } from '../base/receiving.ts';
 import { createLog } from '../log/lines.ts';
 import { type Protocols, ServerTls, type ServerTlsOptions } from './server-tls.ts';
 import type { TlsInfo } from './tls-info.ts';
+import { der, Tag } from './x509.ts';
 
 let authority: Authority;
 let own: Certificate;
@@ -144,9 +151,9 @@ async function rejection(): Promise<Record<string, unknown>> {
 }
 
 it('ends a connection whose certificate nobody can judge, and that one alone', async () => {
-  const now = (): number => {
+  const now = vi.fn(Date.now).mockImplementationOnce(() => {
     throw new Error('nobody expected this');
-  };
+  });
   await serve({ now });
   expect(await answer(new Authority().issue())).toMatch(/^(|ECONNRESET)$/);
   expect(takeUnexpected()).toEqual([new Error('nobody expected this')]);
@@ -260,6 +267,12 @@ it('lets in whoever carries an allowed host name', async () => {
   expect(await answer(authority.issue({ names: ['b.a.example'] }))).not.toContain('hello');
 });
 
+it('takes no lone asterisk for an allowed host name', async () => {
+  await serve({ info: { allowedHostnames: ['localhost'] } });
+  expect(await answer(authority.issue({ names: ['LOCALHOST'] }))).toBe('hello ');
+  expect(await answer(authority.issue({ names: ['*'] }))).not.toContain('hello');
+});
+
 describe('a revocation list', () => {
   const serial = Buffer.from('00f1e2', 'hex');
 
@@ -330,12 +343,72 @@ describe('the source of a certificate', () => {
   });
 });
 
-it('refuses a certificate with the subject of its CA, and logs the remedy', async () => {
-  await serve();
-  expect(await answer(authority.issue({ commonName: 'test authority' }))).not.toContain('hello');
-  expect(await rejection()).toMatchObject({
-    error: expect.stringContaining('same subject as its issuer'),
+describe('without key identifiers', () => {
+  const commonName = 'test authority';
+
+  it('a certificate may have the subject of its CA, which must still have signed it', async () => {
+    await serve();
+    expect(await answer(authority.issue({ commonName }))).toBe('hello ');
+    for (const cert of [
+      new Authority(),
+      new Authority().issue({ commonName }),
+      authority.issue({ commonName, validDays: [-3, -1] }),
+      authority.issue({ commonName, usages: [Usage.server] }),
+    ]) {
+      expect(await answer(cert)).not.toContain('hello');
+    }
   });
+
+  it('trusted CAs may share a subject, and each is held to its own validity', async () => {
+    const [next, expired] = [new Authority(), new Authority(commonName, { validDays: [-3, -1] })];
+    writeFileSync(authority.certFile, expired.cert + authority.cert + next.cert);
+    await serve();
+    // The padding spreads the client's part of the handshake over several reads.
+    const padding = extension('1.2.3.4', der(Tag.OCTET_STRING, Buffer.alloc(40_000)));
+    const ask = (ca: Authority): Promise<string> => {
+      const cert = ca.issue({ extensions: (usual) => [...usual, padding] });
+      return answer({ ...cert, cert: cert.cert + ca.cert });
+    };
+    expect(await ask(authority)).toBe('hello ');
+    expect(await ask(next)).toBe('hello ');
+    expect(await ask(expired)).not.toContain('hello');
+    expect(await ask(new Authority())).not.toContain('hello');
+  });
+
+  it("a client is refused if it presents its CA's namesake, and the remedy is logged", async () => {
+    const next = new Authority();
+    writeFileSync(authority.certFile, authority.cert + next.cert);
+    await serve();
+    const cert = next.issue();
+    expect(await answer({ ...cert, cert: cert.cert + authority.cert })).not.toContain('hello');
+    expect((await rejection())['error']).toMatch(/trust both and present only the issuer/);
+  });
+
+  it('a server with namesakes still sends the intermediate from its CA file', async () => {
+    const team = (): Authority => new Authority('team', { issuer: authority });
+    const [old, next] = [team(), team()];
+    own = next.issue();
+    writeFileSync(authority.certFile, old.cert + next.cert + authority.cert);
+    await serve();
+    expect(await answer(authority.issue())).toBe('hello ');
+  });
+
+  it('a client cannot issue certificates in the name of its CA', async () => {
+    await serve();
+    const client = new Authority(commonName, { issuer: authority, isAuthority: false });
+    const forged = client.issue({ commonName: 'root' });
+    expect(await answer({ ...forged, cert: forged.cert + client.cert })).not.toContain('hello');
+    expect((await rejection())['error']).toMatch(/cannot sign this kind of certificate/);
+  });
+});
+
+it('stops trying issuers after a hundred', async () => {
+  await serve();
+  const cert = authority.issue();
+  const twins = Array.from({ length: 100 }, () => new Authority().cert);
+  expect(await answer({ ...cert, cert: cert.cert + twins.slice(1).join('') })).toBe('hello ');
+  expect(await answer({ ...cert, cert: cert.cert + twins.join('') })).not.toContain('hello');
+  expect((await rejection())['error']).toMatch(/signature check attempts limit reached/);
 });
 
 describe('what is no handshake', () => {

@@ -13,6 +13,7 @@
 import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
+import { must } from '../base/assert.ts';
 import type { Boundary } from '../base/boundary.ts';
 import { limits } from '../base/limits.ts';
 import type { Receiving } from '../base/receiving.ts';
@@ -25,10 +26,12 @@ import {
   type Resolver,
   sourceProblem,
 } from './certificate.ts';
+import { type ChainTerms, chainProblem } from './chain.ts';
 import { ClientHello } from './client-hello.ts';
-import { type ChainVerdict, chainError, chainVerdict, handshakeError } from './go-errors.ts';
-import { FileBacked, Material, TlsError } from './material.ts';
+import { type ChainVerdict, chainVerdict, handshakeError } from './go-errors.ts';
+import { FileBacked, Material, TlsError, trustOf } from './material.ts';
 import { allowedProblem, settingsProblem, type TlsInfo } from './tls-info.ts';
+import type { Trust } from './trust.ts';
 import { DerError, revokedSerials, serialKey } from './x509.ts';
 
 export interface ServerTlsOptions {
@@ -109,12 +112,11 @@ export class ServerTls {
 
   #begin(handshake: Handshake, protocols: Protocols, onSecure: OnSecure): void {
     if (handshake.isOver) return;
+    let trust: Trust;
     try {
-      handshake.begin({
-        secureContext: this.#material.context(),
-        demandsCertificate: this.#demandsCertificate,
-        protocols,
-      });
+      const secureContext = this.#material.context();
+      trust = must(trustOf(secureContext), 'the CAs of our own context');
+      handshake.begin({ secureContext, demandsCertificate: this.#demandsCertificate, protocols });
     } catch (error) {
       if (!(error instanceof TlsError)) throw error;
       handshake.refuse(error.message);
@@ -123,7 +125,7 @@ export class ServerTls {
     handshake.onSecure((socket, verdict) =>
       this.#options.boundary.call(
         'tls',
-        () => this.#judge(handshake, socket, verdict, onSecure),
+        () => this.#judge(handshake, socket, { trust, verdict }, onSecure),
         () => socket.destroy(),
       ),
     );
@@ -132,13 +134,13 @@ export class ServerTls {
   async #judge(
     handshake: Handshake,
     socket: TLSSocket,
-    verdict: ChainVerdict | null,
+    chain: Pick<ChainTerms, 'trust' | 'verdict'>,
     onSecure: OnSecure,
   ): Promise<void> {
     const cert = this.#demandsCertificate ? socket.getPeerX509Certificate() : undefined;
     if (this.#demandsCertificate) {
       if (cert === undefined) return handshake.refuse("tls: client didn't provide a certificate");
-      const problem = await this.#problem(cert, verdict, socket);
+      const problem = await this.#problem(cert, chain, socket);
       if (problem !== null) return handshake.refuse(problem, cert);
     }
     if (!handshake.succeed()) return;
@@ -149,11 +151,12 @@ export class ServerTls {
   /** What is wrong with a client's certificate, in etcd's order. */
   async #problem(
     cert: X509Certificate,
-    verdict: ChainVerdict | null,
+    chain: Pick<ChainTerms, 'trust' | 'verdict'>,
     socket: TLSSocket,
   ): Promise<string | null> {
     const { info, checksSource, now, resolver = NO_RESOLVER } = this.#options;
-    if (verdict !== null) return chainError(verdict, cert, now());
+    const invalid = chainProblem(cert, { ...chain, role: 'client', nowMs: now() });
+    if (invalid !== null) return invalid;
     const notAllowed = allowedProblem(info, cert);
     if (notAllowed !== null) return notAllowed;
     if (checksSource && socket.remoteAddress !== undefined) {

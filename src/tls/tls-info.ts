@@ -35,6 +35,24 @@ export interface TlsInfo {
 
 type TlsVersion = 'TLS1.2' | 'TLS1.3';
 
+export const NO_TLS: TlsInfo = {
+  certFile: '',
+  keyFile: '',
+  clientCertFile: '',
+  clientKeyFile: '',
+  trustedCaFile: '',
+  clientCertAuth: false,
+  crlFile: '',
+  allowedCns: [],
+  allowedHostnames: [],
+  skipClientSanVerify: false,
+  cipherSuites: [],
+  minVersion: '',
+  maxVersion: '',
+  selfSigned: false,
+  inMemory: null,
+};
+
 export function hasCertificate(info: TlsInfo): boolean {
   return info.certFile !== '' || info.keyFile !== '' || info.inMemory !== null;
 }
@@ -174,20 +192,7 @@ interface SelfSignedOptions extends MakeOptions {
 /** etcd: what was set beside --auto-tls, like authorities, is forgotten. */
 function selfSignedInfo(config: Settings, log: Log, options: SelfSignedOptions): TlsInfo {
   const { side, hosts, inMemory, nowMs } = options;
-  const nothing = {
-    ...common(config),
-    certFile: '',
-    keyFile: '',
-    clientCertFile: '',
-    clientKeyFile: '',
-    trustedCaFile: '',
-    clientCertAuth: false,
-    crlFile: '',
-    allowedCns: [],
-    allowedHostnames: [],
-    skipClientSanVerify: false,
-    selfSigned: true,
-  };
+  const nothing = { ...NO_TLS, ...common(config), selfSigned: true };
   const years = config.selfSignedCertValidity;
   if (inMemory) return { ...nothing, inMemory: makeSelfSigned(hosts, years, nowMs) };
   const folder = resolve(join(config.dataDir, 'fixtures', side));

@@ -6,11 +6,13 @@ import { createHash, generateKeyPairSync, randomBytes, sign } from 'node:crypto'
 import { isIP } from 'node:net';
 import { must } from '../base/assert.ts';
 
-// As much of DER as both need.
+// As much of DER as this module needs.
 
-interface DerItem {
+export interface DerItem {
   readonly tag: number;
   readonly content: Buffer;
+  /** With its tag and length. */
+  readonly encoded: Buffer;
 }
 
 /** Bytes that are not what they should be. */
@@ -19,15 +21,16 @@ export class DerError extends Error {
 }
 
 /** All items of one level, in their order. Throws `DerError`. */
-function readDer(bytes: Buffer): readonly DerItem[] {
+export function readDer(bytes: Buffer): readonly DerItem[] {
   const items: DerItem[] = [];
   let at = 0;
   while (at < bytes.length) {
     const tag = byteAt(bytes, at);
     const { length, next } = readLength(bytes, at + 1);
     if (next + length > bytes.length) throw new DerError('DER element exceeds its input');
-    items.push({ tag, content: bytes.subarray(next, next + length) });
-    at = next + length;
+    const end = next + length;
+    items.push({ tag, content: bytes.subarray(next, end), encoded: bytes.subarray(at, end) });
+    at = end;
   }
   return items;
 }
@@ -98,7 +101,7 @@ export function derOid(dotted: string): Buffer {
 
 const CRL = /-----BEGIN X509 CRL-----([^-]*)-----END X509 CRL-----/g;
 
-/** The serials of every list in a DER or PEM file, as `serialKey` writes them. Throws `DerError`. */
+/** The serials of all lists in a DER or PEM file, as `serialKey` writes them. Throws `DerError`. */
 export function revokedSerials(file: Buffer): ReadonlySet<string> {
   const text = file.toString('latin1');
   const blocks = [...text.matchAll(CRL)].map(([, body = '']) => Buffer.from(body, 'base64'));
@@ -144,7 +147,7 @@ function isTime(item: DerItem | undefined): boolean {
   return item?.tag === Tag.UTC_TIME || item?.tag === Tag.GENERALIZED_TIME;
 }
 
-function sequenceOf(item: DerItem | undefined): readonly DerItem[] {
+export function sequenceOf(item: DerItem | undefined): readonly DerItem[] {
   if (item?.tag !== Tag.SEQUENCE) throw new DerError('not a sequence');
   return readDer(item.content);
 }

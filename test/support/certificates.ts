@@ -3,7 +3,14 @@
  * that must be refused. Keys are P-256, which is quick.
  */
 
-import { createHash, generateKeyPairSync, type KeyObject, randomBytes, sign } from 'node:crypto';
+import {
+  constants,
+  createHash,
+  generateKeyPairSync,
+  type KeyObject,
+  randomBytes,
+  sign,
+} from 'node:crypto';
 import { mkdtempSync, writeFileSync } from 'node:fs';
 import { isIPv4 } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -39,6 +46,8 @@ export interface CertificateOptions {
   readonly keys?: KeyPair;
   /** Of the issuer's signature. */
   readonly hash?: 'sha1' | 'sha224' | 'sha256' | 'sha384';
+  /** An issuer with an RSA key then signs with PSS and SHA-256. */
+  readonly pssSaltBytes?: number;
   /** Adds the subject and authority key identifiers. */
   readonly hasKeyIds?: boolean;
   /** Changes the list of encoded extensions. Without any, the certificate is of version 1. */
@@ -103,17 +112,18 @@ export class Authority implements Certificate {
 
   /** A revocation list of these serials. */
   revoke(serials: readonly Buffer[]): Buffer {
+    const signer = signerOf(this.keys.privateKey, {});
     const entries = serials.map((serial) => der(Tag.SEQUENCE, derInteger(serial), time(0)));
     const list = der(
       Tag.SEQUENCE,
       derInteger(Buffer.from([1])),
-      algorithmOf(this.keys.privateKey, 'sha256'),
+      signer.algorithm,
       this.#name,
       time(0),
       time(DAY_MS),
       ...(entries.length === 0 ? [] : [der(Tag.SEQUENCE, ...entries)]),
     );
-    return signed(list, this.keys.privateKey, 'sha256');
+    return signer.signed(list);
   }
 
   /** A file beside those of this authority. */
@@ -129,7 +139,8 @@ export class Authority implements Certificate {
 
   #sign(publicKey: KeyObject, options: CertificateOptions): string {
     const [from, to] = options.validDays ?? [-1, 10];
-    const { extensions: change = (usual) => usual, hash = 'sha256' } = options;
+    const { extensions: change = (usual) => usual } = options;
+    const signer = signerOf(this.keys.privateKey, options);
     const keyIds = [
       extension('2.5.29.14', der(Tag.OCTET_STRING, keyId(publicKey))),
       extension('2.5.29.35', der(Tag.SEQUENCE, der(0x80, keyId(this.keys.publicKey)))),
@@ -142,14 +153,14 @@ export class Authority implements Certificate {
       options.isSerialNegative
         ? der(Tag.INTEGER, Buffer.from([0x80]), randomBytes(7))
         : derInteger(options.serial ?? randomBytes(8)),
-      algorithmOf(this.keys.privateKey, hash),
+      signer.algorithm,
       options.issuerName ?? this.#name,
       der(Tag.SEQUENCE, time(from * DAY_MS), time(to * DAY_MS)),
       nameOf(options.commonName ?? ''),
       publicKey.export({ type: 'spki', format: 'der' }),
       ...(isVersion1 ? [] : [der(0xa3, der(Tag.SEQUENCE, ...extensions))]),
     );
-    return pem('CERTIFICATE', signed(body, this.keys.privateKey, hash));
+    return pem('CERTIFICATE', signer.signed(body));
   }
 }
 
@@ -189,14 +200,28 @@ function time(fromNowMs: number): Buffer {
   return der(Tag.UTC_TIME, Buffer.from(digits.slice(2), 'latin1'));
 }
 
-function algorithmOf({ asymmetricKeyType: type }: KeyObject, hash: string): Buffer {
-  const oid = derOid(SIGNATURES[`${type} ${hash}`] ?? '');
-  return type === 'rsa' ? der(Tag.SEQUENCE, oid, der(0x05)) : der(Tag.SEQUENCE, oid);
+function signerOf(key: KeyObject, { hash = 'sha256', pssSaltBytes }: CertificateOptions) {
+  const type = key.asymmetricKeyType;
+  const saltLength = type === 'rsa' ? pssSaltBytes : undefined;
+  const id = type === 'ed25519' ? '1.3.101.112' : (SIGNATURES[`${type} ${hash}`] ?? '');
+  const algorithm =
+    saltLength === undefined
+      ? der(Tag.SEQUENCE, derOid(id), ...(type === 'rsa' ? [der(0x05)] : []))
+      : pss(saltLength);
+  const padding = saltLength ? { padding: constants.RSA_PKCS1_PSS_PADDING, saltLength } : {};
+  const signed = (body: Buffer): Buffer => {
+    const signature = sign(type === 'ed25519' ? null : hash, body, { key, ...padding });
+    return der(Tag.SEQUENCE, body, algorithm, der(Tag.BIT_STRING, Buffer.from([0]), signature));
+  };
+  return { algorithm, signed };
 }
 
-function signed(body: Buffer, key: KeyObject, hash: string): Buffer {
-  const signature = der(Tag.BIT_STRING, Buffer.from([0]), sign(hash, body, key));
-  return der(Tag.SEQUENCE, body, algorithmOf(key, hash), signature);
+function pss(saltBytes: number): Buffer {
+  const sha256 = der(Tag.SEQUENCE, derOid('2.16.840.1.101.3.4.2.1'), der(0x05));
+  const mask = der(Tag.SEQUENCE, derOid('1.2.840.113549.1.1.8'), sha256);
+  const fields = [sha256, mask, derInteger(Buffer.from([saltBytes]))];
+  const parameters = der(Tag.SEQUENCE, ...fields.map((field, i) => der(0xa0 + i, field)));
+  return der(Tag.SEQUENCE, derOid('1.2.840.113549.1.1.10'), parameters);
 }
 
 function keyId(key: KeyObject): Buffer {

@@ -1,0 +1,43 @@
+import { once } from 'node:events';
+import { createServer, request } from 'node:https';
+import type { AddressInfo } from 'node:net';
+import { expect, it, onTestFinished } from 'vitest';
+import { Authority, type Certificate } from '../../test/support/certificates.ts';
+import { silentLog } from '../log/log.ts';
+import { clientContext, verifyingAgent } from './dial.ts';
+
+/** The status or the error of a request, and the requests that the server got. */
+async function post({ cert, key }: Certificate, cacert: string): Promise<[unknown, number]> {
+  let requests = 0;
+  const server = createServer({ cert, key }, (_, response) => response.end(String(++requests)));
+  onTestFinished(() => void server.close());
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const closed = once(server, 'connection').then(([socket]) => once(socket, 'close'));
+  const result = await new Promise((resolve) => {
+    request(`https://127.0.0.1:${(server.address() as AddressInfo).port}`, {
+      ...{ method: 'POST', servername: 'localhost', agent: verifyingAgent() },
+      ...{ secureContext: clientContext({ cert: '', key: '', cacert }, silentLog()) },
+    })
+      .on('response', (response) => resolve(response.resume().statusCode))
+      .on('error', ({ message }) => resolve(message))
+      .end('secret');
+  });
+  await closed;
+  return [result, requests];
+}
+
+it('sends an HTTPS request to a server under the second of two namesakes', async () => {
+  const [old, next] = [new Authority(), new Authority()];
+  expect(await post(next.issue(), old.file('both', old.cert + next.cert))).toEqual([200, 1]);
+});
+
+it('sends nothing to a server that it refuses', async () => {
+  const ca = new Authority();
+  for (const [cert, error] of [
+    [new Authority().issue(), /unknown authority$/],
+    [ca.issue({ names: [], commonName: 'localhost' }), /relies on legacy Common Name field/],
+    [ca.issue({ names: ['*'] }), /certificate is valid for \*, not localhost$/],
+  ] as const) {
+    expect(await post(cert, ca.certFile)).toEqual([expect.stringMatching(error), 0]);
+  }
+});

@@ -1,0 +1,100 @@
+/** TLS connections to a server, for the client, etcdctl, the proxies and discovery. */
+
+import type { X509Certificate } from 'node:crypto';
+import { Agent } from 'node:https';
+import { type ConnectionOptions, connect, type SecureContext, type TLSSocket } from 'node:tls';
+import type { Log } from '../log/log.ts';
+import { hostnameProblem, realTimeMs } from './certificate.ts';
+import { chainProblem } from './chain.ts';
+import { chainError, chainVerdict } from './go-errors.ts';
+import { Material, TlsError, trustOf } from './material.ts';
+import { hasCertificate, NO_TLS, settingsProblem } from './tls-info.ts';
+import { certificatesIn, Trust } from './trust.ts';
+
+/** Paths; empty where there is none. */
+export interface ClientFiles {
+  readonly cert: string;
+  readonly key: string;
+  readonly cacert: string;
+}
+
+/** Without `cacert` it trusts the system's CAs. Throws a `TlsError` for files that do not work. */
+export function clientContext(
+  { cert, key, cacert }: ClientFiles,
+  log: Pick<Log, 'info' | 'warn'>,
+): SecureContext {
+  const info = { ...NO_TLS, certFile: cert, keyFile: key, trustedCaFile: cacert };
+  const problem = hasCertificate(info) ? settingsProblem(info) : null;
+  if (problem !== null) throw new TlsError(problem);
+  return new Material(info, 'client', log).context();
+}
+
+let systemContext: SecureContext | null = null;
+
+/** For options that no file was given for, with which Node would trust its bundled CAs. */
+export function withSystemTrust<T extends Pick<ConnectionOptions, 'secureContext'>>(options: T): T {
+  if (options.secureContext !== undefined) return options;
+  const ignore = (): void => undefined;
+  systemContext ??= clientContext(
+    { cert: '', key: '', cacert: '' },
+    { info: ignore, warn: ignore },
+  );
+  return { ...options, secureContext: systemContext };
+}
+
+/**
+ * `tls.connect` with Go's checks of the server. If they fail, the socket is destroyed with a
+ * `TlsError` before it sends data, and before other listeners of `secureConnect` run.
+ */
+export function connectVerified(options: ConnectionOptions, host: string): TLSSocket {
+  const { secureContext, ca, cert: own } = options;
+  const trust = secureContext ? trustOf(secureContext) : trustIn(ca);
+  const isOneFile = typeof own === 'string' || Buffer.isBuffer(own);
+  const socket = connect({
+    ...options,
+    ...(trust && isOneFile && { cert: trust.completed(own.toString()) }),
+    rejectUnauthorized: false,
+  });
+  if (options.rejectUnauthorized === false) return socket;
+  return socket.once('secureConnect', () => {
+    const name = options.servername || host;
+    const cert = socket.getPeerX509Certificate();
+    const problem = cert
+      ? serverProblem(socket, cert, name, trust, realTimeMs())
+      : 'tls: no certificate';
+    if (problem !== null) socket.destroy(new TlsError(problem));
+  });
+}
+
+/** For `https.request`, whose own check takes a common name for a host name. */
+export function verifyingAgent(): Agent {
+  const createConnection = (options: ConnectionOptions): TLSSocket =>
+    connectVerified(withSystemTrust(options), options.host ?? '');
+  return Object.assign(new Agent(), { createConnection });
+}
+
+/** `trust` is null if only Node knows the trusted CAs; then OpenSSL alone decides on the chain. */
+export function serverProblem(
+  socket: TLSSocket,
+  cert: X509Certificate,
+  host: string,
+  trust: Trust | null,
+  nowMs: number,
+): string | null {
+  const verdict = chainVerdict(socket);
+  const problem =
+    trust === null
+      ? verdict && chainError(verdict, cert, nowMs)
+      : chainProblem(cert, { trust, role: 'server', nowMs, verdict });
+  if (problem !== null) return problem;
+  const foreign = hostnameProblem(cert, host);
+  return foreign === null ? null : `tls: failed to verify certificate: ${foreign}`;
+}
+
+function trustIn(ca: ConnectionOptions['ca']): Trust | null {
+  const texts = [ca || []].flat().map((each) => Buffer.from(each).toString('latin1'));
+  const text = texts.join('\n');
+  // Only OpenSSL reads these forms.
+  if (text === '' || /BEGIN (TRUSTED|X509) CERTIFICATE/.test(text)) return null;
+  return new Trust(certificatesIn(text));
+}

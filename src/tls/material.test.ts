@@ -1,0 +1,82 @@
+import { createSecureContext } from 'node:tls';
+import { expect, it, vi } from 'vitest';
+import { Authority, ecKeys, pem, rsaKeys } from '../../test/support/certificates.ts';
+import { Material } from './material.ts';
+import { NO_TLS, type TlsInfo } from './tls-info.ts';
+
+const ca = new Authority();
+const good = ca.issue();
+const log = { info: vi.fn(), warn: vi.fn() };
+
+function load({ certFile, keyFile }: Pick<TlsInfo, 'certFile' | 'keyFile'>, trustedCaFile = '') {
+  return () => new Material({ ...NO_TLS, certFile, keyFile, trustedCaFile }, 'server', log);
+}
+
+it('names the file, the reason and the remedy for a SHA-1 signature', () => {
+  const weak = ca.issue({ hash: 'sha1' });
+  const reason = 'a certificate is signed with SHA-1 or MD5';
+  expect(load(weak)).toThrow(`${weak.certFile}: ${reason}; reissue it with SHA-256`);
+});
+
+/** The longest usual size that this Node rejects. */
+function shortKeys() {
+  const keys = rsaKeys(1024);
+  try {
+    createSecureContext({ cert: ca.issue({ keys }).cert });
+    return rsaKeys(768);
+  } catch {
+    return keys;
+  }
+}
+
+it('does so for a short key, also that of a CA in the chain', () => {
+  const remedy = 'is too short for OpenSSL; reissue it with P-256, or RSA of at least 2048 bits';
+  const weak = ca.issue({ keys: shortKeys() });
+  expect(load(weak)).toThrow(`${weak.certFile}: the certificate's key ${remedy}`);
+  const weakCa = new Authority('weak', { issuer: ca, keys: shortKeys() });
+  const { cert, keyFile } = weakCa.issue();
+  const certFile = ca.file('chain', cert + weakCa.cert);
+  expect(load({ certFile, keyFile })).toThrow(`${certFile}: the CA's key ${remedy}`);
+});
+
+it('does so for files that are encrypted, damaged or swapped', () => {
+  const encrypted = ecKeys().privateKey.export({
+    ...{ type: 'pkcs8', format: 'pem' },
+    ...{ cipher: 'aes-128-cbc', passphrase: 'secret' },
+  } as const);
+  expect(load({ ...good, keyFile: ca.file('encrypted', encrypted) })).toThrow(
+    /key file .*encrypted: it is encrypted; decrypt it/,
+  );
+  expect(
+    load({ ...good, keyFile: ca.file('damaged', pem('PRIVATE KEY', Buffer.alloc(9))) }),
+  ).toThrow(/key file .*damaged: .*; it must be an RSA, ECDSA or Ed25519 private key/);
+  expect(load({ certFile: good.keyFile, keyFile: good.certFile })).toThrow(
+    /certificate file .*\.key: .*; it must be a PEM certificate chain/,
+  );
+});
+
+it('refuses a key of another type than the certificate', () => {
+  const { keyFile } = ca.issue({ keys: rsaKeys(2048) });
+  expect(load({ ...good, keyFile })).toThrow('tls: private key does not match public key');
+});
+
+it('warns of each trusted CA that cannot be used', () => {
+  const cas = [
+    new Authority('short', { keys: shortKeys() }),
+    new Authority('negative', { isSerialNegative: true }),
+    new Authority('SHA-1 intermediate', { issuer: ca, hash: 'sha1' }),
+    new Authority('SHA-1 root, whose signature does not count', { hash: 'sha1' }),
+    ca,
+  ];
+  const file = ca.file('bundle', cas.map(({ cert }) => cert).join(''));
+  load(good, file)();
+  const warning = (name: string, error: RegExp) => [
+    'unusable CA in trusted CA file',
+    { 'ca-file': file, subject: `CN=${name}`, error: expect.stringMatching(error) },
+  ];
+  expect(log.warn.mock.calls).toEqual([
+    warning('short', /short/),
+    warning('negative', /negative serial number/),
+    warning('SHA-1 intermediate', /reissue it with SHA-256/),
+  ]);
+});

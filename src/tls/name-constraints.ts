@@ -1,0 +1,61 @@
+/** A CA's name constraints, applied as in Go to the alternative names of the certificates below. */
+
+import { isIP } from 'node:net';
+import { NameTag, type ParsedCertificate } from './parsed-certificate.ts';
+import type { DerItem } from './x509.ts';
+
+export function permitsNames(ca: ParsedCertificate, { altNames }: ParsedCertificate): boolean {
+  const { permitted, excluded } = ca;
+  if (permitted.length + excluded.length === 0) return true;
+  return altNames.every((name) => {
+    const ofKind = ({ tag }: DerItem): boolean => tag === name.tag;
+    const isWithin = matcherOf(name);
+    if (isWithin === null) return false;
+    if (excluded.filter(ofKind).some(({ content }) => isWithin(content, true))) return false;
+    const allowed = permitted.filter(ofKind);
+    return allowed.length === 0 || allowed.some(({ content }) => isWithin(content, false));
+  });
+}
+
+type Matcher = (subtree: Buffer, isExclusion: boolean) => boolean;
+
+/** Null for a name that cannot be compared, which no constrained CA may sign. */
+function matcherOf({ tag, content }: DerItem): Matcher | null {
+  const text = content.toString('latin1');
+  if (tag === NameTag.IP) {
+    // A subtree is an address followed by its mask.
+    const size = content.length;
+    return (subtree) =>
+      subtree.length === 2 * size &&
+      content.every((byte, i) => ((byte ^ (subtree[i] ?? 0)) & (subtree[size + i] ?? 0)) === 0);
+  }
+  if (tag === NameTag.DNS) return domainMatcher(text);
+  if (tag === NameTag.URI) {
+    const [, host = ''] =
+      /^[^:/?#]+:\/\/(?:[^/?#]*@)?([\w.-]+)(?::\d*)?(?:[/?#]|$)/.exec(text) ?? [];
+    return isIP(host) === 0 ? domainMatcher(host) : null;
+  }
+  if (tag === NameTag.EMAIL) {
+    const [, user, domain = ''] = /^([^@"\\\s]+@)([^@]+)$/.exec(text) ?? [];
+    const isInDomain = domainMatcher(domain);
+    if (isInDomain === null) return null;
+    return (subtree, isExclusion) => {
+      const mailbox = subtree.toString('latin1').replace(/@.*/, (end) => end.toLowerCase());
+      return mailbox === user + domain.toLowerCase() || isInDomain(subtree, isExclusion);
+    };
+  }
+  // Go ignores other kinds.
+  return (_, isExclusion) => !isExclusion;
+}
+
+function domainMatcher(domain: string): Matcher | null {
+  if (!domain.split('.').every((label) => /^[!-~]+$/.test(label))) return null;
+  const name = domain.toLowerCase();
+  const parentOf = (text: string): string => text.replace(/^[^.]*/, '');
+  return (subtree, isExclusion) => {
+    const base = subtree.toString('latin1').toLowerCase();
+    // A wildcard could stand for the excluded name.
+    if (isExclusion && name.startsWith('*') && parentOf(name) === parentOf(base)) return true;
+    return base === '' || name === base || name.endsWith(base.startsWith('.') ? base : `.${base}`);
+  };
+}

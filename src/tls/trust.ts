@@ -1,0 +1,124 @@
+/** Sets of trusted CAs: those of a bundle, and those of the system. */
+
+import { X509Certificate } from 'node:crypto';
+import { readdirSync, readFileSync, statSync } from 'node:fs';
+import { delimiter, join } from 'node:path';
+import tls from 'node:tls';
+import { normalizePem } from '../config/pem.ts';
+import { realTimeMs } from './certificate.ts';
+import { type ParsedCertificate, parseCertificate } from './parsed-certificate.ts';
+import { DerError } from './x509.ts';
+
+export class Trust {
+  /** PEM. */
+  readonly pems: readonly string[];
+  #parsed: readonly ParsedCertificate[] | null = null;
+
+  constructor(pems: readonly string[]) {
+    this.pems = [...new Set(pems)];
+  }
+
+  /** Without those that are malformed, which therefore end no chain. */
+  get certificates(): readonly ParsedCertificate[] {
+    this.#parsed ??= this.pems.flatMap((pem) => {
+      try {
+        return [parseCertificate(Buffer.from(pem.replace(/-----[A-Z ]+-----/g, ''), 'base64'))];
+      } catch (error) {
+        if (error instanceof DerError) return [];
+        throw error;
+      }
+    });
+    return this.#parsed;
+  }
+
+  /** Whether two CAs have the same subject and different keys, as they may during a rotation. */
+  get hasNamesakes(): boolean {
+    const keys = new Map(this.certificates.map(({ subject, publicKey }) => [subject, publicKey]));
+    return this.certificates.some(({ subject, publicKey }) => keys.get(subject) !== publicKey);
+  }
+
+  /**
+   * Our own certificate file as it is to be sent. OpenSSL completes a lone certificate with trusted
+   * CAs, which it picks by subject. Among namesakes, this picks them by signature.
+   */
+  completed(cert: string): string {
+    const [leaf, ...rest] = certificatesIn(cert);
+    if (leaf === undefined || rest.length > 0 || !this.hasNamesakes) return cert;
+    const cas = this.certificates
+      .filter(({ flaw, keyProblem, notAfter }) => !flaw && !keyProblem && notAfter > realTimeMs())
+      .map(({ raw }) => new X509Certificate(raw));
+    const chain = [new X509Certificate(leaf)];
+    for (const top of chain) {
+      const hasSigned = (ca: X509Certificate): boolean =>
+        ca.subject === top.issuer && top.verify(ca.publicKey);
+      const issuer = hasSigned(top) ? undefined : cas.find(hasSigned);
+      if (issuer !== undefined && !chain.includes(issuer)) chain.push(issuer);
+    }
+    return chain.join('');
+  }
+}
+
+const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g;
+
+export function certificatesIn(text: string): readonly string[] {
+  return text.match(CERTIFICATE) ?? [];
+}
+
+/** Go's lists. The first file that can be read counts, and every file of every directory. */
+const SYSTEM_FILES = [
+  '/etc/ssl/certs/ca-certificates.crt',
+  '/etc/pki/tls/certs/ca-bundle.crt',
+  '/etc/ssl/ca-bundle.pem',
+  '/etc/pki/tls/cacert.pem',
+  '/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem',
+  '/etc/ssl/cert.pem',
+];
+const SYSTEM_DIRECTORIES = ['/etc/ssl/certs', '/etc/pki/tls/certs'];
+
+const system: { server?: Trust; client?: Trust } = {};
+
+/** For a side that has no CA file. Read once, as in Go. */
+export function systemTrust(role: 'server' | 'client'): Trust {
+  system[role] ??= new Trust(systemCertificates(role));
+  return system[role];
+}
+
+function systemCertificates(role: 'server' | 'client'): readonly string[] {
+  const { SSL_CERT_FILE: file, SSL_CERT_DIR: directory, NODE_EXTRA_CA_CERTS: extra } = process.env;
+  const bundle = (file ? [file] : SYSTEM_FILES).find((path) => readable(path).length > 0);
+  const directories = directory ? directory.split(delimiter) : SYSTEM_DIRECTORIES;
+  const found = [...(bundle ? [bundle] : []), ...directories.flatMap(filesOf)].flatMap(readable);
+  // Safety: Node's CAs vouch for servers only, never for the clients of a member.
+  if (role === 'server') return found;
+  const hasNoStore = found.length === 0 && !file && !directory;
+  return [
+    ...(hasNoStore ? tls.rootCertificates : found),
+    ...(file || directory ? [] : keychain()),
+    ...(extra ? readable(extra) : []),
+  ];
+}
+
+/** macOS and Windows keep their CAs outside files. Node reads them from 22.15 on. */
+function keychain(): readonly string[] {
+  if (process.platform !== 'darwin' && process.platform !== 'win32') return [];
+  const node = tls as { getCACertificates?: (type: 'system') => string[] };
+  return node.getCACertificates?.('system') ?? [];
+}
+
+function filesOf(directory: string): readonly string[] {
+  try {
+    const paths = readdirSync(directory).map((name) => join(directory, name));
+    return paths.filter((path) => statSync(path, { throwIfNoEntry: false })?.isFile());
+  } catch {
+    return [];
+  }
+}
+
+/** Go skips what it cannot read. */
+function readable(path: string): readonly string[] {
+  try {
+    return certificatesIn(normalizePem(readFileSync(path)).toString('latin1'));
+  } catch {
+    return [];
+  }
+}
