@@ -4,13 +4,13 @@
  */
 
 import { isIP, type Socket } from 'node:net';
-import { connect as connectSecurely, type TLSSocket } from 'node:tls';
+import type { TLSSocket } from 'node:tls';
 import type * as Grpc from '@grpc/grpc-js';
 import type { Stop } from '../base/ports.ts';
-import { systemClock, timerMs } from '../platform/clock.ts';
+import { timerMs } from '../platform/clock.ts';
 import { isolatedRequire } from '../platform/isolated-require.ts';
-import { hostnameProblem } from '../tls/certificate.ts';
-import { chainError, chainVerdict, handshakeError } from '../tls/go-errors.ts';
+import { connectVerified } from '../tls/dial.ts';
+import { handshakeError } from '../tls/go-errors.ts';
 import { ClientError, codeName, type Peer } from './errors.ts';
 import { usesTls } from './options.ts';
 import type {
@@ -282,35 +282,22 @@ function secured(plain: Socket, host: string, tls: TlsOptions): Promise<TLSSocke
       socket.destroy();
       reject(new Error(HANDSHAKE + problem));
     };
-    const socket = connectSecurely({
+    const options = {
       socket: plain,
       // An address is not sent as a name.
       ...(isIP(host) === 0 ? { servername: host } : {}),
       ...tls,
       ALPNProtocols: ['h2'],
-      // The verdict is ours, in Go's words, below.
-      rejectUnauthorized: false,
-    });
+    };
+    const socket = connectVerified(options, host);
     socket.once('close', () => fail('EOF'));
     socket.on('error', (error: NodeJS.ErrnoException) => {
       fail(error.code === 'ECONNRESET' ? 'EOF' : handshakeError(error));
     });
     socket.once('secureConnect', () => {
-      const problem = certificateProblem(socket, host, tls);
-      if (problem === null) resolve(socket);
-      else fail(problem);
+      if (!socket.destroyed) resolve(socket);
     });
   });
-}
-
-function certificateProblem(socket: TLSSocket, host: string, tls: TlsOptions): string | null {
-  if (tls.rejectUnauthorized === false) return null;
-  const cert = socket.getPeerX509Certificate();
-  if (cert === undefined) return 'tls: no certificate';
-  const verdict = chainVerdict(socket);
-  if (verdict !== null) return chainError(verdict, cert, systemClock.now());
-  const foreign = hostnameProblem(cert, tls.servername ?? host);
-  return foreign === null ? null : `tls: failed to verify certificate: ${foreign}`;
 }
 
 interface Address {

@@ -7,7 +7,6 @@
  * refused, or the signal ends it.
  */
 
-import { readFileSync } from 'node:fs';
 import { posix } from 'node:path';
 import { errors } from '../base/errors.ts';
 import type { Clock } from '../base/ports.ts';
@@ -18,14 +17,14 @@ import { Connection } from '../client/connection.ts';
 import { ClientError } from '../client/errors.ts';
 import { bytesOf, keyOf, pairOf, rangeOf } from '../client/pairs.ts';
 import { type Method, unaryMethods } from '../client/rpc.ts';
+import { programRuntime } from '../client/system-runtime.ts';
 import { Watcher } from '../client/watch.ts';
 import type { Settings } from '../config/flags.ts';
 import { ValueError } from '../config/go-text.ts';
-import { normalizePem } from '../config/pem.ts';
 import { initialClusterUrls } from '../config/start.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log, LogFields } from '../log/log.ts';
-import { fileError } from '../tls/go-errors.ts';
+import { clientContext } from '../tls/dial.ts';
 
 export interface Surroundings {
   readonly config: Settings;
@@ -73,7 +72,7 @@ export async function discoverCluster(
   self: string,
 ): Promise<string> {
   const { config, clock, signal } = surroundings;
-  const service = new Service(config);
+  const service = new Service(config, surroundings.log);
   try {
     // etcd: only this must succeed at once.
     await within(clock, config.discoveryDialTimeout, signal, (ended) => service.logIn(ended));
@@ -281,17 +280,18 @@ class Service implements DiscoveryStore {
   readonly #settings: Settings;
   readonly #connection: Connection;
 
-  constructor(settings: Settings) {
+  constructor(settings: Settings, log: Log) {
     const { discoveryUser: username, discoveryPassword: password } = settings;
     const { discoveryKeepaliveTime: timeMs, discoveryKeepaliveTimeout: timeoutMs } = settings;
     const keepAlive = { intervalMs: Math.max(timeMs, KEEPALIVE_MS_MIN), timeoutMs };
     this.#settings = settings;
-    this.#connection = new Connection(settings.discoveryEndpoints, {
+    const options = {
       // etcd: a user without a password, or the reverse, is nobody.
       ...(username === '' || password === '' ? {} : { username, password }),
       ...(timeMs > 0 && timeoutMs > 0 ? { keepAlive } : {}),
-      tls: tlsOptions(settings),
-    });
+      tls: tlsOptions(settings, log),
+    };
+    this.#connection = new Connection(settings.discoveryEndpoints, options, programRuntime);
   }
 
   async logIn(signal: AbortSignal): Promise<void> {
@@ -357,7 +357,7 @@ function inGoWords(error: unknown): unknown {
 }
 
 /** etcd: with none of these settings there is no TLS, unless an endpoint asks for it. */
-function tlsOptions(settings: Settings): TlsOptions | undefined {
+function tlsOptions(settings: Settings, log: Log): TlsOptions | undefined {
   const { discoveryCert: cert, discoveryKey: key, discoveryCacert: ca } = settings;
   const { discoveryServerName: servername, discoveryInsecureSkipTlsVerify: trusting } = settings;
   if ((cert === '') !== (key === '')) {
@@ -366,19 +366,10 @@ function tlsOptions(settings: Settings): TlsOptions | undefined {
   const isGiven = cert !== '' || ca !== '' || servername !== '';
   if (!isGiven && settings.discoveryInsecureTransport && !trusting) return undefined;
   return {
-    ...(cert === '' ? {} : { cert: read(cert), key: read(key) }),
-    ...(ca === '' ? {} : { ca: read(ca) }),
+    secureContext: clientContext({ cert, key, cacert: ca }, log),
     ...(servername === '' ? {} : { servername }),
     rejectUnauthorized: !trusting,
   };
-}
-
-function read(path: string): Buffer {
-  try {
-    return normalizePem(readFileSync(path));
-  } catch (error) {
-    throw new Error(fileError(path, error as NodeJS.ErrnoException), { cause: error });
-  }
 }
 
 /** What trying again does not change. */

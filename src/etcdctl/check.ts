@@ -299,8 +299,10 @@ async function memoryOf({ call, endpoints, tls }: Cluster, when: string): Promis
   const url = /^https?:\/\//.test(endpoint) ? endpoint : `http://${endpoint}`;
   const { get } = url.startsWith('https:') ? await import('node:https') : await import('node:http');
   const { text: textOf } = await import('node:stream/consumers');
+  const { verifyingAgent } = await import('../tls/dial.ts');
+  const agent = url.startsWith('https:') && verifyingAgent();
   const found = await new Promise<string>((resolve, reject) => {
-    const request = get(`${url}/metrics`, { ...tls, timeout: CLEANUP_MS }, (answer) => {
+    const request = get(`${url}/metrics`, { ...tls, agent, timeout: CLEANUP_MS }, (answer) => {
       textOf(answer).then(resolve, reject);
     });
     request.on('error', reject).on('timeout', () => request.destroy(new Error('i/o timeout')));

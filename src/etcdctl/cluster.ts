@@ -10,6 +10,7 @@ import { EtcdClient } from '../client/client.ts';
 import { Connection, type ConnectOptions } from '../client/connection.ts';
 import { ClientError, type Peer } from '../client/errors.ts';
 import { unaryMethods } from '../client/rpc.ts';
+import { programRuntime } from '../client/system-runtime.ts';
 import { type Call, CommandError, Exit } from '../commands/command.ts';
 import { variableOf, withEnvironment } from '../commands/environment.ts';
 import { goDuration } from '../go-forms/duration.ts';
@@ -145,6 +146,7 @@ export class Cluster {
     const connection = new Connection(
       [...endpoints.slice(first), ...endpoints.slice(0, first)],
       options,
+      programRuntime,
     );
     this.#connections.push(connection);
     return connection;

@@ -1,11 +1,10 @@
 /** Where a proxy listens and where it forwards to: --listen-addr, --endpoints, --discovery-srv. */
 
-import { readFileSync } from 'node:fs';
-import { connect } from 'node:tls';
 import { type Call, CommandError, Exit } from '../commands/command.ts';
 import { recordsOfDomain } from '../etcdctl/srv.ts';
 import type { Log } from '../log/log.ts';
 import { resolveHost } from '../platform/hosts.ts';
+import { clientContext, connectVerified } from '../tls/dial.ts';
 
 export interface Address {
   readonly host: string;
@@ -46,7 +45,7 @@ export async function endpointsOf(
   for (const record of records) {
     const error = call.isSet('insecure-discovery')
       ? null
-      : await tlsProblem(record.url, domain, caFile);
+      : await tlsProblem(record.url, domain, caFile, log);
     if (error === null) found.push(record);
     else log.warn('ignoring discovered endpoint', { endpoint: record.url, error });
   }
@@ -74,17 +73,22 @@ async function isSame(listen: Address, endpoint: Address): Promise<boolean> {
 }
 
 /** DNS is not trusted: a discovered endpoint must have a certificate for the domain. */
-async function tlsProblem(url: string, servername: string, caFile: string): Promise<string | null> {
+async function tlsProblem(
+  url: string,
+  servername: string,
+  caFile: string,
+  log: Log,
+): Promise<string | null> {
   if (!url.startsWith('https:')) return 'it has no TLS, and --insecure-discovery is not set';
-  const ca = caFile === '' ? undefined : readFileSync(caFile);
-  const socket = connect({
+  const options = {
     ...parseAddress('discovery-srv', url),
     servername,
-    ca,
+    secureContext: clientContext({ cert: '', key: '', cacert: caFile }, log),
     timeout: VERIFY_TIMEOUT_MS,
-  });
+  };
+  const socket = connectVerified(options, servername);
   return new Promise<string | null>((resolve) => {
-    socket.on('secureConnect', () => resolve(null));
+    socket.on('secureConnect', () => socket.destroyed || resolve(null));
     socket.on('timeout', () => resolve('i/o timeout'));
     socket.on('error', ({ message }) => resolve(message));
   }).finally(() => socket.destroy());

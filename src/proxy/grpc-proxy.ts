@@ -8,6 +8,7 @@ import { Connection } from '../client/connection.ts';
 import { Namespace } from '../client/namespace.ts';
 import { keyOf } from '../client/pairs.ts';
 import { keepEndpointsSynced } from '../client/sync.ts';
+import { programRuntime } from '../client/system-runtime.ts';
 import { type Call, CommandError, Exit } from '../commands/command.ts';
 import { joinHostPort } from '../config/url.ts';
 import { serveHttp2 } from '../h2/connection.ts';
@@ -50,6 +51,7 @@ export async function startGrpcProxy(call: Call, log: Log): Promise<RunningProxy
         timeoutMs: positive('dial-keepalive-timeout', PING_MS_MIN),
       },
     },
+    programRuntime,
   );
   const boundary = new Boundary(log);
   const namespace = keyOf(flag('namespace'));

@@ -6,6 +6,7 @@ import { text } from 'node:stream/consumers';
 import type { TlsOptions } from '../client/runtime.ts';
 import { CONTENT_TYPE, renderFamilies } from '../metrics/exposition.ts';
 import { Families } from '../metrics/instruments.ts';
+import { verifyingAgent } from '../tls/dial.ts';
 import { Batcher } from './batcher.ts';
 import type { Services } from './services.ts';
 import type { Upstream } from './upstream.ts';
@@ -56,7 +57,8 @@ async function memberMetrics({ connection }: Upstream, tls: TlsOptions | undefin
   try {
     if (/^unixs?:/.test(endpoint)) throw new Error('it is a Unix socket');
     return await connection.waits.wait<Page>({ deadline }, (resolve, reject) => {
-      const request = client.get(url, { ...tls, agent: false }, (response) => {
+      const agent = scheme === 'https' && verifyingAgent();
+      const request = client.get(url, { ...tls, agent }, (response) => {
         const status = response.statusCode ?? 502;
         text(response).then((body) => resolve({ status, type: CONTENT_TYPE, body }), reject);
       });

@@ -6,6 +6,7 @@ import { text as readText } from 'node:stream/consumers';
 import { type Call, CommandError } from '../../commands/command.ts';
 import { variableOf } from '../../commands/environment.ts';
 import { timeoutSignal, timerMs } from '../../platform/clock.ts';
+import { verifyingAgent } from '../../tls/dial.ts';
 import { contextOf } from '../certificates.ts';
 import { loginOf } from '../cluster.ts';
 import { logTo } from '../log.ts';
@@ -112,7 +113,7 @@ export class Client {
       method,
       socketPath,
       signal,
-      agent: false,
+      agent: isSecure && verifyingAgent(),
       timeout: timerMs(Number(this.#call.flag('timeout'))),
       headers: body === undefined ? {} : { 'Content-Type': body.type },
     });
@@ -120,7 +121,7 @@ export class Client {
       let isConnected = false;
       request.on('socket', (socket) => {
         socket.once(isSecure ? 'secureConnect' : 'connect', () => {
-          isConnected = true;
+          isConnected = !socket.destroyed;
         });
       });
       request.on('timeout', () => {
