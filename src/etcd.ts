@@ -24,6 +24,7 @@ import {
   takeLaunched,
 } from './platform/service.ts';
 import { flushStdio, stdio } from './platform/stdio.ts';
+import { RejectedFileError } from './tls/material.ts';
 
 /** What this program can do beside being a member: each is loaded by who asks for it. */
 const COMMANDS = new Map<string, () => Promise<(words: readonly string[]) => Promise<number>>>([
@@ -80,8 +81,11 @@ async function main(): Promise<void> {
       log.warn('do not reuse discovery token; generate a new one to bootstrap a cluster');
       process.exit(1);
     }
-    // etcd: whatever it was that failed.
-    log.fatal('discovery failed', { error: textOf(error) });
+    // etcd: "discovery failed", whatever it was that failed.
+    const isTlsFile = error instanceof RejectedFileError;
+    log.fatal(isTlsFile ? 'failed to load TLS files' : 'discovery failed', {
+      error: textOf(error),
+    });
   }
 }
 
