@@ -1,0 +1,104 @@
+// What the programs trust without a CA file, and how they report a file that OpenSSL rejects.
+import { mkdtempSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
+import { connect, type Etcd, startEtcd } from '../../src/index.ts';
+import { Authority } from '../support/certificates.ts';
+import { freePort } from '../support/ports.ts';
+import { Program } from '../support/program.ts';
+
+const ca = new Authority();
+const own = ca.issue();
+const TRUSTING = { SSL_CERT_FILE: ca.certFile };
+let etcd: Etcd;
+let url: string;
+
+beforeAll(async () => {
+  url = `https://127.0.0.1:${await freePort()}`;
+  etcd = await startEtcd({
+    listenClientUrls: [url],
+    advertiseClientUrls: [url],
+    certFile: own.certFile,
+    keyFile: own.keyFile,
+    enableV2: true,
+    seed: { key: 'value', '/_etcd/registry/token/_config/size': '1' },
+  });
+});
+
+afterAll(() => etcd.close());
+
+function run(name: string, args: string[], env: Record<string, string> = {}): Program {
+  const script = fileURLToPath(new URL(`../../dist/${name}.js`, import.meta.url));
+  const program = new Program([process.execPath, script, ...args], { env });
+  onTestFinished(() => program.close());
+  return program;
+}
+
+async function memberFlags(scheme: string): Promise<string[]> {
+  const [client, peer] = [
+    `${scheme}://127.0.0.1:${await freePort()}`,
+    `http://127.0.0.1:${await freePort()}`,
+  ];
+  return [
+    `--data-dir=${join(mkdtempSync(join(tmpdir(), 'etcd-tls-')), 'data')}`,
+    ...[`--listen-client-urls=${client}`, `--advertise-client-urls=${client}`],
+    ...[`--listen-peer-urls=${peer}`, `--initial-advertise-peer-urls=${peer}`],
+  ];
+}
+
+it.each([
+  ['SSL_CERT_FILE', TRUSTING, []],
+  ['SSL_CERT_FILE with --cert', TRUSTING, [`--cert=${own.certFile}`, `--key=${own.keyFile}`]],
+  ['NODE_EXTRA_CA_CERTS', { NODE_EXTRA_CA_CERTS: ca.certFile }, []],
+])('etcdctl trusts %s', async (_, env, flags) => {
+  const args = [`--endpoints=${url}`, '--command-timeout=20s', ...flags, 'get', 'key'];
+  const etcdctl = run('etcdctl', args, env);
+  await etcdctl.end();
+  expect(etcdctl.output).toBe('key\nvalue\n');
+});
+
+it('etcdctl for the v2 API trusts SSL_CERT_FILE, unless it has a CA file', async () => {
+  const env = { ...TRUSTING, ETCDCTL_API: '2' };
+  const args = [`--endpoints=${url}`, '--timeout=20s', '--total-timeout=20s'];
+  const trusting = run('etcdctl', [...args, 'ls'], env);
+  const refusing = run('etcdctl', [...args, `--ca-file=${new Authority().certFile}`, 'ls'], env);
+  expect((await trusting.end()).code).toBe(0);
+  await refusing.saw('certificate signed by unknown authority');
+});
+
+it('the gRPC proxy trusts SSL_CERT_FILE for calls and for metrics', async () => {
+  const address = `127.0.0.1:${await freePort()}`;
+  run('etcd', ['grpc-proxy', 'start', `--endpoints=${url}`, `--listen-addr=${address}`], TRUSTING);
+  await using client = connect(address, { timeoutMs: 20_000 });
+  expect(await client.get('key')).toBe('value');
+  expect(await (await fetch(`http://${address}/metrics`)).text()).toContain(
+    'etcd_server_has_leader',
+  );
+});
+
+it('discovery trusts SSL_CERT_FILE', async () => {
+  const discovery = ['--discovery-token=token', `--discovery-endpoints=${url}`];
+  const member = run('etcd', [...(await memberFlags('http')), ...discovery], TRUSTING);
+  await member.saw('ready to serve client requests');
+  expect(member.hasEnded).toBe(false);
+});
+
+it('a member and etcdctl name a certificate file that OpenSSL rejects', async () => {
+  const { certFile, keyFile } = ca.issue({ hash: 'sha1' });
+  const files = [`--cert-file=${certFile}`, `--key-file=${keyFile}`];
+  const member = run('etcd', [...(await memberFlags('https')), ...files]);
+  const etcdctl = run('etcdctl', [
+    `--endpoints=${url}`,
+    `--cert=${certFile}`,
+    `--key=${keyFile}`,
+    'get',
+    'key',
+  ]);
+  const error = `cannot use the certificate file ${certFile}: a certificate is signed with SHA-1`;
+  expect((await member.end()).code).toBe(1);
+  expect(member.log).toContain(`"msg":"failed to load TLS files","error":"${error}`);
+  expect((await etcdctl.end()).code).toBe(128);
+  expect(etcdctl.log).toContain(`Error: ${error}`);
+});
