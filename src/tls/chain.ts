@@ -34,6 +34,8 @@ type Path = readonly ParsedCertificate[];
 
 /** Limit: Go's, on the issuers that are tried for one peer. */
 const CANDIDATES_MAX = 100;
+/** Limit: of these, the presented ones. Anyone can send keys that take milliseconds each. */
+const PRESENTED_CANDIDATES_MAX = 16;
 const USAGES = { server: oid('1.3.6.1.5.5.7.3.1'), client: oid('1.3.6.1.5.5.7.3.2') };
 const ANY_USAGE = oid('2.5.29.37.0');
 const ANY_POLICY = oid('2.5.29.32.0');
@@ -74,6 +76,7 @@ class PathSearch {
   /** The presented certificates, each once. */
   readonly #presented = new Map<ParsedCertificate, X509Certificate>();
   #candidates = 0;
+  #presentedCandidates = 0;
   #problem: string | null = null;
 
   /** Throws `DerError` if Go cannot parse one of the presented certificates, needed or not. */
@@ -90,7 +93,7 @@ class PathSearch {
 
   /** Why there is no path: the first thing that was wrong with one. */
   get problem(): string {
-    if (this.#candidates > CANDIDATES_MAX) {
+    if (this.#candidates > CANDIDATES_MAX || this.#presentedCandidates > PRESENTED_CANDIDATES_MAX) {
       return 'signature check attempts limit reached while verifying certificate chain';
     }
     return this.#problem ?? UNKNOWN_AUTHORITY;
@@ -102,7 +105,7 @@ class PathSearch {
     if (!this.#passes(leaf.keyProblem ?? this.#validityProblem(leaf))) return [];
     const isTrusted = this.#terms.trust.certificates.some(({ raw }) => raw.equals(leaf.raw));
     const found = isTrusted ? [[leaf]] : this.#extend([leaf], leaf);
-    if (this.#candidates > CANDIDATES_MAX) return [];
+    if (this.#presentedCandidates > PRESENTED_CANDIDATES_MAX) return [];
     if (found.length > 0) this.#problem = null;
     return found.filter((path) => this.#passes(pathProblem(path, this.#terms.role)));
   }
@@ -112,6 +115,7 @@ class PathSearch {
       [...certificates].filter(
         (ca) =>
           ca.subject === top.issuer &&
+          (isTrusted || ++this.#presentedCandidates <= PRESENTED_CANDIDATES_MAX) &&
           ++this.#candidates <= CANDIDATES_MAX &&
           // No loops, also not through CAs that have signed each other.
           !path.some((each) => each.subject === ca.subject && each.publicKey === ca.publicKey) &&

@@ -113,7 +113,7 @@ export class Material {
     this.#pair =
       this.#files[0] === ''
         ? null
-        : new FileBacked(this.#files, (read) => keyPair(this.#files, read));
+        : new FileBacked(this.#files, (read) => keyPair(this.#files, read, log));
     this.#authorities =
       info.trustedCaFile === ''
         ? null
@@ -133,11 +133,19 @@ export class Material {
     this.#reloadTrusted();
     const trusted = this.#trusted;
     if (this.#made?.pair === pair && this.#made.authorities === trusted) return this.#made.context;
-    const trust = trusted ?? systemTrust(this.#role);
+    const trust =
+      trusted ?? (this.#needsSystemTrust(pair) ? systemTrust(this.#role) : new Trust([]));
     const context = makeContext(this.#info, this.#role, pair, trust);
     trusts.set(context, trust);
     this.#made = { pair, authorities: trusted, context };
     return context;
+  }
+
+  /** Loading it takes long. A server that verifies no client uses it only to complete its chain. */
+  #needsSystemTrust(pair: KeyPair | null): boolean {
+    if (this.#role === 'client' || this.#info.clientCertAuth) return true;
+    const [leaf, ...rest] = new Trust(certificatesIn(String(pair?.cert))).certificates;
+    return rest.length === 0 && leaf?.subject !== leaf?.issuer;
   }
 
   #readPair(): KeyPair | null {
@@ -183,6 +191,7 @@ export class Material {
 function keyPair(
   [certFile, keyFile]: readonly [string, string],
   [cert, key]: readonly Buffer[],
+  log: Told,
 ): KeyPair {
   const [certPem, keyPem] = [cert ?? Buffer.alloc(0), key ?? Buffer.alloc(0)];
   if (!certPem.includes('-----BEGIN ')) {
@@ -206,6 +215,12 @@ function keyPair(
   // A context would take a key of another type, and then fail every handshake.
   if (!new X509Certificate(certPem).checkPrivateKey(createPrivateKey(keyPem))) {
     throw new TlsError('tls: private key does not match public key');
+  }
+  // As in etcd it loads all the same, but the other side will not say why it hangs up.
+  for (const each of new Trust(certificatesIn(certPem.toString('latin1'))).certificates) {
+    const error = each.flaw ?? (each.subject === each.issuer ? null : each.signatureProblem);
+    if (error === null) continue;
+    log.warn('etcd and its clients may reject this certificate', { 'cert-file': certFile, error });
   }
   return { cert: certPem, key: keyPem };
 }

@@ -402,10 +402,10 @@ describe('without key identifiers', () => {
   });
 });
 
-it('stops trying issuers after a hundred', async () => {
+it('tries at most 16 presented issuers', async () => {
   await serve();
   const cert = authority.issue();
-  const twins = Array.from({ length: 100 }, () => new Authority().cert);
+  const twins = Array.from({ length: 17 }, () => new Authority().cert);
   expect(await answer({ ...cert, cert: cert.cert + twins.slice(1).join('') })).toBe('hello ');
   expect(await answer({ ...cert, cert: cert.cert + twins.join('') })).not.toContain('hello');
   expect((await rejection())['error']).toMatch(/signature check attempts limit reached/);

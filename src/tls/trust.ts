@@ -87,7 +87,8 @@ function systemCertificates(role: 'server' | 'client'): readonly string[] {
   const { SSL_CERT_FILE: file, SSL_CERT_DIR: directory, NODE_EXTRA_CA_CERTS: extra } = process.env;
   const bundle = (file ? [file] : SYSTEM_FILES).find((path) => readable(path).length > 0);
   const directories = directory ? directory.split(delimiter) : SYSTEM_DIRECTORIES;
-  const found = [...(bundle ? [bundle] : []), ...directories.flatMap(filesOf)].flatMap(readable);
+  const paths = new Set([...(bundle ? [bundle] : []), ...directories.flatMap(filesOf)]);
+  const found = [...paths].flatMap(readable);
   // Safety: Node's CAs vouch for servers only, never for the clients of a member.
   if (role === 'server') return found;
   const hasNoStore = found.length === 0 && !file && !directory;

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { connect, type Etcd, startEtcd } from '../../src/index.ts';
-import { Authority } from '../support/certificates.ts';
+import { Authority, rsaKeys } from '../support/certificates.ts';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
 
@@ -86,7 +86,7 @@ it('discovery trusts SSL_CERT_FILE', async () => {
 });
 
 it('a member and etcdctl name a certificate file that OpenSSL rejects', async () => {
-  const { certFile, keyFile } = ca.issue({ hash: 'sha1' });
+  const { certFile, keyFile } = ca.issue({ keys: rsaKeys(768) });
   const files = [`--cert-file=${certFile}`, `--key-file=${keyFile}`];
   const member = run('etcd', [...(await memberFlags('https')), ...files]);
   const etcdctl = run('etcdctl', [
@@ -96,7 +96,7 @@ it('a member and etcdctl name a certificate file that OpenSSL rejects', async ()
     'get',
     'key',
   ]);
-  const error = `cannot use the certificate file ${certFile}: a certificate is signed with SHA-1`;
+  const error = `cannot use the certificate file ${certFile}: the certificate's key is too short`;
   expect((await member.end()).code).toBe(1);
   expect(member.log).toContain(`"msg":"failed to load TLS files","error":"${error}`);
   expect((await etcdctl.end()).code).toBe(128);
