@@ -12,8 +12,9 @@ import { receiving } from '../platform/clock.ts';
 import { nameLookup } from '../platform/name-lookup.ts';
 import { ListenError } from '../server/front/listener.ts';
 import { realTimeMs } from '../tls/certificate.ts';
+import { unknownSuite } from '../tls/cipher-suites.ts';
 import { ClientTls } from '../tls/client-tls.ts';
-import { TlsError, unknownSuite } from '../tls/material.ts';
+import { TlsError } from '../tls/material.ts';
 import { ServerTls } from '../tls/server-tls.ts';
 import { clientTls, describe, hasCertificate, peerTls, type TlsInfo } from '../tls/tls-info.ts';
 

@@ -10,7 +10,8 @@ import { contextOf } from '../etcdctl/certificates.ts';
 import type { Log } from '../log/log.ts';
 import { openSecurity } from '../member/security.ts';
 import { commonNameOf } from '../tls/certificate.ts';
-import { TlsError, unknownSuite } from '../tls/material.ts';
+import { unknownSuite } from '../tls/cipher-suites.ts';
+import { TlsError } from '../tls/material.ts';
 import type { ServerTls } from '../tls/server-tls.ts';
 
 export function upstreamTls({ flag, isSet }: Call, log: Log): TlsOptions | undefined {

@@ -1,7 +1,7 @@
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
 import { commonNameOf, hostnameProblem, namesOf } from './certificate.ts';
-import { unknownSuite } from './material.ts';
+import { unknownSuite } from './cipher-suites.ts';
 import { makeSelfSigned } from './x509.ts';
 
 const NOW = Date.UTC(2026, 10, 21, 12);
