@@ -182,8 +182,10 @@ export function chainCase(random: Prng, prefix: string, folder: string): ChainCa
       }
       if (happens(10, 'duplicate presented')) insert(above, random.pick([made.cert, ...above]));
       const presented = made.cert + above.join('');
-      const isKnownDifference = story.some((line) => line.includes('~'));
       const told = story.join('; ');
+      // Version 1 has no key identifiers, whatever the others have.
+      const isKnownDifference =
+        told.includes('~') || (told.includes('version 1') && /twin|named as/.test(told));
       return {
         story: told,
         presented,
