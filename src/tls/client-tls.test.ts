@@ -6,6 +6,7 @@ import tls, { createServer } from 'node:tls';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { Authority, type Certificate, Usage } from '../../test/support/certificates.ts';
 import { silentLog } from '../log/log.ts';
+import { presentedWith } from './certificate.ts';
 import { ClientTls } from './client-tls.ts';
 import type { TlsInfo } from './tls-info.ts';
 
@@ -13,6 +14,7 @@ let authority: Authority;
 let own: Certificate;
 let server: Server;
 let seen: (string | undefined)[];
+let presented: string;
 
 beforeEach(() => {
   authority = new Authority();
@@ -48,7 +50,9 @@ const clientOf = (more: Partial<TlsInfo> = {}): ClientTls =>
 /** A member with this certificate, that asks for one and takes any. */
 async function serve({ cert, key }: Certificate): Promise<void> {
   server = createServer({ cert, key, requestCert: true, rejectUnauthorized: false }, (socket) => {
-    seen.push(socket.getPeerX509Certificate()?.subject);
+    const leaf = socket.getPeerX509Certificate();
+    seen.push(leaf?.subject);
+    presented = leaf === undefined ? '' : presentedWith(leaf).join('');
     socket.on('error', () => undefined);
     socket.end();
   });
@@ -118,6 +122,21 @@ describe('another member', () => {
       'client certificate authentication failed',
     );
   });
+
+  it.each(['its CA file', 'its certificate file'])(
+    'is shown only the issuer among the namesakes in %s',
+    async (where) => {
+      const next = new Authority();
+      const both = authority.cert + next.cert;
+      const { cert, keyFile } = next.issue();
+      const isInCaFile = where === 'its CA file';
+      writeFileSync(authority.certFile, isInCaFile ? both : authority.cert);
+      const certFile = next.file('own', isInCaFile ? cert : cert + both);
+      await serve(authority.issue());
+      expect(await dial(clientOf({ certFile, keyFile }))).toBeNull();
+      expect(presented).toBe(cert + next.cert);
+    },
+  );
 
   it('is judged by the files of now', async () => {
     const next = new Authority('next');

@@ -52,7 +52,7 @@ export function connectVerified(options: ConnectionOptions, host: string): TLSSo
   const isOneFile = typeof own === 'string' || Buffer.isBuffer(own);
   const socket = connect({
     ...options,
-    ...(trust && isOneFile && { cert: trust.completed(own.toString()) }),
+    ...(trust && isOneFile && { cert: trust.toPresent(own.toString()) }),
     rejectUnauthorized: false,
   });
   if (options.rejectUnauthorized === false) return socket;

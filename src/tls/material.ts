@@ -255,7 +255,7 @@ function authorities(path: string, [file]: readonly Buffer[], log: Told): Trust 
 function makeContext(info: TlsInfo, role: Role, pair: KeyPair | null, trust: Trust): SecureContext {
   const min = info.minVersion === 'TLS1.3' ? 'TLSv1.3' : 'TLSv1.2';
   return createSecureContext({
-    ...(pair && { cert: trust.completed(pair.cert.toString()), key: pair.key }),
+    ...(pair && { cert: trust.toPresent(pair.cert.toString()), key: pair.key }),
     // A server's handshake may break off if OpenSSL tries the wrong namesake; see chain.ts.
     ca: role === 'server' && trust.hasNamesakes ? [] : [...trust.pems],
     ciphers: openSslCiphers(info.cipherSuites),

@@ -38,23 +38,23 @@ export class Trust {
   }
 
   /**
-   * Our own certificate file as it is to be sent. OpenSSL completes a lone certificate with trusted
-   * CAs, which it picks by subject. Among namesakes, this picks them by signature.
+   * Our own certificate file as it is to be sent. OpenSSL sends the whole file, or completes a lone
+   * certificate with trusted CAs by their subject. Of namesakes, only those that signed are sent.
    */
-  completed(cert: string): string {
+  toPresent(cert: string): string {
     const [leaf, ...rest] = certificatesIn(cert);
-    if (leaf === undefined || rest.length > 0 || !this.hasNamesakes) return cert;
-    const cas = this.certificates
+    const source = rest.length > 0 ? new Trust(rest) : this;
+    if (leaf === undefined || !source.hasNamesakes) return cert;
+    const cas = source.certificates
       .filter(({ flaw, keyProblem, notAfter }) => !flaw && !keyProblem && notAfter > realTimeMs())
       .map(({ raw }) => new X509Certificate(raw));
-    const chain = [new X509Certificate(leaf)];
-    for (const top of chain) {
-      const hasSigned = (ca: X509Certificate): boolean =>
-        ca.subject === top.issuer && top.verify(ca.publicKey);
-      const issuer = hasSigned(top) ? undefined : cas.find(hasSigned);
-      if (issuer !== undefined && !chain.includes(issuer)) chain.push(issuer);
+    const chain = new Set([new X509Certificate(leaf)]);
+    for (const below of chain) {
+      for (const ca of cas) {
+        if (ca.subject === below.issuer && below.verify(ca.publicKey)) chain.add(ca);
+      }
     }
-    return chain.join('');
+    return [...chain].join('');
   }
 }
 
