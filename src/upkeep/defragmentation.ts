@@ -1,10 +1,11 @@
 /**
  * Giving the space of deleted rows back to the disk, while everything goes on: etcd's `Defragment`,
- * and its offer to do so at the start. One at a time; whoever asks meanwhile waits for the same. It
- * refuses to know who asks.
+ * and its offer to do so at the start. One at a time: callers that arrive meanwhile share the next.
  */
 
+import { expectEtcdError } from '../base/errors.ts';
 import type { Engine } from '../base/ports.ts';
+import type { Replica } from '../replica/replica.ts';
 import type { DatabaseSize } from './space.ts';
 
 /** `dbSize` and `dbSizeInUse` of one moment, in bytes. */
@@ -37,7 +38,9 @@ export class Defragmentation {
   }
 
   /** `flush` makes durable what waits in memory. Rejects when the disk fails. */
-  run(flush: () => Promise<void>): Promise<void> {
+  async run(flush: () => Promise<void>): Promise<void> {
+    // One that has begun may miss what was deleted since.
+    if (this.#underWay !== null) await Promise.allSettled([this.#underWay]);
     this.#underWay ??= this.#run(flush).finally(() => {
       this.#underWay = null;
     });
@@ -69,6 +72,17 @@ export class Defragmentation {
       observer.ended(before, after, monotonic() - startedMs);
     }
   }
+}
+
+/**
+ * Resolves once this member has deleted what was compacted before the call, through any member.
+ * Without a quorum it waits only for the compactions that it knows.
+ */
+export async function compactionsFinished(
+  replica: Pick<Replica, 'lead' | 'readBarrier' | 'whenCompacted'>,
+): Promise<void> {
+  if (replica.lead !== null) await replica.readBarrier().catch(expectEtcdError);
+  await replica.whenCompacted();
 }
 
 function sizesOf({ total, inUse }: DatabaseSize): Sizes {

@@ -30,7 +30,7 @@ import { gateEnabled } from '../../config/kinds.ts';
 import { shownQuota } from '../../config/start.ts';
 import { openImage } from '../../replica/snapshot-file.ts';
 import { hashDatabase } from '../../replica/state-hash.ts';
-import type { Defragmentation } from '../../upkeep/defragmentation.ts';
+import { compactionsFinished, type Defragmentation } from '../../upkeep/defragmentation.ts';
 import type { DatabaseSize } from '../../upkeep/space.ts';
 import type { Caller } from '../calls/access.ts';
 import { drained, type Output, type Service } from '../calls/rpc.ts';
@@ -140,6 +140,7 @@ export function createMaintenance(
 
     /** Gives space back while everything goes on. */
     async defragment() {
+      await compactionsFinished(replica);
       log.info('starting defragment');
       if (gateEnabled(config.featureGates, 'StopGRPCServiceOnDefrag')) {
         logServingStatus(log, 'NOT_SERVING', 'defrag is active');

@@ -1,0 +1,54 @@
+import { expect, it } from 'vitest';
+import { type Etcd, startCluster, startEtcd } from '../index.ts';
+
+const KIB = 1024;
+/** A compaction of 200 revisions takes 200 steps. */
+const SLOW = { compactionBatchLimit: 1, compactionSleepInterval: 2 } as const;
+
+async function overwrite({ client }: Etcd, times: number): Promise<number> {
+  let revision = 0;
+  for (let i = 0; i < times; i++) ({ revision } = await client.put('key', Buffer.alloc(4 * KIB)));
+  return revision;
+}
+
+const sizeOf = async ({ client }: Etcd): Promise<number> => (await client.rpc.status()).dbSize;
+
+it('waits for a compaction that is running', async () => {
+  await using etcd = await startEtcd({ memory: true, ...SLOW });
+  await etcd.client.rpc.compact({ revision: await overwrite(etcd, 200) });
+  await etcd.client.rpc.defragment();
+  expect(await sizeOf(etcd)).toBeLessThan(40 * KIB);
+});
+
+it('waits for a compaction that has not reached this member yet', async () => {
+  await using cluster = await startCluster(3, { memory: true, electionTimeout: 5000 });
+  const leader = await cluster.leader();
+  const follower = cluster.member(leader.name === 'm1' ? 'm2' : 'm1');
+  const revision = await overwrite(leader, 200);
+  await follower.client.get('key');
+  cluster.disturb(leader.name, follower.name, { delay: '300ms' });
+  await leader.client.rpc.compact({ revision });
+  await follower.client.rpc.defragment();
+  expect(await sizeOf(follower)).toBeLessThan(40 * KIB);
+});
+
+it('needs no quorum', async () => {
+  await using cluster = await startCluster(3, { time: 'manual' });
+  await overwrite(cluster.member('m1'), 200);
+  await cluster.member('m1').client.compact(201);
+  cluster.isolate('m1');
+  await cluster.advance('5s');
+  await cluster.member('m1').client.rpc.defragment();
+  expect(await sizeOf(cluster.member('m1'))).toBeLessThan(40 * KIB);
+});
+
+it('waits too when the member clears its own alarm', async () => {
+  const quota = { quotaBackendBytes: 1024 * KIB, extSpaceAlarmClearPercent: 95 };
+  const slower = { ...SLOW, compactionSleepInterval: 10 } as const;
+  await using etcd = await startEtcd({ memory: true, ...slower, ...quota });
+  const { rpc } = etcd.client;
+  await expect(overwrite(etcd, 300)).rejects.toThrow('space exceeded');
+  await rpc.compact({ revision: (await rpc.status()).header?.revision ?? 0 });
+  await expect.poll(async () => (await rpc.status()).errors).toEqual([]);
+  expect(await sizeOf(etcd)).toBeLessThan(40 * KIB);
+});
