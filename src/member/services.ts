@@ -34,6 +34,7 @@ import { createLease, type LeasePeers, type LeaseService } from '../server/servi
 import { createMaintenance, type Maintenance } from '../server/services/maintenance.ts';
 import { createWatch, WATCH, type WatchService } from '../server/services/watch.ts';
 import { startAutoCompaction } from '../upkeep/auto-compaction.ts';
+import { compactionsFinished } from '../upkeep/defragmentation.ts';
 import { SpaceWatch } from '../upkeep/space-watch.ts';
 import type { Observation } from './observation.ts';
 import { createPeerApi } from './peer-api.ts';
@@ -161,7 +162,10 @@ function newSpaceWatch(options: ServiceOptions): SpaceWatch | null {
         .view()
         .alarms.list(alarm)
         .some((entry) => entry.memberId === memberId),
-    defragment: () => defragmentation.run(() => replica.flush()),
+    async defragment() {
+      await compactionsFinished(replica);
+      await defragmentation.run(() => replica.flush());
+    },
     disarm: () => replica.propose('alarm', { action: AlarmAction.DEACTIVATE, memberId, alarm }),
     warned: (isActive) => observation.spaceWarning(isActive),
     log,
