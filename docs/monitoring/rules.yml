@@ -61,6 +61,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} found damage in its {{ $labels.part }}"
           action: Check the disk, even if the member has repaired itself.
+      - alert: EtcdBackupTooOld
+        # Members without --ext-backup-dir have neither series.
+        expr: >-
+          time() - etcd_ext_backup_last_success_timestamp_seconds{job=~".*etcd.*"}
+          > 2 * etcd_ext_backup_interval_seconds
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has no good backup from the last two intervals"
+          action: Look for "backup failed" in its log. If there is none, check that the directory responds.
       - alert: EtcdFsyncSlow
         expr: >-
           histogram_quantile(0.99, sum by (instance, le)

@@ -12,6 +12,7 @@ describe('settings that etcd does not have', () => {
     expect(parsed).toMatchObject({
       kind: 'run',
       config: {
+        extBackupDir: '',
         extSpaceWarningPercent: 0,
         extSpaceAlarmClearPercent: 0,
         extAuditLogPath: '',
@@ -21,13 +22,19 @@ describe('settings that etcd does not have', () => {
       },
     });
     const off = [0, '', false];
-    for (const flag of Object.values(extensionFlags)) expect(off).toContain(flag.default);
+    const {
+      'ext-backup-interval': _interval,
+      'ext-backup-retention': _retention,
+      ...switches
+    } = extensionFlags;
+    for (const flag of Object.values(switches)) expect(off).toContain(flag.default);
   });
 
   it('stand under a heading of their own in the list of flags', () => {
     const [, section = ''] = flagsText().split('Extensions that etcd does not have:\n');
     for (const [name, flag] of Object.entries(extensionFlags)) {
-      expect(section).toMatch(new RegExp(`--${name} '${flag.default}s?'`));
+      const shown = name === 'ext-backup-interval' ? '1h0m0s' : flag.default;
+      expect(section).toMatch(new RegExp(`--${name} '${shown}s?'`));
     }
   });
 
@@ -41,6 +48,11 @@ describe('settings that etcd does not have', () => {
     const clear = '--ext-space-alarm-clear-percent must be <=95 (set to 96)';
     expect(refused('--ext-space-alarm-clear-percent=96')).toContain(clear);
     expect(refused('--ext-space-alarm-clear-percent=95')).toBe('');
+    const dir = '--ext-backup-dir=backups';
+    expect(refused(dir, '--ext-backup-interval=0')).toContain('must be >=1s (set to 0s)');
+    expect(refused('--ext-backup-interval=5m')).toContain('need --ext-backup-dir');
+    expect(refused('--ext-backup-retention=3')).toContain('need --ext-backup-dir');
+    expect(refused(dir, '--ext-backup-interval=1s', '--ext-backup-retention=0')).toBe('');
     const gateway = '--ext-ui needs --enable-grpc-gateway';
     expect(refused('--ext-ui', '--enable-grpc-gateway=false')).toContain(gateway);
     expect(refused('--ext-ui')).toBe('');

@@ -3,6 +3,7 @@
  * come from here; nothing else lists the settings.
  */
 
+import { goDuration } from '../go-forms/duration.ts';
 import {
   boolKind,
   choiceKind,
@@ -455,6 +456,12 @@ const tracingFlags = {
 // Settings that etcd does not have. Each one is off unless it is asked for.
 
 export const extensionFlags = {
+  'ext-backup-dir': text(
+    '',
+    'Path to an existing directory for scheduled backups; empty disables them.',
+  ),
+  'ext-backup-interval': duration(HOUR, 'Time between scheduled backups; at least 1s.'),
+  'ext-backup-retention': uint(24, "Number of this member's backups to keep; 0 keeps all."),
   'ext-scrub-interval': duration(
     0,
     'Time between background checks of all data on disk; 0 means 1h, negative disables them.',
@@ -497,12 +504,25 @@ const CLEAR_PERCENT_MAX = 95;
 
 /** What is wrong with them; `null`: nothing. */
 export function extensionError(config: {
+  readonly extBackupDir: string;
+  readonly extBackupInterval: number;
+  readonly extBackupRetention: number;
   readonly extSpaceWarningPercent: number;
   readonly extSpaceAlarmClearPercent: number;
   readonly extUi: boolean;
   readonly enableGrpcGateway: boolean;
 }): string | null {
   if (config.extUi && !config.enableGrpcGateway) return '--ext-ui needs --enable-grpc-gateway';
+  const { extBackupDir, extBackupInterval: interval, extBackupRetention: retention } = config;
+  if (interval < SECOND) {
+    return `--ext-backup-interval must be >=1s (set to ${goDuration(interval)})`;
+  }
+  const isScheduled =
+    interval !== extensionFlags['ext-backup-interval'].default ||
+    retention !== extensionFlags['ext-backup-retention'].default;
+  if (isScheduled && extBackupDir === '') {
+    return '--ext-backup-interval and --ext-backup-retention need --ext-backup-dir';
+  }
   const { extSpaceWarningPercent: warning, extSpaceAlarmClearPercent: clear } = config;
   if (warning > 100) return `--ext-space-warning-percent must be <=100 (set to ${warning})`;
   if (clear <= CLEAR_PERCENT_MAX) return null;

@@ -4,6 +4,7 @@
  * drives them observes.
  */
 
+import { backupMetrics } from './backup-families.ts';
 import { renderFamilies } from './exposition.ts';
 import { type GrpcMethod, grpcMetrics } from './grpc-families.ts';
 import { Families } from './instruments.ts';
@@ -73,6 +74,7 @@ export function createMetrics(options: MetricsOptions) {
     disk: diskMetrics(families),
     snap: snapMetrics(families),
     repair: repairMetrics(families),
+    backup: backupMetrics(families),
     lease: leaseMetrics(families),
     auth: authMetrics(families),
     grpc: grpcMetrics(families, options.grpcMethods, options.extensive),

@@ -2,7 +2,7 @@
 // ship, and then every expression is evaluated: of Pigsty's dashboards and rules, of etcd's mixin,
 // and of the dashboard and the rules under docs/monitoring. An alert must be silent here, and what
 // it looks at must have data.
-import { type ChildProcess, spawn } from 'node:child_process';
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -65,7 +65,7 @@ beforeAll(async () => {
   if (prometheus === undefined) return;
   expressions = JSON.parse(await readFile(new URL('prometheus/expressions.json', HERE), 'utf8'));
   dir = await mkdtemp(join(tmpdir(), 'etcd-prometheus-'));
-  cluster = await startCluster(3, { memory: true, metrics: 'extensive' });
+  cluster = await startCluster(3, { memory: true, metrics: 'extensive', extBackupDir: dir });
   const port = await freePort();
   base = `http://127.0.0.1:${port}`;
   await writeFile(join(dir, 'recording.yml'), JSON.stringify(recordingRules(expressions)));
@@ -217,6 +217,38 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
   it('raises none of the alerts here while all is well', async () => {
     const { groups } = parse(await readFile(new URL('rules.yml', MONITORING), 'utf8')) as Rules;
     expect(await raised(groups.flatMap(({ rules }) => rules))).toEqual([]);
+  });
+
+  it('raises the alert for an old backup, and for none at all', async () => {
+    const age = 'time() - etcd_ext_backup_last_success_timestamp_seconds';
+    expect(await query(`${age} < etcd_ext_backup_interval_seconds`)).toHaveLength(3);
+    const series = (instance: string, lastSuccess: string) =>
+      [
+        ['last_success_timestamp', lastSuccess],
+        ['interval', '600x60'],
+      ].map(([name, values]) => ({
+        series: `etcd_ext_backup_${name}_seconds{job="etcd",instance="${instance}"}`,
+        values,
+      }));
+    const firing = 'count by (instance) (ALERTS{alertname="EtcdBackupTooOld",alertstate="firing"})';
+    const test = {
+      interval: '1m',
+      input_series: [
+        series('ok', '0+60x60'),
+        series('old', '900x60'),
+        series('none', '0x60'),
+      ].flat(),
+      promql_expr_test: [
+        {
+          expr: firing,
+          eval_time: '1h',
+          exp_samples: ['old', 'none'].map((one) => ({ labels: `{instance="${one}"}`, value: 1 })),
+        },
+      ],
+    };
+    const file = join(dir, 'rules-test.yml');
+    await writeFile(file, JSON.stringify({ rule_files: ['rules.yml'], tests: [test] }));
+    expect(String(execFileSync('promtool', ['test', 'rules', file]))).toContain('SUCCESS');
   });
 
   it('raises the alert for a member that is down', async () => {

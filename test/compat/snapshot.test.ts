@@ -2,7 +2,7 @@
 // looked into, restored, and served again by an etcd with the same keys, leases and hash.
 import { execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { mkdtemp, readFile, rm } from 'node:fs/promises';
+import { mkdir, mkdtemp, readdir, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
@@ -10,18 +10,20 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { type Ctl, findBinaries } from './binaries.ts';
 import { httpRequest } from './http-client.ts';
 import type { Message } from './proto.ts';
-import { MEMBER_FLAGS, olderThan, Server } from './servers.ts';
+import { MEMBER_FLAGS, olderThan, Server, until } from './servers.ts';
 import { ask, EVERYTHING, fill, hashKv, leasesOf } from './snapshot-content.ts';
 
 const run = promisify(execFile);
 const KEYS = 3000;
+const KEEP_ALL = '--ext-backup-retention=0';
 const { node, ctls, restorers } = await findBinaries();
 let ours: Server;
 let dir: string;
 
 beforeAll(async () => {
-  ours = await Server.start({ label: 'ours', command: node });
   dir = await mkdtemp(join(tmpdir(), 'etcd-snapshot-'));
+  const flags = [`--ext-backup-dir=${dir}/backups`, '--ext-backup-interval=1s'];
+  ours = await Server.start({ label: 'ours', command: node, flags: [...flags, KEEP_ALL] });
   await fill(ours, KEYS);
 }, 120_000);
 
@@ -65,33 +67,37 @@ describe.runIf(ctls.length > 0)('a snapshot', () => {
       expect(status['version']).toBe('3.7.0');
     });
 
-    it(`is restored by ${nameOf(tool)}, and served by etcd`, async () => {
-      const file = await saved();
-      const etcd = await Server.start({
-        label: 'restored etcd',
-        command: [tool.server],
-        prepare: async (dataDir) => {
-          const args = [...MEMBER_FLAGS, `--data-dir=${dataDir}`];
-          await runTool(tool, ['snapshot', 'restore', file, ...args]);
-        },
-      });
-      try {
-        const everything = await Promise.all(
-          [ours, etcd].map((s) => ask(s, 'KV/Range', EVERYTHING)),
-        );
-        const [kvs, theirs] = everything.map((answer) => answer['kvs']);
-        expect(theirs).toEqual(kvs);
-        const leases = await Promise.all([ours, etcd].map(leasesOf));
-        expect(leases[1]).toEqual(leases[0]);
-        const [hash, theirHash] = await Promise.all([hashKv(ours), hashKv(etcd)]);
-        expect(theirHash['hash']).toBe(hash['hash']);
-        expect(theirHash['compact_revision']).toBe(hash['compact_revision']);
-        // It is a living database: bbolt rewrites and rebalances the pages from here on.
-        await shrink(etcd);
-      } finally {
-        await etcd.close();
-      }
-    });
+    const sources = tool === restorers.at(-1) ? { saved, scheduled } : { saved };
+    it.each(Object.entries(sources))(
+      `%s, is restored by ${nameOf(tool)}, and served by etcd`,
+      async (_, take) => {
+        const file = await take();
+        const etcd = await Server.start({
+          label: 'restored etcd',
+          command: [tool.server],
+          prepare: async (dataDir) => {
+            const args = [...MEMBER_FLAGS, `--data-dir=${dataDir}`];
+            await runTool(tool, ['snapshot', 'restore', file, ...args]);
+          },
+        });
+        try {
+          const everything = await Promise.all(
+            [ours, etcd].map((s) => ask(s, 'KV/Range', EVERYTHING)),
+          );
+          const [kvs, theirs] = everything.map((answer) => answer['kvs']);
+          expect(theirs).toEqual(kvs);
+          const leases = await Promise.all([ours, etcd].map(leasesOf));
+          expect(leases[1]).toEqual(leases[0]);
+          const [hash, theirHash] = await Promise.all([hashKv(ours), hashKv(etcd)]);
+          expect(theirHash['hash']).toBe(hash['hash']);
+          expect(theirHash['compact_revision']).toBe(hash['compact_revision']);
+          // It is a living database: bbolt rewrites and rebalances the pages from here on.
+          await shrink(etcd);
+        } finally {
+          await etcd.close();
+        }
+      },
+    );
   }
 });
 
@@ -123,6 +129,14 @@ async function saved(): Promise<string> {
   if (ctl === undefined) throw new Error('no etcdctl');
   await save(ctl);
   return fileOf(ctl);
+}
+
+/** The directory is missing until the first call, so no backup is older than the content. */
+async function scheduled(): Promise<string> {
+  const backups = join(dir, 'backups');
+  await mkdir(backups, { recursive: true });
+  const first = async () => (await readdir(backups)).find((name) => name.endsWith('.db')) ?? null;
+  return join(backups, await until('a scheduled backup', first));
 }
 
 async function save(ctl: Ctl): Promise<Buffer> {

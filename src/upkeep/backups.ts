@@ -1,0 +1,179 @@
+/**
+ * Scheduled backups. A failure is logged, counted and retried, and never stops the member.
+ *
+ * Invariant: a backup is deleted only after a newer one has been verified and synced.
+ */
+
+import { randomBytes } from 'node:crypto';
+import { errors } from '../base/errors.ts';
+import { type Clock, type Disk, type Engine, pause } from '../base/ports.ts';
+import { hexId } from '../base/types.ts';
+import { AlarmType } from '../codec/gen/etcdserverpb.ts';
+import type { Settings } from '../config/flags.ts';
+import { effective } from '../config/start.ts';
+import { goDuration } from '../go-forms/duration.ts';
+import type { Log } from '../log/log.ts';
+import type { BackupMetrics } from '../metrics/backup-families.ts';
+import { memberClock, systemClock } from '../platform/clock.ts';
+import type { Replica } from '../replica/replica.ts';
+import { openImage, type Pace } from '../replica/snapshot-file.ts';
+import { BackupDirectory } from './backup-directory.ts';
+import { verifyBackup, writeBackup } from './backup-file.ts';
+
+export interface BackupOptions {
+  readonly config: Settings;
+  readonly clock: Clock;
+  readonly log: Log;
+  /** Holds the member's data, but not the backups. */
+  readonly disk: Disk;
+  readonly inMemory: boolean;
+  readonly engine: Engine;
+  readonly replica: Pick<Replica, 'memberId' | 'view' | 'readBarrier' | 'flush'>;
+  readonly isDamaged: () => boolean;
+  readonly metrics: BackupMetrics;
+}
+
+const RETRY_MS = 60_000;
+/** Limit: a directory that does not respond must not hold up a shutdown or a repair. */
+const CLOSE_MS_MAX = 2000;
+/** Milliseconds of rest for each one of work, which leaves the CPU and the disk to clients. */
+const REST_PER_WORK = 3;
+const REST_MS_MAX = 50;
+
+export class Backups {
+  readonly #options: BackupOptions;
+  readonly #stop = new AbortController();
+  #directory: BackupDirectory | null = null;
+  #dueMs = Number.NEGATIVE_INFINITY;
+  #running: Promise<void> | null = null;
+
+  constructor(options: BackupOptions) {
+    this.#options = options;
+    const { config, metrics } = options;
+    if (config.extBackupDir === '') {
+      this.#dueMs = Number.POSITIVE_INFINITY;
+      return;
+    }
+    metrics.interval.with({}).set(config.extBackupInterval / 1000);
+    metrics.lastSuccess.with({});
+    metrics.failures.with({});
+  }
+
+  /** `nowMs` is monotonic. Resolves when the backup that it began, if any, is over. */
+  async tick(nowMs: number): Promise<void> {
+    if (nowMs < this.#dueMs || this.#running !== null || this.#stop.signal.aborted) return;
+    // A new cluster has not started yet.
+    if (this.#options.replica.view().clusterVersion === '') return;
+    this.#running = this.#run(nowMs).finally(() => {
+      this.#running = null;
+    });
+    await this.#running;
+  }
+
+  async close(): Promise<void> {
+    this.#stop.abort(errors.stopped);
+    if (this.#running === null) return;
+    const waited = new AbortController();
+    await Promise.race([this.#running, pause(systemClock, CLOSE_MS_MAX, waited.signal)]);
+    waited.abort();
+  }
+
+  async #run(nowMs: number): Promise<void> {
+    const { config, clock, log, metrics } = this.#options;
+    const { extBackupDir: dir, extBackupInterval: intervalMs } = config;
+    try {
+      this.#directory ??= await this.#resume(nowMs);
+      if (nowMs < this.#dueMs) return;
+      this.#dueMs = nowMs + intervalMs;
+      await this.#backUp(this.#directory);
+    } catch (error) {
+      if (this.#stop.signal.aborted) return;
+      this.#dueMs = clock.monotonic() + Math.min(intervalMs, RETRY_MS);
+      metrics.failures.with({}).inc();
+      log.error('backup failed', { dir, error: (error as Error).message });
+    }
+  }
+
+  /** Continues the schedule from the newest file, so restarts neither delay nor add backups. */
+  async #resume(nowMs: number): Promise<BackupDirectory> {
+    const { config, clock, disk, replica, metrics } = this.#options;
+    const id = await backupId(disk, effective(config).memberDir);
+    const directory = new BackupDirectory(config.extBackupDir, `${hexId(replica.memberId)}-${id}`);
+    const newest = (await directory.list()).at(-1);
+    // If it is dated in the future, the clock has stepped back and its age is unknown.
+    if (newest !== undefined && newest.takenMs <= clock.now()) {
+      metrics.lastSuccess.with({}).set(newest.takenMs / 1000);
+      this.#dueMs = nowMs + config.extBackupInterval - (clock.now() - newest.takenMs);
+    }
+    return directory;
+  }
+
+  async #backUp(directory: BackupDirectory): Promise<void> {
+    const { config, clock, log, replica, metrics } = this.#options;
+    const beganMs = clock.monotonic();
+    const { path, takenMs } = await directory.add(clock.now(), async (part) => {
+      // Stale data, from a member that is cut off, must not replace good backups.
+      await replica.readBarrier().catch((cause: Error) => {
+        throw new Error(`cannot confirm that the member is current: ${cause.message}`, { cause });
+      });
+      await this.#write(part);
+    });
+    metrics.lastSuccess.with({}).set(takenMs / 1000);
+    log.info('saved backup', { path, took: goDuration(clock.monotonic() - beganMs) });
+    const failed = (error: unknown): void =>
+      log.warn('failed to delete an old backup', { error: (error as Error).message });
+    await directory.prune(config.extBackupRetention, failed).catch(failed);
+  }
+
+  async #write(path: string): Promise<void> {
+    const { config, inMemory, engine, replica } = this.#options;
+    const { snapDir, walDir } = effective(config);
+    this.#checkHealth();
+    await replica.flush();
+    const pace = pacer(this.#stop.signal);
+    const image = await openImage(engine, pace);
+    const writing = writeBackup(path, image, inMemory ? [] : [snapDir, walDir]);
+    const digest = await writing.finally(() => image.close());
+    await verifyBackup(path, { bytes: image.bytes, digest }, pace);
+    this.#checkHealth();
+  }
+
+  #checkHealth(): void {
+    const { replica, isDamaged } = this.#options;
+    this.#stop.signal.throwIfAborted();
+    if (isDamaged()) throw new Error('the backend is damaged');
+    const alarms = replica.view().alarms.list(AlarmType.CORRUPT);
+    // etcd: ID 0 means that no majority of members agrees.
+    if (alarms.some(({ memberId }) => memberId === replica.memberId || memberId === 0n)) {
+      throw new Error('the member has a CORRUPT alarm');
+    }
+  }
+}
+
+/** In real time, because an embedded member's clock may stand still. */
+function pacer(signal: AbortSignal): Pace {
+  let restedMs = memberClock.monotonic();
+  return async () => {
+    const restMs = (memberClock.monotonic() - restedMs) * REST_PER_WORK;
+    if (restMs >= 1) {
+      await pause(memberClock, Math.min(Math.round(restMs), REST_MS_MAX), signal);
+      restedMs = memberClock.monotonic();
+    }
+    signal.throwIfAborted();
+  };
+}
+
+/**
+ * A random ID that lives as long as the data directory. The member ID is not enough: clusters with
+ * the same peer URLs share it, and a member that restarts empty would rotate out its good backups.
+ */
+async function backupId(disk: Disk, memberDir: string): Promise<string> {
+  for (const name of await disk.list(memberDir)) {
+    const [, id] = /^backup-id-([0-9a-f]{8})$/.exec(name) ?? [];
+    if (id !== undefined) return id;
+  }
+  const id = randomBytes(4).toString('hex');
+  await (await disk.open(`${memberDir}/backup-id-${id}`, 'create')).close();
+  await disk.syncDir(memberDir);
+  return id;
+}
