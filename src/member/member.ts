@@ -46,6 +46,7 @@ import type { Replica } from '../replica/replica.ts';
 import type { RpcGate } from '../server/calls/rpc-gate.ts';
 import { LevelEngine } from '../storage/level-engine.ts';
 import type { Unlock } from '../storage/lock.ts';
+import { Backups } from '../upkeep/backups.ts';
 import { createMonitors, type Monitors } from '../upkeep/monitors.ts';
 import { createScrub } from '../upkeep/scrub.ts';
 import { v2Backend } from '../v2/backend.ts';
@@ -215,6 +216,7 @@ interface Parts {
   readonly served: Served;
   readonly clusterVersion: ClusterVersion;
   readonly monitors: Monitors;
+  readonly backups: Backups;
   readonly v2: V2Parts;
   readonly donors: Donors;
   /** `null` in memory. */
@@ -400,9 +402,13 @@ async function openParts(options: RunOptions, signal: AbortSignal): Promise<Part
     engine instanceof LevelEngine
       ? createScrub({ config, clock, disk, engine, replica, log, metrics: observation.repair })
       : null;
+  const backups = new Backups({
+    ...{ config, clock, log, disk, engine, replica, metrics: observation.backup },
+    ...{ inMemory: options.memory !== null, isDamaged: options.isDamaged },
+  });
   const v3 = { replica, passwords: auth.passwords, methods: served.methods };
   const v2 = createV2({ ...world, ...v3, config, log, boundary, traffic }, peerClient);
-  const rest = { v2, scrub, peerClient, observation, served, clusterVersion, monitors };
+  const rest = { v2, scrub, backups, peerClient, observation, served, clusterVersion, monitors };
   const parts = {
     storage,
     auth,
@@ -471,12 +477,14 @@ function dialerOf({ config, security }: SecuredOptions): Dialer {
 async function closeParts(parts: Parts): Promise<void> {
   const { storage, auth, peerClient, monitors, scrub } = parts;
   const scrubbed = scrub?.close();
+  const backedUp = parts.backups.close();
   await monitors.close();
   await auth.passwords.close();
   try {
     await storage.replica.close();
   } finally {
     await scrubbed;
+    await backedUp;
     await storage.engine.close();
     peerClient.close();
   }
@@ -499,6 +507,7 @@ async function openRun(
     traces: (nowMs) => observation.tracer?.tick(nowMs),
     'v2 expiry': parts.v2.expire,
     ...monitors.upkeep,
+    backups: (nowMs) => parts.backups.tick(nowMs),
     scrub: (nowMs) => (options.isDamaged() ? undefined : parts.scrub?.tick(nowMs)),
   };
   const tick = (): void => {

@@ -175,6 +175,10 @@ export class Observation {
     });
   }
 
+  get backup(): Metrics['backup'] {
+    return this.#metrics.backup;
+  }
+
   get repair(): Metrics['repair'] {
     return this.#metrics.repair;
   }
@@ -207,7 +211,7 @@ const GRPC_TYPES = {
 function grpcMethods(): readonly GrpcMethod[] {
   return methodSchemas.map(({ service, name, kind }) => {
     // etcd: series of the lock and election services begin with their first calls.
-    const preset = !service.startsWith('v3');
+    const preset = !/^(v3|extpb)/.test(service);
     return { service, method: name, type: GRPC_TYPES[kind], preset };
   });
 }
