@@ -2,6 +2,7 @@
 
 import type { MethodSchema, ServiceSchema } from '../schema.ts';
 import * as etcdserverpb from './etcdserverpb.ts';
+import * as extpb from './extpb.ts';
 import * as grpc from './grpc.ts';
 import * as v3electionpb from './v3electionpb.ts';
 import * as v3lockpb from './v3lockpb.ts';
@@ -612,6 +613,23 @@ export const Auth = {
   },
 } as const satisfies ServiceSchema;
 
+export const Usage = {
+  KeySizes: {
+    service: "extpb.Usage",
+    name: "KeySizes",
+    path: "/extpb.Usage/KeySizes",
+    kind: "unary",
+    post: ["/v3/ext/usage/keysizes"],
+    callers: "KEYS",
+    judgedWithin: false,
+    learner: "NEVER",
+    work: "",
+    repeatable: true,
+    request: { type: 'extpb.KeySizesRequest', encode: extpb.encodeKeySizesRequest, decode: extpb.decodeKeySizesRequest },
+    response: { type: 'extpb.KeySizesResponse', encode: extpb.encodeKeySizesResponse, decode: extpb.decodeKeySizesResponse },
+  },
+} as const satisfies ServiceSchema;
+
 export const Health = {
   Check: {
     service: "grpc.health.v1.Health",
@@ -768,6 +786,7 @@ export const methodSchemas: readonly MethodSchema[] = [
   ...Object.values(Cluster),
   ...Object.values(Maintenance),
   ...Object.values(Auth),
+  ...Object.values(Usage),
   ...Object.values(Health),
   ...Object.values(Election),
   ...Object.values(Lock),

@@ -496,6 +496,22 @@ export const messageSchemas: { readonly [name: string]: MessageSchema } = {
   'etcdserverpb.RangeStreamResponse': [
     {"number":1,"name":"range_response","json":"rangeResponse","kind":"message","type":"etcdserverpb.RangeResponse","repeated":false,"oneof":"","audited":false},
   ],
+  'extpb.KeySizesRequest': [
+    {"number":1,"name":"key","json":"key","kind":"bytes","type":"","repeated":false,"oneof":"","audited":true},
+    {"number":2,"name":"range_end","json":"rangeEnd","kind":"bytes","type":"","repeated":false,"oneof":"","audited":true},
+    {"number":3,"name":"revision","json":"revision","kind":"int64","type":"","repeated":false,"oneof":"","audited":false},
+    {"number":4,"name":"key_revision","json":"keyRevision","kind":"int64","type":"","repeated":false,"oneof":"","audited":false},
+  ],
+  'extpb.KeySize': [
+    {"number":1,"name":"key","json":"key","kind":"bytes","type":"","repeated":false,"oneof":"","audited":false},
+    {"number":2,"name":"live_bytes","json":"liveBytes","kind":"int64","type":"","repeated":false,"oneof":"","audited":false},
+    {"number":3,"name":"history_bytes","json":"historyBytes","kind":"int64","type":"","repeated":false,"oneof":"","audited":false},
+  ],
+  'extpb.KeySizesResponse': [
+    {"number":1,"name":"header","json":"header","kind":"message","type":"etcdserverpb.ResponseHeader","repeated":false,"oneof":"","audited":false},
+    {"number":2,"name":"sizes","json":"sizes","kind":"message","type":"extpb.KeySize","repeated":true,"oneof":"","audited":false},
+    {"number":3,"name":"next","json":"next","kind":"message","type":"extpb.KeySizesRequest","repeated":false,"oneof":"","audited":false},
+  ],
   'grpc.health.v1.HealthCheckRequest': [
     {"number":1,"name":"service","json":"service","kind":"string","type":"","repeated":false,"oneof":"","audited":false},
   ],
