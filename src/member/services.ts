@@ -32,6 +32,7 @@ import { createGrpcHealth, Serving } from '../server/services/grpc-health.ts';
 import { createKv, type Kv } from '../server/services/kv.ts';
 import { createLease, type LeasePeers, type LeaseService } from '../server/services/lease.ts';
 import { createMaintenance, type Maintenance } from '../server/services/maintenance.ts';
+import { createUsage } from '../server/services/usage.ts';
 import { createWatch, WATCH, type WatchService } from '../server/services/watch.ts';
 import { startAutoCompaction } from '../upkeep/auto-compaction.ts';
 import { compactionsFinished } from '../upkeep/defragmentation.ts';
@@ -122,6 +123,7 @@ export function createServices(options: ServiceOptions): Served {
       ...methodsOf(rows.Auth, auth, access, breathe),
       ...methodsOf(rows.Lock, createLock(concurrency), access, breathe),
       ...methodsOf(rows.Election, election, access, breathe),
+      ...methodsOf(rows.Usage, createUsage(basis), access, breathe),
       ...methodsOf(rows.Health, createGrpcHealth(serving), access, breathe),
     ],
     leaderTransfer,

@@ -125,7 +125,7 @@ function newest(entry: KeyEntry): Position {
 }
 
 /** Position of the newest revision with main <= `revision`, tombstones included, or ABSENT. */
-function floor(entry: KeyEntry, revision: Revision): Position {
+export function floor(entry: KeyEntry, revision: Revision): Position {
   const top = newest(entry);
   if (entry.modRevision <= revision) return top;
   const { history } = entry;
@@ -161,7 +161,7 @@ export function subAt(entry: KeyEntry, at: Position): number {
   return isNewest(entry, at) ? entry.modSub : (entry.history?.[at * 2 + 1] as number) >>> 1;
 }
 
-function isTombstoneAt(entry: KeyEntry, at: Position): boolean {
+export function isTombstoneAt(entry: KeyEntry, at: Position): boolean {
   if (isNewest(entry, at)) return entry.version === 0;
   return ((entry.history?.[at * 2 + 1] as number) & 1) === 1;
 }

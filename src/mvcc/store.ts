@@ -18,6 +18,7 @@ import { limits } from '../base/limits.ts';
 import type { Rows, RowWrite } from '../base/ports.ts';
 import { finish, type Steps } from '../base/steps.ts';
 import { EMPTY_KEY, type Key, type LeaseId, NO_LEASE, type Revision } from '../base/types.ts';
+import type { KeySizesRequest } from '../codec/gen/extpb.ts';
 import { decodeKeyState, type EncodedKeyValue } from '../codec/key-value.ts';
 import { buildIndex, copyIndex, type Index, keyRecords } from './build-index.ts';
 import { type CompactionProgress, Compactor } from './compaction.ts';
@@ -41,6 +42,7 @@ import {
   visibleAt,
 } from './key-index.ts';
 import { keyBounds } from './key-range.ts';
+import { type KeySizesStep, readKeySizes } from './key-sizes.ts';
 import { visitPages } from './pages.ts';
 import {
   ENOUGH,
@@ -210,6 +212,12 @@ export class KvStore {
     if (typeof pinned !== 'number') return pinned;
     const keysMax = limits.stepKeysMax;
     return readChunk(this.#source, options, pinned, { pairsMax, keysMax });
+  }
+
+  keySizes(request: KeySizesRequest): KeySizesStep | EtcdError {
+    const revision = this.#pin(request.revision, this.#revision);
+    if (typeof revision !== 'number') return revision;
+    return readKeySizes(this.#source, { ...request, revision }, this.#compactRevision);
   }
 
   /**

@@ -95,6 +95,7 @@ export type StoreView = Pick<
   | 'range'
   | 'rangeSteps'
   | 'chunk'
+  | 'keySizes'
   | 'get'
   | 'latest'
   | 'at'
