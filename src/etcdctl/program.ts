@@ -7,6 +7,7 @@ import { manualCommand } from '../commands/manual.ts';
 import { flagLines } from '../commands/usage.ts';
 import { authCommand, roleCommand, userCommand } from './auth.ts';
 import { checkCommand } from './check.ts';
+import { duCommand } from './du.ts';
 import { globalFlags } from './flags.ts';
 import { lsCommand } from './folders.ts';
 import { AUTHENTICATION, CONCURRENCY, KEYS, MAINTENANCE, UTILITY } from './groups.ts';
@@ -121,6 +122,7 @@ export const etcdctl: Program = {
     downgradeCommand,
     optionsCommand,
     lsCommand,
+    duCommand,
     historyCommand,
     diffCommand,
     exportCommand,

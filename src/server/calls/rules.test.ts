@@ -16,6 +16,7 @@ const LEADER = { name: KEY, key: KEY, rev: '2', lease: LEASE };
 const REQUESTS: Readonly<Record<string, object>> = {
   Range: { key: KEY },
   RangeStream: { key: KEY },
+  KeySizes: { key: KEY },
   Put: { key: KEY },
   DeleteRange: { key: KEY },
   Txn: { success: [{ request_put: { key: KEY } }] },
