@@ -11,6 +11,7 @@ import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { builtRelease } from '../support/releases.mjs';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 const PAGE_MS_MAX = 300_000;
@@ -26,6 +27,8 @@ const ELSEWHERE = new Map([
 ]);
 /** Programs that not every machine has; without them their page is left out. */
 const PROGRAMS = new Map([['docs/patroni.md', ['patroni']]]);
+/** Pages whose sections are for a cluster in trouble, and the script that causes and checks it. */
+const STATES = new Map([['docs/operating.md', 'test/e2e/operating-states.sh']]);
 
 const pages = ['README.md', ...readdirSync(join(ROOT, 'docs')).map((name) => `docs/${name}`)];
 const withCommands = pages.filter(
@@ -65,13 +68,21 @@ chmod 755 .
 /** All blocks of a page; an example in JavaScript becomes a file that is run. */
 function scriptOf(page: string): string {
   const text = readFileSync(join(ROOT, page), 'utf8');
-  return [...text.matchAll(/^```(sh|js)\n([\s\S]*?)^```$/gm)]
-    .map(([, language, code = ''], i) =>
-      language === 'sh'
-        ? code
-        : `cat >example${i}.mjs <<'END OF EXAMPLE'\n${code}END OF EXAMPLE\nnode example${i}.mjs\n`,
-    )
+  return [...text.matchAll(/^```(sh|js)\n([\s\S]*?)^```$|^## (.*)$/gm)]
+    .map(([, language, code = '', title], i) => {
+      if (title !== undefined) return STATES.has(page) ? `section "${title}"\n` : '';
+      if (language === 'sh') return code;
+      const file = `example${i}.mjs`;
+      return `cat >${file} <<'END OF EXAMPLE'\n${code}END OF EXAMPLE\nnode ${file}\n`;
+    })
     .join('');
+}
+
+async function withStates(page: string, commands: string): Promise<string> {
+  const states = STATES.get(page);
+  if (states === undefined) return commands;
+  const script = readFileSync(join(ROOT, states), 'utf8');
+  return `RELEASE='${await builtRelease('50064bc')}'\n${script}${commands}finish\n`;
 }
 
 /** What a page says that is printed: its blocks of plain text, and comments behind console.log. */
@@ -121,7 +132,7 @@ describe('each command does what its page says', () => {
     const needed = PROGRAMS.get(page) ?? [];
     const there = needed.every((name) => spawnSync(name, ['--version']).status === 0);
     it.runIf(there)(page, { timeout: PAGE_MS_MAX }, async () => {
-      const commands = scriptOf(page).replace(DONE, '');
+      const commands = await withStates(page, scriptOf(page).replace(DONE, ''));
       const waiting = commands.replace(IN_FOREGROUND, 'in_another_terminal ');
       const script = await withFreePorts(`${SURROUNDINGS}\nset -x\n${waiting}`);
       const [output, trace] = [join(folder, 'output'), join(folder, 'trace')];
