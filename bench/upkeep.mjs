@@ -1,22 +1,35 @@
 // What a member with a million small keys does now and then: it starts after SIGKILL, hashes all it
 // has, and deletes a million old revisions.
 //   node bench/upkeep.mjs --other "/opt/etcd-3.7.1/etcd" [--keys 1000000] [--rounds 5] [--start]
-// With --start it only starts.
+// With --start it only starts. With --backups it measures instead, once, the latency of puts during
+// scheduled backups, and the memory of `etcdctl du` against both servers.
 // Each round founds a server of its own, one at a time. etcd deletes a thousand revisions and then
 // rests for 10 ms, and so does this server: of a compaction, the processor time says more.
 
+import { execFile } from 'node:child_process';
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { parseArgs } from 'node:util';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { parseArgs, promisify } from 'node:util';
 import { compact, hashKv, status } from './control.mjs';
 import { generate } from './generate.mjs';
 import { TXN_PUTS } from './growth-load.mjs';
 import { count } from './lifecycle.mjs';
+import { monotonicMs, Paced } from './paced.mjs';
 import { cpuSeconds } from './run.mjs';
-import { Server } from './server.mjs';
-import { compareRounds, PROGRAMS, say } from './sides.mjs';
+import { assertRealDisk, Server } from './server.mjs';
+import { compareRounds, machine, machineText, PROGRAMS, say, side } from './sides.mjs';
 
 const FILL_SECONDS_MAX = 600;
 const START_MS_MAX = 300_000;
+const PUT_INTERVAL_MS = 2;
+const WARMUP_MS = 10_000;
+const USUAL_MS = 15_000;
+const BACKUP_MS_MAX = 300_000;
+const ETCDCTL = join(import.meta.dirname, '../dist/etcdctl.js');
+const PRINT_PEAK_KIB =
+  "data:text/javascript,process.on('exit', () => console.error(process.resourceUsage().maxRSS))";
 
 const { values } = parseArgs({
   options: {
@@ -25,6 +38,7 @@ const { values } = parseArgs({
     keys: { type: 'string', default: '1000000' },
     rounds: { type: 'string', default: '5' },
     start: { type: 'boolean', default: false },
+    backups: { type: 'boolean', default: false },
     dir: { type: 'string', default: tmpdir() },
     out: { type: 'string' },
     label: { type: 'string' },
@@ -32,11 +46,14 @@ const { values } = parseArgs({
 });
 const size = Number(values.keys);
 
-/** @param {Server} server */
-async function start(server) {
+/**
+ * @param {Server} server
+ * @param {string[]} more
+ */
+async function start(server, more = []) {
   await server.reservePorts();
   const flags = ['--max-txn-ops', String(TXN_PUTS), '--quota-backend-bytes', String(2 ** 33)];
-  await server.start(['--initial-cluster', server.entry, ...flags]);
+  await server.start(['--initial-cluster', server.entry, ...flags, ...more]);
   return server.firstWrite(START_MS_MAX);
 }
 
@@ -104,6 +121,77 @@ async function measure({ label, command }, parent) {
   }
 }
 
+/** @param {Server} server */
+async function du(server) {
+  const args = [ETCDCTL, 'du', '--depth=9', '-w=json', `--endpoints=127.0.0.1:${server.port}`];
+  const options = { timeout: START_MS_MAX, maxBuffer: 2 ** 30 };
+  const { ms, result } = await timed(server, () =>
+    promisify(execFile)(process.execPath, ['--import', PRINT_PEAK_KIB, ...args], options),
+  );
+  const { total, prefixes } = JSON.parse(result.stdout);
+  if (total.keys < size) throw new Error(`${server.label}: du found ${total.keys} of ${size} keys`);
+  const peakMib = Math.round(Number(result.stderr.trim().split('\n').at(-1)) / 1024);
+  const found = `${total.keys} keys in ${prefixes.length} prefixes`;
+  say(`du of ${found} on ${server.label}: ${Math.round(ms)} ms, peak RSS ${peakMib} MiB`);
+}
+
+/**
+ * @param {Server} server It fails to back up every second, until `dir` is created here.
+ * @param {string} dir
+ */
+async function putsDuringBackup(server, dir) {
+  const paced = new Paced({ members: [server], intervalMs: PUT_INTERVAL_MS });
+  /** @param {string} suffix */
+  const appeared = async (suffix) => {
+    for (const end = monotonicMs() + BACKUP_MS_MAX; monotonicMs() < end; await sleep(50)) {
+      const name = readdirSync(dir).find((one) => one.endsWith(suffix));
+      if (name !== undefined) return { atMs: monotonicMs(), path: join(dir, name) };
+    }
+    throw new Error(`no backup:\n${server.logTail()}`);
+  };
+  try {
+    await sleep(WARMUP_MS + USUAL_MS);
+    const usualEnd = monotonicMs();
+    mkdirSync(dir);
+    const began = await appeared('.part');
+    const ended = await appeared('.db');
+    const record = await paced.stop();
+    if (record.fault !== null) throw new Error(record.fault);
+    const usual = record.latencies(usualEnd - USUAL_MS, usualEnd);
+    const during = record.latencies(began.atMs, ended.atMs);
+    const mib = Math.round(statSync(ended.path).size / 2 ** 20);
+    say(`backup of ${mib} MiB: ${Math.round(ended.atMs - began.atMs)} ms`);
+    say(`put latency in ms, usual: ${JSON.stringify(usual)}`);
+    say(`put latency in ms, during the backup: ${JSON.stringify(during)}`);
+    say(`p99 during the backup / usual: ${(during.p99 / usual.p99).toFixed(2)}`);
+  } finally {
+    paced.kill();
+  }
+}
+
+async function measureBackups() {
+  assertRealDisk(values.dir);
+  const parent = mkdtempSync(join(values.dir, 'etcd-bench-'));
+  const dir = join(parent, 'backups');
+  try {
+    say(machineText(machine(parent)));
+    for (const { label, command } of [side('ours', values.ours), side('other', values.other)]) {
+      const server = new Server({ label, command, parent });
+      const isOurs = label === 'ours';
+      try {
+        await start(server, isOurs ? [`--ext-backup-dir=${dir}`, '--ext-backup-interval=1s'] : []);
+        await fill(server);
+        await du(server);
+        if (isOurs) await putsDuringBackup(server, dir);
+      } finally {
+        await server.remove();
+      }
+    }
+  } finally {
+    rmSync(parent, { recursive: true, force: true });
+  }
+}
+
 const rows = [
   {
     ...{ what: `SIGKILL, start to first write with ${size} keys`, unit: 'ms' },
@@ -120,4 +208,5 @@ const rows = [
   },
 ];
 const suffix = values.start ? '-start' : '-upkeep';
-await compareRounds({ ...values, suffix }, measure, values.start ? rows.slice(0, 1) : rows);
+if (values.backups) await measureBackups();
+else await compareRounds({ ...values, suffix }, measure, values.start ? rows.slice(0, 1) : rows);
