@@ -28,8 +28,10 @@ const WARMUP_MS = 10_000;
 const USUAL_MS = 15_000;
 const BACKUP_MS_MAX = 300_000;
 const ETCDCTL = join(import.meta.dirname, '../dist/etcdctl.js');
-const PRINT_PEAK_KIB =
-  "data:text/javascript,process.on('exit', () => console.error(process.resourceUsage().maxRSS))";
+/** Not `maxRSS`, which starts at the size of the parent process. */
+const PRINT_STATUS =
+  "data:text/javascript,import fs from 'node:fs';" +
+  "process.on('exit', () => console.error(fs.readFileSync('/proc/self/status', 'latin1')))";
 
 const { values } = parseArgs({
   options: {
@@ -126,11 +128,11 @@ async function du(server) {
   const args = [ETCDCTL, 'du', '--depth=9', '-w=json', `--endpoints=127.0.0.1:${server.port}`];
   const options = { timeout: START_MS_MAX, maxBuffer: 2 ** 30 };
   const { ms, result } = await timed(server, () =>
-    promisify(execFile)(process.execPath, ['--import', PRINT_PEAK_KIB, ...args], options),
+    promisify(execFile)(process.execPath, ['--import', PRINT_STATUS, ...args], options),
   );
   const { total, prefixes } = JSON.parse(result.stdout);
   if (total.keys < size) throw new Error(`${server.label}: du found ${total.keys} of ${size} keys`);
-  const peakMib = Math.round(Number(result.stderr.trim().split('\n').at(-1)) / 1024);
+  const peakMib = Math.round(Number(/VmHWM:\s*(\d+)/.exec(result.stderr)?.[1]) / 1024);
   const found = `${total.keys} keys in ${prefixes.length} prefixes`;
   say(`du of ${found} on ${server.label}: ${Math.round(ms)} ms, peak RSS ${peakMib} MiB`);
 }

@@ -2,13 +2,15 @@
 
 import { createHash } from 'node:crypto';
 import { type FileHandle, open, stat, statfs } from 'node:fs/promises';
+import { allBuckets } from '../base/buckets.ts';
 import type { StateImage } from '../base/ports.ts';
 import { readInOrder } from '../bbolt/in-order.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
 import { type Pace, rowsIn } from '../replica/snapshot-file.ts';
 
 const OWNER_ONLY = 0o600;
-const READ_BYTES = 128 * 1024;
+/** Small, because clients wait while a chunk is hashed and parsed. */
+const READ_BYTES = 32 * 1024;
 /** Small, because a sync of the WAL on the same device waits for it. */
 const SYNC_BYTES = 1024 * 1024;
 /** Left free on the member's own file system: a member exits when it cannot write its WAL. */
@@ -80,7 +82,12 @@ export async function verifyBackup(
     }
   }
   try {
-    for await (const _ of rowsIn({ items: readInOrder(chunks()), breathe: async () => {} }));
+    // Checks every page, and that the buckets of a restore are there. No row is needed.
+    for await (const _ of rowsIn({
+      items: readInOrder(chunks()),
+      without: allBuckets,
+      breathe: pace,
+    }));
     const { bytesRead } = await file.read(buffer, 0, READ_BYTES, bytes);
     if (!digest.equals(hash.digest()) || !digest.equals(buffer.subarray(0, bytesRead))) {
       throw new Error('SHA-256 mismatch');
