@@ -90,17 +90,17 @@ it('history is what a compaction has left, even before that has finished', async
   /** Every change of each key; a deletion has no value. */
   const changes = new Map<string, { revision: number; value: string | null }[]>();
   await Promise.all(
-    Array.from({ length: 6000 }, async () => {
-      // One history is longer than a page.
+    Array.from({ length: 500 }, async () => {
+      // One history has more bytes than a page.
       const key = `${random.below(5) === 0 ? random.below(30) : 'hot'}/`;
-      const value = random.below(8) === 0 ? null : 'v'.repeat(random.below(50));
+      const value = random.below(8) === 0 ? null : 'v'.repeat(random.below(20_000));
       const done = await (value === null ? client.delete(key) : client.put(key, value));
       if ('deleted' in done && done.deleted === 0) return;
       changes.set(key, [...(changes.get(key) ?? []), { revision: done.revision, value }]);
     }),
   );
   const { revision: current } = await duOf(urlOf(etcd));
-  for (const compacted of [0, 100, 3000, current]) {
+  for (const compacted of [0, 30, 250, current]) {
     if (compacted > 0) await client.rpc.compact({ revision: compacted });
     const expected = [...changes.keys()].sort().flatMap((key) => {
       const all = must(changes.get(key), 'a key').sort((a, b) => a.revision - b.revision);
