@@ -50,6 +50,11 @@ export function parseSegmentFile(file: string): SegmentName | null {
   };
 }
 
+/** Whether the log writes a segment under this name before it gets its final one. */
+export function isDraft(file: string): boolean {
+  return ['0.tmp', '1.tmp', `${segmentFile(0, 0)}.tmp`].includes(file);
+}
+
 /** The log is damaged where nothing may be missing. The member must not start on it. */
 export class WalCorruptError extends Error {
   override readonly name = 'WalCorruptError';

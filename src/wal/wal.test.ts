@@ -234,7 +234,7 @@ describe('Wal', () => {
   test('an unfinished creation leaves no log behind', async () => {
     const disk = await newDisk();
     disk.setFault((operation, path) => {
-      if (operation === 'sync' && path.endsWith('.wal')) throw new Error('EIO');
+      if (operation === 'sync' && path.endsWith('.wal.tmp')) throw new Error('EIO');
     });
     await expect(Wal.create(disk, DIR, metadata, options)).rejects.toThrow('EIO');
     disk.setFault(null);

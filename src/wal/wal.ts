@@ -12,7 +12,7 @@
  * throws, and the owner ends the member.
  */
 
-import { basename, dirname } from 'node:path';
+import { dirname } from 'node:path';
 import { assert, must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import type { Clock, Disk, DiskFile } from '../base/ports.ts';
@@ -22,7 +22,13 @@ import { encodeWalMetadata, type WalMetadata } from '../codec/walpb.ts';
 import type { Entry, HardState, SnapshotMetadata } from '../raft/messages.ts';
 import { FrameEncoder } from './record.ts';
 import { type RecoveredLog, recoverLog } from './recover.ts';
-import { parseSegmentFile, type Segment, type SegmentName, segmentFile } from './segment.ts';
+import {
+  isDraft,
+  parseSegmentFile,
+  type Segment,
+  type SegmentName,
+  segmentFile,
+} from './segment.ts';
 
 /** Who makes the device write: a thread, the event loop, or whichever suits the append. */
 export type SyncRule = 'adaptive' | 'pool' | 'loop';
@@ -159,12 +165,13 @@ export class Wal {
 
   /** Whether the directory holds a log, so that `open` and not `create` is due. */
   static async exists(disk: Disk, dir: string): Promise<boolean> {
-    return (await disk.list(dir)).some((name) => name.endsWith('.wal'));
+    return (await disk.list(dir)).some((name) => parseSegmentFile(name) !== null);
   }
 
   /**
-   * A new log, beginning with `first`. etcd: it is built beside its place and renamed into it, so a
-   * crash leaves either a log with a whole beginning or none.
+   * A new log, beginning with `first`. The segment gets its name once it is durable, so a crash
+   * leaves a complete beginning or no log. `dir` may be a link or a mount point, and may hold other
+   * files.
    */
   static async create(
     disk: Disk,
@@ -174,11 +181,11 @@ export class Wal {
     first: WalBeginning = { entries: [], hardState: EMPTY_STATE },
   ): Promise<Wal> {
     assert(!(await Wal.exists(disk, dir)), 'a log is created once');
-    const building = `${dirname(dir)}/${basename(dir)}.tmp`;
-    await disk.remove(building);
-    await disk.makeDir(building);
     const name: SegmentName = { file: segmentFile(0, 0), sequence: 0, firstIndex: 0 };
-    const draft = await disk.open(`${building}/${name.file}`, 'create');
+    const draftPath = `${dir}/${name.file}.tmp`;
+    await disk.makeDir(dir);
+    await disk.remove(draftPath);
+    const draft = await disk.open(draftPath, 'create');
     const encoded = encodeWalMetadata(metadata);
     const frames = new FrameEncoder(0);
     frames.begin(0);
@@ -192,14 +199,12 @@ export class Wal {
     start.set(header);
     try {
       draft.write(0, start);
-      await Promise.all([draft.sync(), disk.syncDir(building)]);
+      await draft.sync();
     } finally {
-      // Windows cannot rename a directory that contains an open file.
       await draft.close();
     }
-    await disk.remove(dir);
-    await disk.rename(building, dir);
-    await disk.syncDir(dirname(dir));
+    await disk.rename(draftPath, `${dir}/${name.file}`);
+    await Promise.all([disk.syncDir(dir), disk.syncDir(dirname(dir))]);
     const file = await disk.open(`${dir}/${name.file}`, 'write');
     const wal = new Wal({
       disk,
@@ -232,7 +237,7 @@ export class Wal {
     const segments = files.map(parseSegmentFile).filter((name) => name !== null);
     const log = read ?? (await recoverLog(disk, dir, segments));
     // etcd: prepared segments that never got their name.
-    for (const name of files) if (name.endsWith('.tmp')) await disk.remove(`${dir}/${name}`);
+    for (const name of files) if (isDraft(name)) await disk.remove(`${dir}/${name}`);
 
     const { last, metadata, entries, snapshot, hardState } = log;
     const file = await disk.open(`${dir}/${last.name.file}`, 'write');
