@@ -12,6 +12,7 @@ import { type Log, logOn, silentLog } from '../log/log.ts';
 import { type Ending, type Member, type OpenedMember, openMember } from '../member/member.ts';
 import { MemoryFolder } from '../member/storage.ts';
 import { awake, systemClock } from '../platform/clock.ts';
+import { isDraft, parseSegmentFile } from '../wal/segment.ts';
 import { CallFaults } from './call-faults.ts';
 import { DiskFaults } from './disk-faults.ts';
 import { Pause } from './pause.ts';
@@ -174,7 +175,9 @@ export class Host {
       return;
     }
     if (walDir !== undefined) {
-      const segments = (await readdir(walDir)).filter((name) => /\.(wal|tmp)$/.test(name));
+      const segments = (await readdir(walDir)).filter(
+        (name) => isDraft(name) || parseSegmentFile(name) !== null,
+      );
       for (const name of segments) await rm(join(walDir, name));
     }
     await rm(join(dataDir, 'member'), { recursive: true, force: true });

@@ -171,7 +171,7 @@ export class Snapshots {
 export type ReceiveOptions = Omit<BootstrapOptions, 'rows' | 'start' | 'observer'>;
 
 /** Of the names of such files. */
-const SUFFIX = '.snap.db';
+const RECEIVED_FILE = /^[0-9a-f]{16}\.snap\.db$/;
 
 /**
  * A state that another member sends is stored, looked into, and loaded into a replacement of the
@@ -238,7 +238,7 @@ export async function removeReceived(options: ReceiveOptions): Promise<void> {
   const { disk } = options;
   const dir = folderOf(options);
   for (const name of await disk.list(dir)) {
-    if (name.endsWith(SUFFIX)) await disk.remove(`${dir}/${name}`);
+    if (RECEIVED_FILE.test(name)) await disk.remove(`${dir}/${name}`);
   }
 }
 

@@ -5,6 +5,7 @@
  */
 
 import { once } from 'node:events';
+import { statSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import type { Server as HttpServer } from 'node:http';
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
@@ -232,7 +233,7 @@ async function bind(server: Server, url: string): Promise<string> {
   if (/^unixs?:/.test(url)) {
     const { address: path } = splitUrl(url);
     // etcd: a socket file left by an earlier run is removed.
-    await rm(path, { force: true });
+    if (statSync(path, { throwIfNoEntry: false })?.isSocket() === true) await rm(path);
     server.listen({ path });
     await listening(`unix ${path}`);
     return url;
