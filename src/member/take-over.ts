@@ -82,15 +82,28 @@ export function nextDatabase(snapDir: string): string {
   return `${snapDir}/${NEXT}`;
 }
 
-/** Puts the next database, which is whole, in the place of the one that is there. */
-export async function exchangeDatabase(disk: Disk, snapDir: string, keepAs = OLD): Promise<string> {
-  const kept = `${snapDir}/${keepAs}`;
+/**
+ * Puts the next database, which is complete, in place of the current one, and returns where that is
+ * kept. It replaces an earlier `keepAs`, but never a `db.old`, which may be an operator's copy.
+ */
+export async function exchangeDatabase(
+  disk: Disk,
+  snapDir: string,
+  keepAs?: string,
+): Promise<string> {
+  const kept = `${snapDir}/${keepAs ?? unusedName(await disk.list(snapDir))}`;
   await disk.remove(kept);
   await disk.syncDir(snapDir);
   await disk.rename(`${snapDir}/${HERE}`, kept);
   await disk.syncDir(snapDir);
   await endExchange(disk, snapDir);
   return kept;
+}
+
+function unusedName(names: readonly string[]): string {
+  let name = OLD;
+  for (let number = 2; names.includes(name); number++) name = `${OLD}.${number}`;
+  return name;
 }
 
 /** Goes on where an exchange was interrupted. */
