@@ -87,23 +87,29 @@ export async function execute(
 
 export function readCommand(program: Program, args: readonly string[]): Asked | Misuse {
   const { path, rest } = find([program], args);
-  if (path.length === 1 && program.commands !== undefined) {
-    const [unknown] = withoutFlags(rest, path);
-    if (unknown !== undefined) {
-      const name = nameOf(program);
-      const near = suggestions(unknown, program);
-      const problem = `unknown command ${goQuote(unknown)} for "${name}"${near}`;
-      return { problem, usage: `Run '${name} --help' for usage.\n` };
-    }
-  }
+  const [unknown] = withoutFlags(rest, path);
+  if (unknown !== undefined && hasCommands(path)) return unknownCommand(path, unknown);
   const misuse = (problem: string): Misuse => ({ problem, usage: `${usageOf(path)}\n` });
   const parsed = parse(path, rest);
   if (typeof parsed === 'string') return misuse(parsed);
   const { values, positional } = parsed;
+  // An empty word, or one after `--`.
+  const [stray] = positional;
+  if (stray !== undefined && hasCommands(path)) return unknownCommand(path, stray);
   const call = callOf(path, parsed);
   if (call.isSet('help') || last(path).run === undefined) return { path, call };
   const problem = argsProblem(path, positional) ?? requiredProblem(path, values);
   return problem === null ? { path, call } : misuse(problem);
+}
+
+function hasCommands(path: Path): boolean {
+  return last(path).commands !== undefined;
+}
+
+function unknownCommand(path: Path, word: string): Misuse {
+  const name = commandPath(path);
+  const problem = `unknown command ${goQuote(word)} for "${name}"${suggestions(word, last(path))}`;
+  return { problem, usage: `Run '${name} --help' for usage.\n` };
 }
 
 function callOf(path: Path, { values, positional: args, dashAt }: Parsed): Asked['call'] {
@@ -133,13 +139,14 @@ function withHelp(tree: Program): Program {
     ...(tree.groups === undefined ? {} : { group: tree.groups.at(-1) ?? '' }),
     run({ args, out, err }) {
       const { path, rest } = find([root], args);
-      if (path.length > 1 || withoutFlags(rest, path).length === 0) {
+      if (!hasCommands(path) || withoutFlags(rest, path).length === 0) {
         out(helpOf(path));
         return;
       }
       err(`Unknown help topic [${args.map((arg) => `\`${arg}\``).join(' ')}]\n`);
       // etcd: the flag that asks for help is not there yet.
-      err(usageOf(path, path[0].sharedFlags ?? []));
+      err(usageOf([root], root.sharedFlags ?? []));
+      throw new CommandError(Exit.ERROR, '');
     },
   };
   const root: Program = { ...tree, commands: [...(tree.commands ?? []), help] };

@@ -26,6 +26,8 @@ export interface Command {
   readonly examples?: string;
   /** etcd's tool has no such command: help does not list it, and only its whole name finds it. */
   readonly isExtra?: boolean;
+  /** Help lists it, but only its whole name finds it, so older abbreviations stay unambiguous. */
+  readonly needsFullName?: boolean;
   /** The heading under which the program lists it. */
   readonly group?: string;
   readonly flags?: readonly Flag[];

@@ -20,7 +20,9 @@ function child(command: Command, name: string): Command | null {
   const { commands = [] } = command;
   const exact = commands.find((one) => nameOf(one) === name);
   if (exact !== undefined) return exact;
-  const begun = commands.filter((one) => one.isExtra !== true && nameOf(one).startsWith(name));
+  const begun = commands.filter(
+    (one) => one.isExtra !== true && one.needsFullName !== true && nameOf(one).startsWith(name),
+  );
   return begun.length === 1 ? (begun[0] ?? null) : null;
 }
 

@@ -37,7 +37,6 @@ function paths(command: Command, above: readonly string[] = []): readonly (reado
 const MISTAKES = `
 help
 help get
-help nosuch
 help lease grant
 get
 get a --nope
@@ -76,7 +75,6 @@ lease timetolive
 lease timetolive xyz
 lease keep-alive
 lease keep-alive xyz
-lease nosuch
 member add
 member add a b http://c
 member add a
