@@ -3,10 +3,12 @@
 import { type FileHandle, open, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { ClientError } from '../client/errors.ts';
-import { type Command, CommandError, Exit } from '../commands/command.ts';
+import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
+import { withEnvironment } from '../commands/environment.ts';
 import { pathError } from '../commands/files.ts';
 import { interruptible } from '../commands/interruptible.ts';
 import { progressOf } from '../commands/progress.ts';
+import { printStatus, restoreCommand, statusCommand } from '../etcdutl/snapshot-commands.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
 import { systemClock, timeoutSignal } from '../platform/clock.ts';
@@ -116,7 +118,7 @@ async function receive(cluster: Cluster, file: FileHandle, signal: AbortSignal):
         const total = part.remainingBytes + part.blob.length;
         progress = progressOf('Saving snapshot', total, process.stderr);
       }
-      await file.write(part.blob);
+      await file.appendFile(part.blob);
       bytes += part.blob.length;
       progress.advance(part.blob.length);
     }
@@ -136,10 +138,24 @@ async function receive(cluster: Cluster, file: FileHandle, signal: AbortSignal):
   return version;
 }
 
+function offline(command: Command, run: (call: Call) => Promise<void>): Command {
+  return {
+    ...command,
+    isExtra: true,
+    run: (call) =>
+      run(withEnvironment(call, 'ETCDCTL', process.env, logTo(call.err), ['ETCDCTL_API'])),
+  };
+}
+
 export const snapshotCommand: Command = {
   use: 'snapshot <subcommand>',
   short: 'Manages etcd node snapshots',
   examples,
   group: MAINTENANCE,
-  commands: [saveCommand],
+  // etcd 3.6 moved these two to etcdutl. Scripts for earlier releases still call them.
+  commands: [
+    saveCommand,
+    offline(statusCommand, (call) => printStatus(call, 'etcdctl')),
+    offline(restoreCommand, restoreCommand.run),
+  ],
 };

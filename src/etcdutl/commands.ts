@@ -14,19 +14,17 @@ import { join, statOf } from '../commands/files.ts';
 import { interruptible } from '../commands/interruptible.ts';
 import { manualCommand } from '../commands/manual.ts';
 import { progressOf } from '../commands/progress.ts';
-import { humanBytes } from '../go-forms/human-bytes.ts';
-import { createLog } from '../log/lines.ts';
-import type { Log } from '../log/log.ts';
 import { breathe } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
+import { consoleLog, dataDirFlag, onlyArg, text } from './arguments.ts';
 import { defragment } from './defragment.ts';
 import { hashOfDatabase, hashOfFile } from './hash-kv.ts';
 import { migrate } from './migrate.ts';
 import { printerOf } from './printer.ts';
-import { restoreSnapshot } from './restore.ts';
-import { openSnapshot, withFile } from './snapshot-file.ts';
-import { snapshotStatus } from './snapshot-status.ts';
-import { databaseOf, findDatabase } from './stopped-member.ts';
+import { reportJson, reportText } from './salvage/report.ts';
+import { salvage } from './salvage/salvage.ts';
+import { restoreCommand, statusCommand } from './snapshot-commands.ts';
+import { findDatabase } from './stopped-member.ts';
 import { toEtcd } from './to-etcd.ts';
 import { verify } from './verify.ts';
 
@@ -49,157 +47,6 @@ const sharedFlags: readonly Flag[] = [
   },
 ];
 
-const dataDirFlag: Flag = {
-  name: 'data-dir',
-  kind: 'string',
-  default: '',
-  usage: '',
-  isDirectory: true,
-};
-
-function text(name: string, value: string, usage: string): Flag {
-  return { name, kind: 'string', default: value, usage };
-}
-
-const statusCommand: Command = {
-  use: 'status <filename>',
-  short: 'Gets backend snapshot status of a given file',
-  async run(call) {
-    const path = onlyArg(call, 'snapshot status');
-    const { size } = statOf(path);
-    if ((await findDatabase(path)) !== null) {
-      throw new Error(`${path} is not a snapshot file; check a directory with "etcdutl verify"`);
-    }
-    const print = printerOf(call);
-    const progress = progressOf('Checking snapshot', size, process.stderr);
-    const status = await withFile(path, async (file) =>
-      snapshotStatus(await openSnapshot(file), async (bytes) => progress.advance(bytes)),
-    ).finally(progress.end);
-    const { hash, revision, totalKey, totalSize, version } = status;
-    print({
-      columns: [
-        ['hash', hash.toString(16)],
-        ['revision', String(revision)],
-        ['total keys', String(totalKey)],
-        ['total size', humanBytes(totalSize)],
-        ['version', version],
-      ],
-      fields: [
-        ['Hash', hash],
-        ['Revision', revision],
-        ['Keys', totalKey],
-        ['Size', totalSize],
-        ['Version', version],
-      ],
-      json: { hash, revision, totalKey, totalSize, version },
-    });
-  },
-};
-
-const restoreFlags: readonly Flag[] = [
-  { ...dataDirFlag, usage: 'Path to the output data directory' },
-  {
-    ...text('wal-dir', '', 'Path to the WAL directory (use --data-dir if none given)'),
-    isDirectory: true,
-  },
-  text(
-    'initial-cluster',
-    'default=http://localhost:2380',
-    'Initial cluster configuration for restore bootstrap',
-  ),
-  text(
-    'initial-cluster-token',
-    'etcd-cluster',
-    'Initial cluster token for the etcd cluster during restore bootstrap',
-  ),
-  text(
-    'initial-advertise-peer-urls',
-    'http://localhost:2380',
-    "List of this member's peer URLs to advertise to the rest of the cluster",
-  ),
-  text('name', 'default', 'Human-readable name for this member'),
-  {
-    name: 'skip-hash-check',
-    kind: 'bool',
-    default: 'false',
-    usage: 'Ignore snapshot integrity hash value (required if copied from data directory)',
-  },
-  {
-    name: 'initial-memory-map-size',
-    kind: 'uint',
-    default: '10737418240',
-    usage:
-      'Initial memory map size of the database in bytes. ' +
-      'It uses the default value if not defined or defined to 0',
-  },
-  {
-    name: 'revision',
-    kind: 'uint',
-    default: '0',
-    usage: 'Restore the keys as they were at this revision (default: latest revision)',
-  },
-  {
-    name: 'bump-revision',
-    kind: 'uint',
-    default: '0',
-    usage: 'How much to increase the latest revision after restore',
-  },
-  {
-    name: 'mark-compacted',
-    kind: 'bool',
-    default: 'false',
-    usage:
-      'Mark the latest revision after restore as the point of scheduled compaction ' +
-      '(required if --bump-revision > 0, disallowed otherwise)',
-  },
-];
-
-const restoreCommand: Command = {
-  use: 'restore <filename> --data-dir {output dir} [options]',
-  short: 'Restores an etcd member snapshot to an etcd directory',
-  flags: restoreFlags,
-  async run(call) {
-    const { flag, isSet } = call;
-    const path = onlyArg(call, 'snapshot restore');
-    const bumpRevision = BigInt(flag('bump-revision'));
-    if (bumpRevision > 0n !== isSet('mark-compacted')) {
-      const problem = '--mark-compacted required if --revision-bump > 0';
-      throw new CommandError(Exit.BAD_ARGS, problem);
-    }
-    const dataDir = flag('data-dir') || `${flag('name')}.etcd`;
-    const bytes = fileBytes(path);
-    const progress = progressOf('Restoring snapshot', 2 * bytes, process.stderr);
-    await interruptible((signal) =>
-      restoreSnapshot({
-        path,
-        name: flag('name'),
-        dataDir,
-        walDir: flag('wal-dir') || `${databaseOf(dataDir).slice(0, -'/snap/db'.length)}/wal`,
-        initialCluster: flag('initial-cluster'),
-        initialClusterToken: flag('initial-cluster-token'),
-        initialAdvertisePeerUrls: flag('initial-advertise-peer-urls'),
-        skipHashCheck: isSet('skip-hash-check'),
-        revision: Number(flag('revision')),
-        bumpRevision,
-        memoryMapBytes: Number(flag('initial-memory-map-size')),
-        log: consoleLog(call),
-        advance: progress.advance,
-        breathe,
-        signal,
-      }),
-    ).finally(progress.end);
-  },
-};
-
-/** A missing file is noticed later, after everything that etcd looks at first. */
-function fileBytes(path: string): number {
-  try {
-    return statOf(path).size;
-  } catch {
-    return 0;
-  }
-}
-
 const hashKvCommand: Command = {
   use: 'hashkv <filename>',
   short: 'Prints the KV history hash of a given file',
@@ -216,13 +63,19 @@ const hashKvCommand: Command = {
     const print = printerOf(call);
     const path = call.args[0] ?? '';
     const { size } = statOf(path);
-    const database = await findDatabase(path);
+    const database = findDatabase(path);
     const progress = progressOf('Hashing', 2 * size, process.stderr);
-    const hashing = { revision: Number(call.flag('rev')), advance: progress.advance, breathe };
-    const result = await (database === null
-      ? hashOfFile(path, hashing)
-      : hashOfDatabase(database, Number(call.flag('timeout')), hashing)
-    ).finally(progress.end);
+    const timeoutMs = Number(call.flag('timeout'));
+    const result = await interruptible((signal) => {
+      const hashing = {
+        revision: Number(call.flag('rev')),
+        advance: progress.advance,
+        breathe: () => breathe().then(() => signal.throwIfAborted()),
+      };
+      return database === null
+        ? hashOfFile(path, hashing)
+        : hashOfDatabase({ database, timeoutMs, signal }, hashing);
+    }).finally(progress.end);
     const { hash, hashRevision, compactRevision } = result;
     print({
       columns: [
@@ -240,34 +93,86 @@ const hashKvCommand: Command = {
   },
 };
 
+const walDirFlag: Flag = {
+  ...text('wal-dir', '', 'Path to the WAL directory, if it is not in the data directory'),
+  isDirectory: true,
+};
+
+/** Tells a check that could not be made from one that found damage, which exits with 1. */
+const NOT_CHECKED = 2;
+const VERDICTS = { ok: 'ok', damaged: 'FAILED', unchecked: 'NOT CHECKED' } as const;
+
 const verifyCommand: Command = {
   use: 'verify <data-dir>',
   short: 'Checks the data directory of a stopped member for damage',
-  flags: [
-    {
-      ...text('wal-dir', '', 'Path to the WAL directory, if it is not in the data directory'),
-      isDirectory: true,
-    },
-  ],
+  flags: [walDirFlag],
   async run(call) {
     const { flag, out } = call;
     const path = onlyArg(call, 'verify');
-    const format = flag('write-out');
-    if (format !== 'simple' && format !== 'json') {
-      throw new CommandError(
-        Exit.BAD_FEATURE,
-        'verify supports the output formats simple and json',
-      );
-    }
+    const isJson = wantsJson(call, 'verify');
     const options = { path, walDir: flag('wal-dir'), timeoutMs: Number(flag('timeout')) };
-    const findings = await interruptible((signal) => verify({ ...options, signal }));
-    const lines = findings.map(
-      ({ part, ok, detail }) => `${part}: ${ok ? 'ok' : 'FAILED'}: ${detail}`,
+    const findings = await interruptible((signal) => verify({ ...options, signal })).catch(
+      (error: Error) => {
+        throw new CommandError(NOT_CHECKED, `could not check ${path}: ${error.message}`);
+      },
     );
-    out(`${format === 'json' ? JSON.stringify(findings) : lines.join('\n')}\n`);
-    if (findings.some(({ ok }) => !ok)) throw new Error(`${path} failed verification`);
+    const lines = findings.map(
+      ({ part, result, detail }) => `${part}: ${VERDICTS[result]}: ${detail}`,
+    );
+    out(`${isJson ? JSON.stringify(findings) : lines.join('\n')}\n`);
+    if (findings.some(({ result }) => result === 'damaged')) {
+      throw new Error(`${path} failed verification: it is damaged`);
+    }
+    if (findings.every(({ ok }) => ok)) return;
+    throw new CommandError(NOT_CHECKED, `could not check all of ${path}; no damage was found`);
   },
 };
+
+/** The snapshot was written, but lacks something. */
+const INCOMPLETE = 3;
+
+const salvageCommand: Command = {
+  use: 'salvage <data-dir> <snapshot-file>',
+  short: 'Writes a snapshot of what is readable in a damaged data directory',
+  needsFullName: true,
+  flags: [
+    walDirFlag,
+    {
+      name: 'keep-uncertain',
+      kind: 'bool',
+      default: 'false',
+      usage: 'Keep the last readable value of keys, users and roles that may have changed since',
+    },
+  ],
+  async run(call) {
+    const { args, flag, out } = call;
+    const [dataDir, output] = args;
+    if (args.length !== 2 || !dataDir || !output) {
+      throw new CommandError(Exit.BAD_ARGS, 'salvage requires a data directory and a file name');
+    }
+    const isJson = wantsJson(call, 'salvage');
+    const report = await interruptible((signal) =>
+      salvage({
+        dataDir,
+        output,
+        walDir: flag('wal-dir') || join(dataDir, 'member', 'wal'),
+        keepUncertain: call.isSet('keep-uncertain'),
+        timeoutMs: Number(flag('timeout')),
+        signal,
+      }),
+    );
+    for (const part of isJson ? reportJson(report) : reportText(report)) out(part);
+    if (report.losses.length === 0) return;
+    throw new CommandError(INCOMPLETE, `${output} was written, but data is lost or uncertain`);
+  },
+};
+
+function wantsJson({ flag }: Call, command: string): boolean {
+  const format = flag('write-out');
+  if (format === 'simple' || format === 'json') return format === 'json';
+  const problem = `${command} supports the output formats simple and json`;
+  throw new CommandError(Exit.BAD_FEATURE, problem);
+}
 
 const defragCommand: Command = {
   use: 'defrag',
@@ -325,9 +230,10 @@ const migrateCommand: Command = {
     const { flag } = call;
     const log = consoleLog(call);
     const dataDir = flag('to-etcd');
-    if (dataDir === '') return migrate(call, log);
+    if (dataDir === '') return interruptible((signal) => migrate(call, log, signal));
     const walDir = flag('wal-dir') || join(dataDir, 'member', 'wal');
-    return toEtcd({ disk: systemDisk, dataDir, walDir, timeoutMs: Number(flag('timeout')), log });
+    const [timeoutMs, force] = [Number(flag('timeout')), call.isSet('force')];
+    return toEtcd({ disk: systemDisk, dataDir, walDir, timeoutMs, force, log });
   },
 };
 
@@ -358,29 +264,10 @@ export const etcdutl: Program = {
     defragCommand,
     hashKvCommand,
     migrateCommand,
+    salvageCommand,
     snapshotCommand,
     verifyCommand,
     versionCommand,
     manualCommand(() => etcdutl),
   ],
 };
-
-function onlyArg({ args }: Call, command: string): string {
-  const [path] = args;
-  if (args.length === 1 && path !== undefined) return path;
-  throw new CommandError(Exit.BAD_ARGS, `${command} requires exactly one argument`);
-}
-
-/** etcd's tools log for a reader, with times to the second. */
-function consoleLog({ err }: Call): Log {
-  return createLog({
-    level: 'info',
-    format: 'console',
-    outputs: [],
-    write: (line) => err(line.replace(/^(\S+)\.\d+(Z|[+-]\d\d)(\d\d)?/, withColon)),
-  });
-}
-
-function withColon(_: string, time: string, hours: string, minutes: string | undefined): string {
-  return `${time}${hours}${minutes === undefined ? '' : `:${minutes}`}`;
-}

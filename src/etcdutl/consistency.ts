@@ -10,6 +10,9 @@ import { type GetRow, receivedIndex, storedPosition } from '../replica/position.
 import { type RecoveredLog, recoverLog } from '../wal/recover.ts';
 import { listSegments } from '../wal/scan.ts';
 
+/** Damage that has no error class of its own. */
+export class DamageError extends Error {}
+
 export interface StoppedMember {
   readonly disk: Disk;
   readonly dataDir: string;
@@ -30,7 +33,7 @@ export function backendPosition(get: GetRow): BackendPosition {
 /** Changes no file. */
 export async function readWal({ disk, walDir }: StoppedMember): Promise<RecoveredLog> {
   const segments = await listSegments(disk, walDir);
-  if (segments.length === 0) throw new Error(`there is no WAL in ${walDir} (see --wal-dir)`);
+  if (segments.length === 0) throw new DamageError(`there is no WAL in ${walDir} (see --wal-dir)`);
   return recoverLog(disk, walDir, segments);
 }
 
@@ -48,7 +51,7 @@ export async function checkConsistency(
     checkPosition(applied, log, walDir);
   } catch (cause) {
     if (!(cause instanceof StaleBackendError)) throw cause;
-    throw new Error(`${cause.message}; start the member, so that it rebuilds its backend`, {
+    throw new DamageError(`${cause.message}; start the member, so that it rebuilds its backend`, {
       cause,
     });
   }

@@ -5,12 +5,17 @@ import { goDuration } from '../go-forms/duration.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
 import type { Log } from '../log/log.ts';
 import { systemClock } from '../platform/clock.ts';
+import { keepingOwner } from './ownership.ts';
 import { databaseOf, findDatabase, openDatabase } from './stopped-member.ts';
 
 export async function defragment(dataDir: string, timeoutMs: number, log: Log): Promise<void> {
   const path = databaseOf(dataDir);
   statOf(path);
-  if ((await findDatabase(path)) !== path) throw new Error(FOREIGN);
+  if (findDatabase(path) !== path) throw new Error(FOREIGN);
+  await keepingOwner(path, null, () => compact(path, timeoutMs, log));
+}
+
+async function compact(path: string, timeoutMs: number, log: Log): Promise<void> {
   const engine = await openDatabase(path, timeoutMs, log);
   try {
     const since = systemClock.monotonic();

@@ -7,8 +7,8 @@ import type { HashResult } from '../mvcc/hash.ts';
 import { KvStore } from '../mvcc/store.ts';
 import { RowTable } from '../storage/rows.ts';
 import { openFileRows } from './file-rows.ts';
+import { type ReadOnly, readDatabase } from './read-only.ts';
 import { openSnapshot, withFile } from './snapshot-file.ts';
-import { readDatabase } from './stopped-member.ts';
 
 export interface Hashing {
   readonly revision: number;
@@ -24,14 +24,8 @@ export function hashOfFile(path: string, hashing: Hashing): Promise<HashResult> 
   });
 }
 
-export function hashOfDatabase(
-  folder: string,
-  timeoutMs: number,
-  hashing: Hashing,
-): Promise<HashResult> {
-  return readDatabase(folder, timeoutMs, async (engine) =>
-    hashOf(await RowTable.open(engine), hashing),
-  );
+export function hashOfDatabase(source: ReadOnly, hashing: Hashing): Promise<HashResult> {
+  return readDatabase(source, async (engine) => hashOf(await RowTable.open(engine), hashing));
 }
 
 async function hashOf(rows: Rows, { revision, breathe }: Hashing): Promise<HashResult> {

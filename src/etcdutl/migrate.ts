@@ -11,16 +11,18 @@ import { statOf } from '../commands/files.ts';
 import { goQuote } from '../config/go-text.ts';
 import type { Log } from '../log/log.ts';
 import { FOREIGN } from './defragment.ts';
-import { databaseOf, findDatabase, readDatabase } from './stopped-member.ts';
+import { readDatabase } from './read-only.ts';
+import { databaseOf, findDatabase } from './stopped-member.ts';
 
 const MINOR_MIN = 5;
 
-export async function migrate({ flag }: Call, log: Log): Promise<void> {
+export async function migrate({ flag }: Call, log: Log, signal: AbortSignal): Promise<void> {
   const target = targetOf(flag('target-version'));
   const path = databaseOf(flag('data-dir'));
   statOf(path);
-  if ((await findDatabase(path)) !== path) throw new Error(FOREIGN);
-  await readDatabase(path, Number(flag('timeout')), async (engine) => {
+  if (findDatabase(path) !== path) throw new Error(FOREIGN);
+  const source = { database: path, timeoutMs: Number(flag('timeout')), signal };
+  await readDatabase(source, async (engine) => {
     const stored = engine.get(metaRows.storageVersion);
     const current = stored === null ? null : parseVersion(Buffer.from(stored).toString('utf8'));
     if (current === null) throw new Error('the database has no storage version yet');

@@ -7,7 +7,7 @@ import { tableText } from '../commands/table.ts';
 export interface Printed {
   readonly columns: readonly (readonly [string, string])[];
   readonly fields: readonly (readonly [string, string | number])[];
-  readonly json: Readonly<Record<string, string | number>>;
+  readonly json: Readonly<Record<string, string | number | undefined>>;
 }
 
 export type Print = (result: Printed) => void;

@@ -8,7 +8,6 @@
  * nothing that was there before is touched.
  */
 
-import { createHash } from 'node:crypto';
 import { must } from '../base/assert.ts';
 import { buckets, metaRows } from '../base/buckets.ts';
 import type { Engine, StagedRows } from '../base/ports.ts';
@@ -17,7 +16,7 @@ import { readInOrder } from '../bbolt/in-order.ts';
 import type { BucketItems } from '../bbolt/reader.ts';
 import { type FounderSettings, founderProblem, foundingOf, PeerUrls } from '../cluster/join.ts';
 import { EMPTY_CONF_STATE } from '../codec/raftpb.ts';
-import { exists, join } from '../commands/files.ts';
+import { join } from '../commands/files.ts';
 import { ValueError } from '../config/go-text.ts';
 import { initialClusterUrls } from '../config/start.ts';
 import { parseUrls } from '../config/url.ts';
@@ -39,9 +38,11 @@ import { openImage, replaceRows } from '../replica/snapshot-file.ts';
 import { LevelEngine } from '../storage/level-engine.ts';
 import { RowTable } from '../storage/rows.ts';
 import { Wal } from '../wal/wal.ts';
+import { whileStopped, withVerifiedCopy } from './read-only.ts';
+import { buildingOf, checkTargets, removingOnError, walWhileBuilding } from './restore-target.ts';
 import { Rewind } from './rewind.ts';
-import { openSnapshot, type SnapshotFile, withFile } from './snapshot-file.ts';
-import { findDatabase, whileLocked, withVerifiedCopy } from './stopped-member.ts';
+import { checkHash, HASH_BYTES, openSnapshot, withFile } from './snapshot-file.ts';
+import { findDatabase } from './stopped-member.ts';
 
 export interface RestoreOptions {
   readonly path: string;
@@ -66,19 +67,12 @@ export interface RestoreOptions {
   readonly signal: AbortSignal;
 }
 
-const HASH_BYTES = 32;
-const SECTOR_BYTES = 512;
-const READ_BYTES = 1024 * 1024;
 const FIRST_TERM = 1;
 
 export async function restoreSnapshot(options: RestoreOptions): Promise<void> {
   const cluster = await newCluster(options);
   const { dataDir, walDir, path, log } = options;
-  const isThere = exists(dataDir);
-  if (isThere && !(await isEmptyDir(dataDir))) {
-    throw new Error(`data-dir ${JSON.stringify(dataDir)} not empty or could not be read`);
-  }
-  if (exists(walDir)) throw new Error(`wal-dir ${JSON.stringify(walDir)} exists`);
+  checkTargets(dataDir, walDir);
   const snapDir = join(dataDir, 'member', 'snap');
   const fields = {
     path,
@@ -88,16 +82,9 @@ export async function restoreSnapshot(options: RestoreOptions): Promise<void> {
     'initial-memory-map-size': options.memoryMapBytes,
   };
   log.info('restoring snapshot', fields);
-  await withSource(options, async (items) => {
-    try {
-      await makeFolder(items, cluster, options);
-    } catch (error) {
-      await systemDisk.remove(isThere ? buildingOf(dataDir) : dataDir);
-      await systemDisk.remove(walDir);
-      await systemDisk.remove(`${walDir}.tmp`);
-      throw error;
-    }
-  });
+  await removingOnError(dataDir, walDir, () =>
+    withSource(options, (items) => makeFolder(items, cluster, options)),
+  );
   log.info('restored snapshot', fields);
 }
 
@@ -105,21 +92,29 @@ type Items = AsyncIterable<BucketItems>;
 
 /** The source is a snapshot file, or a backend directory, which has checksums instead of a hash. */
 async function withSource(options: RestoreOptions, use: (items: Items) => Promise<void>) {
-  const { path, log, breathe } = options;
-  const database = await findDatabase(path);
+  const { path, log, breathe, signal } = options;
+  const database = findDatabase(path);
   if (database === null) {
     return withFile(path, async (file) => {
-      await checkHash(file, options);
+      if (file.bytes < HASH_BYTES) throw new Error(`seek ${path}: invalid argument`);
+      if (!options.skipHashCheck) {
+        await checkHash(file, (bytes) => {
+          options.advance(bytes);
+          signal.throwIfAborted();
+        });
+      }
       await use((await openSnapshot(file)).all());
     });
   }
   log.warn('restoring a backend; v2 data and writes that were only in its WAL are not included', {
     path: database,
   });
-  return whileLocked(database, 1, () =>
+  // The temporary directory may be on the source's volume, which may be full.
+  await systemDisk.makeDir(options.dataDir);
+  return whileStopped({ database, timeoutMs: 1, scratchIn: options.dataDir, signal }, (scratch) =>
     withVerifiedCopy(
       database,
-      { signal: options.signal, onNotice: (level, message, fields) => log[level](message, fields) },
+      { scratch, signal, onNotice: (level, message, fields) => log[level](message, fields) },
       async (engine) => {
         const image = await openImage(engine, breathe);
         await use(readInOrder(image.read())).finally(() => image.close());
@@ -158,41 +153,6 @@ async function newCluster(options: RestoreOptions): Promise<NewCluster> {
   return { members, log: { ...rest, hardState: { ...hardState, vote } } };
 }
 
-async function isEmptyDir(dir: string): Promise<boolean> {
-  try {
-    return (await systemDisk.list(dir)).length === 0;
-  } catch {
-    return false;
-  }
-}
-
-/** etcd: pages are whole sectors, so a hash behind them shows in the size of the file. */
-async function checkHash({ file, bytes }: SnapshotFile, options: RestoreOptions): Promise<void> {
-  if (bytes < HASH_BYTES) throw new Error(`seek ${options.path}: invalid argument`);
-  if (options.skipHashCheck) return;
-  if (bytes % SECTOR_BYTES !== HASH_BYTES) {
-    throw new Error('snapshot missing hash but --skip-hash-check=false');
-  }
-  const hash = createHash('sha256');
-  const end = bytes - HASH_BYTES;
-  for (let at = 0; at < end; ) {
-    const piece = await file.read(at, Math.min(READ_BYTES, end - at));
-    if (piece.length === 0) throw new Error(`read ${options.path}: unexpected EOF`);
-    hash.update(piece);
-    at += piece.length;
-    options.advance(piece.length);
-    options.signal.throwIfAborted();
-  }
-  const expected = await file.read(end, HASH_BYTES);
-  const got = hash.digest();
-  if (got.equals(expected)) return;
-  throw new Error(`expected sha256 [${[...expected].join(' ')}], got [${[...got].join(' ')}]`);
-}
-
-function buildingOf(dataDir: string): string {
-  return join(dataDir, 'member.restoring');
-}
-
 async function makeFolder(
   items: Items,
   cluster: NewCluster,
@@ -209,8 +169,7 @@ async function makeFolder(
   } finally {
     await engine.close();
   }
-  const isInside = walDir === join(member, 'wal');
-  await makeLog(isInside ? join(building, 'wal') : walDir, cluster);
+  await makeLog(walWhileBuilding(dataDir, walDir), cluster);
   options.signal.throwIfAborted();
   await systemDisk.syncDir(snapDir);
   await systemDisk.syncDir(building);

@@ -11,7 +11,7 @@ import { KvStore } from '../mvcc/store.ts';
 import { loadBucket } from '../replica/open-state.ts';
 
 /** Leases have no history. Without its lease, the key of a lock would never expire. */
-const RECREATED_TTL_SECONDS = 60;
+export const RECREATED_TTL_SECONDS = 60;
 
 export class Rewind {
   /** The newest revision in the source, including those left out. */

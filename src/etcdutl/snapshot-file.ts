@@ -3,6 +3,7 @@
  * read. What is wrong with it as a whole is said in bbolt's words.
  */
 
+import { createHash } from 'node:crypto';
 import type { DiskFile } from '../base/ports.ts';
 import { readMeta } from '../bbolt/format.ts';
 import type { BboltReader } from '../bbolt/reader.ts';
@@ -15,6 +16,10 @@ export interface SnapshotFile {
   readonly bytes: number;
 }
 
+/** A snapshot ends with the SHA-256 of all that comes before. */
+export const HASH_BYTES = 32;
+const SECTOR_BYTES = 512;
+const READ_BYTES = 1024 * 1024;
 const FIRST_BYTES = 4096;
 const META_PAGES = 2;
 const MAGIC = 0xed0c_daed;
@@ -46,6 +51,29 @@ export async function openSnapshot({ file, bytes }: SnapshotFile): Promise<Bbolt
       cause: error,
     });
   }
+}
+
+/** etcd: pages are whole sectors, so a hash behind them shows in the size of the file. */
+export async function checkHash(
+  { file, bytes }: SnapshotFile,
+  advance: (bytes: number) => void,
+): Promise<void> {
+  if (bytes % SECTOR_BYTES !== HASH_BYTES) {
+    throw new Error('snapshot missing hash but --skip-hash-check=false');
+  }
+  const hash = createHash('sha256');
+  const end = bytes - HASH_BYTES;
+  for (let at = 0; at < end; ) {
+    const piece = await file.read(at, Math.min(READ_BYTES, end - at));
+    if (piece.length === 0) throw new Error('the snapshot was truncated while it was read');
+    hash.update(piece);
+    at += piece.length;
+    advance(piece.length);
+  }
+  const expected = await file.read(end, HASH_BYTES);
+  const got = hash.digest();
+  if (got.equals(expected)) return;
+  throw new Error(`expected sha256 [${[...expected].join(' ')}], got [${[...got].join(' ')}]`);
 }
 
 /** What bbolt says of a file that it does not open; null when it would open it. */

@@ -1,6 +1,6 @@
 /**
  * What `snapshot status` tells: a checksum over everything in the file, its newest revision and its
- * live keys. All of the file is walked, so a file that is broken anywhere is not given a status.
+ * live keys. A file that `snapshot restore` would refuse is not given a status.
  */
 
 import { buckets, keyInBucket, metaRows, rowKey } from '../base/buckets.ts';
@@ -8,27 +8,48 @@ import { crc32c } from '../base/bytes.ts';
 import type { Row } from '../base/ports.ts';
 import type { Key } from '../base/types.ts';
 import { parseVersion } from '../base/version.ts';
-import type { BboltBucket, BboltReader } from '../bbolt/reader.ts';
+import { type BboltBucket, type BboltReader, type BucketItems, NO_ITEMS } from '../bbolt/reader.ts';
 import { keyOf } from '../codec/key-value.ts';
 import { parseRecordKey } from '../mvcc/record.ts';
-import { integrityText } from './snapshot-file.ts';
+import { rowsIn } from '../replica/snapshot-file.ts';
+import { checkHash, integrityText, openSnapshot, withFile } from './snapshot-file.ts';
+import { findDatabase } from './stopped-member.ts';
 
 export interface SnapshotStatus {
   readonly hash: number;
   readonly revision: number;
   readonly totalKey: number;
+  /** In all buckets, which etcd 3.4 and 3.5 report as the number of keys. */
+  readonly totalRecords: number;
   readonly totalSize: number;
   /** Of the storage; empty when it is older than 3.6. */
   readonly version: string;
 }
 
-/** `advance` hears how many bytes were walked, and lets other work run. */
+/** The file is read twice, for its hash and for its records. `advance` hears of the bytes. */
 export async function snapshotStatus(
-  reader: BboltReader,
-  advance: (bytes: number) => Promise<void>,
+  path: string,
+  skipHashCheck: boolean,
+  advance: (bytes: number) => void,
 ): Promise<SnapshotStatus> {
-  const walk: Walk = { hash: 0, revision: 0, live: new Set(), version: '' };
-  for (const bucket of await bucketsOf(reader)) {
+  if (findDatabase(path) !== null) {
+    throw new Error(`${path} is not a snapshot file; check a directory with "etcdutl verify"`);
+  }
+  return withFile(path, async (file) => {
+    const reader = await openSnapshot(file);
+    if (!skipHashCheck) await checkHash(file, advance);
+    return statusOf(reader, advance);
+  });
+}
+
+async function statusOf(
+  reader: BboltReader,
+  advance: (bytes: number) => void,
+): Promise<SnapshotStatus> {
+  const walk: Walk = { hash: 0, revision: 0, records: 0, live: new Set(), version: '' };
+  const found = await bucketsOf(reader);
+  await requireBuckets(found);
+  for (const bucket of found) {
     walk.hash = crc32c(Buffer.from(bucket.name, 'latin1'), walk.hash);
     await walkBucket(reader, bucket, walk, advance);
   }
@@ -36,6 +57,7 @@ export async function snapshotStatus(
     hash: walk.hash,
     revision: walk.revision,
     totalKey: walk.live.size,
+    totalRecords: walk.records,
     totalSize: reader.meta.pages * reader.meta.pageBytes,
     version: parseVersion(walk.version) === null ? '' : walk.version,
   };
@@ -44,6 +66,7 @@ export async function snapshotStatus(
 interface Walk {
   hash: number;
   revision: number;
+  records: number;
   readonly live: Set<Key>;
   version: string;
 }
@@ -56,11 +79,19 @@ async function bucketsOf(reader: BboltReader): Promise<readonly BboltBucket[]> {
   }
 }
 
+/** Rejects as a restore does if a bucket is missing. */
+async function requireBuckets(found: readonly BboltBucket[]): Promise<void> {
+  async function* items(): AsyncGenerator<BucketItems> {
+    for (const { name } of found) yield { name, items: NO_ITEMS };
+  }
+  for await (const _ of rowsIn({ items: items(), breathe: async () => {} }));
+}
+
 async function walkBucket(
   reader: BboltReader,
   bucket: BboltBucket,
   walk: Walk,
-  advance: (bytes: number) => Promise<void>,
+  advance: (bytes: number) => void,
 ): Promise<void> {
   const leaves = reader.items(bucket);
   for (;;) {
@@ -69,11 +100,12 @@ async function walkBucket(
     });
     if (leaf.done === true) return;
     for (const item of leaf.value) addItem(walk, bucket.name, item);
-    await advance(leaf.value.end - leaf.value.start);
+    advance(leaf.value.end - leaf.value.start);
   }
 }
 
 function addItem(walk: Walk, bucket: string, { key, value }: Row): void {
+  walk.records++;
   walk.hash = crc32c(value, crc32c(Buffer.from(key, 'latin1'), walk.hash));
   if (bucket === buckets.meta.name && key === keyInBucket(metaRows.storageVersion)) {
     walk.version = Buffer.from(value).toString('utf8');

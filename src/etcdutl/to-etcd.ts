@@ -14,13 +14,16 @@ import type { Log } from '../log/log.ts';
 import { endExchange, exchangeDatabase, nextDatabase } from '../member/take-over.ts';
 import { breathe, systemClock } from '../platform/clock.ts';
 import { isJoint } from '../raft/membership.ts';
-import type { SnapshotMetadata } from '../raft/messages.ts';
+import type { Entry, SnapshotMetadata } from '../raft/messages.ts';
 import { markPosition } from '../replica/bootstrap.ts';
+import { type GetRow, storedPosition } from '../replica/position.ts';
 import { openStateImage } from '../replica/snapshot-file.ts';
 import { v2Backend } from '../v2/backend.ts';
 import { Wal } from '../wal/wal.ts';
 import { backendPosition, checkConsistency, readWal } from './consistency.ts';
+import { keepingOwner } from './ownership.ts';
 import { databaseOf, findDatabase, openDatabase } from './stopped-member.ts';
+import { v2Problem } from './v2-data.ts';
 
 export interface ToEtcdOptions {
   readonly disk: Disk;
@@ -28,36 +31,44 @@ export interface ToEtcdOptions {
   readonly walDir: string;
   /** How long to wait for a member that still runs. */
   readonly timeoutMs: number;
+  /** Converts even if that loses the v2 data. */
+  readonly force?: boolean;
   readonly log: Log;
 }
 
-export async function toEtcd({
-  disk,
-  dataDir,
-  walDir,
-  timeoutMs,
-  log,
-}: ToEtcdOptions): Promise<void> {
+const V2_REMEDY =
+  'Nothing was converted. Copy the v2 data to an etcd 3.4 through the v2 API, or pass --force to ' +
+  'convert without it';
+
+export async function toEtcd(options: ToEtcdOptions): Promise<void> {
+  const { disk, dataDir, log } = options;
   const path = databaseOf(dataDir);
   const snapDir = path.slice(0, path.lastIndexOf('/'));
   await endExchange(disk, snapDir);
   statOf(path);
-  if ((await findDatabase(path)) !== path) {
+  if (findDatabase(path) !== path) {
     log.info("the data directory is already in etcd's format", { 'data-dir': dataDir });
     return;
   }
+  await keepingOwner(path, options.walDir, () => convert(options, path, snapDir));
+}
+
+async function convert(options: ToEtcdOptions, path: string, snapDir: string): Promise<void> {
+  const { disk, dataDir, walDir, timeoutMs, force = false, log } = options;
   // Its lock keeps a member from starting until all is in place.
   const engine = await openDatabase(path, timeoutMs, log);
   try {
     // The new snapshot record would hide a truncated WAL, and etcd would vote with it.
     const member = { disk, dataDir, walDir };
-    await checkConsistency(
-      member,
-      backendPosition((key) => engine.get(key)),
-      await readWal(member),
-    );
+    const wal = await readWal(member);
+    const get: GetRow = (key) => engine.get(key);
+    await checkConsistency(member, backendPosition(get), wal);
+    refuseJointChange(storedPosition(get), wal.entries);
+    const problem = await v2Problem(engine, wal.entries);
+    if (problem !== null && !force) throw new Error(`${problem}. ${V2_REMEDY}`);
+    if (problem !== null) log.warn('converting without the v2 data', { reason: problem });
     const position = await writeState(disk, engine, snapDir);
-    await markLog(disk, walDir, position);
+    await markPosition(await Wal.open(disk, walDir, { clock: systemClock }), position);
     const kept = await exchangeDatabase(disk, snapDir);
     log.info("Go's etcd can start on it; the old database is kept until you delete it", {
       'data-dir': dataDir,
@@ -105,16 +116,13 @@ async function writeFile(
   }
 }
 
-async function markLog(disk: Disk, walDir: string, position: SnapshotMetadata): Promise<void> {
-  const log = await Wal.open(disk, walDir, { clock: systemClock });
-  const isForeign = log.entries.some(
+function refuseJointChange(position: SnapshotMetadata, entries: readonly Entry[]): void {
+  const isForeign = entries.some(
     ({ type, index }) => type === 'conf-change-v2' && index > position.index,
   );
   if (isForeign || isJoint(position.confState)) {
-    await log.wal.close();
     throw new Error(
       'etcd cannot read a joint membership change; start the member and let the change finish',
     );
   }
-  await markPosition(log, position);
 }

@@ -1,17 +1,28 @@
 /** `verify`: checks the backend and the WAL of a stopped member, and changes neither. */
 
+import { tmpdir } from 'node:os';
 import { EtcdError } from '../base/errors.ts';
-import { join, statOf } from '../commands/files.ts';
+import { DecodeError } from '../codec/wire.ts';
+import { exists, join, statOf } from '../commands/files.ts';
 import { KvStore } from '../mvcc/store.ts';
 import { breathe } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
+import { BootstrapError } from '../replica/bootstrap-error.ts';
+import { isCorrupt } from '../storage/errors.ts';
 import { RowTable } from '../storage/rows.ts';
 import type { RecoveredLog } from '../wal/recover.ts';
 import { listSegments, scanSegment } from '../wal/scan.ts';
 import { WalCorruptError } from '../wal/segment.ts';
-import { backendPosition, checkConsistency, readWal, type StoppedMember } from './consistency.ts';
+import {
+  backendPosition,
+  checkConsistency,
+  DamageError,
+  readWal,
+  type StoppedMember,
+} from './consistency.ts';
 import { FOREIGN } from './defragment.ts';
-import { databaseOf, findDatabase, whileLocked, withVerifiedCopy } from './stopped-member.ts';
+import { whileStopped, withVerifiedCopy } from './read-only.ts';
+import { databaseOf, findDatabase } from './stopped-member.ts';
 
 interface VerifyOptions {
   /** A data directory, or a backend by itself. */
@@ -25,6 +36,8 @@ interface VerifyOptions {
 export interface Finding {
   readonly part: string;
   readonly ok: boolean;
+  /** `unchecked`: the check itself failed, which says nothing about the data. */
+  readonly result: 'ok' | 'damaged' | 'unchecked';
   readonly detail: string;
 }
 
@@ -33,7 +46,7 @@ export async function verify(options: VerifyOptions): Promise<readonly Finding[]
   if (!statOf(path).isDirectory())
     throw new Error(`${path} is not a directory; check a snapshot file with "snapshot status"`);
   const isDataDir = (await systemDisk.list(path)).includes('member');
-  if (!isDataDir && (await findDatabase(path)) === null) {
+  if (!isDataDir && findDatabase(path) === null) {
     throw new Error(`${path} is neither a data directory nor a copy of member/snap/db`);
   }
   const database = isDataDir ? databaseOf(path) : path;
@@ -43,16 +56,17 @@ export async function verify(options: VerifyOptions): Promise<readonly Finding[]
   const check = async <T extends { detail: string }>(part: string, run: () => Promise<T>) => {
     try {
       const result = await run();
-      findings.push({ part, ok: true, detail: result.detail });
+      findings.push({ part, ok: true, result: 'ok', detail: result.detail });
       return result;
     } catch (error) {
       signal.throwIfAborted();
-      findings.push({ part, ok: false, detail: (error as Error).message });
+      const result = isDamage(error) ? 'damaged' : 'unchecked';
+      findings.push({ part, ok: false, result, detail: explain(error) });
       return null;
     }
   };
-  await whileLocked(database, timeoutMs, async () => {
-    const backend = await check('backend', () => verifyBackend(database, signal));
+  await whileStopped({ database, walDir, timeoutMs, signal }, async (scratch) => {
+    const backend = await check('backend', () => verifyBackend(database, scratch, signal));
     if (!isDataDir) return;
     const wal = await check('wal', () => verifyWal(member));
     if (wal === null) return;
@@ -62,19 +76,40 @@ export async function verify(options: VerifyOptions): Promise<readonly Finding[]
       await checkConsistency(member, backend, wal.log);
       return { detail: 'the WAL continues from the backend' };
     });
+  }).catch((cause: unknown) => {
+    throw new Error(explain(cause), { cause });
   });
   return findings;
 }
 
-async function verifyBackend(path: string, signal: AbortSignal) {
-  if (statOf(path).isFile()) throw new Error(FOREIGN);
+function isDamage(error: unknown): boolean {
+  const kinds = [DamageError, WalCorruptError, BootstrapError, DecodeError];
+  if (isCorrupt(error) || kinds.some((kind) => error instanceof kind)) return true;
+  // A bad sector in the WAL. Errors of the backend's copy are in LevelDB's or in our own words.
+  const { code, syscall } = error as NodeJS.ErrnoException;
+  return code === 'EIO' && syscall === 'read';
+}
+
+function explain(error: unknown): string {
+  const { message } = error as Error;
+  if (isDamage(error) || !(message.includes(tmpdir()) && message.includes('etcdutl-'))) {
+    return message;
+  }
+  return `${message}; set TMPDIR to a writable directory with space for a copy of the backend`;
+}
+
+async function verifyBackend(path: string, scratch: string, signal: AbortSignal) {
+  if (findDatabase(path) === null) {
+    if (exists(path) && statOf(path).isFile()) throw new Error(FOREIGN);
+    throw new DamageError(`there is no backend in ${path}`);
+  }
   // Migrating the copy of an older format reports the damage that it can detect.
   const damage: string[] = [];
   const onNotice = (level: string, message: string, fields: unknown): void => {
     if (level === 'error') damage.push(`${message} ${JSON.stringify(fields)}`);
   };
-  return withVerifiedCopy(path, { signal, onNotice }, async (engine) => {
-    if (damage.length > 0) throw new Error(damage.join('; '));
+  return withVerifiedCopy(path, { scratch, signal, onNotice }, async (engine) => {
+    if (damage.length > 0) throw new DamageError(damage.join('; '));
     const rows = await RowTable.open(engine);
     const position = backendPosition((key) => rows.get(key));
     const store = await KvStore.open(rows, { breathe });
@@ -109,7 +144,7 @@ async function verifyOldSegments(dir: string, { snapshot }: RecoveredLog, signal
     }
   } catch (cause) {
     if (!(cause instanceof WalCorruptError)) throw cause;
-    throw new Error(`${cause.message}; a start does not need this segment`, { cause });
+    throw new DamageError(`${cause.message}; a start does not need this segment`, { cause });
   }
   return { detail: `${old.length} checked` };
 }

@@ -19,7 +19,7 @@ import {
   statSync,
 } from 'node:fs';
 import { mkdtemp, rm, symlink } from 'node:fs/promises';
-import { join, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 import { unsandboxed } from '../base/unsandboxed.ts';
 
 export type Unlock = () => Promise<void>;
@@ -101,28 +101,43 @@ async function lockLevel(dir: string): Promise<Unlock | null> {
 const WINDOWS_EXCLUSIVE = 0x1000_0000;
 
 /**
- * Whether another process holds a lock on the file, as Go's etcd does on its last WAL segment. On
- * POSIX, LevelDB tests it through a symbolic link: its fcntl lock conflicts with etcd's lock on
- * Linux (an open file description lock) and on macOS and the BSDs (flock). The link is made
- * in the directory `scratch`.
+ * Locks an existing file without changing it or its directory. Resolves with `null` if another
+ * process holds a lock on it, or this one does through `tryLock`. On POSIX, LevelDB takes the lock
+ * through a symbolic link, which is made in the directory `scratch`. That needs permission to write
+ * the file.
  */
-export async function isFileLocked(path: string, scratch: string): Promise<boolean> {
+export async function tryLockFile(path: string, scratch: string): Promise<Unlock | null> {
   if (process.platform === 'win32') {
     try {
-      closeSync(openSync(path, WINDOWS_EXCLUSIVE));
-      return false;
+      const fd = openSync(path, WINDOWS_EXCLUSIVE);
+      return async () => closeSync(fd);
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === 'EBUSY') return true;
+      if ((error as NodeJS.ErrnoException).code === 'EBUSY') return null;
       throw error;
     }
   }
+  const home = dirname(path);
+  if (readdirSync(home).some((name) => CLAIM.test(name) && isHeldHere(home, name))) return null;
   const dir = await mkdtemp(join(scratch, 'probe-'));
+  const remove = (): Promise<void> => rm(dir, { recursive: true, force: true });
+  let unlock: Unlock | null = null;
   try {
     await symlink(resolve(path), join(dir, 'LOCK'));
-    const unlock = await lockLevel(dir);
-    await unlock?.();
-    return unlock === null;
+    const close = await lockLevel(dir);
+    if (close !== null) unlock = () => close().finally(remove);
+    return unlock;
   } finally {
-    await rm(dir, { recursive: true, force: true });
+    if (unlock === null) await remove();
   }
+}
+
+/**
+ * Whether another process holds a lock on the file, as Go's etcd does on its last WAL segment.
+ * LevelDB's fcntl lock conflicts with etcd's lock on Linux (an open file description lock) and on
+ * macOS and the BSDs (flock).
+ */
+export async function isFileLocked(path: string, scratch: string): Promise<boolean> {
+  const unlock = await tryLockFile(path, scratch);
+  await unlock?.();
+  return unlock === null;
 }

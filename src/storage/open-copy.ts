@@ -1,20 +1,32 @@
 /** Copies of a stopped backend, so that verifying, restoring or repairing it changes nothing. */
 
-import { appendFile, copyFile, mkdtemp, open, readdir, truncate } from 'node:fs/promises';
+import {
+  appendFile,
+  chmod,
+  copyFile,
+  mkdtemp,
+  open,
+  readdir,
+  stat,
+  truncate,
+} from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, relative, resolve } from 'node:path';
 import { systemDisk } from '../platform/disk.ts';
 import { LAST_BATCH_FILE, readNumberedLogs } from './batch-numbers.ts';
 import { EngineError } from './errors.ts';
-import { FILE_MODE, listBackend } from './files.ts';
+import { FILE_MODE, listBackend, readRequired } from './files.ts';
 import { FORMAT_FILE, generationPath, readGeneration } from './format.ts';
 import { legacyGeneration, readLegacyLogs } from './legacy.ts';
 import { LevelEngine, type LevelEngineOptions } from './level-engine.ts';
 import { readManifest } from './level-files.ts';
 
-type CopyOptions = Pick<LevelEngineOptions, 'onNotice'>;
+export interface CopyOptions extends Pick<LevelEngineOptions, 'onNotice'> {
+  /** The directory in which the copy is made. Default: the system's temporary directory. */
+  readonly scratch?: string;
+}
 
-/** The copy is in the temporary directory and is removed when the engine closes. */
+/** The copy is removed when the engine closes. */
 export function openCopy(path: string, options: CopyOptions = {}): Promise<LevelEngine> {
   return inCopy(path, options, async (engine) => engine);
 }
@@ -33,14 +45,16 @@ async function inCopy<T>(
   options: CopyOptions,
   use: (engine: LevelEngine) => Promise<T>,
 ): Promise<T> {
-  const copy = resolve(await mkdtemp(join(tmpdir(), 'etcd-backend-')));
+  const copy = resolve(await mkdtemp(join(options.scratch ?? tmpdir(), 'etcd-backend-')));
   const onClosed = (): Promise<void> => systemDisk.remove(copy);
   try {
     await copyTree(path, copy);
     return await use(await LevelEngine.open(copy, { ...options, syncs: false, onClosed }));
   } catch (error) {
     await onClosed();
-    if (!(error instanceof EngineError) || !error.path.startsWith(copy)) throw error;
+    // Only what was read from the files says something about the original.
+    const isRead = error instanceof EngineError && ['corrupt', 'format'].includes(error.kind);
+    if (!isRead || !error.path.startsWith(copy)) throw error;
     throw new EngineError(error.kind, join(path, relative(copy, error.path)), error.cause);
   }
 }
@@ -75,11 +89,21 @@ export async function copyIntactPrefix(from: string, to: string): Promise<void> 
 
 async function copyTree(from: string, to: string): Promise<void> {
   await systemDisk.makeDir(to);
-  for (const entry of await readdir(from, { withFileTypes: true })) {
+  for (const name of await readdir(from)) {
     // Closing a descriptor of LOCK would release a lock that this process holds on it.
-    if (entry.name.toUpperCase() === 'LOCK') continue;
-    await (entry.isDirectory() ? copyTree : copyFile)(join(from, entry.name), join(to, entry.name));
+    if (name.toUpperCase() === 'LOCK' || name === 'lost+found') continue;
+    const [source, target] = [join(from, name), join(to, name)];
+    await ((await stat(source)).isDirectory() ? copyTree : copyWritable)(source, target);
   }
+}
+
+async function copyWritable(source: string, target: string): Promise<void> {
+  await copyFile(source, target).catch(async (error: unknown) => {
+    // The error does not say which of the two files is at fault.
+    await readRequired(source);
+    throw error;
+  });
+  await chmod(target, FILE_MODE);
 }
 
 async function syncTree(directory: string): Promise<void> {

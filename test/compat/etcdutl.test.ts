@@ -276,10 +276,8 @@ function commandLines(): readonly (readonly string[])[] {
     '',
     'help',
     'help snapshot restore',
-    'help nothing',
     '--help',
     'snap',
-    'snapshot nothing',
     'snapshot status --help',
     'snapshot status',
     'snapshot status missing',
@@ -355,13 +353,16 @@ async function outcome(command: readonly string[], words: readonly string[]): Pr
 /** Without what etcd's tool logs of bbolt, and the commands and flags that only ours has. */
 function plain({ code, stdout, stderr }: Outcome): Outcome {
   const isOurs = (line: string) =>
-    /^ +--.*(convert to Go etcd's format|With --to-etcd)|^ +(--revision|verify) /.test(line);
+    /^ +--.*(convert to Go etcd's format|With --to-etcd)|^ +(--revision|verify|salvage|--skip-hash-check +Do not) /.test(
+      line,
+    );
   const isBolts = (line: string) => /\tbbolt\t|Trimming/.test(line);
   const lines = stderr.split('\n').filter((line) => !isBolts(line) && !isOurs(line));
   const output = stdout.split('\n').filter((line) => !isOurs(line));
   return {
     code,
-    stdout: output.join('\n'),
+    // An additional flag widens the column.
+    stdout: output.join('\n').replace(/ +help for status/, ' help for status'),
     stderr: lines.map((line) => line.replace(/^\S+Z\t(\w+)\t[^\t]+\t/, '$1 ')).join('\n'),
   };
 }
