@@ -20,10 +20,11 @@ export async function keepingOwner(
   if (user !== 0) {
     throw new Error(`${database} belongs to user ${uid}; run the command as that user or as root`);
   }
-  const roots = [dirname(database), lockDirectoryOf(database), walDir].filter(
-    (path) => path !== null,
-  );
-  const ofRoot = () => [...roots, database].flatMap(filesIn).filter(({ stats }) => stats.uid === 0);
+  const roots = [dirname(database), database, lockDirectoryOf(database) ?? []].flat();
+  // The WAL's directory may be shared with other programs.
+  const segments = () => (walDir === null ? [] : filesIn(walDir, /\.wal$/));
+  const ofRoot = () =>
+    [...roots.flatMap((root) => filesIn(root)), ...segments()].filter((file) => file.uid === 0);
   const before = new Set(ofRoot().map(({ id }) => id));
   // A signal takes effect once the files have their owner.
   await interruptible(() =>
@@ -34,12 +35,12 @@ export async function keepingOwner(
 }
 
 /** Follows no link below `directory`. An ID stays the same when its file is renamed. */
-function filesIn(directory: string): { path: string; id: string; stats: { uid: number } }[] {
+function filesIn(directory: string, names = /./): { path: string; id: string; uid: number }[] {
   return namesIn(directory).flatMap((name) => {
     const path = join(directory, name);
     const stats = lstatSync(path, { throwIfNoEntry: false });
-    if (stats === undefined) return [];
-    const file = { path, id: `${stats.dev} ${stats.ino} ${stats.birthtimeMs}`, stats };
+    if (stats === undefined || !names.test(name)) return [];
+    const file = { path, id: `${stats.dev} ${stats.ino} ${stats.birthtimeMs}`, uid: stats.uid };
     return stats.isDirectory() ? [file, ...filesIn(path)] : [file];
   });
 }
