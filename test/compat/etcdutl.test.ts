@@ -353,9 +353,8 @@ async function outcome(command: readonly string[], words: readonly string[]): Pr
 /** Without what etcd's tool logs of bbolt, and the commands and flags that only ours has. */
 function plain({ code, stdout, stderr }: Outcome): Outcome {
   const isOurs = (line: string) =>
-    /^ +--.*(convert to Go etcd's format|With --to-etcd)|^ +(--revision|verify|salvage|--skip-hash-check +Do not) /.test(
-      line,
-    );
+    /^ +--.*(convert to Go etcd's format|With --to-etcd|Do not check the integrity)/.test(line) ||
+    /^ +(--revision|verify|salvage) /.test(line);
   const isBolts = (line: string) => /\tbbolt\t|Trimming/.test(line);
   const lines = stderr.split('\n').filter((line) => !isBolts(line) && !isOurs(line));
   const output = stdout.split('\n').filter((line) => !isOurs(line));

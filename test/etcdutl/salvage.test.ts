@@ -283,7 +283,7 @@ it('lists v2 keys, which no snapshot holds', async () => {
   expect((await outcome(dataDir)).listed).toEqual(['lost v2 key /old']);
 });
 
-it('overwrites nothing, and writes nothing into its source or beside a running member', async () => {
+it('refuses a running member, an existing file and a file in its source', async () => {
   const [dataDir, taken] = [newPath(), newPath()];
   writeFileSync(taken, 'a backup');
   const running = await live(dataDir, () => utl('salvage', dataDir, newPath(), '--timeout=1ms'));

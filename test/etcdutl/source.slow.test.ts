@@ -56,7 +56,9 @@ it('a reader keeps a member from starting, and rejects if the files change', asy
     signal: new AbortController().signal,
   };
   const reading = whileStopped(source, async () => {
-    const code = `require(${JSON.stringify(resolve('dist/index.js'))}).startEtcd(${JSON.stringify({ dataDir })}).catch((error) => console.log(error.kind))`;
+    const built = `require(${JSON.stringify(resolve('dist/index.js'))})`;
+    const start = `${built}.startEtcd(${JSON.stringify({ dataDir })})`;
+    const code = `${start}.catch((error) => console.log(error.kind))`;
     expect(String(spawnSync(process.execPath, ['-e', code], { timeout: 25_000 }).stdout)).toBe(
       'locked\n',
     );
