@@ -3,6 +3,8 @@
 import type { Disk } from '../base/ports.ts';
 import type { Index } from '../base/types.ts';
 import { configFromOptions } from '../config/options.ts';
+import { effective } from '../config/start.ts';
+import { checkReached, readDigest } from '../repair/digest-file.ts';
 import { checkPosition } from '../replica/bootstrap.ts';
 import { StaleBackendError } from '../replica/bootstrap-error.ts';
 import { hasLostWal, lostWalError } from '../replica/lost-wal.ts';
@@ -42,13 +44,15 @@ export async function checkConsistency(
   { applied, isReceived }: BackendPosition,
   log: RecoveredLog,
 ): Promise<void> {
-  if (await hasLostWal({ disk, config: configFromOptions({ dataDir }).config })) {
+  const { config } = configFromOptions({ dataDir });
+  if (await hasLostWal({ disk, config })) {
     throw lostWalError(walDir, 'the member lost entries earlier and has not caught up');
   }
   // A received snapshot is installed before its record is written to the WAL.
   if (isReceived && applied > log.snapshot.index) return;
   try {
     checkPosition(applied, log, walDir);
+    checkReached(applied, await readDigest(effective(config).snapDir));
   } catch (cause) {
     if (!(cause instanceof StaleBackendError)) throw cause;
     throw new DamageError(`${cause.message}; start the member, so that it rebuilds its backend`, {

@@ -7,6 +7,7 @@ import type { Log } from '../log/log.ts';
 import { Mismatch, type Proof, ReplayCheck, type Witnesses } from '../repair/evidence.ts';
 import type { Merge } from '../repair/merge.ts';
 import { openState } from '../replica/open-state.ts';
+import { receivedIndex } from '../replica/position.ts';
 import { flushState, type Rebuilding, replay, replayWal } from '../replica/replay.ts';
 import { LevelEngine } from '../storage/level-engine.ts';
 import { RowTable } from '../storage/rows.ts';
@@ -110,6 +111,9 @@ export async function catchUp(
 ): Promise<Proof | null> {
   const { state } = given;
   const start = state.appliedIndex;
+  // Before its first batches, a restored backend has the index of its backup.
+  const isReceived = receivedIndex((key) => state.rows.get(key)) === start;
+  if (start > snapshot.index + entries.length && !isReceived) return null;
   const check = new ReplayCheck(witnesses, start);
   const target = { ...given, onApplied: () => check.applied(state) };
   if (!(await replayWal(target, snapshot.index))) return null;

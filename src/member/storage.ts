@@ -16,7 +16,7 @@ import { systemClock } from '../platform/clock.ts';
 import { systemDisk, touchDir, unsyncedDisk } from '../platform/disk.ts';
 import { MemoryDisk } from '../platform/memory-disk.ts';
 import { systemRandom } from '../platform/random.ts';
-import { digestWriter, readDigest, removeDigest } from '../repair/digest-file.ts';
+import { checkReached, digestWriter, readDigest, removeDigest } from '../repair/digest-file.ts';
 import {
   BootstrapError,
   type KnownState,
@@ -205,10 +205,9 @@ export async function openDataFolder(
   });
   try {
     const { index } = storedPosition((key) => engine.get(key));
-    if (!hasWal && index === 0) await removeDigest(snapDir);
-    const recorded = (await readDigest(snapDir))?.index ?? 0;
-    if (!hasWal || index >= recorded) return { ...known, disk, engine };
-    throw new StaleBackendError(`database is at index ${index}, but had reached ${recorded}`);
+    if (hasWal) checkReached(index, await readDigest(snapDir));
+    else if (index === 0) await removeDigest(snapDir);
+    return { ...known, disk, engine };
   } catch (error) {
     await engine.close();
     throw error;

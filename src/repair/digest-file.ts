@@ -7,7 +7,9 @@
 
 import { closeSync, constants, openSync, writeSync } from 'node:fs';
 import { readFile, rm } from 'node:fs/promises';
+import type { Index } from '../base/types.ts';
 import type { Log } from '../log/log.ts';
+import { StaleBackendError } from '../replica/bootstrap-error.ts';
 import { parseDigest, type StateDigest } from '../replica/state-digest.ts';
 import { FILE_MODE } from '../storage/files.ts';
 
@@ -38,6 +40,12 @@ export function digestWriter(snapDir: string, log: Log): (digest: Uint8Array) =>
 /** `null` if it is missing, unreadable or damaged. */
 export function readDigest(snapDir: string): Promise<StateDigest | null> {
   return readFile(pathIn(snapDir), 'utf8').then(parseDigest, () => null);
+}
+
+/** Throws if a backend at `index` has lost flushes that the digest knows of. */
+export function checkReached(index: Index, digest: StateDigest | null): void {
+  if (digest === null || index >= digest.index) return;
+  throw new StaleBackendError(`database is at index ${index}, but had reached ${digest.index}`);
 }
 
 export function removeDigest(snapDir: string): Promise<void> {

@@ -19,7 +19,7 @@ export function valueFilePath(database: string, file: number): string {
 }
 
 /** zlib's CRC-32 is native, and several times faster than our CRC-32C at these sizes. */
-function valueChecksum(value: Uint8Array): number {
+export function valueChecksum(value: Uint8Array): number {
   return crc32(value);
 }
 

@@ -299,3 +299,16 @@ it('refuses a running member, an existing file and a file in its source', async 
   );
   expect(readFileSync(taken, 'utf8')).toBe('a backup');
 });
+
+it('notices that the backend and the WAL are both older than the recorded digest', async () => {
+  const dataDir = await restoredAfter(fill);
+  const old = copyOf(dataDir);
+  await live(dataDir, (client) => client.put('after', 'changed'));
+  cpSync(join(dataDir, `${DB}.digest`), join(old, `${DB}.digest`));
+  const { keys, listed } = await outcome(old);
+  expect([keys['after'], listed]).toEqual([
+    undefined,
+    expect.arrayContaining(['uncertain key after']),
+  ]);
+  expect((await utl('verify', old)).code).toBe(1);
+});

@@ -1,5 +1,6 @@
 /** Builds the state that a salvage writes, from the backend and the WAL or from the WAL alone. */
 
+import { dirname } from 'node:path';
 import { ROOT } from '../../auth/auth-store.ts';
 import { buckets, metaRows, rowKey } from '../../base/buckets.ts';
 import type { Engine } from '../../base/ports.ts';
@@ -14,9 +15,11 @@ import { breathe, systemClock } from '../../platform/clock.ts';
 import { systemDisk } from '../../platform/disk.ts';
 import { systemRandom } from '../../platform/random.ts';
 import { memberIds } from '../../raft/membership.ts';
+import { readDigest } from '../../repair/digest-file.ts';
 import { hasLostWal } from '../../replica/lost-wal.ts';
 import { openState } from '../../replica/open-state.ts';
 import { flushState, type Rebuilding } from '../../replica/replay.ts';
+import type { StateDigest } from '../../replica/state-digest.ts';
 import type { StateMachine } from '../../replica/state-machine.ts';
 import { deleteKeys } from '../../replica/txn.ts';
 import { RowTable } from '../../storage/rows.ts';
@@ -43,6 +46,7 @@ interface Draft {
   readonly catchUp: CatchUp;
   readonly losses: Losses;
   readonly recreated: readonly LeaseId[];
+  readonly digest: StateDigest | null;
 }
 
 export async function rebuild(options: RebuildOptions) {
@@ -52,20 +56,27 @@ export async function rebuild(options: RebuildOptions) {
   const world = { ...system, config, auth, space: () => true, signal: options.signal };
   try {
     const loaded = await load(options, await options.newEngine());
+    const digest = await readDigest(dirname(options.database));
     const draft =
-      (await fromWholeWal(options, world, loaded)) ?? (await fromBackend(options, world, loaded));
+      (await fromWholeWal(options, world, loaded, digest)) ??
+      (await fromBackend(options, world, loaded, digest));
     return await finishDraft(draft, options);
   } finally {
     await auth.passwords.close();
   }
 }
 
-async function fromBackend(options: RebuildOptions, world: World, loaded: Loaded): Promise<Draft> {
+async function fromBackend(
+  options: RebuildOptions,
+  world: World,
+  loaded: Loaded,
+  digest: StateDigest | null,
+): Promise<Draft> {
   const { engine, rows, index, losses, applied } = loaded;
   const recreated = await recreateLeases(loaded);
   const target = { ...world, engine, state: await openState(world, rows, index) };
   const catchUp = new CatchUp(target, losses, loaded.revision !== null);
-  const draft = { source: 'backend', target, catchUp, losses, recreated } as const;
+  const draft = { source: 'backend', target, catchUp, losses, recreated, digest } as const;
   const doubt = applied.isExact ? null : 'it is not known whether the backend has applied a write';
   await applyTail(draft, await readWalTail(options.walDir, applied), doubt);
   return draft;
@@ -76,6 +87,7 @@ async function fromWholeWal(
   options: RebuildOptions,
   world: World,
   loaded: Loaded,
+  digest: StateDigest | null,
 ): Promise<Draft | null> {
   const { damage, applied } = loaded;
   if (damage.gaps.length + damage.rows.length === 0) return null;
@@ -86,9 +98,12 @@ async function fromWholeWal(
   const target = { ...world, engine, state: await openState(world, await RowTable.open(engine)) };
   const losses = new Losses();
   const catchUp = new CatchUp(target, losses, true);
-  for (const entry of wal.entries.slice(0, compared)) await catchUp.apply(entry);
+  const draft = { source: 'wal', target, catchUp, losses, recreated: [], digest } as const;
+  for (const entry of wal.entries.slice(0, compared)) {
+    await catchUp.apply(entry);
+    if (contradictsDigest(draft)) return null;
+  }
   if (!(await agrees(target.state, loaded))) return null;
-  const draft = { source: 'wal', target, catchUp, losses, recreated: [] } as const;
   await applyTail(draft, { ...wal, entries: wal.entries.slice(compared) }, null);
   return draft;
 }
@@ -98,15 +113,19 @@ async function applyTail(draft: Draft, tail: WalTail, doubt: string | null): Pro
   const { target, catchUp, losses } = draft;
   const { state } = target;
   let reason = doubt;
+  const lastIndex = tail.entries.at(-1)?.index ?? state.appliedIndex;
+  let problem = tail.problem;
+  if (lastIndex < (draft.digest?.index ?? 0)) problem ??= 'the WAL ends before an applied entry';
   for (const entry of tail.entries) {
     // A member that is alone records its commit index only with the next append.
     const isAlone = memberIds(state.confState).length === 1 && !losses.has('member');
     if (entry.index > tail.commit && !isAlone) reason ??= 'a write may or may not be committed';
     if (reason === null) await catchUp.apply(entry);
     else catchUp.skip(entry, reason);
+    if (contradictsDigest(draft)) problem ??= 'replaying the WAL does not give the recorded state';
   }
   if (tail.isTorn) losses.add('key', null, TORN, 'uncertain');
-  const problem = (await hasLostWal(target)) ? 'the member had lost entries' : tail.problem;
+  if (await hasLostWal(target)) problem = 'the member had lost entries';
   if (problem === null) return;
   for (const entry of tail.later) catchUp.skip(entry, problem);
   finish(
@@ -118,6 +137,12 @@ async function applyTail(draft: Draft, tail: WalTail, doubt: string | null): Pro
   for (const kind of ['key', 'lease', 'user', 'role', 'member'] as const) {
     losses.add(kind, null, `later changes are unknown: ${problem}`, 'uncertain');
   }
+}
+
+/** An entry may have had another result under the program that first applied it. */
+function contradictsDigest({ target: { state }, catchUp, digest }: Draft): boolean {
+  if (state.appliedIndex !== digest?.index || catchUp.missedRevisions > 0) return false;
+  return state.store.revision !== digest.totals['revision'];
 }
 
 const TORN =
