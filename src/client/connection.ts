@@ -131,6 +131,7 @@ export class Connection implements Streamer {
       });
       const stopListening = this.waits.onEnd(options.signal, end);
       return {
+        endpoint: link.url,
         credentials,
         send: (request, onSent) => {
           if (!isOver) stream.send(method.encode(request), onSent);

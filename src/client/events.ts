@@ -1,11 +1,23 @@
 /** Decodes watch events, which the generated codec leaves as bytes. */
 
-import type { WatchResponse } from '../codec/gen/etcdserverpb.ts';
+import { EMPTY_KEY } from '../base/types.ts';
+import type { WatchCreateRequest, WatchResponse } from '../codec/gen/etcdserverpb.ts';
 import { EventType } from '../codec/gen/mvccpb.ts';
 import { modRevisionOf } from '../codec/key-value.ts';
 import { decode, encode, type Reader } from '../codec/wire.ts';
 import { type ClientError, CompactedError, refusal } from './errors.ts';
 import { type KeyValue, pairOf } from './pairs.ts';
+
+export const WATCH_DEFAULTS: WatchCreateRequest = {
+  key: EMPTY_KEY,
+  rangeEnd: EMPTY_KEY,
+  startRevision: 0,
+  progressNotify: false,
+  filters: [],
+  prevKv: false,
+  watchId: 0,
+  fragment: false,
+};
 
 /** A change to a key. For a deletion, `value` is empty and `modRevision` is the deletion's. */
 export interface WatchEvent extends KeyValue {

@@ -81,6 +81,7 @@ export interface StreamHandler<Res> {
 }
 
 export interface OpenStream<Req> extends ChannelStream<Partial<Req>> {
+  readonly endpoint: string;
   /** The token that it was opened with. */
   readonly credentials: Metadata;
   /** A response is due: probes the endpoint if it is late, until the result is called. */

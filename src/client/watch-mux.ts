@@ -8,10 +8,10 @@
 
 import { errors } from '../base/errors.ts';
 import type { Stop } from '../base/ports.ts';
-import { EMPTY_KEY, type Key } from '../base/types.ts';
+import type { Key } from '../base/types.ts';
 import type { WatchCreateRequest, WatchRequest, WatchResponse } from '../codec/gen/etcdserverpb.ts';
 import { amended, ClientError, deadlineError, RevisionRollbackError } from './errors.ts';
-import { cancellationOf, eventRevision } from './events.ts';
+import { cancellationOf, eventRevision, WATCH_DEFAULTS } from './events.ts';
 import { LOGINS_PER_CALL } from './login.ts';
 import { checkTimeout } from './options.ts';
 import type {
@@ -24,22 +24,12 @@ import type {
 } from './requester.ts';
 import { backoffMs, isInconclusive } from './retry.ts';
 import { streamMethods, unaryMethods } from './rpc.ts';
+import { WatchProgress } from './watch-progress.ts';
 
 /** Limit: streams kept open. A stream whose token expired serves its watches but takes no more. */
 const STREAMS_MAX = 8;
 /** etcd: the id in a response that concerns the whole stream. */
 export const NO_WATCH_ID = -1;
-
-const DEFAULTS: WatchCreateRequest = {
-  key: EMPTY_KEY,
-  rangeEnd: EMPTY_KEY,
-  startRevision: 0,
-  progressNotify: false,
-  filters: [],
-  prevKv: false,
-  watchId: 0,
-  fragment: false,
-};
 
 interface Watch {
   readonly request: Partial<WatchCreateRequest>;
@@ -61,6 +51,7 @@ interface Stream {
   readonly closing: AbortController;
   readonly watches: Map<number, Watch>;
   call: OpenStream<WatchRequest> | null;
+  progress: WatchProgress<Watch> | null;
   /** Set while a creation is unanswered; `watch` is null if it was cancelled meanwhile. */
   creating: { watch: Watch | null; readonly stop: Stop } | null;
 }
@@ -172,15 +163,14 @@ export class WatchMux {
     if (watch === undefined) {
       if (!this.#isProgressDue) return;
       this.#isProgressDue = false;
-      for (const { call } of this.#streams)
-        call?.send({ requestUnion: { case: 'progressRequest', value: {} } });
+      for (const { progress } of this.#streams) progress?.request();
       return;
     }
     this.#current ??= this.#open();
     const { call, creating } = this.#current;
     if (call === null || creating !== null) return;
     this.#current.creating = { watch, stop: call.expectResponse() };
-    const value = { ...DEFAULTS, ...watch.request, startRevision: watch.next };
+    const value = { ...WATCH_DEFAULTS, ...watch.request, startRevision: watch.next };
     call.send({ requestUnion: { case: 'createRequest', value } });
   }
 
@@ -191,6 +181,7 @@ export class WatchMux {
       closing: new AbortController(),
       watches: new Map(),
       call: null,
+      progress: null,
       creating: null,
     };
     this.#streams.add(stream);
@@ -213,6 +204,12 @@ export class WatchMux {
     };
     const options = { ...this.#options, signal, needsLeader: true, onRetry };
     stream.call = await this.#connection.open(streamMethods.watch, handler, options);
+    stream.progress = new WatchProgress(this.#connection, {
+      call: stream.call,
+      signal,
+      watches: stream.watches,
+      deliver: (watch, response) => watch.sink.message(response),
+    });
     this.#advance();
   }
 
@@ -263,7 +260,8 @@ export class WatchMux {
       this.#created(stream, response);
       this.#advance();
     } else if (watchId === NO_WATCH_ID) {
-      for (const each of [...stream.watches.values()]) this.#deliver(each, response);
+      if (canceled) for (const each of [...stream.watches.values()]) this.#deliver(each, response);
+      else stream.progress?.receive(response);
     }
   }
 
@@ -289,6 +287,7 @@ export class WatchMux {
     if (revision < watch.seen)
       this.#checkRollback(stream, watch).catch((error: unknown) => this.#broken(stream, error));
     watch.next ||= revision + 1;
+    if (watch.next <= revision) stream.progress?.created(watch);
     watch.seen = Math.max(watch.seen, Math.min(revision, watch.next - 1));
     if (watch.stopTimeout === null) return;
     watch.stopTimeout();

@@ -1,14 +1,15 @@
 /**
  * Coalesces watches: watchers with the same token, range and options share one upstream watch.
  *
- * Invariant: a group's `next` revision is at most that of each of its watchers.
+ * Invariant: a group's `next` revision is at most that of each of its watchers. The response to a
+ * progress request advances neither: it can come ahead of events (client/watch-progress.ts).
  */
 
 import { Code, EtcdError } from '../base/errors.ts';
 import { eventRevision } from '../client/events.ts';
 import type { Requester, Subscription } from '../client/requester.ts';
 import { NEVER } from '../client/waits.ts';
-import { WatchMux } from '../client/watch-mux.ts';
+import { NO_WATCH_ID, WatchMux } from '../client/watch-mux.ts';
 import type { WatchCreateRequest, WatchResponse } from '../codec/gen/etcdserverpb.ts';
 import type { Upstream } from './upstream.ts';
 
@@ -19,6 +20,8 @@ export interface Watcher {
   next: number;
   /** Events, progress or cancellation. False if there was no room, which detaches the watcher. */
   deliver(response: WatchResponse): boolean;
+  /** The response to a progress request, which any client may have made. */
+  report(response: WatchResponse): void;
   fail(error: EtcdError): void;
 }
 
@@ -56,7 +59,8 @@ export class WatchGroups {
     watcher.next ||= Math.max(revision + 1, newestFirst[0]?.next ?? 0);
     const group =
       newestFirst.find(({ next }) => next <= watcher.next) ??
-      this.#open(name, watcher.token, shared, Math.min(watcher.next, revision + 1));
+      // etcd ignores progress requests on a stream with a watch that starts after `revision`.
+      this.#open(name, watcher.token, shared, Math.max(1, Math.min(watcher.next, revision)));
     this.#join(group, watcher);
   }
 
@@ -118,6 +122,10 @@ export class WatchGroups {
     const { created, canceled, compactRevision, events, header } = response;
     if (created && canceled) return this.#fail(group, response.cancelReason);
     if (created) return;
+    if (!canceled && response.watchId === NO_WATCH_ID) {
+      for (const watcher of group.watchers) watcher.report(response);
+      return;
+    }
     if (!canceled)
       return this.#broadcast(group, response, events.map(eventRevision), header?.revision ?? 0);
     for (const watcher of this.#dissolve(group)) {

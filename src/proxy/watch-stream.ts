@@ -19,6 +19,7 @@ import { decode, encode } from '../codec/wire.ts';
 import { statusText } from '../etcdctl/cluster.ts';
 import { breathe } from '../platform/clock.ts';
 import type { Downstream } from './downstream.ts';
+import { ProgressRequests } from './progress-requests.ts';
 import type { Upstream } from './upstream.ts';
 import type { Watcher, WatchGroups } from './watch-groups.ts';
 
@@ -32,8 +33,7 @@ export class WatchStream {
   readonly #watchers = new Map<number, Watcher>();
   /** Detached until the client has read its responses. */
   readonly #blocked = new Set<Watcher>();
-  /** A progress request is answered when all of these have reported. */
-  #unreported = new Set<Watcher>();
+  readonly #progress: ProgressRequests;
   #header: ResponseHeader = decode(decodeResponseHeader, new Uint8Array(0));
   #nextId = 0;
 
@@ -41,6 +41,11 @@ export class WatchStream {
     this.#client = client;
     this.#upstream = upstream;
     this.#groups = groups;
+    this.#progress = new ProgressRequests(upstream.connection.waits, {
+      watchers: this.#watchers,
+      ask: () => groups.requestProgress(client.metadata['token']),
+      send: (response) => this.#send(response),
+    });
     client.signal.addEventListener('abort', () => {
       for (const id of this.#watchers.keys()) this.#forget(id);
     });
@@ -58,10 +63,8 @@ export class WatchStream {
       if (bytes === undefined) return;
       const request = decode(decodeWatchRequest, bytes).requestUnion;
       if (request?.case === 'createRequest') await this.#create(request.value);
-      else if (request?.case === 'progressRequest') {
-        this.#unreported = new Set(this.#watchers.values());
-        this.#groups.requestProgress(this.#client.metadata['token']);
-      } else if (request !== null && this.#forget(request.value.watchId)) {
+      else if (request?.case === 'progressRequest') this.#progress.request();
+      else if (request !== null && this.#forget(request.value.watchId)) {
         this.#send({ watchId: request.value.watchId, canceled: true });
       }
     }
@@ -81,9 +84,13 @@ export class WatchStream {
       request,
       next: request.startRevision,
       deliver: (response) => this.#deliver(watcher, watchId, response),
+      report: (response) => {
+        if (!this.#client.isFull) this.#progress.report(watcher, response);
+      },
       fail: (error) => this.#client.end(error),
     };
     this.#watchers.set(watchId, watcher);
+    this.#progress.add(watcher);
     this.#groups.attach(watcher, this.#header.revision);
     const revision = request.startRevision === 0 ? watcher.next - 1 : this.#header.revision;
     this.#send({ header: { ...this.#header, revision }, watchId, created: true });
@@ -121,13 +128,7 @@ export class WatchStream {
       const parts = watcher.request.fragment ? fragmentsOf(events) : [events];
       for (const part of parts)
         this.#send({ header, watchId, events: part, fragment: part !== parts.at(-1) });
-    } else if (response.watchId !== NO_WATCH_ID) {
-      if (watcher.request.progressNotify) this.#send({ header, watchId });
-    } else if (this.#unreported.delete(watcher) && this.#unreported.size === 0) {
-      const isCurrent = (other: Watcher): boolean =>
-        other === watcher || other.next > (header?.revision ?? 0);
-      if ([...this.#watchers.values()].every(isCurrent)) this.#send(response);
-    }
+    } else if (watcher.request.progressNotify) this.#send({ header, watchId });
     return true;
   }
 
@@ -136,8 +137,9 @@ export class WatchStream {
     if (watcher === undefined) return false;
     this.#groups.detach(watcher);
     this.#blocked.delete(watcher);
-    this.#unreported.delete(watcher);
-    return this.#watchers.delete(id);
+    this.#watchers.delete(id);
+    this.#progress.remove(watcher);
+    return true;
   }
 
   #send(response: Partial<WatchResponse>): void {
