@@ -64,8 +64,9 @@ export class WatchStream {
       const request = decode(decodeWatchRequest, bytes).requestUnion;
       if (request?.case === 'createRequest') await this.#create(request.value);
       else if (request?.case === 'progressRequest') this.#progress.request();
-      else if (request !== null && this.#forget(request.value.watchId)) {
+      else if (request !== null && this.#watchers.has(request.value.watchId)) {
         this.#send({ watchId: request.value.watchId, canceled: true });
+        this.#forget(request.value.watchId);
       }
     }
   }
@@ -119,8 +120,8 @@ export class WatchStream {
   #deliver(watcher: Watcher, watchId: number, response: WatchResponse): boolean {
     const { header, events, canceled } = response;
     if (canceled) {
-      this.#forget(watchId);
       this.#send({ ...response, watchId });
+      this.#forget(watchId);
     } else if (this.#client.isFull) {
       this.#blocked.add(watcher);
       return false;
@@ -132,14 +133,14 @@ export class WatchStream {
     return true;
   }
 
-  #forget(id: number): boolean {
+  /** Only after its cancellation was sent: the others may now get a progress response. */
+  #forget(id: number): void {
     const watcher = this.#watchers.get(id);
-    if (watcher === undefined) return false;
+    if (watcher === undefined) return;
     this.#groups.detach(watcher);
     this.#blocked.delete(watcher);
     this.#watchers.delete(id);
     this.#progress.remove(watcher);
-    return true;
   }
 
   #send(response: Partial<WatchResponse>): void {
