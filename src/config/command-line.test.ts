@@ -57,6 +57,12 @@ function deviation({ args, env = {}, file, log = [] }: Recorded): string | null 
   const last = JSON.stringify(log.at(-1) ?? '');
   if (args.includes('capnslog')) return 'the old default logger is accepted';
   if (args.some((each) => removedFlags.has(each.replace(/^--|=.*/g, '')))) return 'removed flag';
+  if (
+    /^--(discovery-fallback proxy|v2-deprecation not-yet|auto-compaction-mode )$/.test(
+      args.join(' '),
+    )
+  )
+    return 'removed value';
   if ('ETCD_ENABLE_V2' in env || args.includes('--enable-v2=true')) return 'the v2 API exists';
   if (file !== undefined && /(Duration|of type string")/.test(last) && !/array|object/.test(last)) {
     return 'scalars become text, and durations may be written as such';
@@ -124,6 +130,22 @@ describe('settings table', () => {
 });
 
 describe('command line', () => {
+  it.each([
+    ['discovery-fallback', 'proxy', { discoveryFallback: 'exit' }],
+    ['v2-deprecation', 'not-yet', { v2Deprecation: 'write-only' }],
+    ['auto-compaction-mode', '', { autoCompactionMode: 'periodic' }],
+  ])('takes --%s=%s of older releases for the default', (name, value, expected) => {
+    const warning = { level: 'warn', msg: expect.stringContaining(`--${name}=${value} is not a`) };
+    expect(run([`--${name}=${value}`])).toMatchObject({
+      config: expected,
+      notes: expect.arrayContaining([expect.objectContaining(warning)]),
+    });
+    const env = { [`ETCD_${name.toUpperCase().replaceAll('-', '_')}`]: value };
+    expect(config([], { env })).toMatchObject(expected);
+    expect(config([], { file: `${name}: '${value}'\n` })).toMatchObject(expected);
+    expect(run([`--${name}=${value}x`]).kind).not.toBe('run');
+  });
+
   it('takes both dashes, the last of repeated flags, and -- as the end', () => {
     const read = config(['-name', 'a', '--name=b', '-snapshot-count=0x10', '--pre-vote=F', '--']);
     expect(read).toMatchObject({ name: 'b', snapshotCount: 16, preVote: false });

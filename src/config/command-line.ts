@@ -23,7 +23,12 @@ import {
 import { goQuote, parseBool, ValueError } from './go-text.ts';
 import { featureGateNames, featureGateSpecs } from './kinds.ts';
 import { type LogNote, note, shownArguments, shownVariable } from './note.ts';
-import { ignoredFlags, type RemovedFlag, removedFlags } from './removed-flags.ts';
+import {
+  ignoredFlags,
+  type RemovedFlag,
+  removedFlags,
+  removedValueWarning,
+} from './removed-flags.ts';
 import {
   ADVERTISE_CLIENT_URLS_ERROR,
   type DefaultHost,
@@ -267,7 +272,9 @@ function targetOf(reading: Reading, name: string): FlagTarget | null {
     return {
       isBool: spec.kind.isBool,
       set: (value) => {
-        readFlag(reading.draft, name, value);
+        const warning = removedValueWarning(name, value);
+        if (warning !== null) reading.notes.push(note('default', 'warn', warning));
+        readFlag(reading.draft, name, warning === null ? value : String(spec.default));
         reading.explicit.add(name);
       },
     };
@@ -343,11 +350,6 @@ function fromCommandLine(reading: Reading): Outcome {
     draft.discoverySrvName !== '' ||
     draft.discoveryEndpoints.length > 0;
   if (discovers && !explicit.has('initial-cluster')) draft.initialCluster = '';
-  const fallbackError =
-    draft.discoveryFallback === 'proxy'
-      ? 'v2 proxy is deprecated, and --discovery-fallback can\'t be configured as "proxy"'
-      : null;
-  if (fallbackError !== null) return { kind: 'error', message: fallbackError, logReady: false };
   return verify(reading, new Set<string>(explicit), true);
 }
 

@@ -14,7 +14,7 @@ import {
 } from './flags.ts';
 import { goQuote, ValueError } from './go-text.ts';
 import { type LogNote, note } from './note.ts';
-import { removedFlags } from './removed-flags.ts';
+import { removedFlags, removedValueWarning } from './removed-flags.ts';
 import { errorAt, lineAt, MIB, readTextFile, type TextFile } from './text-file.ts';
 import { parseYaml, type YamlEntry, YamlMapping, YamlNumber } from './yaml.ts';
 
@@ -184,6 +184,8 @@ function readMap(walk: Walk, map: YamlMapping, prefix: string): void {
 }
 
 function readValue(walk: Walk, name: FlagName, path: string, value: unknown): void {
+  const warning = removedValueWarning(name, value);
+  if (warning !== null) return void walk.notes.push(note('configured', 'warn', warning));
   try {
     if (readYaml(walk.draft, name, value)) return;
   } catch (error) {

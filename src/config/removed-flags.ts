@@ -92,6 +92,21 @@ export const removedFlags: ReadonlyMap<string, RemovedFlag> = new Map([
   ]),
 ] as readonly [string, RemovedFlag][]);
 
+/** Values that older releases took and 3.7 refuses. Each stands for today's default. */
+const removedValues: Partial<Record<FlagName, { readonly value: string; readonly hint: string }>> =
+  {
+    'auto-compaction-mode': { value: '', hint: 'using "periodic"' },
+    'discovery-fallback': { value: 'proxy', hint: `using "exit", ${proxyHint}` },
+    'v2-deprecation': { value: 'not-yet', hint: 'ignored, --enable-v2 serves the v2 API' },
+  };
+
+/** The warning for such a value; null for any other. */
+export function removedValueWarning(name: FlagName, value: unknown): string | null {
+  const removed = removedValues[name];
+  if (removed === undefined || removed.value !== value) return null;
+  return `--${name}=${removed.value} is not a setting of etcd 3.7: ${removed.hint}`;
+}
+
 /** etcd has accepted these without a word since 2.x; boolean in form whatever they once were. */
 export const ignoredFlags: ReadonlySet<string> = new Set([
   'cluster-active-size',

@@ -141,7 +141,6 @@ const unsoundFlags: readonly Case[] = [
   alone('x'),
   alone('--pre-vote', 'true'),
   alone('--name'),
-  alone('--discovery-fallback=proxy'),
   alone('--listen-client-urls=http://127.0.0.1:1'),
   alone('--listen-client-urls=http://example.com:1', '--advertise-client-urls=http://a:1'),
   alone('--log-level=x'),
@@ -193,7 +192,6 @@ const environment: readonly Case[] = [
   variables({ ETCD_CONFIG_FILE: 'missing' }),
   variables({ ETCD_MAX_SNAPSHOTS: '2' }),
   variables({ ETCD_V2_DEPRECATION: 'gone' }),
-  variables({ ETCD_DISCOVERY_FALLBACK: 'proxy' }),
   variables({ ETCD_INITIAL_CLUSTER: 'b=http://127.0.0.1:1' }),
   variables({ ETCD_FORCE_NEW_CLUSTER: 'maybe' }),
 ];
