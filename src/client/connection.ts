@@ -35,6 +35,11 @@ const TIMEOUT_MS = 10_000;
 const SLOW_MS = 500;
 const KEEP_ALIVE: KeepAlive = { intervalMs: 10_000, timeoutMs: 5000 };
 
+export interface ConnectionOptions extends ConnectOptions {
+  /** The timeout of the first login, before that of the call begins. Streams get at least this. */
+  readonly dialTimeoutMs?: number | undefined;
+}
+
 interface Attempt extends Bounds {
   readonly deadline: number;
   readonly timeoutMs: number;
@@ -50,14 +55,17 @@ export class Connection implements Streamer {
   readonly login: Login;
   /** The default timeout of a call. */
   readonly timeoutMs: number;
+  readonly openTimeoutMs: number;
   readonly #options: ConnectOptions;
   readonly #stopResets: Stop | undefined;
   readonly #watches: WatchMux = new WatchMux(this);
   #isLoaded = false;
+  /** Undefined after the first login. */
+  #loginTimeoutMs: number | undefined;
 
   constructor(
     urls: readonly string[],
-    options: ConnectOptions,
+    options: ConnectionOptions,
     runtime: Partial<ClientRuntime> = {},
   ) {
     if (urls.length === 0) throw new TypeError('connect needs the URL of at least one endpoint');
@@ -65,6 +73,8 @@ export class Connection implements Streamer {
     checkTimeout(timeoutMs);
     this.#options = options;
     this.timeoutMs = timeoutMs;
+    this.#loginTimeoutMs = options.username === undefined ? undefined : options.dialTimeoutMs;
+    this.openTimeoutMs = Math.max(timeoutMs, options.dialTimeoutMs ?? timeoutMs);
     this.runtime = { ...systemRuntime, ...runtime };
     this.waits = new Waits(this.runtime.clock);
     this.login = new Login(options, this.waits);
@@ -182,6 +192,8 @@ export class Connection implements Streamer {
     // Loading gRPC does not count against the timeout of the first call.
     if (!this.#isLoaded) await this.waits.join({ signal }, this.endpoints.open(endpoint));
     this.#isLoaded = true;
+    if (this.#loginTimeoutMs !== undefined && method !== unaryMethods.authenticate)
+      await this.#logInFirst(this.#loginTimeoutMs, signal);
     const isRepeatable = options.repeatable ?? method.isRepeatable;
     const deadline = this.waits.now() + timeoutMs;
     const attempt = { signal, endpoint, timeoutMs, deadline, isRepeatable };
@@ -232,6 +244,15 @@ export class Connection implements Streamer {
 
   #connect(attempt: Attempt): Promise<Link> {
     return this.waits.join(attempt, this.endpoints.connect(attempt.endpoint, attempt.timeoutMs));
+  }
+
+  async #logInFirst(timeoutMs: number, signal: AbortSignal | undefined): Promise<void> {
+    await this.#retrying(
+      unaryMethods.authenticate,
+      { signal, timeoutMs },
+      (_link, _none, attempt) => this.#logIn(attempt),
+    );
+    this.#loginTimeoutMs = undefined;
   }
 
   async #logIn(attempt: Attempt): Promise<Metadata> {

@@ -11,7 +11,10 @@ import { unaryMethods } from './rpc.ts';
 import type { Channel, Metadata } from './runtime.ts';
 import type { Waits } from './waits.ts';
 
+/** A dial fails after this long, so that the next one replaces a connection that went nowhere. */
 const CONNECT_MS_MAX = 2000;
+/** One that is merely slow may still complete within this time, which is grpc-go's limit. */
+const SLOW_CONNECT_MS_MAX = 20_000;
 /** The head start of the preferred endpoint before the others are dialed too. */
 const HEAD_START_MS = 250;
 const PROBE_MS_MAX = 1000;
@@ -28,6 +31,8 @@ export class Endpoints {
   readonly #channels = new Set<Channel>();
   readonly #opening = new Map<string, Promise<Link>>();
   readonly #dialing = new Map<string, Promise<Link>>();
+  /** At most one per URL: a dial that has timed out and goes on. */
+  readonly #slowDials = new Map<string, Promise<Link>>();
   readonly #nextCheckAt = new WeakMap<Link, number>();
 
   constructor(urls: readonly string[], waits: Waits, openChannel: OpenChannel) {
@@ -68,7 +73,7 @@ export class Endpoints {
         if (this.#channels.delete(channel)) channel.close();
       });
       this.#channels.add(channel);
-      this.#links.set(url, link);
+      this.#use(link);
       return link;
     });
   }
@@ -118,6 +123,13 @@ export class Endpoints {
     this.#channels.clear();
     this.#links.clear();
     this.#dialing.clear();
+    this.#slowDials.clear();
+  }
+
+  #use(link: Link): void {
+    const previous = this.#links.get(link.url);
+    this.#links.set(link.url, link);
+    previous?.retire();
   }
 
   #prefer(url: string): void {
@@ -130,16 +142,32 @@ export class Endpoints {
       const link = await this.open(url);
       if (link.channel.isConnected) return link;
       const deadline = this.#waits.now() + CONNECT_MS_MAX;
+      const own = link.channel.connect().then(() => link);
+      const slow = this.#slowDials.get(url)?.catch(() => own);
       try {
-        await this.#waits.join({ deadline }, link.channel.connect());
-        return link;
+        return await this.#waits.join({ deadline }, Promise.race(slow ? [slow, own] : [own]));
       } catch (error) {
-        link.retire();
-        if (!(error instanceof ClientError && error.code === 'DEADLINE_EXCEEDED')) throw error;
+        const isLate = error instanceof ClientError && error.code === 'DEADLINE_EXCEEDED';
+        if (isLate && !link.isRetired && !this.#slowDials.has(url)) this.#keepDialing(link, own);
+        else link.retire();
+        if (!isLate) throw error;
         const text = `Error while dialing: dial tcp ${url.replace(/^\w+:\/\//, '')}: i/o timeout`;
         throw new ClientError({ code: 'UNAVAILABLE', text, isUnsent: true });
       }
     });
+  }
+
+  #keepDialing(link: Link, connected: Promise<Link>): void {
+    const { url } = link;
+    this.#links.delete(url);
+    const deadline = this.#waits.now() + SLOW_CONNECT_MS_MAX - CONNECT_MS_MAX;
+    shared(this.#slowDials, url, async () => {
+      await this.#waits.join({ deadline }, connected);
+      const faster = this.ready(url);
+      if (faster === undefined) this.#use(link);
+      else link.retire();
+      return faster ?? link;
+    }).catch(() => link.retire());
   }
 
   /** The linearizable read of `etcdctl endpoint health`. A denied read also counts as healthy. */

@@ -31,6 +31,8 @@ export interface Requester {
 /** A requester that also opens streams. */
 export interface Streamer extends Requester {
   readonly login: Login;
+  /** The default timeout for opening a stream or creating a watch. */
+  readonly openTimeoutMs: number;
   open<Req, Res>(
     method: Method<Req, Res>,
     handler: StreamHandler<Res>,

@@ -21,7 +21,7 @@ export async function* streamOf<Req, Res>(
 ): AsyncGenerator<Res, void, undefined> {
   const { waits, login, runtime } = connection;
   const deadline = waits.now() + (options.timeoutMs ?? NEVER);
-  const openBy = waits.now() + (options.timeoutMs ?? connection.timeoutMs);
+  const openBy = waits.now() + (options.timeoutMs ?? connection.openTimeoutMs);
   let canRetry = Array.isArray(requests);
   for (let failures = 0; ; failures++) {
     // As in Go's client: a stream cannot change its token, so it starts with a fresh one.

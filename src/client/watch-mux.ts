@@ -142,7 +142,7 @@ export class WatchMux {
   #startTimeout(watch: Watch, timeoutMs: number | undefined): void {
     const creations = this.#creations;
     watch.stopTimeout = this.#connection.waits.after(
-      timeoutMs ?? this.#connection.timeoutMs,
+      timeoutMs ?? this.#connection.openTimeoutMs,
       () => {
         // A long queue that is moving is not an outage.
         if (timeoutMs === undefined && creations < this.#creations)

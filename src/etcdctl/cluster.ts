@@ -7,10 +7,11 @@ import { spawnSync } from 'node:child_process';
 import { errors } from '../base/errors.ts';
 import { readBlocking } from '../base/read-blocking.ts';
 import { EtcdClient } from '../client/client.ts';
-import { Connection, type ConnectOptions } from '../client/connection.ts';
+import { Connection, type ConnectionOptions, type ConnectOptions } from '../client/connection.ts';
 import { ClientError, type Peer } from '../client/errors.ts';
 import { unaryMethods } from '../client/rpc.ts';
 import { programRuntime } from '../client/system-runtime.ts';
+import { NEVER } from '../client/waits.ts';
 import { type Call, CommandError, Exit } from '../commands/command.ts';
 import { variableOf, withEnvironment } from '../commands/environment.ts';
 import { goDuration } from '../go-forms/duration.ts';
@@ -157,7 +158,7 @@ const AUTHENTICATE = 'Auth/Authenticate';
 /** Go's client prints where it lies in memory, which tells one from the other. */
 const ADDRESS = `0x${(BigInt(process.pid) << 24n).toString(16)}`;
 
-function commonOptions(call: Call): ConnectOptions {
+function commonOptions(call: Call): ConnectionOptions {
   const number = (name: string): number => Number(call.flag(name));
   const requestBytesMax = number('max-request-bytes') || REQUEST_BYTES_MAX;
   const answerBytesMax = number('max-recv-bytes') || ANSWER_BYTES_MAX;
@@ -168,6 +169,8 @@ function commonOptions(call: Call): ConnectOptions {
   }
   return {
     timeoutMs: number('command-timeout'),
+    // etcd: it does not limit a dial. Its default would be too short for a login on a busy server.
+    dialTimeoutMs: call.isGiven('dial-timeout') ? number('dial-timeout') || NEVER : undefined,
     requestBytesMax,
     answerBytesMax,
     keepAlive: {

@@ -219,13 +219,15 @@ async function keepAlive(cluster: Cluster, id: LeaseId): Promise<void> {
       ],
     });
   };
+  // etcd: the first renewal may take a second more than --dial-timeout.
+  const firstMs = Math.max(cluster.timeoutMs, Number(call.flag('dial-timeout')) + 1000);
   /** Until then an outage is no reason to give up. */
   let endsAt = 0;
   for (;;) {
     const askedAt = systemClock.monotonic();
     // One attempt must leave time for another before the lease expires.
     const halfLeftMs = Math.max(RETRY_MS, (endsAt - askedAt) / 2);
-    const timeoutMs = endsAt === 0 ? undefined : Math.min(halfLeftMs, cluster.timeoutMs);
+    const timeoutMs = endsAt === 0 ? firstMs : Math.min(halfLeftMs, cluster.timeoutMs);
     let answer: LeaseKeepAliveResponse;
     try {
       answer = await rpc.leaseKeepAlive({ id }, { timeoutMs });

@@ -12,6 +12,8 @@ import { socketLookup } from '../platform/name-lookup.ts';
 import { type Address, endpointsOf, parseAddress, type RunningProxy } from './addresses.ts';
 
 const DIAL_TIMEOUT_MS = 2000;
+/** With no endpoint left to try, a slow connection is better than none. */
+const LAST_DIAL_TIMEOUT_MS = 20_000;
 const SOCKET = {
   allowHalfOpen: true,
   noDelay: true,
@@ -58,8 +60,9 @@ export async function startGateway(call: Call, log: Log): Promise<RunningProxy> 
       const { host, port } = remote;
       remote.lastTurn = ++turn;
       const member = own(connect({ ...SOCKET, host, port, lookup: socketLookup }));
+      const timeoutMs = remote === candidates.at(-1) ? LAST_DIAL_TIMEOUT_MS : DIAL_TIMEOUT_MS;
       try {
-        await waits.join({ deadline: waits.now() + DIAL_TIMEOUT_MS }, once(member, 'connect'));
+        await waits.join({ deadline: waits.now() + timeoutMs }, once(member, 'connect'));
         remote.retryAt = 0;
         pipe(client, member);
         pipe(member, client);

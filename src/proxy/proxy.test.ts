@@ -3,8 +3,9 @@ import { rmSync } from 'node:fs';
 import { connect as connectHttp2 } from 'node:http2';
 import { dirname } from 'node:path';
 import { buffer } from 'node:stream/consumers';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { connect as connectTls } from 'node:tls';
-import { describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { Authority } from '../../test/support/certificates.ts';
 import { freePort } from '../../test/support/ports.ts';
 import { startProxy } from '../../test/support/proxies.ts';
@@ -19,6 +20,7 @@ import {
   op,
   startEtcd,
 } from '../index.ts';
+import { nameLookup } from '../platform/name-lookup.ts';
 import { Batcher } from './batcher.ts';
 
 const ALL = { prefix: '' };
@@ -108,6 +110,22 @@ describe('grpc-proxy', () => {
     for (const expected of [{ created: true }, { fragment: true }, { fragment: false }]) {
       expect((await stream.next()).value).toMatchObject({ watchId: 7, ...expected });
     }
+  });
+
+  it('holds a progress response for a future watch until that is cancelled', async () => {
+    const { client, direct } = await setUp('grpc-proxy');
+    const later = async function* () {
+      yield createRequest({ key: 'a', watchId: 1 });
+      yield createRequest({ key: 'a', watchId: 2, startRevision: 99 });
+      yield { requestUnion: { case: 'progressRequest', value: {} } } as const;
+      // Its own progress request has the proxy report to every watcher.
+      await client.history('none');
+      yield { requestUnion: { case: 'cancelRequest', value: { watchId: 2 } } } as const;
+    };
+    await direct.put('a', '');
+    const stream = client.rpc.watch(later());
+    for (const expected of [{ watchId: 1 }, { watchId: 2 }, { canceled: true }, { watchId: -1 }])
+      expect((await stream.next()).value).toMatchObject(expected);
   });
 
   it('detaches a client that does not read, and lets it catch up later', async () => {
@@ -314,6 +332,16 @@ describe('gateway', () => {
     const urls = members.flatMap((member) => kept(member).clientUrls);
     const { url } = kept(await startProxy('gateway', `--endpoints=127.0.0.1:1,${urls}`));
     for (const id of 'abab') expect(await kept(connect(url)).get('id')).toBe(id);
+  });
+
+  it('waits for a slow connection to its last endpoint', async () => {
+    const { port } = new URL(kept(await startEtcd()).clientUrls[0] ?? '');
+    const { url } = kept(await startProxy('gateway', `--endpoints=localhost:${port}`));
+    const addresses = nameLookup.addresses.bind(nameLookup);
+    using _slow = vi
+      .spyOn(nameLookup, 'addresses')
+      .mockImplementation((name) => sleep(2100).then(() => addresses(name)));
+    expect((await fetch(`${url}/version`)).status).toBe(200);
   });
 
   it('recovers before --retry-delay when every endpoint was down', async () => {
