@@ -16,7 +16,8 @@ import { databaseOf, findDatabase } from './stopped-member.ts';
 
 const MINOR_MIN = 5;
 
-export async function migrate({ flag }: Call, log: Log, signal: AbortSignal): Promise<void> {
+export async function migrate({ flag, isSet }: Call, log: Log, signal: AbortSignal): Promise<void> {
+  if (isSet('force')) log.warn('--force has no effect: the storage version cannot be overridden');
   const target = targetOf(flag('target-version'));
   const path = databaseOf(flag('data-dir'));
   statOf(path);
