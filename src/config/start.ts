@@ -34,8 +34,6 @@ export interface Effective {
   readonly compactionBatchLimit: number;
   readonly compactionSleepMs: number;
   readonly progressNotifyMs: number;
-  readonly backendBatchIntervalMs: number;
-  readonly backendBatchLimit: number;
   readonly walDir: string;
   readonly memberDir: string;
   /** For states that are being received, and beside them the database. */
@@ -57,8 +55,6 @@ export function effective(config: Settings): Effective {
     compactionBatchLimit: config.compactionBatchLimit || 1000,
     compactionSleepMs: config.compactionSleepInterval || 10,
     progressNotifyMs: Math.max(config.watchProgressNotifyInterval || 600_000, 100),
-    backendBatchIntervalMs: config.backendBatchInterval || 100,
-    backendBatchLimit: config.backendBatchLimit || 10_000,
     walDir: config.walDir === '' ? `${memberDir}/wal` : config.walDir,
     memberDir,
     snapDir: `${memberDir}/snap`,

@@ -38,7 +38,10 @@ export const keyCommands: readonly Command[] = [
     short: 'Print the value of a key',
     flags: [sortFlag, quorumFlag],
     async run(call) {
-      const result = await run(call, 'GET', { quorum: call.flag('quorum') });
+      const result = await run(call, 'GET', {
+        sorted: call.flag('sort'),
+        quorum: call.flag('quorum'),
+      });
       if (result.node.dir) fail(call, `${result.node.key ?? ''}: is a directory`);
       print(call, result);
     },
