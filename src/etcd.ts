@@ -15,6 +15,7 @@ import { type Member, startMember } from './member/member.ts';
 import { announceStart } from './member/start-up.ts';
 import { memberClock } from './platform/clock.ts';
 import { defaultHost } from './platform/hosts.ts';
+import { memberProxies } from './platform/http-proxy.ts';
 import { honorNohup } from './platform/nohup.ts';
 import {
   type Launched,
@@ -91,6 +92,7 @@ async function main(): Promise<void> {
 
 async function run(config: Settings, launched: Launched, log: Log): Promise<void> {
   announceStart(config, log);
+  memberProxies.env = process.env;
   let running: Member | null = null;
   const member = await startMember({
     config,

@@ -24,6 +24,7 @@ import { ValueError } from '../config/go-text.ts';
 import { initialClusterUrls } from '../config/start.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log, LogFields } from '../log/log.ts';
+import { memberProxies } from '../platform/http-proxy.ts';
 import { clientContext } from '../tls/dial.ts';
 
 export interface Surroundings {
@@ -286,6 +287,7 @@ class Service implements DiscoveryStore {
     const keepAlive = { intervalMs: Math.max(timeMs, KEEPALIVE_MS_MIN), timeoutMs };
     this.#settings = settings;
     const options = {
+      proxyEnv: memberProxies.env,
       // etcd: a user without a password, or the reverse, is nobody.
       ...(username === '' || password === '' ? {} : { username, password }),
       ...(timeMs > 0 && timeoutMs > 0 ? { keepAlive } : {}),

@@ -2,6 +2,8 @@
 
 import type { ClientHttp2Session } from 'node:http2';
 import { percentDecode } from '../h2/status-text.ts';
+import { addressOf, memberProxies, proxyFor } from './http-proxy.ts';
+import { openTunnel } from './http-tunnel.ts';
 import { socketLookup } from './name-lookup.ts';
 
 const PATH = '/opentelemetry.proto.collector.trace.v1.TraceService/Export';
@@ -15,11 +17,17 @@ export interface SpanExporter {
 /** `address` is host and port. Nothing is opened before the first export. */
 export function createOtlpExporter(address: string, timeoutMs: number): SpanExporter {
   let session: ClientHttp2Session | null = null;
-  const open = (): ClientHttp2Session => {
+  const open = async (): Promise<ClientHttp2Session> => {
     if (session !== null && !session.closed && !session.destroyed) return session;
     // Loading it takes several milliseconds of a start, and few members are traced.
     const { connect } = process.getBuiltinModule('node:http2');
-    const opened = connect(`http://${address}`, { lookup: socketLookup });
+    const url = `http://${address}`;
+    const proxy = proxyFor(memberProxies.env, 'grpc', addressOf(new URL(url)));
+    const tunnel = proxy && (await openTunnel(proxy, address, { lookup: socketLookup }));
+    const opened = connect(
+      url,
+      tunnel ? { createConnection: () => tunnel } : { lookup: socketLookup },
+    );
     // What goes wrong with the connection is told by the call on it.
     opened.on('error', () => {});
     opened.on('close', () => {
@@ -30,7 +38,7 @@ export function createOtlpExporter(address: string, timeoutMs: number): SpanExpo
     return opened;
   };
   return {
-    export: (request) => call(open(), request, timeoutMs),
+    export: async (request) => call(await open(), request, timeoutMs),
     close() {
       session?.close();
       session = null;

@@ -3,7 +3,7 @@
  * before a byte is said to them. Files are looked at again for each connection.
  */
 
-import type { LookupFunction } from 'node:net';
+import type { LookupFunction, Socket } from 'node:net';
 import { connect, type SecureContext, type TLSSocket } from 'node:tls';
 import { limits } from '../base/limits.ts';
 import type { Log } from '../log/log.ts';
@@ -22,6 +22,8 @@ export interface Target {
   readonly localAddress?: string;
   readonly family?: number;
   readonly lookup?: LookupFunction;
+  /** A tunnel to the host, in place of a new connection. */
+  readonly socket?: Socket;
 }
 
 type OnConnected = (error: Error | null, socket: TLSSocket | null) => void;
