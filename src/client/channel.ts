@@ -8,6 +8,8 @@ import type { TLSSocket } from 'node:tls';
 import type * as Grpc from '@grpc/grpc-js';
 import type { Stop } from '../base/ports.ts';
 import { timerMs } from '../platform/clock.ts';
+import { type HttpProxy, type ProxyEnv, proxyFor } from '../platform/http-proxy.ts';
+import { tunnelOn } from '../platform/http-tunnel.ts';
 import { isolatedRequire } from '../platform/isolated-require.ts';
 import { connectVerified } from '../tls/dial.ts';
 import { handshakeError } from '../tls/go-errors.ts';
@@ -40,16 +42,17 @@ class GrpcChannel implements Channel {
   #socket: Socket | null = null;
   peer: Peer | null = null;
 
-  constructor(url: string, { tls, keepAlive, answerBytesMax = -1 }: ChannelOptions) {
-    this.#address = addressOf(url, tls !== undefined);
-    const { target, host, isSecure } = this.#address;
-    const credentials = credentialsOf(host, isSecure ? (tls ?? {}) : null, (socket) => {
+  constructor(url: string, { tls, keepAlive, answerBytesMax = -1, proxyEnv = {} }: ChannelOptions) {
+    this.#address = addressOf(url, tls !== undefined, proxyEnv);
+    const { target, host, isSecure, tunnel } = this.#address;
+    const credentials = credentialsOf(host, isSecure ? (tls ?? {}) : null, async (socket) => {
       this.#socket = socket;
       this.peer = {
         address: addressText(socket.remoteAddress, socket.remotePort),
         localAddress: addressText(socket.localAddress, socket.localPort),
         isSecure,
       };
+      if (tunnel !== undefined) await tunnelOn(socket, tunnel.proxy, tunnel.to);
     });
     this.#channel = new grpc.Channel(target, credentials, {
       'grpc.max_receive_message_length': answerBytesMax,
@@ -62,9 +65,11 @@ class GrpcChannel implements Channel {
       'grpc.keepalive_timeout_ms': timerMs(keepAlive.timeoutMs),
       // What is closed is closed, even if another client has the same endpoint.
       'grpc.use_local_subchannel_pool': 1,
-      // Which calls may be repeated is decided by the caller, and etcd is not behind a proxy.
+      // Which calls may be repeated is decided by the caller.
       'grpc.enable_retries': 0,
+      // grpc-js has other rules than Go, and reads them from `process.env`.
       'grpc.enable_http_proxy': 0,
+      ...(tunnel === undefined ? {} : { 'grpc.default_authority': tunnel.to }),
       'grpc.service_config_disable_resolution': 1,
       'grpc.enable_channelz': 0,
     });
@@ -155,15 +160,16 @@ class GrpcChannel implements Channel {
 
   /** Why a call has found no connection to leave by; null: it has left. */
   #connectionProblem(details: string): string | null {
-    const { host, dialed } = this.#address;
+    const { host, dialed, tunnel } = this.#address;
     if (details.startsWith('Name resolution failed')) {
-      return `${DIALING}dial tcp: lookup ${host}: no such host`;
+      return `${DIALING}dial tcp: lookup ${tunnel?.proxy.host ?? host}: no such host`;
     }
     const [, reason] =
       /^No connection established\. Last error: (?:Error: )?(.*?)\. Resolution/s.exec(details) ??
       [];
     if (reason === undefined) return null;
     if (reason.startsWith(HANDSHAKE)) return reason;
+    if (reason.startsWith('proxyconnect ')) return DIALING + reason;
     const [, code = ''] = /^connect (E[A-Z]+)/.exec(reason) ?? [];
     // It was there, and fell silent before it spoke HTTP/2.
     if (code === '') return 'error reading server preface: EOF';
@@ -250,7 +256,7 @@ class GrpcStream implements ChannelStream {
 function credentialsOf(
   host: string,
   tls: TlsOptions | null,
-  onSocket: (socket: Socket) => void,
+  prepare: (socket: Socket) => Promise<void>,
 ): Grpc.ChannelCredentials {
   return new (class extends grpc.ChannelCredentials {
     override _isSecure(): boolean {
@@ -264,7 +270,7 @@ function credentialsOf(
     override _createSecureConnector(): Grpc.experimental.SecureConnector {
       return {
         async connect(socket) {
-          onSocket(socket);
+          await prepare(socket);
           if (tls === null) return { socket, secure: false };
           return { socket: await secured(socket, host, tls), secure: true };
         },
@@ -307,10 +313,12 @@ interface Address {
   readonly dialed: string;
   readonly host: string;
   readonly isSecure: boolean;
+  /** Set if `target` is an HTTP proxy. */
+  readonly tunnel?: { readonly proxy: HttpProxy; readonly to: string };
 }
 
 /** etcd: `unix:` may be followed by two slashes or none; without a scheme, `tls` decides. */
-function addressOf(url: string, hasTls: boolean): Address {
+function addressOf(url: string, hasTls: boolean, proxyEnv: ProxyEnv): Address {
   const [, name = '', rest = url] = /^(https?|unixs?):(?:\/\/)?(.*?)\/?$/.exec(url) ?? [];
   const isSecure = usesTls(url, hasTls);
   if (name.startsWith('unix')) {
@@ -320,9 +328,12 @@ function addressOf(url: string, hasTls: boolean): Address {
   const [, bracketed, plain = ''] = /^(?:\[(.*?)\]|(.*?))(?::\d*)?$/.exec(rest) ?? [];
   const host = bracketed ?? plain;
   const port = Number(/:(\d+)$/.exec(rest)?.[1] ?? (isSecure ? 443 : 80));
-  const address = addressText(host, port);
-  const scheme = isIP(host) === 0 ? 'dns' : `ipv${isIP(host)}`;
-  return { target: `${scheme}:${address}`, dialed: `dial tcp ${address}`, host, isSecure };
+  const proxy = proxyFor(proxyEnv, 'grpc', { host, port });
+  const first = proxy ?? { host, port };
+  const address = addressText(first.host, first.port);
+  const scheme = isIP(first.host) === 0 ? 'dns' : `ipv${isIP(first.host)}`;
+  const direct = { target: `${scheme}:${address}`, dialed: `dial tcp ${address}`, host, isSecure };
+  return proxy === null ? direct : { ...direct, tunnel: { proxy, to: addressText(host, port) } };
 }
 
 function addressText(host = '', port = 0): string {

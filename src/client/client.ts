@@ -54,6 +54,7 @@ const CONNECT_OPTIONS: Readonly<Record<keyof ConnectOptions, true>> = {
   onNeedlessLogin: true,
   requestBytesMax: true,
   answerBytesMax: true,
+  proxyEnv: true,
 };
 
 function checkUrls(urls: unknown): void {

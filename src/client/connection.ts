@@ -79,7 +79,7 @@ export class Connection implements Streamer {
     this.waits = new Waits(this.runtime.clock);
     this.login = new Login(options, this.waits);
     this.endpoints = new Endpoints(urls, this.waits, (url) =>
-      this.runtime.openChannel(url, { tls, keepAlive, answerBytesMax }),
+      this.runtime.openChannel(url, { tls, keepAlive, answerBytesMax, proxyEnv: options.proxyEnv }),
     );
     this.#stopResets = this.runtime.onReset?.((error) => {
       this.waits.interrupt(error);

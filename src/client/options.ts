@@ -24,6 +24,8 @@ export interface ConnectOptions {
   readonly requestBytesMax?: number;
   /** Larger responses fail the call. Default: no limit. */
   readonly answerBytesMax?: number;
+  /** Pass `process.env` to follow `HTTPS_PROXY` and `NO_PROXY`. Default: connect directly. */
+  readonly proxyEnv?: Readonly<Record<string, string | undefined>> | undefined;
 }
 
 export interface CallOptions {

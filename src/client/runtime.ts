@@ -39,6 +39,7 @@ export interface ChannelOptions {
   readonly tls: TlsOptions | undefined;
   readonly keepAlive: KeepAlive;
   readonly answerBytesMax: number | undefined;
+  readonly proxyEnv?: Readonly<Record<string, string | undefined>> | undefined;
 }
 
 export type Metadata = Readonly<Record<string, string>>;

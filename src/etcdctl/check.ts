@@ -299,14 +299,20 @@ async function memoryOf({ call, endpoints, tls }: Cluster, when: string): Promis
   const url = /^https?:\/\//.test(endpoint) ? endpoint : `http://${endpoint}`;
   const { get } = url.startsWith('https:') ? await import('node:https') : await import('node:http');
   const { text: textOf } = await import('node:stream/consumers');
+  const { routeTo } = await import('../platform/http-tunnel.ts');
   const { verifyingAgent } = await import('../tls/dial.ts');
   const agent = url.startsWith('https:') && verifyingAgent();
-  const found = await new Promise<string>((resolve, reject) => {
-    const request = get(`${url}/metrics`, { ...tls, agent, timeout: CLEANUP_MS }, (answer) => {
-      textOf(answer).then(resolve, reject);
+  const read = async (): Promise<string> => {
+    const route = await routeTo(process.env, `${url}/metrics`);
+    return new Promise((resolve, reject) => {
+      const options = { ...tls, ...route, agent, timeout: CLEANUP_MS };
+      const request = get(`${url}/metrics`, options, (answer) => {
+        textOf(answer).then(resolve, reject);
+      });
+      request.on('error', reject).on('timeout', () => request.destroy(new Error('i/o timeout')));
     });
-    request.on('error', reject).on('timeout', () => request.destroy(new Error('i/o timeout')));
-  }).catch((error: Error) => {
+  };
+  const found = await read().catch((error: Error) => {
     call.out(`fetch error: ${error.message}\n`);
     return '';
   });

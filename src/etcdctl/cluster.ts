@@ -173,6 +173,7 @@ function commonOptions(call: Call): ConnectionOptions {
     dialTimeoutMs: call.isGiven('dial-timeout') ? number('dial-timeout') || NEVER : undefined,
     requestBytesMax,
     answerBytesMax,
+    proxyEnv: process.env,
     keepAlive: {
       intervalMs: Math.max(KEEP_ALIVE_MS_MIN, number('keepalive-time')),
       timeoutMs: number('keepalive-timeout'),

@@ -14,7 +14,9 @@ import { isIP } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { AssertionError } from '../base/assert.ts';
 import type { Clock } from '../base/ports.ts';
-import { splitUrl } from '../config/url.ts';
+import { joinHostPort, splitUrl } from '../config/url.ts';
+import { memberProxies, proxyFor } from '../platform/http-proxy.ts';
+import { forwardedBy, openTunnel } from '../platform/http-tunnel.ts';
 import { socketLookup } from '../platform/name-lookup.ts';
 import type { ClientTls, Target } from '../tls/client-tls.ts';
 
@@ -147,16 +149,17 @@ export class Dialer {
     const { secure, address, host, port, scheme } = splitUrl(url);
     const isUnix = scheme === 'unix' || scheme === 'unixs';
     const target = isUnix ? { socketPath: address } : { hostname: host, port, ...this.#from };
+    const proxy = scheme === 'http' ? proxyFor(memberProxies.env, 'http', { host, port }) : null;
+    // A connection of its own is not announced as such: etcd's streams are not.
+    const all = connection === 'kept' ? headers : { ...headers, Connection: 'keep-alive' };
     const opened = request({
       ...target,
       method,
-      path,
-      headers,
+      ...(proxy === null ? { path, headers: all } : forwardedBy(proxy, address, path, all)),
       ...(secure ? { defaultPort: 443 } : {}),
-      // A connection of its own is not announced as such: etcd's streams are not.
       ...(connection === 'kept'
         ? { agent: secure ? this.#keptSecure : this.#kept }
-        : { headers: { ...headers, Connection: 'keep-alive' }, ...this.#ownConnection(secure) }),
+        : this.#ownConnection(secure)),
     });
     opened.setNoDelay(true);
     if (secure) opened.once('error', (error) => explainClose(opened, error));
@@ -180,11 +183,19 @@ export class Dialer {
 
   #connect = (options: RequestOptions, onConnected: OnSocket): undefined => {
     const { hostname, socketPath } = options;
-    if (this.#tls === null) throw new Error('peer TLS is not configured');
-    this.#tls.connect(
-      { host: hostname ?? '', port: Number(options.port), path: socketPath ?? null, ...this.#from },
-      onConnected,
-    );
+    const tls = this.#tls;
+    if (tls === null) throw new Error('peer TLS is not configured');
+    const target = { host: hostname ?? '', port: Number(options.port), path: socketPath ?? null };
+    const proxy = target.path === null ? proxyFor(memberProxies.env, 'https', target) : null;
+    if (proxy === null) return void tls.connect({ ...target, ...this.#from }, onConnected);
+    openTunnel(proxy, joinHostPort(target.host, target.port), this.#from)
+      .then((socket) =>
+        tls.connect({ ...target, socket }, (error, secured) => {
+          if (error !== null) socket.destroy();
+          onConnected(error, secured);
+        }),
+      )
+      .catch((error: Error) => onConnected(error, null));
   };
 }
 

@@ -2,6 +2,7 @@ import { rmSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { Authority } from '../../test/support/certificates.ts';
+import { PROXIED_HOST, startHttpProxy } from '../../test/support/http-proxy.ts';
 import { startProxy } from '../../test/support/proxies.ts';
 import { connect, type EtcdOptions, startEtcd } from '../index.ts';
 import { nameLookup } from '../platform/name-lookup.ts';
@@ -47,6 +48,27 @@ it('uses only discovered endpoints that have a certificate for the domain', asyn
   await using proxy = await start();
   await using client = connect(proxy.url);
   expect(await client.get('id')).toBe('verified');
+});
+
+it('verifies discovered endpoints through HTTPS_PROXY', async () => {
+  const ca = new Authority();
+  const httpProxy = await startHttpProxy();
+  vi.stubEnv('HTTPS_PROXY', httpProxy.address).stubEnv('NO_PROXY', 'none');
+  onTestFinished(() => {
+    vi.unstubAllEnvs();
+    rmSync(dirname(ca.certFile), { recursive: true });
+  });
+  const start = async (domain: string) => {
+    const { certFile, keyFile } = ca.issue({ names: [domain, PROXIED_HOST] });
+    await publish(domain, 0, { listenClientUrls: ['https://127.0.0.1:0'], certFile, keyFile });
+    const port = Number(new URL(records.pop()?.url ?? '').port);
+    records.push({ url: `https://${await httpProxy.expose(port)}`, priority: 0 });
+    return startProxy('grpc-proxy', ...DISCOVERY, `--cacert=${ca.certFile}`);
+  };
+  await expect(start('other.test')).rejects.toThrow('no endpoints found');
+  await using proxy = await start('etcd.test');
+  await using client = connect(proxy.url);
+  expect(await client.get('id')).toBe('etcd.test');
 });
 
 it("resolves the gateway's endpoints outside libuv's thread pool", async () => {

@@ -4,6 +4,7 @@ import { type Call, CommandError, Exit } from '../commands/command.ts';
 import { recordsOfDomain } from '../etcdctl/srv.ts';
 import type { Log } from '../log/log.ts';
 import { resolveHost } from '../platform/hosts.ts';
+import { routeTo } from '../platform/http-tunnel.ts';
 import { clientContext, connectVerified } from '../tls/dial.ts';
 
 export interface Address {
@@ -80,13 +81,17 @@ async function tlsProblem(
   log: Log,
 ): Promise<string | null> {
   if (!url.startsWith('https:')) return 'it has no TLS, and --insecure-discovery is not set';
+  const secureContext = clientContext({ cert: '', key: '', cacert: caFile }, log);
+  const route = await routeTo(process.env, url).catch((error: Error) => error);
+  if (route instanceof Error) return route.message;
   const options = {
     ...parseAddress('discovery-srv', url),
+    socket: route.socket,
     servername,
-    secureContext: clientContext({ cert: '', key: '', cacert: caFile }, log),
-    timeout: VERIFY_TIMEOUT_MS,
+    secureContext,
   };
   const socket = connectVerified(options, servername);
+  socket.setTimeout(VERIFY_TIMEOUT_MS);
   return new Promise<string | null>((resolve) => {
     socket.on('secureConnect', () => socket.destroyed || resolve(null));
     socket.on('timeout', () => resolve('i/o timeout'));

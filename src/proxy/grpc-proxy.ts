@@ -44,6 +44,7 @@ export async function startGrpcProxy(call: Call, log: Log): Promise<RunningProxy
     endpoints.map(({ url }) => url),
     {
       tls,
+      proxyEnv: process.env,
       requestBytesMax: positive('max-send-bytes', MESSAGE_BYTES_MAX),
       answerBytesMax: positive('max-recv-bytes', 2 ** 31 - 1),
       keepAlive: {

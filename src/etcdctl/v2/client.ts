@@ -6,6 +6,7 @@ import { text as readText } from 'node:stream/consumers';
 import { type Call, CommandError } from '../../commands/command.ts';
 import { variableOf } from '../../commands/environment.ts';
 import { timeoutSignal, timerMs } from '../../platform/clock.ts';
+import { routeTo } from '../../platform/http-tunnel.ts';
 import { verifyingAgent } from '../../tls/dial.ts';
 import { contextOf } from '../certificates.ts';
 import { loginOf } from '../cluster.ts';
@@ -108,14 +109,19 @@ export class Client {
     const [, unix, socketPath] = /^(unixs?):\/\/(.*)/.exec(endpoint) ?? [];
     const isSecure = unix === 'unixs' || endpoint.startsWith('https:');
     const base = unix === undefined ? endpoint : `http${isSecure ? 's' : ''}://localhost`;
+    const headers = body === undefined ? {} : { 'Content-Type': body.type };
+    const timeout = timerMs(Number(this.#call.flag('timeout')));
+    const route = await routeTo(process.env, base + path, headers, { signal, timeout }).catch(
+      (error: Error) => Promise.reject(new NotSent(error.message)),
+    );
     const request = (isSecure ? httpsRequest : httpRequest)(base + path, {
       ...this.#options,
       method,
       socketPath,
       signal,
       agent: isSecure && verifyingAgent(),
-      timeout: timerMs(Number(this.#call.flag('timeout'))),
-      headers: body === undefined ? {} : { 'Content-Type': body.type },
+      timeout,
+      ...route,
     });
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       let isConnected = false;
@@ -132,6 +138,11 @@ export class Client {
       request.on('response', resolve).end(body?.text);
     });
     request.removeAllListeners('timeout');
+    // The proxy's way to say that it cannot reach this endpoint.
+    if (route.hostname !== undefined && [502, 503, 504].includes(response.statusCode ?? 0)) {
+      response.resume();
+      throw new Error(`the HTTP proxy responded with status ${response.statusCode}`);
+    }
     const index = Number(response.headers['x-etcd-index'] ?? 0);
     return { status: response.statusCode ?? 0, index, text: await readText(response) };
   }
