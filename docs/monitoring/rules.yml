@@ -61,6 +61,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} found damage in its {{ $labels.part }}"
           action: Check the disk, even if the member has repaired itself.
+      - alert: EtcdRepairUnverified
+        expr: etcd_ext_storage_unverified_repairs_total{job=~".*etcd.*"} > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} serves a rebuilt backend that it could not verify"
+          action: Compare it with a peer (endpoint hashkv --cluster) or a backup, then restart it.
       - alert: EtcdBackupTooOld
         # Members without --ext-backup-dir have neither series.
         expr: >-
