@@ -128,6 +128,7 @@ describe('migrate --to-etcd with v2 keys that no etcd could serve', () => {
       rmSync(join(dataDir, DB), { recursive: true });
       cpSync(earlier, join(dataDir, DB), { recursive: true });
     }
+    rmSync(join(dataDir, `${DB}.digest`));
     expect(await utl('migrate', '--to-etcd', dataDir)).toMatchObject({
       code: 1,
       stderr: expect.stringMatching(/v2 keys.*cluster version 3\.7.*--force/),
