@@ -90,7 +90,7 @@ export class Durability {
     this.#flushedMs = options.clock.monotonic();
     this.#markedIndex = options.snapshotIndex;
     // A state that another program has written has no digest yet.
-    const digest = this.#flushedIndex > 0 ? digestRow(options.state) : null;
+    const digest = digestRow(options.state);
     if (digest !== null) options.recordDigest?.(digest.value);
   }
 

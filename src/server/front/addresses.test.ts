@@ -6,7 +6,7 @@ import { listen } from './listener.ts';
 
 // A laptop's hosts file lists ::1 for localhost too.
 vi.mock('../../platform/name-config.ts', () => ({
-  systemNameConfig: () => ({ hosts: new Map([['localhost', ['::1', '127.0.0.1']]]) }),
+  systemNameConfig: () => ({ hosts: { addresses: () => ['::1', '127.0.0.1'] } }),
 }));
 
 const local = Object.values(networkInterfaces()).flatMap((addresses) => addresses ?? []);
