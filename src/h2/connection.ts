@@ -65,6 +65,8 @@ const FRAMES_PER_TURN = 1000;
 const FRAMES_AMONG_OTHERS = 64;
 /** Decompressed at once, plus one frame: gzip can make a megabyte of a kilobyte. */
 const DECOMPRESSED_BYTES_PER_TURN = 1024 * 1024;
+/** Limit: data for a stream that was reset longer ago draws one more reset. */
+const RESET_IDS_MAX = 256;
 const STREAMS_UNLIMITED = 0xffffffff;
 
 class Connection implements Http2Connection, StreamHost, FrameSink {
@@ -80,6 +82,8 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   peerFrameBytesMax: number = FRAME_BYTES_DEFAULT;
   decompressedBytes = 0;
 
+  /** The streams that this side has reset most recently. */
+  readonly #resetIds = new Set<number>();
   readonly #socket: Http2Socket;
   readonly #options: Http2Options;
   readonly #reader = new FrameReader(this);
@@ -203,7 +207,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   }
 
   onReset(stream: Stream, code: ErrorCode): void {
-    this.output.reset(stream.id, code);
+    this.#sendReset(stream.id, code);
     this.#abandon(stream);
     this.#countFault();
   }
@@ -274,11 +278,20 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     if (stream === undefined) {
       if (isIdle(streamId, this.#lastStreamId)) throw protocolError('DATA on an idle stream');
       // RFC 9113, 5.1: it may have been sent before the peer saw our reset.
+      if (!this.#resetIds.has(streamId)) this.#sendReset(streamId, ErrorCode.STREAM_CLOSED);
       return;
     }
     const last = (flags & Flag.END_STREAM) !== 0;
     if (padding < 0) stream.receive(chunk, start, end, bytes, last);
     else stream.receive(chunk, start + 1, end - padding, bytes, last);
+  }
+
+  #sendReset(streamId: number, code: ErrorCode): void {
+    this.output.reset(streamId, code);
+    this.#resetIds.add(streamId);
+    if (this.#resetIds.size <= RESET_IDS_MAX) return;
+    const [oldest = 0] = this.#resetIds;
+    this.#resetIds.delete(oldest);
   }
 
   #credit(): void {
@@ -352,7 +365,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   /** For a stream that is not in the table. */
   #refuseStream(streamId: number, code: ErrorCode): void {
-    this.output.reset(streamId, code);
+    this.#sendReset(streamId, code);
     this.#countFault();
   }
 
@@ -377,7 +390,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     ]);
     this.onAnswer();
     this.output.headers(streamId, block, true);
-    if (!endStream) this.output.reset(streamId, ErrorCode.NO_ERROR);
+    if (!endStream) this.#sendReset(streamId, ErrorCode.NO_ERROR);
   }
 
   #onPriority(streamId: number, chunk: Buffer, start: number, end: number): void {
@@ -491,7 +504,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #expire(nowMs: number): void {
     for (const stream of [...this.#streams.values()]) {
       if (nowMs < stream.deadlineMs) continue;
-      this.output.reset(stream.id, ErrorCode.CANCEL);
+      this.#sendReset(stream.id, ErrorCode.CANCEL);
       this.#abandon(stream);
     }
   }
@@ -634,7 +647,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.#answeredEarly = [];
     for (const stream of streams) {
       if (this.#streams.get(stream.id) !== stream) continue;
-      if (!stream.remoteClosed) this.output.reset(stream.id, ErrorCode.NO_ERROR);
+      if (!stream.remoteClosed) this.#sendReset(stream.id, ErrorCode.NO_ERROR);
       this.#remove(stream);
     }
   }

@@ -184,12 +184,19 @@ describe('a stream is reset after', () => {
     },
   );
 
+  it('data after it is over', async () => {
+    const peer = await Http2Peer.greeted();
+    peer.send(request(1), frame(FrameType.RST_STREAM, 0, 1, word(ErrorCode.CANCEL)));
+    peer.send(data(1, HELLO));
+    expect(await peer.resetCode(1)).toBe(ErrorCode.STREAM_CLOSED);
+  });
+
   it.each([
-    ['the client', [request(1), frame(FrameType.RST_STREAM, 0, 1, word(ErrorCode.CANCEL))], 0],
+    ['the client', [request(1), frame(FrameType.RST_STREAM, 0, 1, word(ErrorCode.CANCEL))], 1],
     ['a refused message', [request(1), data(1, Buffer.of(0, 1, 0, 0, 0))], 1],
     ['a refused header', [request(1, [['content-type', 'text/plain']])], 1],
     ['a protocol error', [request(1), frame(FrameType.WINDOW_UPDATE, 0, 1, word(0))], 1],
-  ])('frames in flight are ignored after a reset by %s', async (_, frames, resets) => {
+  ])('a stream is reset only once, however much data follows %s', async (_, frames, resets) => {
     const peer = await Http2Peer.greeted();
     peer.send(...frames);
     await peer.settled();
