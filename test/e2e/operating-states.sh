@@ -92,6 +92,7 @@ after_restore() {
   rm -r s3.etcd
   mv s3.restored s3.etcd
   start s3
+  until ctl endpoint health; do sleep 1; done
   ETCDCTL_ENDPOINTS=https://127.0.0.3:2379 expect_value /app/state restored
 }
 
