@@ -4,7 +4,7 @@ import type { Disk } from '../base/ports.ts';
 import type { Index } from '../base/types.ts';
 import { configFromOptions } from '../config/options.ts';
 import { effective } from '../config/start.ts';
-import { checkReached, readDigest } from '../repair/digest-file.ts';
+import { checkReached, checkWalReaches, readDigest } from '../repair/digest-file.ts';
 import { checkPosition } from '../replica/bootstrap.ts';
 import { StaleBackendError } from '../replica/bootstrap-error.ts';
 import { hasLostWal, lostWalError } from '../replica/lost-wal.ts';
@@ -50,9 +50,11 @@ export async function checkConsistency(
   }
   // A received snapshot is installed before its record is written to the WAL.
   if (isReceived && applied > log.snapshot.index) return;
+  const digest = await readDigest(effective(config).snapDir);
+  checkWalReaches(walDir, log, digest);
   try {
     checkPosition(applied, log, walDir);
-    checkReached(applied, await readDigest(effective(config).snapDir));
+    checkReached(applied, digest);
   } catch (cause) {
     if (!(cause instanceof StaleBackendError)) throw cause;
     throw new DamageError(`${cause.message}; start the member, so that it rebuilds its backend`, {

@@ -203,5 +203,11 @@ function removeLost(
   if (auth.enabled && !auth.hasRole(ROOT, ROOT)) {
     rows.put(rowKey(buckets.auth, 'authEnabled'), Uint8Array.of(0));
     losses.add('auth', 'authEnabled', 'authentication is off in the snapshot, which lacks root');
+  } else if (!auth.enabled && losses.has('auth')) {
+    losses.add(
+      'auth',
+      'authEnabled',
+      'authentication is off in the snapshot, and may have been on',
+    );
   }
 }
