@@ -10,6 +10,7 @@ import { type Pace, rowsIn } from '../replica/snapshot-file.ts';
 
 const OWNER_ONLY = 0o600;
 /** Small, because clients wait while a chunk is hashed and parsed. */
+const SHA_256_BYTES = 32;
 const READ_BYTES = 32 * 1024;
 /** Small, because a sync of the WAL on the same device waits for it. */
 const SYNC_BYTES = 1024 * 1024;
@@ -96,5 +97,19 @@ export async function verifyBackup(
     throw new Error(`verifying ${path}: ${(cause as Error).message}`, { cause });
   } finally {
     await file.close();
+  }
+}
+
+/** For a backup that an earlier run has written: against the SHA-256 at its end. */
+export async function isIntactBackup(path: string, pace: Pace): Promise<boolean> {
+  const digest = Buffer.alloc(SHA_256_BYTES);
+  try {
+    const file = await open(path, 'r');
+    const bytes = (await file.stat().catch(() => ({ size: 0 }))).size - digest.length;
+    await file.read(digest, 0, digest.length, Math.max(0, bytes)).finally(() => file.close());
+    await verifyBackup(path, { bytes, digest }, pace);
+    return true;
+  } catch {
+    return false;
   }
 }

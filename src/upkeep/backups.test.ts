@@ -133,6 +133,13 @@ describe('the schedule', () => {
     }
   });
 
+  it('does not count a damaged file as the last backup after a restart', async () => {
+    await schedule().advance(0);
+    fs.truncateSync(join(dir, fs.readdirSync(dir)[0] ?? ''), 8192);
+    await schedule().advance(MINUTE);
+    expect(numbers()).toEqual(['1', '2']);
+  });
+
   it('goes on, and deletes the oldest, after the clock has stepped back', async () => {
     const first = schedule();
     await first.advance(0);

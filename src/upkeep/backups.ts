@@ -18,7 +18,7 @@ import { memberClock, systemClock } from '../platform/clock.ts';
 import type { Replica } from '../replica/replica.ts';
 import { openImage, type Pace } from '../replica/snapshot-file.ts';
 import { BackupDirectory } from './backup-directory.ts';
-import { verifyBackup, writeBackup } from './backup-file.ts';
+import { isIntactBackup, verifyBackup, writeBackup } from './backup-file.ts';
 
 export interface BackupOptions {
   readonly config: Settings;
@@ -94,14 +94,15 @@ export class Backups {
     }
   }
 
-  /** Continues the schedule from the newest file, so restarts neither delay nor add backups. */
+  /** Continues the schedule from the newest file, if intact, so restarts neither delay nor add one. */
   async #resume(nowMs: number): Promise<BackupDirectory> {
     const { config, clock, disk, replica, metrics } = this.#options;
     const id = await backupId(disk, effective(config).memberDir);
     const directory = new BackupDirectory(config.extBackupDir, `${hexId(replica.memberId)}-${id}`);
     const newest = (await directory.list()).at(-1);
     // If it is dated in the future, the clock has stepped back and its age is unknown.
-    if (newest !== undefined && newest.takenMs <= clock.now()) {
+    const isDated = newest !== undefined && newest.takenMs <= clock.now();
+    if (isDated && (await isIntactBackup(newest.path, pacer(this.#stop.signal)))) {
       metrics.lastSuccess.with({}).set(newest.takenMs / 1000);
       this.#dueMs = nowMs + config.extBackupInterval - (clock.now() - newest.takenMs);
     }
