@@ -13,6 +13,7 @@ import type { PeerClient } from '../peer/client.ts';
 import { memberIds } from '../raft/membership.ts';
 import type { Peers } from '../raft/peers.ts';
 import { compareRevisions, Mismatch, type Proof, type Witnesses } from '../repair/evidence.ts';
+import { Gathering } from '../repair/gather.ts';
 import type { Merge } from '../repair/merge.ts';
 import { pageOfRemains } from '../repair/pages.ts';
 import { compareHashes } from '../repair/peer-hashes.ts';
@@ -120,7 +121,7 @@ async function gather(options: PeerOptions, merge: Merge, donors: Donors, signal
     await pause(options.clock, waitMs, signal);
     signal.throwIfAborted();
     if (donors.active().length === 0) continue;
-    await merge.gather(donors, signal);
+    await merge.gather(new Gathering(donors, signal));
     if (merge.isComplete) return;
     waitMs = Math.min(2 * waitMs, GATHER_INTERVAL_MS_MAX);
   }

@@ -8,11 +8,10 @@
 
 import { effective } from '../config/start.ts';
 import { breathe } from '../platform/clock.ts';
-import { readDigest } from '../repair/digest-file.ts';
+import { checkWalReaches, readDigest } from '../repair/digest-file.ts';
 import { type Proof, positionOf } from '../repair/evidence.ts';
 import { Merge } from '../repair/merge.ts';
 import { BootstrapError } from '../replica/bootstrap-error.ts';
-import { lostWalError } from '../replica/lost-wal.ts';
 import { DamagedBackend } from '../storage/damaged-backend.ts';
 import { copyIntactPrefix } from '../storage/open-copy.ts';
 import { Wal } from '../wal/wal.ts';
@@ -37,7 +36,8 @@ export function unrepairable(damage: Error, reason: string): BootstrapError {
   );
 }
 
-export const NO_SOURCE = 'the WAL does not reach back far enough and no other member is available';
+export const NO_SOURCE =
+  'the WAL does not reach back far enough and no other member can supply the data';
 
 /** Rejects with a `BootstrapError` if there is nothing to rebuild from. */
 export async function rebuildBackend(options: RebuildOptions, damage: Error): Promise<Rebuilt> {
@@ -55,7 +55,7 @@ export async function rebuildBackend(options: RebuildOptions, damage: Error): Pr
   const position = await positionOf(backend).catch(unreadable);
   const site = new Site(options, { digest: await readDigest(snapDir), backend, position, pace });
   try {
-    await checkWalEnd(site, walDir);
+    await site.withWal(async (wal) => checkWalReaches(walDir, wal, site.witnesses.digest));
     let proof = (await fromIntactPrefix(site)) ?? (await site.build('the WAL', async () => []));
     let source: Rebuilt['source'] = 'wal';
     if (proof === null) {
@@ -75,14 +75,6 @@ export async function rebuildBackend(options: RebuildOptions, damage: Error): Pr
     return { ...proof, source, kept: await exchangeDatabase(disk, snapDir, 'db.damaged') };
   } finally {
     await disk.remove(site.path);
-  }
-}
-
-async function checkWalEnd(site: Site, walDir: string): Promise<void> {
-  const applied = site.witnesses.digest?.index ?? 0;
-  const end = await site.withWal(async ({ snapshot, entries }) => snapshot.index + entries.length);
-  if (applied > end) {
-    throw lostWalError(walDir, `it ends at entry ${end}, but entry ${applied} was applied`);
   }
 }
 

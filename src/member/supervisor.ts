@@ -243,19 +243,15 @@ export class Supervisor<R extends Run> {
     try {
       for (let isFirst = true; ; isFirst = false) {
         signal.throwIfAborted();
-        const outcome = (await mending?.attempt(signal)) ?? 'rebuild';
+        const outcome = (await mending?.attempt(signal)) ?? (hasPeer() ? 'rebuild' : 'waiting');
         if (outcome === 'mended') break;
-        if (outcome === 'rebuild' && hasPeer()) return false;
+        if (outcome === 'rebuild') return false;
         if (isFirst && this.#refusal === null && (await this.#hasHistory(signal))) return false;
         if (isFirst) {
           const { message } = this.#refusal ?? unrepairable(damage, NO_SOURCE);
-          log.error('backend is damaged', { error: message });
+          log.error('backend is damaged', { error: message, advice: adviceFor(damage) });
         }
-        await pause(
-          clock,
-          outcome === 'waiting' ? MEND_INTERVAL_MS : config.heartbeatInterval,
-          signal,
-        );
+        await pause(clock, mending === null ? config.heartbeatInterval : MEND_INTERVAL_MS, signal);
       }
     } catch (error) {
       stopping.signal.throwIfAborted();
@@ -310,4 +306,10 @@ export class Supervisor<R extends Run> {
     metrics.damaged.set(0);
     metrics.repairs.with({ source }).inc();
   }
+}
+
+function adviceFor(damage: Error): string {
+  return isInValues(damage)
+    ? 'intact keys are served; overwrite or delete the keys that cannot be read, then compact'
+    : 'intact keys are served, but the member cannot start again with this backend';
 }

@@ -10,8 +10,10 @@ import { readFile, rm } from 'node:fs/promises';
 import type { Index } from '../base/types.ts';
 import type { Log } from '../log/log.ts';
 import { StaleBackendError } from '../replica/bootstrap-error.ts';
+import { lostWalError } from '../replica/lost-wal.ts';
 import { parseDigest, type StateDigest } from '../replica/state-digest.ts';
 import { FILE_MODE } from '../storage/files.ts';
+import type { RecoveredLog } from '../wal/recover.ts';
 
 function pathIn(snapDir: string): string {
   return `${snapDir}/db.digest`;
@@ -46,6 +48,17 @@ export function readDigest(snapDir: string): Promise<StateDigest | null> {
 export function checkReached(index: Index, digest: StateDigest | null): void {
   if (digest === null || index >= digest.index) return;
   throw new StaleBackendError(`database is at index ${index}, but had reached ${digest.index}`);
+}
+
+/** Throws if the WAL has lost entries that the digest knows of. */
+export function checkWalReaches(
+  walDir: string,
+  { snapshot, entries }: Pick<RecoveredLog, 'snapshot' | 'entries'>,
+  digest: StateDigest | null,
+): void {
+  const end = snapshot.index + entries.length;
+  if (digest === null || end >= digest.index) return;
+  throw lostWalError(walDir, `it ends at entry ${end}, but entry ${digest.index} was applied`);
 }
 
 export function removeDigest(snapDir: string): Promise<void> {

@@ -18,10 +18,13 @@ import type { Donors, Page } from './row-exchange.ts';
 /** Limit: what is gathered stays in memory. A member that has lost more needs a snapshot. */
 export const GATHERED_BYTES_MAX: number = withinMemory(256 * 1024 * 1024, 1 / 8);
 
+const NO_ROWS: KeyRange = { from: '~', to: '~\0' };
+
 /** One attempt, in which a donor that does not respond is not asked again. */
 export class Gathering {
   /** Connected, but of another implementation or release, or too slow. */
   readonly silent = new Set<MemberId>();
+  readonly responsive = new Set<MemberId>();
   readonly #donors: Donors;
   readonly #signal: AbortSignal;
 
@@ -70,6 +73,14 @@ export class Gathering {
     return null;
   }
 
+  /** One that knows of no damage of its own, and so could send a snapshot. */
+  async hasHealthyDonor(): Promise<boolean> {
+    for (const donor of this.#donors.active()) {
+      if ((await this.#ask(donor, NO_ROWS))?.isDamaged === false) return true;
+    }
+    return false;
+  }
+
   async #rowsBut(donor: MemberId, range: KeyRange, own: ReadonlySet<RowKey>): Promise<Row[]> {
     const rows: Row[] = [];
     let bytes = 0;
@@ -88,7 +99,7 @@ export class Gathering {
   async #ask(donor: MemberId, range: KeyRange): Promise<Page | null> {
     if (this.silent.has(donor) || range.from >= range.to) return null;
     const page = await this.#donors.ask(donor, range, this.#signal);
-    if (page === null) this.silent.add(donor);
+    (page === null ? this.silent : this.responsive).add(donor);
     return page;
   }
 }

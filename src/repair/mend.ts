@@ -1,31 +1,47 @@
-/** Replaces damaged large values by a peer's while the member keeps serving. */
+/**
+ * What a damaged member does while it keeps serving: it replaces damaged large values by a peer's,
+ * and finds out whether peers could help with a rebuild. A member that stops for one may be unable
+ * to open its backend again, so it must not stop in vain.
+ */
 
+import type { MemberId } from '../base/types.ts';
 import { breathe } from '../platform/clock.ts';
+import { DamagedBackend } from '../storage/damaged-backend.ts';
 import { isCorrupt } from '../storage/errors.ts';
 import type { LevelEngine } from '../storage/level-engine.ts';
 import { isValueFile } from '../storage/value-reader.ts';
 import type { LostValue } from '../storage/view.ts';
 import { GATHERED_BYTES_MAX, Gathering } from './gather.ts';
+import { Merge } from './merge.ts';
 import type { Donors } from './row-exchange.ts';
 
-/**
- * `mended`: nothing is damaged any more. `waiting`: no peer has the remaining values at the moment.
- * `rebuild`: the damage is of another kind, or a peer could help only with a whole snapshot.
- */
+/** `mended`: nothing is damaged any more. `waiting`: no peer can help at the moment. */
 export type MendOutcome = 'mended' | 'waiting' | 'rebuild';
+
+/** Longer than a peer that hangs counts as connected. */
+const SILENT_ATTEMPTS = 3;
+/** The files of a running member change, so a plan can be wrong about what is lost. */
+const ATTEMPTS_PER_PLAN = 60;
 
 export function isInValues(damage: Error): boolean {
   return isCorrupt(damage) && isValueFile(damage.path);
 }
 
-/** For one report of damage. */
+/** From a report of damage until there is none. */
 export class Mending {
   /** Values that were replaced so far. The others were compacted or overwritten. */
   replaced = 0;
   readonly #engine: LevelEngine;
   readonly #donors: Donors;
   readonly #damage: Error;
-  #lost: readonly LostValue[] | null | undefined;
+  #lost: readonly LostValue[] = [];
+  /** How many of the engine's findings `#lost` accounts for. */
+  #findings = -1;
+  #needsRebuild = false;
+  #plan: Merge | null = null;
+  #planAttempts = 0;
+  /** Attempts in a row that a connected peer has ignored, if it has never responded. */
+  readonly #ignored = new Map<MemberId, number>();
 
   constructor(engine: LevelEngine, donors: Donors, damage: Error) {
     this.#engine = engine;
@@ -34,38 +50,68 @@ export class Mending {
   }
 
   async attempt(signal: AbortSignal): Promise<MendOutcome> {
-    const engine = this.#engine;
+    const gathering = new Gathering(this.#donors, signal);
+    const pace = (): Promise<void> => breathe().then(() => signal.throwIfAborted());
     try {
-      if (this.#lost === undefined) this.#lost = await this.#findLost(signal);
-      if (this.#lost === null) return 'rebuild';
+      if (!this.#needsRebuild && (await this.#replaceValues(gathering, pace))) return 'mended';
+    } catch (error) {
+      if (!isCorrupt(error)) throw error;
+      this.#needsRebuild = true;
+    }
+    if (this.#needsRebuild && (await this.#couldRebuild(gathering, pace))) return 'rebuild';
+    return this.#hasSnapshotOnlyPeer(gathering) ? 'rebuild' : 'waiting';
+  }
+
+  /** True when no damage is left. Rejects with damage that is not in values, or too much. */
+  async #replaceValues(gathering: Gathering, pace: () => Promise<void>): Promise<boolean> {
+    const engine = this.#engine;
+    do {
+      if (this.#findings !== engine.findings.length) await this.#findLost(pace);
       const lost = await engine.stillLost(this.#lost);
-      const gathering = new Gathering(this.#donors, signal);
       const found = await gathering.values(lost);
       if (found.length > 0) await engine.replaceValues(found);
       this.replaced += found.length;
       const keys = new Set(found.map(({ key }) => key));
       this.#lost = lost.filter(({ key }) => !keys.has(key));
-      if (this.#lost.length > 0) return gathering.silent.size > 0 ? 'rebuild' : 'waiting';
-      engine.forgetDamage();
-      return 'mended';
-    } catch (error) {
-      if (!isCorrupt(error)) throw error;
-      this.#lost = null;
-      return 'rebuild';
-    }
+      if (this.#lost.length > 0) return false;
+    } while (this.#findings !== engine.findings.length);
+    engine.forgetDamage();
+    return true;
   }
 
-  /** `null`: replacing values will not do. */
-  async #findLost(signal: AbortSignal): Promise<readonly LostValue[] | null> {
-    if (!isInValues(this.#damage)) return null;
+  async #findLost(pace: () => Promise<void>): Promise<void> {
+    const { findings } = this.#engine;
+    const other = [this.#damage, ...findings].find((damage) => !isInValues(damage));
+    if (other !== undefined) throw other;
+    this.#findings = findings.length;
     const lost: LostValue[] = [];
     let bytes = 0;
-    const pace = (): Promise<void> => breathe().then(() => signal.throwIfAborted());
     await this.#engine.scrub(pace, (value) => {
       bytes += value.pointer.length;
       if (bytes > GATHERED_BYTES_MAX) throw this.#damage;
       lost.push(value);
     });
-    return lost;
+    this.#lost = lost;
+  }
+
+  /** Asking for the lost rows also shows peers whether they have lost them too. */
+  async #couldRebuild(gathering: Gathering, pace: () => Promise<void>): Promise<boolean> {
+    const isFirst = this.#planAttempts === 0;
+    if (!isFirst && this.#donors.active().length === 0) return false;
+    if (this.#planAttempts++ % ATTEMPTS_PER_PLAN === 0) {
+      const backend = await DamagedBackend.open(this.#engine.path).catch(() => null);
+      this.#plan = backend && (await Merge.plan(backend, pace).catch(() => null));
+    }
+    await this.#plan?.gather(gathering);
+    return this.#plan?.isComplete === true || (await gathering.hasHealthyDonor());
+  }
+
+  /** Go's etcd and earlier releases ignore requests for rows. */
+  #hasSnapshotOnlyPeer({ silent, responsive }: Gathering): boolean {
+    const ignored = this.#ignored;
+    for (const id of responsive) ignored.set(id, Number.NEGATIVE_INFINITY);
+    for (const [id, count] of ignored) if (!silent.has(id)) ignored.set(id, Math.min(0, count));
+    for (const id of silent) ignored.set(id, (ignored.get(id) ?? 0) + 1);
+    return this.#donors.active().some((id) => (ignored.get(id) ?? 0) >= SILENT_ATTEMPTS);
   }
 }

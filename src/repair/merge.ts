@@ -9,8 +9,7 @@ import type { RowKey } from '../base/types.ts';
 import type { DamagedBackend, Remnant, Stretch } from '../storage/damaged-backend.ts';
 import { corrupt } from '../storage/errors.ts';
 import type { LostValue } from '../storage/view.ts';
-import { GATHERED_BYTES_MAX, Gathering } from './gather.ts';
-import type { Donors } from './row-exchange.ts';
+import { GATHERED_BYTES_MAX, type Gathering } from './gather.ts';
 
 /** Limit: each gap keeps up to a few hundred records in memory. */
 const GAPS_MAX = 256;
@@ -59,8 +58,7 @@ export class Merge {
   }
 
   /** Asks the donors once for what is still lost. */
-  async gather(donors: Donors, signal: AbortSignal): Promise<void> {
-    const gathering = new Gathering(donors, signal);
+  async gather(gathering: Gathering): Promise<void> {
     for (const { key, value } of await gathering.values(this.#lost)) this.#values.set(key, value);
     this.#lost = this.#lost.filter(({ key }) => !this.#values.has(key));
     for (const gap of this.#gaps) {

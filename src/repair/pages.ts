@@ -4,6 +4,7 @@ import { type Engine, isDamage, type Row } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 import { DamagedBackend } from '../storage/damaged-backend.ts';
 import type { KeyRange } from '../storage/digests.ts';
+import { LevelEngine } from '../storage/level-engine.ts';
 import { PAGE_BYTES, PAGE_ROWS, type Page } from './row-exchange.ts';
 
 /** Of a running member whose backend is in `path`. */
@@ -12,7 +13,8 @@ export async function pageOfEngine(engine: Engine, path: string, range: KeyRange
   try {
     const rows = await engine.scan({ from, to, limit: PAGE_ROWS, bytesMax: PAGE_BYTES });
     const last = rows.at(-1);
-    return { rows, next: last === undefined ? null : `${last.key}\0` };
+    const isDamaged = engine instanceof LevelEngine && engine.findings.length > 0;
+    return { rows, next: last === undefined ? null : `${last.key}\0`, isDamaged };
   } catch (error) {
     if (!isDamage(error)) throw error;
     return pageOfRemains(await DamagedBackend.open(path), range);
@@ -26,10 +28,11 @@ export async function pageOfRemains(
   const rows: Row[] = [];
   let [count, bytes] = [0, 0];
   for await (const row of backend?.rows(range) ?? []) {
-    if (count++ === PAGE_ROWS || bytes >= PAGE_BYTES) return { rows, next: row.key };
+    if (count++ === PAGE_ROWS || bytes >= PAGE_BYTES)
+      return { rows, next: row.key, isDamaged: true };
     const value = (await backend?.valueOf(row)) ?? null;
     if (value !== null) rows.push({ key: row.key, value });
     bytes += (row.pointer ?? row.record).length;
   }
-  return { rows, next: null };
+  return { rows, next: null, isDamaged: true };
 }

@@ -18,6 +18,8 @@ export interface Page {
   readonly rows: readonly Row[];
   /** Where the next page begins; `null` after the last. */
   readonly next: string | null;
+  /** The donor knows of damage in its own backend. */
+  readonly isDamaged: boolean;
 }
 
 /** The other members, as a source of rows. */
@@ -39,6 +41,9 @@ interface RowExchangeOptions {
 
 const REQUEST = 'rows?';
 const RESPONSE = 'rows!';
+const HEALTHY = 'healthy';
+/** Of a response: its kind, the range, the start of the next page and the donor's health. */
+const HEADER_FIELDS = 5;
 const RESPONSE_TIMEOUT_MS = 3000;
 const LENGTH_BYTES = 4;
 
@@ -99,15 +104,19 @@ export class RowExchange implements Donors {
     if (fields === null) return false;
     const sender = message.from;
     if (!this.#options.members().includes(sender)) return true;
-    const [kind, from = '', to = '', next = ''] = fields.slice(0, 4).map(text);
+    const [kind, from = '', to = '', next = '', health] = fields.slice(0, HEADER_FIELDS).map(text);
     if (kind === REQUEST) void this.#serve(sender, { from, to });
     if (kind !== RESPONSE) return true;
     const rows: Row[] = [];
-    for (let at = 4; at + 1 < fields.length; at += 2) {
+    for (let at = HEADER_FIELDS; at + 1 < fields.length; at += 2) {
       rows.push({ key: text(fields[at] as Buffer) as RowKey, value: fields[at + 1] as Buffer });
     }
     const name = JSON.stringify([String(sender), from, to]);
-    this.#waiting.get(name)?.({ rows, next: next > from ? next : null });
+    this.#waiting.get(name)?.({
+      rows,
+      next: next > from ? next : null,
+      isDamaged: health !== HEALTHY,
+    });
     return true;
   }
 
@@ -115,9 +124,16 @@ export class RowExchange implements Donors {
     if (this.#serving.has(asker)) return;
     this.#serving.add(asker);
     try {
-      const { rows, next } = await this.#options.read(range);
+      const { rows, next, isDamaged } = await this.#options.read(range);
       const pairs = rows.flatMap(({ key, value }) => [key, value]);
-      this.#send(asker, [RESPONSE, range.from, range.to, next ?? '', ...pairs]);
+      this.#send(asker, [
+        RESPONSE,
+        range.from,
+        range.to,
+        next ?? '',
+        isDamaged ? '' : HEALTHY,
+        ...pairs,
+      ]);
     } catch (error) {
       this.#options.log.warn('failed to read rows for a peer', { error: String(error) });
     } finally {
@@ -157,7 +173,7 @@ function decodeFields(bytes: Buffer): Buffer[] | null {
   for (let at = LENGTH_BYTES; at < bytes.length; ) {
     const start = at + LENGTH_BYTES;
     at = start > bytes.length ? start : start + bytes.readUInt32LE(at);
-    if (at > bytes.length || fields.length > 2 * PAGE_ROWS + 4) return null;
+    if (at > bytes.length || fields.length > 2 * PAGE_ROWS + HEADER_FIELDS) return null;
     fields.push(bytes.subarray(start, at));
   }
   return fields;

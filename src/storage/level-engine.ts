@@ -34,7 +34,11 @@ export interface LevelEngineOptions extends Partial<GenerationOptions> {
   readonly onClosed?: () => Promise<void>;
 }
 
-type Options = LevelEngineOptions & GenerationOptions & { readonly listen: () => void };
+type Options = LevelEngineOptions &
+  GenerationOptions & { readonly findings: Map<string, EngineError> };
+
+/** Limit: different findings of damage that are remembered. */
+const FINDINGS_MAX = 1000;
 
 export class LevelEngine implements Engine {
   readonly #path: string;
@@ -58,19 +62,18 @@ export class LevelEngine implements Engine {
   /** Creates a missing backend and migrates an old one. Throws `EngineError`. */
   static async open(directory: string, given: LevelEngineOptions = {}): Promise<LevelEngine> {
     const path = resolve(directory);
-    let listener: LevelEngineOptions['onDamage'];
+    const findings = new Map<string, EngineError>();
+    let isOpen = false;
     const onDamage = (error: EngineError): void => {
-      const first = listener;
-      listener = undefined;
-      first?.(error);
+      if (!isOpen || findings.size >= FINDINGS_MAX) return;
+      const isFirst = findings.size === 0;
+      findings.set(error.message, error);
+      if (isFirst) given.onDamage?.(error);
     };
-    const listen = (): void => {
-      listener = given.onDamage;
-    };
-    const options = { syncs: true, ...given, onDamage, listen };
+    const options = { syncs: true, ...given, onDamage, findings };
     try {
       const current = await openCurrent(path, options);
-      listen();
+      isOpen = true;
       return new LevelEngine(path, options, current);
     } catch (error) {
       throw engineError(path, error, 'unreadable');
@@ -120,8 +123,17 @@ export class LevelEngine implements Engine {
     await this.#current.database.replaceValues(rows);
   }
 
+  get path(): string {
+    return this.#path;
+  }
+
+  /** The different kinds of damage that reads have met since `forgetDamage`. */
+  get findings(): readonly EngineError[] {
+    return [...this.#options.findings.values()];
+  }
+
   forgetDamage(): void {
-    this.#options.listen();
+    this.#options.findings.clear();
   }
 
   async beginReplacement(rows: RowSource = []): Promise<Replacement> {

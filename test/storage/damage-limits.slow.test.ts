@@ -72,6 +72,25 @@ describe('a single member that has nothing to repair from', () => {
     expect(await tool('etcdutl', ['verify', node.dataDir])).toContain('backend');
   });
 
+  it('does not forget damage that it meets while it knows of other damage', async () => {
+    const node = await restored();
+    damage(node, OLD);
+    await node.start();
+    const read = async (body: object) =>
+      (await fetch(`${node.url}/v3/kv/range`, { method: 'POST', body: JSON.stringify(body) })).ok;
+    expect(await read({ key: btoa('a'), revision: 2 })).toBe(false);
+    await expect.poll(() => node.lines.join()).toContain('cannot be repaired');
+    damage(node, LIVE);
+    expect(await read({ key: btoa('b') })).toBe(false);
+    const { client } = node.etcd;
+    await client.rpc.compact({ revision: 4, physical: true });
+    await client.rpc.hash({}).catch(() => {});
+    const { revision } = await client.put('b', 'replaced');
+    expect(node.lines.join()).not.toContain('no longer needed');
+    await client.rpc.compact({ revision, physical: true });
+    await expect.poll(() => node.get('/health')).toContain('"true"');
+  });
+
   it('starts with a damaged live value, fails only its reads, and shows the damage', async () => {
     const node = await restored();
     damage(node, LIVE);
@@ -140,6 +159,34 @@ describe('three members', { timeout: 120_000 }, () => {
     for (const node of nodes) {
       expect(await node.get('/health')).toContain('STORAGE DAMAGED');
       expect(await node.etcd.client.get('key1010')).toBe(PAIRS[10]?.[1]);
+    }
+  });
+
+  it('replace one value while another is lost on all', async () => {
+    const nodes = await restored();
+    const [first] = nodes as [Node];
+    const [key, value] = PAIRS[10] as [string, string];
+    for (const node of nodes) damage(node, PAIRS[0]?.[1] ?? '');
+    await Promise.all(nodes.map((node) => node.start(SCRUB)));
+    await expect.poll(() => first.lines.join()).toContain('cannot be repaired');
+    damage(first, value);
+    const body = JSON.stringify({ key: btoa(key) });
+    const read = async () =>
+      (await fetch(`${first.url}/v3/kv/range`, { method: 'POST', body })).text();
+    expect(await read()).toContain('damaged');
+    await expect.poll(read).toContain(btoa(value));
+  });
+
+  it('keep a quorum if all have lost the same record of a table', async () => {
+    const nodes = await restored();
+    await Promise.all(nodes.map((node) => node.start(SCRUB)));
+    for (const node of nodes) damage(node, PAIRS[1]?.[1] ?? '');
+    for (const node of nodes)
+      await expect.poll(() => node.lines.join()).toContain('cannot be repaired');
+    for (const node of nodes) {
+      await node.etcd.client.put('still', node.name);
+      expect(await node.etcd.client.get('key2000')).toBe(PAIRS[1000]?.[1]);
+      expect(node.lines.join()).not.toContain('rebuilding');
     }
   });
 
