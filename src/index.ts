@@ -2,6 +2,7 @@
 
 /** What the services reject with. */
 export { EtcdError } from './base/errors.ts';
+export type { Fault } from './base/fault.ts';
 export type { Auth, Cluster, Maintenance } from './client/admin.ts';
 export { connect, type EtcdClient } from './client/client.ts';
 export {
@@ -35,26 +36,25 @@ export {
 export type { Watcher, WatchOptions } from './client/watch.ts';
 /** What a start rejects with. */
 export { ValueError } from './config/go-text.ts';
-export type { CallFault } from './embed/call-faults.ts';
-export type { AuthOptions, AuthUser } from './embed/credentials.ts';
-export type { DiskFault } from './embed/disk-faults.ts';
-export { type Etcd, type EtcdOptions, type MembershipStep, startEtcd } from './embed/embed.ts';
 export {
   type ClusterOptions,
   type EtcdCluster,
   type LinkFault,
   startCluster,
 } from './embed/embed-cluster.ts';
-export type { Fault } from './embed/fault.ts';
+export type { CallFault } from './embed/faults/calls.ts';
+export type { DiskFault } from './embed/faults/disk.ts';
+export type { ClientLink, LinkOptions } from './embed/link.ts';
+export { type Etcd, type EtcdOptions, type MembershipStep, startEtcd } from './embed/member.ts';
 export {
   type EtcdInThread,
   startEtcdInThread,
   type ThreadFault,
   type ThreadLink,
   type ThreadOptions,
-} from './embed/in-thread.ts';
-export type { ClientLink, LinkOptions } from './embed/link.ts';
-export type { Difference, Seed, SeedValue } from './embed/state.ts';
+} from './embed/remote/in-thread.ts';
+export type { Difference, Seed, SeedValue } from './embed/state/contents.ts';
+export type { AuthOptions, AuthUser } from './embed/state/credentials.ts';
 export type { Logger } from './log/log.ts';
 export { BootstrapError } from './replica/bootstrap-error.ts';
 export { ListenError } from './server/front/listener.ts';

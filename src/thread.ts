@@ -2,14 +2,14 @@
 
 import { parentPort } from 'node:worker_threads';
 import { must } from './base/assert.ts';
+import type { Fault } from './base/fault.ts';
 import { ValueError } from './config/go-text.ts';
-import { type Etcd, startEtcd } from './embed/embed.ts';
 import type { EmbeddedEtcd } from './embed/embedded-etcd.ts';
-import type { Fault } from './embed/fault.ts';
-import type { RemoteLink, RemoteMember } from './embed/in-thread.ts';
 import type { ClientLink } from './embed/link.ts';
-import type { ThreadRequest, ThreadResponse } from './embed/thread-channel.ts';
-import { errorToSend } from './embed/thread-errors.ts';
+import { type Etcd, startEtcd } from './embed/member.ts';
+import type { RemoteLink, RemoteMember } from './embed/remote/in-thread.ts';
+import type { ThreadRequest, ThreadResponse } from './embed/remote/thread-channel.ts';
+import { errorToSend } from './embed/remote/thread-errors.ts';
 
 type Methods = Readonly<Record<string, (...args: never[]) => unknown>>;
 

@@ -3,7 +3,7 @@
 import { styleText } from 'node:util';
 import { SERVER_VERSION } from '../base/version.ts';
 import type { WatchEvent, Watcher } from '../client/watch.ts';
-import { type Etcd, startEtcd } from '../embed/embed.ts';
+import { type Etcd, startEtcd } from '../embed/member.ts';
 import { standardLog } from '../log/outputs.ts';
 import { STDOUT } from '../log/streams.ts';
 import { stdio } from '../platform/stdio.ts';

@@ -10,9 +10,9 @@ import { ClientError } from '../client/errors.ts';
 import type { Channel, ClientRuntime } from '../client/runtime.ts';
 import { systemRuntime } from '../client/system-runtime.ts';
 import { systemClock } from '../platform/clock.ts';
-import type { Activity } from './activity.ts';
-import { Pause } from './pause.ts';
-import type { Time } from './time.ts';
+import { Pause } from './faults/pause.ts';
+import type { Activity } from './time/activity.ts';
+import type { Time } from './time/time.ts';
 
 /** What a link adds to its client. */
 export interface Detour {

@@ -1,13 +1,13 @@
 /** `startCluster`: several ordinary members in one process, connected over loopback. */
 
+import type { Fault } from '../base/fault.ts';
 import type { EtcdClient } from '../client/client.ts';
 import type { ConnectOptions } from '../client/connection.ts';
 import { ValueError } from '../config/go-text.ts';
-import type { Etcd, EtcdOptions } from './embed.ts';
-import { EmbeddedCluster } from './embedded-cluster.ts';
-import type { Fault } from './fault.ts';
+import { EmbeddedCluster } from './cluster.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
-import { planOf } from './plan.ts';
+import type { Etcd, EtcdOptions } from './member.ts';
+import { planOf } from './options.ts';
 
 /**
  * Options for every member; the cluster chooses names and URLs. In memory and in real time,

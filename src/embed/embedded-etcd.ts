@@ -1,6 +1,7 @@
 /** The `Etcd` handle of one host. It stays valid across restarts and resets. */
 
 import { must } from '../base/assert.ts';
+import type { Fault } from '../base/fault.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import type { EtcdClient } from '../client/client.ts';
 import type { ConnectOptions } from '../client/connection.ts';
@@ -10,16 +11,15 @@ import type { MemberStep } from '../cluster/member-changes.ts';
 import { ValueError } from '../config/go-text.ts';
 import type { Member } from '../member/member.ts';
 import type { Registry } from '../metrics/prom-registry.ts';
-import type { CallFault } from './call-faults.ts';
-import type { DiskFault } from './disk-faults.ts';
-import type { Etcd, MembershipStep } from './embed.ts';
-import type { Fault } from './fault.ts';
-import type { Group } from './group.ts';
-import type { Host } from './host.ts';
+import type { CallFault } from './faults/calls.ts';
+import type { DiskFault } from './faults/disk.ts';
+import type { Group } from './group/group.ts';
+import type { Host } from './group/host.ts';
 import { type LegacyServices, legacyServices } from './legacy-services.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
-import { withLocalClient } from './local-client.ts';
-import { type Difference, differences, dumpOf, type SeedValue } from './state.ts';
+import type { Etcd, MembershipStep } from './member.ts';
+import { type Difference, differences, dumpOf, type SeedValue } from './state/contents.ts';
+import { withLocalClient } from './state/local-client.ts';
 
 export class EmbeddedEtcd implements Etcd {
   readonly name: string;

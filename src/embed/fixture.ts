@@ -3,7 +3,7 @@
 import type { EtcdClient } from '../client/client.ts';
 import { ValueError } from '../config/go-text.ts';
 import type { Logger } from '../log/log.ts';
-import { type Etcd, type EtcdOptions, startEtcd } from './embed.ts';
+import { type Etcd, type EtcdOptions, startEtcd } from './member.ts';
 
 export interface Fixture {
   /** A new member, closed after the test. */

@@ -1,12 +1,12 @@
 /** One client's own path to a member or cluster, with faults that affect no other client. */
 
+import type { Fault } from '../base/fault.ts';
 import type { Clock } from '../base/ports.ts';
 import type { EtcdClient } from '../client/client.ts';
 import type { ConnectOptions } from '../client/connection.ts';
+import { FaultProxy } from '../platform/fault-proxy.ts';
 import type { Detour } from './clients.ts';
-import type { Fault } from './fault.ts';
-import { FaultProxy } from './fault-proxy.ts';
-import { Pause } from './pause.ts';
+import { Pause } from './faults/pause.ts';
 
 /** Options of the link's `client`. They default to those of the member or cluster. */
 export interface LinkOptions extends ConnectOptions {

@@ -1,8 +1,8 @@
 /** The lab's commands that break etcd for Patroni, and `heal`. Faults add up until then. */
 
 import { must } from '../base/assert.ts';
-import type { FaultProxy } from '../embed/fault-proxy.ts';
 import { parseDuration } from '../go-forms/duration.ts';
+import type { FaultProxy } from '../platform/fault-proxy.ts';
 import { MEMBERS } from './files.ts';
 import { type Lab, labError, oneOf, type Print, startProgram, stopProgram } from './lab.ts';
 import { leaderOf, list, timingOf, until, untilAllFollow } from './nodes.ts';

@@ -5,7 +5,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { CommandError, Exit } from '../commands/command.ts';
 import { yaml } from '../config/yaml.ts';
-import { FaultProxy } from '../embed/fault-proxy.ts';
+import { FaultProxy } from '../platform/fault-proxy.ts';
 import type { Dcs } from './files.ts';
 import { asUser, type Processes, type User } from './processes.ts';
 

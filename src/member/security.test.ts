@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { afterEach, describe, expect, it } from 'vitest';
 import { Authority, type Certificate } from '../../test/support/certificates.ts';
-import { type Etcd, type EtcdOptions, startEtcd } from '../embed/embed.ts';
+import { type Etcd, type EtcdOptions, startEtcd } from '../embed/member.ts';
 
 const HTTPS = ['https://127.0.0.1:0'];
 

@@ -3,8 +3,8 @@
 import { inspect } from 'node:util';
 import type { EtcdClient } from '../client/client.ts';
 import type { ConnectOptions } from '../client/connection.ts';
+import { millisecondsOf } from '../config/durations.ts';
 import { ValueError } from '../config/go-text.ts';
-import { millisecondsOf } from '../embed/time.ts';
 
 /** A kind of fault that `simulate` can inject. */
 export type SimulationFault =

@@ -2,7 +2,7 @@
 
 import type { Random } from '../base/ports.ts';
 import { connectWith } from '../client/client.ts';
-import { millisecondsOf } from '../embed/time.ts';
+import { millisecondsOf } from '../config/durations.ts';
 import { SimulatedChannel } from './channel.ts';
 import type { SimulatedCluster } from './cluster.ts';
 import type { Connection, Origin } from './connection.ts';

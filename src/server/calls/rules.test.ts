@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { KV, methodSchemas } from '../../codec/gen/methods.ts';
 import { wireFromJson } from '../../codec/json.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
-import { type Etcd, startEtcd } from '../../embed/embed.ts';
+import { type Etcd, startEtcd } from '../../embed/member.ts';
 import { WATCH } from '../services/watch.ts';
 
 const KEY = Buffer.from('k').toString('base64');

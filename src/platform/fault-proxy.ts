@@ -5,12 +5,12 @@
 
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
+import { type Fault, FaultSet } from '../base/fault.ts';
 import type { Clock, Stop } from '../base/ports.ts';
+import { delayOf } from '../config/durations.ts';
 import { ValueError } from '../config/go-text.ts';
 import { splitUrl } from '../config/url.ts';
-import { after, memberClock } from '../platform/clock.ts';
-import { type Fault, FaultSet } from './fault.ts';
-import { delayOf } from './time.ts';
+import { after, memberClock } from './clock.ts';
 
 interface Rule {
   readonly kind: 'cut' | 'black hole' | 'delay';

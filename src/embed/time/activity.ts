@@ -3,8 +3,8 @@
  * take its next step. They talk over real sockets, so this is inferred from what they report.
  */
 
-import type { Stop } from '../base/ports.ts';
-import { systemClock } from '../platform/clock.ts';
+import type { Stop } from '../../base/ports.ts';
+import { systemClock } from '../../platform/clock.ts';
 
 /** Loopback data arrives in the next turn of the event loop, and a connection within a few. */
 const QUIET_TURNS = 8;

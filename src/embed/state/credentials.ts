@@ -2,11 +2,11 @@
 
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { EtcdClient } from '../client/client.ts';
-import { ValueError } from '../config/go-text.ts';
-import { systemClock } from '../platform/clock.ts';
-import { makeSelfSigned } from '../tls/x509.ts';
-import { checkFields } from './check-fields.ts';
+import type { EtcdClient } from '../../client/client.ts';
+import { checkFields } from '../../config/check-fields.ts';
+import { ValueError } from '../../config/go-text.ts';
+import { systemClock } from '../../platform/clock.ts';
+import { makeSelfSigned } from '../../tls/x509.ts';
 
 export interface AuthOptions {
   /** The password of the user `root`. Default: `root`. */

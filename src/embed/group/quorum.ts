@@ -1,9 +1,9 @@
 /** Who leads and who can reach a majority, as seen from outside with all faults known. */
 
-import type { MemberId } from '../base/types.ts';
-import type { Replica } from '../replica/replica.ts';
+import type { MemberId } from '../../base/types.ts';
+import type { Replica } from '../../replica/replica.ts';
+import type { PeerNetwork } from '../faults/peers.ts';
 import type { Host } from './host.ts';
-import type { PeerNetwork } from './peer-faults.ts';
 
 interface Topology {
   readonly hosts: readonly Host[];

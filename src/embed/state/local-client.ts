@@ -3,16 +3,16 @@
  * as root, so TLS, passwords and injected faults cannot affect it, and it uses up no fault.
  */
 
-import { must } from '../base/assert.ts';
-import { codeOf } from '../base/errors.ts';
-import { microtask } from '../base/host.ts';
-import { connectWith, type EtcdClient } from '../client/client.ts';
-import { ClientError, codeName } from '../client/errors.ts';
-import { unaryMethods } from '../client/rpc.ts';
-import type { Channel, ChannelStream, StreamListener } from '../client/runtime.ts';
-import type { Member } from '../member/member.ts';
-import { type Caller, LOCAL_CALLER } from '../server/calls/access.ts';
-import type { Method, StreamMethod, UnaryMethod } from '../server/calls/rpc.ts';
+import { must } from '../../base/assert.ts';
+import { codeOf } from '../../base/errors.ts';
+import { microtask } from '../../base/host.ts';
+import { connectWith, type EtcdClient } from '../../client/client.ts';
+import { ClientError, codeName } from '../../client/errors.ts';
+import { unaryMethods } from '../../client/rpc.ts';
+import type { Channel, ChannelStream, StreamListener } from '../../client/runtime.ts';
+import type { Member } from '../../member/member.ts';
+import { type Caller, LOCAL_CALLER } from '../../server/calls/access.ts';
+import type { Method, StreamMethod, UnaryMethod } from '../../server/calls/rpc.ts';
 
 const ROOT: Caller = { ...LOCAL_CALLER, commonName: 'root' };
 

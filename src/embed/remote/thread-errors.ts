@@ -1,12 +1,12 @@
 /** Carries an error between threads with its class and fields, which a message would lose. */
 
-import { EtcdError } from '../base/errors.ts';
-import { ClientError, CompactedError } from '../client/errors.ts';
-import { ValueError } from '../config/go-text.ts';
-import { BootstrapError } from '../replica/bootstrap.ts';
-import { ListenError } from '../server/front/listener.ts';
-import { EngineError } from '../storage/errors.ts';
-import { TlsError } from '../tls/material.ts';
+import { EtcdError } from '../../base/errors.ts';
+import { ClientError, CompactedError } from '../../client/errors.ts';
+import { ValueError } from '../../config/go-text.ts';
+import { BootstrapError } from '../../replica/bootstrap.ts';
+import { ListenError } from '../../server/front/listener.ts';
+import { EngineError } from '../../storage/errors.ts';
+import { TlsError } from '../../tls/material.ts';
 
 /** Subclasses come first. */
 const CLASSES = [

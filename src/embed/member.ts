@@ -1,5 +1,6 @@
 /** `startEtcd`: a member inside another program, usually a test. */
 
+import type { Fault } from '../base/fault.ts';
 import type { EtcdClient } from '../client/client.ts';
 import type { ConnectOptions } from '../client/connection.ts';
 import type { Text } from '../client/pairs.ts';
@@ -7,16 +8,15 @@ import type { WatchEvent } from '../client/watch.ts';
 import type { Options } from '../config/options.ts';
 import type { Logger, LogLevel } from '../log/log.ts';
 import type { Registry } from '../metrics/prom-registry.ts';
-import type { CallFault } from './call-faults.ts';
-import type { AuthOptions } from './credentials.ts';
-import type { DiskFault } from './disk-faults.ts';
 import { EmbeddedEtcd } from './embedded-etcd.ts';
-import type { Fault } from './fault.ts';
-import { Group } from './group.ts';
+import type { CallFault } from './faults/calls.ts';
+import type { DiskFault } from './faults/disk.ts';
+import { Group } from './group/group.ts';
 import type { LegacyServices } from './legacy-services.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
-import { planOf, withDefaultDataDir } from './plan.ts';
-import type { Difference, Seed, SeedValue } from './state.ts';
+import { planOf, withDefaultDataDir } from './options.ts';
+import type { Difference, Seed, SeedValue } from './state/contents.ts';
+import type { AuthOptions } from './state/credentials.ts';
 
 export interface EtcdOptions extends Omit<Options, 'logger'> {
   /**

@@ -2,24 +2,24 @@
 
 import { join } from 'node:path';
 import { must } from '../base/assert.ts';
+import type { Fault } from '../base/fault.ts';
 import type { EtcdClient } from '../client/client.ts';
 import type { ConnectOptions } from '../client/connection.ts';
 import { MemberChanges } from '../cluster/member-changes.ts';
+import { checkFields } from '../config/check-fields.ts';
+import { delayOf } from '../config/durations.ts';
 import { ValueError } from '../config/go-text.ts';
 import { silentLog } from '../log/log.ts';
-import { checkFields } from './check-fields.ts';
-import type { Etcd } from './embed.ts';
 import type { EtcdCluster, LinkFault } from './embed-cluster.ts';
 import { EmbeddedEtcd } from './embedded-etcd.ts';
-import type { Fault } from './fault.ts';
-import { Group } from './group.ts';
-import type { Host } from './host.ts';
+import type { PeerRule } from './faults/peers.ts';
+import { Group } from './group/group.ts';
+import type { Host } from './group/host.ts';
+import { hasQuorum, leaderOf } from './group/quorum.ts';
+import { type Roster, readRoster, writeRoster } from './group/roster.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
-import type { PeerRule } from './peer-faults.ts';
-import type { Plan } from './plan.ts';
-import { hasQuorum, leaderOf } from './quorum.ts';
-import { type Roster, readRoster, writeRoster } from './roster.ts';
-import { delayOf } from './time.ts';
+import type { Etcd } from './member.ts';
+import type { Plan } from './options.ts';
 
 const CUT = { loss: 1, delayMs: 0 } as const;
 

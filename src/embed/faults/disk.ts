@@ -1,9 +1,9 @@
 /** Makes the disk under a member's write-ahead log slow, full or broken. */
 
-import type { Clock, Disk, DiskFile } from '../base/ports.ts';
-import { checkFields } from './check-fields.ts';
-import { type Fault, FaultSet } from './fault.ts';
-import { delayOf } from './time.ts';
+import { type Fault, FaultSet } from '../../base/fault.ts';
+import type { Clock, Disk, DiskFile } from '../../base/ports.ts';
+import { checkFields } from '../../config/check-fields.ts';
+import { delayOf } from '../../config/durations.ts';
 
 export interface DiskFault {
   /** Added to each sync of the write-ahead log: a duration such as '50ms', or milliseconds. */

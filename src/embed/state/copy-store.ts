@@ -1,12 +1,12 @@
 /** Copies a running member's whole store into memory: keys, history, leases and users. */
 
-import type { Engine } from '../base/ports.ts';
-import type { RowKey } from '../base/types.ts';
-import { configFromOptions, type Options } from '../config/options.ts';
-import type { Member } from '../member/member.ts';
-import { MemoryFolder } from '../member/storage.ts';
-import { MemoryDisk } from '../platform/memory-disk.ts';
-import { MemoryEngine } from '../storage/memory-engine.ts';
+import type { Engine } from '../../base/ports.ts';
+import type { RowKey } from '../../base/types.ts';
+import { configFromOptions, type Options } from '../../config/options.ts';
+import type { Member } from '../../member/member.ts';
+import { MemoryFolder } from '../../member/storage.ts';
+import { MemoryDisk } from '../../platform/memory-disk.ts';
+import { MemoryEngine } from '../../storage/memory-engine.ts';
 
 const ALL_ROWS = { from: '\x01' as RowKey, to: '\xff' as RowKey };
 

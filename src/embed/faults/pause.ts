@@ -1,10 +1,10 @@
 /** Freezes a member or client as SIGSTOP would: its timers, requests and output wait. */
 
 import type { Socket } from 'node:net';
-import { errors } from '../base/errors.ts';
-import type { Clock, Stop } from '../base/ports.ts';
-import type { RpcGate } from '../server/calls/rpc-gate.ts';
-import { type Fault, FaultSet } from './fault.ts';
+import { errors } from '../../base/errors.ts';
+import { type Fault, FaultSet } from '../../base/fault.ts';
+import type { Clock, Stop } from '../../base/ports.ts';
+import type { RpcGate } from '../../server/calls/rpc-gate.ts';
 
 /** Limit: beyond this, further requests are refused instead of held. */
 const HELD_BYTES_MAX = 64 * 1024 * 1024;

@@ -1,13 +1,13 @@
 /** `startEtcdInThread`: a member that keeps responding while the test's own thread is blocked. */
 
-import type { EtcdClient } from '../client/client.ts';
-import type { ConnectOptions } from '../client/connection.ts';
-import { ValueError } from '../config/go-text.ts';
-import type { CallFault } from './call-faults.ts';
-import { Clients, mergeOptions } from './clients.ts';
-import type { DiskFault } from './disk-faults.ts';
-import type { Etcd, EtcdOptions } from './embed.ts';
-import { planOf, withDefaultDataDir } from './plan.ts';
+import type { EtcdClient } from '../../client/client.ts';
+import type { ConnectOptions } from '../../client/connection.ts';
+import { ValueError } from '../../config/go-text.ts';
+import { Clients, mergeOptions } from '../clients.ts';
+import type { CallFault } from '../faults/calls.ts';
+import type { DiskFault } from '../faults/disk.ts';
+import type { Etcd, EtcdOptions } from '../member.ts';
+import { planOf, withDefaultDataDir } from '../options.ts';
 import { ThreadChannel } from './thread-channel.ts';
 
 /** Functions cannot be passed to a thread, and a client cannot share its time. */

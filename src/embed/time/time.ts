@@ -1,11 +1,11 @@
 /** The time of embedded members and their clients: real time, or time that a test advances. */
 
-import { Exclusive } from '../base/exclusive.ts';
-import type { Clock, Stop } from '../base/ports.ts';
-import { ValueError } from '../config/go-text.ts';
-import { parseDuration } from '../go-forms/duration.ts';
-import { after, awake, memberClock, systemClock } from '../platform/clock.ts';
-import { Timeline } from '../platform/timeline.ts';
+import { Exclusive } from '../../base/exclusive.ts';
+import type { Clock, Stop } from '../../base/ports.ts';
+import { millisecondsOf } from '../../config/durations.ts';
+import { ValueError } from '../../config/go-text.ts';
+import { after, awake, memberClock, systemClock } from '../../platform/clock.ts';
+import { Timeline } from '../../platform/timeline.ts';
 import { Activity } from './activity.ts';
 
 export interface Time {
@@ -176,21 +176,4 @@ class ManualTime implements Time {
       this.#exactTimers.delete(timer);
     };
   }
-}
-
-/** `what` names the argument in the error. */
-export function millisecondsOf(duration: string | number, what: string): number {
-  const ms = typeof duration === 'string' ? parseDuration(duration) : duration;
-  if (typeof ms === 'number' && ms >= 0 && ms < Number.POSITIVE_INFINITY) return ms;
-  const given = JSON.stringify(duration);
-  throw new ValueError(`${what} needs a duration such as '30s' or milliseconds, not ${given}`);
-}
-
-/** Limit: Node fires a longer timer at once, which would inject no delay at all. */
-const DELAY_MS_MAX = 24 * 24 * 3_600_000;
-
-export function delayOf(duration: string | number): number {
-  const ms = millisecondsOf(duration, 'delay');
-  if (ms > DELAY_MS_MAX) throw new ValueError('delay must not exceed 24 days');
-  return ms;
 }

@@ -1,7 +1,7 @@
 /** Run-time checks of option objects, so that a misspelt field is never silently ignored. */
 
-import { ValueError } from '../config/go-text.ts';
-import { shapeOf } from '../config/options.ts';
+import { ValueError } from './go-text.ts';
+import { shapeOf } from './options.ts';
 
 /** For each field its type, its allowed values, or null if it is checked elsewhere. */
 export type Fields = Readonly<

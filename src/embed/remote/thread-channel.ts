@@ -1,8 +1,8 @@
 /** Calls the methods of objects that live in a worker thread, by messages. */
 
 import { Worker } from 'node:worker_threads';
-import { ValueError } from '../config/go-text.ts';
-import { awake } from '../platform/clock.ts';
+import { ValueError } from '../../config/go-text.ts';
+import { awake } from '../../platform/clock.ts';
 import { errorFrom, type SentError } from './thread-errors.ts';
 
 export interface ThreadRequest {

@@ -5,7 +5,7 @@
 
 import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { ValueError } from '../config/go-text.ts';
+import { ValueError } from '../../config/go-text.ts';
 
 export type Roster = readonly { readonly name: string; readonly peerUrls?: readonly string[] }[];
 

@@ -3,13 +3,13 @@
  * other: Raft messages, snapshots, and requests such as forwarded lease renewals.
  */
 
-import { type Clock, pause } from '../base/ports.ts';
-import type { MemberId } from '../base/types.ts';
-import type { AroundRequest } from '../peer/client.ts';
-import { after } from '../platform/clock.ts';
-import { systemRandom } from '../platform/random.ts';
-import type { Peers } from '../raft/peers.ts';
-import { FaultSet } from './fault.ts';
+import { FaultSet } from '../../base/fault.ts';
+import { type Clock, pause } from '../../base/ports.ts';
+import type { MemberId } from '../../base/types.ts';
+import type { AroundRequest } from '../../peer/client.ts';
+import { after } from '../../platform/clock.ts';
+import { systemRandom } from '../../platform/random.ts';
+import type { Peers } from '../../raft/peers.ts';
 import type { Pause } from './pause.ts';
 
 export interface PeerRule {

@@ -5,11 +5,11 @@
 
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
+import { checkFields, type Fields } from '../config/check-fields.ts';
 import { ValueError } from '../config/go-text.ts';
 import { type Options, shapeOf } from '../config/options.ts';
-import { checkFields, type Fields } from './check-fields.ts';
-import { checkAuth } from './credentials.ts';
-import type { EtcdOptions } from './embed.ts';
+import type { EtcdOptions } from './member.ts';
+import { checkAuth } from './state/credentials.ts';
 
 const KIT_FIELDS = {
   memory: 'a boolean',

@@ -5,20 +5,20 @@
 
 import { readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { must } from '../base/assert.ts';
-import type { MemberId } from '../base/types.ts';
-import { configFromOptions, type Options } from '../config/options.ts';
-import { type Log, logOn, silentLog } from '../log/log.ts';
-import { type Ending, type Member, type OpenedMember, openMember } from '../member/member.ts';
-import { MemoryFolder } from '../member/storage.ts';
-import { awake, systemClock } from '../platform/clock.ts';
-import { isDraft, parseSegmentFile } from '../wal/segment.ts';
-import { CallFaults } from './call-faults.ts';
-import { DiskFaults } from './disk-faults.ts';
-import { Pause } from './pause.ts';
-import type { PeerNetwork } from './peer-faults.ts';
-import type { Plan } from './plan.ts';
-import type { Time } from './time.ts';
+import { must } from '../../base/assert.ts';
+import type { MemberId } from '../../base/types.ts';
+import { configFromOptions, type Options } from '../../config/options.ts';
+import { type Log, logOn, silentLog } from '../../log/log.ts';
+import { type Ending, type Member, type OpenedMember, openMember } from '../../member/member.ts';
+import { MemoryFolder } from '../../member/storage.ts';
+import { awake, systemClock } from '../../platform/clock.ts';
+import { isDraft, parseSegmentFile } from '../../wal/segment.ts';
+import { CallFaults } from '../faults/calls.ts';
+import { DiskFaults } from '../faults/disk.ts';
+import { Pause } from '../faults/pause.ts';
+import type { PeerNetwork } from '../faults/peers.ts';
+import type { Plan } from '../options.ts';
+import type { Time } from '../time/time.ts';
 
 export interface Surroundings {
   readonly plan: Plan;
@@ -199,7 +199,7 @@ async function logOf({ log: level, logger }: Plan['kit']): Promise<Log> {
   if (typeof logger === 'object') return logOn(logger);
   if (level === undefined) return silentLog();
   // Loaded on demand: most tests log nothing.
-  const { createLog } = await import('../log/lines.ts');
+  const { createLog } = await import('../../log/lines.ts');
   const format = process.stderr.isTTY === true ? 'terminal' : 'json';
   return createLog({ level, format, outputs: ['stderr'] });
 }

@@ -5,30 +5,30 @@
  * Invariant: operations that start members or read their state run one at a time, in call order.
  */
 
-import { must } from '../base/assert.ts';
-import { errors } from '../base/errors.ts';
-import { Exclusive } from '../base/exclusive.ts';
-import type { LeaseId } from '../base/types.ts';
-import type { EtcdClient } from '../client/client.ts';
-import type { ConnectOptions } from '../client/connection.ts';
-import { ValueError } from '../config/go-text.ts';
-import type { Pair } from '../config/key-file.ts';
-import type { Options } from '../config/options.ts';
-import type { Member } from '../member/member.ts';
-import type { MemoryFolder } from '../member/storage.ts';
-import { checkFields } from './check-fields.ts';
-import { Clients, type Detour, mergeOptions } from './clients.ts';
-import { copyStore } from './copy-store.ts';
-import { type Certificate, enableAuth, rootLogin, writeCertificate } from './credentials.ts';
+import { must } from '../../base/assert.ts';
+import { errors } from '../../base/errors.ts';
+import { Exclusive } from '../../base/exclusive.ts';
+import type { LeaseId } from '../../base/types.ts';
+import type { EtcdClient } from '../../client/client.ts';
+import type { ConnectOptions } from '../../client/connection.ts';
+import { checkFields } from '../../config/check-fields.ts';
+import { ValueError } from '../../config/go-text.ts';
+import type { Pair } from '../../config/key-file.ts';
+import type { Options } from '../../config/options.ts';
+import type { Member } from '../../member/member.ts';
+import type { MemoryFolder } from '../../member/storage.ts';
+import { Clients, type Detour, mergeOptions } from '../clients.ts';
+import { PeerNetwork } from '../faults/peers.ts';
+import { type ClientLink, Link, type LinkOptions } from '../link.ts';
+import { checkClientTime, forkPlan, isSecure, type Plan } from '../options.ts';
+import { readSeed, writeSeed } from '../state/contents.ts';
+import { copyStore } from '../state/copy-store.ts';
+import { type Certificate, enableAuth, rootLogin, writeCertificate } from '../state/credentials.ts';
+import { withLocalClient } from '../state/local-client.ts';
+import { openTime, type Time } from '../time/time.ts';
 import { Host } from './host.ts';
-import { type ClientLink, Link, type LinkOptions } from './link.ts';
-import { withLocalClient } from './local-client.ts';
-import { PeerNetwork } from './peer-faults.ts';
-import { checkClientTime, forkPlan, isSecure, type Plan } from './plan.ts';
 import { hasQuorum, leaderOf, newestReplica } from './quorum.ts';
-import { readSeed, writeSeed } from './state.ts';
 import { makeTempDir, removeTempDir } from './temp-dir.ts';
-import { openTime, type Time } from './time.ts';
 
 const ELECTIONS_WAITED = 10;
 const POLL_MS = 2;

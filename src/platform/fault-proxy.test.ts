@@ -1,8 +1,8 @@
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { expect, it, onTestFinished } from 'vitest';
+import { openTime } from '../embed/time/time.ts';
 import { FaultProxy } from './fault-proxy.ts';
-import { openTime } from './time.ts';
 
 async function proxiedEcho() {
   const server = createServer((socket) => socket.on('error', () => undefined).pipe(socket));

@@ -1,14 +1,14 @@
 /** Injects errors into client calls, including streams that are already open. */
 
-import { Code, EtcdError } from '../base/errors.ts';
-import type { Rpc } from '../client/client.ts';
-import type { CodeName } from '../client/errors.ts';
-import { methodSchemas } from '../codec/gen/methods.ts';
-import { ValueError } from '../config/go-text.ts';
-import type { Output } from '../server/calls/rpc.ts';
-import type { RpcGate } from '../server/calls/rpc-gate.ts';
-import { checkFields } from './check-fields.ts';
-import { type Fault, FaultSet } from './fault.ts';
+import { Code, EtcdError } from '../../base/errors.ts';
+import { type Fault, FaultSet } from '../../base/fault.ts';
+import type { Rpc } from '../../client/client.ts';
+import type { CodeName } from '../../client/errors.ts';
+import { methodSchemas } from '../../codec/gen/methods.ts';
+import { checkFields } from '../../config/check-fields.ts';
+import { ValueError } from '../../config/go-text.ts';
+import type { Output } from '../../server/calls/rpc.ts';
+import type { RpcGate } from '../../server/calls/rpc-gate.ts';
 
 export interface CallFault {
   /**

@@ -1,0 +1,21 @@
+/** Durations as the test kit and the simulator take them: text such as '30s', or milliseconds. */
+
+import { parseDuration } from '../go-forms/duration.ts';
+import { ValueError } from './go-text.ts';
+
+/** `what` names the argument in the error. */
+export function millisecondsOf(duration: string | number, what: string): number {
+  const ms = typeof duration === 'string' ? parseDuration(duration) : duration;
+  if (typeof ms === 'number' && ms >= 0 && ms < Number.POSITIVE_INFINITY) return ms;
+  const given = JSON.stringify(duration);
+  throw new ValueError(`${what} needs a duration such as '30s' or milliseconds, not ${given}`);
+}
+
+/** Limit: Node fires a longer timer at once, which would inject no delay at all. */
+const DELAY_MS_MAX = 24 * 24 * 3_600_000;
+
+export function delayOf(duration: string | number): number {
+  const ms = millisecondsOf(duration, 'delay');
+  if (ms > DELAY_MS_MAX) throw new ValueError('delay must not exceed 24 days');
+  return ms;
+}
