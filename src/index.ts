@@ -41,11 +41,12 @@ export {
   type EtcdCluster,
   type LinkFault,
   startCluster,
-} from './embed/embed-cluster.ts';
+} from './embed/cluster.ts';
 export type { CallFault } from './embed/faults/calls.ts';
 export type { DiskFault } from './embed/faults/disk.ts';
 export type { ClientLink, LinkOptions } from './embed/link.ts';
-export { type Etcd, type EtcdOptions, type MembershipStep, startEtcd } from './embed/member.ts';
+export { type Etcd, type MembershipStep, startEtcd } from './embed/member.ts';
+export type { EtcdOptions } from './embed/options.ts';
 export {
   type EtcdInThread,
   startEtcdInThread,

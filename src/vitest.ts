@@ -2,7 +2,7 @@
 
 import { test as base } from 'vitest';
 import { type Fixture, startLogged } from './embed/fixture.ts';
-import type { EtcdOptions } from './embed/member.ts';
+import type { EtcdOptions } from './embed/options.ts';
 
 interface Context extends Fixture {
   /** For all tests of a file or a suite: `test.override({ etcdOptions: { time: 'manual' } })`. */

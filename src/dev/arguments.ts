@@ -11,7 +11,7 @@ import {
   specOf,
 } from '../config/flags.ts';
 import { ValueError } from '../config/go-text.ts';
-import type { EtcdOptions } from '../embed/member.ts';
+import type { EtcdOptions } from '../embed/options.ts';
 import { stdio } from '../platform/stdio.ts';
 
 export interface Syntax {

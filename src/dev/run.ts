@@ -1,6 +1,6 @@
 /** `etcd-node run --members 3 -- pytest`: runs a program against a temporary cluster. */
 
-import { startCluster } from '../embed/embed-cluster.ts';
+import { startCluster } from '../embed/cluster.ts';
 import { runChild } from '../platform/child.ts';
 import { type Syntax, UsageError, withArguments } from './arguments.ts';
 

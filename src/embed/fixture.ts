@@ -3,7 +3,8 @@
 import type { EtcdClient } from '../client/client.ts';
 import { ValueError } from '../config/go-text.ts';
 import type { Logger } from '../log/log.ts';
-import { type Etcd, type EtcdOptions, startEtcd } from './member.ts';
+import { type Etcd, startEtcd } from './member.ts';
+import type { EtcdOptions } from './options.ts';
 
 export interface Fixture {
   /** A new member, closed after the test. */

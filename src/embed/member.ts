@@ -1,67 +1,25 @@
-/** `startEtcd`: a member inside another program, usually a test. */
+/** `startEtcd` and the `Etcd` that it returns: a member inside another program, usually a test. */
 
+import { must } from '../base/assert.ts';
 import type { Fault } from '../base/fault.ts';
+import { hexId, type MemberId } from '../base/types.ts';
 import type { EtcdClient } from '../client/client.ts';
 import type { ConnectOptions } from '../client/connection.ts';
 import type { Text } from '../client/pairs.ts';
 import type { WatchEvent } from '../client/watch.ts';
-import type { Options } from '../config/options.ts';
-import type { Logger, LogLevel } from '../log/log.ts';
+import type { MemberStep } from '../cluster/member-changes.ts';
+import { ValueError } from '../config/go-text.ts';
+import type { Member } from '../member/member.ts';
 import type { Registry } from '../metrics/prom-registry.ts';
-import { EmbeddedEtcd } from './embedded-etcd.ts';
 import type { CallFault } from './faults/calls.ts';
 import type { DiskFault } from './faults/disk.ts';
 import { Group } from './group/group.ts';
-import type { LegacyServices } from './legacy-services.ts';
+import type { Host } from './group/host.ts';
+import { type LegacyServices, legacyServices } from './legacy-services.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
-import { planOf, withDefaultDataDir } from './options.ts';
-import type { Difference, Seed, SeedValue } from './state/contents.ts';
-import type { AuthOptions } from './state/credentials.ts';
-
-export interface EtcdOptions extends Omit<Options, 'logger'> {
-  /**
-   * The data directory. Without it, all data is in memory and is lost on `close`. Relative paths in
-   * options are resolved once, at the call.
-   */
-  readonly dataDir?: string;
-  /** Default: a free loopback port, with https if `tls`, `autoTls` or `certFile` is set. */
-  readonly listenClientUrls?: readonly string[];
-  /** Default: a free loopback port, with https if `peerAutoTls` or `peerCertFile` is set. */
-  readonly listenPeerUrls?: readonly string[];
-  /**
-   * True keeps all data in memory and ignores `dataDir`. False without `dataDir` uses `NAME.etcd`,
-   * or for a cluster a temporary directory. Default: true unless `dataDir` or `walDir` is set.
-   */
-  readonly memory?: boolean;
-  /** `manual` stops the clock of an in-memory member until `advance` is called. Default: `real`. */
-  readonly time?: 'real' | 'manual';
-  /**
-   * With `manual`, `advance` also runs the timers of `client`, so it keeps renewing its leases.
-   * With `real`, the default, the client is silent during `advance` and its leases expire.
-   */
-  readonly clientTime?: 'real' | 'manual';
-  /** Keep the Node process alive until the member is closed. Default: false. */
-  readonly keepAlive?: boolean;
-  /**
-   * Initial keys: an object, a JSON or YAML file as `etcdctl export` writes it, or a snapshot
-   * (`.db`), whose current keys and values are used. Ignored if the store has ever had a key.
-   */
-  readonly seed?: Seed;
-  /** Serve clients over TLS, with a generated localhost certificate unless `certFile` is set. */
-  readonly tls?: boolean;
-  /** Enable authentication. True creates only the user `root`, with the password `root`. */
-  readonly auth?: boolean | AuthOptions;
-  /** Further options for `client`, such as a client certificate or another user. */
-  readonly connectOptions?: ConnectOptions;
-  /** Log to stderr at this level. By default nothing is logged. */
-  readonly log?: LogLevel;
-  /** Log to this pino-compatible logger, at its level. A string is etcd's `--logger` flag. */
-  readonly logger?: Logger | string;
-  /** Called when a disk error or bug has stopped the member. Default: an uncaught exception. */
-  readonly onFatal?: (error: unknown) => void;
-  /** Called when the member has stopped because it was removed from its cluster. */
-  readonly onRemoved?: () => void;
-}
+import { type EtcdOptions, planOf, withDefaultDataDir } from './options.ts';
+import { type Difference, differences, dumpOf, type SeedValue } from './state/contents.ts';
+import { withLocalClient } from './state/local-client.ts';
 
 export interface Etcd extends AsyncDisposable {
   readonly name: string;
@@ -143,4 +101,161 @@ export async function startEtcd(options: EtcdOptions = {}): Promise<Etcd> {
   const host = group.addHost();
   await group.start();
   return new EmbeddedEtcd(group, host);
+}
+
+/** The handle of one host. It stays valid across restarts and resets. */
+export class EmbeddedEtcd implements Etcd {
+  readonly name: string;
+  readonly #group: Group;
+  readonly #host: Host;
+  /** Created on first use, which keeps it out of the start time. */
+  #client: EtcdClient | null = null;
+  /** The member with which the client was closed. Its successor gets a new client. */
+  #closedWith: Member | null = null;
+
+  constructor(group: Group, host: Host) {
+    this.name = host.name;
+    this.#group = group;
+    this.#host = host;
+  }
+
+  get group(): Group {
+    return this.#group;
+  }
+
+  get member(): Member {
+    return must(this.#host.latest, 'the member has started');
+  }
+
+  get memberId(): string {
+    return hexId(this.member.memberId);
+  }
+
+  get clusterId(): string {
+    return hexId(this.member.clusterId);
+  }
+
+  get clientUrls(): readonly string[] {
+    return this.#host.clientUrls;
+  }
+
+  get peerUrls(): readonly string[] {
+    return this.#host.peerUrls;
+  }
+
+  get isLeader(): boolean {
+    return this.#host.running?.replica.isLeader === true;
+  }
+
+  get client(): EtcdClient {
+    const { running } = this.#host;
+    if (this.#closedWith !== null && running !== null && running !== this.#closedWith) {
+      this.#client = null;
+      this.#closedWith = null;
+    }
+    this.#client ??= this.#group.connect(this.clientUrls);
+    if (this.#closedWith !== null) void this.#client.close();
+    return this.#client;
+  }
+
+  get connectOptions(): ConnectOptions {
+    return this.#group.connectOptions;
+  }
+
+  get caFile(): string | null {
+    return this.#group.certificate?.files.certFile ?? null;
+  }
+
+  get services(): LegacyServices {
+    return legacyServices(this.member.served);
+  }
+
+  advance(duration: string | number): Promise<void> {
+    return this.#group.advance(duration);
+  }
+
+  fail(fault: CallFault = {}): Fault {
+    this.#group.memberOf(this.#host);
+    return this.#host.calls.add(fault);
+  }
+
+  disturbDisk(fault: DiskFault = {}): Fault {
+    return this.#host.disk.set(fault);
+  }
+
+  pause(): Fault {
+    this.#group.memberOf(this.#host);
+    return this.#host.pause.begin();
+  }
+
+  link(options: LinkOptions = {}): Promise<ClientLink> {
+    return this.#group.link(() => this.clientUrls, options);
+  }
+
+  heal(): void {
+    this.#group.heal();
+  }
+
+  async fork(): Promise<Etcd> {
+    const fork = await this.#group.fork(this.#host);
+    return new EmbeddedEtcd(fork, must(fork.hosts[0], 'a host'));
+  }
+
+  reset(): Promise<void> {
+    return this.#group.reset();
+  }
+
+  dump<Value extends SeedValue = string>(): Promise<Record<string, Value>> {
+    return this.#read(dumpOf) as Promise<Record<string, Value>>;
+  }
+
+  history(key: Text): Promise<readonly WatchEvent[]> {
+    return this.#read((client) => client.history(key));
+  }
+
+  diff(from: number, to?: number): Promise<Record<string, Difference>> {
+    return this.#read((client) => differences(client, from, to));
+  }
+
+  async changeMembers(steps: readonly MembershipStep[]): Promise<readonly string[]> {
+    const members = await this.#group.time.during(this.member.changeMembers(steps.map(stepOf)));
+    await this.#group.time.during(this.#group.spread(this.member));
+    return members.map(({ id }) => hexId(id));
+  }
+
+  metricsRegistry(): Promise<Registry> {
+    return this.member.metricsRegistry();
+  }
+
+  async close(): Promise<void> {
+    const group = this.#group;
+    if (group.isCluster) await group.promptly(() => this.stop());
+    else await Promise.all([this.closeClient(), group.close()]);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all([this.closeClient(), this.#host.stop('alone')]);
+  }
+
+  async closeClient(): Promise<void> {
+    this.#closedWith = this.member;
+    await this.#client?.close();
+  }
+
+  #read<T>(read: (client: EtcdClient) => Promise<T>): Promise<T> {
+    return this.#group.read(this.#host, (member) => withLocalClient(member, read));
+  }
+}
+
+function stepOf(step: MembershipStep): MemberStep {
+  const idOf = (hex: string): MemberId => {
+    if (/^[0-9a-f]+$/i.test(hex)) return BigInt(`0x${hex}`) as MemberId;
+    throw new ValueError(`invalid member ID ${hex}: expected hex, as in memberId`);
+  };
+  if ('remove' in step) return { remove: idOf(step.remove) };
+  return 'promote' in step ? { promote: idOf(step.promote) } : step;
 }

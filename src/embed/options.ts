@@ -5,11 +5,58 @@
 
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
+import type { ConnectOptions } from '../client/connection.ts';
 import { checkFields, type Fields } from '../config/check-fields.ts';
 import { ValueError } from '../config/go-text.ts';
 import { type Options, shapeOf } from '../config/options.ts';
-import type { EtcdOptions } from './member.ts';
-import { checkAuth } from './state/credentials.ts';
+import type { Logger, LogLevel } from '../log/log.ts';
+import type { Seed } from './state/contents.ts';
+import { type AuthOptions, checkAuth } from './state/credentials.ts';
+
+export interface EtcdOptions extends Omit<Options, 'logger'> {
+  /**
+   * The data directory. Without it, all data is in memory and is lost on `close`. Relative paths in
+   * options are resolved once, at the call.
+   */
+  readonly dataDir?: string;
+  /** Default: a free loopback port, with https if `tls`, `autoTls` or `certFile` is set. */
+  readonly listenClientUrls?: readonly string[];
+  /** Default: a free loopback port, with https if `peerAutoTls` or `peerCertFile` is set. */
+  readonly listenPeerUrls?: readonly string[];
+  /**
+   * True keeps all data in memory and ignores `dataDir`. False without `dataDir` uses `NAME.etcd`,
+   * or for a cluster a temporary directory. Default: true unless `dataDir` or `walDir` is set.
+   */
+  readonly memory?: boolean;
+  /** `manual` stops the clock of an in-memory member until `advance` is called. Default: `real`. */
+  readonly time?: 'real' | 'manual';
+  /**
+   * With `manual`, `advance` also runs the timers of `client`, so it keeps renewing its leases.
+   * With `real`, the default, the client is silent during `advance` and its leases expire.
+   */
+  readonly clientTime?: 'real' | 'manual';
+  /** Keep the Node process alive until the member is closed. Default: false. */
+  readonly keepAlive?: boolean;
+  /**
+   * Initial keys: an object, a JSON or YAML file as `etcdctl export` writes it, or a snapshot
+   * (`.db`), whose current keys and values are used. Ignored if the store has ever had a key.
+   */
+  readonly seed?: Seed;
+  /** Serve clients over TLS, with a generated localhost certificate unless `certFile` is set. */
+  readonly tls?: boolean;
+  /** Enable authentication. True creates only the user `root`, with the password `root`. */
+  readonly auth?: boolean | AuthOptions;
+  /** Further options for `client`, such as a client certificate or another user. */
+  readonly connectOptions?: ConnectOptions;
+  /** Log to stderr at this level. By default nothing is logged. */
+  readonly log?: LogLevel;
+  /** Log to this pino-compatible logger, at its level. A string is etcd's `--logger` flag. */
+  readonly logger?: Logger | string;
+  /** Called when a disk error or bug has stopped the member. Default: an uncaught exception. */
+  readonly onFatal?: (error: unknown) => void;
+  /** Called when the member has stopped because it was removed from its cluster. */
+  readonly onRemoved?: () => void;
+}
 
 const KIT_FIELDS = {
   memory: 'a boolean',

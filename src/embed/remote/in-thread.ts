@@ -6,7 +6,8 @@ import { ValueError } from '../../config/go-text.ts';
 import { Clients, mergeOptions } from '../clients.ts';
 import type { CallFault } from '../faults/calls.ts';
 import type { DiskFault } from '../faults/disk.ts';
-import type { Etcd, EtcdOptions } from '../member.ts';
+import type { Etcd } from '../member.ts';
+import type { EtcdOptions } from '../options.ts';
 import { planOf, withDefaultDataDir } from '../options.ts';
 import { ThreadChannel } from './thread-channel.ts';
 
