@@ -119,10 +119,6 @@ export class EmbeddedEtcd implements Etcd {
     this.#host = host;
   }
 
-  get group(): Group {
-    return this.#group;
-  }
-
   get member(): Member {
     return must(this.#host.latest, 'the member has started');
   }
@@ -239,6 +235,14 @@ export class EmbeddedEtcd implements Etcd {
 
   async stop(): Promise<void> {
     await Promise.all([this.closeClient(), this.#host.stop('alone')]);
+  }
+
+  expiredLeases(ids: readonly bigint[]): readonly bigint[] {
+    return this.#group.expiredLeases(ids);
+  }
+
+  checkResettable(): void {
+    this.#group.checkResettable();
   }
 
   async closeClient(): Promise<void> {

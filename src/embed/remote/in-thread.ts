@@ -9,6 +9,14 @@ import type { DiskFault } from '../faults/disk.ts';
 import type { Etcd } from '../member.ts';
 import type { EtcdOptions } from '../options.ts';
 import { planOf, withDefaultDataDir } from '../options.ts';
+import {
+  KIT,
+  type Kind,
+  type Objects,
+  OPERATIONS,
+  type Operation,
+  type Reference,
+} from './operations.ts';
 import { ThreadChannel } from './thread-channel.ts';
 
 /** Functions cannot be passed to a thread, and a client cannot share its time. */
@@ -60,34 +68,33 @@ export interface ThreadLink extends AsyncDisposable {
   close(): Promise<void>;
 }
 
-/** How the thread describes a member that it has started. */
-export interface RemoteMember extends Pick<Etcd, 'clientUrls' | 'connectOptions' | 'caFile'> {
-  readonly target: number;
-}
-
 /** Starts a member in a thread, for tests that use `execFileSync`. Rejects as `startEtcd`. */
 export async function startEtcdInThread(options: ThreadOptions = {}): Promise<EtcdInThread> {
   const { kit, settings, isInMemory } = withDefaultDataDir(planOf(options));
   if (kit.clientTime === 'manual') {
     throw new ValueError("clientTime: 'manual' does not work across threads: use startEtcd");
   }
-  return openRemote(new ThreadChannel(), 0, 'start', { ...settings, ...kit, memory: isInMemory });
+  const thread = new ThreadChannel();
+  const given = { ...settings, ...kit, memory: isInMemory };
+  return openMember(thread, () => stubOf(thread, 'kit', KIT).startEtcd(given));
 }
 
-async function openRemote(
+async function openMember(
   thread: ThreadChannel,
-  ...request: Parameters<ThreadChannel['call']>
+  create: () => Promise<Reference<'member'>>,
 ): Promise<EtcdInThread> {
   thread.retain();
   try {
-    return memberIn(thread, await thread.call(...request));
+    return memberIn(thread, await create());
   } catch (error) {
     await thread.release();
     throw error;
   }
 }
 
-function memberIn(thread: ThreadChannel, { target, ...remote }: RemoteMember): EtcdInThread {
+/** Adds what lives in the test's thread: the clients. */
+function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdInThread {
+  const { expiredLeases, checkResettable, ...remote } = stubOf(thread, 'member', reference);
   const clients = new Clients();
   const opened: EtcdClient[] = [];
   const connect = (urls: readonly string[], options: ConnectOptions): EtcdClient => {
@@ -100,7 +107,7 @@ function memberIn(thread: ThreadChannel, { target, ...remote }: RemoteMember): E
   let closed: Promise<void> | null = null;
   const close = (): Promise<void> => {
     closed ??= Promise.all(opened.map((client) => client.close()))
-      .then(() => thread.cleanUp(target, 'close'))
+      .then(() => thread.cleanUp(remote.close()))
       .finally(() => thread.release());
     return closed;
   };
@@ -108,53 +115,57 @@ function memberIn(thread: ThreadChannel, { target, ...remote }: RemoteMember): E
     ...remote,
     client: connect(remote.clientUrls, {}),
     async advance(duration) {
-      await thread.call(target, 'advance', duration);
-      clients.expire(await thread.call(target, 'expiredLeases', clients.leaseIds));
+      await remote.advance(duration);
+      clients.expire(await expiredLeases(clients.leaseIds));
     },
     async reset() {
-      await thread.call(target, 'checkResettable');
+      await checkResettable();
       clients.reset();
-      await thread.call(target, 'reset');
+      await remote.reset();
     },
     async link(options = {}) {
-      const link = await thread.call<RemoteLink>(target, 'link');
-      return linkIn(thread, link, connect(link.clientUrls, options));
+      const link = stubOf(thread, 'link', await remote.link());
+      const client = connect(link.clientUrls, options);
+      const close = (): Promise<void> => client.close().then(() => thread.cleanUp(link.close()));
+      return { ...link, client, close, [Symbol.asyncDispose]: close };
     },
-    fail: (fault) => faultIn(thread, target, 'fail', fault),
-    disturbDisk: (fault) => faultIn(thread, target, 'disturbDisk', fault),
-    pause: () => faultIn(thread, target, 'pause'),
-    heal: () => thread.call(target, 'heal'),
-    fork: () => openRemote(thread, target, 'fork'),
-    dump: () => thread.call(target, 'dump'),
-    history: (key) => thread.call(target, 'history', key),
-    diff: (from, to) => thread.call(target, 'diff', from, to),
+    fork: () => openMember(thread, remote.fork),
     close,
     [Symbol.asyncDispose]: close,
   };
 }
 
-export type RemoteLink = Pick<RemoteMember, 'target' | 'clientUrls'>;
-
-function linkIn(thread: ThreadChannel, link: RemoteLink, client: EtcdClient): ThreadLink {
-  const { target, clientUrls } = link;
-  const close = (): Promise<void> => client.close().then(() => thread.cleanUp(target, 'close'));
-  return {
-    clientUrls,
-    client,
-    cut: () => faultIn(thread, target, 'cut'),
-    delay: (duration) => faultIn(thread, target, 'delay', duration),
-    blackHole: () => faultIn(thread, target, 'blackHole'),
-    heal: () => thread.call(target, 'heal'),
-    close,
-    [Symbol.asyncDispose]: close,
-  };
+function faultIn(thread: ThreadChannel, reference: Reference<'fault'>): ThreadFault {
+  const fault = stubOf(thread, 'fault', reference);
+  const clear = (): Promise<void> => thread.cleanUp(fault.clear());
+  return { ...fault, clear, [Symbol.asyncDispose]: clear };
 }
 
-async function faultIn(
-  thread: ThreadChannel,
-  ...request: Parameters<ThreadChannel['call']>
-): Promise<ThreadFault> {
-  const target = await thread.call<number>(...request);
-  const clear = (): Promise<void> => thread.cleanUp(target, 'clear');
-  return { hits: () => thread.call(target, 'hits'), clear, [Symbol.asyncDispose]: clear };
+type Operations = typeof OPERATIONS;
+type ArgumentsOf<Own> = Own extends (...args: infer Arguments) => unknown ? Arguments : [];
+type ResultOf<Own> = Own extends (...args: never[]) => infer Result ? Result : Own;
+
+/** The asynchronous form of the method or property `Own`. */
+type Method<Own, Row> = Row extends { creates: infer K extends Kind }
+  ? (...args: ArgumentsOf<Own>) => Promise<K extends 'fault' ? ThreadFault : Reference<K>>
+  : ResultOf<Own> extends Promise<unknown>
+    ? Own
+    : (...args: ArgumentsOf<Own>) => Promise<ResultOf<Own>>;
+
+type Stub<K extends Kind> = Reference<K>['properties'] & {
+  [Name in keyof Operations[K] & keyof Objects[K]]: Method<Objects[K][Name], Operations[K][Name]>;
+};
+
+/** An object with the reference's properties and one method for each operation of its kind. */
+function stubOf<K extends Kind>(thread: ThreadChannel, kind: K, reference: Reference<K>): Stub<K> {
+  const methods = Object.entries<Operation>(OPERATIONS[kind]).map(([name, operation]) => {
+    const { params = [], creates } = operation;
+    const method = async (...args: readonly unknown[]): Promise<unknown> => {
+      // A test runner passes its context to a hook such as `etcd.heal`, and that cannot be sent.
+      const result = await thread.call(reference.target, name, args.slice(0, params.length));
+      return creates === 'fault' ? faultIn(thread, result as Reference<'fault'>) : result;
+    };
+    return [name, method];
+  });
+  return { ...reference.properties, ...Object.fromEntries(methods) };
 }

@@ -7,7 +7,7 @@ import { errorFrom, type SentError } from './thread-errors.ts';
 
 export interface ThreadRequest {
   readonly id: number;
-  /** The number of a member, link or fault in the thread. 0 is the thread itself. */
+  /** The number of a member, link or fault in the thread, or of the kit itself. */
   readonly target: number;
   readonly method: string;
   readonly args: readonly unknown[];
@@ -40,7 +40,7 @@ export class ThreadChannel {
       .unref();
   }
 
-  async call<T>(target: number, method: string, ...args: readonly unknown[]): Promise<T> {
+  async call(target: number, method: string, args: readonly unknown[]): Promise<unknown> {
     if (this.#ended !== null) throw this.#ended;
     const id = ++this.#lastId;
     try {
@@ -54,12 +54,12 @@ export class ThreadChannel {
     this.#waiting.delete(id);
     if (response === null) throw this.#ended;
     if (response.error !== undefined) throw errorFrom(response.error);
-    return response.result as T;
+    return response.result;
   }
 
   /** For `close` and `clear`, which have nothing left to do once the thread has exited. */
-  async cleanUp(target: number, method: string): Promise<void> {
-    await this.call(target, method).catch((error: unknown) => {
+  async cleanUp(call: Promise<void>): Promise<void> {
+    await call.catch((error: unknown) => {
       if (error !== this.#ended) throw error;
     });
   }
