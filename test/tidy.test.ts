@@ -459,6 +459,45 @@ describe('a rule notices', () => {
   });
 });
 
+/** One cycle for each import that leads back to a file still being visited. Types count. */
+function importCycles(files: readonly Source[]): readonly string[] {
+  const unvisited = new Map(files.map(({ path, imports }) => [path, imports]));
+  const visit = (path: string, trail: readonly string[]): string[] => {
+    if (trail.includes(path)) return [[...trail.slice(trail.indexOf(path)), path].join(' > ')];
+    const imports = unvisited.get(path) ?? [];
+    unvisited.delete(path);
+    return imports.flatMap(({ specifier }) =>
+      visit(join(dirname(path), specifier), [...trail, path]),
+    );
+  };
+  return files.flatMap(({ path }) => visit(path, []));
+}
+
+describe('an import cycle', () => {
+  it('is nowhere in src', () => {
+    const paths = programs.filter((path) => path.startsWith('src/'));
+    expectNone(importCycles(paths.map((path) => byPath.get(path) ?? read(path))));
+  });
+
+  it.each([
+    `import { a } from '../a.ts';`,
+    `import type { A } from '../a.ts';`,
+    `export type { A } from '../a.ts';`,
+    `type A = import('../a.ts').A;`,
+    `await import('../a.ts');`,
+  ])('is found when it closes with %s', (text) => {
+    const files = [
+      read('src/main.ts', `import './a.ts'; import './b.ts';`),
+      read('src/a.ts', `import './b.ts';`),
+      read('src/b.ts', `import './c/c.ts';`),
+    ];
+    expect(importCycles([...files, read('src/c/c.ts', '')])).toEqual([]);
+    expect(importCycles([...files, read('src/c/c.ts', text)])).toEqual([
+      'src/a.ts > src/b.ts > src/c/c.ts > src/a.ts',
+    ]);
+  });
+});
+
 it('every room has its floor', () => {
   const rooms = new Set(product.map(({ path }) => roomOf(path)));
   expect(FLOORS.flat().toSorted()).toEqual([...rooms].toSorted());
