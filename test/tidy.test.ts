@@ -25,6 +25,9 @@ const FLOORS: readonly (readonly string[])[] = readFileSync(join(ROOT, 'ARCHITEC
 /** Rooms whose files may share types with each other, though nothing that runs. */
 const PURE = ['raft/', 'mvcc/', 'lease/', 'auth/', 'wal/', 'bbolt/'];
 
+/** All that `dev/` may import from the layer below it: what the package exports too. */
+const KIT = ['src/embed/member.ts', 'src/embed/cluster.ts', 'src/embed/options.ts'];
+
 /** Every package that the product uses, and the only place that imports it. */
 const PACKAGES: Readonly<Record<string, string>> = {
   '@grpc/grpc-js': 'src/client/channel.ts',
@@ -106,6 +109,7 @@ const TIMER_OWNERS = [
   'src/simulation/escapes.ts',
   'src/log/write-queue.ts',
   'src/platform/',
+  'src/commands/srv.ts',
   'src/etcdctl/',
   'src/lab/',
   'src/ui/',
@@ -325,6 +329,7 @@ const RULES: Readonly<Record<string, (source: Source) => readonly string[]>> = {
       const target = join(dirname(source.path), specifier);
       const other = roomOf(target);
       if (!target.startsWith('src/') || target.endsWith('.test.ts')) return true;
+      if (room === 'dev/' && floorOf(other) === floorOf('embed/')) return !KIT.includes(target);
       if (other === room || floorOf(other) < floorOf(room)) return false;
       return !(typeOnly && PURE.includes(room) && PURE.includes(other));
     });
@@ -415,6 +420,11 @@ describe('a rule notices', () => {
     ['imports', 'src/h2/a.ts', `type A = import('../server/a.ts').A;`],
     ['imports', 'src/h2/a.ts', `export * from '../../test/support/a.ts';`],
     ['imports', 'src/h2/a.ts', `await import('./a.test.ts');`],
+    ['imports', 'src/proxy/a.ts', `import { a } from '../etcdctl/a.ts';`],
+    ['imports', 'src/lab/a.ts', `import type { A } from '../embed/a.ts';`],
+    ['imports', 'src/simulation/a.ts', `import { a } from '../embed/time/time.ts';`],
+    ['imports', 'src/dev/a.ts', `import { Host } from '../embed/group/host.ts';`],
+    ['imports', 'src/dev/a.ts', `import { a } from '../etcdctl/a.ts';`],
     ['each package', 'src/h2/a.ts', `import { parse } from 'yaml';`],
     ['each package', 'src/h2/a.ts', `import { readFileSync } from 'fs';`],
     ['deterministic', 'src/raft/raft.ts', 'Date.now();'],

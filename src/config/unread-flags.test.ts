@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url';
 import { type ESTree, parseSync } from 'rolldown/utils';
 import { expect, it } from 'vitest';
 import { type Command, nameOf } from '../commands/command.ts';
-import { text } from '../etcdctl/flags.ts';
+import { text } from '../commands/flags.ts';
 import { etcdctl } from '../etcdctl/program.ts';
 import { program as etcdctlV2 } from '../etcdctl/v2/program.ts';
 import { etcdutl } from '../etcdutl/commands.ts';

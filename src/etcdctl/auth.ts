@@ -7,9 +7,9 @@ import { rangeOf } from '../client/pairs.ts';
 import { type Permission, Type } from '../codec/gen/authpb.ts';
 import type { AuthRoleGetResponse, ResponseHeader } from '../codec/gen/etcdserverpb.ts';
 import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
+import { isSet, text } from '../commands/flags.ts';
 import { goQuote, goQuoteBytes } from '../config/go-text.ts';
 import { askSecret, type Cluster, readLine, withCluster } from './cluster.ts';
-import { isSet, text } from './flags.ts';
 import { AUTHENTICATION } from './groups.ts';
 import { headerFields, isHex, message, type Shown, show, textOfKey } from './output.ts';
 

@@ -3,12 +3,12 @@
 import type { EtcdClient } from '../client/client.ts';
 import { ClientError } from '../client/errors.ts';
 import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
+import { isSet, text } from '../commands/flags.ts';
 import { interruptible } from '../commands/interruptible.ts';
 import { progressOf } from '../commands/progress.ts';
 import { goQuote } from '../config/go-text.ts';
 import { systemClock } from '../platform/clock.ts';
 import { type Cluster, withCluster } from './cluster.ts';
-import { isSet, text } from './flags.ts';
 import { UTILITY } from './groups.ts';
 
 interface Load {

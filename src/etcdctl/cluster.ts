@@ -12,13 +12,14 @@ import { ClientError, type Peer } from '../client/errors.ts';
 import { unaryMethods } from '../client/rpc.ts';
 import { programRuntime } from '../client/system-runtime.ts';
 import { NEVER } from '../client/waits.ts';
+import type { Secrets } from '../commands/certificates.ts';
 import { type Call, CommandError, Exit } from '../commands/command.ts';
 import { variableOf, withEnvironment } from '../commands/environment.ts';
+import { logTo, type ShortLog } from '../commands/log.ts';
+import { statusText } from '../commands/status-text.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import { systemRandom } from '../platform/random.ts';
-import type { Secrets } from './certificates.ts';
 import { FORMATS } from './flags.ts';
-import { logTo, type ShortLog } from './log.ts';
 
 const PREFIX = 'ETCDCTL';
 /** Read elsewhere, or by etcdctl before 3.6, for which every script sets it. */
@@ -184,7 +185,7 @@ function commonOptions(call: Call): ConnectionOptions {
 async function endpointsOf(call: Call): Promise<readonly string[]> {
   const domain = call.flag('discovery-srv');
   if (domain !== '') {
-    const { endpointsOfDomain } = await import('./srv.ts');
+    const { endpointsOfDomain } = await import('../commands/srv.ts');
     const found = await endpointsOfDomain(domain, call.flag('discovery-srv-name'));
     const isSafe = (endpoint: string): boolean => {
       if (call.isSet('insecure-discovery') || !endpoint.startsWith('http://')) return true;
@@ -216,7 +217,7 @@ async function tlsOf(secrets: Secrets, call: Call, log: ShortLog): Promise<Conne
   const isPlain = call.isSet('insecure-transport') && Object.keys(options).length === 0;
   if (Object.values(secrets).every((path) => path === '')) return isPlain ? undefined : options;
   // Most commands need no certificates, and loading what reads them takes long.
-  const { contextOf } = await import('./certificates.ts');
+  const { contextOf } = await import('../commands/certificates.ts');
   return { ...options, secureContext: contextOf(secrets, log) };
 }
 
@@ -285,16 +286,6 @@ function peerText(peer: Peer | null): string {
   const { address, localAddress, isSecure } = peer;
   const info = isSecure ? 'tls' : 'insecure';
   return `Peer{Addr: '${address}', LocalAddr: '${localAddress}', AuthInfo: '${info}'}`;
-}
-
-/** As Go prints a gRPC status. A call that found no connection ends with its time. */
-export function statusText({ code, text, isUnsent }: ClientError): string {
-  if (isUnsent && code === 'UNAVAILABLE') {
-    const why = `latest balancer error: connection error: desc = "transport: ${text}"`;
-    return `rpc error: code = DeadlineExceeded desc = ${why}`;
-  }
-  const name = code.toLowerCase().replace(/(^|_)(.)/g, (_, __, letter) => letter.toUpperCase());
-  return `rpc error: code = ${name} desc = ${text}`;
 }
 
 /** Errors of etcd that its own client does not know by name. */

@@ -8,11 +8,11 @@ import { bytesFromKey, type Key } from '../base/types.ts';
 import { keyOf, keyTextOf, rangeOf } from '../client/pairs.ts';
 import type { KeySize } from '../codec/gen/extpb.ts';
 import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
+import { int, text } from '../commands/flags.ts';
 import { tableText } from '../commands/table.ts';
 import { goQuoteBytes } from '../config/go-text.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
 import { withCluster } from './cluster.ts';
-import { int, text } from './flags.ts';
 import { proposeKeys } from './folders.ts';
 import { RESPONSE_BYTES_MAX, type SizesPage, sizesOf } from './key-sizes.ts';
 

@@ -1,24 +1,9 @@
 /** The flags that every command of etcdctl takes. */
 
 import type { Flag } from '../commands/command.ts';
+import { duration, int, isSet, text } from '../commands/flags.ts';
 
 export const FORMATS = ['fields', 'json', 'protobuf', 'simple', 'table'];
-
-export function text(name: string, value: string, usage: string): Flag {
-  return { name, kind: 'string', default: value, usage };
-}
-
-export function isSet(name: string, usage: string, value = false): Flag {
-  return { name, kind: 'bool', default: String(value), usage };
-}
-
-export function int(name: string, usage: string, value = 0): Flag {
-  return { name, kind: 'int', default: String(value), usage };
-}
-
-export function duration(name: string, value: string, usage: string): Flag {
-  return { name, kind: 'duration', default: value, usage };
-}
 
 /** For commands that go to one member after the other. */
 export const clusterFlag = isSet('cluster', 'use all endpoints from the cluster member list');

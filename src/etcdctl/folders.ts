@@ -8,8 +8,8 @@ import type { EtcdClient } from '../client/client.ts';
 import { rangeOf } from '../client/pairs.ts';
 import { decodeKeyValue } from '../codec/key-value.ts';
 import type { Call, Command } from '../commands/command.ts';
+import { text } from '../commands/flags.ts';
 import { Cluster, withCluster } from './cluster.ts';
-import { text } from './flags.ts';
 import { goJsonString } from './go-json.ts';
 import { show, textOfKey } from './output.ts';
 

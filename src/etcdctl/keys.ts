@@ -16,9 +16,9 @@ import {
   SortTarget,
 } from '../codec/gen/etcdserverpb.ts';
 import { type Call, type Command, CommandError, Exit, type Output } from '../commands/command.ts';
+import { int, isSet, text } from '../commands/flags.ts';
 import { systemClock, timeoutSignal } from '../platform/clock.ts';
 import { type Cluster, withCluster } from './cluster.ts';
-import { int, isSet, text } from './flags.ts';
 import { proposeKeys } from './folders.ts';
 import { KEYS } from './groups.ts';
 import { inputBytes } from './lines.ts';

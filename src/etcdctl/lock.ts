@@ -4,12 +4,12 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import type { Hold } from '../client/hold.ts';
 import { type Command, CommandError, Exit } from '../commands/command.ts';
+import { int, isSet } from '../commands/flags.ts';
 import { untilSignal } from '../commands/interruptible.ts';
+import { logTo } from '../commands/log.ts';
 import { type Cluster, withCluster } from './cluster.ts';
-import { int, isSet } from './flags.ts';
 import { CONCURRENCY } from './groups.ts';
 import { showPairs } from './keys.ts';
-import { logTo } from './log.ts';
 import { problemOf } from './watch.ts';
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);

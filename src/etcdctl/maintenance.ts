@@ -13,12 +13,13 @@ import {
   type StatusResponse,
 } from '../codec/gen/etcdserverpb.ts';
 import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
+import { int } from '../commands/flags.ts';
 import { goQuote } from '../config/go-text.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
 import { systemClock } from '../platform/clock.ts';
 import { type Cluster, withCluster } from './cluster.ts';
-import { clusterFlag, int } from './flags.ts';
+import { clusterFlag } from './flags.ts';
 import { goJson, goJsonObject, goJsonString } from './go-json.ts';
 import { MAINTENANCE } from './groups.ts';
 import { revisionOf } from './numbers.ts';

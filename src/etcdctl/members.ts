@@ -3,11 +3,11 @@
 import { hexId, type MemberId } from '../base/types.ts';
 import type { Member, MemberListResponse, ResponseHeader } from '../codec/gen/etcdserverpb.ts';
 import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
+import { isSet, text } from '../commands/flags.ts';
 import type { Table } from '../commands/table.ts';
 import { goQuote, ValueError } from '../config/go-text.ts';
 import { checkUrl } from '../config/url.ts';
 import { withCluster } from './cluster.ts';
-import { isSet, text } from './flags.ts';
 import { MAINTENANCE } from './groups.ts';
 import { isSerializable } from './keys.ts';
 import { hexOf } from './numbers.ts';

@@ -7,9 +7,9 @@ import { rangeOf } from '../client/pairs.ts';
 import { type Operation, op } from '../client/txn.ts';
 import { WatchQueue } from '../client/watch-queue.ts';
 import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
+import { int, isSet, text } from '../commands/flags.ts';
 import { systemClock } from '../platform/clock.ts';
 import { type Cluster, loginOf, withCluster } from './cluster.ts';
-import { int, isSet, text } from './flags.ts';
 import { UTILITY } from './groups.ts';
 import { revisionOf } from './numbers.ts';
 
@@ -96,7 +96,7 @@ async function destinationOf(cluster: Cluster, endpoint: string): Promise<EtcdCl
   const files = { cert: cert ?? '', key: key ?? '', cacert: cacert ?? '' };
   const hasFiles = Object.values(files).some((path) => path !== '');
   const secure = call.isSet('dest-insecure-transport') ? undefined : {};
-  const { contextOf } = await import('./certificates.ts');
+  const { contextOf } = await import('../commands/certificates.ts');
   const tls = hasFiles ? { secureContext: contextOf(files, log) } : secure;
   return cluster.clientOf(cluster.elsewhere(endpoint, { ...login, tls }));
 }

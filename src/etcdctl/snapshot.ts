@@ -7,15 +7,16 @@ import { type Call, type Command, CommandError, Exit } from '../commands/command
 import { withEnvironment } from '../commands/environment.ts';
 import { pathError } from '../commands/files.ts';
 import { interruptible } from '../commands/interruptible.ts';
+import { logTo } from '../commands/log.ts';
 import { progressOf } from '../commands/progress.ts';
+import { statusText } from '../commands/status-text.ts';
 import { printStatus, restoreCommand, statusCommand } from '../etcdutl/snapshot-commands.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
 import { systemClock, timeoutSignal } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
-import { type Cluster, statusText, textOf, withCluster } from './cluster.ts';
+import { type Cluster, textOf, withCluster } from './cluster.ts';
 import { MAINTENANCE } from './groups.ts';
-import { logTo } from './log.ts';
 
 const PRIVATE = 0o600;
 /** A file of whole sectors has a digest behind it. */

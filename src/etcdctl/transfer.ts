@@ -3,6 +3,7 @@
 import { BulkPutError, putAll, putBatch } from '../client/bulk-put.ts';
 import { type Command, CommandError, Exit } from '../commands/command.ts';
 import { pathError } from '../commands/files.ts';
+import { text } from '../commands/flags.ts';
 import { interruptible } from '../commands/interruptible.ts';
 import { ValueError } from '../config/go-text.ts';
 import {
@@ -14,7 +15,6 @@ import {
 } from '../config/key-file.ts';
 import { MIB, STDIN } from '../config/text-file.ts';
 import { withCluster } from './cluster.ts';
-import { text } from './flags.ts';
 import { proposeKeys } from './folders.ts';
 
 /** Limit: a page of the largest values must arrive within --command-timeout. */

@@ -11,9 +11,9 @@ import {
 } from '../codec/gen/etcdserverpb.ts';
 import { type Command, CommandError, Exit, nameOf, type Program } from '../commands/command.ts';
 import { readCommand } from '../commands/command-line.ts';
+import { isSet } from '../commands/flags.ts';
 import { goQuoteBytes, goUnquote, saturate } from '../config/go-text.ts';
 import { withCluster } from './cluster.ts';
-import { isSet } from './flags.ts';
 import { KEYS } from './groups.ts';
 import {
   deleteCommand,

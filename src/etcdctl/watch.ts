@@ -11,10 +11,10 @@ import type { WatchCreateRequest, WatchResponse } from '../codec/gen/etcdserverp
 import { decodeKeyValue } from '../codec/key-value.ts';
 import { type Call, type Command, CommandError, Exit, type Output } from '../commands/command.ts';
 import { readCommand } from '../commands/command-line.ts';
+import { int, isSet } from '../commands/flags.ts';
 import { goQuote, goQuoteBytes } from '../config/go-text.ts';
 import { drainStdio } from '../platform/stdio.ts';
 import { type Cluster, textOf, withCluster } from './cluster.ts';
-import { int, isSet } from './flags.ts';
 import { proposeKeys } from './folders.ts';
 import { goJson, goJsonObject, goJsonString } from './go-json.ts';
 import { KEYS } from './groups.ts';

@@ -12,10 +12,6 @@ export const dataDirFlag: Flag = {
   isDirectory: true,
 };
 
-export function text(name: string, value: string, usage: string): Flag {
-  return { name, kind: 'string', default: value, usage };
-}
-
 export function onlyArg({ args }: Call, command: string): string {
   const [path] = args;
   if (args.length === 1 && path !== undefined) return path;

@@ -11,12 +11,13 @@ import {
 } from '../commands/command.ts';
 import { completionCommand } from '../commands/completion.ts';
 import { join, statOf } from '../commands/files.ts';
+import { text } from '../commands/flags.ts';
 import { interruptible } from '../commands/interruptible.ts';
 import { manualCommand } from '../commands/manual.ts';
 import { progressOf } from '../commands/progress.ts';
 import { breathe } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
-import { consoleLog, dataDirFlag, onlyArg, text } from './arguments.ts';
+import { consoleLog, dataDirFlag, onlyArg } from './arguments.ts';
 import { defragment } from './defragment.ts';
 import { hashOfDatabase, hashOfFile } from './hash-kv.ts';
 import { migrate } from './migrate.ts';

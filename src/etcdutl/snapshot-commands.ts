@@ -5,11 +5,12 @@
 
 import { type Call, type Command, CommandError, Exit, type Flag } from '../commands/command.ts';
 import { join, statOf } from '../commands/files.ts';
+import { text } from '../commands/flags.ts';
 import { interruptible } from '../commands/interruptible.ts';
 import { progressOf } from '../commands/progress.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
 import { breathe } from '../platform/clock.ts';
-import { consoleLog, dataDirFlag, onlyArg, text } from './arguments.ts';
+import { consoleLog, dataDirFlag, onlyArg } from './arguments.ts';
 import { printerOf } from './printer.ts';
 
 export const statusCommand: Command = {

@@ -9,7 +9,7 @@ import { nameLookup } from '../platform/name-lookup.ts';
 import type { Endpoint } from './addresses.ts';
 
 const records = vi.hoisted((): Endpoint[] => []);
-vi.mock('../etcdctl/srv.ts', () => ({ recordsOfDomain: async () => records }));
+vi.mock('../commands/srv.ts', () => ({ recordsOfDomain: async () => records }));
 
 /** Starts a member whose key `id` tells it apart, and lists it in the SRV records. */
 async function publish(id: string, priority: number, options: EtcdOptions = {}): Promise<void> {

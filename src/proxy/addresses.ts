@@ -1,7 +1,7 @@
 /** Where a proxy listens and where it forwards to: --listen-addr, --endpoints, --discovery-srv. */
 
 import { type Call, CommandError, Exit } from '../commands/command.ts';
-import { recordsOfDomain } from '../etcdctl/srv.ts';
+import { recordsOfDomain } from '../commands/srv.ts';
 import type { Log } from '../log/log.ts';
 import { resolveHost } from '../platform/hosts.ts';
 import { routeTo } from '../platform/http-tunnel.ts';

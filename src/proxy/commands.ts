@@ -10,8 +10,8 @@ import {
   type Program,
 } from '../commands/command.ts';
 import { execute } from '../commands/command-line.ts';
+import { duration, int, isSet, text } from '../commands/flags.ts';
 import { interruptible } from '../commands/interruptible.ts';
-import { duration, int, isSet, text } from '../etcdctl/flags.ts';
 import { createLog } from '../log/lines.ts';
 import type { Log } from '../log/log.ts';
 import { notifyReady, prepareForSignals, takeLaunched } from '../platform/service.ts';

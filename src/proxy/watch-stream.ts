@@ -16,7 +16,7 @@ import {
   type WatchResponse,
 } from '../codec/gen/etcdserverpb.ts';
 import { decode, encode } from '../codec/wire.ts';
-import { statusText } from '../etcdctl/cluster.ts';
+import { statusText } from '../commands/status-text.ts';
 import { breathe } from '../platform/clock.ts';
 import type { Downstream } from './downstream.ts';
 import { ProgressRequests } from './progress-requests.ts';

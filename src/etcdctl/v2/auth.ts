@@ -2,9 +2,9 @@
 
 import { posix } from 'node:path';
 import type { Call, Command } from '../../commands/command.ts';
+import { isSet, text } from '../../commands/flags.ts';
 import type { Role } from '../../v2/accounts.ts';
 import { askSecret } from '../cluster.ts';
-import { isSet, text } from '../flags.ts';
 import { Client, fail } from './client.ts';
 
 type Kind = 'user' | 'role';

@@ -3,15 +3,15 @@
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { request as httpsRequest } from 'node:https';
 import { text as readText } from 'node:stream/consumers';
+import { contextOf } from '../../commands/certificates.ts';
 import { type Call, CommandError } from '../../commands/command.ts';
 import { variableOf } from '../../commands/environment.ts';
+import { logTo } from '../../commands/log.ts';
+import { endpointsOfDomain } from '../../commands/srv.ts';
 import { timeoutSignal, timerMs } from '../../platform/clock.ts';
 import { routeTo } from '../../platform/http-tunnel.ts';
 import { verifyingAgent } from '../../tls/dial.ts';
-import { contextOf } from '../certificates.ts';
 import { loginOf } from '../cluster.ts';
-import { logTo } from '../log.ts';
-import { endpointsOfDomain } from '../srv.ts';
 
 /** The v2 commands have their own exit codes. */
 export const Exit = { ERROR: 1, BAD_CONNECTION: 2, SERVER_ERROR: 4, UNHEALTHY: 5 } as const;

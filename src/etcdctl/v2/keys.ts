@@ -3,7 +3,7 @@
 import { posix } from 'node:path';
 import { text as readText } from 'node:stream/consumers';
 import type { Call, Command } from '../../commands/command.ts';
-import { int, isSet, text } from '../flags.ts';
+import { int, isSet, text } from '../../commands/flags.ts';
 import { Client, Exit, errorText, fail, type Response } from './client.ts';
 
 interface Node {

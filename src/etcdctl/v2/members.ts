@@ -2,8 +2,8 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Call, type Command, CommandError } from '../../commands/command.ts';
+import { isSet } from '../../commands/flags.ts';
 import { goQuote } from '../../config/go-text.ts';
-import { isSet } from '../flags.ts';
 import { Client, Exit, errorText, fail } from './client.ts';
 
 interface Member {

@@ -3,8 +3,8 @@
 import { SERVER_VERSION } from '../../base/version.ts';
 import type { Command, Flag, Output, Program } from '../../commands/command.ts';
 import { execute } from '../../commands/command-line.ts';
+import { isSet, text } from '../../commands/flags.ts';
 import { helpOf } from '../../commands/usage.ts';
-import { isSet, text } from '../flags.ts';
 import { authCommand, roleCommand, userCommand } from './auth.ts';
 import { keyCommands } from './keys.ts';
 import { clusterHealthCommand, memberCommand } from './members.ts';

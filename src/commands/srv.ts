@@ -1,7 +1,7 @@
 /** Endpoints that a domain names in its SRV records, those behind TLS first. */
 
-import { CommandError, Exit } from '../commands/command.ts';
 import { serviceResolver } from '../platform/hosts.ts';
+import { CommandError, Exit } from './command.ts';
 
 const LOOKUP_MS_MAX = 10_000;
 

@@ -1,8 +1,8 @@
 /** The files of --cert, --key and --cacert as TLS takes them. */
 
-import { CommandError, Exit } from '../commands/command.ts';
 import { type ClientFiles, clientContext } from '../tls/dial.ts';
 import { TlsError } from '../tls/material.ts';
+import { CommandError, Exit } from './command.ts';
 import type { ShortLog } from './log.ts';
 
 export type Secrets = ClientFiles;
