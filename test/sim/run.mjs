@@ -1,4 +1,4 @@
-// `npm run sim -- --seed N [--verbose]` or `--seeds A-B [--out FILE]`, and with `--broken "<rule>"`
+// `npm run sim -- --seed N [--verbose]` or `--seeds A-B`, and with `--broken "<rule>"`
 // the same with one of the rules in `mutations.mjs` broken.
 
 import { load } from './bundle.mjs';
