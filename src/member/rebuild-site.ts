@@ -9,15 +9,15 @@ import type { Merge } from '../repair/merge.ts';
 import { openState } from '../replica/open-state.ts';
 import { receivedIndex } from '../replica/position.ts';
 import { flushState, type Rebuilding, replay, replayWal } from '../replica/replay.ts';
-import { LevelEngine } from '../storage/level-engine.ts';
 import { RowTable } from '../storage/rows.ts';
 import { v2Backend } from '../v2/backend.ts';
 import { type Recovered, Wal } from '../wal/wal.ts';
-import { openAuth } from './storage.ts';
+import type { Backends, MemberPorts } from './ports.ts';
 
-export interface SiteOptions extends World {
+export interface SiteOptions extends World, Pick<MemberPorts, 'openAuth'> {
   readonly config: Settings;
   readonly disk: Disk;
+  readonly backends: Backends;
   readonly log: Log;
   readonly signal: AbortSignal;
 }
@@ -50,7 +50,7 @@ export class Site {
 
   buildMerged(merge: Merge): Promise<Proof | null> {
     return this.build('the intact rows of the backend', async () => {
-      const engine = await this.#openEngine();
+      const engine = await this.options.backends.open(this.path);
       try {
         const loaded = await engine.beginReplacement(merge.rows(this.path));
         await loaded.commit(() => {});
@@ -81,10 +81,9 @@ export class Site {
   }
 
   async withState<T>(use: (target: Rebuilding) => Promise<T>): Promise<T> {
-    const { config, clock, log } = this.options;
     // Its own token provider: replayed logins must not make expired tokens valid again.
-    const auth = openAuth(config, clock, log);
-    const engine = await this.#openEngine();
+    const auth = this.options.openAuth();
+    const engine = await this.options.backends.open(this.path);
     try {
       const parts = { ...this.options, engine, auth, v2: v2Backend, space: () => true };
       const rows = await RowTable.open(engine, { keepsSums: true });
@@ -93,10 +92,6 @@ export class Site {
       await auth.passwords.close();
       await engine.close();
     }
-  }
-
-  #openEngine(): Promise<LevelEngine> {
-    return LevelEngine.open(this.path, { syncs: !this.options.config.unsafeNoFsync });
   }
 }
 

@@ -7,13 +7,10 @@
  */
 
 import { effective } from '../config/start.ts';
-import { breathe } from '../platform/clock.ts';
-import { checkWalReaches, readDigest } from '../repair/digest-file.ts';
+import { checkWalReaches } from '../repair/digest-file.ts';
 import { type Proof, positionOf } from '../repair/evidence.ts';
 import { Merge } from '../repair/merge.ts';
 import { BootstrapError } from '../replica/bootstrap-error.ts';
-import { DamagedBackend } from '../storage/damaged-backend.ts';
-import { copyIntactPrefix } from '../storage/open-copy.ts';
 import { Wal } from '../wal/wal.ts';
 import { fromPeers, type PeerOptions } from './rebuild-from-peers.ts';
 import { Site } from './rebuild-site.ts';
@@ -41,7 +38,7 @@ export const NO_SOURCE =
 
 /** Rejects with a `BootstrapError` if there is nothing to rebuild from. */
 export async function rebuildBackend(options: RebuildOptions, damage: Error): Promise<Rebuilt> {
-  const { config, disk, signal } = options;
+  const { config, disk, backends, breathe, signal } = options;
   const { walDir, snapDir } = effective(config);
   if (!(await Wal.exists(disk, walDir))) throw unrepairable(damage, `${walDir} has no WAL`);
   // The other sources do not depend on the damaged files, whatever is wrong with them.
@@ -51,9 +48,9 @@ export async function rebuildBackend(options: RebuildOptions, damage: Error): Pr
     return null;
   };
   const pace = (): Promise<void> => breathe().then(() => signal.throwIfAborted());
-  const backend = await DamagedBackend.open(`${snapDir}/db`).catch(unreadable);
+  const backend = await backends.openDamaged(`${snapDir}/db`).catch(unreadable);
   const position = await positionOf(backend).catch(unreadable);
-  const site = new Site(options, { digest: await readDigest(snapDir), backend, position, pace });
+  const site = new Site(options, { digest: await backends.readDigest(), backend, position, pace });
   try {
     await site.withWal(async (wal) => checkWalReaches(walDir, wal, site.witnesses.digest));
     let proof = (await fromIntactPrefix(site)) ?? (await site.build('the WAL', async () => []));
@@ -80,10 +77,10 @@ export async function rebuildBackend(options: RebuildOptions, damage: Error): Pr
 
 /** Continues from an older state that the damaged backend still holds. */
 function fromIntactPrefix(site: Site): Promise<Proof | null> {
-  const { config, log, signal } = site.options;
+  const { config, backends, log, signal } = site.options;
   return site
     .build('an older state of the backend and the WAL', async () => {
-      await copyIntactPrefix(`${effective(config).snapDir}/db`, site.path);
+      await backends.copyIntactPrefix(`${effective(config).snapDir}/db`, site.path);
       return ['the checksums of an older state of the backend'];
     })
     .catch((error: unknown) => {

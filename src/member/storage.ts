@@ -3,7 +3,6 @@
  * and those of tests are opened here alike; they differ in the folder and the world that they get.
  */
 
-import { existsSync, statSync } from 'node:fs';
 import type { Passwords, TokenProvider } from '../auth/token-provider.ts';
 import type { Clock, Disk, Engine, World } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
@@ -13,29 +12,17 @@ import { BcryptPasswords } from '../credentials/passwords.ts';
 import type { Log } from '../log/log.ts';
 import { copyIndex, type Index as KeyIndex } from '../mvcc/build-index.ts';
 import { systemClock } from '../platform/clock.ts';
-import { systemDisk, touchDir, unsyncedDisk } from '../platform/disk.ts';
 import { MemoryDisk } from '../platform/memory-disk.ts';
 import { systemRandom } from '../platform/random.ts';
-import { checkReached, digestWriter, readDigest, removeDigest } from '../repair/digest-file.ts';
-import {
-  BootstrapError,
-  type KnownState,
-  makeFolders,
-  markPosition,
-} from '../replica/bootstrap.ts';
-import { StaleBackendError } from '../replica/bootstrap-error.ts';
+import { type KnownState, makeFolders, markPosition } from '../replica/bootstrap.ts';
 import { storedPosition } from '../replica/position.ts';
 import { Replica, type ReplicaOptions } from '../replica/replica.ts';
-import { EngineError } from '../storage/errors.ts';
-import { LevelEngine } from '../storage/level-engine.ts';
-import { tryLock, type Unlock } from '../storage/lock.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 import { RowTable } from '../storage/rows.ts';
 import { Defragmentation } from '../upkeep/defragmentation.ts';
 import { DatabaseSize, Space } from '../upkeep/space.ts';
 import { Wal } from '../wal/wal.ts';
 import type { Observation } from './observation.ts';
-import { nextDatabase, takeOver } from './take-over.ts';
 
 export interface StorageOptions
   extends World,
@@ -71,11 +58,11 @@ export async function openStorage(options: StorageOptions): Promise<Storage> {
 async function openReplica(options: StorageOptions): Promise<Storage> {
   const { folder, ...given } = options;
   const { config, clock, heapBytes, log, observation } = given;
-  const { disk, engine } = folder;
+  const { disk, engine, recordDigest } = folder;
   // What lies in memory is not kept there twice.
   const rows = await RowTable.open(
     engine,
-    engine instanceof MemoryEngine ? { cacheBytes: 0 } : { keepsSums: true },
+    recordDigest === undefined ? { cacheBytes: 0 } : { keepsSums: true },
   );
   let replica: Replica | null = null;
   const size = new DatabaseSize(() => replica?.view().rows ?? rows);
@@ -93,7 +80,7 @@ async function openReplica(options: StorageOptions): Promise<Storage> {
     disk,
     engine,
     rows,
-    recordDigest: digestWriter(effective(config).snapDir, log),
+    recordDigest,
     space: (cost: number) => space.fits(cost),
     observer: { ...observation.replica, compactions: observation.compactions(size) },
   };
@@ -106,6 +93,8 @@ async function openReplica(options: StorageOptions): Promise<Storage> {
 export interface DataFolder extends KnownState {
   readonly disk: Disk;
   readonly engine: Engine;
+  /** Left out in memory, where a backend is never rebuilt. */
+  readonly recordDigest?: (digest: Uint8Array) => void;
 }
 
 /** Outlives the member, but not the process. */
@@ -160,77 +149,6 @@ export class MemoryFolder {
     this.#index = null;
     this.#engine = this.#engine.restart();
     return { disk: this.disk, engine: this.#engine, index };
-  }
-}
-
-/** Creates the data directory if needed, and locks it. Rejects if it is unusable or in use. */
-export async function lockDataDir(config: Settings, log: Log): Promise<Unlock> {
-  const { memberDir, snapDir } = effective(config);
-  touchFolders({ data: config.dataDir, member: memberDir }, log);
-  await makeFolders(diskOf(config), config);
-  const unlock = await tryLock(`${memberDir}/lock`).catch((cause: unknown) => {
-    throw new EngineError('unreadable', `${memberDir}/lock`, cause);
-  });
-  if (unlock !== null) return unlock;
-  throw new EngineError('locked', `${snapDir}/db`, 'a member or etcdutl has locked the directory');
-}
-
-export function diskOf(config: Settings): Disk {
-  return config.unsafeNoFsync ? unsyncedDisk : systemDisk;
-}
-
-/** Opens the backend in `memory`, or else in the data directory, which the caller has locked. */
-export async function openDataFolder(
-  config: Settings,
-  memory: MemoryFolder | null,
-  log: Log,
-  onDamage: (error: Error) => void,
-): Promise<DataFolder> {
-  const { snapDir, walDir } = effective(config);
-  if (memory !== null) {
-    await makeFolders(memory.disk, config);
-    // Where all folders lie was there before them on a real disk.
-    await memory.disk.syncDir('');
-    return memory.reopen();
-  }
-  const disk = diskOf(config);
-  const hasWal = await Wal.exists(disk, walDir);
-  if (hasWal && (await isBackendMissing(disk, snapDir)))
-    throw new StaleBackendError('it is missing');
-  const known = await takeOver(disk, config, log);
-  const engine = await LevelEngine.open(`${snapDir}/db`, {
-    syncs: !config.unsafeNoFsync,
-    onDamage,
-    onNotice: (level, message, fields) => log[level](message, fields),
-  });
-  try {
-    const { index } = storedPosition((key) => engine.get(key));
-    if (hasWal) checkReached(index, await readDigest(snapDir));
-    else if (index === 0) await removeDigest(snapDir);
-    return { ...known, disk, engine };
-  } catch (error) {
-    await engine.close();
-    throw error;
-  }
-}
-
-/** It is created before the WAL. Replaying the WAL into a new one is a repair, and is checked. */
-async function isBackendMissing(disk: Disk, snapDir: string): Promise<boolean> {
-  if (existsSync(nextDatabase(snapDir))) return false;
-  const stats = statSync(`${snapDir}/db`, { throwIfNoEntry: false });
-  return (
-    stats === undefined || (stats.isDirectory() && (await disk.list(`${snapDir}/db`)).length === 0)
-  );
-}
-
-function touchFolders(folders: Readonly<Record<string, string>>, log: Log): void {
-  for (const [what, dir] of Object.entries(folders)) {
-    try {
-      touchDir(dir, log);
-    } catch (cause) {
-      const reason = cause instanceof Error ? cause.message : String(cause);
-      throw new BootstrapError(`cannot access ${what} directory: ${reason}`, { cause });
-    }
   }
 }
 

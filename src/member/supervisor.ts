@@ -7,12 +7,11 @@
 
 import { AssertionError, must } from '../base/assert.ts';
 import { errors } from '../base/errors.ts';
-import { type Clock, pause } from '../base/ports.ts';
+import { type Clock, type Disk, pause } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import type { RepairMetrics } from '../metrics/repair-families.ts';
-import { systemDisk } from '../platform/disk.ts';
 import { isInValues, type Mending } from '../repair/mend.ts';
 import { BootstrapError, StaleBackendError } from '../replica/bootstrap-error.ts';
 import { LOST_WAL_REMEDY } from '../replica/lost-wal.ts';
@@ -33,7 +32,7 @@ export interface Run {
   readonly replica: Replica;
   /** Resolves when clients are served. */
   serve(): Promise<void>;
-  /** `null` for a member in memory. */
+  /** `null` for a backend without value files. */
   mending(damage: Error): Mending | null;
   /** Only the first call counts. `repair` keeps the listeners, and flushes nothing. */
   stop(how: Ending | 'repair'): Promise<void>;
@@ -48,6 +47,7 @@ export interface RunHooks {
 interface SupervisorOptions<R> {
   readonly config: Settings;
   readonly clock: Clock;
+  readonly disk: Disk;
   readonly log: Log;
   readonly metrics: RepairMetrics;
   readonly stopping: AbortController;
@@ -271,7 +271,8 @@ export class Supervisor<R extends Run> {
   #hasHistory(signal: AbortSignal): Promise<boolean> {
     const range = { after: 0, upTo: this.run.replica.wal.snapshotIndex };
     const skip = async (): Promise<void> => signal.throwIfAborted();
-    return readHistory(systemDisk, effective(this.#options.config).walDir, range, skip);
+    const { config, disk } = this.#options;
+    return readHistory(disk, effective(config).walDir, range, skip);
   }
 
   get #isWornOut(): boolean {

@@ -1,0 +1,153 @@
+/**
+ * Builds a member from its configuration and ports. The program, the test kit and the simulator all
+ * call `assembleMember`, and differ only in the ports that they pass.
+ */
+
+import { must } from '../base/assert.ts';
+import type { Engine } from '../base/ports.ts';
+import type { ClusterId, MemberId } from '../base/types.ts';
+import type { ChangeMembers } from '../cluster/member-changes.ts';
+import type { Settings } from '../config/flags.ts';
+import { closingFields } from '../config/start.ts';
+import type { Log } from '../log/log.ts';
+import type { Registry } from '../metrics/prom-registry.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { Unlock } from '../storage/lock.ts';
+import type { Backends, MemberPorts } from './ports.ts';
+import { type RebuildOptions, rebuildBackend } from './rebuild.ts';
+import { openRun, type Parts } from './run.ts';
+import type { Served } from './services.ts';
+import type { AuthParts } from './storage.ts';
+import { type Ending, Supervisor } from './supervisor.ts';
+
+export interface AssemblyOptions extends MemberPorts {
+  readonly config: Settings;
+  /** See `chooseStart`. */
+  readonly foundsTogether: boolean;
+  /** Aborting it ends the start. Closing the member aborts it. */
+  readonly stopping: AbortController;
+  /** Called when the member serves its peers and begins to wait for a quorum. */
+  readonly onRunning: (member: AssembledMember) => void;
+  /** Hears that the replica has ended, by a broken disk or a bug: the member should end too. */
+  readonly onFatal: (error: unknown) => void;
+  /** The cluster has removed this member for good: it should be closed. */
+  readonly onRemoved: () => void;
+}
+
+export interface AssembledMember {
+  readonly memberId: MemberId;
+  readonly clusterId: ClusterId;
+  /** A repair replaces this, `engine` and `served`: do not keep them. */
+  readonly replica: Replica;
+  readonly engine: Engine;
+  readonly served: Pick<Served, 'services' | 'methods'>;
+  readonly changeMembers: ChangeMembers;
+  readonly metricsRegistry: () => Promise<Registry>;
+  close(ending?: Ending): Promise<void>;
+}
+
+/**
+ * Resolves when the member serves clients. It owns what outlives a repair: the network, the
+ * directory lock and the metrics. It closes them also when it fails.
+ */
+export async function assembleMember(options: AssemblyOptions): Promise<AssembledMember> {
+  const { log, directory, network, observation, openAuth, stopping } = options;
+  const { disk, backends } = directory;
+  let firstAuth: AuthParts | null = null;
+  let unlock: Unlock | null = null;
+  let member: AssembledMember | null = null;
+  let closed: Promise<void> | null = null;
+  const supervisor = new Supervisor({
+    ...options,
+    disk,
+    metrics: observation.repair,
+    open(hooks) {
+      const auth = firstAuth ?? openAuth();
+      firstAuth = null;
+      return openRun({ ...options, ...hooks, auth, signal: stopping.signal });
+    },
+    rebuild: backends && ((damage) => rebuild(options, backends, damage)),
+  });
+  const close = (ending: Ending = 'alone'): Promise<void> => {
+    closed ??= closing(options, async () => {
+      try {
+        await supervisor.close(ending);
+      } finally {
+        await observation.close();
+        await network.close();
+        await unlock?.();
+      }
+    });
+    return closed;
+  };
+  try {
+    // An invalid --auth-token must fail before anything is created on disk.
+    firstAuth = openAuth();
+    unlock = await directory.lock();
+    await supervisor.start(() => {
+      member = memberOf(() => supervisor.run.parts, observation, close);
+      options.onRunning(member);
+    });
+    return must<AssembledMember>(member, 'the member is running');
+  } catch (error) {
+    const reason = error instanceof Error ? error.message : `${error}`;
+    if (member === null) log.error('bootstrap failed', { error: reason });
+    await close();
+    throw error;
+  }
+}
+
+function memberOf(
+  parts: () => Parts,
+  observation: MemberPorts['observation'],
+  close: AssembledMember['close'],
+): AssembledMember {
+  const { memberId, clusterId } = parts().storage.replica;
+  return {
+    memberId,
+    clusterId,
+    get replica() {
+      return parts().storage.replica;
+    },
+    get engine() {
+      return parts().storage.engine;
+    },
+    get served() {
+      return parts().served;
+    },
+    changeMembers: (...args) => parts().served.changeMembers(...args),
+    metricsRegistry: () => observation.metricsRegistry(),
+    close,
+  };
+}
+
+async function rebuild(options: AssemblyOptions, backends: Backends, damage: Error) {
+  const { config, clock, random, breathe, log, openAuth, directory, network, stopping } = options;
+  network.suspendClients();
+  const peerClient = network.openPeerClient();
+  const connect: RebuildOptions['connect'] = (ids, onRemote) => {
+    network.suspendPeers();
+    const transport = network.connect(ids, onRemote);
+    transport.serve(null);
+    return transport.peers;
+  };
+  const ports = { clock, random, breathe, log, openAuth, disk: directory.disk, backends };
+  const { signal } = stopping;
+  try {
+    return await rebuildBackend({ ...ports, config, peerClient, connect, signal }, damage);
+  } finally {
+    network.suspendPeers();
+    peerClient.close();
+  }
+}
+
+/** etcd: these lines are also around the end of a start that has failed. */
+export async function closing(
+  { config, log }: { readonly config: Settings; readonly log: Log },
+  close: () => Promise<void>,
+): Promise<void> {
+  const fields = closingFields(config);
+  log.info('closing etcd server', fields);
+  await close();
+  log.info('closed etcd server', fields);
+}

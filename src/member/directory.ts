@@ -1,0 +1,116 @@
+/** A member's data directory as a port: on disk with LevelDB, or in memory. */
+
+import { existsSync, statSync } from 'node:fs';
+import type { Disk } from '../base/ports.ts';
+import type { Settings } from '../config/flags.ts';
+import { effective } from '../config/start.ts';
+import type { Log } from '../log/log.ts';
+import { systemDisk, touchDir, unsyncedDisk } from '../platform/disk.ts';
+import { checkReached, digestWriter, readDigest, removeDigest } from '../repair/digest-file.ts';
+import { BootstrapError, makeFolders } from '../replica/bootstrap.ts';
+import { StaleBackendError } from '../replica/bootstrap-error.ts';
+import { storedPosition } from '../replica/position.ts';
+import { DamagedBackend } from '../storage/damaged-backend.ts';
+import { EngineError } from '../storage/errors.ts';
+import { LevelEngine, type LevelEngineOptions } from '../storage/level-engine.ts';
+import { tryLock, type Unlock } from '../storage/lock.ts';
+import { copyIntactPrefix } from '../storage/open-copy.ts';
+import { Wal } from '../wal/wal.ts';
+import type { Backends, DataDirectory } from './ports.ts';
+import type { DataFolder, MemoryFolder } from './storage.ts';
+import { nextDatabase, takeOver } from './take-over.ts';
+
+export function memoryDirectory(config: Settings, memory: MemoryFolder): DataDirectory {
+  return {
+    disk: memory.disk,
+    backends: null,
+    lock: async () => null,
+    async open() {
+      await makeFolders(memory.disk, config);
+      // Where all folders lie was there before them on a real disk.
+      await memory.disk.syncDir('');
+      return memory.reopen();
+    },
+  };
+}
+
+export function diskDirectory(config: Settings, log: Log): DataDirectory {
+  const { snapDir } = effective(config);
+  const syncs = !config.unsafeNoFsync;
+  const disk = syncs ? systemDisk : unsyncedDisk;
+  const onNotice: LevelEngineOptions['onNotice'] = (level, message, fields) =>
+    log[level](message, fields);
+  const backends: Backends = {
+    open: (path, onDamage) =>
+      LevelEngine.open(path, onDamage === undefined ? { syncs } : { syncs, onDamage, onNotice }),
+    isMissing: () => isBackendMissing(disk, snapDir),
+    takeOver: () => takeOver(disk, config, log),
+    openDamaged: (path) => DamagedBackend.open(path),
+    copyIntactPrefix,
+    recordDigest: digestWriter(snapDir, log),
+    readDigest: () => readDigest(snapDir),
+    removeDigest: () => removeDigest(snapDir),
+  };
+  return {
+    disk,
+    backends,
+    lock: () => lockDataDir(disk, config, log),
+    open: (onDamage) => openBackend(config, disk, backends, onDamage),
+  };
+}
+
+/** Creates the data directory if needed, and locks it. Rejects if it is unusable or in use. */
+async function lockDataDir(disk: Disk, config: Settings, log: Log): Promise<Unlock> {
+  const { memberDir, snapDir } = effective(config);
+  touchFolders({ data: config.dataDir, member: memberDir }, log);
+  await makeFolders(disk, config);
+  const unlock = await tryLock(`${memberDir}/lock`).catch((cause: unknown) => {
+    throw new EngineError('unreadable', `${memberDir}/lock`, cause);
+  });
+  if (unlock !== null) return unlock;
+  throw new EngineError('locked', `${snapDir}/db`, 'a member or etcdutl has locked the directory');
+}
+
+/** Opens the backend in a data directory that the caller has locked. */
+export async function openBackend(
+  config: Settings,
+  disk: Disk,
+  backends: Backends,
+  onDamage: (error: Error) => void,
+): Promise<DataFolder> {
+  const { snapDir, walDir } = effective(config);
+  const hasWal = await Wal.exists(disk, walDir);
+  if (hasWal && (await backends.isMissing()))
+    throw new StaleBackendError('it is missing');
+  const known = await backends.takeOver();
+  const engine = await backends.open(`${snapDir}/db`, onDamage);
+  try {
+    const { index } = storedPosition((key) => engine.get(key));
+    if (hasWal) checkReached(index, await backends.readDigest());
+    else if (index === 0) await backends.removeDigest();
+    return { ...known, disk, engine, recordDigest: backends.recordDigest };
+  } catch (error) {
+    await engine.close();
+    throw error;
+  }
+}
+
+/** It is created before the WAL. Replaying the WAL into a new one is a repair, and is checked. */
+async function isBackendMissing(disk: Disk, snapDir: string): Promise<boolean> {
+  if (existsSync(nextDatabase(snapDir))) return false;
+  const stats = statSync(`${snapDir}/db`, { throwIfNoEntry: false });
+  return (
+    stats === undefined || (stats.isDirectory() && (await disk.list(`${snapDir}/db`)).length === 0)
+  );
+}
+
+function touchFolders(folders: Readonly<Record<string, string>>, log: Log): void {
+  for (const [what, dir] of Object.entries(folders)) {
+    try {
+      touchDir(dir, log);
+    } catch (cause) {
+      const reason = cause instanceof Error ? cause.message : String(cause);
+      throw new BootstrapError(`cannot access ${what} directory: ${reason}`, { cause });
+    }
+  }
+}

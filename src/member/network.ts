@@ -1,0 +1,86 @@
+/** The real network as a member's port: its listeners, and HTTP or TLS to the other members. */
+
+import type { Socket } from 'node:net';
+import type { Boundary } from '../base/boundary.ts';
+import type { Clock } from '../base/ports.ts';
+import type { Settings } from '../config/flags.ts';
+import { localAddress } from '../config/start.ts';
+import type { Log } from '../log/log.ts';
+import { type AroundRequest, PeerClient } from '../peer/client.ts';
+import { Dialer } from '../peer/exchange.ts';
+import { createPeerServer } from '../peer/server.ts';
+import { Transport } from '../peer/transport.ts';
+import { systemClock } from '../platform/clock.ts';
+import { resolveHost } from '../platform/hosts.ts';
+import type { Peers } from '../raft/peers.ts';
+import type { RpcGate } from '../server/calls/rpc-gate.ts';
+import type { Frontend } from './frontend.ts';
+import type { Observation } from './observation.ts';
+import type { MemberNetwork } from './ports.ts';
+import { createRepairStatus } from './repair-status.ts';
+import type { Security } from './security.ts';
+
+export interface NetworkOptions {
+  readonly config: Settings;
+  readonly log: Log;
+  /** The member's time. Connections of clients live in the time of the process. */
+  readonly clock: Clock;
+  /** What stands between this member and the way to the others; mostly nothing. */
+  readonly between: (peers: Peers) => Peers;
+  /** The same between its clients and this member. */
+  readonly before?: (gate: RpcGate) => RpcGate;
+  /** The same around its requests to other members, which do not go through Raft. */
+  readonly aroundRequest?: AroundRequest | undefined;
+  /** Called with each client connection, after any TLS handshake and before it is served. */
+  readonly onClient?: (socket: Socket) => void;
+  /** See `CommitNews`. Not where time may stand still. */
+  readonly holdsCommits?: boolean;
+}
+
+interface Listening {
+  readonly frontend: Frontend;
+  readonly security: Security;
+  readonly boundary: Boundary;
+  readonly observation: Observation;
+}
+
+/** etcd: beside an election timeout, how long a connection to another member may take. */
+const DIAL_BASE_MS = 1000;
+
+export function systemNetwork(options: NetworkOptions, listening: Listening): MemberNetwork {
+  const { config, clock, log, before = (gate) => gate, onClient } = options;
+  const { frontend, security, boundary, observation } = listening;
+  const newDialer = (): Dialer =>
+    new Dialer({ tls: security.toPeers(), localAddress: localAddress(config) });
+  const monotonic = (): number => systemClock.monotonic();
+  return {
+    ...frontend,
+    connect({ memberId, clusterId }, onRemote) {
+      const transport = new Transport({
+        memberId,
+        clusterId,
+        peerUrls: config.initialAdvertisePeerUrls,
+        heartbeatMs: config.heartbeatInterval,
+        holdsCommits: options.holdsCommits ?? false,
+        dialTimeoutMs: DIAL_BASE_MS + config.electionTimeout,
+        clock,
+        log,
+        observer: observation.peersOf(memberId),
+        dialer: newDialer(),
+        boundary,
+        onRemote,
+      });
+      return {
+        peers: options.between(transport),
+        serve: (api) => frontend.servePeers(createPeerServer(transport, api)),
+      };
+    },
+    openPeerClient: () =>
+      new PeerClient({ clock, dialer: newDialer(), around: options.aroundRequest }),
+    resolve: resolveHost,
+    serve: (served) => frontend.serve({ ...served, monotonic, before, onClient }),
+    suspendClients: () =>
+      frontend.suspendClients(createRepairStatus(() => observation.renderMetrics())),
+    tick: () => frontend.tick(monotonic()),
+  };
+}

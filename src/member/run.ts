@@ -1,0 +1,296 @@
+/** One run of a member, from the opening of its backend to the closing. A repair begins another. */
+
+import { must } from '../base/assert.ts';
+import { EtcdError, errors } from '../base/errors.ts';
+import { hexId } from '../base/types.ts';
+import { ClusterVersion } from '../cluster/cluster-version.ts';
+import { chooseStart } from '../cluster/join.ts';
+import type { LeaderTransfer } from '../cluster/leader.ts';
+import type { Periodic, Upkeep } from '../cluster/periodic.ts';
+import type { Settings } from '../config/flags.ts';
+import { effective } from '../config/start.ts';
+import type { Log } from '../log/log.ts';
+import { Mending } from '../repair/mend.ts';
+import { pageOfEngine } from '../repair/pages.ts';
+import { type Donors, RowExchange } from '../repair/row-exchange.ts';
+import type { Start } from '../replica/bootstrap.ts';
+import type { Replica } from '../replica/replica.ts';
+import { LevelEngine } from '../storage/level-engine.ts';
+import { Backups } from '../upkeep/backups.ts';
+import { createMonitors, type Monitors } from '../upkeep/monitors.ts';
+import { createScrub } from '../upkeep/scrub.ts';
+import { v2Backend } from '../v2/backend.ts';
+import { Traffic } from '../v2/traffic.ts';
+import { debugVars } from './observation.ts';
+import type { MemberPorts, PeerRequester, PeerTransport } from './ports.ts';
+import { publish, whenPeersKnown } from './publish.ts';
+import { createServices, type Served } from './services.ts';
+import { type AuthParts, openStorage, type Storage } from './storage.ts';
+import type { Ending, Run, RunHooks } from './supervisor.ts';
+import { createV2, type V2Parts } from './v2.ts';
+
+interface RunOptions extends MemberPorts, RunHooks {
+  readonly config: Settings;
+  readonly auth: AuthParts;
+  readonly foundsTogether: boolean;
+  /** Ends the search for the founders of a cluster. */
+  readonly signal: AbortSignal;
+  readonly onRemoved: () => void;
+}
+
+export interface Parts {
+  readonly storage: Storage;
+  readonly auth: AuthParts;
+  readonly transport: PeerTransport;
+  readonly peerClient: PeerRequester;
+  readonly served: Served;
+  readonly clusterVersion: ClusterVersion;
+  readonly monitors: Monitors;
+  readonly backups: Backups;
+  readonly v2: V2Parts;
+  readonly donors: Donors;
+  /** `null` in memory. */
+  readonly scrub: Periodic | null;
+}
+
+interface MemberRun extends Run {
+  readonly parts: Parts;
+}
+
+export async function openRun(options: RunOptions): Promise<MemberRun> {
+  const { config, clock, breathe, log, boundary, network, observation } = options;
+  const parts = await openParts(options);
+  const { storage, transport, served, monitors } = parts;
+  const { replica } = storage;
+  transport.serve({ ...served.peerApi, v2Store: parts.v2.status });
+  replica.start();
+  options.probe?.started({ replica, served });
+  const upkeep: Upkeep = {
+    ...served.upkeep,
+    connections: () => network.tick(),
+    traces: (nowMs) => observation.tracer?.tick(nowMs),
+    'v2 expiry': parts.v2.expire,
+    ...monitors.upkeep,
+    backups: (nowMs) => parts.backups.tick(nowMs),
+    scrub: (nowMs) => (options.isDamaged() ? undefined : parts.scrub?.tick(nowMs)),
+  };
+  const works = Object.entries(upkeep);
+  const tick = (): void => {
+    const nowMs = clock.monotonic();
+    for (const [name, work] of works) boundary.run(name, () => work(nowMs));
+  };
+  const stopTicking = clock.every(config.heartbeatInterval, tick);
+  const stop = async (ending: Ending | 'repair'): Promise<void> => {
+    if (ending === 'repair') {
+      network.suspendClients();
+      // Damage is reported from inside a read, perhaps in the middle of the replica's turn.
+      await breathe();
+      if (!replica.stopping.aborted) await handOver(served.leaderTransfer, log);
+      replica.abandon();
+      network.suspendPeers();
+      observation.replica.roleChanged(
+        { state: 'follower', lead: null, term: replica.term },
+        replica.memberId,
+      );
+    } else if (ending === 'killed') {
+      replica.abandon();
+      await network.close();
+    } else {
+      await network.drain();
+      if (ending === 'alone') await handOver(served.leaderTransfer, log);
+    }
+    stopTicking();
+    await closeParts(parts);
+  };
+  let stopped: Promise<void> | null = null;
+  const stopOnce = (ending: Ending | 'repair'): Promise<void> => {
+    stopped ??= stop(ending);
+    return stopped;
+  };
+  logServing(options, replica);
+  const serve = async (): Promise<void> => {
+    await whenPeersKnown(replica, clock);
+    await publish({ replica, clock }, parts.clusterVersion, config, network.advertisedUrls);
+    if (stopped !== null) throw errors.stopped;
+    logPublished(options, replica);
+    network.serve({
+      methods: served.methods,
+      nameOf: served.nameOf,
+      kv: served.services.kv,
+      replica,
+      observation,
+      v2: parts.v2.api,
+      debugVars: () => debugVars(replica),
+      isDamaged: options.isDamaged,
+    });
+    // The first leader decides the version of its cluster, for which others may be waiting.
+    tick();
+  };
+  const mending = (damage: Error): Mending | null =>
+    storage.engine instanceof LevelEngine
+      ? new Mending(storage.engine, parts.donors, damage)
+      : null;
+  return { parts, replica, serve, mending, stop: stopOnce };
+}
+
+async function openParts(options: RunOptions): Promise<Parts> {
+  const { config, log, clock, boundary, observation, directory, network, probe } = options;
+  const { requestTimeoutMs } = effective(config);
+  const world = { clock, random: options.random, breathe: options.breathe };
+  const peerClient = network.openPeerClient();
+  const { auth } = options;
+  const traffic = new Traffic(clock);
+  let transport: PeerTransport | null = null;
+  let donors: Donors | null = null;
+  const folder = await directory.open(options.onDamage);
+  const storage: Storage = await openStorage({
+    ...world,
+    config,
+    folder,
+    heapBytes: options.heapBytes,
+    log,
+    observation: {
+      replica: { ...observation.replica, ...probe?.observer },
+      compactions: (size) => observation.compactions(size),
+      defragmentation: observation.defragmentation,
+    },
+    checkpointSizes: probe?.checkpointSizes,
+    auth,
+    v2: v2Backend,
+    start: () => startOf(options, peerClient),
+    connect(ids) {
+      transport = network.connect(ids);
+      const exchange = new RowExchange(transport.peers, {
+        self: ids.memberId,
+        clock,
+        log,
+        members: () =>
+          storage.replica
+            .view()
+            .members.list()
+            .map(({ id }) => id),
+        read: (range) => pageOfEngine(folder.engine, `${effective(config).snapDir}/db`, range),
+      });
+      donors = exchange;
+      return config.enableV2 ? traffic.observe(exchange.peers) : exchange.peers;
+    },
+    onFatal(error) {
+      probe?.failed(error);
+      options.onFatal(error);
+    },
+    onRemoved: options.onRemoved,
+  });
+  const { replica, size } = storage;
+  const services = { ...world, config, log, storage, auth, observation, peers: peerClient };
+  const served = createServices({ ...services, isDamaged: options.isDamaged });
+  observation.observe({ replica, size, watch: served.services.watch });
+  const clusterVersion = new ClusterVersion({
+    replica,
+    peers: peerClient,
+    remotes: replica.remotes,
+    requestTimeoutMs,
+    monotonic: clock.monotonic,
+    log,
+  });
+  const monitors = createMonitors({
+    config,
+    log,
+    replica,
+    peers: peerClient,
+    requestTimeoutMs,
+    clusterVersion,
+    boundary,
+  });
+  const { disk } = directory;
+  const { engine } = folder;
+  const scrub =
+    engine instanceof LevelEngine
+      ? createScrub({ config, clock, disk, engine, replica, log, metrics: observation.repair })
+      : null;
+  const backups = new Backups({
+    ...{ config, clock, log, disk, engine, replica, metrics: observation.backup },
+    ...{ inMemory: directory.backends === null, isDamaged: options.isDamaged },
+  });
+  const v3 = { replica, passwords: auth.passwords, methods: served.methods };
+  const v2 = createV2({ ...world, ...v3, config, log, boundary, traffic }, peerClient);
+  const rest = { v2, scrub, backups, peerClient, served, clusterVersion, monitors };
+  const parts = {
+    storage,
+    auth,
+    transport: must<PeerTransport>(transport, 'the replica was connected'),
+    donors: must<Donors>(donors, 'the replica was connected'),
+    ...rest,
+  };
+  try {
+    await monitors.begin(storage.replica.restarted);
+  } catch (error) {
+    await closeParts(parts);
+    throw error;
+  }
+  return parts;
+}
+
+/** How a member begins that has no log. */
+function startOf(
+  { config, clock, log, network, foundsTogether, signal }: RunOptions,
+  peers: PeerRequester,
+): Promise<Start> {
+  return chooseStart({
+    config,
+    requestTimeoutMs: effective(config).requestTimeoutMs,
+    peers,
+    resolve: network.resolve,
+    clock,
+    log,
+    foundsTogether,
+    signal,
+  });
+}
+
+/** Who still waits for an answer is told that the server stops, before the connections end. */
+async function closeParts(parts: Parts): Promise<void> {
+  const { storage, auth, peerClient, monitors, scrub } = parts;
+  const scrubbed = scrub?.close();
+  const backedUp = parts.backups.close();
+  await monitors.close();
+  await auth.passwords.close();
+  try {
+    await storage.replica.close();
+  } finally {
+    await scrubbed;
+    await backedUp;
+    await storage.engine.close();
+    peerClient.close();
+  }
+}
+
+function logServing({ config, log, network }: RunOptions, replica: Replica): void {
+  log.info('now serving peer/client/metrics', {
+    'local-member-id': hexId(replica.memberId),
+    'initial-advertise-peer-urls': config.initialAdvertisePeerUrls,
+    'listen-peer-urls': config.listenPeerUrls,
+    'advertise-client-urls': network.advertisedUrls,
+    'listen-client-urls': network.clientUrls,
+    'listen-metrics-urls': config.listenMetricsUrls,
+  });
+}
+
+function logPublished({ config, log, network }: RunOptions, replica: Replica): void {
+  const clientUrls = network.advertisedUrls.join(' ');
+  log.info('published local member to cluster through raft', {
+    'local-member-id': hexId(replica.memberId),
+    'local-member-attributes': `{Name:${config.name} ClientURLs:[${clientUrls}]}`,
+    'cluster-id': hexId(replica.clusterId),
+    'publish-timeout': `${effective(config).requestTimeoutMs / 1000}s`,
+  });
+}
+
+/** So that the others need not wait for an election timeout. */
+async function handOver(leaderTransfer: LeaderTransfer, log: Log): Promise<void> {
+  try {
+    await leaderTransfer.handOver();
+  } catch (error) {
+    if (!(error instanceof EtcdError)) throw error;
+    log.warn('leadership transfer failed', { error: error.message });
+  }
+}
