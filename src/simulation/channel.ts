@@ -10,7 +10,7 @@ import type {
   StreamListener,
 } from '../client/runtime.ts';
 import { Connection, type Origin } from './connection.ts';
-import type { Frontend } from './frontend.ts';
+import type { Frontend } from './member-network.ts';
 
 /** Time until a dial is refused. */
 const REFUSAL_MS = 1;

@@ -3,17 +3,16 @@
 import { must } from '../base/assert.ts';
 import { Boundary } from '../base/boundary.ts';
 import type { Random } from '../base/ports.ts';
-import type { ClusterId } from '../base/types.ts';
 import type { Settings } from '../config/flags.ts';
 import { configFromOptions } from '../config/options.ts';
 import { silentLog } from '../log/log.ts';
 import { Observation } from '../member/observation.ts';
 import { seededRandom } from '../platform/random.ts';
 import { Timeline } from '../platform/timeline.ts';
-import { foundingMembers } from '../replica/bootstrap.ts';
-import { clusterIdOf } from '../replica/members.ts';
 import { type Environment, Machine, type Monitor, type Running } from './machine.ts';
+import type { Frontend } from './member-network.ts';
 import { Network } from './network.ts';
+import type { PeerPort } from './peer-calls.ts';
 import { Trace } from './trace.ts';
 
 const TOKEN = 'simulation';
@@ -47,13 +46,14 @@ export class SimulatedCluster implements Environment {
   readonly log = silentLog();
   readonly observation: Observation;
   readonly machines: readonly Machine[];
-  readonly clusterId: ClusterId;
+  readonly frontends: Map<string, Frontend> = new Map();
+  readonly peerPorts: Map<string, PeerPort> = new Map();
   monitor: Monitor | null = null;
   /** Faults are being injected. */
   isBusy = true;
   isOver = false;
   onElected: (machine: Machine) => void = () => {};
-  onStarted: (machine: Machine, running: Running) => void = () => {};
+  explains: Environment['explains'] = () => false;
   #failure: unknown = null;
 
   constructor(plan: ClusterPlan) {
@@ -63,14 +63,16 @@ export class SimulatedCluster implements Environment {
     this.trace = new Trace(plan.isVerbose);
     this.network = new Network(this.timeline, seededRandom(part(2)), this.trace);
     const { config } = configFromOptions({ name: 'one', dataDir: 'data' });
-    this.config = { ...config, ...plan.settings };
+    this.config = { ...config, initialClusterToken: TOKEN, ...plan.settings };
     // Metrics are never read here, so all members share one set.
     this.observation = new Observation(this.config, this.log, new Boundary(this.log));
     this.machines = Array.from(
       { length: plan.machines },
       (_, i) => new Machine(i + 1, part(100 + i), plan.flushMs, this),
     );
-    this.clusterId = this.#bootstrap(plan.founders);
+    const founders = this.machines.slice(0, plan.founders);
+    const initialCluster = initialClusterOf(founders);
+    for (const machine of founders) machine.begin = { initialClusterState: 'new', initialCluster };
   }
 
   /** The first error of the run, or null. */
@@ -102,17 +104,10 @@ export class SimulatedCluster implements Environment {
     const ms = this.isBusy ? 10 + random.below(isPrompt ? 300 : 6000) : 50;
     this.timeline.after(ms, () => machine.boot());
   }
+}
 
-  #bootstrap(founders: number): ClusterId {
-    const first = this.machines.slice(0, founders);
-    const initialCluster = first.map(({ name, peerUrl }) => ({ name, peerUrls: [peerUrl] }));
-    for (const machine of first) {
-      machine.begin = { kind: 'new', name: machine.name, clusterToken: TOKEN, initialCluster };
-    }
-    const { name } = must(first[0], 'a cluster has a member');
-    const members = foundingMembers({ name, clusterToken: TOKEN, initialCluster });
-    return clusterIdOf(members.map(({ id }) => id));
-  }
+export function initialClusterOf(machines: readonly Machine[]): string {
+  return machines.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join();
 }
 
 export function oneOf<T>(random: Random, choices: readonly T[]): T {

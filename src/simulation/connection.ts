@@ -12,8 +12,8 @@ import type { ChannelOptions, ChannelStream, Metadata, StreamListener } from '..
 import { type Caller, LOCAL_CALLER } from '../server/calls/access.ts';
 import { StreamCall, UnaryCall } from '../server/calls/calls.ts';
 import type { Method } from '../server/calls/rpc.ts';
-import type { Frontend } from './frontend.ts';
 import type { Life } from './life.ts';
+import type { Frontend } from './member-network.ts';
 import type { Link, Network } from './network.ts';
 
 const RETRANSMIT_MS = 200;

@@ -1,11 +1,16 @@
 /**
- * A machine's disk: files and engine in memory that take time, stall, fail, and lose what was not
+ * A machine's disk: files and backends in memory that take time, stall, fail, and lose what was not
  * synced when the power goes. What the disk holds outlives the processes that use it.
  */
 
 import type { Disk, DiskFile, Random } from '../base/ports.ts';
+import type { Settings } from '../config/flags.ts';
+import { effective } from '../config/start.ts';
+import { openBackend } from '../member/directory.ts';
+import type { DataDirectory } from '../member/ports.ts';
 import { MemoryDisk, type MemoryFile } from '../platform/memory-disk.ts';
-import { MemoryEngine } from '../storage/memory-engine.ts';
+import { makeFolders } from '../replica/bootstrap.ts';
+import { SimulatedBackends } from './backends.ts';
 import type { Life } from './life.ts';
 
 /** An error that the simulation has asked for. */
@@ -20,8 +25,9 @@ export class MachineDisk {
   readonly #random: Random;
   /** Milliseconds that a flush of rows takes at most beside other operations. */
   readonly #flushMs: number;
+  readonly #config: Settings;
   #files = new MemoryDisk();
-  #engine = new MemoryEngine();
+  backends: SimulatedBackends;
   #stalledUntilMs = 0;
   /** Operations that a stall has caught stay blocked until then, even after `heal`. */
   blockedUntilMs = 0;
@@ -35,7 +41,9 @@ export class MachineDisk {
   latencyMs = 2;
   readonly #underWay = new Set<() => void>();
 
-  constructor(random: Random, flushMs: number) {
+  constructor(random: Random, flushMs: number, config: Settings) {
+    this.#config = config;
+    this.backends = new SimulatedBackends(this.#files, effective(config).snapDir);
     this.#random = random;
     this.#flushMs = flushMs;
   }
@@ -66,15 +74,31 @@ export class MachineDisk {
   /** A new and empty disk. */
   replace(): void {
     this.#files = new MemoryDisk();
-    this.#engine = new MemoryEngine();
+    this.backends = new SimulatedBackends(this.#files, effective(this.#config).snapDir);
     this.#underWay.clear();
     this.heal();
   }
 
-  open(life: Life): { readonly disk: Disk; readonly engine: MemoryEngine } {
-    const commit = (land: () => void): Promise<void> => this.#commit(life, land);
-    this.#engine = this.#engine.restart({ commit });
-    return { disk: this.#slowDisk(life), engine: this.#engine };
+  /** While no process runs: a file or directory is gone for good. */
+  async lose(path: string): Promise<void> {
+    await this.#files.remove(path);
+    await this.#files.syncDir(path.slice(0, path.lastIndexOf('/')));
+  }
+
+  open(life: Life): DataDirectory {
+    const config = this.#config;
+    const disk = this.#slowDisk(life);
+    const backends = this.backends.port({ life, disk, commit: (land) => this.#commit(life, land) });
+    return {
+      disk,
+      backends,
+      async lock() {
+        await makeFolders(disk, config);
+        await disk.syncDir('');
+        return null;
+      },
+      open: (onDamage) => openBackend(config, disk, backends, onDamage),
+    };
   }
 
   /** The process has ended; its writes stay, synced or not. */
@@ -90,6 +114,7 @@ export class MachineDisk {
     this.#operationsLeft = null;
     const { below } = this.#random;
     const mood = below(3);
+    if (mood === 2) this.backends.digest = null;
     this.#files.crash(() => mood === 0 || (mood === 1 && below(2) === 0));
   }
 

@@ -1,35 +1,29 @@
 /**
- * A simulated machine: a disk, a network address, and at times a process that runs a member with
- * the production replica and services.
+ * A simulated machine: a disk, a network address, and at times a process that runs the production
+ * member on simulated ports.
  */
 
 import { must } from '../base/assert.ts';
-import { Boundary } from '../base/boundary.ts';
-import type { Engine } from '../base/ports.ts';
+import { errors } from '../base/errors.ts';
 import type { MemberId } from '../base/types.ts';
-import type { Upkeep } from '../cluster/periodic.ts';
 import type { Settings } from '../config/flags.ts';
 import type { Log } from '../log/log.ts';
+import { type AssembledMember, assembleMember } from '../member/assembly.ts';
+import { DamageBoundary } from '../member/damage-boundary.ts';
 import type { Observation } from '../member/observation.ts';
-import { createServices, type Served } from '../member/services.ts';
+import type { Probe } from '../member/ports.ts';
+import type { Served } from '../member/services.ts';
 import { seededRandom } from '../platform/random.ts';
 import type { Entry } from '../raft/messages.ts';
-import {
-  BootstrapError,
-  type Bootstrapped,
-  makeFolders,
-  type Start,
-} from '../replica/bootstrap.ts';
-import { Replica, type ReplicaObserver } from '../replica/replica.ts';
+import { BootstrapError, type Bootstrapped } from '../replica/bootstrap.ts';
+import type { Replica } from '../replica/replica.ts';
 import type { Applied, View } from '../replica/state-machine.ts';
-import { RowTable } from '../storage/rows.ts';
-import { Defragmentation } from '../upkeep/defragmentation.ts';
-import { DatabaseSize, Space } from '../upkeep/space.ts';
 import { simulatedAuth } from './auth.ts';
 import { InjectedFault, MachineDisk } from './disks.ts';
 import { Life } from './life.ts';
-import { type Network, SimPeers } from './network.ts';
-import { peerCalls } from './peer-calls.ts';
+import { type Frontend, memberNetwork } from './member-network.ts';
+import type { Network } from './network.ts';
+import type { PeerPort } from './peer-calls.ts';
 import type { Trace } from './trace.ts';
 
 /** Checks the server's own invariants across all members. */
@@ -41,6 +35,8 @@ export interface Monitor {
   check(started: Bootstrapped): void;
   applied(entry: Entry, applied: Applied, view: View): void;
   ended(id: MemberId): void;
+  /** A line of level error. */
+  logged(machine: Machine, text: string): void;
 }
 
 export interface Environment {
@@ -51,24 +47,24 @@ export interface Environment {
   readonly observation: Observation;
   readonly monitor: Monitor | null;
   timerLateMs(): number;
-  machineAt(peerUrl: string): Machine | null;
+  /** The members that accept clients, by client URL. */
+  readonly frontends: Map<string, Frontend>;
+  /** Those that answer other members' requests, by peer URL. */
+  readonly peerPorts: Map<string, PeerPort>;
+  /** Whether an injected fault explains why a member refuses to run, or refuses a message. */
+  explains(machine: Machine, problem: string): boolean;
   /** Fails the run. */
   failed(error: unknown): void;
-  onStarted(machine: Machine, running: Running): void;
   onElected(machine: Machine): void;
   wentDown(machine: Machine): void;
 }
 
-/** A process that has recovered its data and started its replica. */
+/** A process that has recovered its data and started its replica. A repair begins anew. */
 export interface Running {
   readonly life: Life;
   readonly replica: Replica;
   readonly started: Bootstrapped;
-  readonly engine: Engine;
   readonly served: Served;
-  readonly boundary: Boundary;
-  /** Called once per heartbeat interval. */
-  readonly upkeep: Upkeep[string][];
 }
 
 export class Machine {
@@ -80,8 +76,10 @@ export class Machine {
   #lives = 0;
   #life: Life | null = null;
   #running: Running | null = null;
-  /** How the process begins on an empty disk; `null`: the machine is spare. */
-  begin: Start | null = null;
+  #member: AssembledMember | null = null;
+  #isStopping = false;
+  /** The flags that count on an empty disk; `null`: the machine is spare. */
+  begin: Pick<Settings, 'initialCluster' | 'initialClusterState'> | null = null;
   /** The member that this machine runs, once it has been up. */
   memberId: MemberId | null = null;
 
@@ -90,12 +88,12 @@ export class Machine {
     this.name = `m${number}`;
     this.#seed = seed;
     this.#around = around;
-    this.disk = new MachineDisk(seededRandom(seed ^ 0x5eedn), flushMs);
+    this.disk = new MachineDisk(seededRandom(seed ^ 0x5eedn), flushMs, around.config);
   }
 
   /** `null` while nothing answers here. */
   get running(): Running | null {
-    return this.#running;
+    return this.#isStopping || this.#running?.replica.stopping.aborted ? null : this.#running;
   }
 
   /** The process, also one that is still starting. */
@@ -131,9 +129,11 @@ export class Machine {
     const timerLateMs = (): number => this.#around.timerLateMs();
     const life = new Life(network.timeline, () => this.#ran(life), timerLateMs);
     this.#life = life;
-    const failed = (error: unknown): void => this.#fatal(life, error);
+    this.#isStopping = false;
     life.run(() => {
-      this.#open(life, failed).catch(failed);
+      this.#open(life).catch((error: unknown) => {
+        if (!this.#isStopping || error !== errors.stopped) this.#fatal(life, error);
+      });
     });
   }
 
@@ -165,19 +165,16 @@ export class Machine {
 
   /** Ends as a process does that is asked to. */
   stop(): void {
-    const running = this.#running;
-    if (running === null) return;
+    const [running, member] = [this.running, this.#member];
+    if (running === null || member === null) return;
     this.note('is stopped');
-    // Nobody is served any more.
-    this.#running = null;
-    const { life, replica, engine } = running;
-    const close = async (): Promise<void> => {
-      await replica.close();
-      await engine.close();
-      life.after(0, () => this.#end(() => this.disk.processEnded()));
-    };
+    this.#isStopping = true;
+    const { life } = running;
     life.run(() => {
-      close().catch((error: unknown) => this.#fatal(life, error));
+      member.close().then(
+        () => this.#exit(life),
+        (error: unknown) => this.#fatal(life, error),
+      );
     });
   }
 
@@ -185,6 +182,7 @@ export class Machine {
     this.#life?.end();
     this.#life = null;
     this.#running = null;
+    this.#member = null;
     disk();
     if (this.memberId !== null) this.#around.monitor?.ended(this.memberId);
     this.#around.wentDown(this);
@@ -192,21 +190,27 @@ export class Machine {
 
   #ran(life: Life): void {
     const running = this.#running;
-    if (running !== null && running.life === life) this.#around.monitor?.check(running.started);
+    if (running?.life !== life || running.replica.stopping.aborted) return;
+    this.#around.monitor?.check(running.started);
   }
 
   #fatal(life: Life, error: unknown): void {
     if (life.isOver) return;
-    if (error instanceof BootstrapError && this.#isRemoved) {
-      this.#removed(life);
-      return;
-    }
-    if (!(error instanceof InjectedFault)) {
+    const isRefusal = error instanceof BootstrapError;
+    if (isRefusal && this.#isRemoved) this.#removed(life);
+    else if (
+      error instanceof InjectedFault ||
+      (isRefusal && this.#around.explains(this, error.message))
+    ) {
+      this.note(`exits after ${error.message}`);
+      this.#exit(life);
+    } else {
       life.end();
       this.#around.failed(new Error(`member ${this.name} crashed`, { cause: error }));
-      return;
     }
-    this.note(`exits after ${error.message}`);
+  }
+
+  #exit(life: Life): void {
     life.end();
     // Not in the midst of what the process is doing.
     this.#around.network.timeline.after(0, () => {
@@ -214,52 +218,48 @@ export class Machine {
     });
   }
 
-  async #open(life: Life, failed: (error: unknown) => void): Promise<void> {
-    const { network, monitor, config, log, observation } = this.#around;
-    const { disk, engine } = this.disk.open(life);
+  async #open(life: Life): Promise<void> {
+    const { config, log, observation, monitor, trace } = this.#around;
     const { clock } = life;
     const seed = (this.#seed << 20n) + BigInt(this.#lives);
-    const breathe = (): Promise<void> => new Promise((resolve) => clock.defer(resolve));
-    const auth = simulatedAuth(seededRandom(~seed), config.authTokenTtl, clock.monotonic());
-    const common = { config, clock, random: seededRandom(seed), breathe, auth };
-    await makeFolders(disk, config);
-    await disk.syncDir('');
-    const rows = await RowTable.open(engine);
-    let started: Bootstrapped | null = null;
-    const replica: Replica = await Replica.open({
-      ...common,
-      disk,
-      engine,
-      rows,
-      start: async () => must(this.begin, 'a machine that starts knows how'),
-      // A few keys of many lives are worth a copy of the index, in several pieces.
-      checkpointSizes: { rowsMin: 50, pieceBytes: 1 },
-      space: () => true,
-      connect: ({ memberId: id }) => new SimPeers(network, { id, machine: this.number, life }),
-      observer: {
-        ...this.#observer(),
-        bootstrapped: (found) => {
-          started = found;
-          this.#hasRead(found);
-        },
-        entryApplied: (applied, _seconds, entry) =>
-          monitor?.applied(entry, applied, replica.view()),
+    const tokens = seededRandom(~seed);
+    const onFatal = (error: unknown): void => this.#fatal(life, error);
+    const boundary = new StrictBoundary(log, onFatal);
+    await assembleMember({
+      config: {
+        ...config,
+        ...this.begin,
+        name: this.name,
+        initialAdvertisePeerUrls: [this.peerUrl],
       },
-      onFatal: failed,
+      clock,
+      random: seededRandom(seed),
+      breathe: () => new Promise((resolve) => clock.defer(resolve)),
+      directory: this.disk.open(life),
+      network: memberNetwork(this.#around, this, life, boundary),
+      openAuth: () => simulatedAuth(tokens, config.authTokenTtl, clock.monotonic()),
+      // The size of the real heap must not influence a run.
+      heapBytes: Number.POSITIVE_INFINITY,
+      log: {
+        ...log,
+        warn: (message, fields) => {
+          if (message.startsWith('rebuilt')) trace.count(`backends rebuilt from ${fields?.['source']}`);
+        },
+        error: (message, fields) => {
+          if (!life.isOver) monitor?.logged(this, `${message}: ${fields?.['error'] ?? ''}`);
+        },
+      },
+      boundary,
+      observation,
+      probe: this.#probe(life),
+      foundsTogether: true,
+      stopping: new AbortController(),
+      onRunning: (member) => {
+        if (!life.isOver) this.#member = member;
+      },
+      onFatal,
       onRemoved: () => this.#removed(life),
     });
-    const found = must<Bootstrapped>(started, 'the replica has read its disk');
-    const storage = this.#storage(life, replica, engine);
-    const peers = peerCalls(this.#around, this.number, life);
-    const served = createServices({ ...common, log, storage, observation, peers });
-    const boundary = new Boundary({ error: (_, { error }) => failed(new Error(error)) });
-    const upkeep = Object.values(served.upkeep);
-    clock.every(config.heartbeatInterval, () => {
-      for (const work of upkeep) boundary.run('upkeep', () => work(clock.monotonic()));
-    });
-    this.#running = { life, replica, started: found, engine, served, boundary, upkeep };
-    replica.start();
-    this.#around.onStarted(this, this.#running);
   }
 
   #hasRead(started: Bootstrapped): void {
@@ -269,13 +269,20 @@ export class Machine {
     this.#around.monitor?.joined(started);
   }
 
-  #observer(): ReplicaObserver {
-    const { trace, observation } = this.#around;
-    return {
-      ...observation.replica,
-      compactions: { began() {}, indexTrimmed() {}, rowsSeen() {}, finished() {} },
+  #probe(life: Life): Probe {
+    const { trace, monitor } = this.#around;
+    let found: Bootstrapped | null = null;
+    let running: Running | null = null;
+    const observer: Probe['observer'] = {
+      bootstrapped: (started) => {
+        found = started;
+        this.#hasRead(started);
+      },
+      entryApplied: (applied, _seconds, entry) =>
+        monitor?.applied(entry, applied, must(running, 'the replica has started').replica.view()),
       rowsFlushed: () => trace.count('flushes'),
       messageRefused: ({ type }, reason) => {
+        if (this.#around.explains(this, reason)) return;
         throw new Error(`a member has refused ${type}: ${reason}`);
       },
       roleChanged: ({ lead, term }, self) => {
@@ -293,17 +300,20 @@ export class Machine {
         this.say(`installed a snapshot at ${index}`);
       },
     };
-  }
-
-  /** Without a quota: the size of the real heap must not influence a run. */
-  #storage({ clock: { monotonic } }: Life, replica: Replica, engine: Engine) {
-    const { log, observation } = this.#around;
-    const size = new DatabaseSize(() => replica.view().rows);
-    const space = new Space({ size, quotaBytes: null, heapBytes: Number.POSITIVE_INFINITY, log });
-    space.watch(replica);
-    const observer = observation.defragmentation;
-    const defragmentation = new Defragmentation({ engine, size, monotonic, observer });
-    return { engine, size, space, defragmentation, replica };
+    return {
+      observer,
+      // A few keys of many lives are worth a copy of the index, in several pieces.
+      checkpointSizes: { rowsMin: 50, pieceBytes: 1 },
+      started: (run) => {
+        running = { ...run, life, started: must(found, 'the replica has read its disk') };
+        if (!life.isOver) this.#running = running;
+      },
+      // The supervisor would take a failed assertion for damage, and repair it.
+      failed: (error) => {
+        if (!(error instanceof InjectedFault || error instanceof BootstrapError))
+          this.#fatal(life, error);
+      },
+    };
   }
 
   get #isRemoved(): boolean {
@@ -312,10 +322,22 @@ export class Machine {
 
   #removed(life: Life): void {
     this.note('was removed from the cluster');
-    life.end();
     this.begin = null;
-    this.#around.network.timeline.after(0, () => {
-      if (this.#life === life) this.#end(() => this.disk.processEnded());
-    });
+    this.#exit(life);
+  }
+}
+
+/** An unexpected error fails the run. An injected one ends the process, through its replica. */
+class StrictBoundary extends DamageBoundary {
+  readonly #onBug: (error: unknown) => void;
+
+  constructor(log: Log, onBug: (error: unknown) => void) {
+    super(log);
+    this.#onBug = onBug;
+  }
+
+  override met(where: string, cause: unknown): void {
+    if (cause instanceof InjectedFault) return;
+    this.#onBug(new Error(`unexpected error in ${where}`, { cause }));
   }
 }

@@ -4,9 +4,10 @@
  */
 
 import { must } from '../base/assert.ts';
-import type { Random, StateImage } from '../base/ports.ts';
+import type { Random, StateImage, Stop } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import { decodeMessage, encodeMessage } from '../codec/raftpb.ts';
+import type { OnRemote } from '../member/ports.ts';
 import type { Timeline } from '../platform/timeline.ts';
 import type { Message } from '../raft/messages.ts';
 import type { PeerAddress, PeerEvents, Peers, SnapMessage } from '../raft/peers.ts';
@@ -79,7 +80,7 @@ export class Network {
   /** The process that runs this member now, if any. */
   listener(id: MemberId): SimPeers | null {
     const peers = this.#listeners.get(id);
-    return peers === undefined || peers.life.isOver ? null : peers;
+    return peers === undefined || peers.life.isOver || peers.isClosed ? null : peers;
   }
 
   travelMs({ delayMs, jitterMs }: Link): number {
@@ -91,17 +92,29 @@ export class Network {
   }
 }
 
+interface SimPeersOptions {
+  readonly id: MemberId;
+  readonly machine: number;
+  readonly peerUrl: string;
+  readonly life: Life;
+  readonly onRemote: OnRemote | undefined;
+}
+
 export class SimPeers implements Peers {
   readonly id: MemberId;
   readonly machine: number;
   readonly life: Life;
+  isClosed = false;
   readonly #network: Network;
+  readonly #options: SimPeersOptions;
   readonly #known = new Set<MemberId>();
   #removed: ReadonlySet<MemberId> = new Set();
   readonly #activeSince = new Map<MemberId, number>();
   #events: PeerEvents | null = null;
+  #stopDialing: Stop | null = null;
 
-  constructor(network: Network, options: { id: MemberId; machine: number; life: Life }) {
+  constructor(network: Network, options: SimPeersOptions) {
+    this.#options = options;
     this.#network = network;
     this.id = options.id;
     this.machine = options.machine;
@@ -115,7 +128,7 @@ export class SimPeers implements Peers {
   start(events: PeerEvents): void {
     this.#events = events;
     this.#network.join(this);
-    this.life.clock.every(DIAL_MS, () => {
+    this.#stopDialing = this.life.clock.every(DIAL_MS, () => {
       for (const id of this.#known) if (id !== this.id) this.#dial(id);
     });
   }
@@ -147,7 +160,7 @@ export class SimPeers implements Peers {
   }
 
   send(messages: readonly Message[]): void {
-    if (this.life.isOver) return;
+    if (this.life.isOver || this.isClosed) return;
     for (const message of messages) {
       if (this.#known.has(message.to)) this.#post(message);
     }
@@ -199,7 +212,9 @@ export class SimPeers implements Peers {
 
   /** etcd: who was removed is told so and not listened to. */
   #refuses(from: SimPeers): boolean {
+    if (this.isClosed) return true;
     if (!this.#removed.has(from.id)) {
+      if (!this.#known.has(from.id)) this.#options.onRemote?.(from.id, [from.#options.peerUrl]);
       // etcd: who calls says where it can be reached, for its addition may not have come here yet.
       this.#known.add(from.id);
       if (!this.#activeSince.has(from.id)) {
@@ -278,7 +293,10 @@ export class SimPeers implements Peers {
     }
   }
 
-  async close(): Promise<void> {}
+  async close(): Promise<void> {
+    this.isClosed = true;
+    this.#stopDialing?.();
+  }
 }
 
 function describe(message: Message): string {

@@ -8,7 +8,6 @@ import { oneOf, SimulatedCluster } from './cluster.ts';
 import { startCompactions } from './compactions.ts';
 import { Escape, trapGlobals, trapResources } from './escapes.ts';
 import { Faults } from './faults.ts';
-import { type Frontend, serveClients } from './frontend.ts';
 import type { Plan } from './options.ts';
 import type { Trace } from './trace.ts';
 import { type Program, Worker } from './worker.ts';
@@ -32,7 +31,6 @@ export class Run<State> {
   readonly #isReplay: boolean;
   readonly #random: Random;
   readonly #cluster: SimulatedCluster;
-  readonly #frontends: ReadonlyMap<string, Frontend>;
   #addresses: number;
 
   /** A replay looks harder for escapes, and is slower. */
@@ -54,7 +52,6 @@ export class Run<State> {
       isVerbose: false,
       settled: () => new Promise(afterPromises),
     });
-    this.#frontends = serveClients(this.#cluster);
   }
 
   async play(): Promise<Outcome> {
@@ -109,8 +106,8 @@ export class Run<State> {
   }
 
   #spawn(name: string, program: Program): Worker {
-    const [cluster, frontends, random] = [this.#cluster, this.#frontends, this.#fork()];
-    return new Worker({ name, number: ++this.#addresses, program, cluster, frontends, random });
+    const [cluster, random] = [this.#cluster, this.#fork()];
+    return new Worker({ name, number: ++this.#addresses, program, cluster, random });
   }
 
   async #join(workers: readonly Worker[]): Promise<void> {
@@ -125,13 +122,13 @@ export class Run<State> {
 
   /** Until every member serves clients and has completed a linearizable read. */
   async #untilHealthy(): Promise<void> {
-    const { machines, timeline } = this.#cluster;
+    const { machines, timeline, frontends } = this.#cluster;
     const endMs = timeline.nowMs + RECOVERY_MS_MAX;
     while (timeline.nowMs < endMs) {
       const members = machines.filter(({ begin }) => begin !== null);
       let confirmed = 0;
       for (const { running, clientUrl, disk } of members) {
-        if (!this.#frontends.has(clientUrl) || disk.blockedUntilMs > timeline.nowMs) continue;
+        if (!frontends.has(clientUrl) || disk.blockedUntilMs > timeline.nowMs) continue;
         running?.life.after(0, () => {
           // A failed read is repeated in the next round.
           running.replica.readBarrier().then(

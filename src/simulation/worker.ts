@@ -6,7 +6,6 @@ import { millisecondsOf } from '../config/durations.ts';
 import { SimulatedChannel } from './channel.ts';
 import type { SimulatedCluster } from './cluster.ts';
 import type { Connection, Origin } from './connection.ts';
-import type { Frontend } from './frontend.ts';
 import { Life } from './life.ts';
 import type { SimulationClock, SimulationContext } from './options.ts';
 
@@ -18,7 +17,6 @@ interface WorkerParts {
   readonly number: number;
   readonly program: Program;
   readonly cluster: SimulatedCluster;
-  readonly frontends: ReadonlyMap<string, Frontend>;
   readonly random: Random;
 }
 
@@ -86,7 +84,8 @@ export class Worker {
   }
 
   #context(life: Life, signal: AbortSignal): Omit<SimulationContext, 'state'> {
-    const { name, number, cluster, frontends, random } = this.#parts;
+    const { name, number, cluster, random } = this.#parts;
+    const { frontends } = cluster;
     const origin: Origin = {
       network: cluster.network,
       number,

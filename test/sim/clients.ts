@@ -1,15 +1,26 @@
 /**
- * Clients that write, read and swap, each one thing at a time, at whichever member they find. What
- * they ask and hear goes into the history.
+ * Clients that write, read and swap, each one thing at a time, at the KV service of whichever member
+ * they find, even one that has not published itself. What they ask and hear goes into the history.
  */
 
+import { must } from '../../src/base/assert.ts';
 import { EtcdError, errors } from '../../src/base/errors.ts';
 import type { Random } from '../../src/base/ports.ts';
+import { pairOf, type Target } from '../../src/client/pairs.ts';
+import { rangeRequest } from '../../src/client/range.ts';
+import { deleteRequest, key as keyTest, op, putRequest } from '../../src/client/txn.ts';
+import type {
+  DeleteRangeResponse,
+  PutResponse,
+  RangeResponse,
+  TxnResponse,
+} from '../../src/codec/gen/etcdserverpb.ts';
+import { LOCAL_CALLER } from '../../src/server/calls/access.ts';
+import type { Kv } from '../../src/server/services/kv.ts';
 import type { Machine, Running } from '../../src/simulation/machine.ts';
 import type { Operation, Outcome } from '../support/history.ts';
-import type { Request, Step } from '../support/model.ts';
+import type { Answer, Request, Step } from '../support/model.ts';
 import type { Cluster } from './cluster.ts';
-import { carryOut } from './requests.ts';
 
 /** Milliseconds after which a client gives up, and does not know. */
 const PATIENCE_MS_MAX = 6000;
@@ -102,10 +113,12 @@ export class Client {
       once();
     };
     running.life.run(() => {
-      carryOut(running.replica, request, serializable).then(
-        (answered) => {
-          this.#learn(request, answered.answer.kvs ?? []);
-          heard({ case: 'ok', ...answered });
+      call(running.served.services.kv, request, serializable).then(
+        (response) => {
+          const { revision } = must(response.header, 'a response has a header');
+          const answer = answerOf(response);
+          this.#learn(request, answer.kvs ?? []);
+          heard({ case: 'ok', revision, answer });
         },
         (error: unknown) => heard(this.#judge(error)),
       );
@@ -178,6 +191,43 @@ export class Client {
       failure: [{ kind: 'put', key, value: this.value() }],
     };
   }
+}
+
+type Response = PutResponse | DeleteRangeResponse | RangeResponse | TxnResponse;
+
+async function call(kv: Kv, request: Request, serializable: boolean): Promise<Response> {
+  switch (request.kind) {
+    case 'put':
+      return kv.put(putRequest(request.key, request.value, request), LOCAL_CALLER);
+    case 'delete':
+      return kv.deleteRange(deleteRequest(targetOf(request)), LOCAL_CALLER);
+    case 'get':
+      return kv.range(rangeRequest(targetOf(request), { serializable }), LOCAL_CALLER);
+    case 'txn': {
+      const compare = request.compares.map(({ key, target, result, operand }) =>
+        keyTest(key)[target](result, operand as never),
+      );
+      const [success, failure] = [request.success.map(opOf), request.failure.map(opOf)];
+      return kv.txn({ compare, success, failure }, LOCAL_CALLER);
+    }
+  }
+}
+
+function targetOf({ key, rangeEnd }: Exclude<Step, { kind: 'put' }>): Target {
+  return rangeEnd === undefined ? key : { from: key, to: rangeEnd };
+}
+
+function opOf(step: Step) {
+  if (step.kind === 'put') return op.put(step.key, step.value, step).request;
+  return (step.kind === 'get' ? op.range : op.delete)(targetOf(step)).request;
+}
+
+function answerOf(response: Response): Answer {
+  if ('kvs' in response) return { kvs: response.kvs.map(pairOf) };
+  if ('deleted' in response) return { deleted: response.deleted };
+  if (!('responses' in response)) return {};
+  const steps = response.responses.map((one) => answerOf(must(one.response, 'a response').value));
+  return { succeeded: response.succeeded, steps };
 }
 
 function describe(request: Request): string {

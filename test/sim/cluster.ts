@@ -5,15 +5,14 @@ import type { Random } from '../../src/base/ports.ts';
 import type { LeaseId } from '../../src/base/types.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import { type ClusterPlan, oneOf, SimulatedCluster } from '../../src/simulation/cluster.ts';
-import type { Machine, Running } from '../../src/simulation/machine.ts';
+import type { Running } from '../../src/simulation/machine.ts';
 import type { Operation } from '../support/history.ts';
 import { Judge } from './judge.ts';
 
 const MACHINES = 7;
-const PUBLISH_MS = 1500;
 
 export class Cluster extends SimulatedCluster {
-  readonly judge = new Judge(this.timeline, this.trace);
+  readonly judge = new Judge(this);
   readonly history: Operation[] = [];
 
   constructor(seed: number, options: Pick<ClusterPlan, 'founders' | 'isStorm' | 'isVerbose'>) {
@@ -26,12 +25,12 @@ export class Cluster extends SimulatedCluster {
       snapshotCatchupEntries: oneOf(random, [5, 20, 200]),
       preVote: !options.isStorm && random.below(3) > 0,
       strictReconfigCheck: random.below(3) > 0,
+      quotaBackendBytes: options.isStorm ? 0 : oneOf(random, [0, 0, 0, 40 * 1024]),
     };
     const flushMs = oneOf(random, [0, 0, 100, 2000]);
     const lateMsMax = oneOf(random, [0, 10, 150, 1500]);
     super({ ...options, seed, random, machines: MACHINES, settings, flushMs, lateMsMax });
     this.monitor = this.judge;
-    this.onStarted = publishName;
   }
 
   /** A member that a client finds; learners take only some requests. */
@@ -51,16 +50,4 @@ export class Cluster extends SimulatedCluster {
       });
     });
   }
-}
-
-/** Retries until the cluster knows the member's name. Clients here do not wait for that. */
-function publishName(machine: Machine, running: Running): void {
-  const { life, replica } = running;
-  const { memberId } = replica;
-  life.after(PUBLISH_MS, () => {
-    if (replica.view().members.get(memberId)?.name === machine.name) return;
-    const memberAttributes = { name: machine.name, clientUrls: [] };
-    replica.propose('clusterMemberAttrSet', { memberId, memberAttributes }).catch(() => {});
-    publishName(machine, running);
-  });
 }

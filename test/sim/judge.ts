@@ -5,9 +5,9 @@
  */
 
 import { assert, must } from '../../src/base/assert.ts';
-import { EtcdError } from '../../src/base/errors.ts';
+import { EtcdError, errors } from '../../src/base/errors.ts';
 import type { Index, LeaseId, MemberId, Revision } from '../../src/base/types.ts';
-import { decodeInternalRaftRequest } from '../../src/codec/gen/etcdserverpb.ts';
+import { AlarmType, decodeInternalRaftRequest } from '../../src/codec/gen/etcdserverpb.ts';
 import { decodeKeyValue } from '../../src/codec/key-value.ts';
 import { decode } from '../../src/codec/wire.ts';
 import type { Event as StoreEvent } from '../../src/mvcc/event.ts';
@@ -16,6 +16,8 @@ import { InvariantChecker } from '../../src/raft/invariants.ts';
 import type { Entry } from '../../src/raft/messages.ts';
 import type { Bootstrapped } from '../../src/replica/bootstrap.ts';
 import type { Applied, View } from '../../src/replica/state-machine.ts';
+import type { SimulatedCluster } from '../../src/simulation/cluster.ts';
+import type { Machine } from '../../src/simulation/machine.ts';
 import type { Trace } from '../../src/simulation/trace.ts';
 import type { Event } from '../support/model.ts';
 
@@ -28,7 +30,11 @@ interface Promised {
   isRevoked: boolean;
 }
 
+/** After a failed bootstrap the process exits, and its reason is judged then. */
+const ORDINARY = /^(bootstrap failed|rejecting promote learner)/;
+
 export class Judge {
+  readonly #cluster: SimulatedCluster;
   readonly #timeline: Timeline;
   readonly #trace: Trace;
   readonly #checker = new InvariantChecker();
@@ -40,9 +46,10 @@ export class Judge {
   /** Members that some member knows to be removed for good. */
   readonly removed = new Set<MemberId>();
 
-  constructor(timeline: Timeline, trace: Trace) {
-    this.#timeline = timeline;
-    this.#trace = trace;
+  constructor(cluster: SimulatedCluster) {
+    this.#cluster = cluster;
+    this.#timeline = cluster.timeline;
+    this.#trace = cluster.trace;
   }
 
   /** A process has read what its disk holds, and is about to begin. */
@@ -64,6 +71,13 @@ export class Judge {
     this.#checker.restarted(id);
   }
 
+  /** A member that hides a bug by repairing itself, or by discarding a rebuild, logs an error. */
+  logged(machine: Machine, text: string): void {
+    machine.say(text);
+    if (ORDINARY.test(text) || this.#cluster.explains(machine, text)) return;
+    this.#cluster.failed(new Error(`member ${machine.name} logged "${text}"`));
+  }
+
   promised(id: LeaseId, ttlSeconds: number, sinceMs: number): void {
     const known = this.#leases.get(id);
     if (known !== undefined) known.sinceMs = Math.max(known.sinceMs, sinceMs);
@@ -75,8 +89,11 @@ export class Judge {
     if (lease !== undefined) lease.isRevoked = true;
   }
 
-  applied(entry: Entry, { kind, result }: Applied, { store, members }: View): void {
-    const verdict = result instanceof EtcdError ? result.message : 'done';
+  applied(entry: Entry, { kind, result }: Applied, { store, members, alarms }: View): void {
+    const isRefused = result instanceof EtcdError;
+    assert(isRefused || kind !== 'put' || !alarms.has(AlarmType.NOSPACE), 'NOSPACE stops puts');
+    // etcd: the request that crosses a member's own quota is applied, and still gets the error.
+    const verdict = isRefused && result !== errors.noSpace ? result.message : 'done';
     const effect = `${entry.term} ${kind} ${verdict}, revision ${store.revision}`;
     const known = this.#effects.get(entry.index);
     if (known !== undefined) {

@@ -42,8 +42,8 @@ export class LeaseHolder {
     const ttl = 2 + this.#random.below(4);
     const began = timeline.nowMs;
     running.life.run(() => {
-      running.replica.propose('leaseGrant', { id, ttl }).then(
-        ({ ttlSeconds }) => {
+      running.served.services.lease.leaseGrant({ id, ttl }).then(
+        ({ ttl: ttlSeconds }) => {
           if (running.life.isOver) return;
           judge.promised(id, ttlSeconds, began);
           trace.count('leases granted');
@@ -96,7 +96,7 @@ export class LeaseHolder {
     if (running === null) return;
     this.#cluster.judge.revoking(id);
     running.life.run(() => {
-      running.replica.propose('leaseRevoke', { id }).catch(() => {});
+      running.served.services.lease.leaseRevoke({ id }).catch(() => {});
     });
   }
 }

@@ -3,6 +3,14 @@
 
 /** @typedef {import('./bundle.mjs').Patch} Patch */
 
+/** The last entry but one of each batch becomes an empty one. */
+const DROPPED_ENTRY = {
+  file: 'src/replica/replay.ts',
+  from: 'state.apply(entry)',
+  to: `state.apply(entry === entries.at(-2) && entry.type === 'normal'
+    ? { ...entry, data: new Uint8Array() } : entry)`,
+};
+
 /** @type {Readonly<Record<string, readonly Patch[]>>} */
 export const mutations = {
   'a vote is not persisted': [
@@ -73,6 +81,33 @@ export const mutations = {
     },
     { file: 'src/wal/wal.ts', from: "'snapshot marks ascend'", to: "''" },
     { file: 'src/wal/wal.ts', from: 'metadata.index >= this.#snapshotIndex', to: 'true' },
+  ],
+  'a member votes after losing its WAL': [
+    { file: 'src/raft/election.ts', from: 'free && !core.abstains &&', to: 'free &&' },
+  ],
+  'a read skips the barrier in the KV service': [
+    {
+      file: 'src/server/services/kv.ts',
+      from: 'if (request.serializable) return read();',
+      to: 'return read();',
+    },
+  ],
+  'a rebuild drops an entry': [DROPPED_ENTRY],
+  'a rebuild drops an entry, and its result is not checked': [
+    DROPPED_ENTRY,
+    { file: 'src/member/rebuild-site.ts', from: 'check.applied(state)', to: 'Promise.resolve()' },
+  ],
+  'a repair installs a stale snapshot': [
+    {
+      file: 'src/member/rebuild-from-peers.ts',
+      from: 'Math.max(1, recovered.snapshot.index, applied)',
+      to: '1',
+    },
+    {
+      file: 'src/member/rebuild-from-peers.ts',
+      from: "throw new Mismatch('it is older than the damaged backend')",
+      to: 'return received',
+    },
   ],
   'a sync that has failed counts': [
     {

@@ -1,19 +1,17 @@
 /**
  * Whoever runs the cluster: adds members on spare machines, promotes, removes, hands the leadership
- * over, compacts. What the table of members says is what gets started.
+ * over, compacts, frees space. What the table of members says is what gets started.
  */
 
 import { must } from '../../src/base/assert.ts';
 import { EtcdError } from '../../src/base/errors.ts';
 import type { Random } from '../../src/base/ports.ts';
 import type { MemberId } from '../../src/base/types.ts';
-import {
-  createJointChanges,
-  MemberChanges,
-  type MemberStep,
-} from '../../src/cluster/member-changes.ts';
-import { silentLog } from '../../src/log/log.ts';
+import type { MemberStep } from '../../src/cluster/member-changes.ts';
+import { AlarmAction, AlarmType } from '../../src/codec/gen/etcdserverpb.ts';
 import type { Member } from '../../src/replica/members.ts';
+import { initialClusterOf } from '../../src/simulation/cluster.ts';
+import { InjectedFault } from '../../src/simulation/disks.ts';
 import type { Machine, Running } from '../../src/simulation/machine.ts';
 import type { Cluster } from './cluster.ts';
 
@@ -27,10 +25,10 @@ export class Operator {
   readonly #changesMembers: boolean;
   readonly #compacts: boolean;
 
-  constructor(cluster: Cluster, random: Random) {
+  constructor(cluster: Cluster, random: Random, keepsMembers: boolean) {
     this.#cluster = cluster;
     this.#random = random;
-    this.#changesMembers = !cluster.plan.isStorm && random.below(3) > 0;
+    this.#changesMembers = !cluster.plan.isStorm && random.below(3) > 0 && !keepsMembers;
     this.#compacts = random.below(3) > 0;
   }
 
@@ -45,6 +43,7 @@ export class Operator {
   #act(): void {
     const running = this.#cluster.anyRunning(this.#random);
     if (running === null) return;
+    if (this.#random.below(2) === 0) this.freeSpace(running);
     const dice = this.#random.below(10);
     if (dice < 2) {
       if (this.#compacts) this.#compact(running);
@@ -63,26 +62,50 @@ export class Operator {
   startMembers({ replica }: Running): void {
     const { removed } = this.#cluster.judge;
     const members = replica.view().members.list();
-    const remotes = members.map(({ id, peerUrls }) => ({ id, peerUrls }));
-    for (const { id, peerUrls } of members) {
-      const machine = this.#cluster.machineAt(must(peerUrls[0], 'a member has an address'));
-      if (machine === null || machine.begin !== null || machine.life !== null) continue;
+    const machineOf = ({ peerUrls: [url = ''] }: Member): Machine =>
+      must(this.#cluster.machineAt(url), 'a member has a machine');
+    const initialCluster = initialClusterOf(members.map(machineOf));
+    const begin = { initialClusterState: 'existing', initialCluster } as const;
+    for (const member of members) {
+      const [{ id }, machine] = [member, machineOf(member)];
       if (removed.has(id)) continue;
+      // It cannot join with a list of members that is out of date.
+      if (machine.begin?.initialClusterState === 'existing') machine.begin = begin;
+      if (machine.begin !== null || machine.life !== null) continue;
       machine.disk.replace();
       machine.memberId = id;
-      const { clusterId } = this.#cluster;
-      machine.begin = { kind: 'existing', clusterId, memberId: id, remotes };
+      machine.begin = begin;
       machine.say('joins');
       this.#cluster.trace.count('members joined');
       this.#cluster.timeline.after(0, () => machine.boot());
     }
   }
 
-  #do({ life }: Running, action: () => Promise<void>): void {
+  /** etcd's remedy for a full quota: compact, defragment every member, disarm. */
+  freeSpace(running: Running): void {
+    const { alarms, store } = running.replica.view();
+    const raised = alarms.list(AlarmType.NOSPACE);
+    if (raised.length === 0) return;
+    const { kv, maintenance } = running.served.services;
+    this.#do(running, async () => {
+      await kv.compact({ revision: store.revision, physical: true });
+    });
+    for (const one of this.#cluster.running) {
+      this.#do(one, async () => {
+        await one.served.services.maintenance.defragment({});
+      });
+    }
+    this.#do(running, async () => {
+      for (const one of raised) await maintenance.alarm({ ...one, action: AlarmAction.DEACTIVATE });
+      this.#cluster.trace.count('quota alarms disarmed');
+    });
+  }
+
+  #do({ life }: Running, action: () => Promise<unknown>): void {
     const { trace } = this.#cluster;
     life.run(() => {
       action().catch((error: unknown) => {
-        if (life.isOver) return;
+        if (life.isOver || error instanceof InjectedFault) return;
         if (error instanceof EtcdError) trace.count(`operator: ${error.message}`);
         else this.#cluster.failed(error);
       });
@@ -92,10 +115,11 @@ export class Operator {
   async #change(running: Running): Promise<void> {
     const { trace } = this.#cluster;
     const { replica } = running;
-    const changes = this.#changesAt(running);
+    const { cluster } = running.served.services;
     const members = replica.view().members.list();
     // A member that has just begun knows nobody yet.
-    if (members.length === 0) return;
+    // Nor can anybody join before the cluster has a version.
+    if (members.length === 0 || replica.view().clusterVersion === '') return;
     if (this.#random.below(4) === 0) {
       await this.#changeSeveral(running, members);
       return;
@@ -103,17 +127,17 @@ export class Operator {
     const learner = members.find(({ isLearner }) => isLearner);
     if (learner !== undefined && this.#random.below(2) === 0) {
       trace.count('promotions asked');
-      await changes.promote(learner.id);
+      await cluster.memberPromote({ id: learner.id });
     } else if (members.length < MEMBERS_MAX && this.#random.below(2) === 0) {
       const [spare] = this.#spares(members);
       if (spare === undefined) return;
       trace.count('additions asked');
-      await changes.add([spare.peerUrl], this.#random.below(4) > 0);
+      await cluster.memberAdd({ peerUrls: [spare.peerUrl], isLearner: this.#random.below(4) > 0 });
     } else {
       const member: Member = must(members[this.#random.below(members.length)], 'one of them');
       if (!member.isLearner && !this.#mayLeave(member, members)) return;
       trace.count('removals asked');
-      await changes.remove(member.id);
+      await cluster.memberRemove({ id: member.id });
     }
   }
 
@@ -141,8 +165,6 @@ export class Operator {
 
   /** By joint consensus: one voter goes, one or two come. */
   async #changeSeveral(running: Running, members: readonly Member[]): Promise<void> {
-    const { replica } = running;
-    const changes = this.#changesAt(running);
     const voters = members.filter(({ isLearner }) => !isLearner);
     const spares = this.#spares(members).slice(0, 1 + this.#random.below(2));
     if (voters.length <= 2 || members.length + spares.length > MEMBERS_MAX + 1) return;
@@ -150,14 +172,7 @@ export class Operator {
     if (!this.#mayLeave(gone, members)) return;
     const steps: MemberStep[] = spares.map(({ peerUrl }) => ({ add: [peerUrl] }));
     this.#cluster.trace.count('joint changes asked');
-    const change = createJointChanges({
-      replica,
-      changes,
-      peers: { version: () => Promise.resolve({ server: '', cluster: '', jointChanges: true }) },
-      requestTimeoutMs: 1000,
-      log: silentLog(),
-    });
-    await change([...steps, { remove: gone.id }]);
+    await running.served.changeMembers([...steps, { remove: gone.id }]);
     this.#cluster.trace.count('joint changes made');
   }
 
@@ -168,7 +183,7 @@ export class Operator {
     const to = voters[this.#random.below(voters.length)];
     if (to === undefined) return;
     this.#cluster.trace.count('transfers asked');
-    this.#do(leader, () => leader.replica.transferLeadership(to));
+    this.#do(leader, () => leader.served.services.maintenance.moveLeader({ targetId: to }));
   }
 
   #compact(running: Running): void {
@@ -176,12 +191,7 @@ export class Operator {
     this.#cluster.trace.count('compactions asked');
     this.#do(running, async () => {
       const target = Math.max(1, revision - this.#random.below(40));
-      await running.replica.propose('compaction', { revision: target, physical: false });
+      await running.served.services.kv.compact({ revision: target, physical: false });
     });
-  }
-
-  #changesAt({ replica, life: { clock } }: Running): MemberChanges {
-    const { config, log } = this.#cluster;
-    return new MemberChanges({ replica, strict: config.strictReconfigCheck, clock, log });
   }
 }

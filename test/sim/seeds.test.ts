@@ -46,6 +46,14 @@ describe('no acknowledged write is lost, histories are linearizable, healed clus
       'fault: one-way cut',
       'fault: pause of all members',
       'fault: blocked event loop',
+      'fault: corrupt backend',
+      'fault: missing backend',
+      'fault: outdated backend',
+      'fault: lost WAL',
+      'fault: lost disk',
+      'backends rebuilt from wal',
+      'backends rebuilt from peer',
+      'quota alarms disarmed',
     ]) {
       expect(happened.get(name) ?? 0, name).toBeGreaterThan(10);
     }

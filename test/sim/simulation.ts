@@ -12,6 +12,7 @@ import type { Running } from '../../src/simulation/machine.ts';
 import { checkHistory, type Operation } from '../support/history.ts';
 import { Client } from './clients.ts';
 import { Cluster } from './cluster.ts';
+import { DataLoss } from './data-loss.ts';
 import { LeaseHolder } from './lease-holders.ts';
 import { Operator } from './operator.ts';
 import { useSmallLimits } from './small-limits.ts';
@@ -87,7 +88,9 @@ class Run {
     const own = (): ReturnType<typeof seededRandom> => seededRandom(random.u64());
     this.#busyMs = (BUSY_MS_MIN + random.below(BUSY_MS_MORE)) * (cluster.plan.isStorm ? 3 : 1);
     this.#faults = new Faults(cluster, own());
-    this.#operator = new Operator(cluster, own());
+    const loss = new DataLoss(cluster, own());
+    // Among fewer than three voters, one that abstains would stop the cluster for good.
+    this.#operator = new Operator(cluster, own(), loss.kind === 'WAL');
     const times = <T>(n: number, make: (i: number) => T): T[] =>
       Array.from({ length: n }, (_, i) => make(i));
     const clients = times(3 + random.below(6), (i) => new Client(`c${i}`, cluster, own()));
@@ -98,6 +101,7 @@ class Run {
     for (const actor of [...clients, ...holders, ...this.#watchers]) actor.start();
     this.#operator.start();
     this.#faults.start();
+    loss.start();
   }
 
   async play(): Promise<void> {
@@ -175,6 +179,7 @@ class Run {
   #unrest(): string | null {
     const members = this.#members();
     if (typeof members === 'string') return members;
+    for (const running of members.slice(0, 1)) this.#operator.freeSpace(running);
     if (this.#finals.length === 0) {
       this.#writeFinals(members);
       return 'the last writes are on their way';

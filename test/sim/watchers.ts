@@ -1,11 +1,13 @@
 /** Clients that watch, fall behind, and go on at another member when theirs is gone. */
 
-import { must } from '../../src/base/assert.ts';
+import { assert, must } from '../../src/base/assert.ts';
 import type { Random } from '../../src/base/ports.ts';
 import { EMPTY_KEY, keyFromText, type Revision } from '../../src/base/types.ts';
-import { decodeKeyValue } from '../../src/codec/key-value.ts';
-import type { Event as StoreEvent } from '../../src/mvcc/event.ts';
-import type { Watcher, WatchSink } from '../../src/mvcc/watch-hub.ts';
+import { eventOf } from '../../src/client/events.ts';
+import { streamMethods } from '../../src/client/rpc.ts';
+import type { WatchCreateRequest, WatchResponse } from '../../src/codec/gen/etcdserverpb.ts';
+import { LOCAL_CALLER } from '../../src/server/calls/access.ts';
+import type { Input, Output } from '../../src/server/calls/rpc.ts';
 import { InjectedFault } from '../../src/simulation/disks.ts';
 import type { Running } from '../../src/simulation/machine.ts';
 import type { WatchRecord } from '../support/history.ts';
@@ -27,7 +29,6 @@ export class WatchClient {
   /** One after each loss of history by compaction. */
   readonly #seen: Seen[] = [];
   #stop: (() => void) | null = null;
-  #watcher: Watcher | null = null;
 
   constructor(name: string, cluster: Cluster, random: Random) {
     this.name = name;
@@ -43,13 +44,12 @@ export class WatchClient {
     this.#wander();
   }
 
-  /** The revision that it waits for next; `null` while it is nowhere. */
-  get nextRevision(): Revision | null {
-    return this.#watcher?.nextRevision ?? null;
-  }
-
+  /** It has seen the latest event in its range. */
   get isLive(): boolean {
-    return this.#watcher?.state === 'live';
+    const next = this.#next();
+    const isWatched = ({ key }: Event): boolean =>
+      this.#rangeEnd === null ? key === this.#key : key.startsWith(this.#key);
+    return next !== null && next > (this.#cluster.judge.log.findLast(isWatched)?.revision ?? 0);
   }
 
   records(final: Revision): WatchRecord[] {
@@ -86,49 +86,61 @@ export class WatchClient {
     if (stop === null) return;
     stop();
     this.#stop = null;
-    this.#watcher = null;
     this.#later();
   }
 
-  #attach({ life, replica }: Running): void {
-    const { hub, store } = replica.view();
+  #attach({ life, replica, served }: Running): void {
+    const method = served.methods.find(({ name }) => name === 'Watch');
+    assert(method?.kind === 'bidi', 'a member serves watches');
     let isOn = true;
-    let watcher: Watcher | null = null;
-    const forget = life.onEnd(() => this.#cluster.timeline.after(0, () => isOn && this.#detach()));
+    let input: Input<Uint8Array> | null = null;
+    let onDrain = (): void => {};
+    const leave = (): void => this.#cluster.timeline.after(0, () => isOn && this.#detach());
+    const forget = life.onEnd(leave);
+    replica.stopping.addEventListener('abort', leave);
     this.#stop = () => {
       isOn = false;
       forget();
-      life.run(() => {
-        if (watcher !== null) hub.cancel(watcher);
-      });
+      life.after(0, () => input?.close());
     };
-    const sink: WatchSink = {
-      deliver: (target, events) => {
-        if (!isOn) return true;
-        if (this.#cluster.isBusy && this.#random.below(12) === 0) {
-          life.after(this.#random.below(800), () => hub.resume(target));
-          return false;
-        }
-        for (const event of events) this.#current.events.push(readEvent(event));
-        return true;
-      },
-      compacted: (_target, compactRevision) => {
-        if (isOn) this.#lostHistory(compactRevision);
-      },
-      failed: (_target, error) => {
+    const output = {
+      bufferedBytes: 0,
+      send: (bytes) => {
         if (!isOn) return;
-        if (error instanceof InjectedFault) this.#detach();
-        else this.#cluster.failed(error);
+        this.#receive(streamMethods.watch.decode(bytes));
+        if (!this.#cluster.isBusy || this.#random.below(12) > 0) return;
+        output.bufferedBytes = Number.POSITIVE_INFINITY;
+        life.after(this.#random.below(800), () => {
+          output.bufferedBytes = 0;
+          onDrain();
+        });
       },
+      onDrain(fn) {
+        onDrain = fn;
+      },
+      end: (error) => {
+        if (error instanceof InjectedFault) leave();
+        else if (isOn) this.#cluster.failed(error ?? new Error('a watch has ended'));
+      },
+    } satisfies Output<Uint8Array>;
+    const value: WatchCreateRequest = {
+      key: keyFromText(this.#key),
+      rangeEnd: this.#rangeEnd === null ? EMPTY_KEY : keyFromText(this.#rangeEnd),
+      startRevision: this.#next() ?? 0,
+      ...{ progressNotify: false, filters: [], prevKv: false, watchId: 0, fragment: false },
     };
     life.run(() => {
       if (!isOn) return;
-      const from = this.#next();
-      if (from === null) this.#begin(store.revision + 1);
-      const end = this.#rangeEnd === null ? EMPTY_KEY : keyFromText(this.#rangeEnd);
-      watcher = hub.watch(keyFromText(this.#key), end, from ?? 0, sink);
-      this.#watcher = watcher;
+      input = method.open(LOCAL_CALLER, output);
+      input.message(streamMethods.watch.encode({ requestUnion: { case: 'createRequest', value } }));
     });
+  }
+
+  #receive({ header, created, canceled, compactRevision, events }: WatchResponse): void {
+    assert(!canceled || compactRevision > 0, 'only a compaction cancels a watch');
+    if (created && this.#next() === null) this.#begin(must(header, 'a header').revision + 1);
+    for (const event of events) this.#current.events.push(readEvent(event));
+    if (canceled) this.#lostHistory(compactRevision);
   }
 
   get #current(): Seen {
@@ -155,7 +167,7 @@ export class WatchClient {
   }
 }
 
-function readEvent({ type, key, revision, kv, lease }: StoreEvent): Event {
-  if (type === 'delete') return { type, revision, key };
-  return { type, revision, key, value: Buffer.from(decodeKeyValue(kv).value).toString(), lease };
+function readEvent(encoded: Uint8Array): Event {
+  const { type, key, value, modRevision: revision, lease } = eventOf(encoded);
+  return type === 'delete' ? { type, revision, key } : { type, revision, key, value, lease };
 }

@@ -1,0 +1,153 @@
+/**
+ * Faults that destroy data on one member at a time: a damaged backend, or a lost WAL. It also says
+ * which complaints of a member they explain; any other fails the run.
+ */
+
+import type { Random } from '../../src/base/ports.ts';
+import { effective } from '../../src/config/start.ts';
+import { LOST_LOG } from '../../src/raft/refusal.ts';
+import { oneOf } from '../../src/simulation/cluster.ts';
+import type { Machine, Running } from '../../src/simulation/machine.ts';
+import type { Cluster } from './cluster.ts';
+
+const RETRY_MS = 200;
+const CANNOT_JOIN = /^(cannot fetch cluster info|error validating peerURLs|incompatible with)/;
+const REPAIRING = /^(found damage in the backend|backend is damaged)/;
+
+/** From the injection until the member runs on an intact backend again. */
+interface Damage {
+  readonly machine: Machine;
+  readonly replacements: number;
+  readonly before: Running;
+}
+
+export class DataLoss {
+  readonly kind: 'none' | 'backend' | 'WAL';
+  readonly #cluster: Cluster;
+  readonly #random: Random;
+  #damage: Damage | null = null;
+  /** Always the same one: it abstains after each restart, until it has voted again. */
+  #withoutWal: Machine | null = null;
+
+  constructor(cluster: Cluster, random: Random) {
+    this.#cluster = cluster;
+    this.#random = random;
+    const { isStorm, founders } = cluster.plan;
+    const kind = oneOf(random, ['none', 'backend', 'backend', 'WAL'] as const);
+    this.kind = isStorm || founders < 3 ? 'none' : kind;
+    cluster.explains = (machine, problem) => this.#explains(machine, problem);
+  }
+
+  start(ms = 1000 + this.#random.below(4000)): void {
+    if (this.kind === 'none') return;
+    this.#after(ms, () => {
+      const voters = this.#healthyVoters();
+      if (voters.length < 3) return this.start(RETRY_MS);
+      const victim = this.#withoutWal ?? oneOf(this.#random, voters);
+      const strike = (): void => {
+        if (this.#healthyVoters().includes(victim)) this.#strike(victim);
+        this.start();
+      };
+      if (this.#random.below(3) === 0) strike();
+      else this.#leaveAmongLaggards(victim, voters, strike);
+    });
+  }
+
+  /** None while a voter is down, unpublished or still damaged. */
+  #healthyVoters(): readonly Machine[] {
+    const { machines, running, judge } = this.#cluster;
+    const ids = running.find(({ replica }) => replica.isLeader)?.replica.confState.voters ?? [];
+    const voters = machines.filter(
+      ({ running }) => running !== null && ids.includes(running.replica.memberId),
+    );
+    const knowsAll = ({ running }: Machine): boolean =>
+      ids.every((id) => running?.replica.view().members.get(id)?.clientUrls.length);
+    const damage = this.#damage;
+    if (damage !== null) {
+      const { running: now, begin } = damage.machine;
+      const isRemoved = begin === null || judge.removed.has(damage.before.replica.memberId);
+      if (!isRemoved && (now === null || now === damage.before)) return [];
+      this.#damage = null;
+    }
+    return voters.length === ids.length && voters.every(knowsAll) ? voters : [];
+  }
+
+  /** A minority falls behind. After the fault, the victim reaches only that minority. */
+  #leaveAmongLaggards(victim: Machine, voters: readonly Machine[], strike: () => void): void {
+    const followers = voters.filter((one) => one !== victim && !one.running?.replica.isLeader);
+    const laggards = followers.slice(0, Math.floor((voters.length - 1) / 2));
+    const ms = 500 + this.#random.below(2000);
+    this.#cutOff(laggards, ms);
+    this.#after(ms, () => {
+      this.#cutOff([victim, ...laggards], 3000 + this.#random.below(3000));
+      strike();
+    });
+  }
+
+  #cutOff(side: readonly Machine[], ms: number): void {
+    const { machines, network } = this.#cluster;
+    for (const other of machines.filter((one) => !side.includes(one))) {
+      for (const one of side) network.change(one.number, other.number, { isCut: true }, ms);
+    }
+  }
+
+  #strike(machine: Machine): void {
+    const { config, trace } = this.#cluster;
+    const { disk, running: before, begin } = machine;
+    if (before === null || begin === null) return;
+    const { walDir, snapDir } = effective(config);
+    const whileDown = (harm: () => unknown) => (): void => {
+      machine.kill();
+      harm();
+      this.#after(10, () => machine.boot());
+    };
+    const faults: Record<string, () => void> =
+      this.kind === 'WAL'
+        ? {
+            'lost WAL': whileDown(() => disk.lose(walDir)),
+            'lost disk': whileDown(() => disk.replace()),
+          }
+        : {
+            'corrupt backend': () => disk.backends.corrupt(),
+            'missing backend': whileDown(() => disk.lose(`${snapDir}/db`)),
+            'outdated backend': whileDown(() => disk.backends.rollBack()),
+          };
+    if (this.kind === 'WAL') {
+      this.#withoutWal = machine;
+      machine.begin = { ...begin, initialClusterState: 'existing' };
+    } else this.#damage = { machine, before, replacements: disk.backends.replacements };
+    const [name, inject] = oneOf(this.#random, Object.entries(faults));
+    machine.note(`fault: ${name}`);
+    trace.count(`fault: ${name}`);
+    inject();
+  }
+
+  #explains(machine: Machine, problem: string): boolean {
+    if (CANNOT_JOIN.test(problem)) return machine.begin?.initialClusterState === 'existing';
+    if (machine === this.#withoutWal) return this.#remedyLostWal(machine, problem);
+    const damage = this.#damage;
+    if (machine !== damage?.machine) return false;
+    // A power loss may have taken the digest.
+    if (/it is unverified|times within an hour/.test(problem)) return true;
+    // A rebuilt backend has to open.
+    return REPAIRING.test(problem) && machine.disk.backends.replacements === damage.replacements;
+  }
+
+  #remedyLostWal(machine: Machine, problem: string): boolean {
+    const { timeline, machines } = this.#cluster;
+    if (problem.includes('it has no segments')) {
+      machine.kill();
+      machine.disk.replace();
+    } else if (problem.includes('more was acknowledged')) {
+      // A leader does not resend what was acknowledged in its term.
+      timeline.after(1, () => machines.find(({ running }) => running?.replica.isLeader)?.kill());
+    } else return problem === LOST_LOG;
+    return true;
+  }
+
+  #after(ms: number, fn: () => void): void {
+    this.#cluster.timeline.after(ms, () => {
+      if (this.#cluster.isBusy) fn();
+    });
+  }
+}
