@@ -1,14 +1,23 @@
 // CPU time per simulated minute of three members: `node bench/simulation.mjs`, after a build.
 // Counts all threads of the process, including cluster start-up and the replay of the first seed.
+// With `--baseline DIR` it takes turns with the built checkout in DIR.
 
-import { ClientError, simulate } from '../dist/index.mjs';
+import { resolve } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { parseArgs } from 'node:util';
 
-const SEEDS = 30;
+const ROUNDS = 3;
+const SEEDS = 10;
+
+const { baseline } = parseArgs({ options: { baseline: { type: 'string' } } }).values;
+const builds = [await import('../dist/index.mjs')];
+if (baseline !== undefined)
+  builds.push(await import(pathToFileURL(resolve(baseline, 'dist/index.mjs'))));
 
 async function writer({ client, clock, name, signal }) {
   while (!signal.aborted) {
     await client.put(name, 'value').catch((error) => {
-      if (!(error instanceof ClientError)) throw error;
+      if (!builds.some(({ ClientError }) => error instanceof ClientError)) throw error;
     });
     await clock.sleep('1s');
   }
@@ -21,10 +30,18 @@ const loads = {
 
 for (const [name, load] of Object.entries(loads)) {
   for (const phase of ['cold', 'warm']) {
-    const before = process.cpuUsage();
-    const { simulatedMs } = await simulate({ ...load, seeds: SEEDS, duration: '1m' });
-    const { user, system } = process.cpuUsage(before);
-    const ms = (user + system) / 1000 / (simulatedMs / 60_000);
-    process.stdout.write(`${name} (${phase}): ${ms.toFixed(0)} ms of CPU per simulated minute\n`);
+    const sums = builds.map(({ simulate }) => ({ simulate, cpuMs: 0, minutes: 0 }));
+    for (let seed = 1; seed < ROUNDS * SEEDS; seed += SEEDS) {
+      for (const sum of sums) {
+        const before = process.cpuUsage();
+        const { simulatedMs } = await sum.simulate({ ...load, seed, seeds: SEEDS, duration: '1m' });
+        const { user, system } = process.cpuUsage(before);
+        sum.cpuMs += (user + system) / 1000;
+        sum.minutes += simulatedMs / 60_000;
+      }
+    }
+    const [own, other] = sums.map(({ cpuMs, minutes }) => (cpuMs / minutes).toFixed(0));
+    const beside = other === undefined ? '' : ` (baseline: ${other} ms)`;
+    process.stdout.write(`${name} (${phase}): ${own} ms of CPU per simulated minute${beside}\n`);
   }
 }
