@@ -80,8 +80,7 @@ export async function openBackend(
 ): Promise<DataFolder> {
   const { snapDir, walDir } = effective(config);
   const hasWal = await Wal.exists(disk, walDir);
-  if (hasWal && (await backends.isMissing()))
-    throw new StaleBackendError('it is missing');
+  if (hasWal && (await backends.isMissing())) throw new StaleBackendError('it is missing');
   const known = await backends.takeOver();
   const engine = await backends.open(`${snapDir}/db`, onDamage);
   try {

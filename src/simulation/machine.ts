@@ -243,7 +243,8 @@ export class Machine {
       log: {
         ...log,
         warn: (message, fields) => {
-          if (message.startsWith('rebuilt')) trace.count(`backends rebuilt from ${fields?.['source']}`);
+          if (message.startsWith('rebuilt'))
+            trace.count(`backends rebuilt from ${fields?.['source']}`);
         },
         error: (message, fields) => {
           if (!life.isOver) monitor?.logged(this, `${message}: ${fields?.['error'] ?? ''}`);

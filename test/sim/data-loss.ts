@@ -76,7 +76,7 @@ export class DataLoss {
   #leaveAmongLaggards(victim: Machine, voters: readonly Machine[], strike: () => void): void {
     const followers = voters.filter((one) => one !== victim && !one.running?.replica.isLeader);
     const laggards = followers.slice(0, Math.floor((voters.length - 1) / 2));
-    const ms = 500 + this.#random.below(2000);
+    const ms = 1000 + this.#random.below(3000);
     this.#cutOff(laggards, ms);
     this.#after(ms, () => {
       this.#cutOff([victim, ...laggards], 3000 + this.#random.below(3000));

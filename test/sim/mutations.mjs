@@ -105,8 +105,8 @@ export const mutations = {
     },
     {
       file: 'src/member/rebuild-from-peers.ts',
-      from: "throw new Mismatch('it is older than the damaged backend')",
-      to: 'return received',
+      from: 'await catchUp(target, recovered, { ...site.witnesses, backend: null })',
+      to: 'received',
     },
   ],
   'a sync that has failed counts': [

@@ -120,7 +120,9 @@ export class Operator {
     // A member that has just begun knows nobody yet.
     // Nor can anybody join before the cluster has a version.
     if (members.length === 0 || replica.view().clusterVersion === '') return;
-    if (this.#random.below(4) === 0) {
+    // It is refused unless every member answers.
+    const areAllUp = members.length === this.#cluster.peerPorts.size;
+    if (this.#random.below(areAllUp ? 2 : 8) === 0) {
       await this.#changeSeveral(running, members);
       return;
     }
