@@ -45,7 +45,7 @@ function start(intervalMs = 5000) {
   const pass = async (ms: number): Promise<void> => {
     for (const until = now + ms; now < until; ) {
       now += 100;
-      periodic.tick(now).catch((error: unknown) => bugs.push(error));
+      periodic.tick(now)?.catch((error: unknown) => bugs.push(error));
       await settle();
     }
   };

@@ -26,14 +26,19 @@ export class Periodic {
   }
 
   /** Settles as the run does that has begun; how one ends that was told to stop does not matter. */
-  async tick(now: number): Promise<void> {
-    const { intervalMs, run } = this.#work;
-    const { signal } = this.#stop;
+  tick(now: number): Promise<void> | undefined {
+    const { intervalMs } = this.#work;
     this.#begunMs ??= now;
-    if (intervalMs === 0 || signal.aborted) return;
+    if (intervalMs === 0) return;
     if (this.#underWay !== null || now - this.#begunMs < intervalMs) return;
     this.#begunMs = now;
-    const running = run(signal);
+    return this.#run();
+  }
+
+  async #run(): Promise<void> {
+    const { signal } = this.#stop;
+    if (signal.aborted) return;
+    const running = this.#work.run(signal);
     this.#underWay = running;
     try {
       await running;
