@@ -190,8 +190,9 @@ export class Machine {
 
   #ran(life: Life): void {
     const running = this.#running;
-    if (running?.life !== life || running.replica.stopping.aborted) return;
-    this.#around.monitor?.check(running.started);
+    const { monitor } = this.#around;
+    if (monitor === null || running?.life !== life || running.replica.stopping.aborted) return;
+    monitor.check(running.started);
   }
 
   #fatal(life: Life, error: unknown): void {

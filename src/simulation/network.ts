@@ -145,6 +145,8 @@ export class SimPeers implements Peers {
       this.#activeSince.delete(id);
       return;
     }
+    // Its arrival would change nothing.
+    if (target.#activeSince.has(this.id) && !target.#removed.has(this.id)) return;
     const travelMs = this.#network.travelMs(link);
     this.life.after(travelMs, () => target.life.run(() => target.#refuses(this)));
   }
@@ -170,7 +172,6 @@ export class SimPeers implements Peers {
     const { timeline, trace } = this.#network;
     const bytes = encodeMessage(message);
     const target = this.#network.listener(message.to);
-    const name = describe(message);
     if (message.type === 'vote-resp' && !message.reject) this.#network.onVote(this.machine);
     if (target === null) {
       this.#lost(message.to);
@@ -192,7 +193,8 @@ export class SimPeers implements Peers {
         const listener = this.#network.listener(message.to);
         if (listener === null || link.isCut) return;
         trace.count('messages');
-        trace.add(timeline.nowMs, `${this.machine}>${listener.machine} ${name}`);
+        const line = (): string => `${this.machine}>${listener.machine} ${describe(message)}`;
+        trace.addBytes(timeline.nowMs, bytes, line);
         listener.life.run(() => listener.#receive(bytes, this));
       });
     }

@@ -1,5 +1,7 @@
 /** The record of a run: a hash of everything that happened, its last lines, and counters. */
 
+import { crc32c } from '../base/bytes.ts';
+
 const LINES_KEPT = 4000;
 const FNV_PRIME = 0x0100_0193;
 
@@ -37,6 +39,13 @@ export class Trace {
     this.mix(nowMs * 1000);
     for (let i = 0; i < text.length; i++) this.mix(text.charCodeAt(i));
     if (this.#isVerbose) keep(this.lines, `${nowMs.toFixed(3)} ${text}`);
+  }
+
+  /** For frequent events, whose text is made only in a verbose run. */
+  addBytes(nowMs: number, bytes: Uint8Array, text: () => string): void {
+    this.mix(nowMs * 1000);
+    this.mix(crc32c(bytes));
+    if (this.#isVerbose) keep(this.lines, `${nowMs.toFixed(3)} ${text()}`);
   }
 
   note(atMs: number, text: string, isRoutine = false): void {
