@@ -93,8 +93,10 @@ export class SimulatedCluster implements Environment {
     return this.machines.find(({ peerUrl }) => peerUrl === url) ?? null;
   }
 
+  /** A few microseconds in any case: timers that coincide take two events each. */
   timerLateMs(): number {
-    return this.isBusy ? this.plan.random.below(this.plan.lateMsMax + 1) : 0;
+    const { random, lateMsMax } = this.plan;
+    return random.below((this.isBusy ? lateMsMax * 1000 : 0) + 10) / 1000;
   }
 
   wentDown(machine: Machine): void {

@@ -310,10 +310,10 @@ export class Machine {
         running = { ...run, life, started: must(found, 'the replica has read its disk') };
         if (!life.isOver) this.#running = running;
       },
-      // The supervisor would take a failed assertion for damage, and repair it.
+      // The supervisor would repair after a failed assertion, and only logs while it closes.
       failed: (error) => {
-        if (!(error instanceof InjectedFault || error instanceof BootstrapError))
-          this.#fatal(life, error);
+        const isExpected = error instanceof InjectedFault || error instanceof BootstrapError;
+        if (!isExpected || this.#isStopping) this.#fatal(life, error);
       },
     };
   }

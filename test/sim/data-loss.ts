@@ -38,7 +38,7 @@ export class DataLoss {
     cluster.explains = (machine, problem) => this.#explains(machine, problem);
   }
 
-  start(ms = 1000 + this.#random.below(4000)): void {
+  start(ms = 500 + this.#random.below(2000)): void {
     if (this.kind === 'none') return;
     this.#after(ms, () => {
       const voters = this.#healthyVoters();
@@ -48,7 +48,7 @@ export class DataLoss {
         if (this.#healthyVoters().includes(victim)) this.#strike(victim);
         this.start();
       };
-      if (this.#random.below(3) === 0) strike();
+      if (this.#random.below(2) === 0) strike();
       else this.#leaveAmongLaggards(victim, voters, strike);
     });
   }
