@@ -21,9 +21,7 @@ import type { Applied, View } from '../replica/state-machine.ts';
 import { simulatedAuth } from './auth.ts';
 import { InjectedFault, MachineDisk } from './disks.ts';
 import { Life } from './life.ts';
-import { type Frontend, memberNetwork } from './member-network.ts';
-import type { Network } from './network.ts';
-import type { PeerPort } from './peer-calls.ts';
+import { memberNetwork, type Wiring } from './member-network.ts';
 import type { Trace } from './trace.ts';
 
 /** Checks the server's own invariants across all members. */
@@ -39,18 +37,12 @@ export interface Monitor {
   logged(machine: Machine, text: string): void;
 }
 
-export interface Environment {
-  readonly network: Network;
+export interface Environment extends Wiring {
   readonly trace: Trace;
-  readonly config: Settings;
   readonly log: Log;
   readonly observation: Observation;
   readonly monitor: Monitor | null;
   timerLateMs(): number;
-  /** The members that accept clients, by client URL. */
-  readonly frontends: Map<string, Frontend>;
-  /** Those that answer other members' requests, by peer URL. */
-  readonly peerPorts: Map<string, PeerPort>;
   /** Whether an injected fault explains why a member refuses to run, or refuses a message. */
   explains(machine: Machine, problem: string): boolean;
   /** Fails the run. */

@@ -1,18 +1,34 @@
 /** The network port of a simulated member: the production call path without HTTP/2 or TLS. */
 
 import type { Boundary } from '../base/boundary.ts';
+import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { MemberNetwork } from '../member/ports.ts';
 import type { Calls } from '../server/calls/calls.ts';
 import type { Method } from '../server/calls/rpc.ts';
 import { createRpcGate, type RpcGate } from '../server/calls/rpc-gate.ts';
 import type { Life } from './life.ts';
-import type { Environment, Machine } from './machine.ts';
-import { SimPeers } from './network.ts';
-import { peerCalls } from './peer-calls.ts';
+import { type Network, SimPeers } from './network.ts';
+import { type PeerPort, peerCalls } from './peer-calls.ts';
+
+export interface Wiring {
+  readonly network: Network;
+  readonly config: Settings;
+  /** The members that accept clients, by client URL. */
+  readonly frontends: Map<string, Frontend>;
+  /** Those that answer other members' requests, by peer URL. */
+  readonly peerPorts: Map<string, PeerPort>;
+}
+
+interface Address {
+  readonly number: number;
+  readonly name: string;
+  readonly clientUrl: string;
+  readonly peerUrl: string;
+}
 
 export interface Frontend {
-  readonly machine: Machine;
+  readonly machine: Address;
   readonly life: Life;
   /** By path, without the leading slash. */
   readonly methods: ReadonlyMap<string, Method>;
@@ -20,8 +36,8 @@ export interface Frontend {
 }
 
 export function memberNetwork(
-  around: Environment,
-  machine: Machine,
+  around: Wiring,
+  machine: Address,
   life: Life,
   boundary: Boundary,
 ): MemberNetwork {
