@@ -1,6 +1,6 @@
 /**
- * Clients that write, read and swap, each one thing at a time, at the KV service of whichever member
- * they find, even one that has not published itself. What they ask and hear goes into the history.
+ * Clients that write, read and swap, each one thing at a time, at the KV service of whichever
+ * member they find, even an unpublished one. What they ask and hear goes into the history.
  */
 
 import { must } from '../../src/base/assert.ts';
