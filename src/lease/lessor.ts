@@ -17,13 +17,13 @@ import { assert, must } from '../base/assert.ts';
 import { buckets, rowKey } from '../base/buckets.ts';
 import { bytesFromU64 } from '../base/bytes.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
+import { Heap } from '../base/heap.ts';
 import { limits } from '../base/limits.ts';
 import type { Row, Rows } from '../base/ports.ts';
 import { type Steps, sorted } from '../base/steps.ts';
 import { type Key, type LeaseId, NO_LEASE, type RowKey } from '../base/types.ts';
 import { decodeLease, encodeLease } from '../codec/gen/leasepb.ts';
 import { decode, encode } from '../codec/wire.ts';
-import { DeadlineHeap } from './deadline-heap.ts';
 
 export interface LessorOptions {
   readonly rows: Rows;
@@ -81,7 +81,7 @@ const STALE_ENTRIES_MAX = 1024;
 export class Lessor {
   readonly #options: LessorOptions;
   readonly #leases = new Map<LeaseId, Lease>();
-  readonly #heap = new DeadlineHeap<Lease>();
+  readonly #heap = new Heap<{ atMs: number; lease: Lease }>((a, b) => a.atMs < b.atMs);
   #nowMs = 0;
   #primary = false;
   #renewals: number;
@@ -137,7 +137,7 @@ export class Lessor {
     this.#leases.set(id, lease);
     if (this.#primary) {
       lease.expiryMs = this.#nowMs + lease.ttlSeconds * 1000;
-      this.#heap.push(lease.expiryMs, lease);
+      this.#heap.push({ atMs: lease.expiryMs, lease });
     }
     this.#store(lease);
     return { ttlSeconds: lease.ttlSeconds };
@@ -258,7 +258,7 @@ export class Lessor {
       for (const lease of leases) {
         lease.expiryMs = Math.max(startMs + seconds * 1000, earliestMs);
         earliestMs = lease.expiryMs + apartMs;
-        this.#heap.push(lease.expiryMs, lease);
+        this.#heap.push({ atMs: lease.expiryMs, lease });
       }
     }
   }
@@ -289,12 +289,12 @@ export class Lessor {
    * once, and again only after `revokeFailed`.
    */
   nextExpired(atMs: number): LeaseId | null {
-    while (this.#heap.earliest <= atMs) {
-      const lease = must(this.#heap.pop(), 'what has a deadline is there');
+    while ((this.#heap.first?.atMs ?? FOREVER) <= atMs) {
+      const { lease } = must(this.#heap.pop(), 'what has a deadline is there');
       // Revoked since, and perhaps granted again as another one.
       if (this.#leases.get(lease.id) !== lease) continue;
       if (lease.expiryMs <= atMs) return lease.id;
-      this.#heap.push(lease.expiryMs, lease);
+      this.#heap.push({ atMs: lease.expiryMs, lease });
     }
     return null;
   }
@@ -302,13 +302,13 @@ export class Lessor {
   /** The lease, if it is still there, is named again as soon as one is over at `retryMs`. */
   revokeFailed(id: LeaseId, retryMs: number): void {
     const lease = this.#leases.get(id);
-    if (this.#primary && lease !== undefined) this.#heap.push(retryMs, lease);
+    if (this.#primary && lease !== undefined) this.#heap.push({ atMs: retryMs, lease });
   }
 
   #rebuildHeap(): void {
     this.#heap.clear();
     if (!this.#primary) return;
-    for (const lease of this.#leases.values()) this.#heap.push(lease.expiryMs, lease);
+    for (const lease of this.#leases.values()) this.#heap.push({ atMs: lease.expiryMs, lease });
   }
 
   #store(lease: Lease): void {

@@ -1,7 +1,7 @@
 /** The nodes of the v2 store in memory, with their total size and their order of expiry. */
 
 import { assert, must } from '../../base/assert.ts';
-import { ExpiryHeap } from './expiry-heap.ts';
+import { Heap } from '../../base/heap.ts';
 import { KEYS, type Node, parentOf } from './node.ts';
 
 /** Field names, indexes and timestamp of one node in a snapshot. */
@@ -27,7 +27,7 @@ export function childrenOf({ children }: Node): readonly Node[] {
 
 export class Tree {
   readonly root: Node = newDirectory('', 0);
-  readonly #expiring = new ExpiryHeap();
+  readonly #expiring = new Heap(expiresEarlier, { canRemove: true });
   #bytes = 0;
   /** While a view is open: the former children of each directory that has changed since. */
   #preserved: Map<Node['children'], readonly Node[]> | null = null;
@@ -79,7 +79,7 @@ export class Tree {
     if (former !== undefined) this.#forget(former);
     siblings.set(node.path, node);
     this.#bytes += sizeOf(node);
-    if (node.expires !== 0n) this.#expiring.add(node);
+    if (node.expires !== 0n) this.#expiring.push(node);
   }
 
   /** Hides the whole subtree from readers at once. The caller must then iterate over its nodes. */
@@ -118,4 +118,9 @@ export class Tree {
 export function stepTowards(path: string, ancestor: string): string {
   const end = path.indexOf('/', ancestor.length + 1);
   return end < 0 ? path : path.slice(0, end);
+}
+
+/** Paths break ties, so that all members expire keys in the same order. */
+function expiresEarlier(a: Node, b: Node): boolean {
+  return a.expires === b.expires ? a.path < b.path : a.expires < b.expires;
 }
