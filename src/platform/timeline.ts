@@ -4,7 +4,7 @@
  * have made runnable runs to its end.
  */
 
-import { must } from '../base/assert.ts';
+import { Heap } from '../base/heap.ts';
 
 interface Due {
   readonly atMs: number;
@@ -17,7 +17,7 @@ const STILL_MAX = 100_000;
 
 export class Timeline {
   readonly #settled: () => Promise<void>;
-  readonly #heap: Due[] = [];
+  readonly #heap = new Heap(isBefore);
   #order = 0;
   #nowMs = 0;
   #step = 0;
@@ -45,12 +45,12 @@ export class Timeline {
 
   /** Whether another event is waiting to run at the current time. */
   get hasDue(): boolean {
-    const next = this.#heap[0];
+    const next = this.#heap.first;
     return next !== undefined && next.atMs <= this.#nowMs;
   }
 
   at(atMs: number, run: () => void): void {
-    this.#push({ atMs: Math.max(atMs, this.#nowMs), order: this.#order++, run });
+    this.#heap.push({ atMs: Math.max(atMs, this.#nowMs), order: this.#order++, run });
   }
 
   after(ms: number, run: () => void): void {
@@ -63,7 +63,7 @@ export class Timeline {
    */
   async run(untilMs: number, isOver: () => boolean, leapMs = 0): Promise<void> {
     while (!isOver()) {
-      let next = this.#heap[0];
+      let next = this.#heap.first;
       if (next === undefined || next.atMs > untilMs) {
         this.#nowMs = Math.max(this.#nowMs, untilMs);
         return;
@@ -72,46 +72,13 @@ export class Timeline {
       if (this.#still > STILL_MAX) throw new Error('endless loop: simulated time is not advancing');
       this.#nowMs = Math.max(next.atMs, Math.min(this.#nowMs + leapMs, untilMs));
       do {
-        this.#pop();
+        this.#heap.pop();
         this.#step++;
         next.run();
-        next = this.#heap[0];
+        next = this.#heap.first;
       } while (leapMs > 0 && next !== undefined && next.atMs <= this.#nowMs);
       await this.#settled();
     }
-  }
-
-  #push(due: Due): void {
-    const heap = this.#heap;
-    let at = heap.length;
-    heap.push(due);
-    while (at > 0) {
-      const parent = (at - 1) >> 1;
-      const above = must(heap[parent], 'a parent within the heap');
-      if (isBefore(above, due)) break;
-      heap[at] = above;
-      at = parent;
-    }
-    heap[at] = due;
-  }
-
-  #pop(): void {
-    const heap = this.#heap;
-    const last = must(heap.pop(), 'an event is left');
-    if (heap.length === 0) return;
-    let at = 0;
-    for (;;) {
-      let child = 2 * at + 1;
-      const left = heap[child];
-      const right = heap[child + 1];
-      if (left === undefined) break;
-      if (right !== undefined && isBefore(right, left)) child++;
-      const below = must(heap[child], 'a child within the heap');
-      if (isBefore(last, below)) break;
-      heap[at] = below;
-      at = child;
-    }
-    heap[at] = last;
   }
 }
 
