@@ -4,7 +4,7 @@ import { crc32c } from '../base/bytes.ts';
 import type { RowKey } from '../base/types.ts';
 import { readNumberedLogs } from './batch-numbers.ts';
 import { type Digest, Digests, decodeDigest, isWriteOnce, type KeyRange } from './digests.ts';
-import { isCorrupt } from './errors.ts';
+import { nullIfCorrupt } from './errors.ts';
 import { generationPath, readGeneration } from './format.ts';
 import { readLogs, readManifest } from './level-files.ts';
 import { loggedEntries } from './level-log.ts';
@@ -140,9 +140,4 @@ export function addsUp(digest: Digest, rows: readonly Omit<Remnant, 'pointer'>[]
     sum = (sum + (isWriteOnce(key) ? crc32c(storedKey(key)) : checksumOf(record))) >>> 0;
   }
   return rows.length === digest.count && sum === digest.sum;
-}
-
-function nullIfCorrupt(error: unknown): null {
-  if (isCorrupt(error)) return null;
-  throw error;
 }

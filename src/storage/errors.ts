@@ -33,6 +33,11 @@ export function isCorrupt(error: unknown): error is EngineError & { readonly kin
   return error instanceof EngineError && error.kind === 'corrupt';
 }
 
+export function nullIfCorrupt(error: unknown): null {
+  if (isCorrupt(error)) return null;
+  throw error;
+}
+
 /** Classifies an error from LevelDB or the file system. */
 export function engineError(path: string, error: unknown, otherwise: EngineErrorKind): EngineError {
   if (error instanceof EngineError) return error;

@@ -11,10 +11,18 @@ import { crc32c } from '../../base/bytes.ts';
 import type { Row } from '../../base/ports.ts';
 import type { RowKey } from '../../base/types.ts';
 import { type Digest, Digests, decodeDigest, isWriteOnce } from '../../storage/digests.ts';
-import { checksumOf, Keys, payloadOf, pointerOf, TRAILER_BYTES } from '../../storage/record.ts';
+import { nullIfCorrupt } from '../../storage/errors.ts';
+import {
+  checksumOf,
+  isIntact,
+  Keys,
+  payloadOf,
+  pointerOf,
+  TRAILER_BYTES,
+} from '../../storage/record.ts';
 import { SequentialReader, valueChecksum } from '../../storage/value-reader.ts';
-import { covers, EVERYTHING, isIntactRecord, overlap, type Span } from './damaged-table.ts';
-import { type LevelRemains, newest, nullIfCorrupt } from './level-remains.ts';
+import { covers, EVERYTHING, overlap, type Span } from './damaged-table.ts';
+import { type LevelRemains, newest } from './level-remains.ts';
 
 export interface DamagedRow {
   readonly key: RowKey;
@@ -71,7 +79,7 @@ export class BackendRemains {
     for await (const entries of newest(level, Keys.DIGEST, Keys.BATCH)) {
       for (let at = 0; at < entries.length; at++) {
         const [key, record] = [entries.keyAt(at), entries.valueAt(at)];
-        if (entries.isDeletedAt(at) || !isIntactRecord(key, record)) continue;
+        if (entries.isDeletedAt(at) || !isIntact(crc32c(key), record)) continue;
         const name = key.toString('latin1');
         if (name !== Keys.HEAD) digests.push(decodeDigest(name.slice(1), payloadOf(record)));
         else head = { ...JSON.parse(String(payloadOf(record))), sequence: entries.sequenceAt(at) };
@@ -106,16 +114,16 @@ export class BackendRemains {
 
   async #take(stored: Buffer, record: Buffer): Promise<Row | null> {
     const key = stored.toString('latin1', 1) as RowKey;
-    const isIntact = isIntactRecord(stored, record);
+    const isSound = isIntact(crc32c(stored), record);
     const checksum = record.length < TRAILER_BYTES ? 0 : checksumOf(record);
     this.#count(key, isWriteOnce(key) ? crc32c(stored) : checksum);
-    const pointer = isIntact ? pointerOf(record) : null;
+    const pointer = isSound ? pointerOf(record) : null;
     let bytes: Buffer | null = payloadOf(record);
     if (pointer !== null) {
       const { file, offset, length } = pointer;
       bytes = await Promise.resolve(this.#values.bytes(file, offset, length)).catch(nullIfCorrupt);
     }
-    if (isIntact && bytes !== null && (!pointer || valueChecksum(bytes) === pointer.checksum)) {
+    if (isSound && bytes !== null && (!pointer || valueChecksum(bytes) === pointer.checksum)) {
       return { key, value: bytes };
     }
     this.#damagedRows.push({ key, bytes: bytes && Buffer.from(bytes) });

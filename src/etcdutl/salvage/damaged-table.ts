@@ -12,7 +12,7 @@ import {
   parseFooter,
   TRAILER_BYTES,
 } from '../../storage/level-tables.ts';
-import { Keys, latin1, verifyRecord } from '../../storage/record.ts';
+import { isIntact, Keys, latin1 } from '../../storage/record.ts';
 
 /** Keys in latin1. Both ends are included. */
 export interface Span {
@@ -140,16 +140,7 @@ function undoBitFlip(block: Buffer, sumAt: number): void {
 const POLYNOMIAL = 0x82f6_3b78;
 
 function isData({ key, value }: Version): boolean {
-  return value === null || key === Keys.BATCH || isIntactRecord(latin1(key), value);
-}
-
-export function isIntactRecord(key: Buffer, record: Buffer): boolean {
-  try {
-    verifyRecord('', crc32c(key), record);
-    return true;
-  } catch {
-    return false;
-  }
+  return value === null || key === Keys.BATCH || isIntact(crc32c(latin1(key)), value);
 }
 
 function decodeBlock(stored: Buffer): Block {

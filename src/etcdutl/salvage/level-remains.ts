@@ -3,7 +3,7 @@
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import { numberOfBatch } from '../../storage/batch-numbers.ts';
-import { isCorrupt } from '../../storage/errors.ts';
+import { nullIfCorrupt } from '../../storage/errors.ts';
 import { logPaths, readManifest } from '../../storage/level-files.ts';
 import { loggedEntries, parseLog, sequencesOf } from '../../storage/level-log.ts';
 import {
@@ -79,11 +79,6 @@ function tablesIn(directory: string): readonly TableFile[] {
 async function isIntact(directory: string, table: TableFile): Promise<boolean> {
   if (table.bytes <= FOOTER_BYTES) return false;
   return (await verifyTable(directory, table).catch(nullIfCorrupt)) !== null;
-}
-
-export function nullIfCorrupt(error: unknown): null {
-  if (isCorrupt(error)) return null;
-  throw error;
 }
 
 /**
