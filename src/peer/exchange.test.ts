@@ -6,7 +6,7 @@ import { expect, it } from 'vitest';
 import { Authority } from '../../test/support/certificates.ts';
 import { silentLog } from '../log/log.ts';
 import { ClientTls } from '../tls/client-tls.ts';
-import type { TlsInfo } from '../tls/tls-info.ts';
+import { NO_TLS, type TlsInfo } from '../tls/tls-info.ts';
 import { Dialer } from './exchange.ts';
 
 const authority = new Authority();
@@ -40,21 +40,11 @@ it.each(['http', 'https'])('has connections come from one address, over %s', asy
 
 function toMembers(): ClientTls {
   const info: TlsInfo = {
+    ...NO_TLS,
     certFile,
     keyFile,
-    clientCertFile: '',
-    clientKeyFile: '',
     trustedCaFile: authority.certFile,
-    clientCertAuth: false,
-    crlFile: '',
-    allowedCns: [],
-    allowedHostnames: [],
-    skipClientSanVerify: false,
-    cipherSuites: [],
     minVersion: 'TLS1.2',
-    maxVersion: '',
-    selfSigned: false,
-    inMemory: null,
   };
   return new ClientTls(info, { log: silentLog(), now: Date.now });
 }

@@ -8,7 +8,7 @@ import { Authority, type Certificate, Usage } from '../../test/support/certifica
 import { silentLog } from '../log/log.ts';
 import { presentedWith } from './certificate.ts';
 import { ClientTls } from './client-tls.ts';
-import type { TlsInfo } from './tls-info.ts';
+import { NO_TLS, type TlsInfo } from './tls-info.ts';
 
 let authority: Authority;
 let own: Certificate;
@@ -27,21 +27,11 @@ afterEach(() => server.close());
 const clientOf = (more: Partial<TlsInfo> = {}): ClientTls =>
   new ClientTls(
     {
+      ...NO_TLS,
       certFile: own.certFile,
       keyFile: own.keyFile,
-      clientCertFile: '',
-      clientKeyFile: '',
       trustedCaFile: authority.certFile,
-      clientCertAuth: false,
-      crlFile: '',
-      allowedCns: [],
-      allowedHostnames: [],
-      skipClientSanVerify: false,
-      cipherSuites: [],
       minVersion: 'TLS1.2',
-      maxVersion: '',
-      selfSigned: false,
-      inMemory: null,
       ...more,
     },
     { log: silentLog(), now: Date.now },

@@ -15,7 +15,7 @@ import { quietBoundary, takeUnexpected } from '../../test/support/unexpected.ts'
 import { Receiving } from '../base/receiving.ts';
 import { createLog } from '../log/lines.ts';
 import { type Protocols, ServerTls, type ServerTlsOptions } from './server-tls.ts';
-import type { TlsInfo } from './tls-info.ts';
+import { NO_TLS, type TlsInfo } from './tls-info.ts';
 import { der, Tag } from './x509.ts';
 
 let authority: Authority;
@@ -51,21 +51,11 @@ const log = createLog({
 });
 
 const infoOf = (more: Partial<TlsInfo> = {}): TlsInfo => ({
+  ...NO_TLS,
   certFile: own.certFile,
   keyFile: own.keyFile,
-  clientCertFile: '',
-  clientKeyFile: '',
   trustedCaFile: authority.certFile,
-  clientCertAuth: false,
-  crlFile: '',
-  allowedCns: [],
-  allowedHostnames: [],
-  skipClientSanVerify: false,
-  cipherSuites: [],
   minVersion: 'TLS1.2',
-  maxVersion: '',
-  selfSigned: false,
-  inMemory: null,
   ...more,
 });
 
