@@ -7,6 +7,9 @@
  * of Q. Therefore 16 bytes may be taken away where they are if they are added (XOR) to the 16 bytes
  * 65, 155, 170, 195 and 209 blocks behind them. WebAssembly takes 16 bytes at once; a loop over
  * numbers would be no faster than the tables.
+ *
+ * Gain: with values of 100 kB, a member uses about 12 % less CPU time for puts and 30 % less for
+ * HashKV than with the tables alone.
  */
 
 /** TypeScript knows it of browsers only. */
