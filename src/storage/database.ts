@@ -76,7 +76,7 @@ export class Database implements DurableRows {
     this.path = level.path;
     this.#level = level;
     this.#metadata = metadata;
-    this.#readAhead = new ReadAhead(level);
+    this.#readAhead = new ReadAhead(level.path);
     this.#onDamage = options.onDamage;
   }
 
@@ -151,7 +151,11 @@ export class Database implements DurableRows {
   }
 
   readAhead(key: RowKey): Uint8Array | null {
-    return this.#isRetired || !this.#level.isOpen ? null : this.#readAhead.get(key);
+    try {
+      return this.#isRetired || !this.#level.isOpen ? null : this.#readAhead.get(key);
+    } catch (error) {
+      throw this.#report(error);
+    }
   }
 
   /** Only rows that the index knows are read from bucket `key`, so a miss suggests damage. */

@@ -42,9 +42,13 @@ export interface Manifest {
 }
 
 interface ListedTable extends TableFile {
-  /** Its first key, followed by eight bytes of version. */
+  /** Its first and last key, each followed by eight bytes of version. */
   readonly first: Buffer;
+  readonly last: Buffer;
 }
+
+/** The tables of each level, by number. */
+type Levels = readonly Map<number, ListedTable>[];
 
 export async function readManifest(directory: string): Promise<Manifest> {
   const current = join(directory, 'CURRENT');
@@ -66,25 +70,37 @@ export async function readManifest(directory: string): Promise<Manifest> {
   return hasFiles(before) ? before : manifest;
 }
 
-function replay(path: string, records: readonly LogRecord[], fileBytes: number): Manifest {
-  const levels = Array.from({ length: LEVELS }, () => new Map<number, ListedTable>());
-  const numbers = new Map<number, number>();
-  for (const { bytes } of records) {
-    for (const fields = new Varints(bytes, 0); fields.at < bytes.length; ) {
-      const tag = fields.next();
-      if (tag === Tag.COMPARATOR) fields.slice();
-      else if (tag === Tag.COMPACT_POINTER) {
-        fields.next();
-        fields.slice();
-      } else if (tag === Tag.DELETED_FILE) levels[fields.next()]?.delete(fields.next());
-      else if (tag === Tag.NEW_FILE) {
-        const [level, number] = [fields.next(), fields.next()];
-        const table = { number: String(number), bytes: fields.next(), first: fields.slice() };
-        fields.slice();
-        levels[level]?.set(number, table);
-      } else numbers.set(tag, fields.next());
-    }
+export function emptyLevels(): Levels {
+  return Array.from({ length: LEVELS }, () => new Map());
+}
+
+/** Applies one record of a MANIFEST. `numbers` gets its numeric fields, by tag. */
+export function applyEdit(
+  record: Buffer,
+  levels: Levels,
+  numbers = new Map<number, number>(),
+): void {
+  for (const fields = new Varints(record, 0); fields.at < record.length; ) {
+    const tag = fields.next();
+    if (tag === Tag.COMPARATOR) fields.slice();
+    else if (tag === Tag.COMPACT_POINTER) {
+      fields.next();
+      fields.slice();
+    } else if (tag === Tag.DELETED_FILE) levels[fields.next()]?.delete(fields.next());
+    else if (tag === Tag.NEW_FILE) {
+      const [level, number] = [fields.next(), fields.next()];
+      const bytes = fields.next();
+      // Copied, so that a table does not keep the whole file in memory.
+      const [first, last] = [Buffer.from(fields.slice()), Buffer.from(fields.slice())];
+      levels[level]?.set(number, { number: String(number), bytes, first, last });
+    } else numbers.set(tag, fields.next());
   }
+}
+
+function replay(path: string, records: readonly LogRecord[], fileBytes: number): Manifest {
+  const levels = emptyLevels();
+  const numbers = new Map<number, number>();
+  for (const { bytes } of records) applyEdit(bytes, levels, numbers);
   const logNumber = numbers.get(Tag.LOG_NUMBER);
   const lastSequence = numbers.get(Tag.LAST_SEQUENCE);
   if (logNumber === undefined || lastSequence === undefined) {

@@ -27,15 +27,15 @@ export interface ParsedLog {
   readonly hasHole: boolean;
 }
 
-/** Joins fragments in place, so `file` is changed. */
-export function parseLog(file: Buffer): ParsedLog {
+/** Joins fragments in place, so `file` is changed. `from` is 0 or the end of a record. */
+export function parseLog(file: Buffer, from = 0): ParsedLog {
   const records: LogRecord[] = [];
   let isBroken = false;
   let start: number | null = null;
   let joined = 0;
   for (let block = 0; block < file.length; block += LOG_BLOCK_BYTES) {
     const blockEnd = Math.min(file.length, block + LOG_BLOCK_BYTES);
-    for (let at = block, end = 0; at + LOG_HEADER_BYTES <= blockEnd; at = end) {
+    for (let at = Math.max(block, from), end = 0; at + LOG_HEADER_BYTES <= blockEnd; at = end) {
       const body = at + LOG_HEADER_BYTES;
       const type = file[body - 1];
       end = body + file.readUInt16LE(at + 4);

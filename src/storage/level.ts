@@ -92,7 +92,7 @@ export class Level {
   }
 
   /** The current table files by level, with their first and last keys. */
-  tableListing(): string {
+  #tableListing(): string {
     return this.#db.getProperty('leveldb.sstables');
   }
 
@@ -179,12 +179,12 @@ export class Level {
 
   async #pinTables(): Promise<Pinned> {
     for (;;) {
-      const listing = this.tableListing();
+      const listing = this.#tableListing();
       // An iterator keeps its table files until it closes, even after its snapshot is released.
       const snapshot = this.#db.snapshot();
       const iterator = this.#db.iterator({ gte: BEYOND, snapshot });
       // A compaction on LevelDB's thread may have finished in between.
-      const isSame = listing === this.tableListing();
+      const isSame = listing === this.#tableListing();
       await snapshot.close();
       if (isSame) return { runs: runsOf(listing), batches: [], release: () => iterator.close() };
       await iterator.close();

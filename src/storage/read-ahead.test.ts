@@ -1,4 +1,4 @@
-import { readdir, readFile, writeFile } from 'node:fs/promises';
+import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { noise, scratch } from '../../test/storage/rows.ts';
@@ -76,6 +76,17 @@ it('serves nothing from a damaged block', async () => {
   expect(hits(engine, rows.slice(0, 1400))).toBeGreaterThan(1300);
   expect(hits(engine, rows.slice(1400, 1501))).toBeLessThan(100);
   expect(() => table.getListed(victim.key, false)).toThrow('checksum');
+});
+
+it('takes a removed table for a miss, but reports a table that cannot be read', async () => {
+  const rows = revisions(1, 3000);
+  const { engine, path } = await engineWith(rows);
+  const names = await readdir(path, { recursive: true });
+  const tables = names.filter((name) => name.endsWith('.ldb')).map((name) => join(path, name));
+  for (const table of tables) await rm(table);
+  expect(hits(engine, rows)).toBe(0);
+  for (const table of tables) await mkdir(table);
+  expect(() => hits(engine, rows)).toThrow('EISDIR');
 });
 
 it('agrees with a model while tables are written and compacted away', async () => {
