@@ -5,16 +5,16 @@
 // own, one pair at a time. Server, apiserver and load share the machine's cores, and the apiserver
 // takes most of them: of the etcd, memory and processor time say more than latencies.
 
-import { execFileSync, spawn } from 'node:child_process';
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, mkdtempSync, openSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { Agent, request } from 'node:https';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { cpuSeconds, Samples } from './run.mjs';
-import { freePort, HOST, Server } from './server.mjs';
+import { freePort, HOST, launch, Server } from './server.mjs';
 import { compareRounds, PROGRAMS, say } from './sides.mjs';
 
 const START_MS_MAX = 60_000;
@@ -49,10 +49,8 @@ const seconds = Number(values.seconds);
 class Apiserver {
   #port;
   #child;
-  #exited;
   #log;
   #agent = new Agent({ keepAlive: true, rejectUnauthorized: false });
-  #kill = () => this.#child.kill('SIGKILL');
 
   /**
    * @param {string} etcdUrl
@@ -74,11 +72,7 @@ class Apiserver {
     ];
     this.#port = port;
     this.#log = join(directory, 'apiserver.log');
-    const log = openSync(this.#log, 'w');
-    this.#child = spawn('kube-apiserver', flags, { stdio: ['ignore', log, log] });
-    closeSync(log);
-    this.#exited = once(this.#child, 'exit');
-    process.once('exit', this.#kill);
+    this.#child = launch(['kube-apiserver', ...flags], this.#log);
   }
 
   async ready() {
@@ -87,7 +81,7 @@ class Apiserver {
       try {
         return await this.send('GET', '/readyz');
       } catch (cause) {
-        if (performance.now() > until || this.#child.exitCode !== null) {
+        if (performance.now() > until || !this.#child.isRunning) {
           throw new Error(readFileSync(this.#log, 'utf8').slice(-2000), { cause });
         }
         await sleep(20);
@@ -130,9 +124,8 @@ class Apiserver {
 
   async stop() {
     this.#agent.destroy();
-    this.#child.kill();
-    await this.#exited;
-    process.off('exit', this.#kill);
+    this.#child.kill('SIGTERM');
+    await this.#child.ended;
   }
 }
 

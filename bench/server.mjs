@@ -3,7 +3,6 @@
 // Invariant: a server started here is ended here, by its process id, also when the benchmark fails.
 // It refuses to know which of the servers it starts is ours.
 
-import { spawn } from 'node:child_process';
 import {
   closeSync,
   mkdtempSync,
@@ -13,20 +12,25 @@ import {
   statfsSync,
   writeFileSync,
 } from 'node:fs';
-import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { load } from '../test/sim/bundle.mjs';
 import { request } from './grpc-load.mjs';
 import { Http2Connection } from './wire/http2.mjs';
 import { answerRevision, PUT, putRequest } from './wire/messages.mjs';
 
+// Bundled, because Node 20 does not run TypeScript.
+export const { freePort } = /** @type {typeof import('../test/support/ports.ts')} */ (
+  await load('../support/ports.ts')
+);
+const { Program } = /** @type {typeof import('../test/support/program.ts')} */ (
+  await load('../support/program.ts')
+);
+/** @typedef {import('../test/support/program.ts').Program} Process */
+
 const TMPFS_MAGIC = 0x01021994;
 const RAMFS_MAGIC = 0x858458f6;
 export const HOST = '127.0.0.1';
-const PORT_FIRST = 12_000;
-const PORTS = 20_000;
-/** @type {Set<number>} */
-const handedOut = new Set();
 const STOP_MS_MAX = 30_000;
 const RETRY_MS = 1;
 const LOG_TAIL_CHARS = 2000;
@@ -34,7 +38,7 @@ const LOG_TAIL_CHARS = 2000;
 const RESET_PEAK_RSS = '5';
 const SIGNALS = /** @type {const} */ (['SIGINT', 'SIGTERM', 'SIGHUP']);
 
-/** @type {Set<import('node:child_process').ChildProcess>} */
+/** @type {Set<Process>} */
 const running = new Set();
 
 /** Whoever starts the first server takes care that none outlives this process. */
@@ -47,39 +51,31 @@ function endAllAtExit() {
 }
 let watched = false;
 
+/**
+ * Starts a process that does not outlive this one.
+ * @param {readonly string[]} command
+ * @param {string} logPath
+ * @param {NodeJS.ProcessEnv} [env]
+ */
+export function launch(command, logPath, env = {}) {
+  const writeTo = openSync(logPath, 'a');
+  const child = new Program(command, { env: { ...process.env, ...env }, writeTo });
+  closeSync(writeTo);
+  if (!watched) endAllAtExit();
+  watched = true;
+  running.add(child);
+  const forget = () => running.delete(child);
+  child.ended.then(forget, forget);
+  if (child.pid === 0) throw new Error(`cannot start ${command[0]}`);
+  return child;
+}
+
 /** An fsync on a file system in memory costs nothing, and the comparison would say nothing. */
 export function assertRealDisk(/** @type {string} */ directory) {
   const { type } = statfsSync(directory);
   if (type === TMPFS_MAGIC || type === RAMFS_MAGIC) {
     throw new Error(`${directory} is in memory: name a directory on a disk with --dir`);
   }
-}
-
-/**
- * Below the range that Linux takes the ports of outgoing connections from: a port stays free while
- * its server is down, also when others go on dialling it.
- * @returns {Promise<number>}
- */
-export async function freePort() {
-  for (;;) {
-    const port = PORT_FIRST + Math.floor(Math.random() * PORTS);
-    if (!handedOut.has(port) && (await isFree(port))) {
-      handedOut.add(port);
-      return port;
-    }
-  }
-}
-
-/**
- * @param {number} port
- * @returns {Promise<boolean>}
- */
-function isFree(port) {
-  return new Promise((resolve) => {
-    const probe = createServer();
-    probe.once('error', () => resolve(false));
-    probe.listen(port, HOST, () => probe.close(() => resolve(true)));
-  });
 }
 
 /**
@@ -107,10 +103,8 @@ export class Server {
   /** @type {string[]} */
   #flags = [];
   #env;
-  /** @type {import('node:child_process').ChildProcess | null} */
+  /** @type {Process | null} */
   #child = null;
-  /** @type {Promise<void>} */
-  #exited = Promise.resolve();
 
   /**
    * @param {{ label: string, command: readonly string[], parent: string, name?: string,
@@ -145,7 +139,7 @@ export class Server {
 
   /** False also when the process ended by itself. */
   get running() {
-    return this.#child !== null && running.has(this.#child);
+    return this.#child?.isRunning ?? false;
   }
 
   /** The ports stay the same for all starts. */
@@ -171,29 +165,11 @@ export class Server {
       ...['--listen-peer-urls', this.#peerUrl, '--initial-advertise-peer-urls', this.#peerUrl],
       ...this.#flags,
     ];
-    const [program, ...args] = this.command;
-    const log = openSync(this.#logPath(), 'a');
+    // Node reads all authorities in there before it runs anything, which takes longer than that.
+    const env = { NODE_EXTRA_CA_CERTS: undefined, ...this.#env };
     this.startedAt = performance.now();
-    const child = spawn(program, [...args, ...flags], {
-      stdio: ['ignore', log, log],
-      // Node reads all authorities in there before it runs anything, which takes longer than that.
-      env: { ...process.env, NODE_EXTRA_CA_CERTS: undefined, ...this.#env },
-    });
-    closeSync(log);
-    this.#child = child;
-    if (!watched) endAllAtExit();
-    watched = true;
-    running.add(child);
-    this.#exited = new Promise((resolve) => {
-      const ended = () => {
-        running.delete(child);
-        resolve();
-      };
-      child.once('exit', ended);
-      child.once('error', ended);
-    });
-    if (child.pid === undefined) throw new Error(`${this.label}: cannot start ${program}`);
-    this.pid = child.pid;
+    this.#child = launch([...this.command, ...flags], this.#logPath(), env);
+    this.pid = this.#child.pid;
   }
 
   /**
@@ -264,10 +240,7 @@ export class Server {
 
   /** Ends the process; the data stays for another start. */
   async stop(/** @type {NodeJS.Signals} */ signal = 'SIGTERM') {
-    this.signal(signal);
-    const timer = setTimeout(() => this.signal('SIGKILL'), STOP_MS_MAX);
-    await this.#exited;
-    clearTimeout(timer);
+    await this.#child?.shutDown(signal, STOP_MS_MAX);
   }
 
   /** Removes the data of a process that has ended. */

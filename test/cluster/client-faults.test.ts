@@ -1,12 +1,11 @@
 // Each kind of client call, with default options and auth, while the member in use fails.
 // CLIENT_MATRIX=all adds leader faults, Go's etcd, and a grpc-proxy in front of each member.
-import { type ChildProcess, spawn } from 'node:child_process';
 import { setTimeout as pause } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { connect } from '../../src/index.ts';
-import { childEnv } from '../compat/servers.ts';
 import { callsDuring } from '../support/fault-stories.ts';
+import { Program as Process } from '../support/program.ts';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import type { Member } from './support/member.ts';
 import { findPrograms } from './support/programs.ts';
@@ -84,7 +83,7 @@ for (const [side, program, isProxied] of isFull ? SIDES : SIDES.slice(0, 1)) {
       withCluster({ ctl, flags }, async (cluster) => {
         await cluster.found([program, program, program]);
         for (const proxy of isProxied ? cluster.members.map(startProxy) : []) {
-          onTestFinished(() => void proxy.kill('SIGKILL'));
+          onTestFinished(() => proxy.kill('SIGKILL'));
         }
         const leader = await cluster.leader();
         const victim = hitsLeader ? leader : must(cluster.followersOf(leader)[0], 'a follower');
@@ -137,12 +136,12 @@ function proxyAddress({ host }: Member): string {
   return `${host.address}:23790`;
 }
 
-function startProxy(member: Member): ChildProcess {
-  const [program = '', ...args] = member.host.within([
+function startProxy(member: Member): Process {
+  const command = member.host.within([
     ...['setpriv', '--pdeathsig', 'KILL', '--', ...member.program.command, 'grpc-proxy', 'start'],
     `--endpoints=${member.endpoint}`,
     `--listen-addr=${proxyAddress(member)}`,
     '--advertise-client-url=',
   ]);
-  return spawn(program, args, { stdio: 'ignore', env: childEnv() });
+  return new Process(command);
 }

@@ -1,16 +1,15 @@
 // Several processes of one implementation as one cluster on loopback. Two clusters that sit on the
 // same seats one after the other have the same URLs, so the same member and cluster ids, which is
 // what lets their answers be compared without masking these.
-import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { Program } from '../support/program.ts';
 import { httpRequest } from './http-client.ts';
 import { childEnv, freePort, until } from './servers.ts';
 
 const READY_MS_MAX = 60_000;
 const STOP_MS_MAX = 15_000;
-const LOG_BYTES_MAX = 64 * 1024;
 
 /** A place for a member: its name and ports. */
 export interface Seat {
@@ -46,8 +45,7 @@ export function foundingFlags(members: readonly Seat[]): readonly string[] {
 export class ClusterServers {
   readonly #command: readonly string[];
   readonly #dir: string;
-  readonly #processes = new Map<string, ChildProcess>();
-  readonly #logs = new Map<string, string>();
+  readonly #processes = new Map<string, Program>();
 
   private constructor(command: readonly string[], dir: string) {
     this.#command = command;
@@ -106,7 +104,7 @@ export class ClusterServers {
 
   #start(seat: Seat, command: readonly string[], flags: readonly string[]): void {
     const url = `http://${endpoint(seat)}`;
-    const [program = '', ...args] = [
+    const words = [
       ...command,
       `--name=${seat.name}`,
       `--data-dir=${join(this.#dir, seat.name)}`,
@@ -115,15 +113,7 @@ export class ClusterServers {
       `--listen-peer-urls=${peerUrl(seat)}`,
       ...flags,
     ];
-    const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'pipe'], env: childEnv() });
-    this.#processes.set(seat.name, child);
-    this.#logs.set(seat.name, '');
-    const note = (text: string): void => {
-      this.#logs.set(seat.name, (this.#log(seat) + text).slice(-LOG_BYTES_MAX));
-    };
-    child.on('error', (error) => note(error.message));
-    child.stdout?.on('data', (chunk: Buffer) => note(chunk.toString('latin1')));
-    child.stderr?.on('data', (chunk: Buffer) => note(chunk.toString('latin1')));
+    this.#processes.set(seat.name, new Program(words, { env: childEnv() }));
   }
 
   /** Serves, and knows the version of the cluster. */
@@ -132,7 +122,9 @@ export class ClusterServers {
       `${seat.name} is ready`,
       async () => {
         if (!this.#isRunning(seat)) {
-          throw new Error(`${seat.name} ended:\n${this.#log(seat).slice(-3000)}`);
+          throw new Error(
+            `${seat.name} ended:\n${this.#processes.get(seat.name)?.log.slice(-3000)}`,
+          );
         }
         try {
           const { body } = await httpRequest(seat.port, { method: 'GET', path: '/version' });
@@ -146,15 +138,7 @@ export class ClusterServers {
   }
 
   async stop(seat: Seat, signal: 'SIGTERM' | 'SIGKILL' = 'SIGTERM'): Promise<void> {
-    const child = this.#processes.get(seat.name);
-    if (child === undefined || !this.#isRunning(seat)) return;
-    const gone = new Promise<void>((resolve) => {
-      child.once('exit', () => resolve());
-    });
-    child.kill(signal);
-    const timer = setTimeout(() => child.kill('SIGKILL'), STOP_MS_MAX);
-    await gone;
-    clearTimeout(timer);
+    await this.#processes.get(seat.name)?.shutDown(signal, STOP_MS_MAX);
   }
 
   /** Resolves when the member has ended by itself. */
@@ -163,17 +147,12 @@ export class ClusterServers {
   }
 
   async close(): Promise<void> {
-    const seats = [...this.#processes.keys()].map((name) => ({ name, port: 0, peerPort: 0 }));
-    await Promise.all(seats.map((seat) => this.stop(seat, 'SIGKILL')));
+    const programs = [...this.#processes.values()];
+    await Promise.all(programs.map((program) => program.stop('SIGKILL')));
     await rm(this.#dir, { recursive: true, force: true });
   }
 
   #isRunning(seat: Seat): boolean {
-    const child = this.#processes.get(seat.name);
-    return child !== undefined && child.exitCode === null && child.signalCode === null;
-  }
-
-  #log(seat: Seat): string {
-    return this.#logs.get(seat.name) ?? '';
+    return this.#processes.get(seat.name)?.isRunning ?? false;
   }
 }

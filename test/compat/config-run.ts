@@ -1,9 +1,9 @@
 // One start of an etcd with given settings, until it has said what it starts with or has ended, and
 // what can be compared of that. This file refuses to know which settings are tried.
-import { spawn } from 'node:child_process';
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { Program } from '../support/program.ts';
 
 export interface Start {
   readonly args: readonly string[];
@@ -23,7 +23,6 @@ export interface Outcome {
 
 const STARTED = 'starting an etcd server';
 const SERVING = 'now serving peer/client/metrics';
-const START_MS_MAX = 30_000;
 /** What is of the program, not of its settings. */
 const OWN_FIELDS = ['ts', 'caller', 'stacktrace', 'git-sha', 'go-version'];
 
@@ -32,7 +31,9 @@ export async function start(command: readonly string[], tried: Start): Promise<O
   try {
     await prepare(dir, tried);
     const args = tried.file === undefined ? [] : ['--config-file', 'etcd.conf'];
-    return await outcomeOf(command, [...args, ...tried.args], dir, tried.env ?? {});
+    return await outcomeOf(
+      new Program([...command, ...args, ...tried.args], { cwd: dir, env: tried.env ?? {} }),
+    );
   } finally {
     await rm(dir, { recursive: true, force: true });
   }
@@ -47,35 +48,13 @@ async function prepare(dir: string, { file, before = {} }: Start): Promise<void>
   }
 }
 
-function outcomeOf(
-  [program = '', ...first]: readonly string[],
-  args: readonly string[],
-  cwd: string,
-  env: Readonly<Record<string, string>>,
-): Promise<Outcome> {
-  return new Promise((resolve, reject) => {
-    const child = spawn(program, [...first, ...args], {
-      cwd,
-      env: { PATH: process.env['PATH'] ?? '', ...env },
-      stdio: ['ignore', 'pipe', 'pipe'],
-      timeout: START_MS_MAX,
-      killSignal: 'SIGKILL',
-    });
-    const texts = { stderr: '', stdout: '' };
-    for (const name of ['stderr', 'stdout'] as const) {
-      child[name].on('data', (chunk: Buffer) => {
-        texts[name] += chunk.toString();
-        // A start may still fail after it has told its settings.
-        if (texts[name].includes(SERVING)) child.kill('SIGKILL');
-      });
-    }
-    child.on('error', reject);
-    child.on('close', (code, signal) => {
-      const text = texts.stderr + texts.stdout;
-      if (signal !== null && !text.includes(SERVING)) reject(new Error(`it only said: ${text}`));
-      else resolve({ exitCode: code, lines: comparable(text.split('\n'), code === null) });
-    });
-  });
+async function outcomeOf(program: Program): Promise<Outcome> {
+  // A start may still fail after it has told its settings.
+  const failure = await program.saw(SERVING).catch((error: unknown) => error);
+  const { code } = await program.stop('SIGKILL');
+  if (code === null && failure !== undefined) throw failure;
+  const lines = (program.log + program.output).split('\n');
+  return { exitCode: code, lines: comparable(lines, code === null) };
 }
 
 function comparable(all: readonly string[], hasStarted: boolean): readonly string[] {

@@ -1,47 +1,29 @@
 // Our etcdctl behind Go's grpc-proxy, which drops half-closed streams, and past a silent endpoint.
-import { spawn } from 'node:child_process';
-import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { connect, type Etcd, startEtcd } from '../../src/index.ts';
+import { Program } from '../support/program.ts';
 import { startRelay } from '../support/relay.ts';
 import { findBinaries } from './binaries.ts';
-import { childEnv, freePort } from './servers.ts';
+import { freePort } from './servers.ts';
 
 const { go } = await findBinaries();
 const ETCDCTL = fileURLToPath(new URL('../../dist/etcdctl.js', import.meta.url));
 const PATIENT = ['--dial-timeout=60s', '--command-timeout=60s'];
 
 let etcd: Etcd;
-let proxy: ReturnType<typeof start>;
+let proxy: Program;
 let address: string;
 
-function start([program = '', ...args]: readonly string[]) {
-  const child = spawn(program, args, { env: childEnv(), stdio: ['ignore', 'pipe', 'ignore'] });
-  const closed = once(child, 'close');
-  let out = '';
-  child.stdout.on('data', (data) => {
-    out += data;
-  });
-  return {
-    closed,
-    out: () => out,
-    async stop(): Promise<void> {
-      child.kill('SIGKILL');
-      await closed;
-    },
-  };
-}
-
 function etcdctl(endpoints: string, ...args: readonly string[]) {
-  const running = start([
+  const running = new Program([
     process.execPath,
     ETCDCTL,
     `--endpoints=${endpoints}`,
     ...PATIENT,
     ...args,
   ]);
-  onTestFinished(running.stop);
+  onTestFinished(() => running.close());
   return running;
 }
 
@@ -49,42 +31,42 @@ beforeAll(async () => {
   etcd = await startEtcd();
   address = `127.0.0.1:${await freePort()}`;
   const flags = [`--endpoints=${etcd.clientUrls}`, `--listen-addr=${address}`];
-  proxy = start([...go, 'grpc-proxy', 'start', ...flags, '--advertise-client-url=']);
+  proxy = new Program([...go, 'grpc-proxy', 'start', ...flags, '--advertise-client-url=']);
   await using client = connect(address, { timeoutMs: 60_000 });
   await client.get('ready');
 });
 
-afterAll(() => Promise.all([proxy?.stop(), etcd?.close()]));
+afterAll(() => Promise.all([proxy?.close(), etcd?.close()]));
 
 it('watch receives one event after another', async () => {
   const { revision } = await etcd.client.put('watched', 'first');
   const watch = etcdctl(address, 'watch', `--rev=${revision}`, 'watched');
-  await expect.poll(watch.out).toContain('first');
+  await expect.poll(() => watch.output).toContain('first');
   await etcd.client.put('watched', 'second');
-  await expect.poll(watch.out).toContain('second');
+  await expect.poll(() => watch.output).toContain('second');
 });
 
 it('lease keep-alive renews repeatedly', async () => {
   const { id } = await etcd.client.rpc.leaseGrant({ ttl: 15 });
   const keepAlive = etcdctl(address, 'lease', 'keep-alive', id.toString(16));
-  await expect.poll(keepAlive.out).toMatch(/keepalived.*\n.*keepalived/);
+  await expect.poll(() => keepAlive.output).toMatch(/keepalived.*\n.*keepalived/);
 });
 
 it('lock waits for the holder, and exits when it loses the lock', async () => {
   const holder = await etcd.client.lock('job', { ttl: 120 });
   const lock = etcdctl(address, 'lock', '--ttl=120', 'job');
   await expect.poll(() => etcd.client.count({ prefix: 'job/' })).toBe(2);
-  expect(lock.out()).toBe('');
+  expect(lock.output).toBe('');
   await holder.release();
-  await expect.poll(lock.out).toContain('job/');
+  await expect.poll(() => lock.output).toContain('job/');
   await etcd.client.delete({ prefix: 'job/' });
-  expect(await lock.closed).toEqual([1, null]);
+  expect(await lock.ended).toEqual({ code: 1, signal: null });
 });
 
 it('a write succeeds although the first endpoint is silent', async () => {
   using silent = await startRelay(`http://${address}`);
   silent.freeze();
   const put = etcdctl(`${silent.url},http://${address}`, 'put', 'a', '1');
-  expect(await put.closed).toEqual([0, null]);
+  expect(await put.ended).toEqual({ code: 0, signal: null });
   expect(await etcd.client.get('a')).toBe('1');
 });

@@ -1,12 +1,12 @@
 // One server process of either implementation on loopback ports of its own, with a data directory
 // that outlives a kill. Two servers started with the same name, token and advertised peer URL have
 // the same member and cluster id, which is what lets answers be compared without masking them.
-import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
 import { freePort } from '../support/ports.ts';
-import { UnexpectedLines } from '../support/unexpected-lines.ts';
+import { Program } from '../support/program.ts';
 import { httpRequest } from './http-client.ts';
 
 // Nothing listens on the advertised peer address: a lone member never dials itself.
@@ -23,7 +23,6 @@ const ADVERTISED_CLIENT_URL = 'http://127.0.0.1:23790';
 const HEALTH = '/health?exclude=NOSPACE';
 const READY_MS_MAX = 30_000;
 const STOP_MS_MAX = 10_000;
-const LOG_BYTES_MAX = 64 * 1024;
 
 export interface ServerOptions {
   readonly label: string;
@@ -42,9 +41,8 @@ export class Server {
   readonly port: number;
   readonly dataDir: string;
   readonly #command: readonly string[];
-  #child: ChildProcess | null = null;
-  #log = '';
-  readonly #unexpected = new UnexpectedLines();
+  /** One for each launch. */
+  readonly #programs: Program[] = [];
   #version = '';
 
   private constructor(options: ServerOptions, ports: readonly [number, number], dir: string) {
@@ -86,7 +84,7 @@ export class Server {
   }
 
   get pid(): number {
-    return this.#child?.pid ?? 0;
+    return this.#programs.at(-1)?.pid ?? 0;
   }
 
   /** The version the server reports for itself, such as 3.7.1. */
@@ -96,55 +94,40 @@ export class Server {
 
   /** The last output of the process, for failure messages. */
   get log(): string {
-    return this.#log;
+    return this.#programs.map(({ log, output }) => log + output).join('');
   }
 
   get running(): boolean {
-    const child = this.#child;
-    return child !== null && child.exitCode === null && child.signalCode === null;
+    return this.#programs.at(-1)?.isRunning ?? false;
   }
 
   /** Starts the process on the data directory as it is and waits until it serves. */
   async launch(): Promise<void> {
-    const [program = '', ...args] = this.#command;
-    const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'pipe'], env: childEnv() });
-    this.#child = child;
-    let failure = '';
-    child.on('error', (error) => {
-      failure = error.message;
-    });
-    for (const stream of [child.stdout, child.stderr]) {
-      stream?.on('data', (chunk: Buffer) => {
-        this.#log = (this.#log + chunk.toString('latin1')).slice(-LOG_BYTES_MAX);
-        this.#unexpected.read(chunk.toString('latin1'));
-      });
-    }
+    this.#programs.push(new Program(this.#command, { env: childEnv() }));
     const deadline = Date.now() + READY_MS_MAX;
     for (;;) {
-      if (failure !== '' || !this.running) {
-        throw new Error(`${this.label} ended at start: ${failure}\n${this.#log.slice(-2000)}`);
-      }
+      if (!this.running) throw new Error(`${this.label} ended at start:\n${this.log.slice(-2000)}`);
       if (await this.#healthy()) return;
       if (Date.now() > deadline) {
-        throw new Error(`${this.label} is not ready:\n${this.#log.slice(-2000)}`);
+        throw new Error(`${this.label} is not ready:\n${this.log.slice(-2000)}`);
       }
       await pause(15);
     }
   }
 
   async kill(): Promise<void> {
-    await this.#end('SIGKILL');
+    await this.#programs.at(-1)?.shutDown('SIGKILL', STOP_MS_MAX);
   }
 
   async stop(): Promise<void> {
-    await this.#end('SIGTERM');
+    await this.#programs.at(-1)?.shutDown('SIGTERM', STOP_MS_MAX);
   }
 
   /** Ends the process and removes the data. Throws when it has met a bug. */
   async close(): Promise<void> {
     await this.stop();
     await rm(this.dataDir, { recursive: true, force: true });
-    this.#unexpected.check();
+    for (const program of this.#programs) await program.close();
   }
 
   async #healthy(): Promise<boolean> {
@@ -160,18 +143,6 @@ export class Server {
     } catch {
       return false; // Not listening yet: the caller bounds how long that may last.
     }
-  }
-
-  async #end(signal: 'SIGKILL' | 'SIGTERM'): Promise<void> {
-    const child = this.#child;
-    if (child === null || !this.running) return;
-    const gone = new Promise<void>((resolve) => {
-      child.once('exit', () => resolve());
-    });
-    child.kill(signal);
-    const timer = setTimeout(() => child.kill('SIGKILL'), STOP_MS_MAX);
-    await gone;
-    clearTimeout(timer);
   }
 }
 
@@ -196,19 +167,11 @@ export function olderThan(version: string, major: number, minor: number): boolea
   return a < major || (a === major && b < minor);
 }
 
-function pause(ms: number): Promise<void> {
-  return new Promise((resolve) => {
-    setTimeout(resolve, ms);
-  });
-}
-
 export function childEnv(): NodeJS.ProcessEnv {
   const env: NodeJS.ProcessEnv = {};
   for (const [key, value] of Object.entries(process.env)) {
     // Vitest's own variables and foreign ETCD_ settings must not configure the servers.
-    if (!key.startsWith('ETCD') && !key.startsWith('VITEST') && key !== 'NODE_OPTIONS') {
-      env[key] = value;
-    }
+    if (!/^(ETCD|VITEST|CLUSTER_|NODE_OPTIONS$)/.test(key)) env[key] = value;
   }
   return env;
 }

@@ -1,8 +1,6 @@
 // The log is etcd's: a real etcd starts on a log that we wrote, we read the log that it leaves, and
 // each goes on where the other stopped. Runs against the etcd on the PATH, and against ETCD_GO_CMD
 // when that names another one.
-import { type ChildProcess, spawn } from 'node:child_process';
-import { once } from 'node:events';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -14,11 +12,12 @@ import { systemDisk } from '../../src/platform/disk.ts';
 import type { Entry } from '../../src/raft/messages.ts';
 import { Wal } from '../../src/wal/wal.ts';
 import { freePort } from '../support/ports.ts';
+import { Program } from '../support/program.ts';
+import { until } from './servers.ts';
 
 const ME = 0xfa9af9ca5be139a2n as MemberId;
 const CLUSTER = 0x1654589ad810d13en as ClusterId;
 const PEER_URL = 'http://127.0.0.1:23802';
-const READY_MS_MAX = 30_000;
 const options = { clock: systemClock, segmentBytes: 16_384 };
 const commands = [...new Set(['etcd', process.env['ETCD_GO_CMD'] ?? 'etcd'])];
 
@@ -35,55 +34,38 @@ async function dataDir(): Promise<string> {
 
 interface Etcd {
   readonly post: (path: string, body: object) => Promise<Record<string, unknown>>;
-  readonly stop: (signal: NodeJS.Signals) => Promise<void>;
+  readonly stop: (signal: NodeJS.Signals) => Promise<unknown>;
 }
 
 async function startEtcd(command: string, dir: string): Promise<Etcd> {
   const [client, peer] = [await freePort(), await freePort()];
   const url = `http://127.0.0.1:${client}`;
-  const child: ChildProcess = spawn(
+  const program = new Program([
     command,
-    [
-      '--name=n1',
-      `--data-dir=${dir}`,
-      `--listen-client-urls=${url}`,
-      `--advertise-client-urls=${url}`,
-      `--listen-peer-urls=http://127.0.0.1:${peer}`,
-      `--initial-advertise-peer-urls=${PEER_URL}`,
-      `--initial-cluster=n1=${PEER_URL}`,
-    ],
-    { stdio: ['ignore', 'pipe', 'pipe'] },
-  );
-  let log = '';
-  for (const stream of [child.stdout, child.stderr]) {
-    stream?.on('data', (chunk: Buffer) => {
-      log = (log + chunk.toString()).slice(-20_000);
-    });
-  }
-  const exited = once(child, 'exit');
-  const stop = async (signal: NodeJS.Signals) => {
-    if (child.exitCode === null && child.signalCode === null) child.kill(signal);
-    await exited;
-  };
-  closing.push(() => stop('SIGKILL'));
+    '--name=n1',
+    `--data-dir=${dir}`,
+    `--listen-client-urls=${url}`,
+    `--advertise-client-urls=${url}`,
+    `--listen-peer-urls=http://127.0.0.1:${peer}`,
+    `--initial-advertise-peer-urls=${PEER_URL}`,
+    `--initial-cluster=n1=${PEER_URL}`,
+  ]);
+  closing.push(() => program.close());
   const post = async (path: string, body: object) => {
     const response = await fetch(`${url}${path}`, { method: 'POST', body: JSON.stringify(body) });
     const text = await response.text();
     if (!response.ok) throw new Error(`${path}: ${response.status} ${text}`);
     return JSON.parse(text) as Record<string, unknown>;
   };
-  const deadline = performance.now() + READY_MS_MAX;
-  for (;;) {
-    const isReady = await fetch(`${url}/health`).then(
-      async (response) => (await response.text()).includes('"true"'),
-      () => false,
+  const isReady = () => {
+    if (program.hasEnded) throw new Error(`${command} is not ready\n${program.log}`);
+    return fetch(`${url}/health`).then(
+      async (response) => (await response.text()).includes('"true"') || null,
+      () => null,
     );
-    if (isReady) return { post, stop };
-    if (child.exitCode !== null || performance.now() > deadline) {
-      throw new Error(`${command} is not ready\n${log}`);
-    }
-    await new Promise((resolve) => setTimeout(resolve, 50));
-  }
+  };
+  await until(`${command} is ready`, isReady, 30_000);
+  return { post, stop: (signal) => program.stop(signal) };
 }
 
 const base64 = (text: string) => Buffer.from(text).toString('base64');

@@ -9,6 +9,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { nodeCommand } from '../compat/binaries.ts';
 import { httpRequest } from '../compat/http-client.ts';
 import { childEnv, freePort, until } from '../compat/servers.ts';
+import { Program } from '../support/program.ts';
 
 const DISK_MIB = 48;
 const VALUE_BYTES = 64 * 1024;
@@ -30,9 +31,7 @@ class SmallDisk {
   readonly #path = mkdtempSync(join(tmpdir(), 'etcd-small-disk-'));
   readonly #holder: ChildProcess;
   readonly #ports: readonly [number, number];
-  #member: ChildProcess | null = null;
-  #ended: Promise<number | null> = Promise.resolve(null);
-  log = '';
+  #member: Program | undefined;
   readonly acknowledged = new Map<string, string>();
   /** The value of a put without an answer, which may have been carried out. */
   readonly #unanswered = new Map<string, string>();
@@ -82,18 +81,8 @@ class SmallDisk {
       ...[`--listen-peer-urls=${peer}`, `--initial-advertise-peer-urls=${peer}`],
       ...[`--initial-cluster=default=${peer}`, '--snapshot-count=20'],
     ];
-    const args = [...this.#inside(), ...nodeCommand(), ...flags];
-    const member = spawn('nsenter', args, { env: childEnv() });
-    this.#member = member;
-    this.log = '';
-    for (const stream of [member.stdout, member.stderr]) {
-      stream.on('data', (chunk: Buffer) => {
-        this.log += chunk.toString('latin1');
-      });
-    }
-    this.#ended = new Promise((resolve) => {
-      member.once('close', resolve);
-    });
+    const command = ['nsenter', ...this.#inside(), ...nodeCommand(), ...flags];
+    this.#member = new Program(command, { env: childEnv() });
     await until('a healthy member', async () => {
       const answer = await this.#ask('GET', '/health').catch(() => null);
       return answer?.status === 200 ? true : null;
@@ -101,8 +90,7 @@ class SmallDisk {
   }
 
   async restart(): Promise<void> {
-    this.#member?.kill('SIGTERM');
-    await this.#ended;
+    await this.#member?.stop();
     await this.start();
   }
 
@@ -135,13 +123,16 @@ class SmallDisk {
   }
 
   /** The exit code. */
-  ended(): Promise<number | null> {
-    return this.#ended;
+  async ended(): Promise<number | null | undefined> {
+    return (await this.#member?.ended)?.code;
+  }
+
+  get log(): string {
+    return this.#member?.log ?? '';
   }
 
   async remove(): Promise<void> {
-    this.#member?.kill('SIGTERM');
-    await this.#ended;
+    await this.#member?.stop();
     const gone = new Promise((resolve) => {
       this.#holder.once('close', resolve);
     });

@@ -4,14 +4,14 @@
  * of its event loop and what it says.
  */
 
-import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, existsSync, openSync, readdirSync, readFileSync, readSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
-import { createServer } from 'node:net';
 import { getPriority, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { Authority } from '../support/certificates.ts';
+import { freePort } from '../support/ports.ts';
+import { Program } from '../support/program.ts';
 import { longestTurn, type Turns } from '../support/turns.ts';
 import { pause } from './wire.ts';
 
@@ -33,7 +33,7 @@ export interface Usage {
 export class Member {
   readonly clientPort: number;
   readonly peerPort: number;
-  readonly #child: ChildProcess;
+  readonly #child: Program;
   readonly #turns: string;
   readonly #logPath: string;
   #end: string | null = null;
@@ -50,13 +50,11 @@ export class Member {
     this.#logPath = join(dir, `${ports.client}.log`);
     // A fuzzer that gives way to others must not slow down the member that it judges.
     const own = getPriority();
-    const [program = '', ...args] = own > 0 ? ['nice', '-n', `${-own}`, ...command] : command;
-    const { PATH = '' } = process.env;
+    const words = own > 0 ? ['nice', '-n', `${-own}`, ...command] : command;
     const log = openSync(this.#logPath, 'a');
-    const env = { PATH, TURNS: dir };
-    this.#child = spawn(program, args, { env, stdio: ['ignore', log, log] });
+    this.#child = new Program(words, { env: { TURNS: dir }, writeTo: log });
     closeSync(log);
-    this.#child.once('close', (code, signal) => {
+    void this.#child.ended.then(({ code, signal }) => {
       this.#end = `${code ?? signal}`;
     });
   }
@@ -89,12 +87,12 @@ export class Member {
 
   /** The longest turn of its event loop in a time; `null` as long as it has not told of it. */
   turns(from: number, to: number): Turns | null {
-    return longestTurn(this.#turns, this.#child.pid ?? 0, from, to);
+    return longestTurn(this.#turns, this.#child.pid, from, to);
   }
 
   /** MiB that it holds once its garbage is collected; `null` when it does not say. */
   async heldMiB(): Promise<number | null> {
-    const { pid = 0 } = this.#child;
+    const { pid } = this.#child;
     if (this.#end !== null) return null;
     const file = join(this.#turns, `${pid}.memory`);
     await rm(file, { force: true });
@@ -108,7 +106,7 @@ export class Member {
 
   usage(): Usage | null {
     const { pid } = this.#child;
-    if (pid === undefined || this.#end !== null) return null;
+    if (this.#end !== null) return null;
     try {
       const status = readFileSync(`/proc/${pid}/status`, 'utf8');
       const schedule = readFileSync(`/proc/${pid}/task/${pid}/schedstat`, 'utf8');
@@ -123,8 +121,7 @@ export class Member {
   }
 
   async close(): Promise<void> {
-    this.#child.kill('SIGKILL');
-    while (this.#end === null) await pause(20);
+    await this.#child.stop('SIGKILL');
   }
 }
 
@@ -151,7 +148,7 @@ export async function startSite(options: SiteOptions): Promise<Site> {
   const { root, isTls, hasPeers, collector, flags } = options;
   const dir = await mkdtemp(join(tmpdir(), 'etcd-fuzz-'));
   const scheme = isTls ? 'https' : 'http';
-  const ports = await freePorts(5);
+  const ports = await Promise.all(Array.from({ length: 5 }, freePort));
   const names = hasPeers ? ['a', 'b'] : ['a'];
   const place = names.map((name, i) => ({
     name,
@@ -216,17 +213,4 @@ function tlsFlags(dir: string): string[] {
     `--peer-cert-file=${certFile}`,
     `--peer-key-file=${keyFile}`,
   ];
-}
-
-async function freePorts(count: number): Promise<readonly number[]> {
-  const servers = await Promise.all(
-    Array.from({ length: count }, async () => {
-      const server = createServer();
-      await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-      return server;
-    }),
-  );
-  const ports = servers.map((server) => (server.address() as { port: number }).port);
-  await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));
-  return ports;
 }

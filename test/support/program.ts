@@ -1,4 +1,5 @@
 // A program under test as its operator sees it: a process, the lines of its log, and how it ends.
+// Tests, the fuzzer and the benchmarks all start their servers with it.
 // Every wait is bounded, and a wait that fails shows what the program has said.
 import { type ChildProcess, spawn } from 'node:child_process';
 import { UnexpectedLines } from './unexpected-lines.ts';
@@ -8,10 +9,14 @@ const LOG_BYTES_MAX = 1024 * 1024;
 
 export interface ProgramOptions {
   /** Added to PATH alone: nothing of the tests' own environment reaches the program. */
-  readonly env?: Readonly<Record<string, string>>;
+  readonly env?: Readonly<NodeJS.ProcessEnv>;
   readonly cwd?: string;
   /** User and group, for tests that run as root. */
   readonly user?: number;
+  /** A file descriptor that gets stdout and stderr. `log` and `output` then stay empty. */
+  readonly writeTo?: number;
+  /** Gets stdout and stderr as they arrive. */
+  readonly onText?: (text: string) => void;
 }
 
 export interface Ending {
@@ -30,22 +35,22 @@ export class Program {
 
   constructor([file = '', ...args]: readonly string[], options: ProgramOptions = {}) {
     const { PATH = '' } = process.env;
-    const { env, cwd, user } = options;
+    const { env, cwd, user, writeTo = 'pipe', onText } = options;
     this.#child = spawn(file, args, {
       env: { PATH, ...env },
-      stdio: ['ignore', 'pipe', 'pipe'],
+      stdio: ['ignore', writeTo, writeTo],
       ...(cwd === undefined ? {} : { cwd }),
       ...(user === undefined ? {} : { uid: user, gid: user }),
     });
-    this.#child.stdout?.on('data', (chunk) => {
-      this.#output = (this.#output + String(chunk)).slice(-LOG_BYTES_MAX);
-      this.#heard();
-    });
-    this.#child.stderr?.on('data', (chunk) => {
-      this.#log = (this.#log + String(chunk)).slice(-LOG_BYTES_MAX);
-      this.#unexpected.read(String(chunk));
-      this.#heard();
-    });
+    for (const stream of [this.#child.stdout, this.#child.stderr]) {
+      stream?.setEncoding('utf8').on('data', (text: string) => {
+        if (stream === this.#child.stderr) this.#log = (this.#log + text).slice(-LOG_BYTES_MAX);
+        else this.#output = (this.#output + text).slice(-LOG_BYTES_MAX);
+        this.#unexpected.read(text);
+        onText?.(text);
+        this.#heard();
+      });
+    }
     this.ended = new Promise((resolve, reject) => {
       this.#child.once('error', reject);
       this.#child.once('close', (code, signal) => {
@@ -62,6 +67,11 @@ export class Program {
 
   get hasEnded(): boolean {
     return this.#ending !== null;
+  }
+
+  /** False as soon as it has exited; `hasEnded` also waits for the rest of its output. */
+  get isRunning(): boolean {
+    return this.#child.exitCode === null && this.#child.signalCode === null;
   }
 
   get log(): string {
@@ -104,8 +114,16 @@ export class Program {
     return this.end();
   }
 
-  async end(): Promise<Ending> {
-    await this.#until(() => this.#ending !== null, 'did not end');
+  /** Like `stop`, but a program that is still running after `graceMs` is killed. */
+  async shutDown(signal: NodeJS.Signals, graceMs: number): Promise<void> {
+    this.kill(signal);
+    const timer = setTimeout(() => this.kill('SIGKILL'), graceMs);
+    await this.ended;
+    clearTimeout(timer);
+  }
+
+  async end(msMax = WAIT_MS_MAX): Promise<Ending> {
+    await this.#until(() => this.#ending !== null, 'did not end', msMax);
     return this.ended;
   }
 
@@ -118,11 +136,11 @@ export class Program {
     this.#unexpected.check();
   }
 
-  #until(holds: () => boolean, complaint: string): Promise<void> {
+  #until(holds: () => boolean, complaint: string, msMax = WAIT_MS_MAX): Promise<void> {
     return new Promise((resolve, reject) => {
       const timer = setTimeout(() => {
-        reject(new Error(`${complaint} within ${WAIT_MS_MAX} ms:\n${this.#log}`));
-      }, WAIT_MS_MAX);
+        reject(new Error(`${complaint} within ${msMax} ms:\n${this.#log}`));
+      }, msMax);
       this.#heard = () => {
         try {
           if (!holds()) return;

@@ -1,12 +1,12 @@
 // One member: a server process at a host of its own, with a data directory that outlives it. The
 // process ends with the tests, whatever happens to them. This file refuses to know of clusters.
 
-import { type ChildProcess, spawn } from 'node:child_process';
 import { createWriteStream, type WriteStream } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { until } from '../../compat/servers.ts';
-import { UnexpectedLines } from '../../support/unexpected-lines.ts';
+import { must } from '../../../src/base/assert.ts';
+import { childEnv, until } from '../../compat/servers.ts';
+import { type Ending, Program as Process } from '../../support/program.ts';
 import { Api } from './api.ts';
 import type { Host } from './network.ts';
 import type { Program } from './programs.ts';
@@ -18,7 +18,6 @@ const READY_MS_MAX = 40_000;
 const STOP_MS_MAX = 20_000;
 const TAIL_LINES = 10;
 const TAIL_COLUMNS = 300;
-const LOG_CHARACTERS_MAX = 1 << 20;
 
 export interface MemberOptions {
   readonly name: string;
@@ -27,12 +26,6 @@ export interface MemberOptions {
   /** Where data and log go. */
   readonly dir: string;
   readonly flags: readonly string[];
-}
-
-/** How a process ended. */
-export interface End {
-  readonly code: number | null;
-  readonly signal: NodeJS.Signals | null;
 }
 
 export class Member {
@@ -45,10 +38,8 @@ export class Member {
   readonly api: Api;
   readonly #flags: readonly string[];
   readonly #logFile: WriteStream;
-  #child: ChildProcess | null = null;
-  #ended: Promise<End> = Promise.resolve({ code: null, signal: null });
-  #log = '';
-  readonly #unexpected = new UnexpectedLines();
+  /** One for each launch. */
+  readonly #processes: Process[] = [];
 
   constructor(options: MemberOptions) {
     this.name = options.name;
@@ -75,17 +66,17 @@ export class Member {
   }
 
   get pid(): number {
-    return this.#child?.pid ?? 0;
+    return this.#processes.at(-1)?.pid ?? 0;
   }
 
   get running(): boolean {
-    const child = this.#child;
-    return child !== null && child.exitCode === null && child.signalCode === null;
+    return this.#processes.at(-1)?.isRunning ?? false;
   }
 
   /** What the process of the last launch has said, the end of it. */
   get log(): string {
-    return this.#log;
+    const last = this.#processes.at(-1);
+    return last === undefined ? '' : last.log + last.output;
   }
 
   /** Starts the process on the data directory as it is. */
@@ -105,32 +96,15 @@ export class Member {
       ...more,
     ];
     const mortal = ['setpriv', '--pdeathsig', 'KILL', '--', ...this.program.command, ...flags];
-    const [program = '', ...args] = this.host.within(mortal);
-    const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'pipe'], env: childEnv() });
-    this.#child = child;
-    this.#log = '';
     this.#logFile.write(`\n==== ${this.program.label} ${flags.join(' ')}\n`);
-    for (const stream of [child.stdout, child.stderr]) {
-      stream.on('data', (chunk: Buffer) => {
-        this.#log = (this.#log + chunk.toString('latin1')).slice(-LOG_CHARACTERS_MAX);
-        this.#unexpected.read(chunk.toString('latin1'));
-        this.#logFile.write(chunk);
-      });
-    }
-    this.#ended = new Promise((resolve) => {
-      child.once('error', (error) => {
-        this.#log += `${error.message}\n`;
-        resolve({ code: -1, signal: null });
-      });
-      // Not `exit`: what it has said must be read to the end first.
-      child.once('close', (code, signal) => resolve({ code, signal }));
-    });
+    const onText = (text: string) => void this.#logFile.write(text);
+    this.#processes.push(new Process(this.host.within(mortal), { env: childEnv(), onText }));
   }
 
   /** Resolves once it serves clients; throws when it ends instead. */
   async ready(msMax = READY_MS_MAX): Promise<void> {
     const serves = () => {
-      if (this.#log.includes(READY_LINE)) return true;
+      if (this.log.includes(READY_LINE)) return true;
       if (!this.running) throw new Error('it ended');
       return null;
     };
@@ -141,28 +115,22 @@ export class Member {
 
   /** The last lines it said, without their ends. */
   tail(): string {
-    const lines = this.#log.trimEnd().split('\n').slice(-TAIL_LINES);
+    const lines = this.log.trimEnd().split('\n').slice(-TAIL_LINES);
     return lines.map((line) => line.slice(0, TAIL_COLUMNS)).join('\n');
   }
 
   /** How the process ended, once it has by itself. */
-  async ended(msMax = STOP_MS_MAX): Promise<End> {
-    let end: End | null = null;
-    const watched = this.#ended.then((value) => {
-      end = value;
-    });
-    await until(`${this.name} ends`, () => end, msMax);
-    await watched;
-    return this.#ended;
+  async ended(msMax = STOP_MS_MAX): Promise<Ending> {
+    return must(this.#processes.at(-1), 'it was launched').end(msMax);
   }
 
   async kill(): Promise<void> {
     this.#signal('SIGKILL');
-    await this.#ended;
+    await this.#processes.at(-1)?.ended;
   }
 
   /** SIGTERM, and its way of ending. */
-  async stop(): Promise<End> {
+  async stop(): Promise<Ending> {
     this.#signal('SIGTERM');
     return this.ended();
   }
@@ -183,11 +151,11 @@ export class Member {
   /** Throws when it has met a bug. */
   async close(): Promise<void> {
     this.api.close();
-    if (this.running) await this.kill();
+    await this.#processes.at(-1)?.stop('SIGKILL');
     await new Promise<void>((resolve) => {
       this.#logFile.end(() => resolve());
     });
-    this.#unexpected.check();
+    for (const one of this.#processes) await one.close();
   }
 
   #signal(signal: NodeJS.Signals): void {
@@ -199,10 +167,4 @@ export class Member {
 
 export function peerUrlAt(host: Host): string {
   return `http://${host.address}:${PEER_PORT}`;
-}
-
-/** Settings of the tests, or of another etcd, must not become the member's. */
-function childEnv(): NodeJS.ProcessEnv {
-  const foreign = (key: string) => /^(ETCD|VITEST|CLUSTER_)/.test(key) || key === 'NODE_OPTIONS';
-  return Object.fromEntries(Object.entries(process.env).filter(([key]) => !foreign(key)));
 }
