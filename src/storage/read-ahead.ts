@@ -2,7 +2,7 @@
  * Reads neighbouring rows of bucket `key` a table block at a time, which costs a fraction of one
  * LevelDB lookup per row. Keys that were written in order, as by an import, are listed that way.
  *
- * Gain: a member uses about 30 % less CPU time to list 300 000 such keys of 200 bytes after a start.
+ * Gain: listing 300 000 such keys of 200 bytes after a start takes 30 to 40 % less CPU time.
  *
  * Safety: these rows never change, so any table that has one has it right, and nothing is pinned.
  * But a newer table may have deleted it, so the caller must know that the row exists. After a miss
