@@ -10,7 +10,13 @@ import { must } from '../base/assert.ts';
 import { hexId } from '../base/types.ts';
 import { FilterType } from '../codec/gen/etcdserverpb.ts';
 import { queuePrefix } from './election.ts';
-import { deadlineError, expectClientError, LeaseEndedError } from './errors.ts';
+import {
+  ClientError,
+  deadlineError,
+  expectClientError,
+  LeaseEndedError,
+  RevisionRollbackError,
+} from './errors.ts';
 import { cancellationOf } from './events.ts';
 import { Lease } from './lease.ts';
 import { type CallOptions, checkTimeout } from './options.ts';
@@ -41,6 +47,8 @@ export interface HoldOptions {
 const TTL = 10;
 /** How long a caller that gave up waits for its key to be removed. Removal continues after it. */
 const CLEANUP_MS = 500;
+/** How often a holder reads its key while it cannot watch it. */
+const REWATCH_MS = 250;
 
 /** The holds, acquired or waiting, that use each lease. Several can share a key. */
 const holdsByLease = new WeakMap<Lease, Set<Hold>>();
@@ -49,12 +57,13 @@ const holdsByLease = new WeakMap<Lease, Set<Hold>>();
 export class Hold implements AsyncDisposable {
   /** The key that represents it. */
   readonly key: string;
+  /** A fencing token: it increases from each holder to the next. */
+  readonly revision: number = 0;
   readonly #requester: Requester;
   readonly #lease: Lease;
   readonly #isOwnLease: boolean;
   readonly #ended = new AbortController();
   readonly #end: (reason: unknown) => void;
-  #revision = 0;
 
   private constructor(requester: Requester, prefix: string, lease: Lease, isOwnLease: boolean) {
     requester.waits.throwIfEnded(lease.signal);
@@ -107,11 +116,6 @@ export class Hold implements AsyncDisposable {
     }
   }
 
-  /** A fencing token: it increases from each holder to the next. */
-  get revision(): number {
-    return this.#revision;
-  }
-
   /** Aborts when it is released, its key is deleted, or its lease may have expired. */
   get signal(): AbortSignal {
     return this.#ended.signal;
@@ -156,9 +160,11 @@ export class Hold implements AsyncDisposable {
       .do(put)
       .else(op.get(key), ...(value === null ? [] : [put]))
       .commit({ signal, repeatable: true });
-    this.#revision = entered.succeeded
+    const revision = entered.succeeded
       ? entered.revision
       : must(entered.results[0], 'a key that is not missing').createRevision;
+    // Not a getter, which JSON and a spread would leave out.
+    Object.assign(this, { revision });
     const predecessor = rangeOperation({
       ...rangeRequest(
         { prefix },
@@ -179,7 +185,7 @@ export class Hold implements AsyncDisposable {
   async #guard(heldAt: number): Promise<void> {
     let revision = heldAt;
     try {
-      while ((await this.#deletionOf(this.key, revision)) === 'compacted') {
+      while (!(await this.#seesDeletion(revision))) {
         const outcome = await this.#ifHeld().commit({ signal: this.signal, timeoutMs: NEVER });
         if (!outcome.succeeded) break;
         revision = outcome.revision;
@@ -190,6 +196,17 @@ export class Hold implements AsyncDisposable {
       this.#end(error);
     }
     await this.#leave(NEVER);
+  }
+
+  /** False if the watch was compacted or refused, which says nothing about the key. */
+  async #seesDeletion(after: number): Promise<boolean> {
+    try {
+      return (await this.#deletionOf(this.key, after)) === 'deleted';
+    } catch (error) {
+      if (!(error instanceof ClientError) || error instanceof RevisionRollbackError) throw error;
+      await this.#requester.waits.pause(REWATCH_MS, this.signal);
+      return false;
+    }
   }
 
   async #deletionOf(key: string, after: number): Promise<'deleted' | 'compacted'> {
