@@ -163,18 +163,20 @@ export class Txn<
     return new Txn(this.#connection, { ...this.#parts, conditions: all });
   }
 
-  /** Adds operations to run if all conditions are true. */
-  do<Results extends readonly unknown[]>(
-    ...more: Operations<Results>
-  ): Txn<[...Done, ...Results], Otherwise> {
+  /** Adds operations to run if all conditions are true. `txn = txn.do(…)` keeps its type. */
+  do<
+    Results extends readonly unknown[],
+    All extends Done | [...Done, ...Results] = [...Done, ...Results],
+  >(...more: Operations<Results>): Txn<All, Otherwise> {
     checkArguments('do', more, 'request', OPERATIONS);
     return new Txn(this.#connection, { ...this.#parts, done: [...this.#parts.done, ...more] });
   }
 
   /** Adds operations to run if any condition is false. */
-  else<Results extends readonly unknown[]>(
-    ...more: Operations<Results>
-  ): Txn<Done, [...Otherwise, ...Results]> {
+  else<
+    Results extends readonly unknown[],
+    All extends Otherwise | [...Otherwise, ...Results] = [...Otherwise, ...Results],
+  >(...more: Operations<Results>): Txn<Done, All> {
     checkArguments('else', more, 'request', OPERATIONS);
     const otherwise = [...this.#parts.otherwise, ...more];
     return new Txn(this.#connection, { ...this.#parts, otherwise });
