@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { execute } from '../../src/commands/command-line.ts';
 import { etcdutl } from '../../src/etcdutl/commands.ts';
-import { builtRelease, RELEASES } from '../support/releases.mjs';
+import { builtRelease } from '../support/releases.mjs';
 import { fill, PROJECT, readAll, spawnMember, startMember, tool } from './member.ts';
 import { scratch } from './rows.ts';
 
@@ -88,12 +88,14 @@ it('etcdutl leaves a directory of 50064bc to that release unless it writes', TIM
   await expectWhole(dataDir, expected);
 });
 
-it('a new directory survives a start of each release', TIMEOUT, async () => {
+it('a new directory survives a start of each release with an older format', TIMEOUT, async () => {
   const dataDir = await scratch(onTestFinished);
   const { client, stop } = await startMember(dataDir, PROJECT);
   await fill(client, 0);
   const expected = await readAll(client);
   await stop();
-  for (const commit of RELEASES) await expectRefusal(dataDir, await builtRelease(commit));
+  for (const commit of ['bc62f5b', '50064bc']) {
+    await expectRefusal(dataDir, await builtRelease(commit));
+  }
   await expectWhole(dataDir, expected);
 });
