@@ -289,7 +289,10 @@ class EmbeddedCluster implements EtcdCluster {
     const { delay = 0, loss = 0 } = how;
     if (!(loss >= 0 && loss <= 1)) throw new ValueError(`loss must be from 0 to 1, not ${loss}`);
     for (const name of [from, to]) this.#host(name);
-    if (from === to) throw new ValueError(`disturb() needs two different members, not ${to} twice`);
+    // A loop over all pairs may delay this one too, to no effect.
+    if (from === to && loss > 0) {
+      throw new ValueError(`disturb() needs two different members, not ${to} twice`);
+    }
     return this.#replace(`${from} ${to}`, {
       loss,
       delayMs: delayOf(delay),

@@ -68,6 +68,8 @@ export interface Etcd extends AsyncDisposable {
    * in `etcdctl export`; write `dump<SeedValue>()` for such a store.
    */
   dump<Value extends SeedValue = string>(): Promise<Record<string, Value>>;
+  /** The signature that `ReturnType` sees. */
+  dump(): Promise<Record<string, string>>;
   /** Every change of a key since the last compaction. */
   history(key: Text): Promise<readonly WatchEvent[]>;
   /** The keys that changed between two revisions. `to` defaults to the current one. */

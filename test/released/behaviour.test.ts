@@ -1,7 +1,15 @@
 // What programs written for 50064bc rely on and its own tests do not cover. `npm run check`
 // verifies the types.
 import { expect, expectTypeOf, it } from 'vitest';
-import { type KeyValue, LeaseEndedError, op, startEtcd } from '../../src/index.ts';
+import {
+  type Etcd,
+  type KeyValue,
+  LeaseEndedError,
+  op,
+  type SeedValue,
+  startCluster,
+  startEtcd,
+} from '../../src/index.ts';
 
 it('a lock keeps its key and revision in JSON and in a copy', async () => {
   await using etcd = await startEtcd();
@@ -35,6 +43,14 @@ it('a lock is given up if its key can be neither watched nor read', async () => 
   await expect.poll(() => etcd.dump()).toEqual({});
 });
 
+it('a loop can delay all pairs of members', async () => {
+  await using cluster = await startCluster(3);
+  for (const from of cluster.names) {
+    for (const to of cluster.names) cluster.disturb(from, to, { delay: 5 });
+  }
+  expect(await cluster.client.put('a', '1')).toMatchObject({ revision: 2 });
+});
+
 it('a variable can hold a growing transaction', async () => {
   await using etcd = await startEtcd();
   let txn = etcd.client.txn().do(op.put('a', '1')).else(op.get('a'));
@@ -43,4 +59,12 @@ it('a variable can hold a growing transaction', async () => {
   const outcome = await txn.do(op.delete('c')).commit();
   if (outcome.succeeded) expectTypeOf(outcome.results).toEqualTypeOf<[KeyValue | null, number]>();
   expect(await etcd.dump()).toEqual({ a: '1', b: '2' });
+});
+
+it('a dump has text values unless the caller asks for others', async () => {
+  await using etcd = await startEtcd({ seed: { a: '1' } });
+  const text: Awaited<ReturnType<Etcd['dump']>> = await etcd.dump();
+  expectTypeOf(text).toEqualTypeOf<Record<string, string>>();
+  expectTypeOf(await etcd.dump<SeedValue>()).toEqualTypeOf<Record<string, SeedValue>>();
+  expect(text).toEqual({ a: '1' });
 });
