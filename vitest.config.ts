@@ -16,7 +16,7 @@ const LONG = [
 ];
 const SLOW = [
   '{src,test}/**/*.slow.test.ts',
-  'test/client-faults.test.ts',
+  'test/kit/client-faults.test.ts',
   'test/e2e/{disk-full,kill9,package,pages,patroni-lab,projects,space}.test.ts',
   'test/sim/seeds.test.ts',
 ];

@@ -11,7 +11,7 @@ const CHECKS = {
   biome: ['biome', 'check', '.'],
   types: ['tsc', '--noEmit', '--incremental', '--tsBuildInfoFile', TYPES_SEEN],
   page: ['tsc', '-p', 'src/ui', '--incremental', '--tsBuildInfoFile', PAGE_SEEN],
-  tidy: ['vitest', 'run', '--reporter=dot', 'test/tidy.test.ts'],
+  tidy: ['vitest', 'run', '--reporter=dot', 'test/project/tidy.test.ts'],
 };
 
 /**

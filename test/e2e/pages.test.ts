@@ -23,7 +23,7 @@ const OUTPUT_LINES_SHOWN = 60;
 const ELSEWHERE = new Map([
   ['docs/migrating.md', 'test/cluster/takeover.test.ts'],
   ['docs/simulation.md', 'test/sim/guide.test.ts'],
-  ['docs/testing.md', 'test/guide.test.ts'],
+  ['docs/testing.md', 'test/project/guide.test.ts'],
 ]);
 /** Programs that not every machine has; without them their page is left out. */
 const PROGRAMS = new Map([['docs/patroni.md', ['patroni']]]);

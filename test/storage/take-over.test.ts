@@ -6,14 +6,14 @@ import { cp, mkdir, mkdtemp, open, readdir, rename, rm, writeFile } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import type { Disk } from '../src/base/ports.ts';
-import { BboltWriter } from '../src/bbolt/writer.ts';
-import { configFromOptions } from '../src/config/options.ts';
-import { toEtcd } from '../src/etcdutl/to-etcd.ts';
-import { type Etcd, startEtcd } from '../src/index.ts';
-import { silentLog } from '../src/log/log.ts';
-import { takeOver } from '../src/member/take-over.ts';
-import { systemDisk } from '../src/platform/disk.ts';
+import type { Disk } from '../../src/base/ports.ts';
+import { BboltWriter } from '../../src/bbolt/writer.ts';
+import { configFromOptions } from '../../src/config/options.ts';
+import { toEtcd } from '../../src/etcdutl/to-etcd.ts';
+import { type Etcd, startEtcd } from '../../src/index.ts';
+import { silentLog } from '../../src/log/log.ts';
+import { takeOver } from '../../src/member/take-over.ts';
+import { systemDisk } from '../../src/platform/disk.ts';
 
 const KEYS = 300;
 let folder: string;

@@ -9,8 +9,8 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { pino } from 'pino';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
-import { must } from '../src/base/assert.ts';
-import { limits } from '../src/base/limits.ts';
+import { must } from '../../src/base/assert.ts';
+import { limits } from '../../src/base/limits.ts';
 import {
   EngineError,
   type Etcd,
@@ -18,7 +18,7 @@ import {
   startCluster,
   startEtcd,
   ValueError,
-} from '../src/index.ts';
+} from '../../src/index.ts';
 
 let folder = '';
 

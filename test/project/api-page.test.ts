@@ -11,7 +11,7 @@ The exports of \`etcd-node\`, generated from its type declarations.
 option of \`startEtcd\` as well.
 `;
 
-const DIST = join(import.meta.dirname, '../dist/esm');
+const DIST = join(import.meta.dirname, '../../dist/esm');
 const EXPORTS = /export (?:type )?\{([^}]*)\} from '\.\/(.*)\.ts'/g;
 /** What a class has for its own module: how it is made, and what it is made of. */
 const INTERNAL = /^ {4}(#private|private |constructor|static )/;
@@ -53,5 +53,5 @@ it('docs/api.md says what an editor says', async () => {
   const entries = found.map(({ name, file }) => {
     return `## ${name}\n\n\`\`\`ts\n${declarationOf(name, file).join('\n')}\n\`\`\`\n`;
   });
-  await expect([HEAD, ...entries].join('\n')).toMatchFileSnapshot('../docs/api.md');
+  await expect([HEAD, ...entries].join('\n')).toMatchFileSnapshot('../../docs/api.md');
 });

@@ -1,7 +1,7 @@
 /** Random test kit operations in every combination. `SEED` and `OPS` choose and lengthen a run. */
 
 import { it } from 'vitest';
-import { COMBINATIONS, runKitModel } from './support/kit-model.ts';
+import { COMBINATIONS, runKitModel } from '../support/kit-model.ts';
 
 const SEED = Number(process.env['SEED'] ?? 1);
 const OPS = Number(process.env['OPS'] ?? 20);

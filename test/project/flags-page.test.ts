@@ -1,8 +1,14 @@
 // docs/flags.md is made here, from the table of settings that also makes `--help`. With `-u` this
 // test writes the page, without it says whether the page is up to date.
 import { expect, it } from 'vitest';
-import { type FlagName, flagGroups, flagNames, inertFlags, specOf } from '../src/config/flags.ts';
-import { featureGateNames, featureGateSpecs } from '../src/config/kinds.ts';
+import {
+  type FlagName,
+  flagGroups,
+  flagNames,
+  inertFlags,
+  specOf,
+} from '../../src/config/flags.ts';
+import { featureGateNames, featureGateSpecs } from '../../src/config/kinds.ts';
 
 const HEAD = `# Server flags
 
@@ -49,5 +55,5 @@ it('docs/flags.md says what --help says', async () => {
     ),
     `## Feature gates\n\n| gate | default | stage |\n|---|---|---|\n${gates.join('\n')}\n`,
   ];
-  await expect(page.join('\n')).toMatchFileSnapshot('../docs/flags.md');
+  await expect(page.join('\n')).toMatchFileSnapshot('../../docs/flags.md');
 });

@@ -6,8 +6,8 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeAll, beforeEach, expect, it } from 'vitest';
-import manifest from '../package.json' with { type: 'json' };
-import { cached } from './support/cache.mjs';
+import manifest from '../../package.json' with { type: 'json' };
+import { cached } from '../support/cache.mjs';
 
 const run = promisify(execFile);
 const PACKAGES = [

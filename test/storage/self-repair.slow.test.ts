@@ -5,7 +5,8 @@ import { cp, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import { pino } from 'pino';
 import { describe, expect, it } from 'vitest';
-import { startEtcd } from '../src/index.ts';
+import { startEtcd } from '../../src/index.ts';
+import { filesIn, flipBit } from '../support/damage.ts';
 import {
   cluster,
   damageValue,
@@ -18,8 +19,7 @@ import {
   root,
   SCRUB,
   VALUE,
-} from './storage/nodes.ts';
-import { filesIn, flipBit } from './support/damage.ts';
+} from './nodes.ts';
 
 /** Takes a copy of `path`, lets the member write more, and puts the copy back. */
 async function makeStale(node: Node, path: string): Promise<unknown> {

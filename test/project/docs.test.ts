@@ -2,9 +2,9 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, it } from 'vitest';
-import { errors } from '../src/base/errors.ts';
+import { errors } from '../../src/base/errors.ts';
 
-const ROOT = join(import.meta.dirname, '..');
+const ROOT = join(import.meta.dirname, '../..');
 
 function read(path: string): string {
   return readFileSync(join(ROOT, path), 'utf8');

@@ -6,11 +6,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { expect, it, onTestFinished } from 'vitest';
-import { execute } from '../src/commands/command-line.ts';
-import { etcdutl } from '../src/etcdutl/commands.ts';
-import { type Etcd, startCluster, startEtcd } from '../src/index.ts';
-import { Prng } from './compat/random.ts';
-import { openV2, readV2, type V2Options, v2 } from './support/v2.ts';
+import { execute } from '../../src/commands/command-line.ts';
+import { etcdutl } from '../../src/etcdutl/commands.ts';
+import { type Etcd, startCluster, startEtcd } from '../../src/index.ts';
+import { Prng } from '../compat/random.ts';
+import { openV2, readV2, type V2Options, v2 } from '../support/v2.ts';
 
 const V2 = { enableV2: true, time: 'manual', bcryptCost: 4 } as const;
 const MIB = 1024 * 1024;

@@ -2,9 +2,9 @@
 
 import { createRequire } from 'node:module';
 import { describe, expect, it } from 'vitest';
-import { must } from '../src/base/assert.ts';
-import type * as api from '../src/index.ts';
-import { type EtcdCluster, startCluster, startEtcd, ValueError } from '../src/index.ts';
+import { must } from '../../src/base/assert.ts';
+import type * as api from '../../src/index.ts';
+import { type EtcdCluster, startCluster, startEtcd, ValueError } from '../../src/index.ts';
 
 const MANUAL = { time: 'manual' } as const;
 const SHARED = { time: 'manual', clientTime: 'manual' } as const;
@@ -107,7 +107,7 @@ describe('members', () => {
 
 describe('the client of a link', () => {
   // A thread needs the build.
-  const built = (): typeof api => createRequire(import.meta.url)('../dist/index.js');
+  const built = (): typeof api => createRequire(import.meta.url)('../../dist/index.js');
 
   it.each([
     ['a member', () => startEtcd({ tls: true, auth: true })],

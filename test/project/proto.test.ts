@@ -6,9 +6,9 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import protobuf from 'protobufjs';
 import { describe, expect, it } from 'vitest';
-import { generate } from '../scripts/gen-codec.mjs';
-import { methodSchemas } from '../src/codec/gen/methods.ts';
-import { loadProtos } from './support/protos.ts';
+import { generate } from '../../scripts/gen-codec.mjs';
+import { methodSchemas } from '../../src/codec/gen/methods.ts';
+import { loadProtos } from '../support/protos.ts';
 
 interface Field {
   readonly name: string;
@@ -50,11 +50,11 @@ interface Method {
   readonly path: string;
 }
 
-const PROTO = fileURLToPath(new URL('../proto/', import.meta.url));
-const GENERATED = fileURLToPath(new URL('../src/codec/gen/', import.meta.url));
+const PROTO = fileURLToPath(new URL('../../proto/', import.meta.url));
+const GENERATED = fileURLToPath(new URL('../../src/codec/gen/', import.meta.url));
 
 const etcd = JSON.parse(
-  readFileSync(new URL('./fixtures/api-descriptors.json', import.meta.url), 'utf8'),
+  readFileSync(new URL('../fixtures/api-descriptors.json', import.meta.url), 'utf8'),
 ) as Descriptors;
 /** Not etcd's: our own, and gRPC's. */
 const OTHERS = /^(extpb|grpc)\b/;

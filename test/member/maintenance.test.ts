@@ -1,8 +1,8 @@
 /** Work of the Maintenance service that reads the whole database, beside that of others. */
 
 import { expect, it } from 'vitest';
-import { limits } from '../src/base/limits.ts';
-import { startEtcd } from '../src/index.ts';
+import { limits } from '../../src/base/limits.ts';
+import { startEtcd } from '../../src/index.ts';
 
 it('refuses more hashes at once than it can read the database for', async () => {
   await using etcd = await startEtcd({ memory: true });

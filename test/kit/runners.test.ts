@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { createContext, runInContext, runInNewContext } from 'node:vm';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { test } from '../src/vitest.ts';
+import { test } from '../../src/vitest.ts';
 
 const run = promisify(execFile);
 let folder = '';
@@ -94,7 +94,7 @@ describe('Jest', () => {
     };
     const { startEtcd } = load(
       join(process.cwd(), 'dist/index.js'),
-    ) as typeof import('../src/index.ts');
+    ) as typeof import('../../src/index.ts');
     const etcd = await startEtcd({ dataDir: join(folder, 'data') });
     await etcd.client.put(Buffer.from('a'), new Uint8Array([98]));
     const found = await etcd.client.get('a');

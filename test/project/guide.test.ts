@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import { must } from '../src/base/assert.ts';
-import { testWith } from '../src/embed/fixture.ts';
-import * as face from '../src/index.ts';
-import { test } from '../src/vitest.ts';
+import { must } from '../../src/base/assert.ts';
+import { testWith } from '../../src/embed/fixture.ts';
+import * as face from '../../src/index.ts';
+import { test } from '../../src/vitest.ts';
 
 const MODULES: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   'etcd-node': face,
@@ -19,7 +19,7 @@ const MODULES: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
 const IMPORT = /^import (\w+|\{ [^}]* \}) from '([^']+)';\n/gm;
 const AsyncFunction = (async () => undefined).constructor as FunctionConstructor;
 
-const guide = readFileSync(new URL('../docs/testing.md', import.meta.url), 'utf8');
+const guide = readFileSync(new URL('../../docs/testing.md', import.meta.url), 'utf8');
 const examples = [...guide.matchAll(/^## (.*)$|```js\n([\s\S]*?)```/gm)];
 
 let chapter = '';

@@ -4,7 +4,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { type DiskFault, startCluster, startEtcd, ValueError } from '../src/index.ts';
+import { type DiskFault, startCluster, startEtcd, ValueError } from '../../src/index.ts';
 
 let folder = '';
 

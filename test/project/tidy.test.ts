@@ -6,9 +6,9 @@ import { dirname, extname, join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type ESTree, parseSync } from 'rolldown/utils';
 import { describe, expect, it } from 'vitest';
-import { must } from '../src/base/assert.ts';
+import { must } from '../../src/base/assert.ts';
 
-const ROOT = fileURLToPath(new URL('..', import.meta.url));
+const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 const COLUMNS_MAX = 100;
 
 /**

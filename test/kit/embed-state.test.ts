@@ -7,8 +7,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import type { LeaseId } from '../src/base/types.ts';
-import { connect, startCluster, startEtcd } from '../src/index.ts';
+import type { LeaseId } from '../../src/base/types.ts';
+import { connect, startCluster, startEtcd } from '../../src/index.ts';
 
 let dataDir = '';
 beforeEach(async () => {
@@ -124,7 +124,7 @@ describe('programs for earlier versions', () => {
 
   it('find their directories, also after chdir, and are warned about an ignored one', async () => {
     const script = `
-      import { startCluster, startEtcd } from '${new URL('../dist/index.mjs', import.meta.url)}';
+      import { startCluster, startEtcd } from '${new URL('../../dist/index.mjs', import.meta.url)}';
       for (const options of [{ memory: false }, { memory: true, dataDir: 'unused' }, {}, {}]) {
         await (await startEtcd(options)).close();
       }
