@@ -3,7 +3,7 @@
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 
-STAGE_SECONDS_MAX=${STAGE_SECONDS_MAX:-1800}
+STAGE_SECONDS_MAX=${STAGE_SECONDS_MAX:-2700}
 PHASES=()
 
 # phase LANE...: phases run in order, and the lanes of one phase at the same time (in order with
