@@ -94,7 +94,7 @@ export class Backups {
     }
   }
 
-  /** Continues the schedule from the newest file, if intact, so restarts neither delay nor add one. */
+  /** Continues the schedule from the newest file, if intact: a restart delays or adds no backup. */
   async #resume(nowMs: number): Promise<BackupDirectory> {
     const { config, clock, disk, replica, metrics } = this.#options;
     const id = await backupId(disk, effective(config).memberDir);
