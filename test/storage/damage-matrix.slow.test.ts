@@ -58,7 +58,16 @@ async function outcomeOf(dataDir: string, expected: unknown[], label: string) {
     expect(etcd.message, label).toContain(dataDir);
     return 'refused to start';
   }
-  const results = await Promise.allSettled(READS.map((read) => read(etcd.client)));
+  // The client retries a refused read, and reports the deadline if that falls into an attempt. A
+  // single attempt then shows the member's own response.
+  const results = await Promise.allSettled(
+    READS.map((read) =>
+      read(etcd.client).catch((error) => {
+        if (error.code !== 'DEADLINE_EXCEEDED') throw error;
+        return read(etcd.client, { repeatable: false });
+      }),
+    ),
+  );
   await etcd.close();
   for (const [i, result] of results.entries()) {
     if (result.status === 'fulfilled') expect(result.value, label).toEqual(expected[i]);

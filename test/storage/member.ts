@@ -3,7 +3,7 @@ import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { onTestFinished } from 'vitest';
-import { connect, type EtcdClient } from '../../src/index.ts';
+import { type CallOptions, connect, type EtcdClient } from '../../src/index.ts';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
 import { noise } from './rows.ts';
@@ -39,18 +39,19 @@ export async function startMember(...args: Parameters<typeof spawnMember>) {
 }
 
 /** Reads that together cover what a member stores. */
-export const READS: readonly ((client: EtcdClient) => Promise<unknown>)[] = [
-  async ({ rpc }) => {
-    const { kvs, header } = await rpc.range(EVERY_KEY);
+export const READS: readonly ((client: EtcdClient, options?: CallOptions) => Promise<unknown>)[] = [
+  async ({ rpc }, options) => {
+    const { kvs, header } = await rpc.range(EVERY_KEY, options);
     return [header?.revision, ...kvs.map((kv) => Buffer.from(kv).toString('base64'))];
   },
-  async ({ rpc }) => {
-    const { hash, compactRevision } = await rpc.hashKV({ revision: 0 });
+  async ({ rpc }, options) => {
+    const { hash, compactRevision } = await rpc.hashKV({ revision: 0 }, options);
     return { hash, compactRevision };
   },
-  async ({ rpc }) => (await rpc.leaseLeases({})).leases.map(({ id }) => id).sort(),
-  async ({ rpc }) => (await rpc.roleList({})).roles,
-  async ({ rpc }) => (await rpc.memberList({})).members.map(({ id }) => id),
+  async ({ rpc }, options) =>
+    (await rpc.leaseLeases({}, options)).leases.map(({ id }) => id).sort(),
+  async ({ rpc }, options) => (await rpc.roleList({}, options)).roles,
+  async ({ rpc }, options) => (await rpc.memberList({}, options)).members.map(({ id }) => id),
 ];
 
 export function readAll(client: EtcdClient): Promise<unknown[]> {
