@@ -9,11 +9,11 @@ import { humanBytes } from '../go-forms/human-bytes.ts';
 import { type Pace, rowsIn } from '../replica/snapshot-file.ts';
 
 const OWNER_ONLY = 0o600;
-/** Small, because clients wait while a chunk is hashed and parsed. */
 const SHA_256_BYTES = 32;
+/** Small, because clients wait while a chunk is hashed and parsed. */
 const READ_BYTES = 32 * 1024;
 /** Small, because a sync of the WAL on the same device waits for it. */
-const SYNC_BYTES = 1024 * 1024;
+const SYNC_BYTES = 128 * 1024;
 /** Left free on the member's own file system: a member exits when it cannot write its WAL. */
 const RESERVED_BYTES = 256 * 1024 * 1024;
 
