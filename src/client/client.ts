@@ -19,8 +19,12 @@ export function connect(
   endpoints: string | readonly string[],
   options: ConnectOptions = {},
 ): EtcdClient {
-  return connectWith(endpoints, options, {});
+  const simulated = Reflect.get(globalThis, SIMULATED_CONNECT)?.(endpoints, options);
+  return simulated ?? connectWith(endpoints, options, {});
 }
+
+/** The global that `simulate` sets while it runs. Every loaded copy of this package sees it. */
+export const SIMULATED_CONNECT: unique symbol = Symbol.for('etcd-node.simulatedConnect');
 
 /** `connect` with another clock, randomness or transport, for the test kit and the simulator. */
 export function connectWith(

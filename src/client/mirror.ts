@@ -175,7 +175,12 @@ export class Mirror implements AsyncDisposable {
   }
 
   #report(events: Iterable<WatchEvent>): void {
-    for (const event of events) if (!this.signal.aborted) this.#onChange?.(event);
+    try {
+      for (const event of events) if (!this.signal.aborted) this.#onChange?.(event);
+    } catch (error) {
+      this.#requester.runtime.onCallbackError?.(error);
+      throw error;
+    }
   }
 }
 

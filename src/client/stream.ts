@@ -86,7 +86,10 @@ async function* once<Req, Res>(
     isHalfCloseDue = method.path !== streamMethods.watch.path;
     halfCloseIfDone();
   };
-  write().catch(end);
+  write().catch((error) => {
+    if (outcome !== undefined) connection.runtime.onCallbackError?.(error);
+    end(error);
+  });
   try {
     while (responses.length > 0 || outcome === undefined) {
       connection.waits.throwIfEnded(options.signal);
