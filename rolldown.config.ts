@@ -66,6 +66,7 @@ export default defineConfig([
     'node-test.cjs': 'node-test',
     'jest.cjs': 'jest',
   }),
+  forNode('backup', 'cjs', { 'backup-thread.cjs': 'backup-thread' }),
   ...['etcd', 'etcdctl', 'etcdutl'].map(program),
   {
     input: 'src/ui/main.tsx',

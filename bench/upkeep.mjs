@@ -1,8 +1,8 @@
 // What a member with a million small keys does now and then: it starts after SIGKILL, hashes all it
 // has, and deletes a million old revisions.
 //   node bench/upkeep.mjs --other "/opt/etcd-3.7.1/etcd" [--keys 1000000] [--rounds 5] [--start]
-// With --start it only starts. With --backups it measures instead, once, the latency of puts during
-// scheduled backups, and the memory of `etcdctl du` against both servers.
+// With --start it only starts. With --backups it measures instead the latency of puts during one
+// scheduled backup a round, and the memory of `etcdctl du` against both servers.
 // Each round founds a server of its own, one at a time. etcd deletes a thousand revisions and then
 // rests for 10 ms, and so does this server: of a compaction, the processor time says more.
 
@@ -152,20 +152,29 @@ async function putsDuringBackup(server, dir) {
     throw new Error(`no backup:\n${server.logTail()}`);
   };
   try {
-    await sleep(WARMUP_MS + USUAL_MS);
-    const usualEnd = monotonicMs();
-    mkdirSync(dir);
-    const began = await appeared('.part');
-    const ended = await appeared('.db');
+    await sleep(WARMUP_MS);
+    const rounds = [];
+    while (rounds.length < Number(values.rounds)) {
+      await sleep(USUAL_MS);
+      const usualEnd = monotonicMs();
+      mkdirSync(dir);
+      const began = await appeared('.part');
+      const ended = await appeared('.db');
+      rounds.push({ usualEnd, began, ended, mib: Math.round(statSync(ended.path).size / 2 ** 20) });
+      rmSync(dir, { recursive: true, maxRetries: 3 });
+      // The next backup may have begun, and fails when it reads its file back.
+      await sleep(ended.atMs - began.atMs);
+    }
     const record = await paced.stop();
     if (record.fault !== null) throw new Error(record.fault);
-    const usual = record.latencies(usualEnd - USUAL_MS, usualEnd);
-    const during = record.latencies(began.atMs, ended.atMs);
-    const mib = Math.round(statSync(ended.path).size / 2 ** 20);
-    say(`backup of ${mib} MiB: ${Math.round(ended.atMs - began.atMs)} ms`);
-    say(`put latency in ms, usual: ${JSON.stringify(usual)}`);
-    say(`put latency in ms, during the backup: ${JSON.stringify(during)}`);
-    say(`p99 during the backup / usual: ${(during.p99 / usual.p99).toFixed(2)}`);
+    for (const { usualEnd, began, ended, mib } of rounds) {
+      const usual = record.latencies(usualEnd - USUAL_MS, usualEnd);
+      const during = record.latencies(began.atMs, ended.atMs);
+      say(`backup of ${mib} MiB: ${Math.round(ended.atMs - began.atMs)} ms`);
+      say(`  put latency in ms, usual: ${JSON.stringify(usual)}`);
+      say(`  put latency in ms, during the backup: ${JSON.stringify(during)}`);
+      say(`  p99 during the backup / usual: ${(during.p99 / usual.p99).toFixed(2)}`);
+    }
   } finally {
     paced.kill();
   }

@@ -40,7 +40,7 @@ import {
 } from './record.ts';
 import type { ValueFile } from './value-files.ts';
 import { isValueOf, SequentialReader } from './value-reader.ts';
-import { ALL_ROWS, type LostValue, type OnLost, type Pace, View } from './view.ts';
+import { ALL_ROWS, type LostValue, type OnLost, type Pace, View, type ViewFiles } from './view.ts';
 
 /** Free space that the garbage collector leaves to others. */
 const SPARE_BYTES = 4 * 1024 * 1024;
@@ -283,6 +283,17 @@ export class Database implements DurableRows {
       walk: (range) => this.#walk(opening, range),
       close,
     };
+  }
+
+  async withView<T>(read: (files: ViewFiles) => Promise<T>): Promise<T> {
+    const { opening, close } = this.#openView();
+    try {
+      return await read((await opening).files());
+    } catch (error) {
+      throw error instanceof EngineError ? this.#report(error) : error;
+    } finally {
+      await close();
+    }
   }
 
   #openView(): { readonly opening: Promise<View>; readonly close: () => Promise<void> } {

@@ -56,6 +56,10 @@ export class Digests {
     return this.#total;
   }
 
+  get list(): readonly Digest[] {
+    return this.#list;
+  }
+
   copy(): Digests {
     return new Digests(this.#list.map((digest) => ({ ...digest })));
   }

@@ -24,7 +24,7 @@ import {
   type GenerationOptions,
   openCurrent,
 } from './generations.ts';
-import type { LostValue, OnLost, Pace } from './view.ts';
+import type { LostValue, OnLost, Pace, ViewFiles } from './view.ts';
 
 export { hasDatabase } from './format.ts';
 
@@ -103,6 +103,11 @@ export class LevelEngine implements Engine {
 
   snapshot(): EngineSnapshot {
     return this.#current.database.snapshot();
+  }
+
+  /** A snapshot for another thread, until `read` settles. Damage that it finds is reported. */
+  withView<T>(read: (files: ViewFiles) => Promise<T>): Promise<T> {
+    return this.#current.database.withView(read);
   }
 
   /** Verifies everything on disk. Rejects with the damage, or with what `pace` rejects with. */

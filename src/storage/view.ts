@@ -9,11 +9,11 @@ import { crc32c } from '../base/bytes.ts';
 import { commonPrefix, PackedRows } from '../base/packed-rows.ts';
 import type { Row, RowRange, WalkRange } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
-import { DigestCheck, type Digests, type KeyRange } from './digests.ts';
+import { type Digest, DigestCheck, Digests, type KeyRange } from './digests.ts';
 import { isCorrupt } from './errors.ts';
 import type { Level, Pinned } from './level.ts';
 import { loggedEntries } from './level-log.ts';
-import { type Entries, lowest, newestEntries, verifyTable } from './level-tables.ts';
+import { type Entries, lowest, newestEntries, type Run, verifyTable } from './level-tables.ts';
 import type { Metadata } from './metadata.ts';
 import {
   isDisposable,
@@ -47,22 +47,43 @@ interface Chunk {
   readonly pointers: ReadonlyMap<number, Pointer>;
 }
 
+/** What another thread needs to read a view, for as long as the view is open. */
+export interface ViewFiles {
+  readonly path: string;
+  readonly runs: readonly Run[];
+  readonly batches: readonly Uint8Array[];
+  readonly digests: readonly Digest[];
+}
+
 export class View {
   readonly #path: string;
   readonly #pinned: Pinned;
   readonly #digests: Digests;
-  readonly #releaseValues: () => Promise<void>;
 
-  private constructor(path: string, pinned: Pinned, { digests, values }: Metadata) {
+  private constructor(path: string, pinned: Pinned, digests: Digests) {
     this.#path = path;
     this.#pinned = pinned;
-    this.#digests = digests.copy();
-    this.#releaseValues = values.pin();
+    this.#digests = digests;
   }
 
   /** No batch may be in flight until this resolves. */
-  static async open(level: Level, metadata: Metadata): Promise<View> {
-    return new View(level.path, await level.pin(), metadata);
+  static async open(level: Level, { digests, values }: Metadata): Promise<View> {
+    const pinned = await level.pin();
+    const releaseValues = values.pin();
+    const release = (): Promise<void> => pinned.release().then(releaseValues);
+    return new View(level.path, { ...pinned, release }, digests.copy());
+  }
+
+  /** It pins nothing itself. */
+  static of({ path, runs, batches, digests }: ViewFiles): View {
+    const buffers = batches.map((one) => Buffer.from(one.buffer, one.byteOffset, one.length));
+    const pinned = { runs, batches: buffers, release: async (): Promise<void> => {} };
+    return new View(path, pinned, new Digests([...digests]));
+  }
+
+  files(): ViewFiles {
+    const { runs, batches } = this.#pinned;
+    return { path: this.#path, runs, batches, digests: this.#digests.list };
   }
 
   async *walk(range: KeyRange & Pick<WalkRange, 'outlines'>): AsyncGenerator<PackedRows> {
@@ -176,8 +197,7 @@ export class View {
     return { rows: new PackedRows(prefix, bytes, bounds), pointers };
   }
 
-  async close(): Promise<void> {
-    await this.#pinned.release();
-    await this.#releaseValues();
+  close(): Promise<void> {
+    return this.#pinned.release();
   }
 }

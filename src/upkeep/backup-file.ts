@@ -10,7 +10,7 @@ import { type Pace, rowsIn } from '../replica/snapshot-file.ts';
 
 const OWNER_ONLY = 0o600;
 const SHA_256_BYTES = 32;
-/** Small, because clients wait while a chunk is hashed and parsed. */
+/** Small, because an in-memory member's clients wait while a chunk is hashed and parsed. */
 const READ_BYTES = 32 * 1024;
 /** Small, because a sync of the WAL on the same device waits for it. */
 const SYNC_BYTES = 128 * 1024;

@@ -14,11 +14,10 @@ import { effective } from '../config/start.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
 import type { BackupMetrics } from '../metrics/backup-families.ts';
-import { memberClock, systemClock } from '../platform/clock.ts';
+import { systemClock } from '../platform/clock.ts';
 import type { Replica } from '../replica/replica.ts';
-import { openImage, type Pace } from '../replica/snapshot-file.ts';
 import { BackupDirectory } from './backup-directory.ts';
-import { isIntactBackup, verifyBackup, writeBackup } from './backup-file.ts';
+import { type BackupJobs, backupJobs } from './backup-jobs.ts';
 
 export interface BackupOptions {
   readonly config: Settings;
@@ -36,19 +35,18 @@ export interface BackupOptions {
 const RETRY_MS = 60_000;
 /** Limit: a directory that does not respond must not hold up a shutdown or a repair. */
 const CLOSE_MS_MAX = 2000;
-/** Milliseconds of rest for each one of work, which leaves the CPU and the disk to clients. */
-const REST_PER_WORK = 3;
-const REST_MS_MAX = 50;
 
 export class Backups {
   readonly #options: BackupOptions;
   readonly #stop = new AbortController();
+  readonly #jobs: BackupJobs;
   #directory: BackupDirectory | null = null;
   #dueMs = Number.NEGATIVE_INFINITY;
   #running: Promise<void> | null = null;
 
   constructor(options: BackupOptions) {
     this.#options = options;
+    this.#jobs = backupJobs(options.engine, this.#stop.signal);
     const { config, metrics } = options;
     if (config.extBackupDir === '') {
       this.#dueMs = Number.POSITIVE_INFINITY;
@@ -102,7 +100,7 @@ export class Backups {
     const newest = (await directory.list()).at(-1);
     // If it is dated in the future, the clock has stepped back and its age is unknown.
     const isDated = newest !== undefined && newest.takenMs <= clock.now();
-    if (isDated && (await isIntactBackup(newest.path, pacer(this.#stop.signal)))) {
+    if (isDated && (await this.#jobs.isIntact(newest.path))) {
       metrics.lastSuccess.with({}).set(newest.takenMs / 1000);
       this.#dueMs = nowMs + config.extBackupInterval - (clock.now() - newest.takenMs);
     }
@@ -127,15 +125,11 @@ export class Backups {
   }
 
   async #write(path: string): Promise<void> {
-    const { config, inMemory, engine, replica } = this.#options;
+    const { config, inMemory, replica } = this.#options;
     const { snapDir, walDir } = effective(config);
     this.#checkHealth();
     await replica.flush();
-    const pace = pacer(this.#stop.signal);
-    const image = await openImage(engine, pace);
-    const writing = writeBackup(path, image, inMemory ? [] : [snapDir, walDir]);
-    const digest = await writing.finally(() => image.close());
-    await verifyBackup(path, { bytes: image.bytes, digest }, pace);
+    await this.#jobs.write(path, inMemory ? [] : [snapDir, walDir]);
     this.#checkHealth();
   }
 
@@ -149,19 +143,6 @@ export class Backups {
       throw new Error('the member has a CORRUPT alarm');
     }
   }
-}
-
-/** In real time, because an embedded member's clock may stand still. */
-function pacer(signal: AbortSignal): Pace {
-  let restedMs = memberClock.monotonic();
-  return async () => {
-    const restMs = (memberClock.monotonic() - restedMs) * REST_PER_WORK;
-    if (restMs >= 1) {
-      await pause(memberClock, Math.min(Math.round(restMs), REST_MS_MAX), signal);
-      restedMs = memberClock.monotonic();
-    }
-    signal.throwIfAborted();
-  };
 }
 
 /**
