@@ -14,7 +14,8 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { builtRelease } from '../support/releases.mjs';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
-const PAGE_MS_MAX = 300_000;
+/** Only against a hang: a page starts up to 200 programs, and CI runs other suites meanwhile. */
+const PAGE_MS_MAX = 900_000;
 const END_MS_MAX = 30_000;
 const END_POLL_MS = 100;
 const OUTPUT_LINES_SHOWN = 60;
@@ -46,6 +47,7 @@ const PORT = /:(2379|2380|2381)\b/g;
 const SURROUNDINGS = `
 set -eu
 PS4='+ $SECONDS s: '
+unset NODE_EXTRA_CA_CERTS
 export ETCDCTL_ENDPOINTS=127.0.0.1:2379 ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s
 export ETCD_LISTEN_CLIENT_URLS=http://127.0.0.1:2379 ETCD_LISTEN_PEER_URLS=http://127.0.0.1:2380
 export ETCD_ADVERTISE_CLIENT_URLS=$ETCD_LISTEN_CLIENT_URLS

@@ -378,7 +378,10 @@ step(
     const { members } = await machineMembers();
     expect(members).toHaveLength(hosts.length);
     // Only a host that the stream of point 22 does not go through may have been away meanwhile.
-    if (host === one) watch = null;
+    if (host === one) {
+      await watch?.close();
+      watch = null;
+    }
   },
 );
 
