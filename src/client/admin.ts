@@ -8,7 +8,7 @@ import { hexId, type MemberId } from '../base/types.ts';
 import { Type } from '../codec/gen/authpb.ts';
 import { AlarmAction, AlarmType, type Member as WireMember } from '../codec/gen/etcdserverpb.ts';
 import type { CallOptions, Connection } from './connection.ts';
-import { oneOf } from './options.ts';
+import { CALL_OPTIONS, oneOf, warnOfUnknown } from './options.ts';
 import { keyTextOf, rangeOf, type Target } from './pairs.ts';
 import { streamMethods, unaryMethods } from './rpc.ts';
 import { streamOf } from './stream.ts';
@@ -23,24 +23,34 @@ export interface Permission {
   readonly to: string;
 }
 
+type Call = Connection['call'];
+
+function callOn(connection: Connection): Call {
+  return (method, request, options) => {
+    const known = method === unaryMethods.memberAdd ? [...CALL_OPTIONS, 'isLearner'] : CALL_OPTIONS;
+    warnOfUnknown(method.path.slice(method.path.indexOf('/') + 1), options, known);
+    return connection.call(method, request, options);
+  };
+}
+
 export class Auth {
-  readonly #connection: Connection;
+  readonly #call: Call;
 
   constructor(connection: Connection) {
-    this.#connection = connection;
+    this.#call = callOn(connection);
   }
 
   /** Needs a user `root` that has the role `root`. */
   async enable(options?: CallOptions): Promise<void> {
-    await this.#connection.call(unaryMethods.authEnable, {}, options);
+    await this.#call(unaryMethods.authEnable, {}, options);
   }
 
   async disable(options?: CallOptions): Promise<void> {
-    await this.#connection.call(unaryMethods.authDisable, {}, options);
+    await this.#call(unaryMethods.authDisable, {}, options);
   }
 
   async isEnabled(options?: CallOptions): Promise<boolean> {
-    return (await this.#connection.call(unaryMethods.authStatus, {}, options)).enabled;
+    return (await this.#call(unaryMethods.authStatus, {}, options)).enabled;
   }
 
   /** A user without a password can authenticate only with a client certificate. */
@@ -48,47 +58,47 @@ export class Auth {
     const request = { name, password: password ?? '' };
     const noPassword = { options: { noPassword: true } };
     const full = password === undefined ? { ...request, ...noPassword } : request;
-    await this.#connection.call(unaryMethods.userAdd, full, options);
+    await this.#call(unaryMethods.userAdd, full, options);
   }
 
   async deleteUser(name: string, options?: CallOptions): Promise<void> {
-    await this.#connection.call(unaryMethods.userDelete, { name }, options);
+    await this.#call(unaryMethods.userDelete, { name }, options);
   }
 
   async changePassword(name: string, password: string, options?: CallOptions): Promise<void> {
-    await this.#connection.call(unaryMethods.userChangePassword, { name, password }, options);
+    await this.#call(unaryMethods.userChangePassword, { name, password }, options);
   }
 
   async users(options?: CallOptions): Promise<readonly string[]> {
-    return (await this.#connection.call(unaryMethods.userList, {}, options)).users;
+    return (await this.#call(unaryMethods.userList, {}, options)).users;
   }
 
   /** All roles, or those of one user. */
   async roles(user?: string, options?: CallOptions): Promise<readonly string[]> {
     if (user === undefined) {
-      return (await this.#connection.call(unaryMethods.roleList, {}, options)).roles;
+      return (await this.#call(unaryMethods.roleList, {}, options)).roles;
     }
-    return (await this.#connection.call(unaryMethods.userGet, { name: user }, options)).roles;
+    return (await this.#call(unaryMethods.userGet, { name: user }, options)).roles;
   }
 
   async addRole(name: string, options?: CallOptions): Promise<void> {
-    await this.#connection.call(unaryMethods.roleAdd, { name }, options);
+    await this.#call(unaryMethods.roleAdd, { name }, options);
   }
 
   async deleteRole(role: string, options?: CallOptions): Promise<void> {
-    await this.#connection.call(unaryMethods.roleDelete, { role }, options);
+    await this.#call(unaryMethods.roleDelete, { role }, options);
   }
 
   async grantRole(user: string, role: string, options?: CallOptions): Promise<void> {
-    await this.#connection.call(unaryMethods.userGrantRole, { user, role }, options);
+    await this.#call(unaryMethods.userGrantRole, { user, role }, options);
   }
 
   async revokeRole(name: string, role: string, options?: CallOptions): Promise<void> {
-    await this.#connection.call(unaryMethods.userRevokeRole, { name, role }, options);
+    await this.#call(unaryMethods.userRevokeRole, { name, role }, options);
   }
 
   async permissions(role: string, options?: CallOptions): Promise<readonly Permission[]> {
-    const { perm } = await this.#connection.call(unaryMethods.roleGet, { role }, options);
+    const { perm } = await this.#call(unaryMethods.roleGet, { role }, options);
     return perm.map(({ permType, key, rangeEnd }) => ({
       type: permissionName(permType),
       from: keyTextOf(key),
@@ -103,12 +113,12 @@ export class Auth {
     options?: CallOptions,
   ): Promise<void> {
     const perm = { permType: oneOf('the permission type', type, PERMISSIONS), ...rangeOf(target) };
-    await this.#connection.call(unaryMethods.roleGrantPermission, { name: role, perm }, options);
+    await this.#call(unaryMethods.roleGrantPermission, { name: role, perm }, options);
   }
 
   async revokePermission(role: string, target: Target, options?: CallOptions): Promise<void> {
     const request = { role, ...rangeOf(target) };
-    await this.#connection.call(unaryMethods.roleRevokePermission, request, options);
+    await this.#call(unaryMethods.roleRevokePermission, request, options);
   }
 }
 
@@ -122,15 +132,15 @@ export interface ClusterMember {
 }
 
 export class Cluster {
-  readonly #connection: Connection;
+  readonly #call: Call;
 
   constructor(connection: Connection) {
-    this.#connection = connection;
+    this.#call = callOn(connection);
   }
 
   async members(options?: CallOptions): Promise<readonly ClusterMember[]> {
     const request = { linearizable: true };
-    const answer = await this.#connection.call(unaryMethods.memberList, request, options);
+    const answer = await this.#call(unaryMethods.memberList, request, options);
     return answer.members.map(memberOf);
   }
 
@@ -139,21 +149,21 @@ export class Cluster {
     options: CallOptions & { readonly isLearner?: boolean } = {},
   ): Promise<ClusterMember> {
     const request = { peerUrls, isLearner: options.isLearner ?? false };
-    const { member } = await this.#connection.call(unaryMethods.memberAdd, request, options);
+    const { member } = await this.#call(unaryMethods.memberAdd, request, options);
     return memberOf(must(member, 'whoever was added is in the answer'));
   }
 
   async remove(id: string, options?: CallOptions): Promise<void> {
-    await this.#connection.call(unaryMethods.memberRemove, { id: idOf(id) }, options);
+    await this.#call(unaryMethods.memberRemove, { id: idOf(id) }, options);
   }
 
   async update(id: string, peerUrls: readonly string[], options?: CallOptions): Promise<void> {
-    await this.#connection.call(unaryMethods.memberUpdate, { id: idOf(id), peerUrls }, options);
+    await this.#call(unaryMethods.memberUpdate, { id: idOf(id), peerUrls }, options);
   }
 
   /** Makes a learner a voting member. Fails until it has caught up. */
   async promote(id: string, options?: CallOptions): Promise<void> {
-    await this.#connection.call(unaryMethods.memberPromote, { id: idOf(id) }, options);
+    await this.#call(unaryMethods.memberPromote, { id: idOf(id) }, options);
   }
 }
 
@@ -177,15 +187,17 @@ export interface Alarm {
 
 export class Maintenance {
   readonly #connection: Connection;
+  readonly #call: Call;
 
   constructor(connection: Connection) {
     this.#connection = connection;
+    this.#call = callOn(connection);
   }
 
   /** The status of the member at `endpoint`. */
   async status(endpoint: string, options: CallOptions = {}): Promise<Status> {
     const call = { ...options, endpoint };
-    const answer = await this.#connection.call(unaryMethods.status, {}, call);
+    const answer = await this.#call(unaryMethods.status, {}, call);
     const { version, dbSize, dbSizeInUse, raftTerm, raftIndex, isLearner, errors } = answer;
     const memberId = hexId(must(answer.header, 'an answer has a header').memberId);
     const leader = hexId(answer.leader);
@@ -195,7 +207,7 @@ export class Maintenance {
 
   async alarms(options?: CallOptions): Promise<readonly Alarm[]> {
     const request = { action: AlarmAction.GET };
-    const { alarms } = await this.#connection.call(unaryMethods.alarm, request, options);
+    const { alarms } = await this.#call(unaryMethods.alarm, request, options);
     return alarms.map(({ memberId, alarm }) => ({
       memberId: hexId(memberId),
       type: alarmName(alarm),
@@ -206,22 +218,23 @@ export class Maintenance {
   async disarm({ memberId, type }: Alarm, options?: CallOptions): Promise<void> {
     const alarm = { memberId: idOf(memberId), alarm: oneOf('the alarm type', type, AlarmType) };
     const request = { action: AlarmAction.DEACTIVATE, ...alarm };
-    await this.#connection.call(unaryMethods.alarm, request, options);
+    await this.#call(unaryMethods.alarm, request, options);
   }
 
   /** Defragments the member at `endpoint`. Go's etcd blocks requests meanwhile. */
   async defragment(endpoint: string, options: CallOptions = {}): Promise<void> {
-    await this.#connection.call(unaryMethods.defragment, {}, { ...options, endpoint });
+    await this.#call(unaryMethods.defragment, {}, { ...options, endpoint });
   }
 
   /** Transfers leadership to the member with id `to`. `endpoint` must be the current leader's. */
   async moveLeader(endpoint: string, to: string, options: CallOptions = {}): Promise<void> {
     const request = { targetId: idOf(to) };
-    await this.#connection.call(unaryMethods.moveLeader, request, { ...options, endpoint });
+    await this.#call(unaryMethods.moveLeader, request, { ...options, endpoint });
   }
 
   /** Streams a snapshot file for `etcdutl snapshot restore`. */
   async *snapshot(options?: CallOptions): AsyncGenerator<Uint8Array, void, undefined> {
+    warnOfUnknown('snapshot', options);
     const pieces = streamOf(this.#connection, streamMethods.snapshot, [{}], options);
     for await (const { blob } of pieces) yield blob;
   }

@@ -7,7 +7,7 @@ import { isIP, type Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 import type * as Grpc from '@grpc/grpc-js';
 import type { Stop } from '../base/ports.ts';
-import { timerMs } from '../platform/clock.ts';
+import { systemClock, timerMs } from '../platform/clock.ts';
 import { type HttpProxy, type ProxyEnv, proxyFor } from '../platform/http-proxy.ts';
 import { tunnelOn } from '../platform/http-tunnel.ts';
 import { isolatedRequire } from '../platform/isolated-require.ts';
@@ -204,7 +204,12 @@ class GrpcStream implements ChannelStream {
   }
 
   cancel(): void {
-    if (this.finish()) this.#call.cancelWithStatus(grpc.status.CANCELLED, 'context canceled');
+    if (!this.finish()) return;
+    const cancel = (): void =>
+      this.#call.cancelWithStatus(grpc.status.CANCELLED, 'context canceled');
+    cancel();
+    // grpc-js opens the HTTP/2 stream a few promises after `start`, even if it was cancelled since.
+    systemClock.defer(cancel);
   }
 
   pause(): void {

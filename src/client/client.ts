@@ -3,7 +3,7 @@
 import { Auth, Cluster, Maintenance } from './admin.ts';
 import { Connection } from './connection.ts';
 import { Namespace } from './namespace.ts';
-import { type CallOptions, type ConnectOptions, wholeNumber } from './options.ts';
+import { type CallOptions, type ConnectOptions, warnOfUnknown, wholeNumber } from './options.ts';
 import { type Rpc, rpcOf } from './raw.ts';
 import { unaryMethods } from './rpc.ts';
 import type { ClientRuntime } from './runtime.ts';
@@ -95,6 +95,7 @@ export class EtcdClient extends Namespace implements AsyncDisposable {
 
   /** Discards history before `revision`. */
   async compact(revision: number, options?: CallOptions): Promise<void> {
+    warnOfUnknown('compact', options);
     await this.#connection.call(
       unaryMethods.compact,
       { revision: wholeNumber('revision', revision), physical: true },
@@ -109,6 +110,7 @@ export class EtcdClient extends Namespace implements AsyncDisposable {
 
   /** Replaces the endpoints with the client URLs that the voting members advertise. */
   syncEndpoints(options?: CallOptions): Promise<void> {
+    warnOfUnknown('syncEndpoints', options);
     return syncEndpoints(this.#connection, options);
   }
 

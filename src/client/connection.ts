@@ -6,6 +6,7 @@
 import { errors } from '../base/errors.ts';
 import type { Stop } from '../base/ports.ts';
 import type { WatchCreateRequest } from '../codec/gen/etcdserverpb.ts';
+import { BACKGROUND_HEADER, markedAsBackground } from './background.ts';
 import { Endpoints } from './endpoints.ts';
 import { amended, ClientError, deadlineError } from './errors.ts';
 import type { Link } from './link.ts';
@@ -21,7 +22,7 @@ import type {
   Subscription,
   WatchSink,
 } from './requester.ts';
-import { backoffMs, isEndpointFault, isInconclusive, isTransient } from './retry.ts';
+import { backoffMs, isEndpointFault, isInconclusive, isTransient, LateRequests } from './retry.ts';
 import { type Method, unaryMethods } from './rpc.ts';
 import type { ClientRuntime, KeepAlive, Metadata } from './runtime.ts';
 import { systemRuntime } from './system-runtime.ts';
@@ -45,6 +46,7 @@ interface Attempt extends Bounds {
   readonly timeoutMs: number;
   readonly endpoint: string | undefined;
   readonly isRepeatable: boolean;
+  readonly isBackground: boolean;
 }
 
 export class Connection implements Streamer {
@@ -59,6 +61,7 @@ export class Connection implements Streamer {
   readonly #options: ConnectOptions;
   readonly #stopResets: Stop | undefined;
   readonly #watches: WatchMux = new WatchMux(this);
+  readonly #late = new LateRequests();
   #isLoaded = false;
   /** Undefined after the first login. */
   #loginTimeoutMs: number | undefined;
@@ -94,7 +97,9 @@ export class Connection implements Streamer {
     options: SendOptions = {},
   ): Promise<Res> {
     const bytes = this.#encode(method, request);
-    const response = await this.#retrying(method, options, (link, metadata, attempt) =>
+    const isHarmful = method.isRepeatable && this.#late.areHarmful(method.path, bytes);
+    const sent = isHarmful ? { ...method, isRepeatable: false } : method;
+    const response = await this.#retrying(sent, options, (link, metadata, attempt) =>
       this.#ask(link, method, bytes, metadata, attempt),
     );
     return method.decode(response);
@@ -125,7 +130,7 @@ export class Connection implements Streamer {
         if (options.endpoint === undefined && handler.canMove()) end(named(error, method));
       });
       const metadata = options.needsLeader ? { ...credentials, hasleader: 'true' } : credentials;
-      const stream = link.channel.stream(method.path, metadata, {
+      const stream = link.channel.stream(method.path, headersOf(metadata, attempt), {
         message(bytes) {
           try {
             if (!isOver) handler.message(method.decode(bytes));
@@ -143,8 +148,10 @@ export class Connection implements Streamer {
       return {
         endpoint: link.url,
         credentials,
-        send: (request, onSent) => {
-          if (!isOver) stream.send(method.encode(request), onSent);
+        send: (request, onSent, isBackground = false) => {
+          if (isOver) return;
+          const bytes = method.encode(request);
+          stream.send(isBackground ? markedAsBackground(bytes) : bytes, onSent);
         },
         halfClose: () => {
           if (!isOver) stream.halfClose();
@@ -186,7 +193,7 @@ export class Connection implements Streamer {
     options: SendOptions,
     send: (link: Link, metadata: Metadata, attempt: Attempt) => T | Promise<T>,
   ): Promise<T> {
-    const { signal, endpoint, timeoutMs = this.timeoutMs } = options;
+    const { signal, endpoint, timeoutMs = this.timeoutMs, isBackground = false } = options;
     checkTimeout(timeoutMs);
     this.waits.throwIfEnded(signal);
     // Loading gRPC does not count against the timeout of the first call.
@@ -196,7 +203,7 @@ export class Connection implements Streamer {
       await this.#logInFirst(this.#loginTimeoutMs, signal);
     const isRepeatable = options.repeatable ?? method.isRepeatable;
     const deadline = this.waits.now() + timeoutMs;
-    const attempt = { signal, endpoint, timeoutMs, deadline, isRepeatable };
+    const attempt = { signal, endpoint, timeoutMs, deadline, isRepeatable, isBackground };
     const given = method === unaryMethods.authenticate ? {} : options.metadata;
     let loginsLeft = LOGINS_PER_CALL;
     let isOutcomeUnknown = false;
@@ -210,6 +217,7 @@ export class Connection implements Streamer {
         options.onSend?.();
         return await send(link, metadata, attempt);
       } catch (thrown) {
+        if (link !== undefined && isUnanswered(thrown, signal)) options.onUnanswered?.();
         this.waits.throwIfEnded(signal);
         if (!(thrown instanceof ClientError)) throw thrown;
         const isUnsent = thrown.isUnsent || (link === undefined && isInconclusive(thrown));
@@ -263,7 +271,13 @@ export class Connection implements Streamer {
         // Shared with other calls, so it outlives this one's signal and timeout.
         const deadline = Math.max(attempt.deadline, this.waits.now() + this.timeoutMs);
         const { timeoutMs } = attempt;
-        const own = { deadline, timeoutMs, endpoint: undefined, isRepeatable: true };
+        const own = {
+          deadline,
+          timeoutMs,
+          endpoint: undefined,
+          isRepeatable: true,
+          isBackground: true,
+        };
         const link = await this.#connect(own);
         const request = authenticate.encode({ name, password });
         try {
@@ -297,7 +311,7 @@ export class Connection implements Streamer {
           reject(error);
           cancel();
         });
-        const cancel = link.ask(method, request, metadata, resolve, reject);
+        const cancel = link.ask(method, request, headersOf(metadata, attempt), resolve, reject);
         return cancel;
       });
     } catch (error) {
@@ -323,6 +337,15 @@ export class Connection implements Streamer {
     if (link !== undefined && isEndpointFault(error)) this.endpoints.demote(link.url);
     if (this.login.isStale(error)) this.login.discard(used);
   }
+}
+
+function headersOf(metadata: Metadata, { isBackground }: Attempt): Metadata {
+  return isBackground ? { ...metadata, [BACKGROUND_HEADER]: 'true' } : metadata;
+}
+
+function isUnanswered(error: unknown, signal: AbortSignal | undefined): boolean {
+  if (signal?.aborted === true || !(error instanceof ClientError)) return true;
+  return !error.isUnsent && isInconclusive(error);
 }
 
 function named(error: ClientError, { path }: { readonly path: string }): ClientError {

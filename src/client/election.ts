@@ -1,12 +1,21 @@
 /** Reads and follows the leader of an election. Campaigning is in `hold.ts`. */
 
-import { CompactedError } from './errors.ts';
+import { lacksRevision } from './errors.ts';
+import { cancellationOf, eventOf } from './events.ts';
 import type { CallOptions } from './options.ts';
-import { type KeyValue, keyOf, keyTextOf, pairOf, type Text } from './pairs.ts';
-import { readRange, revisionOf } from './range.ts';
+import {
+  isSamePair,
+  type KeyValue,
+  keyOf,
+  keyTextOf,
+  pairOf,
+  rangeOf,
+  type Text,
+} from './pairs.ts';
+import { type ReadOptions, readRange, revisionOf } from './range.ts';
 import type { Requester } from './requester.ts';
 import { NEVER } from './waits.ts';
-import { Watcher } from './watch.ts';
+import { WatchQueue } from './watch-queue.ts';
 
 export function queuePrefix(name: Text): string {
   return `${keyTextOf(keyOf(name))}/`;
@@ -15,7 +24,7 @@ export function queuePrefix(name: Text): string {
 export async function leaderOf(
   requester: Requester,
   name: Text,
-  options?: CallOptions,
+  options?: ReadOptions,
 ): Promise<{ readonly leader: KeyValue | null; readonly revision: number }> {
   const oldest = { ...options, limit: 1, sortBy: 'createRevision' } as const;
   const response = await readRange(requester, { prefix: queuePrefix(name) }, oldest);
@@ -29,26 +38,35 @@ export async function* observe(
   options: CallOptions,
 ): AsyncGenerator<KeyValue, void, undefined> {
   const patient = { ...options, timeoutMs: NEVER };
-  let reported = 0;
+  let reported: KeyValue | null = null;
   for (let next = options; ; next = patient) {
     const { leader, revision } = await leaderOf(requester, name, next);
     // A successor's key can be older than its predecessor's last proclamation.
-    if (leader !== null && leader.modRevision !== reported) {
-      reported = leader.modRevision;
+    if (leader !== null && !isSamePair(leader, reported)) {
+      reported = leader;
       yield leader;
     }
     const target = leader === null ? { prefix: queuePrefix(name) } : leader.keyBytes;
+    const request = { ...rangeOf(target), startRevision: revision + 1, progressNotify: true };
+    const queue = new WatchQueue(requester, request, { ...patient, reportsResume: true });
     try {
-      for await (const event of new Watcher(requester, target, {
-        ...patient,
-        from: revision + 1,
-      })) {
-        if (event.type === 'delete' || leader === null) break;
-        reported = event.modRevision;
-        yield event;
+      following: for await (const response of queue) {
+        const cancellation = cancellationOf(response);
+        if (cancellation !== null) throw cancellation;
+        if (response.resumedAfter !== undefined) {
+          const then = { ...patient, revision: response.resumedAfter, isBackground: true };
+          const expected = leader === null ? null : reported;
+          if (!isSamePair((await leaderOf(requester, name, then)).leader, expected)) break;
+        }
+        for (const event of response.events.map(eventOf)) {
+          requester.waits.throwIfEnded(options.signal);
+          if (event.type === 'delete' || leader === null) break following;
+          reported = event;
+          yield event;
+        }
       }
     } catch (error) {
-      if (!(error instanceof CompactedError)) throw error;
+      if (!lacksRevision(error)) throw error;
     }
   }
 }

@@ -4,6 +4,7 @@
  */
 
 import type { Key } from '../base/types.ts';
+import { BACKGROUND_HEADER } from './background.ts';
 import { ClientError } from './errors.ts';
 import { Link } from './link.ts';
 import { isEndpointFault } from './retry.ts';
@@ -175,10 +176,11 @@ export class Endpoints {
     const link = await this.#dial(url);
     const { range } = unaryMethods;
     const request = range.encode({ key: 'health' as Key, countOnly: true });
+    const headers = { ...metadata, hasleader: 'true', [BACKGROUND_HEADER]: 'true' };
     const untrack = link.track();
     try {
       await this.#waits.wait({ deadline: this.#waits.now() + PROBE_MS_MAX }, (resolve, reject) =>
-        link.ask(range, request, { ...metadata, hasleader: 'true' }, resolve, reject),
+        link.ask(range, request, headers, resolve, reject),
       );
     } catch (error) {
       if (!(error instanceof ClientError) || isEndpointFault(error)) throw error;

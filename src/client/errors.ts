@@ -79,14 +79,18 @@ export class CompactedError extends ClientError {
   }
 }
 
-/** A watch reconnected to a store at an earlier revision, as after a restore from a snapshot. */
+/** A watch reconnected to a store with a lower revision or another history, as after a restore. */
 export class RevisionRollbackError extends ClientError {
   override readonly name = 'RevisionRollbackError';
   /** The store's current revision. */
   readonly revision: number;
 
   constructor(seen: number, revision: number) {
-    const text = `the store went back from revision ${seen} to ${revision}; read the keys again`;
+    const what =
+      revision < seen
+        ? `the store went back from revision ${seen} to ${revision}`
+        : `the store was replaced after revision ${seen}`;
+    const text = `${what}; read the keys again`;
     super({ code: 'OUT_OF_RANGE', text, method: 'Watch/Watch' });
     this.revision = revision;
   }
@@ -153,6 +157,13 @@ export function closedError(): ClientError {
 
 export function deadlineError(): ClientError {
   return new ClientError({ code: 'DEADLINE_EXCEEDED', text: errors.deadlineExceeded.message });
+}
+
+/** The store does not have the revision that was read: it is compacted or in the future. */
+export function lacksRevision(error: unknown): boolean {
+  return (
+    error instanceof CompactedError || (error instanceof ClientError && error.is(errors.futureRev))
+  );
 }
 
 /** For best-effort calls: ignores a failure, but not a bug. */

@@ -7,8 +7,6 @@
  */
 
 import { must } from '../base/assert.ts';
-import { hexId } from '../base/types.ts';
-import { FilterType } from '../codec/gen/etcdserverpb.ts';
 import { queuePrefix } from './election.ts';
 import {
   ClientError,
@@ -17,15 +15,14 @@ import {
   LeaseEndedError,
   RevisionRollbackError,
 } from './errors.ts';
-import { cancellationOf } from './events.ts';
 import { Lease } from './lease.ts';
-import { type CallOptions, checkTimeout } from './options.ts';
-import { rangeOf, type Text } from './pairs.ts';
+import { type CallOptions, checkTimeout, warnOfUnknown } from './options.ts';
+import type { Text } from './pairs.ts';
+import { awaitEvent, QueueKey } from './queue-key.ts';
 import { rangeRequest } from './range.ts';
-import type { Requester } from './requester.ts';
-import { type Condition, key as keyIs, op, rangeOperation, Txn } from './txn.ts';
+import type { Requester, SubscribeOptions } from './requester.ts';
+import { type Condition, key as keyIs, pinned, rangeOperation, Txn } from './txn.ts';
 import { NEVER } from './waits.ts';
-import { WatchQueue } from './watch-queue.ts';
 
 export interface HoldOptions {
   /** Stops waiting and leaves the queue. It has no effect once the lock is acquired. */
@@ -50,9 +47,6 @@ const CLEANUP_MS = 500;
 /** How often a holder reads its key while it cannot watch it. */
 const REWATCH_MS = 250;
 
-/** The holds, acquired or waiting, that use each lease. Several can share a key. */
-const holdsByLease = new WeakMap<Lease, Set<Hold>>();
-
 /** An acquired lock or leadership. */
 export class Hold implements AsyncDisposable {
   /** The key that represents it. */
@@ -62,6 +56,7 @@ export class Hold implements AsyncDisposable {
   readonly #requester: Requester;
   readonly #lease: Lease;
   readonly #isOwnLease: boolean;
+  readonly #entry: QueueKey;
   readonly #ended = new AbortController();
   readonly #end: (reason: unknown) => void;
 
@@ -70,11 +65,13 @@ export class Hold implements AsyncDisposable {
     this.#requester = requester;
     this.#lease = lease;
     this.#isOwnLease = isOwnLease;
-    this.key = prefix + hexId(lease.id);
-    const holds = holdsByLease.get(lease) ?? new Set();
-    holdsByLease.set(lease, holds.add(this));
+    this.#entry = new QueueKey(requester, prefix, lease, () =>
+      this.#end(new LeaseEndedError(`${this.key} was released`)),
+    );
+    this.key = this.#entry.key;
     this.#end = (reason) => {
-      if (!holds.delete(this)) return;
+      if (this.signal.aborted) return;
+      this.#entry.detach();
       stopListening();
       this.#ended.abort(reason);
     };
@@ -88,6 +85,21 @@ export class Hold implements AsyncDisposable {
     value: Text | null,
     options: HoldOptions,
   ): Promise<Hold> {
+    return must(await Hold.#take(requester, name, value, options, true), 'a waiter is not refused');
+  }
+
+  /** Null if the queue has another contender. */
+  static attempt(requester: Requester, name: Text, options: HoldOptions): Promise<Hold | null> {
+    return Hold.#take(requester, name, null, options, false);
+  }
+
+  static async #take(
+    requester: Requester,
+    name: Text,
+    value: Text | null,
+    options: HoldOptions,
+    mayWait: boolean,
+  ): Promise<Hold | null> {
     const { waits } = requester;
     const { signal, ttl = TTL, timeoutMs = NEVER } = options;
     checkTimeout(timeoutMs);
@@ -103,8 +115,13 @@ export class Hold implements AsyncDisposable {
     const hold = new Hold(requester, prefix, lease, options.lease === undefined);
     const stopTimer = waits.after(deadline - waits.now(), () => hold.#end(deadlineError()));
     try {
-      const revision = await waits.join({ signal }, hold.#acquire(prefix, value));
+      const revision = await waits.join({ signal }, hold.#acquire(prefix, value, mayWait));
       waits.throwIfEnded(hold.signal);
+      if (revision === null) {
+        hold.#end(new LeaseEndedError(`${prefix} has another holder`));
+        await hold.#leave(CLEANUP_MS);
+        return null;
+      }
       void hold.#guard(revision);
       return hold;
     } catch (error) {
@@ -121,50 +138,40 @@ export class Hold implements AsyncDisposable {
     return this.#ended.signal;
   }
 
-  /** A condition for `txn().if(…)` that is true only while this is still the holder. */
+  /** A condition for `txn().if(…)`, in any namespace: true only while this is still the holder. */
   isHeld(): Condition {
-    return keyIs(this.key).createRevision('=', this.revision);
+    return pinned(keyIs(this.key).createRevision('=', this.revision), this.#requester);
   }
 
   /** Publishes a new leader value. Throws `LeaseEndedError` if leadership was lost. */
   async proclaim(value: Text, options?: CallOptions): Promise<void> {
-    const put = op.put(this.key, value, { lease: this.#lease });
-    const { succeeded } = await this.#ifHeld()
-      .do(put)
-      .commit({ ...options, repeatable: true });
-    if (!succeeded) throw this.#lost();
+    warnOfUnknown('proclaim', options);
+    if (!(await this.#entry.write(value, options))) throw this.#lost();
   }
 
   /** Aborts `signal`, then lets the next in the queue proceed. */
   async release(options?: CallOptions): Promise<void> {
-    this.#endAsReleased();
-    if (this.#isOwnLease) return this.#lease.revoke(options);
-    await this.#ifHeld()
-      .do(op.delete(this.key))
-      .commit({ ...options, repeatable: true });
+    warnOfUnknown('release', options);
+    this.#entry.announceRelease();
+    await (this.#isOwnLease ? this.#lease.revoke(options) : this.#entry.release(options));
   }
 
   /** Like `release`, but does not throw if the cluster is unreachable. */
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#endAsReleased();
+    this.#entry.announceRelease();
     await this.#leave(this.#requester.timeoutMs);
   }
 
-  /** Resolves with a revision at which it was the holder. */
-  async #acquire(prefix: string, value: Text | null): Promise<number> {
-    const { key, signal } = this;
-    const put = op.put(key, value ?? '', { lease: this.#lease });
+  /** Resolves with a revision at which it was the holder, or null if it would have to wait. */
+  async #acquire(prefix: string, value: Text | null, mayWait: boolean): Promise<number | null> {
+    const { signal } = this;
     // A retry finds its own key and keeps its place.
-    const entered = await Txn.on(this.#requester)
-      .if(keyIs(key).isMissing())
-      .do(put)
-      .else(op.get(key), ...(value === null ? [] : [put]))
-      .commit({ signal, repeatable: true });
-    const revision = entered.succeeded
-      ? entered.revision
-      : must(entered.results[0], 'a key that is not missing').createRevision;
+    const entered = await this.#entry.enter(value ?? '', !mayWait, signal);
+    if (entered === 'refused') return null;
     // Not a getter, which JSON and a spread would leave out.
-    Object.assign(this, { revision });
+    Object.assign(this, { revision: this.#entry.revision });
+    if (entered === 'created' && !mayWait) return this.revision;
+    if (entered === 'found' && value !== null) await this.proclaim(value, { signal });
     const predecessor = rangeOperation({
       ...rangeRequest(
         { prefix },
@@ -177,16 +184,19 @@ export class Hold implements AsyncDisposable {
       if (!outcome.succeeded) throw this.#lost();
       const [before] = outcome.results[0];
       if (before === undefined) return outcome.revision;
-      await this.#deletionOf(before.key, outcome.revision);
+      if (!mayWait) return null;
+      const patient = { signal, timeoutMs: NEVER };
+      await awaitEvent(this.#requester, before.key, 'delete', outcome.revision, patient);
     }
   }
 
   /** Watches the holder's own key, which can be deleted while the lease lives on. */
   async #guard(heldAt: number): Promise<void> {
+    const options = { signal: this.signal, timeoutMs: NEVER, isBackground: true };
     let revision = heldAt;
     try {
-      while (!(await this.#seesDeletion(revision))) {
-        const outcome = await this.#ifHeld().commit({ signal: this.signal, timeoutMs: NEVER });
+      while (!(await this.#seesDeletion(revision, options))) {
+        const outcome = await this.#ifHeld().commit(options);
         if (!outcome.succeeded) break;
         revision = outcome.revision;
       }
@@ -195,13 +205,13 @@ export class Hold implements AsyncDisposable {
       if (this.signal.aborted) return;
       this.#end(error);
     }
-    await this.#leave(NEVER);
+    await this.#leave(NEVER, true);
   }
 
-  /** False if the watch was compacted or refused, which says nothing about the key. */
-  async #seesDeletion(after: number): Promise<boolean> {
+  /** False if the watch was compacted, resumed or refused, which says nothing about the key. */
+  async #seesDeletion(after: number, options: SubscribeOptions): Promise<boolean> {
     try {
-      return (await this.#deletionOf(this.key, after)) === 'deleted';
+      return await awaitEvent(this.#requester, this.key, 'delete', after, options);
     } catch (error) {
       if (!(error instanceof ClientError) || error instanceof RevisionRollbackError) throw error;
       await this.#requester.waits.pause(REWATCH_MS, this.signal);
@@ -209,39 +219,15 @@ export class Hold implements AsyncDisposable {
     }
   }
 
-  async #deletionOf(key: string, after: number): Promise<'deleted' | 'compacted'> {
-    const request = { ...rangeOf(key), startRevision: after + 1, filters: [FilterType.NOPUT] };
-    const options = { signal: this.signal, timeoutMs: NEVER };
-    for await (const response of new WatchQueue(this.#requester, request, options)) {
-      if (response.events.length > 0) return 'deleted';
-      if (response.canceled && response.compactRevision === 0) throw cancellationOf(response);
-    }
-    return 'compacted';
-  }
-
   /** Removes the key unless another hold shares it, and waits up to `ms` for that. */
-  async #leave(ms: number): Promise<void> {
-    if (this.#sharingKey().length > 0) return;
-    const { waits } = this.#requester;
-    // A lease that lives on would keep the key forever, so the deletion has no timeout.
-    const removal: Promise<unknown> = this.#isOwnLease
-      ? this.#lease[Symbol.asyncDispose]()
-      : (this.revision === 0 ? Txn.on(this.#requester) : this.#ifHeld())
-          .do(op.delete(this.key))
-          .commit({ signal: this.#lease.signal, timeoutMs: NEVER, repeatable: true });
+  async #leave(ms: number, isBackground = false): Promise<void> {
+    if (this.#entry.isUsed) return;
+    const { waits, timeoutMs } = this.#requester;
+    const revocation = { timeoutMs: Math.min(this.#lease.ttl * 1000, timeoutMs), isBackground };
+    const removal = this.#isOwnLease
+      ? this.#lease.revoke(revocation)
+      : this.#entry.remove(isBackground);
     await waits.join({ deadline: waits.now() + ms }, removal).catch(expectClientError);
-  }
-
-  #sharingKey(): Hold[] {
-    const fullKey = (hold: Hold): string => hold.#requester.prefix + rangeOf(hold.key).key;
-    return [...(holdsByLease.get(this.#lease) ?? [])].filter(
-      (hold) => fullKey(hold) === fullKey(this),
-    );
-  }
-
-  #endAsReleased(): void {
-    const reason = new LeaseEndedError(`${this.key} was released`);
-    for (const hold of this.#sharingKey()) if (hold.revision === this.revision) hold.#end(reason);
   }
 
   #lost(): LeaseEndedError {

@@ -10,7 +10,7 @@ import { errors } from '../base/errors.ts';
 import type { Stop } from '../base/ports.ts';
 import type { LeaseId } from '../base/types.ts';
 import { ClientError, expectClientError, LeaseEndedError } from './errors.ts';
-import type { CallOptions } from './options.ts';
+import { type CallOptions, warnOfUnknown } from './options.ts';
 import type { Requester } from './requester.ts';
 import { unaryMethods } from './rpc.ts';
 import { reasonOf } from './waits.ts';
@@ -77,6 +77,7 @@ export class Lease implements AsyncDisposable {
 
   /** Renews the lease once. Throws `LeaseEndedError` if it has expired or was revoked. */
   async renew(options?: CallOptions): Promise<void> {
+    warnOfUnknown('renew', options);
     this.#requester.waits.throwIfEnded(this.signal);
     const sentAt = this.#requester.waits.now();
     const request = { id: this.id as LeaseId };
@@ -89,9 +90,12 @@ export class Lease implements AsyncDisposable {
 
   /** Revokes the lease, which deletes its keys. */
   async revoke(options?: CallOptions): Promise<void> {
+    warnOfUnknown('revoke', options);
     this.#end(new LeaseEndedError('the lease was revoked'));
+    // The server chose the id, so a late attempt finds no other lease under it.
+    const retried = { ...options, repeatable: options?.repeatable ?? true };
     try {
-      await this.#requester.call(unaryMethods.leaseRevoke, { id: this.id as LeaseId }, options);
+      await this.#requester.call(unaryMethods.leaseRevoke, { id: this.id as LeaseId }, retried);
     } catch (error) {
       // Already gone, perhaps through an earlier attempt whose response was lost.
       if (!(error instanceof ClientError && error.is(errors.leaseNotFound))) throw error;
@@ -122,7 +126,8 @@ export class Lease implements AsyncDisposable {
       const retryMs = Math.min((this.ttl * 1000) / RETRIES_PER_TTL, RETRY_MS_MAX);
       this.#renewAfter(retryMs);
       this.#round ??= new AbortController();
-      const options = { signal: this.#round.signal, timeoutMs: (retryMs * RETRIES_PER_TTL) / 2 };
+      const timeoutMs = (retryMs * RETRIES_PER_TTL) / 2;
+      const options = { signal: this.#round.signal, timeoutMs, isBackground: true };
       // If no attempt succeeds, the expiry timer reports it.
       this.renew(options).catch(() => undefined);
     });

@@ -1,6 +1,7 @@
 /** One channel to one endpoint, with the calls in flight on it. */
 
 import type { Stop } from '../base/ports.ts';
+import { SINGLE_REQUEST_HEADER } from './background.ts';
 import { ClientError } from './errors.ts';
 import type { Channel, Metadata } from './runtime.ts';
 
@@ -54,7 +55,8 @@ export class Link {
     if (!isBidi) return this.channel.unary(path, request, metadata, resolve, reject);
     // etcd's grpc-proxy drops a stream that is half-closed before the response.
     let isAnswered = false;
-    const stream = this.channel.stream(path, metadata, {
+    const headers = { ...metadata, [SINGLE_REQUEST_HEADER]: 'true' };
+    const stream = this.channel.stream(path, headers, {
       message(response) {
         if (!isAnswered) stream.halfClose();
         isAnswered = true;

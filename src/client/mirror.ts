@@ -1,9 +1,9 @@
 /** List-then-watch: a local copy of a range, listed again whenever its watch cannot resume. */
 
-import { ClientError, CompactedError, RevisionRollbackError } from './errors.ts';
+import { ClientError, lacksRevision, RevisionRollbackError } from './errors.ts';
 import { cancellationOf, eventOf, type WatchEvent } from './events.ts';
-import type { CallOptions } from './options.ts';
 import {
+  isSamePair,
   type KeyValue,
   keyOf,
   keyTextOf,
@@ -12,7 +12,7 @@ import {
   type Target,
   type Text,
 } from './pairs.ts';
-import { pagesOf } from './range.ts';
+import { pagesOf, type RangeOptions } from './range.ts';
 import type { Requester } from './requester.ts';
 import { NEVER } from './waits.ts';
 import { WatchQueue } from './watch-queue.ts';
@@ -49,6 +49,8 @@ export class Mirror implements AsyncDisposable {
   readonly #stopped = new AbortController();
   #pairs = new Map<string, KeyValue>();
   #revision = 0;
+  /** An outage interrupted the list, so its pages may be from different stores. */
+  #isListInDoubt = false;
 
   private constructor(requester: Requester, target: Target, options: MirrorOptions) {
     this.#requester = requester;
@@ -111,45 +113,63 @@ export class Mirror implements AsyncDisposable {
     return this.#pairs;
   }
 
-  async #list(options: CallOptions): Promise<void> {
+  async #list(options: RangeOptions): Promise<void> {
     const pairs = new Map<string, KeyValue>();
     let revision = 0;
+    this.#isListInDoubt = false;
+    const onRetry = (): void => {
+      this.#isListInDoubt ||= revision > 0;
+    };
+    const watchful = { ...options, onRetry };
     try {
-      for await (const page of pagesOf(this.#requester, this.#target, options)) {
+      for await (const page of pagesOf(this.#requester, this.#target, watchful)) {
         revision = page.revision;
         for (const pair of page.kvs.map(copyOf).map(pairOf)) pairs.set(pair.key, pair);
       }
     } catch (error) {
-      if (!(error instanceof CompactedError)) throw error;
+      if (!lacksRevision(error)) throw error;
       // Compaction cannot overtake a single request.
-      const unpaged = { ...options, pageSize: 0 };
-      return this.#list(unpaged);
+      return this.#list({ ...options, pageSize: 0 });
     }
     this.#pairs = pairs;
     this.#revision = revision;
   }
 
   async #follow(): Promise<never> {
-    const options = { signal: this.signal, timeoutMs: NEVER };
+    const options = { signal: this.signal, timeoutMs: NEVER, isBackground: true };
     for (;;) {
       const request = {
         ...rangeOf(this.#target),
         startRevision: this.#revision + 1,
         progressNotify: true,
       };
+      const queue = new WatchQueue(this.#requester, request, { ...options, reportsResume: true });
       try {
-        for await (const response of new WatchQueue(this.#requester, request, options)) {
+        for await (const response of queue) {
           if (response.canceled) throw cancellationOf(response);
+          const isDoubted = response.created && this.#isListInDoubt;
+          const revision = isDoubted ? this.#revision : response.resumedAfter;
+          if (revision !== undefined && !(await this.#matches({ ...options, revision }))) break;
           this.#report(response.events.map((event) => this.#apply(eventOf(copyOf(event)))));
         }
       } catch (error) {
-        if (!(error instanceof CompactedError || error instanceof RevisionRollbackError))
-          throw error;
+        if (!(lacksRevision(error) || error instanceof RevisionRollbackError)) throw error;
       }
       const before = this.#pairs;
       await this.#list(options);
       this.#report(this.#changesSince(before));
     }
+  }
+
+  /** A restored store can have the same cluster id and any revision, so only its contents tell. */
+  async #matches(options: RangeOptions): Promise<boolean> {
+    let count = 0;
+    for await (const { kvs } of pagesOf(this.#requester, this.#target, options)) {
+      const pairs = kvs.map(pairOf);
+      if (!pairs.every((pair) => isSamePair(pair, this.#pairs.get(pair.key) ?? null))) return false;
+      count += pairs.length;
+    }
+    return count === this.#pairs.size;
   }
 
   #apply({ type, previous: _, ...pair }: WatchEvent): WatchEvent {
@@ -163,10 +183,7 @@ export class Mirror implements AsyncDisposable {
   *#changesSince(before: ReadonlyMap<string, KeyValue>): Generator<WatchEvent> {
     for (const [key, pair] of this.#pairs) {
       const previous = before.get(key) ?? null;
-      const isSame =
-        previous?.modRevision === pair.modRevision &&
-        Buffer.compare(previous.bytes, pair.bytes) === 0;
-      if (!isSame) yield { type: 'put', ...pair, previous };
+      if (!isSamePair(previous, pair)) yield { type: 'put', ...pair, previous };
     }
     for (const [key, previous] of before) {
       if (!this.#pairs.has(key))

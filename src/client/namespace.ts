@@ -6,12 +6,14 @@ import { historyOf } from './history.ts';
 import { Hold, type HoldOptions } from './hold.ts';
 import { Lease, type LeaseOptions } from './lease.ts';
 import { Mirror, type MirrorOptions } from './mirror.ts';
-import type { CallOptions } from './options.ts';
+import { CALL_OPTIONS, type CallOptions, WAIT_OPTIONS, warnOfUnknown } from './options.ts';
 import { bytesOf, type KeyValue, keyOf, pairOf, type Target, type Text } from './pairs.ts';
 import { prefixed } from './prefix.ts';
 import {
   pagesOf,
+  RANGE_OPTIONS,
   type RangeOptions,
+  READ_OPTIONS,
   type ReadOptions,
   rangeRequest,
   readRange,
@@ -20,7 +22,15 @@ import {
 import type { Requester } from './requester.ts';
 import { unaryMethods } from './rpc.ts';
 import { runStm, type Stm } from './stm.ts';
-import { type DeleteOptions, deleteRequest, type PutOptions, putRequest, Txn } from './txn.ts';
+import {
+  DELETE_OPTIONS,
+  type DeleteOptions,
+  deleteRequest,
+  PUT_OPTIONS,
+  type PutOptions,
+  putRequest,
+  Txn,
+} from './txn.ts';
 import { type WatchEvent, Watcher, type WatchOptions } from './watch.ts';
 
 export interface Written {
@@ -35,6 +45,11 @@ export interface Deleted {
   /** The deleted pairs, with the option `previous`. */
   readonly previous: readonly KeyValue[];
 }
+
+const WATCH_OPTIONS = [...WAIT_OPTIONS, 'from', 'previous'];
+const MIRROR_OPTIONS = [...WAIT_OPTIONS, 'onChange'];
+const LEASE_OPTIONS = [...CALL_OPTIONS, 'keepAlive'];
+const HOLD_OPTIONS = [...WAIT_OPTIONS, 'ttl', 'lease'];
 
 /** Operations on keys. A client is the namespace of all keys. */
 export class Namespace {
@@ -53,11 +68,13 @@ export class Namespace {
 
   /** The value as text, or null if the key does not exist. */
   async get(key: Text, options: ReadOptions = {}): Promise<string | null> {
+    warnOfUnknown('get', options, READ_OPTIONS);
     return (await this.find(key, options))?.value ?? null;
   }
 
   /** The value parsed as JSON, or null if the key does not exist. `T` is not validated. */
   async getJson<T = unknown>(key: Text, options: ReadOptions = {}): Promise<T | null> {
+    warnOfUnknown('getJson', options, READ_OPTIONS);
     const pair = await this.find(key, options);
     try {
       return pair === null ? null : JSON.parse(pair.value);
@@ -68,12 +85,14 @@ export class Namespace {
 
   /** The value with its bytes, revisions, version and lease. */
   async find(key: Text, options: ReadOptions = {}): Promise<KeyValue | null> {
+    warnOfUnknown('find', options, READ_OPTIONS);
     const [pair] = (await readRange(this.#requester, key, options)).kvs;
     return pair === undefined ? null : pairOf(pair);
   }
 
   /** Values by key. Use `range` if they may not fit in memory, or if their order matters. */
   async getAll(target: Target, options: RangeOptions = {}): Promise<Record<string, string>> {
+    warnOfUnknown('getAll', options, RANGE_OPTIONS);
     const found: [string, string][] = [];
     for await (const { key, value } of this.range(target, options)) found.push([key, value]);
     return Object.fromEntries(found);
@@ -81,12 +100,14 @@ export class Namespace {
 
   /** The keys, without transferring their values. */
   async keys(target: Target, options: RangeOptions = {}): Promise<string[]> {
+    warnOfUnknown('keys', options, RANGE_OPTIONS);
     const found: string[] = [];
     for await (const { key } of this.range(target, { ...options, keysOnly: true })) found.push(key);
     return found;
   }
 
   async count(target: Target, options: ReadOptions = {}): Promise<number> {
+    warnOfUnknown('count', options, READ_OPTIONS);
     const request = { ...rangeRequest(target, options), countOnly: true };
     return (await this.#requester.call(unaryMethods.range, request, options)).count;
   }
@@ -96,11 +117,13 @@ export class Namespace {
     target: Target,
     options: RangeOptions = {},
   ): AsyncGenerator<KeyValue, void, undefined> {
+    warnOfUnknown('range', options, RANGE_OPTIONS);
     for await (const { kvs } of pagesOf(this.#requester, target, options)) yield* kvs.map(pairOf);
   }
 
   async put(key: Text, value: Text, options: PutOptions & CallOptions = {}): Promise<Written> {
     const request = putRequest(key, value, options);
+    warnOfUnknown('put', options, PUT_OPTIONS);
     const response = await this.#requester.call(unaryMethods.put, request, options);
     const previous = response.prevKv === null ? null : pairOf(response.prevKv);
     return { revision: revisionOf(response), previous };
@@ -115,6 +138,7 @@ export class Namespace {
 
   async delete(target: Target, options: DeleteOptions & CallOptions = {}): Promise<Deleted> {
     const request = deleteRequest(target, options);
+    warnOfUnknown('delete', options, DELETE_OPTIONS);
     const response = await this.#requester.call(unaryMethods.deleteRange, request, options);
     const { deleted, prevKvs } = response;
     return { revision: revisionOf(response), deleted, previous: prevKvs.map(pairOf) };
@@ -133,41 +157,55 @@ export class Namespace {
     apply: (stm: Stm) => T | Promise<T>,
     options: Omit<CallOptions, 'repeatable'> = {},
   ): Promise<T> {
+    warnOfUnknown('stm', options, [...WAIT_OPTIONS, 'endpoint']);
     return runStm(this.#requester, apply, options);
   }
 
   /** `for await (const event of client.watch({ prefix: 'service/' })) …` */
   watch(target: Target, options: WatchOptions = {}): Watcher {
+    warnOfUnknown('watch', options, WATCH_OPTIONS);
     return new Watcher(this.#requester, target, options);
   }
 
   /** Lists a range and keeps the local copy current, across reconnects and compaction. */
   mirror(target: Target, options: MirrorOptions = {}): Promise<Mirror> {
+    warnOfUnknown('mirror', options, MIRROR_OPTIONS);
     return Mirror.open(this.#requester, target, options);
   }
 
   /** Every change to a key since the last compaction. */
   history(key: Text, options?: CallOptions): Promise<readonly WatchEvent[]> {
+    warnOfUnknown('history', options);
     return historyOf(this.#requester, key, options);
   }
 
   /** A lease of `ttl` seconds, renewed until it is revoked or the client is closed. */
   lease(ttl: number, options?: LeaseOptions): Promise<Lease> {
+    warnOfUnknown('lease', options, LEASE_OPTIONS);
     return Lease.grant(this.#requester, ttl, options);
   }
 
   /** Waits for the lock: `await using lock = await client.lock('backup')`. */
   lock(name: Text, options: HoldOptions = {}): Promise<Hold> {
+    warnOfUnknown('lock', options, HOLD_OPTIONS);
     return Hold.wait(this.#requester, name, null, options);
+  }
+
+  /** Takes the lock if it is free. Null if another contender holds it: this does not wait. */
+  tryLock(name: Text, options: HoldOptions = {}): Promise<Hold | null> {
+    warnOfUnknown('tryLock', options, HOLD_OPTIONS);
+    return Hold.attempt(this.#requester, name, options);
   }
 
   /** Waits to become the leader. Observers see `value`, typically the leader's address. */
   async campaign(name: Text, value: Text, options: HoldOptions = {}): Promise<Hold> {
+    warnOfUnknown('campaign', options, HOLD_OPTIONS);
     return Hold.wait(this.#requester, name, bytesOf(value), options);
   }
 
   /** The current leader's pair, or null if there is no leader. */
   async leader(name: Text, options?: CallOptions): Promise<KeyValue | null> {
+    warnOfUnknown('leader', options);
     return (await leaderOf(this.#requester, name, options)).leader;
   }
 
@@ -176,6 +214,7 @@ export class Namespace {
     name: Text,
     options: Pick<CallOptions, 'signal' | 'timeoutMs'> = {},
   ): AsyncGenerator<KeyValue, void, undefined> {
+    warnOfUnknown('observe', options, WAIT_OPTIONS);
     return observe(this.#requester, name, options);
   }
 }

@@ -39,6 +39,31 @@ export interface CallOptions {
   readonly repeatable?: boolean | undefined;
 }
 
+export const WAIT_OPTIONS = ['signal', 'timeoutMs'];
+export const CALL_OPTIONS = [...WAIT_OPTIONS, 'endpoint', 'repeatable'];
+/** What the client's own modules add when they call its public methods. */
+const INTERNAL_OPTIONS = ['isBackground', 'onUnanswered'];
+/** Limit: an object of data that is passed by mistake has any number of names. */
+const WARNINGS_MAX = 100;
+const warned = new Set<string>();
+
+/** Warns once per process and name. It does not throw, because programs pass wider objects. */
+export function warnOfUnknown(
+  method: string,
+  options: object | undefined,
+  known: readonly string[] = CALL_OPTIONS,
+): void {
+  if (typeof options !== 'object' || options === null) return;
+  for (const name of Object.keys(options)) {
+    if (known.includes(name) || INTERNAL_OPTIONS.includes(name) || warned.has(name)) continue;
+    if (Reflect.get(options, name) === undefined || warned.size >= WARNINGS_MAX) continue;
+    warned.add(name);
+    process.emitWarning(`${method}() has no option ${name}, only ${known.join(', ')}`, {
+      code: 'ETCD_NODE_UNKNOWN_OPTION',
+    });
+  }
+}
+
 export function checkTimeout(ms: unknown): void {
   if (ms === undefined || (typeof ms === 'number' && !Number.isNaN(ms))) return;
   throw new TypeError(`timeoutMs must be a number of milliseconds, not ${inspect(ms)}`);

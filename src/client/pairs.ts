@@ -78,6 +78,19 @@ function onlyBytes(bytes: Uint8Array): Uint8Array {
   throw new TypeError(`keys and values must be text or bytes, not ${given}`);
 }
 
+/** Whether two pairs are the same write, even if they come from different stores. */
+export function isSamePair(a: KeyValue | null, b: KeyValue | null): boolean {
+  if (a === null || b === null) return a === b;
+  return (
+    a.key === b.key &&
+    a.modRevision === b.modRevision &&
+    a.createRevision === b.createRevision &&
+    a.version === b.version &&
+    a.lease === b.lease &&
+    Buffer.compare(a.bytes, b.bytes) === 0
+  );
+}
+
 export function rangeOf(target: Target): KeyRange {
   if (typeof target !== 'object' || target === null || types.isUint8Array(target)) {
     return { key: keyOf(target), rangeEnd: EMPTY_KEY };

@@ -8,6 +8,11 @@ import { endOfPrefix, type KeyRange, NO_END } from './pairs.ts';
 import type { Requester } from './requester.ts';
 import { type Method, streamMethods, unaryMethods } from './rpc.ts';
 
+/** A comparison to whose key no prefix is added. */
+export interface FullKeyCompare extends pb.Compare {
+  readonly isFullKey: true;
+}
+
 export class Prefix {
   readonly #prefix: Key;
   readonly #methods = new Map<string, Method<never, unknown>>();
@@ -141,7 +146,7 @@ export class Prefix {
     success = [],
     failure = [],
   }: Partial<pb.TxnRequest>): pb.TxnRequest => ({
-    compare: compare.map(this.range),
+    compare: compare.map((one) => ('isFullKey' in one ? one : this.range(one))),
     success: success.map(this.#operation),
     failure: failure.map(this.#operation),
   });

@@ -9,7 +9,7 @@ import {
   SortTarget,
 } from '../codec/gen/etcdserverpb.ts';
 import { keyOf } from '../codec/key-value.ts';
-import { type CallOptions, integer, oneOf } from './options.ts';
+import { CALL_OPTIONS, type CallOptions, integer, oneOf } from './options.ts';
 import { rangeOf, type Target } from './pairs.ts';
 import type { Requester } from './requester.ts';
 import { unaryMethods } from './rpc.ts';
@@ -38,6 +38,9 @@ export interface RangeOptions extends ReadOptions, Selection {
   /** Pairs per request. Default: 1000. Only ascending key order is read in pages. */
   readonly pageSize?: number | undefined;
 }
+
+export const READ_OPTIONS = [...CALL_OPTIONS, 'revision', 'serializable'];
+export const RANGE_OPTIONS = [...READ_OPTIONS, 'limit', 'keysOnly', 'sortBy', 'order', 'pageSize'];
 
 const PAGE_SIZE = 1000;
 const TARGETS = {

@@ -6,7 +6,7 @@ import { decodePermission, decodeUserAddOptions } from '../codec/gen/authpb.ts';
 import * as pb from '../codec/gen/etcdserverpb.ts';
 import { decodeLeaderKey } from '../codec/gen/v3electionpb.ts';
 import { decode, type Reader } from '../codec/wire.ts';
-import { type CallOptions, oneOf } from './options.ts';
+import { type CallOptions, oneOf, warnOfUnknown } from './options.ts';
 import type { Streamer } from './requester.ts';
 import { type Given, type Method, streamMethods, unaryMethods } from './rpc.ts';
 import { type Requests, streamOf } from './stream.ts';
@@ -34,16 +34,20 @@ export type Rpc = { readonly [N in keyof typeof unaryMethods]: Unary<(typeof una
 export function rpcOf(connection: Streamer): Rpc {
   const calls = Object.entries<Method<object, unknown>>(unaryMethods).map(([name, method]) => [
     name,
-    async (request = {}, options?: CallOptions) =>
-      connection.call(method, checkedMessage(name, request, method.defaults()), options),
+    async (request = {}, options?: CallOptions) => {
+      warnOfUnknown(`rpc.${name}`, options);
+      return connection.call(method, checkedMessage(name, request, method.defaults()), options);
+    },
   ]);
   const streams = Object.entries<Method<object, unknown>>(streamMethods).map(([name, method]) => {
     const encode = (request: object): Uint8Array =>
       method.encode(checkedMessage(name, request, method.defaults()));
     return [
       name,
-      (requests: Requests<object>, options?: CallOptions) =>
-        streamOf(connection, { ...method, encode }, requests, options),
+      (requests: Requests<object>, options?: CallOptions) => {
+        warnOfUnknown(`rpc.${name}`, options);
+        return streamOf(connection, { ...method, encode }, requests, options);
+      },
     ];
   });
   return Object.fromEntries([...calls, ...streams]) as Rpc;

@@ -40,10 +40,18 @@ export interface Streamer extends Requester {
   ): Promise<OpenStream<Req>>;
 }
 
+export interface WatchMessage extends WatchResponse {
+  /**
+   * With `reportsResume`, set in a message of its own: the watch was created after an outage, so
+   * the store may be another one. Earlier messages had the events up to this revision.
+   */
+  readonly resumedAfter?: number;
+}
+
 /** Never called synchronously by `watch`, nor after `cancel`. */
 export interface WatchSink {
   /** `created` comes once, however often the watch resumes. `canceled` comes last. */
-  message(response: WatchResponse): void;
+  message(response: WatchMessage): void;
   fail(error: unknown): void;
 }
 
@@ -51,6 +59,8 @@ export interface WatchSink {
 export interface SubscribeOptions extends Pick<CallOptions, 'signal' | 'timeoutMs' | 'endpoint'> {
   /** Use a stream of its own: etcd answers progress requests per stream. */
   readonly isAlone?: boolean;
+  readonly reportsResume?: boolean;
+  readonly isBackground?: boolean;
 }
 
 export interface Subscription {
@@ -66,6 +76,10 @@ export interface SendOptions extends CallOptions {
   readonly metadata?: Metadata | undefined;
   /** Called before each attempt is sent. */
   readonly onSend?: () => void;
+  /** Called for each attempt that got no verdict, and so may be applied at any later time. */
+  readonly onUnanswered?: () => void;
+  /** No caller is waiting for it. */
+  readonly isBackground?: boolean;
   readonly onRetry?: (error: ClientError) => void;
 }
 
@@ -83,6 +97,7 @@ export interface StreamHandler<Res> {
 }
 
 export interface OpenStream<Req> extends ChannelStream<Partial<Req>> {
+  send(request: Partial<Req>, onSent?: () => void, isBackground?: boolean): void;
   readonly endpoint: string;
   /** The token that it was opened with. */
   readonly credentials: Metadata;

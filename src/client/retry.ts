@@ -1,8 +1,15 @@
-/** Classifies failures: which are worth a retry, and what they say about the outcome of a call. */
+/** Which requests and failures allow a retry, and what a failure says about a call's outcome. */
 
 import { Code, errors } from '../base/errors.ts';
 import type { Random } from '../base/ports.ts';
+import {
+  AlarmAction,
+  decodeAlarmRequest,
+  decodeLeaseGrantRequest,
+} from '../codec/gen/etcdserverpb.ts';
+import { decode } from '../codec/wire.ts';
 import { ClientError } from './errors.ts';
+import { unaryMethods } from './rpc.ts';
 
 const BACKOFF_MS_MIN = 25;
 const BACKOFF_MS_MAX = 500;
@@ -11,6 +18,28 @@ const BACKOFF_MS_MAX = 500;
 export function backoffMs(failures: number, random: Random): number {
   const ms = Math.min(BACKOFF_MS_MIN * 2 ** failures, BACKOFF_MS_MAX);
   return ms - random.below(ms / 5);
+}
+
+/** Finds the requests of idempotent methods that would undo a later one if they arrived late. */
+export class LateRequests {
+  #choosesLeaseIds = false;
+
+  areHarmful(path: string, request: Uint8Array): boolean {
+    switch (path) {
+      case unaryMethods.alarm.path:
+        return decode(decodeAlarmRequest, request).action !== AlarmAction.GET;
+      case unaryMethods.leaseGrant.path: {
+        // It would bring back a revoked lease, and a revocation would hit the next one of that id.
+        const hasId = decode(decodeLeaseGrantRequest, request).id !== 0n;
+        this.#choosesLeaseIds ||= hasId;
+        return hasId;
+      }
+      case unaryMethods.leaseRevoke.path:
+        return this.#choosesLeaseIds;
+      default:
+        return false;
+    }
+  }
 }
 
 /** Go's etcd and its proxy report these without UNAVAILABLE during shutdown or an election. */

@@ -2,10 +2,10 @@
 
 import type { Connection } from './connection.ts';
 import { expectClientError } from './errors.ts';
-import type { CallOptions } from './options.ts';
+import type { SendOptions } from './requester.ts';
 import { unaryMethods } from './rpc.ts';
 
-export async function syncEndpoints(connection: Connection, options?: CallOptions): Promise<void> {
+export async function syncEndpoints(connection: Connection, options?: SendOptions): Promise<void> {
   const { members } = await connection.call(
     unaryMethods.memberList,
     { linearizable: true },
@@ -24,7 +24,7 @@ export async function keepEndpointsSynced(connection: Connection, ms: number): P
   while (!connection.waits.isClosed) {
     await connection
       .pause(ms)
-      .then(() => syncEndpoints(connection))
+      .then(() => syncEndpoints(connection, { isBackground: true }))
       .catch(expectClientError);
   }
 }

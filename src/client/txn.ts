@@ -5,7 +5,7 @@
 
 import { inspect } from 'node:util';
 import { must } from '../base/assert.ts';
-import type { LeaseId } from '../base/types.ts';
+import type { Key, LeaseId } from '../base/types.ts';
 import {
   type Compare,
   CompareResult,
@@ -16,9 +16,10 @@ import {
   type RequestOp,
   type ResponseOp,
 } from '../codec/gen/etcdserverpb.ts';
-import { type CallOptions, integer, oneOf } from './options.ts';
+import { CALL_OPTIONS, type CallOptions, integer, oneOf, warnOfUnknown } from './options.ts';
 import { bytesOf, type KeyValue, keyOf, pairOf, rangeOf, type Target, type Text } from './pairs.ts';
-import { rangeRequest, type Selection } from './range.ts';
+import type { FullKeyCompare } from './prefix.ts';
+import { RANGE_OPTIONS, rangeRequest, type Selection } from './range.ts';
 import type { Requester } from './requester.ts';
 import { unaryMethods } from './rpc.ts';
 
@@ -40,7 +41,24 @@ export interface Operation<T> {
   readonly read: (response: ResponseOp['response']) => T;
 }
 
+export const PUT_OPTIONS = [...CALL_OPTIONS, 'lease', 'previous'];
+export const DELETE_OPTIONS = [...CALL_OPTIONS, 'previous'];
+
 export type Condition = Compare;
+
+/** The keys, outside any namespace, of conditions that mean the same in every namespace. */
+const pinnedKeys = new WeakMap<Condition, Key>();
+
+/** Makes a condition on one key keep the namespace of `requester` wherever it is used. */
+export function pinned(condition: Condition, requester: Requester): Condition {
+  pinnedKeys.set(condition, (requester.prefix + condition.key) as Key);
+  return condition;
+}
+
+function compareOf(condition: Condition): Compare | FullKeyCompare {
+  const key = pinnedKeys.get(condition);
+  return key === undefined ? condition : { ...condition, key, isFullKey: true };
+}
 
 const READ_ONLY_TXN = { ...unaryMethods.txn, isRepeatable: true };
 
@@ -68,12 +86,15 @@ export const op = {
   /** Reads a range in one response. A number is short for `{ limit }`. */
   range(target: Target, selection: number | Selection = {}): Operation<readonly KeyValue[]> {
     const options = typeof selection === 'object' ? selection : { limit: selection };
+    warnOfUnknown('op.range', options, RANGE_OPTIONS);
     return rangeOperation(rangeRequest(target, options));
   },
   /** The result is the replaced pair, with the option `previous`. */
   put(key: Text, value: Text, options: PutOptions = {}): Operation<KeyValue | null> {
+    const request = putRequest(key, value, options);
+    warnOfUnknown('op.put', options, PUT_OPTIONS);
     return {
-      request: { request: { case: 'requestPut', value: putRequest(key, value, options) } },
+      request: { request: { case: 'requestPut', value: request } },
       read: (response) => {
         const previous = response?.case === 'responsePut' ? response.value.prevKv : null;
         return previous === null ? null : pairOf(previous);
@@ -184,7 +205,9 @@ export class Txn<
 
   /** Sends the transaction. One without writes is retried like a read. */
   async commit(options?: CallOptions): Promise<Outcome<Done, Otherwise>> {
-    const { conditions: compare, done, otherwise } = this.#parts;
+    warnOfUnknown('commit', options);
+    const { conditions, done, otherwise } = this.#parts;
+    const compare = conditions.map(compareOf);
     const request = { compare, success: requestsOf(done), failure: requestsOf(otherwise) };
     const isRead = [...done, ...otherwise].every(
       (one) => one.request.request?.case === 'requestRange',

@@ -35,6 +35,10 @@ interface Watch {
   readonly request: Partial<WatchCreateRequest>;
   readonly sink: WatchSink;
   readonly stopListening: Stop;
+  readonly reportsResume: boolean;
+  readonly isBackground: boolean;
+  /** The count of outages when it was requested or last created. */
+  outages: number;
   state: 'running' | 'paused' | 'over';
   /** 0 until the server has said where "now" is. */
   next: number;
@@ -66,6 +70,7 @@ export class WatchMux {
   #current: Stream | null = null;
   #failures = 0;
   #creations = 0;
+  #outages = 0;
   #lastError: unknown = null;
   #isProgressDue = false;
 
@@ -77,7 +82,7 @@ export class WatchMux {
   watch(
     request: Partial<WatchCreateRequest>,
     sink: WatchSink,
-    { signal, timeoutMs }: SubscribeOptions = {},
+    { signal, timeoutMs, reportsResume = false, isBackground = false }: SubscribeOptions = {},
   ): Subscription {
     const { waits } = this.#connection;
     checkTimeout(timeoutMs);
@@ -85,6 +90,9 @@ export class WatchMux {
       request,
       sink,
       stopListening: waits.onEnd(signal, (reason) => this.#fail(watch, reason)),
+      reportsResume,
+      isBackground,
+      outages: this.#outages,
       state: 'running',
       next: request.startRevision ?? 0,
       seen: 0,
@@ -171,7 +179,8 @@ export class WatchMux {
     if (call === null || creating !== null) return;
     this.#current.creating = { watch, stop: call.expectResponse() };
     const value = { ...WATCH_DEFAULTS, ...watch.request, startRevision: watch.next };
-    call.send({ requestUnion: { case: 'createRequest', value } });
+    const isBackground = watch.isBackground || watch.stopTimeout === null;
+    call.send({ requestUnion: { case: 'createRequest', value } }, undefined, isBackground);
   }
 
   #open(): Stream {
@@ -201,8 +210,9 @@ export class WatchMux {
     };
     const onRetry = (error: ClientError): void => {
       this.#lastError = error;
+      this.#outages++;
     };
-    const options = { ...this.#options, signal, needsLeader: true, onRetry };
+    const options = { ...this.#options, signal, needsLeader: true, isBackground: true, onRetry };
     stream.call = await this.#connection.open(streamMethods.watch, handler, options);
     stream.progress = new WatchProgress(this.#connection, {
       call: stream.call,
@@ -232,6 +242,7 @@ export class WatchMux {
       ...(stream === this.#current ? this.#waiting : []),
     ];
     this.#close(stream);
+    this.#outages++;
     const isRecoverable =
       error === null ||
       isInconclusive(error) ||
@@ -284,15 +295,26 @@ export class WatchMux {
     watch.id = response.watchId;
     watch.logins = 0;
     const revision = response.header?.revision ?? 0;
-    if (revision < watch.seen)
-      this.#checkRollback(stream, watch).catch((error: unknown) => this.#broken(stream, error));
+    const isBehind = revision < watch.seen;
+    const isResumed = watch.reportsResume && watch.outages < this.#outages;
+    watch.outages = this.#outages;
+    const report = (): void => {
+      if (!isResumed || watch.state === 'over') return;
+      watch.sink.message({ ...response, created: false, resumedAfter: watch.next - 1 });
+    };
+    if (isBehind)
+      this.#checkRollback(stream, watch)
+        .then(report)
+        .catch((error: unknown) => this.#broken(stream, error));
     watch.next ||= revision + 1;
     if (watch.next <= revision) stream.progress?.created(watch);
     watch.seen = Math.max(watch.seen, Math.min(revision, watch.next - 1));
-    if (watch.stopTimeout === null) return;
-    watch.stopTimeout();
-    watch.stopTimeout = null;
-    watch.sink.message(response);
+    if (watch.stopTimeout !== null) {
+      watch.stopTimeout();
+      watch.stopTimeout = null;
+      watch.sink.message(response);
+    }
+    if (!isBehind) report();
   }
 
   #refused(stream: Stream, watch: Watch, error: ClientError, response: WatchResponse): void {
@@ -315,7 +337,7 @@ export class WatchMux {
   async #checkRollback(stream: Stream, watch: Watch): Promise<void> {
     const { seen } = watch;
     const request = { key: watch.request.key || ('\0' as Key), countOnly: true };
-    const options = { ...this.#options, signal: stream.closing.signal };
+    const options = { ...this.#options, signal: stream.closing.signal, isBackground: true };
     const { header } = await this.#connection.call(unaryMethods.range, request, options);
     const revision = header?.revision ?? seen;
     if (revision < seen) this.#fail(watch, new RevisionRollbackError(seen, revision));
@@ -354,5 +376,5 @@ export class WatchMux {
 
 function cancelAtServer({ call, watches }: Stream, watchId: number): void {
   watches.delete(watchId);
-  call?.send({ requestUnion: { case: 'cancelRequest', value: { watchId } } });
+  call?.send({ requestUnion: { case: 'cancelRequest', value: { watchId } } }, undefined, true);
 }

@@ -1,16 +1,22 @@
 /** Buffers the responses of one watch for its reader. A slow reader pauses only its own watch. */
 
 import type { Stop } from '../base/ports.ts';
-import type { WatchCreateRequest, WatchResponse } from '../codec/gen/etcdserverpb.ts';
-import type { Requester, SubscribeOptions, Subscription, WatchSink } from './requester.ts';
+import type { WatchCreateRequest } from '../codec/gen/etcdserverpb.ts';
+import type {
+  Requester,
+  SubscribeOptions,
+  Subscription,
+  WatchMessage,
+  WatchSink,
+} from './requester.ts';
 
 /** Limit: unread bytes at which the watch is paused until the reader has caught up. */
 const BUFFERED_BYTES_MAX = 4 * 1024 * 1024;
 const RESPONSE_OVERHEAD_BYTES = 400;
 
-export class WatchQueue implements WatchSink, AsyncIterable<WatchResponse> {
+export class WatchQueue implements WatchSink, AsyncIterable<WatchMessage> {
   readonly #subscription: Subscription;
-  #responses: WatchResponse[] = [];
+  #responses: WatchMessage[] = [];
   #bytes = 0;
   #end: 'done' | { readonly error: unknown } | null = null;
   #changed: Promise<void> | null = null;
@@ -24,7 +30,7 @@ export class WatchQueue implements WatchSink, AsyncIterable<WatchResponse> {
     this.#subscription = requester.watch(request, this, options);
   }
 
-  message(response: WatchResponse): void {
+  message(response: WatchMessage): void {
     this.#responses.push(response);
     this.#bytes += sizeOf(response);
     if (response.canceled || response.compactRevision > 0) this.#end = 'done';
@@ -42,7 +48,7 @@ export class WatchQueue implements WatchSink, AsyncIterable<WatchResponse> {
   }
 
   /** The next response; null after the last; undefined if there is none yet. */
-  poll(): WatchResponse | null | undefined {
+  poll(): WatchMessage | null | undefined {
     const response = this.#responses.shift();
     if (response !== undefined) {
       this.#bytes -= sizeOf(response);
@@ -77,7 +83,7 @@ export class WatchQueue implements WatchSink, AsyncIterable<WatchResponse> {
     this.#notify();
   }
 
-  async *[Symbol.asyncIterator](): AsyncGenerator<WatchResponse, void, undefined> {
+  async *[Symbol.asyncIterator](): AsyncGenerator<WatchMessage, void, undefined> {
     try {
       for (let next = this.poll(); next !== null; next = this.poll()) {
         if (next === undefined) await this.changed();
@@ -89,6 +95,6 @@ export class WatchQueue implements WatchSink, AsyncIterable<WatchResponse> {
   }
 }
 
-function sizeOf({ events }: WatchResponse): number {
+function sizeOf({ events }: WatchMessage): number {
   return events.reduce((sum, { length }) => sum + length, RESPONSE_OVERHEAD_BYTES);
 }

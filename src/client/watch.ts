@@ -1,9 +1,13 @@
 /** A watch as an async iterator of events: in revision order, each once, across reconnects. */
 
+import { crc32c } from '../base/bytes.ts';
+import { bytesFromKey, type Key } from '../base/types.ts';
+import { ClientError, CompactedError, RevisionRollbackError } from './errors.ts';
 import { cancellationOf, eventOf, type WatchEvent } from './events.ts';
 import { wholeNumber } from './options.ts';
-import { rangeOf, type Target } from './pairs.ts';
-import type { Requester } from './requester.ts';
+import { type KeyValue, pairOf, rangeOf, type Target, type Text } from './pairs.ts';
+import { readRange, revisionOf } from './range.ts';
+import type { Requester, WatchMessage } from './requester.ts';
 import { reasonOf } from './waits.ts';
 import { WatchQueue } from './watch-queue.ts';
 
@@ -20,19 +24,33 @@ export interface WatchOptions {
   readonly timeoutMs?: number | undefined;
 }
 
+/** Enough of an event to recognize it, without keeping its response in memory. */
+interface Digest {
+  readonly key: string;
+  readonly revision: number;
+  /** Of the value. Null for a deletion. */
+  readonly checksum: number | null;
+}
+
 const NO_EVENTS: readonly Uint8Array[] = [];
 
 /**
  * Read it with `for await`. Throws `CompactedError` if events that it needs were compacted, and
- * `RevisionRollbackError` if the store went back to an earlier revision.
+ * `RevisionRollbackError` if the store went back to an earlier revision or was replaced.
  */
 export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposable {
+  readonly #requester: Requester;
+  readonly #key: Key;
   readonly #queue: WatchQueue;
   readonly #signal: AbortSignal | undefined;
   #isCreated = false;
   #events = NO_EVENTS;
   #index = 0;
   #isDone = false;
+  #clusterId = 0n;
+  #last: Digest | null = null;
+  /** Holds back the events that follow an outage. */
+  #check: Promise<void> | null = null;
 
   constructor(requester: Requester, target: Target, options: WatchOptions) {
     const { from = 0, previous: prevKv = false } = options;
@@ -40,7 +58,9 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
     const startRevision = wholeNumber('from', from);
     // Progress notifications keep an idle watch ahead of compaction.
     const request = { key, rangeEnd, startRevision, prevKv, progressNotify: true };
-    this.#queue = new WatchQueue(requester, request, options);
+    this.#requester = requester;
+    this.#key = key;
+    this.#queue = new WatchQueue(requester, request, { ...options, reportsResume: true });
     this.#signal = options.signal;
   }
 
@@ -54,10 +74,16 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
       if (this.#signal?.aborted === true) throw reasonOf(this.#signal);
       const event = this.#events[this.#index];
       if (event !== undefined) {
-        if (++this.#index === this.#events.length) this.#events = NO_EVENTS;
-        return { done: false, value: eventOf(event) };
+        const value = eventOf(event);
+        if (++this.#index === this.#events.length) {
+          this.#events = NO_EVENTS;
+          const checksum = value.type === 'put' ? crc32c(value.bytes) : null;
+          this.#last = { key: value.key, revision: value.modRevision, checksum };
+        }
+        return { done: false, value };
       }
-      if (!this.#read()) await this.#queue.changed();
+      if (this.#check !== null) await Promise.race([this.#check, this.#queue.changed()]);
+      else if (!this.#read()) await this.#queue.changed();
     }
     return { done: true, value: undefined };
   }
@@ -91,10 +117,59 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
       this.#queue.fail(error);
       throw error;
     }
+    if (response?.resumedAfter !== undefined) this.#startCheck(response, response.resumedAfter);
+    this.#clusterId ||= response?.header?.clusterId ?? 0n;
     this.#isCreated = true;
     this.#isDone ||= response === null;
     this.#events = response?.events ?? NO_EVENTS;
     this.#index = 0;
     return true;
+  }
+
+  #startCheck(response: WatchMessage, seen: number): void {
+    // etcd's proxy leaves the id out of some responses.
+    const id = response.header?.clusterId || this.#clusterId;
+    const isOtherCluster = this.#clusterId !== 0n && id !== this.#clusterId;
+    this.#clusterId = id;
+    if (this.#last === null && !isOtherCluster) return;
+    this.#check = this.#isReplaced(seen, isOtherCluster)
+      .then((isReplaced) => {
+        if (isReplaced) throw new RevisionRollbackError(seen, revisionOf(response));
+      })
+      .catch((error: unknown) => {
+        this.#queue.close();
+        this.#queue.fail(error);
+      })
+      .finally(() => {
+        this.#check = null;
+      });
+  }
+
+  /** A restored store can have the same cluster id. It shows only by lacking the last event. */
+  async #isReplaced(seen: number, isOtherCluster: boolean): Promise<boolean> {
+    const last = this.#last;
+    if (last !== null) {
+      const found = await this.#readAt(last.key, last.revision);
+      if (!(found instanceof ClientError)) {
+        const isSame =
+          found === undefined
+            ? last.checksum === null
+            : found.modRevision === last.revision && crc32c(found.bytes) === last.checksum;
+        if (!isSame || last.revision === seen) return !isSame;
+      }
+    }
+    if (!isOtherCluster) return false;
+    // After a restore with --mark-compacted, the watch is about to report that itself.
+    return !((await this.#readAt(bytesFromKey(this.#key), seen + 1)) instanceof CompactedError);
+  }
+
+  async #readAt(key: Text, revision: number): Promise<KeyValue | undefined | ClientError> {
+    const options = { revision, serializable: true, signal: this.#signal, isBackground: true };
+    try {
+      return (await readRange(this.#requester, key, options)).kvs.map(pairOf)[0];
+    } catch (error) {
+      if (error instanceof ClientError) return error;
+      throw error;
+    }
   }
 }

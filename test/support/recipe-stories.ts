@@ -106,6 +106,70 @@ export function recipeStories(current: () => EtcdClient): void {
     expect(await client.keys(ALL)).toEqual(['a', 'n/m0', 'z']);
   });
 
+  story('a holder guards transactions in every namespace', async (client) => {
+    const spaces = [client, client.namespace('locks/'), client.namespace('data/').namespace('x/')];
+    await using lease = await client.lease(60);
+    for (const owner of spaces) {
+      const lock = await owner.lock('job', { lease });
+      const isHeld = () =>
+        Promise.all(
+          spaces.map(async (one) => (await one.txn().if(lock.isHeld()).commit()).succeeded),
+        );
+      expect(await isHeld()).toEqual([true, true, true]);
+      await lock.release();
+      expect(await isHeld()).toEqual([false, false, false]);
+    }
+  });
+
+  story('recipes meet under the full key, and not under the same name', async (client) => {
+    const [a, b] = [client.namespace('a/'), client.namespace(Uint8Array.of(0xff))];
+    const mirror = await b.mirror(ALL);
+    await using lease = await a.lease(60);
+    const first = await a.campaign('e', 'in a', { lease });
+    const second = await b.campaign('e', 'in b', { lease });
+    expect(await client.tryLock('a/e')).toBeNull();
+    const leaders = b.observe('e');
+    expect((await leaders.next()).value).toMatchObject({ key: second.key, value: 'in b' });
+    await second.proclaim('moved');
+    expect((await leaders.next()).value).toMatchObject({ key: second.key, value: 'moved' });
+    await leaders.return();
+    expect((await client.leader('a/e'))?.value).toBe('in a');
+    await (await client.lock('a/e', { lease })).release();
+    expect([first.signal.aborted, second.signal.aborted]).toEqual([true, false]);
+    for (const one of [a, b, b])
+      await one.stm(async (stm) => stm.put('n', `${Number(await stm.get('n')) + 1}`));
+    expect(await client.get('a/n')).toBe('1');
+    await expect
+      .poll(() => Object.fromEntries(mirror.entries()))
+      .toEqual({ [second.key]: 'moved', n: '2' });
+    await mirror.close();
+  });
+
+  story('tryLock takes a free lock, and leaves a held one alone', async (client) => {
+    const inner = client.namespace('n/');
+    await using lease = await client.lease(60);
+    const all = await Promise.all([
+      inner.tryLock('job'),
+      inner.tryLock('job'),
+      client.tryLock('n/job'),
+    ]);
+    const [winner, ...more] = all.filter((lock) => lock !== null);
+    expect(more).toEqual([]);
+    expect(await inner.tryLock('job', { lease })).toBeNull();
+    expect((await client.txn().commit()).revision).toBe(winner?.revision);
+
+    // A waiter's key is found by a call with its lease, which neither holds nor removes it.
+    const waiting = inner.lock('job', { lease });
+    await expect.poll(() => client.count(ALL)).toBe(2);
+    expect(await inner.tryLock('job', { lease })).toBeNull();
+    await winner?.release();
+    const { revision } = await waiting;
+    const again = await inner.tryLock('job', { lease });
+    expect(again?.revision).toBe(revision);
+    await again?.release();
+    expect(await client.keys(ALL)).toEqual([]);
+  });
+
   story('STM serializes concurrent transfers, and writes nothing if it throws', async (client) => {
     const transfer = () =>
       client.stm(async (stm) => {

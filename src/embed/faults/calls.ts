@@ -2,6 +2,11 @@
 
 import { Code, EtcdError } from '../../base/errors.ts';
 import { type Fault, FaultSet } from '../../base/fault.ts';
+import {
+  BACKGROUND_HEADER,
+  isMarkedAsBackground,
+  SINGLE_REQUEST_HEADER,
+} from '../../client/background.ts';
 import type { Rpc } from '../../client/client.ts';
 import type { CodeName } from '../../client/errors.ts';
 import { methodSchemas } from '../../codec/gen/methods.ts';
@@ -13,7 +18,8 @@ import type { RpcGate } from '../../server/calls/rpc-gate.ts';
 export interface CallFault {
   /**
    * A method of `client.rpc`, or `get` or `delete`. Open streams of this method fail at once. By
-   * default the next request of any method fails. `client.lock` and `client.campaign` do not use
+   * default the next request of any method fails, except those that this package's client makes by
+   * itself, such as renewals and logins. `client.lock` and `client.campaign` do not use
    * the RPCs of those names, but `leaseGrant`, `txn` and `watch`.
    */
   readonly method?: keyof Rpc | 'get' | 'delete';
@@ -21,7 +27,10 @@ export interface CallFault {
   readonly code?: CodeName;
   /** The text of the error. */
   readonly message?: string;
-  /** How many calls fail. Default: 1. `Infinity` lasts until the fault is cleared. */
+  /**
+   * How many calls fail. Default: 1. `Infinity` lasts until the fault is cleared. From 100 on it
+   * is an outage, which fails the client's own requests too.
+   */
   readonly times?: number;
   /** Execute the request, and replace only its response with the error. */
   readonly isCarriedOut?: boolean;
@@ -49,10 +58,20 @@ const ALIASES = new Map([
   ['leaseKeepAlives', 'leaseKeepAlive'],
 ]);
 
+/** A fault for this many calls stands for an outage, and spares no request. */
+const OUTAGE_TIMES_MIN = 100;
+/** A fault that names one of these is meant for a test's call, not for the client's own checks. */
+const FOREGROUND_METHODS = ['Range', 'Txn', 'LeaseRevoke', 'MemberList'];
+
+/** Whether a background request is exempt from a fault. */
+function spares({ method, times }: Rule): boolean {
+  return times < OUTAGE_TIMES_MIN && (method === null || FOREGROUND_METHODS.includes(method));
+}
+
 export class CallFaults {
   readonly #faults = new FaultSet<Rule>();
-  /** Open streams, with the names of their methods. */
-  readonly #streams = new Map<Output<Uint8Array>, string>();
+  /** Open streams, with the names of their methods; null for a stream that is a single call. */
+  readonly #streams = new Map<Output<Uint8Array>, string | null>();
 
   add(given: CallFault): Fault {
     checkFields('fail()', given, FIELDS);
@@ -67,7 +86,8 @@ export class CallFaults {
     );
     const fault = this.#faults.add({ method, error, isCarriedOut, times });
     for (const [output, name] of isCarriedOut ? [] : [...this.#streams]) {
-      if (this.#take(name, (rule) => name === method && rule === fault.rule)) output.end(error);
+      if (name === null || name !== method) continue;
+      if (this.#take(name, false, (rule) => rule === fault.rule)) output.end(error);
     }
     return fault;
   }
@@ -81,7 +101,8 @@ export class CallFaults {
     return {
       ...gate,
       unary: (method, request, caller) => {
-        const rule = this.#take(method.name, () => true);
+        const isBackground = caller.metadata(BACKGROUND_HEADER) !== null;
+        const rule = this.#take(method.name, isBackground, () => true);
         if (rule === null) return gate.unary(method, request, caller);
         if (!rule.isCarriedOut) throw rule.error;
         return Promise.resolve(gate.unary(method, request, caller)).then(() => {
@@ -89,18 +110,28 @@ export class CallFaults {
         });
       },
       stream: (method, caller, output) => {
-        const admit = (): void => {
-          const rule = this.#take(method.name, ({ isCarriedOut }) => !isCarriedOut);
+        const isBackground = caller.metadata(BACKGROUND_HEADER) !== null;
+        /** A caller is waiting for the next response. */
+        let isAwaited = !isBackground;
+        const admit = (isOwn: boolean): void => {
+          const rule = this.#take(method.name, isOwn, ({ isCarriedOut }) => !isCarriedOut);
           if (rule !== null) throw rule.error;
         };
-        const lose = (): Rule | null =>
-          this.#streams.has(output) ? this.#take(method.name, (rule) => rule.isCarriedOut) : null;
-        admit();
+        const lose = (): Rule | null => {
+          if (!this.#streams.has(output)) return null;
+          const isOwn = !isAwaited;
+          isAwaited = !isBackground;
+          return this.#take(method.name, isOwn, (rule) => rule.isCarriedOut);
+        };
+        admit(isBackground);
         const input = gate.stream(method, caller, new LossyOutput(output, lose));
-        this.#streams.set(output, method.name);
+        const isSingle = caller.metadata(SINGLE_REQUEST_HEADER) !== null;
+        this.#streams.set(output, isSingle ? null : method.name);
         return {
           message(request) {
-            admit();
+            const isOwn = method.name === 'Watch' ? isMarkedAsBackground(request) : isBackground;
+            admit(isOwn);
+            isAwaited ||= !isOwn;
             input.message(request);
           },
           halfClose: () => input.halfClose(),
@@ -114,9 +145,10 @@ export class CallFaults {
   }
 
   /** Uses the oldest matching fault once. */
-  #take(name: string, matches: (rule: Rule) => boolean): Rule | null {
+  #take(name: string, isBackground: boolean, matches: (rule: Rule) => boolean): Rule | null {
     const fault = this.#faults.active.find(
-      ({ rule }) => (rule.method ?? name) === name && matches(rule),
+      ({ rule }) =>
+        (rule.method ?? name) === name && !(isBackground && spares(rule)) && matches(rule),
     );
     if (fault === undefined) return null;
     if (++fault.hits >= fault.rule.times) fault.clear();

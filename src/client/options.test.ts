@@ -1,0 +1,39 @@
+import { expect, it, vi } from 'vitest';
+import { op, startEtcd } from '../index.ts';
+
+it('warns once about each unknown option of a call, and makes the call', async () => {
+  await using etcd = await startEtcd();
+  using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined);
+  const { client } = etcd;
+  const known = { signal: new AbortController().signal, timeoutMs: 60_000 };
+  const lease = await client.lease(600, { ...known, keepAlive: false });
+  const leader = await client.campaign('e', 'a', { ...known, lease });
+  const calls: Record<string, (options: object) => unknown> = {
+    put: (options) => client.put('a', '1', options),
+    get: async (options) => expect(await client.namespace('').get('a', options)).toBe('1'),
+    keys: (options) => client.keys('a', options),
+    delete: (options) => client.delete('b', options),
+    commit: (options) => client.txn().commit(options),
+    'op.put': (options) => op.put('a', '1', options),
+    stm: (options) => client.stm(() => undefined, options),
+    watch: (options) => client.watch('a', options).ready(),
+    mirror: (options) => client.mirror('a', options),
+    lock: async (options) => (await client.lock('job', options)).release(),
+    tryLock: (options) => client.tryLock('e', options),
+    proclaim: (options) => leader.proclaim('b', options),
+    renew: (options) => lease.renew(options),
+    UserList: (options) => client.auth.users(options),
+    'rpc.status': (options) => client.rpc.status({}, options),
+  };
+  for (const [method, call] of Object.entries(calls)) {
+    warn.mockClear();
+    await call({ ...known, unset: undefined });
+    for (let i = 0; i < 2; i++) await call({ [`${method}Typo`]: 1 });
+    expect(warn.mock.calls).toEqual([
+      [
+        expect.stringContaining(`${method}() has no option ${method}Typo, only signal, timeoutMs`),
+        { code: 'ETCD_NODE_UNKNOWN_OPTION' },
+      ],
+    ]);
+  }
+});
