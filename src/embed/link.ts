@@ -1,10 +1,9 @@
 /** One client's own path to a member or cluster, with faults that affect no other client. */
 
 import type { Fault } from '../base/fault.ts';
-import type { Clock } from '../base/ports.ts';
 import type { EtcdClient } from '../client/client.ts';
 import type { ConnectOptions } from '../client/connection.ts';
-import { FaultProxy } from '../platform/fault-proxy.ts';
+import type { FaultProxy } from '../platform/fault-proxy.ts';
 import type { Detour } from './clients.ts';
 import { Pause } from './faults/pause.ts';
 
@@ -16,7 +15,7 @@ export interface LinkOptions extends ConnectOptions {
 
 /** URLs for one client, of any library or language, and faults for that client alone. */
 export interface ClientLink extends AsyncDisposable {
-  /** One loopback URL for each client URL of the members. */
+  /** One URL for each client URL of the members. */
   readonly clientUrls: readonly string[];
   /** A client that uses these URLs, even after `syncEndpoints`. It is closed with the link. */
   readonly client: EtcdClient;
@@ -43,11 +42,11 @@ export class Link implements ClientLink {
   #client: EtcdClient | null = null;
 
   constructor(
-    clock: Clock,
+    proxy: FaultProxy,
     connect: (urls: readonly string[], detour: Detour) => EtcdClient,
     onClose: () => void,
   ) {
-    this.#proxy = new FaultProxy(clock);
+    this.#proxy = proxy;
     this.#connect = connect;
     this.#onClose = onClose;
   }

@@ -4,6 +4,7 @@
  */
 
 import { existsSync } from 'node:fs';
+import { isIPv4 } from 'node:net';
 import { resolve } from 'node:path';
 import type { ConnectOptions } from '../client/connection.ts';
 import { checkFields, type Fields } from '../config/check-fields.ts';
@@ -28,6 +29,8 @@ export interface EtcdOptions extends Omit<Options, 'logger'> {
    * or for a cluster a temporary directory. Default: true unless `dataDir` or `walDir` is set.
    */
   readonly memory?: boolean;
+  /** The IPv4 address on which members, forks and links accept clients. Default: `127.0.0.1`. */
+  readonly host?: string;
   /** `manual` stops the clock of an in-memory member until `advance` is called. Default: `real`. */
   readonly time?: 'real' | 'manual';
   /**
@@ -60,6 +63,7 @@ export interface EtcdOptions extends Omit<Options, 'logger'> {
 
 const KIT_FIELDS = {
   memory: 'a boolean',
+  host: 'a string',
   time: ['real', 'manual'],
   clientTime: ['real', 'manual'],
   keepAlive: 'a boolean',
@@ -103,8 +107,8 @@ export function planOf(options: EtcdOptions): Plan {
   checkKit(kit, isInMemory);
   const hasTls = kit.tls === true || given.autoTls === true || given.certFile !== undefined;
   const settings: Options = {
-    listenClientUrls: loopback(hasTls),
-    listenPeerUrls: loopback(given.peerAutoTls === true || given.peerCertFile !== undefined),
+    listenClientUrls: freePort(hasTls, kit.host),
+    listenPeerUrls: freePort(given.peerAutoTls === true || given.peerCertFile !== undefined),
     ...(kit.auth ? { bcryptCost: BCRYPT_COST } : {}),
     ...(isInMemory ? without(given, ['dataDir', 'walDir']) : given),
   };
@@ -122,6 +126,9 @@ function isKitOption([name, value]: [string, unknown]): boolean {
 function checkKit(kit: Plan['kit'], isInMemory: boolean): void {
   checkFields('options', kit, KIT_FIELDS);
   checkAuth(kit.auth);
+  if (kit.host !== undefined && (!isIPv4(kit.host) || kit.host === '0.0.0.0')) {
+    throw new ValueError(`host must be an IPv4 address that clients can reach, not ${kit.host}`);
+  }
   checkClientTime(kit.clientTime, kit.time);
   if (kit.time === 'manual' && !isInMemory) {
     throw new ValueError("time: 'manual' requires in-memory members: remove the dataDir option");
@@ -166,8 +173,8 @@ export function forkPlan({ kit }: Plan, origin: Options): Plan {
       origin,
       Object.keys(origin).filter((name) => NOT_FORKED.test(name)),
     ),
-    listenClientUrls: loopback(isSecure(origin.listenClientUrls)),
-    listenPeerUrls: loopback(isSecure(origin.listenPeerUrls)),
+    listenClientUrls: freePort(isSecure(origin.listenClientUrls), kit.host),
+    listenPeerUrls: freePort(isSecure(origin.listenPeerUrls)),
   };
   return { kit, settings, isInMemory: true };
 }
@@ -176,8 +183,8 @@ export function isSecure(urls: readonly string[] = []): boolean {
   return Array.isArray(urls) && urls.some((url) => /^(https|unixs):/.test(url));
 }
 
-function loopback(hasTls: boolean): readonly string[] {
-  return [`${hasTls ? 'https' : 'http'}://127.0.0.1:0`];
+function freePort(hasTls: boolean, host = '127.0.0.1'): readonly string[] {
+  return [`${hasTls ? 'https' : 'http'}://${host}:0`];
 }
 
 function without(settings: Options, names: readonly string[]): Options {

@@ -1,5 +1,5 @@
 /**
- * A TCP proxy on loopback that injects network faults between one client and its servers. It does
+ * A TCP proxy that injects network faults between one client and its servers. It does
  * not look at the bytes, so it works with any client library, protocol and TLS.
  */
 
@@ -27,14 +27,16 @@ const QUEUED_CHUNKS_MAX = 4096;
 /** It does not keep the process alive. */
 export class FaultProxy {
   readonly #clock: Clock;
+  readonly #host: string;
   readonly #faults = new FaultSet<Rule>(() => this.#flush());
   readonly #servers: Server[] = [];
   /** Both directions of each open connection. */
   readonly #connections = new Set<readonly Pipe[]>();
   #isClosed = false;
 
-  /** Delays are measured on `clock`. */
-  constructor(clock: Clock = memberClock) {
+  /** Delays are measured on `clock`. It listens on `host`. */
+  constructor(clock: Clock = memberClock, host = '127.0.0.1') {
+    this.#host = host;
     this.#clock = clock;
   }
 
@@ -50,11 +52,11 @@ export class FaultProxy {
       else this.#join(client, connect({ ...address, ...options }));
     });
     this.#servers.push(server);
-    await once(server.listen(port, '127.0.0.1').unref(), 'listening');
+    await once(server.listen(port, this.#host).unref(), 'listening');
     // A failed accept affects one connection, which its client retries.
     server.on('error', () => undefined);
     // A certificate issued for "localhost" must still match.
-    const host = url.host === 'localhost' ? url.host : '127.0.0.1';
+    const host = url.host === 'localhost' && this.#host === '127.0.0.1' ? url.host : this.#host;
     return `${url.secure ? 'https' : 'http'}://${host}:${(server.address() as AddressInfo).port}`;
   }
 

@@ -17,6 +17,7 @@ import type { Pair } from '../../config/key-file.ts';
 import type { Options } from '../../config/options.ts';
 import type { Member } from '../../member/member.ts';
 import type { MemoryFolder } from '../../member/storage.ts';
+import { FaultProxy } from '../../platform/fault-proxy.ts';
 import { Clients, type Detour, mergeOptions } from '../clients.ts';
 import { PeerNetwork } from '../faults/peers.ts';
 import { type ClientLink, Link, type LinkOptions } from '../link.ts';
@@ -63,7 +64,7 @@ export class Group {
       for (const host of this.hosts) host.applyNetwork();
     });
     if (kit.tls === true && settings.certFile === undefined) {
-      this.certificate = writeCertificate(this.tempDir());
+      this.certificate = writeCertificate(this.tempDir(), kit.host);
     }
     // Any other certificate may be for any name, but the listener is known to be ours.
     const tls = this.certificate ? { ca: this.certificate.ca } : { rejectUnauthorized: false };
@@ -295,7 +296,7 @@ export class Group {
   link(targets: () => readonly string[], options: LinkOptions): Promise<ClientLink> {
     return this.#enqueue(async () => {
       const link: Link = new Link(
-        this.time.exactClock,
+        new FaultProxy(this.time.exactClock, this.plan.kit.host),
         (urls, detour) => this.connect(urls, options, detour),
         () => this.#links.delete(link),
       );

@@ -62,13 +62,15 @@ export interface Certificate {
   readonly files: { readonly certFile: string; readonly keyFile: string };
 }
 
-/** One per process, so that a client that trusts a member also trusts its forks. */
-let loopbackPair: ReturnType<typeof makeSelfSigned> | null = null;
+/** One per process and host, so that a client that trusts a member also trusts its forks. */
+const pairs = new Map<string, ReturnType<typeof makeSelfSigned>>();
 
-export function writeCertificate(dir: string): Certificate {
-  loopbackPair ??= makeSelfSigned(['localhost', '127.0.0.1', '::1'], 10, systemClock.now());
+export function writeCertificate(dir: string, host = '127.0.0.1'): Certificate {
+  const names = [...new Set(['localhost', '127.0.0.1', '::1', host])];
+  const pair = pairs.get(host) ?? makeSelfSigned(names, 10, systemClock.now());
+  pairs.set(host, pair);
   const files = { certFile: join(dir, 'cert.pem'), keyFile: join(dir, 'key.pem') };
-  writeFileSync(files.certFile, loopbackPair.cert);
-  writeFileSync(files.keyFile, loopbackPair.key, { mode: 0o600 });
-  return { ca: loopbackPair.cert, files };
+  writeFileSync(files.certFile, pair.cert);
+  writeFileSync(files.keyFile, pair.key, { mode: 0o600 });
+  return { ca: pair.cert, files };
 }
