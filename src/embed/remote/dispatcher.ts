@@ -1,12 +1,13 @@
-/** Keeps the kit's objects by number and executes operations on them, for any transport. */
+/** Keeps the kit's objects in a thread by number, and executes operations on them. */
 
 import { ValueError } from '../../config/go-text.ts';
+import { startCluster } from '../cluster.ts';
 import { startEtcd } from '../member.ts';
-import { KIT, type Kind, OPERATIONS, type Operation, PROPERTIES } from './operations.ts';
+import { execute, KIT, type Kind, operationOf, PROPERTIES } from './operations.ts';
 
 export class Dispatcher {
   readonly #objects = new Map<number, { readonly kind: Kind; readonly object: object }>([
-    [KIT.target, { kind: 'kit', object: { startEtcd } }],
+    [KIT.target, { kind: 'kit', object: { startEtcd, startCluster } }],
   ]);
   #lastTarget = KIT.target;
 
@@ -14,14 +15,11 @@ export class Dispatcher {
     const found = this.#objects.get(target);
     if (found === undefined) throw new ValueError('this etcd is closed: start a new one');
     const { kind, object } = found;
-    const operations: Readonly<Record<string, Operation>> = OPERATIONS[kind];
-    const operation = Object.hasOwn(operations, name) ? operations[name] : undefined;
-    if (operation === undefined) throw new ValueError(`a ${kind} has no operation ${name}`);
+    const { creates } = operationOf(kind, name);
     // Frees the member's data. A closed link or a cleared fault can still be asked.
     if (kind === 'member' && name === 'close') this.#objects.delete(target);
-    const value = Reflect.get(object, name);
-    const result = await (typeof value === 'function' ? value.apply(object, args) : value);
-    return operation.creates === undefined ? result : this.#keep(operation.creates, result);
+    const result = await execute(kind, object, name, args);
+    return creates === undefined ? result : this.#keep(creates, result);
   }
 
   #keep(kind: Kind, object: object) {

@@ -159,10 +159,11 @@ type Stub<K extends Kind> = Reference<K>['properties'] & {
 /** An object with the reference's properties and one method for each operation of its kind. */
 function stubOf<K extends Kind>(thread: ThreadChannel, kind: K, reference: Reference<K>): Stub<K> {
   const methods = Object.entries<Operation>(OPERATIONS[kind]).map(([name, operation]) => {
-    const { params = [], creates } = operation;
+    const { params = {}, creates } = operation;
+    const count = Object.keys(params).length;
     const method = async (...args: readonly unknown[]): Promise<unknown> => {
       // A test runner passes its context to a hook such as `etcd.heal`, and that cannot be sent.
-      const result = await thread.call(reference.target, name, args.slice(0, params.length));
+      const result = await thread.call(reference.target, name, args.slice(0, count));
       return creates === 'fault' ? faultIn(thread, result as Reference<'fault'>) : result;
     };
     return [name, method];
