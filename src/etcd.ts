@@ -34,6 +34,7 @@ const COMMANDS = new Map<string, () => Promise<(words: readonly string[]) => Pro
   ['grpc-proxy', async () => (await import('./proxy/commands.ts')).proxyCommand('grpc-proxy')],
   ['lab', async () => (await import('./lab/patroni.ts')).lab],
   ['run', async () => (await import('./dev/run.ts')).run],
+  ['serve', async () => (await import('./dev/serve.ts')).serve],
 ]);
 
 async function main(): Promise<void> {

@@ -516,8 +516,8 @@ const usageText = `Usage:
   etcd gateway start | grpc-proxy start
     Run a TCP gateway or a gRPC proxy in front of a cluster.
 
-  etcd dev | run | lab
-    Start a development server, run a command against a temporary server, or start a Patroni lab.
+  etcd dev | run | serve | lab
+    Start a development server, a temporary cluster for a command or a fixture, or a Patroni lab.
 `;
 
 const INERT = ' Has no effect in this server.';

@@ -1,4 +1,4 @@
-/** Parses the command lines of `dev` and `run`: one numeric flag of their own, and server flags. */
+/** Parses the command lines of `dev`, `run` and `serve`: their own flags, and server flags. */
 
 import { parseArgs } from 'node:util';
 import { logSettings } from '../config/command-line.ts';
@@ -14,15 +14,21 @@ import { ValueError } from '../config/go-text.ts';
 import type { EtcdOptions } from '../embed/options.ts';
 import { stdio } from '../platform/stdio.ts';
 
-export interface Syntax {
+export interface OwnFlag<Value> {
+  /** It needs no value, and then means `true`. */
+  readonly isSwitch?: boolean;
+  parse(text: string, name: string): Value;
+}
+
+export interface Syntax<Own> {
   readonly usage: string;
-  readonly ownFlag: { readonly name: string; readonly min: number; readonly max: number };
+  readonly ownFlags: { readonly [Name in keyof Own]: OwnFlag<Own[Name]> };
   /** Server flags whose values the command chooses itself. */
   readonly reserved: readonly FlagName[];
 }
 
-export interface Arguments {
-  readonly ownValue: number | undefined;
+export interface Arguments<Own> {
+  readonly own: Partial<Own>;
   readonly options: EtcdOptions;
   readonly positionals: readonly string[];
 }
@@ -41,10 +47,10 @@ const STANDALONE_ONLY: readonly FlagName[] = [
 ];
 
 /** Runs `command` and returns its exit code: 2 for bad usage, 1 for any other error. */
-export async function withArguments(
+export async function withArguments<Own>(
   words: readonly string[],
-  syntax: Syntax,
-  command: (given: Arguments) => Promise<number>,
+  syntax: Syntax<Own>,
+  command: (given: Arguments<Own>) => Promise<number>,
 ): Promise<number> {
   if (words.includes('--help') || words.includes('-h')) {
     stdio.out(syntax.usage);
@@ -60,8 +66,12 @@ export async function withArguments(
   }
 }
 
-function parseArguments(words: readonly string[], { ownFlag, reserved }: Syntax): Arguments {
-  const withValue = [ownFlag.name, ...flagNames.filter((name) => !specOf(name).kind.isBool)];
+function parseArguments<Own>(words: readonly string[], syntax: Syntax<Own>): Arguments<Own> {
+  const ownFlags = new Map<string, OwnFlag<unknown>>(Object.entries(syntax.ownFlags));
+  const withValue = [
+    ...[...ownFlags].filter(([, { isSwitch }]) => !isSwitch).map(([name]) => name),
+    ...flagNames.filter((name) => !specOf(name).kind.isBool),
+  ];
   const { tokens, positionals } = parseArgs({
     args: [...words],
     options: Object.fromEntries(withValue.map((name) => [name, { type: 'string' as const }])),
@@ -70,19 +80,20 @@ function parseArguments(words: readonly string[], { ownFlag, reserved }: Syntax)
   });
   const draft = defaultDraft();
   const options: Record<string, unknown> = {};
-  let ownValue: number | undefined;
+  const own: Record<string, unknown> = {};
   for (const token of tokens) {
     if (token.kind !== 'option') continue;
     const value = token.value ?? (withValue.includes(token.name) ? null : 'true');
     if (value === null) throw new UsageError(`${token.rawName} needs a value`);
-    if (token.name === ownFlag.name) {
-      ownValue = wholeNumber(value, ownFlag);
+    const ownFlag = ownFlags.get(token.name);
+    if (ownFlag !== undefined) {
+      own[token.name] = ownFlag.parse(value, token.name);
       continue;
     }
     const name = flagNames.find((flag) => flag === token.name && !specOf(flag).fileOnly);
     if (name === undefined)
       throw new UsageError(`unknown flag ${words[token.index]?.split('=')[0]}`);
-    if (STANDALONE_ONLY.includes(name) || reserved.includes(name)) {
+    if (STANDALONE_ONLY.includes(name) || syntax.reserved.includes(name)) {
       throw new UsageError(`--${name} cannot be used with this command`);
     }
     try {
@@ -96,11 +107,15 @@ function parseArguments(words: readonly string[], { ownFlag, reserved }: Syntax)
     options[settingName(name)] = Reflect.get(draft, settingName(name));
     if (name === 'log-level') options['log'] = logSettings(draft).level;
   }
-  return { ownValue, options, positionals };
+  return { own: own as Partial<Own>, options, positionals };
 }
 
-function wholeNumber(text: string, { name, min, max }: Syntax['ownFlag']): number {
-  const value = text.trim() === '' ? Number.NaN : Number(text);
-  if (Number.isInteger(value) && value >= min && value <= max) return value;
-  throw new UsageError(`--${name} must be a whole number from ${min} to ${max}`);
+export function wholeNumber(min: number, max: number): OwnFlag<number> {
+  return {
+    parse(text, name) {
+      const value = text.trim() === '' ? Number.NaN : Number(text);
+      if (Number.isInteger(value) && value >= min && value <= max) return value;
+      throw new UsageError(`--${name} must be a whole number from ${min} to ${max}`);
+    },
+  };
 }

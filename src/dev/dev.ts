@@ -8,15 +8,25 @@ import { standardLog } from '../log/outputs.ts';
 import { STDOUT } from '../log/streams.ts';
 import { stdio } from '../platform/stdio.ts';
 import { ListenError } from '../server/front/listener.ts';
-import { type Arguments, type Syntax, UsageError, withArguments } from './arguments.ts';
+import {
+  type Arguments,
+  type Syntax,
+  UsageError,
+  wholeNumber,
+  withArguments,
+} from './arguments.ts';
 
-const SYNTAX: Syntax = {
+interface Own {
+  readonly port: number;
+}
+
+const SYNTAX: Syntax<Own> = {
   usage: `usage: etcd-node dev [--port <number>] [server flags] [<file>]
 
 Starts an in-memory member on 127.0.0.1 with the web UI, and prints each change.
 The file (.json, .yaml or .db) holds the initial keys. See etcd-node --help for server flags.
 `,
-  ownFlag: { name: 'port', min: 0, max: 65_535 },
+  ownFlags: { port: wholeNumber(0, 65_535) },
   reserved: ['listen-client-urls'],
 };
 const PORT = 2379;
@@ -46,7 +56,7 @@ export function dev(words: readonly string[]): Promise<number> {
 }
 
 /** Without --port it takes etcd's port, or a free one if that is in use. */
-async function start({ ownValue: port, options, positionals }: Arguments): Promise<Etcd> {
+async function start({ own: { port }, options, positionals }: Arguments<Own>): Promise<Etcd> {
   const [seed, extra] = positionals;
   if (extra !== undefined) throw new UsageError(`unexpected argument ${extra}`);
   const startAt = (chosen: number): Promise<Etcd> =>
@@ -69,7 +79,7 @@ async function start({ ownValue: port, options, positionals }: Arguments): Promi
   }
 }
 
-function greet({ clientUrls: [url = ''] }: Etcd, { options }: Arguments): void {
+function greet({ clientUrls: [url = ''] }: Etcd, { options }: Arguments<Own>): void {
   const line = (name: string, text: string): string => `  ${styled('dim', name)}  ${text}\n`;
   const storage = options.dataDir || 'memory';
   print(

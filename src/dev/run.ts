@@ -1,38 +1,29 @@
 /** `etcd-node run --members 3 -- pytest`: runs a program against a temporary cluster. */
 
-import { startCluster } from '../embed/cluster.ts';
+import { once } from 'node:events';
 import { runChild } from '../platform/child.ts';
-import { type Syntax, UsageError, withArguments } from './arguments.ts';
+import { parentExit } from '../platform/parent.ts';
+import { UsageError, withArguments } from './arguments.ts';
+import { syntaxOf, withCluster } from './test-cluster.ts';
 
-const SYNTAX: Syntax = {
-  usage: `usage: etcd-node run [--members <1-9>] [server flags] -- <program> [arguments]
+const SYNTAX = syntaxOf(`usage: etcd-node run [flags] [server flags] -- <program> [arguments]
 
 Starts an in-memory cluster, runs the program with ETCD_ENDPOINTS and ETCDCTL_ENDPOINTS set,
-and exits with the program's exit code. Server flags (see etcd-node --help) apply to every member.
-`,
-  ownFlag: { name: 'members', min: 1, max: 9 },
-  reserved: [
-    'name',
-    'wal-dir',
-    'initial-cluster',
-    'initial-cluster-state',
-    'listen-peer-urls',
-    'listen-client-urls',
-    'advertise-client-urls',
-    'initial-advertise-peer-urls',
-  ],
-};
+and exits with the program's exit code. With --control, both stop when the parent process exits.
+`);
 
 /** Returns the exit code. */
 export function run(words: readonly string[]): Promise<number> {
   const end = words.includes('--') ? words.indexOf('--') : words.length;
   const [program = '', ...args] = words.slice(end + 1);
-  return withArguments(words.slice(0, end), SYNTAX, async ({ ownValue, options, positionals }) => {
+  return withArguments(words.slice(0, end), SYNTAX, async (given) => {
     if (program === '') throw new UsageError('name the program to run after --');
-    if (positionals.length > 0) throw new UsageError(`unexpected argument ${positionals[0]}`);
-    await using cluster = await startCluster(ownValue ?? 1, { ...options, keepAlive: true });
-    const endpoints = cluster.clientUrls.join(',');
-    const env = { ETCD_ENDPOINTS: endpoints, ETCDCTL_ENDPOINTS: endpoints, ETCDCTL_API: '3' };
-    return await runChild(program, args, { ...process.env, ...env });
+    const orphaned = given.own.control ? parentExit() : new AbortController().signal;
+    const stopped = once(orphaned, 'abort').then(() => 1);
+    return withCluster(given, async (variables) => {
+      if (orphaned.aborted) return stopped;
+      const env = { ...process.env, ...variables };
+      return Promise.race([runChild(program, args, env, orphaned), stopped]);
+    });
   });
 }

@@ -13,12 +13,14 @@ const CAUSES: Readonly<Record<string, string>> = {
   EACCES: 'permission denied',
 };
 
-/** Resolves with the exit code as a shell would report it. */
+/** Resolves with the exit code as a shell would report it. `stop` sends it SIGTERM. */
 export function runChild(
   program: string,
   args: readonly string[],
   env: NodeJS.ProcessEnv,
+  stop?: AbortSignal,
 ): Promise<number> {
+  stop?.addEventListener('abort', () => child.kill('SIGTERM'));
   process.on('SIGTERM', () => child.kill('SIGTERM'));
   onPrivateInterrupt(() => child.kill('SIGINT'));
   const child = spawn(program, args, { stdio: 'inherit', env });

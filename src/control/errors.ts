@@ -1,0 +1,23 @@
+/** The errors of the control API, by HTTP status. */
+
+export const STATUSES = {
+  400: 'A field, name or operation is wrong, or the member is stopped',
+  401: 'The token is missing or wrong',
+  403: 'The request comes from a web page',
+  404: 'The object is closed or never existed',
+  405: 'The path does not take this method',
+  409: 'The operation failed, or would have no effect in the current state',
+  413: 'The body is too large',
+  429: 'A limit is reached',
+  500: 'A bug in the server',
+  504: 'The operation has not finished in time, and is still running',
+} as const;
+
+export class ControlError extends Error {
+  readonly status: keyof typeof STATUSES;
+
+  constructor(status: keyof typeof STATUSES, message: string) {
+    super(message);
+    this.status = status;
+  }
+}

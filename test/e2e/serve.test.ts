@@ -1,0 +1,88 @@
+// The kit's options and the control API in `etcd-node run` and `serve`. Expects a fresh build.
+import { execFile, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdtemp } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { promisify } from 'node:util';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { connect } from '../../src/index.ts';
+import { controlCaller } from '../support/control.ts';
+
+const ETCD = 'dist/etcd.js';
+const PRINT_ENV = [process.execPath, '-p', 'JSON.stringify(process.env)'];
+const etcdNode = (...words: string[]) =>
+  promisify(execFile)(process.execPath, [ETCD, ...words], { env: {} });
+
+/** Starts Node, and reads the variables from the first line of its output. */
+async function start(...args: string[]) {
+  const child = spawn(process.execPath, args);
+  onTestFinished(() => void child.kill());
+  // This waits for every process that holds the output open.
+  const closed = once(child, 'close');
+  const { value } = await createInterface(child.stdout)[Symbol.asyncIterator]().next();
+  const env = JSON.parse(value);
+  const api = controlCaller({ url: env.ETCD_CONTROL_URL, token: env.ETCD_CONTROL_TOKEN });
+  return { child, closed, env, api };
+}
+
+describe('run and serve', { timeout: 120_000 }, () => {
+  it('take a seed, TLS, auth and manual time, which new stores inherit', async () => {
+    const seed = join(await mkdtemp(join(tmpdir(), 'serve-')), 'seed.yaml');
+    writeFileSync(seed, 'a: b\n');
+    const flags = ['--seed', seed, '--tls', '--auth={"rootPassword":"p"}', '--time', 'manual'];
+    const { child, closed, env, api } = await start(ETCD, 'serve', '--control', ...flags);
+    expect(env).toMatchObject({ ETCDCTL_USER: 'root:p', ETCDCTL_CACERT: env.ETCD_CACERT });
+    const ca = readFileSync(env.ETCD_CACERT, 'utf8');
+    const login = { username: env.ETCD_USERNAME, password: env.ETCD_PASSWORD };
+    {
+      await using client = connect(env.ETCD_ENDPOINTS, { tls: { ca }, ...login });
+      await client.put('leased', '1', { lease: await client.lease(600) });
+      await api.post(`${env.ETCD_CONTROL_CLUSTER}/advance`, { duration: '11m' });
+    }
+    const store = await api.post('/stores');
+    expect(store).toMatchObject({ ca, ...login });
+    for (const path of [`${env.ETCD_CONTROL_CLUSTER}/members/m1`, store.path]) {
+      expect((await api.post(`${path}/dump`)).keys).toEqual({ a: 'b' });
+    }
+    child.stdin.end();
+    expect(await closed).toEqual([0, null]);
+    expect(existsSync(env.ETCD_CACERT)).toBe(false);
+  });
+
+  it('export only what was asked for', async () => {
+    const { stdout } = await etcdNode('run', '--auth', '--', ...PRINT_ENV);
+    const names = Object.keys(JSON.parse(stdout)).filter((name) => name.startsWith('ETCD_'));
+    expect(names.sort()).toEqual(['ETCD_ENDPOINTS', 'ETCD_PASSWORD', 'ETCD_USERNAME']);
+  });
+
+  // The program of `run` prints its variables and waits.
+  it.each([
+    ['serve', []],
+    [
+      'run',
+      ['--', process.execPath, '-p', 'setTimeout(Date, 120_000), JSON.stringify(process.env)'],
+    ],
+  ])('%s ends with its stores when its parent is killed', async (command, rest) => {
+    const parent = `require('child_process').spawn(process.execPath, process.argv.slice(1),
+      { stdio: ['ignore', 'inherit', 'inherit'] })`;
+    const { child, closed, api } = await start('-e', parent, ETCD, command, '--control', ...rest);
+    const store = await api.post('/stores');
+    child.kill('SIGKILL');
+    await closed;
+    await expect(fetch(`${store.clientUrls[0]}/version`)).rejects.toThrow();
+  });
+
+  it.each([
+    ['--time manual', 2, 'need --control'],
+    ['--time=fast', 2, '--time must be real or manual, not fast'],
+    ['--auth=root:root', 2, '--auth takes JSON'],
+    ['--host=localhost', 1, 'host must be an IPv4 address'],
+  ])('refuse %s', async (flags, code, text) => {
+    const stderr = expect.stringContaining(text);
+    const ended = etcdNode('run', ...flags.split(' '), '--', ...PRINT_ENV);
+    await expect(ended).rejects.toMatchObject({ code, stdout: '', stderr });
+  });
+});
