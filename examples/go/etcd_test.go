@@ -1,0 +1,110 @@
+package example
+
+import (
+	"errors"
+	"testing"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+func connect(t *testing.T, to Handle) *clientv3.Client {
+	client, err := clientv3.New(clientv3.Config{Endpoints: to.ClientURLs, Logger: zap.NewNop()})
+	check(t, err)
+	t.Cleanup(func() { client.Close() })
+	return client
+}
+
+func put(t *testing.T, client *clientv3.Client, key, value string, opts ...clientv3.OpOption) int64 {
+	t.Helper()
+	response, err := client.Put(t.Context(), key, value, opts...)
+	check(t, err)
+	return response.Header.Revision
+}
+
+// expect checks a value, which is "" for a missing key, and returns the store's revision.
+func expect(t *testing.T, client *clientv3.Client, key, want string) int64 {
+	t.Helper()
+	response, err := client.Get(t.Context(), key)
+	check(t, err)
+	got := ""
+	if len(response.Kvs) > 0 {
+		got = string(response.Kvs[0].Value)
+	}
+	if got != want {
+		t.Fatalf("%s is %q, want %q", key, got, want)
+	}
+	return response.Header.Revision
+}
+
+func TestLeaseExpiresWithoutWaiting(t *testing.T) {
+	t.Parallel()
+	store := Start(t, "/stores", Fields{"time": "manual"})
+	client := connect(t, store)
+	lease, err := client.Grant(t.Context(), 60)
+	check(t, err)
+	put(t, client, "service/a", "10.0.0.1", clientv3.WithLease(lease.ID))
+	store.Call("advance", Fields{"duration": "59s"})
+	expect(t, client, "service/a", "10.0.0.1")
+	store.Call("advance", Fields{"duration": "2s"})
+	expect(t, client, "service/a", "")
+}
+
+func TestWriteSurvivesCrashOfLeader(t *testing.T) {
+	t.Parallel()
+	cluster := Start(t, "/clusters", Fields{"size": 3, "time": "manual"})
+	client := connect(t, cluster)
+	put(t, client, "job", "done")
+	old := cluster.Call("leader", nil)
+	cluster.Call("crash", Fields{"name": old.Name})
+	// This advances time until the election is over.
+	if cluster.Call("leader", nil).Name == old.Name {
+		t.Fatal("the crashed member still leads")
+	}
+	expect(t, client, "job", "done")
+}
+
+func TestWriteTakesEffectAlthoughResponseIsLost(t *testing.T) {
+	t.Parallel()
+	store := Start(t, "/stores", nil)
+	client := connect(t, store)
+	fault := store.Call("fail", Fields{"method": "put", "isCarriedOut": true})
+	if _, err := client.Put(t.Context(), "owner", "me"); status.Code(err) != codes.Unavailable {
+		t.Fatalf("got %v, want Unavailable", err)
+	}
+	if hits := fault.Refresh().Hits; hits != 1 {
+		t.Fatalf("%d hits, want 1", hits)
+	}
+	expect(t, client, "owner", "me")
+}
+
+func TestWatchResumesAcrossCompaction(t *testing.T) {
+	t.Parallel()
+	store := Start(t, "/stores", nil)
+	link := store.Call("link", nil)
+	writer, watcher := connect(t, store), connect(t, link)
+	responses := watcher.Watch(t.Context(), "config", clientv3.WithRev(put(t, writer, "config", "1")))
+	if first := <-responses; len(first.Events) != 1 {
+		t.Fatalf("got %+v, want one event", first)
+	}
+
+	cut := link.Call("cut", nil)
+	put(t, writer, "config", "2")
+	_, err := writer.Compact(t.Context(), put(t, writer, "config", "3"))
+	check(t, err)
+	cut.Call("clear", nil)
+
+	// The client reconnects, but the missed events are gone: read the value, and watch from there.
+	if resumed := <-responses; !errors.Is(resumed.Err(), rpctypes.ErrCompacted) {
+		t.Fatalf("got %+v, want a compaction", resumed)
+	}
+	revision := expect(t, watcher, "config", "3")
+	put(t, writer, "config", "4")
+	next := <-watcher.Watch(t.Context(), "config", clientv3.WithRev(revision+1))
+	if len(next.Events) != 1 || string(next.Events[0].Kv.Value) != "4" {
+		t.Fatalf("got %+v, want the value 4", next)
+	}
+}
