@@ -98,7 +98,7 @@ function checkCaller({ headers }: IncomingMessage, token: string): void {
 async function readJson(request: IncomingMessage, bytesMax: number): Promise<unknown> {
   const chunks: Buffer[] = [];
   let bytes = 0;
-  // After a refusal the rest is discarded, so that a client that is still sending gets the response.
+  // The rest of a refused body is discarded, so that a client that is sending gets the response.
   await new Promise((resolve, reject) => {
     request.once('end', resolve).once('error', reject);
     request.on('data', (chunk: Buffer) => {
