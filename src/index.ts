@@ -66,6 +66,7 @@ export type {
   SimulationOptions,
   SimulationWorker,
 } from './simulation/options.ts';
+export type { ScheduledFault } from './simulation/schedule.ts';
 export { SimulationError, type SimulationResult, simulate } from './simulation/simulate.ts';
 export { EngineError } from './storage/errors.ts';
 export { TlsError } from './tls/material.ts';

@@ -9,7 +9,9 @@ import { runInThisContext } from 'node:vm';
 
 /** The global object of Node's main context, which is outside Jest's sandbox. */
 const host: typeof globalThis = runInThisContext('globalThis');
-const { nextTick } = host.process;
+/** The process that emits Node's events. Jest's is a copy. */
+export const hostProcess: NodeJS.Process = host.process;
+const { nextTick } = hostProcess;
 const resolved = Promise.resolve();
 
 /** Milliseconds since the Unix epoch. */

@@ -62,23 +62,26 @@ export class Timeline {
    * due within so long runs together, at its end: as after a short sleep, and far cheaper.
    */
   async run(untilMs: number, isOver: () => boolean, leapMs = 0): Promise<void> {
-    while (!isOver()) {
-      let next = this.#heap.first;
-      if (next === undefined || next.atMs > untilMs) {
-        this.#nowMs = Math.max(this.#nowMs, untilMs);
-        return;
-      }
-      this.#still = next.atMs > this.#nowMs ? 0 : this.#still + 1;
-      if (this.#still > STILL_MAX) throw new Error('endless loop: simulated time is not advancing');
-      this.#nowMs = Math.max(next.atMs, Math.min(this.#nowMs + leapMs, untilMs));
-      do {
-        this.#heap.pop();
-        this.#step++;
-        next.run();
-        next = this.#heap.first;
-      } while (leapMs > 0 && next !== undefined && next.atMs <= this.#nowMs);
-      await this.#settled();
+    while (!isOver() && this.runNext(untilMs, leapMs)) await this.#settled();
+  }
+
+  /** Runs the next event. If there is none before `untilMs`, moves there and returns false. */
+  runNext(untilMs: number, leapMs = 0): boolean {
+    let next = this.#heap.first;
+    if (next === undefined || next.atMs > untilMs) {
+      this.#nowMs = Math.max(this.#nowMs, untilMs);
+      return false;
     }
+    this.#still = next.atMs > this.#nowMs ? 0 : this.#still + 1;
+    if (this.#still > STILL_MAX) throw new Error('endless loop: simulated time is not advancing');
+    this.#nowMs = Math.max(next.atMs, Math.min(this.#nowMs + leapMs, untilMs));
+    do {
+      this.#heap.pop();
+      this.#step++;
+      next.run();
+      next = this.#heap.first;
+    } while (leapMs > 0 && next !== undefined && next.atMs <= this.#nowMs);
+    return true;
   }
 }
 

@@ -9,8 +9,11 @@ import type {
   Metadata,
   StreamListener,
 } from '../client/runtime.ts';
+import { requestText, responseText } from './call-text.ts';
 import { Connection, type Origin } from './connection.ts';
 import type { Frontend } from './member-network.ts';
+import { rpcName } from './schedule.ts';
+import type { Detail } from './trace.ts';
 
 /** Time until a dial is refused. */
 const REFUSAL_MS = 1;
@@ -36,7 +39,9 @@ export class SimulatedChannel implements Channel {
 
   connect(): Promise<void> {
     if (this.isConnected) return Promise.resolve();
-    this.#connecting ??= new Promise<void>((resolve, reject) => {
+    if (this.#connecting !== null) return this.#connecting;
+    const unref = this.#origin.life.ref();
+    this.#connecting = new Promise<void>((resolve, reject) => {
       const frontend = this.#find();
       const refuse = (): void => reject(refused());
       if (frontend === undefined) return this.#origin.life.after(REFUSAL_MS, refuse);
@@ -45,6 +50,7 @@ export class SimulatedChannel implements Channel {
       this.#connection.ping(resolve);
     }).finally(() => {
       this.#connecting = null;
+      unref();
     });
     return this.#connecting;
   }
@@ -56,40 +62,73 @@ export class SimulatedChannel implements Channel {
     resolve: (response: Uint8Array) => void,
     reject: (error: ClientError) => void,
   ): Stop {
-    const call = this.stream(path, metadata, {
-      message: resolve,
-      end(error) {
-        if (error !== null) reject(error);
-      },
-    });
+    const end = (error: ClientError | null): void => {
+      if (error !== null) reject(error);
+    };
+    const call = this.#call(path, metadata, { message: resolve, end }, request);
     call.send(request);
     call.halfClose();
     return call.cancel;
   }
 
   stream(path: string, metadata: Metadata, listener: StreamListener): ChannelStream {
+    return this.#call(path, metadata, listener, null);
+  }
+
+  /** A unary call, which has a `request`, takes two lines of the timeline. A stream takes more. */
+  #call(
+    path: string,
+    metadata: Metadata,
+    listener: StreamListener,
+    request: Uint8Array | null,
+  ): ChannelStream {
     const origin = this.#origin;
+    const unref = origin.life.ref();
     if (this.#connection?.isOpen !== true) {
-      origin.life.after(REFUSAL_MS, () => listener.end(refused()));
+      origin.life.after(REFUSAL_MS, () => {
+        unref();
+        listener.end(refused());
+      });
       return { send() {}, halfClose() {}, cancel() {}, pause() {}, resume() {} };
     }
-    const call = `${path.slice(path.indexOf('/') + 1)} at ${this.#memberName}`;
-    // The client retries reads by itself, and probes endpoints with them.
-    const isRead = path.endsWith('/Range');
+    const rpc = rpcName(path);
+    const call = `${rpc} at ${this.#memberName}`;
+    const asked = request === null ? undefined : requestText(rpc, request);
+    let result: Detail | undefined;
     let hasResponse = false;
-    origin.note(`calls ${call}`, true);
-    return this.#connection.call(path, metadata, {
+    origin.note(`calls ${call}`, true, asked);
+    const stream = this.#connection.call(path, metadata, {
       message(response) {
         hasResponse = true;
+        if (request !== null) result = responseText(rpc, response);
+        else origin.note(`receives on ${call}`, true, responseText(rpc, response));
         listener.message(response);
       },
       end(error) {
+        unref();
         const isCancelled = error?.code === 'CANCELED';
-        if (error === null || (isCancelled && hasResponse)) origin.note(`${call} finished`, true);
-        else origin.note(`${call} failed: ${isCancelled ? 'no response' : error.text}`, isRead);
+        if (error === null || (isCancelled && hasResponse)) {
+          origin.note(`${call} finished`, true, result);
+        } else {
+          // The client retries reads by itself, and probes endpoints with them.
+          const isRoutine = rpc === 'Range';
+          origin.note(
+            `${call} failed: ${isCancelled ? 'no response' : error.text}`,
+            isRoutine,
+            asked,
+          );
+        }
         listener.end(error);
       },
     });
+    if (request !== null) return stream;
+    return {
+      ...stream,
+      send(message, onSent) {
+        origin.note(`sends on ${call}`, true, requestText(rpc, message));
+        stream.send(message, onSent);
+      },
+    };
   }
 
   close(): void {

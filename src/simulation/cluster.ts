@@ -33,8 +33,6 @@ export interface ClusterPlan {
   readonly isStorm: boolean;
   /** Keeps the last lines of the trace. */
   readonly isVerbose: boolean;
-  /** See `Timeline`. */
-  readonly settled?: () => Promise<void>;
 }
 
 export class SimulatedCluster implements Environment {
@@ -48,6 +46,8 @@ export class SimulatedCluster implements Environment {
   readonly machines: readonly Machine[];
   readonly frontends: Map<string, Frontend> = new Map();
   readonly peerPorts: Map<string, PeerPort> = new Map();
+  /** How long each machine stays down after its next crash. Random for the others. */
+  readonly downtimes: Map<Machine, number> = new Map();
   monitor: Monitor | null = null;
   /** Faults are being injected. */
   isBusy = true;
@@ -59,7 +59,7 @@ export class SimulatedCluster implements Environment {
   constructor(plan: ClusterPlan) {
     const part = (name: number): bigint => BigInt(plan.seed) * 1000n + BigInt(name);
     this.plan = plan;
-    this.timeline = new Timeline(plan.settled);
+    this.timeline = new Timeline();
     this.trace = new Trace(plan.isVerbose);
     this.network = new Network(this.timeline, seededRandom(part(2)), this.trace);
     const { config } = configFromOptions({ name: 'one', dataDir: 'data' });
@@ -103,8 +103,20 @@ export class SimulatedCluster implements Environment {
     if (machine.begin === null) return;
     const { random, isStorm } = this.plan;
     const isPrompt = isStorm || random.below(2) === 0;
-    const ms = this.isBusy ? 10 + random.below(isPrompt ? 300 : 6000) : 50;
+    const given = this.downtimes.get(machine);
+    this.downtimes.delete(machine);
+    const ms = this.isBusy ? (given ?? 10 + random.below(isPrompt ? 300 : 6000)) : 50;
     this.timeline.after(ms, () => machine.boot());
+  }
+
+  /** Everything works again from now on. */
+  heal(): void {
+    this.network.heal();
+    for (const machine of this.machines) {
+      machine.disk.heal();
+      machine.life?.resume();
+      this.timeline.after(10, () => machine.boot());
+    }
   }
 }
 

@@ -15,6 +15,8 @@ import type { Method } from '../server/calls/rpc.ts';
 import type { Life } from './life.ts';
 import type { Frontend } from './member-network.ts';
 import type { Link, Network } from './network.ts';
+import { rpcName } from './schedule.ts';
+import type { Detail } from './trace.ts';
 
 const RETRANSMIT_MS = 200;
 
@@ -25,9 +27,21 @@ export interface Origin {
   readonly number: number;
   readonly life: Life;
   readonly connections: Set<Connection>;
-  note(text: string, isRoutine?: boolean): void;
+  note(text: string, isRoutine?: boolean, detail?: Detail): void;
+  /** A unary request is leaving. True if a fault has taken it off the connection. */
+  onRequest(rpc: string, request: SentRequest): boolean;
   /** A response is on its way, which is a good moment for a fault. */
-  onResponse(): void;
+  onResponse(rpc: string): void;
+}
+
+export interface SentRequest {
+  /** The member that it was sent to. */
+  readonly url: string;
+  readonly path: string;
+  readonly metadata: Metadata;
+  readonly bytes: Uint8Array;
+  /** Ends the call for the worker. */
+  fail(error: ClientError): void;
 }
 
 /** Runs `packet` at the other end. */
@@ -116,7 +130,9 @@ export class Connection {
         if (!this.#calls.has(fail)) return;
         const copy = Buffer.from(request);
         network.trace.mix(crc32c(copy));
-        this.#toMember(() => served.message(copy));
+        const sent = { url: this.#frontend.machine.clientUrl, path, metadata, bytes: copy, fail };
+        const isTaken = method.kind === 'unary' && this.#origin.onRequest(rpcName(path), sent);
+        if (!isTaken) this.#toMember(() => served.message(copy));
         if (onSent !== undefined) life.after(0, onSent);
       },
       halfClose: () => {
@@ -142,7 +158,7 @@ export class Connection {
         receiver.message(copy);
         if (method.kind === 'unary') receiver.end(null);
       });
-      this.#origin.onResponse();
+      this.#origin.onResponse(rpcName(method.path));
     };
     const end = (error: EtcdError | null): void => {
       if (life.isOver || caller.cancelled) return;
@@ -172,7 +188,7 @@ function tooLarge(bytes: number, max: number): ClientError {
   return new ClientError({ code: 'RESOURCE_EXHAUSTED', text });
 }
 
-function remoteCaller(metadata: Metadata): Caller & { readonly cancel: () => void } {
+export function remoteCaller(metadata: Metadata): Caller & { readonly cancel: () => void } {
   const listeners = new Set<() => void>();
   const caller = {
     ...LOCAL_CALLER,

@@ -1,9 +1,10 @@
 /**
- * Detects simulated code that uses real time, randomness or I/O. A slice of a run never returns to
- * the event loop, so whatever happens during it was caused by the simulation.
+ * Detects simulated code that uses real time, randomness or I/O. The traps are set only during a
+ * slice, so whatever they catch was caused by the simulation.
  */
 
 import { createHook } from 'node:async_hooks';
+import { hostProcess } from '../base/host.ts';
 import type { Stop } from '../base/ports.ts';
 
 /** Its stack shows the offending call. */
@@ -13,10 +14,12 @@ export class Escape extends Error {
 
 type Report = (found: Escape) => void;
 
-const USE_NOW = 'use clock.now()';
-const USE_SLEEP = 'use clock.sleep()';
-const USE_RANDOM = 'use random()';
-const USE_STATE = 'replace it with an in-memory fake';
+const OR_OPTION = 'or the option simulateGlobals';
+const USE_NOW = `use clock.now() ${OR_OPTION}`;
+const USE_SLEEP = `use clock.sleep() ${OR_OPTION}`;
+const USE_RANDOM = `use random() ${OR_OPTION}`;
+const USE_LATE = 'look the timer function up when it is called, not when its module loads';
+export const USE_STATE = 'replace it with an in-memory fake';
 
 /** Replaces globals until the result is called. They keep working, but each use is reported. */
 export function trapGlobals(report: Report): Stop {
@@ -37,7 +40,7 @@ export function trapGlobals(report: Report): Stop {
   trap(globalThis, 'setInterval', USE_SLEEP);
   trap(globalThis, 'setImmediate', USE_SLEEP);
   trap(globalThis, 'fetch', USE_STATE);
-  trap(AbortSignal, 'AbortSignal.timeout', 'use clock.timeout()');
+  trap(AbortSignal, 'AbortSignal.timeout', `use clock.timeout() ${OR_OPTION}`);
   trap(Math, 'Math.random', USE_RANDOM);
   trap(globalThis.crypto, 'crypto.randomUUID', USE_RANDOM);
   trap(globalThis.crypto, 'crypto.getRandomValues', USE_RANDOM);
@@ -72,32 +75,65 @@ export function trapGlobals(report: Report): Stop {
 
 /** Types of asynchronous resources that wait for the operating system or another thread. */
 const REAL_RESOURCE = /^(Timeout|Immediate|WORKER|ZLIB|FSREQ\w+|(?!TTY|SIGNAL|PIPEWRAP)\w+WRAP)$/;
-const CONSOLE_METHODS = ['log', 'info', 'warn', 'error', 'debug', 'dir', 'table', 'trace'];
+export const CONSOLE_METHODS: readonly string[] = [
+  'log',
+  'info',
+  'warn',
+  'error',
+  'debug',
+  'dir',
+  'table',
+  'trace',
+];
 
 /**
  * Reports timers and I/O however they were imported. This slows every promise, so it is only used
- * in replays. The console is silenced: its output would be a duplicate, and may itself be I/O.
+ * in replays.
  */
-export function trapResources(report: Report): Stop {
+export function trapResources(report: Report, simulatesGlobals: boolean): Stop {
+  const forTimers = simulatesGlobals ? USE_LATE : USE_SLEEP;
   const hook = createHook({
     init(_id, type) {
       if (type === 'PROMISE' || !REAL_RESOURCE.test(type)) return;
       const isTimer = type === 'Timeout' || type === 'Immediate';
-      const [what, advice] = isTimer ? ['a real timer', USE_SLEEP] : ['real I/O', USE_STATE];
+      const [what, advice] = isTimer ? ['a real timer', forTimers] : ['real I/O', USE_STATE];
       report(new Escape(`${what} (${type}) is not simulated; ${advice}`));
     },
   }).enable();
+  return () => void hook.disable();
+}
+
+/** A cheap hint at the same: calls `onGrowth` if more real timers are pending than before. */
+export function trapTimerCount(onGrowth: () => void): Stop {
+  const count = (): number =>
+    hostProcess.getActiveResourcesInfo().filter((type) => type === 'Timeout').length;
+  const before = count();
+  return () => {
+    if (count() > before) onGrowth();
+  };
+}
+
+/** For further runs of a seed. Their output would be a duplicate, and may itself be I/O. */
+export function silenceConsole(): Stop {
   const restores = CONSOLE_METHODS.map((name) => replace(console, name, () => {}));
   return () => {
-    hook.disable();
     for (const restore of restores) restore();
   };
 }
 
-function replace(owner: object, name: string, value: unknown): Stop {
+/** Sets a property to `value`, or to the getter `get`, until the result is called. */
+export function replace(
+  owner: object,
+  name: PropertyKey,
+  value: unknown,
+  get?: () => unknown,
+): Stop {
   const before = Object.getOwnPropertyDescriptor(owner, name);
-  Reflect.defineProperty(owner, name, { value, configurable: true, writable: true });
+  const content = get === undefined ? { value, writable: true } : { get };
+  Reflect.defineProperty(owner, name, { ...content, configurable: true });
   return () => {
+    // Fake timers or a spy that came later stay in place.
+    if (Object.getOwnPropertyDescriptor(owner, name)?.value !== value) return;
     if (before === undefined) Reflect.deleteProperty(owner, name);
     else Reflect.defineProperty(owner, name, before);
   };

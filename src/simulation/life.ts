@@ -4,11 +4,11 @@
  * Its timers may fire late, and missed intervals are not made up.
  */
 
-import type { Clock } from '../base/ports.ts';
+import type { Clock, Stop } from '../base/ports.ts';
 import type { Timeline } from '../platform/timeline.ts';
 
 /** The wall clock at the beginning of a run. */
-const EPOCH_MS = 1_700_000_000_000;
+export const EPOCH_MS = 1_700_000_000_000;
 
 export class Life {
   readonly #timeline: Timeline;
@@ -19,7 +19,10 @@ export class Life {
   #isPaused = false;
   #backlog: (() => void)[] = [];
   #heldUntilMs = 0;
+  #refs = 0;
   readonly clock: Clock;
+  /** Runs each event of this process. */
+  enter: (event: () => void) => void = call;
 
   /**
    * `ran` is called in every event that has reached this process; `lateMs` says how late the next
@@ -50,6 +53,21 @@ export class Life {
     return this.#localMs() - this.#timeline.nowMs;
   }
 
+  /** Whether a timer or a call is pending that would keep a Node process from exiting. */
+  get hasRefs(): boolean {
+    return this.#refs > 0;
+  }
+
+  /** Counts such a timer or call until the result is called. */
+  ref(): Stop {
+    let count = 1;
+    this.#refs++;
+    return () => {
+      this.#refs -= count;
+      count = 0;
+    };
+  }
+
   /** Runs `fn` in this process as soon as it listens. */
   run(fn: () => void): void {
     if (this.#isOver) return;
@@ -58,7 +76,7 @@ export class Life {
     } else if (this.#heldUntilMs > this.#timeline.nowMs) {
       this.#timeline.at(this.#heldUntilMs, () => this.run(fn));
     } else {
-      fn();
+      this.enter(fn);
       this.#ran();
     }
   }
@@ -123,4 +141,8 @@ export class Life {
       isStopped = true;
     };
   }
+}
+
+function call(fn: () => void): void {
+  fn();
 }

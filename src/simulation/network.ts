@@ -62,9 +62,10 @@ export class Network {
 
   /** Changes both directions between two addresses for `ms`. */
   change(one: number, other: number, how: Partial<Link>, ms: number): void {
+    const undo = Object.fromEntries(Object.entries(HEALTHY).filter(([name]) => name in how));
     for (const link of [this.link(one, other), this.link(other, one)]) {
       Object.assign(link, how);
-      this.timeline.after(ms, () => Object.assign(link, HEALTHY));
+      this.timeline.after(ms, () => Object.assign(link, undo));
     }
   }
 

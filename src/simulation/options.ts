@@ -5,19 +5,10 @@ import type { EtcdClient } from '../client/client.ts';
 import type { ConnectOptions } from '../client/connection.ts';
 import { millisecondsOf } from '../config/durations.ts';
 import { ValueError } from '../config/go-text.ts';
+import { ALL_FAULTS, DEFAULT_FAULTS, FAULT_KINDS, type SimulationFault } from './fault-kinds.ts';
+import { checkedFault, type Fault, type ScheduledFault } from './schedule.ts';
 
-/** A kind of fault that `simulate` can inject. */
-export type SimulationFault =
-  | 'member-crash'
-  | 'member-pause'
-  | 'member-partition'
-  | 'slow-network'
-  | 'disk'
-  | 'worker-pause'
-  | 'worker-partition'
-  | 'connection-reset'
-  | 'worker-crash'
-  | 'compaction';
+export type { SimulationFault };
 
 /** Simulated time. A duration is milliseconds or text such as `'5s'`. */
 export interface SimulationClock {
@@ -61,8 +52,18 @@ export interface SimulationOptions<State = undefined> {
   readonly duration?: string | number | undefined;
   /** Simulated time limit of `setup`, `check` and workers after `duration`; `'2m'` by default. */
   readonly timeout?: string | number | undefined;
-  /** By default every kind except `worker-crash` and `compaction`. */
-  readonly faults?: readonly SimulationFault[] | 'all' | undefined;
+  /**
+   * Kinds to inject at random, and faults to inject at given times. `'all'` is every kind except
+   * `late-delivery`. The default also leaves out `worker-crash` and `compaction`.
+   */
+  readonly faults?: readonly (SimulationFault | 'all' | ScheduledFault)[] | 'all' | undefined;
+  /**
+   * Simulate timers, clocks, randomness and `connect()` for the workers, `setup`, `check` and the
+   * libraries that they call. By default their use is reported as nondeterministic.
+   */
+  readonly simulateGlobals?: boolean | undefined;
+  /** If false, a failing seed is not run again to find the fewest faults that fail it. */
+  readonly shrink?: boolean | undefined;
   /** Runs first in every run, without faults. Its result becomes `state`. */
   readonly setup?: ((context: SimulationContext) => State | Promise<State>) | undefined;
   /** By name, or as a list, whose workers are named `w1`, `w2` and so on. */
@@ -81,21 +82,14 @@ export interface Plan<State> extends Pick<SimulationOptions<State>, 'setup' | 'c
   readonly members: number;
   readonly durationMs: number;
   readonly timeoutMs: number;
+  /** The kinds that are injected at random. */
   readonly faults: readonly SimulationFault[];
+  readonly schedule: readonly Fault[];
+  readonly simulatesGlobals: boolean;
+  readonly shrinks: boolean;
   readonly workers: readonly (readonly [string, SimulationWorker<State>])[];
 }
 
-const DEFAULT_FAULTS: readonly SimulationFault[] = [
-  'member-crash',
-  'member-pause',
-  'member-partition',
-  'slow-network',
-  'disk',
-  'worker-pause',
-  'worker-partition',
-  'connection-reset',
-];
-const ALL_FAULTS: readonly SimulationFault[] = [...DEFAULT_FAULTS, 'worker-crash', 'compaction'];
 const MEMBERS_MAX = 9;
 const WORKERS_MAX = 1000;
 const SEED_MAX = 2 ** 52 - 1;
@@ -109,6 +103,8 @@ export function planOf<State>(options: SimulationOptions<State>): Plan<State> {
     duration = '30s',
     timeout = '2m',
     faults = DEFAULT_FAULTS,
+    simulateGlobals = false,
+    shrink = true,
     workers,
     setup,
     check,
@@ -120,27 +116,42 @@ export function planOf<State>(options: SimulationOptions<State>): Plan<State> {
   for (const [name, fn] of Object.entries({ setup, check })) {
     if (fn !== undefined && typeof fn !== 'function') refuse(name, 'a function', fn);
   }
-  return {
+  for (const [name, flag] of Object.entries({ simulateGlobals, shrink })) {
+    if (typeof flag !== 'boolean') refuse(name, 'true or false', flag);
+  }
+  const plan = {
     seed: integer('seed', seed, 0, SEED_MAX),
     seeds: integer('seeds', seeds, 1, SEED_MAX),
     members: integer('members', members, 1, MEMBERS_MAX),
     durationMs: millisecondsOf(duration, 'simulate: duration'),
     timeoutMs: millisecondsOf(timeout, 'simulate: timeout'),
-    faults: faultsOf(faults),
+    simulatesGlobals: simulateGlobals,
+    shrinks: shrink,
     workers: workersOf(workers),
     setup,
     check,
     signal,
   };
+  const list = faults === 'all' ? [faults] : faults;
+  if (!Array.isArray(list)) refuse('faults', "a list or 'all'", faults);
+  const scope = { ...plan, workers: plan.workers.map(([name]) => name) };
+  return {
+    ...plan,
+    faults: kindsOf(list.filter((fault) => !isScheduled(fault))),
+    schedule: list.filter(isScheduled).map((fault) => checkedFault(fault, scope)),
+  };
 }
 
-function faultsOf(faults: readonly SimulationFault[] | 'all'): readonly SimulationFault[] {
-  if (faults === 'all') return ALL_FAULTS;
-  if (!Array.isArray(faults)) refuse('faults', "a list or 'all'", faults);
-  for (const fault of faults) {
-    if (!ALL_FAULTS.includes(fault)) refuse('a fault', `one of ${ALL_FAULTS.join(', ')}`, fault);
+function isScheduled(fault: unknown): fault is ScheduledFault {
+  return typeof fault === 'object' && fault !== null;
+}
+
+function kindsOf(names: readonly (SimulationFault | 'all')[]): readonly SimulationFault[] {
+  const kinds = names.flatMap((name) => (name === 'all' ? ALL_FAULTS : name));
+  for (const kind of kinds) {
+    if (!FAULT_KINDS.includes(kind)) refuse('a fault', `one of ${FAULT_KINDS.join(', ')}`, kind);
   }
-  return ALL_FAULTS.filter((fault) => faults.includes(fault));
+  return FAULT_KINDS.filter((kind) => kinds.includes(kind));
 }
 
 function workersOf<State>(workers: SimulationOptions<State>['workers']): Plan<State>['workers'] {

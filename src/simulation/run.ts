@@ -1,20 +1,18 @@
 /** One seed of `simulate`: start, setup, workers under faults, healing, check. */
 
-import { afterPromises } from '../base/host.ts';
-import type { Random } from '../base/ports.ts';
-import { systemClock } from '../platform/clock.ts';
+import type { Random, Stop } from '../base/ports.ts';
 import { seededRandom } from '../platform/random.ts';
 import { oneOf, SimulatedCluster } from './cluster.ts';
-import { startCompactions } from './compactions.ts';
-import { Escape, trapGlobals, trapResources } from './escapes.ts';
-import { Faults } from './faults.ts';
+import { Escape, silenceConsole, trapGlobals, trapResources, trapTimerCount } from './escapes.ts';
+import { Injector } from './injector.ts';
+import { trapLoops } from './loops.ts';
 import type { Plan } from './options.ts';
+import { startRandomFaults } from './random-faults.ts';
+import type { Fault } from './schedule.ts';
+import { runSlice, trapErrors } from './slice.ts';
 import type { Trace } from './trace.ts';
 import { type Program, Worker } from './worker.ts';
-import { startWorkerFaults } from './worker-faults.ts';
 
-/** Limit: simulated events per turn of the real event loop. */
-const SLICE_EVENTS = 5000;
 const RECOVERY_MS_MAX = 120_000;
 
 const PROBE_MS = 500;
@@ -24,19 +22,28 @@ export interface Outcome {
   readonly simulatedMs: number;
   /** Null if the seed passed. */
   readonly failure: Error | null;
+  readonly injected: readonly Fault[];
+  /** Real timers were started. A replay finds out by whom. */
+  readonly isSuspect: boolean;
 }
+
+/** A replay looks harder for escapes, and is slower. Only the first run has console output. */
+type Purpose = 'first' | 'replay' | 'shrink';
 
 export class Run<State> {
   readonly #plan: Plan<State>;
-  readonly #isReplay: boolean;
+  readonly #purpose: Purpose;
   readonly #random: Random;
   readonly #cluster: SimulatedCluster;
   #addresses: number;
+  #injected: readonly Fault[] = [];
+  #isSuspect = false;
+  /** The worker whose process the latest event ran in. */
+  #actor: Worker | null = null;
 
-  /** A replay looks harder for escapes, and is slower. */
-  constructor(plan: Plan<State>, seed: number, isReplay: boolean) {
+  constructor(plan: Plan<State>, seed: number, purpose: Purpose) {
     this.#plan = plan;
-    this.#isReplay = isReplay;
+    this.#purpose = purpose;
     this.#random = seededRandom(seed);
     this.#addresses = plan.members;
     this.#cluster = new SimulatedCluster({
@@ -50,7 +57,6 @@ export class Run<State> {
       lateMsMax: 0,
       isStorm: false,
       isVerbose: false,
-      settled: () => new Promise(afterPromises),
     });
   }
 
@@ -60,8 +66,8 @@ export class Run<State> {
       () => null,
       (error: Error) => error,
     );
-    this.#plan.signal?.throwIfAborted();
-    return { trace, simulatedMs: timeline.nowMs, failure };
+    const [injected, isSuspect] = [this.#injected, this.#isSuspect];
+    return { trace, simulatedMs: timeline.nowMs, failure, injected, isSuspect };
   }
 
   async #phases(): Promise<void> {
@@ -90,14 +96,16 @@ export class Run<State> {
     const workers = plan.workers.map(([name, work]) =>
       this.#spawn(name, (context) => work({ ...context, state })),
     );
-    const faults = new Faults(cluster, this.#fork(), plan.faults);
-    faults.start();
-    for (const worker of workers) startWorkerFaults(cluster, worker, plan, this.#fork());
-    if (plan.faults.includes('compaction')) startCompactions(cluster, this.#fork());
-    await this.#until(plan.durationMs, () => workers.every(({ isDone }) => isDone));
+    const injector = new Injector(cluster, workers, plan.durationMs);
+    this.#injected = injector.injected;
+    for (const fault of plan.schedule) injector.add(fault);
+    startRandomFaults(injector, plan.faults, this.#fork());
+    const isIdle = (): boolean =>
+      injector.lateRequests === 0 && !workers.some(({ isActive }) => isActive);
+    await this.#until(plan.durationMs, isIdle);
     cluster.isBusy = false;
     cluster.trace.note(cluster.timeline.nowMs, 'all faults are healed');
-    faults.heal();
+    cluster.heal();
     for (const worker of workers) {
       worker.life.resume();
       worker.stop();
@@ -107,7 +115,12 @@ export class Run<State> {
 
   #spawn(name: string, program: Program): Worker {
     const [cluster, random] = [this.#cluster, this.#fork()];
-    return new Worker({ name, number: ++this.#addresses, program, cluster, random });
+    const { simulatesGlobals } = this.#plan;
+    const number = ++this.#addresses;
+    const onEvent = (worker: Worker): void => {
+      this.#actor = worker;
+    };
+    return new Worker({ name, number, program, cluster, random, simulatesGlobals, onEvent });
   }
 
   async #join(workers: readonly Worker[]): Promise<void> {
@@ -147,29 +160,57 @@ export class Run<State> {
     const cluster = this.#cluster;
     const { timeline } = cluster;
     const endMs = timeline.nowMs + ms;
-    const report = (found: Escape): void => cluster.failed(found);
+    const step = (): boolean => !cluster.isOver && !isReached() && this.#runNext(endMs);
     while (!isReached() && timeline.nowMs < endMs) {
-      await this.#yield();
-      const lastStep = timeline.step + SLICE_EVENTS;
-      const traps = [trapGlobals(report), ...(this.#isReplay ? [trapResources(report)] : [])];
-      try {
-        await timeline.run(endMs, () => cluster.isOver || timeline.step >= lastStep || isReached());
-      } finally {
-        for (const release of traps) release();
-      }
+      this.#plan.signal?.throwIfAborted();
+      const { scheduled } = timeline;
+      await runSlice(() => this.#setTraps(scheduled), step);
       if (cluster.failure !== null) throw cluster.failure;
     }
     return isReached();
   }
 
-  /** Lets the real event loop run. Nothing in the simulation may move meanwhile. */
-  async #yield(): Promise<void> {
+  #runNext(endMs: number): boolean {
     const { timeline } = this.#cluster;
-    const { scheduled } = timeline;
-    await new Promise<void>((resolve) => systemClock.defer(resolve));
-    this.#plan.signal?.throwIfAborted();
-    if (timeline.scheduled === scheduled) return;
-    throw new Escape('a worker was resumed from outside the simulation, by a real timer or I/O');
+    const { step } = timeline;
+    const previous = this.#actor;
+    this.#actor = null;
+    try {
+      return timeline.runNext(endMs);
+    } catch (error) {
+      // Before an event, the timeline throws if those before it have kept time from passing.
+      if (timeline.step === step) this.#actor = previous;
+      this.#blame(timeline.step === step ? undefined : 'an uncaught exception', error);
+      return false;
+    }
+  }
+
+  #blame(how: string | undefined, cause: unknown): void {
+    if (this.#actor !== null) this.#actor.fail(cause, how);
+    else this.#cluster.failed(new Error('the simulation failed outside the workers', { cause }));
+  }
+
+  /** `scheduled` is the timeline's count after the last slice. Nothing may move between slices. */
+  #setTraps(scheduled: number): Stop[] {
+    const cluster = this.#cluster;
+    const { simulatesGlobals } = this.#plan;
+    const report = (found: Escape): void => cluster.failed(found);
+    if (cluster.timeline.scheduled !== scheduled) {
+      report(
+        new Escape('a worker was resumed from outside the simulation, by a real timer or I/O'),
+      );
+    }
+    const suspect = (): void => {
+      this.#isSuspect = true;
+    };
+    const traps = [
+      trapErrors((how, error) => this.#blame(how, error)),
+      trapLoops(cluster.timeline, (error) => this.#blame(undefined, error)),
+      simulatesGlobals ? trapTimerCount(suspect) : trapGlobals(report),
+    ];
+    if (this.#purpose !== 'first') traps.push(silenceConsole());
+    if (this.#purpose === 'replay') traps.push(trapResources(report, simulatesGlobals));
+    return traps;
   }
 
   #fork(): Random {

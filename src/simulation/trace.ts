@@ -5,9 +5,13 @@ import { crc32c } from '../base/bytes.ts';
 const LINES_KEPT = 4000;
 const FNV_PRIME = 0x0100_0193;
 
+/** The end of a line, which is not hashed. A function is called only if the line is shown. */
+export type Detail = string | (() => string);
+
 export interface Note {
   readonly atMs: number;
   readonly text: string;
+  readonly detail: Detail | undefined;
   /** Routine events are left out of the short timeline. */
   readonly isRoutine: boolean;
 }
@@ -48,9 +52,9 @@ export class Trace {
     if (this.#isVerbose) keep(this.lines, `${nowMs.toFixed(3)} ${text()}`);
   }
 
-  note(atMs: number, text: string, isRoutine = false): void {
+  note(atMs: number, text: string, isRoutine = false, detail?: Detail): void {
     this.add(atMs, text);
-    keep(this.notes, { atMs, text, isRoutine });
+    keep(this.notes, { atMs, text, detail, isRoutine });
   }
 
   /** Adds the low 32 bits of `word` to the hash. */

@@ -1,13 +1,20 @@
 /** A simulated process that runs the user's code with the ordinary client. */
 
 import type { Random } from '../base/ports.ts';
-import { connectWith } from '../client/client.ts';
+import { connectWith, type EtcdClient } from '../client/client.ts';
+import type { ConnectOptions } from '../client/options.ts';
+import type { ClientRuntime } from '../client/runtime.ts';
 import { millisecondsOf } from '../config/durations.ts';
 import { SimulatedChannel } from './channel.ts';
-import type { SimulatedCluster } from './cluster.ts';
+import { oneOf, type SimulatedCluster } from './cluster.ts';
 import type { Connection, Origin } from './connection.ts';
+import { fractionOf, type Globals, withGlobals } from './globals.ts';
 import { Life } from './life.ts';
+import { countReading, guarded } from './loops.ts';
+import type { Frontend } from './member-network.ts';
 import type { SimulationClock, SimulationContext } from './options.ts';
+import { Timers } from './timers.ts';
+import type { Detail } from './trace.ts';
 
 export type Program = (context: Omit<SimulationContext, 'state'>) => unknown;
 
@@ -18,6 +25,9 @@ interface WorkerParts {
   readonly program: Program;
   readonly cluster: SimulatedCluster;
   readonly random: Random;
+  readonly simulatesGlobals: boolean;
+  /** Called in each event of its process. */
+  readonly onEvent: (worker: Worker) => void;
 }
 
 const LOG_CHARACTERS_MAX = 1000;
@@ -30,7 +40,8 @@ export class Worker {
   readonly number: number;
   life: Life;
   isDone = false;
-  onResponse: () => void = () => {};
+  onRequest: Origin['onRequest'] = () => false;
+  onResponse: Origin['onResponse'] = () => {};
 
   constructor(parts: WorkerParts) {
     this.#parts = parts;
@@ -39,9 +50,20 @@ export class Worker {
     this.life = this.#start(0);
   }
 
-  note(text: string, isRoutine = false): void {
+  /** Like a Node process, a program that uses the globals lives on while it has timers or calls. */
+  get isActive(): boolean {
+    return !this.isDone || (this.#parts.simulatesGlobals && this.life.hasRefs);
+  }
+
+  /** Fails the run. `how` says where the error came from, if not from the program's function. */
+  fail(cause: unknown, how?: string): void {
+    const text = `${this.name} failed${how === undefined ? '' : ` with ${how}`}`;
+    this.#parts.cluster.failed(new Error(text, { cause }));
+  }
+
+  note(text: string, isRoutine = false, detail?: Detail): void {
     const { trace, timeline } = this.#parts.cluster;
-    trace.note(timeline.nowMs, `${this.name} ${text}`, isRoutine);
+    trace.note(timeline.nowMs, `${this.name} ${text}`, isRoutine, detail);
   }
 
   /** Asks the program to return. */
@@ -58,12 +80,19 @@ export class Worker {
     this.life.end();
     this.resetConnections();
     this.#stop = new AbortController();
+    this.isDone = false;
     this.life = this.#start(downMs);
   }
 
   #start(delayMs: number): Life {
     const { cluster, program } = this.#parts;
     const life = new Life(cluster.timeline, () => {});
+    const globals = this.#parts.simulatesGlobals ? this.#globals(life) : null;
+    life.enter = (event) => {
+      this.#parts.onEvent(this);
+      if (globals === null) event();
+      else withGlobals(globals, event);
+    };
     const { signal } = this.#stop;
     const run = async (): Promise<void> => {
       this.note('starts', delayMs === 0);
@@ -71,8 +100,7 @@ export class Worker {
         await program(this.#context(life, signal));
       } catch (cause) {
         if (life.isOver) return;
-        const isAsked = signal.aborted && cause === signal.reason;
-        if (!isAsked) cluster.failed(new Error(`${this.name} failed`, { cause }));
+        if (!isAbortBy(signal, cause)) this.fail(cause);
       }
       life.after(0, () => {
         this.note('returns', true);
@@ -84,53 +112,129 @@ export class Worker {
   }
 
   #context(life: Life, signal: AbortSignal): Omit<SimulationContext, 'state'> {
-    const { name, number, cluster, random } = this.#parts;
-    const { frontends } = cluster;
-    const origin: Origin = {
-      network: cluster.network,
-      number,
-      life,
-      connections: this.#connections,
-      note: (text, isRoutine) => this.note(text, isRoutine),
-      onResponse: () => this.onResponse(),
-    };
+    const { name, cluster, random } = this.#parts;
     const connect: SimulationContext['connect'] = (options = {}) => {
       const urls = cluster.machines.map(({ clientUrl }) => clientUrl);
       urls.push(...urls.splice(0, random.below(urls.length)));
-      return connectWith(urls, options, {
-        clock: life.clock,
-        random,
-        openChannel: (url, given) => new SimulatedChannel(origin, () => frontends.get(url), given),
-      });
+      return this.#connect(life, urls, options, (url) => cluster.frontends.get(url));
     };
     return {
       name,
       client: connect(),
       connect,
       clock: clockOf(life),
-      random: () => random.below(2 ** 32) / 2 ** 32,
+      random: () => fractionOf(random),
       signal,
       log: (text) => this.note(String(text).slice(0, LOG_CHARACTERS_MAX)),
     };
   }
+
+  #globals(life: Life): Globals {
+    const { cluster, random } = this.#parts;
+    const { machines, frontends } = cluster;
+    return {
+      timers: new Timers(life),
+      random,
+      report: (found) => cluster.failed(found),
+      connect: (endpoints, options) => {
+        // The program's own URLs stand for the members in order. A single one is a load balancer.
+        const find = (url: string): Frontend | undefined => {
+          if (machines.some(({ clientUrl }) => clientUrl === url)) return frontends.get(url);
+          if (!urls.includes(url)) urls.push(url);
+          const own = urls.length > 1 ? machines[urls.indexOf(url) % machines.length] : undefined;
+          return frontends.get((own ?? oneOf(random, machines)).clientUrl);
+        };
+        const client = this.#connect(life, endpoints, options, find);
+        const urls = [...client.endpoints];
+        return client;
+      },
+    };
+  }
+
+  #connect(
+    life: Life,
+    endpoints: string | readonly string[],
+    options: ConnectOptions,
+    find: (url: string) => Frontend | undefined,
+  ): EtcdClient {
+    const { number, cluster, random } = this.#parts;
+    const origin: Origin = {
+      network: cluster.network,
+      number,
+      life,
+      connections: this.#connections,
+      note: (text, isRoutine, detail) => this.note(text, isRoutine, detail),
+      onRequest: (rpc, request) => !life.isOver && this.onRequest(rpc, request),
+      onResponse: (rpc) => this.onResponse(rpc),
+    };
+    const onCallbackError = (error: unknown): void => this.fail(error, 'an error in a callback');
+    // A login may be on behalf of a background call, such as a lease renewal.
+    const onNeedlessLogin: ConnectOptions['onNeedlessLogin'] = (refusal) => {
+      try {
+        options.onNeedlessLogin?.(refusal);
+      } catch (error) {
+        onCallbackError(error);
+        throw error;
+      }
+    };
+    return connectWith(
+      endpoints,
+      { ...options, onNeedlessLogin },
+      {
+        clock: clientClockOf(life),
+        random,
+        onCallbackError,
+        openChannel: (url, given) => new SimulatedChannel(origin, () => find(url), given),
+      },
+    );
+  }
+}
+
+/** Node's own functions reject with an `AbortError` whose cause is the signal's reason. */
+function isAbortBy(signal: AbortSignal, error: unknown): boolean {
+  if (!signal.aborted) return false;
+  const { code, cause } = Object(error);
+  return error === signal.reason || (code === 'ABORT_ERR' && cause === signal.reason);
+}
+
+function clientClockOf(life: Life): ClientRuntime['clock'] {
+  return {
+    monotonic: life.clock.monotonic,
+    every(ms, fn) {
+      const [unref, stop] = [life.ref(), life.clock.every(ms, fn)];
+      return () => {
+        unref();
+        stop();
+      };
+    },
+  };
 }
 
 function clockOf(life: Life): SimulationClock {
   // As with Node's timers, the minimum is 1 ms, so a polling loop lets time pass.
   const after = (duration: string | number, what: string, fn: () => void): void =>
     life.after(Math.max(1, millisecondsOf(duration, what)), fn);
+  const sleep: SimulationClock['sleep'] = (duration, { signal } = {}) =>
+    new Promise((resolve, reject) => {
+      signal?.throwIfAborted();
+      const abort = (): void => {
+        unref();
+        reject(signal?.reason);
+      };
+      after(duration, 'clock.sleep', () => {
+        unref();
+        signal?.removeEventListener('abort', abort);
+        resolve();
+      });
+      const unref = life.ref();
+      signal?.addEventListener('abort', abort);
+    });
   return {
-    now: () => Math.floor(life.clock.now()),
-    sleep: (duration, { signal } = {}) =>
-      new Promise((resolve, reject) => {
-        signal?.throwIfAborted();
-        const abort = (): void => reject(signal?.reason);
-        after(duration, 'clock.sleep', () => {
-          signal?.removeEventListener('abort', abort);
-          resolve();
-        });
-        signal?.addEventListener('abort', abort);
-      }),
+    now() {
+      countReading();
+      return Math.floor(life.clock.now());
+    },
+    sleep: guarded(sleep),
     timeout(duration) {
       const controller = new AbortController();
       after(duration, 'clock.timeout', () => {

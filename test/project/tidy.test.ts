@@ -107,6 +107,7 @@ const TIMERS = ['setTimeout', 'setInterval', 'setImmediate', 'AbortSignal.timeou
 const TIMER_MODULES = /^(node:)?timers\b/;
 const TIMER_OWNERS = [
   'src/simulation/escapes.ts',
+  'src/simulation/globals.ts',
   'src/log/write-queue.ts',
   'src/platform/',
   'src/commands/srv.ts',

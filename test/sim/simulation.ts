@@ -7,12 +7,12 @@ import { assert } from '../../src/base/assert.ts';
 import { EtcdError } from '../../src/base/errors.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import { memberJson } from '../../src/replica/members.ts';
-import { Faults } from '../../src/simulation/faults.ts';
 import type { Running } from '../../src/simulation/machine.ts';
 import { checkHistory, type Operation } from '../support/history.ts';
 import { Client } from './clients.ts';
 import { Cluster } from './cluster.ts';
 import { DataLoss } from './data-loss.ts';
+import { Faults } from './faults.ts';
 import { LeaseHolder } from './lease-holders.ts';
 import { Operator } from './operator.ts';
 import { useSmallLimits } from './small-limits.ts';
@@ -108,7 +108,7 @@ class Run {
     await this.#until(this.#busyMs, () => false);
     this.#cluster.isBusy = false;
     this.#cluster.trace.add(this.#cluster.timeline.nowMs, 'everything is healed');
-    this.#faults.heal();
+    this.#cluster.heal();
     await this.#rest();
     this.#checkHistory();
   }

@@ -1,111 +1,85 @@
-/**
- * Faults of members, their disks and the network between them. Each seed leaves some kinds out, so
- * that the others have time to take effect.
- */
+/** Faults of members, their disks and the network between them. */
 
 import { must } from '../base/assert.ts';
 import type { Random } from '../base/ports.ts';
-import { oneOf, type SimulatedCluster } from './cluster.ts';
+import type { SimulatedCluster } from './cluster.ts';
+import type { SimulationFault } from './fault-kinds.ts';
 import type { Machine } from './machine.ts';
 import type { Link } from './network.ts';
-import type { SimulationFault } from './options.ts';
 
-type Fault = readonly [name: string, group: SimulationFault, inject: (machine: Machine) => void];
+type Variant = readonly [kind: SimulationFault, inject: (by: MemberFaults, at: Machine) => void];
 
-export class Faults {
+/** Of a thousand snapshot chunks so many break their stream on a bad network. */
+const STREAMS_BREAK = 20;
+
+export class MemberFaults {
+  static readonly #variants: Readonly<Record<string, Variant>> = {
+    'power loss': ['member-crash', (by, at) => by.#down(at).losePower()],
+    'kill during disk I/O': ['member-crash', (by, at) => by.#duringIo(at, 'kill')],
+    'power loss during disk I/O': ['member-crash', (by, at) => by.#duringIo(at, 'power loss')],
+    'kill, then power loss': ['member-crash', (by) => by.#killAndCut()],
+    kill: ['member-crash', (by, at) => by.#down(at).kill()],
+    stop: ['member-crash', (by, at) => by.#down(at).stop()],
+    pause: ['member-pause', (by, at) => by.#pause(at)],
+    'pause of all members': ['member-pause', (by) => by.#sleep()],
+    'blocked event loop': [
+      'member-pause',
+      (by, at) => at.life?.hold(by.#ms ?? by.#random.below(3000)),
+    ],
+    isolation: ['member-partition', (by, at) => by.#isolate(at)],
+    'leader cut off': ['member-partition', (by) => by.#cutLeaderOff()],
+    'one-way cut': ['member-partition', (by, at) => by.#cut(at)],
+    'network split': ['member-partition', (by) => by.#split()],
+    'bad link': ['slow-network', (by, at) => by.#degrade(at)],
+    'bad network': ['slow-network', (by) => by.#degradeAll()],
+    'disk stall': ['disk', (by, at) => by.#stall(at)],
+    'slow disk': ['disk', (by, at) => by.#slow(at)],
+    'disk errors': ['disk', (by, at) => by.#fail(at)],
+    'failed fsync': ['disk', (by, at) => by.#loseWrite(at)],
+    'crash of all members': ['member-crash', (by) => by.#restartAll()],
+  };
+
   readonly #cluster: SimulatedCluster;
   readonly #random: Random;
-  #kinds: readonly Fault[];
-  readonly #pauseMs: number;
+  readonly #ms: number | undefined;
 
-  /** Without `groups`: every kind, and some seeds have no faults at all. */
-  constructor(cluster: SimulatedCluster, random: Random, groups?: readonly SimulationFault[]) {
+  /** Faults last for `ms`, or else for a random time. */
+  constructor(cluster: SimulatedCluster, random: Random, ms?: number) {
     this.#cluster = cluster;
     this.#random = random;
-    const all: readonly Fault[] = [
-      ['power loss', 'member-crash', (machine) => machine.losePower()],
-      [
-        'kill during disk I/O',
-        'member-crash',
-        (machine) => machine.interruptAfter(random.below(60), 'kill'),
-      ],
-      [
-        'power loss during disk I/O',
-        'member-crash',
-        (machine) => machine.interruptAfter(random.below(60), 'power loss'),
-      ],
-      ['kill, then power loss', 'member-crash', () => this.#killAndCut()],
-      ['kill', 'member-crash', (machine) => machine.kill()],
-      ['stop', 'member-crash', (machine) => machine.stop()],
-      ['pause', 'member-pause', (machine) => this.#pause(machine)],
-      ['pause of all members', 'member-pause', () => this.#sleep()],
-      [
-        'blocked event loop',
-        'member-pause',
-        (machine) => machine.life?.hold(this.#random.below(3000)),
-      ],
-      ['isolation', 'member-partition', (machine) => this.#isolate(machine)],
-      ['leader cut off', 'member-partition', () => this.#cutLeaderOff()],
-      ['one-way cut', 'member-partition', (machine) => this.#cut(machine)],
-      ['network split', 'member-partition', () => this.#split()],
-      ['bad link', 'slow-network', (machine) => this.#degrade(machine)],
-      ['bad network', 'slow-network', () => this.#degradeAll()],
-      ['disk stall', 'disk', (machine) => this.#stall(machine)],
-      ['slow disk', 'disk', (machine) => this.#slow(machine)],
-      ['disk errors', 'disk', (machine) => this.#fail(machine)],
-      ['failed fsync', 'disk', (machine) => this.#loseWrite(machine)],
-      ['crash of all members', 'member-crash', () => this.#restartAll()],
-    ];
-    const allowed = groups ? all.filter(([, one]) => groups.includes(one)) : all;
-    this.#kinds = allowed.filter(() => random.below(2) === 0);
-    if (groups && allowed.length > 0) this.#kinds = [...this.#kinds, oneOf(random, allowed)];
-    // Bugs of workers need a cluster that is up most of the time.
-    this.#pauseMs = groups
-      ? oneOf(random, [4000, 15_000, 30_000, 60_000])
-      : 500 + random.below(5000);
-    if (cluster.plan.isStorm) {
-      this.#kinds = all.filter(([name]) => name === 'power loss' || name === 'network split');
-      this.#storm();
-    }
-    if (groups?.includes('slow-network') === false) return;
-    cluster.network.streamsBreak = random.below(2) * 20;
+    this.#ms = ms;
   }
 
-  start(): void {
-    this.#cluster.timeline.after(this.#random.below(this.#pauseMs), () => {
-      if (!this.#cluster.isBusy) return;
-      this.#strike();
-      this.start();
+  static variantsOf(kinds: readonly SimulationFault[]): string[] {
+    const all = Object.keys(MemberFaults.#variants);
+    return all.filter((variant) => kinds.includes(MemberFaults.kindOf(variant)));
+  }
+
+  static kindOf(variant: string): SimulationFault {
+    return must(MemberFaults.#variants[variant], 'the variant exists')[0];
+  }
+
+  inject(variant: string, machine: Machine): void {
+    const [kind, inject] = must(MemberFaults.#variants[variant], 'the variant exists');
+    machine.note(`fault: ${variant}`);
+    inject(this, machine);
+    if (kind !== 'slow-network' || this.#ms === undefined) return;
+    const { network, timeline } = this.#cluster;
+    network.streamsBreak = STREAMS_BREAK;
+    timeline.after(this.#ms, () => {
+      network.streamsBreak = 0;
     });
   }
 
-  /** Everything works again from now on. */
-  heal(): void {
-    this.#cluster.network.heal();
-    for (const machine of this.#cluster.machines) {
-      machine.disk.heal();
-      machine.life?.resume();
-      this.#cluster.timeline.after(10, () => machine.boot());
-    }
-  }
-
-  #strike(): void {
-    if (this.#kinds.length === 0) return;
-    const [name, group, fault] = oneOf(this.#random, this.#kinds);
-    const { machines, trace } = this.#cluster;
-    const used = machines.filter(({ begin }) => begin !== null);
-    const any = used[this.#random.below(Math.max(1, used.length))];
-    const leader = used.find(({ running }) => running?.replica.isLeader === true);
-    const machine = this.#random.below(2) === 0 ? any : (leader ?? any);
-    if (machine === undefined) return;
-    machine.note(`fault: ${name}`);
-    trace.count(group);
-    trace.count(`fault: ${name}`);
-    fault(machine);
+  /** A random duration that suits the kind. */
+  typicalMs(kind: SimulationFault): number {
+    const { below } = this.#random;
+    if (kind === 'member-crash') return 10 + below(below(2) === 0 ? 300 : 6000);
+    return kind === 'disk' || kind === 'slow-network' ? this.#lastsMs() : this.#partedMs();
   }
 
   /** Leaders fall before they have done much, and voters forget what they have not written. */
-  #storm(): void {
+  storm(): void {
     const { machines, network, timeline } = this.#cluster;
     const { below } = this.#random;
     const slow = { lost: below(150), delayMs: 1 + below(150), jitterMs: below(250) };
@@ -143,12 +117,25 @@ export class Faults {
 
   /** How long a fault lasts: mostly a moment, at times several elections. */
   #lastsMs(): number {
+    if (this.#ms !== undefined) return this.#ms;
     return this.#random.below(3) > 0 ? this.#random.below(1500) : this.#random.below(9000);
   }
 
   /** Mostly long enough for the others to elect a leader. */
   #partedMs(): number {
+    if (this.#ms !== undefined) return this.#ms;
     return this.#random.below(3) === 0 ? this.#lastsMs() : 1500 + this.#random.below(4000);
+  }
+
+  /** Sets how long the machine stays down after the crash that follows. */
+  #down(machine: Machine): Machine {
+    const { downtimes } = this.#cluster;
+    if (this.#ms !== undefined && machine.life !== null) downtimes.set(machine, this.#ms);
+    return machine;
+  }
+
+  #duringIo(machine: Machine, how: 'kill' | 'power loss'): void {
+    this.#down(machine).interruptAfter(this.#random.below(60), how);
   }
 
   #pause(machine: Machine): void {
@@ -169,7 +156,7 @@ export class Faults {
 
   #cutLeaderOff(): void {
     const leader = this.#cluster.machines.find(({ running }) => running?.replica.isLeader);
-    if (leader !== undefined) this.#isolate(leader, 2000 + this.#random.below(2000));
+    if (leader !== undefined) this.#isolate(leader, this.#ms ?? 2000 + this.#random.below(2000));
   }
 
   #isolate(machine: Machine, ms: number = this.#partedMs()): void {
@@ -264,7 +251,7 @@ export class Faults {
   #loseWrite(machine: Machine): void {
     machine.disk.failNextSync();
     this.#cluster.timeline.after(100 + this.#random.below(2000), () => {
-      if (this.#cluster.isBusy) machine.losePower();
+      if (this.#cluster.isBusy) this.#down(machine).losePower();
     });
   }
 
@@ -274,7 +261,7 @@ export class Faults {
     for (const machine of machines) machine.interruptAfter(this.#random.below(8), 'kill');
     for (let ms = 400; ms <= 2000; ms += 400) timeline.after(ms, () => this.#bootAll());
     timeline.after(2000 + this.#random.below(1500), () => {
-      if (this.#cluster.isBusy) for (const machine of machines) machine.losePower();
+      if (this.#cluster.isBusy) for (const machine of machines) this.#down(machine).losePower();
     });
   }
 
@@ -285,8 +272,8 @@ export class Faults {
   #restartAll(): void {
     const powerCut = this.#random.below(2) === 0;
     for (const machine of this.#cluster.machines) {
-      if (powerCut) machine.losePower();
-      else machine.kill();
+      if (powerCut) this.#down(machine).losePower();
+      else this.#down(machine).kill();
     }
   }
 }

@@ -1,0 +1,52 @@
+/**
+ * Random faults of members, their disks and the network between them. Each seed leaves some out, so
+ * that the others have time to take effect, and some seeds have none at all.
+ */
+
+import type { Random } from '../../src/base/ports.ts';
+import { oneOf, type SimulatedCluster } from '../../src/simulation/cluster.ts';
+import { FAULT_KINDS } from '../../src/simulation/fault-kinds.ts';
+import { MemberFaults } from '../../src/simulation/member-faults.ts';
+
+export class Faults {
+  readonly #cluster: SimulatedCluster;
+  readonly #random: Random;
+  readonly #faults: MemberFaults;
+  readonly #variants: readonly string[];
+  readonly #pauseMs: number;
+
+  constructor(cluster: SimulatedCluster, random: Random) {
+    this.#cluster = cluster;
+    this.#random = random;
+    this.#faults = new MemberFaults(cluster, random);
+    this.#variants = MemberFaults.variantsOf(FAULT_KINDS).filter(() => random.below(2) === 0);
+    this.#pauseMs = 500 + random.below(5000);
+    if (cluster.plan.isStorm) {
+      this.#variants = ['power loss', 'network split'];
+      this.#faults.storm();
+    }
+    cluster.network.streamsBreak = random.below(2) * 20;
+  }
+
+  start(): void {
+    this.#cluster.timeline.after(this.#random.below(this.#pauseMs), () => {
+      if (!this.#cluster.isBusy) return;
+      this.#strike();
+      this.start();
+    });
+  }
+
+  #strike(): void {
+    if (this.#variants.length === 0) return;
+    const variant = oneOf(this.#random, this.#variants);
+    const { machines, trace } = this.#cluster;
+    const used = machines.filter(({ begin }) => begin !== null);
+    const any = used[this.#random.below(Math.max(1, used.length))];
+    const leader = used.find(({ running }) => running?.replica.isLeader === true);
+    const machine = this.#random.below(2) === 0 ? any : (leader ?? any);
+    if (machine === undefined) return;
+    trace.count(MemberFaults.kindOf(variant));
+    trace.count(`fault: ${variant}`);
+    this.#faults.inject(variant, machine);
+  }
+}
