@@ -3,8 +3,6 @@
 
 import { join } from 'node:path';
 import { generate } from './generate.mjs';
-import { measureMillion, measureStart } from './lifecycle.mjs';
-import { GENERATOR_NAMES } from './options.mjs';
 import { describeProfile, profileWritten } from './profile.mjs';
 import { costTable, figure, line, markdownTable, runText, spread, strangers } from './report.mjs';
 import { Server } from './server.mjs';
@@ -20,8 +18,6 @@ import {
 import { WORKLOADS } from './workloads.mjs';
 
 const READY_MS_MAX = 30_000;
-const START_ROUNDS_MIN = 5;
-const RSS_RATIO_MAX = 1.5;
 const STRANGERS_CORES_MAX = 0.2;
 /**
  * From here on the guard fails. On two virtual cores the cheapest rounds of one and the same build
@@ -35,7 +31,7 @@ const GUARDED = ['put', 'range-linearizable', 'txn', 'lease-keepalive', 'watch-f
  * @typedef {import('./options.mjs').Options} Options
  * @typedef {ReturnType<typeof line>} Line
  * @typedef {import('./run.mjs').RunResult} RunResult
- * @typedef {{ name: string, lines: Line[], sides: { label: string, rounds: object[] }[],
+ * @typedef {{ name: string, lines: Line[], sides: { label: string, rounds: RunResult[] }[],
  *   profile?: string }} Outcome
  */
 
@@ -101,86 +97,6 @@ async function compareWorkload(workload, sides, parent, values) {
 }
 
 /**
- * @param {readonly Side[]} sides
- * @param {(which: number) => Server} makeServer
- * @param {Options} values
- * @returns {Promise<Outcome>}
- */
-async function compareStart(sides, makeServer, values) {
-  const rounds = Math.max(START_ROUNDS_MIN, values.rounds);
-  const results = await inTurns(rounds, (which) => measureStart(makeServer, which));
-  const unit = 'ms';
-  const [first, again] = /** @type {const} */ (['firstWriteMs', 'restartMs']).map((name) =>
-    results.map((each) => each.map((result) => result[name])),
-  );
-  const target = null;
-  const what = 'start to first acknowledged write';
-  return {
-    name: 'start',
-    lines: [
-      line({ name: 'start', what, unit, target, ours: first[0], other: first[1] }),
-      line({
-        ...{ name: 'restart', what: `the same, restarted after SIGTERM`, unit, target },
-        ...{ ours: again[0], other: again[1] },
-      }),
-    ],
-    sides: sides.map(({ label }, i) => ({ label, rounds: results[i] })),
-  };
-}
-
-/**
- * @param {readonly Side[]} sides
- * @param {(which: number) => Server} makeServer
- * @param {Options} values
- * @returns {Promise<Outcome>}
- */
-async function compareMillion(sides, makeServer, values) {
-  const keys = values['million-keys'];
-  const results = await inTurns(values['million-rounds'], async (which) => {
-    const result = await measureMillion(makeServer, which, keys);
-    say(`million              ${sides[which].label.padEnd(8)} ${JSON.stringify(result)}`);
-    return result;
-  });
-  /** @typedef {Awaited<ReturnType<typeof measureMillion>>} Million */
-  const make = (
-    /** @type {{ name: string, what: string, unit: string }} */ about,
-    /** @type {import('./workloads.mjs').Target} */ target,
-    /** @type {(result: Million) => number} */ of,
-  ) => {
-    const [ours, other] = results.map((each) => each.map(of));
-    return line({ ...about, target, ours, other });
-  };
-  const small = `${figure(keys)} small keys`;
-  const about = (
-    /** @type {string} */ name,
-    /** @type {string} */ what,
-    /** @type {string} */ unit,
-  ) => ({ name, what, unit });
-  return {
-    name: 'million',
-    lines: [
-      make(about('million-fill', `put of ${small}`, 'per second'), null, (r) => r.fillPerSecond),
-      make(
-        about('million-rss', `peak RSS after ${small}`, 'MiB'),
-        { atMost: RSS_RATIO_MAX },
-        (r) => r.memoryMib.peakRss,
-      ),
-      make(
-        about('million-recovery', `SIGKILL, start to first write with ${small}`, 'ms'),
-        null,
-        (r) => r.recoveryMs,
-      ),
-      make(
-        about('million-recovered-rss', `peak RSS after that recovery`, 'MiB'),
-        null,
-        (r) => r.recoveredMemoryMib.peakRss,
-      ),
-    ],
-    sides: sides.map(({ label }, i) => ({ label, rounds: results[i] })),
-  };
-}
-
-/**
  * Compares the CPU time per request of the cheapest rounds, since noise only adds to it.
  * @param {readonly Side[]} sides
  * @param {string} parent
@@ -189,11 +105,10 @@ async function compareMillion(sides, makeServer, values) {
  */
 export async function guard(sides, parent, values) {
   const workloads = WORKLOADS.filter(({ name }) => (values.only ?? GUARDED).includes(name));
-  if (workloads.length === 0) throw new Error('--guard needs a workload that sends requests');
   let code = 0;
   for (const workload of workloads) {
     const outcome = await compareWorkload(workload, sides, parent, values);
-    const runs = outcome.sides.map(({ rounds }) => /** @type {RunResult[]} */ (rounds));
+    const runs = outcome.sides.map(({ rounds }) => rounds);
     const [now, before] = runs.map((rounds) =>
       Math.min(...rounds.map((round) => round.serverCpuSecondsPer1000 * 1000)),
     );
@@ -213,15 +128,11 @@ export async function guard(sides, parent, values) {
  * @returns {Promise<number>} the exit code
  */
 export async function compareWithGenerator(sides, parent, values) {
-  const only = values.only ?? GENERATOR_NAMES;
   const about = machine(parent);
-  const makeServer = (/** @type {number} */ which) => new Server({ ...sides[which], parent });
   const outcomes = [];
-  for (const workload of WORKLOADS.filter(({ name }) => only.includes(name))) {
+  for (const workload of WORKLOADS.filter(({ name }) => values.only?.includes(name) ?? true)) {
     outcomes.push(await compareWorkload(workload, sides, parent, values));
   }
-  if (only.includes('start')) outcomes.push(await compareStart(sides, makeServer, values));
-  if (only.includes('million')) outcomes.push(await compareMillion(sides, makeServer, values));
   return report(sides, about, outcomes, values);
 }
 
@@ -238,27 +149,22 @@ function report(sides, about, outcomes, values) {
   const options = { rounds, seconds, warmup };
   const out = writeResults(values, { machine: about, servers, options, lines, outcomes });
   const labels = { ours: sides[0].label, other: sides[1].label };
-  const loads = WORKLOADS.flatMap(({ name }) => outcomes.filter((each) => each.name === name));
   const text = [
     `${machineText(about)}; ${rounds} rounds of ${seconds} s, median (min–max)`,
     markdownTable(lines, labels),
-    loads.length === 0
-      ? ''
-      : costTable(/** @type {Parameters<typeof costTable>[0]} */ (/** @type {unknown} */ (loads))),
+    costTable(outcomes),
     ...outcomes.flatMap(({ profile }) => (profile === undefined ? [] : [profile])),
   ];
-  process.stdout.write(`${text.filter((part) => part !== '').join('\n\n')}\n`);
+  process.stdout.write(`${text.join('\n\n')}\n`);
   say(`written: ${out}`);
-  const noise = Math.max(0, ...loads.flatMap((each) => each.sides.map(strangers)));
+  const noise = Math.max(0, ...outcomes.flatMap((each) => each.sides.map(strangers)));
   if (noise > STRANGERS_CORES_MAX) {
     say(`NOISE: other programs kept up to ${figure(noise)} cores busy; trust the CPU ratio first`);
   }
   const faults = outcomes.flatMap(({ name, sides: both }) =>
     both.flatMap((each) =>
       each.rounds.flatMap((round) =>
-        'firstFault' in round && round.firstFault !== null
-          ? [`${name}, ${each.label}: ${round.firstFault}`]
-          : [],
+        round.firstFault !== null ? [`${name}, ${each.label}: ${round.firstFault}`] : [],
       ),
     ),
   );

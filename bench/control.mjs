@@ -2,7 +2,7 @@
 // far a member has applied, what the store holds. Ids are decimal strings here, since they do
 // not fit a number. It refuses to know processes.
 
-import { request } from './grpc-load.mjs';
+import { request, storedKeys } from './grpc-load.mjs';
 import { HOST } from './server.mjs';
 import { Http2Connection } from './wire/http2.mjs';
 import { HASH_KV, hashKvAnswer, hashKvRequest } from './wire/messages.mjs';
@@ -60,6 +60,23 @@ export async function contents(port) {
   const { count, kvs } = await call(port, 'kv/range', { key: 'AA==', range_end: 'AA==', limit: 1 });
   const [first] = /** @type {{ value?: string }[]} */ (kvs ?? []);
   return { count: Number(count ?? 0), firstValue: Buffer.from(first?.value ?? '', 'base64') };
+}
+
+/**
+ * The number of keys that the load generator has stored.
+ * @param {{ port: number }} server
+ */
+export async function count(server) {
+  const connection = await Http2Connection.open({
+    host: HOST,
+    port: server.port,
+    onFailure: () => {},
+  });
+  try {
+    return await storedKeys(connection);
+  } finally {
+    connection.close();
+  }
 }
 
 /**

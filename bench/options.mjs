@@ -7,7 +7,7 @@ import { PROGRAMS } from './sides.mjs';
 import { WORKLOADS } from './workloads.mjs';
 
 export const TOOL_NAMES = [...LOADS.map(({ name }) => name), 'startup'];
-export const GENERATOR_NAMES = [...WORKLOADS.map(({ name }) => name), 'start', 'million'];
+const GENERATOR_NAMES = WORKLOADS.map(({ name }) => name);
 
 export const HELP = `Usage: npm run bench -- [options]
 
@@ -31,7 +31,6 @@ These options select the project's own load generator, which checks every respon
 
   --only A,B               ${GENERATOR_NAMES.join(', ')}
   --seconds N, --warmup N  the length of a round and its warm-up (default 3 and 1)
-  --million-rounds N, --million-keys N  the size of "million" (default 1 and 1000000)
   --profile                print where this build spends its CPU time
   --guard                  fail if a request takes over 1.5 times the CPU of the last release,
                            or of the commit in --against`;
@@ -61,8 +60,6 @@ const FOR_TOOL = {
 const FOR_GENERATOR = {
   seconds: TEXT,
   warmup: TEXT,
-  'million-rounds': TEXT,
-  'million-keys': TEXT,
   profile: SWITCH,
   guard: SWITCH,
 };
@@ -101,7 +98,5 @@ export function parseOptions(args) {
     calm: values.calm === undefined ? null : number('calm', 0, 0),
     seconds: number('seconds', 3, 0.01),
     warmup: number('warmup', 1, 0),
-    'million-rounds': number('million-rounds', 1, 1),
-    'million-keys': number('million-keys', 1_000_000, 1),
   };
 }

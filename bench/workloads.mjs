@@ -150,7 +150,7 @@ export const FILL_LARGE = {
     fillLoad(run, { connections: 16, streams: 4, valueBytes: FILL_LARGE.valueBytes, noise: true }),
 };
 
-/** Fills a store with small keys; run with a count. Not compared itself: see lifecycle.mjs. */
+/** Fills a store with small keys; run with a count. */
 export const FILL = {
   name: 'fill',
   valueBytes: 16,
