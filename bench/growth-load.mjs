@@ -1,5 +1,5 @@
 // The loads of growth.mjs, on a store of `size` small keys: filling it in transactions, and reading
-// and overwriting all over it; beside them, values of any size.
+// and overwriting all over it.
 // Checked: every transaction succeeds as a whole and has a revision of its own, a range brings
 // exactly the stored bytes, and what was acknowledged last is read back.
 // It refuses to know which servers there are, and how large they become.
@@ -11,7 +11,6 @@ import {
   closeAll,
   closedLoop,
   each,
-  noiseValue,
   openConnections,
   RevisionSet,
   request,
@@ -39,9 +38,6 @@ const FILL_IN_FLIGHT = 8;
 const DIGITS = 10;
 const SMALL_VALUE_BYTES = 16;
 const PROBE_MS = 5;
-const NOISE_PIECE_BYTES = 256 * 1024;
-const VALUES_IN_FLIGHT = { connections: 16, streams: 2 };
-const READ_BACK = 50;
 
 /** @param {Run} run */
 function valueBytesOf(run) {
@@ -229,51 +225,6 @@ export async function rangeAnywhere(run, shape) {
       },
     };
   });
-  closeAll(connections);
-  return result;
-}
-
-/**
- * The same bytes for the same index, which no engine can compress.
- * @param {number} index
- * @param {number} bytes
- */
-function largeValue(index, bytes) {
-  const pieces = [];
-  for (let left = bytes; left > 0; left -= NOISE_PIECE_BYTES) {
-    pieces.push(noiseValue(index + pieces.length, Math.min(left, NOISE_PIECE_BYTES)));
-  }
-  return Buffer.concat(pieces);
-}
-
-/**
- * Puts new keys with values of `size` bytes.
- * @param {Run} run
- */
-export async function putValues(run) {
-  const { size = 0 } = run.options;
-  const revisions = new RevisionSet();
-  let puts = 0;
-  const { connections, result } = await closedLoop(run, VALUES_IN_FLIGHT, () => ({
-    path: PUT,
-    next: () => {
-      const index = puts++;
-      return putRequest({ key: benchKey(index), value: largeValue(index, size) });
-    },
-    check: (buffer, start, end) => {
-      const revision = answerRevision(buffer, start, end);
-      return revisions.add(revision) ? null : `revision ${revision} given twice`;
-    },
-  }));
-  const stored = await storedKeys(connections[0]);
-  if (stored !== puts) run.fault('wrong', `${puts} keys put, ${stored} stored`);
-  for (let i = 0; i < READ_BACK; i++) {
-    const index = Math.floor((i * puts) / READ_BACK);
-    const message = rangeRequest({ key: benchKey(index) });
-    const [kv] = (await request(connections[0], RANGE, message, rangeAnswer)).kvs;
-    const isSame = kv?.value === largeValue(index, size).toString('latin1');
-    if (!isSame) run.fault('wrong', `another value at ${benchKey(index)}`);
-  }
   closeAll(connections);
   return result;
 }

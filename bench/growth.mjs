@@ -1,24 +1,20 @@
-// How both servers behave as a store grows: from nothing to many million small keys, from one watch
-// to very many, from small values to large ones.
+// How both servers behave as a store grows from nothing to many million small keys.
 //   node bench/growth.mjs --other "/opt/etcd-3.7.1/etcd" --keys 0,1000000,5000000,20000000
 // Only one server runs at a time. A store grows through all sizes; at each it is filled, killed and
 // started, loaded, and killed and started again. It counts when every answer was right and all keys
-// are there after each start. Writes bench/results/<date>-<commit>-growth.json and draws it;
-// --draw FILE only draws such a file again.
+// are there after each start. Writes bench/results/<date>-<commit>-growth.json.
 
-import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
+import { count } from './control.mjs';
 import { generate } from './generate.mjs';
 import { TXN_PUTS } from './growth-load.mjs';
-import { storedKeys } from './grpc-load.mjs';
-import { plot } from './plot.mjs';
-import { figure } from './report.mjs';
+import { figure, table } from './report.mjs';
 import { cpuSeconds } from './run.mjs';
-import { assertRealDisk, HOST, Server } from './server.mjs';
+import { assertRealDisk, Server } from './server.mjs';
 import { machine, machineText, PROGRAMS, say, side, writeResults } from './sides.mjs';
-import { Http2Connection } from './wire/http2.mjs';
 
 const MIB = 2 ** 20;
 /** What an empty store holds here, since there must be something to read. */
@@ -32,8 +28,6 @@ const { values: options } = parseArgs({
     other: { type: 'string', default: PROGRAMS.other },
     alone: { type: 'boolean', default: false },
     keys: { type: 'string', default: '0,1000000,5000000,20000000' },
-    watches: { type: 'string', default: '1,10,100,1000,10000,100000' },
-    values: { type: 'string', default: '100,1000,10000,100000,1000000' },
     /** Of the values that belong to the keys. */
     'value-bytes': { type: 'string', default: '16' },
     seconds: { type: 'string', default: '5' },
@@ -41,13 +35,10 @@ const { values: options } = parseArgs({
     dir: { type: 'string', default: tmpdir() },
     out: { type: 'string' },
     label: { type: 'string' },
-    draw: { type: 'string' },
   },
 });
 const seconds = Number(options.seconds);
-/** @param {string} text */
-const numbers = (text) => text.split(',').filter(Boolean).map(Number);
-const sizes = numbers(options.keys).map((keys) => Math.max(keys, KEYS_MIN));
+const sizes = options.keys.split(',').map((keys) => Math.max(Number(keys), KEYS_MIN));
 
 const FLAGS = [
   ...['--quota-backend-bytes', String(Number(options['quota-gib']) * 2 ** 30)],
@@ -90,12 +81,7 @@ async function killed(server, size) {
   await server.stop('SIGKILL');
   const { ms, cpuMs } = await started(server);
   const { rss, peakRss } = server.memory();
-  const connection = await Http2Connection.open({
-    ...{ host: HOST, port: server.port },
-    onFailure: () => {},
-  });
-  const stored = await storedKeys(connection);
-  connection.close();
+  const stored = await count(server);
   if (stored !== size) faults.push(`${server.label}: ${stored} of ${size} keys after SIGKILL`);
   return { ms, cpuMs, rss, peakRss };
 }
@@ -172,38 +158,9 @@ async function measureSize(server, from, size) {
   };
 }
 
-/**
- * A server of its own for each, so that its memory is that of the load.
- * @param {() => Server} make
- * @param {string} workload
- * @param {number} size
- * @returns {Promise<Figures>}
- */
-async function measureFresh(make, workload, size) {
-  const server = make();
-  try {
-    await started(server);
-    const before = server.memory().rss;
-    const result = await load(server, workload, { size });
-    const { peakRss } = server.memory();
-    return {
-      size,
-      perSecond: result.perSecond,
-      p50Ms: result.latencyMs.p50,
-      p99Ms: result.latencyMs.p99,
-      cpuSecondsPer1000: result.serverCpuSecondsPer1000,
-      rssBeforeMib: before,
-      peakMib: peakRss,
-      strangersCores: result.strangersCores,
-    };
-  } finally {
-    await server.remove();
-  }
-}
+/** @typedef {{ label: string, keys: Figures[] }} Result */
 
-/** @typedef {{ label: string, keys: Figures[], watches: Figures[], values: Figures[] }} Result */
-
-const KEY_PANELS = /** @type {const} */ ([
+const ROWS = /** @type {const} */ ([
   ['fillPerSecond', 'filling, keys per second'],
   ['fillCpuMicroseconds', 'filling, µs of CPU time for each key'],
   ['fillReadMaxMs', 'longest read meanwhile, ms'],
@@ -225,92 +182,16 @@ const KEY_PANELS = /** @type {const} */ ([
   ['startRssMib', 'resident memory after that, MiB'],
 ]);
 
-/** @param {number} count */
-function short(count) {
-  return count >= 1e6 ? `${count / 1e6} M` : count >= 1e3 ? `${count / 1e3} k` : String(count);
-}
-
 /** @param {readonly Result[]} results */
-function draw(results) {
-  /**
-   * @param {'keys' | 'watches' | 'values'} what
-   * @param {string} name
-   * @param {string} title
-   */
-  const panel = (what, name, title) => {
-    const at = results[0][what].map((each) => each.keys ?? each.size);
-    const isKeys = what === 'keys';
-    return {
-      title,
-      logarithmic: !isKeys,
-      places: {
-        at,
-        // The first sizes lie close together there.
-        labels: at.map((each) => (isKeys && each < Math.max(...at) / 25 ? '' : short(each))),
-        logarithmic: !isKeys,
-      },
-      lines: results.map((each) => ({
-        label: each.label,
-        values: each[what].map((figures) => figures[name]),
-      })),
-    };
-  };
-  const panels = [
-    ...(results[0].keys.length === 0
-      ? []
-      : KEY_PANELS.map(([name, title]) => panel('keys', name, title))),
-    ...(results[0].watches.length === 0
-      ? []
-      : [
-          panel('watches', 'p50Ms', 'watches of one key: put to last delivery, median, ms'),
-          panel('watches', 'peakMib', 'watches: peak resident memory, MiB'),
-        ]),
-    ...(results[0].values.length === 0
-      ? []
-      : [panel('values', 'perSecond', 'put of values of so many bytes, 16 × 2, per second')]),
-  ];
-  return plot('As a store grows', 1, panels);
-}
-
-/** @param {readonly Result[]} results */
-function table(results) {
-  const [ours, other] = results;
-  /**
-   * @param {string} text
-   * @param {readonly Figures[]} mine
-   * @param {readonly Figures[] | undefined} theirs
-   * @param {string} name
-   */
-  const row = (text, mine, theirs, name) => {
-    const cells = mine.map((figures, i) => {
-      const [a, b] = [figures[name], theirs?.[i]?.[name]];
+function tableOf([ours, other]) {
+  const rows = ROWS.map(([name, title]) => {
+    const cells = ours.keys.map((figures, i) => {
+      const [a, b] = [figures[name], other?.keys[i]?.[name]];
       return b === undefined ? figure(a) : `${figure(a)} / ${figure(b)} = ${figure(a / b)}`;
     });
-    return `| ${[text, ...cells].join(' | ')} |`;
-  };
-  /**
-   * @param {string} text
-   * @param {'keys' | 'watches' | 'values'} what
-   * @param {readonly (readonly [string, string])[]} rows
-   */
-  const part = (text, what, rows) => {
-    const mine = ours[what];
-    if (mine.length === 0) return '';
-    return [
-      `| ${[text, ...mine.map((each) => short(each.keys ?? each.size))].join(' | ')} |`,
-      `|${' --- |'.repeat(mine.length + 1)}`,
-      ...rows.map(([name, title]) => row(title, mine, other?.[what], name)),
-      '',
-    ].join('\n');
-  };
-  return [
-    part('keys', 'keys', KEY_PANELS),
-    part('watches', 'watches', [
-      ['p50Ms', 'put to last delivery, median, ms'],
-      ['peakMib', 'peak resident memory, MiB'],
-    ]),
-    part('bytes of a value', 'values', [['perSecond', 'puts per second']]),
-  ].join('\n');
+    return [title, ...cells];
+  });
+  return table(['keys', ...sizes.map(figure)], rows);
 }
 
 async function main() {
@@ -318,19 +199,16 @@ async function main() {
   assertRealDisk(parent);
   const programs = [side('ours', options.ours)];
   if (!options.alone) programs.push(side('etcd', options.other));
-  /** @type {Server[]} */
-  const servers = [];
-  const make = (/** @type {{ label: string, command: string[] }} */ { label, command }) =>
-    new Server({ label, command, parent });
+  const servers = programs.map((program) => new Server({ ...program, parent }));
   try {
     const about = machine(parent);
     say(machineText(about));
     /** @type {Result[]} */
-    const results = programs.map(({ label }) => ({ label, keys: [], watches: [], values: [] }));
+    const results = programs.map(({ label }) => ({ label, keys: [] }));
     // After each step, since all of them take long.
     const save = () => {
       const { out, label } = options;
-      const path = writeResults(
+      return writeResults(
         { out, label, suffix: '-growth' },
         {
           ...{ what: 'as a store grows', machine: about, faults, sides: results },
@@ -338,10 +216,7 @@ async function main() {
           settings: { seconds, quotaGib: Number(options['quota-gib']), txnPuts: TXN_PUTS },
         },
       );
-      writeFileSync(path.replace(/\.json$/, '.svg'), draw(results));
-      return path;
     };
-    for (const program of programs) servers.push(make(program));
     for (const [i, size] of sizes.entries()) {
       for (const [which, server] of servers.entries()) {
         const figures = await measureSize(server, sizes[i - 1] ?? 0, size);
@@ -350,18 +225,7 @@ async function main() {
       }
       save();
     }
-    for (const server of servers) await server.remove();
-    for (const what of /** @type {const} */ (['watches', 'values'])) {
-      for (const size of numbers(options[what])) {
-        for (const [which, program] of programs.entries()) {
-          const figures = await measureFresh(() => make(program), `growth-${what}`, size);
-          results[which][what].push(figures);
-          say(`${program.label}, ${what}: ${JSON.stringify(figures)}`);
-        }
-        save();
-      }
-    }
-    console.log(`${table(results)}\n\n${save()}`);
+    console.log(`${tableOf(results)}\n\n${save()}`);
   } finally {
     for (const server of servers) await server.remove();
     rmSync(parent, { recursive: true, force: true });
@@ -370,9 +234,4 @@ async function main() {
   return faults.length === 0;
 }
 
-if (options.draw === undefined) process.exitCode = (await main()) ? 0 : 1;
-else {
-  const { sides } = JSON.parse(readFileSync(options.draw, 'utf8'));
-  writeFileSync(options.draw.replace(/\.json$/, '.svg'), draw(sides));
-  console.log(table(sides));
-}
+process.exitCode = (await main()) ? 0 : 1;

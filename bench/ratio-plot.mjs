@@ -1,6 +1,5 @@
 // Plots a comparison's ratios as SVG: a dot for the median, a line from minimum to maximum.
 
-import { escaped } from './plot.mjs';
 import { loadRows, ratioOf } from './tables.mjs';
 
 const LEFT = 290;
@@ -15,6 +14,9 @@ const PANELS = /** @type {const} */ ([
   ['p99Ms', 'p99 latency (lower is better)'],
   ['cpuMicros', 'CPU per request (lower is better)'],
 ]);
+
+/** @param {string} content */
+const escaped = (content) => content.replaceAll('&', '&amp;').replaceAll('<', '&lt;');
 
 /** @type {(x: number, y: number, anchor: string, content: string) => string} */
 const text = (x, y, anchor, content) =>

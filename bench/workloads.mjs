@@ -1,7 +1,7 @@
 // The table of workloads: what each one sends, and what this project promises for it.
 // `metric` is the figure that is compared; `target` bounds ours divided by the other server's.
 
-import { fillInTransactions, putAnywhere, putValues, rangeAnywhere } from './growth-load.mjs';
+import { fillInTransactions, putAnywhere, rangeAnywhere } from './growth-load.mjs';
 import { fillLoad, putLoad, rangeLoad, txnLoad } from './grpc-load.mjs';
 import { jsonPutLoad, jsonRangeLoad } from './json-load.mjs';
 import { keepAliveLoad, watchLoad } from './stream-load.mjs';
@@ -128,17 +128,6 @@ export const GROWTH_LOADS = [
     name: 'growth-range-1000',
     run: (/** @type {Run} */ run) =>
       rangeAnywhere(run, { connections: 16, streams: 1, keys: 1000 }),
-  },
-  { name: 'growth-values', run: putValues },
-  {
-    name: 'growth-watches',
-    run: (/** @type {Run} */ run) => {
-      const { size: watchers = 1 } = run.options;
-      return watchLoad(run, {
-        ...{ connections: Math.min(10, watchers), watchers },
-        ...{ inFlight: 1, valueBytes: VALUE_BYTES },
-      });
-    },
   },
 ];
 
