@@ -3,7 +3,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { hashKv, maybeStatus, status } from './control.mjs';
-import { HOST, Server } from './server.mjs';
+import { Server } from './server.mjs';
 
 const MEMBERS = 3;
 const READY_MS_MAX = 60_000;
@@ -38,34 +38,24 @@ export class Cluster {
   members;
 
   /**
-   * @param {{ label: string, command: readonly string[], parent: string,
-   *   env?: (member: number) => Record<string, string> }} options
+   * @param {{ label: string, command: readonly string[], parent: string }} options
    */
-  constructor({ label, command, parent, env = () => ({}) }) {
+  constructor({ label, command, parent }) {
     this.label = label;
     this.members = Array.from({ length: MEMBERS }, (_, i) => {
       const name = `m${i + 1}`;
-      return new Server({ label: `${label}-${name}`, command, parent, name, env: env(i) });
+      return new Server({ label: `${label}-${name}`, command, parent, name });
     });
   }
 
   /** Founds the cluster; resolves when every member has acknowledged a write. */
   async start() {
     for (const member of this.members) await member.reservePorts();
-    for (const member of this.members) await member.start(this.#flags(member, 'new'));
+    const entries = this.members.map(({ entry }) => entry).join();
+    const flags = ['--initial-cluster', entries, ...TOKEN, ...QUOTA];
+    for (const member of this.members) await member.start(flags);
     for (const member of this.members) await member.firstWrite(READY_MS_MAX);
     return this.roles();
-  }
-
-  /**
-   * @param {Server} member
-   * @param {'new' | 'existing'} state
-   */
-  #flags({ metricsPort }, state) {
-    const entries = this.members.map(({ entry }) => entry).join();
-    const founding = ['--initial-cluster', entries, '--initial-cluster-state', state];
-    const metrics = ['--listen-metrics-urls', `http://${HOST}:${metricsPort}`];
-    return [...founding, ...metrics, ...TOKEN, ...QUOTA];
   }
 
   /**

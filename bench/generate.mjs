@@ -12,10 +12,9 @@ const GRACE_SECONDS = 120;
 
 /**
  * @param {{ workload: string, server: Server, others?: readonly Server[], seconds: number,
- *   warmupSeconds: number, count?: number, from?: number, size?: number, valueBytes?: number,
- *   spread?: boolean }} options
- *   `others` are the further members of the server's cluster: their CPU time counts, and with
- *   `spread` they are loaded as well.
+ *   warmupSeconds: number, count?: number, from?: number, size?: number,
+ *   valueBytes?: number }} options
+ *   `others` are the further members of the server's cluster: their CPU time counts.
  * @returns {Promise<import('./run.mjs').RunResult>}
  */
 export function generate({
@@ -28,12 +27,10 @@ export function generate({
   from = 0,
   size = 0,
   valueBytes = 0,
-  spread = false,
 }) {
-  const ports = [server, ...(spread ? others : [])].map(({ port }) => port);
   const pids = [server, ...others].map(({ pid }) => pid);
   const args = [
-    ...[LOAD, workload, '--port', ports.join(), '--pid', pids.join()],
+    ...[LOAD, workload, '--port', String(server.port), '--pid', pids.join()],
     ...['--seconds', String(seconds), '--warmup', String(warmupSeconds)],
     ...['--count', String(count), '--from', String(from), '--size', String(size)],
     ...['--value-bytes', String(valueBytes)],

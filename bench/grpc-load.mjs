@@ -326,38 +326,10 @@ function wrongRange(answer, from, { keys, valueBytes }) {
   return null;
 }
 
-// Values that no engine can compress: pieces of one block that repeats nothing.
-const NOISE_BYTES = 1 << 20;
-const NOISE_STEP = 4099;
-/** @type {Buffer | null} */
-let noise = null;
-
-/**
- * The same bytes for the same index in every process.
- * @param {number} index
- * @param {number} bytes at most half a MiB
- */
-export function noiseValue(index, bytes) {
-  if (noise === null) {
-    noise = Buffer.alloc(NOISE_BYTES);
-    let state = 1;
-    for (let at = 0; at < NOISE_BYTES; at += 4) {
-      // xorshift32
-      state ^= state << 13;
-      state ^= state >>> 17;
-      state ^= state << 5;
-      noise.writeInt32LE(state, at);
-    }
-  }
-  const from = (index * NOISE_STEP) % (NOISE_BYTES - bytes);
-  return noise.subarray(from, from + bytes);
-}
-
 /**
  * Puts `count` different keys, once each.
  * @param {Run} run
- * @param {{ connections: number, streams: number, valueBytes: number, noise?: boolean }} shape
- *   With `noise` the values cannot be compressed.
+ * @param {{ connections: number, streams: number, valueBytes: number }} shape
  */
 export async function fillLoad(run, shape) {
   const revisions = new RevisionSet();
@@ -365,7 +337,7 @@ export async function fillLoad(run, shape) {
   const { connections, result } = await closedLoop(run, shape, () => ({
     path: PUT,
     next: () => {
-      const value = (shape.noise ? noiseValue : benchValue)(index, shape.valueBytes);
+      const value = benchValue(index, shape.valueBytes);
       const message = putRequest({ key: benchKey(index), value });
       index++;
       return message;

@@ -4,7 +4,7 @@
 
 import { parseArgs } from 'node:util';
 import { Run } from './run.mjs';
-import { FILL, FILL_LARGE, GROWTH_LOADS, WORKLOADS } from './workloads.mjs';
+import { FILL, GROWTH_LOADS, WORKLOADS } from './workloads.mjs';
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -21,9 +21,7 @@ const { values, positionals } = parseArgs({
   },
 });
 
-const workload = [...WORKLOADS, ...GROWTH_LOADS, ...[FILL, FILL_LARGE]].find(
-  ({ name }) => name === positionals[0],
-);
+const workload = [...WORKLOADS, ...GROWTH_LOADS, FILL].find(({ name }) => name === positionals[0]);
 if (workload === undefined || values.pid === undefined) {
   const names = WORKLOADS.map(({ name }) => name).join(' | ');
   process.stderr.write(`usage: load.mjs <${names}> --pid SERVER_PID [--port 2379]\n`);

@@ -1,10 +1,11 @@
 // A light load at a steady rate, whatever the servers do: one put every so many milliseconds at
 // each member, each with a key of its own. Runs until its input ends, then checks that every
 // acknowledged put is stored at every member, and prints when each was sent and how long it took.
-//   sleep 10 | node bench/paced-load.mjs --ports 2379,22379 --load-ports 2379 --interval 5
+//   sleep 10 | node bench/paced-load.mjs --ports 2379,22379 --interval 5
 // Times are milliseconds of the machine's monotonic clock, which all its processes share.
 // A member that does not answer is tried again and again: losing it is no fault here.
 
+import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { each, request } from './grpc-load.mjs';
 import { monotonicMs } from './paced.mjs';
@@ -148,14 +149,12 @@ const { values } = parseArgs({
   options: {
     host: { type: 'string', default: '127.0.0.1' },
     ports: { type: 'string', default: '2379' },
-    'load-ports': { type: 'string' },
     interval: { type: 'string', default: '10' },
   },
 });
 const ports = values.ports.split(',').map(Number);
-const loadPorts = values['load-ports']?.split(',').map(Number) ?? ports;
 const intervalMs = Number(values.interval);
-const writers = loadPorts.map((port) => new Writer(port, intervalMs));
+const writers = ports.map((port) => new Writer(port, intervalMs));
 
 const timer = setInterval(() => {
   for (const writer of writers) writer.tick().catch(fail);
@@ -165,19 +164,13 @@ const timer = setInterval(() => {
 process.stdin.resume().once('close', () => {
   stopping = true;
 });
-while (!stopping) await pause();
+while (!stopping) await sleep(DRAIN_POLL_MS);
 clearInterval(timer);
 const drainedBy = monotonicMs() + DRAIN_MS_MAX;
-while (writers.some(({ inFlight }) => inFlight > 0) && monotonicMs() < drainedBy) await pause();
+while (writers.some(({ inFlight }) => inFlight > 0) && monotonicMs() < drainedBy)
+  await sleep(DRAIN_POLL_MS);
 /** @type {number[]} */
 const missing = [];
 for (const port of ports) missing.push(await missingAt(port));
 const result = { samples, refusals, acknowledged: acknowledged.size, missing };
 process.stdout.write(JSON.stringify(result), () => process.exit(0));
-
-/** @returns {Promise<void>} */
-function pause() {
-  return new Promise((resolve) => {
-    setTimeout(resolve, DRAIN_POLL_MS);
-  });
-}

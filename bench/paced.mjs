@@ -53,20 +53,6 @@ export class PacedRecord {
       round(sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * part))] ?? 0);
     return { puts: sorted.length, p50: at(0.5), p90: at(0.9), p99: at(0.99), max: at(1) };
   }
-
-  /**
-   * Milliseconds from `at` to the first acknowledgement, by another member than the one at `port`,
-   * of a put that was sent after it.
-   * @param {number} at
-   * @param {number} port
-   */
-  outageMs(at, port) {
-    let first = Number.POSITIVE_INFINITY;
-    for (const [by, sentAt, latencyMs] of this.#samples) {
-      if (by !== port && sentAt > at) first = Math.min(first, sentAt + latencyMs);
-    }
-    return first - at;
-  }
 }
 
 /** A steady load that is running. */
@@ -78,14 +64,11 @@ export class Paced {
   #closed;
 
   /**
-   * @param {{ members: readonly import('./server.mjs').Server[],
-   *   loaded?: readonly import('./server.mjs').Server[], intervalMs: number }} options
-   *   One put every `intervalMs` at each of `loaded`; all `members` must hold them in the end.
+   * @param {{ members: readonly import('./server.mjs').Server[], intervalMs: number }} options
+   *   One put every `intervalMs` at each member; all must hold them in the end.
    */
-  constructor({ members, loaded = members, intervalMs }) {
-    const ports = (/** @type {readonly { port: number }[]} */ of) =>
-      of.map((one) => one.port).join();
-    const args = ['--ports', ports(members), '--load-ports', ports(loaded)];
+  constructor({ members, intervalMs }) {
+    const args = ['--ports', members.map(({ port }) => port).join()];
     this.#child = spawn(process.execPath, [LOAD, ...args, '--interval', String(intervalMs)], {
       stdio: ['pipe', 'pipe', 'pipe'],
     });

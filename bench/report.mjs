@@ -6,7 +6,7 @@
 /**
  * @typedef {{ name: string, what: string, unit: string, target: Target, ours: Spread, other:
  * Spread,
- *   ratio: Spread, met: boolean | null, limitMs: number | null,
+ *   ratio: Spread, met: boolean | null,
  *   cpuRatio: number | null }} Line
  */
 
@@ -26,21 +26,18 @@ export function spread(values) {
 
 /**
  * @param {{ name: string, what: string, unit: string, target: Target, ours: readonly number[],
- *   other: readonly number[], limitMs?: number, cpuRatio?: number }} figures
- *   `limitMs` is a target on our own figure instead of on the ratio.
+ *   other: readonly number[], cpuRatio?: number }} figures
  * @returns {Line}
  */
-export function line({ name, what, unit, target, ours, other, limitMs, cpuRatio }) {
+export function line({ name, what, unit, target, ours, other, cpuRatio }) {
   const ratio = spread(ours.map((value, i) => value / other[i]));
   const own = spread(ours);
   let met = null;
-  if (limitMs !== undefined) met = own.median <= limitMs;
-  else if (target !== null) {
+  if (target !== null) {
     met = 'atLeast' in target ? ratio.median >= target.atLeast : ratio.median <= target.atMost;
   }
   return {
     ...{ name, what, unit, target, ours: own, other: spread(other), ratio, met },
-    limitMs: limitMs ?? null,
     cpuRatio: cpuRatio ?? null,
   };
 }
@@ -52,9 +49,8 @@ export function figure(value) {
 }
 
 /** @param {Line} each */
-function targetText({ target, limitMs, met }) {
+function targetText({ target, met }) {
   const verdict = met === null ? '' : met ? ', met' : ', **missed**';
-  if (limitMs !== null) return `≤ ${limitMs} ms${verdict}`;
   if (target === null) return '–';
   return 'atLeast' in target ? `≥ ${target.atLeast}×${verdict}` : `≤ ${target.atMost}×${verdict}`;
 }

@@ -3,15 +3,7 @@
 // Invariant: a server started here is ended here, by its process id, also when the benchmark fails.
 // It refuses to know which of the servers it starts is ours.
 
-import {
-  closeSync,
-  mkdtempSync,
-  openSync,
-  readFileSync,
-  rmSync,
-  statfsSync,
-  writeFileSync,
-} from 'node:fs';
+import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { load } from '../test/sim/bundle.mjs';
@@ -34,8 +26,6 @@ export const HOST = '127.0.0.1';
 const STOP_MS_MAX = 30_000;
 const RETRY_MS = 1;
 const LOG_TAIL_CHARS = 2000;
-/** Written to clear_refs, it makes the kernel count the peak of the resident size anew. */
-const RESET_PEAK_RSS = '5';
 const SIGNALS = /** @type {const} */ (['SIGINT', 'SIGTERM', 'SIGHUP']);
 
 /** @type {Set<Process>} */
@@ -91,8 +81,6 @@ export class Server {
   label;
   name;
   port = 0;
-  /** Where a member of a cluster shows its metrics, also before it serves clients. */
-  metricsPort = 0;
   pid = 0;
   /** performance.now() just before the process was started. */
   startedAt = 0;
@@ -124,10 +112,6 @@ export class Server {
     return join(this.#directory, 'data');
   }
 
-  get peerUrl() {
-    return this.#peerUrl;
-  }
-
   get clientUrl() {
     return `http://${HOST}:${this.port}`;
   }
@@ -146,7 +130,6 @@ export class Server {
   async reservePorts() {
     if (this.port !== 0) return;
     this.port = await freePort();
-    this.metricsPort = await freePort();
     this.#peerUrl = `http://${HOST}:${await freePort()}`;
   }
 
@@ -228,11 +211,6 @@ export class Server {
     return { peakRss: mib('VmHWM'), rss: mib('VmRSS'), anon: mib('RssAnon'), file: mib('RssFile') };
   }
 
-  /** From now on `peakRss` is the peak since now. */
-  resetPeak() {
-    writeFileSync(`/proc/${this.pid}/clear_refs`, RESET_PEAK_RSS);
-  }
-
   /** @param {NodeJS.Signals} signal */
   signal(signal) {
     this.#child?.kill(signal);
@@ -241,12 +219,6 @@ export class Server {
   /** Ends the process; the data stays for another start. */
   async stop(/** @type {NodeJS.Signals} */ signal = 'SIGTERM') {
     await this.#child?.shutDown(signal, STOP_MS_MAX);
-  }
-
-  /** Removes the data of a process that has ended. */
-  wipe() {
-    if (this.running) throw new Error(`${this.label} is running`);
-    rmSync(this.dataPath, { recursive: true, force: true });
   }
 
   /** Ends the process and removes what it left. */

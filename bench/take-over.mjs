@@ -1,6 +1,6 @@
 // Three members of another etcd become members of this one by an exchange of programs on their
 // folders, one by one, and go back the same way, while clients write: how long each is away.
-//   node bench/take-over.mjs [--other "/opt/etcd-3.7.1/etcd"] [--keys 100000] [--large]
+//   node bench/take-over.mjs [--other "/opt/etcd-3.7.1/etcd"] [--keys 100000]
 // A member is away from the end of its process until it acknowledges a write, which takes a
 // quorum; on the way back that includes `etcdutl migrate`. How long the process takes to end when
 // it is told to is given beside it: etcd waits up to a second for its connections. To compare with,
@@ -21,7 +21,7 @@ import { monotonicMs, Paced } from './paced.mjs';
 import { spread } from './report.mjs';
 import { assertRealDisk } from './server.mjs';
 import { machine, machineText, PROGRAMS, say, side, writeResults } from './sides.mjs';
-import { FILL, FILL_LARGE } from './workloads.mjs';
+import { FILL } from './workloads.mjs';
 
 const run = promisify(execFile);
 const FILL_SECONDS_MAX = 300;
@@ -37,8 +37,6 @@ const { values } = parseArgs({
     keys: { type: 'string', default: '100000' },
     /** Of each member's client. */
     interval: { type: 'string', default: '10' },
-    /** Values of 8 KiB instead of 16 bytes. */
-    large: { type: 'boolean', default: false },
     dir: { type: 'string', default: tmpdir() },
     out: { type: 'string' },
     label: { type: 'string' },
@@ -123,7 +121,7 @@ async function measure(ours, other, parent) {
   try {
     const { leader, followers } = await cluster.start();
     await generate({
-      workload: values.large ? FILL_LARGE.name : FILL.name,
+      workload: FILL.name,
       ...{ server: leader, others: followers },
       ...{ seconds: FILL_SECONDS_MAX, warmupSeconds: 0, count: Number(values.keys) },
     });
@@ -180,7 +178,7 @@ try {
     { out: values.out, label: values.label, suffix: `-take-over-${minorOf(other)}` },
     {
       ...{ machine: about, keys: Number(values.keys) },
-      valueBytes: values.large ? FILL_LARGE.valueBytes : FILL.valueBytes,
+      valueBytes: FILL.valueBytes,
       versions: { ours: ours.version, other: other.version },
       ...{ awayMs, ...result },
     },

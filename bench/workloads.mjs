@@ -131,14 +131,6 @@ export const GROWTH_LOADS = [
   },
 ];
 
-/** Fills a store with values of 8 KiB that cannot be compressed; run with a count. */
-export const FILL_LARGE = {
-  name: 'fill-large',
-  valueBytes: 8192,
-  run: (/** @type {Run} */ run) =>
-    fillLoad(run, { connections: 16, streams: 4, valueBytes: FILL_LARGE.valueBytes, noise: true }),
-};
-
 /** Fills a store with small keys; run with a count. */
 export const FILL = {
   name: 'fill',

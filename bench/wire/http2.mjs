@@ -1,4 +1,4 @@
-// A gRPC client over hand-framed HTTP/2 on node:net or node:tls. It exists to load a server at less
+// A gRPC client over hand-framed HTTP/2 on node:net. It exists to load a server at less
 // cost than the server's own: header blocks are encoded once, requests of one turn leave in one
 // write, and answers are looked at in place in the one read buffer that all sockets share.
 // Invariant: bytes handed to onMessage are valid only during that call.
@@ -7,7 +7,6 @@
 // It refuses to know which messages it carries.
 
 import { connect } from 'node:net';
-import { connect as connectSecurely } from 'node:tls';
 import {
   ACK,
   DATA,
@@ -80,13 +79,6 @@ export class Call {
   }
 }
 
-/**
- * PEM: whom to trust, and who this client is.
- * @typedef {{ ca: string, cert: string, key: string }} Credentials
- * `token` is sent with each request.
- * @typedef {{ tls?: Credentials | undefined, token?: string | undefined }} Security
- */
-
 export class Http2Connection {
   /** @type {import('node:net').Socket} */
   #socket;
@@ -112,8 +104,6 @@ export class Http2Connection {
   #flushing = false;
   #rest = NOTHING;
   #authority;
-  #scheme;
-  #token;
   #closed = false;
   /** @type {Call | null} */
   #current = null;
@@ -125,10 +115,10 @@ export class Http2Connection {
   /**
    * Resolves when the server's SETTINGS have arrived.
    * @param {{ host: string, port: number, onFailure: (error: Error) => void,
-   *   timeoutMs?: number } & Security} options
+   *   timeoutMs?: number }} options
    * @returns {Promise<Http2Connection>}
    */
-  static open({ host, port, onFailure, timeoutMs = OPEN_TIMEOUT_MS, ...security }) {
+  static open({ host, port, onFailure, timeoutMs = OPEN_TIMEOUT_MS }) {
     return new Promise((resolve, reject) => {
       let opened = false;
       const failed = (/** @type {Error} */ error) => {
@@ -136,7 +126,7 @@ export class Http2Connection {
         if (opened) onFailure(error);
         else reject(error);
       };
-      const connection = new Http2Connection(host, port, failed, security);
+      const connection = new Http2Connection(host, port, failed);
       const timer = setTimeout(
         () => connection.#fail(new Error(`${host}:${port}: no SETTINGS in ${timeoutMs} ms`)),
         timeoutMs,
@@ -153,14 +143,11 @@ export class Http2Connection {
    * @param {string} host
    * @param {number} port
    * @param {(error: Error) => void} onFailure
-   * @param {Security} security
    */
-  constructor(host, port, onFailure, { tls, token }) {
+  constructor(host, port, onFailure) {
     this.#authority = `${host}:${port}`;
     this.#onFailure = onFailure;
-    this.#scheme = tls === undefined ? 'http' : 'https';
-    this.#token = token;
-    const options = {
+    this.#socket = connect({
       host,
       port,
       noDelay: true,
@@ -171,11 +158,7 @@ export class Http2Connection {
           return true;
         },
       },
-    };
-    this.#socket =
-      tls === undefined
-        ? connect(options)
-        : connectSecurely({ ...options, ...tls, ALPNProtocols: ['h2'] }).setNoDelay(true);
+    });
     this.#socket.on('error', (error) => this.#fail(error));
     this.#socket.on('close', () => this.#fail(new Error('connection closed by the server')));
     this.#out.raw(PREFACE);
@@ -291,13 +274,12 @@ export class Http2Connection {
     const before = this.#encoder.insertions;
     const block = this.#encoder.encode([
       [':method', 'POST'],
-      [':scheme', this.#scheme],
+      [':scheme', 'http'],
       [':path', path],
       [':authority', this.#authority],
       ['content-type', 'application/grpc'],
       ['user-agent', 'etcd-bench'],
       ['te', 'trailers'],
-      ...(this.#token === undefined ? [] : [/** @type {const} */ (['token', this.#token])]),
     ]);
     // A block that adds entries is for one use; the next block names those entries by index.
     if (this.#encoder.insertions === before) this.#blocks.set(path, { block, insertions: before });
