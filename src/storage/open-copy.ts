@@ -26,21 +26,8 @@ export interface CopyOptions extends Pick<LevelEngineOptions, 'onNotice'> {
   readonly scratch?: string;
 }
 
-/** The copy is removed when the engine closes. */
-export function openCopy(path: string, options: CopyOptions = {}): Promise<LevelEngine> {
-  return inCopy(path, options, async (engine) => engine);
-}
-
 /** Closes the copy after `use`. Errors name the files of the original. */
-export function withCopy<T>(
-  path: string,
-  options: CopyOptions,
-  use: (engine: LevelEngine) => Promise<T>,
-): Promise<T> {
-  return inCopy(path, options, (engine) => use(engine).finally(() => engine.close()));
-}
-
-async function inCopy<T>(
+export async function withCopy<T>(
   path: string,
   options: CopyOptions,
   use: (engine: LevelEngine) => Promise<T>,
@@ -49,7 +36,8 @@ async function inCopy<T>(
   const onClosed = (): Promise<void> => systemDisk.remove(copy);
   try {
     await copyTree(path, copy);
-    return await use(await LevelEngine.open(copy, { ...options, syncs: false, onClosed }));
+    const engine = await LevelEngine.open(copy, { ...options, syncs: false, onClosed });
+    return await use(engine).finally(() => engine.close());
   } catch (error) {
     await onClosed();
     // Only what was read from the files says something about the original.
