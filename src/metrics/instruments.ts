@@ -72,10 +72,6 @@ export class Histogram {
     this.sum += value;
   }
 
-  observeMs(milliseconds: number): void {
-    this.observe(milliseconds / 1000);
-  }
-
   get count(): number {
     return this.#counts.reduce((total, each) => total + each, 0);
   }

@@ -13,10 +13,6 @@ export interface KeyBounds {
   readonly to: Key | null;
 }
 
-export function isSingleKey(rangeEnd: Key): boolean {
-  return rangeEnd === '';
-}
-
 export function keyBounds(key: Key, rangeEnd: Key): KeyBounds {
   if (rangeEnd === '') return { from: key, to: afterKey(key) };
   return { from: key, to: rangeEnd === FROM_KEY ? null : rangeEnd };

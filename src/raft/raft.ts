@@ -35,7 +35,7 @@ import { answerConfirmedReads, requestRead } from './read-index.ts';
 import { ReadQueue } from './reads.ts';
 import { hasReady, persisted, type Ready, takeReady } from './ready.ts';
 import { refusalOf } from './refusal.ts';
-import { appliedMetadata, maybeCommit } from './replication.ts';
+import { maybeCommit } from './replication.ts';
 import { type RaftStatus, statusOf } from './status.ts';
 import { step } from './step.ts';
 import { abortTransferToNonVoter, transferLeadership } from './transfer.ts';
@@ -175,11 +175,6 @@ export class Raft {
 
   entryAt(index: Index): Entry | null {
     return this.#core.log.entryAt(index);
-  }
-
-  /** What a snapshot of the state machine has to say about the log, taken between two applies. */
-  snapshotMetadata(): SnapshotMetadata {
-    return appliedMetadata(this.#core);
   }
 
   status(): RaftStatus {

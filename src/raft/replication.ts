@@ -120,7 +120,7 @@ function maybeSendSnapshot(core: Core, id: MemberId, progress: Progress): boolea
 }
 
 /** What a snapshot of the state machine, taken now, has to say about the log. */
-export function appliedMetadata(core: Core): SnapshotMetadata {
+function appliedMetadata(core: Core): SnapshotMetadata {
   const index = core.log.applied;
   const term = core.log.termAt(index);
   assert(term !== null, 'the term of the applied index is known');
