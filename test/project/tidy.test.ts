@@ -485,9 +485,8 @@ function importCycles(files: readonly Source[]): readonly string[] {
 }
 
 describe('an import cycle', () => {
-  it('is nowhere in src', () => {
-    const paths = programs.filter((path) => path.startsWith('src/'));
-    expectNone(importCycles(paths.map((path) => byPath.get(path) ?? read(path))));
+  it('is nowhere', () => {
+    expectNone(importCycles(programs.map((path) => byPath.get(path) ?? read(path))));
   });
 
   it.each([
