@@ -7,7 +7,7 @@ import { benchmarkTool, referenceProgram } from '../test/support/go-programs.mjs
 import { builtRelease, RELEASES } from '../test/support/releases.mjs';
 import { compareWithGenerator, guard } from './compare.mjs';
 import { HELP, parseOptions, TOOL_NAMES } from './options.mjs';
-import { appended, publishResults } from './publish.mjs';
+import { publishResults } from './publish.mjs';
 import { compareWithTool } from './rounds.mjs';
 import { assertRealDisk } from './server.mjs';
 import { commit, machine, say, side, writeResults } from './sides.mjs';
@@ -37,7 +37,7 @@ function show(path, { publish, append }) {
   const results = JSON.parse(readFileSync(path, 'utf8'));
   if (!Array.isArray(results.comparisons)) throw new Error(`${path} is not a run of etcd's tool`);
   console.log(markdownOf(results));
-  if (publish) publishResults(append ? appended(results) : results);
+  if (publish) publishResults(results, { append });
 }
 
 /** @param {Options} options */
@@ -60,12 +60,9 @@ async function measure(options) {
   if (against && names.includes('startup')) {
     comparisons.push(await compareWithTool([ours, await etcdSide(options)], ['startup'], setup));
   }
-  const path = writeResults(
-    { ...options, out: options.out ?? (options.publish ? join(parent, 'run.json') : undefined) },
-    { ...about, members: options.cluster ? 3 : 1, comparisons },
-  );
+  const path = writeResults(options, { ...about, members: options.cluster ? 3 : 1, comparisons });
   show(path, options);
-  say(options.publish ? 'published in bench/README.md' : `written: ${path}`);
+  say(`written: ${path}${options.publish ? ' and bench/README.md' : ''}`);
 }
 
 function optionsOrExit() {

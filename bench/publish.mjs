@@ -6,33 +6,24 @@ import { ratioPlot } from './ratio-plot.mjs';
 import { markdownOf } from './tables.mjs';
 
 const GENERATED = /(?<=<!-- results -->\n).*(?=<!-- \/results -->)/s;
-const LINKS = '![Ratios to etcd](results/current.svg)\n\n[Every round](results/current.json)';
-
-/** @typedef {import('./tables.mjs').Results} Results */
+const PLOT = '![Ratios to etcd](results/current.svg)';
 
 /**
- * The published run, followed by one more.
- * @param {Results} results
- * @param {string} directory
+ * Replaces the published tables and plot, or adds the tables below them.
+ * @param {import('./tables.mjs').Results} results
+ * @param {{ append?: boolean | undefined, directory?: string }} options
+ *   `directory` holds README.md and results/
  */
-export function appended(results, directory = import.meta.dirname) {
-  const published = JSON.parse(readFileSync(join(directory, 'results/current.json'), 'utf8'));
-  return { ...published, appended: [...(published.appended ?? []), results] };
-}
-
-/**
- * @param {Results & { appended?: Results[] }} results
- * @param {string} directory holds README.md and results/
- */
-export function publishResults(results, directory = import.meta.dirname) {
+export function publishResults(results, { append, directory = import.meta.dirname }) {
   const path = join(directory, 'README.md');
   const page = readFileSync(path, 'utf8');
   if (!GENERATED.test(page)) throw new Error(`${path} has no <!-- results --> section`);
-  writeFileSync(join(directory, 'results/current.json'), `${JSON.stringify(results, null, 1)}\n`);
-  writeFileSync(join(directory, 'results/current.svg'), ratioPlot(results.comparisons[0]));
-  const parts = [markdownOf(results), LINKS, ...(results.appended ?? []).map(markdownOf)];
+  if (!append) {
+    writeFileSync(join(directory, 'results/current.svg'), ratioPlot(results.comparisons[0]));
+  }
+  const tables = markdownOf(results);
   writeFileSync(
     path,
-    page.replace(GENERATED, () => `${parts.join('\n\n')}\n`),
+    page.replace(GENERATED, (old) => (append ? `${old}\n${tables}\n` : `${tables}\n\n${PLOT}\n`)),
   );
 }

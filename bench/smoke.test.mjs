@@ -8,7 +8,7 @@ import { promisify } from 'node:util';
 import { afterAll, expect, it } from 'vitest';
 import { LOADS } from './etcd-tool.mjs';
 import { parseOptions } from './options.mjs';
-import { appended, publishResults } from './publish.mjs';
+import { publishResults } from './publish.mjs';
 
 const run = promisify(execFile);
 const directory = mkdtempSync(join(tmpdir(), 'etcd-bench-smoke-'));
@@ -29,10 +29,10 @@ it('measures every load and generates the page and plot from the result', async 
   expect(stdout).not.toMatch(/NaN|undefined/);
   mkdirSync(join(directory, 'results'));
   copyFileSync(join(import.meta.dirname, 'README.md'), join(directory, 'README.md'));
-  publishResults(JSON.parse(read('out.json')), directory);
+  publishResults(JSON.parse(read('out.json')), { directory });
   expect(read('README.md')).toContain(stdout);
   expect(read('results/current.svg').match(/<circle/g)).toHaveLength(6 * LOADS.length);
-  publishResults(appended(JSON.parse(read('out.json')), directory), directory);
+  publishResults(JSON.parse(read('out.json')), { append: true, directory });
   expect(read('README.md').split(stdout)).toHaveLength(3);
 });
 

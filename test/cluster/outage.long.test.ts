@@ -1,6 +1,6 @@
 // The leader is killed again and again; how long until another leads, and until the next write is
 // acknowledged, beside an etcd in the same run, kill by kill in turns. KILLS and SIZE choose the
-// run; RESULTS names a file for the figures, such as one in bench/results.
+// run; RESULTS names a file for the figures.
 
 import { expect, it } from 'vitest';
 import { type Cluster, withCluster } from './support/cluster.ts';

@@ -1,4 +1,4 @@
-// Figures of a run, for whoever asks for them: RESULTS names a file, such as one in bench/results.
+// Figures of a run, for whoever asks for them: RESULTS names a file.
 
 import { mkdir, writeFile } from 'node:fs/promises';
 import { cpus, release } from 'node:os';
