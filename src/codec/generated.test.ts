@@ -4,6 +4,7 @@ import protobuf from 'protobufjs';
 import { describe, expect, it } from 'vitest';
 import { Prng } from '../../test/compat/random.ts';
 import { loadProtos } from '../../test/support/protos.ts';
+import { varint } from '../../test/support/varint.ts';
 import * as authpb from './gen/authpb.ts';
 import * as etcdserverpb from './gen/etcdserverpb.ts';
 import * as leasepb from './gen/leasepb.ts';
@@ -193,13 +194,6 @@ function expectValue(field: protobuf.Field, ours: unknown, expected: unknown, at
 
 function bytesOf(type: protobuf.Type, message: Plain): Buffer {
   return Buffer.from(type.encode(type.fromObject(message)).finish());
-}
-
-function varint(value: bigint): Buffer {
-  const bytes: number[] = [];
-  let rest = BigInt.asUintN(64, value);
-  for (; rest > 0x7fn; rest >>= 7n) bytes.push(Number(rest & 0x7fn) | 0x80);
-  return Buffer.from([...bytes, Number(rest)]);
 }
 
 function tagged(field: number, wire: number, body: Buffer): Buffer {

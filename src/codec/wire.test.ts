@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest';
+import { varint } from '../../test/support/varint.ts';
 import { decodeTxnRequest } from './gen/etcdserverpb.ts';
 import { decodeHealthCheckRequest } from './gen/grpc.ts';
 import {
@@ -23,13 +24,6 @@ function nested(levels: number): Buffer {
     }
   }
   return Buffer.concat(heads.reverse());
-}
-
-function varint(value: number): number[] {
-  const bytes: number[] = [];
-  let rest = value;
-  for (; rest > 0x7f; rest = Math.floor(rest / 128)) bytes.push((rest % 128) | 0x80);
-  return [...bytes, rest];
 }
 
 describe('a counted quantity', () => {

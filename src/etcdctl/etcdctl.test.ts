@@ -3,8 +3,8 @@ import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
+import { runCommand } from '../../test/support/command.ts';
 import { must } from '../base/assert.ts';
-import { execute } from '../commands/command-line.ts';
 import { type EtcdCluster, startCluster } from '../index.ts';
 import { etcdctl } from './program.ts';
 
@@ -39,17 +39,9 @@ afterAll(async () => {
 });
 
 async function run(...words: readonly string[]) {
-  let [out, err] = ['', ''];
   const isTold = words.some((word) => word.startsWith('--endpoints')) || words[0] === '__complete';
   const args = isTold ? words : [...words, `--endpoints=${endpoint}`];
-  const code = await execute(etcdctl, args, {
-    out: (text) => {
-      out += Buffer.from(text as string).toString();
-    },
-    err: (text) => {
-      err += text;
-    },
-  });
+  const { code, stdout: out, stderr: err } = await runCommand(etcdctl, args);
   return { code, out, err };
 }
 

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { execute } from '../commands/command-line.ts';
+import { runCommand } from '../../test/support/command.ts';
 import { parseKeyFile } from '../config/key-file.ts';
 import { type Etcd, startEtcd } from '../index.ts';
 import { seededRandom } from '../platform/random.ts';
@@ -12,13 +12,9 @@ const directory = mkdtempSync(join(tmpdir(), 'transfer-'));
 afterAll(() => rmSync(directory, { recursive: true }));
 
 async function run(etcd: Etcd, ...words: readonly string[]) {
-  const [out, err]: [unknown[], unknown[]] = [[], []];
   const args = [...words, `--endpoints=${etcd.clientUrls[0]}`, '--command-timeout=60s'];
-  const code = await execute(etcdctl, args, {
-    out: (text) => out.push(text),
-    err: (text) => err.push(text),
-  });
-  return { code, out: out.join(''), err: err.join('') };
+  const { code, stdout: out, stderr: err } = await runCommand(etcdctl, args);
+  return { code, out, err };
 }
 
 function saved(text: string, format = 'json'): string {

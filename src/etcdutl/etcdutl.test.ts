@@ -3,25 +3,9 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { utl } from '../../test/etcdutl/support.ts';
 import { metaRows } from '../base/buckets.ts';
-import { execute } from '../commands/command-line.ts';
 import { LevelEngine } from '../storage/level-engine.ts';
-
-import { etcdutl } from './commands.ts';
-
-async function say(...words: readonly string[]) {
-  let stdout = '';
-  let stderr = '';
-  const code = await execute(etcdutl, words, {
-    out: (text) => {
-      stdout += String(text);
-    },
-    err: (text) => {
-      stderr += text;
-    },
-  });
-  return { code, stdout, stderr };
-}
 
 describe('completion', () => {
   it.each([
@@ -32,11 +16,11 @@ describe('completion', () => {
     [['completion', 'b'], 'bash\n:4\n'],
     [['bogus', ''], ':0\n'],
   ])('proposes what may follow %j', async (words, proposals) => {
-    expect(await say('__complete', ...words)).toEqual({ code: 0, stdout: proposals, stderr: '' });
+    expect(await utl('__complete', ...words)).toEqual({ code: 0, stdout: proposals, stderr: '' });
   });
 
   it.each(['bash', 'zsh', 'fish', 'powershell'])('has a script for %s', async (shell) => {
-    const { code, stdout } = await say('completion', shell);
+    const { code, stdout } = await utl('completion', shell);
     expect(code).toBe(0);
     expect(stdout).toContain('__complete');
   });
@@ -50,7 +34,7 @@ describe('migrate', () => {
       await engine.write([{ key: metaRows.storageVersion, value: Buffer.from('3.7.0') }]);
       await engine.close();
       const to = (version: string) =>
-        say('migrate', '--data-dir', dir, '--target-version', version);
+        utl('migrate', '--data-dir', dir, '--target-version', version);
       expect((await to('3.7')).stderr).toMatch(
         /storage version up-to-date\t\{"storage-version": "3\.7"\}\n$/,
       );

@@ -1,43 +1,22 @@
 import { describe, expect, it } from 'vitest';
+import { MemoryRows } from '../../test/support/memory-rows.ts';
+import { must } from '../base/assert.ts';
 import { bucketRange, buckets } from '../base/buckets.ts';
 import { errors } from '../base/errors.ts';
-import { PackedRows } from '../base/packed-rows.ts';
-import type { Row, Rows } from '../base/ports.ts';
+import type { Row } from '../base/ports.ts';
 import { finish } from '../base/steps.ts';
-import { type Key, keyFromText, type LeaseId, type RowKey } from '../base/types.ts';
+import { type Key, keyFromText, type LeaseId } from '../base/types.ts';
 import { Lessor } from './lessor.ts';
 
 const MIN_TTL = 2;
 const ELECTION_MS = 1000;
 
-class RowMap implements Rows {
-  readonly rows = new Map<RowKey, Uint8Array>();
-
-  get(key: RowKey): Uint8Array | null {
-    return this.rows.get(key) ?? null;
-  }
-
-  put(key: RowKey, value: Uint8Array): void {
-    this.rows.set(key, value);
-  }
-
-  delete(key: RowKey): void {
-    this.rows.delete(key);
-  }
-
-  async scan(): Promise<readonly Row[]> {
-    return this.all();
-  }
-
-  async *walk(): AsyncGenerator<PackedRows> {
-    yield PackedRows.of(bucketRange(buckets.lease), this.all());
-  }
-
+class RowMap extends MemoryRows {
   all(): readonly Row[] {
     const { from, to } = bucketRange(buckets.lease);
-    return [...this.rows]
-      .filter(([key]) => key >= from && key < to)
-      .map(([key, value]) => ({ key, value }));
+    return this.keys()
+      .filter((key) => key >= from && key < to)
+      .map((key) => ({ key, value: must(this.get(key), 'a row') }));
   }
 }
 

@@ -6,6 +6,7 @@ import { execFile } from 'node:child_process';
 import { mkdtemp, readFile, rm, symlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { describe, expect, it } from 'vitest';
 import { until } from '../compat/servers.ts';
@@ -95,12 +96,6 @@ async function interrupted(cluster: Cluster, member: Member): Promise<number> {
 
 function minorOf({ version }: Program): string {
   return version.replace(/\.\d+$/, '');
-}
-
-function pause(ms: number): Promise<void> {
-  return new Promise((done) => {
-    setTimeout(done, ms);
-  });
 }
 
 it('gives back a folder of 3.6 after a downgrade', { timeout: TEST_MS_MAX }, async () => {

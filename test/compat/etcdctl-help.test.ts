@@ -3,24 +3,16 @@
 import { spawnSync } from 'node:child_process';
 import { describe, expect, it } from 'vitest';
 import { type Command, nameOf } from '../../src/commands/command.ts';
-import { execute } from '../../src/commands/command-line.ts';
 import { etcdctl } from '../../src/etcdctl/program.ts';
+import { runCommand } from '../support/command.ts';
 import { findBinaries } from './binaries.ts';
 
 const { ctls } = await findBinaries();
 const theirs = ctls.find(({ version }) => version.startsWith('3.7.'));
 
 async function ours(args: readonly string[]): Promise<string> {
-  let [out, err] = ['', ''];
-  const code = await execute(etcdctl, args, {
-    out: (text) => {
-      out += String(text);
-    },
-    err: (text) => {
-      err += text;
-    },
-  });
-  return `exit ${code}\n${out}\n${err}`;
+  const { code, stdout, stderr } = await runCommand(etcdctl, args);
+  return `exit ${code}\n${stdout}\n${stderr}`;
 }
 
 function expected(args: readonly string[]): string {

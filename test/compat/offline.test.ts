@@ -7,7 +7,8 @@ import { expect, it, onTestFinished } from 'vitest';
 import { etcdctl } from '../../src/etcdctl/program.ts';
 import { connect, startEtcd } from '../../src/index.ts';
 import { stateOfMember } from '../etcdutl/salvaged.ts';
-import { DB, newDirectory, run, utl } from '../etcdutl/support.ts';
+import { DB, newDirectory, utl } from '../etcdutl/support.ts';
+import { runCommand } from '../support/command.ts';
 import { flipBit, largeValue } from '../support/damage.ts';
 import { findBinaries } from './binaries.ts';
 import { childEnv, MEMBER_FLAGS, Server } from './servers.ts';
@@ -24,7 +25,7 @@ async function backup() {
   await etcd.client.put('lost', VALUE);
   await etcd.client.put('leased', '1', { lease: await etcd.client.lease(1000) });
   await etcd.client.rpc.roleAdd({ name: 'reader' });
-  await run(etcdctl, ['--endpoints', etcd.clientUrls.join(), 'snapshot', 'save', path]);
+  await runCommand(etcdctl, ['--endpoints', etcd.clientUrls.join(), 'snapshot', 'save', path]);
   return { path, state: await stateOfMember(etcd.client).finally(() => etcd.close()) };
 }
 
@@ -33,7 +34,7 @@ it.runIf(older !== undefined)('etcdctl snapshot status prints what that of 3.4 d
   for (const format of ['simple', 'json', 'fields']) {
     const words = ['snapshot', 'status', path, '-w', format];
     const { stdout } = await exec(older?.path ?? '', words, { env: childEnv() });
-    expect(await run(etcdctl, words)).toEqual({ code: 0, stdout, stderr: '' });
+    expect(await runCommand(etcdctl, words)).toEqual({ code: 0, stdout, stderr: '' });
   }
 });
 

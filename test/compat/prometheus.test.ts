@@ -2,7 +2,7 @@
 // ship, and then every expression is evaluated: of Pigsty's dashboards and rules, of etcd's mixin,
 // and of the dashboard and the rules under docs/monitoring. An alert must be silent here, and what
 // it looks at must have data.
-import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
+import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -11,6 +11,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { type EtcdCluster, startCluster } from '../../src/index.ts';
 import { freePort } from '../support/ports.ts';
+import { Program } from '../support/program.ts';
 import { LineStream } from './http-client.ts';
 import { until } from './servers.ts';
 
@@ -56,7 +57,7 @@ const EMPTY: readonly (readonly [pattern: RegExp, reason: string])[] = [
 
 let cluster: EtcdCluster;
 let dir: string;
-let child: ChildProcess | null = null;
+let scraper: Program | undefined;
 let base: string;
 let watches: readonly LineStream[] = [];
 let expressions: Expressions;
@@ -72,15 +73,15 @@ beforeAll(async () => {
   const ours = await readFile(new URL('rules.yml', MONITORING), 'utf8');
   await writeFile(join(dir, 'rules.yml'), ours);
   await writeFile(join(dir, 'prometheus.yml'), JSON.stringify(scraping(cluster.clientUrls)));
-  child = spawn(
-    prometheus,
+  scraper = new Program(
     [
+      prometheus,
       `--config.file=${join(dir, 'prometheus.yml')}`,
       `--storage.tsdb.path=${join(dir, 'data')}`,
       `--web.listen-address=127.0.0.1:${port}`,
       '--log.level=error',
     ],
-    { stdio: 'inherit' },
+    { writeTo: 2 },
   );
   watches = cluster.clientUrls.map((url) => {
     const body = '{"create_request":{"key":"aw==","range_end":"bA=="}}';
@@ -97,11 +98,7 @@ beforeAll(async () => {
 
 afterAll(async () => {
   for (const watch of watches) watch.close();
-  if (child !== null) {
-    const ended = new Promise((resolve) => child?.once('exit', resolve));
-    child.kill('SIGTERM');
-    await ended;
-  }
+  await scraper?.stop();
   await cluster?.close();
   if (dir !== undefined) await rm(dir, { recursive: true, force: true });
 });

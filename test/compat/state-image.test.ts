@@ -20,10 +20,10 @@ import { Wal } from '../../src/wal/wal.ts';
 import { sourceOf } from '../support/bytes-source.ts';
 import { Follower, type Sent, startLeader } from '../support/follower.ts';
 import { LoneReplica } from '../support/lone-replica.ts';
+import { varint } from '../support/varint.ts';
 import { findBinaries } from './binaries.ts';
-import { GrpcClient } from './client.ts';
-import { decode, type Message, method } from './proto.ts';
 import { ADVERTISED_PEER_URL, olderThan, Server } from './servers.ts';
+import { ask } from './snapshot-content.ts';
 
 const LEASE = 0x7001n as LeaseId;
 const REMOVED = 0x99n as MemberId;
@@ -78,8 +78,8 @@ async function receiveInto(dataDir: string, leader: LoneReplica): Promise<void> 
   const hex = (n: number): string => n.toString(16).padStart(16, '0');
   const data = encodeSnapshot({ metadata, data: membership });
   const file = Buffer.concat([
-    varintField(0x08, crc32c(data)),
-    varintField(0x12, data.length),
+    Buffer.of(0x08, ...varint(crc32c(data))),
+    Buffer.of(0x12, ...varint(data.length)),
     data,
   ]);
   await writeFile(join(snap, `${hex(metadata.term)}-${hex(metadata.index)}.snap`), file);
@@ -133,24 +133,6 @@ async function sentTo(learner: MemberId, etcd: Server, body: Buffer): Promise<Se
   const confState = { ...EMPTY_CONF_STATE, voters: [voter], learners: [learner] };
   const snapshot = { metadata: { index, term, confState }, data: Buffer.alloc(0) };
   return { message: { type: 'snap', from: voter, to: learner, term, snapshot }, body };
-}
-
-function varintField(tag: number, value: number): Buffer {
-  const bytes = [tag];
-  let rest = value;
-  for (; rest > 0x7f; rest = Math.floor(rest / 128)) bytes.push((rest % 128) | 0x80);
-  return Buffer.from([...bytes, rest]);
-}
-
-async function ask(server: Server, name: string, request: Message): Promise<Message> {
-  const client = new GrpcClient(server.endpoint);
-  try {
-    const { code, text, messages } = await client.unary(name, request);
-    expect({ name, code, text }).toEqual({ name, code: 0, text: '' });
-    return decode(method(name).response, messages[0] ?? Buffer.alloc(0));
-  } finally {
-    client.close();
-  }
 }
 
 describe.runIf(restorers.length > 0)('a state sent to another member', () => {

@@ -1,5 +1,7 @@
 // Broken gRPC requests and the exact answers of etcd 3.7.1 (grpc-go 1.8x, protobuf-go), as recorded
 // from it. A client library that reports these texts must see the same from this server.
+
+import { varint } from '../support/varint.ts';
 import { grpcFrame, type RawCall } from './raw-http2.ts';
 
 export interface Fault extends RawCall {
@@ -285,12 +287,4 @@ function nestedTxn(depth: number): Buffer {
     }
   }
   return bytes;
-}
-
-function varint(value: number): Buffer {
-  const bytes: number[] = [];
-  let rest = value;
-  for (; rest > 0x7f; rest = Math.floor(rest / 128)) bytes.push((rest % 128) | 0x80);
-  bytes.push(rest);
-  return Buffer.from(bytes);
 }

@@ -1,8 +1,7 @@
 // Kills a loaded server again and again; see kill9.ts for what must hold afterwards.
 // KILLS, CLIENTS and SEED choose the run; RESULTS names a file for the figures.
-import { mkdir, writeFile } from 'node:fs/promises';
-import { dirname } from 'node:path';
 import { expect, it } from 'vitest';
+import { writeResults } from '../cluster/support/results.ts';
 import { nodeCommand } from '../compat/binaries.ts';
 import { runKills } from './kill9.ts';
 
@@ -16,11 +15,7 @@ it(`loses nothing in ${KILLS} kills under load`, { timeout: KILLS * CYCLE_MS_MAX
   const options = { command: nodeCommand(), kills: KILLS, clients: CLIENTS, seed: SEED };
   const report = await runKills(options);
   console.log(report);
-  const { RESULTS } = process.env;
-  if (RESULTS !== undefined) {
-    await mkdir(dirname(RESULTS), { recursive: true });
-    await writeFile(RESULTS, `${JSON.stringify(report, null, 2)}\n`);
-  }
+  await writeResults('kills under load', report);
   expect(report.failures).toEqual([]);
   expect(report.kills).toBe(KILLS);
   expect(report.acknowledged).toBeGreaterThan(KILLS * 10);

@@ -8,9 +8,10 @@ import { etcdctl } from '../../src/etcdctl/program.ts';
 import { executeV2 } from '../../src/etcdctl/v2/program.ts';
 import { etcdutl } from '../../src/etcdutl/commands.ts';
 import { startEtcd } from '../../src/index.ts';
+import { runCommand } from '../support/command.ts';
 import { Program as Process } from '../support/program.ts';
 import { v2 } from '../support/v2.ts';
-import { copyOf, DB, newPath, run, utl } from './support.ts';
+import { copyOf, DB, newPath, utl } from './support.ts';
 
 describe('snapshot status and restore', () => {
   const VALUE = 'a value that is easy to find';
@@ -20,7 +21,7 @@ describe('snapshot status and restore', () => {
     backup = newPath('backup.db');
     const etcd = await startEtcd();
     await etcd.client.put('key', VALUE);
-    await run(etcdctl, ['--endpoints', etcd.clientUrls.join(), 'snapshot', 'save', backup]);
+    await runCommand(etcdctl, ['--endpoints', etcd.clientUrls.join(), 'snapshot', 'save', backup]);
     await etcd.close();
   });
 
@@ -44,10 +45,10 @@ describe('snapshot status and restore', () => {
     writeFileSync(path, change(readFileSync(backup)));
     const refused = { code: 1, stdout: '', stderr: expect.stringContaining(reason) };
     for (const program of [etcdutl, etcdctl]) {
-      expect(await run(program, ['snapshot', 'status', path])).toEqual(refused);
-      expect(await run(program, ['snapshot', 'restore', path, '--data-dir', newPath()])).toEqual(
-        refused,
-      );
+      expect(await runCommand(program, ['snapshot', 'status', path])).toEqual(refused);
+      expect(
+        await runCommand(program, ['snapshot', 'restore', path, '--data-dir', newPath()]),
+      ).toEqual(refused);
     }
   });
 
@@ -63,10 +64,10 @@ describe('snapshot status and restore', () => {
 
   it('work in etcdctl', async () => {
     const dataDir = newPath();
-    const { stdout } = await run(etcdctl, ['snapshot', 'status', backup]);
+    const { stdout } = await runCommand(etcdctl, ['snapshot', 'status', backup]);
     expect(stdout).toMatch(/^[0-9a-f]+, 2, \d+, \d+ kB\n$/);
     const words = ['--endpoints=127.0.0.1:1', 'snapshot', 'restore', backup, '--data-dir', dataDir];
-    expect((await run(etcdctl, words)).code).toBe(0);
+    expect((await runCommand(etcdctl, words)).code).toBe(0);
     const etcd = await startEtcd({ dataDir });
     expect(await etcd.dump().finally(() => etcd.close())).toEqual({ key: VALUE });
   });
@@ -89,9 +90,9 @@ describe('an unknown subcommand', () => {
         ['help', ...path, 'nosuch'],
       ]) {
         const failed = { code: 1, stdout: '', stderr: expect.stringMatching(/unknown/i) };
-        expect(await run(program, words), words.join(' ')).toEqual(failed);
+        expect(await runCommand(program, words), words.join(' ')).toEqual(failed);
       }
-      expect((await run(program, path)).code).toBe(0);
+      expect((await runCommand(program, path)).code).toBe(0);
     }
   });
 
@@ -113,7 +114,9 @@ describe('an unknown subcommand', () => {
 
   it('leaves abbreviations as they were', async () => {
     expect((await utl('s', 's')).stderr).toContain('snapshot status requires');
-    expect((await run(etcdctl, ['snapshot', 's'])).stderr).toContain('snapshot save expects');
+    expect((await runCommand(etcdctl, ['snapshot', 's'])).stderr).toContain(
+      'snapshot save expects',
+    );
   });
 });
 

@@ -4,27 +4,13 @@ import { createHash } from 'node:crypto';
 import { cpSync, lstatSync, mkdtempSync, readdirSync, readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { Program } from '../../src/commands/command.ts';
-import { execute } from '../../src/commands/command-line.ts';
 import { etcdutl } from '../../src/etcdutl/commands.ts';
+import { runCommand } from '../support/command.ts';
 
 export const DB = 'member/snap/db';
 
-export async function run(program: Program, words: readonly string[]) {
-  let [stdout, stderr] = ['', ''];
-  const code = await execute(program, words, {
-    out: (text) => {
-      stdout += String(text);
-    },
-    err: (text) => {
-      stderr += text;
-    },
-  });
-  return { code, stdout, stderr };
-}
-
 export function utl(...words: readonly string[]) {
-  return run(etcdutl, words);
+  return runCommand(etcdutl, words);
 }
 
 export function newDirectory(): string {

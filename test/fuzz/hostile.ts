@@ -8,8 +8,9 @@
 
 import { type ClientHttp2Session, type ClientHttp2Stream, connect } from 'node:http2';
 import type { Prng } from '../compat/random.ts';
+import { varint } from '../support/varint.ts';
 import { type Attack, type AttackContext, OWN_PREFIX } from './attack.ts';
-import { grpcMessage, varint } from './messages.ts';
+import { grpcMessage } from './messages.ts';
 import { pause, Wire } from './wire.ts';
 
 const KEYS = 100_000;

@@ -6,6 +6,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Prng } from '../compat/random.ts';
+import { varint } from '../support/varint.ts';
 
 interface Field {
   readonly name: string;
@@ -171,14 +172,6 @@ function jsonValue(random: Prng, value: Value, type: string, oddity: number): st
   }
   if (typeof value === 'string') return JSON.stringify(value);
   return Buffer.isBuffer(value) ? `"${value.toString('base64')}"` : jsonOf(random, value, oddity);
-}
-
-export function varint(value: bigint | number): Buffer {
-  let rest = BigInt.asUintN(64, BigInt(value));
-  const bytes: number[] = [];
-  for (; rest > 0x7fn; rest >>= 7n) bytes.push(Number(rest & 0x7fn) | 0x80);
-  bytes.push(Number(rest));
-  return Buffer.from(bytes);
 }
 
 /** Bytes changed, cut out, doubled or put in; the length may change. */

@@ -9,8 +9,9 @@
 
 import { createServer, type ServerResponse } from 'node:http';
 import type { Prng } from '../compat/random.ts';
+import { varint } from '../support/varint.ts';
 import type { Attack, AttackContext } from './attack.ts';
-import { mutate, noise, varint } from './messages.ts';
+import { mutate, noise } from './messages.ts';
 import { pause, Wire } from './wire.ts';
 
 const STREAM_ROUND_MS = 1500;

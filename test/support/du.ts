@@ -2,9 +2,9 @@
 import { expect } from 'vitest';
 import { Connection } from '../../src/client/connection.ts';
 import { rangeOf } from '../../src/client/pairs.ts';
-import { execute } from '../../src/commands/command-line.ts';
 import { sizesOf } from '../../src/etcdctl/key-sizes.ts';
 import { etcdctl } from '../../src/etcdctl/program.ts';
+import { runCommand } from './command.ts';
 
 interface Row {
   readonly prefix: string;
@@ -14,17 +14,9 @@ interface Row {
 }
 
 export async function runDu(endpoint: string, words: readonly string[]) {
-  const said = { out: '', err: '' };
   const args = ['du', ...words, `--endpoints=${endpoint}`, '--command-timeout=30s'];
-  const code = await execute(etcdctl, args, {
-    out: (text) => {
-      said.out += text;
-    },
-    err: (text) => {
-      said.err += text;
-    },
-  });
-  return { code, ...said };
+  const { code, stdout: out, stderr: err } = await runCommand(etcdctl, args);
+  return { code, out, err };
 }
 
 export async function duOf(endpoint: string, ...words: string[]) {

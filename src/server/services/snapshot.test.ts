@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import { expect, it } from 'vitest';
 import { sourceOf } from '../../../test/support/bytes-source.ts';
+import { FakeCaller } from '../../../test/support/services.ts';
 import { allBuckets } from '../../base/buckets.ts';
 import { errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
@@ -9,7 +10,6 @@ import type { RowKey } from '../../base/types.ts';
 import { BboltReader } from '../../bbolt/reader.ts';
 import type { SnapshotResponse } from '../../codec/gen/etcdserverpb.ts';
 import { MemoryEngine } from '../../storage/memory-engine.ts';
-import type { Caller } from '../calls/access.ts';
 import type { Output } from '../calls/rpc.ts';
 import type { Basis } from './basis.ts';
 import { createSnapshot } from './maintenance.ts';
@@ -41,27 +41,6 @@ class CountedEngine extends MemoryEngine {
         await view.close();
       },
     };
-  }
-}
-
-class TestCaller implements Caller {
-  readonly commonName = '';
-  readonly overGateway = false;
-  cancelled = false;
-  readonly #waiting = new Set<() => void>();
-
-  metadata(): null {
-    return null;
-  }
-
-  onCancel(fn: () => void): () => void {
-    this.#waiting.add(fn);
-    return () => this.#waiting.delete(fn);
-  }
-
-  cancel(): void {
-    this.cancelled = true;
-    for (const fn of this.#waiting) fn();
   }
 }
 
@@ -122,7 +101,7 @@ async function setUp(rows: readonly RowWrite[] = []) {
     },
   };
   const start = createSnapshot(basis as unknown as Basis, engine);
-  const take = (output = new TestOutput(), caller = new TestCaller()): TestOutput => {
+  const take = (output = new TestOutput(), caller = new FakeCaller()): TestOutput => {
     start({}, caller, output).then(
       () => output.end(null),
       (error: unknown) => output.end(error),
@@ -234,7 +213,7 @@ it('gives way to others after every few rows', async () => {
 it('ends when the caller goes away, also while it waits for the network', async () => {
   for (const buffered of [0, 2 * limits.snapshotBufferedBytesMax]) {
     const { take, engine } = await setUp(large);
-    const caller = new TestCaller();
+    const caller = new FakeCaller();
     const output = new TestOutput();
     output.onSend = () => {
       output.bufferedBytes = buffered;

@@ -3,6 +3,7 @@
 // refuses to know what happens to the cluster.
 
 import { performance } from 'node:perf_hooks';
+import { setTimeout as pause } from 'node:timers/promises';
 import type { Message } from '../../compat/proto.ts';
 import { Prng } from '../../compat/random.ts';
 import { until } from '../../compat/servers.ts';
@@ -264,10 +265,4 @@ function pairsOf(message: Message): readonly KeyValue[] {
     value: String(kv['value'] ?? ''),
     modRevision: Number(kv['mod_revision']),
   }));
-}
-
-function pause(ms: number): Promise<void> {
-  return new Promise((resolve) => {
-    setTimeout(resolve, ms);
-  });
 }
