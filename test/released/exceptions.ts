@@ -3,7 +3,7 @@ import type { Result } from './project.ts';
 
 export interface Exception {
   readonly commit: string;
-  /** The wrong result that was corrected, or the later release that holds instead. */
+  /** The wrong result that was corrected. */
   readonly reason: string;
   /** For each test, a part of its name and a part of its failure. */
   readonly tests: Readonly<Record<string, string>>;
@@ -17,23 +17,6 @@ export const EXCEPTIONS: readonly Exception[] = [
       '{"memory":true,"dataDir":"nowhere"} is refused': 'to be an instance of ValueError',
       '{"memory":false} is refused': 'to be an instance of ValueError',
       '{"walDir":"nowhere"} is refused': 'to be an instance of ValueError',
-    },
-  },
-  {
-    commit: '50064bc',
-    reason: 'eefdbee reworded these messages. Its version of each test has the same other checks.',
-    tests: {
-      'is refused when it is none': `including 'not by dely' but got`,
-      'goes on without its leader': `including 'm4 is no member of the cluster`,
-      'cut one direction': `including 'a share from 0 to 1' but got`,
-      '{"listen-client-urls":[]} is refused': 'to match /^unknown option',
-      '{"listenClientUrl":[]} is refused': 'to match /^unknown option',
-      'are as many as were asked for': `including 'putt is no method' but got`,
-      "has etcd's code and text": `to contain 'ask for a new one`,
-      'does not repeat a write whose answer was lost': `to contain 'read before you repeat it'`,
-      'refuses an unknown range': `including 'name a key, all below' but got`,
-      'refuses a time to live': `including 'ends with its lease' but got`,
-      'refuses a lease by number': `including 'option lease is' but got`,
     },
   },
 ];

@@ -1,8 +1,10 @@
 // Each release's own client and test kit tests and doc examples run and compile with this build.
-import { appendFile, writeFile } from 'node:fs/promises';
+// The slow ones are in slow-programs.long.test.ts.
+import { appendFile, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { it } from 'vitest';
-import { RELEASES } from '../support/releases.mjs';
+import { builtRelease, RELEASES } from '../support/releases.mjs';
+import { CONTRADICTIONS } from './contradictions.ts';
 import { breaks, EXCEPTIONS } from './exceptions.ts';
 import { compile, projectOf, runExamples, runTests } from './project.ts';
 
@@ -17,7 +19,6 @@ const SECOND = [
   'test/runners.test.ts',
   'test/stories.test.ts',
 ];
-/** Without embed-model.slow.test.ts, which alone takes a minute of CPU time. */
 const THIRD = [
   ...SECOND,
   'src/client/resilience.test.ts',
@@ -82,6 +83,17 @@ it('reports a build that behaves or compiles differently', TIMEOUT, async ({ exp
     /^test\/missing.test.ts: no test ran/,
   ]) {
     expect(found).toContainEqual(expect.stringMatching(expected));
+  }
+});
+
+it('replaces only texts on which the two releases disagree', TIMEOUT, async ({ expect }) => {
+  for (const [path, texts] of Object.entries(CONTRADICTIONS)) {
+    const before = await readFile(join(await builtRelease('50064bc'), path), 'utf8');
+    const after = await readFile(join(await builtRelease('eefdbee'), path), 'utf8');
+    for (const [old, text] of Object.entries(texts)) {
+      const found = [before.includes(old), after.includes(old), after.includes(text)];
+      expect(found, old).toEqual([true, false, true]);
+    }
   }
 });
 

@@ -6,16 +6,18 @@ import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { promisify } from 'node:util';
 import { builtRelease } from '../support/releases.mjs';
+import { CONTRADICTIONS } from './contradictions.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 const RUN_MS_MAX = 900_000;
 
 /** Removed, so that no test can pass by running the release's own member or client. */
-const IMPLEMENTATION = ['server', 'member', 'embed', 'client/client.ts', 'client/connection.ts'];
+const IMPLEMENTATION = ['server', 'member', 'embed', 'client/connection.ts'];
 const PACKAGE = `export * from 'etcd-node';`;
 /** The modules from which the tests import public names. Other modules give them only helpers. */
 const PUBLIC_MODULES: Readonly<Record<string, string>> = {
   'index.ts': PACKAGE,
+  'client/client.ts': PACKAGE,
   'client/errors.ts': PACKAGE,
   'client/txn.ts': PACKAGE,
   'simulation/options.ts': PACKAGE,
@@ -51,14 +53,14 @@ export async function projectOf(commit: string): Promise<Project> {
   const dir = await mkdtemp(join(tmpdir(), `etcd-released-${commit}-`));
   const copy = (from: string, name: string) =>
     cp(join(from, name), join(dir, name), { recursive: true });
-  for (const name of ['src', 'test', 'docs', 'tsconfig.json']) await copy(release, name);
+  for (const name of ['src', 'test', 'docs', 'LICENSE', 'tsconfig.json']) await copy(release, name);
   // The package's manifest lets the project import it by name.
   for (const name of ['dist', 'package.json']) await copy(ROOT, name);
   await symlink(join(ROOT, 'node_modules'), join(dir, 'node_modules'));
   for (const path of IMPLEMENTATION) {
     await rm(join(dir, 'src', path), { recursive: true, force: true });
   }
-  const edit = async (path: string, old: RegExp, text: string): Promise<void> => {
+  const edit = async (path: string, old: RegExp | string, text: string): Promise<void> => {
     const file = join(dir, path);
     if (existsSync(file)) await writeFile(file, (await readFile(file, 'utf8')).replace(old, text));
   };
@@ -70,6 +72,12 @@ export async function projectOf(commit: string): Promise<Project> {
   await edit('test/embed.test.ts', /'\/nowhere'/g, `'nowhere'`);
   // bc62f5b expects some of these to be rejected, but handles that only later.
   await edit('test/embed.test.ts', /await answers\[0\];/, 'void Promise.allSettled(answers); $&');
+  // The last part of this file runs the release's own grpc-proxy, which needs its server.
+  await edit('test/compat/client-stories.test.ts', /^import \{ startProxy.*/m, '');
+  await edit('test/compat/client-stories.test.ts', /^clientStories\(.*/ms, '');
+  for (const [path, texts] of commit === '50064bc' ? Object.entries(CONTRADICTIONS) : []) {
+    for (const [old, text] of Object.entries(texts)) await edit(path, old, text);
+  }
   await writeFile(join(dir, 'test/stories.test.ts'), STORIES);
   await mkdir(join(dir, 'bin'));
   const etcdctl = `#!/bin/sh\nexec node "$(dirname "$0")/../dist/etcdctl.js" "$@"\n`;
@@ -100,9 +108,9 @@ async function examplesOf(release: string): Promise<Map<string, string>> {
 }
 
 /** Never rejects: `failure` has the output of a program that did not exit with 0. */
-async function execute(cwd: string, file: string, args: readonly string[]) {
+async function execute(cwd: string, file: string, args: readonly string[], more = {}) {
   const PATH = `${join(cwd, 'bin')}${delimiter}${process.env['PATH']}`;
-  const env = { PATH, TMPDIR: tmpdir() };
+  const env = { ...more, PATH, TMPDIR: tmpdir() };
   const options = { cwd, env, timeout: RUN_MS_MAX, maxBuffer: 1 << 26 };
   return promisify(execFile)(file, args, options).then(
     ({ stdout }) => ({ stdout, failure: null }),
@@ -111,11 +119,15 @@ async function execute(cwd: string, file: string, args: readonly string[]) {
 }
 
 /** Runs `tests` and the examples that are tests. A file that has no test fails. */
-export async function runTests(project: Project, tests: readonly string[]): Promise<Result[]> {
+export async function runTests(
+  project: Project,
+  tests: readonly string[],
+  env: NodeJS.ProcessEnv = {},
+): Promise<Result[]> {
   const { dir, examples } = project;
   const files = [...tests, ...[...examples.keys()].filter((path) => path.endsWith('.test.mjs'))];
   const args = [join(import.meta.dirname, 'run-vitest.mjs'), ...files];
-  const { failure } = await execute(dir, process.execPath, args);
+  const { failure } = await execute(dir, process.execPath, args, env);
   const report = join(dir, 'results.json');
   if (!existsSync(report)) throw new Error(`Vitest left no results: ${failure}`);
   const results: Result[] = JSON.parse(await readFile(report, 'utf8'));
