@@ -61,6 +61,7 @@ export class Registry {
     if (operation.returns !== undefined) return { [operation.returns[0]]: await run() };
     if (operation.creates === undefined) {
       await run();
+      checkOpen(entry.owner);
       return describe(entry);
     }
     if (result === 'link' || result === 'fault') {
@@ -112,7 +113,7 @@ export class Registry {
       this.#forget(spent);
     }
     const object = await create();
-    if (owner.isClosed) throw new ControlError(404, 'the store or cluster has been closed');
+    checkOpen(owner);
     const entry = this.#add({ resource, object, owner, cause });
     owner.owned.add(entry);
     return describe(entry);
@@ -146,6 +147,11 @@ export class Registry {
     this.#entries.delete(entry.path);
     entry.owner.owned.delete(entry);
   }
+}
+
+/** An operation that a close has overtaken may have done only a part of its work. */
+function checkOpen({ isClosed }: Owner): void {
+  if (isClosed) throw new ControlError(404, 'the store or cluster is closed');
 }
 
 function pathOf(resource: Resource, id: string): string {

@@ -108,7 +108,11 @@ export function argumentsOf({ operation }: Route, body: Record<string, unknown>)
   return paramsOf(operation).map(([key, { properties }]) =>
     properties === undefined
       ? body[key]
-      : Object.fromEntries(Object.entries(body).filter(([name]) => name in properties)),
+      : Object.fromEntries(
+          Object.entries(properties)
+            .map(([name, schema]) => [name, body[name] ?? schema.default])
+            .filter(([, value]) => value !== undefined),
+        ),
   );
 }
 

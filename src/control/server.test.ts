@@ -70,6 +70,28 @@ describe('stores', () => {
     await own.post('/clusters', { size: 1 });
   });
 
+  it('do not report an advance that their close cut short', async () => {
+    const store = await post('/stores');
+    await gateway(store, 'lease/grant', { ID: 7, TTL: 5 });
+    await gatewayPut(store, 'a', { lease: 7 });
+    const { body } = await gateway(store, 'watch', { create_request: { key: btoa('a') } });
+    const advance = send('POST', `${store.path}/advance`, { duration: '48h' });
+    // The advance has begun when the key is deleted, and has thousands of turns to go.
+    for await (const line of body ?? []) if (Buffer.from(line).includes('DELETE')) break;
+    await close(store.path);
+    expect(await advance).toEqual(refusal(404, 'is closed'));
+  });
+
+  it('advertise a link to its clients, unless told not to', async () => {
+    const store = await post('/stores');
+    for (const body of [{}, { isAdvertised: false }]) {
+      const link = await post(`${store.path}/link`, body);
+      const clientURLs = ('isAdvertised' in body ? store : link).clientUrls;
+      const list = await gateway(link, 'cluster/member/list', {});
+      expect(await list.json()).toMatchObject({ members: [{ clientURLs }] });
+    }
+  });
+
   it('end with the API', async () => {
     const own = await open();
     const store = await own.post('/stores');
@@ -154,6 +176,7 @@ describe('refuses', async () => {
     ['/stores', { auth: { users: { a: { pasword: 'x' } } } }, 'field auth.users.a.pasword'],
     ['/stores', { time: 'manuel' }, 'time must be one of real, manual, not manuel'],
     ['/stores', '{"__proto__": {}}', 'unknown field __proto__'],
+    ['/stores', { maxRequestBytes: 0 }, 'maxRequestBytes must be at least'],
     ['/stores', '{', 'not JSON'],
     ['/stores', [], 'the body must be an object'],
     ['/stores?time=manual', {}, 'time=manual has a query'],

@@ -11,6 +11,8 @@ import { Pause } from './faults/pause.ts';
 export interface LinkOptions extends ConnectOptions {
   /** Overrides the `clientTime` option for this client. */
   readonly clientTime?: 'real' | 'manual';
+  /** The member list names the link's URLs to its clients, so that discovery stays on the link. */
+  readonly isAdvertised?: boolean;
 }
 
 /** URLs for one client, of any library or language, and faults for that client alone. */
@@ -59,6 +61,11 @@ export class Link implements ClientLink {
     }
     this.#routes = routes;
     this.client.setEndpoints(this.clientUrls);
+  }
+
+  /** Its URLs by their targets, if the client that a member sees at `address` uses this link. */
+  routesOf(address: string): ReadonlyMap<string, string> | undefined {
+    return this.#proxy.carries(address) ? this.#routes : undefined;
   }
 
   get clientUrls(): readonly string[] {

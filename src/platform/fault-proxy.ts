@@ -10,6 +10,7 @@ import type { Clock, Stop } from '../base/ports.ts';
 import { delayOf } from '../config/durations.ts';
 import { ValueError } from '../config/go-text.ts';
 import { splitUrl } from '../config/url.ts';
+import { peerName } from '../h2/peer-name.ts';
 import { after, memberClock } from './clock.ts';
 
 interface Rule {
@@ -32,6 +33,7 @@ export class FaultProxy {
   readonly #servers: Server[] = [];
   /** Both directions of each open connection. */
   readonly #connections = new Set<readonly Pipe[]>();
+  readonly #outgoing = new Set<Socket>();
   #isClosed = false;
 
   /** Delays are measured on `clock`. It listens on `host`. */
@@ -84,6 +86,14 @@ export class FaultProxy {
     return this.#faults.add({ kind: 'black hole', delayMs: 0 });
   }
 
+  /** Whether a server that sees a client at `address`, as `host:port`, sees this proxy. */
+  carries(address: string): boolean {
+    return [...this.#outgoing].some(
+      (socket) =>
+        peerName({ remoteAddress: socket.localAddress, remotePort: socket.localPort }) === address,
+    );
+  }
+
   /** Clears all faults. */
   heal(): void {
     this.#faults.clear();
@@ -107,6 +117,7 @@ export class FaultProxy {
       new Pipe(server, client, this.#faults, this.#clock),
     ];
     this.#connections.add(pipes);
+    this.#outgoing.add(server.once('close', () => this.#outgoing.delete(server)));
     for (const socket of [client, server]) {
       socket.unref().on('close', () => {
         if (!client.destroyed || !server.destroyed) return;

@@ -114,6 +114,21 @@ it.each(['ENOSPC', 'EIO'] as const)('%s is not acknowledged', async (error) => {
 });
 
 describe('a link', () => {
+  it('is what its own clients discover, with isAdvertised', async () => {
+    await using cluster = await startCluster(2, MANUAL);
+    const [plain, link] = [await cluster.link(), await cluster.link({ isAdvertised: true })];
+    const discovered = async (to: Pick<Etcd, 'clientUrls'>) =>
+      (await (await gateway(to, 'cluster/member/list', {})).text()).match(
+        /(?<="clientURLs":\[")[^"]+/g,
+      );
+    expect((await discovered(link))?.sort()).toEqual(link.clientUrls.toSorted());
+    const { members } = await link.client.rpc.memberList({});
+    expect(members.flatMap(({ clientUrls }) => clientUrls)).toEqual(await discovered(link));
+    for (const other of [plain, cluster]) {
+      expect((await discovered(other))?.sort()).toEqual(cluster.clientUrls.toSorted());
+    }
+  });
+
   it('is cut', async () => {
     await using etcd = await startEtcd(MANUAL);
     const link = await etcd.link();

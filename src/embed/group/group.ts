@@ -19,6 +19,7 @@ import type { Member } from '../../member/member.ts';
 import type { MemoryFolder } from '../../member/storage.ts';
 import { FaultProxy } from '../../platform/fault-proxy.ts';
 import { Clients, type Detour, mergeOptions } from '../clients.ts';
+import type { RoutesOf } from '../faults/discovery.ts';
 import { PeerNetwork } from '../faults/peers.ts';
 import { type ClientLink, Link, type LinkOptions } from '../link.ts';
 import { checkClientTime, forkPlan, isSecure, type Plan } from '../options.ts';
@@ -45,6 +46,7 @@ export class Group {
   readonly #clients = new Clients();
   /** Open links, each with the current URLs that it should lead to. */
   readonly #links = new Map<Link, () => readonly string[]>();
+  readonly #advertised = new WeakSet<Link>();
   readonly #operations = new Exclusive();
   #pending = 0;
   #tempDir: string | null = null;
@@ -293,14 +295,17 @@ export class Group {
     return this.#clients.connect(urls, mergeOptions(this.connectOptions, own), shared, detour);
   }
 
-  link(targets: () => readonly string[], options: LinkOptions): Promise<ClientLink> {
+  link(targets: () => readonly string[], given: LinkOptions): Promise<ClientLink> {
     return this.#enqueue(async () => {
+      const { isAdvertised, ...options } = given;
+      checkFields('link()', { isAdvertised }, { isAdvertised: 'a boolean' });
       const link: Link = new Link(
         new FaultProxy(this.time.exactClock, this.plan.kit.host),
         (urls, detour) => this.connect(urls, options, detour),
         () => this.#links.delete(link),
       );
       this.#links.set(link, targets);
+      if (isAdvertised) this.#advertised.add(link);
       try {
         await link.route(targets());
       } catch (error) {
@@ -310,6 +315,12 @@ export class Group {
       return link;
     });
   }
+
+  readonly routesOf: RoutesOf = (address) =>
+    [...this.#links.keys()]
+      .filter((link) => this.#advertised.has(link))
+      .map((link) => link.routesOf(address))
+      .find(Boolean);
 
   async rerouteLinks(): Promise<void> {
     for (const [link, targets] of this.#links) await link.route(targets());

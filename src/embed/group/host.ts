@@ -14,6 +14,7 @@ import { MemoryFolder } from '../../member/storage.ts';
 import { awake, systemClock } from '../../platform/clock.ts';
 import { isDraft, parseSegmentFile } from '../../wal/segment.ts';
 import { CallFaults } from '../faults/calls.ts';
+import { advertisingLinks, type RoutesOf } from '../faults/discovery.ts';
 import { DiskFaults } from '../faults/disk.ts';
 import { Pause } from '../faults/pause.ts';
 import type { PeerNetwork } from '../faults/peers.ts';
@@ -25,6 +26,7 @@ export interface Surroundings {
   readonly time: Time;
   readonly network: PeerNetwork;
   readonly isCluster: boolean;
+  readonly routesOf: RoutesOf;
 }
 
 /** From binding the ports to closing them. */
@@ -88,7 +90,7 @@ export class Host {
   /** Binds the ports. The members of a new cluster need each other's before they can start. */
   async listen(): Promise<void> {
     await this.#stopped;
-    const { plan, time, network, isCluster } = this.#around;
+    const { plan, time, network, isCluster, routesOf } = this.#around;
     this.disk.hasFailed = false;
     const opened = await openMember({
       config: configFromOptions(this.settings).config,
@@ -99,7 +101,7 @@ export class Host {
       between: (peers) => network.peers(this, peers),
       aroundRequest: network.requests(this),
       over: this.disk.over,
-      before: (gate) => this.pause.gate(this.calls.gate(gate)),
+      before: (gate) => this.pause.gate(this.calls.gate(advertisingLinks(gate, routesOf))),
       onClient: (socket) => this.pause.silence(socket),
       onRunning: (member) => {
         run.member = member;

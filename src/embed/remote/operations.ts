@@ -16,6 +16,7 @@ import {
   fields,
   KEYS,
   LINK_FAULT,
+  LINK_OPTIONS,
   NAME,
   OPTIONS,
   type Schema,
@@ -50,7 +51,11 @@ export interface Operation {
 }
 
 const advance = { summary: 'Advance manual time', params: { duration: DURATION } } as const;
-const link = { summary: 'Open separate URLs for one client', creates: 'link' } as const;
+const link = {
+  summary: 'Open separate URLs for one client',
+  params: { options: LINK_OPTIONS },
+  creates: 'link',
+} as const;
 const heal = { summary: 'Clear all faults' } as const;
 const reset = { summary: 'Return to the initial state, on the same URLs' } as const;
 const close = { summary: 'Close it' } as const;

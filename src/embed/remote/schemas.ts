@@ -11,6 +11,7 @@ export type JsonType = 'string' | 'number' | 'integer' | 'boolean' | 'object' | 
 export interface Schema {
   readonly type: JsonType | readonly JsonType[];
   readonly description?: string;
+  readonly default?: boolean;
   readonly enum?: readonly string[];
   readonly minimum?: number;
   readonly maximum?: number;
@@ -60,13 +61,22 @@ export const OPTIONS = fields({
   electionTimeout: MILLISECONDS,
   enableV2: BOOLEAN,
   heartbeatInterval: MILLISECONDS,
-  maxRequestBytes: COUNT,
+  // With much less, a member cannot publish its own URLs and never becomes ready.
+  maxRequestBytes: { type: 'integer', minimum: 1024 },
   maxTxnOps: COUNT,
   quotaBackendBytes: COUNT,
   snapshotCatchupEntries: COUNT,
   snapshotCount: COUNT,
   watchProgressNotifyInterval: MILLISECONDS,
 } satisfies { [Name in keyof EtcdOptions]: Schema });
+
+export const LINK_OPTIONS = fields({
+  isAdvertised: {
+    type: 'boolean',
+    default: true,
+    description: "whether the member list names the link's URLs to its clients",
+  },
+});
 
 export const CALL_FAULT = fields({
   method: { type: 'string', description: 'an RPC such as put, range, txn or watch' },
