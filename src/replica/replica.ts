@@ -530,9 +530,21 @@ export class Replica {
     const wanted = requestedIndex(message);
     if (wanted !== null) this.#sendRequestedSnapshot(message.from, wanted);
     const refusal = wanted === null ? this.#raft.step(message) : null;
-    if (refusal === null) return;
+    if (refusal === null) {
+      if (message.type === 'heartbeat' && message.commit === 0) this.#tellCommit(message);
+      return;
+    }
     this.#options.observer.messageRefused(message, refusal);
     if (refusal === LOST_LOG && !this.#isLogComplete) this.#failWithLostWal();
+  }
+
+  /**
+   * A leader that was told of an empty log (`state-fetch.ts`) offers nothing but snapshots, which
+   * it may be too damaged to send. Raft responds to an outdated append with its commit index.
+   */
+  #tellCommit({ from, to, term }: Extract<Message, { type: 'heartbeat' }>): void {
+    if (term !== this.#raft.term || this.#raft.commit === 0) return;
+    this.#raft.step({ type: 'app', from, to, term, index: 0, logTerm: 0, entries: [], commit: 0 });
   }
 
   #failWithLostWal(): void {

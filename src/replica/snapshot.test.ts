@@ -21,7 +21,7 @@ import { decodeMessage } from '../codec/raftpb.ts';
 import { FROM_KEY } from '../mvcc/key-range.ts';
 import { readOptions } from '../mvcc/range.ts';
 import { EMPTY_CONF_STATE } from '../raft/membership.ts';
-import type { ConfState, Snapshot, SnapshotMetadata } from '../raft/messages.ts';
+import type { ConfState, Message, Snapshot, SnapshotMetadata } from '../raft/messages.ts';
 import type { SnapMessage } from '../raft/peers.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 import { RowTable } from '../storage/rows.ts';
@@ -103,6 +103,29 @@ describe('a member that receives a state', () => {
     await follower.open();
     await expectSame(lone, leader);
     await lone.close();
+    await leader.close();
+  });
+
+  it('tells its commit index to a leader that believes its log to be empty', async () => {
+    const leader = await busyLeader();
+    const follower = await Follower.start(leader);
+    const sent = await stateOf(leader);
+    await follower.receive(sent);
+    await follower.settle();
+    const { from, to, term, snapshot } = sent.message;
+    const acknowledged = async (commit: number): Promise<number[]> => {
+      const indexes: number[] = [];
+      follower.wire.send = (messages: readonly Message[] = []) => {
+        for (const one of messages) if (one.type === 'app-resp') indexes.push(one.index);
+      };
+      const context = new Uint8Array();
+      follower.wire.events?.message({ type: 'heartbeat', from, to, term, commit, context });
+      await follower.settle();
+      return indexes;
+    };
+    expect(await acknowledged(0)).toEqual([snapshot.metadata.index]);
+    expect(await acknowledged(snapshot.metadata.index)).toEqual([]);
+    await follower.lone.close();
     await leader.close();
   });
 
