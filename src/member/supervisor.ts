@@ -312,5 +312,5 @@ export class Supervisor<R extends Run> {
 function adviceFor(damage: Error): string {
   return isInValues(damage)
     ? 'intact keys are served; overwrite or delete the keys that cannot be read, then compact'
-    : 'intact keys are served, but the member cannot start again with this backend';
+    : 'intact keys are served, but the member may not start again with this backend';
 }

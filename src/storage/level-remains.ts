@@ -53,6 +53,7 @@ export async function* remainsOf(
 /** Decodes a block that fails its checksum. A wrong deletion only hides a row. */
 function rescue(block: Buffer, range: EntryRange, target: Entries): void {
   const end = block.length - TRAILER_BYTES + 1;
+  undoBitFlip(block, end);
   block.writeUInt32LE(maskedSum(block, 0, end), end);
   const decoder = new Decoder(range);
   try {
@@ -68,3 +69,27 @@ function rescue(block: Buffer, range: EntryRange, target: Entries): void {
     }
   }
 }
+
+/** LevelDB stores a CRC-32C rotated and with a constant added. */
+export function storedSum(bytes: Buffer, at: number): number {
+  const rotated = (bytes.readUInt32LE(at) - 0xa282_ead8) >>> 0;
+  return ((rotated >>> 17) | (rotated << 15)) >>> 0;
+}
+
+/**
+ * Each flipped bit changes a CRC by a value of its own, which locates it. The block still counts as
+ * damaged: only the checksums of its records, and their digests, prove that this was all.
+ */
+export function undoBitFlip(block: Buffer, sumAt: number): void {
+  const difference = (storedSum(block, sumAt) ^ crc32c(block, 0, 0, sumAt)) >>> 0;
+  for (let bit = 8 * sumAt - 1, change = POLYNOMIAL; bit >= 0; bit--) {
+    if (change === difference) {
+      block.writeUInt8(block.readUInt8(bit >>> 3) ^ (1 << (bit & 7)), bit >>> 3);
+      return;
+    }
+    change = ((change >>> 1) ^ (change & 1 ? POLYNOMIAL : 0)) >>> 0;
+  }
+}
+
+/** Of CRC-32C, with the lowest bit first. */
+const POLYNOMIAL = 0x82f6_3b78;

@@ -33,8 +33,10 @@ const PAIRS = Array.from({ length: 1200 }, (_, i): [string, string] => [
 const putAll = (client: EtcdClient, pairs = PAIRS) =>
   Promise.all(pairs.map(([key, value]) => client.put(key, value)));
 
+/** Two bits, because a member corrects one in a table by itself. */
 function damage(node: Node, value: string): void {
   expect(flipBit(node.db, value.slice(20, 44))).not.toBeNull();
+  expect(flipBit(node.db, value.slice(21, 44))).not.toBeNull();
 }
 
 async function valuesAt({ etcd }: Node): Promise<unknown> {
@@ -70,6 +72,27 @@ describe('a single member that has nothing to repair from', () => {
     ]);
     await node.etcd.close();
     expect(await tool('etcdutl', ['verify', node.dataDir])).toContain('backend');
+  });
+
+  it.each([
+    ['an overwritten', 0],
+    ['a current', 1],
+  ])('corrects one bit of %s value in a table, but not two', async (_, which) => {
+    const [node] = (await newNodes(1)) as [Node];
+    const values = [text('old', 80), text('live', 80)];
+    await restore([node], async (client) => {
+      for (const value of values) await client.put('a', value);
+    });
+    const value = values[which] ?? '';
+    expect(flipBit(node.db, value.slice(20, 44))).toMatch(/\.ldb$/);
+    await node.start();
+    expect(node.lines.join()).toContain('rebuilt the backend; the damaged one can be deleted');
+    const read = (revision: number) => node.etcd.client.get('a', { revision });
+    expect([await read(2), await read(3)]).toEqual(values);
+    await node.etcd.close();
+
+    damage(node, value);
+    await expect(node.start()).rejects.toThrow('etcdutl salvage');
   });
 
   it('does not forget damage that it meets while it knows of other damage', async () => {
@@ -215,7 +238,7 @@ describe('three members', { timeout: 120_000 }, () => {
         );
         for (const [, value] of new Set(chosen)) {
           // A running member may already be moving its files.
-          if (isRunning) flipBit(node.db, value.slice(20, 44));
+          if (isRunning) for (const at of [20, 21]) flipBit(node.db, value.slice(at, 44));
           else damage(node, value);
         }
       }

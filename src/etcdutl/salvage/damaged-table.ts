@@ -4,6 +4,7 @@
  */
 
 import { crc32c } from '../../base/bytes.ts';
+import { storedSum, undoBitFlip } from '../../storage/level-remains.ts';
 import {
   BlockIndex,
   Decoder,
@@ -114,30 +115,6 @@ function blockEnd(file: Buffer, start: number): number | null {
   }
   return null;
 }
-
-/** LevelDB stores a CRC-32C rotated and with a constant added. */
-function storedSum(bytes: Buffer, at: number): number {
-  const rotated = (bytes.readUInt32LE(at) - 0xa282_ead8) >>> 0;
-  return ((rotated >>> 17) | (rotated << 15)) >>> 0;
-}
-
-/**
- * Each flipped bit changes a CRC by a value of its own, which locates it. The block still counts as
- * damaged: only the checksums of its records, and their digests, prove that this was all.
- */
-function undoBitFlip(block: Buffer, sumAt: number): void {
-  const difference = (storedSum(block, sumAt) ^ crc32c(block, 0, 0, sumAt)) >>> 0;
-  for (let bit = 8 * sumAt - 1, change = POLYNOMIAL; bit >= 0; bit--) {
-    if (change === difference) {
-      block.writeUInt8(block.readUInt8(bit >>> 3) ^ (1 << (bit & 7)), bit >>> 3);
-      return;
-    }
-    change = ((change >>> 1) ^ (change & 1 ? POLYNOMIAL : 0)) >>> 0;
-  }
-}
-
-/** Of CRC-32C, with the lowest bit first. */
-const POLYNOMIAL = 0x82f6_3b78;
 
 function isData({ key, value }: Version): boolean {
   return value === null || key === Keys.BATCH || isIntact(crc32c(latin1(key)), value);
