@@ -2,16 +2,10 @@ import { randomBytes } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { setTimeout as realSleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it, vi } from 'vitest';
+import { failureOf, QUIET } from '../../test/sim/quiet.ts';
+import { key, op } from '../client/txn.ts';
 import type { SimulationContext, SimulationOptions, SimulationWorker } from './options.ts';
-import { SimulationError, simulate } from './simulate.ts';
-
-const QUIET = { seeds: 1, members: 1, faults: [], duration: '1s', timeout: '5s' } as const;
-
-async function failureOf<State>(options: SimulationOptions<State>): Promise<SimulationError> {
-  const error = await simulate({ ...QUIET, ...options }).catch((thrown) => thrown);
-  expect(error).toBeInstanceOf(SimulationError);
-  return error;
-}
+import { simulate } from './simulate.ts';
 
 async function writer({ client, clock, random, signal }: SimulationContext): Promise<void> {
   for (;;) {
@@ -67,6 +61,7 @@ describe('a fault takes effect:', () => {
     ['connection-reset', /Put at m\d failed: error reading from server/],
     ['worker-crash', /w1 starts.*w1 starts/],
     ['compaction', /has been compacted/],
+    ['late-delivery', /request timed out.*late Put at m\d finished/],
   ] as const)('%s', async (fault, effect) => {
     const worker: SimulationWorker = async ({ client, clock, log, signal }) => {
       while (!signal.aborted) {
@@ -89,6 +84,41 @@ it("compacts regularly among 'all' faults", async () => {
   const options = { seeds: 4, members: 1, duration: '10s', faults: 'all' } as const;
   const { faults } = await simulate({ ...options, workers: [writer] });
   expect(faults.compaction).toBeGreaterThanOrEqual(options.seeds);
+});
+
+it("leaves late delivery out of 'all'", async () => {
+  const kindsOf = async (faults: SimulationOptions['faults']) =>
+    Object.keys((await simulate({ ...QUIET, faults, workers: [() => {}] })).faults);
+  expect([...(await kindsOf('all')), 'late-delivery']).toEqual(
+    await kindsOf(['all', 'late-delivery']),
+  );
+});
+
+it('shows keys, values and revisions in the timeline, but no password', async () => {
+  const worker: SimulationWorker = async ({ client }) => {
+    await client.put('a', '1');
+    await client.put('big', 'v'.repeat(5000));
+    await client.get('a');
+    await client.txn().if(key('a').value('=', '2')).do(op.delete('a')).else(op.get('a')).commit();
+    await client.watch({ prefix: 'a' }, { from: 2 }).next();
+    await client.delete('a');
+    await client.rpc.userAdd({ name: 'root', password: 'secret' });
+  };
+  const timeline = (await simulate({ ...QUIET, workers: [worker] })).timeline.join('\n');
+  for (const line of [
+    'w1 calls Put at m1 (put "a" = "1")',
+    'w1 Put at m1 finished (revision 2)',
+    `(put "big" = "${'v'.repeat(60)}"...)`,
+    'w1 Range at m1 finished ("a" = "1" @2, revision 3)',
+    'w1 calls Txn at m1 (if value("a") = "2" then delete "a" else get "a")',
+    'w1 Txn at m1 finished (else, "a" = "1" @2, revision 3)',
+    'w1 sends on Watch at m1 (watch prefix "a" from revision 2)',
+    'w1 receives on Watch at m1 (put "a" = "1" @2)',
+    'w1 DeleteRange at m1 finished (1 deleted, revision 4)',
+  ]) {
+    expect(timeline).toContain(line);
+  }
+  expect(timeline).not.toContain('secret');
 });
 
 describe('a run fails', () => {
@@ -166,6 +196,7 @@ it.each([
   [{ seed: '7' }, 'seed must be an integer'],
   [{ members: 10 }, 'members must be an integer from 1 to 9'],
   [{ duration: '1 minute' }, 'duration needs a duration'],
+  [{ simulateGlobals: 'yes' }, 'simulateGlobals must be true or false'],
   [{ check: true }, 'check must be a function'],
 ])('refuses %o', async (options, text) => {
   const given = { workers: [writer], ...options } as SimulationOptions;

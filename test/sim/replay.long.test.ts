@@ -6,6 +6,7 @@ import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
 import { simulate } from '../../src/simulation/simulate.ts';
 import { cached } from '../support/cache.mjs';
+import { outcomeOf } from './election/outcome.ts';
 import { BUGS, optionsOf } from './guide.ts';
 
 const LIMIT = { timeout: 300_000 };
@@ -21,7 +22,7 @@ it('a seed gives the same trace in 100 runs', LIMIT, async () => {
 });
 
 async function otherNode(): Promise<string> {
-  const version = process.version.startsWith('v24.') ? '20.20.2' : '24.24.0';
+  const version = process.version.startsWith('v20.') ? '26.15.1' : '20.20.2';
   const name = `node-linux-${process.arch}`;
   const prefix = await cached(`${name}-${version}`, async (path) => {
     await run(
@@ -44,5 +45,19 @@ it.runIf(process.platform === 'linux').each(BUGS)(
     const { stdout } = await run(process.execPath, args, LIMIT);
     expect(stdout).toMatch(/^[0-9a-f]{16}$/);
     expect((await run(await otherNode(), args, LIMIT)).stdout).toBe(stdout);
+  },
+);
+
+it.runIf(process.platform === 'linux')(
+  'an election on plain timers: the same failure, schedule and traces on two Node releases',
+  LIMIT,
+  async () => {
+    const node = await otherNode();
+    const failure = await outcomeOf('planted');
+    expect(failure.message).toContain('two leaders');
+    expect(await outcomeOf('planted', {}, node)).toEqual(failure);
+    const passed = await outcomeOf('correct', { seeds: 50 });
+    expect(passed).toMatchObject({ seeds: 50 });
+    expect(await outcomeOf('correct', { seeds: 50 }, node)).toEqual(passed);
   },
 );

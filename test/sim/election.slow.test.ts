@@ -1,0 +1,17 @@
+/** One election module, with plain timers and p-retry, runs in production and in simulation. */
+
+import { expect, it } from 'vitest';
+import { outcomeOf } from './election/outcome.ts';
+
+it('fails over on a real member', async () => {
+  expect(await outcomeOf('real')).toEqual({ leaders: [0, 1] });
+});
+
+it('has its planted bug found and shrunk to a schedule that the correct module passes', async () => {
+  const { seed, message, schedule: faults } = await outcomeOf('planted');
+  expect(message).toMatch(/^seed \d+: w\d failed with an uncaught exception: two leaders\n/);
+  expect(faults?.length).toBeOneOf([1, 2, 3]);
+  const again = await outcomeOf('planted', { seed, faults, shrink: false });
+  expect(again.message).toContain('two leaders');
+  expect(await outcomeOf('correct', { seed, faults })).toMatchObject({ seeds: 1 });
+});
