@@ -86,8 +86,10 @@ async function* once<Req, Res>(
     isHalfCloseDue = method.path !== streamMethods.watch.path;
     halfCloseIfDone();
   };
+  let unreported: { readonly error: unknown } | undefined;
   write().catch((error) => {
-    if (outcome !== undefined) connection.runtime.onCallbackError?.(error);
+    if (outcome === undefined) unreported = { error };
+    else connection.runtime.onCallbackError?.(error);
     end(error);
   });
   try {
@@ -104,8 +106,10 @@ async function* once<Req, Res>(
         return undefined;
       });
     }
+    unreported = undefined;
     if (outcome.error !== null) throw outcome.error;
   } finally {
+    if (unreported !== undefined) connection.runtime.onCallbackError?.(unreported.error);
     end(null);
     stopExpecting();
     stream.cancel();
