@@ -1,6 +1,7 @@
 // CPU time per simulated minute of three members: `node bench/simulation.mjs`, after a build.
 // Counts all threads of the process, including cluster start-up and the replay of the first seed.
-// With `--baseline DIR` it takes turns with the built checkout in DIR.
+// With `--baseline DIR` it takes turns with the built checkout in DIR. With `--simulate-globals`
+// this build, but not the baseline, runs with that option.
 
 import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -9,8 +10,10 @@ import { parseArgs } from 'node:util';
 const ROUNDS = 3;
 const SEEDS = 10;
 
-const { baseline } = parseArgs({ options: { baseline: { type: 'string' } } }).values;
-const builds = [await import('../dist/index.mjs')];
+const options = { baseline: { type: 'string' }, 'simulate-globals': { type: 'boolean' } };
+const { baseline, 'simulate-globals': simulateGlobals } = parseArgs({ options }).values;
+const built = await import('../dist/index.mjs');
+const builds = [{ ...built, simulate: (given) => built.simulate({ ...given, simulateGlobals }) }];
 if (baseline !== undefined)
   builds.push(await import(pathToFileURL(resolve(baseline, 'dist/index.mjs'))));
 

@@ -130,18 +130,18 @@ function routeClocks(): void {
 
   // The real Date is left unchanged: test runners keep it to timestamp console output.
   const RealDate = Date;
+  const realNow = RealDate.now;
   const now = (): number => {
     const globals = current.getStore();
-    return globals === undefined ? RealDate.now() : Math.floor(EPOCH_MS + elapsedMs(globals));
+    return globals === undefined ? realNow() : Math.floor(EPOCH_MS + elapsedMs(globals));
   };
-  const realNow = RealDate.now;
   const date = new Proxy(RealDate, {
     apply: () => new RealDate(now()).toString(),
     construct: (real, args, newTarget) =>
       Reflect.construct(real, args.length === 0 ? [now()] : args, newTarget),
     get(real, name) {
       const value: unknown = Reflect.get(real, name);
-      // A spy that replaces it later calls `now` itself.
+      // A function that replaces it later is left alone.
       return value === realNow ? now : value;
     },
   });

@@ -138,6 +138,11 @@ describe('a run fails', () => {
     expect((await failureOf({ workers: [() => {}], ...options })).message).toContain(text);
   });
 
+  it('with its last calls in the message', async () => {
+    const error = await failureOf({ workers: [({ client }) => client.put('a', '1')], check: () => false });
+    expect(error.message).toContain('w1 calls Put at m1 (put "a" = "1")');
+  });
+
   it('with the reason of its signal', async () => {
     const stop = new AbortController();
     const workers = [() => stop.abort('enough')];

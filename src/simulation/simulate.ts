@@ -11,6 +11,8 @@ import { type Fault, faultText, type ScheduledFault } from './schedule.ts';
 import { type Shrunk, shrink } from './shrink.ts';
 
 const LINES_SHOWN = 25;
+/** The short timeline has routine events, such as calls, only among this many last ones. */
+const LAST_LINES = 6;
 
 export interface SimulationResult {
   /** How many seeds ran. All of them passed. */
@@ -167,9 +169,9 @@ function failureOf(first: Outcome, replay: Outcome): Error | null {
   return new Escape(`${text}. One run failed`, { cause: failure.cause ?? failure });
 }
 
-function timelineOf({ trace }: Outcome, withRoutine = true): string[] {
-  return trace.notes
-    .filter(({ isRoutine }) => withRoutine || !isRoutine)
+function timelineOf({ trace: { notes } }: Outcome, withRoutine = true): string[] {
+  return notes
+    .filter(({ isRoutine }, i) => withRoutine || !isRoutine || i >= notes.length - LAST_LINES)
     .map(({ atMs, text, detail }) => {
       const line = `${(atMs / 1000).toFixed(3).padStart(9)} s  ${text}`;
       if (detail === undefined) return line;

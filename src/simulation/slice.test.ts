@@ -52,6 +52,17 @@ const ERRORS: [string, SimulationWorker][] = [
       for await (const _ of client.rpc.leaseKeepAlives(requests())) break;
     },
   ],
+  [
+    'the requests of a stream whose reader leaves early',
+    async ({ client, clock }) => {
+      async function* requests() {
+        yield { id: 1n };
+        await clock.sleep(100);
+        fail();
+      }
+      for await (const _ of client.rpc.leaseKeepAlives(requests())) return await clock.sleep(200);
+    },
+  ],
 ];
 const TIMER_ERRORS: [string, SimulationWorker][] = [
   ['setTimeout', () => setTimeout(fail, 500)],
