@@ -132,6 +132,13 @@ describe('in a worker', () => {
     expect(simulatedMs).toBeLessThan(9000);
   });
 
+  it('the signal aborts even if the function has returned', async () => {
+    const { timeline } = await run(({ signal, log }) => {
+      signal.addEventListener('abort', () => log('stopping'));
+    });
+    expect(timeline.join()).toContain('w1 stopping');
+  });
+
   it("the AbortError of the worker's signal is a normal return", async () => {
     await expect(run(({ signal }) => sleep(60_000, 0, { signal }))).resolves.toBeDefined();
   });

@@ -110,6 +110,8 @@ export class Run<State> {
       worker.life.resume();
       worker.stop();
     }
+    // Programs that have returned may still listen to the signal.
+    if (plan.simulatesGlobals) await this.#until(1, () => false);
     await this.#join(workers);
   }
 

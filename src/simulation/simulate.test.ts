@@ -139,7 +139,10 @@ describe('a run fails', () => {
   });
 
   it('with its last calls in the message', async () => {
-    const error = await failureOf({ workers: [({ client }) => client.put('a', '1')], check: () => false });
+    const error = await failureOf({
+      workers: [({ client }) => client.put('a', '1')],
+      check: () => false,
+    });
     expect(error.message).toContain('w1 calls Put at m1 (put "a" = "1")');
   });
 

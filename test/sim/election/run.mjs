@@ -24,7 +24,7 @@ function withBug() {
 
 async function failOver() {
   const etcd = await startEtcd();
-  const electors = [startElector(etcd.endpoints), startElector(etcd.endpoints)];
+  const electors = [startElector(etcd.clientUrls), startElector(etcd.clientUrls)];
   const leaders = [];
   while (leaders.length < electors.length) {
     await sleep(20);
