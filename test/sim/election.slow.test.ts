@@ -7,7 +7,7 @@ it('fails over on a real member', async () => {
   expect(await outcomeOf('real')).toEqual({ leaders: [0, 1] });
 });
 
-it('has its planted bug found and shrunk to a schedule that the correct module passes', async () => {
+it('has its planted bug found and shrunk to a schedule that the original passes', async () => {
   const { seed, message, schedule: faults } = await outcomeOf('planted');
   expect(message).toMatch(/^seed \d+: w\d failed with an uncaught exception: two leaders\n/);
   expect(faults?.length).toBeOneOf([1, 2, 3]);
