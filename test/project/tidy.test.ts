@@ -35,6 +35,7 @@ const PACKAGES: Readonly<Record<string, string>> = {
   'classic-level': 'src/storage/',
   'cross-spawn': 'src/platform/child.ts',
   diff: 'src/ui/value.tsx',
+  pg: 'src/lab/sql.ts',
   pino: 'src/log/lines.ts',
   preact: 'src/ui/',
   'prom-client': 'src/metrics/',
