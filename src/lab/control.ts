@@ -1,13 +1,14 @@
-/** How commands reach a running lab: from its prompt, or over a socket in its directory. */
+/** How commands reach a running lab: from its prompt, a pipe, or a socket in its directory. */
 
 import { once } from 'node:events';
-import { existsSync, rmSync } from 'node:fs';
+import { existsSync, lstatSync, rmSync } from 'node:fs';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import type { Call } from '../commands/command.ts';
-import { type Lab, labError, type Print } from './lab.ts';
-import { folderOf, postgresUser } from './setup.ts';
+import { labError } from './directory.ts';
+import type { Lab, Print } from './lab.ts';
+import { folderOf } from './setup.ts';
 
 export const SOCKET = 'control';
 
@@ -33,10 +34,31 @@ export async function prompt(lab: Lab, perform: Perform, print: Print): Promise<
   }
 }
 
+/**
+ * Runs the commands on a standard input that is no terminal, until the lab stops. The end of the
+ * input does not stop it, but a command that fails does: the later ones may depend on it.
+ */
+export async function readCommands(lab: Lab, perform: Perform, print: Print): Promise<void> {
+  const { signal } = lab.end;
+  let hasRead = false;
+  for await (const line of createInterface({ input: process.stdin, signal })) {
+    if (signal.aborted) break;
+    if (/^\s*(#|$)/.test(line)) continue;
+    hasRead = true;
+    print(`lab> ${line}\n`);
+    await perform(line, print);
+  }
+  if (signal.aborted) return;
+  if (hasRead) print('End of input. The lab runs until "stop" or Ctrl-C.\n');
+  await once(signal, 'abort');
+}
+
 /** A command's output, and finally its error or null. */
 type Answer = { readonly text: string } | { readonly problem: string | null };
 
+/** Makes `folder` the current directory: a socket's path is limited to about 100 bytes. */
 export async function listen(folder: string): Promise<Server> {
+  process.chdir(folder);
   if (existsSync(SOCKET)) {
     const other = connect(SOCKET);
     const isThere = await once(other, 'connect').then(
@@ -45,6 +67,7 @@ export async function listen(folder: string): Promise<Server> {
     );
     other.destroy();
     if (isThere) throw labError(`the lab in ${folder} is already running`);
+    if (!lstatSync(SOCKET).isSocket()) throw labError(`${join(folder, SOCKET)} is not a socket`);
     rmSync(SOCKET);
   }
   const server = createServer().listen(SOCKET);
@@ -70,7 +93,7 @@ export function serve(lab: Lab, perform: Perform, socket: Socket): void {
 }
 
 export async function ask(use: string, call: Call): Promise<void> {
-  const folder = folderOf(call, postgresUser());
+  const folder = folderOf(call);
   const noLab = labError(`no lab is running in ${folder}`);
   if (!existsSync(join(folder, SOCKET))) throw noLab;
   // A socket's path is limited to about 100 bytes.

@@ -1,120 +1,124 @@
-/** The lab's commands that break etcd for Patroni, and `heal`. Faults add up until then. */
+/** The faults that break etcd for Patroni. */
 
-import { must } from '../base/assert.ts';
-import { parseDuration } from '../go-forms/duration.ts';
-import type { FaultProxy } from '../platform/fault-proxy.ts';
-import { MEMBERS } from './files.ts';
-import { type Lab, labError, oneOf, type Print, startProgram, stopProgram } from './lab.ts';
-import { leaderOf, list, timingOf, until, untilAllFollow } from './nodes.ts';
-import { checkQuota, fillQuota, freeQuota, isQuotaFilled } from './quota.ts';
-import { Timeline } from './timeline.ts';
+import type { Fault } from '../base/fault.ts';
+import { endpointOf, labError } from './directory.ts';
+import type { Context, Injected } from './faults.ts';
+import { type Lab, until, waitingFor } from './lab.ts';
+import type { DcsLink } from './links.ts';
+import { clusterVersionAt, openClient } from './members.ts';
+import { startIfDown, stopProgram } from './programs.ts';
+import { fillQuota, freeQuota, isQuotaFilled } from './quota.ts';
 
-const LATENCY_MS_MAX = 60_000;
+/** A request on loopback that takes this long counts as held. */
+const HELD_MS = 300;
+const EFFECT_MS_MAX = 60_000;
 
-interface Experiment {
-  readonly timeline: Timeline;
-  readonly faults: string[];
-  readonly ttlMs: number;
-  readonly loopMs: number;
+/** Injects a fault on the nodes' links to etcd, which lets no response through for `heldMs`. */
+export function onLinks(
+  lab: Lab,
+  nodes: readonly string[],
+  inject: (link: DcsLink) => Fault | null,
+  heldMs = HELD_MS,
+): { targets: readonly string[]; check: () => Promise<void>; undo: () => void } {
+  for (const node of nodes) {
+    if (lab.links.dcsLinksOf(node).some(({ traffic }) => traffic.hits > 0)) continue;
+    throw labError(`the fault would have no effect: ${node} does not use the lab's proxies`);
+  }
+  const faults = nodes
+    .flatMap((node) => lab.links.dcsLinksOf(node))
+    .map((link) => ({ host: link.host, fault: inject(link) }));
+  const responds = (host: string): Promise<boolean> =>
+    clusterVersionAt(lab, host, heldMs).then(Boolean, () => false);
+  return {
+    targets: nodes,
+    async check() {
+      const results = await Promise.all(faults.map(({ host, fault }) => fault && responds(host)));
+      if (results.includes(true)) throw labError('the fault had no effect: etcd still responds');
+    },
+    undo() {
+      for (const { fault } of faults) fault?.clear();
+    },
+  };
 }
 
-export class DcsFaults {
-  readonly #lab: Lab;
-  #experiment: Experiment | null = null;
-  #isChanging = false;
+const nodesOf = (lab: Lab, name: string): readonly string[] =>
+  name === 'all' ? lab.nodes : [name];
 
-  constructor(lab: Lab) {
-    this.#lab = lab;
-  }
+export function cut({ lab }: Context, name: string): Injected {
+  const text = `${name === 'all' ? 'every node' : name} is cut off from etcd`;
+  return { text, ...onLinks(lab, nodesOf(lab, name), ({ proxy }) => proxy.cut()) };
+}
 
-  get active(): readonly string[] {
-    return this.#experiment?.faults ?? [];
-  }
+export function blackHole({ lab }: Context, name: string): Injected {
+  const nodes = nodesOf(lab, name);
+  const text = `traffic between ${nodes.join(', ')} and etcd is dropped`;
+  return { text, ...onLinks(lab, nodes, ({ proxy }) => proxy.blackHole()) };
+}
 
-  async cut(print: Print, name?: string): Promise<void> {
-    const node = name ?? (await leaderOf(this.#lab));
-    const proxy = this.#proxyOf(node);
-    await this.#inject(print, `${node} is cut off from etcd`, () => proxy.cut());
-  }
+export function latency({ lab }: Context, duration: string, ms: number, name: string): Injected {
+  const nodes = nodesOf(lab, name);
+  const text = `round trips from ${nodes.join(', ')} to etcd take ${duration} longer`;
+  const heldMs = Math.min(ms / 2, HELD_MS);
+  return { text, ...onLinks(lab, nodes, ({ proxy }) => proxy.delay(ms / 2), heldMs) };
+}
 
-  async latency(print: Print, duration = '', name?: string): Promise<void> {
-    const ms = parseDuration(duration) ?? 0;
-    if (ms <= 0 || ms > LATENCY_MS_MAX) {
-      throw labError('expected a duration of up to 1m, such as 500ms or 3s');
-    }
-    const nodes = name === undefined ? this.#lab.nodes : [name];
-    const proxies = nodes.map((node) => this.#proxyOf(node));
-    const text = `round trips from ${nodes.join(', ')} to etcd take ${duration} longer`;
-    await this.#inject(print, text, () => proxies.map((proxy) => proxy.delay(ms / 2)));
-  }
+export async function loseQuorum({ lab }: Context): Promise<Injected> {
+  const running = lab.members.filter((name) => lab.processes.has(name));
+  const victims = lab.members.length === 1 ? running : running.slice(1);
+  if (victims.length === 0) throw labError('etcd has already lost its quorum');
+  await Promise.all(victims.map((name) => stopProgram(lab, name, 'SIGKILL')));
+  return {
+    text: `etcd has no quorum (killed ${victims.join(', ')})`,
+    targets: victims,
+    undo: () => startIfDown(lab, victims),
+    isOver: () => victims.every((name) => lab.processes.has(name)),
+  };
+}
 
-  async loseQuorum(print: Print): Promise<void> {
-    const victims = MEMBERS.filter((name) => this.#lab.processes.has(name)).slice(1);
-    if (victims.length === 0) throw labError('etcd has already lost its quorum');
-    await this.#inject(print, `etcd has no quorum (killed ${victims.join(', ')})`, () =>
-      Promise.all(victims.map((name) => stopProgram(this.#lab, name, 'SIGKILL'))),
-    );
-  }
+export async function fillQuotaFault({ lab, print }: Context): Promise<Injected> {
+  await waitingFor(print, () => 'etcd to raise the NOSPACE alarm', fillQuota(lab));
+  return {
+    text: 'the quota of etcd is full (NOSPACE alarm)',
+    targets: lab.members,
+    async undo() {
+      if (!isQuotaFilled(lab)) return;
+      await freeQuota(lab);
+      lab.timeline.action('deleted the filler, compacted, defragmented and cleared the alarm');
+    },
+    isOver: () => !isQuotaFilled(lab),
+  };
+}
 
-  async fillQuota(print: Print): Promise<void> {
-    checkQuota();
-    await this.#inject(print, 'the quota of etcd is full (NOSPACE alarm)', fillQuota);
+/** With `node`, that node is on the member's side of the partition. */
+export function cutMember({ lab, print }: Context, member: string, node?: string): Injected {
+  if (lab.members.length === 1) throw labError(`${member} has no peers`);
+  if (!lab.processes.has(member)) throw labError(`${member} is not running`);
+  if (!lab.links.isProxied(member)) {
+    throw labError('this fault needs peer URLs as the lab writes them without --tls');
   }
-
-  async heal(print: Print): Promise<void> {
-    const lab = this.#lab;
-    const down = MEMBERS.filter((name) => !lab.processes.has(name));
-    if (this.#experiment === null && down.length === 0) return print('No fault is active.\n');
-    await this.#change(print, async ({ timeline, faults, loopMs }) => {
-      for (const { proxy } of lab.links.values()) proxy.heal();
-      for (const name of down) await startProgram(lab, name);
-      if (isQuotaFilled()) {
-        await freeQuota();
-        timeline.action('deleted the filler, compacted, defragmented and cleared the alarm');
-      }
-      faults.length = 0;
-      timeline.action('all faults are healed');
-      // Each node notices in its next cycle.
-      await timeline.wait(loopMs);
-      await untilAllFollow(lab);
-      await until(lab, 'writes still fail', () => timeline.isWritable);
-      timeline.stop();
-      this.#experiment = null;
-      print(`${timeline.summary}\n`);
-    });
-    await list(lab, print);
-  }
-
-  async #inject(print: Print, text: string, inject: () => unknown): Promise<void> {
-    await this.#change(print, async ({ timeline, faults }) => {
-      await inject();
-      faults.push(text);
-      timeline.action(text);
-    });
-    const { timeline, faults, ttlMs, loopMs } = must(this.#experiment, 'a fault is active');
-    // Long enough for the leader key to expire and a replica to be promoted.
-    await timeline.printDuring(print, async () => void (await timeline.wait(ttlMs + 2 * loopMs)));
-    this.#lab.end.signal.throwIfAborted();
-    if (faults.length > 0) print(`${timeline.summary} The fault lasts until "heal".\n`);
-  }
-
-  /** Commands can come from several terminals, but only one at a time changes the faults. */
-  async #change(print: Print, work: (experiment: Experiment) => Promise<void>): Promise<void> {
-    if (this.#isChanging) throw labError('another command is injecting or healing a fault');
-    this.#isChanging = true;
-    try {
-      const lab = this.#lab;
-      this.#experiment ??= { ...timingOf(lab), timeline: new Timeline(lab), faults: [] };
-      const experiment = this.#experiment;
-      await experiment.timeline.printDuring(print, () => work(experiment));
-    } finally {
-      this.#isChanging = false;
-    }
-  }
-
-  #proxyOf(node: string): FaultProxy {
-    const link = this.#lab.links.get(oneOf(this.#lab.nodes, node));
-    if (link !== undefined) return link.proxy;
-    throw labError(`this fault needs "hosts" in ${node}.yml to be a list of 127.0.0.1:PORT`);
-  }
+  const endpoint = endpointOf(lab, member);
+  const isOwn = ({ target }: DcsLink): boolean => target.endsWith(`:${new URL(endpoint).port}`);
+  const nodes = node === undefined ? [] : [node];
+  const links = onLinks(lab, nodes, (link) => (isOwn(link) ? null : link.proxy.cut()));
+  const fault = lab.links.peers.isolate(member);
+  return {
+    text: `${member} is cut off from its peers${node ? `, and ${node} reaches only it` : ''}`,
+    targets: [member, ...nodes],
+    async check() {
+      await links.check();
+      await using client = openClient(lab);
+      const call = { endpoint, signal: lab.end.signal };
+      const obstacle = async (): Promise<string | null> => {
+        const { leader } = await client.maintenance.status(endpoint, call);
+        if (!/^0+$/.test(leader)) return 'it still has a leader';
+        await client.count('/', { ...call, serializable: true });
+        return null;
+      };
+      await until(lab, print, `${member} to serve stale reads`, obstacle, EFFECT_MS_MAX);
+    },
+    undo() {
+      links.undo();
+      fault.clear();
+    },
+  };
 }

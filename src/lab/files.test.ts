@@ -5,8 +5,9 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { parseCommandLine } from '../config/command-line.ts';
-import { MEMBERS, portsOf, writeFiles } from './files.ts';
+import { portsOf, writeFiles } from './files.ts';
 
+const MEMBERS = ['etcd1', 'etcd2', 'etcd3'];
 const COMPOSE = new URL('../../docs/patroni/compose.yaml', import.meta.url);
 
 let into: string;
@@ -24,14 +25,14 @@ function configOf(args: readonly string[], env: Record<string, string>) {
 }
 
 it.each([true, false])('the server takes the file of each member, with TLS: %s', (isTls) => {
-  const plan = { folder: '/lab', nodes: 3, isTls, firstPort: 12_300, binDir: '', password: '0' };
-  writeFiles({ ...plan, dcs: 'etcd3', isFailsafe: false }, into);
+  const plan = { folder: '/lab', nodes: 3, members: 3, isTls, firstPort: 12_300 };
+  writeFiles({ ...plan, dcs: 'etcd3', binDir: '', password: '0' }, into);
   for (const name of MEMBERS) {
     const config = configOf(['--config-file', join(into, `${name}.yml`)], {});
     expect(config.name).toBe(name);
     expect(config.trustedCaFile).toBe(isTls ? '/lab/tls/ca.crt' : '');
   }
-  expect(new Set(portsOf(plan)).size).toBe(12);
+  expect(new Set(portsOf(plan)).size).toBe(21);
 });
 
 it('the server takes the variables of each member in compose.yaml', () => {

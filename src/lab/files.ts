@@ -3,14 +3,15 @@
  * knows nothing of what runs.
  */
 
-import { chmodSync, mkdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-export const MEMBERS = ['etcd1', 'etcd2', 'etcd3'] as const;
 export const SCOPE = 'lab';
 /** In seconds. Patroni allows no shorter `ttl`. */
-export const TTL = 20;
-export const LOOP_WAIT = 5;
+const TTL = 20;
+const LOOP_WAIT = 5;
+/** Between a peer, PostgreSQL or REST port and the other side of its proxy. */
+export const PROXY_PORT_OFFSET = 40;
 
 /** The section of Patroni's configuration; `etcd` uses the v2 API. */
 export type Dcs = 'etcd' | 'etcd3';
@@ -19,9 +20,9 @@ export interface Plan {
   /** Where the files will lie. */
   readonly folder: string;
   readonly nodes: number;
+  readonly members: number;
   readonly dcs: Dcs;
   readonly isTls: boolean;
-  readonly isFailsafe: boolean;
   /** The first of as many as `portsOf` says. */
   readonly firstPort: number;
   /** Where PostgreSQL's programs are. */
@@ -37,37 +38,42 @@ const portsFrom = (first: number) => ({
   rest: (i: number): number => first + 30 + i,
 });
 
-export function portsOf({ nodes, firstPort }: Pick<Plan, 'nodes' | 'firstPort'>): number[] {
-  const ports = portsFrom(firstPort);
-  const ofMembers = MEMBERS.flatMap((_, i) => [ports.client(i + 1), ports.peer(i + 1)]);
-  return [...ofMembers, ...numbers(nodes).flatMap((n) => [ports.postgres(n), ports.rest(n)])];
+export function portsOf(plan: Pick<Plan, 'nodes' | 'members' | 'firstPort'>): number[] {
+  const { client, peer, postgres, rest } = portsFrom(plan.firstPort);
+  const [nodes, members] = [numbers(plan.nodes), numbers(plan.members)];
+  const proxied = [...members.map(peer), ...nodes.map(postgres), ...nodes.map(rest)];
+  return [...members.map(client), ...proxied.flatMap((port) => [port, port + PROXY_PORT_OFFSET])];
 }
 
 const numbers = (count: number): number[] => Array.from({ length: count }, (_, i) => i + 1);
 
-export function writeFiles(plan: Plan, into: string): void {
-  mkdirSync(into, { recursive: true });
-  for (const [i, name] of MEMBERS.entries()) {
-    writeFileSync(join(into, `${name}.yml`), memberFile(plan, name, i + 1));
-  }
+/** `edit` gets the text of each node's file. */
+export function writeFiles(
+  plan: Plan,
+  into: string,
+  edit: (text: string, node: string) => string = (text) => text,
+): void {
+  // They hold passwords.
+  const write = (name: string, text: string, mode = 0o600): void =>
+    writeFileSync(join(into, name), text, { mode });
+  for (const n of numbers(plan.members)) write(`etcd${n}.yml`, memberFile(plan, `etcd${n}`, n));
   for (const n of numbers(plan.nodes)) {
-    mkdirSync(join(into, `pg${n}`));
-    writeFileSync(join(into, `pg${n}.yml`), nodeFile(plan, `pg${n}`, n));
+    mkdirSync(join(into, `pg${n}`), 0o700);
+    write(`pg${n}.yml`, edit(nodeFile(plan, `pg${n}`, n), `pg${n}`));
   }
-  writeFileSync(join(into, 'pg_service.conf'), serviceFile(plan));
-  if (!plan.isTls) return;
-  writeFileSync(join(into, CERTIFICATES), certificatesFile());
-  chmodSync(join(into, CERTIFICATES), 0o700);
+  write('pg_service.conf', serviceFile(plan));
+  if (plan.isTls) write(CERTIFICATES, certificatesFile(plan), 0o700);
 }
 
 /** Run once, in the folder; makes `tls/`. */
 export const CERTIFICATES = 'certificates.sh';
 
-function memberFile({ folder, firstPort, isTls, dcs }: Plan, name: string, i: number): string {
+function memberFile(plan: Plan, name: string, i: number): string {
+  const { folder, members, firstPort, isTls, dcs } = plan;
   const scheme = isTls ? 'https' : 'http';
   const { client, peer } = portsFrom(firstPort);
-  const founders = MEMBERS.map((each, n) => `${each}=${scheme}://127.0.0.1:${peer(n + 1)}`);
-  return `# One of three etcd members: etcd-node --config-file ${folder}/${name}.yml
+  const founders = numbers(members).map((n) => `etcd${n}=${scheme}://127.0.0.1:${peer(n)}`);
+  return `# An etcd member: etcd-node --config-file ${folder}/${name}.yml
 # Each key is the name of a flag. In production, give each member its own machine, that machine's
 # address instead of 127.0.0.1, and the usual ports 2379 and 2380.
 
@@ -82,7 +88,7 @@ advertise-client-urls: ${scheme}://127.0.0.1:${client(i)}
 listen-peer-urls: ${scheme}://127.0.0.1:${peer(i)}
 initial-advertise-peer-urls: ${scheme}://127.0.0.1:${peer(i)}
 
-# The initial members, identical in all three files. Only read at the first start.
+# The initial members, identical in all members' files. Only read at the first start.
 initial-cluster: ${founders.join(',')}
 initial-cluster-token: ${SCOPE}
 initial-cluster-state: new
@@ -115,9 +121,9 @@ ${files}`;
 }
 
 function nodeFile(plan: Plan, name: string, i: number): string {
-  const { folder, firstPort, dcs, isTls, isFailsafe, binDir, password } = plan;
+  const { folder, firstPort, dcs, isTls, binDir, password } = plan;
   const { client, postgres, rest } = portsFrom(firstPort);
-  const hosts = MEMBERS.map((_, n) => `"127.0.0.1:${client(n + 1)}"`).join(', ');
+  const hosts = numbers(plan.members).map((n) => `"127.0.0.1:${client(n)}"`);
   return `# One PostgreSQL node under Patroni: patroni ${folder}/${name}.yml
 # The nodes differ only in name and addresses. The usual ports are 5432 and 8008.
 
@@ -133,7 +139,7 @@ restapi:
 # List all members. To inject faults, the lab overrides these addresses with those of its proxies,
 # through Patroni's environment.
 ${dcs}:
-  hosts: [${hosts}]
+  hosts: [${hosts.join(', ')}]
 ${isTls ? nodeTls(folder) : ''}
 bootstrap:
   # Read by the node that creates the cluster, and kept in etcd from then on. To change it later:
@@ -146,7 +152,9 @@ bootstrap:
     loop_wait: ${LOOP_WAIT}
     retry_timeout: 5
     # If true, a leader that loses etcd stays writable while it can reach every other node.
-    failsafe_mode: ${isFailsafe}
+    failsafe_mode: false
+    # If true, a commit waits for a standby, and only that standby can be promoted.
+    synchronous_mode: false
     # A replica that lags by more bytes than this is not promoted.
     maximum_lag_on_failover: 1048576
     postgresql:
@@ -174,6 +182,10 @@ postgresql:
   parameters:
     # Usually /run/postgresql. The lab only uses TCP.
     unix_socket_directories: ''
+
+# In production, a watchdog resets a primary whose Patroni hangs. Here it would reset your machine.
+watchdog:
+  mode: 'off'
 `;
 }
 
@@ -199,7 +211,8 @@ password=${password}
 `;
 }
 
-function certificatesFile(): string {
+function certificatesFile(plan: Plan): string {
+  const members = numbers(plan.members).map((n) => `etcd${n}`);
   return `#!/bin/sh
 # Creates a CA and certificates for each member and for Patroni, valid for a year. Members and
 # Patroni pick up new files without a restart.
@@ -212,7 +225,7 @@ openssl req -x509 -newkey rsa:2048 -nodes -days 365 -subj /CN=${SCOPE}-ca -keyou
 
 # The addresses at which members are reached.
 echo 'subjectAltName=IP:127.0.0.1,DNS:localhost' > names
-for name in ${MEMBERS.join(' ')} patroni; do
+for name in ${members.join(' ')} patroni; do
   openssl req -newkey rsa:2048 -nodes -subj "/CN=$name" -keyout "$name.key" -out "$name.csr"
   openssl x509 -req -in "$name.csr" -CA ca.crt -CAkey ca.key -CAcreateserial -days 365 \\
     -extfile names -out "$name.crt"

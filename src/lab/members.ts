@@ -1,57 +1,50 @@
 /** Direct access to the lab's etcd members, with the certificates of its first node. */
 
-import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
-import http from 'node:http';
-import https from 'node:https';
-import { json } from 'node:stream/consumers';
-import { setTimeout } from 'node:timers/promises';
+import { resolve } from 'node:path';
 import { MIN_CLUSTER_VERSION } from '../base/version.ts';
-import { MEMBERS } from './files.ts';
-import { configOf, dcsOf, type Lab, labError } from './lab.ts';
+import { connect, type EtcdClient } from '../client/client.ts';
+import { configOf, type Directory, dcsOf, endpointOf } from './directory.ts';
+import { getJson } from './http.ts';
+import { type Lab, type Print, until } from './lab.ts';
 
-const POLL_MS = 200;
 const REQUEST_MS_MAX = 5000;
-const START_MS_MAX = 180_000;
+const CALL_MS_MAX = 30_000;
 
-export interface MemberConfig {
-  readonly 'advertise-client-urls': string;
-  readonly 'quota-backend-bytes'?: number;
-}
+export const endpoints = (lab: Directory): string[] =>
+  lab.members.map((member) => endpointOf(lab, member));
 
-export function endpoints(): string[] {
-  return MEMBERS.flatMap((name) =>
-    configOf<MemberConfig>(name)['advertise-client-urls'].split(',', 1),
-  );
-}
-
-export function tlsOptions(): Record<'ca' | 'cert' | 'key', Buffer | undefined> | undefined {
-  const { cacert, cert, key } = configOf('pg1')[dcsOf('pg1')] ?? {};
-  const read = (path?: string) => (path === undefined ? undefined : readFileSync(path));
+function tlsOptions(lab: Directory) {
+  const { cacert, cert, key } = configOf(lab, 'pg1')[dcsOf(lab, 'pg1')] ?? {};
+  const read = (path?: string) => (path ? readFileSync(resolve(lab.folder, path)) : undefined);
   return cacert ? { ca: read(cacert), cert: read(cert), key: read(key) } : undefined;
+}
+
+export function openClient(lab: Directory): EtcdClient {
+  return connect(endpoints(lab), { tls: tlsOptions(lab), timeoutMs: CALL_MS_MAX });
+}
+
+export function hasQuorum({ members, processes }: Lab): boolean {
+  return members.filter((name) => processes.has(name)).length > members.length / 2;
 }
 
 /**
  * With `use_proxies`, Patroni exits if the cluster version is undecided when it starts, and picks
  * an obsolete API prefix if it is still the provisional one.
  */
-export async function untilVersionIsDecided({ end: { signal } }: Lab): Promise<void> {
-  const deadline = performance.now() + START_MS_MAX;
-  for (const url of endpoints()) {
-    for (;;) {
-      const version = await clusterVersionAt(url).catch(String);
-      if (/^\d/.test(version) && version !== MIN_CLUSTER_VERSION) break;
-      if (performance.now() > deadline) throw labError(`${url} is not ready: ${version}`);
-      await setTimeout(POLL_MS, undefined, { signal });
-    }
+export async function untilVersionIsDecided(lab: Lab, print: Print): Promise<void> {
+  for (const member of lab.members) {
+    const { host } = new URL(endpointOf(lab, member));
+    await until(lab, print, `${member} to be ready`, async () => {
+      const version = await clusterVersionAt(lab, host, REQUEST_MS_MAX);
+      const isDecided = /^\d/.test(version) && version !== MIN_CLUSTER_VERSION;
+      return isDecided ? null : `its cluster version is ${version}`;
+    });
   }
 }
 
-async function clusterVersionAt(url: string): Promise<string> {
-  const options = { ...tlsOptions(), agent: false, signal: AbortSignal.timeout(REQUEST_MS_MAX) };
-  const request = (url.startsWith('https') ? https : http).get(`${url}/version`, options);
-  // An error after the headers also fails the reading of the body.
-  request.on('error', () => {});
-  const [response] = await once(request, 'response');
-  return ((await json(response)) as { etcdcluster: string }).etcdcluster;
+export async function clusterVersionAt(lab: Lab, host: string, ms: number): Promise<string> {
+  const url = `${new URL(endpointOf(lab, 'etcd1')).protocol}//${host}/version`;
+  const body = await getJson<{ etcdcluster: string }>(url, tlsOptions(lab), ms, lab.end.signal);
+  return body.etcdcluster;
 }

@@ -1,178 +1,240 @@
 /** Queries and commands for the lab's Patroni nodes, through patronictl and the REST API. */
 
-import { execFile } from 'node:child_process';
-import { existsSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
-import { setTimeout } from 'node:timers/promises';
-import { promisify } from 'node:util';
-import { LOOP_WAIT, MEMBERS, TTL } from './files.ts';
-import {
-  configOf,
-  type Lab,
-  labError,
-  type Print,
-  seconds,
-  startProgram,
-  stopProgram,
-} from './lab.ts';
+import { readFileSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { yaml } from '../config/yaml.ts';
+import { appliedConfigOf, configOf, fileOf, labError, valueAt } from './directory.ts';
+import { getJson } from './http.ts';
+import { type Lab, type Print, until, WAIT_MS_MAX, waitingFor } from './lab.ts';
+import { hasQuorum } from './members.ts';
+import { asUser } from './processes.ts';
+import { lastMessageOf, run, startIfDown, stopProgram } from './programs.ts';
+import { type FaultSpan, seconds } from './record.ts';
 
-const POLL_MS = 500;
-/** Cloning an empty database takes seconds, and a failover as long as `ttl`. */
-const WAIT_MS_MAX = 180_000;
-const RESPONSE_MS_MAX = 30_000;
+const PATRONICTL_MS_MAX = 60_000;
+const RESPONSE_MS_MAX = 10_000;
 
-/** A row of patronictl's table. */
-interface Node {
-  readonly Member: string;
-  readonly Role: string;
+/** Names that are resolved when an action runs. */
+export const ROLE_NAMES = ['leader', 'replica', 'sync'];
+
+/** In the response to GET /cluster. */
+interface Member {
+  readonly name: string;
+  readonly role: string;
+  readonly tags?: { readonly nofailover?: boolean; readonly nosync?: boolean };
 }
 
-/** The response to GET /primary. */
-interface Status {
-  readonly replication?: readonly { readonly application_name: string; readonly state: string }[];
-}
+const isSync = ({ role }: Member): boolean => /^(sync|quorum)_standby$/.test(role);
+/** As Patroni reads its switches. `quorum` is a value of synchronous_mode. */
+const isOn = (value: unknown): boolean => /^(true|on|yes|1|quorum)$/i.test(String(value));
 
-export const isLeader = ({ Role }: Node): boolean => Role === 'Leader';
-
-async function patronictl(lab: Lab, ...args: string[]): Promise<string> {
-  const {
-    folder,
-    nodes: [first],
-    processes,
-  } = lab;
-  if (MEMBERS.filter((name) => processes.has(name)).length < 2) {
-    throw labError('etcd has no quorum: "heal" restarts its members');
-  }
-  const config = ['-c', join(folder, `${first}.yml`)];
-  const options = { timeout: RESPONSE_MS_MAX, signal: lab.end.signal };
-  return promisify(execFile)('patronictl', [...config, ...args], options).then(
+async function patronictl(lab: Lab, print: Print, ...args: string[]): Promise<string> {
+  if (!hasQuorum(lab)) throw labError('etcd has no quorum: "heal" restarts its members');
+  const { folder: cwd, end } = lab;
+  const options = { cwd, ...asUser(null), timeout: PATRONICTL_MS_MAX, signal: end.signal };
+  const what = `patronictl ${args[0]}`;
+  const work = run(lab.patronictl, ['-c', fileOf(lab, 'pg1'), ...args], options).then(
     ({ stdout }) => stdout,
-    ({ stderr, message }: Error & { stderr?: string }) => {
+    ({ stderr, message, killed }: Error & { stderr?: string; killed?: boolean }) => {
+      end.signal.throwIfAborted();
+      if (killed) throw labError(`${what} did not finish in ${PATRONICTL_MS_MAX / 1000} s`);
       throw labError(stderr?.trim().split('\n').at(-1) || message);
     },
   );
+  return waitingFor(print, () => what, work);
 }
 
-/** Null unless the node responds with status 200. */
-async function get<Body>(node: string, path: string): Promise<Body | null> {
-  const url = `http://${configOf(node).restapi.connect_address}${path}`;
-  return fetch(url, { signal: AbortSignal.timeout(RESPONSE_MS_MAX) })
-    .then(async (response) => {
-      const body = await response.json();
-      return response.ok ? (body as Body) : null;
-    })
-    .catch(() => null);
+function get<Body>(lab: Lab, node: string, path: string): Promise<Body> {
+  const { restapi, ctl } = configOf(lab, node);
+  const { certfile, keyfile = certfile, keyfile_password } = ctl?.certfile ? ctl : restapi;
+  const read = (file = '') => readFileSync(resolve(lab.folder, file));
+  const tls = restapi.certfile
+    ? // The lab started this server itself. It may require a client certificate.
+      { rejectUnauthorized: false, cert: read(certfile), key: read(keyfile) }
+    : undefined;
+  const url = `${tls ? 'https' : 'http'}://${restapi.connect_address}${path}`;
+  const options = tls && { ...tls, passphrase: keyfile_password };
+  return getJson(url, options, RESPONSE_MS_MAX, lab.end.signal);
 }
 
-/** The leader and the replicas that stream from it: others could not take over without loss. */
-async function nodesOf(lab: Lab): Promise<readonly Node[]> {
-  const rows: readonly Node[] = JSON.parse(await patronictl(lab, 'list', '-f', 'json'));
-  // A killed leader stays listed until its key expires.
-  const leader = rows.find(isLeader);
-  if (leader === undefined) return [];
-  const status = await get<Status>(leader.Member, '/primary');
-  if (status === null) return [];
-  const { replication = [] } = status;
-  const copying = replication.filter(({ state }) => state === 'streaming');
-  const names = copying.map(({ application_name: name }) => name);
-  return rows.filter((node) => node === leader || names.includes(node.Member));
+async function membersOf(lab: Lab, leader: string): Promise<readonly Member[]> {
+  return (await get<{ members: Member[] }>(lab, leader, '/cluster')).members;
+}
+
+export const describeNode = (lab: Lab, node: string): string =>
+  `${lab.probes.stateOf(node)}, ${lastMessageOf(lab, node)}`;
+
+const activeNodes = (lab: Lab): string[] =>
+  lab.nodes.filter((node) => lab.processes.isActive(node));
+
+export const dynamicConfigOf = (lab: Lab) => appliedConfigOf(lab, activeNodes(lab)[0] ?? 'pg1');
+
+/** Null if the node is a primary whose Patroni holds the leader key. */
+export async function whyNotLeader(lab: Lab, node: string): Promise<string | null> {
+  if (lab.probes.roleOf(node) !== 'primary') return describeNode(lab, node);
+  return get(lab, node, '/primary').then(
+    () => null,
+    ({ message }: Error) => `${message}, ${lastMessageOf(lab, node)}`,
+  );
 }
 
 export async function list(lab: Lab, print: Print): Promise<void> {
-  const down = [...MEMBERS, ...lab.nodes].filter((name) => !lab.processes.has(name));
+  const down = [...lab.members, ...lab.nodes].filter((name) => !lab.processes.has(name));
   if (down.length > 0) print(`Down: ${down.join(', ')}\n`);
-  print(await patronictl(lab, 'list'));
+  print(await patronictl(lab, print, 'list'));
 }
 
-export async function until(
-  lab: Lab,
-  otherwise: string,
-  isReached: (nodes: readonly Node[]) => boolean | Promise<boolean>,
-): Promise<readonly Node[]> {
-  const deadline = performance.now() + WAIT_MS_MAX;
-  for (;;) {
-    // This fails while etcd has no quorum, and before the first node has registered.
-    const nodes = await nodesOf(lab).catch(() => []);
-    lab.end.signal.throwIfAborted();
-    if (await isReached(nodes)) return nodes;
-    if (performance.now() > deadline) throw labError(`timed out: ${otherwise}`);
-    await setTimeout(POLL_MS);
-  }
-}
-
-export function untilAllFollow(lab: Lab): Promise<readonly Node[]> {
-  const running = lab.nodes.filter((name) => lab.processes.has(name));
-  return until(
-    lab,
-    'not all nodes have come up',
-    (nodes) => nodes.some(isLeader) && nodes.length === running.length,
-  );
-}
-
-export async function leaderOf(lab: Lab): Promise<string> {
-  const leader = (await nodesOf(lab)).find(isLeader);
+/** Of several primaries, the one that was promoted last. It needs no etcd. */
+export function leaderOf({ probes, timeline }: Lab): string {
+  const primaries = probes.nodesThatAre('primary');
+  const newest = timeline.record.roles.findLast(({ node }) => primaries.includes(node));
+  const leader = newest?.node ?? primaries[0];
   if (leader === undefined) throw labError('there is no leader at the moment');
-  return leader.Member;
+  return leader;
+}
+
+/** `replica` is an asynchronous one if there is any. */
+export async function resolveName(lab: Lab, name: string): Promise<string> {
+  if (!ROLE_NAMES.includes(name)) return name;
+  if (name === 'leader') return leaderOf(lab);
+  const replicas = lab.probes.nodesThatAre('replica');
+  if (replicas.length === 0) throw labError('no replica is streaming at the moment');
+  const rows = await lab.probes.query<{ name: string }>(
+    leaderOf(lab),
+    `select application_name as name from pg_stat_replication
+    where sync_state in ('sync', 'quorum')`,
+  );
+  const isStandby = (node: string): boolean => rows.some((row) => row.name === node);
+  const found =
+    name === 'sync'
+      ? replicas.find(isStandby)
+      : (replicas.find((n) => !isStandby(n)) ?? replicas[0]);
+  if (found === undefined) throw labError('there is no synchronous standby at the moment');
+  return found;
+}
+
+/** In synchronous mode Patroni accepts only a synchronous standby. */
+async function candidateOf(lab: Lab, print: Print): Promise<string> {
+  const leader = leaderOf(lab);
+  const streaming = lab.probes.nodesThatAre('replica');
+  if (streaming.length > 0) await untilModesApply(lab, print, ['synchronous_mode']);
+  const members = await membersOf(lab, leader);
+  const fit = members.filter(({ name, tags }) => streaming.includes(name) && !tags?.nofailover);
+  const candidate = fit.find(isSync) ?? fit[0];
+  if (candidate === undefined) throw labError('no replica can take over');
+  return candidate.name;
 }
 
 export async function switchover(lab: Lab, print: Print, name?: string): Promise<void> {
-  const candidate = name ?? (await nodesOf(lab)).find((node) => !isLeader(node))?.Member;
-  if (candidate === undefined) throw labError('no replica can take over');
+  if (!hasQuorum(lab)) throw labError('etcd has no quorum: "heal" restarts its members');
+  const candidate = name ?? (await candidateOf(lab, print));
   const sinceMs = performance.now();
-  await patronictl(lab, 'switchover', '--candidate', candidate, '--force');
-  await until(lab, `${candidate} did not become the leader`, (nodes) =>
-    nodes.some((node) => isLeader(node) && node.Member === candidate),
-  );
+  lab.timeline.action(`switchover to ${candidate}`);
+  const output = await patronictl(lab, print, 'switchover', '--candidate', candidate, '--force');
+  // patronictl exits with 0 after a refusal. "Status unknown" only means that it takes longer.
+  const refusal = /failed, details: (?!.*status unknown)(.*)/.exec(output)?.[1];
+  if (refusal !== undefined) throw labError(`Patroni refused the switchover: ${refusal}`);
+  await until(lab, print, `${candidate} to become the leader`, () => whyNotLeader(lab, candidate));
   print(`${candidate} is the leader after ${secondsSince(sinceMs)}\n`);
-  await untilAllFollow(lab);
-  await list(lab, print);
 }
 
 export async function failover(lab: Lab, print: Print): Promise<void> {
-  const lost = await leaderOf(lab);
+  const lost = leaderOf(lab);
+  const others = activeNodes(lab).filter((node) => node !== lost);
+  if (others.length === 0) throw labError('no replica can take over');
   print(`Killing the leader, ${lost}. A replica takes over when the leader key expires.\n`);
   const sinceMs = performance.now();
-  await stopProgram(lab, lost, 'SIGKILL');
-  const nodes = await until(lab, 'no replica was promoted', (all) =>
-    all.some((node) => isLeader(node) && node.Member !== lost),
-  );
-  print(`${nodes.find(isLeader)?.Member} is the leader after ${secondsSince(sinceMs)}\n`);
-  await startProgram(lab, lost);
-  await untilAllFollow(lab);
-  print(`${lost} is back as a replica\n`);
-  await list(lab, print);
+  const { timeline } = lab;
+  const text = `killed ${lost}`;
+  const span: FaultSpan = {
+    action: 'failover',
+    text,
+    targets: [lost],
+    fromMs: timeline.now(),
+    toMs: null,
+  };
+  timeline.record.faults.push(span);
+  timeline.action(text);
+  try {
+    await stopProgram(lab, lost, 'SIGKILL');
+    const obstacle = async (): Promise<string | null> => {
+      const reasons = await Promise.all(others.map((node) => whyNotLeader(lab, node)));
+      return reasons.includes(null) ? null : reasons.join('; ');
+    };
+    await until(lab, print, 'a promotion', obstacle, WAIT_MS_MAX + timingOf(lab).ttlMs);
+    print(`${leaderOf(lab)} is the leader after ${secondsSince(sinceMs)}\n`);
+    await startIfDown(lab, [lost]);
+    timeline.action(`restarted ${lost}`);
+  } finally {
+    span.toMs = timeline.now();
+  }
 }
 
 const secondsSince = (ms: number): string => seconds(performance.now() - ms);
 
-/** Returns when the mode is in effect on every running node. */
-export async function setFailsafe(lab: Lab, print: Print, isOn: boolean): Promise<void> {
-  await patronictl(lab, 'edit-config', '--force', '--quiet', '--set', `failsafe_mode=${isOn}`);
-  const running = lab.nodes.filter((name) => lab.processes.has(name));
-  const isInEffect = async (node: string): Promise<boolean> => {
-    if ((savedConfigOf(node).failsafe_mode ?? false) !== isOn) return false;
-    if (!isOn) return true;
-    const known = (await get<object>(node, '/failsafe')) ?? {};
-    return running.every((name) => name in known);
+/** Changes the dynamic configuration, and returns when every active node has applied it. */
+export async function setConfig(lab: Lab, print: Print, key: string, text: string): Promise<void> {
+  const value: unknown = yaml().parse(text, { version: '1.1' });
+  // The names of parameters can have dots.
+  const [, parameter] = /^postgresql\.parameters\.(.+)/.exec(key) ?? [];
+  const isApplied = (node: string): boolean => {
+    const config = appliedConfigOf(lab, node);
+    const applied = parameter
+      ? Object(valueAt(config, 'postgresql.parameters'))[parameter]
+      : valueAt(config, key);
+    return isDeepStrictEqual(applied ?? null, value);
   };
-  await until(lab, 'failsafe_mode did not take effect (it needs Patroni 3)', async () =>
-    (await Promise.all(running.map(isInEffect))).every(Boolean),
-  );
-  print(`Failsafe mode is ${isOn ? 'on' : 'off'}.\n`);
+  if (activeNodes(lab).length === 0) throw labError('no Patroni is running');
+  await patronictl(lab, print, 'edit-config', '--force', '--quiet', '--set', `${key}=${text}`);
+  await until(lab, print, `${key} to take effect`, () => {
+    const behind = activeNodes(lab).find((node) => !isApplied(node));
+    return behind === undefined ? null : `not on ${behind}, ${lastMessageOf(lab, behind)}`;
+  });
+  await untilModesApply(lab, print, [key]);
 }
 
-export function timingOf({ nodes, processes }: Lab): { ttlMs: number; loopMs: number } {
-  const node = nodes.find((name) => processes.has(name)) ?? 'pg1';
-  const { ttl = TTL, loop_wait: loopWait = LOOP_WAIT } = savedConfigOf(node);
-  return { ttlMs: ttl * 1000, loopMs: loopWait * 1000 };
+/** Patroni needs another cycle or two until these modes protect anything. */
+export async function untilModesApply(
+  lab: Lab,
+  print: Print,
+  keys: readonly string[] = ['failsafe_mode', 'synchronous_mode'],
+): Promise<void> {
+  const nodes = activeNodes(lab);
+  const config = dynamicConfigOf(lab);
+  const isWanted = (key: string): boolean => keys.includes(key) && isOn(config[key]);
+  if (isWanted('failsafe_mode')) {
+    await until(lab, print, 'failsafe_mode, which needs Patroni 3', async () => {
+      for (const node of nodes) {
+        const known = await get<object>(lab, node, '/failsafe');
+        if (!nodes.every((name) => name in known)) return `${node} does not know all nodes yet`;
+      }
+      return null;
+    });
+  }
+  if (isWanted('synchronous_mode') && !isOn(config['pause'])) {
+    await until(lab, print, 'a synchronous standby', async () => {
+      const leader = leaderOf(lab);
+      const members = await membersOf(lab, leader);
+      const isFit = ({ name, tags }: Member): boolean =>
+        name !== leader && nodes.includes(name) && !tags?.nosync && !tags?.nofailover;
+      return members.some(isSync) || !members.some(isFit) ? null : lastMessageOf(lab, leader);
+    });
+  }
 }
 
-/** Patroni's copy of the dynamic configuration that it has applied. Reading it needs no etcd. */
-function savedConfigOf(node: string): {
-  ttl?: number;
-  loop_wait?: number;
-  failsafe_mode?: boolean;
-} {
-  const file = join(node, 'data', 'patroni.dynamic.json');
-  return existsSync(file) ? JSON.parse(readFileSync(file, 'utf8')) : {};
+/** Sets `failsafe_mode` or `synchronous_mode`, unless it has that state already. */
+export async function setMode(lab: Lab, print: Print, key: string, state: boolean): Promise<void> {
+  const nodes = activeNodes(lab);
+  const isSet = (node: string): boolean => isOn(appliedConfigOf(lab, node)[key]) === state;
+  if (nodes.length > 0 && nodes.every(isSet)) await untilModesApply(lab, print, [key]);
+  else await setConfig(lab, print, key, String(state));
+  const name = key === 'failsafe_mode' ? 'Failsafe' : 'Synchronous';
+  print(`${name} mode is ${state ? 'on' : 'off'}.\n`);
+}
+
+export function timingOf(lab: Lab): { ttlMs: number; loopMs: number } {
+  // These are Patroni's defaults.
+  const { ttl = 30, loop_wait: loop = 10 } = dynamicConfigOf(lab);
+  return { ttlMs: ttl * 1000, loopMs: loop * 1000 };
 }

@@ -1,7 +1,7 @@
 /** The options of a Patroni lab, and the flags that set them. */
 
 import type { Call, Flag } from '../commands/command.ts';
-import { labError } from './lab.ts';
+import { labError } from './directory.ts';
 
 export type Settings = Readonly<Record<string, unknown>>;
 

@@ -5,7 +5,8 @@
 
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, openSync, readFileSync } from 'node:fs';
+import { closeSync, openSync } from 'node:fs';
+import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 
 /** PostgreSQL refuses to run as root; null: everything runs as whoever started the lab. */
@@ -17,27 +18,45 @@ export interface User {
 
 /** Patroni stops PostgreSQL first, which writes out what it has. */
 const STOP_MS_MAX = 30_000;
-const LOG_LINES_SHOWN = 15;
 
 /** Kills what is on the last line once nobody can write more of them. */
-const GUARD = 'while read -r line; do pids=$line; done; kill $pids';
+const GUARD = 'while read -r line; do pids=$line; done; kill $pids; kill -CONT $pids';
+
+/** The shell's settings for a real cluster must not reach the lab's programs. */
+const FOREIGN = /^(PATRONI_(?!LOG_?LEVEL$)|PATRONICTL_|DCS_URL$|PG[A-Z])/;
 
 export class Processes {
+  readonly #folder: string;
   readonly #running = new Map<string, ChildProcess>();
+  readonly #started = new Set<string>();
   /** Those that were told to end. */
   readonly #expected = new WeakSet<ChildProcess>();
-  readonly #guard: ChildProcess;
+  readonly #adopted = new Set<Adopted>();
   readonly #onLost: (name: string) => void;
+  #guard: ChildProcess | undefined;
 
   /** `onLost` hears of those that end by themselves. */
-  constructor(onLost: (name: string) => void) {
+  constructor(folder: string, onLost: (name: string) => void) {
+    this.#folder = folder;
     this.#onLost = onLost;
-    const stdio = ['pipe', 'ignore', 'ignore'] as const;
-    this.#guard = spawn('sh', ['-c', GUARD], { detached: true, stdio: [...stdio] });
   }
 
   has(name: string): boolean {
     return this.#running.has(name);
+  }
+
+  wasStarted(name: string): boolean {
+    return this.#started.has(name);
+  }
+
+  pidOf(name: string): number | undefined {
+    return this.#running.get(name)?.pid;
+  }
+
+  /** Whether it runs and is not frozen. */
+  isActive(name: string): boolean {
+    const pid = this.pidOf(name);
+    return pid !== undefined && !this.frozenOf(name).includes(pid);
   }
 
   async start(
@@ -46,11 +65,12 @@ export class Processes {
     user: User | null,
     env: Readonly<Record<string, string>> = {},
   ): Promise<void> {
-    const log = openSync(logOf(name), 'a');
-    const account = user === null ? { env: process.env } : asUser(user);
+    const log = openSync(join(this.#folder, `${name}.log`), 'a', 0o600);
+    const account = asUser(user);
     const child = spawn(file, args, {
       // A terminal's Ctrl-C is for the lab, which ends its programs in their order.
       detached: true,
+      cwd: this.#folder,
       stdio: ['ignore', log, log],
       ...account,
       env: { ...account.env, ...env },
@@ -58,9 +78,12 @@ export class Processes {
     closeSync(log);
     await once(child, 'spawn');
     this.#running.set(name, child);
+    this.#started.add(name);
     this.#tellGuard();
     child.once('exit', () => {
       this.#running.delete(name);
+      // Its helpers, such as initdb, are in its process group. PostgreSQL is not.
+      if (child.pid !== undefined) signalAll([-child.pid], 'SIGKILL');
       this.#tellGuard();
       if (!this.#expected.has(child)) this.#onLost(name);
     });
@@ -80,22 +103,67 @@ export class Processes {
     await ended;
   }
 
+  /**
+   * Has the guard end these processes of `name` too, and freezes them if asked to. The result
+   * undoes both.
+   */
+  adopt(name: string, pids: readonly number[], isFrozen: boolean): () => void {
+    const adopted = { name, pids, isFrozen };
+    this.#adopted.add(adopted);
+    this.#tellGuard();
+    if (isFrozen) signalAll(pids, 'SIGSTOP');
+    return () => this.#release(adopted);
+  }
+
+  frozenOf(name: string): number[] {
+    return [...this.#adopted].flatMap((one) => (one.name === name && one.isFrozen ? one.pids : []));
+  }
+
+  /** Undoes `adopt`. */
+  release(name: string): void {
+    for (const adopted of this.#adopted) if (adopted.name === name) this.#release(adopted);
+  }
+
   close(): void {
-    this.#guard.stdin?.end();
+    this.#guard?.stdin?.end();
+  }
+
+  #release(adopted: Adopted): void {
+    if (!this.#adopted.delete(adopted)) return;
+    if (adopted.isFrozen) signalAll(adopted.pids, 'SIGCONT');
+    this.#tellGuard();
   }
 
   #tellGuard(): void {
     const pids = [...this.#running.values()].map(({ pid }) => pid);
-    this.#guard.stdin?.write(`${pids.join(' ')}\n`);
+    const adopted = [...this.#adopted].flatMap((one) => one.pids);
+    this.#guard ??= spawn('sh', ['-c', GUARD], {
+      detached: true,
+      stdio: ['pipe', 'ignore', 'ignore'],
+    });
+    this.#guard.stdin?.write(`${[...pids, ...adopted].join(' ')}\n`);
   }
 }
 
-export function asUser({ uid, gid, home }: User): SpawnOptions {
-  return { uid, gid, env: { ...process.env, HOME: home } };
+interface Adopted {
+  readonly name: string;
+  readonly pids: readonly number[];
+  readonly isFrozen: boolean;
 }
 
-const logOf = (name: string): string => `${name}.log`;
+export function signalAll(pids: readonly number[], signal: NodeJS.Signals): void {
+  for (const pid of pids) {
+    try {
+      process.kill(pid, signal);
+    } catch {
+      // It has exited. A fault checks its effect afterwards.
+    }
+  }
+}
 
-export function lastLines(name: string): string {
-  return readFileSync(logOf(name), 'utf8').split('\n').slice(-LOG_LINES_SHOWN).join('\n');
+export function asUser(user: User | null): Pick<SpawnOptions, 'uid' | 'gid' | 'env'> {
+  const env = Object.fromEntries(Object.entries(process.env).filter(([key]) => !FOREIGN.test(key)));
+  return user === null
+    ? { env }
+    : { uid: user.uid, gid: user.gid, env: { ...env, HOME: user.home } };
 }

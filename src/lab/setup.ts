@@ -1,23 +1,99 @@
 /** What a Patroni lab needs before it starts: programs, a user, free ports and its directory. */
 
-import { execFileSync, spawnSync } from 'node:child_process';
-import { randomBytes } from 'node:crypto';
-import { existsSync, readdirSync, realpathSync, renameSync, rmSync } from 'node:fs';
+import { spawnSync } from 'node:child_process';
+import { createHash, randomBytes } from 'node:crypto';
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { createServer, type Server } from 'node:net';
 import { delimiter, dirname, join, resolve } from 'node:path';
 import type { Call, CommandError } from '../commands/command.ts';
+import { configOf, type Directory, dcsOf, isLab, labError, readDirectory } from './directory.ts';
 import { CERTIFICATES, type Plan, portsOf, writeFiles } from './files.ts';
-import { type Lab, labError } from './lab.ts';
+import type { Print, Programs } from './lab.ts';
+import { checkOptions, type LabOptions } from './options.ts';
 import { asUser, type User } from './processes.ts';
+import { run } from './programs.ts';
+import { type ConfigChange, describeChanges, UserConfig } from './user-config.ts';
 
-const NODES_MIN = 2;
-const NODES_MAX = 9;
 const FIRST_PORT = 12_300;
 const PORTS_STEP = 100;
 const LABS_MAX = 20;
+const TOOL_MS_MAX = 120_000;
+/** A hash of the user's configuration that the lab was created from. */
+const DIGEST = 'config.sha256';
+
+export interface Prepared {
+  readonly directory: Directory;
+  readonly programs: Programs;
+  readonly versions: { readonly patroni: string; readonly postgres: string };
+  readonly changes: readonly ConfigChange[];
+  readonly releasePorts: () => void;
+}
+
+export async function prepare(options: LabOptions, print: Print): Promise<Prepared> {
+  const folder = resolve(options.dir);
+  const isNew = !isLab(folder);
+  // As the size of an existing lab is in its files, `--nodes` is not checked for it.
+  checkOptions(isNew ? options : { ...options, nodes: 9 });
+  const config = new UserConfig(options);
+  const digest = createHash('sha256').update(config.identity).digest('hex');
+  const existing = isNew ? null : readDirectory(folder);
+  if (existing !== null) checkExisting(existing, options, config.isEmpty ? null : digest);
+  const own = existing === null ? undefined : configOf(existing, 'pg1').postgresql.bin_dir;
+  const programs = findPrograms(options, own);
+  const [patroni, postgres] = await Promise.all([
+    versionOf('Patroni', programs.patroni, programs.user),
+    versionOf('PostgreSQL', join(programs.binDir, 'postgres'), programs.user),
+  ]);
+  const common = { programs, versions: { patroni, postgres } };
+  if (existing !== null) {
+    print(`Using the existing lab in ${folder}\n`);
+    return { ...common, directory: existing, changes: [], releasePorts: () => undefined };
+  }
+  if (existsSync(folder) && readdirSync(folder).length > 0) {
+    throw labError(`${folder} is not empty and is not a lab: choose another --dir`);
+  }
+  const { nodes = 3, members = 3, tls: isTls = false } = options;
+  const { firstPort, releasePorts } = await freePorts({ nodes, members });
+  const dcs = options.dcs === 'etcd' ? 'etcd' : 'etcd3';
+  const password = randomBytes(12).toString('hex');
+  const { binDir, user } = programs;
+  const plan: Plan = { folder, nodes, members, dcs, isTls, firstPort, binDir, password };
+  await makeFolder(plan, user, config, digest).catch((error: unknown) => {
+    releasePorts();
+    throw error;
+  });
+  print(`Wrote commented configuration files to ${folder}\n${describeChanges(config.changes)}`);
+  return { ...common, directory: readDirectory(folder), changes: config.changes, releasePorts };
+}
+
+/** Ignoring one of these would test something other than what was asked for. */
+function checkExisting(lab: Directory, options: LabOptions, digest: string | null): void {
+  const refuse = (what: string): never => {
+    throw labError(`this lab uses ${what}: delete it or choose another --dir`);
+  };
+  const { dcs, members, postgresBin } = options;
+  if (dcs !== undefined && dcs !== dcsOf(lab, 'pg1')) refuse(`--dcs ${dcsOf(lab, 'pg1')}`);
+  if (members && members !== lab.members.length) refuse(`--members ${lab.members.length}`);
+  const binDir = configOf(lab, 'pg1').postgresql.bin_dir;
+  if (postgresBin && resolve(postgresBin) !== binDir) refuse(`--postgres-bin ${binDir}`);
+  const file = join(lab.folder, DIGEST);
+  if (digest !== null && !(existsSync(file) && readFileSync(file, 'utf8') === digest)) {
+    refuse('another --config');
+  }
+}
 
 /** PostgreSQL refuses to run as root. Null if this process is not root. */
-export function postgresUser(): User | null {
+function postgresUser(): User | null {
   if (process.getuid?.() !== 0) return null;
   const script = 'id -u postgres && id -g postgres && echo ~postgres';
   const { status, stdout } = spawnSync('sh', ['-c', script], { encoding: 'utf8' });
@@ -26,8 +102,18 @@ export function postgresUser(): User | null {
   return { uid: Number(uid), gid: Number(gid), home };
 }
 
+function findPrograms({ patroni, postgresBin }: LabOptions, binDir?: string): Programs {
+  const path = patroni?.includes('/') ? resolve(patroni) : undefined;
+  return {
+    user: postgresUser(),
+    binDir: binDir ?? (postgresBin ? resolve(postgresBin) : postgresPrograms()),
+    patroni: path ?? (patroni || 'patroni'),
+    patronictl: path === undefined ? 'patronictl' : join(dirname(path), 'patronictl'),
+  };
+}
+
 /** The directory on the PATH, or else that of Debian's newest version. */
-export function postgresPrograms(): string {
+function postgresPrograms(): string {
   const onPath = (process.env['PATH'] ?? '').split(delimiter);
   const debian = '/usr/lib/postgresql';
   const versions = existsSync(debian) ? readdirSync(debian) : [];
@@ -35,8 +121,17 @@ export function postgresPrograms(): string {
   const folders = [...onPath, ...newestFirst.map((version) => join(debian, version, 'bin'))];
   const postgres = folders.map((folder) => join(folder, 'postgres')).find(existsSync);
   if (postgres === undefined) throw notInstalled('PostgreSQL');
-  if (spawnSync('patroni', ['--version']).status !== 0) throw notInstalled('Patroni');
   return dirname(realpathSync(postgres));
+}
+
+async function versionOf(what: string, program: string, user: User | null): Promise<string> {
+  const options = { cwd: '/', timeout: TOOL_MS_MAX, ...asUser(user) };
+  const { stdout } = await run(program, ['--version'], options).catch((error) => {
+    if (error.code === 'ENOENT' && program === 'patroni') throw notInstalled(what);
+    const as = user === null ? '' : ' as the user postgres';
+    throw labError(`cannot run ${program}${as}: ${error.message.trim().split('\n').at(-1)}`);
+  });
+  return /\d[\w.]*/.exec(stdout)?.[0] ?? 'unknown';
 }
 
 function notInstalled(what: string): CommandError {
@@ -44,51 +139,51 @@ function notInstalled(what: string): CommandError {
   return labError(`${what} is not installed. ${advice}`);
 }
 
-/** Falls back to the home of `user` if that user cannot enter the current directory. */
-export function folderOf(call: Call, user: User | null): string {
+const canEnter = (user: User, dir: string): boolean =>
+  spawnSync('test', ['-x', dir], asUser(user)).status === 0;
+
+/** Under root, the default is in the home of postgres if it cannot enter the current directory. */
+export function folderOf(call: Call): string {
   const folder = resolve(call.flag('dir'));
-  if (user === null || call.isGiven('dir')) return folder;
-  const { status } = spawnSync('test', ['-x', dirname(folder)], asUser(user));
-  return status === 0 ? folder : join(user.home, call.flag('dir'));
+  const user = postgresUser();
+  if (user === null || call.isGiven('dir') || canEnter(user, dirname(folder))) return folder;
+  return join(user.home, call.flag('dir'));
 }
 
 /** Atomic: an interrupted start leaves no partial lab. */
-export async function makeFolder(
-  call: Call,
-  { folder, binDir, dcs, user }: Pick<Plan, 'folder' | 'binDir' | 'dcs'> & Pick<Lab, 'user'>,
-): Promise<void> {
-  const nodes = Number(call.flag('nodes'));
-  if (nodes < NODES_MIN || nodes > NODES_MAX) {
-    throw labError(`--nodes must be from ${NODES_MIN} to ${NODES_MAX}`);
+async function makeFolder(plan: Plan, user: User | null, config: UserConfig, digest: string) {
+  const parent = dirname(plan.folder);
+  mkdirSync(parent, { recursive: true });
+  if (user !== null && !canEnter(user, parent)) {
+    throw labError(`the user postgres cannot enter ${parent}: choose another --dir`);
   }
-  if (existsSync(folder) && readdirSync(folder).length > 0) {
-    throw labError(`${folder} is not empty and is not a lab: choose another --dir`);
+  // Only its owner can enter it, and no directory had this name before.
+  const unfinished = mkdtempSync(`${plan.folder}.new-`);
+  try {
+    writeFiles(plan, unfinished, (text, node) => config.mergeOver(text, node));
+    if (!config.isEmpty) writeFileSync(join(unfinished, DIGEST), digest);
+    const options = { timeout: TOOL_MS_MAX };
+    if (plan.isTls) await run('sh', [join(unfinished, CERTIFICATES)], options);
+    if (user !== null) await run('chown', ['-R', `${user.uid}:${user.gid}`, unfinished], options);
+    renameSync(unfinished, plan.folder);
+  } catch (error) {
+    rmSync(unfinished, { recursive: true, force: true });
+    throw error;
   }
-  const isTls = call.isSet('tls');
-  const isFailsafe = call.isSet('failsafe');
-  const firstPort = await freePorts(nodes);
-  const password = randomBytes(12).toString('hex');
-  const unfinished = `${folder}.new`;
-  rmSync(unfinished, { recursive: true, force: true });
-  writeFiles({ folder, nodes, dcs, isTls, isFailsafe, firstPort, binDir, password }, unfinished);
-  if (isTls) execFileSync('sh', [join(unfinished, CERTIFICATES)], { stdio: 'pipe' });
-  if (user !== null) execFileSync('chown', ['-R', `${user.uid}:${user.gid}`, unfinished]);
-  renameSync(unfinished, folder);
-  call.out(`Wrote commented configuration files to ${folder}\n`);
 }
 
 /**
- * The first port of a free range. The last port stays bound while this process runs, so that a lab
+ * The first port of a free range. The last port stays bound until `releasePorts`, so that a lab
  * that starts at the same time takes another range.
  */
-async function freePorts(nodes: number): Promise<number> {
+async function freePorts(size: Pick<Plan, 'nodes' | 'members'>) {
   for (let lab = 0; lab < LABS_MAX; lab++) {
     const firstPort = FIRST_PORT + lab * PORTS_STEP;
     const reserved = await listenAt(firstPort + PORTS_STEP - 1);
     if (reserved === null) continue;
-    const servers = await Promise.all(portsOf({ nodes, firstPort }).map(listenAt));
+    const servers = await Promise.all(portsOf({ ...size, firstPort }).map(listenAt));
     for (const server of servers) server?.close();
-    if (!servers.includes(null)) return firstPort;
+    if (!servers.includes(null)) return { firstPort, releasePorts: () => void reserved.close() };
     reserved.close();
   }
   throw labError(`no free ports from ${FIRST_PORT} on`);

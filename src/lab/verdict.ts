@@ -24,16 +24,22 @@ export interface Verdict {
   readonly unavailableMs: number | Unknown;
   /** The longest time without an acknowledgement from any node. */
   readonly longestStallMs: number | Unknown;
+  /** The times without an acknowledged write, even if `unavailableMs` is unknown. */
+  readonly outages: readonly Span[];
   /** At the end of the window. */
   readonly isWritable: boolean | Unknown;
   /** Time with more than one writable primary. `nodes` is empty if there was none. */
-  readonly splitBrain: { readonly ms: number; readonly nodes: readonly string[] } | Unknown;
+  readonly splitBrain:
+    | { readonly ms: number; readonly nodes: readonly string[]; readonly spans: readonly Span[] }
+    | Unknown;
   /** The nodes that acknowledged writes, in the order of their first one. */
   readonly writers: readonly string[] | Unknown;
   /** At the end of the window. */
   readonly primary: string | Unknown;
   /** The IDs of acknowledged rows that `primary` lacks, also from before the window. */
   readonly lost: readonly number[] | Unknown;
+  /** How many more were already found missing before the window. */
+  readonly lostBefore?: number;
   /** The other nodes, if they do not replicate from `primary`. */
   readonly notRejoined: readonly string[] | Unknown;
 }
@@ -45,7 +51,7 @@ export interface Final {
   readonly notRejoined: readonly string[] | Unknown;
 }
 
-type Span = readonly [fromMs: number, toMs: number];
+export type Span = readonly [fromMs: number, toMs: number];
 type Acknowledged = Write & { readonly endMs: number };
 
 const isAcknowledged = (write: Write): write is Acknowledged => write.outcome === 'acknowledged';
@@ -96,7 +102,7 @@ function availabilityOf(
   writes: readonly Write[],
   acknowledged: readonly Acknowledged[],
   [fromMs, toMs]: Span,
-): Pick<Verdict, 'unavailableMs' | 'longestStallMs' | 'isWritable'> {
+): Pick<Verdict, 'unavailableMs' | 'longestStallMs' | 'outages' | 'isWritable'> {
   const errors = writes.flatMap((w) => (isAcknowledged(w) || w.endMs === null ? [] : [w]));
   const outages: Span[] = [];
   let longestStallMs = 0;
@@ -120,6 +126,7 @@ function availabilityOf(
   return {
     unavailableMs: unknown ?? total(outages),
     longestStallMs: unknown ?? longestStallMs,
+    outages: union(outages),
     isWritable:
       isWritable || ((isTooShort ? unknown : blindDuring(record, outages.slice(-1))) ?? false),
   };
@@ -141,7 +148,8 @@ function splitBrainOf(nodes: readonly string[], writes: readonly Write[], [fromM
       both.push(...spans.map(([from, to]): Span => [Math.max(from, fromMs), to]));
     }
   }
-  return { ms: total(union(both)), nodes: nodes.filter((node) => involved.has(node)) };
+  const spans = union(both);
+  return { ms: total(spans), spans, nodes: nodes.filter((node) => involved.has(node)) };
 }
 
 const lastMoment = ([, toMs]: Span): Span => [toMs - WRITE_EVERY_MS, toMs];
@@ -204,7 +212,7 @@ export function describeVerdict(verdict: Verdict): string {
     ),
     line('Durability', lost, ({ length }) =>
       length === 0
-        ? `No acknowledged row is missing from ${primary}.`
+        ? `No ${verdict.lostBefore ? 'further ' : ''}acknowledged row is missing from ${primary}.`
         : `LOST WRITES: ${primary} lacks ${length} of the acknowledged rows.`,
     ),
     line('Replicas', notRejoined, (nodes) =>
