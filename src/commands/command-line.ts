@@ -67,7 +67,7 @@ export async function execute(
     const { problem, usage } = asked;
     const again = program.isTerse === true ? `Error: ${problem}\n` : '';
     output.err(`Error: ${problem}\n${usage}${again}`);
-    return Exit.ERROR;
+    return last(find([program], args).path).misuseCode ?? Exit.ERROR;
   }
   const { path, call } = asked;
   const { run } = last(path);

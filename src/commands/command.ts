@@ -28,6 +28,8 @@ export interface Command {
   readonly isExtra?: boolean;
   /** Help lists it, but only its whole name finds it, so older abbreviations stay unambiguous. */
   readonly needsFullName?: boolean;
+  /** The exit code for a wrong flag or argument, where 1 has another meaning. */
+  readonly misuseCode?: number;
   /** The heading under which the program lists it. */
   readonly group?: string;
   readonly flags?: readonly Flag[];
