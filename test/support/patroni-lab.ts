@@ -60,12 +60,12 @@ export async function sql(statement: string): Promise<string> {
   return (await run('psql', ['service=lab', '-Atc', statement], { env })).stdout.trim();
 }
 
-export function left(): string[] {
+export function left(of = dir): string[] {
   return readdirSync('/proc').flatMap((pid) => {
     if (!/^\d+$/.test(pid)) return [];
     try {
       const words = readFileSync(`/proc/${pid}/cmdline`, 'latin1').replaceAll('\0', ' ');
-      return words.includes(dir) ? [words] : [];
+      return words.includes(of) ? [words] : [];
     } catch {
       // It has ended meanwhile.
       return [];
