@@ -10,13 +10,14 @@ const SEEN_MAX = 500;
 const MESSAGE_LENGTH_MAX = 200;
 
 /** PostgreSQL writes to the same file, with two spaces after the level. */
-const LOG_LINE = /\b(?:INFO|WARNING|ERROR|CRITICAL)\b(?!: {2})[\]:|\s-]*(.+)/;
+const LOG_LINE = /\b(?:INFO|WARNING|ERROR|CRITICAL)\b(?!: {2})[\]:|\s-]*([^\]:|\s-].*)/;
 /** Single attempts and housekeeping, as opposed to decisions. */
 const NOISE = new RegExp(
   '^(Lock owner|Retrying|Reconnection allowed|Selected new|Request to server|Failed to get list|' +
     'Got response|watchprefix|establishing a new|closed patroni|postmaster pid|Local timeline|' +
     'primary_timeline|primary: history|cleared rewind|Could not activate Linux watchdog|' +
-    'Loop time exceeded|get_cluster|watch$|pg_controldata|KVCache|updated leader lock)',
+    'Loop time exceeded|get_cluster|watch$|pg_controldata|KVCache|updated leader lock|' +
+    'No PostgreSQL configuration items|.*thread_(pool|stack)_size)',
 );
 
 export class Timeline {

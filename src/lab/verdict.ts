@@ -52,9 +52,11 @@ export interface Final {
 }
 
 export type Span = readonly [fromMs: number, toMs: number];
-type Acknowledged = Write & { readonly endMs: number };
+type Ended = Write & { readonly endMs: number };
 
-const isAcknowledged = (write: Write): write is Acknowledged => write.outcome === 'acknowledged';
+const isAcknowledged = (write: Write): write is Ended => write.outcome === 'acknowledged';
+const hasEnded = (write: Write): write is Ended => write.endMs !== null;
+const byEnd = (a: Ended, b: Ended): number => a.endMs - b.endMs;
 const overlap = (a: Span, b: Span): boolean => a[0] < b[1] && b[0] < a[1];
 const total = (spans: readonly Span[]): number => spans.reduce((ms, [a, b]) => ms + b - a, 0);
 
@@ -65,7 +67,7 @@ export function verdictOf(record: LabRecord, window: Span, final: Final | Unknow
     .filter(({ startMs, endMs }) => startMs <= toMs && (endMs ?? toMs) >= fromMs)
     .map((w): Write => ((w.endMs ?? 0) > toMs ? { ...w, endMs: null, outcome: 'unknown' } : w));
   const count = (outcome: Write['outcome']) => writes.filter((w) => w.outcome === outcome).length;
-  const acknowledged = writes.filter(isAcknowledged).sort((a, b) => a.endMs - b.endMs);
+  const acknowledged = writes.filter(isAcknowledged).sort(byEnd);
   const blind = blindDuring(record, [window]);
   const splitBrain = splitBrainOf(record.nodes, writes, window);
   return {
@@ -76,7 +78,7 @@ export function verdictOf(record: LabRecord, window: Span, final: Final | Unknow
       failed: count('failed'),
       unknown: count('unknown'),
     },
-    ...availabilityOf(record, writes, acknowledged, window),
+    ...availabilityOf(record, writes, window),
     // Two primaries that were seen are a fact, whatever else was missed.
     splitBrain: splitBrain.nodes.length > 0 ? splitBrain : (blind ?? splitBrain),
     writers: blind ?? [...new Set(acknowledged.map(({ node }) => node))],
@@ -100,35 +102,37 @@ const TRIMMED: Unknown = { unknown: 'the start of this time is no longer in the 
 function availabilityOf(
   record: LabRecord,
   writes: readonly Write[],
-  acknowledged: readonly Acknowledged[],
   [fromMs, toMs]: Span,
 ): Pick<Verdict, 'unavailableMs' | 'longestStallMs' | 'outages' | 'isWritable'> {
-  const errors = writes.flatMap((w) => (isAcknowledged(w) || w.endMs === null ? [] : [w]));
+  /** The last acknowledgement of each node that has not failed since. */
+  const accepting = new Map<string, number>();
   const outages: Span[] = [];
-  let longestStallMs = 0;
-  let isWritable = true;
-  for (let i = 0; i <= acknowledged.length; i++) {
-    const [before, after] = [acknowledged[i - 1], acknowledged[i]];
-    const [startMs, endMs] = [before?.endMs ?? fromMs, after?.endMs ?? toMs];
-    longestStallMs = Math.max(longestStallMs, endMs - startMs);
+  let [lastMs, longestStallMs, hasFailed] = [fromMs, 0, false];
+  const endGap = (endMs: number): boolean => {
+    const isOutage = hasFailed || endMs - lastMs > STALL_MS;
+    if (isOutage) outages.push([lastMs, endMs]);
+    longestStallMs = Math.max(longestStallMs, endMs - lastMs);
+    [lastMs, hasFailed] = [endMs, false];
+    return isOutage;
+  };
+  for (const { node, endMs, outcome } of writes.filter(hasEnded).sort(byEnd)) {
+    if (outcome === 'acknowledged') {
+      accepting.set(node, endMs);
+      endGap(endMs);
+      continue;
+    }
     // The error of one primary is no outage while another one keeps acknowledging.
-    const hasFailed = errors.some(
-      (w) =>
-        (w.endMs ?? 0) >= startMs &&
-        (w.endMs ?? 0) <= endMs &&
-        (before === undefined || before.node === w.node),
-    );
-    isWritable = !hasFailed && endMs - startMs <= STALL_MS && acknowledged.length > 0;
-    if (!isWritable) outages.push([startMs, endMs]);
+    accepting.delete(node);
+    hasFailed ||= ![...accepting.values()].some((ms) => endMs - ms <= STALL_MS);
   }
-  const isTooShort = writes.length === 0 && toMs - fromMs <= STALL_MS;
+  const isDown = endGap(toMs);
+  const isTooShort = !isDown && !writes.some(isAcknowledged);
   const unknown = isTooShort ? { unknown: 'too short to observe' } : blindDuring(record, outages);
   return {
     unavailableMs: unknown ?? total(outages),
     longestStallMs: unknown ?? longestStallMs,
     outages: union(outages),
-    isWritable:
-      isWritable || ((isTooShort ? unknown : blindDuring(record, outages.slice(-1))) ?? false),
+    isWritable: (isTooShort ? unknown : blindDuring(record, isDown ? outages.slice(-1) : [])) ?? !isDown,
   };
 }
 
