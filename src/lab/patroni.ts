@@ -13,7 +13,7 @@ import { ask, listen, type Perform, prompt, readCommands, SOCKET, serve } from '
 import { list } from './nodes.ts';
 import { LAB_FLAGS, optionsOf } from './options.ts';
 import { openLab } from './session.ts';
-import { folderOf } from './setup.ts';
+import { DEFAULT_DIR, folderOf } from './setup.ts';
 
 /** Only these may be abbreviated, so that further commands make no abbreviation ambiguous. */
 const SHORTENED =
@@ -30,7 +30,7 @@ terminal. PostgreSQL and Patroni must be installed.`,
     {
       name: 'dir',
       kind: 'string',
-      default: 'patroni-lab',
+      default: DEFAULT_DIR,
       usage: 'directory for configuration, data and logs',
       isDirectory: true,
     },

@@ -14,7 +14,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { createServer, type Server } from 'node:net';
-import { delimiter, dirname, join, resolve } from 'node:path';
+import { basename, delimiter, dirname, join, resolve } from 'node:path';
 import type { Call, CommandError } from '../commands/command.ts';
 import { configOf, type Directory, dcsOf, isLab, labError, readDirectory } from './directory.ts';
 import { CERTIFICATES, type Plan, portsOf, writeFiles } from './files.ts';
@@ -24,9 +24,12 @@ import { asUser, type User } from './processes.ts';
 import { run } from './programs.ts';
 import { type ConfigChange, describeChanges, UserConfig } from './user-config.ts';
 
-const FIRST_PORT = 12_300;
+export const DEFAULT_DIR = 'patroni-lab';
+const DEFAULT_PORT = 12_300;
+/** The other ranges end below the ports that the system hands out. */
+const FIRST_PORT = 24_000;
+const RANGES = 87;
 const PORTS_STEP = 100;
-const LABS_MAX = 20;
 const TOOL_MS_MAX = 120_000;
 /** A hash of the user's configuration that the lab was created from. */
 const DIGEST = 'config.sha256';
@@ -63,7 +66,7 @@ export async function prepare(options: LabOptions, print: Print): Promise<Prepar
     throw labError(`${folder} is not empty and is not a lab: choose another --dir`);
   }
   const { nodes = 3, members = 3, tls: isTls = false } = options;
-  const { firstPort, releasePorts } = await freePorts({ nodes, members });
+  const { firstPort, releasePorts } = await freePorts(folder, { nodes, members });
   const dcs = options.dcs === 'etcd' ? 'etcd' : 'etcd3';
   const password = randomBytes(12).toString('hex');
   const { binDir, user } = programs;
@@ -174,11 +177,17 @@ async function makeFolder(plan: Plan, user: User | null, config: UserConfig, dig
 
 /**
  * The first port of a free range. The last port stays bound until `releasePorts`, so that a lab
- * that starts at the same time takes another range.
+ * that starts at the same time takes another range. The search begins at a hash of the directory,
+ * because a stopped lab needs its range again.
  */
-async function freePorts(size: Pick<Plan, 'nodes' | 'members'>) {
-  for (let lab = 0; lab < LABS_MAX; lab++) {
-    const firstPort = FIRST_PORT + lab * PORTS_STEP;
+async function freePorts(folder: string, size: Pick<Plan, 'nodes' | 'members'>) {
+  const start = createHash('sha256').update(folder).digest().readUInt32BE();
+  const ranges = Array.from(
+    { length: RANGES },
+    (_, i) => FIRST_PORT + ((start + i) % RANGES) * PORTS_STEP,
+  );
+  if (basename(folder) === DEFAULT_DIR) ranges.unshift(DEFAULT_PORT);
+  for (const firstPort of ranges) {
     const reserved = await listenAt(firstPort + PORTS_STEP - 1);
     if (reserved === null) continue;
     const servers = await Promise.all(portsOf({ ...size, firstPort }).map(listenAt));

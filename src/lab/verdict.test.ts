@@ -100,7 +100,9 @@ describe('two primaries', () => {
     const record = recordOf(steady('pg1', 0, 17_000), demoted, steady('pg3', 4900, 19_900));
     const verdict = judge(record, 19_900);
     expect(verdict).toMatchObject({ splitBrain: { ms: 11_910, nodes: ['pg1', 'pg3'] } });
-    expect(verdict.text).toContain('SPLIT BRAIN: pg1 and pg3 took writes at the same time for 11.9');
+    expect(verdict.text).toContain(
+      'SPLIT BRAIN: pg1 and pg3 took writes at the same time for 11.9',
+    );
     expect(verdict.unavailableMs).toBe(0);
   });
 

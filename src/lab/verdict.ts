@@ -132,7 +132,8 @@ function availabilityOf(
     unavailableMs: unknown ?? total(outages),
     longestStallMs: unknown ?? longestStallMs,
     outages: union(outages),
-    isWritable: (isTooShort ? unknown : blindDuring(record, isDown ? outages.slice(-1) : [])) ?? !isDown,
+    isWritable:
+      (isTooShort ? unknown : blindDuring(record, isDown ? outages.slice(-1) : [])) ?? !isDown,
   };
 }
 
