@@ -1,12 +1,16 @@
-// Every DCS fault of the Patroni lab, against real Patroni. Each takes about 45 s.
+// Every fault of the Patroni lab, against real Patroni. Each takes about 45 s.
 import { describe, expect, it } from 'vitest';
 import {
   ask,
+  etcdctl,
+  eventually,
   isInstalled,
   LAB_MS_MAX,
   leaderIn,
+  patronictl,
   sql,
   start,
+  untilNothingIsLeft,
   useLab,
 } from '../support/patroni-lab.ts';
 
@@ -18,7 +22,7 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
     async (dcs) => {
       await start('--nodes', '2', '--dcs', dcs, '--failsafe');
       expect(await ask('lose-quorum')).toMatch(
-        /failsafe mode is enabled.*Writes stayed available/s,
+        /failsafe mode is enabled.*Writes: \d+ acknowledged, 0 failed/s,
       );
       await sql('create table written_without_quorum ()');
       await ask('heal');
@@ -46,5 +50,52 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
     await start();
     await sql('create table recovered ()');
     expect(await ask('heal')).toBe('No fault is active.\n');
+  });
+
+  it('keeps a leader in failsafe mode unless it is isolated', async () => {
+    await start('--nodes', '2', '--failsafe');
+    for (const fault of [['black-hole'], ['cut-member', 'etcd2', 'leader']]) {
+      const output = await ask(...fault, 'for', '25s');
+      expect(output).toMatch(/pg1 +continue to run as a leader.* 0 failed.*No acknowledged row/s);
+    }
+    const isolated = await ask('isolate');
+    expect(isolated).toMatch(/pg1 +demoting self because DCS/);
+    await eventually(() => sql('select 1', 2)).toBe('1');
+    expect(await ask('heal')).toMatch(/LOST WRITES: pg2 lacks [1-9].*All replicas follow pg2/s);
+  });
+
+  it('restores and wipes the DCS', async () => {
+    await start('--nodes', '2');
+    await expect(ask('restore-dcs')).rejects.toThrow('there is no backup');
+    await ask('backup-dcs');
+    await ask('set', 'maximum_lag_on_failover=7654321');
+    expect(await patronictl('show-config')).toContain('7654321');
+    expect(await ask('restore-dcs')).toContain('All replicas follow');
+    expect(await patronictl('show-config')).not.toContain('7654321');
+    await etcdctl('put', 'later', 'value');
+    expect(await ask('wipe-dcs')).toContain('All replicas follow');
+    expect(await etcdctl('get', 'later')).toBe('');
+  });
+
+  it('kills PostgreSQL or Patroni alone, and leaves nothing frozen or orphaned', async () => {
+    const lab = await start('--members', '1');
+    const startedAt = () => sql('select pg_postmaster_start_time()');
+    const first = await startedAt();
+    expect(await ask('kill-postgres', 'for', '3s')).toMatch(/FAIL on pg1.*were unavailable/s);
+    const second = await startedAt();
+    expect(second).not.toBe(first);
+    expect(await ask('kill-patroni', 'for', '1s')).toContain('the Patroni of pg');
+    expect(await startedAt()).toBe(second);
+
+    await ask('kill', 'pg3');
+    await expect(ask('freeze-postgres', 'pg3')).rejects.toThrow('PostgreSQL of pg3 is not running');
+    await expect(ask('cut-member', 'etcd1')).rejects.toThrow('etcd1 has no peers');
+    expect(await ask('verdict')).toMatch(/Not following pg\d: pg3/);
+
+    const asked = Promise.allSettled([ask('freeze-postgres', 'pg2'), ask('kill-patroni', 'pg1')]);
+    await eventually(() => ask('list')).toMatch(/Fault: the P.*Fault: the P/s);
+    lab.kill('SIGKILL');
+    await asked;
+    await untilNothingIsLeft();
   });
 });

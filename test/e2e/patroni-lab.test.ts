@@ -1,10 +1,14 @@
 // The Patroni lab through a failover, a loss of quorum and a restart. Needs PostgreSQL and Patroni.
 import { once } from 'node:events';
+import { chmodSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import {
   ask,
   isInstalled,
   LAB_MS_MAX,
+  labDir,
+  launch,
   leaderIn,
   left,
   sql,
@@ -21,7 +25,9 @@ it.runIf(isInstalled)(
     const killed = await start('--nodes', '2', '--tls');
     await sql("create table t as select 'kept' as word");
     expect(leaderIn(await ask('list'))).toBe('pg1');
-    expect(leaderIn(await ask('failover'))).toBe('pg2');
+    const failover = await ask('failover');
+    expect(leaderIn(failover)).toBe('pg2');
+    expect(failover).toMatch(/Writes were unavailable for.*All replicas follow pg2/s);
     expect(await sql('select word from t')).toBe('kept');
     await expect(ask('kill', 'pg7')).rejects.toThrow(
       'expected one of pg1, pg2, etcd1, etcd2, etcd3',
@@ -43,6 +49,23 @@ it.runIf(isInstalled)(
     await ask('stop');
     expect(left()).toEqual([]);
     expect(await ended).toEqual([0, null]);
+  },
+  LAB_MS_MAX,
+);
+
+it.runIf(isInstalled)(
+  'patroni: a new lab leaves a directory with its name and ".new" alone',
+  async () => {
+    const dir = join(labDir(), 'lab');
+    chmodSync(labDir(), 0o755);
+    mkdirSync(`${dir}.new`);
+    writeFileSync(join(`${dir}.new`, 'notes.txt'), 'mine');
+    const lab = launch(['--dir', dir, '--members', '1']);
+    await lab.printed(/Wrote commented/);
+    lab.child.kill('SIGINT');
+    expect(await lab.exitCode).toBe(0);
+    expect(readdirSync(labDir()).sort()).toEqual(['lab', 'lab.new']);
+    expect(readdirSync(`${dir}.new`)).toEqual(['notes.txt']);
   },
   LAB_MS_MAX,
 );
