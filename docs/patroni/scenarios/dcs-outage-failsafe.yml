@@ -1,0 +1,16 @@
+description: >
+  Passes. With failsafe_mode, a primary that has lost etcd stays writable as long as every other
+  node confirms it over Patroni's REST API. Compare dcs-outage.
+lab:
+  nodes: 2
+  config:
+    bootstrap:
+      dcs: {failsafe_mode: true}
+steps:
+  - lose-quorum for 25s
+expect:
+  - no-lost-writes
+  - one-primary
+  - unavailable-at-most 5s
+  - stall-at-most 5s
+  - replicas-rejoin

@@ -1,0 +1,18 @@
+description: >
+  Passes. With synchronous_mode, the old primary's commits hang once its standby is promoted. The
+  node is then reset instead of woken: Patroni 3.0.2 can take the leader key back on waking, which
+  loses the new primary's rows even in this mode. Compare frozen-patroni.
+lab:
+  nodes: 2
+  config:
+    bootstrap:
+      dcs: {synchronous_mode: true}
+steps:
+  - freeze-patroni pg1
+  - until new-leader
+  - wait 5s
+  - kill pg1
+  - start pg1
+expect:
+  - no-lost-writes
+  - one-primary

@@ -1,0 +1,17 @@
+description: >
+  Passes. The primary's machine dies. Nothing releases its leader key, so writes stop until the key
+  expires: ttl, 20 s here, sets the recovery time. Only the synchronous standby may take over.
+lab:
+  config:
+    bootstrap:
+      dcs: {synchronous_mode: true}
+steps:
+  - kill pg1
+  - until new-leader
+  - start pg1
+expect:
+  - no-lost-writes
+  - one-primary
+  - unavailable-at-most 45s
+  - new-leader
+  - replicas-rejoin

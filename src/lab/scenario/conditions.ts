@@ -1,0 +1,41 @@
+/** What a scenario's `until` step can wait for, as the lab's probes see it. */
+
+import type { LabRecord, Role } from '../record.ts';
+
+/** The times are those at which the scenario's latest action began and took effect. */
+export type Condition = (record: LabRecord, action: Action) => boolean;
+
+export interface Action {
+  readonly fromMs: number;
+  readonly toMs: number;
+}
+
+function rolesAt({ nodes, roles }: LabRecord, ms: number): Role[] {
+  return nodes.map(
+    (node) => roles.findLast((one) => one.node === node && one.atMs <= ms)?.role ?? 'unknown',
+  );
+}
+
+/** One primary, which has acknowledged a write since the action, and all others stream. */
+export function isHealthy(record: LabRecord, action: Action): boolean {
+  const others = rolesAt(record, Infinity).filter((role) => role !== 'replica');
+  const last = record.writes.findLast(({ endMs }) => endMs !== null);
+  return (
+    others.join() === 'primary' && last?.outcome === 'acknowledged' && last.startMs > action.toMs
+  );
+}
+
+export const CONDITIONS: Readonly<Record<string, Condition>> = {
+  'new-leader'(record, { fromMs }) {
+    const before = rolesAt(record, fromMs);
+    return record.writes.some(
+      ({ node, startMs, outcome }) =>
+        outcome === 'acknowledged' &&
+        startMs > fromMs &&
+        before[record.nodes.indexOf(node)] !== 'primary',
+    );
+  },
+  'no-leader': (record) =>
+    rolesAt(record, Infinity).every((role) => role !== 'primary' && role !== 'unknown'),
+  healthy: isHealthy,
+};

@@ -1,0 +1,62 @@
+// Made-up records of a Patroni lab, and the results that scenarios would compute from them.
+import { emptyRecord, type LabRecord, type Role } from '../../src/lab/record.ts';
+import { type Result, statusOf } from '../../src/lab/scenario/result.ts';
+import { parseScenario } from '../../src/lab/scenario/scenario.ts';
+import { type Final, type Unknown, verdictOf } from '../../src/lab/verdict.ts';
+
+export const END_MS = 40_000;
+
+/** In seconds: a node has a role, and as a primary it acknowledges five writes a second. */
+export type Phase = readonly [node: string, role: Role, from: number, to?: number];
+
+export const STEADY: readonly Phase[] = [
+  ['pg1', 'primary', 0],
+  ['pg2', 'replica', 0],
+];
+/** Ten seconds without a primary. */
+export const FAILOVER: readonly Phase[] = [
+  ['pg1', 'primary', 0, 10],
+  ['pg2', 'replica', 0],
+  ['pg1', 'down', 10],
+  ['pg2', 'primary', 20],
+  ['pg1', 'replica', 30],
+];
+/** Ten seconds with two. */
+export const SPLIT: readonly Phase[] = [
+  ['pg1', 'primary', 0, 30],
+  ['pg2', 'replica', 0],
+  ['pg2', 'primary', 20],
+  ['pg1', 'replica', 30],
+];
+
+export function recordOf(phases: readonly Phase[]): LabRecord {
+  const record = emptyRecord(['pg1', 'pg2']);
+  for (const [node, role, from, to = END_MS / 1000] of phases) {
+    record.roles.push({ atMs: from * 1000, node, role });
+    for (let startMs = from * 1000; role === 'primary' && startMs < to * 1000; startMs += 200) {
+      const id = record.writes.length;
+      record.writes.push({ id, node, startMs, endMs: startMs + 10, outcome: 'acknowledged' });
+    }
+  }
+  record.writes.sort((a, b) => a.startMs - b.startMs);
+  return record;
+}
+
+/** `primary` has its own rows, and those of others from the first 20 seconds. */
+export function finalOf({ writes }: LabRecord, primary: string): Final {
+  const kept = writes.filter(({ node, startMs }) => node === primary || startMs < 20_000);
+  return { primary, ids: new Set(kept.map(({ id }) => id)), notRejoined: [] };
+}
+
+export function resultOf(record: LabRecord, final: Final | Unknown, expect: string[]): Result {
+  const text = JSON.stringify({ steps: ['wait 40s'], expect });
+  const verdict = verdictOf(record, [0, END_MS], final);
+  const checks = parseScenario({ name: 'made-up.yml', text }).expectations.map(
+    ({ line, text, check, limitMs }) => ({ line, text, ...check(verdict, record, limitMs) }),
+  );
+  return {
+    ...{ name: 'made-up', description: '', startedAt: '2025-01-02T03:04:05.678Z' },
+    ...{ status: statusOf(checks, null), error: null, durationMs: END_MS, lab: null },
+    ...{ checks, steps: [{ line: 1, text: 'wait 40s', atMs: 0 }], verdict, record },
+  };
+}
