@@ -12,6 +12,7 @@ import { Console, VERBS } from './console.ts';
 import { ask, listen, type Perform, prompt, readCommands, SOCKET, serve } from './control.ts';
 import { list } from './nodes.ts';
 import { LAB_FLAGS, optionsOf } from './options.ts';
+import { runCommand } from './scenario/command.ts';
 import { openLab } from './session.ts';
 import { DEFAULT_DIR, folderOf } from './setup.ts';
 
@@ -40,6 +41,7 @@ terminal. PostgreSQL and Patroni must be installed.`,
       const needsFullName = !SHORTENED.test(nameOf({ use, short }));
       return { use, short, needsFullName, run: (call) => ask(use, call) };
     }),
+    runCommand,
   ],
   run: (call) => untilSignal((signal) => runLab(call, signal)),
 };
