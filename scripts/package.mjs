@@ -72,6 +72,7 @@ function stage(tree) {
       put(join(ROOT, 'dist', name), join(lib, 'dist', name));
   }
   put(join(ROOT, 'dist/ui'), join(lib, 'dist/ui'));
+  put(join(ROOT, 'docs/patroni/scenarios'), join(lib, 'docs/patroni/scenarios'));
   const { name, version, license } = manifest;
   write(join(lib, 'package.json'), `${JSON.stringify({ name, version, license })}\n`);
   for (const folder of dependencies()) {
