@@ -27,7 +27,7 @@ const ELSEWHERE = new Map([
   ['docs/testing.md', 'test/project/guide.test.ts'],
 ]);
 /** Programs that not every machine has; without them their page is left out. */
-const PROGRAMS = new Map([['docs/patroni.md', ['patroni']]]);
+const PROGRAMS = new Map([['docs/patroni-lab.md', ['patroni']]]);
 /** Pages whose sections are for a cluster in trouble, and the script that causes and checks it. */
 const STATES = new Map([['docs/operating.md', 'test/e2e/operating-states.sh']]);
 
