@@ -7,10 +7,9 @@ import {
   readFileSync,
   realpathSync,
   renameSync,
-  rmSync,
   writeFileSync,
 } from 'node:fs';
-import { writeFile } from 'node:fs/promises';
+import { rm, writeFile } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { yaml } from '../config/yaml.ts';
 import {
@@ -96,12 +95,12 @@ async function replaceData(
     await Promise.all(lab.members.map((member) => stopProgram(lab, member, 'SIGKILL')));
     for (const member of lab.members) {
       const [from, to] = [join(prepared, member), join(lab.folder, member)];
-      rmSync(to, { recursive: true, force: true });
+      await rm(to, { recursive: true, force: true });
       if (existsSync(from)) renameSync(from, to);
       setToken(lab, member, token);
     }
   } finally {
-    rmSync(prepared, { recursive: true, force: true });
+    await rm(prepared, { recursive: true, force: true });
   }
   forgetQuota(lab);
   await startIfDown(lab, lab.members);
