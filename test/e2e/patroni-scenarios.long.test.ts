@@ -19,7 +19,7 @@ async function witnessed(scenario: string): Promise<Result> {
   await run.untilPrinted(/Started the other nodes/);
   const witness = new Witness(join(run.tmp, ...readdirSync(run.tmp), 'lab/pg_service.conf'));
   onTestFinished(() => witness.stop());
-  await run.untilPrinted(/succeed on/);
+  await run.untilPrinted(/ s +step /);
   const fromMs = performance.now();
   await run.untilPrinted(/^(Writes|Availability)/m);
   witness.stop();

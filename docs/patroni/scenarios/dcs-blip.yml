@@ -1,6 +1,6 @@
 description: >
-  Passes. Patroni retries a request to etcd for retry_timeout before it demotes the primary, so
-  clients do not notice an outage that is well below that.
+  Passes as shipped. Patroni retries a request to etcd for retry_timeout before it demotes the
+  primary, so clients do not notice an outage that is well below that.
 lab:
   nodes: 2
   config:

@@ -1,6 +1,6 @@
 description: >
-  Passes. With failsafe_mode, a primary that has lost etcd stays writable as long as every other
-  node confirms it over Patroni's REST API. Compare dcs-outage.
+  Passes as shipped. With failsafe_mode, a primary that has lost etcd stays writable as long as
+  every other node confirms it over Patroni's REST API. Compare dcs-outage.
 lab:
   nodes: 2
   config:

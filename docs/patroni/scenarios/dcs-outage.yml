@@ -1,7 +1,7 @@
 description: >
-  Fails. A primary that cannot renew its leader key must assume that another node is being promoted,
-  and demotes itself. An outage of etcd thus makes a healthy database read-only. Compare
-  dcs-outage-failsafe.
+  Fails as shipped. A primary that cannot renew its leader key must assume that another node is
+  being promoted, and demotes itself. An outage of etcd thus makes a healthy database read-only.
+  Compare dcs-outage-failsafe.
 lab:
   nodes: 2
 steps:

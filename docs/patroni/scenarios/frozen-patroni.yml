@@ -1,7 +1,7 @@
 description: >
-  Fails. Patroni hangs while its PostgreSQL runs on. The leader key expires and a replica is promoted,
-  but without a watchdog nothing stops the old primary. Both take writes, and one loses them when
-  Patroni wakes. Compare frozen-patroni-sync.
+  Fails as shipped. Patroni hangs while its PostgreSQL runs on. The leader key expires and a replica
+  is promoted, but without a watchdog nothing stops the old primary. Both take writes, and one loses
+  them when Patroni wakes. Compare frozen-patroni-sync.
 lab:
   nodes: 2
 steps:

@@ -1,6 +1,7 @@
 description: >
-  Passes. The primary's machine dies. Nothing releases its leader key, so writes stop until the key
-  expires: ttl, 20 s here, sets the recovery time. Only the synchronous standby may take over.
+  Passes as shipped. The primary's machine dies. Nothing releases its leader key, so writes stop
+  until the key expires: ttl, 20 s here, sets the recovery time. Only the synchronous standby may
+  take over.
 lab:
   config:
     bootstrap:

@@ -1,6 +1,7 @@
 description: >
-  Passes. With synchronous_mode, a primary that is cut off cannot acknowledge a commit, and cannot
-  give up its standby without etcd. Clients wait longer and lose nothing. Compare partition.
+  Passes as shipped. With synchronous_mode, a primary that is cut off cannot acknowledge a commit,
+  and cannot give up its standby without etcd. Clients wait longer and lose nothing. Compare
+  partition.
 lab:
   nodes: 2
   config:

@@ -1,6 +1,7 @@
 description: >
-  Passes. When only PostgreSQL crashes, Patroni keeps the leader key and restarts it in place. There
-  is no failover unless recovery takes longer than primary_start_timeout, 300 s by default.
+  Passes as shipped. When only PostgreSQL crashes, Patroni keeps the leader key and restarts it in
+  place. There is no failover unless recovery takes longer than primary_start_timeout, 300 s by
+  default.
 lab:
   nodes: 2
   config:

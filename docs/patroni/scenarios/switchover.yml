@@ -1,6 +1,7 @@
 description: >
-  Passes. A planned switchover shuts the primary down cleanly and lets the replica catch up before
-  it is promoted, so nothing is lost even with asynchronous replication. Writes pause meanwhile.
+  Passes as shipped. A planned switchover shuts the primary down cleanly and lets the replica catch
+  up before it is promoted, so nothing is lost even with asynchronous replication. Writes pause
+  meanwhile.
 lab:
   nodes: 2
   config:

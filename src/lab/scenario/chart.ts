@@ -29,6 +29,8 @@ const WRITES = {
 };
 const TICK_SECONDS = [1, 2, 5, 10, 20, 30, 60, 120, 300, 600, 1800, 3600];
 const TICKS_MAX = 12;
+/** The share of the width that a bar needs for a label. */
+const LABELLED_MIN = 0.035;
 
 /** Steps and messages in order of time. The page links to them by index. */
 export function eventsOf({ steps, record }: Result): Message[] {
@@ -51,7 +53,8 @@ export function chartOf(result: Result, record: LabRecord): Markup {
       const title = `${label}: ${seconds(fromMs)} to ${seconds(toMs)}`;
       const style = `left:${percent(fromMs)};width:${percent(toMs - fromMs)}`;
       if (fromMs >= endMs) return '';
-      return html`<div class="bar ${kind}" style="${style}" title="${title}">${label}</div>\n`;
+      const text = toMs - fromMs < endMs * LABELLED_MIN ? '' : label;
+      return html`<div class="bar ${kind}" style="${style}" title="${title}">${text}</div>\n`;
     });
     return html`<span>${name}</span><div class="track ${name}">${shown}</div>\n`;
   };
@@ -108,18 +111,18 @@ function legendOf(labels: Readonly<Record<string, string>>): Markup[] {
 /** Later bars cover earlier ones. */
 function serviceBars({ verdict }: Result, record: LabRecord, endMs: number): Bar[] {
   const bar = (kind: string, text: string, [fromMs, toMs]: readonly [number, number]): Bar => {
-    return { fromMs, toMs, kind, label: `${text} ${seconds(toMs - fromMs)}` };
+    return { fromMs, toMs, kind, label: text };
   };
   if (verdict === null) return [{ fromMs: 0, toMs: endMs, kind: 'unknown', label: 'no verdict' }];
   const { outages, splitBrain } = verdict;
   return [
     { fromMs: 0, toMs: endMs, kind: 'available', label: 'writable' },
-    ...outages.map((span) => bar('outage', 'no writes for', span)),
+    ...outages.map((span) => bar('outage', 'no writes', span)),
     ...record.blind.map(({ fromMs, toMs }) =>
-      bar('unknown', 'not observed for', [fromMs, toMs ?? endMs]),
+      bar('unknown', 'not observed', [fromMs, toMs ?? endMs]),
     ),
     ...(isUnknown(splitBrain) ? [] : splitBrain.spans).map((span) =>
-      bar('split', 'two primaries for', span),
+      bar('split', 'two primaries', span),
     ),
   ];
 }

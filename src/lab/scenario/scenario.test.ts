@@ -73,6 +73,6 @@ it('flags replace options, and --config the whole configuration', () => {
 
 it.each(readdirSync('docs/patroni/scenarios'))('%s says what it teaches', (name) => {
   const text = readFileSync(`docs/patroni/scenarios/${name}`, 'utf8');
-  expect(parse(text).description).toMatch(text.includes('# fails') ? /^Fails\. / : /^Passes\. /);
+  expect(parse(text).description).toMatch(text.includes('# fails') ? /^Fails / : /^Passes /);
   expect(readFileSync('docs/patroni-lab.md', 'utf8')).toContain(`\`${name.replace('.yml', '')}\``);
 });
