@@ -9,7 +9,8 @@ import { STALL_MS, WRITE_EVERY_MS } from './verdict.ts';
 
 const TABLE = 'etcd_node_lab.writes';
 const ROLE = `select pg_is_in_recovery() as standby,
-  exists (select from pg_stat_wal_receiver where status = 'streaming') as streaming`;
+  exists (select from pg_stat_wal_receiver where status = 'streaming') as streaming,
+  current_setting('recovery_min_apply_delay', true) <> '0' as delayed`;
 /** A longer pause of this process is a gap in the record, and no outage of the nodes. */
 const PAUSE_MS_MAX = 3000;
 
@@ -23,6 +24,8 @@ interface Probe {
   /** Why the role is `down` or `unknown`. */
   problem: string;
   askedMs: number | null;
+  /** A standby that applies WAL late on purpose. It shows no new row, and may lack the table. */
+  isDelayed: boolean;
   /** The highest row that the node has shown. */
   newestId: number;
   lastWrite: Write | null;
@@ -47,7 +50,7 @@ export class Probes {
     this.#timeline = timeline;
     this.#probes = [...logins].map(([node, login]) => ({
       ...{ node, login, reader: new Connection(login), writer: new Connection(login) },
-      ...{ role: 'down', problem: '', askedMs: null, newestId: 0 },
+      ...{ role: 'down', problem: '', askedMs: null, isDelayed: false, newestId: 0 },
       ...{ lastWrite: null, said: '', writeProblem: null, blind: null },
     }));
   }
@@ -68,12 +71,13 @@ export class Probes {
     );
   }
 
-  async hasTable(node: string): Promise<boolean> {
+  async isReady(node: string): Promise<boolean> {
+    if (this.#probeOf(node).isDelayed) return true;
     const rows = await this.query(node, `select from ${TABLE} where run = ${this.#run}`);
     return rows.length > 0;
   }
 
-  /** Begins the record and the writes. Every node must have the table. */
+  /** Begins the record and the writes. Every node must be ready. */
   record(): void {
     this.#timeline.begin();
     this.#tickedMs = 0;
@@ -115,7 +119,8 @@ export class Probes {
 
   /** Whether `node` shows a row that was sent to `primary`, with `fromId` or a later ID. */
   hasRowOf(node: string, primary: string, fromId: number): boolean {
-    const { newestId } = this.#probeOf(node);
+    const { newestId, isDelayed } = this.#probeOf(node);
+    if (isDelayed) return true;
     if (newestId < fromId) return false;
     return this.#timeline.record.writes.findLast(({ id }) => id === newestId)?.node === primary;
   }
@@ -162,9 +167,16 @@ export class Probes {
     probe.askedMs = this.#timeline.now();
     const newest = `, (select max(id) from ${TABLE} where run = ${this.#run}) as id`;
     try {
-      type Row = { standby: boolean; streaming: boolean; id?: number | null };
-      const [row] = await probe.reader.query<Row>(ROLE + (this.#isRecording ? newest : ''));
-      const { standby, streaming, id } = must(row, 'the query has one row');
+      type Row = {
+        standby: boolean;
+        streaming: boolean;
+        delayed: boolean | null;
+        id?: number | null;
+      };
+      const hasTable = this.#isRecording && !probe.isDelayed;
+      const [row] = await probe.reader.query<Row>(hasTable ? ROLE + newest : ROLE);
+      const { standby, streaming, delayed, id } = must(row, 'the query has one row');
+      probe.isDelayed = standby && delayed === true;
       probe.newestId = id ?? 0;
       this.#setRole(probe, standby ? (streaming ? 'replica' : 'detached') : 'primary');
     } catch (error) {

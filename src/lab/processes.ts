@@ -19,8 +19,15 @@ export interface User {
 /** Patroni stops PostgreSQL first, which writes out what it has. */
 const STOP_MS_MAX = 30_000;
 
-/** Kills what is on the last line once nobody can write more of them. */
-const GUARD = 'while read -r line; do pids=$line; done; kill $pids; kill -CONT $pids';
+/** Ends what is on the last line once nobody can write more of them, by force if it must. */
+const GUARD = `while read -r line; do pids=$line; done
+kill $pids; kill -CONT $pids
+for second in $(seq ${STOP_MS_MAX / 1000}); do
+  pids=$(for pid in $pids; do kill -0 $pid && echo $pid; done)
+  [ -n "$pids" ] || exit
+  sleep 1
+done
+kill -KILL $pids`;
 
 /** The shell's settings for a real cluster must not reach the lab's programs. */
 const FOREIGN = /^(PATRONI_(?!LOG_?LEVEL$)|PATRONICTL_|DCS_URL$|PG[A-Z])/;

@@ -79,7 +79,7 @@ export async function beginRecord(lab: Lab, print: Print): Promise<void> {
   });
   for (const node of nodes) {
     await until(lab, print, `${node} to replicate the probes' table`, async () =>
-      (await probes.hasTable(node)) ? null : describeNode(lab, node),
+      (await probes.isReady(node)) ? null : describeNode(lab, node),
     );
   }
   probes.record();

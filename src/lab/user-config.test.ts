@@ -35,6 +35,7 @@ bootstrap:
       parameters:
         synchronous_commit: 'off'
         wal_log_hints: on
+        password_encryption: md5
         archive_command: /prod/run-archive
 postgresql:
   listen: prod:5432
@@ -50,6 +51,7 @@ postgresql:
     pg_stat_statements.max: 100
     SSL_Cert_File: /prod.crt
     log_directory: /prod
+    cron.host: prod
     Archive_Cleanup_Command: /prod/run-cleanup
     "work_mem = 1MB\\ninclude": /prod
 `;

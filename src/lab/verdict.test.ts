@@ -104,6 +104,7 @@ describe('two primaries', () => {
       'SPLIT BRAIN: pg1 and pg3 took writes at the same time for 11.9',
     );
     expect(verdict.unavailableMs).toBe(0);
+    expect(verdict.text).not.toContain('stayed available');
   });
 
   it('are found from one write between two of the other', () => {

@@ -234,7 +234,7 @@ function line<T>(subject: string, value: T | Unknown, describe: (value: T) => st
 }
 
 function describeAvailability(verdict: Verdict): string {
-  const { unavailableMs, longestStallMs, isWritable, writes } = verdict;
+  const { unavailableMs, longestStallMs, isWritable, writes, splitBrain, lost } = verdict;
   return line('Availability', unavailableMs, (ms) => {
     const stall = isUnknown(longestStallMs) ? 'unknown' : seconds(longestStallMs);
     const counts = Object.entries(writes).map(([outcome, count]) => `${count} ${outcome}`);
@@ -243,6 +243,10 @@ function describeAvailability(verdict: Verdict): string {
       return `Writes have been unavailable for ${seconds(ms)}, and still are. ${details}`;
     }
     if (ms > 0) return `Writes were unavailable for ${seconds(ms)}. ${details}`;
-    return `Writes stayed available. ${details}`;
+    // The first line must not sound like good news if the others are bad.
+    const isHarmed =
+      (!isUnknown(splitBrain) && splitBrain.nodes.length > 0) ||
+      (!isUnknown(lost) && lost.length > 0);
+    return `${isHarmed ? 'Some node always took writes' : 'Writes stayed available'}. ${details}`;
   });
 }

@@ -22,6 +22,7 @@ import {
   untilNothingIsLeft,
   useLab,
 } from '../support/patroni-lab.ts';
+import { builtRelease } from '../support/releases.mjs';
 
 useLab();
 
@@ -112,6 +113,23 @@ postgresql:
     const broken = '  parameters:\n    shared_preload_libraries: absent\n';
     writeFileSync(file, readFileSync(file, 'utf8').replace('  parameters:\n', broken));
     await launch([]).printed(/^Waiting for .*pg2 is down.*absent/m);
+  });
+
+  it('starts a directory of an earlier release, with a delayed replica', async () => {
+    const program = join(await builtRelease('eefdbee'), 'dist/etcd.js');
+    const old = launch(['--nodes', '2'], {}, program);
+    await old.printed(/^Commands/m);
+    await sql("create table t as select 'kept' as word");
+    await ask('stop');
+    await old.exitCode;
+    const file = join(labDir(), 'pg2.yml');
+    const delayed = '  recovery_conf: {recovery_min_apply_delay: 1h}\n  parameters:\n';
+    writeFileSync(file, readFileSync(file, 'utf8').replace('  parameters:\n', delayed));
+    appendFileSync(file, 'tags: {nofailover: true}\n');
+
+    await start();
+    expect(await sql('select word from t')).toBe('kept');
+    expect(await ask('isolate', 'pg2', 'for', '1s')).toContain('All replicas follow pg1');
   });
 
   it('runs twice at once, and without root', async () => {

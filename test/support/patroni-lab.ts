@@ -17,7 +17,7 @@ import { afterEach, beforeEach, expect, vi } from 'vitest';
 
 const PROGRAM = join(process.cwd(), 'dist/etcd.js');
 export const LAB_MS_MAX = 600_000;
-const END_MS_MAX = 40_000;
+const END_MS_MAX = 90_000;
 
 const run = promisify(execFile);
 export const isInstalled = ['patroni', 'psql'].every(
@@ -56,8 +56,12 @@ export interface Launched {
 }
 
 /** In a process group of its own, as in a terminal. Later flags win. */
-export function launch(flags: readonly string[], options: SpawnOptions = {}): Launched {
-  const args = [PROGRAM, 'lab', 'patroni', '--dir', dir, ...flags];
+export function launch(
+  flags: readonly string[],
+  options: SpawnOptions = {},
+  program = PROGRAM,
+): Launched {
+  const args = [program, 'lab', 'patroni', '--dir', dir, ...flags];
   const child = spawn(process.execPath, args, { detached: true, ...options });
   labs.push(child);
   let text = '';
