@@ -5,7 +5,7 @@ lab:
   nodes: 2
 steps:
   - wipe-dcs
-  - wait 25s
+  - wait 10s
 expect:
   - no-lost-writes
   - one-primary

@@ -49,6 +49,7 @@ async function runAndReport(call: Call): Promise<Result['status']> {
   const path = pathOf(call.args);
   const { name } = parse(path);
   const base = resolve(call.flag('out'), name);
+  if (resolve(path) === `${base}.json`) throw new Error(`the results would overwrite ${path}`);
   const startMs = performance.now();
   let result: Result = {
     ...{ name, description: '', status: 'error', error: 'the run did not finish' },

@@ -69,6 +69,7 @@ it('flags replace options, and --config the whole configuration', () => {
   const overrides = { bootstrap: { dcs: { synchronous_mode: true } } };
   expect(parse(text, { nodes: 4 }).options).toEqual({ nodes: 4, overrides });
   expect(parse(text, { config: 'mine.yml' }).options).toEqual({ nodes: 2, config: 'mine.yml' });
+  expect(() => parse(text, { config: '' })).toThrow('--config is empty');
 });
 
 it.each(readdirSync('docs/patroni/scenarios'))('%s says what it teaches', (name) => {

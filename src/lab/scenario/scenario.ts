@@ -67,6 +67,8 @@ export function parseScenario(file: TextFile, flags: Options = {}): Scenario {
 
 function optionsIn(source: Source, flags: Options): Options {
   checkOptions(flags);
+  // From an unset variable: the lab's own configuration would be tested instead.
+  if (flags.config === '') throw new Error('--config is empty');
   const given = source.mapping(['lab'], Object.keys(LAB_KEYS));
   let options = flags;
   for (const [key, read] of Object.entries(LAB_KEYS)) {
