@@ -34,7 +34,7 @@ export class Witness {
   /** Of the time from `fromMs`, on the clock of `performance.now()`. */
   report(fromMs: number) {
     const writes = this.#acknowledged.filter(({ atMs }) => atMs >= fromMs);
-    const gaps = writes.slice(1).map(({ atMs }, i) => atMs - (writes[i]?.atMs ?? 0));
+    const gaps = writes.map(({ atMs }, i) => atMs - (writes[i - 1]?.atMs ?? fromMs));
     const lastOf = new Map<string, number>();
     let twoPrimariesMs = 0;
     for (const { port, atMs } of writes) {
