@@ -8,7 +8,7 @@ import { END_MS, FAILOVER, finalOf, recordOf, resultOf, SPLIT } from '../support
 import { launch, PHONE } from './browser.ts';
 
 const EXPECT = ['no-lost-writes', 'one-primary', 'replicas-rejoin'];
-const HOSTILE = `</td></style>]]><!-- "'><script>document.title=1</script><img src=x onerror=f()>&lt;`;
+const HOSTILE = `</td></style>]]><!-- "'><script>f()</script><img src=x onerror=f()>&lt;`;
 
 let browser: Browser;
 beforeAll(async () => {

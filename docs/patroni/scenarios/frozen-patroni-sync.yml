@@ -1,7 +1,7 @@
 description: >
   Passes as shipped. With synchronous_mode, the old primary's commits hang once its standby is
-  promoted. The node is then reset instead of woken: Patroni 3.0.2 can take the leader key back on
-  waking, which loses the new primary's rows even in this mode. Compare frozen-patroni.
+  promoted. The node is then reset instead of woken, because Patroni 3.0.2 can take the leader key
+  back on waking. Compare frozen-patroni.
 lab:
   nodes: 2
   config:

@@ -20,9 +20,9 @@ const ENDINGS = ['SIGINT', 'SIGTERM', 'uncaughtException'] as const;
 export const runCommand: Command = {
   use: 'run <scenario>',
   short: 'Run a scenario in a new lab and check its expectations',
-  long: `Starts a lab, runs the steps of a scenario, checks its expectations and removes the lab. The
-scenario is a YAML file or the name of a shipped one; without it, those are listed. Flags replace
-the scenario's options. With --dir, the lab is created there and kept.
+  long: `Starts a lab, runs the steps of a scenario, checks its expectations and removes the lab.
+The scenario is a YAML file or the name of a shipped one; without it, those are listed. Flags
+replace the scenario's options. With --dir, the lab is created there and kept.
 
 Exit code 0: all expectations held. 1: one failed. 2: the lab could not run, or not observe one.`,
   needsFullName: true,
