@@ -5,7 +5,7 @@ lab:
   nodes: 2
   config:
     bootstrap:
-      dcs: {loop_wait: 2, retry_timeout: 14, ttl: 30}
+      dcs: { loop_wait: 2, retry_timeout: 14, ttl: 30 }
 steps:
   - cut all for 4s
   - wait 15s

@@ -5,7 +5,7 @@ lab:
   nodes: 2
   config:
     bootstrap:
-      dcs: {failsafe_mode: true}
+      dcs: { failsafe_mode: true }
 steps:
   - lose-quorum for 25s
 expect:

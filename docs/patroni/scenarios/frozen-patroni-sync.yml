@@ -6,7 +6,7 @@ lab:
   nodes: 2
   config:
     bootstrap:
-      dcs: {synchronous_mode: true}
+      dcs: { synchronous_mode: true }
 steps:
   - freeze-patroni pg1
   - until new-leader

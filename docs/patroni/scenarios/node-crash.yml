@@ -5,7 +5,7 @@ description: >
 lab:
   config:
     bootstrap:
-      dcs: {synchronous_mode: true}
+      dcs: { synchronous_mode: true }
 steps:
   - kill pg1
   - until new-leader

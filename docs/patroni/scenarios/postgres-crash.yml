@@ -6,7 +6,7 @@ lab:
   nodes: 2
   config:
     bootstrap:
-      dcs: {loop_wait: 2, retry_timeout: 20, ttl: 60}
+      dcs: { loop_wait: 2, retry_timeout: 20, ttl: 60 }
 steps:
   - kill-postgres leader
   - until healthy
