@@ -59,10 +59,10 @@ export type { AuthOptions, AuthUser } from './embed/state/credentials.ts';
 export type { Logger } from './log/log.ts';
 export { BootstrapError } from './replica/bootstrap-error.ts';
 export { ListenError } from './server/front/listener.ts';
+export type { SimulationFault } from './simulation/fault-kinds.ts';
 export type {
   SimulationClock,
   SimulationContext,
-  SimulationFault,
   SimulationOptions,
   SimulationWorker,
 } from './simulation/options.ts';

@@ -8,8 +8,6 @@ import { ValueError } from '../config/go-text.ts';
 import { ALL_FAULTS, DEFAULT_FAULTS, FAULT_KINDS, type SimulationFault } from './fault-kinds.ts';
 import { checkedFault, type Fault, type ScheduledFault } from './schedule.ts';
 
-export type { SimulationFault };
-
 /** Simulated time. A duration is milliseconds or text such as `'5s'`. */
 export interface SimulationClock {
   /** Replaces `Date.now()`. Every run starts at the same date. */
