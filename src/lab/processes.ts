@@ -29,8 +29,17 @@ for second in $(seq ${STOP_MS_MAX / 1000}); do
 done
 kill -KILL $pids`;
 
-/** The shell's settings for a real cluster must not reach the lab's programs. */
-const FOREIGN = /^(PATRONI_(?!LOG_?LEVEL$)|PATRONICTL_|DCS_URL$|PG[A-Z])/;
+/** Variables that would point the lab's programs at a real cluster or its files, or break them. */
+const FOREIGN = new RegExp(
+  `^(${[
+    'PATRONI_(NAME|CONFIGURATION|LOG_DIR)|PATRONICTL_CONFIG_FILE|DCS_URL',
+    'PATRONI_(POSTGRESQL|SUPERUSER|REPLICATION|REWIND|CITUS)_.*',
+    'PATRONI_(CONSUL|ZOOKEEPER|EXHIBITOR|KUBERNETES|RAFT)_.*',
+    'PATRONI_(ETCD3?|RESTAPI|CTL)_(?!USERNAME$|PASSWORD$|REQUEST_QUEUE_SIZE$).*',
+    'PG(HOST|HOSTADDR|PORT|DATABASE|DATA|CLUSTER|SERVICE|SERVICEFILE|SYSCONFDIR)',
+    'PG(USER|PASSWORD|PASSFILE|OPTIONS|TARGETSESSIONATTRS|CHANNELBINDING|(SSL|GSS|REQUIRE).*)',
+  ].join('|')})$`,
+);
 
 export class Processes {
   readonly #folder: string;
