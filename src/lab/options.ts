@@ -26,6 +26,8 @@ export interface LabOptions {
   readonly patroni?: string;
   /** The directory of PostgreSQL's programs. */
   readonly postgresBin?: string;
+  /** Choose the ports by a hash of `dir`, instead of the first free ones from 12300. */
+  readonly spreadPorts?: boolean;
 }
 
 export interface Names {
@@ -51,6 +53,7 @@ export const LAB_FLAGS: readonly Flag[] = [
   flag('allow-commands', 'bool', 'false', 'run the callbacks and other commands in --config'),
   flag('patroni', 'string', 'patroni', 'the Patroni program, with patronictl beside it'),
   flag('postgres-bin', 'string', '', "the directory of PostgreSQL's programs for a new lab"),
+  flag('spread-ports', 'bool', 'false', "choose a new lab's ports by --dir, not from 12300 on"),
 ];
 
 /** Only those whose flags were given. */
@@ -75,6 +78,11 @@ export function checkOptions(options: Omit<LabOptions, 'dir'>): void {
   checkRange('--nodes', nodes, 2, 9);
   checkRange('--members', members, 1, 7);
   if (dcs !== 'etcd' && dcs !== 'etcd3') throw labError('--dcs must be etcd or etcd3');
+  const { config, patroni, postgresBin } = options;
+  for (const [name, value] of Object.entries({ config, patroni, 'postgres-bin': postgresBin })) {
+    // From an unset variable: the lab's default would be tested instead.
+    if (value === '') throw labError(`--${name} is empty`);
+  }
   const names = namesOf(options).nodes;
   const other = Object.keys(nodeOverrides).find((name) => !names.includes(name));
   if (other !== undefined) throw labError(`${other} is not one of ${names.join(', ')}`);

@@ -14,7 +14,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { createServer, type Server } from 'node:net';
-import { basename, delimiter, dirname, join, resolve } from 'node:path';
+import { delimiter, dirname, join, resolve } from 'node:path';
 import type { Call, CommandError } from '../commands/command.ts';
 import { configOf, type Directory, dcsOf, isLab, labError, readDirectory } from './directory.ts';
 import { CERTIFICATES, type Plan, portsOf, writeFiles } from './files.ts';
@@ -25,10 +25,9 @@ import { run } from './programs.ts';
 import { type ConfigChange, describeChanges, UserConfig } from './user-config.ts';
 
 export const DEFAULT_DIR = 'patroni-lab';
-const DEFAULT_PORT = 12_300;
-/** The other ranges end below the ports that the system hands out. */
-const FIRST_PORT = 24_000;
-const RANGES = 87;
+/** Ranges of ports. All end below those that the system hands out. */
+const USUAL = { first: 12_300, count: 20 };
+const SPREAD = { first: 24_000, count: 87 };
 const PORTS_STEP = 100;
 const TOOL_MS_MAX = 120_000;
 /** A hash of the user's configuration that the lab was created from. */
@@ -66,7 +65,8 @@ export async function prepare(options: LabOptions, print: Print): Promise<Prepar
     throw labError(`${folder} is not empty and is not a lab: choose another --dir`);
   }
   const { nodes = 3, members = 3, tls: isTls = false } = options;
-  const { firstPort, releasePorts } = await freePorts(folder, { nodes, members });
+  const ranges = options.spreadPorts ? rangesOf(SPREAD, folder) : rangesOf(USUAL);
+  const { firstPort, releasePorts } = await freePorts(ranges, { nodes, members });
   const dcs = options.dcs === 'etcd' ? 'etcd' : 'etcd3';
   const password = randomBytes(12).toString('hex');
   const { binDir, user } = programs;
@@ -175,18 +175,17 @@ async function makeFolder(plan: Plan, user: User | null, config: UserConfig, dig
   }
 }
 
+/** Their first ports. With `seed`, labs are unlikely to take the range of a stopped one. */
+function rangesOf({ first, count }: typeof USUAL, seed?: string): number[] {
+  const start = seed === undefined ? 0 : createHash('sha256').update(seed).digest().readUInt32BE();
+  return Array.from({ length: count }, (_, i) => first + ((start + i) % count) * PORTS_STEP);
+}
+
 /**
  * The first port of a free range. The last port stays bound until `releasePorts`, so that a lab
- * that starts at the same time takes another range. The search begins at a hash of the directory,
- * because a stopped lab needs its range again.
+ * that starts at the same time takes another range.
  */
-async function freePorts(folder: string, size: Pick<Plan, 'nodes' | 'members'>) {
-  const start = createHash('sha256').update(folder).digest().readUInt32BE();
-  const ranges = Array.from(
-    { length: RANGES },
-    (_, i) => FIRST_PORT + ((start + i) % RANGES) * PORTS_STEP,
-  );
-  if (basename(folder) === DEFAULT_DIR) ranges.unshift(DEFAULT_PORT);
+async function freePorts(ranges: readonly number[], size: Pick<Plan, 'nodes' | 'members'>) {
   for (const firstPort of ranges) {
     const reserved = await listenAt(firstPort + PORTS_STEP - 1);
     if (reserved === null) continue;
@@ -195,7 +194,7 @@ async function freePorts(folder: string, size: Pick<Plan, 'nodes' | 'members'>) 
     if (!servers.includes(null)) return { firstPort, releasePorts: () => void reserved.close() };
     reserved.close();
   }
-  throw labError(`no free ports from ${FIRST_PORT} on`);
+  throw labError(`no free ports from ${Math.min(...ranges)} on`);
 }
 
 /** Null if the port is in use. */

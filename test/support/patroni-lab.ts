@@ -61,7 +61,9 @@ export function launch(
   options: SpawnOptions = {},
   program = PROGRAM,
 ): Launched {
-  const args = [program, 'lab', 'patroni', '--dir', dir, ...flags];
+  // Other tests must not take the ports of a lab that is stopped for a moment.
+  const ports = program === PROGRAM ? ['--spread-ports'] : [];
+  const args = [program, 'lab', 'patroni', '--dir', dir, ...ports, ...flags];
   const child = spawn(process.execPath, args, { detached: true, ...options });
   labs.push(child);
   let text = '';

@@ -84,7 +84,8 @@ async function runScenario(
   const scenario = parseScenario(readTextFile(path, MIB), optionsOf(call));
   update({ description: scenario.description });
   const runIn = async (dir: string): Promise<void> => {
-    const lab = await startLab({ ...scenario.options, dir }, call.out, signal);
+    const options = { spreadPorts: true, ...scenario.options, dir };
+    const lab = await startLab(options, call.out, signal);
     try {
       update({ lab: { versions: lab.versions, settings: settingsOf(lab), changes: lab.changes } });
       update(await play(scenario, lab, call.out));
