@@ -5,11 +5,11 @@ import { ACTIONS, actionOf, parseStep, type Step } from './actions.ts';
 import { labError } from './directory.ts';
 import { settle } from './final.ts';
 import { type Print, sleep, WAIT_MS_MAX } from './lab.ts';
-import { list, timingOf } from './nodes.ts';
+import { failoverMsOf, list } from './nodes.ts';
 import { seconds } from './record.ts';
 import type { Session } from './session.ts';
 import { lineOf } from './timeline.ts';
-import { describeVerdict, STALL_MS } from './verdict.ts';
+import { describeVerdict, STALL_MS, summaryOf, type Verdict } from './verdict.ts';
 
 /** Limit: of the lines that came while no command was printing. */
 const BACKLOG_LINES_MAX = 500;
@@ -41,9 +41,9 @@ export class Console {
     if (verb === undefined) throw labError(`the commands are ${VERBS.map(nameOf).join(', ')}`);
     if (!('after' in verb) && args.length > 0) throw labError(`usage: ${verb.use}`);
     if (word === 'stop') return session.lab.end.abort();
-    if (!this.isUp) throw labError('the lab is still starting');
-    if (word === 'verdict') return this.#printVerdict(0, print);
     if (word === 'list') return this.#list(print);
+    if (!this.isUp) throw labError('the lab is still starting');
+    if (word === 'verdict') return printVerdict(await session.verdict({ print }), print);
     const step = parseStep(line, session);
     if (session.faults.active.length === 0 && this.#performing === 0) {
       this.#sinceMs = this.#printedMs = session.now();
@@ -73,10 +73,17 @@ export class Console {
       unfollow();
       this.#printedMs = session.now();
       // An action that failed halfway may have cost writes too.
-      if (hasActed() && !session.signal.aborted) await this.#printVerdict(sinceMs, print);
+      if (hasActed() && !session.signal.aborted) await this.#report(step, sinceMs, print);
     }
     if (isSettled) await this.#list(print);
-    else if (hasActed() && session.faults.canHeal) print('The fault lasts until "heal".\n');
+  }
+
+  async #report({ action }: Step, fromMs: number, print: Print): Promise<void> {
+    const verdict = await this.#session.verdict({ fromMs, print });
+    const isWatched = actionOf(action).after === 'watch';
+    const lasts = this.#session.faults.canHeal ? ' The fault lasts until "heal".' : '';
+    if (isWatched || action === 'heal') print(`${summaryOf(verdict)}${lasts}\n`);
+    printVerdict(verdict, print);
   }
 
   /** Returns whether it waited for recovery. */
@@ -90,20 +97,22 @@ export class Console {
       await sleep(lab, STALL_MS + 500);
       return false;
     } else if (after === 'watch') {
-      // Long enough for the leader key to expire and a replica to be promoted.
-      const { ttlMs, loopMs } = timingOf(lab);
-      print(`Watching for ${seconds(ttlMs + 2 * loopMs)}.\n`);
-      await sleep(lab, ttlMs + 2 * loopMs);
+      const ms = failoverMsOf(lab);
+      print(`Watching for ${seconds(ms)}.\n`);
+      await sleep(lab, ms);
     }
     if (after !== 'settle' && faults.canHeal) return false;
     const reason = await settle(lab, faults, print, WAIT_MS_MAX);
     if (reason !== null) throw labError(`timed out waiting for the cluster to recover: ${reason}`);
+    const span = lab.timeline.record.faults.findLast(({ action }) => action === 'failover');
+    for (const node of span && step.action === 'failover' ? span.targets : []) {
+      if (lab.probes.roleOf(node) === 'replica') print(`${node} is back as a replica\n`);
+    }
     return true;
   }
+}
 
-  async #printVerdict(fromMs: number, print: Print): Promise<void> {
-    const verdict = await this.#session.verdict({ fromMs, print });
-    print(`Verdict for the last ${seconds(verdict.toMs - fromMs)}:\n`);
-    print(describeVerdict(verdict).replace(/^(?=.)/gm, '  '));
-  }
+function printVerdict(verdict: Verdict, print: Print): void {
+  print(`Verdict for the last ${seconds(verdict.toMs - verdict.fromMs)}:\n`);
+  print(describeVerdict(verdict).replace(/^(?=.)/gm, '  '));
 }

@@ -186,12 +186,26 @@ export async function setConfig(lab: Lab, print: Print, key: string, text: strin
     return isDeepStrictEqual(applied ?? null, value);
   };
   if (activeNodes(lab).length === 0) throw labError('no Patroni is running');
+  if (parameter !== undefined) await checkParameter(lab, parameter.toLowerCase());
   await patronictl(lab, print, 'edit-config', '--force', '--quiet', '--set', `${key}=${text}`);
   await until(lab, print, `${key} to take effect`, () => {
     const behind = activeNodes(lab).find((node) => !isApplied(node));
     return behind === undefined ? null : `not on ${behind}, ${lastMessageOf(lab, behind)}`;
   });
   await untilModesApply(lab, print, [key]);
+}
+
+/** Patroni accepts each of these, and PostgreSQL runs on as before. */
+async function checkParameter(lab: Lab, name: string): Promise<void> {
+  const refuse = (why: string) => labError(`setting ${name} would have no effect: ${why}`);
+  for (const node of lab.nodes) {
+    const own = Object.keys(Object(valueAt(configOf(lab, node), 'postgresql.parameters')));
+    if (own.some((key) => key.toLowerCase() === name)) throw refuse(`${node}.yml overrides it`);
+  }
+  const text = `select context from pg_settings where lower(name) = '${name}'`;
+  const [row] = await lab.probes.query<{ context: string }>(leaderOf(lab), text);
+  if (row === undefined && !name.includes('.')) throw refuse('PostgreSQL has no such parameter');
+  if (row?.context === 'postmaster') throw refuse('it needs a restart');
 }
 
 /** Patroni needs another cycle or two until these modes protect anything. */
@@ -237,4 +251,10 @@ export function timingOf(lab: Lab): { ttlMs: number; loopMs: number } {
   // These are Patroni's defaults.
   const { ttl = 30, loop_wait: loop = 10 } = dynamicConfigOf(lab);
   return { ttlMs: ttl * 1000, loopMs: loop * 1000 };
+}
+
+/** Long enough for the leader key to expire and a replica to be promoted. */
+export function failoverMsOf(lab: Lab): number {
+  const { ttlMs, loopMs } = timingOf(lab);
+  return ttlMs + 2 * loopMs;
 }

@@ -43,11 +43,16 @@ it('passes a steady primary', () => {
     writers: ['pg1'],
     lost: [],
     notRejoined: [],
-    text: expect.stringMatching(/^Writes stayed available/),
+    text: expect.stringMatching(/^Writes stayed available: all 50 succeeded\./),
   });
 });
 
 describe('availability', () => {
+  it('is no good news while the rows are unknown', () => {
+    const { text } = judge(recordOf(steady('pg1', 0, 1000)), 1000, { unknown: 'two primaries' });
+    expect(text).toMatch(/^Some node always took writes/);
+  });
+
   it('does not count a write of 8 s as available', () => {
     const record = recordOf(
       steady('pg1', 0, 1000),

@@ -234,19 +234,25 @@ function line<T>(subject: string, value: T | Unknown, describe: (value: T) => st
 }
 
 function describeAvailability(verdict: Verdict): string {
-  const { unavailableMs, longestStallMs, isWritable, writes, splitBrain, lost } = verdict;
+  const { unavailableMs, longestStallMs, writes } = verdict;
+  if (isUnknown(unavailableMs)) return summaryOf(verdict);
+  const stall = isUnknown(longestStallMs) ? 'unknown' : seconds(longestStallMs);
+  const counts = Object.entries(writes).map(([outcome, count]) => `${count} ${outcome}`);
+  return `${summaryOf(verdict)} Longest stall: ${stall}. Writes: ${counts.join(', ')}.`;
+}
+
+/** Availability in one sentence. */
+export function summaryOf(verdict: Verdict): string {
+  const { unavailableMs, isWritable, writes, splitBrain, lost } = verdict;
   return line('Availability', unavailableMs, (ms) => {
-    const stall = isUnknown(longestStallMs) ? 'unknown' : seconds(longestStallMs);
-    const counts = Object.entries(writes).map(([outcome, count]) => `${count} ${outcome}`);
-    const details = `Longest stall: ${stall}. Writes: ${counts.join(', ')}.`;
-    if (isWritable !== true) {
-      return `Writes have been unavailable for ${seconds(ms)}, and still are. ${details}`;
-    }
-    if (ms > 0) return `Writes were unavailable for ${seconds(ms)}. ${details}`;
-    // The first line must not sound like good news if the others are bad.
-    const isHarmed =
-      (!isUnknown(splitBrain) && splitBrain.nodes.length > 0) ||
-      (!isUnknown(lost) && lost.length > 0);
-    return `${isHarmed ? 'Some node always took writes' : 'Writes stayed available'}. ${details}`;
+    if (isWritable !== true)
+      return `Writes have been unavailable for ${seconds(ms)}, and still are.`;
+    if (ms > 0) return `Writes were unavailable for ${seconds(ms)}.`;
+    // It must not sound like good news if the rest is bad or unknown.
+    const isSafe =
+      !isUnknown(splitBrain) && splitBrain.nodes.length === 0 && !isUnknown(lost) && !lost.length;
+    if (!isSafe || writes.failed > 0) return 'Some node always took writes.';
+    const all = writes.unknown === 0 ? 'all ' : '';
+    return `Writes stayed available: ${all}${writes.acknowledged} succeeded.`;
   });
 }

@@ -5,6 +5,7 @@ import {
   chmodSync,
   existsSync,
   mkdirSync,
+  readdirSync,
   readFileSync,
   writeFileSync,
 } from 'node:fs';
@@ -12,6 +13,7 @@ import { join } from 'node:path';
 import { describe, expect, it, vi } from 'vitest';
 import {
   ask,
+  eventually,
   isInstalled,
   LAB_MS_MAX,
   labDir,
@@ -104,6 +106,32 @@ postgresql:
 
     const other = launch([...flags, `--allow-commands=${!isAllowed}`]);
     await other.printed(/this lab uses another --config/);
+  });
+
+  it('runs the programs of --patroni and --postgres-bin', async () => {
+    const [dir, bin] = [join(openParent(), 'lab'), join(labDir(), 'my programs')];
+    const postgres = String(execFileSync('pg_config', ['--bindir'])).trim();
+    mkdirSync(bin);
+    for (const name of [...readdirSync(postgres), 'patroni', 'patronictl']) {
+      const real = name.startsWith('patroni') ? name : join(postgres, name);
+      const mark = `[ "$1" = --version ] || touch ${labDir()}/ran-${name}`;
+      const script = `#!/bin/sh\n${mark}\nexec ${real} "$@"\n`;
+      writeFileSync(join(bin, name), script, { mode: 0o755 });
+    }
+    const programs = ['--patroni', './my programs/patroni', '--postgres-bin', 'my programs'];
+    await launch([...SMALL, '--dir', dir, ...programs], { cwd: labDir() }).printed(/^Commands/m);
+    const ran = ['patroni', 'patronictl', 'postgres', 'pg_basebackup'].map((name) => `ran-${name}`);
+    expect(readdirSync(labDir())).toEqual(expect.arrayContaining(ran));
+  });
+
+  it('refuses to set a parameter that would not change', async () => {
+    await start(...SMALL);
+    const set = (setting: string) => ask('set', `postgresql.parameters.${setting}`);
+    await expect(set('synchronus_commit=off')).rejects.toThrow('no such parameter');
+    await expect(set('shared_buffers=64MB')).rejects.toThrow('it needs a restart');
+    await expect(set('unix_socket_directories=x')).rejects.toThrow('pg1.yml overrides it');
+    await set('work_mem=7MB');
+    await eventually(() => sql('show work_mem')).toBe('7MB');
   });
 
   it('says what it is waiting for', async () => {
