@@ -64,7 +64,7 @@ afterEach(() => rmSync(dir, { recursive: true }));
 
 function merge(text: string, options: Omit<LabOptions, 'dir'> = {}) {
   writeFileSync(join(dir, 'patroni.yml'), text);
-  const config = new UserConfig({ dir, config: join(dir, 'patroni.yml'), ...options });
+  const config = new UserConfig({ config: join(dir, 'patroni.yml'), ...options });
   const plan = { folder: '/lab', nodes: 2, members: 3, firstPort: 12_300, isTls: false };
   const rest = { dcs: 'etcd3', binDir: '/bin', password: '0' } as const;
   writeFiles({ ...plan, ...rest }, dir, (file, node) => config.mergeOver(file, node));
@@ -83,7 +83,7 @@ it('keeps the settings of a production file, and none of its addresses, paths or
     tags: { noloadbalance: true },
     bootstrap: {
       initdb: ['data-checksums', { encoding: 'UTF8' }],
-      dcs: { ttl: 45, loop_wait: 5, synchronous_mode: 'quorum' },
+      dcs: { ttl: 45, loop_wait: 10, synchronous_mode: 'quorum' },
     },
     postgresql: {
       data_dir: '/lab/pg2/data',
@@ -100,8 +100,17 @@ it('keeps the settings of a production file, and none of its addresses, paths or
   expect(report).toMatch(/^Replaced .*: scope, .*postgresql\.authentication/m);
   expect(report).toMatch(/^Left out .*--allow-commands.*postgresql\.pre_promote/m);
   expect(report).toMatch(/^Left out .*: watchdog$/m);
-  expect(report).toMatch(/^Lab default .*: bootstrap\.dcs\.loop_wait/m);
+  expect(report).toMatch(/^Default .*: bootstrap\.dcs\.loop_wait/m);
   expect(report).not.toContain('prod');
+});
+
+it("gives a file Patroni's defaults, with which a failover is slower than with the lab's", () => {
+  const { settingsOf, report } = merge('bootstrap: {dcs: {tll: 20, failsafe_mode: treu}}');
+  expect(settingsOf('pg1').bootstrap.dcs).toMatchObject({
+    ...{ ttl: 30, loop_wait: 10, retry_timeout: 10, failsafe_mode: false },
+    postgresql: { use_pg_rewind: false, use_slots: true },
+  });
+  expect(report).toMatch(/^Left out .misspelt.*dcs\.tll, .*dcs\.failsafe_mode$/m);
 });
 
 it('keeps commands if asked to, and still no addresses', () => {

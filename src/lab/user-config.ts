@@ -11,7 +11,7 @@ import type { LabOptions, Settings } from './options.ts';
 export interface ConfigChange {
   /** Keys with dots between them. Values are not reported, because they may be secrets. */
   readonly path: string;
-  readonly kind: 'replaced' | 'left out' | 'lab default';
+  readonly kind: 'replaced' | 'left out' | 'default';
   readonly reason: string;
 }
 
@@ -21,8 +21,8 @@ const YAML = { version: '1.1', merge: true, uniqueKeys: false } as const;
 
 const OWN = 'the lab has its own names, addresses, paths and credentials';
 const OUTSIDE = 'addresses, paths and credentials outside the lab';
-const COMMAND = 'commands run only with --allow-commands';
-const UNKNOWN = 'not a setting that the lab knows to be safe';
+const COMMAND = 'it may be a command, and those run only with --allow-commands';
+const UNKNOWN = 'misspelt, misplaced, or not known to be safe';
 
 type Fate = 'keep' | 'enter' | 'command' | readonly [kind: 'replaced' | 'left out', reason: string];
 
@@ -31,6 +31,14 @@ const oneOf = (prefix: string, names: string): RegExp =>
 
 const PG = '(bootstrap/dcs/)?postgresql/';
 const PARAMETER = `${PG}(parameters|recovery_conf)/`;
+const SWITCHES = 'synchronous_mode synchronous_mode_strict failsafe_mode check_timeline pause';
+const SWITCH = oneOf('bootstrap/dcs/', SWITCHES);
+/** Patroni's other dynamic settings. It ignores unknown ones without a warning. */
+const DYNAMIC = [
+  'ttl loop_wait retry_timeout maximum_lag_on_(failover|syncnode) max_timelines_history',
+  '(primary|master)_(start|stop)_timeout synchronous_node_count',
+  '(permanent_|permanent_replication_|ignore_)?slots member_slots_ttl',
+].join(' ');
 
 /** The first rule that matches a path decides. Slashes separate its keys, which can have dots. */
 const RULES: readonly (readonly [RegExp, Fate])[] = [
@@ -69,37 +77,47 @@ const RULES: readonly (readonly [RegExp, Fate])[] = [
     oneOf('bootstrap/initdb/', 'waldir xlogdir pgdata pwfile username set auth.*'),
     ['left out', OUTSIDE],
   ],
-  [oneOf('bootstrap/', 'initdb/.* dcs/.*'), 'keep'],
+  [oneOf('bootstrap/', 'initdb/.*'), 'keep'],
+  [new RegExp(oneOf('bootstrap/dcs/', `${SWITCHES} ${DYNAMIC}`), ''), 'keep'],
+  [/^bootstrap\/dcs\//, ['left out', UNKNOWN]],
   [oneOf('bootstrap/', 'users'), ['left out', OUTSIDE]],
   [/^bootstrap\//, 'command'],
 ];
 
-/** Where the lab's file differs from Patroni's defaults, which production has without them. */
-const LAB_DEFAULTS = ['ttl', 'loop_wait', 'retry_timeout', 'postgresql.use_pg_rewind'];
+/** Patroni's defaults where the lab's file differs. A production file without them has these. */
+const DEFAULTS = { ttl: 30, loop_wait: 10, retry_timeout: 10, 'postgresql.use_pg_rewind': false };
+
+/** `keys` from the outside in. */
+const nested = (keys: readonly string[], value: unknown): Settings =>
+  keys.reduceRight((inner, key) => ({ [key]: inner }), value) as Settings;
 
 const isMapping = (value: unknown): value is Settings =>
   typeof value === 'object' && value !== null && !Array.isArray(value);
 
 export class UserConfig {
-  readonly #options: LabOptions;
+  readonly #options: Omit<LabOptions, 'dir'>;
   /** Without what the lab replaces or leaves out. Later ones win. */
   readonly #layers: readonly Settings[];
   readonly #nodeLayers: ReadonlyMap<string, Settings>;
   readonly #changes = new Map<string, ConfigChange>();
 
-  constructor(options: LabOptions) {
+  constructor(options: Omit<LabOptions, 'dir'>) {
     const { config, overrides, nodeOverrides = {} } = options;
     this.#options = options;
     const given = [...(config ? [readConfig(config)] : []), ...(overrides ? [overrides] : [])];
-    this.#layers = given.map((settings) => this.#filter(settings, []));
+    const layers = given.map((settings) => this.#filter(settings, []));
     this.#nodeLayers = new Map(
       Object.entries(nodeOverrides).map(([node, settings]) => [node, this.#filter(settings, [])]),
     );
-    for (const key of config ? LAB_DEFAULTS : []) {
+    for (const [key, value] of Object.entries(config ? DEFAULTS : {})) {
       const path = `bootstrap.dcs.${key}`;
-      if (this.#layers.some((layer) => valueAt(layer, path) !== undefined)) continue;
-      this.#note([path], 'lab default', "not in your file, and Patroni's default differs");
+      // A node's own `postgresql` section overrides the dynamic one.
+      if (layers.some((layer) => (valueAt(layer, path) ?? valueAt(layer, key)) !== undefined))
+        continue;
+      layers.unshift(nested(path.split('.'), value));
+      this.#note([path], 'default', "not in your file, so Patroni's default applies");
     }
+    this.#layers = layers;
   }
 
   get isEmpty(): boolean {
@@ -172,6 +190,9 @@ export class UserConfig {
   #fateOf(path: readonly string[], value: unknown): Exclude<Fate, 'command'> {
     const text = path.join('/');
     if (text === 'tags/replicatefrom' && /^pg\d$/.test(String(value))) return 'keep';
+    // Patroni takes any other word for "off".
+    const isState = /^(true|false|on|off|yes|no|1|0|quorum|null)$/i.test(String(value));
+    if (SWITCH.test(text) && !isState) return ['left out', UNKNOWN];
     // Patroni passes a name on to postgresql.conf or a command line as it is.
     if (!/^[\w.-]+$/.test(path.at(-1) ?? '')) return ['left out', UNKNOWN];
     const [, fate = ['left out', UNKNOWN] as const] = RULES.find(([rule]) => rule.test(text)) ?? [];
@@ -183,6 +204,23 @@ export class UserConfig {
     const path = keys.join('.');
     this.#changes.set(path, { path, kind, reason });
   }
+}
+
+/** Settings that were written for the lab: with a typo, it would test something else. */
+export function checkOverrides(overrides: Settings): void {
+  const mistake = new UserConfig({ overrides }).changes.find(({ reason }) => reason === UNKNOWN);
+  if (mistake !== undefined) throw labError(`${mistake.path}: ${UNKNOWN}`);
+}
+
+/** Refuses a `key=value` for the dynamic configuration that a merge would not keep. */
+export function checkSetting(setting: string, allowCommands = false): void {
+  const at = setting.indexOf('=');
+  // The names of parameters can have dots.
+  const keys = /^(postgresql)\.(parameters)\.(.+)/.exec(setting.slice(0, at))?.slice(1);
+  const path = ['bootstrap', 'dcs', ...(keys ?? setting.slice(0, at).split('.'))];
+  const overrides = nested(path, yaml().parse(setting.slice(at + 1), YAML));
+  const [change] = new UserConfig({ overrides, allowCommands }).changes;
+  if (change !== undefined) throw labError(`cannot set ${setting.slice(0, at)}: ${change.reason}`);
 }
 
 function readConfig(path: string): Settings {

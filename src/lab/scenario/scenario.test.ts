@@ -45,6 +45,15 @@ it.each([
   ['wait: 1m', '{wait: 1m, cut: pg1}', /line 8: expected one line of text/],
   ['wait: 1m', 'cut leader', /line 8: the scenario would end before this has an effect/],
   ['wait: 1m', 'wipe-dcs', /line 8: the scenario would end/],
+  ['wait: 1m', 'set synchronus_mode=true', /line 8: cannot set synchronus_mode: misspelt/],
+  ['wait: 1m', 'set synchronous_mode=treu', /line 8: cannot set synchronous_mode: misspelt/],
+  ['wait: 1m', 'set postgresql.parameters.archive_command=x', /line 8: .*--allow-commands/],
+  ['wait: 1m', 'set postgresql.callbacks.on_stop=x', /line 8: .*--allow-commands/],
+  ['wait: 1m', 'set postgresql={"pre_promote":"x"}', /line 8: .*--allow-commands/],
+  ['wait: 1m', 'set standby_cluster.host=x', /line 8: .*other clusters/],
+  ['prod/patroni.yml', '{synchronous_mode: true}', /line 4: synchronous_mode: .*misplaced/],
+  ['prod/patroni.yml', '{bootstrap: {dcs: {tll: 30}}}', /line 4: bootstrap.dcs.tll: misspelt/],
+  ['nodes: 2', 'node-config: {pg2: {tag: {nosync: true}}}', /line 3: tag: misspelt/],
   ['no-lost-writes', 'no-lost-write', /line 10: unknown expectation "no-lost-write"/],
   ['no-lost-writes', 'no-lost-writes: false', /line 10: usage: no-lost-writes/],
   ['   15s', '', /line 11: usage: unavailable-at-most <time>/],
@@ -62,6 +71,16 @@ it.each([
   ['  - until', '\t- until', /line 7: a tab/],
 ])('refuses %s as %j', (from, to, error) => {
   expect(() => parse(GOOD.replace(from, to))).toThrow(error);
+});
+
+it.each([
+  ['ttl=40', {}],
+  ['slots.cdc.type=physical', {}],
+  ['postgresql.parameters.auto_explain.log_analyze=on', {}],
+  ['postgresql.callbacks.on_stop=x', { allowCommands: true }],
+])('sets %s with %j', (setting, flags) => {
+  const { steps } = parse(GOOD.replace('wait: 1m', `set ${setting}`), flags);
+  expect(steps.at(-1)).toMatchObject({ action: { args: [setting] } });
 });
 
 it('flags replace options, and --config the whole configuration', () => {

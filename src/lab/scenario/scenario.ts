@@ -5,7 +5,8 @@ import { must } from '../../base/assert.ts';
 import type { TextFile } from '../../config/text-file.ts';
 import { parseDuration } from '../../go-forms/duration.ts';
 import { ACTIONS, actionOf, parseStep, type Step } from '../actions.ts';
-import { checkOptions, type LabOptions, type Names, namesOf } from '../options.ts';
+import { checkOptions, type LabOptions, namesOf, type Settings } from '../options.ts';
+import { checkOverrides, checkSetting } from '../user-config.ts';
 import { CONDITIONS, type Condition } from './conditions.ts';
 import { EXPECTATIONS, type Expectation } from './expectations.ts';
 import { booleanOf, checkName, type Line, mappingOf, numberOf, Source, textOf } from './source.ts';
@@ -42,19 +43,25 @@ const LAB_KEYS: Readonly<Record<string, (value: unknown, directory: string) => O
   config: (value, directory) =>
     typeof value === 'string'
       ? { config: resolve(directory, value) }
-      : { overrides: mappingOf(value) },
+      : { overrides: overridesOf(value) },
   'node-config'(value) {
-    const entries = Object.entries(mappingOf(value)).map(([node, one]) => [node, mappingOf(one)]);
+    const entries = Object.entries(mappingOf(value)).map(([node, one]) => [node, overridesOf(one)]);
     return { nodeOverrides: Object.fromEntries(entries) };
   },
 };
+
+function overridesOf(value: unknown): Settings {
+  const overrides = mappingOf(value);
+  checkOverrides(overrides);
+  return overrides;
+}
 
 /** `flags` replace the options in the file. */
 export function parseScenario(file: TextFile, flags: Options = {}): Scenario {
   const source = new Source(file);
   source.mapping([], ['description', 'lab', 'steps', 'settle', 'expect']);
   const options = optionsIn(source, flags);
-  const steps = source.list('steps', (text) => instructionOf(text, namesOf(options)));
+  const steps = source.list('steps', (text) => instructionOf(text, options));
   source.read(['steps', steps.length - 1], () => checkLast(steps.at(-1)));
   return {
     description: source.read(['description'], (value) => textOf(value ?? '').trim()),
@@ -67,8 +74,6 @@ export function parseScenario(file: TextFile, flags: Options = {}): Scenario {
 
 function optionsIn(source: Source, flags: Options): Options {
   checkOptions(flags);
-  // From an unset variable: the lab's own configuration would be tested instead.
-  if (flags.config === '') throw new Error('--config is empty');
   const given = source.mapping(['lab'], Object.keys(LAB_KEYS));
   let options = flags;
   for (const [key, read] of Object.entries(LAB_KEYS)) {
@@ -82,14 +87,18 @@ function optionsIn(source: Source, flags: Options): Options {
   return options;
 }
 
-function instructionOf(text: string, names: Names): Instruction {
+function instructionOf(text: string, options: Options): Instruction {
   const [word = '', ...args] = text.split(' ');
   checkName('step', word, [...ACTIONS.map(({ name }) => name), 'wait', 'until']);
   if (word === 'wait') {
     if (args.length !== 1) throw new Error('usage: wait <time>');
     return { waitMs: timeOf(args[0]) };
   }
-  if (word !== 'until') return { action: parseStep(text, names) };
+  if (word !== 'until') {
+    const action = parseStep(text, namesOf(options));
+    if (word === 'set') checkSetting(args.join(), options.allowCommands);
+    return { action };
+  }
   const [, name = '', time = WITHIN] = /^until (\S+)(?: within (\S+))?$/.exec(text) ?? [];
   if (name === '') throw new Error('usage: until <condition> [within <time>]');
   checkName('condition', name, Object.keys(CONDITIONS));
