@@ -78,8 +78,9 @@ export class Faults {
     });
   }
 
+  /** From now on, because injecting it may have taken longer than that. */
   async undoAfter(span: FaultSpan, ms: number): Promise<void> {
-    await sleep(this.#lab, span.fromMs + ms - this.#lab.timeline.now());
+    await sleep(this.#lab, ms);
     await this.inTurn(() => this.#undo(span));
   }
 

@@ -1,13 +1,13 @@
 /** A Patroni lab from its start to its end, as the prompt and scenarios use it. */
 
 import { setMaxListeners } from 'node:events';
-import { perform, type Step } from './actions.ts';
+import { actionOf, perform, type Step } from './actions.ts';
 import { labError, loginOf, logsOf } from './directory.ts';
 import { Faults } from './faults.ts';
 import { readFinal, settle } from './final.ts';
 import { type Lab, type Print, waitingFor } from './lab.ts';
 import { Links } from './links.ts';
-import { dynamicConfigOf, setMode, untilModesApply } from './nodes.ts';
+import { dynamicConfigOf, failoverMsOf, setMode, untilModesApply } from './nodes.ts';
 import type { LabOptions } from './options.ts';
 import { Probes } from './probes.ts';
 import { Processes } from './processes.ts';
@@ -119,6 +119,15 @@ export class Session {
   /** As a running Patroni has applied it. */
   dynamicConfig(): Readonly<Record<string, unknown>> {
     return dynamicConfigOf(this.lab);
+  }
+
+  /** How much longer it may take until the active and irreversible faults lead to a failover. */
+  unwatchedMs(): number {
+    const span = this.record.faults.findLast(
+      ({ action, toMs }) => toMs === null || actionOf(action).isFinal,
+    );
+    if (span === undefined) return 0;
+    return Math.max((span.toMs ?? span.fromMs) + failoverMsOf(this.lab) - this.now(), 0);
   }
 
   perform(step: Step, print: Print): Promise<{ ended: Promise<void> }> {

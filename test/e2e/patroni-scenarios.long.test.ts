@@ -126,6 +126,16 @@ describe.runIf(isInstalled)('a run', { timeout: LAB_MS_MAX }, () => {
     expect(run.result).toMatchObject({ error: null, checks: [{ status: 'unknown' }] });
   });
 
+  it.each(['wait 1s', 'until healthy within 5s'])(
+    'does not pass before a fault has had its effect, after "%s"',
+    async (step) => {
+      const run = start(`freeze-patroni, ${step}`, 'one-primary');
+      await run.expectExit(1);
+      const failed = step.startsWith('until') ? [step, 'one-primary'] : ['one-primary'];
+      expect(run.result.checks).toMatchObject(failed.map((text) => ({ text, status: 'failed' })));
+    },
+  );
+
   it('fails if what it waits for does not happen', async () => {
     const run = start('until new-leader within 2s, kill pg1, wait 1s');
     await run.expectExit(1);

@@ -27,12 +27,14 @@ export function isHealthy(record: LabRecord, action: Action): boolean {
 
 export const CONDITIONS: Readonly<Record<string, Condition>> = {
   'new-leader'(record, { fromMs }) {
-    const before = rolesAt(record, fromMs);
+    const roles = rolesAt(record, fromMs);
+    const before = record.nodes.filter((_, i) => roles[i] === 'primary');
+    // A leader that was down or demoted then, and comes back, is not a new one.
+    const last = record.roles.findLast(({ role, atMs }) => role === 'primary' && atMs <= fromMs);
+    if (before.length === 0 && last !== undefined) before.push(last.node);
     return record.writes.some(
       ({ node, startMs, outcome }) =>
-        outcome === 'acknowledged' &&
-        startMs > fromMs &&
-        before[record.nodes.indexOf(node)] !== 'primary',
+        outcome === 'acknowledged' && startMs > fromMs && !before.includes(node),
     );
   },
   'no-leader': (record) =>

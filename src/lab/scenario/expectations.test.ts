@@ -80,6 +80,8 @@ it.each<[string, readonly Phase[], number, boolean]>([
   ['new-leader', FAILOVER, 5, true],
   ['new-leader', FAILOVER, 25, false],
   ['new-leader', STEADY, 5, false],
+  ['new-leader', FAILOVER, 15, true],
+  ['new-leader', [...FAILOVER.slice(0, 3), ['pg1', 'primary', 20]], 15, false],
   ['no-leader', FAILOVER.slice(0, 3), 5, true],
   ['no-leader', FAILOVER, 5, false],
   ['no-leader', [...FAILOVER.slice(0, 3), ['pg2', 'unknown', 15]], 5, false],

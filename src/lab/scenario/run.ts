@@ -27,10 +27,12 @@ export async function play(scenario: Scenario, lab: Session, print: Print): Prom
   let where = '';
 
   async function isReached(condition: Condition, withinMs: number): Promise<boolean> {
-    for (const deadline = lab.now() + withinMs; lab.now() <= deadline; await sleep(POLL_MS)) {
-      if (condition(lab.record, action)) return true;
+    for (const deadline = lab.now() + withinMs; ; await sleep(POLL_MS)) {
+      if (!condition(lab.record, action)) {
+        if (lab.now() > deadline) return false;
+        // A cluster also looks healthy until it notices a fault.
+      } else if (condition !== isHealthy || lab.unwatchedMs() === 0) return true;
     }
-    return false;
   }
 
   const unfollow = lab.follow(print);
@@ -58,6 +60,9 @@ export async function play(scenario: Scenario, lab: Session, print: Print): Prom
     }
     where = '';
     await Promise.all(endings);
+    const restMs = lab.unwatchedMs();
+    if (restMs > 0) print(`Watching the last fault for another ${seconds(restMs)}.\n`);
+    await sleep(restMs);
     const verdict = await lab.verdict({ settleMs: scenario.settleMs, print });
     lab.signal.throwIfAborted();
     print(`\n${describeVerdict(verdict)}`);
