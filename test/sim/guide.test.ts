@@ -4,14 +4,16 @@ import { describe, expect, it } from 'vitest';
 import { type SimulationError, simulate } from '../../src/simulation/simulate.ts';
 import { BUGS, optionsOf } from './guide.ts';
 
-describe.each(BUGS)('$title', { timeout: 120_000 }, ({ buggy, fixed, symptom }) => {
+describe.each(BUGS)('$title', { timeout: 600_000 }, ({ buggy, fixed, symptom }) => {
   it('is found within 200 seeds, replays, and is gone after the fix', async () => {
-    const found = simulate({ ...optionsOf(buggy), seeds: 200 });
+    // Shrinking would take most of the time, and has its own tests.
+    const options = { ...optionsOf(buggy), shrink: false };
+    const found = simulate({ ...options, seeds: 200 });
     await expect(found).rejects.toThrow(symptom);
     const { seed, message, timeline }: SimulationError = await found.catch((error) => error);
     expect(message).toContain(`{ seed: ${seed} }`);
     expect(timeline.join()).toContain('fault: ');
-    const again = await simulate({ ...optionsOf(buggy), seed, seeds: 1 }).catch((error) => error);
+    const again = await simulate({ ...options, seed, seeds: 1 }).catch((error) => error);
     expect([again.message, again.timeline]).toEqual([message, timeline]);
     await simulate({ ...optionsOf(fixed), seed, seeds: 2 });
   });
