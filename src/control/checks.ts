@@ -7,6 +7,7 @@ import type { Fault } from '../base/fault.ts';
 import { millisecondsOf } from '../config/durations.ts';
 import { ValueError } from '../config/go-text.ts';
 import type { EtcdCluster } from '../embed/cluster.ts';
+import type { EmbeddedEtcd } from '../embed/member.ts';
 import { SIZE } from '../embed/remote/schemas.ts';
 import { ControlError } from './errors.ts';
 
@@ -48,6 +49,7 @@ export function checkEffect(
       );
     }
     case 'disturbDisk':
+      (object as EmbeddedEtcd).checkRunning();
       return need(millisecondsOf(delay, 'delay') > 0 || 'error' in body, 'a delay or an error');
     case 'disturb':
       need(body.from !== body.to, 'two different members');

@@ -150,6 +150,15 @@ describe('faults', () => {
     expect((await close(store.path)).unhitFaults).toEqual([unhit]);
   });
 
+  it('are refused by a store that a disk error has stopped', async () => {
+    const store = await post('/stores');
+    await post(`${store.path}/disturbDisk`, { error: 'EIO' });
+    await gatewayPut(store, 'a').catch(String);
+    await expect.poll(() => send('POST', `${store.path}/dump`)).toEqual(refusal(400, 'is stopped'));
+    const again = await send('POST', `${store.path}/disturbDisk`, { error: 'EIO' });
+    expect(again).toEqual(refusal(400, 'is stopped'));
+  });
+
   it('are limited, and one that was never hit is never forgotten', async () => {
     await using own = await open({ faultsMax: 2 });
     const store = await own.post('/stores');

@@ -173,7 +173,7 @@ export class EmbeddedEtcd implements Etcd {
   }
 
   fail(fault: CallFault = {}): Fault {
-    this.#group.memberOf(this.#host);
+    this.checkRunning();
     return this.#host.calls.add(fault);
   }
 
@@ -182,7 +182,7 @@ export class EmbeddedEtcd implements Etcd {
   }
 
   pause(): Fault {
-    this.#group.memberOf(this.#host);
+    this.checkRunning();
     return this.#host.pause.begin();
   }
 
@@ -241,6 +241,10 @@ export class EmbeddedEtcd implements Etcd {
 
   expiredLeases(ids: readonly bigint[]): readonly bigint[] {
     return this.#group.expiredLeases(ids);
+  }
+
+  checkRunning(): void {
+    this.#group.memberOf(this.#host);
   }
 
   checkResettable(): void {
