@@ -4,6 +4,7 @@ import { EtcdError, errors } from '../base/errors.ts';
 import { type Clock, pause } from '../base/ports.ts';
 import type { ClusterVersion } from '../cluster/cluster-version.ts';
 import type { Settings } from '../config/flags.ts';
+import { ValueError } from '../config/go-text.ts';
 import type { Replica } from '../replica/replica.ts';
 
 const RETRY_MS = 100;
@@ -36,6 +37,12 @@ export async function publish(
     const patience = pause(clock, ANSWER_MS_MAX, answered.signal);
     try {
       return await Promise.race([clusterVersion.publish(attributes), patience.then(() => false)]);
+    } catch (error) {
+      // etcd retries this forever, and never serves clients.
+      if (error !== errors.requestTooLarge) throw error;
+      throw new ValueError(
+        '--max-request-bytes is too small for the member to publish its name and client URLs',
+      );
     } finally {
       answered.abort(errors.stopped);
     }

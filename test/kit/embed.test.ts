@@ -214,6 +214,7 @@ describe('options', () => {
     [{ heartbeatInterval: 0.5 }, /^option heartbeatInterval must be a whole number, not 0.5$/],
     [{ log: 'loud' }, /^option log must be one of debug, info,/],
     [{ keepAlive: 'yes' }, /^option keepAlive must be a boolean, not a string$/],
+    [{ maxRequestBytes: 0 }, /^--max-request-bytes is too small for the member to publish/],
     [{ onFatal: 5 }, /^option onFatal must be a function, not a number$/],
   ])('%j is refused, with what to do', async (options, message) => {
     // As a program without types would call it.

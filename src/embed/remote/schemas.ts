@@ -61,7 +61,7 @@ export const OPTIONS = fields({
   electionTimeout: MILLISECONDS,
   enableV2: BOOLEAN,
   heartbeatInterval: MILLISECONDS,
-  // With much less, a member cannot publish its own URLs and never becomes ready.
+  // With much less, a member cannot publish its own URLs and fails to start.
   maxRequestBytes: { type: 'integer', minimum: 1024 },
   maxTxnOps: COUNT,
   quotaBackendBytes: COUNT,
