@@ -20,6 +20,9 @@ const POLL_MS = 10;
 /** Keeps faults from coinciding with timers, where the order of scheduling would decide. */
 const OFFSET_MS = 0.000_37;
 
+/** The kinds that have an effect even if they last no time. */
+const INSTANT_KINDS = ['member-crash', 'worker-crash', 'connection-reset', 'compaction'];
+
 /** A worker's write request has left, or a response to it is in flight. */
 export type Moment = 'request' | 'response';
 
@@ -79,7 +82,7 @@ export class Injector {
   }
 
   strike(fault: Fault): void {
-    if (!this.cluster.isBusy) return;
+    if (!this.cluster.isBusy || this.#isEmpty(fault)) return;
     if (fault.variant === undefined && fault.kind !== 'compaction') {
       const worker = this.workers.find(({ name }) => name === fault.target);
       if (!worker?.isActive) return;
@@ -91,8 +94,15 @@ export class Injector {
     if (fault.variant === undefined) return this.#compact(fault, machine);
     // The details of one fault must not depend on which others the schedule has.
     const random = seededRandom((BigInt(this.cluster.plan.seed) << 32n) + BigInt(fault.at | 0));
-    new MemberFaults(this.cluster, random, this.#msOf(fault)).inject(fault.variant, machine);
+    const faults = new MemberFaults(this.cluster, random, this.#msOf(fault));
+    if (!faults.canAffect(fault.variant, machine)) return;
+    faults.inject(fault.variant, machine);
     this.#record(fault);
+  }
+
+  /** A fault without an effect must not count as injected. */
+  #isEmpty(fault: Fault): boolean {
+    return fault.latency === 0 || (this.#msOf(fault) === 0 && !INSTANT_KINDS.includes(fault.kind));
   }
 
   #due(worker: Worker, moment: Moment, rpc: string): Fault[] {

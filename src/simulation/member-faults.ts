@@ -11,6 +11,8 @@ type Variant = readonly [kind: SimulationFault, inject: (by: MemberFaults, at: M
 
 /** Of a thousand snapshot chunks so many break their stream on a bad network. */
 const STREAMS_BREAK = 20;
+/** The variants that act on their target's process. */
+const OF_PROCESS = ['power loss', 'kill', 'stop', 'pause', 'blocked event loop'];
 
 export class MemberFaults {
   static readonly #variants: Readonly<Record<string, Variant>> = {
@@ -29,7 +31,7 @@ export class MemberFaults {
     isolation: ['member-partition', (by, at) => by.#isolate(at)],
     'leader cut off': ['member-partition', (by) => by.#cutLeaderOff()],
     'one-way cut': ['member-partition', (by, at) => by.#cut(at)],
-    'network split': ['member-partition', (by) => by.#split()],
+    'network split': ['member-partition', (by, at) => by.#split(at)],
     'bad link': ['slow-network', (by, at) => by.#degrade(at)],
     'bad network': ['slow-network', (by) => by.#degradeAll()],
     'disk stall': ['disk', (by, at) => by.#stall(at)],
@@ -57,6 +59,16 @@ export class MemberFaults {
 
   static kindOf(variant: string): SimulationFault {
     return must(MemberFaults.#variants[variant], 'the variant exists')[0];
+  }
+
+  canAffect(variant: string, machine: Machine): boolean {
+    const { machines } = this.#cluster;
+    const kind = MemberFaults.kindOf(variant);
+    if (kind === 'member-partition' || kind === 'slow-network') {
+      const hasLeader = machines.some(({ running }) => running?.replica.isLeader);
+      return machines.length > 1 && (variant !== 'leader cut off' || hasLeader);
+    }
+    return machine.life !== null || !OF_PROCESS.includes(variant);
   }
 
   inject(variant: string, machine: Machine): void {
@@ -173,17 +185,21 @@ export class MemberFaults {
     const inwards = this.#random.below(2) === 0;
     const all = this.#random.below(2) === 0;
     const ms = this.#partedMs();
-    for (const other of this.#cluster.machines) {
-      if (other === machine || (!all && this.#random.below(2) === 0)) continue;
+    const others = this.#cluster.machines.filter((other) => other !== machine);
+    const chosen = others.filter(() => all || this.#random.below(2) !== 0);
+    // A fault of a schedule must have an effect.
+    for (const other of chosen.length === 0 && this.#ms !== undefined ? others : chosen) {
       if (inwards) this.#change(other, machine, { isCut: true }, ms);
       else this.#change(machine, other, { isCut: true }, ms);
     }
   }
 
-  #split(): void {
+  #split(machine: Machine): void {
     const { machines } = this.#cluster;
     const side = new Set(machines.filter(() => this.#random.below(2) === 0));
     const ms = this.#partedMs();
+    const isOneSided = side.size === 0 || side.size === machines.length;
+    if (isOneSided && this.#ms !== undefined) return this.#isolate(machine);
     for (const one of machines) {
       for (const other of machines) {
         if (side.has(one) !== side.has(other)) this.#change(one, other, { isCut: true }, ms);

@@ -1,6 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, expect, it } from 'vitest';
 import { failureOf, QUIET } from '../../test/sim/quiet.ts';
+import { seededRandom } from '../platform/random.ts';
+import { oneOf, SimulatedCluster } from './cluster.ts';
+import { MemberFaults } from './member-faults.ts';
 import { planOf, type SimulationOptions, type SimulationWorker } from './options.ts';
 import { Run } from './run.ts';
 import type { Fault, ScheduledFault } from './schedule.ts';
@@ -53,6 +56,32 @@ describe('a schedule written by hand', () => {
   it('is an error if a fault never strikes', async () => {
     const faults = [{ at: 0, kind: 'worker-pause', target: 'w1', on: 'Txn' }] as const;
     await expect(simulate({ ...options, faults })).rejects.toThrow(/no seed injected .* on: 'Txn'/);
+  });
+
+  it.each<[number, Omit<ScheduledFault, 'at'>]>([
+    [1, { kind: 'member-partition', target: 'm1' }],
+    [1, { kind: 'slow-network', target: 'm1' }],
+    [1, { kind: 'worker-pause', target: 'w1', duration: 0 }],
+    [1, { kind: 'slow-network', target: 'w1', latency: 0 }],
+    [1, { kind: 'disk', target: 'm1', duration: 0 }],
+    [3, { kind: 'member-crash', target: 'm1' }],
+    [3, { kind: 'member-pause', target: 'm1' }],
+  ])('is an error if it can have no effect on %i members: %o', async (members, fault) => {
+    const crash = { at: 0, kind: 'member-crash', target: 'm1' } as const;
+    const faults = [...(members > 1 ? [crash] : []), { at: 500, ...fault }];
+    await expect(simulate({ ...options, duration: '1s', members, faults })).rejects.toThrow(
+      'no seed injected the fault { at: 500',
+    );
+  });
+
+  it.each(['network split', 'one-way cut'])('always cuts a link for a %s', (variant) => {
+    for (let seed = 1; seed <= 20; seed++) {
+      const random = seededRandom(seed);
+      const quiet = { settings: {}, flushMs: 0, lateMsMax: 0, isStorm: false, isVerbose: false };
+      const cluster = new SimulatedCluster({ ...quiet, seed, random, founders: 2, machines: 2 });
+      new MemberFaults(cluster, random, 1000).inject(variant, oneOf(random, cluster.machines));
+      expect([cluster.network.link(1, 2).isCut, cluster.network.link(2, 1).isCut]).toContain(true);
+    }
   });
 
   it.each([
