@@ -73,6 +73,17 @@ export function trapGlobals(report: Report): Stop {
   };
 }
 
+/** An exit would end the test's process, perhaps with the code of success. */
+export function trapExit(report: (error: Error) => void): Stop {
+  return replace(process, 'exit', (code?: unknown) => refuseExit(code, report));
+}
+
+export function refuseExit(code: unknown, report: (error: Error) => void): never {
+  const error = new Error(`it called process.exit(${code ?? ''})`);
+  report(error);
+  throw error;
+}
+
 /** Types of asynchronous resources that wait for the operating system or another thread. */
 const REAL_RESOURCE = /^(Timeout|Immediate|WORKER|ZLIB|FSREQ\w+|(?!TTY|SIGNAL|PIPEWRAP)\w+WRAP)$/;
 export const CONSOLE_METHODS: readonly string[] = [

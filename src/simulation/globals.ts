@@ -12,7 +12,7 @@ import timerPromises from 'node:timers/promises';
 import type { Random, Stop } from '../base/ports.ts';
 import { type EtcdClient, SIMULATED_CONNECT } from '../client/client.ts';
 import type { ConnectOptions } from '../client/options.ts';
-import { CONSOLE_METHODS, Escape, replace, USE_STATE } from './escapes.ts';
+import { CONSOLE_METHODS, Escape, refuseExit, replace, USE_STATE } from './escapes.ts';
 import { EPOCH_MS } from './life.ts';
 import { countReading, guarded } from './loops.ts';
 import { Timer, type TimerOptions, type Timers } from './timers.ts';
@@ -23,6 +23,7 @@ export interface Globals {
   readonly random: Random;
   connect(endpoints: string | readonly string[], options: ConnectOptions): EtcdClient;
   report(found: Escape): void;
+  fail(error: Error): void;
 }
 
 const current = new AsyncLocalStorage<Globals | undefined>();
@@ -180,6 +181,8 @@ function routeOthers(): void {
   for (const name of ['instant', 'plainDateTimeISO', 'plainTimeISO', 'zonedDateTimeISO']) {
     report(Reflect.get(globalThis, 'Temporal')?.Now, `Temporal.Now.${name}`, 'use Date.now()');
   }
+  // For `import { exit }`, which `trapExit` does not reach.
+  route(process, 'exit', ({ fail }, [code]) => refuseExit(code, fail));
   // A test runner's console may use timers or randomness, which must not change the run.
   for (const name of CONSOLE_METHODS) {
     route(console, name, (_globals, _args, callReal) => current.run(undefined, callReal));

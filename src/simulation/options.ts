@@ -1,6 +1,6 @@
 /** The options of `simulate`, and their validation. */
 
-import { inspect } from 'node:util';
+import { inspect, types } from 'node:util';
 import type { EtcdClient } from '../client/client.ts';
 import type { ConnectOptions } from '../client/connection.ts';
 import { millisecondsOf } from '../config/durations.ts';
@@ -112,7 +112,7 @@ export function planOf<State>(options: SimulationOptions<State>): Plan<State> {
   const [unknown] = Object.keys(others);
   if (unknown !== undefined) throw new ValueError(`simulate has no option ${unknown}`);
   for (const [name, fn] of Object.entries({ setup, check })) {
-    if (fn !== undefined && typeof fn !== 'function') refuse(name, 'a function', fn);
+    if (fn !== undefined) checkFunction(name, fn);
   }
   for (const [name, flag] of Object.entries({ simulateGlobals, shrink })) {
     if (typeof flag !== 'boolean') refuse(name, 'true or false', flag);
@@ -160,9 +160,15 @@ function workersOf<State>(workers: SimulationOptions<State>['workers']): Plan<St
   integer('the number of workers', entries.length, 1, WORKERS_MAX);
   return entries.map(([key, worker], i) => {
     const name = Array.isArray(workers) ? `w${i + 1}` : key;
-    if (typeof worker !== 'function') refuse(`worker ${name}`, 'a function', worker);
+    checkFunction(`worker ${name}`, worker);
     return [name, worker];
   });
+}
+
+function checkFunction(name: string, fn: unknown): void {
+  if (typeof fn !== 'function') refuse(name, 'a function', fn);
+  if (!types.isGeneratorFunction(fn)) return;
+  throw new ValueError(`simulate: ${name} must be a plain or async function, not a generator`);
 }
 
 function integer(name: string, value: number, min: number, max: number): number {

@@ -3,7 +3,14 @@
 import type { Random, Stop } from '../base/ports.ts';
 import { seededRandom } from '../platform/random.ts';
 import { oneOf, SimulatedCluster } from './cluster.ts';
-import { Escape, silenceConsole, trapGlobals, trapResources, trapTimerCount } from './escapes.ts';
+import {
+  Escape,
+  silenceConsole,
+  trapExit,
+  trapGlobals,
+  trapResources,
+  trapTimerCount,
+} from './escapes.ts';
 import { Injector } from './injector.ts';
 import { trapLoops } from './loops.ts';
 import type { Plan } from './options.ts';
@@ -16,6 +23,8 @@ import { type Program, Worker } from './worker.ts';
 const RECOVERY_MS_MAX = 120_000;
 
 const PROBE_MS = 500;
+/** How long calls and timers that nothing awaits may go on at the end of a run. */
+const LINGER_MS = 2000;
 
 export interface Outcome {
   readonly trace: Trace;
@@ -35,7 +44,7 @@ export class Run<State> {
   readonly #purpose: Purpose;
   readonly #random: Random;
   readonly #cluster: SimulatedCluster;
-  #addresses: number;
+  readonly #processes: Worker[] = [];
   #injected: readonly Fault[] = [];
   #isSuspect = false;
   /** The worker whose process the latest event ran in. */
@@ -45,7 +54,6 @@ export class Run<State> {
     this.#plan = plan;
     this.#purpose = purpose;
     this.#random = seededRandom(seed);
-    this.#addresses = plan.members;
     this.#cluster = new SimulatedCluster({
       seed,
       random: this.#fork(),
@@ -83,12 +91,15 @@ export class Run<State> {
       await this.#join([this.#spawn('setup', program)]);
     }
     await this.#work(state);
-    if (check === undefined) return;
-    await this.#untilHealthy();
-    const program: Program = async (context) => {
-      if ((await check({ ...context, state })) === false) throw new Error('it returned false');
-    };
-    await this.#join([this.#spawn('check', program)]);
+    if (check !== undefined) {
+      await this.#untilHealthy();
+      const program: Program = async (context) => {
+        if ((await check({ ...context, state })) === false) throw new Error('it returned false');
+      };
+      await this.#join([this.#spawn('check', program)]);
+    }
+    // An assertion after a call that lacks its `await` must still run.
+    await this.#until(LINGER_MS, () => !this.#processes.some(({ life }) => life.hasRefs));
   }
 
   async #work(state: State): Promise<void> {
@@ -111,18 +122,28 @@ export class Run<State> {
       worker.stop();
     }
     // Programs that have returned may still listen to the signal.
-    if (plan.simulatesGlobals) await this.#until(1, () => false);
+    await this.#until(1, () => false);
     await this.#join(workers);
   }
 
   #spawn(name: string, program: Program): Worker {
     const [cluster, random] = [this.#cluster, this.#fork()];
     const { simulatesGlobals } = this.#plan;
-    const number = ++this.#addresses;
+    const number = this.#plan.members + this.#processes.length + 1;
     const onEvent = (worker: Worker): void => {
       this.#actor = worker;
     };
-    return new Worker({ name, number, program, cluster, random, simulatesGlobals, onEvent });
+    const worker = new Worker({
+      name,
+      number,
+      program,
+      cluster,
+      random,
+      simulatesGlobals,
+      onEvent,
+    });
+    this.#processes.push(worker);
+    return worker;
   }
 
   async #join(workers: readonly Worker[]): Promise<void> {
@@ -207,6 +228,7 @@ export class Run<State> {
     };
     const traps = [
       trapErrors((how, error) => this.#blame(how, error)),
+      trapExit((error) => this.#blame(undefined, error)),
       trapLoops(cluster.timeline, (error) => this.#blame(undefined, error)),
       simulatesGlobals ? trapTimerCount(suspect) : trapGlobals(report),
     ];

@@ -105,7 +105,7 @@ async function runSeeds<State>(plan: Plan<State>): Promise<SimulationResult> {
     for (const fault of unused) {
       throw new ValueError(
         `simulate: no seed injected the fault ${faultText(fault)}: ` +
-          'the workers returned before it, or what it waits for did not happen',
+          'the workers returned before it, what it waits for did not happen, or it has no effect',
       );
     }
     const traceHash = hash.digest('hex').slice(0, 16);
@@ -118,7 +118,7 @@ async function runSeed<State>(plan: Plan<State>, seed: number): Promise<Outcome>
   const outcome = await new Run(plan, seed, 'first').play();
   plan.signal?.throwIfAborted();
   if (seed !== plan.seed && outcome.failure === null && !outcome.isSuspect) return outcome;
-  const failure = failureOf(outcome, await new Run(plan, seed, 'replay').play());
+  const failure = failureOf(outcome, await new Run(plan, seed, 'replay').play(), plan);
   plan.signal?.throwIfAborted();
   if (failure === null) return outcome;
   const fails = async (schedule: readonly Fault[]): Promise<boolean> => {
@@ -154,7 +154,7 @@ function scheduleLines(seed: number, shrunk: Shrunk | null): string[] {
   ];
 }
 
-function failureOf(first: Outcome, replay: Outcome): Error | null {
+function failureOf<State>(first: Outcome, replay: Outcome, plan: Plan<State>): Error | null {
   if (replay.failure instanceof Escape) return replay.failure;
   if (first.failure instanceof Escape) return first.failure;
   const isSame =
@@ -165,7 +165,8 @@ function failureOf(first: Outcome, replay: Outcome): Error | null {
   const failure = first.failure ?? replay.failure;
   const text =
     `two runs differ${line === undefined ? '' : ` at "${line.trim()}"`}; ` +
-    'look for state that is not created in setup, or for real time, randomness or I/O';
+    'look for state that is not created in setup, or for real time, randomness or I/O' +
+    (plan.simulatesGlobals ? '' : ' (the option simulateGlobals simulates time and randomness)');
   if (failure === null) return new Escape(text);
   return new Escape(`${text}. One run failed`, { cause: failure.cause ?? failure });
 }

@@ -1,6 +1,8 @@
+import { randomUUID } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
-import { failureOf } from '../../test/sim/quiet.ts';
+import { failureOf, QUIET } from '../../test/sim/quiet.ts';
 import type { SimulationWorker } from './options.ts';
+import { simulate } from './simulate.ts';
 
 const cause = new Error('planted');
 
@@ -92,4 +94,60 @@ describe.each([
 it('fails on a rejection in the last event of a run', async () => {
   const error = await failureOf({ workers: [() => {}], check: () => void Promise.reject(cause) });
   expect(error.message).toContain('check failed with an unhandled rejection: planted');
+});
+
+describe.each([false, true])('with simulateGlobals %s', (simulateGlobals) => {
+  const forgetful: SimulationWorker = ({ client }) => void client.get('a').then(fail);
+  const shutdown: SimulationWorker = ({ client, signal }) =>
+    signal.addEventListener('abort', () => void client.put('a', '').then(fail));
+
+  it.each([
+    ['the last worker', { workers: [forgetful] }, 'w1'],
+    ['the check', { workers: [() => {}], check: forgetful }, 'check'],
+    ['a shutdown', { workers: [shutdown] }, 'w1'],
+  ])('fails on an error after a call that %s does not await', async (_, options, name) => {
+    const { message } = await failureOf({ ...options, simulateGlobals });
+    expect(message).toContain(`${name} failed with an unhandled rejection: planted`);
+  });
+
+  it('fails on process.exit, even if its error is caught', async () => {
+    const before = process.exit;
+    const quitter = async () => process.exit(0);
+    const { message } = await failureOf({
+      simulateGlobals,
+      workers: [() => quitter().catch(String)],
+    });
+    expect(message).toContain('w1 failed: it called process.exit(0)');
+    expect(process.exit).toBe(before);
+  });
+});
+
+it('fails on an error of a crashed worker that another one resumes', async () => {
+  const { message } = await failureOf({
+    faults: [{ at: 100, kind: 'worker-crash', target: 'w1', duration: 100 }],
+    setup: () => ({ waiting: [] as (() => void)[] }),
+    workers: [
+      async ({ state }) => {
+        if (state.waiting.length > 0) return;
+        await new Promise<void>((resolve) => state.waiting.push(resolve));
+        fail();
+      },
+      ({ clock, state }) => clock.sleep(500).then(state.waiting[0]),
+    ],
+  });
+  expect(message).toContain('w1 failed with an error after its crash: planted');
+});
+
+it('refuses a generator function, whose body would never run', async () => {
+  async function* generator() {
+    yield fail();
+  }
+  for (const options of [{ workers: [generator] }, { workers: [() => {}], check: generator }]) {
+    await expect(simulate({ ...QUIET, ...options })).rejects.toThrow('not a generator');
+  }
+});
+
+it('names simulateGlobals when saved randomness makes two runs differ', async () => {
+  const { message } = await failureOf({ workers: [({ client }) => client.put(randomUUID(), '')] });
+  expect(message).toMatch(/two runs differ.*the option simulateGlobals/);
 });

@@ -99,7 +99,8 @@ export class Worker {
       try {
         await program(this.#context(life, signal));
       } catch (cause) {
-        if (life.isOver) return;
+        // A promise that another worker resolves can resume it.
+        if (life.isOver) return this.fail(cause, 'an error after its crash');
         if (!isAbortBy(signal, cause)) this.fail(cause);
       }
       life.after(0, () => {
@@ -136,6 +137,7 @@ export class Worker {
       timers: new Timers(life),
       random,
       report: (found) => cluster.failed(found),
+      fail: (error) => this.fail(error),
       connect: (endpoints, options) => {
         // The program's own URLs stand for the members in order. A single one is a load balancer.
         const find = (url: string): Frontend | undefined => {
