@@ -38,7 +38,8 @@ it.each([1, Infinity])(
 it('a lock is given up if its key can be neither watched nor read', async () => {
   await using etcd = await startEtcd();
   const lock = await etcd.client.lock('job', { ttl: 600 });
-  for (const method of ['txn', 'watch'] as const) etcd.fail({ method, code: 'PERMISSION_DENIED' });
+  etcd.fail({ method: 'txn', code: 'PERMISSION_DENIED', times: Infinity });
+  etcd.fail({ method: 'watch', code: 'PERMISSION_DENIED' });
   await expect.poll(() => lock.signal.reason).toMatchObject({ code: 'PERMISSION_DENIED' });
   await expect.poll(() => etcd.dump()).toEqual({});
 });
