@@ -22,6 +22,7 @@ const OUTPUT_LINES_SHOWN = 60;
 
 /** Pages that need another etcd, or a runner of tests; their own tests run them. */
 const ELSEWHERE = new Map([
+  ['docs/control.md', 'test/e2e/serve.test.ts'],
   ['docs/migrating.md', 'test/cluster/takeover.test.ts'],
   ['docs/simulation.md', 'test/sim/guide.test.ts'],
   ['docs/testing.md', 'test/project/guide.test.ts'],

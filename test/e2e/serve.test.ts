@@ -1,5 +1,5 @@
 // The kit's options and the control API in `etcd-node run` and `serve`. Expects a fresh build.
-import { execFile, spawn } from 'node:child_process';
+import { execFile, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { mkdtemp } from 'node:fs/promises';
@@ -50,6 +50,20 @@ describe('run and serve', { timeout: 120_000 }, () => {
     child.stdin.end();
     expect(await closed).toEqual([0, null]);
     expect(existsSync(env.ETCD_CACERT)).toBe(false);
+  });
+
+  it.runIf(spawnSync('curl', ['--version']).status === 0)('follow docs/control.md', async () => {
+    const [requests = ''] =
+      /^api\(\).*?(?=^```)/ms.exec(readFileSync('docs/control.md', 'utf8')) ?? [];
+    const shell = ['/usr/bin/env', `PATH=${process.env['PATH']}`, 'bash', '-ec', requests];
+    const { stdout } = await etcdNode('run', '--control', '--', ...shell);
+    const responses = stdout.trim().split('\n');
+    expect(responses.map((line) => JSON.parse(line))).toMatchObject([
+      { path: '/stores/2' },
+      { path: '/faults/3', hits: 0 },
+      {},
+      { unhitFaults: [{ path: '/faults/3' }] },
+    ]);
   });
 
   it('export only what was asked for', async () => {
