@@ -218,7 +218,7 @@ function targetOf({ key, rangeEnd }: Exclude<Step, { kind: 'put' }>): Target {
 }
 
 function opOf(step: Step) {
-  if (step.kind === 'put') return op.put(step.key, step.value, step).request;
+  if (step.kind === 'put') return op.put(step.key, step.value, { lease: step.lease ?? 0n }).request;
   return (step.kind === 'get' ? op.range : op.delete)(targetOf(step)).request;
 }
 

@@ -3,6 +3,7 @@
  * which complaints of a member they explain; any other fails the run.
  */
 
+import { limits } from '../../src/base/limits.ts';
 import type { Random } from '../../src/base/ports.ts';
 import { effective } from '../../src/config/start.ts';
 import { LOST_LOG } from '../../src/raft/refusal.ts';
@@ -11,6 +12,7 @@ import type { Machine, Running } from '../../src/simulation/machine.ts';
 import type { Cluster } from './cluster.ts';
 
 const RETRY_MS = 200;
+const LAG_SECONDS_MAX = 5;
 const CANNOT_JOIN = /^(cannot fetch cluster info|error validating peerURLs|incompatible with)/;
 const REPAIRING = /^(found damage in the backend|backend is damaged)/;
 
@@ -35,6 +37,10 @@ export class DataLoss {
     const { isStorm, founders } = cluster.plan;
     const kind = oneOf(random, ['none', 'backend', 'backend', 'WAL'] as const);
     this.kind = isStorm || founders < 3 ? 'none' : kind;
+    // A member needs its peers only if its WAL has been purged.
+    if (this.kind === 'backend' && random.below(2) === 0) {
+      Object.assign(limits, { walSegmentBytes: 6 * 1024 });
+    }
     cluster.explains = (machine, problem) => this.#explains(machine, problem);
   }
 
@@ -48,7 +54,7 @@ export class DataLoss {
         if (this.#healthyVoters().includes(victim)) this.#strike(victim);
         this.start();
       };
-      if (this.#random.below(2) === 0) strike();
+      if (this.#random.below(this.kind === 'backend' ? 4 : 2) === 0) strike();
       else this.#leaveAmongLaggards(victim, voters, strike);
     });
   }
@@ -76,12 +82,20 @@ export class DataLoss {
   #leaveAmongLaggards(victim: Machine, voters: readonly Machine[], strike: () => void): void {
     const followers = voters.filter((one) => one !== victim && !one.running?.replica.isLeader);
     const laggards = followers.slice(0, Math.floor((voters.length - 1) / 2));
-    const ms = 1000 + this.#random.below(3000);
-    this.#cutOff(laggards, ms);
-    this.#after(ms, () => {
-      this.#cutOff([victim, ...laggards], 3000 + this.#random.below(3000));
-      strike();
-    });
+    // Their snapshots are then too old for the victim's WAL.
+    const areStale = (): boolean => {
+      const needed = victim.running?.replica.wal.snapshotIndex ?? 0;
+      return laggards.every(({ running }) => (running?.replica.applied ?? needed) < needed);
+    };
+    const lag = (ms: number, extensions: number): void => {
+      this.#cutOff(laggards, ms);
+      this.#after(ms, () => {
+        if (extensions > 0 && !areStale()) return lag(1000, extensions - 1);
+        this.#cutOff([victim, ...laggards], 3000 + this.#random.below(3000));
+        strike();
+      });
+    };
+    lag(1000 + this.#random.below(3000), this.kind === 'backend' ? LAG_SECONDS_MAX : 0);
   }
 
   #cutOff(side: readonly Machine[], ms: number): void {
