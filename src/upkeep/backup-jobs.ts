@@ -29,7 +29,7 @@ export interface Job {
 type JobResult = boolean | { readonly damaged: string; readonly reason: string };
 
 /** Milliseconds of rest for each one of work, which leaves the CPU and the disk to clients. */
-const REST_PER_WORK = 6;
+const REST_PER_WORK = 3;
 const REST_MS_MAX = 50;
 
 export function backupJobs(engine: Engine, signal: AbortSignal): BackupJobs {
