@@ -100,7 +100,13 @@ export class Node {
     if (repairs !== undefined) await expect.poll(() => this.metric(repairs)).toBe(count);
     for (let i = 0; i < 2 && repairs === undefined; i++) {
       const since = Date.now() / 1000;
-      await expect.poll(scrubbed, { timeout: 60_000 }).toBeGreaterThan(since);
+      await expect
+        .poll(scrubbed, { timeout: 60_000 })
+        .toBeGreaterThan(since)
+        .catch((cause: unknown) => {
+          const log = this.lines.slice(0, 60).join('');
+          throw new Error(`${this.name} has finished no scrub:\n${log}`, { cause });
+        });
     }
     await expect.poll(() => this.get('/health')).toContain('"true"');
   }
