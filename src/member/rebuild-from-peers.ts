@@ -7,6 +7,7 @@ import { bucketRange, buckets, keyInBucket } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
 import { pause } from '../base/ports.ts';
 import { hexId, type MemberId } from '../base/types.ts';
+import { EMPTY_CONF_STATE } from '../codec/raftpb.ts';
 import type { WalMetadata } from '../codec/walpb.ts';
 import { effective } from '../config/start.ts';
 import type { PeerClient } from '../peer/client.ts';
@@ -210,14 +211,19 @@ async function storedPeers({ backend, position }: Witnesses, wal: Recovered): Pr
 
 /** The other members; `null` if they are unknown. */
 function namedPeers(wal: Recovered, { digest }: Witnesses, stored: PeerUrls): MemberId[] | null {
-  const { snapshot, entries, hardState, metadata } = wal;
+  const { snapshot, hardState, metadata } = wal;
   let { confState } = snapshot;
-  // etcd: 3.4 stores no configuration in its snapshot records.
-  if (snapshot.index > 0 && confState.voters.length === 0) {
-    const recorded = digest !== null && digest.index >= snapshot.index ? digest.memberIds : null;
-    const voters = recorded?.map((id) => BigInt(`0x${id}`) as MemberId) ?? [...stored.keys()];
-    if (voters.length === 0) return null;
-    confState = { ...confState, voters };
+  let { entries } = wal;
+  const recorded = digest !== null && digest.index >= snapshot.index ? digest : null;
+  if (recorded !== null) {
+    // The WAL also has changes that were refused when they were applied.
+    const voters = recorded.memberIds.map((id) => BigInt(`0x${id}`) as MemberId);
+    confState = { ...EMPTY_CONF_STATE, voters };
+    entries = entries.filter(({ index }) => index > recorded.index);
+  } else if (snapshot.index > 0 && confState.voters.length === 0) {
+    // etcd: 3.4 stores no configuration in its snapshot records.
+    if (stored.size === 0) return null;
+    confState = { ...confState, voters: [...stored.keys()] };
   }
   const committed = entries.filter(({ index }) => index <= hardState.commit);
   return [committed, entries]
