@@ -62,6 +62,11 @@ export class Level {
   #lastBatch: number;
   #lastBatchInTables: number;
   #isBusy = false;
+  /**
+   * The binding's buffers have a hidden class of their own. Without a live one, each major
+   * collection would discard that class, and the optimized code of the checksums with it.
+   */
+  #sample: Buffer | undefined;
 
   private constructor(db: Binding, syncs: boolean, lastBatch: number) {
     this.path = db.location;
@@ -88,7 +93,9 @@ export class Level {
 
   /** Takes no snapshot, so it may run at any time. */
   get(key: Buffer): Buffer | undefined {
-    return this.#db.getSync(key);
+    const record = this.#db.getSync(key);
+    this.#sample ??= record;
+    return record;
   }
 
   /** The current table files by level, with their first and last keys. */
