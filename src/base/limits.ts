@@ -48,8 +48,8 @@ export const limits = {
   readsPendingMax: 10_000,
   /** etcd: bytes of gRPC overhead allowed beyond --max-request-bytes. */
   grpcOverheadBytes: 512 * KIB,
-  /** Staged rows that trigger a flush: so few that most die in V8's young generation. */
-  stagedRowsFlush: 2000,
+  /** Staged rows that trigger a flush (etcd: backend batch limit). More flushes cost throughput. */
+  stagedRowsFlush: 10_000,
   /** Staged bytes that trigger a flush: to sync many takes long, and the log's syncs wait. */
   stagedBytesFlush: 4 * MIB,
   /** Staged bytes beyond which proposals are refused until a flush has caught up. */
