@@ -8,8 +8,9 @@ import { syntaxOf, withCluster } from './test-cluster.ts';
 
 const SYNTAX = syntaxOf(`usage: etcd-node run [flags] [server flags] -- <program> [arguments]
 
-Starts an in-memory cluster, runs the program with ETCD_ENDPOINTS and ETCDCTL_ENDPOINTS set,
-and exits with the program's exit code. With --control, both stop when the parent process exits.
+Starts an in-memory cluster, runs the program with ETCD_ENDPOINTS, ETCDCTL_ENDPOINTS and
+ETCDCTL_API=3 set, and exits with the program's exit code. With --control, both stop when the
+parent process exits.
 `);
 
 /** Returns the exit code. */
