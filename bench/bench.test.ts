@@ -106,20 +106,20 @@ describe('a run', () => {
 
 describe('the report', () => {
   it.each([
-    ['warm.rate', [150, 160, 170], '| 1.60 (1.50–1.70); goal ≥ 1.5 met |'],
-    ['warm.rate', [149.9], '| 1.49; goal ≥ 1.5 **missed** |'],
-    ['warm.rate', [90, 110, 120], '| tie: 1.10 (0.90–1.20); goal ≥ 1.5 **missed** |'],
-    ['warm.p99', [100.1], '| 1.01; goal ≤ 1 **missed** |'],
-    ['warm.p99', [70, 90], '| 0.80 (0.70–0.90); goal ≤ 1 met |'],
-    ['cold.netRss', [151], '| 1.51; goal ≤ 1.5 **missed** |'],
+    ['warm.rate', [150, 160, 170], '| 1.60 (1.50–1.70); goal 1.5 |'],
+    ['warm.rate', [149.9], '| **1.49**; goal 1.5 |'],
+    ['warm.rate', [90, 110, 120], '| **tie: 1.10 (0.90–1.20)**; goal 1.5 |'],
+    ['warm.p99', [100.1], '| **1.01**; goal 1 |'],
+    ['warm.p99', [70, 90], '| 0.80 (0.70–0.90); goal 1 |'],
+    ['cold.netRss', [151], '| **1.51** |'],
   ])('judges a %s of %j against 100', (figure, ours, cell) => {
     const rounds = ours.map((value) => [value, 100]);
     expect(report({ 'txn-put': resultOf(figure, rounds) })).toContain(cell);
   });
 
   it('judges a limit, and applies no goal to another build', () => {
-    expect(report({ progress: resultOf('maxMs', [[151, 1]]) })).toContain('≤ 150 **missed**');
-    expect(report({ 'txn-put': resultOf('warm.rate', [[2, 1]], 'abc') })).not.toContain('goal');
+    expect(report({ progress: resultOf('maxMs', [[151, 1]]) })).toContain('**151 / 1**; goal 150');
+    expect(report({ 'txn-put': resultOf('warm.rate', [[1, 1]], 'abc') })).toContain('| 1.00 |');
   });
 });
 

@@ -13,7 +13,7 @@ const MEMORY_GOAL = 1.5;
 const GUARD_RATIO_MAX = 1.5;
 const LOAD_COLUMNS = [
   ...['run', 'per second', 'ratio', 'p99, ms', 'ratio'],
-  ...['server CPU each, µs', 'peak RSS, MiB', 'ratio less bare Node'],
+  ...['server CPU each, µs', 'peak RSS, MiB', `ratio less bare Node${named(MEMORY_GOAL)}`],
 ];
 
 /** A figure's values on one side, by round; none if that side lacks the figure. */
@@ -25,9 +25,14 @@ function shown(value: number): string {
   return value >= 100 ? grouped(value) : String(Number(value.toPrecision(3)));
 }
 
-function verdict(value: number, goal: number, isRate = false): string {
-  const isMet = isRate ? value >= goal : value <= goal;
-  return `; goal ${isRate ? '≥' : '≤'} ${goal} ${isMet ? 'met' : '**missed**'}`;
+/** A figure that misses its goal is bold. */
+function judged(text: string, value: number, goal: number | undefined, isRate = false): string {
+  if (goal === undefined) return text;
+  return (isRate ? value >= goal : value <= goal) ? text : `**${text}**`;
+}
+
+function named(goal: number | undefined): string {
+  return goal === undefined ? '' : `; goal ${goal}`;
 }
 
 /** Both medians, and their ratio. `other` is the index of the side to compare with. */
@@ -36,7 +41,7 @@ function cells(result: Result, other: number, line: Omit<Line, 'what'>): [string
   const [ours, theirs] = [valuesOf(result, 0, figure), valuesOf(result, other, figure)];
   if (ours.length === 0) return ['', ''];
   const both = [ours, theirs].flatMap((values) => (values.length > 0 ? shown(median(values)) : []));
-  const medians = both.join(' / ') + (limit === undefined ? '' : verdict(median(ours), limit));
+  const medians = judged(both.join(' / '), median(ours), limit) + named(limit);
   if (theirs.length === 0) return [medians, ''];
 
   const ratio = ratioOf(ours, theirs);
@@ -48,11 +53,10 @@ function cells(result: Result, other: number, line: Omit<Line, 'what'>): [string
     text += ` (${round(ratio.min)}–${round(ratio.max)})`;
     if (ratio.min <= 1 && ratio.max >= 1) text = `tie: ${text}`;
   }
-  const isEtcd = result.conditions.sides[other]?.startsWith('etcd ');
-  return [
-    medians,
-    goal !== undefined && isEtcd ? text + verdict(ratio.median, goal, isRate) : text,
-  ];
+  if (!result.conditions.sides[other]?.startsWith('etcd ')) return [medians, text];
+  // The goal for memory is the same in every load, and stands in the column's heading.
+  const suffix = figure.endsWith('.netRss') ? '' : named(goal);
+  return [medians, judged(text, ratio.median, goal, isRate) + suffix];
 }
 
 /** `usual` is the side that the table's heading names. */
@@ -123,7 +127,10 @@ export function publish(directory: string): void {
   const page = readFileSync(path, 'utf8').replace(
     /(<!-- results (\S+)(?: (\w+))? -->\n)[\s\S]*?(?=<!-- \/results -->)/g,
     (old, marker: string, file: string, group: Group | undefined) => {
-      const tables = report(readResults(join(directory, 'results', file)), group && [group]);
+      const results = readResults(join(directory, 'results', file));
+      // Further sides, such as an earlier release, stay in the file.
+      for (const { conditions } of Object.values(results)) conditions.sides.splice(2);
+      const tables = report(results, group && [group]);
       if (tables === '') console.error(`No results for ${marker.trim()}: left as it is.`);
       return tables === '' ? old : marker + tables;
     },
