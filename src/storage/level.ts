@@ -5,6 +5,19 @@
  * Invariant: no LevelDB snapshot is open while a batch is written, not even an iterator's. LevelDB
  * would keep two versions of a key in one level and may then lose the newer one
  * (google/leveldb#320). The owner runs `write`, `entries` and `pin` one at a time.
+ *
+ * Unsafe defaults, and what is done about them:
+ * - Recovery skips damaged log records and then deletes unreferenced files. Validation comes first,
+ *   `createIfMissing` is off, and `repair` is never called.
+ * - Reads and compactions verify no checksums. Records have their own, and digests.
+ * - `get`, `getMany`, `has`, `clear` and iterators take snapshots. Only `getSync` is used, and
+ *   iterators between writes.
+ * - A new log's directory entry is not synced. The directory is synced after each batch.
+ * - A MANIFEST record is appended before the names of its files are synced. A last record whose
+ *   files are missing is dropped if the files before it are all there.
+ * - `compactRange` reports no errors. The batch number in the tables is checked before a read.
+ * - A failed second `open` in one process releases the lock. The data directory has a lock of its
+ *   own, and `multithreading` is off.
  */
 
 import { existsSync } from 'node:fs';

@@ -1,7 +1,17 @@
 // Pigsty's way with etcd, step by step on three machines: its configuration file, unit,
-// certificates and playbook commands. Each test carries the numbers of the points that a
-// replacement for etcd must meet there, in the order in which the playbooks meet them.
-// README.md beside this file has the list.
+// certificates and playbook commands. A replacement for etcd must meet these requirements:
+// - Installation: over existing directories; one process named `etcd`, run as the user `etcd`, that
+//   writes only to its data directory (mode 0700).
+// - Configuration: Pigsty's YAML template, 24 h of history and an 8 GiB quota. A restart ignores
+//   changed `initial-*` settings.
+// - TLS: mutual, on both ports; gRPC and HTTP on one port; RSA 4096 with IP SANs and no key usage.
+//   Bare connections do no harm.
+// - Membership: etcd's member IDs; ready only with a quorum. A repeated `member add` is refused,
+//   and a removed member exits with 0.
+// - Authentication: `auth status` without a user, `auth enable`, roles, users and grants.
+// - Clients: Patroni's JSON requests; a gRPC watch with pings every 10 s, like vip-manager's.
+// - Operation: `/metrics` over mutual TLS; JSON logs on stderr. SIGTERM transfers leadership, and a
+//   failed start exits with 1.
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';

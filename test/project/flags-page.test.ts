@@ -10,8 +10,7 @@ defaults and descriptions; this page has the additions and exceptions.
 
 Each flag is also an environment variable (\`ETCD_DATA_DIR\`), a camelCase option
 (\`startEtcd({ dataDir })\`) and a key in the [configuration file](files.md).
-With \`--config-file\`,
-flags and variables are ignored.
+With \`--config-file\`, flags and variables are ignored.
 
 Most flags of etcd 3.4 to 3.6 that 3.7 removed are translated or ignored, with a warning. Those
 that ask for v2 discovery or the v2 proxy [fail the start](compat.md#configuration).
@@ -36,9 +35,14 @@ it('docs/flags.md says what --help says', async () => {
       const { kind, default: value, help } = specOf(name);
       return [flag(name), code(kind.show(value)), help];
     });
-  const keys = flags
-    .filter((name) => typeof specOf(name).yaml === 'string')
-    .map((name) => [flag(name), code(specOf(name).yaml)]);
+  const blocks = new Map<string, string[]>();
+  for (const { yaml } of flags.map(specOf)) {
+    if (typeof yaml !== 'string') continue;
+    const at = yaml.lastIndexOf('.');
+    const block = yaml.slice(0, at);
+    blocks.set(block, [...(blocks.get(block) ?? []), code(yaml.slice(at + 1))]);
+  }
+  const keys = [...blocks].map(([block, names]) => [code(block), names.join(', ')]);
   const keyless = flags.filter((name) => specOf(name).yaml === null).map(flag);
   const fileOnly = flagNames
     .filter((name) => specOf(name).fileOnly)
@@ -48,8 +52,8 @@ it('docs/flags.md says what --help says', async () => {
     HEAD,
     table('Flags that etcd 3.7 does not have', ['flag', 'default', 'description'], extensions),
     `## Flags without effect\n\nThese only log a warning: ${inert.join(', ')}.\n`,
-    table('File keys that differ from the flag', ['flag', 'key'], keys),
-    `These have no key: ${keyless.join(', ')}.\n`,
+    table('Blocks of the configuration file', ['block', 'keys'], keys),
+    `These keys end like their flags: \`--peer-cert-allowed-cn\` is \`allowed-cn\`. Some flags have no key: ${keyless.join(', ')}.\n`,
     table('Keys without a flag', ['key', 'description'], fileOnly),
   ];
   await expect(page.join('\n')).toMatchFileSnapshot('../../docs/flags.md');

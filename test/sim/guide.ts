@@ -1,4 +1,4 @@
-/** The programs of docs/simulation.md, as printed and with the printed fixes applied. */
+/** The programs of docs/simulation.md, which it prints or links to, with and without its fixes. */
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -6,7 +6,7 @@ import { ClientError } from '../../src/client/errors.ts';
 import { key, op } from '../../src/client/txn.ts';
 import type { SimulationOptions } from '../../src/simulation/options.ts';
 
-const PAGE = readFileSync(new URL('../../docs/simulation.md', import.meta.url), 'utf8');
+const PAGE = readDoc('simulation.md');
 
 export const BUGS = [
   bug('A retried increment', /counted 1[1-9] of 10 orders/),
@@ -14,9 +14,15 @@ export const BUGS = [
   bug('A gap between list and watch', /the router missed a service/),
 ];
 
+function readDoc(path: string): string {
+  return readFileSync(new URL(`../../docs/${path}`, import.meta.url), 'utf8');
+}
+
 function bug(title: string, symptom: RegExp) {
   const section = PAGE.slice(PAGE.indexOf(`## ${title}\n`));
-  const [, buggy, diff] = /```js\n(.*?)```.*?```diff\n(.*?)```/s.exec(section) ?? [];
+  const parts = /(?:```js\n(.*?)```|\((simulation\/[\w-]+\.mjs)\)).*?```diff\n(.*?)```/s;
+  const [, printed, linked, diff] = parts.exec(section) ?? [];
+  const buggy = linked === undefined ? printed : readDoc(linked);
   assert(buggy !== undefined && diff !== undefined, `${title} has a program and a fix`);
   const without = (lines: RegExp): string => diff.replace(lines, '').replace(/^./gm, '');
   const fixed = buggy.replace(without(/^\+.*\n/gm), () => without(/^-.*\n/gm));
