@@ -129,7 +129,10 @@ export function publish(directory: string): void {
     (old, marker: string, file: string, group: Group | undefined) => {
       const results = readResults(join(directory, 'results', file));
       // Further sides, such as an earlier release, stay in the file.
-      for (const { conditions } of Object.values(results)) conditions.sides.splice(2);
+      for (const [name, { conditions, ...result }] of Object.entries(results)) {
+        const sides = conditions.sides.slice(0, 2);
+        results[name] = { ...result, conditions: { ...conditions, sides } };
+      }
       const tables = report(results, group && [group]);
       if (tables === '') console.error(`No results for ${marker.trim()}: left as it is.`);
       return tables === '' ? old : marker + tables;

@@ -53,7 +53,8 @@ it('docs/flags.md says what --help says', async () => {
     table('Flags that etcd 3.7 does not have', ['flag', 'default', 'description'], extensions),
     `## Flags without effect\n\nThese only log a warning: ${inert.join(', ')}.\n`,
     table('Blocks of the configuration file', ['block', 'keys'], keys),
-    `These keys end like their flags: \`--peer-cert-allowed-cn\` is \`allowed-cn\`. Some flags have no key: ${keyless.join(', ')}.\n`,
+    'For example, `--peer-cert-allowed-cn` is `allowed-cn`, and `--discovery-user` is `username`.',
+    `These have no key: ${keyless.join(', ')}.\n`,
     table('Keys without a flag', ['key', 'description'], fileOnly),
   ];
   await expect(page.join('\n')).toMatchFileSnapshot('../../docs/flags.md');
