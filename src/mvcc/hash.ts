@@ -1,7 +1,7 @@
 /**
  * HashKV: one CRC-32C over the records of bucket `key`, as etcd computes it. Equal on all members
  * with the same history and the same compact revision, even while one of them has not yet deleted
- * what it compacted: such records are left out.
+ * what it compacted: such records are left out. It is never cached, or it would not detect damage.
  */
 
 import { buckets } from '../base/buckets.ts';
