@@ -29,4 +29,14 @@ describe('raft stories', () => {
     if (update) writeFileSync(path, actual);
     else expect(actual).toBe(text);
   });
+
+  test('are all in the table, and the table names no others', () => {
+    const table = readFileSync(new URL('README.md', folder), 'utf8');
+    const cells = table.split('\n').filter((line) => line.startsWith('|'));
+    const patterns = cells
+      .flatMap((line) => [...line.matchAll(/`(\w+)(\*?)`/g)])
+      .map(([, start, star]) => (star === '' ? `${start}.txt` : `${start}`));
+    expect(names.filter((name) => !patterns.some((start) => name.startsWith(start)))).toEqual([]);
+    expect(patterns.filter((start) => !names.some((name) => name.startsWith(start)))).toEqual([]);
+  });
 });
