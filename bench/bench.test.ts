@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 import { afterAll, describe, expect, it } from 'vitest';
 import { parseOptions } from './options.ts';
 import { guard, publish, report } from './report.ts';
-import { type Result, readResults, syncMs } from './results.ts';
+import { type Result, readResults, syncMs, writeResults } from './results.ts';
 import { GROUPS } from './row.ts';
 import { rowsNamed } from './rows.ts';
 
@@ -120,6 +120,20 @@ describe('the report', () => {
   it('judges a limit, and applies no goal to another build', () => {
     expect(report({ progress: resultOf('maxMs', [[151, 1]]) })).toContain('**151 / 1**; goal 150');
     expect(report({ 'txn-put': resultOf('warm.rate', [[1, 1]], 'abc') })).toContain('| 1.00 |');
+  });
+
+  it('publishes only the first comparison', () => {
+    const site = join(directory, 'three-sides');
+    const { conditions, ...result } = resultOf('warm.rate', [[200, 100, 50]]);
+    const sides = [...conditions.sides, 'abc'];
+    const results = { 'put-1': { ...result, conditions: { ...conditions, sides } } };
+    writeResults(join(site, 'results/a.json'), results);
+    writeFileSync(join(site, 'README.md'), '<!-- results a.json -->\n<!-- /results -->');
+    publish(site);
+    const page = readFileSync(join(site, 'README.md'), 'utf8');
+    expect(page).toContain('| 200 / 100 |');
+    expect(page).not.toContain('against abc');
+    expect(report(results)).toContain('against abc');
   });
 });
 
