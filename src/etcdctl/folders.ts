@@ -10,7 +10,7 @@ import { decodeKeyValue } from '../codec/key-value.ts';
 import type { Call, Command } from '../commands/command.ts';
 import { text } from '../commands/flags.ts';
 import { Cluster, withCluster } from './cluster.ts';
-import { goJsonString } from './go-json.ts';
+import { goJsonArray, goJsonString } from './go-json.ts';
 import { show, textOfKey } from './output.ts';
 
 const PAGE_KEYS = 200;
@@ -87,7 +87,7 @@ export const lsCommand: Command = {
       }
       show(call, {
         simple: () => names.map((name) => `${name}\n`),
-        json: () => `[${names.map(goJsonString).join(',')}]`,
+        json: () => goJsonArray(names.map(goJsonString)),
       });
     }),
 };

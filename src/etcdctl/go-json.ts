@@ -11,9 +11,38 @@ import { Reader } from '../codec/wire.ts';
 /** Ids that `--hex` turns into text. */
 const IDS = ['cluster_id', 'member_id', 'ID'];
 
+/** Limit: V8's strings hold 512 MiB, and a response can be larger. */
+const JOINED_LENGTH_MAX = 128 << 20;
+
+/** JSON text in consecutive pieces. */
+export type JsonPieces = readonly string[];
+
 /** `message`: its full name, of which `bytes` are the encoding. */
-export function goJson(message: string, bytes: Uint8Array, hexIds = false): string {
+export function goJsonPieces(message: string, bytes: Uint8Array, hexIds = false): JsonPieces {
   return printed(message, new Reader(bytes), hexIds);
+}
+
+/** For a message that is known to be small. */
+export function goJson(message: string, bytes: Uint8Array): string {
+  return goJsonPieces(message, bytes).join('');
+}
+
+export function goJsonArray(items: readonly (string | JsonPieces)[]): JsonPieces {
+  return enclosed('[', items, ']');
+}
+
+function enclosed(open: string, items: readonly (string | JsonPieces)[], end: string): JsonPieces {
+  const pieces = [open];
+  let length = 0;
+  for (const item of items) {
+    if (pieces.length > 1) pieces.push(',');
+    for (const piece of typeof item === 'string' ? [item] : item) {
+      pieces.push(piece);
+      length += piece.length;
+    }
+  }
+  pieces.push(end);
+  return length <= JOINED_LENGTH_MAX ? [pieces.join('')] : pieces;
 }
 
 export function goJsonString(text: string): string {
@@ -29,9 +58,9 @@ export function goJsonObject(fields: Readonly<Record<string, string | undefined>
   return `{${present.map(([name, value]) => `"${name}":${value}`).join(',')}}`;
 }
 
-function printed(message: string, reader: Reader, hexIds: boolean): string {
+function printed(message: string, reader: Reader, hexIds: boolean): JsonPieces {
   const schema = must(messageSchemas[message], 'the message has a schema');
-  const values = new Map<FieldSchema, string[]>();
+  const values = new Map<FieldSchema, (string | JsonPieces)[]>();
   while (!reader.done) {
     const tag = reader.tag();
     const field = schema.find(({ number }) => number === tag >>> 3);
@@ -47,16 +76,20 @@ function printed(message: string, reader: Reader, hexIds: boolean): string {
   const parts = schema.flatMap((field) => {
     const found = values.get(field);
     if (found === undefined) return [];
-    const value = field.repeated ? `[${found.join(',')}]` : (found[0] ?? '');
-    return [`"${field.name}":${value}`];
+    const [open, end] = field.repeated ? ['[', ']'] : ['', ''];
+    return [enclosed(`"${field.name}":${open}`, found, end)];
   });
   // Go keeps what is one of several in a field of its own.
   const [{ oneof } = { oneof: '' }] = schema;
-  if (oneof !== '') return `{"${oneof[0]?.toUpperCase()}${oneof.slice(1)}":{${parts.join(',')}}}`;
-  return `{${parts.join(',')}}`;
+  if (oneof === '') return enclosed('{', parts, '}');
+  return enclosed(`{"${oneof[0]?.toUpperCase()}${oneof.slice(1)}":{`, parts, '}}');
 }
 
-function valueText({ name, kind, type }: FieldSchema, reader: Reader, hexIds: boolean): string {
+function valueText(
+  { name, kind, type }: FieldSchema,
+  reader: Reader,
+  hexIds: boolean,
+): string | JsonPieces {
   switch (kind) {
     case 'int64':
       return reader.int64Text();

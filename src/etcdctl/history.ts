@@ -7,7 +7,7 @@ import { type Command, CommandError, Exit } from '../commands/command.ts';
 import { timeoutSignal } from '../platform/clock.ts';
 import { type Cluster, withCluster } from './cluster.ts';
 import { proposeKeys } from './folders.ts';
-import { goJsonObject } from './go-json.ts';
+import { goJsonArray, goJsonObject } from './go-json.ts';
 import { decimalOf, revisionOf } from './numbers.ts';
 import { type Part, show } from './output.ts';
 
@@ -30,7 +30,7 @@ export const historyCommand: Command = {
             bytes,
             '\n',
           ]),
-        json: () => `[${events.map((event) => pairJson(event, event.type)).join(',')}]`,
+        json: () => goJsonArray(events.map((event) => pairJson(event, event.type))),
       });
     });
   },
@@ -80,9 +80,9 @@ export const diffCommand: Command = {
       show(cluster.call, {
         simple: () => changes.flatMap(changeLines),
         json: () =>
-          `[${changes
-            .map(([old, now]) => goJsonObject({ before: json(old), after: json(now) }))
-            .join(',')}]`,
+          goJsonArray(
+            changes.map(([old, now]) => goJsonObject({ before: json(old), after: json(now) })),
+          ),
       });
     });
   },

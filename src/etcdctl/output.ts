@@ -10,7 +10,7 @@ import { encode, type Writer } from '../codec/wire.ts';
 import { type Call, CommandError, Exit } from '../commands/command.ts';
 import { type Table, tableText } from '../commands/table.ts';
 import { goQuoteBytes } from '../config/go-text.ts';
-import { goJson } from './go-json.ts';
+import { goJson, goJsonPieces, type JsonPieces } from './go-json.ts';
 
 /** Text, or bytes that may be none. */
 export type Part = string | Uint8Array;
@@ -27,7 +27,7 @@ export interface Shown {
   /** Absent in these: etcdctl refuses the form, once it has the answer. */
   readonly fields?: () => readonly Part[];
   readonly table?: () => Table;
-  readonly json?: () => string;
+  readonly json?: () => string | JsonPieces;
   readonly protobuf?: () => Uint8Array;
 }
 
@@ -42,7 +42,7 @@ export function show({ flag, out }: Call, shown: Shown): void {
   if (format === 'simple') text(simple());
   else if (format === 'fields' && fields !== undefined) text(fields());
   else if (format === 'table' && table !== undefined) out(tableText(table()));
-  else if (format === 'json' && json !== undefined) out(`${json()}\n`);
+  else if (format === 'json' && json !== undefined) text([json(), '\n'].flat());
   else if (format === 'protobuf' && protobuf !== undefined) out(protobuf());
   else throw unsupported();
 }
@@ -55,7 +55,7 @@ export function message<N extends Name>(
 ): Pick<Shown, 'json' | 'protobuf'> {
   const bytes = (): Uint8Array => wireOf(name, answer);
   return {
-    json: () => goJson(`etcdserverpb.${name}Response`, bytes(), hexIds),
+    json: () => goJsonPieces(`etcdserverpb.${name}Response`, bytes(), hexIds),
     protobuf: bytes,
   };
 }

@@ -15,7 +15,13 @@ import { goQuote, goQuoteBytes } from '../config/go-text.ts';
 import { drainStdio } from '../platform/stdio.ts';
 import { type Cluster, textOf, withCluster } from './cluster.ts';
 import { proposeKeys } from './folders.ts';
-import { goJson, goJsonObject, goJsonString } from './go-json.ts';
+import {
+  goJsonArray,
+  goJsonObject,
+  goJsonPieces,
+  goJsonString,
+  type JsonPieces,
+} from './go-json.ts';
 import { KEYS } from './groups.ts';
 import type { Encoding } from './keys.ts';
 import { inputLines, readable, wordsOf } from './lines.ts';
@@ -205,17 +211,20 @@ function reasonOf({ compactRevision, cancelReason }: WatchResponse): string {
   return cancelReason;
 }
 
-function watchJson(answer: WatchResponse, reason: string): string {
+function watchJson(answer: WatchResponse, reason: string): JsonPieces {
   const { header, events } = answer;
-  const list = events.map((event) => goJson('mvccpb.Event', event));
-  return goJsonObject({
-    Header: headerJson(header),
-    Events: list.length === 0 ? 'null' : `[${list.join(',')}]`,
+  const list = events.map((event) => goJsonPieces('mvccpb.Event', event));
+  const rest = goJsonObject({
     CompactRevision: String(answer.compactRevision),
     Canceled: String(answer.canceled),
     Created: String(answer.created),
     CancelReason: goJsonString(reason),
   });
+  return [
+    `{"Header":${headerJson(header)},"Events":`,
+    ...(list.length === 0 ? ['null'] : goJsonArray(list)),
+    `,${rest.slice(1)}`,
+  ];
 }
 
 /** One after the other, so that a program sees the events in their order. */
