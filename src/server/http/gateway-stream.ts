@@ -143,10 +143,19 @@ export function openStream(
     get bufferedBytes() {
       return sink.bufferedBytes;
     },
-    send: (message) => sink.send(`{"result":${jsonFromWire(method.response.type, message)}}\n`),
+    send: (message) => sink.send(resultLine(method.response.type, message)),
     onDrain: (fn) => sink.onDrain(fn),
     end: (error) => sink.end(error),
   });
+}
+
+/** Limit: a line is one string, of which V8 allows 512 MiB. */
+function resultLine(type: string, message: Uint8Array): string {
+  try {
+    return `{"result":${jsonFromWire(type, message)}}\n`;
+  } catch (error) {
+    throw error instanceof RangeError ? errors.jsonTooLarge : error;
+  }
 }
 
 /**
