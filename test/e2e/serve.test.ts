@@ -72,13 +72,11 @@ describe('run and serve', { timeout: 120_000 }, () => {
     expect(names.sort()).toEqual(['ETCD_ENDPOINTS', 'ETCD_PASSWORD', 'ETCD_USERNAME']);
   });
 
-  // The program of `run` prints its variables and waits.
+  // Not with -p, which prints only at exit in current Node. The wait outlasts the test's timeout.
+  const PRINT_AND_WAIT = 'console.log(JSON.stringify(process.env)); setTimeout(Date, 180_000)';
   it.each([
     ['serve', []],
-    [
-      'run',
-      ['--', process.execPath, '-p', 'setTimeout(Date, 120_000), JSON.stringify(process.env)'],
-    ],
+    ['run', ['--', process.execPath, '-e', PRINT_AND_WAIT]],
   ])('%s ends with its stores when its parent is killed', async (command, rest) => {
     const parent = `require('child_process').spawn(process.execPath, process.argv.slice(1),
       { stdio: ['ignore', 'inherit', 'inherit'] })`;
