@@ -108,6 +108,8 @@ export const EXAMPLES: Readonly<Record<string, Make>> = {
   // The learner never starts.
   'etcdctl member promote': after('etcdctl', [LEARNER], { args: 'ID', exitCode: 1 }),
   'etcdctl snapshot save': v3('snapshot.db'),
+  'etcdctl snapshot restore': snapshot('--data-dir=restored'),
+  'etcdctl snapshot status': snapshot(),
   'etcdctl make-mirror': ({ etcd }) => ({
     args: `--prefix=k --dest-prefix=copy ${etcd.clientUrls[0]}`,
     isDone: async () => (await etcd.client.count({ prefix: 'copy' })) > 0,
@@ -180,6 +182,7 @@ export const EXAMPLES: Readonly<Record<string, Make>> = {
   'etcdutl defrag': stopped('--data-dir=data'),
   'etcdutl hashkv': snapshot(),
   'etcdutl migrate': stopped('--to-etcd=data'),
+  'etcdutl salvage': stopped('data salvaged.db'),
   'etcdutl snapshot restore': snapshot('--data-dir=restored'),
   'etcdutl snapshot status': snapshot(),
   'etcdutl verify': stopped('data'),
