@@ -92,10 +92,6 @@ export const errors = {
   tooManyRequests: etcd(Code.UNKNOWN, 'too many requests'),
   /** Beyond what this member takes at once; clients know the text, and may try again. */
   overloaded: etcd(Code.RESOURCE_EXHAUSTED, 'too many requests'),
-  jsonTooLarge: etcd(
-    Code.RESOURCE_EXHAUSTED,
-    'response is too large for a JSON stream; use gRPC, or a watch with "fragment"',
-  ),
   rootUserNotExist: etcd(Code.FAILED_PRECONDITION, 'root user does not exist'),
   rootRoleNotExist: etcd(Code.FAILED_PRECONDITION, 'root user does not have root role'),
   userAlreadyExist: etcd(Code.FAILED_PRECONDITION, 'user name already exists'),

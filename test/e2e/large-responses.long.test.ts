@@ -59,13 +59,15 @@ async function* deletionLines(fragment: boolean) {
   const [key, end] = ['key/', 'key0'].map(btoa);
   const create = { key, range_end: end, start_revision: KEYS + 2, prev_kv: true, fragment };
   const call = request(`${cluster.clientUrls[0]}/v3/watch`, { method: 'POST' });
+  const [input] = await once(call.end(JSON.stringify({ create_request: create })), 'response');
+  const lines = createInterface({ input });
   try {
-    const [input] = await once(call.end(JSON.stringify({ create_request: create })), 'response');
-    for await (const line of createInterface({ input }).on('error', () => {})) {
+    for await (const line of lines) {
       const parsed = JSON.parse(line);
       if (!parsed.result?.created) yield parsed;
     }
   } finally {
+    lines.close();
     call.destroy();
   }
 }

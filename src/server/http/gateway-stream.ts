@@ -3,7 +3,7 @@
  * line of its own, in a chunk of its own.
  */
 
-import { type EtcdError, errors } from '../../base/errors.ts';
+import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { Assembly, requestMemory } from '../../base/memory-budget.ts';
 import { jsonFromWire } from '../../codec/json.ts';
 import { JsonSplitter } from '../../codec/json-splitter.ts';
@@ -154,7 +154,11 @@ function resultLine(type: string, message: Uint8Array): string {
   try {
     return `{"result":${jsonFromWire(type, message)}}\n`;
   } catch (error) {
-    throw error instanceof RangeError ? errors.jsonTooLarge : error;
+    if (!(error instanceof RangeError)) throw error;
+    throw new EtcdError(
+      Code.RESOURCE_EXHAUSTED,
+      'etcdserver: response is too large for a JSON stream; use gRPC, or a watch with "fragment"',
+    );
   }
 }
 
