@@ -1,4 +1,6 @@
 // Every fault of the Patroni lab, against real Patroni. Each takes about 45 s.
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import {
   ask,
@@ -6,6 +8,7 @@ import {
   eventually,
   isInstalled,
   LAB_MS_MAX,
+  labDir,
   leaderIn,
   patronictl,
   sql,
@@ -41,8 +44,14 @@ describe.runIf(isInstalled)('the Patroni lab', { timeout: LAB_MS_MAX }, () => {
     expect(await ask('list')).toContain('Fault: pg1 is cut off');
     expect(leaderIn(await ask('heal'))).toBe('pg2');
 
+    const log = () => readFileSync(join(labDir(), 'pg2.log'), 'utf8');
+    const from = log().length;
     expect(await ask('latency', '6s', 'pg2')).toMatch(/pg2 +demot/);
-    expect(await ask('heal')).toContain('Writes were unavailable for');
+    // Until pg2 has seen the new leader, Patroni before 3.0.3 would overwrite the leader key.
+    await eventually(() => log().slice(from)).toMatch(/Lock owner: pg1|following a leader \(pg1/);
+    expect(await ask('heal')).toMatch(
+      /Writes were unavailable for.*No acknowledged row is missing.*All replicas follow pg1/s,
+    );
 
     expect(await ask('fill-quota')).toContain('database space exceeded');
     await ask('stop');
