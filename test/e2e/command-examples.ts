@@ -140,7 +140,9 @@ export const EXAMPLES: Readonly<Record<string, Make>> = {
   }),
   'etcdctl check datascale': ({ etcd }) => ({
     args: '--prefix=scale',
-    isDone: async () => (await etcd.client.count({ prefix: 'scale' })) > 0,
+    // It goes on writing keys while its first line waits for a full pipe.
+    isDone: async (output) =>
+      output.includes('clients].\n') && (await etcd.client.count({ prefix: 'scale' })) > 0,
   }),
   'etcdctl completion': v3('bash'),
   'etcdctl downgrade validate': v3('3.6'),
