@@ -11,7 +11,13 @@ import { encodeMessage } from '../codec/raftpb.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Message } from '../raft/messages.ts';
 import type { SnapMessage } from '../raft/peers.ts';
-import { type PeerContext, PeerStatus, SOCKET_TIMEOUT_MS, UrlPicker } from './context.ts';
+import {
+  type Failure,
+  type PeerContext,
+  PeerStatus,
+  SOCKET_TIMEOUT_MS,
+  UrlPicker,
+} from './context.ts';
 import { type Answer, exchange, reasonOf } from './exchange.ts';
 import { messageBytesMax, type StreamKind } from './frames.ts';
 import {
@@ -48,7 +54,11 @@ export class Peer {
       new StreamReader(context, this, 'msgapp'),
       new StreamReader(context, this, 'message'),
     ];
-    this.#pipeline = new Pipeline(context, this);
+    const status: PostStatus = {
+      activate: () => this.status.activate(),
+      deactivate: (failure) => this.#postFailed(failure),
+    };
+    this.#pipeline = new Pipeline(context, { id, picker: this.picker, status });
     this.#probers = Prober.both(context, id, urls);
   }
 
@@ -116,10 +126,18 @@ export class Peer {
     }
     log.warn('failed to send database snapshot', { ...fields, error: reason });
     this.picker.unreachable(url);
-    this.status.deactivate({ action: 'post', source: 'sendMsgSnap', reason });
+    this.#postFailed({ action: 'post', source: 'sendMsgSnap', reason });
     unreachable(this.id);
     observer.sendFailed(this.id);
     return false;
+  }
+
+  /**
+   * An open stream has its own timeouts, and activates the peer only when it connects. If a failed
+   * post overruled it, the peer would stay inactive for as long as the stream works.
+   */
+  #postFailed(failure: Failure): void {
+    if (!this.#writers.message.isAttached) this.status.deactivate(failure);
   }
 
   attach(kind: StreamKind, response: ServerResponse, socket: Socket): void {
@@ -181,11 +199,13 @@ export class Remote {
 
 const SOURCE = 'pipeline';
 
+type PostStatus = Pick<PeerStatus, 'activate' | 'deactivate'>;
+
 export class Pipeline {
   readonly #context: PeerContext;
   readonly #peer: MemberId;
   readonly #picker: UrlPicker;
-  readonly #status: PeerStatus;
+  readonly #status: PostStatus;
   readonly #queue: Message[] = [];
   #queuedBytes = 0;
   #posts = 0;
@@ -193,7 +213,7 @@ export class Pipeline {
 
   constructor(
     context: PeerContext,
-    peer: { readonly id: MemberId; readonly picker: UrlPicker; readonly status: PeerStatus },
+    peer: { readonly id: MemberId; readonly picker: UrlPicker; readonly status: PostStatus },
   ) {
     this.#context = context;
     this.#peer = peer.id;

@@ -89,6 +89,8 @@ describe('a state', () => {
     expect(ends[0]).toBeInstanceOf(Error);
     expect(state.closed).toBe(1);
     await eventually(() => a.unreachable.includes(b.id));
+    // A repair asks only active peers for the value that could not be read.
+    expect(a.transport.activeSinceMs(b.id)).not.toBeNull();
   });
 
   it.each<[string, NodeOptions['snapshot']]>([
@@ -110,6 +112,7 @@ describe('a state', () => {
     const state = image(64);
     expect(await a.transport.sendSnapshot(snap(a, b), state, never)).toBe(false);
     expect(state.closed).toBe(1);
+    expect(a.transport.activeSinceMs(b.id)).not.toBeNull();
     // And the next one gets through.
     expect(b.received).toEqual([]);
   });
