@@ -51,7 +51,8 @@ describe('node:test', () => {
     const path = join(folder, 'story.mjs');
     await writeFile(path, `import { test } from 'etcd-node/node-test';${STORY}`);
     const { NODE_TEST_CONTEXT: _, ...env } = process.env;
-    const told = await run('node', [path], { env }).catch((error: unknown) => error);
+    // Not in the checkout, where `npm start` leaves a data directory that the kit warns about.
+    const told = await run('node', [path], { env, cwd: folder }).catch((error: unknown) => error);
     const { stdout, stderr } = told as { readonly stdout: string; readonly stderr: string };
     expect(stdout).toMatch(/pass 2\n[\s\S]*fail 1\n/);
     expect(stderr).toMatch(/^The last lines of etcd's log:[\s\S]*ready to serve client requests/);
