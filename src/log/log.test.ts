@@ -124,6 +124,22 @@ describe('sampling', () => {
     log.info('same');
     expect(lines).toHaveLength(104);
   });
+
+  it.each([10, 1000])('writes a lasting warning at a fixed rate, with %d a second', (rate) => {
+    let now = 0;
+    const { log, lines } = memoryLog({ now: () => now, level: 'info' });
+    for (let i = 0; i < 62 * rate; i++) {
+      now = (1000 * i) / rate;
+      log.warn('same');
+    }
+    expect(lines).toHaveLength(100 + 12);
+    now += 5000;
+    log.warn('same');
+    const counted = lines.reduce((sum, line) => sum + 1 + (JSON.parse(line).suppressed ?? 0), 0);
+    expect(counted).toBe(62 * rate + 1);
+    log.warn('other');
+    expect(lines.at(-1)).toContain('other');
+  });
 });
 
 describe('a logger of the embedding program', () => {

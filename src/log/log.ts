@@ -1,11 +1,12 @@
 /**
  * The log as all parts of a member know it: by means of a logger, which may be that of an embedding
- * program. Each line knows where it comes from; repetitions beyond zap's sampling rule are not
+ * program. Each line knows where it comes from; repetitions beyond `sampling.ts`'s limits are not
  * written. What lines look like is `lines.ts`'s affair.
  */
 
 import { AssertionError } from '../base/assert.ts';
 import { attempt } from './outputs.ts';
+import { sampler, throttle } from './sampling.ts';
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error' | 'panic' | 'fatal';
 /** Ids that etcd prints in hex, and durations in Go's text, are turned into text by the caller. */
@@ -74,6 +75,7 @@ interface Manner {
 export function logOn(logger: Logger, manner: Manner = {}): Log {
   const { now = Date.now, exit = process.exit, isPlain = false } = manner;
   const isSampled = isPlain ? () => true : sampler(now);
+  const admit = throttle(now);
   const known = (level: LogLevel) =>
     level === 'panic' && logger.panic === undefined ? 'fatal' : level;
   const enabled = (level: LogLevel): boolean => logger.isLevelEnabled?.(known(level)) ?? true;
@@ -82,12 +84,16 @@ export function logOn(logger: Logger, manner: Manner = {}): Log {
     const at = <T>(level: LogLevel, end: (msg: string) => T) => {
       const isFault = !isPlain && ['error', 'panic', 'fatal'].includes(level);
       const write = (msg: string, fields?: LogFields): T => {
-        if (!enabled(level) || !isSampled(level, msg)) return end(msg);
+        if (!enabled(level)) return end(msg);
+        const isThrottled = (level === 'warn' || level === 'error') && !enabled('debug');
+        const suppressed = isThrottled ? admit(msg) : 0;
+        if (suppressed === null || !(isThrottled || isSampled(level, msg))) return end(msg);
         const frames = callFrames(write, isFault ? STACK_FRAMES_MAX : 1);
         const record = {
           logger: name,
           caller: shortCaller(frames[0] ?? ''),
           ...fields,
+          ...(suppressed > 0 ? { suppressed } : {}),
           stacktrace: isFault ? goStack(frames) : undefined,
         };
         attempt(() => logger[known(level)]?.(record, msg));
@@ -112,27 +118,6 @@ export function logOn(logger: Logger, manner: Manner = {}): Log {
 }
 
 function goOn(): void {}
-
-/** etcd: the first 100 equal messages of a second are written, then every 100th. */
-const SAMPLE_FIRST = 100;
-const SAMPLE_THEREAFTER = 100;
-/** Limit: distinct messages counted within one second; beyond it all are written. */
-const SAMPLED_MESSAGES_MAX = 4096;
-
-function sampler(now: () => number): (level: LogLevel, msg: string) => boolean {
-  const counts = new Map<string, number>();
-  let second = 0;
-  return (level, msg) => {
-    const current = Math.floor(now() / 1000);
-    if (current !== second) counts.clear();
-    second = current;
-    const key = `${level} ${msg}`;
-    const count = (counts.get(key) ?? 0) + 1;
-    if (count === 1 && counts.size >= SAMPLED_MESSAGES_MAX) return true;
-    counts.set(key, count);
-    return count <= SAMPLE_FIRST || (count - SAMPLE_FIRST) % SAMPLE_THEREAFTER === 0;
-  };
-}
 
 /** Go's 2006-01-02T15:04:05.000000Z0700: Z in UTC, otherwise the offset as ±hhmm. */
 export function timestamp(milliseconds: number): string {
