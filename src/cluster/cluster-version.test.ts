@@ -150,13 +150,19 @@ function says(of: number, server: string, cluster = 'not_decided'): void {
 const settle = () => new Promise((resolve) => setImmediate(resolve));
 const set = (ver: string) => ({ kind: 'clusterVersionSet', value: { ver } });
 
+async function publish(versions: ClusterVersion, attributes): Promise<boolean> {
+  const form = await versions.publishForm();
+  if (form !== null) await versions.publish(form, attributes);
+  return form !== null;
+}
+
 it('reads the initial members from the log before it picks the form to publish in', async () => {
   says(2, '3.4.23');
   const { members } = replica.state;
   replica.state.members = { ...members, list: () => [] };
   const whenApplied = async () => Object.assign(replica.state, { members });
   const versions = newClusterVersion({ replica: { ...replica, whenApplied } });
-  await versions.publish({ name: 'm1', clientUrls: [] });
+  await publish(versions, { name: 'm1', clientUrls: [] });
   expect(proposed).toMatchObject([{ kind: 'normal' }]);
 });
 
@@ -343,7 +349,7 @@ describe('a member that tells its name', () => {
 
   it('asks nobody where no member of 3.4 can be', async () => {
     replica.state.clusterVersion = '3.5.0';
-    expect(await newClusterVersion().publish(attributes)).toBe(true);
+    expect(await publish(newClusterVersion(), attributes)).toBe(true);
     expect(asked).toEqual([]);
     expect(proposed).toEqual([{ kind: 'clusterMemberAttrSet', value }]);
   });
@@ -351,19 +357,19 @@ describe('a member that tells its name', () => {
   it('uses the older form among members of 3.4, and where one of them may be silent', async () => {
     const older = { kind: 'normal', value: { case: 'clusterMemberAttrSet', value } };
     says(2, '3.4.23');
-    expect(await newClusterVersion().publish(attributes)).toBe(true);
+    expect(await publish(newClusterVersion(), attributes)).toBe(true);
     expect(proposed).toEqual([older]);
     says(2, '3.5.9', '3.4.0');
-    expect(await newClusterVersion().publish(attributes)).toBe(true);
+    expect(await publish(newClusterVersion(), attributes)).toBe(true);
     expect(proposed).toEqual([older, older]);
   });
 
   it('waits only a moment for who does not answer', async () => {
     says(2, '3.7.5');
     const versions = newClusterVersion();
-    expect(await versions.publish(attributes)).toBe(false);
+    expect(await publish(versions, attributes)).toBe(false);
     now = 1000;
-    expect(await versions.publish(attributes)).toBe(true);
+    expect(await publish(versions, attributes)).toBe(true);
     expect(proposed).toEqual([{ kind: 'clusterMemberAttrSet', value }]);
   });
 
@@ -374,7 +380,7 @@ describe('a member that tells its name', () => {
       peerUrls: each.peerUrls,
     }));
     says(2, '3.7.5', '3.7.0');
-    expect(await newClusterVersion({ remotes }).publish(attributes)).toBe(true);
+    expect(await publish(newClusterVersion({ remotes }), attributes)).toBe(true);
     expect(asked).toEqual(['http://10.0.0.2:2380 1000']);
   });
 });

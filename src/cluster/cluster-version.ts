@@ -256,24 +256,28 @@ export class ClusterVersion {
   }
 
   /**
-   * One attempt to tell name and client URLs. False: it is not yet known in which form to tell
-   * them; try again a little later. Rejects as `propose` does.
+   * The form in which to publish this member; `null` if that is not known yet. Waits up to a second
+   * for each URL of a silent member.
    */
-  async publish(
-    memberAttributes: CommandOf<'clusterMemberAttrSet'>['memberAttributes'],
-  ): Promise<boolean> {
+  async publishForm(): Promise<RequestForm | null> {
     const { replica } = this.#deps;
     // Not to wait for anybody's answer where it makes no difference.
     const known = { servers: [], cluster: parseVersion(replica.view().clusterVersion) };
     const isKnown = known.cluster !== null && compareMinor(known.cluster, V3_SINCE) >= 0;
     // Until the log is replayed the member table may be empty, and hide a member of 3.4.
     if (!isKnown) await replica.whenApplied(replica.commit);
-    const form = this.#formNow(isKnown ? known : await this.#census(PATIENCE_MS));
-    if (form === null) return false;
+    return this.#formNow(isKnown ? known : await this.#census(PATIENCE_MS));
+  }
+
+  /** Proposes this member's name and client URLs. Rejects as `propose` does. */
+  async publish(
+    form: RequestForm,
+    memberAttributes: CommandOf<'clusterMemberAttrSet'>['memberAttributes'],
+  ): Promise<void> {
+    const { replica } = this.#deps;
     const value = { memberId: replica.memberId, memberAttributes };
     if (form === 'v3') await replica.propose('clusterMemberAttrSet', value);
     else await replica.proposeEncoded('normal', (id) => encodeV2Attributes(id, value));
-    return true;
   }
 
   #formNow(census: Census): RequestForm | null {

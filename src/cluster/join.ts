@@ -263,7 +263,9 @@ async function isCompatible(
   );
   const own = must(parseVersion(SERVER_VERSION), 'the own version is one');
   let [low, high] = [must(parseVersion(MIN_CLUSTER_VERSION), 'a version'), own];
-  if (await isDowngrading(deps, others)) low = high = { ...own, minor: own.minor + 1 };
+  // A silent member would cost another timeout.
+  const reachable = others.filter((_, at) => versions[at] !== null);
+  if (await isDowngrading(deps, reachable)) low = high = { ...own, minor: own.minor + 1 };
   let isKnown = false;
   for (const [at, { id }] of others.entries()) {
     const cluster = versions[at]?.cluster;

@@ -3,7 +3,7 @@ import { FakeCluster, memberId } from '../../test/support/fake-cluster.ts';
 import { HandClock } from '../../test/support/hand-clock.ts';
 import { AssertionError } from '../base/assert.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
-import { type AskLeader, createLeaderCalls } from './leader.ts';
+import { type AskLeader, createLeaderCalls } from './leader-calls.ts';
 
 const TIMEOUT_MS = 7000;
 
@@ -32,6 +32,7 @@ beforeEach(async () => {
       },
       stopping: stop.signal,
       view: () => cluster,
+      onLeaderChange: (listener) => cluster.onLeaderChange(listener),
     },
     clock,
     requestTimeoutMs: TIMEOUT_MS,
@@ -163,6 +164,32 @@ describe('a question to the leader', () => {
     expect(signals.map(({ aborted }) => aborted)).toEqual([true, true]);
     await expect(call().promise).rejects.toBe(errors.stopped);
     expect(clock.timerCount).toBe(0);
+  });
+
+  it('leaves a silent leader as soon as another is elected', async () => {
+    cluster.lead = memberId(2);
+    there = (_url, signal) =>
+      new Promise((_resolve, reject) => signal.addEventListener('abort', reject));
+    const ended = await begun();
+    there = (url) => Promise.resolve(url);
+    cluster.elect(memberId(2));
+    await clock.advance(1000);
+    expect(ended()).toBe('pending');
+    cluster.elect(memberId(3));
+    await clock.settle();
+    expect(ended()).toBe('http://127.0.0.1:10003');
+    expect(clock.timerCount).toBe(0);
+  });
+
+  it.each([1, 8])('is retried 20 times a second in all while %d calls wait', async (count) => {
+    cluster.lead = memberId(2);
+    there = unreachable;
+    const calls = await Promise.all(Array.from({ length: count }, () => begun()));
+    await clock.advance(1000);
+    expect(asked).toHaveLength(count + 20);
+    there = () => Promise.resolve('done');
+    await clock.advance(50);
+    expect(calls.map((ended) => ended())).toEqual(Array(count).fill('done'));
   });
 
   it('never hides a bug', async () => {

@@ -72,9 +72,10 @@ export function createPrimaryLeases({
     async timeToLive(id) {
       await caughtUp();
       const { lessor } = replica.view();
+      // A new leader may not have applied the latest grants yet, so it cannot call a lease missing.
+      if (!lessor.isPrimary) throw errors.notPrimaryLessor;
       const found = lessor.timeToLive(id, clock.monotonic());
       if (found === null) return null;
-      if (!lessor.isPrimary) throw errors.notPrimaryLessor;
       return {
         // etcd: 0 in the last second, and in the first one after the end; never -0.
         ttl: Math.trunc(found.remainingMs / 1000) + 0,

@@ -7,7 +7,7 @@ import type { Settings } from '../config/flags.ts';
 import { localAddress } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import { type AroundRequest, PeerClient } from '../peer/client.ts';
-import { Dialer } from '../peer/exchange.ts';
+import { Dialer } from '../peer/dialer.ts';
 import { createPeerServer } from '../peer/server.ts';
 import { Transport } from '../peer/transport.ts';
 import { systemClock } from '../platform/clock.ts';
@@ -50,8 +50,13 @@ const DIAL_BASE_MS = 1000;
 export function systemNetwork(options: NetworkOptions, listening: Listening): MemberNetwork {
   const { config, clock, log, before = (gate) => gate, onClient } = options;
   const { frontend, security, boundary, observation } = listening;
+  const dialTimeoutMs = DIAL_BASE_MS + config.electionTimeout;
   const newDialer = (): Dialer =>
-    new Dialer({ tls: security.toPeers(), localAddress: localAddress(config) });
+    new Dialer({
+      tls: security.toPeers(),
+      localAddress: localAddress(config),
+      connectTimeoutMs: dialTimeoutMs,
+    });
   const monotonic = (): number => systemClock.monotonic();
   return {
     ...frontend,
@@ -62,7 +67,7 @@ export function systemNetwork(options: NetworkOptions, listening: Listening): Me
         peerUrls: config.initialAdvertisePeerUrls,
         heartbeatMs: config.heartbeatInterval,
         holdsCommits: options.holdsCommits ?? false,
-        dialTimeoutMs: DIAL_BASE_MS + config.electionTimeout,
+        dialTimeoutMs,
         clock,
         log,
         observer: observation.peersOf(memberId),

@@ -88,8 +88,8 @@ describe('another member', () => {
     services.member.state.lessor.demote();
     await expect(api.leaseKeepAlive(lease)).rejects.toBe(errors.notPrimaryLessor);
     await expect(api.leaseTimeToLive(lease, true)).rejects.toBe(errors.notPrimaryLessor);
-    // Which is only known of leases that exist.
-    await expect(api.leaseTimeToLive(8n as LeaseId, true)).rejects.toBe(errors.leaseNotFound);
+    // It may not have applied the grant yet.
+    await expect(api.leaseTimeToLive(8n as LeaseId, true)).rejects.toBe(errors.notPrimaryLessor);
   });
 
   it('waits until what is committed is applied, for a second', async () => {

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest';
 import { LoneReplica } from '../../test/support/lone-replica.ts';
+import { pause } from '../base/ports.ts';
 import { publish } from './publish.ts';
 
 it('tells again what has got no answer, but was carried out', async () => {
@@ -8,12 +9,34 @@ it('tells again what has got no answer, but was carried out', async () => {
   const clusterVersion = {
     // The first entry came with a whole state: nobody hears that it was applied.
     publish: () => (++attempts === 1 ? new Promise<boolean>(() => {}) : Promise.resolve(true)),
+    publishForm: async () => 'v3',
     decide: () => Promise.resolve(),
   };
   const urls = ['http://127.0.0.1:2379'];
   const published = publish({ replica, clock }, clusterVersion, { name: 'one' }, urls);
+  await clock.settle();
   // Until it is done, the member serves nobody.
   await clock.advance(1500);
   expect(attempts).toBe(2);
   await published;
 });
+
+it.each(['publishForm', 'publish'])(
+  'succeeds if every %s outlasts the retry timer',
+  async (slow) => {
+    const { replica, clock } = await LoneReplica.start();
+    const clusterVersion = {
+      publishForm: async () => 'v3',
+      publish: async () => {},
+      decide: async () => {},
+      [slow]: () => pause(clock, 1500, replica.stopping).then(() => 'v3'),
+    };
+    let isPublished = false;
+    void publish({ replica, clock }, clusterVersion, { name: 'one' }, []).then(() => {
+      isPublished = true;
+    });
+    await clock.settle();
+    await clock.advance(3000);
+    expect(isPublished).toBe(true);
+  },
+);

@@ -26,27 +26,42 @@ interface Publisher {
  */
 export async function publish(
   member: Publisher,
-  clusterVersion: Pick<ClusterVersion, 'publish' | 'decide'>,
+  clusterVersion: Pick<ClusterVersion, 'publishForm' | 'publish' | 'decide'>,
   config: Pick<Settings, 'name'>,
   clientUrls: readonly string[],
 ): Promise<void> {
   const { replica, clock } = member;
   const attributes = { name: config.name, clientUrls };
+  // Set by the first proposal with a final outcome, however long that one took.
+  let isSettled = false;
+  let failure: unknown = null;
+  const onError = (error: unknown): void => {
+    if (isTransient(error) && error !== errors.requestTooLarge) return;
+    failure = error;
+    isSettled = true;
+  };
   await persistently(member, async () => {
-    const answered = new AbortController();
-    const patience = pause(clock, ANSWER_MS_MAX, answered.signal);
-    try {
-      return await Promise.race([clusterVersion.publish(attributes), patience.then(() => false)]);
-    } catch (error) {
-      // etcd retries this forever, and never serves clients.
-      if (error !== errors.requestTooLarge) throw error;
-      throw new ValueError(
-        '--max-request-bytes is too small for the member to publish its name and client URLs',
-      );
-    } finally {
-      answered.abort(errors.stopped);
+    // Outside the retry timer, because this may wait as long for a silent member.
+    const form = isSettled ? null : await clusterVersion.publishForm();
+    if (form !== null && !isSettled) {
+      const ended = new AbortController();
+      void clusterVersion
+        .publish(form, attributes)
+        .then(() => {
+          isSettled = true;
+        }, onError)
+        .finally(() => ended.abort());
+      await pause(clock, ANSWER_MS_MAX, ended.signal);
     }
+    return isSettled;
   });
+  // etcd retries this forever, and never serves clients.
+  if (failure === errors.requestTooLarge) {
+    throw new ValueError(
+      '--max-request-bytes is too small for the member to publish its name and client URLs',
+    );
+  }
+  if (failure !== null) throw failure;
   const isAlone = replica.view().members.list().length === 1;
   if (!isAlone || replica.view().clusterVersion !== '') return;
   await persistently(member, async () => {
@@ -76,10 +91,14 @@ async function persistently(
     try {
       if (await attempt()) return;
     } catch (error) {
-      if (!(error instanceof EtcdError) || error === errors.stopped) throw error;
+      if (!isTransient(error)) throw error;
     }
     if (stopping.aborted) throw errors.stopped;
     // A refusal comes at once: without a pause nothing else would get its turn.
     await pause(clock, RETRY_MS, stopping);
   }
+}
+
+function isTransient(error: unknown): boolean {
+  return error instanceof EtcdError && error !== errors.stopped;
 }

@@ -21,6 +21,7 @@ import { createMonitors, type Monitors } from '../upkeep/monitors.ts';
 import { createScrub } from '../upkeep/scrub.ts';
 import { v2Backend } from '../v2/backend.ts';
 import { Traffic } from '../v2/traffic.ts';
+import { AvailabilityLog } from './availability-log.ts';
 import { debugVars } from './observation.ts';
 import type { MemberPorts, PeerRequester, PeerTransport } from './ports.ts';
 import { publish, whenPeersKnown } from './publish.ts';
@@ -33,7 +34,7 @@ interface RunOptions extends MemberPorts, RunHooks {
   readonly config: Settings;
   readonly auth: AuthParts;
   readonly foundsTogether: boolean;
-  /** Ends the search for the founders of a cluster. */
+  /** Aborted when the member stops. */
   readonly signal: AbortSignal;
   readonly onRemoved: () => void;
 }
@@ -65,7 +66,9 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
   transport.serve({ ...served.peerApi, v2Store: parts.v2.status });
   replica.start();
   options.probe?.started({ replica, served });
+  const availability = new AvailabilityLog(replica, log, effective(config).electionTimeoutMs);
   const upkeep: Upkeep = {
+    availability: (nowMs) => availability.tick(nowMs),
     ...served.upkeep,
     connections: () => network.tick(),
     traces: (nowMs) => observation.tracer?.tick(nowMs),
@@ -112,6 +115,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     await whenPeersKnown(replica, clock);
     await publish({ replica, clock }, parts.clusterVersion, config, network.advertisedUrls);
     if (stopped !== null) throw errors.stopped;
+    availability.isPublished = true;
     logPublished(options, replica);
     network.serve({
       methods: served.methods,
@@ -226,7 +230,11 @@ async function openParts(options: RunOptions): Promise<Parts> {
     ...rest,
   };
   try {
-    await monitors.begin(storage.replica.restarted);
+    await untilStopped(
+      options.signal,
+      () => void monitors.close(),
+      () => monitors.begin(replica.restarted),
+    );
   } catch (error) {
     await closeParts(parts);
     throw error;
@@ -239,15 +247,26 @@ function startOf(
   { config, clock, log, network, foundsTogether, signal }: RunOptions,
   peers: PeerRequester,
 ): Promise<Start> {
-  return chooseStart({
-    config,
-    requestTimeoutMs: effective(config).requestTimeoutMs,
-    peers,
-    resolve: network.resolve,
-    clock,
-    log,
-    foundsTogether,
+  const { requestTimeoutMs } = effective(config);
+  const ports = { peers, resolve: network.resolve, clock, log, signal };
+  return untilStopped(
     signal,
+    () => peers.close(),
+    () => chooseStart({ ...ports, config, requestTimeoutMs, foundsTogether }),
+  );
+}
+
+/** Calls `cancel` if the member is stopped during `work`, whose result then means nothing. */
+async function untilStopped<T>(
+  signal: AbortSignal,
+  cancel: () => void,
+  work: () => Promise<T>,
+): Promise<T> {
+  signal.throwIfAborted();
+  signal.addEventListener('abort', cancel);
+  return work().finally(() => {
+    signal.removeEventListener('abort', cancel);
+    signal.throwIfAborted();
   });
 }
 

@@ -2,7 +2,8 @@
 
 import type { World } from '../base/ports.ts';
 import { createAutoPromotion } from '../cluster/auto-promotion.ts';
-import { createLeaderCalls, createLeaderTransfer, type LeaderTransfer } from '../cluster/leader.ts';
+import { createLeaderTransfer, type LeaderTransfer } from '../cluster/leader.ts';
+import { createLeaderCalls } from '../cluster/leader-calls.ts';
 import { createPrimaryLeases, LeaseCheckpoints } from '../cluster/leases.ts';
 import {
   type ChangeMembers,

@@ -4,6 +4,7 @@
  */
 
 import { errors } from '../base/errors.ts';
+import { allowManyListeners } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
 import type { Clock } from '../base/ports.ts';
 import {
@@ -22,7 +23,8 @@ import { decodeLeaseInternalResponse, encodeLeaseInternalRequest } from '../code
 import { JsonScanner } from '../codec/json-scanner.ts';
 import { DecodeError, decode, encode } from '../codec/wire.ts';
 import type { Member } from '../replica/members.ts';
-import { type Answer, Dialer, type DialOptions, exchange } from './exchange.ts';
+import { Dialer, type DialOptions } from './dialer.ts';
+import { type Answer, exchange } from './exchange.ts';
 import {
   CLUSTER_ID_MISMATCH,
   headerOf,
@@ -81,6 +83,7 @@ export class PeerClient {
   readonly #around: AroundRequest;
   readonly #dialer: Dialer;
   readonly #clock: Pick<Clock, 'every'>;
+  readonly #closing = new AbortController();
 
   constructor(options: {
     readonly clock: Pick<Clock, 'every'>;
@@ -89,6 +92,7 @@ export class PeerClient {
   }) {
     this.#around = options.around ?? ((_url, send) => send());
     this.#clock = options.clock;
+    allowManyListeners(this.#closing.signal);
     this.#dialer = options.dialer ?? new Dialer();
   }
 
@@ -203,8 +207,9 @@ export class PeerClient {
     };
   }
 
-  /** Ends the connections that are kept for later questions. */
+  /** Closes the connections, and cancels every request that has no signal of its own. */
   close(): void {
+    this.#closing.abort();
     this.#dialer.close();
   }
 
@@ -244,7 +249,7 @@ export class PeerClient {
         connection: question.connection ?? 'kept',
         timeoutMs: question.timeoutMs ?? TIMEOUT_MS_MAX,
         answerBytesMax: limits.peerAnswerBytesMax,
-        signal: question.signal ?? null,
+        signal: question.signal ?? this.#closing.signal,
       },
     );
   }

@@ -9,7 +9,7 @@ import type { Clock } from '../base/ports.ts';
 import { type ClusterId, hexId, type MemberId } from '../base/types.ts';
 import type { Log } from '../log/log.ts';
 import type { Message } from '../raft/messages.ts';
-import type { Dialer } from './exchange.ts';
+import type { Dialer } from './dialer.ts';
 
 export interface PeerContext {
   readonly memberId: MemberId;

@@ -3,7 +3,7 @@ import { startEtcd } from '../index.ts';
 import { systemClock } from '../platform/clock.ts';
 import { nameLookup } from '../platform/name-lookup.ts';
 import { PeerClient } from './client.ts';
-import { Dialer } from './exchange.ts';
+import { Dialer } from './dialer.ts';
 
 it.each(['', '127.0.0.1'])('dials through our own resolver, from %j', async (localAddress) => {
   await using etcd = await startEtcd();

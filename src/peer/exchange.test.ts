@@ -7,7 +7,7 @@ import { Authority } from '../../test/support/certificates.ts';
 import { silentLog } from '../log/log.ts';
 import { ClientTls } from '../tls/client-tls.ts';
 import { NO_TLS, type TlsInfo } from '../tls/tls-info.ts';
-import { Dialer } from './exchange.ts';
+import { Dialer } from './dialer.ts';
 
 const authority = new Authority();
 const { cert, key, certFile, keyFile } = authority.issue({ commonName: 'member' });

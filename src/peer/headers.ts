@@ -32,6 +32,8 @@ export const MEMBER_REMOVED = 'the member has been permanently removed from the 
 export const JOINT_CHANGES_HEADER = 'X-Etcd-Joint-Changes';
 /** Sent with the versions by members of ours that keep the v2 store: the status of that store. */
 export const V2_STORE_HEADER = 'X-Etcd-V2-Store';
+/** `true` in the stream requests of members that drop a proposal bound to another term. */
+export const PROPOSAL_TERMS_HEADER = 'X-Etcd-Proposal-Terms';
 
 /** A single header; repeated ones are not what etcd sends. */
 export function headerOf(headers: IncomingHttpHeaders, name: string): string {

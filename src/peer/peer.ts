@@ -62,6 +62,11 @@ export class Peer {
     this.#probers = Prober.both(context, id, urls);
   }
 
+  /** A stream ends with the process that opened it. A post could reach another program. */
+  get checksProposalTerms(): boolean {
+    return this.#writers.message.checksProposalTerms;
+  }
+
   update(urls: readonly string[]): void {
     this.picker.update(urls);
     for (const prober of this.#probers) prober.close();

@@ -7,7 +7,7 @@ import { systemClock } from '../platform/clock.ts';
 import { ClientTls } from '../tls/client-tls.ts';
 import { peerTls } from '../tls/tls-info.ts';
 import { PeerClient } from './client.ts';
-import { Dialer } from './exchange.ts';
+import { Dialer } from './dialer.ts';
 
 it('points a member whose certificate was rejected to the log of its peer', async () => {
   const ca = new Authority();

@@ -27,6 +27,7 @@ import {
   headerOf,
   INCOMPATIBLE_VERSION,
   MEMBER_REMOVED,
+  PROPOSAL_TERMS_HEADER,
   requestHeaders,
 } from './headers.ts';
 import { type ResponseEvents, type ResponseHead, ResponseParser } from './response-parser.ts';
@@ -103,7 +104,11 @@ export class StreamReader {
     // An exception that nobody expected costs the connection.
     const giveUp = ({ message }: Error): void => this.#fail(attempt, message);
     const path = `/raft/stream/${this.kind}/${hexId(memberId)}`;
-    const headers = { ...requestHeaders(this.#context), 'X-Raft-To': hexId(this.#peer) };
+    const headers = {
+      ...requestHeaders(this.#context),
+      'X-Raft-To': hexId(this.#peer),
+      [PROPOSAL_TERMS_HEADER]: 'true',
+    };
     try {
       attempt.disconnect = requestStream(
         dialer,

@@ -4,7 +4,7 @@ import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { Dialer } from './exchange.ts';
+import { Dialer } from './dialer.ts';
 import { requestStream } from './stream-request.ts';
 
 function collect(url: string, headers: Record<string, string> = {}) {

@@ -6,7 +6,7 @@ import type { Stop } from '../base/ports.ts';
 import { joinHostPort, splitUrl } from '../config/url.ts';
 import { memberProxies, proxyFor } from '../platform/http-proxy.ts';
 import { forwardedBy } from '../platform/http-tunnel.ts';
-import { CLOSED_AFTER_HANDSHAKE, type Dialer, type DialOptions, isReset } from './exchange.ts';
+import { CLOSED_AFTER_HANDSHAKE, type Dialer, type DialOptions, isReset } from './dialer.ts';
 
 export interface StreamEvents {
   connected(): void;

@@ -22,6 +22,7 @@ import {
   messageBytesMax,
   type StreamKind,
 } from './frames.ts';
+import { headerOf, PROPOSAL_TERMS_HEADER } from './headers.ts';
 
 /** etcd's names, for log lines. */
 export const STREAM_NAMES: Readonly<Record<StreamKind, string>> = {
@@ -36,6 +37,7 @@ interface Connection {
   readonly response: ServerResponse;
   readonly socket: Socket;
   readonly encoder: FrameEncoder;
+  readonly checksProposalTerms: boolean;
   /** Writes that the socket has not finished, and when it last finished one. */
   writes: number;
   progressMs: number;
@@ -62,12 +64,26 @@ export class StreamWriter {
     return this.#connection !== null;
   }
 
+  /** Whether the process that reads this stream has said so. */
+  get checksProposalTerms(): boolean {
+    return this.#connection?.checksProposalTerms ?? false;
+  }
+
   /** Takes over a request that was answered with a head and nothing else. */
   attach(response: ServerResponse, socket: Socket): void {
     const { clock, log, memberId } = this.#context;
     const encoder = this.kind === 'msgapp' ? new AppendEncoder() : new MessageEncoder();
     const now = clock.monotonic();
-    const connection = { response, socket, encoder, writes: 0, progressMs: now };
+    const checksProposalTerms =
+      headerOf(response.req.headers, PROPOSAL_TERMS_HEADER.toLowerCase()) === 'true';
+    const connection = {
+      response,
+      socket,
+      encoder,
+      checksProposalTerms,
+      writes: 0,
+      progressMs: now,
+    };
     const isReplaced = this.#close();
     socket.setNoDelay(true);
     response.on('close', () => {

@@ -19,7 +19,7 @@ import { goDuration } from '../go-forms/duration.ts';
 import type { Message } from '../raft/messages.ts';
 import type { PeerAddress, PeerEvents, Peers, SnapMessage } from '../raft/peers.ts';
 import { type PeerContext, type PeerLog, type PeerObserver, silentObserver } from './context.ts';
-import { Dialer } from './exchange.ts';
+import { Dialer } from './dialer.ts';
 import type { StreamKind } from './frames.ts';
 import { Pacer } from './pacer.ts';
 import { Peer, Remote } from './peer.ts';
@@ -159,6 +159,10 @@ export class Transport implements Peers {
 
   activeSinceMs(id: MemberId): number | null {
     return this.#peers.get(id)?.status.activeSinceMs ?? null;
+  }
+
+  checksProposalTerms(id: MemberId): boolean {
+    return this.#peers.get(id)?.checksProposalTerms ?? false;
   }
 
   isRemoved(id: MemberId): boolean {

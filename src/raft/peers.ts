@@ -44,5 +44,10 @@ export interface Peers {
   setMembers(members: readonly PeerAddress[], removed: ReadonlySet<MemberId>): void;
   /** Monotonic milliseconds since when messages have been getting through; `null`: they do not. */
   activeSinceMs(id: MemberId): number | null;
+  /**
+   * Whether a proposal that is sent to this member now can only reach a process that drops it if it
+   * is bound to another term (`proposals.ts`).
+   */
+  checksProposalTerms(id: MemberId): boolean;
   close(): Promise<void>;
 }

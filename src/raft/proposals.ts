@@ -4,6 +4,10 @@
  * A conf change that may not enter the log now (another one is pending, or the rules of joint
  * consensus forbid it) is replaced by an empty entry, as etcd does: the place in the log is taken
  * and whoever proposed it finds out by waiting in vain.
+ *
+ * Unlike in etcd, a follower can bind a proposal to the current term. The term travels in the
+ * entry's term field, which etcd leaves at 0. A bound proposal is appended by the leader of that
+ * term or dropped, and is never passed on, so its proposer can tell when it is lost for good.
  */
 
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
@@ -14,10 +18,10 @@ import { entryBytes } from './raft-log.ts';
 import { appendOwn } from './replication.ts';
 
 /** False when the proposal was dropped and nothing will come of it. */
-export function propose(core: Core, type: EntryType, data: Uint8Array): boolean {
+export function propose(core: Core, type: EntryType, data: Uint8Array, isBound = false): boolean {
   if (core.state === 'leader') return proposeAsLeader(core, type, data);
   if (core.state !== 'follower' || core.lead === null) return false;
-  core.outbox.forward.push({ type, term: 0, index: 0, data });
+  core.outbox.forward.push({ type, term: isBound ? core.term : 0, index: 0, data });
   return true;
 }
 
@@ -59,20 +63,26 @@ function mayChange(core: Core, entry: Entry): boolean {
   return changeMembership(core.config, change).ok;
 }
 
-/** Proposals of another member. A stale leader passes them on to the one it follows now. */
+/** Proposals of another member. A former leader passes the unbound ones on to the current one. */
 export function handleProp(core: Core, from: MemberId, entries: readonly Entry[]): void {
   if (core.state === 'leader') {
-    for (const { type, data } of entries) propose(core, type, data);
+    for (const entry of entries) if (isCurrent(core, entry)) propose(core, entry.type, entry.data);
   } else if (core.state === 'follower' && core.lead !== null) {
-    sendNow(core, { type: 'prop', from, to: core.lead, entries });
+    const unbound = entries.filter(({ term }) => term === 0);
+    if (unbound.length > 0) sendNow(core, { type: 'prop', from, to: core.lead, entries: unbound });
   }
+}
+
+function isCurrent(core: Core, { term }: Entry): boolean {
+  return term === 0 || term === core.term;
 }
 
 /** Sends the gathered proposals to the leader. */
 export function flushForwarded(core: Core): void {
-  const gathered = core.outbox.forward;
-  if (gathered.length === 0) return;
+  if (core.outbox.forward.length === 0) return;
+  const gathered = core.outbox.forward.filter((entry) => isCurrent(core, entry));
   core.outbox.forward = [];
+  if (gathered.length === 0) return;
   if (core.state === 'leader') {
     for (const { type, data } of gathered) proposeAsLeader(core, type, data);
     return;

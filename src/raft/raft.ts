@@ -122,6 +122,11 @@ export class Raft {
     return this.#core.state;
   }
 
+  /** This leader is handing over, and drops proposals. */
+  get isTransferring(): boolean {
+    return this.#core.transferee !== null;
+  }
+
   get commit(): Index {
     return this.#core.log.commit;
   }
@@ -204,9 +209,12 @@ export class Raft {
     return refusal;
   }
 
-  /** False: dropped, nothing will come of it. True says only that it was not dropped here. */
-  propose(data: Uint8Array): boolean {
-    return propose(this.#core, 'normal', data);
+  /**
+   * False: dropped, nothing will come of it. True says only that it was not dropped here.
+   * `isBound` asks the leader to append it in the current term or not at all.
+   */
+  propose(data: Uint8Array, isBound = false): boolean {
+    return propose(this.#core, 'normal', data, isBound);
   }
 
   /** How many of `datas`, from the first on, were not dropped. */
@@ -223,8 +231,12 @@ export class Raft {
    * Proposes an encoded conf change. The leader judges it when it appends it: while another one is
    * pending, or when it cannot be made to the configuration, an empty entry takes its place.
    */
-  proposeMembership(type: 'conf-change' | 'conf-change-v2', data: Uint8Array): boolean {
-    return propose(this.#core, type, data);
+  proposeMembership(
+    type: 'conf-change' | 'conf-change-v2',
+    data: Uint8Array,
+    isBound = false,
+  ): boolean {
+    return propose(this.#core, type, data, isBound);
   }
 
   /** Comes back in `ready.reads` with the same context, or never: ask again after a while. */

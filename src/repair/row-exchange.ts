@@ -73,6 +73,7 @@ export class RowExchange implements Donors {
       sendSnapshot: (message, image, signal) => peers.sendSnapshot(message, image, signal),
       setMembers: (members, removed) => peers.setMembers(members, removed),
       activeSinceMs: (id) => peers.activeSinceMs(id),
+      checksProposalTerms: (id) => peers.checksProposalTerms(id),
       close: () => peers.close(),
     };
   }

@@ -41,6 +41,9 @@ class SilentPeers implements Peers {
   activeSinceMs(): number {
     return 0;
   }
+  checksProposalTerms(): boolean {
+    return false;
+  }
   setMembers(): void {}
   sendSnapshot(): Promise<boolean> {
     return Promise.resolve(false);
@@ -141,7 +144,7 @@ describe('without a quorum', () => {
     expect(lone.replica.pendingProposals).toBe(0);
   });
 
-  it('a read hears of the next leader, or times out', async () => {
+  it('a read moves to the next leader, or times out', async () => {
     const { lone, peers } = await withDeafPeer();
     const early = outcomeOf(lone.replica.readBarrier());
     await lone.clock.advance(3000);
@@ -161,7 +164,11 @@ describe('without a quorum', () => {
       context: EMPTY_BYTES,
     });
     await lone.clock.settle();
-    expect(late.value).toBe(errors.leaderChanged);
+    const { context } = peers.sent.findLast(({ type }) => type === 'read-index');
+    const { memberId: to, term, applied: index } = lone.replica;
+    peers.deliver({ type: 'read-index-resp', from: OTHER, to, term, index, context });
+    await lone.clock.settle();
+    expect(late.value).toBe('done');
   });
 
   it('a request from shortly before an election blames the former leader', async () => {

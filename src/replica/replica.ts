@@ -51,20 +51,15 @@ import {
 import { type CompactionObserver, CompactionRunner } from './compaction-runner.ts';
 import { Durability, type DurabilityObserver } from './durability.ts';
 import type { CommandOf, Outcomes, ProposalKind, Result } from './entry.ts';
+import { FirstElection } from './first-election.ts';
 import { LeaseKeeper } from './lease-keeper.ts';
 import { clearLostWal, lostWalError, markLostWal } from './lost-wal.ts';
+import { lostProposalError, type Offer, Proposals } from './proposals.ts';
+import { ReadBarriers, type ReadObserver } from './read-barriers.ts';
 import { removeReceived, Snapshots } from './snapshot.ts';
 import { REQUEST_TERM, requestedIndex } from './snapshot-request.ts';
 import type { Applied, StateMachine, View } from './state-machine.ts';
-import {
-  lostProposalError,
-  type Offer,
-  Proposals,
-  ReadBarriers,
-  type ReadObserver,
-  RequestIds,
-  Waiters,
-} from './waiting.ts';
+import { RequestIds, Waiters } from './waiting.ts';
 
 /** What the replica reports while it works; everything else is read from it when asked. */
 export interface ReplicaObserver extends ReadObserver, DurabilityObserver {
@@ -112,7 +107,7 @@ export class Replica {
   readonly #started: Bootstrapped;
   readonly #raft: Raft;
   readonly #times: Effective;
-  readonly #proposals = new Proposals();
+  readonly #proposals: Proposals;
   readonly #reads: ReadBarriers;
   readonly #appliedWaiters = new Waiters<{ readonly index: Index }>();
   readonly #transfers = new Waiters<{ readonly to: MemberId }>();
@@ -123,6 +118,9 @@ export class Replica {
   readonly #firstElection: FirstElection | null;
   #raisingNoSpace: Promise<void> | null = null;
   #messages: Message[] = [];
+  /** Proposals of other members that arrived during a leadership transfer. Raft would drop them. */
+  readonly #heldProposals: Message[] = [];
+  readonly #leaderListeners: (() => void)[] = [];
   #turnDue = false;
   /** What Raft has handed out to apply, from the next entry on. */
   #committed: readonly Entry[] = [];
@@ -177,6 +175,7 @@ export class Replica {
     this.#hasLostWalMarker = started.raft.abstains;
     this.#nowMs = clock.monotonic();
     this.#tickedMs = this.#nowMs;
+    this.#proposals = new Proposals(started.state.appliedTerm, config.heartbeatInterval);
     this.#reads = new ReadBarriers(this.requestIds, this.#times.requestTimeoutMs, observer);
     const failed = (error: unknown): void => this.#fail(error);
     this.#leases = new LeaseKeeper(clock, this.#times.electionTimeoutMs, async (id) => {
@@ -344,6 +343,11 @@ export class Replica {
     return this.#transfers.add({ to }, this.#options.clock.monotonic(), timeoutMs);
   }
 
+  /** Calls `listener` when a new leader is known, and again when its first entry is applied here. */
+  onLeaderChange(listener: () => void): void {
+    this.#leaderListeners.push(listener);
+  }
+
   /** Resolves when everything acknowledged before the call, anywhere, is visible here. */
   readBarrier(): Promise<void> {
     if (this.#phase !== 'running') return Promise.reject(errors.stopped);
@@ -497,10 +501,21 @@ export class Replica {
     for (const message of messages) this.#step(message);
     if (this.stopping.aborted) return;
     this.#passTime();
-    const context = this.#reads.open(this.#nowMs);
-    if (context !== null) this.#raft.requestRead(context);
+    if (this.#heldProposals.length > 0 && !this.#isHandingOver) {
+      for (const message of this.#heldProposals.splice(0)) this.#step(message);
+    }
+    this.#requestRead();
     this.#drainReady();
     this.#expire();
+  }
+
+  #requestRead(): void {
+    const context = this.#reads.open(this.#nowMs);
+    if (context !== null) this.#raft.requestRead(context);
+  }
+
+  get #isHandingOver(): boolean {
+    return this.#transfers.size > 0 && (this.#raft.isTransferring || this.lead === null);
   }
 
   #passTime(): void {
@@ -527,6 +542,10 @@ export class Replica {
   }
 
   #step(message: Message): void {
+    if (message.type === 'prop' && this.#isHandingOver) {
+      if (this.#heldProposals.length < limits.messagesQueuedMax) this.#heldProposals.push(message);
+      return;
+    }
     const wanted = requestedIndex(message);
     if (wanted !== null) this.#sendRequestedSnapshot(message.from, wanted);
     const refusal = wanted === null ? this.#raft.step(message) : null;
@@ -573,12 +592,12 @@ export class Replica {
     const untilMs = this.#nowMs + limits.turnMsMax;
     for (;;) {
       // In every round: the one before may have made somebody leader.
-      if (this.#raft.lead !== null) this.#proposals.offerTo(this.#raft);
+      if (this.#proposals.unaccepted > 0) this.#offerProposals();
       const ready = this.#raft.takeReady();
       if (ready.role !== null) this.#onRole(ready.role);
       if (ready.send.length > 0) this.#send(ready.send);
       if (ready.persist !== null) this.#persist(ready.persist);
-      for (const read of ready.reads) this.#reads.confirm(read.context, read.index);
+      for (const read of ready.reads) this.#reads.confirm(read.context, read.index, this.#nowMs);
       if (ready.apply.length > 0) this.#committed = ready.apply;
       const isApplying = this.#committed.length > 0;
       if (isApplying) this.#apply(untilMs);
@@ -589,6 +608,12 @@ export class Replica {
       break;
     }
     this.#durability.advance();
+  }
+
+  #offerProposals(): void {
+    const { lead } = this;
+    if (lead === null) return;
+    this.#proposals.offerTo(this.#raft, !this.isLeader && this.peers.checksProposalTerms(lead));
   }
 
   #send(messages: readonly Message[]): void {
@@ -633,6 +658,7 @@ export class Replica {
 
   #installed(): void {
     this.#snapshots.installed();
+    this.#proposals.snapshotInstalled();
     this.#options.observer.snapshotInstalled(this.applied);
     this.#tellPeers();
     this.#reads.release(this.applied);
@@ -674,6 +700,9 @@ export class Replica {
   }
 
   #releaseApplied(): void {
+    if (this.#proposals.reachedTerm(this.view().appliedTerm, this.#nowMs)) {
+      for (const listener of this.#leaderListeners) listener();
+    }
     for (const wait of this.#appliedWaiters.all()) {
       if (wait.index <= this.applied) this.#appliedWaiters.resolve(wait);
     }
@@ -690,6 +719,7 @@ export class Replica {
     if (applied.requestId === null) return;
     const asked = this.#proposals.outcomes.sinceMs(applied.requestId);
     if (asked !== null) {
+      this.#proposals.applied(applied.requestId);
       observer.requestAnswered(applied.kind, (nowMs - asked) / 1000);
       this.#isLogComplete = true;
       if (this.#raft.abstains) this.#raft.resumeVoting();
@@ -758,10 +788,12 @@ export class Replica {
 
   #onRole(role: NonNullable<Ready['role']>): void {
     this.#options.observer.roleChanged(role, this.memberId);
-    if (role.lead !== null && role.lead !== this.#lead) {
-      // etcd: what was asked of the former leader is lost, and so is what nobody was there for.
+    if (role.lead !== null) {
+      // Also if the same member leads in a new term: it has forgotten the reads of the old one.
       this.#reads.leaderChanged();
+      this.#requestRead();
       this.#leadElectedMs = this.#nowMs;
+      for (const listener of this.#leaderListeners) listener();
     }
     this.#lead = role.lead;
     if (role.state !== 'leader') this.#leases.follow();
@@ -770,10 +802,10 @@ export class Replica {
     }
   }
 
-  /** etcd: a proposal that no leader took ends as a deadline. */
   #timeoutOf(id: bigint, sinceMs: number): EtcdError {
     this.#options.observer.proposalFailed();
-    if (this.#proposals.withdraw(id)) return errors.deadlineExceeded;
+    const known = this.#proposals.withdraw(id);
+    if (known !== null) return known;
     return lostProposalError({
       sinceMs,
       electedMs: this.#leadElectedMs,
@@ -827,34 +859,5 @@ export class Replica {
     if (this.#snapshots.needsLog)
       this.#raft.trimLog(Number.POSITIVE_INFINITY, raftLogBytesAwaitedMax);
     else this.#raft.trimLog(catchUpEntries, bytesMax);
-  }
-}
-
-/**
- * The first election after a start. etcd: once enough others are in reach, a member need not wait
- * out the whole election timeout, since nobody can have been promised its silence.
- */
-class FirstElection {
-  readonly #electionTicks: number;
-  #isOver = false;
-
-  constructor(electionTicks: number) {
-    this.#electionTicks = electionTicks;
-  }
-
-  maybeHurry(raft: Raft, peers: Peers, voters: readonly MemberId[]): void {
-    if (this.#isOver || voters.length < 2) return;
-    if (raft.lead !== null) {
-      this.#isOver = true;
-      return;
-    }
-    const reached = voters.filter((id) => id === raft.id || peers.activeSinceMs(id) !== null);
-    if (2 * reached.length <= voters.length) return;
-    this.#isOver = true;
-    for (let i = 2; i < this.#electionTicks; i++) raft.tick();
-    // A cluster that was just founded has had no leader whose time might have to be waited out:
-    // its log is the entries that name its members.
-    const isFounding = raft.term === 1 && raft.lastIndex === voters.length;
-    if (isFounding && voters.every((id) => id >= raft.id)) raft.campaign();
   }
 }

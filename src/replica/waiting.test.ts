@@ -2,14 +2,9 @@ import { beforeEach, describe, expect, it } from 'vitest';
 import { bytesFromU64 } from '../base/bytes.ts';
 import { errors } from '../base/errors.ts';
 import type { MemberId } from '../base/types.ts';
-import {
-  type LostProposal,
-  lostProposalError,
-  Proposals,
-  ReadBarriers,
-  RequestIds,
-  Waiters,
-} from './waiting.ts';
+import { type LostProposal, lostProposalError, Proposals } from './proposals.ts';
+import { ReadBarriers } from './read-barriers.ts';
+import { RequestIds, Waiters } from './waiting.ts';
 
 describe('who waits', () => {
   it('waits no longer than its deadline, whenever others began', async () => {
@@ -47,7 +42,7 @@ function fakeRaft(state: 'leader' | 'follower', term: number) {
 
 describe('what only the leader of one term may append', () => {
   it('is taken by that leader', async () => {
-    const proposals = new Proposals();
+    const proposals = new Proposals(3, 100);
     const outcome = proposals.add(1n, { kind: 'normal', data, onlyInTerm: 3 }, 0, 10);
     const raft = fakeRaft('leader', 3);
     proposals.offerTo(raft);
@@ -60,7 +55,7 @@ describe('what only the leader of one term may append', () => {
     ['forwarded by a follower', fakeRaft('follower', 3)],
     ['appended in a later term', fakeRaft('leader', 5)],
   ])('is not %s', async (_how, raft) => {
-    const proposals = new Proposals();
+    const proposals = new Proposals(3, 100);
     const outcome = proposals.add(1n, { kind: 'normal', data, onlyInTerm: 3 }, 0, 10);
     const other = proposals.add(2n, { kind: 'normal', data }, 0, 10);
     proposals.offerTo(raft);
@@ -70,6 +65,60 @@ describe('what only the leader of one term may append', () => {
     proposals.outcomes.resolve(2n, 'done');
     await expect(other).resolves.toBe('done');
   });
+});
+
+describe('a forwarded proposal whose term has ended', () => {
+  function forwarded(isBound: boolean) {
+    const proposals = new Proposals(3, 100);
+    const outcome = proposals.add(1n, { kind: 'normal', data }, 0, 7000);
+    proposals.offerTo(fakeRaft('follower', 3), isBound);
+    return { proposals, outcome, next: fakeRaft('follower', 4) };
+  }
+
+  it('is proposed again once the log shows that it is lost, ahead of later ones', () => {
+    const { proposals, next } = forwarded(true);
+    const later = Buffer.from('later');
+    void proposals.add(2n, { kind: 'normal', data: later }, 0, 7000);
+    proposals.offerTo(next, true);
+    expect(next.taken).toEqual([]);
+    proposals.reachedTerm(4, 1000);
+    proposals.offerTo(next, true);
+    expect(next.taken).toEqual([data, later]);
+  });
+
+  it('is not proposed again if it was applied, even while its outcome is pending', () => {
+    const { proposals, next } = forwarded(true);
+    proposals.applied(1n);
+    proposals.reachedTerm(4, 1000);
+    proposals.offerTo(next, true);
+    expect(next.taken).toEqual([]);
+  });
+
+  it.each([
+    ['the former leader may pass it on', false],
+    ['a snapshot may contain it', true],
+  ])('fails with an unknown outcome if %s', async (_why, isBound) => {
+    const { proposals, outcome, next } = forwarded(isBound);
+    if (isBound) proposals.snapshotInstalled();
+    proposals.reachedTerm(4, 1000);
+    proposals.offerTo(next, true);
+    expect(next.taken).toEqual([]);
+    proposals.outcomes.expire(1099, (id) => proposals.withdraw(id));
+    expect(proposals.outcomes.size).toBe(1);
+    proposals.outcomes.expire(1100, (id) => proposals.withdraw(id));
+    await expect(outcome).rejects.toBe(errors.timeoutDueToLeaderFail);
+  });
+});
+
+it('holds a membership change until the new leader can take it', () => {
+  const proposals = new Proposals(3, 100);
+  const raft = fakeRaft('follower', 4);
+  void proposals.add(1n, { kind: 'conf-change', data }, 0, 7000);
+  proposals.offerTo(raft, true);
+  expect(raft.taken).toEqual([]);
+  proposals.reachedTerm(4, 0);
+  proposals.offerTo(raft, true);
+  expect(raft.taken).toEqual([data]);
 });
 
 let told: string[];
@@ -117,29 +166,55 @@ describe('reads', () => {
     const read = reads.join(nowMs);
     reads.open(nowMs);
     until(500);
-    reads.confirm(bytesFromU64(10n), 3);
+    reads.confirm(bytesFromU64(10n), 3, nowMs);
     reads.release(3);
     await read;
     told.length = 0;
-    reads.confirm(bytesFromU64(11n), 3);
+    reads.confirm(bytesFromU64(11n), 3, nowMs);
     expect(told).toEqual(['outdated 11']);
   });
 
   it('does not blame the leader for what is only slow to apply', async () => {
     const read = reads.join(nowMs);
     reads.open(nowMs);
-    reads.confirm(bytesFromU64(10n), 9);
+    reads.confirm(bytesFromU64(10n), 9, nowMs);
     until(1200);
     await expect(read).rejects.toBe(errors.timeout);
     expect(told).toEqual([]);
   });
 
-  it('counts reads that another leader ends', async () => {
-    const read = reads.join(nowMs);
-    reads.open(nowMs);
+  it('asks a new leader at once, with one request for all that wait', async () => {
+    const waiting = [1, 2, 3].map(() => {
+      const read = reads.join(nowMs);
+      reads.open(nowMs);
+      return read;
+    });
+    expect(reads.open(nowMs)).toBeNull();
     reads.leaderChanged();
-    await expect(read).rejects.toBe(errors.leaderChanged);
+    reads.confirm(reads.open(nowMs), 3, nowMs);
+    reads.release(3);
+    await Promise.all(waiting);
     expect(told).toEqual(['failed']);
+  });
+
+  it('does not confirm a read by the response to an earlier request', async () => {
+    const first = reads.join(nowMs);
+    const context = reads.open(nowMs);
+    const second = reads.join(nowMs);
+    reads.open(nowMs);
+    reads.confirm(context, 3, nowMs);
+    reads.release(3);
+    await first;
+    until(1200);
+    await expect(second).rejects.toBe(errors.timeout);
+  });
+
+  it('retries twice a second, however many reads wait', () => {
+    for (; nowMs <= 1000; nowMs++) {
+      void reads.join(nowMs);
+      reads.open(nowMs);
+    }
+    expect(told).toHaveLength(2);
   });
 });
 

@@ -42,6 +42,8 @@ export class Network {
   onVote: (machine: number) => void = () => {};
   /** Of a thousand streams with a whole state so many break off at each piece. */
   streamsBreak = 0;
+  /** A member that does not gets unbound proposals, and passes them on as Go's etcd does. */
+  checksProposalTerms: (id: MemberId) => boolean = () => true;
 
   constructor(timeline: Timeline, random: Random, trace: Trace) {
     this.timeline = timeline;
@@ -160,6 +162,10 @@ export class SimPeers implements Peers {
 
   activeSinceMs(id: MemberId): number | null {
     return this.#activeSince.get(id) ?? null;
+  }
+
+  checksProposalTerms(id: MemberId): boolean {
+    return this.#network.checksProposalTerms(id);
   }
 
   send(messages: readonly Message[]): void {

@@ -21,7 +21,6 @@ import { sizeOf } from './store/tree.ts';
 
 /** How often other members are asked again while v2 is in use. */
 const REFRESH_MS = 1000;
-const READ_ATTEMPTS = 3;
 const INCOMPLETE =
   'this member missed v2 entries while it, or the leader that sent it a snapshot, ran without ' +
   'v2 support; remove it from the cluster and add it again with an empty data directory';
@@ -63,14 +62,8 @@ export class Replication {
   }
 
   /** For quorum reads. Unlike etcd's, they add no entry to the log. */
-  async readBarrier(): Promise<void> {
-    for (let attempt = 1; ; attempt++) {
-      try {
-        return await this.#replica.readBarrier();
-      } catch (error) {
-        if (error !== errors.leaderChanged || attempt === READ_ATTEMPTS) throw error;
-      }
-    }
+  readBarrier(): Promise<void> {
+    return this.#replica.readBarrier();
   }
 
   /**

@@ -48,6 +48,17 @@ export class FakeCluster {
     return cluster;
   }
 
+  #leaderListener = (): void => {};
+
+  onLeaderChange(listener: () => void): void {
+    this.#leaderListener = listener;
+  }
+
+  elect(id: MemberId): void {
+    this.lead = id;
+    this.#leaderListener();
+  }
+
   readonly peers = {
     activeSinceMs: (id: MemberId): number | null => this.active.get(id) ?? null,
   };

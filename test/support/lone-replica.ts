@@ -39,6 +39,10 @@ export class SilentPeers implements Peers {
   }
   send(): void {}
   setMembers(): void {}
+  checksProposalTerms(): boolean {
+    return false;
+  }
+
   activeSinceMs(): number | null {
     return null;
   }

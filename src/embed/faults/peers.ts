@@ -94,6 +94,7 @@ export class PeerNetwork {
           members.filter(({ id }) => !this.strangers.has(id)),
           removed,
         ),
+      checksProposalTerms: (id) => inner.checksProposalTerms(id),
       activeSinceMs: (id) => (this.connects(self, this.#node(id)) ? inner.activeSinceMs(id) : null),
       close: () => inner.close(),
     };

@@ -6,7 +6,6 @@
  */
 
 import { must } from '../../base/assert.ts';
-import { errors } from '../../base/errors.ts';
 import { Exclusive } from '../../base/exclusive.ts';
 import type { LeaseId } from '../../base/types.ts';
 import type { EtcdClient } from '../../client/client.ts';
@@ -178,17 +177,11 @@ export class Group {
 
   /** Waits until `host` has every acknowledged write, unless it is cut off from the majority. */
   async catchUp(host: Host): Promise<Member> {
-    for (let attempt = 1; ; attempt++) {
-      const member = this.memberOf(host);
-      if (host.pause.isPaused) throw new ValueError(`${host.name} is paused: resume it first`);
-      const canAsk = this.isCluster ? hasQuorum(this, host) : member.replica.lead !== null;
-      try {
-        if (canAsk) await member.replica.readBarrier();
-        return member;
-      } catch (error) {
-        if (error !== errors.leaderChanged || attempt === ELECTIONS_WAITED) throw error;
-      }
-    }
+    const member = this.memberOf(host);
+    if (host.pause.isPaused) throw new ValueError(`${host.name} is paused: resume it first`);
+    const canAsk = this.isCluster ? hasQuorum(this, host) : member.replica.lead !== null;
+    if (canAsk) await member.replica.readBarrier();
+    return member;
   }
 
   /** Waits for a membership change to spread: a joining member may ask any other for the list. */

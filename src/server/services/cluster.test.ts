@@ -7,7 +7,7 @@ import { MemoryRows } from '../../../test/support/memory-rows.ts';
 import { FakeCaller } from '../../../test/support/services.ts';
 import { AuthStore } from '../../auth/auth-store.ts';
 import { type EtcdError, errors } from '../../base/errors.ts';
-import { createLeaderCalls } from '../../cluster/leader.ts';
+import { createLeaderCalls } from '../../cluster/leader-calls.ts';
 import { MemberChanges } from '../../cluster/member-changes.ts';
 import type { ResponseHeader } from '../../codec/gen/etcdserverpb.ts';
 import type { Member } from '../../replica/members.ts';
@@ -203,6 +203,16 @@ describe('a promotion', () => {
       expect(asked).toHaveLength(1);
     },
   );
+
+  it('succeeds if a leader promoted the learner and was lost before it responded', async () => {
+    fake.lead = memberId(2);
+    answer = () => Promise.reject(asked.length === 1 ? new Error('EOF') : errors.memberNotLearner);
+    const promoted = service.memberPromote({ id: memberId(4) });
+    await clock.settle();
+    fake.elect(memberId(3));
+    expect(ids((await promoted).members)).toContain(4n);
+    expect([asked.length, barriers]).toEqual([2, 1]);
+  });
 
   it('is tried again as long as the leader says less than that', async () => {
     fake.lead = memberId(2);

@@ -2,7 +2,7 @@
 
 import { EtcdError, errors } from '../../base/errors.ts';
 import type { MemberId } from '../../base/types.ts';
-import type { AskLeader } from '../../cluster/leader.ts';
+import type { AskLeader } from '../../cluster/leader-calls.ts';
 import { type MemberChanges, normalUrls } from '../../cluster/member-changes.ts';
 import type { Member as ClusterMember } from '../../codec/gen/etcdserverpb.ts';
 import type { Cluster } from '../../codec/gen/methods.ts';
@@ -100,10 +100,19 @@ export function createCluster(
     async memberPromote({ id }, caller) {
       // Who is known by a certificate cannot be told to another member; etcd cannot either.
       const token = caller === undefined ? null : tokenOf(caller);
+      const wasLearner = replica.view().members.get(id)?.isLearner === true;
+      let forwarded = 0;
+      // An earlier attempt may have succeeded at a leader that was lost before it responded.
+      const unlessDone = (isRetry: boolean) => async (error: unknown) => {
+        if (error !== errors.memberNotLearner || !wasLearner || !isRetry) throw error;
+        await replica.readBarrier();
+        return list();
+      };
       const members = await askLeader({
-        here: () => promote(id),
+        here: () => promote(id).catch(unlessDone(forwarded > 0)),
         notHere: errors.notLeader,
-        there: (url, signal) => peers.promote(url, id, token, signal),
+        there: (url, signal) =>
+          peers.promote(url, id, token, signal).catch(unlessDone(forwarded++ > 0)),
         answers: [errors.memberNotFound, errors.memberNotLearner, errors.learnerNotReady],
       });
       return answer(members);

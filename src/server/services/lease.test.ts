@@ -361,10 +361,13 @@ describe('a leader that was asleep', () => {
   it('does not tell times that it does not keep', async () => {
     await grant(id(7n));
     services.member.state.lessor.demote();
-    const told = services.lease.leaseTimeToLive({ id: id(7n), keys: false });
-    await expect(services.run(told)).rejects.toBe(errors.leaderChanged);
-    const missing = services.lease.leaseTimeToLive({ id: id(8n), keys: false });
-    expect(await services.run(missing)).toMatchObject({ ttl: -1 });
+    // Nor that a lease is missing: a new leader may not have applied its grant yet.
+    const told = [7n, 8n].map((one) =>
+      services.lease.leaseTimeToLive({ id: id(one), keys: false }).catch((error) => error),
+    );
+    await services.clock.settle();
+    await services.clock.advance(7000);
+    expect(await Promise.all(told)).toEqual([errors.timeout, errors.timeout]);
   });
 });
 

@@ -8,7 +8,7 @@ import type { Access as KeyAccess } from '../../auth/permissions.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { type Key, type LeaseId, NO_LEASE, type Revision } from '../../base/types.ts';
-import type { AskLeader } from '../../cluster/leader.ts';
+import type { AskLeader } from '../../cluster/leader-calls.ts';
 import type { LeaseTimes, PrimaryLeases } from '../../cluster/leases.ts';
 import type {
   LeaseKeepAliveRequest,
@@ -68,6 +68,7 @@ export function createLease(
    * A process that was stopped for a while may still believe that it leads, and must not renew
    * leases that the new leader lets expire. etcd asks no more once it has ticked again, and a
    * process that goes on ticks before it looks at requests; here only a quorum ends the doubt.
+   * If another member turns out to lead, the renewal is forwarded to it.
    */
   async function ensureLeadership(): Promise<void> {
     const silence = silences;
@@ -78,8 +79,7 @@ export function createLease(
       if (error instanceof EtcdError) throw errors.notPrimaryLessor;
       throw error;
     }
-    if (replica.lead !== replica.memberId) throw errors.notPrimaryLessor;
-    clearedSilence = Math.max(clearedSilence, silence);
+    if (replica.lead === replica.memberId) clearedSilence = Math.max(clearedSilence, silence);
   }
 
   function isDoubtful(): boolean {
@@ -91,14 +91,6 @@ export function createLease(
     if (!renewsFast || leaseOf(id) === null) await primary.caughtUp();
     await check();
     return primary.renew(id);
-  }
-
-  async function timeToLiveHere(id: LeaseId): Promise<LeaseTimes | null> {
-    try {
-      return await primary.timeToLive(id);
-    } catch (error) {
-      throw error === errors.notPrimaryLessor ? errors.leaderChanged : error;
-    }
   }
 
   const service: LeaseService = {
@@ -141,7 +133,8 @@ export function createLease(
       // concurrent revoke.
       const before = header();
       if (replica.lead === replica.memberId) await ensureLeadership();
-      else await check();
+      // The peer port does not know the caller, so a renewal is authorized before it is forwarded.
+      if (replica.lead !== replica.memberId) await check();
       const ttl = await askLeader({
         here: () => renewHere(id, check),
         notHere: errors.notPrimaryLessor,
@@ -156,9 +149,8 @@ export function createLease(
       const { revision } = access.auth;
       if (keys) await checkLeases(access, caller, 'read', () => [leaseOf(id)]);
       const found = await askLeader({
-        here: () => timeToLiveHere(id),
-        // etcd: who loses the leadership meanwhile says so, and clients ask again.
-        notHere: null,
+        here: () => primary.timeToLive(id),
+        notHere: errors.notPrimaryLessor,
         there: (url, signal) => peers.leaseTimeToLive(url, id, keys, signal),
         answers: [errors.leaseNotFound],
       }).catch(missingAs(null));

@@ -1,0 +1,172 @@
+/**
+ * Calls that only the leader can serve: lease renewals, lease TTLs and learner promotions. They run
+ * here if this member leads, and otherwise go to the leader's peer port. A call follows the
+ * leadership until the request times out: an attempt at a former leader is cancelled at once.
+ *
+ * Limit: calls that failed wait in one queue, and only one of them is retried per interval. The
+ * others follow when it succeeds or the leader changes, so retries do not grow with the load.
+ */
+
+import { AssertionError } from '../base/assert.ts';
+import { type EtcdError, errors } from '../base/errors.ts';
+import type { Clock, Stop } from '../base/ports.ts';
+import type { MemberId } from '../base/types.ts';
+import type { Member } from '../replica/members.ts';
+import type { Replica } from '../replica/replica.ts';
+
+interface LeaderCallsDeps {
+  readonly replica: Pick<Replica, 'memberId' | 'lead' | 'stopping' | 'onLeaderChange'> & {
+    view(): { readonly members: { get(id: MemberId): Member | null } };
+  };
+  readonly clock: Pick<Clock, 'every'>;
+  readonly requestTimeoutMs: number;
+}
+
+interface LeaderCall<T> {
+  /** Runs the call on this member, which leads. */
+  readonly here: () => Promise<T>;
+  /** The error of `here` after which the call is retried. All others are final. */
+  readonly notHere: EtcdError;
+  /** Sends the call to a peer URL of the leader. Must settle when the signal is aborted. */
+  readonly there: (url: string, signal: AbortSignal) => Promise<T>;
+  /** The errors of `there` that are final. After any other the call is retried. */
+  readonly answers: readonly EtcdError[];
+}
+
+/**
+ * Settles with the leader's response. When the request times out, rejects with `noLeader` if there
+ * is none and with `timeout` otherwise. Rejects with `stopped` when the member stops.
+ */
+export type AskLeader = <T>(call: LeaderCall<T>) => Promise<T>;
+
+/** `null`: the attempt failed, and the call is retried. */
+type Attempt<T> = Promise<{ readonly value: T } | null>;
+
+/** etcd: the pause after a leader that could not be reached. */
+const RETRY_MS = 50;
+
+export function createLeaderCalls({
+  replica,
+  clock,
+  requestTimeoutMs,
+}: LeaderCallsDeps): AskLeader {
+  const leader = (): Member | null =>
+    replica.lead === null ? null : replica.view().members.get(replica.lead);
+  const retries = new RetryQueue(clock);
+  /** The member that each attempt in flight was sent to. */
+  const attempts = new Map<AbortController, MemberId>();
+  let changes = 0;
+  replica.onLeaderChange(() => {
+    changes++;
+    for (const [attempt, to] of attempts) if (to !== replica.lead) attempt.abort();
+    retries.releaseAll();
+  });
+
+  async function here<T>(call: LeaderCall<T>): Attempt<T> {
+    if (replica.lead !== replica.memberId) return null;
+    try {
+      return { value: await call.here() };
+    } catch (error) {
+      if (error !== call.notHere) throw error;
+      return null;
+    }
+  }
+
+  async function there<T>(call: LeaderCall<T>, signal: AbortSignal): Attempt<T> {
+    const target = leader();
+    if (target === null || target.id === replica.memberId) return null;
+    const attempt = new AbortController();
+    const cancel = (): void => attempt.abort();
+    attempts.set(attempt, target.id);
+    signal.addEventListener('abort', cancel);
+    try {
+      return await atAnyUrl(call, target.peerUrls, attempt.signal);
+    } finally {
+      attempts.delete(attempt);
+      signal.removeEventListener('abort', cancel);
+    }
+  }
+
+  async function untilAnswered<T>(call: LeaderCall<T>, signal: AbortSignal): Promise<T> {
+    for (let isRetry = false; !signal.aborted; isRetry = true) {
+      const before = changes;
+      const response = (await there(call, signal)) ?? (await here(call));
+      if (response !== null) {
+        if (isRetry) retries.releaseAll();
+        return response.value;
+      }
+      if (changes === before) await retries.wait(signal);
+    }
+    if (replica.stopping.aborted) throw errors.stopped;
+    throw leader() === null ? errors.noLeader : errors.timeout;
+  }
+
+  return async (call) => {
+    if (replica.stopping.aborted) throw errors.stopped;
+    // The usual case needs no timer.
+    const response = await here(call);
+    if (response !== null) return response.value;
+    if (replica.stopping.aborted) throw errors.stopped;
+    const over = new AbortController();
+    const end = (): void => over.abort();
+    const stopClock = clock.every(requestTimeoutMs, end);
+    replica.stopping.addEventListener('abort', end);
+    try {
+      return await untilAnswered(call, over.signal);
+    } finally {
+      stopClock();
+      replica.stopping.removeEventListener('abort', end);
+    }
+  };
+}
+
+async function atAnyUrl<T>(
+  call: LeaderCall<T>,
+  urls: readonly string[],
+  signal: AbortSignal,
+): Attempt<T> {
+  for (const url of urls) {
+    try {
+      return { value: await call.there(url, signal) };
+    } catch (error) {
+      if (error instanceof AssertionError || call.answers.some((one) => one === error)) throw error;
+    }
+    if (signal.aborted) break;
+  }
+  return null;
+}
+
+/** Releases the call that has waited longest, once per `RETRY_MS`. */
+class RetryQueue {
+  readonly #clock: Pick<Clock, 'every'>;
+  readonly #waiting = new Set<() => void>();
+  #stopTimer: Stop | null = null;
+
+  constructor(clock: Pick<Clock, 'every'>) {
+    this.#clock = clock;
+  }
+
+  /** Also resolves when the signal is aborted. */
+  wait(signal: AbortSignal): Promise<void> {
+    if (signal.aborted) return Promise.resolve();
+    return new Promise((resolve) => {
+      const release = (): void => {
+        signal.removeEventListener('abort', release);
+        this.#waiting.delete(release);
+        resolve();
+        if (this.#waiting.size > 0) return;
+        this.#stopTimer?.();
+        this.#stopTimer = null;
+      };
+      signal.addEventListener('abort', release);
+      this.#waiting.add(release);
+      this.#stopTimer ??= this.#clock.every(RETRY_MS, () =>
+        this.#waiting.values().next().value?.(),
+      );
+    });
+  }
+
+  releaseAll(): void {
+    for (const release of this.#waiting) release();
+  }
+}

@@ -1,0 +1,131 @@
+/**
+ * Linearizable reads: each waits for a ReadIndex response, and then until that index is applied.
+ *
+ * A response confirms every read that began before its request was sent. So one retry serves all
+ * waiting reads, whether the leader is slow or has changed.
+ */
+
+import { bytesFromU64 } from '../base/bytes.ts';
+import { type EtcdError, errors } from '../base/errors.ts';
+import type { Index } from '../base/types.ts';
+import { type RequestIds, Waiters } from './waiting.ts';
+
+/** All reads of one turn. They share one request and one promise. */
+interface Round {
+  /** The number of its first request. A response to that or a later one confirms it. */
+  readonly request: number;
+  /** Set once a quorum has confirmed the leader: the read may run when this much is applied. */
+  index: Index | null;
+}
+
+export interface ReadObserver {
+  /** No response came for a while: the request is sent again. */
+  readIndexRetried(id: bigint, retryMs: number): void;
+  /** Reads timed out without a response. */
+  readIndexTimedOut(): void;
+  /** A response came that no read waits for any more. */
+  readIndexOutdated(id: bigint): void;
+  /** A request was lost with its leader, and is sent to the new one. */
+  readIndexFailed(): void;
+}
+
+/** etcd: how long a response is waited for before the request is sent again. */
+const RETRY_MS = 500;
+
+export class ReadBarriers {
+  readonly #ids: Pick<RequestIds, 'next'>;
+  readonly #timeoutMs: number;
+  readonly #observer: ReadObserver;
+  /** Oldest first, so the confirmed ones come before the others. */
+  readonly #rounds = new Waiters<Round>();
+  /** The round that the next turn opens. */
+  #joining: Promise<void> | null = null;
+  /** The newest round, while it waits for a response. */
+  #unconfirmed: Round | null = null;
+  /** The number of each request that a round still waits for, by ID, oldest first. */
+  readonly #requests = new Map<bigint, number>();
+  #sent = 0;
+  #lastId = 0n;
+  #retryAtMs = 0;
+  #hasNewLeader = false;
+
+  constructor(ids: Pick<RequestIds, 'next'>, timeoutMs: number, observer: ReadObserver) {
+    this.#ids = ids;
+    this.#timeoutMs = timeoutMs;
+    this.#observer = observer;
+  }
+
+  join(nowMs: number): Promise<void> {
+    if (this.#joining === null) {
+      if (this.#unconfirmed === null) this.#retryAtMs = nowMs + RETRY_MS;
+      this.#unconfirmed = { request: this.#sent + 1, index: null };
+      this.#joining = this.#rounds.add(this.#unconfirmed, nowMs, this.#timeoutMs);
+    }
+    return this.#joining;
+  }
+
+  /** The context of the ReadIndex request that is due, or `null` if none is. */
+  open(nowMs: number): Uint8Array | null {
+    const isDue = this.#joining !== null || this.#hasNewLeader;
+    this.#joining = null;
+    this.#hasNewLeader = false;
+    if (this.#unconfirmed === null) return null;
+    if (nowMs >= this.#retryAtMs) {
+      this.#retryAtMs = nowMs + RETRY_MS;
+      this.#observer.readIndexRetried(this.#lastId, RETRY_MS);
+    } else if (!isDue) return null;
+    this.#lastId = this.#ids.next();
+    this.#requests.set(this.#lastId, ++this.#sent);
+    return bytesFromU64(this.#lastId);
+  }
+
+  confirm(context: Uint8Array, index: Index, nowMs: number): void {
+    const id = Buffer.from(context).readBigUInt64BE(0);
+    const request = this.#requests.get(id);
+    if (request === undefined) return this.#observer.readIndexOutdated(id);
+    this.#retryAtMs = nowMs + RETRY_MS;
+    for (const round of this.#rounds.all()) {
+      if (round.request > request) break;
+      round.index ??= index;
+    }
+    this.#forgetUpTo(request);
+  }
+
+  /** Resolves the confirmed reads that `applied` has caught up with. */
+  release(applied: Index): void {
+    for (const round of this.#rounds.all()) {
+      if (round.index === null) return;
+      if (round.index <= applied) this.#rounds.resolve(round);
+    }
+  }
+
+  /** The next `open` asks the new leader. An index that was confirmed stays valid. */
+  leaderChanged(): void {
+    if (this.#requests.size === 0) return;
+    this.#hasNewLeader = true;
+    this.#observer.readIndexFailed();
+  }
+
+  expire(nowMs: number): void {
+    this.#rounds.expire(nowMs, ({ request, index }) => {
+      if (index === null) this.#observer.readIndexTimedOut();
+      this.#forgetUpTo(request);
+      return errors.timeout;
+    });
+  }
+
+  rejectAll(error: EtcdError): void {
+    this.#rounds.rejectAll(error);
+  }
+
+  /** The rounds up to `request` need no response any more. */
+  #forgetUpTo(request: number): void {
+    if (this.#unconfirmed !== null && this.#unconfirmed.request <= request) {
+      this.#unconfirmed = null;
+    }
+    for (const [id, number] of this.#requests) {
+      if (number > request && this.#unconfirmed !== null) return;
+      this.#requests.delete(id);
+    }
+  }
+}
