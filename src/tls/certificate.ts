@@ -20,20 +20,6 @@ interface CertificateNames {
   readonly dnsNames: readonly string[];
 }
 
-/**
- * The peer's certificate and all that were sent with it. Safety: on a socket's certificate,
- * `issuerCertificate` is merely the next one that was sent, so the peer chooses the order. Before
- * Node 24, only the first call of `getPeerX509Certificate()` returns them.
- */
-export function presentedWith(leaf: X509Certificate): readonly X509Certificate[] {
-  const presented = [leaf];
-  for (let next = leaf.issuerCertificate; next !== undefined; next = next.issuerCertificate) {
-    if (presented.includes(next)) break;
-    presented.push(next);
-  }
-  return presented;
-}
-
 export function namesOf(cert: X509Certificate): CertificateNames {
   const ipAddresses: string[] = [];
   const dnsNames: string[] = [];

@@ -5,8 +5,7 @@
  * too, except where subjects are ambiguous: it picks an issuer by subject and tries no other.
  */
 
-import { X509Certificate } from 'node:crypto';
-import { presentedWith } from './certificate.ts';
+import type { X509Certificate } from 'node:crypto';
 import {
   type ChainVerdict,
   chainError,
@@ -17,8 +16,9 @@ import {
 } from './go-errors.ts';
 import { permitsNames } from './name-constraints.ts';
 import { oid, type ParsedCertificate, parseCertificate } from './parsed-certificate.ts';
+import type { Presented } from './presented.ts';
 import type { Trust } from './trust.ts';
-import { DerError } from './x509.ts';
+import { DerError, loadCertificate } from './x509.ts';
 
 export interface ChainTerms {
   readonly trust: Trust;
@@ -41,10 +41,10 @@ const ANY_USAGE = oid('2.5.29.37.0');
 const ANY_POLICY = oid('2.5.29.32.0');
 
 /** Why the peer is refused, in Go's words; null if it is accepted. */
-export function chainProblem(cert: X509Certificate, terms: ChainTerms): string | null {
+export function chainProblem(presented: Presented, terms: ChainTerms): string | null {
   let search: PathSearch;
   try {
-    search = new PathSearch(cert, terms);
+    search = new PathSearch(presented, terms);
   } catch (error) {
     if (!(error instanceof DerError)) throw error;
     return `tls: failed to parse ${terms.role} certificate: x509: ${error.message}`;
@@ -59,7 +59,9 @@ export function chainProblem(cert: X509Certificate, terms: ChainTerms): string |
     if (verdict.code === 'CERT_SIGNATURE_FAILURE') return WRONG_ISSUER;
     if (trust.hasNamesakes) return null;
   }
-  return paths.some((path) => isAmbiguous(path, trust)) ? null : chainError(verdict, cert, nowMs);
+  return paths.some((path) => isAmbiguous(path, trust))
+    ? null
+    : chainError(verdict, presented[0], nowMs);
 }
 
 /** Whether a CA has the subject of the certificate that it signed, or of another trusted one. */
@@ -80,10 +82,11 @@ class PathSearch {
   #problem: string | null = null;
 
   /** Throws `DerError` if Go cannot parse one of the presented certificates, needed or not. */
-  constructor(leaf: X509Certificate, terms: ChainTerms) {
+  constructor(presented: Presented, terms: ChainTerms) {
+    const [leaf] = presented;
     this.#terms = terms;
     this.#leaf = parseCertificate(leaf.raw);
-    const unique = new Map(presentedWith(leaf).map((cert) => [cert.fingerprint256, cert]));
+    const unique = new Map(presented.map((cert) => [cert.fingerprint256, cert]));
     for (const [fingerprint, cert] of unique) {
       const parsed = fingerprint === leaf.fingerprint256 ? this.#leaf : parseCertificate(cert.raw);
       if (parsed.flaw !== null) throw new DerError(parsed.flaw);
@@ -170,7 +173,7 @@ function x509Of(
   cert: ParsedCertificate,
   presented: ReadonlyMap<ParsedCertificate, X509Certificate>,
 ): X509Certificate {
-  const x509 = presented.get(cert) ?? loaded.get(cert) ?? new X509Certificate(cert.raw);
+  const x509 = presented.get(cert) ?? loaded.get(cert) ?? loadCertificate(cert.raw);
   loaded.set(cert, x509);
   return x509;
 }

@@ -6,8 +6,8 @@ import tls, { createServer } from 'node:tls';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { Authority, type Certificate, Usage } from '../../test/support/certificates.ts';
 import { silentLog } from '../log/log.ts';
-import { presentedWith } from './certificate.ts';
 import { ClientTls } from './client-tls.ts';
+import { takePresented } from './presented.ts';
 import { NO_TLS, type TlsInfo } from './tls-info.ts';
 
 let authority: Authority;
@@ -40,9 +40,9 @@ const clientOf = (more: Partial<TlsInfo> = {}): ClientTls =>
 /** A member with this certificate, that asks for one and takes any. */
 async function serve({ cert, key }: Certificate): Promise<void> {
   server = createServer({ cert, key, requestCert: true, rejectUnauthorized: false }, (socket) => {
-    const leaf = socket.getPeerX509Certificate();
-    seen.push(leaf?.subject);
-    presented = leaf === undefined ? '' : presentedWith(leaf).join('');
+    const chain = takePresented(socket);
+    seen.push(chain?.[0].subject);
+    presented = chain?.join('') ?? '';
     socket.on('error', () => undefined);
     socket.end();
   });

@@ -4,12 +4,13 @@
  */
 
 import type { LookupFunction, Socket } from 'node:net';
-import { connect, type SecureContext, type TLSSocket } from 'node:tls';
+import type { SecureContext, TLSSocket } from 'node:tls';
 import { limits } from '../base/limits.ts';
 import type { Log } from '../log/log.ts';
 import { serverProblem } from './dial.ts';
 import { handshakeError } from './go-errors.ts';
 import { Material, TlsError, trustOf } from './material.ts';
+import { connectTls, takePresented } from './presented.ts';
 import { allowedProblem, hasCertificate, settingsProblem, type TlsInfo } from './tls-info.ts';
 
 export interface Target {
@@ -54,13 +55,11 @@ export class ClientTls {
     let secureContext: SecureContext;
     try {
       secureContext = this.#material.context();
-      socket = connect({
+      socket = connectTls({
         ...(path === null ? { host, port, ...from } : { path }),
         // An address is not sent as a name.
         ...(/^[\d.]+$|:/.test(host) ? {} : { servername: host }),
         secureContext,
-        // The verdict is ours, in Go's words, below.
-        rejectUnauthorized: false,
       });
     } catch (error) {
       if (!(error instanceof TlsError)) throw error;
@@ -87,12 +86,12 @@ export class ClientTls {
 
   /** etcd: a member with a certificate of its own making believes everybody. */
   #problem(socket: TLSSocket, host: string, context: SecureContext): string | null {
-    const cert = socket.getPeerX509Certificate();
-    if (cert === undefined) return 'tls: no certificate';
+    const presented = takePresented(socket);
+    if (presented === null) return 'tls: no certificate';
     const problem = this.#info.selfSigned
       ? null
-      : serverProblem(socket, cert, host, trustOf(context), this.#now());
-    return problem ?? allowedProblem(this.#info, cert);
+      : serverProblem(socket, presented, host, trustOf(context), this.#now());
+    return problem ?? allowedProblem(this.#info, presented[0]);
   }
 }
 

@@ -1,6 +1,5 @@
 /** TLS connections to a server, for the client, etcdctl, the proxies and discovery. */
 
-import type { X509Certificate } from 'node:crypto';
 import { Agent } from 'node:https';
 import { type ConnectionOptions, connect, type SecureContext, type TLSSocket } from 'node:tls';
 import type { Log } from '../log/log.ts';
@@ -8,6 +7,7 @@ import { hostnameProblem, realTimeMs } from './certificate.ts';
 import { chainProblem } from './chain.ts';
 import { chainError, chainVerdict } from './go-errors.ts';
 import { Material, TlsError, trustOf } from './material.ts';
+import { connectTls, type Presented, takePresented } from './presented.ts';
 import { hasCertificate, NO_TLS, settingsProblem } from './tls-info.ts';
 import { certificatesIn, Trust } from './trust.ts';
 
@@ -50,17 +50,17 @@ export function connectVerified(options: ConnectionOptions, host: string): TLSSo
   const { secureContext, ca, cert: own } = options;
   const trust = secureContext ? trustOf(secureContext) : trustIn(ca);
   const isOneFile = typeof own === 'string' || Buffer.isBuffer(own);
-  const socket = connect({
+  const all = {
     ...options,
     ...(trust && isOneFile && { cert: trust.toPresent(own.toString()) }),
-    rejectUnauthorized: false,
-  });
-  if (options.rejectUnauthorized === false) return socket;
+  };
+  if (options.rejectUnauthorized === false) return connect(all);
+  const socket = connectTls(all);
   return socket.once('secureConnect', () => {
     const name = options.servername || host;
-    const cert = socket.getPeerX509Certificate();
-    const problem = cert
-      ? serverProblem(socket, cert, name, trust, realTimeMs())
+    const presented = takePresented(socket);
+    const problem = presented
+      ? serverProblem(socket, presented, name, trust, realTimeMs())
       : 'tls: no certificate';
     if (problem !== null) socket.destroy(new TlsError(problem));
   });
@@ -76,16 +76,17 @@ export function verifyingAgent(): Agent {
 /** `trust` is null if only Node knows the trusted CAs; then OpenSSL alone decides on the chain. */
 export function serverProblem(
   socket: TLSSocket,
-  cert: X509Certificate,
+  presented: Presented,
   host: string,
   trust: Trust | null,
   nowMs: number,
 ): string | null {
+  const [cert] = presented;
   const verdict = chainVerdict(socket);
   const problem =
     trust === null
       ? verdict && chainError(verdict, cert, nowMs)
-      : chainProblem(cert, { trust, role: 'server', nowMs, verdict });
+      : chainProblem(presented, { trust, role: 'server', nowMs, verdict });
   if (problem !== null) return problem;
   const foreign = hostnameProblem(cert, host);
   return foreign === null ? null : `tls: failed to verify certificate: ${foreign}`;

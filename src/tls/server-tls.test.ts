@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
 import { type ConnectionOptions, connect as connectTls, type TLSSocket } from 'node:tls';
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import {
   Authority,
   type Certificate,
@@ -14,6 +14,7 @@ import { SAVED_AS } from '../../test/support/saved-files.ts';
 import { quietBoundary, takeUnexpected } from '../../test/support/unexpected.ts';
 import { Receiving } from '../base/receiving.ts';
 import { createLog } from '../log/lines.ts';
+import { thisNode } from './presented.ts';
 import { type Protocols, ServerTls, type ServerTlsOptions } from './server-tls.ts';
 import { NO_TLS, type TlsInfo } from './tls-info.ts';
 import { der, Tag } from './x509.ts';
@@ -444,6 +445,17 @@ describe('what is no handshake', () => {
     await closed(socket);
     clearInterval(drip);
     expect(sent).toBeLessThan(100);
+  });
+
+  it('ends also if a recorded handshake goes on slowly after the hello', async () => {
+    vi.spyOn(thisNode, 'leaksChains', 'get').mockReturnValueOnce(true);
+    onTestFinished(() => void vi.restoreAllMocks());
+    await serve({ handshakeMsMax: 500 });
+    const socket = plain(Buffer.concat([await helloOf(), Buffer.from('1703034000', 'hex')]));
+    const drip = setInterval(() => socket.write('x'), 10);
+    await closed(socket.resume());
+    clearInterval(drip);
+    expect((await rejection())['error']).toMatch(/i\/o timeout$/);
   });
 });
 

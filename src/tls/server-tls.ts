@@ -12,24 +12,19 @@
 
 import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
-import { TLSSocket } from 'node:tls';
+import type { TLSSocket } from 'node:tls';
 import { must } from '../base/assert.ts';
 import type { Boundary } from '../base/boundary.ts';
 import { limits } from '../base/limits.ts';
 import type { Receiving } from '../base/receiving.ts';
 import { peerName } from '../h2/peer-name.ts';
 import type { Log, LogFields } from '../log/log.ts';
-import {
-  commonNameOf,
-  namesOf,
-  presentedWith,
-  type Resolver,
-  sourceProblem,
-} from './certificate.ts';
+import { commonNameOf, namesOf, type Resolver, sourceProblem } from './certificate.ts';
 import { type ChainTerms, chainProblem } from './chain.ts';
 import { ClientHello } from './client-hello.ts';
 import { type ChainVerdict, chainVerdict, handshakeError } from './go-errors.ts';
 import { FileBacked, Material, TlsError, trustOf } from './material.ts';
+import { acceptTls, type Presented, takePresented } from './presented.ts';
 import { allowedProblem, settingsProblem, type TlsInfo } from './tls-info.ts';
 import type { Trust } from './trust.ts';
 import { DerError, revokedSerials, serialKey } from './x509.ts';
@@ -137,10 +132,11 @@ export class ServerTls {
     chain: Pick<ChainTerms, 'trust' | 'verdict'>,
     onSecure: OnSecure,
   ): Promise<void> {
-    const cert = this.#demandsCertificate ? socket.getPeerX509Certificate() : undefined;
+    const presented = this.#demandsCertificate ? takePresented(socket) : null;
+    const cert = presented?.[0];
     if (this.#demandsCertificate) {
-      if (cert === undefined) return handshake.refuse("tls: client didn't provide a certificate");
-      const problem = await this.#problem(cert, chain, socket);
+      if (presented === null) return handshake.refuse("tls: client didn't provide a certificate");
+      const problem = await this.#problem(presented, chain, socket);
       if (problem !== null) return handshake.refuse(problem, cert);
     }
     if (!handshake.succeed()) return;
@@ -150,12 +146,13 @@ export class ServerTls {
 
   /** What is wrong with a client's certificate, in etcd's order. */
   async #problem(
-    cert: X509Certificate,
+    presented: Presented,
     chain: Pick<ChainTerms, 'trust' | 'verdict'>,
     socket: TLSSocket,
   ): Promise<string | null> {
     const { info, checksSource, now, resolver = NO_RESOLVER } = this.#options;
-    const invalid = chainProblem(cert, { ...chain, role: 'client', nowMs: now() });
+    const [cert] = presented;
+    const invalid = chainProblem(presented, { ...chain, role: 'client', nowMs: now() });
     if (invalid !== null) return invalid;
     const notAllowed = allowedProblem(info, cert);
     if (notAllowed !== null) return notAllowed;
@@ -163,11 +160,11 @@ export class ServerTls {
       const foreign = await sourceProblem(cert, socket.remoteAddress, resolver);
       if (foreign !== null) return foreign;
     }
-    return this.#revocation(cert);
+    return this.#revocation(presented);
   }
 
   /** etcd: every presented certificate counts, and an unreadable list refuses everybody. */
-  #revocation(leaf: X509Certificate): string | null {
+  #revocation(presented: Presented): string | null {
     if (this.#revoked === null) return null;
     let revoked: ReadonlySet<string>;
     try {
@@ -176,7 +173,7 @@ export class ServerTls {
       if (error instanceof TlsError || error instanceof DerError) return error.message;
       throw error;
     }
-    for (const cert of presentedWith(leaf)) {
+    for (const cert of presented) {
       const serial = serialKey(cert.serialNumber);
       if (revoked.has(serial)) return `transport: certificate serial ${serial} revoked`;
     }
@@ -232,8 +229,6 @@ class Handshake {
       bytes += chunk.length;
       const isComplete = hello.add(chunk);
       if (!isComplete && bytes > HELLO_BYTES_MAX) return this.refuse(tooLong(bytes));
-      // Whatever is received begins the silence anew, and not the time for all of it.
-      raw.setTimeout(this.#leftMs());
       if (!isComplete) return;
       raw.off('data', onData);
       raw.pause();
@@ -243,17 +238,18 @@ class Handshake {
     raw.setTimeout(msMax);
     raw.on('timeout', late);
     raw.on('close', () => this.refuse('EOF'));
+    raw.on('data', this.#keepDeadline);
     raw.on('data', onData);
     raw.resume();
   }
 
-  #leftMs(): number {
-    return Math.max(1, this.#endsMs - performance.now());
-  }
+  /** Received bytes restart a socket's timeout, but must not extend the handshake's. */
+  readonly #keepDeadline = (): void => {
+    this.#raw.setTimeout(Math.max(1, this.#endsMs - performance.now()));
+  };
 
   begin({ secureContext, demandsCertificate, protocols }: HandshakeTerms): void {
-    const socket = new TLSSocket(this.#raw, {
-      isServer: true,
+    const socket = acceptTls(this.#raw, {
       secureContext,
       requestCert: demandsCertificate,
       rejectUnauthorized: demandsCertificate,
@@ -279,7 +275,7 @@ class Handshake {
   succeed(): boolean {
     if (this.#isOver) return false;
     this.#end();
-    this.#raw.setTimeout(0);
+    this.#raw.off('data', this.#keepDeadline).setTimeout(0);
     return true;
   }
 

@@ -7,7 +7,7 @@ import tls from 'node:tls';
 import { normalizePem } from '../config/pem.ts';
 import { realTimeMs } from './certificate.ts';
 import { type ParsedCertificate, parseCertificate } from './parsed-certificate.ts';
-import { DerError } from './x509.ts';
+import { DerError, loadCertificate } from './x509.ts';
 
 export class Trust {
   /** PEM. */
@@ -47,7 +47,7 @@ export class Trust {
     if (leaf === undefined || !source.hasNamesakes) return cert;
     const cas = source.certificates
       .filter(({ flaw, keyProblem, notAfter }) => !flaw && !keyProblem && notAfter > realTimeMs())
-      .map(({ raw }) => new X509Certificate(raw));
+      .map(({ raw }) => loadCertificate(raw));
     const chain = new Set([new X509Certificate(leaf)]);
     for (const below of chain) {
       for (const ca of cas) {

@@ -2,7 +2,7 @@
  * Of X.509 what Node has not: revocation lists, and the certificate that a member makes for itself.
  */
 
-import { createHash, generateKeyPairSync, randomBytes, sign } from 'node:crypto';
+import { createHash, generateKeyPairSync, randomBytes, sign, X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 import { must } from '../base/assert.ts';
 
@@ -242,6 +242,11 @@ function addressBytes(address: string): Buffer {
   const zeros = Array<string>(8 - left.length - right.length).fill('0');
   const all = [...left, ...zeros, ...right].map((group) => group.padStart(4, '0'));
   return Buffer.from(all.join(''), 'hex');
+}
+
+/** Safety: given DER, Node looks for PEM first, and would find it inside an extension. */
+export function loadCertificate(raw: Buffer): X509Certificate {
+  return new X509Certificate(pem('CERTIFICATE', raw));
 }
 
 function pem(label: string, bytes: Buffer): string {

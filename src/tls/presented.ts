@@ -1,0 +1,98 @@
+/**
+ * The certificates that the other end of a TLS connection presented.
+ *
+ * Only `getPeerX509Certificate()` returns all of them; `getPeerCertificate(true)` omits those that
+ * OpenSSL does not link to the leaf. But in Node 20, 22 and early releases of later lines, it takes
+ * every certificate after the leaf out of the session and never frees it. Once a process has seen
+ * that happen, its new connections record their handshake and read the certificates from there.
+ */
+
+import type { X509Certificate } from 'node:crypto';
+import { connect as connectPlain, type NetConnectOpts, type Socket } from 'node:net';
+import type { Duplex } from 'node:stream';
+import { type ConnectionOptions, connect, TLSSocket, type TLSSocketOptions } from 'node:tls';
+import { HandshakeRecording } from './handshake-recording.ts';
+import { tapped } from './tapped-socket.ts';
+import { loadCertificate } from './x509.ts';
+
+/** Safety: the peer has proved that it holds the key of the first. It chose the others freely. */
+export type Presented = readonly [X509Certificate, ...X509Certificate[]];
+
+/** Null until a peer has sent more than its leaf. Tests set it, to take either path on any Node. */
+export const thisNode: { leaksChains: boolean | null } = { leaksChains: null };
+
+/** Each stops a recording and returns it. */
+const recordings = new WeakMap<TLSSocket, () => HandshakeRecording>();
+
+/** The server's end of a connection. With `requestCert`, `takePresented` must follow. */
+export function acceptTls(raw: Socket, options: TLSSocketOptions): TLSSocket {
+  const secure = (transport: Duplex): TLSSocket =>
+    new TLSSocket(transport as Socket, { ...options, isServer: true });
+  return options.requestCert && thisNode.leaksChains
+    ? recorded(raw, 'CLIENT', secure)
+    : secure(raw);
+}
+
+/** `tls.connect` that accepts any server. `takePresented` and a verification must follow. */
+export function connectTls(options: ConnectionOptions): TLSSocket {
+  const unverified = { ...options, rejectUnauthorized: false };
+  if (!thisNode.leaksChains) return connect(unverified);
+  const raw = (options.socket as Socket | undefined) ?? connectPlain(options as NetConnectOpts);
+  try {
+    return recorded(raw, 'SERVER', (socket) => connect({ ...unverified, socket }));
+  } catch (error) {
+    raw.destroy();
+    throw error;
+  }
+}
+
+function recorded(
+  raw: Socket,
+  peer: 'CLIENT' | 'SERVER',
+  secure: (transport: Duplex) => TLSSocket,
+): TLSSocket {
+  const recording = new HandshakeRecording();
+  const onData = (chunk: Buffer): void => recording.add(chunk);
+  const onKey = (line: Buffer): void => {
+    const [label, , secret = ''] = line.toString().trim().split(' ');
+    if (label === `${peer}_HANDSHAKE_TRAFFIC_SECRET`) recording.secret = Buffer.from(secret, 'hex');
+  };
+  // Before TLS gets the chunk, which may complete the handshake.
+  raw.on('data', onData);
+  const socket = tapped(raw, secure).on('keylog', onKey);
+  recordings.set(socket, () => {
+    recordings.delete(socket);
+    raw.off('data', onData);
+    socket.off('keylog', onKey);
+    return recording;
+  });
+  return socket;
+}
+
+/** To be called once, when the handshake is complete. Null if the peer presented nothing. */
+export function takePresented(socket: TLSSocket): Presented | null {
+  const recording = recordings.get(socket)?.();
+  // Safety: a resumed session remembers the leaf, but not what was sent with it.
+  if (socket.isSessionReused()) return null;
+  const sent = recording?.certificates(socket.getCipher().standardName) ?? null;
+  if (sent === null) return fromNode(socket);
+  const [leaf, ...rest] = sent.map(loadCertificate);
+  // Safety: only OpenSSL knows whose key signed the handshake.
+  const proven: Buffer | undefined = socket.getPeerCertificate().raw;
+  return leaf !== undefined && proven?.equals(leaf.raw) ? [leaf, ...rest] : null;
+}
+
+/** On a socket's certificate, `issuerCertificate` is merely the next one that was sent. */
+function fromNode(socket: TLSSocket): Presented | null {
+  const leaf = socket.getPeerX509Certificate();
+  if (leaf === undefined) return null;
+  const presented: [...Presented] = [leaf];
+  for (let next = leaf.issuerCertificate; next !== undefined; next = next.issuerCertificate) {
+    if (presented.includes(next)) break;
+    presented.push(next);
+  }
+  if (presented.length > 1) {
+    thisNode.leaksChains ??= socket.getPeerX509Certificate()?.issuerCertificate === undefined;
+  }
+  return presented;
+}

@@ -1,0 +1,59 @@
+/**
+ * A TLS socket whose encrypted input can be observed. Given a `net.Socket`, Node reads from it in
+ * native code; given any other stream, the bytes pass through JavaScript.
+ */
+
+import type { Socket } from 'node:net';
+import { Duplex } from 'node:stream';
+import type { TLSSocket } from 'node:tls';
+
+const transports = new WeakMap<Socket, Socket>();
+
+/** What a TLS socket over a stream lacks. Shared, so that all such sockets have one shape. */
+const FORWARDED: PropertyDescriptorMap = {};
+for (const side of ['local', 'remote'] as const) {
+  for (const name of [`${side}Address`, `${side}Port`, `${side}Family`] as const) {
+    FORWARDED[name] = {
+      get(this: Socket) {
+        return transports.get(this)?.[name];
+      },
+    };
+  }
+}
+for (const name of ['ref', 'unref', 'setNoDelay', 'setKeepAlive'] as const) {
+  FORWARDED[name] = {
+    value(this: Socket, ...args: []) {
+      transports.get(this)?.[name](...args);
+      return this;
+    },
+  };
+}
+
+/** Behaves as `secure(raw)` would, except that `raw` goes on emitting `data`. */
+export function tapped(raw: Socket, secure: (transport: Duplex) => TLSSocket): TLSSocket {
+  const transport = new Duplex({
+    // Closing it would discard what the TLS socket has decrypted and not yet delivered.
+    autoDestroy: false,
+    read: () => void raw.resume(),
+    // A failed write is reported by the `error` event of `raw`.
+    write: (chunk, _, done) => void raw.write(chunk, (error) => error ?? done()),
+    writev(chunks, done) {
+      raw.write(Buffer.concat(chunks.map(({ chunk }) => chunk)), (error) => error ?? done());
+    },
+    final: (done) => void raw.end(() => done()),
+    destroy(error, done) {
+      raw.destroy();
+      done(error);
+    },
+  });
+  const socket = Object.defineProperties(secure(transport), FORWARDED);
+  transports.set(socket, raw);
+  socket.allowHalfOpen = raw.allowHalfOpen;
+  raw.allowHalfOpen = true;
+  raw.on('data', (chunk: Buffer) => transport.push(chunk) || raw.pause());
+  raw.on('end', () => transport.push(null));
+  raw.on('error', (error) => socket.destroy(error));
+  raw.on('close', () => (raw.readableEnded && raw.writableFinished) || socket.destroy());
+  if (raw.destroyed) socket.destroy();
+  return socket;
+}
