@@ -63,7 +63,7 @@ export function memberNetwork(
     clientUrls: [clientUrl],
     advertisedUrls: [clientUrl],
     connect: ({ memberId: id }, onRemote) => ({
-      peers: new SimPeers(network, { id, machine: number, peerUrl, life, onRemote }),
+      peers: new SimPeers(network, { id, machine: number, peerUrl, life, boundary, onRemote }),
       serve(api) {
         if (api !== null && !life.isOver) peerPorts.set(peerUrl, { machine: number, life, api });
       },

@@ -4,10 +4,12 @@
  */
 
 import { must } from '../base/assert.ts';
+import type { Boundary } from '../base/boundary.ts';
 import type { Random, StateImage, Stop } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import { decodeMessage, encodeMessage } from '../codec/raftpb.ts';
 import type { OnRemote } from '../member/ports.ts';
+import { Pacer } from '../peer/pacer.ts';
 import type { Timeline } from '../platform/timeline.ts';
 import type { Message } from '../raft/messages.ts';
 import type { PeerAddress, PeerEvents, Peers, SnapMessage } from '../raft/peers.ts';
@@ -44,6 +46,12 @@ export class Network {
   streamsBreak = 0;
   /** A member that does not gets unbound proposals, and passes them on as Go's etcd does. */
   checksProposalTerms: (id: MemberId) => boolean = () => true;
+  /** The extra delay of the next forwarded proposal, as when its stream is stuck. */
+  proposalDelayMs: () => number = () => 0;
+  /** No connection is refused or reset: a request that cannot be answered waits for its timeout. */
+  isSilent = false;
+  /** Members send through the `Pacer`, as the program does. */
+  isPaced = false;
 
   constructor(timeline: Timeline, random: Random, trace: Trace) {
     this.timeline = timeline;
@@ -100,6 +108,7 @@ interface SimPeersOptions {
   readonly machine: number;
   readonly peerUrl: string;
   readonly life: Life;
+  readonly boundary: Boundary;
   readonly onRemote: OnRemote | undefined;
 }
 
@@ -113,6 +122,8 @@ export class SimPeers implements Peers {
   readonly #known = new Set<MemberId>();
   #removed: ReadonlySet<MemberId> = new Set();
   readonly #activeSince = new Map<MemberId, number>();
+  readonly #pacer: Pacer;
+  readonly #paced = new Set<MemberId>();
   #events: PeerEvents | null = null;
   #stopDialing: Stop | null = null;
 
@@ -122,6 +133,14 @@ export class SimPeers implements Peers {
     this.id = options.id;
     this.machine = options.machine;
     this.life = options.life;
+    const { clock } = this.life;
+    const every: typeof clock.every = (ms, fn) =>
+      clock.every(ms, () => {
+        network.trace.count(`messages held for ${ms} ms`);
+        fn();
+      });
+    const { boundary } = options;
+    this.#pacer = new Pacer({ clock: { ...clock, every }, boundary, holdsCommits: true });
   }
 
   get events(): PeerEvents {
@@ -158,6 +177,14 @@ export class SimPeers implements Peers {
     for (const { id } of members) this.#known.add(id);
     for (const id of removed) this.#known.delete(id);
     this.#removed = new Set(removed);
+    if (!this.#network.isPaced) return;
+    const outlet = { send: (message: Message) => this.#post(message), flush() {} };
+    for (const { id, isLearner } of members) {
+      if (id === this.id) continue;
+      this.#paced.add(id);
+      this.#pacer.set(id, outlet, isLearner !== true);
+    }
+    for (const id of removed) this.#pacer.remove(id);
   }
 
   activeSinceMs(id: MemberId): number | null {
@@ -169,13 +196,14 @@ export class SimPeers implements Peers {
   }
 
   send(messages: readonly Message[]): void {
-    if (this.life.isOver || this.isClosed) return;
     for (const message of messages) {
-      if (this.#known.has(message.to)) this.#post(message);
+      if (this.#known.has(message.to) && !this.#paced.has(message.to)) this.#post(message);
     }
+    this.#pacer.send(messages);
   }
 
   #post(message: Message): void {
+    if (this.life.isOver || this.isClosed) return;
     const { timeline, trace } = this.#network;
     const bytes = encodeMessage(message);
     const target = this.#network.listener(message.to);
@@ -195,8 +223,9 @@ export class SimPeers implements Peers {
     const mayRepeat = message.type !== 'prop' && this.#network.chance(link.repeated);
     const copies = mayRepeat ? 2 : 1;
     if (copies === 2) trace.count('messages repeated');
+    const lagMs = this.life.lagMs + (message.type === 'prop' ? this.#network.proposalDelayMs() : 0);
     for (let copy = 0; copy < copies; copy++) {
-      timeline.after(this.life.lagMs + this.#network.travelMs(link), () => {
+      timeline.after(lagMs + this.#network.travelMs(link), () => {
         const listener = this.#network.listener(message.to);
         if (listener === null || link.isCut) return;
         trace.count('messages');
@@ -216,6 +245,7 @@ export class SimPeers implements Peers {
   #receive(bytes: Uint8Array, from: SimPeers): void {
     if (this.#refuses(from)) return;
     const message = must(decodeMessage(bytes), 'a message that was encoded can be decoded');
+    this.#pacer.received(message);
     this.events.message(message);
   }
 
@@ -303,6 +333,7 @@ export class SimPeers implements Peers {
   }
 
   async close(): Promise<void> {
+    for (const id of this.#paced) this.#pacer.remove(id);
     this.isClosed = true;
     this.#stopDialing?.();
   }

@@ -27,15 +27,16 @@ export function peerCalls(routes: Routes, from: number, life: Life): PeerRequest
 
   function request<T>(url: string, signal: AbortSignal, handle: (api: PeerApi) => Promise<T>) {
     return new Promise<T>((resolve, reject) => {
-      const lost = (): void => life.after(NOTICE_MS, () => reject(new Error('no response')));
+      const lost = (): void => {
+        if (!network.isSilent) life.after(NOTICE_MS, () => reject(new Error('no response')));
+      };
+      const abort = (): void => reject(signal.reason);
+      signal.addEventListener('abort', abort);
       const target = routes.peerPorts.get(url);
       if (target === undefined || network.link(from, target.machine).isCut) return lost();
       const forget = target.life.onEnd(lost);
-      const abort = (): void => reject(signal.reason);
-      signal.addEventListener('abort', abort);
       const respond = (settle: () => void): void => {
         const link = network.link(target.machine, from);
-        signal.removeEventListener('abort', abort);
         if (link.isCut) return lost();
         target.life.after(network.travelMs(link), () => {
           forget();

@@ -27,6 +27,8 @@ const PATIENCE_MS_MAX = 6000;
 /** So that some entries fill an append of their own. */
 const PADDING = '.'.repeat(700);
 const KEYS = 7;
+const BURST_REQUESTS = 40;
+const BURST_PAUSE_MS_MAX = 15_000;
 
 type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 
@@ -61,6 +63,19 @@ export class Client {
 
   start(): void {
     this.#later();
+  }
+
+  /** Requests at the leader, under a millisecond apart: only then does the pacer hold messages. */
+  burst(left = BURST_REQUESTS): void {
+    const { running, timeline, isBusy } = this.#cluster;
+    if (!isBusy) return;
+    const leader = running.find(({ replica }) => replica.isLeader);
+    if (leader === undefined || left === 0) {
+      timeline.after(this.#random.below(BURST_PAUSE_MS_MAX), () => this.burst());
+      return;
+    }
+    this.ask(leader, this.#choose(), false, () => {});
+    timeline.after(0.8, () => this.burst(left - 1));
   }
 
   #later(): void {

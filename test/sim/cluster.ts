@@ -15,7 +15,10 @@ export class Cluster extends SimulatedCluster {
   readonly judge = new Judge(this);
   readonly history: Operation[] = [];
 
-  constructor(seed: number, options: Pick<ClusterPlan, 'founders' | 'isStorm' | 'isVerbose'>) {
+  constructor(
+    seed: number,
+    options: Pick<ClusterPlan, 'founders' | 'isStorm' | 'isVerbose'> & Partial<ClusterPlan>,
+  ) {
     const random = seededRandom(BigInt(seed) * 1000n + 1n);
     const settings = {
       compactionBatchLimit: 10,
@@ -26,11 +29,25 @@ export class Cluster extends SimulatedCluster {
       preVote: !options.isStorm && random.below(3) > 0,
       strictReconfigCheck: random.below(3) > 0,
       quotaBackendBytes: options.isStorm ? 0 : oneOf(random, [0, 0, 0, 40 * 1024]),
+      ...options.settings,
     };
     const flushMs = oneOf(random, [0, 0, 100, 2000]);
     const lateMsMax = oneOf(random, [0, 10, 150, 1500]);
-    super({ ...options, seed, random, machines: MACHINES, settings, flushMs, lateMsMax });
+    super({ seed, random, machines: MACHINES, flushMs, lateMsMax, ...options, settings });
     this.monitor = this.judge;
+    this.network.isPaced = true;
+  }
+
+  /** Runs until `isReached` or for so long; what failed meanwhile is thrown. */
+  async until(ms: number, isReached = (): boolean => false): Promise<boolean> {
+    const { timeline } = this;
+    let reached = false;
+    await timeline.run(timeline.nowMs + ms, () => {
+      reached = isReached();
+      return reached || this.isOver;
+    });
+    if (this.failure !== null) throw this.failure;
+    return reached;
   }
 
   /** A member that a client finds; learners take only some requests. */

@@ -8,6 +8,9 @@ import { oneOf, type SimulatedCluster } from '../../src/simulation/cluster.ts';
 import { FAULT_KINDS } from '../../src/simulation/fault-kinds.ts';
 import { MemberFaults } from '../../src/simulation/member-faults.ts';
 
+/** Long enough for a forwarded proposal to arrive after the next election, or the one after. */
+const LATE_PROPOSAL_MS_MAX = 5000;
+
 export class Faults {
   readonly #cluster: SimulatedCluster;
   readonly #random: Random;
@@ -25,7 +28,16 @@ export class Faults {
       this.#variants = ['power loss', 'network split'];
       this.#faults.storm();
     }
-    cluster.network.streamsBreak = random.below(2) * 20;
+    const { network, trace } = cluster;
+    network.streamsBreak = random.below(2) * 20;
+    network.isSilent = random.below(2) === 0;
+    if (random.below(2) === 0) network.checksProposalTerms = (id) => id % 2n === 0n;
+    const lateOfHundred = oneOf(random, [0, 2, 10]);
+    network.proposalDelayMs = () => {
+      if (!cluster.isBusy || random.below(100) >= lateOfHundred) return 0;
+      trace.count('fault: late proposal');
+      return random.below(LATE_PROPOSAL_MS_MAX);
+    };
   }
 
   start(): void {

@@ -1,6 +1,7 @@
 /**
  * The command line of the simulation: `--seed N` plays one seed and shows its trace, `--seeds A-B`
- * plays many and prints figures. Ends with 1 when a seed fails.
+ * plays many and prints figures. `--liveness` selects the liveness mode.
+ * Ends with 1 when a seed fails.
  */
 
 import { parseArgs } from 'node:util';
@@ -14,16 +15,17 @@ export async function main(args: readonly string[]): Promise<number> {
     options: {
       seed: { type: 'string' },
       seeds: { type: 'string' },
+      liveness: { type: 'boolean', default: false },
       verbose: { type: 'boolean', default: false },
     },
   });
-  if (values.seed !== undefined) return one(Number(values.seed), values.verbose);
+  if (values.seed !== undefined) return one(Number(values.seed), values.verbose, values.liveness);
   const [first = 1, last = 100] = (values.seeds ?? '1-100').split('-').map(Number);
-  return many(first, last);
+  return many(first, last, values.liveness);
 }
 
-async function one(seed: number, isVerbose: boolean): Promise<number> {
-  const result = await simulate(seed, { isVerbose: true });
+async function one(seed: number, isVerbose: boolean, isLiveness: boolean): Promise<number> {
+  const result = await simulate(seed, { isVerbose: true, isLiveness });
   const lines = isVerbose ? result.lines : result.lines.slice(-LINES_SHOWN);
   if (isVerbose || result.failure !== null) for (const line of lines) print(line);
   printCounts(result.counts);
@@ -33,13 +35,13 @@ async function one(seed: number, isVerbose: boolean): Promise<number> {
   return 1;
 }
 
-async function many(first: number, last: number): Promise<number> {
+async function many(first: number, last: number, isLiveness: boolean): Promise<number> {
   const counts = new Map<string, number>();
   const sums = { virtualMs: 0, events: 0, revisions: 0, operations: 0, acknowledged: 0 };
   const failed: number[] = [];
   const started = performance.now();
   for (let seed = first; seed <= last; seed++) {
-    const result = await simulate(seed);
+    const result = await simulate(seed, { isLiveness });
     for (const [name, count] of result.counts) counts.set(name, (counts.get(name) ?? 0) + count);
     for (const name of Object.keys(sums) as (keyof typeof sums)[]) sums[name] += result[name];
     if (result.failure === null) continue;

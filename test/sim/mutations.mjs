@@ -13,6 +13,15 @@ const DROPPED_ENTRY = {
 
 /** @type {Readonly<Record<string, readonly Patch[]>>} */
 export const mutations = {
+  'a proposal that its leader may pass on is proposed again': [
+    { file: 'src/replica/proposals.ts', from: 'isBound ? offer : null', to: 'offer' },
+  ],
+  'a leader appends a proposal of an earlier term': [
+    { file: 'src/raft/proposals.ts', from: 'isBound ? core.term : 0', to: '0' },
+  ],
+  'a proposal that came back in a snapshot is proposed again': [
+    { file: 'src/replica/replica.ts', from: 'this.#proposals.snapshotInstalled();', to: '' },
+  ],
   'a vote is not persisted': [
     {
       file: 'src/wal/wal.ts',

@@ -51,7 +51,7 @@ export class Operator {
     else if (this.#changesMembers) this.#do(running, () => this.#change(running));
     this.#do(running, async () => {
       await running.replica.readBarrier();
-      this.startMembers(running);
+      if (this.#cluster.isBusy) this.startMembers(running);
     });
   }
 

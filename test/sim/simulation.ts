@@ -14,12 +14,15 @@ import { Cluster } from './cluster.ts';
 import { DataLoss } from './data-loss.ts';
 import { Faults } from './faults.ts';
 import { LeaseHolder } from './lease-holders.ts';
+import { LIVENESS_SETTINGS, Liveness } from './liveness.ts';
 import { Operator } from './operator.ts';
 import { useSmallLimits } from './small-limits.ts';
 import { WatchClient } from './watchers.ts';
 
 export interface RunOptions {
   readonly isVerbose?: boolean;
+  /** Heals only a quorum at first, and requires it to serve: `liveness.ts`. */
+  readonly isLiveness?: boolean;
 }
 
 export interface RunResult {
@@ -46,12 +49,14 @@ const LOOK_MS = 250;
 
 export async function simulate(seed: number, options: RunOptions = {}): Promise<RunResult> {
   const random = seededRandom(BigInt(seed) * 1000n);
-  const isStorm = seed % 2 === 0;
+  const { isVerbose = false, isLiveness = false } = options;
+  const isStorm = !isLiveness && seed % 2 === 0;
   useSmallLimits(random, isStorm);
-  const founders = [isStorm ? 5 : 1, 3, 3, 5][random.below(4)] ?? 3;
-  const isVerbose = options.isVerbose ?? false;
-  const cluster = new Cluster(seed, { founders, isStorm, isVerbose });
-  const run = new Run(cluster, random);
+  const founders = [isStorm || isLiveness ? 5 : 1, 3, 3, 5][random.below(4)] ?? 3;
+  const settings = isLiveness ? LIVENESS_SETTINGS : {};
+  const cluster = new Cluster(seed, { founders, isStorm, isVerbose, settings });
+  const liveness = isLiveness ? new Liveness(cluster, seededRandom(random.u64())) : null;
+  const run = new Run(cluster, random, liveness);
   let failure: Error | null = null;
   try {
     await run.play();
@@ -79,18 +84,24 @@ class Run {
   readonly #faults: Faults;
   readonly #operator: Operator;
   readonly #watchers: readonly WatchClient[];
+  readonly #liveness: Liveness | null;
   readonly #busyMs: number;
   #finals: readonly Operation[] = [];
   #last: Client;
 
-  constructor(cluster: Cluster, random: ReturnType<typeof seededRandom>) {
+  constructor(
+    cluster: Cluster,
+    random: ReturnType<typeof seededRandom>,
+    liveness: Liveness | null,
+  ) {
+    this.#liveness = liveness;
     this.#cluster = cluster;
     const own = (): ReturnType<typeof seededRandom> => seededRandom(random.u64());
     this.#busyMs = (BUSY_MS_MIN + random.below(BUSY_MS_MORE)) * (cluster.plan.isStorm ? 3 : 1);
     this.#faults = new Faults(cluster, own());
     const loss = new DataLoss(cluster, own());
     // Among fewer than three voters, one that abstains would stop the cluster for good.
-    this.#operator = new Operator(cluster, own(), loss.kind === 'WAL');
+    this.#operator = new Operator(cluster, own(), loss.kind === 'WAL' || liveness !== null);
     const times = <T>(n: number, make: (i: number) => T): T[] =>
       Array.from({ length: n }, (_, i) => make(i));
     const clients = times(3 + random.below(6), (i) => new Client(`c${i}`, cluster, own()));
@@ -99,13 +110,16 @@ class Run {
     this.#last = new Client('last', cluster, own());
     for (const machine of cluster.machines) cluster.timeline.after(0, () => machine.boot());
     for (const actor of [...clients, ...holders, ...this.#watchers]) actor.start();
+    if (!cluster.plan.isStorm) new Client('burst', cluster, own()).burst();
+    if (liveness?.hasRandomFaults === false) return;
     this.#operator.start();
     this.#faults.start();
-    loss.start();
+    // A member without its WAL abstains, so a quorum that includes it is none.
+    if (liveness === null) loss.start();
   }
 
   async play(): Promise<void> {
-    await this.#until(this.#busyMs, () => false);
+    await (this.#liveness?.play() ?? this.#cluster.until(this.#busyMs));
     this.#cluster.isBusy = false;
     this.#cluster.trace.add(this.#cluster.timeline.nowMs, 'everything is healed');
     this.#cluster.heal();
@@ -113,24 +127,12 @@ class Run {
     this.#checkHistory();
   }
 
-  /** Runs until `isReached` or for so long; what failed meanwhile is thrown. */
-  async #until(ms: number, isReached: () => boolean): Promise<boolean> {
-    const { timeline } = this.#cluster;
-    let reached = false;
-    await timeline.run(timeline.nowMs + ms, () => {
-      reached = isReached();
-      return reached || this.#cluster.isOver;
-    });
-    if (this.#cluster.failure !== null) throw this.#cluster.failure;
-    return reached;
-  }
-
   async #rest(): Promise<void> {
     const { timeline } = this.#cluster;
     const endMs = timeline.nowMs + REST_MS_MAX;
     let why = 'nothing was looked at';
     while (timeline.nowMs < endMs) {
-      await this.#until(LOOK_MS, () => false);
+      await this.#cluster.until(LOOK_MS);
       const unrest = this.#unrest();
       if (unrest === null && (await this.#areEqual())) return;
       why = unrest ?? 'it changed while its members were compared';
@@ -221,7 +223,7 @@ class Run {
     };
     compared.then(done, done);
     // Long scans give way to other work.
-    const isCompared = await this.#until(REST_MS_MAX, () => isDone);
+    const isCompared = await this.#cluster.until(REST_MS_MAX, () => isDone);
     assert(isCompared, 'the states of members can be described');
     return compared;
   }

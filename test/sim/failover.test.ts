@@ -1,0 +1,84 @@
+/** What the clients of followers see when the leader is lost, in simulated time. */
+
+import { describe, expect, it } from 'vitest';
+import { errors } from '../../src/base/errors.ts';
+import { rangeRequest } from '../../src/client/range.ts';
+import { putRequest } from '../../src/client/txn.ts';
+import { LOCAL_CALLER } from '../../src/server/calls/access.ts';
+import type { Machine } from '../../src/simulation/machine.ts';
+import { Cluster } from './cluster.ts';
+
+const SEEDS = [1, 2, 3];
+const LEASE = 7n;
+
+const FAULTS = {
+  'is killed': (leader: Machine) => leader.kill(),
+  'goes silent': (leader: Machine) => leader.life.pause(),
+  'is stopped': (leader: Machine) => leader.stop(),
+};
+
+/** Starts calls of every kind at both followers, from just before the fault until the election. */
+async function failover(seed: number, fault: keyof typeof FAULTS, checksTerms: boolean) {
+  const settings = { preVote: true, quotaBackendBytes: 0, snapshotCatchupEntries: 5000 };
+  const plan = { founders: 3, isStorm: false, isVerbose: false, lateMsMax: 0, flushMs: 0 };
+  const cluster = new Cluster(seed, { ...plan, settings });
+  const { timeline, network, machines } = cluster;
+  network.checksProposalTerms = () => checksTerms;
+  for (const machine of machines) machine.boot();
+  await cluster.until(5000);
+  const leader = machines.find(({ running }) => running?.replica.isLeader);
+  const followers = cluster.running.filter(({ replica }) => !replica.isLeader);
+  void leader.running.served.services.lease.leaseGrant({ id: LEASE, ttl: 60 });
+  await cluster.until(100);
+
+  const calls = [];
+  const track = (kind: string, response: Promise<unknown>, value?: string): void => {
+    const call = { kind, value, endMs: Number.POSITIVE_INFINITY, error: null };
+    calls.push(call);
+    void response
+      .catch((error) => Object.assign(call, { error }))
+      .then(() => Object.assign(call, { endMs: timeline.nowMs }));
+  };
+  const isAlive = ({ ttl }) => expect(ttl).toBeGreaterThan(0);
+  let electedMs = null;
+  cluster.onElected = () => {
+    electedMs ??= timeline.nowMs;
+  };
+  leader.begin = null;
+  timeline.after(3, () => FAULTS[fault](leader));
+  for (let step = 0; electedMs === null && step < 200; step++) {
+    for (const { kv, lease } of followers.map(({ served }) => served.services)) {
+      const value = `${calls.length}`;
+      track('put', kv.put(putRequest('k', value, {}), LOCAL_CALLER), value);
+      track('read', kv.range(rangeRequest('k', {}), LOCAL_CALLER));
+      track('renewal', lease.renew({ id: LEASE }).then(isAlive));
+      track('TTL', lease.leaseTimeToLive({ id: LEASE, keys: false }).then(isAlive));
+    }
+    await cluster.until(step < 30 ? 0.5 : 100);
+  }
+  await cluster.until(1000);
+  expect(electedMs).not.toBeNull();
+  expect(Math.max(...calls.map(({ endMs }) => endMs)) - electedMs).toBeLessThan(300);
+  const written = cluster.judge.log.map(({ value }) => value);
+  const acknowledged = calls.filter(({ kind, error }) => kind === 'put' && error === null);
+  expect(written.sort()).toEqual(acknowledged.map(({ value }) => value).sort());
+  return new Set(calls.flatMap(({ kind, error }) => (error ? `${kind}: ${error.message}` : [])));
+}
+
+describe('every call ends within 300 ms of the election, and no write is applied twice', () => {
+  it.each(Object.keys(FAULTS))('none fails when the leader %s', async (fault) => {
+    for (const seed of SEEDS) expect(await failover(seed, fault, true)).toEqual(new Set());
+  });
+
+  it.each(['is killed', 'goes silent'])(
+    'writes have an unknown outcome when a leader that does not check terms %s',
+    async (fault) => {
+      const unknown = new Set([`put: ${errors.timeoutDueToLeaderFail.message}`]);
+      for (const seed of SEEDS) expect(await failover(seed, fault, false)).toEqual(unknown);
+    },
+  );
+
+  it("a leader that is stopped passes on the proposals of Go's followers", async () => {
+    for (const seed of SEEDS) expect(await failover(seed, 'is stopped', false)).toEqual(new Set());
+  });
+});
