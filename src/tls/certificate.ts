@@ -6,6 +6,9 @@
 import type { X509Certificate } from 'node:crypto';
 import { isIP, isIPv6 } from 'node:net';
 import { runInNewContext } from 'node:vm';
+import { NameTag } from './alt-names.ts';
+import { type ParsedCertificate, parseCertificate } from './parsed-certificate.ts';
+import { DerError } from './x509.ts';
 
 let realNow: (() => number) | undefined;
 
@@ -20,36 +23,38 @@ interface CertificateNames {
   readonly dnsNames: readonly string[];
 }
 
+/**
+ * Safety: names come from the parser that the chain was verified with, since OpenSSL may see other
+ * names or none. A certificate that cannot be parsed has none, and no valid chain either.
+ */
+function parsedNames({ raw }: X509Certificate): Pick<ParsedCertificate, 'altNames' | 'commonName'> {
+  try {
+    return parseCertificate(raw);
+  } catch (error) {
+    if (error instanceof DerError) return { altNames: [], commonName: '' };
+    throw error;
+  }
+}
+
 export function namesOf(cert: X509Certificate): CertificateNames {
   const ipAddresses: string[] = [];
   const dnsNames: string[] = [];
-  // Safety: one entry after the other, so that nothing inside a quoted one is taken for an entry.
-  const entries = /([^:,"]+):("(?:[^"\\]|\\.)*"|[^,"]*)(?:, |$)/y;
-  for (const [, kind, value = ''] of allMatches(entries, cert.subjectAltName ?? '')) {
-    if (kind === 'DNS') dnsNames.push(value.startsWith('"') ? unquoted(value) : value);
-    if (kind === 'IP Address') ipAddresses.push(canonicalAddress(value));
+  for (const { tag, content } of parsedNames(cert).altNames) {
+    if (tag === NameTag.DNS) dnsNames.push(content.toString('latin1'));
+    if (tag === NameTag.IP) ipAddresses.push(addressText(content));
   }
   return { ipAddresses, dnsNames };
 }
 
-function* allMatches(sticky: RegExp, text: string): Generator<RegExpExecArray> {
-  for (;;) {
-    const match = sticky.exec(text);
-    if (match === null) return;
-    yield match;
-  }
+function addressText(bytes: Buffer): string {
+  const hex = bytes.toString('hex');
+  const isV4 = /^(0{20}ffff)?.{8}$/.test(hex);
+  return isV4 ? bytes.subarray(-4).join('.') : canonicalAddress(hex.replace(/.{4}(?=.)/g, '$&:'));
 }
 
-/** Node quotes what could be mistaken for something else, as JSON does. */
-function unquoted(value: string): string {
-  return String(JSON.parse(value));
-}
-
-/** '' when there is none; Go takes the last of several. */
+/** '' when there is none. */
 export function commonNameOf(cert: X509Certificate): string {
-  const { CN: names } = cert.toLegacyObject().subject as { CN?: string | readonly string[] };
-  if (names === undefined) return '';
-  return typeof names === 'string' ? names : (names.at(-1) ?? '');
+  return parsedNames(cert).commonName;
 }
 
 /** Why a certificate is not one of this host, in Go's words; `null` when it is. */
@@ -57,7 +62,7 @@ export function hostnameProblem(cert: X509Certificate, host: string): string | n
   const address = host.replace(/^\[(.*)\]$/, '$1');
   const { ipAddresses, dnsNames } = namesOf(cert);
   if (isIP(address) !== 0) {
-    if (cert.checkIP(address) !== undefined) return null;
+    if (ipAddresses.includes(canonicalAddress(address))) return null;
     if (ipAddresses.length > 0) {
       return `x509: certificate is valid for ${ipAddresses.join(', ')}, not ${host}`;
     }

@@ -1,32 +1,25 @@
 /**
  * Whether the certificates that a peer presents lead to a trusted CA.
  *
- * Safety: Go's rules, which are applied here, must always accept the chain. OpenSSL must accept it
- * too, except where subjects are ambiguous: it picks an issuer by subject and tries no other.
+ * Safety: this is the only verifier. OpenSSL checks signatures for it, but its opinion of the chain
+ * is not asked. test/compat/chains.test.ts compares the rules with Go's.
  */
 
 import type { X509Certificate } from 'node:crypto';
-import {
-  type ChainVerdict,
-  chainError,
-  timeProblem,
-  UNKNOWN_AUTHORITY,
-  VERIFY_FAILED,
-  WRONG_ISSUER,
-} from './go-errors.ts';
+import { oid } from './der-cursor.ts';
+import { timeProblem, UNKNOWN_AUTHORITY, VERIFY_FAILED } from './go-errors.ts';
 import { permitsNames } from './name-constraints.ts';
-import { oid, type ParsedCertificate, parseCertificate } from './parsed-certificate.ts';
+import { type ParsedCertificate, parseCertificate } from './parsed-certificate.ts';
+import { hasValidPolicies } from './policies.ts';
 import type { Presented } from './presented.ts';
 import type { Trust } from './trust.ts';
 import { DerError, loadCertificate } from './x509.ts';
 
-export interface ChainTerms {
+interface ChainTerms {
   readonly trust: Trust;
   /** What the peer is. */
   readonly role: 'server' | 'client';
   readonly nowMs: number;
-  /** OpenSSL's; null if it accepts. */
-  readonly verdict: ChainVerdict | null;
 }
 
 /** From the leaf to a trusted certificate. */
@@ -38,7 +31,8 @@ const CANDIDATES_MAX = 100;
 const PRESENTED_CANDIDATES_MAX = 16;
 const USAGES = { server: oid('1.3.6.1.5.5.7.3.1'), client: oid('1.3.6.1.5.5.7.3.2') };
 const ANY_USAGE = oid('2.5.29.37.0');
-const ANY_POLICY = oid('2.5.29.32.0');
+/** Limit: Go's, on presented keys. */
+const RSA_BITS_MAX = 8192;
 
 /** Why the peer is refused, in Go's words; null if it is accepted. */
 export function chainProblem(presented: Presented, terms: ChainTerms): string | null {
@@ -49,27 +43,7 @@ export function chainProblem(presented: Presented, terms: ChainTerms): string | 
     if (!(error instanceof DerError)) throw error;
     return `tls: failed to parse ${terms.role} certificate: x509: ${error.message}`;
   }
-  const paths = search.paths();
-  if (paths.length === 0) return VERIFY_FAILED + search.problem;
-  const { verdict, trust, role, nowMs } = terms;
-  if (verdict === null) return null;
-  if (role === 'client') {
-    // After a wrong signature, Node fails the handshake unless its remainder has already arrived.
-    // Always refusing is better than that, and a server with namesakes gives OpenSSL no CA to try.
-    if (verdict.code === 'CERT_SIGNATURE_FAILURE') return WRONG_ISSUER;
-    if (trust.hasNamesakes) return null;
-  }
-  return paths.some((path) => isAmbiguous(path, trust))
-    ? null
-    : chainError(verdict, presented[0], nowMs);
-}
-
-/** Whether a CA has the subject of the certificate that it signed, or of another trusted one. */
-function isAmbiguous(path: Path, trust: Trust): boolean {
-  return path.slice(1).some(({ subject, raw }, below) => {
-    if (subject === path[below]?.subject) return true;
-    return trust.certificates.some((other) => other.subject === subject && !other.raw.equals(raw));
-  });
+  return search.findsPath() ? null : VERIFY_FAILED + search.problem;
 }
 
 class PathSearch {
@@ -80,6 +54,8 @@ class PathSearch {
   #candidates = 0;
   #presentedCandidates = 0;
   #problem: string | null = null;
+  /** Of a path that reached a trusted certificate, which says more than a dead end. */
+  #pathProblem: string | null = null;
 
   /** Throws `DerError` if Go cannot parse one of the presented certificates, needed or not. */
   constructor(presented: Presented, terms: ChainTerms) {
@@ -89,7 +65,9 @@ class PathSearch {
     const unique = new Map(presented.map((cert) => [cert.fingerprint256, cert]));
     for (const [fingerprint, cert] of unique) {
       const parsed = fingerprint === leaf.fingerprint256 ? this.#leaf : parseCertificate(cert.raw);
-      if (parsed.flaw !== null) throw new DerError(parsed.flaw);
+      if ((parsed.rsaBits ?? 0) > RSA_BITS_MAX) {
+        throw new DerError(`RSA key larger than ${RSA_BITS_MAX} bits`);
+      }
       this.#presented.set(parsed, cert);
     }
   }
@@ -99,42 +77,42 @@ class PathSearch {
     if (this.#candidates > CANDIDATES_MAX || this.#presentedCandidates > PRESENTED_CANDIDATES_MAX) {
       return 'signature check attempts limit reached while verifying certificate chain';
     }
-    return this.#problem ?? UNKNOWN_AUTHORITY;
+    const [ignored] = this.#terms.trust.malformed;
+    const unknown = ignored ? because(`malformed trusted CA: ${ignored.error}`) : UNKNOWN_AUTHORITY;
+    return this.#pathProblem ?? this.#problem ?? unknown;
   }
 
-  /** Every valid path. */
-  paths(): readonly Path[] {
+  findsPath(): boolean {
     const leaf = this.#leaf;
-    if (!this.#passes(leaf.keyProblem ?? this.#validityProblem(leaf))) return [];
+    if (!this.#passes(leaf.keyProblem ?? this.#validityProblem(leaf))) return false;
     const isTrusted = this.#terms.trust.certificates.some(({ raw }) => raw.equals(leaf.raw));
-    const found = isTrusted ? [[leaf]] : this.#extend([leaf], leaf);
-    if (this.#presentedCandidates > PRESENTED_CANDIDATES_MAX) return [];
-    if (found.length > 0) this.#problem = null;
-    return found.filter((path) => this.#passes(pathProblem(path, this.#terms.role)));
+    return isTrusted ? this.#isValid([leaf]) : this.#completes([leaf], leaf);
   }
 
-  #extend(path: Path, top: ParsedCertificate): readonly Path[] {
-    const issuersAmong = (certificates: Iterable<ParsedCertificate>, isTrusted: boolean) =>
-      [...certificates].filter(
-        (ca) =>
-          ca.subject === top.issuer &&
-          (isTrusted || ++this.#presentedCandidates <= PRESENTED_CANDIDATES_MAX) &&
-          ++this.#candidates <= CANDIDATES_MAX &&
-          // No loops, also not through CAs that have signed each other.
-          !path.some((each) => each.subject === ca.subject && each.publicKey === ca.publicKey) &&
-          this.#hasSigned(ca, top) &&
-          this.#passes(this.#issuerProblem(ca, path, isTrusted)),
-      );
-    const roots = issuersAmong(this.#terms.trust.certificates, true);
-    const intermediates = issuersAmong(this.#presented.keys(), false);
-    return [
-      ...roots.map((ca) => [...path, ca]),
-      ...intermediates.flatMap((ca) => this.#extend([...path, ca], ca)),
-    ];
+  #completes(path: Path, top: ParsedCertificate): boolean {
+    const isIssuer = (ca: ParsedCertificate, isTrusted: boolean): boolean =>
+      ca.subject === top.issuer &&
+      ++this.#candidates <= CANDIDATES_MAX &&
+      // No loops, also not through CAs that have signed each other.
+      !path.some((each) => isSameEntity(each, ca)) &&
+      (isTrusted || ++this.#presentedCandidates <= PRESENTED_CANDIDATES_MAX) &&
+      this.#hasSigned(ca, top) &&
+      this.#passes(this.#issuerProblem(ca, path, isTrusted));
+    const [trusted, presented] = [this.#terms.trust.certificates, [...this.#presented.keys()]];
+    return (
+      trusted.some((ca) => isIssuer(ca, true) && this.#isValid([...path, ca])) ||
+      presented.some((ca) => isIssuer(ca, false) && this.#completes([...path, ca], ca))
+    );
+  }
+
+  #isValid(path: Path): boolean {
+    const problem = pathProblem(path, this.#terms.role);
+    this.#pathProblem ??= problem;
+    return problem === null;
   }
 
   #hasSigned(ca: ParsedCertificate, cert: ParsedCertificate): boolean {
-    const problem = ca.flaw ?? ca.keyProblem ?? cert.signatureProblem;
+    const problem = ca.keyProblem ?? cert.signatureProblem;
     if (problem !== null) return this.#passes(because(`cannot verify signature: ${problem}`));
     try {
       return x509Of(cert, this.#presented).verify(x509Of(ca, this.#presented).publicKey);
@@ -145,8 +123,8 @@ class PathSearch {
   }
 
   #issuerProblem(ca: ParsedCertificate, below: Path, isTrusted: boolean): string | null {
-    // Version 1 cannot say that it is a CA, so only the operator can.
-    if (!(ca.isCa || (isTrusted && ca.isVersion1)) || !ca.maySign) {
+    // A certificate before version 3 cannot say that it is a CA, so only the operator can.
+    if (!(ca.isCa || (isTrusted && !ca.isVersion3)) || !ca.maySign) {
       return because('invalid signature: parent certificate cannot sign this kind of certificate');
     }
     const isTooDeep = below.length - 1 > ca.pathLengthMax;
@@ -192,11 +170,9 @@ function pathProblem(path: Path, role: ChainTerms['role']): string | null {
   return hasValidPolicies(path.slice(0, -1)) ? null : 'no valid chains built: invalid policies';
 }
 
-/** Stricter than Go: where a policy is required, all must name the same one, without mappings. */
-function hasValidPolicies(path: Path): boolean {
-  if (!path.some(({ requiresPolicy }) => requiresPolicy)) return true;
-  const isShared = (policy: string): boolean =>
-    policy !== ANY_POLICY &&
-    path.every((cert) => !cert.mapsPolicies && cert.policies.includes(policy));
-  return path[0]?.policies.some(isShared) ?? false;
+function isSameEntity(one: ParsedCertificate, other: ParsedCertificate): boolean {
+  if (one.subject !== other.subject || one.publicKey !== other.publicKey) return false;
+  const names = ({ altNames }: ParsedCertificate) =>
+    Buffer.concat(altNames.map((it) => it.encoded));
+  return names(one).equals(names(other));
 }

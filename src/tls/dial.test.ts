@@ -5,6 +5,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { Authority, type Certificate } from '../../test/support/certificates.ts';
 import { silentLog } from '../log/log.ts';
 import { clientContext, verifyingAgent } from './dial.ts';
+import { thisNode } from './presented.ts';
 
 /** The status or the error of a request, and the requests that the server got. */
 async function post({ cert, key }: Certificate, cacert: string): Promise<[unknown, number]> {
@@ -31,7 +32,8 @@ it('sends an HTTPS request to a server under the second of two namesakes', async
   expect(await post(next.issue(), old.file('both', old.cert + next.cert))).toEqual([200, 1]);
 });
 
-it('sends nothing to a server that it refuses', async () => {
+it.each([true, false])('sends nothing to a server that it refuses; recorded: %s', async (is) => {
+  thisNode.leaksChains = is;
   const ca = new Authority();
   for (const [cert, error] of [
     [new Authority().issue(), /unknown authority$/],

@@ -1,5 +1,6 @@
 /** TLS connections to a server, for the client, etcdctl, the proxies and discovery. */
 
+import type { X509Certificate } from 'node:crypto';
 import { Agent } from 'node:https';
 import { type ConnectionOptions, connect, type SecureContext, type TLSSocket } from 'node:tls';
 import type { Log } from '../log/log.ts';
@@ -59,9 +60,11 @@ export function connectVerified(options: ConnectionOptions, host: string): TLSSo
   return socket.once('secureConnect', () => {
     const name = options.servername || host;
     const presented = takePresented(socket);
-    const problem = presented
-      ? serverProblem(socket, presented, name, trust, realTimeMs())
-      : 'tls: no certificate';
+    if (presented === null) return void socket.destroy(new TlsError('tls: no certificate'));
+    const problem =
+      serverProblem(socket, presented, name, trust, realTimeMs()) ??
+      // Safety: only OpenSSL knows the revocation lists that a caller passed to Node.
+      (options.crl ? openSslProblem(socket, presented[0], realTimeMs()) : null);
     if (problem !== null) socket.destroy(new TlsError(problem));
   });
 }
@@ -82,14 +85,18 @@ export function serverProblem(
   nowMs: number,
 ): string | null {
   const [cert] = presented;
-  const verdict = chainVerdict(socket);
   const problem =
     trust === null
-      ? verdict && chainError(verdict, cert, nowMs)
-      : chainProblem(presented, { trust, role: 'server', nowMs, verdict });
+      ? openSslProblem(socket, cert, nowMs)
+      : chainProblem(presented, { trust, role: 'server', nowMs });
   if (problem !== null) return problem;
   const foreign = hostnameProblem(cert, host);
   return foreign === null ? null : `tls: failed to verify certificate: ${foreign}`;
+}
+
+function openSslProblem(socket: TLSSocket, cert: X509Certificate, nowMs: number): string | null {
+  const verdict = chainVerdict(socket);
+  return verdict && chainError(verdict, cert, nowMs);
 }
 
 function trustIn(ca: ConnectionOptions['ca']): Trust | null {

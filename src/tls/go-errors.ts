@@ -13,6 +13,8 @@ export const UNKNOWN_AUTHORITY = 'certificate signed by unknown authority';
 export const WRONG_ISSUER =
   `${VERIFY_FAILED}${UNKNOWN_AUTHORITY} (a CA with the issuer's subject has not signed it; ` +
   'if two CAs share a subject, trust both and present only the issuer)';
+export const MALFORMED_EXTENSION =
+  'tls: failed to parse certificate: OpenSSL finds a standard extension malformed';
 
 /** What OpenSSL finds wrong with a chain; the texts are those of Go's verifier. */
 const CHAIN_ERRORS: Readonly<Record<string, string>> = {
@@ -40,7 +42,7 @@ const CHAIN_TEXTS: Readonly<Record<string, string>> = {
 };
 
 /** What OpenSSL says of a chain. */
-export interface ChainVerdict {
+interface ChainVerdict {
   readonly code: string;
   readonly message: string;
 }
@@ -133,6 +135,7 @@ export function handshakeError({ code = '', message }: CodedError): string {
   const alert = /^ERR_SSL_(?:TLSV1|TLSV13|SSLV3|SSL\/TLS)_ALERT_(.+)$/.exec(code)?.[1];
   if (alert !== undefined) return `remote error: tls: ${ALERTS[alert] ?? alert.toLowerCase()}`;
   if (message.includes('ASN1_item_verify')) return WRONG_ISSUER;
+  if (message.includes('x509v3_cache_extensions')) return MALFORMED_EXTENSION;
   return HANDSHAKE_ERRORS[code] ?? weakness(message) ?? message;
 }
 

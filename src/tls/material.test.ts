@@ -1,6 +1,6 @@
 import { createSecureContext } from 'node:tls';
 import { beforeEach, expect, it, vi } from 'vitest';
-import { Authority, ecKeys, pem, rsaKeys } from '../../test/support/certificates.ts';
+import { Authority, ecKeys, extension, pem, rsaKeys } from '../../test/support/certificates.ts';
 import { Material } from './material.ts';
 import { NO_TLS, type TlsInfo } from './tls-info.ts';
 
@@ -81,7 +81,9 @@ it('refuses a key of another type than the certificate', () => {
 
 it('warns of each trusted CA that cannot be used', () => {
   const cas = [
-    new Authority('short', { keys: shortKeys() }),
+    new Authority('short', { keys: rsaKeys(768) }),
+    new Authority('critical', { unknownCritical: true }),
+    new Authority('garbled', { extensions: () => [extension('2.5.29.19', Buffer.from('CA'))] }),
     new Authority('negative', { isSerialNegative: true }),
     new Authority('SHA-1 root, whose signature does not count', { hash: 'sha1' }),
     ca,
@@ -94,6 +96,19 @@ it('warns of each trusted CA that cannot be used', () => {
   ];
   expect(log.warn.mock.calls).toEqual([
     warning('short', /short/),
+    warning('critical', /unhandled critical extension/),
+    warning('garbled', /invalid basic constraints/),
     warning('negative', /negative serial number/),
+  ]);
+});
+
+it.each([
+  ['is cut off', ca.cert + good.cert.slice(0, 200)],
+  ["is in OpenSSL's own form", ca.cert + good.cert.replaceAll(' CERT', ' TRUSTED CERT')],
+  ['is not PEM', Buffer.from(ca.cert.replace(/-.*-/g, ''), 'base64')],
+])('warns of a CA that %s', (_, content) => {
+  load(good, ca.file('bundle', content))();
+  expect(log.warn.mock.calls).toMatchObject([
+    ['unusable CA in trusted CA file', { error: expect.stringContaining('complete PEM block') }],
   ]);
 });

@@ -15,6 +15,7 @@ import { openSslCiphers } from './cipher-suites.ts';
 import { fileError, weakness } from './go-errors.ts';
 import { hasCertificate, type TlsInfo } from './tls-info.ts';
 import { certificatesIn, systemTrust, Trust } from './trust.ts';
+import { loadCertificate } from './x509.ts';
 
 /** A certificate, key or TLS setting is invalid. The message matches etcd's. */
 export class TlsError extends Error {
@@ -213,9 +214,12 @@ function keyPair(
     throw new TlsError('tls: private key does not match public key');
   }
   // As in etcd it loads all the same, but the other side will not say why it hangs up.
-  for (const each of new Trust(certificatesIn(certPem.toString('latin1'))).certificates) {
-    const error = each.flaw ?? (each.subject === each.issuer ? null : each.signatureProblem);
-    if (error === null) continue;
+  const { certificates, malformed } = new Trust(certificatesIn(certPem.toString('latin1')));
+  const errors = [
+    ...malformed.map(({ error }) => error),
+    ...certificates.map((each) => (each.subject === each.issuer ? null : each.signatureProblem)),
+  ];
+  for (const error of errors.filter((each) => each !== null)) {
     log.warn('etcd and its clients may reject this certificate', { 'cert-file': certFile, error });
   }
   return { cert: certPem, key: keyPem };
@@ -232,7 +236,9 @@ function openSslProblem(options: SecureContextOptions): string | null {
 
 /** etcd: what is not a certificate is passed over, and a file without any trusts nobody. */
 function authorities(path: string, [file]: readonly Buffer[], log: Told): Trust {
-  const trust = new Trust(certificatesIn(file?.toString('latin1') ?? ''));
+  const text = file?.toString('latin1') ?? '';
+  const pems = certificatesIn(text);
+  const trust = new Trust(pems);
   for (const pem of trust.pems) {
     try {
       new X509Certificate(pem);
@@ -240,14 +246,28 @@ function authorities(path: string, [file]: readonly Buffer[], log: Told): Trust 
       throw new TlsError('x509: malformed certificate', { cause: error });
     }
   }
-  // A warning only, since the other CAs of the file still work.
-  for (const { raw, flaw, keyProblem, rsaBits, signatureProblem } of trust.certificates) {
-    const isSuspect = signatureProblem !== null || (rsaBits ?? 2048) < 2048;
-    if (!isSuspect && flaw === null && keyProblem === null) continue;
-    const ca = new X509Certificate(raw);
-    const error = flaw ?? keyProblem ?? weakness(openSslProblem({ cert: ca.toString() }) ?? '');
-    if (error === null) continue;
-    log.warn('unusable CA in trusted CA file', { 'ca-file': path, subject: ca.subject, error });
+  // Warnings only, since the other CAs of the file still work.
+  const warn = (subject: string | undefined, error: string, what = 'unusable'): void =>
+    log.warn(`${what} CA in trusted CA file`, { 'ca-file': path, subject: subject ?? '', error });
+  for (const {
+    raw,
+    keyProblem,
+    rsaBits,
+    hasUnhandledCritical,
+    signatureProblem,
+  } of trust.certificates) {
+    const error = hasUnhandledCritical ? 'unhandled critical extension' : keyProblem;
+    if (error === null && signatureProblem === null && (rsaBits ?? 2048) >= 2048) continue;
+    const ca = loadCertificate(raw);
+    // A weak CA verifies others, but OpenSSL will not send it in our own chain.
+    const weak = weakness(openSslProblem({ cert: ca.toString() }) ?? '');
+    if (error !== null) warn(ca.subject, error);
+    else if (weak !== null) warn(ca.subject, weak, 'weak');
+  }
+  for (const { pem, error } of trust.malformed) warn(new X509Certificate(pem).subject, error);
+  const begun = text.match(/-----BEGIN [A-Z\d ]*(CERTIFICATE|PKCS7)-/g)?.length ?? 0;
+  if (pems.length < Math.max(1, begun)) {
+    warn('', 'each CA must be a complete PEM block of the type CERTIFICATE');
   }
   return trust;
 }
@@ -256,7 +276,7 @@ function makeContext(info: TlsInfo, role: Role, pair: KeyPair | null, trust: Tru
   const min = info.minVersion === 'TLS1.3' ? 'TLSv1.3' : 'TLSv1.2';
   return createSecureContext({
     ...(pair && { cert: trust.toPresent(pair.cert.toString()), key: pair.key }),
-    // A server's handshake may break off if OpenSSL tries the wrong namesake; see chain.ts.
+    // A server's handshake may break off if OpenSSL tries the wrong namesake; see server-tls.ts.
     ca: role === 'server' && trust.hasNamesakes ? [] : [...trust.pems],
     ciphers: openSslCiphers(info.cipherSuites),
     minVersion: min,

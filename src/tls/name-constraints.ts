@@ -1,7 +1,8 @@
 /** A CA's name constraints, applied as in Go to the alternative names of the certificates below. */
 
 import { isIP } from 'node:net';
-import { NameTag, type ParsedCertificate } from './parsed-certificate.ts';
+import { isDomain, mailboxOf, NameTag, uriHost } from './alt-names.ts';
+import type { ParsedCertificate } from './parsed-certificate.ts';
 import type { DerItem } from './x509.ts';
 
 export function permitsNames(ca: ParsedCertificate, { altNames }: ParsedCertificate): boolean {
@@ -31,17 +32,17 @@ function matcherOf({ tag, content }: DerItem): Matcher | null {
   }
   if (tag === NameTag.DNS) return domainMatcher(text);
   if (tag === NameTag.URI) {
-    const [, host = ''] =
-      /^[^:/?#]+:\/\/(?:[^/?#]*@)?([\w.-]+)(?::\d*)?(?:[/?#]|$)/.exec(text) ?? [];
-    return isIP(host) === 0 ? domainMatcher(host) : null;
+    const [, host] = /^([^:]+$|[^:[\]]*(?=:\d*$))/.exec(uriHost(text) ?? '') ?? [];
+    return host !== undefined && isIP(host) === 0 ? domainMatcher(host) : null;
   }
   if (tag === NameTag.EMAIL) {
-    const [, user, domain = ''] = /^([^@"\\\s]+@)([^@]+)$/.exec(text) ?? [];
-    const isInDomain = domainMatcher(domain);
-    if (isInDomain === null) return null;
+    const mailbox = mailboxOf(text);
+    const isInDomain = mailbox && domainMatcher(mailbox.domain);
+    if (mailbox === null || isInDomain === null) return null;
     return (subtree, isExclusion) => {
-      const mailbox = subtree.toString('latin1').replace(/@.*/, (end) => end.toLowerCase());
-      return mailbox === user + domain.toLowerCase() || isInDomain(subtree, isExclusion);
+      const exact = mailboxOf(subtree.toString('latin1'));
+      if (exact === null) return isInDomain(subtree, isExclusion);
+      return exact.user === mailbox.user && exact.domain === mailbox.domain;
     };
   }
   // Go ignores other kinds.
@@ -49,13 +50,13 @@ function matcherOf({ tag, content }: DerItem): Matcher | null {
 }
 
 function domainMatcher(domain: string): Matcher | null {
-  if (!domain.split('.').every((label) => /^[!-~]+$/.test(label))) return null;
+  if (!isDomain(domain)) return null;
   const name = domain.toLowerCase();
   const parentOf = (text: string): string => text.replace(/^[^.]*/, '');
   return (subtree, isExclusion) => {
     const base = subtree.toString('latin1').toLowerCase();
     // A wildcard could stand for the excluded name.
-    if (isExclusion && name.startsWith('*') && parentOf(name) === parentOf(base)) return true;
+    if (isExclusion && /^\*.*\./.test(name) && parentOf(name) === parentOf(base)) return true;
     return base === '' || name === base || name.endsWith(base.startsWith('.') ? base : `.${base}`);
   };
 }

@@ -9,7 +9,6 @@ it('fails only with a DerError, whichever byte is wrong', () => {
   const options = { keys, pssSaltBytes: 32, hasKeyIds: true, usages: [Usage.client] };
   const { raw } = new X509Certificate(new Authority('ca', { keys }).issue(options).cert);
   expect(parseCertificate(raw)).toMatchObject({
-    flaw: null,
     signatureProblem: null,
     rsaBits: 1024,
   });

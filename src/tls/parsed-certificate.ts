@@ -1,9 +1,11 @@
 /** The fields of a certificate that decide whether a chain is valid, read as Go reads them. */
 
 import { isAscii, isUtf8 } from 'node:buffer';
-import { DerError, type DerItem, derOid, readDer, sequenceOf, Tag } from './x509.ts';
+import { DerCursor, oid } from './der-cursor.ts';
+import { type Extensions, NO_EXTENSIONS, readExtensions } from './extensions.ts';
+import { DerError, type DerItem, readDer, sequenceOf, Tag } from './x509.ts';
 
-export interface ParsedCertificate {
+export interface ParsedCertificate extends Extensions {
   readonly raw: Buffer;
   /** Encoded, in hex: Go compares names and keys byte by byte. */
   readonly subject: string;
@@ -17,65 +19,28 @@ export interface ParsedCertificate {
   /** Milliseconds since the epoch. */
   readonly notBefore: number;
   readonly notAfter: number;
-  readonly isVersion1: boolean;
-  readonly isCa: boolean;
-  /** False if there is a key usage, and it lacks certificate signing. */
-  readonly maySign: boolean;
-  readonly pathLengthMax: number;
-  /** Extended key usages as `oid` writes them. None means any. */
-  readonly usages: readonly string[];
-  readonly altNames: readonly DerItem[];
-  readonly permitted: readonly DerItem[];
-  readonly excluded: readonly DerItem[];
-  readonly policies: readonly string[];
-  readonly requiresPolicy: boolean;
-  readonly mapsPolicies: boolean;
-  readonly hasUnhandledCritical: boolean;
-  /** Why Go cannot parse it, or null. */
-  readonly flaw: string | null;
+  /** Earlier versions have no extensions. */
+  readonly isVersion3: boolean;
+  /** '' if there is none; Go takes the last of several. */
+  readonly commonName: string;
 }
 
-/** An object identifier, encoded, in hex. */
-export const oid = (dotted: string): string => derOid(dotted).toString('hex');
+const COMMON_NAME = oid('2.5.4.3');
 
-/** Tags of the kinds of alternative names that Go knows. */
-export const NameTag = { EMAIL: 0x81, DNS: 0x82, URI: 0x86, IP: 0x87 } as const;
-
-const Extension = {
-  KEY_USAGE: oid('2.5.29.15'),
-  ALT_NAMES: oid('2.5.29.17'),
-  BASIC_CONSTRAINTS: oid('2.5.29.19'),
-  NAME_CONSTRAINTS: oid('2.5.29.30'),
-  CRL_POINTS: oid('2.5.29.31'),
-  POLICIES: oid('2.5.29.32'),
-  POLICY_MAPPINGS: oid('2.5.29.33'),
-  POLICY_CONSTRAINTS: oid('2.5.29.36'),
-  USAGES: oid('2.5.29.37'),
-  INHIBIT_ANY_POLICY: oid('2.5.29.54'),
-};
-/** The key identifiers and the authority information access. */
-const NEVER_CRITICAL = ['2.5.29.14', '2.5.29.35', '1.3.6.1.5.5.7.1.1'].map(oid);
-const CERT_SIGN = 0x04;
-
-/** Throws `DerError`. Signatures are left to OpenSSL. */
+/** Throws `DerError` if Go cannot parse it. Signatures are left to OpenSSL. */
 export function parseCertificate(raw: Buffer): ParsedCertificate {
   const [body, outerAlgorithm] = sequenceOf(readDer(raw)[0]);
   const fields = [...sequenceOf(body)];
   const version = fields[0]?.tag === 0xa0 ? numberOf(inside(fields.shift())[0]) + 1 : 1;
   const [serial, algorithm, issuer, validity, subject, publicKey, ...rest] = fields;
   const [notBefore, notAfter] = sequenceOf(validity);
-  const listed = version === 3 ? inside(inside(rest.find(({ tag }) => tag === 0xa3))[0]) : [];
-  const { flaw: extensionFlaw, ...extensions } = extensionsOf(listed);
-  const { flaw: keyFlaw, ...key } = keyOf(publicKey);
-  const flaws = [
-    version > 3 && 'invalid version',
-    (serial?.content[0] ?? 0) >= 0x80 && 'negative serial number',
-    hexOf(algorithm) !== hexOf(outerAlgorithm) &&
-      "inner and outer signature algorithm identifiers don't match",
-    !(isValidName(issuer) && isValidName(subject)) && 'invalid RDNSequence',
-    keyFlaw,
-    extensionFlaw,
-  ];
+  const extensions = version === 3 && rest.find(({ tag }) => tag === 0xa3);
+  if (version > 3) throw new DerError('invalid version');
+  if ((serial?.content[0] ?? 0) >= 0x80) throw new DerError('negative serial number');
+  if (hexOf(algorithm) !== hexOf(outerAlgorithm)) {
+    throw new DerError("inner and outer signature algorithm identifiers don't match");
+  }
+  const [, attributes] = [attributesOf(issuer), attributesOf(subject)];
   return {
     raw,
     subject: hexOf(subject),
@@ -84,57 +49,11 @@ export function parseCertificate(raw: Buffer): ParsedCertificate {
     signatureProblem: signatureProblem(algorithm),
     notBefore: timeOf(notBefore),
     notAfter: timeOf(notAfter),
-    isVersion1: version === 1,
-    ...key,
-    ...extensions,
-    flaw: flaws.find((flaw) => flaw !== false) ?? null,
+    isVersion3: version === 3,
+    commonName: attributes.get(COMMON_NAME) ?? '',
+    ...keyOf(publicKey),
+    ...(extensions ? readExtensions(extensions.content) : NO_EXTENSIONS),
   };
-}
-
-function extensionsOf(listed: readonly DerItem[]) {
-  const values = new Map<string, DerItem | undefined>();
-  const critical: string[] = [];
-  for (const parts of listed.map(sequenceOf)) {
-    values.set(hexOf(parts[0]), inside(parts.at(-1))[0]);
-    if (isTrue(parts[1])) critical.push(hexOf(parts[0]));
-  }
-  const items = (id: string) => (values.has(id) ? sequenceOf(values.get(id)) : []);
-  const subtrees = (kind: number) =>
-    inside(items(Extension.NAME_CONSTRAINTS).find(({ tag }) => tag === kind)).flatMap((subtree) =>
-      sequenceOf(subtree).slice(0, 1),
-    );
-  const [altNames, permitted, excluded] = [
-    items(Extension.ALT_NAMES),
-    subtrees(0xa0),
-    subtrees(0xa1),
-  ];
-  const isHandled = (id: string): boolean => {
-    if (id === Extension.ALT_NAMES) return altNames.some(isKnownName);
-    if (id === Extension.NAME_CONSTRAINTS) return [...permitted, ...excluded].every(isKnownName);
-    return Object.values(Extension).includes(id);
-  };
-  const basic = items(Extension.BASIC_CONSTRAINTS);
-  const pathLength = basic.find(({ tag }) => tag === Tag.INTEGER);
-  const keyUsage = values.get(Extension.KEY_USAGE)?.content[1] ?? 0;
-  const flaws = [
-    values.size < listed.length && 'certificate contains duplicate extension',
-    critical.some((id) => NEVER_CRITICAL.includes(id)) && 'extension incorrectly marked critical',
-    !altNames.every(isValidAltName) && 'invalid subject alternative name',
-  ];
-  return {
-    isCa: isTrue(basic[0]),
-    maySign: !values.has(Extension.KEY_USAGE) || (keyUsage & CERT_SIGN) !== 0,
-    pathLengthMax: pathLength === undefined ? Number.POSITIVE_INFINITY : numberOf(pathLength),
-    usages: items(Extension.USAGES).map(hexOf),
-    altNames,
-    permitted,
-    excluded,
-    policies: items(Extension.POLICIES).map((policy) => hexOf(sequenceOf(policy)[0])),
-    requiresPolicy: items(Extension.POLICY_CONSTRAINTS)[0]?.tag === 0x80,
-    mapsPolicies: values.has(Extension.POLICY_MAPPINGS),
-    hasUnhandledCritical: !critical.every(isHandled),
-    flaw: flaws.find((flaw) => flaw !== false) ?? false,
-  } as const;
 }
 
 const RSA = oid('1.2.840.113549.1.1.1');
@@ -145,21 +64,24 @@ const CURVES = ['1.3.132.0.33', '1.2.840.10045.3.1.7', '1.3.132.0.34', '1.3.132.
 
 function keyOf(info: DerItem | undefined) {
   const [algorithm, bits] = sequenceOf(info);
-  const [id, curve = ''] = sequenceOf(algorithm).map(hexOf);
+  const [id, parameters = ''] = sequenceOf(algorithm).map(hexOf);
+  if (id === ECDSA && !CURVES.includes(parameters))
+    throw new DerError('unsupported elliptic curve');
+  if (id === ECDSA && bits?.content[1] !== 4) throw new DerError('compressed elliptic curve point');
+  if (id === RSA && parameters !== '0500') throw new DerError('RSA key missing NULL parameters');
   if (id !== RSA) {
     return {
       keyProblem: id === ECDSA || id === ED25519 ? null : 'unsupported public key algorithm',
       rsaBits: null,
-      flaw: id === ECDSA && !CURVES.includes(curve) && 'unsupported elliptic curve',
     } as const;
   }
   const [modulus, exponent] = sequenceOf(readDer(bits?.content.subarray(1) ?? Buffer.alloc(0))[0]);
   const rsaBits = BigInt(`0x0${modulus?.content.toString('hex') ?? ''}`).toString(2).length;
-  const isUsable = rsaBits >= 1024 && numberOf(exponent) < 2 ** 31;
+  const power = numberOf(exponent);
+  const isUsable = rsaBits >= 1024 && power > 1 && power < 2 ** 31 && power % 2 === 1;
   return {
-    keyProblem: isUsable ? null : 'RSA key shorter than 1024 bits, or its exponent is too large',
+    keyProblem: isUsable ? null : 'RSA key shorter than 1024 bits, or its exponent is invalid',
     rsaBits,
-    flaw: rsaBits > 8192 && 'RSA key larger than 8192 bits',
   } as const;
 }
 
@@ -195,31 +117,40 @@ const STRINGS: Readonly<Record<number, (bytes: Buffer) => boolean>> = {
   19: (bytes) => /^[a-zA-Z\d '()+,\-./:=?*&]*$/.test(bytes.toString('latin1')),
   20: () => true,
   22: isAscii,
-  30: (bytes) => bytes.length % 2 === 0,
+  30: (bytes) =>
+    bytes.length % 2 === 0 && !/[\ud800-\udfff\ufdd0-\ufdef\ufffe\uffff]/.test(fromBmp(bytes)),
 };
 
-function isValidName(name: DerItem | undefined): boolean {
-  return sequenceOf(name)
-    .flatMap(inside)
-    .map((attribute) => sequenceOf(attribute)[1])
-    .every((value) => value !== undefined && STRINGS[value.tag]?.(value.content) === true);
+function fromBmp(bytes: Buffer): string {
+  return Buffer.from(bytes).swap16().toString('utf16le').replace(/\0$/, '');
 }
 
-function isKnownName({ tag }: DerItem): boolean {
-  return Object.values<number>(NameTag).includes(tag);
+/** The last value of each attribute of a name. */
+function attributesOf(name: DerItem | undefined): ReadonlyMap<string, string> {
+  const attributes = new Map<string, string>();
+  for (const { encoded } of sequenceOf(name).flatMap(inside)) {
+    const fields = new DerCursor(encoded).enter();
+    const [id, { tag, content }] = [fields.oid(), fields.item()];
+    if (!STRINGS[tag]?.(content)) throw new DerError('invalid RDNSequence');
+    const encoding = tag === Tag.UTF8 ? 'utf8' : 'latin1';
+    attributes.set(id, tag === 30 ? fromBmp(content) : content.toString(encoding));
+  }
+  return attributes;
 }
 
-function isValidAltName(name: DerItem): boolean {
-  if (name.tag === NameTag.IP) return name.content.length === 4 || name.content.length === 16;
-  return !isKnownName(name) || isAscii(name.content);
-}
-
+/** Go also takes an offset from UTC, and a two-digit year without seconds. */
 function timeOf(item: DerItem | undefined): number {
-  const text = item?.content.toString('latin1') ?? '';
-  const century = item?.tag === Tag.UTC_TIME ? (text < '50' ? '20' : '19') : '';
-  const parts = /^(\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)Z$/.exec(century + text);
-  const ms = Date.parse(`${parts?.slice(1, 4).join('-')}T${parts?.slice(4).join(':')}Z`);
-  if (parts === null || Number.isNaN(ms)) throw new DerError('malformed time');
+  let text = item?.content.toString('latin1') ?? '';
+  if (item?.tag === Tag.UTC_TIME) {
+    text = (text < '50' ? '20' : '19') + text.replace(/^\d{10}(?!\d)/, '$&00');
+  }
+  const parts = /^(\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)(Z|[+-](?!0000)\d{4})$/.exec(text) ?? [];
+  const local = `${parts.slice(1, 4).join('-')}T${parts.slice(4, 7).join(':')}`;
+  const ms = Date.parse(local + parts[7]?.replace(/\d\d$/, ':$&'));
+  // `Date` would take 30 February for a day in March.
+  if (Number.isNaN(ms) || new Date(`${local}Z`).toJSON() !== `${local}.000Z`) {
+    throw new DerError('malformed time');
+  }
   return ms;
 }
 
@@ -228,12 +159,6 @@ function numberOf(item: DerItem | undefined): number {
     throw new DerError('not a natural number');
   }
   return Number.parseInt(item.content.toString('hex'), 16);
-}
-
-function isTrue(item: DerItem | undefined): boolean {
-  if (item?.tag !== Tag.BOOLEAN) return false;
-  if (!['010100', '0101ff'].includes(hexOf(item))) throw new DerError('malformed boolean');
-  return item.content[0] === 0xff;
 }
 
 function inside(item: DerItem | undefined): readonly DerItem[] {

@@ -1,3 +1,4 @@
+import { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
@@ -14,6 +15,7 @@ import { SAVED_AS } from '../../test/support/saved-files.ts';
 import { quietBoundary, takeUnexpected } from '../../test/support/unexpected.ts';
 import { Receiving } from '../base/receiving.ts';
 import { createLog } from '../log/lines.ts';
+import { sourceProblem } from './certificate.ts';
 import { thisNode } from './presented.ts';
 import { type Protocols, ServerTls, type ServerTlsOptions } from './server-tls.ts';
 import { NO_TLS, type TlsInfo } from './tls-info.ts';
@@ -168,7 +170,7 @@ describe.each(VERSIONS)('a client of %s', (version) => {
 
   it('is let in with a certificate of the authority, whatever it may be used for', async () => {
     await serve();
-    for (const usages of [[], [Usage.client], [Usage.server, Usage.client]]) {
+    for (const usages of [[], [Usage.client], [Usage.server, Usage.client], ['2.5.29.37.0']]) {
       expect(await answer(authority.issue({ commonName: 'me', usages }), only)).toBe('hello ');
     }
   });
@@ -188,7 +190,7 @@ describe.each(VERSIONS)('a client of %s', (version) => {
   });
 
   it.each([
-    ['of another authority', () => new Authority().issue(), /signed by unknown authority$/],
+    ['of another authority', () => new Authority('other').issue(), /signed by unknown authority$/],
     [
       'that has expired',
       () => authority.issue({ validDays: [-3, -1] }),
@@ -208,11 +210,6 @@ describe.each(VERSIONS)('a client of %s', (version) => {
       'with a critical extension that nobody knows',
       () => authority.issue({ unknownCritical: true }),
       /unhandled critical extension$/,
-    ],
-    [
-      'for any use, which Go takes',
-      () => authority.issue({ usages: ['2.5.29.37.0'] }),
-      /certificate specifies an incompatible key usage$/,
     ],
   ])('is refused with a certificate %s', async (_what, make, error) => {
     await serve();
@@ -325,6 +322,15 @@ describe('the source of a certificate', () => {
     });
   });
 
+  it('is checked even if OpenSSL cannot read the names', async () => {
+    await serve({ checksSource: true });
+    const names = der(Tag.SEQUENCE, der(0x87, Buffer.from([10, 0, 0, 1])), der(0xa0));
+    const cert = authority.issue({ extensions: () => [extension('2.5.29.17', names)] });
+    const problem = await sourceProblem(new X509Certificate(cert.cert), '127.0.0.1', resolver);
+    expect(problem).toBe('x509: certificate is valid for 10.0.0.1, not 127.0.0.1');
+    expect(await answer(cert, { ciphers: 'DEFAULT:@SECLEVEL=0' })).not.toContain('hello');
+  });
+
   it('does not wait for the lookup of another name in the certificate', async () => {
     const never = new Promise<string[]>(() => undefined);
     const addresses = async (name: string) => (name === 'alive.example' ? ['127.0.0.1'] : never);
@@ -375,6 +381,27 @@ describe('without key identifiers', () => {
     expect((await rejection())['error']).toMatch(/trust both and present only the issuer/);
   });
 
+  it('a recorded handshake that Node breaks off gets none of the data behind it', async () => {
+    vi.spyOn(thisNode, 'leaksChains', 'get').mockReturnValue(true);
+    onTestFinished(() => void vi.restoreAllMocks());
+    await serve();
+    const namesake = new Authority();
+    // Some size puts the end of Node's input buffer between the certificate and the last message.
+    for (let bytes = 0; bytes < 1200; bytes += 40) {
+      const padding = extension('1.2.3.4', Buffer.alloc(bytes));
+      const { cert, key } = namesake.issue({ extensions: (usual) => [...usual, padding] });
+      const socket = connectTls({
+        host: '127.0.0.1',
+        port: port(),
+        cert,
+        key,
+        rejectUnauthorized: false,
+      });
+      socket.write('request');
+      expect(await heard(socket)).not.toContain('hello');
+    }
+  });
+
   it('a server with namesakes still sends the intermediate from its CA file', async () => {
     const team = (): Authority => new Authority('team', { issuer: authority });
     const [old, next] = [team(), team()];
@@ -389,16 +416,18 @@ describe('without key identifiers', () => {
     const client = new Authority(commonName, { issuer: authority, isAuthority: false });
     const forged = client.issue({ commonName: 'root' });
     expect(await answer({ ...forged, cert: forged.cert + client.cert })).not.toContain('hello');
-    expect((await rejection())['error']).toMatch(/cannot sign this kind of certificate/);
+    expect((await rejection())['error']).toMatch(/signed by unknown authority \(/);
   });
 });
 
 it('tries at most 16 presented issuers', async () => {
   await serve();
-  const cert = authority.issue();
-  const twins = Array.from({ length: 17 }, () => new Authority().cert);
-  expect(await answer({ ...cert, cert: cert.cert + twins.slice(1).join('') })).toBe('hello ');
-  expect(await answer({ ...cert, cert: cert.cert + twins.join('') })).not.toContain('hello');
+  const team = () => new Authority('team', { issuer: authority, hasKeyIds: true });
+  const issuer = team();
+  const cert = issuer.issue({ hasKeyIds: true });
+  const cas = [...Array.from({ length: 16 }, () => team().cert), issuer.cert];
+  expect(await answer({ ...cert, cert: cert.cert + cas.slice(1).join('') })).toBe('hello ');
+  expect(await answer({ ...cert, cert: cert.cert + cas.join('') })).not.toContain('hello');
   expect((await rejection())['error']).toMatch(/signature check attempts limit reached/);
 });
 

@@ -1,9 +1,8 @@
 /**
  * The server's half of TLS: turns accepted connections into secure ones, and says no.
  *
- * The handshake ends before OpenSSL's verdict on a certificate is looked at, since only then is the
- * certificate at hand that etcd's log lines tell of. Nothing is read from a connection before the
- * verdict. The number and the time of handshakes are bounded.
+ * Node has no hook for verifying a certificate during the handshake, so that is done after it, and
+ * nothing is read from a connection until then. The number and the time of handshakes are bounded.
  *
  * Safety: the answer to a client's first message takes a millisecond, with a long key five, and
  * OpenSSL gives it as soon as it has the message. So it gets that only when it is the connection's
@@ -20,9 +19,9 @@ import type { Receiving } from '../base/receiving.ts';
 import { peerName } from '../h2/peer-name.ts';
 import type { Log, LogFields } from '../log/log.ts';
 import { commonNameOf, namesOf, type Resolver, sourceProblem } from './certificate.ts';
-import { type ChainTerms, chainProblem } from './chain.ts';
+import { chainProblem } from './chain.ts';
 import { ClientHello } from './client-hello.ts';
-import { type ChainVerdict, chainVerdict, handshakeError } from './go-errors.ts';
+import { chainVerdict, handshakeError, WRONG_ISSUER } from './go-errors.ts';
 import { FileBacked, Material, TlsError, trustOf } from './material.ts';
 import { acceptTls, type Presented, takePresented } from './presented.ts';
 import { allowedProblem, settingsProblem, type TlsInfo } from './tls-info.ts';
@@ -117,10 +116,10 @@ export class ServerTls {
       handshake.refuse(error.message);
       return;
     }
-    handshake.onSecure((socket, verdict) =>
+    handshake.onSecure((socket) =>
       this.#options.boundary.call(
         'tls',
-        () => this.#judge(handshake, socket, { trust, verdict }, onSecure),
+        () => this.#judge(handshake, socket, trust, onSecure),
         () => socket.destroy(),
       ),
     );
@@ -129,14 +128,14 @@ export class ServerTls {
   async #judge(
     handshake: Handshake,
     socket: TLSSocket,
-    chain: Pick<ChainTerms, 'trust' | 'verdict'>,
+    trust: Trust,
     onSecure: OnSecure,
   ): Promise<void> {
     const presented = this.#demandsCertificate ? takePresented(socket) : null;
     const cert = presented?.[0];
     if (this.#demandsCertificate) {
       if (presented === null) return handshake.refuse("tls: client didn't provide a certificate");
-      const problem = await this.#problem(presented, chain, socket);
+      const problem = await this.#problem(presented, trust, socket);
       if (problem !== null) return handshake.refuse(problem, cert);
     }
     if (!handshake.succeed()) return;
@@ -145,15 +144,14 @@ export class ServerTls {
   }
 
   /** What is wrong with a client's certificate, in etcd's order. */
-  async #problem(
-    presented: Presented,
-    chain: Pick<ChainTerms, 'trust' | 'verdict'>,
-    socket: TLSSocket,
-  ): Promise<string | null> {
+  async #problem(presented: Presented, trust: Trust, socket: TLSSocket): Promise<string | null> {
     const { info, checksSource, now, resolver = NO_RESOLVER } = this.#options;
     const [cert] = presented;
-    const invalid = chainProblem(presented, { ...chain, role: 'client', nowMs: now() });
+    const invalid = chainProblem(presented, { trust, role: 'client', nowMs: now() });
     if (invalid !== null) return invalid;
+    // After OpenSSL has tried a wrong issuer, Node fails the handshake unless its remainder has
+    // already arrived. Always refusing is better than refusing at random.
+    if (chainVerdict(socket)?.code === 'CERT_SIGNATURE_FAILURE') return WRONG_ISSUER;
     const notAllowed = allowedProblem(info, cert);
     if (notAllowed !== null) return notAllowed;
     if (checksSource && socket.remoteAddress !== undefined) {
@@ -265,10 +263,10 @@ class Handshake {
     socket.on('_tlsError', onError);
   }
 
-  onSecure(judge: (socket: TLSSocket, verdict: ChainVerdict | null) => void): void {
+  onSecure(judge: (socket: TLSSocket) => void): void {
     const socket = this.#socket;
     // `secure` is when the handshake is done; its owner would be told by `secureConnection`.
-    socket?.once('secure', () => judge(socket, chainVerdict(socket)));
+    socket?.once('secure', () => judge(socket));
   }
 
   /** False when it had been refused before. */

@@ -50,10 +50,36 @@ export function tapped(raw: Socket, secure: (transport: Duplex) => TLSSocket): T
   transports.set(socket, raw);
   socket.allowHalfOpen = raw.allowHalfOpen;
   raw.allowHalfOpen = true;
-  raw.on('data', (chunk: Buffer) => transport.push(chunk) || raw.pause());
+  // Safety: Node goes on with a chunk after an error in the handshake, and throws if that yields
+  // data. So it gets one record at a time until then, and none after an error.
+  let split = recordSplitter();
+  socket.once('secure', () => {
+    split = (chunk) => [chunk];
+  });
+  transport.on('data', () => socket.destroyed && transport.pause());
+  raw.on('data', (chunk: Buffer) => {
+    for (const part of split(chunk)) if (!socket.destroyed && !transport.push(part)) raw.pause();
+  });
   raw.on('end', () => transport.push(null));
   raw.on('error', (error) => socket.destroy(error));
   raw.on('close', () => (raw.readableEnded && raw.writableFinished) || socket.destroy());
   if (raw.destroyed) socket.destroy();
   return socket;
+}
+
+/** Cuts the chunks of one stream wherever a TLS record ends. */
+function recordSplitter(): (chunk: Buffer) => Iterable<Buffer> {
+  const header = Buffer.alloc(5);
+  let seen = 0;
+  return function* (chunk) {
+    for (let at = 0; at < chunk.length; ) {
+      if (seen < header.length) chunk.copy(header, seen, at);
+      // If the header is incomplete, the chunk ends before any length that it may give.
+      const length = header.length + header.readUInt16BE(3);
+      const part = chunk.subarray(at, at + length - seen);
+      at += part.length;
+      seen = (seen + part.length) % length;
+      yield part;
+    }
+  };
 }

@@ -9,10 +9,15 @@ import { realTimeMs } from './certificate.ts';
 import { type ParsedCertificate, parseCertificate } from './parsed-certificate.ts';
 import { DerError, loadCertificate } from './x509.ts';
 
+interface Parsed {
+  readonly certificates: ParsedCertificate[];
+  readonly malformed: { readonly pem: string; readonly error: string }[];
+}
+
 export class Trust {
   /** PEM. */
   readonly pems: readonly string[];
-  #parsed: readonly ParsedCertificate[] | null = null;
+  #parsed: Parsed | null = null;
 
   constructor(pems: readonly string[]) {
     this.pems = [...new Set(pems)];
@@ -20,15 +25,27 @@ export class Trust {
 
   /** Without those that are malformed, which therefore end no chain. */
   get certificates(): readonly ParsedCertificate[] {
-    this.#parsed ??= this.pems.flatMap((pem) => {
+    return this.#parse().certificates;
+  }
+
+  get malformed(): Readonly<Parsed['malformed']> {
+    return this.#parse().malformed;
+  }
+
+  #parse(): Parsed {
+    if (this.#parsed !== null) return this.#parsed;
+    const parsed: Parsed = { certificates: [], malformed: [] };
+    for (const pem of this.pems) {
       try {
-        return [parseCertificate(Buffer.from(pem.replace(/-----[A-Z ]+-----/g, ''), 'base64'))];
+        const raw = Buffer.from(pem.replace(/-----[A-Z ]+-----/g, ''), 'base64');
+        parsed.certificates.push(parseCertificate(raw));
       } catch (error) {
-        if (error instanceof DerError) return [];
-        throw error;
+        if (!(error instanceof DerError)) throw error;
+        parsed.malformed.push({ pem, error: error.message });
       }
-    });
-    return this.#parsed;
+    }
+    this.#parsed = parsed;
+    return parsed;
   }
 
   /** Whether two CAs have the same subject and different keys, as they may during a rotation. */
@@ -46,7 +63,7 @@ export class Trust {
     const source = rest.length > 0 ? new Trust(rest) : this;
     if (leaf === undefined || !source.hasNamesakes) return cert;
     const cas = source.certificates
-      .filter(({ flaw, keyProblem, notAfter }) => !flaw && !keyProblem && notAfter > realTimeMs())
+      .filter(({ keyProblem, notAfter }) => !keyProblem && notAfter > realTimeMs())
       .map(({ raw }) => loadCertificate(raw));
     const chain = new Set([new X509Certificate(leaf)]);
     for (const below of chain) {

@@ -25,14 +25,21 @@ export function readDer(bytes: Buffer): readonly DerItem[] {
   const items: DerItem[] = [];
   let at = 0;
   while (at < bytes.length) {
-    const tag = byteAt(bytes, at);
-    const { length, next } = readLength(bytes, at + 1);
-    if (next + length > bytes.length) throw new DerError('DER element exceeds its input');
-    const end = next + length;
-    items.push({ tag, content: bytes.subarray(next, end), encoded: bytes.subarray(at, end) });
-    at = end;
+    const item = readItem(bytes, at);
+    items.push(item);
+    at += item.encoded.length;
   }
   return items;
+}
+
+/** Throws `DerError`. */
+export function readItem(bytes: Buffer, at: number): DerItem {
+  const tag = byteAt(bytes, at);
+  if ((tag & 0x1f) === 0x1f) throw new DerError('unsupported DER tag');
+  const { length, next } = readLength(bytes, at + 1);
+  const end = next + length;
+  if (end > bytes.length) throw new DerError('DER element exceeds its input');
+  return { tag, content: bytes.subarray(next, end), encoded: bytes.subarray(at, end) };
 }
 
 function readLength(bytes: Buffer, at: number): { length: number; next: number } {
@@ -41,7 +48,9 @@ function readLength(bytes: Buffer, at: number): { length: number; next: number }
   const size = first & 0x7f;
   if (size === 0 || size > 4 || at + 1 + size > bytes.length)
     throw new DerError('invalid DER length');
-  return { length: bytes.readUIntBE(at + 1, size), next: at + 1 + size };
+  const length = bytes.readUIntBE(at + 1, size);
+  if (length < 0x80 || bytes[at + 1] === 0) throw new DerError('non-minimal DER length');
+  return { length, next: at + 1 + size };
 }
 
 function byteAt(bytes: Buffer, at: number): number {

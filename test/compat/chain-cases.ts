@@ -1,5 +1,6 @@
 // Seeded certificate chains, valid and not: what is trusted, presented and revoked.
 import { generateKeyPairSync, randomBytes } from 'node:crypto';
+import { WRONG_ISSUER } from '../../src/tls/go-errors.ts';
 import { der, derInteger, derOid, Tag } from '../../src/tls/x509.ts';
 import {
   Authority,
@@ -20,16 +21,16 @@ export interface ChainCase {
   readonly key: string;
   readonly trusted: string;
   readonly revoked: readonly Buffer[];
-  /** It has something that this server may reject although etcd accepts it (T7, T9). */
-  readonly isKnownDifference: boolean;
+  /** The error with which a member may reject it although etcd accepts it (T7, T9). */
+  readonly excuse: string | null;
 }
 
 type Trait = (issuerName: string) => AuthorityOptions;
 
-const sequence = (...items: Buffer[]): Buffer => der(Tag.SEQUENCE, ...items);
-const text = (tag: number, value: string): Buffer => der(tag, Buffer.from(value));
-const number = (n: number): Buffer => derInteger(Buffer.from([n]));
-const bits = (byte: number): Buffer => der(Tag.BIT_STRING, Buffer.from([0, byte]));
+export const sequence = (...items: Buffer[]): Buffer => der(Tag.SEQUENCE, ...items);
+export const text = (tag: number, value: string): Buffer => der(tag, Buffer.from(value));
+export const number = (n: number): Buffer => derInteger(Buffer.from([n]));
+export const bits = (byte: number): Buffer => der(Tag.BIT_STRING, Buffer.from([0, byte]));
 const keyUsage = (byte: number): Buffer => extension('2.5.29.15', bits(byte), true);
 const [DIGITAL_SIGNATURE, KEY_ENCIPHERMENT, CERT_SIGN] = [0x80, 0x20, 0x04];
 const ANY_USAGE = '2.5.29.37.0';
@@ -59,11 +60,12 @@ function alsoNamed(name: Buffer): Trait {
   return () => ({ names: [], extensions: (usual) => [...usual, names] });
 }
 
-const network = (first: number): Buffer => der(0x87, Buffer.from([first, 0, 0, 0, 255, 0, 0, 0]));
+export const network = (first: number): Buffer =>
+  der(0x87, Buffer.from([first, 0, 0, 0, 255, 0, 0, 0]));
 /** RSA keys take long to generate. */
 const RSA = { 768: rsaKeys(768), 1024: rsaKeys(1024), 2048: rsaKeys(2048) };
 
-/** For any certificate. Names that begin with `~` are known differences. */
+/** For any certificate. */
 const TRAITS: Readonly<Record<string, Trait>> = {
   expired: () => ({ validDays: [-3, -1] }),
   'not yet valid': () => ({ validDays: [1, 3] }),
@@ -71,20 +73,23 @@ const TRAITS: Readonly<Record<string, Trait>> = {
   'for servers': () => ({ usages: [Usage.server] }),
   'for both': () => ({ usages: [Usage.server, Usage.client] }),
   'for gated cryptography': () => ({ usages: ['1.3.6.1.4.1.311.10.3.3'] }),
-  '~for any use': () => ({ usages: [ANY_USAGE] }),
+  'for any use': () => ({ usages: [ANY_USAGE] }),
   'signs all': adding(keyUsage(DIGITAL_SIGNATURE | CERT_SIGN)),
   'signs data': adding(keyUsage(DIGITAL_SIGNATURE)),
-  '~enciphers': adding(keyUsage(KEY_ENCIPHERMENT)),
+  enciphers: adding(keyUsage(KEY_ENCIPHERMENT)),
   'unknown critical extension': () => ({ unknownCritical: true }),
+  'opaque extension': adding(extension('1.3.6.1.4.1.32473.1', Buffer.from('{"env":"test"}'))),
+  'empty extension': adding(extension('1.3.6.1.4.1.32473.2', Buffer.alloc(0))),
+  'Netscape type for mail': adding(extension('2.16.840.1.113730.1.1', bits(0x20))),
   'critical Netscape type': adding(extension('2.16.840.1.113730.1.1', bits(0xc4), true)),
   'extension twice': adding(extension('1.2.3.6', sequence()), extension('1.2.3.6', sequence())),
   'negative serial': () => ({ isSerialNegative: true }),
   'version 1': () => ({ extensions: () => [] }),
-  '~SHA-1': () => ({ hash: 'sha1' }),
+  'SHA-1': () => ({ hash: 'sha1' }),
   'SHA-224': () => ({ hash: 'sha224' }),
   'SHA-384': () => ({ hash: 'sha384' }),
   'RSA 768': () => ({ keys: RSA[768] }),
-  '~RSA 1024': () => ({ keys: RSA[1024] }),
+  'RSA 1024': () => ({ keys: RSA[1024] }),
   'RSA 2048': () => ({ keys: RSA[2048] }),
   Ed25519: () => ({ keys: generateKeyPairSync('ed25519') }),
   'P-384': () => ({ keys: ecKeys('P-384') }),
@@ -107,23 +112,21 @@ const CA_TRAITS: Readonly<Record<string, Trait>> = {
   'excludes mail in b.test': subtree('excludes', text(0x81, 'b.test')),
   'excludes URIs in b.test': subtree('excludes', text(0x86, 'b.test')),
   'excludes a subject': subtree('excludes', der(0xa4, nameOf('nobody'))),
-  '~requires a policy': adding(
-    POLICY,
-    extension('2.5.29.36', sequence(der(0x80, Buffer.alloc(1)))),
-  ),
+  'requires a policy': adding(POLICY, extension('2.5.29.36', sequence(der(0x80, Buffer.alloc(1))))),
 };
 
 const LEAF_TRAITS: Readonly<Record<string, Trait>> = {
   wildcard: alsoNamed(text(0x82, '*.b.test')),
   mailbox: alsoNamed(text(0x81, 'me@a.b.test')),
   URI: alsoNamed(text(0x86, 'spiffe://a.b.test/me')),
+  'malformed URI': alsoNamed(text(0x86, 'spiffe://a..test/me')),
   URN: alsoNamed(text(0x86, 'urn:me')),
   policy: adding(POLICY),
   'a CA': () => ({ isAuthority: true }),
 };
 
 /** Go's etcd does not start if one of these is in its CA file. */
-const UNPARSABLE = ['extension twice', 'negative serial', 'secp256k1'];
+const UNPARSABLE = ['extension twice', 'negative serial', 'secp256k1', 'malformed URI'];
 
 /** Subjects begin with `prefix`, so that one CA file can serve many cases. */
 export function chainCase(random: Prng, prefix: string, folder: string): ChainCase {
@@ -143,10 +146,12 @@ export function chainCase(random: Prng, prefix: string, folder: string): ChainCa
 
   const depth = 1 + random.below(3);
   const anchor = random.chance(85) ? 0 : random.below(depth + 2);
-  const hasKeyIds = happens(30, 'key identifiers');
-  story.push(`leaf is ${depth}, trusted is ${anchor}${anchor === depth ? ' ~itself' : ''}`);
+  const hasKeyIds = happens(50, 'key identifiers');
+  story.push(`leaf is ${depth}, trusted is ${anchor}${anchor === depth ? ' itself' : ''}`);
   // Without key identifiers, OpenSSL may take a namesake for the issuer.
   const unless = (isSafe: boolean): string => (hasKeyIds || isSafe ? '' : '~');
+  const namesSerials = hasKeyIds && happens(50, "with the issuer's serial");
+  let issuerSerial: Buffer | undefined;
   let issuer: Authority | undefined;
   let issuerName = `${prefix} 0`;
   for (let level = 0; ; level++) {
@@ -167,6 +172,7 @@ export function chainCase(random: Prng, prefix: string, folder: string): ChainCa
     const salt = isByRsa && random.chance(70) && random.pick([32, 48]);
     if (salt) story.push(`${level} PSS with salt ${salt}`);
     const usual = {
+      ...(namesSerials && issuerSerial && { issuerSerial }),
       ...(salt && { pssSaltBytes: salt }),
       ...{ folder, hasKeyIds, serial: serial(String(level)), ...(issuer && { issuer }) },
       ...(isLeaf && { isAuthority: false, names: ['127.0.0.1', 'localhost'] }),
@@ -175,7 +181,15 @@ export function chainCase(random: Prng, prefix: string, folder: string): ChainCa
       ...usual,
       ...(happens(35, `${level} ${what}`) && trait(issuerName)),
     });
-    if (level === anchor) insert(trusted, made.cert);
+    const twin = (options: AuthorityOptions): string =>
+      new Authority(name, { ...usual, serial: randomBytes(8), ...options }).cert;
+    const isShared = made.keys.publicKey.asymmetricKeyDetails?.namedCurve !== 'secp256k1';
+    const renewed = (where: string): string => {
+      if (isLeaf || !isShared || !happens(25, `${level} renewed where ${where}`)) return made.cert;
+      const hasNewId = hasKeyIds && happens(50, 'with a new key identifier');
+      return twin({ keys: made.keys, ...(hasNewId && { keyId: randomBytes(20) }) });
+    };
+    if (level === anchor) insert(trusted, renewed('trusted'));
     if (isLeaf) {
       if (happens(15, 'stranger presented')) {
         insert(above, new Authority(`${prefix} x`, { folder, serial: serial('stranger') }).cert);
@@ -184,7 +198,7 @@ export function chainCase(random: Prng, prefix: string, folder: string): ChainCa
       const presented = made.cert + above.join('');
       const told = story.join('; ');
       // Version 1 has no key identifiers, whatever the others have.
-      const isKnownDifference =
+      const isAmbiguous =
         told.includes('~') || (told.includes('version 1') && /twin|named as/.test(told));
       return {
         story: told,
@@ -192,21 +206,36 @@ export function chainCase(random: Prng, prefix: string, folder: string): ChainCa
         key: made.key,
         trusted: trusted.join(''),
         revoked,
-        isKnownDifference,
+        excuse: isAmbiguous ? WRONG_ISSUER : null,
       };
     }
     if (level === 0 ? happens(40, '0 presented') : !happens(5, `${level} not presented`)) {
-      insert(above, made.cert);
+      insert(above, renewed('presented'));
     }
-    const twin = (options: AuthorityOptions): string =>
-      new Authority(name, { ...usual, serial: randomBytes(8), ...options }).cert;
-    const isShared = made.keys.publicKey.asymmetricKeyDetails?.namedCurve !== 'secp256k1';
+    if (isShared && happens(20, `${level} cross-signed`)) {
+      const otherName = `${prefix} other ${level}`;
+      const other = new Authority(otherName, { folder, hasKeyIds });
+      const [limit, limited] = random.pick(Object.entries(CA_TRAITS));
+      const options = { folder, hasKeyIds, keys: made.keys, issuer: other };
+      const cross = new Authority(name, {
+        ...options,
+        ...(happens(40, limit) && limited(otherName)),
+      });
+      insert(above, cross.cert);
+      if (happens(60, 'by a trusted CA')) insert(trusted, other.cert);
+      if (happens(30, 'mutually')) {
+        insert(
+          above,
+          new Authority(otherName, { ...options, keys: other.keys, issuer: made }).cert,
+        );
+      }
+    }
     if (happens(25, `${level} ${unless(level === anchor)}has a trusted twin`))
       insert(trusted, twin({}));
     if (isShared && happens(8, `${level} has an expired trusted copy`)) {
       insert(trusted, twin({ keys: made.keys, validDays: [-3, -1] }));
     }
     if (happens(6, `${level} ${unless(false)}has a presented twin`)) insert(above, twin({}));
-    [issuer, issuerName] = [made, name];
+    [issuer, issuerName, issuerSerial] = [made, name, usual.serial];
   }
 }

@@ -1,5 +1,5 @@
-// Seeded certificate chains, presented to this server and to etcd, and to both as clients. Nothing
-// that etcd rejects may be accepted. SEED chooses other chains, and OPS is their number.
+// Seeded certificate chains, presented to this server and to etcd, and to both as clients. Both
+// must accept the same ones. SEED chooses other chains, and OPS is their number.
 import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import type { AddressInfo } from 'node:net';
@@ -18,11 +18,12 @@ import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
 import { findBinaries } from './binaries.ts';
 import { type ChainCase, chainCase } from './chain-cases.ts';
+import { extensionCase } from './extension-cases.ts';
 import { Prng } from './random.ts';
 import { Server } from './servers.ts';
 
 const SEED = Number(process.env['SEED'] ?? 1);
-const CASES = Number(process.env['OPS'] ?? 200);
+const CASES = Number(process.env['OPS'] ?? 400);
 /** The subjects of a server's CAs must fit into one handshake message. */
 const CASES_PER_SERVER = 400;
 /** The test's end of a connection presents anything. */
@@ -30,7 +31,9 @@ const LENIENT = { ciphers: 'DEFAULT:@SECLEVEL=0' };
 
 const folder = mkdtempSync(join(tmpdir(), 'etcd-chains-'));
 const random = new Prng(SEED);
-const cases = Array.from({ length: CASES }, (_, i) => chainCase(random, `case ${i}`, folder));
+const cases = Array.from({ length: CASES }, (_, i) =>
+  (i % 2 === 0 ? chainCase : extensionCase)(random, `case ${i}`, folder),
+);
 
 afterAll(() => rmSync(folder, { recursive: true }));
 
@@ -38,6 +41,7 @@ interface Outcome {
   readonly chain: ChainCase;
   readonly go: boolean;
   readonly ours: boolean;
+  readonly isExcused?: boolean;
 }
 
 function expectAgreement(outcomes: readonly Outcome[]): void {
@@ -46,7 +50,7 @@ function expectAgreement(outcomes: readonly Outcome[]): void {
   ];
   expect({
     acceptedOnlyByUs: stories(({ go, ours }) => ours && !go),
-    rejectedOnlyByUs: stories(({ go, ours, chain }) => go && !ours && !chain.isKnownDifference),
+    rejectedOnlyByUs: stories(({ go, ours, isExcused }) => go && !ours && !isExcused),
   }).toEqual({ acceptedOnlyByUs: [], rejectedOnlyByUs: [] });
   const accepted = outcomes.filter(({ ours }) => ours).length / outcomes.length;
   expect(accepted).toBeGreaterThan(0.25);
@@ -73,11 +77,20 @@ it('accepts on the client and peer ports what etcd accepts', async () => {
       const maxVersion = random.pick(['TLSv1.2', 'TLSv1.3'] as const);
       const { presented: cert, key } = chain;
       const context = createSecureContext({ ...LENIENT, cert, key, maxVersion });
+      const logged = ours.server.log.length;
       const [byGo, byUs] = await Promise.all([
         isServed(go[port], context),
         isServed(ours[port], context),
       ]);
-      outcomes.push({ chain, go: byGo, ours: byUs });
+      for (const { server } of [go, ours]) {
+        expect(server.running || `${chain.story}\n${server.log.slice(-3000)}`).toBe(true);
+      }
+      const isExcused = byGo && !byUs && chain.excuse !== null;
+      if (isExcused) {
+        const reasons = expect.poll(() => ours.server.log.slice(logged), { message: chain.story });
+        await reasons.toContain(chain.excuse);
+      }
+      outcomes.push({ chain, go: byGo, ours: byUs, isExcused });
     }
   }
   expectAgreement(outcomes);
@@ -97,7 +110,7 @@ async function serverFor(batch: readonly ChainCase[], label: string, command: re
   ]);
   flags.push(`--listen-peer-urls=https://127.0.0.1:${peer}`);
   const server = await Server.start({ label, command, flags, isSecureToo: true });
-  return { client: server.port, peer, [Symbol.asyncDispose]: () => server.close() };
+  return { server, client: server.port, peer, [Symbol.asyncDispose]: () => server.close() };
 }
 
 function isServed(port: number, secureContext: SecureContext): Promise<boolean> {

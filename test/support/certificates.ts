@@ -50,6 +50,10 @@ export interface CertificateOptions {
   readonly pssSaltBytes?: number;
   /** Adds the subject and authority key identifiers. */
   readonly hasKeyIds?: boolean;
+  /** With `hasKeyIds`: in place of the hash of its key. */
+  readonly keyId?: Buffer;
+  /** With `hasKeyIds`: also names the serial number of the issuer's certificate. */
+  readonly issuerSerial?: Buffer;
   /** Changes the list of encoded extensions. Without any, the certificate is of version 1. */
   readonly extensions?: (usual: readonly Buffer[]) => readonly Buffer[];
   /** Encoded, in place of the issuer's subject. */
@@ -88,6 +92,7 @@ export class Authority implements Certificate {
   readonly keyFile: string;
   readonly keys: KeyPair;
   readonly #name: Buffer;
+  readonly #issuerName: Buffer;
   readonly #folder: string;
   #made = 0;
 
@@ -96,6 +101,7 @@ export class Authority implements Certificate {
     this.keys = keys;
     this.#folder = options.folder ?? mkdtempSync(join(tmpdir(), 'etcd-tls-'));
     this.#name = nameOf(commonName);
+    this.#issuerName = issuer.#name;
     this.cert = issuer.#sign(keys.publicKey, { commonName, isAuthority: true, ...options });
     this.key = keyPem(keys.privateKey);
     [this.certFile, this.keyFile] = this.#write('ca', this.cert, this.key);
@@ -141,9 +147,13 @@ export class Authority implements Certificate {
     const [from, to] = options.validDays ?? [-1, 10];
     const { extensions: change = (usual) => usual } = options;
     const signer = signerOf(this.keys.privateKey, options);
+    const { issuerSerial: serial } = options;
+    const issuerId = serial
+      ? [der(0xa1, der(0xa4, this.#issuerName)), derInteger(serial).fill(0x82, 0, 1)]
+      : [];
     const keyIds = [
-      extension('2.5.29.14', der(Tag.OCTET_STRING, keyId(publicKey))),
-      extension('2.5.29.35', der(Tag.SEQUENCE, der(0x80, keyId(this.keys.publicKey)))),
+      extension('2.5.29.14', der(Tag.OCTET_STRING, options.keyId ?? keyId(publicKey))),
+      extension('2.5.29.35', der(Tag.SEQUENCE, der(0x80, keyId(this.keys.publicKey)), ...issuerId)),
     ];
     const extensions = change([...extensionsOf(options), ...(options.hasKeyIds ? keyIds : [])]);
     const isVersion1 = extensions.length === 0;
