@@ -30,6 +30,8 @@ export interface PeerContext {
   readonly deliver: (message: Message) => void;
   /** Tells Raft, and never from within a call of Raft's owner. */
   readonly unreachable: (id: MemberId) => void;
+  /** A stream has to be dialed again, which needs frequent ticks. */
+  readonly streamEnded: () => void;
   /** Another member says that this one was removed. */
   readonly removed: () => void;
   readonly boundary: Boundary;

@@ -8,7 +8,6 @@ import type { Socket } from 'node:net';
 import { limits } from '../base/limits.ts';
 import { hexId, type MemberId } from '../base/types.ts';
 import { encodeMessage } from '../codec/raftpb.ts';
-import { goDuration } from '../go-forms/duration.ts';
 import type { Message } from '../raft/messages.ts';
 import type { SnapMessage } from '../raft/peers.ts';
 import {
@@ -27,6 +26,7 @@ import {
   MEMBER_REMOVED,
   requestHeaders,
 } from './headers.ts';
+import { Prober } from './prober.ts';
 import { postSnapshot, type Sending } from './snapshot-sender.ts';
 import { StreamReader } from './stream-reader.ts';
 import { StreamWriter } from './stream-writer.ts';
@@ -39,7 +39,7 @@ export class Peer {
   readonly #writers: Readonly<Record<StreamKind, StreamWriter>>;
   readonly #readers: readonly StreamReader[];
   readonly #pipeline: Pipeline;
-  #probers: readonly Prober[];
+  #prober: Prober;
 
   constructor(context: PeerContext, id: MemberId, urls: readonly string[]) {
     this.id = id;
@@ -59,7 +59,7 @@ export class Peer {
       deactivate: (failure) => this.#postFailed(failure),
     };
     this.#pipeline = new Pipeline(context, { id, picker: this.picker, status });
-    this.#probers = Prober.both(context, id, urls);
+    this.#prober = new Prober(context, id, urls);
   }
 
   /** A stream ends with the process that opened it. A post could reach another program. */
@@ -67,10 +67,14 @@ export class Peer {
     return this.#writers.message.checksProposalTerms;
   }
 
+  get isDialing(): boolean {
+    return this.#readers.some((reader) => reader.isDialing);
+  }
+
   update(urls: readonly string[]): void {
     this.picker.update(urls);
-    for (const prober of this.#probers) prober.close();
-    this.#probers = Prober.both(this.#context, this.id, urls);
+    this.#prober.close();
+    this.#prober = new Prober(this.#context, this.id, urls);
   }
 
   flush(): void {
@@ -153,13 +157,13 @@ export class Peer {
     this.#writers.message.tick(nowMs);
     this.#writers.msgapp.tick(nowMs);
     for (const reader of this.#readers) reader.tick(nowMs);
-    for (const prober of this.#probers) prober.tick(nowMs);
+    this.#prober.tick(nowMs);
   }
 
   /** It was removed: nothing of it is heard any more. `close` follows. */
   ignore(): void {
     for (const reader of this.#readers) reader.close();
-    for (const prober of this.#probers) prober.close();
+    this.#prober.close();
   }
 
   close(): void {
@@ -324,128 +328,4 @@ function postProblem(
     default:
       return `unexpected http status ${answer.status} while posting to "${url}"`;
   }
-}
-
-// Asks another member every four seconds whether it is there and what time it is, and tells the
-// smoothed round trip, trouble and clocks that differ. etcd: nothing depends on the answer.
-
-const PROBE_MS = SOCKET_TIMEOUT_MS - 1000;
-const REPORT_MS = 30_000;
-const REPORT_TROUBLE_MS = 5000;
-const CLOCK_DRIFT_MS_MAX = 1000;
-/** Weight of a new round trip in the smoothed one. */
-const ALPHA = 0.125;
-
-const WAYS = [
-  { connection: 'kept', name: 'ROUND_TRIPPER_SNAPSHOT' },
-  { connection: 'own', name: 'ROUND_TRIPPER_RAFT_MESSAGE' },
-] as const;
-
-class Prober {
-  readonly #context: PeerContext;
-  readonly #peer: MemberId;
-  readonly #picker: UrlPicker;
-  readonly #way: (typeof WAYS)[number];
-  readonly #closing = new AbortController();
-  #probedMs: number;
-  #reportDueMs: number;
-  #isAsking = false;
-  #isHealthy = false;
-  #error: string | undefined;
-  /** Smoothed; 0 before the first answer. */
-  #roundTripMs = 0;
-  #clockDriftMs = 0;
-
-  constructor(
-    context: PeerContext,
-    peer: MemberId,
-    { urls, way }: { readonly urls: readonly string[]; readonly way: (typeof WAYS)[number] },
-  ) {
-    this.#context = context;
-    this.#peer = peer;
-    this.#picker = new UrlPicker(urls);
-    this.#way = way;
-    this.#probedMs = context.clock.monotonic();
-    this.#reportDueMs = this.#probedMs + REPORT_TROUBLE_MS;
-  }
-
-  /** etcd: over each kind of connection that members have with each other. */
-  static both(context: PeerContext, peer: MemberId, urls: readonly string[]): readonly Prober[] {
-    return WAYS.map((way) => new Prober(context, peer, { urls, way }));
-  }
-
-  tick(nowMs: number): void {
-    if (nowMs >= this.#reportDueMs) this.#report(nowMs);
-    if (this.#isAsking || nowMs - this.#probedMs < PROBE_MS) return;
-    this.#probedMs = nowMs;
-    this.#isAsking = true;
-    const done = (): void => {
-      this.#isAsking = false;
-    };
-    this.#context.boundary.run('peers', () => this.#probe().finally(done));
-  }
-
-  close(): void {
-    this.#closing.abort();
-  }
-
-  async #probe(): Promise<void> {
-    const { clock, dialTimeoutMs } = this.#context;
-    const url = this.#picker.pick();
-    const startMs = clock.monotonic();
-    try {
-      const { status, body } = await exchange(this.#context, {
-        url,
-        method: 'GET',
-        path: '/raft/probing',
-        headers: {},
-        connection: this.#way.connection,
-        body: NO_BODY,
-        timeoutMs: dialTimeoutMs + SOCKET_TIMEOUT_MS,
-        answerBytesMax: limits.peerRefusalBytesMax,
-        signal: this.#closing.signal,
-      });
-      if (status !== 200) throw new Error(`got unexpected HTTP status code ${status} from ${url}`);
-      this.#record(clock.monotonic() - startMs, remoteTime(body.toString()));
-    } catch (error) {
-      this.#isHealthy = false;
-      this.#error = reasonOf(error);
-      this.#picker.unreachable(url);
-    }
-  }
-
-  #record(roundTripMs: number, remoteMs: number): void {
-    const before = this.#roundTripMs === 0 ? roundTripMs : this.#roundTripMs;
-    this.#roundTripMs = (1 - ALPHA) * before + ALPHA * roundTripMs;
-    this.#clockDriftMs = this.#context.clock.now() - remoteMs - this.#roundTripMs / 2;
-    this.#isHealthy = true;
-    this.#error = undefined;
-  }
-
-  #report(nowMs: number): void {
-    const { log, observer } = this.#context;
-    const names = {
-      'round-tripper-name': this.#way.name,
-      'remote-peer-id': hexId(this.#peer),
-    };
-    const trip = { rtt: goDuration(this.#roundTripMs), error: this.#error };
-    if (!this.#isHealthy) log.warn('prober detected unhealthy status', { ...names, ...trip });
-    if (this.#clockDriftMs > CLOCK_DRIFT_MS_MAX) {
-      const drift = { 'clock-drift': goDuration(this.#clockDriftMs) };
-      log.warn('prober found high clock drift', { ...names, ...drift, ...trip });
-    }
-    observer.roundTrip(this.#peer, this.#roundTripMs / 1000);
-    this.#reportDueMs = nowMs + (this.#isHealthy ? REPORT_MS : REPORT_TROUBLE_MS);
-  }
-}
-
-const NO_BODY = new Uint8Array(0);
-
-/** Milliseconds since the epoch. Throws for an answer that is none. */
-function remoteTime(text: string): number {
-  const health = JSON.parse(text) as { readonly OK?: unknown; readonly Now?: unknown } | null;
-  const now = typeof health?.Now === 'string' ? Date.parse(health.Now) : Number.NaN;
-  if (health?.OK !== true || Number.isNaN(now))
-    throw new Error('peer did not report itself healthy');
-  return now;
 }

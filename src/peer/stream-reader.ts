@@ -68,6 +68,10 @@ export class StreamReader {
     this.#status = peer.status;
   }
 
+  get isDialing(): boolean {
+    return this.#attempt?.isEstablished !== true;
+  }
+
   tick(nowMs: number): void {
     const attempt = this.#attempt;
     if (attempt === null) this.#maybeDial(nowMs);
@@ -260,6 +264,7 @@ export class StreamReader {
     if (attempt !== this.#attempt) return false;
     this.#attempt = null;
     attempt.disconnect?.();
+    this.#context.streamEnded();
     return true;
   }
 

@@ -46,6 +46,8 @@ interface TransportOptions {
 
 /** Twice as often as the shortest interval that is to be kept. */
 const TICK_MS = 50;
+/** While all streams are open, every interval is over a second, and a wake-up costs CPU time. */
+const IDLE_TICK_MS = 500;
 /** How long what a removed member is told may take to leave. */
 const FAREWELL_MS = 200;
 
@@ -60,6 +62,7 @@ export class Transport implements Peers {
   #lost = new Set<MemberId>();
   #events: PeerEvents | null = null;
   #stopTicking: Stop | null = null;
+  #tickMs = 0;
   readonly #closing = new AbortController();
   readonly #pacer: Pacer;
   readonly #heartbeats: HeartbeatWatch;
@@ -79,6 +82,7 @@ export class Transport implements Peers {
       dialer,
       deliver: (message) => this.#deliver(message),
       unreachable: (id) => this.#report(id),
+      streamEnded: () => this.#tickEvery(TICK_MS),
       removed: () => this.#events?.removed(),
     };
     this.#pacer = new Pacer(this.context);
@@ -87,13 +91,27 @@ export class Transport implements Peers {
   start(events: PeerEvents): void {
     assert(this.#events === null && !this.#isClosed, 'a transport is started once');
     this.#events = events;
+    this.#tickEvery(TICK_MS);
+  }
+
+  #tickEvery(ms: number): void {
+    if (ms === this.#tickMs || this.#events === null) return;
+    this.#tickMs = ms;
+    this.#stopTicking?.();
+    this.#stopTicking = this.context.clock.every(ms, () => this.#tick());
+  }
+
+  #tick(): void {
     const { clock, boundary } = this.context;
-    this.#stopTicking = clock.every(TICK_MS, () => {
-      const nowMs = clock.monotonic();
-      for (const peer of this.#peers.values()) boundary.run('peers', () => peer.tick(nowMs));
-      for (const check of this.#deadlines) boundary.run('peers', () => check(nowMs));
-      boundary.run('peers', () => this.#closeLeaving(nowMs));
-    });
+    const nowMs = clock.monotonic();
+    let isIdle = this.#deadlines.size === 0 && this.#leaving.length === 0;
+    for (const peer of this.#peers.values()) {
+      boundary.run('peers', () => peer.tick(nowMs));
+      isIdle &&= !peer.isDialing;
+    }
+    for (const check of this.#deadlines) boundary.run('peers', () => check(nowMs));
+    boundary.run('peers', () => this.#closeLeaving(nowMs));
+    this.#tickEvery(isIdle ? IDLE_TICK_MS : TICK_MS);
   }
 
   /** `null` before it is started and after it is closed. */
@@ -149,6 +167,7 @@ export class Transport implements Peers {
   setMembers(members: readonly PeerAddress[], removed: ReadonlySet<MemberId>): void {
     if (this.#isClosed) return;
     this.#removed = removed;
+    this.#tickEvery(TICK_MS);
     for (const id of removed) this.#remove(id);
     for (const { id, peerUrls, isLearner = false } of members) {
       this.#set(id, peerUrls);
@@ -209,6 +228,7 @@ export class Transport implements Peers {
   /** Calls `check` with every tick. */
   everyTick(check: (nowMs: number) => void): Stop {
     this.#deadlines.add(check);
+    this.#tickEvery(TICK_MS);
     return () => this.#deadlines.delete(check);
   }
 

@@ -1,0 +1,128 @@
+/**
+ * Probes another member, and reports the smoothed round-trip time, failures and clock drift.
+ * As in etcd, nothing depends on the result.
+ *
+ * etcd opens a new connection for every other probe. A TLS handshake would be most of an idle
+ * member's CPU time, so probes share a connection, and only test a new one every few minutes.
+ */
+
+import { limits } from '../base/limits.ts';
+import { hexId, type MemberId } from '../base/types.ts';
+import { goDuration } from '../go-forms/duration.ts';
+import { type PeerContext, SOCKET_TIMEOUT_MS, UrlPicker } from './context.ts';
+import { exchange, reasonOf } from './exchange.ts';
+
+/** Below the time after which the dialer closes an idle connection. */
+const PROBE_MS = 3000;
+const NEW_CONNECTION_MS = 300_000;
+const REPORT_MS = 30_000;
+const REPORT_TROUBLE_MS = 5000;
+const CLOCK_DRIFT_MS_MAX = 1000;
+/** Weight of a new round trip in the smoothed one. */
+const ALPHA = 0.125;
+
+/** etcd has a prober for each of these, and dashboards and log filters expect both. */
+const ROUND_TRIPPERS = ['ROUND_TRIPPER_SNAPSHOT', 'ROUND_TRIPPER_RAFT_MESSAGE'];
+
+export class Prober {
+  readonly #context: PeerContext;
+  readonly #peer: MemberId;
+  readonly #picker: UrlPicker;
+  readonly #closing = new AbortController();
+  #probedMs: number;
+  /** From then on each probe opens a connection, until one succeeds. */
+  #connectDueMs: number;
+  #reportDueMs: number;
+  #isAsking = false;
+  #isHealthy = false;
+  #error: string | undefined;
+  /** Smoothed; 0 before the first answer. */
+  #roundTripMs = 0;
+  #clockDriftMs = 0;
+
+  constructor(context: PeerContext, peer: MemberId, urls: readonly string[]) {
+    this.#context = context;
+    this.#peer = peer;
+    this.#picker = new UrlPicker(urls);
+    this.#probedMs = context.clock.monotonic();
+    this.#connectDueMs = this.#probedMs + NEW_CONNECTION_MS;
+    this.#reportDueMs = this.#probedMs + REPORT_TROUBLE_MS;
+  }
+
+  tick(nowMs: number): void {
+    if (nowMs >= this.#reportDueMs) for (const name of ROUND_TRIPPERS) this.#report(name, nowMs);
+    if (this.#isAsking || nowMs - this.#probedMs < PROBE_MS) return;
+    this.#probedMs = nowMs;
+    this.#isAsking = true;
+    const done = (): void => {
+      this.#isAsking = false;
+    };
+    this.#context.boundary.run('peers', () => this.#probe().finally(done));
+  }
+
+  close(): void {
+    this.#closing.abort();
+  }
+
+  async #probe(): Promise<void> {
+    const { clock, dialTimeoutMs } = this.#context;
+    const url = this.#picker.pick();
+    const startMs = clock.monotonic();
+    const connection = startMs < this.#connectDueMs ? 'kept' : 'own';
+    try {
+      const { status, body } = await exchange(this.#context, {
+        url,
+        method: 'GET',
+        path: '/raft/probing',
+        headers: {},
+        connection,
+        body: NO_BODY,
+        timeoutMs: dialTimeoutMs + SOCKET_TIMEOUT_MS,
+        answerBytesMax: limits.peerRefusalBytesMax,
+        signal: this.#closing.signal,
+      });
+      if (status !== 200) throw new Error(`got unexpected HTTP status code ${status} from ${url}`);
+      this.#record(clock.monotonic() - startMs, remoteTime(body.toString()));
+      if (connection === 'own') this.#connectDueMs = startMs + NEW_CONNECTION_MS;
+    } catch (error) {
+      this.#isHealthy = false;
+      this.#error = reasonOf(error);
+      this.#picker.unreachable(url);
+    }
+  }
+
+  #record(roundTripMs: number, remoteMs: number): void {
+    const before = this.#roundTripMs === 0 ? roundTripMs : this.#roundTripMs;
+    this.#roundTripMs = (1 - ALPHA) * before + ALPHA * roundTripMs;
+    this.#clockDriftMs = this.#context.clock.now() - remoteMs - this.#roundTripMs / 2;
+    this.#isHealthy = true;
+    this.#error = undefined;
+  }
+
+  #report(name: string, nowMs: number): void {
+    const { log, observer } = this.#context;
+    const names = {
+      'round-tripper-name': name,
+      'remote-peer-id': hexId(this.#peer),
+    };
+    const trip = { rtt: goDuration(this.#roundTripMs), error: this.#error };
+    if (!this.#isHealthy) log.warn('prober detected unhealthy status', { ...names, ...trip });
+    if (this.#clockDriftMs > CLOCK_DRIFT_MS_MAX) {
+      const drift = { 'clock-drift': goDuration(this.#clockDriftMs) };
+      log.warn('prober found high clock drift', { ...names, ...drift, ...trip });
+    }
+    observer.roundTrip(this.#peer, this.#roundTripMs / 1000);
+    this.#reportDueMs = nowMs + (this.#isHealthy ? REPORT_MS : REPORT_TROUBLE_MS);
+  }
+}
+
+const NO_BODY = new Uint8Array(0);
+
+/** Milliseconds since the epoch. Throws for an answer that is none. */
+function remoteTime(text: string): number {
+  const health = JSON.parse(text) as { readonly OK?: unknown; readonly Now?: unknown } | null;
+  const now = typeof health?.Now === 'string' ? Date.parse(health.Now) : Number.NaN;
+  if (health?.OK !== true || Number.isNaN(now))
+    throw new Error('peer did not report itself healthy');
+  return now;
+}
