@@ -15,7 +15,11 @@ export function unaryOver(
   let response: Uint8Array | undefined;
   const stream = channel.stream(path, metadata, {
     message(bytes) {
-      response ??= bytes;
+      if (response === undefined) response = bytes;
+      else {
+        reject(new ClientError({ code: 'INTERNAL', text: 'more than one response message' }));
+        stream.cancel();
+      }
     },
     end(error) {
       if (error === null && response !== undefined) resolve(response);

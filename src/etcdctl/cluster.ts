@@ -146,7 +146,7 @@ export class Cluster {
     const connection = new Connection(
       [...endpoints.slice(first), ...endpoints.slice(0, first)],
       options,
-      { openChannel: (url, given) => new SocketChannel(url, given) },
+      { openChannel: (url, given) => new SocketChannel(url, given, this.log) },
     );
     this.#connections.push(connection);
     return connection;
@@ -174,7 +174,10 @@ function commonOptions(call: Call): ConnectionOptions {
     answerBytesMax,
     proxyEnv: process.env,
     keepAlive: {
-      intervalMs: Math.max(KEEP_ALIVE_MS_MIN, number('keepalive-time')),
+      intervalMs:
+        number('keepalive-time') > 0
+          ? Math.max(KEEP_ALIVE_MS_MIN, number('keepalive-time'))
+          : Number.POSITIVE_INFINITY,
       timeoutMs: number('keepalive-timeout'),
     },
   };

@@ -1,4 +1,4 @@
-/** The SETTINGS frame of a peer, checked, as far as a server cares. */
+/** The SETTINGS frame of a peer, checked. */
 
 import {
   ConnectionError,
@@ -16,6 +16,7 @@ export interface PeerSettings {
   headerTableBytes: number | null;
   initialWindow: number | null;
   frameBytesMax: number | null;
+  streamsMax: number | null;
 }
 
 /** Throws `ConnectionError`. */
@@ -27,6 +28,7 @@ export function parseSettings(chunk: Buffer, start: number, end: number): PeerSe
     headerTableBytes: null,
     initialWindow: null,
     frameBytesMax: null,
+    streamsMax: null,
   };
   for (let pos = start; pos < end; pos += SETTING_BYTES) {
     take(settings, chunk.readUInt16BE(pos), chunk.readUInt32BE(pos + 2));
@@ -42,6 +44,9 @@ function take(settings: PeerSettings, id: number, value: number): void {
       return;
     case Setting.ENABLE_PUSH:
       if (value > 1) throw new ConnectionError(ErrorCode.PROTOCOL_ERROR, 'bad ENABLE_PUSH');
+      return;
+    case Setting.MAX_CONCURRENT_STREAMS:
+      settings.streamsMax = value;
       return;
     case Setting.INITIAL_WINDOW_SIZE:
       if (value > WINDOW_BYTES_MAX) {

@@ -1,32 +1,20 @@
 /** One gRPC call on an HTTP/2 stream: its messages and its status. */
 
 import type { Stop } from '../../base/ports.ts';
-import { ClientError, type CodeName, codeName, type Peer } from '../../client/errors.ts';
+import { ClientError, type Peer } from '../../client/errors.ts';
 import type { ChannelStream, StreamListener } from '../../client/runtime.ts';
+import { goQuoteBytes } from '../../config/go-text.ts';
 import { ErrorCode } from '../../h2/frames.ts';
 import type { HeaderField } from '../../h2/hpack-static-table.ts';
-import { percentDecode } from '../../h2/status-text.ts';
 import { systemClock } from '../../platform/clock.ts';
+import { type Failure, unsentFailure } from './failures.ts';
+import { httpFailure, isInformational, malformation, statusOf } from './response-fields.ts';
 import type { Session } from './session.ts';
-import { type Headers, type Reset, Stream, type StreamEvents } from './stream.ts';
+import { type Headers, Stream, type StreamEvents } from './stream.ts';
 
 const PREFIX_BYTES = 5;
-
-/** From gRPC's doc/http-grpc-status-mapping.md. */
-const CODE_OF_HTTP_STATUS: Readonly<Record<string, CodeName>> = {
-  400: 'INTERNAL',
-  401: 'UNAUTHENTICATED',
-  403: 'PERMISSION_DENIED',
-  404: 'UNIMPLEMENTED',
-  429: 'UNAVAILABLE',
-  502: 'UNAVAILABLE',
-  503: 'UNAVAILABLE',
-  504: 'UNAVAILABLE',
-};
-const CODE_OF_RESET: Readonly<Record<number, CodeName>> = {
-  [ErrorCode.CANCEL]: 'CANCELED',
-  [ErrorCode.ENHANCE_YOUR_CALM]: 'RESOURCE_EXHAUSTED',
-};
+/** Limit: what an error shows of a response that is not gRPC. */
+const BODY_BYTES_MAX = 1024;
 
 export class Call implements ChannelStream, StreamEvents {
   readonly #listener: StreamListener;
@@ -38,9 +26,12 @@ export class Call implements ChannelStream, StreamEvents {
   #bytes = 0;
   /** What the next message takes with its prefix, as far as is known. */
   #needed = PREFIX_BYTES;
-  #httpStatus: string | undefined;
+  #hasHeaders = false;
+  /** Set if the response is not gRPC. */
+  #httpFailure: Failure | null = null;
+  #body = '';
   /** Undefined while the server may send more; null for OK. */
-  #status: ClientError | null | undefined;
+  #status: Failure | null | undefined;
   #isPaused = false;
   #isOver = false;
 
@@ -52,7 +43,7 @@ export class Call implements ChannelStream, StreamEvents {
 
   start(session: Session | null, headers: Headers): void {
     if (session?.takesCalls) session.open(this.#stream, headers);
-    else systemClock.defer(() => this.onReset('unsent'));
+    else systemClock.defer(() => this.onReset(unsentFailure(null)));
   }
 
   send(request: Uint8Array, onSent?: Stop): void {
@@ -80,42 +71,44 @@ export class Call implements ChannelStream, StreamEvents {
     systemClock.defer(() => this.#deliver());
   }
 
-  onHeaders(fields: readonly HeaderField[]): void {
-    const field = (wanted: string) => fields.find(({ name }) => name === wanted)?.value;
-    this.#httpStatus ??= field(':status');
-    const status = field('grpc-status');
-    if (status === '0') this.#status = null;
-    else if (status !== undefined) {
-      const code = /^[1-9]\d*$/.test(status) ? codeName(Number(status)) : 'UNKNOWN';
-      this.#status = this.#error(code, percentDecode(field('grpc-message') ?? ''));
-    } else if (this.#httpStatus !== '200') {
-      const text = `unexpected HTTP status code received from server: ${this.#httpStatus}`;
-      this.#status = this.#error(CODE_OF_HTTP_STATUS[this.#httpStatus ?? ''] ?? 'UNKNOWN', text);
-    }
-    if (this.#status !== undefined) this.#stream.close();
-    this.#deliver();
+  onHeaders(fields: readonly HeaderField[], isLast: boolean): void {
+    const problem = malformation(fields, !this.#hasHeaders, isLast);
+    if (problem !== null) return this.#finish(internal(problem), ErrorCode.PROTOCOL_ERROR);
+    if (isInformational(fields)) return;
+    if (this.#httpFailure !== null) return this.onEnd();
+    if (!this.#hasHeaders) this.#httpFailure = httpFailure(fields);
+    this.#hasHeaders = true;
+    if (isLast) this.#finish(this.#httpFailure ?? statusOf(fields));
   }
 
   onData(chunk: Buffer): void {
-    this.#chunks.push(chunk);
-    this.#bytes += chunk.length;
-    this.#deliver();
+    if (!this.#hasHeaders) {
+      this.#finish(internal('received DATA before the response headers'), ErrorCode.PROTOCOL_ERROR);
+    } else if (this.#httpFailure === null) {
+      // Padding alone must still open the window again.
+      if (chunk.length > 0) this.#chunks.push(chunk);
+      this.#bytes += chunk.length;
+      this.#deliver();
+    } else {
+      this.#body += chunk.toString('latin1', 0, BODY_BYTES_MAX - this.#body.length);
+      if (this.#body.length === BODY_BYTES_MAX) this.onEnd();
+    }
   }
 
   onEnd(): void {
-    this.#status = this.#error('INTERNAL', 'server closed the stream without sending trailers');
-    this.#deliver();
+    this.onReset(internal('server closed the stream without sending trailers'));
   }
 
-  onReset(reset: Reset): void {
-    if (reset === 'lost')
-      this.#status = this.#error('UNAVAILABLE', 'error reading from server: EOF');
-    else if (reset === 'unsent' || reset === ErrorCode.REFUSED_STREAM) {
-      this.#status = this.#error('UNAVAILABLE', 'Stream refused by server', true);
-    } else {
-      const text = `stream terminated by RST_STREAM with error code: ${reset}`;
-      this.#status = this.#error(CODE_OF_RESET[reset] ?? 'INTERNAL', text);
-    }
+  onReset(failure: Failure): void {
+    const http = this.#httpFailure;
+    // A server that has begun to respond has seen the request, whatever it says later.
+    if (http === null) this.#finish(this.#hasHeaders ? { ...failure, isUnsent: false } : failure);
+    else this.#finish({ ...http, text: `${http.text}\ndata: ${goQuoteBytes(this.#body)}` });
+  }
+
+  #finish(status: Failure | null, reset?: ErrorCode): void {
+    this.#status = status;
+    this.#stream.close(reset);
     this.#deliver();
   }
 
@@ -124,7 +117,7 @@ export class Call implements ChannelStream, StreamEvents {
     if (this.#isPaused || this.#isOver) return;
     if (this.#status === undefined) this.#stream.replenish();
     else if (this.#status !== null || this.#bytes === 0) this.#end(this.#status);
-    else this.#end(this.#error('INTERNAL', 'unexpected EOF'));
+    else this.#end(internal('unexpected EOF'));
   }
 
   #takeMessage(): void {
@@ -136,11 +129,13 @@ export class Call implements ChannelStream, StreamEvents {
     }
     const length = bytes.readUInt32BE(1);
     const end = PREFIX_BYTES + length;
-    if (bytes[0] !== 0) {
-      this.#end(this.#error('INTERNAL', `grpc: received unexpected payload format ${bytes[0]}`));
+    if (bytes[0] === 1) {
+      this.#end(internal('grpc: compressed flag set with identity or empty encoding'));
+    } else if (bytes[0] !== 0) {
+      this.#end(internal(`grpc: received unexpected payload format ${bytes[0]}`));
     } else if (length > this.#bytesMax) {
       const text = `grpc: received message larger than max (${length} vs. ${this.#bytesMax})`;
-      this.#end(this.#error('RESOURCE_EXHAUSTED', text));
+      this.#end({ code: 'RESOURCE_EXHAUSTED', text });
     } else if (bytes.length < end) {
       this.#needed = end;
     } else {
@@ -152,12 +147,12 @@ export class Call implements ChannelStream, StreamEvents {
     }
   }
 
-  #end(error: ClientError | null): void {
+  #end(failure: Failure | null): void {
     this.cancel();
-    this.#listener.end(error);
+    this.#listener.end(failure && new ClientError({ ...failure, peer: this.#peer }));
   }
+}
 
-  #error(code: CodeName, text: string, isUnsent = false): ClientError {
-    return new ClientError({ code, text, isUnsent, peer: this.#peer });
-  }
+function internal(text: string): Failure {
+  return { code: 'INTERNAL', text };
 }

@@ -11,8 +11,11 @@ import {
 } from 'node:net';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { freePort } from '../../../test/support/ports.ts';
+import { goAway, HEAD, RESPONSES, scriptedServer } from '../../../test/support/scripted-grpc.ts';
 import type { ClientError } from '../../client/errors.ts';
 import type { ChannelOptions, Metadata } from '../../client/runtime.ts';
+import { statusText } from '../../commands/status-text.ts';
+import { systemClock } from '../../platform/clock.ts';
 import { SocketChannel } from './channel.ts';
 import { WINDOW_BYTES } from './stream.ts';
 
@@ -21,7 +24,12 @@ const OPTIONS: ChannelOptions = {
   keepAlive: { intervalMs: 60_000, timeoutMs: 60_000 },
   answerBytesMax: undefined,
 };
-const LOST = { code: 'UNAVAILABLE', text: 'error reading from server: EOF', isUnsent: false };
+const GRPC = { ':status': 200, 'content-type': 'application/grpc' };
+const lost = (text: string) => ({
+  code: 'UNAVAILABLE',
+  text: expect.stringContaining(text),
+  isUnsent: false,
+});
 
 async function listen(server: Server): Promise<number> {
   server.on('connection', (socket: Socket) => {
@@ -34,7 +42,7 @@ async function listen(server: Server): Promise<number> {
 }
 
 function channelTo(url: string, options: Partial<ChannelOptions> = {}): SocketChannel {
-  const channel = new SocketChannel(url, { ...OPTIONS, ...options });
+  const channel = new SocketChannel(url, { ...OPTIONS, ...options }, { warn() {} });
   onTestFinished(() => channel.close());
   return channel;
 }
@@ -59,7 +67,7 @@ async function connected(serve: Serve, server: ServerOptions = {}, client = {}) 
 }
 
 function begin(stream: ServerHttp2Stream, trailers: object = { 'grpc-status': '0' }) {
-  stream.respond({ ':status': 200 }, { waitForTrailers: true });
+  stream.respond(GRPC, { waitForTrailers: true });
   return stream.on('wantTrailers', () => stream.sendTrailers({ ...trailers }));
 }
 
@@ -178,7 +186,7 @@ describe('a call fails, and the next one works, after', () => {
     ['an empty status', (s) => begin(s, { 'grpc-status': '' }).end(message), { code: 'UNKNOWN' }],
     ['no message', (s) => begin(s).end(), { text: 'no response message' }],
     ['trailers without a status', (s) => begin(s, { a: 'b' }).end(message), { code: 'INTERNAL' }],
-    ['no trailers', (s) => [s.respond(), s.end(message)], { code: 'INTERNAL' }],
+    ['no trailers', (s) => [s.respond(GRPC), s.end(message)], { code: 'INTERNAL' }],
     [
       'a truncated message',
       (s) => begin(s).end(Buffer.concat([message, message.subarray(0, -1)])),
@@ -197,7 +205,7 @@ describe('a call fails, and the next one works, after', () => {
     [
       'an HTTP error',
       (s) => [s.respond({ ':status': 503 }), s.end('no backend')],
-      { code: 'UNAVAILABLE', text: 'unexpected HTTP status code received from server: 503' },
+      { code: 'UNAVAILABLE', text: expect.stringMatching(/503.*no backend/s) },
     ],
     ['a refusal', (s) => s.close(constants.NGHTTP2_REFUSED_STREAM), { isUnsent: true }],
     ['a reset', (s) => s.destroy(new Error('reset')), { code: 'INTERNAL', isUnsent: false }],
@@ -217,32 +225,56 @@ describe('the connection', () => {
   it('after GOAWAY, counts only the later streams as unsent', async () => {
     const channel = await rawServer(frame(7, 0, 0, [0, 0, 0, 1, 0, 0, 0, 0]));
     const [first, second] = [call(channel), call(channel)];
-    await expect(second).rejects.toMatchObject({ isUnsent: true });
+    await expect(second).rejects.toMatchObject({
+      isUnsent: true,
+      text: 'received goaway: code: NO_ERROR',
+    });
     expect(channel.isConnected).toBe(false);
     await expect(call(channel)).rejects.toMatchObject({ isUnsent: true });
     channel.close();
-    await expect(first).rejects.toMatchObject(LOST);
+    await expect(first).rejects.toMatchObject(lost('prior goaway: code: NO_ERROR'));
   });
 
-  it.each<[string, Buffer]>([
-    ['a short reset', frame(3, 0, 1, [0])],
-    ['a short setting', frame(4, 0, 0, [0])],
-    ['a short GOAWAY', frame(7, 0, 0)],
-    ['too much padding', frame(0, 8, 1, [9])],
-    ['a bad header index', frame(1, 4, 1, [0xff, 0x7f])],
-    ['a stray continuation', frame(9, 4, 1)],
-    ['an interrupted header block', Buffer.concat([frame(1, 0, 1), frame(0, 0, 1)])],
-    ['a push', frame(5, 4, 1, [0, 0, 0, 2])],
-    ['a huge frame', Buffer.alloc(9, 0xff)],
-  ])('is closed on %s', async (_, bytes) => {
-    await expect(call(await rawServer(bytes))).rejects.toMatchObject(LOST);
+  it.each(RESPONSES)('reports $name', async ({ frames, ending, ours }) => {
+    const server = await scriptedServer(frames, ending);
+    const channel = channelTo(server.endpoint);
+    await channel.connect();
+    expect(await call(channel).then(() => 'OK', statusText)).toContain(ours);
+  });
+
+  it('tells the server why it is closed', async () => {
+    const server = await scriptedServer([frame(6, 0, 0)]);
+    const channel = channelTo(server.endpoint);
+    await channel.connect();
+    await expect(call(channel)).rejects.toMatchObject(lost('FRAME_SIZE_ERROR'));
+    await expect.poll(() => server.goAwayCodes).toEqual([constants.NGHTTP2_FRAME_SIZE_ERROR]);
+  });
+
+  it('stays open while data arrives, though no ping is acknowledged', async () => {
+    const server = await scriptedServer([HEAD], 'trickle');
+    const channel = channelTo(server.endpoint, { keepAlive: { intervalMs: 5, timeoutMs: 10_000 } });
+    await channel.connect();
+    expect(await call(channel)).toHaveLength(0);
+  });
+
+  it('is pinged half as often after the server has complained', async () => {
+    const server = await scriptedServer([goAway(1, 11, 'too_many_pings')], 'end');
+    const warn = vi.fn();
+    const channel = new SocketChannel(server.endpoint, OPTIONS, { warn });
+    onTestFinished(() => channel.close());
+    await channel.connect();
+    await expect(call(channel)).rejects.toMatchObject(lost('too_many_pings'));
+    expect(warn).toHaveBeenCalledOnce();
+    using every = vi.spyOn(systemClock, 'every');
+    await channel.connect();
+    expect(every.mock.lastCall?.[0]).toBeGreaterThan(OPTIONS.keepAlive.intervalMs);
   });
 
   it('is closed when a ping is not acknowledged', async () => {
     const channel = await rawServer(Buffer.alloc(0), {
       keepAlive: { intervalMs: 5, timeoutMs: 5 },
     });
-    await expect(call(channel)).rejects.toMatchObject(LOST);
+    await expect(call(channel)).rejects.toMatchObject(lost('keepalive ping failed'));
   });
 
   it('goes on pinging while the server acknowledges', async () => {
@@ -286,7 +318,7 @@ describe('dialing', () => {
   it('reports a server that speaks HTTP/1', async () => {
     const server = createTcpServer((socket) => socket.write('HTTP/1.1 400 Bad Request\r\n\r\n'));
     const channel = channelTo(`127.0.0.1:${await listen(server)}`);
-    await expect(channel.connect()).rejects.toThrow('error reading server preface');
+    await expect(channel.connect()).rejects.toThrow(/server preface.*HTTP\/1/);
   });
 
   it('ends when the channel is closed', async () => {

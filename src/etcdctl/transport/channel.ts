@@ -16,13 +16,15 @@ import type {
   Channel,
   ChannelOptions,
   ChannelStream,
+  KeepAlive,
   Metadata,
   StreamListener,
 } from '../../client/runtime.ts';
 import { unaryOver } from '../../client/unary.ts';
+import type { ShortLog } from '../../commands/log.ts';
 import { Call } from './call.ts';
 import { Dialer } from './dialer.ts';
-import { Session } from './session.ts';
+import { PrefaceError, Session } from './session.ts';
 
 const PRINTABLE = /^[ -~]*$/;
 
@@ -30,13 +32,17 @@ export class SocketChannel implements Channel {
   readonly #address: Address;
   readonly #options: ChannelOptions;
   readonly #dialer = new Dialer();
+  readonly #log: Pick<ShortLog, 'warn'>;
+  #keepAlive: KeepAlive;
   #session: Session | null = null;
   #connecting: Promise<void> | null = null;
   peer: Peer | null = null;
 
-  constructor(url: string, options: ChannelOptions) {
+  constructor(url: string, options: ChannelOptions, log: Pick<ShortLog, 'warn'>) {
     this.#address = addressOf(url, options.tls !== undefined, options.proxyEnv ?? {});
     this.#options = options;
+    this.#log = log;
+    this.#keepAlive = options.keepAlive;
   }
 
   get isConnected(): boolean {
@@ -66,16 +72,23 @@ export class SocketChannel implements Channel {
         if (socket.destroyed) throw new Error('closed before the handshake');
         socket = await secured(socket, host, withSystemTrust(this.#options.tls ?? {}));
       }
-      this.#session = new Session(socket, this.#options.keepAlive);
+      this.#session = new Session(socket, this.#keepAlive, () => this.#pingLessOften());
       await this.#session.ready;
     } catch (error) {
-      const { syscall, message } = error as NodeJS.ErrnoException;
-      const text =
-        syscall === 'getaddrinfo'
-          ? lookupProblem(this.#address)
-          : dialProblem(this.#address, message);
+      const text = this.#problemOf(error as NodeJS.ErrnoException);
       throw new ClientError({ code: 'UNAVAILABLE', text, isUnsent: true });
     }
+  }
+
+  #problemOf(error: NodeJS.ErrnoException): string {
+    if (error.syscall === 'getaddrinfo') return lookupProblem(this.#address);
+    const { message } = error;
+    return error instanceof PrefaceError ? message : dialProblem(this.#address, message);
+  }
+
+  #pingLessOften(): void {
+    this.#keepAlive = { ...this.#keepAlive, intervalMs: 2 * this.#keepAlive.intervalMs };
+    this.#log.warn('the server sent GOAWAY with too_many_pings; doubling the keepalive time');
   }
 
   unary(

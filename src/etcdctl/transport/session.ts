@@ -1,4 +1,4 @@
-/** The client's side of one HTTP/2 connection (RFC 9113). Any protocol error closes it. */
+/** The client's side of one HTTP/2 connection (RFC 9113). Any framing error closes it. */
 
 import type { Socket } from 'node:net';
 import type { Stop } from '../../base/ports.ts';
@@ -12,7 +12,6 @@ import {
   FRAME_BYTES_DEFAULT,
   FRAME_HEADER_BYTES,
   FrameType,
-  frameSizeError,
   protocolError,
   Setting,
   STREAM_ID_MAX,
@@ -21,18 +20,29 @@ import {
 import { HeaderBlock } from '../../h2/header-block.ts';
 import { HpackDecoder, HpackError } from '../../h2/hpack-decoder.ts';
 import { ResponseEncoder } from '../../h2/hpack-encoder.ts';
-import { after, systemClock } from '../../platform/clock.ts';
-import { type Carrier, type Headers, type Reset, type Stream, WINDOW_BYTES } from './stream.ts';
+import { parseSettings } from '../../h2/settings.ts';
+import { systemClock } from '../../platform/clock.ts';
+import {
+  type Failure,
+  goAwayText,
+  lostFailure,
+  resetFailure,
+  socketErrorText,
+  unsentFailure,
+  violationText,
+} from './failures.ts';
+import { checkedWindow, checkFrame, contentOf, GOAWAY_BYTES, PING_BYTES } from './frame-rules.ts';
+import { Pinger } from './pinger.ts';
+import { type Carrier, type Headers, type Stream, WINDOW_BYTES } from './stream.ts';
 
 const EMPTY = Buffer.alloc(0);
 const SETTING_BYTES = 6;
-const PRIORITY_BYTES = 5;
-const PING_BYTES = 8;
 const FIELD_BYTES_MAX = 1024 * 1024;
 /** Limit: acknowledgements for a server that asks for them and does not read. */
 const UNSENT_ACKS_MAX = 10_000;
-/** grpc-go's default. */
-const PING_TIMEOUT_MS = 20_000;
+
+/** The connection ended before the server's settings arrived. */
+export class PrefaceError extends Error {}
 
 export class Session implements FrameSink, Carrier {
   /** Resolves when the server's settings have arrived. */
@@ -54,32 +64,47 @@ export class Session implements FrameSink, Carrier {
   #receivedBytes = 0;
   #block: HeaderBlock | null = null;
   #unsentAcks = 0;
-  #stopPingTimeout: Stop | null = null;
+  readonly #pinger: Pinger;
+  readonly #onTooManyPings: () => void;
+  /** The first reason for closing. */
+  #cause: string | null = null;
+  #goAway: string | null = null;
 
-  constructor(socket: Socket, keepAlive: KeepAlive) {
+  constructor(socket: Socket, keepAlive: KeepAlive, onTooManyPings: () => void) {
     this.#socket = socket;
+    this.#onTooManyPings = onTooManyPings;
     this.#encoder.setTableBytesMax(0);
     const reader = new FrameReader(this);
-    const stopPings = systemClock.every(keepAlive.intervalMs, () => this.#ping(keepAlive));
+    this.#pinger = new Pinger(systemClock, keepAlive, {
+      hasCalls: () => this.#streams.size > 0,
+      ping: () => this.#send(FrameType.PING, 0, 0, Buffer.alloc(PING_BYTES)),
+      onTimeout: () => this.#destroy('keepalive ping failed to receive ACK within timeout'),
+    });
     this.ready = new Promise((resolve, reject) => {
       this.#onSettings = resolve;
       const onClose = (): void => {
         this.closed = true;
-        stopPings();
-        this.#stopPingTimeout?.();
-        reject(new Error('closed before the preface'));
-        this.#resetAbove(0, 'lost');
+        this.#pinger.stop();
+        const cause = this.#cause ?? this.#reading('EOF');
+        reject(new PrefaceError(cause));
+        this.#resetAbove(0, lostFailure(cause, this.#goAway));
       };
       if (socket.destroyed) onClose();
       else socket.once('close', onClose);
     });
-    socket.on('error', () => this.#destroy()).on('end', () => this.#destroy());
+    socket.on('error', (error) => this.#destroy(this.#reading(socketErrorText(error))));
+    socket.on('end', () => this.#destroy(this.#reading('EOF')));
     socket.on('data', (chunk: Buffer) => {
+      this.#pinger.heard();
       try {
+        if (this.#onSettings !== null && chunk.toString('latin1', 0, 7) === 'HTTP/1.') {
+          throw protocolError('the server responded with HTTP/1');
+        }
         reader.read(chunk, Number.POSITIVE_INFINITY);
       } catch (error) {
-        if (!(error instanceof ConnectionError || error instanceof HpackError)) throw error;
-        this.#destroy();
+        if (error instanceof ConnectionError) return this.#refuse(error);
+        if (!(error instanceof HpackError)) throw error;
+        this.#refuse(new ConnectionError(ErrorCode.COMPRESSION_ERROR, error.message));
       }
     });
     // A proxy tunnel leaves the socket paused.
@@ -126,18 +151,20 @@ export class Session implements FrameSink, Carrier {
     this.#send(FrameType.WINDOW_UPDATE, 0, id, u32(bytes));
   }
 
-  remove(stream: Stream): void {
+  remove(stream: Stream, code: ErrorCode): void {
     this.#queued.delete(stream);
     const isFinished = stream.sending === 'ended' && stream.isRemoteEnded;
     if (this.#streams.delete(stream.id) && !isFinished) {
-      this.#send(FrameType.RST_STREAM, 0, stream.id, u32(ErrorCode.CANCEL));
+      this.#send(FrameType.RST_STREAM, 0, stream.id, u32(code));
     }
     this.#openQueued();
   }
 
   onFrame(type: number, flags: number, id: number, chunk: Buffer, start: number, end: number) {
     const payload = chunk.subarray(start, end);
-    if (this.#onSettings !== null && type !== FrameType.SETTINGS) throw protocolError('no preface');
+    if (this.#onSettings !== null && type !== FrameType.SETTINGS)
+      throw protocolError('the first frame is not SETTINGS');
+    checkFrame(type, flags, id, payload.length, this.#nextId);
     const block = this.#block;
     if (block === null ? type === FrameType.CONTINUATION : !continues(block, type, id)) {
       throw protocolError('broken header block');
@@ -145,27 +172,29 @@ export class Session implements FrameSink, Carrier {
     const has = (flag: number): boolean => (flags & flag) !== 0;
     switch (type) {
       case FrameType.DATA:
-        return this.#onData(id, unpadded(payload, flags), payload.length, has(Flag.END_STREAM));
+        return this.#onData(
+          id,
+          contentOf(type, flags, payload),
+          payload.length,
+          has(Flag.END_STREAM),
+        );
       case FrameType.HEADERS: {
-        const part = unpadded(payload, flags).subarray(has(Flag.PRIORITY) ? PRIORITY_BYTES : 0);
+        const part = contentOf(type, flags, payload);
         const begun = new HeaderBlock(id, has(Flag.END_STREAM));
         return this.#onHeaders(begun, part, has(Flag.END_HEADERS));
       }
       case FrameType.CONTINUATION:
         return this.#onHeaders(block as HeaderBlock, payload, has(Flag.END_HEADERS));
       case FrameType.RST_STREAM:
-        return this.#reset(this.#streams.get(id), numberAt(payload, 0));
+        return this.#reset(this.#streams.get(id), resetFailure(payload.readUInt32BE()));
       case FrameType.SETTINGS:
         return has(Flag.ACK) ? undefined : this.#applySettings(payload);
       case FrameType.PING:
-        return has(Flag.ACK) ? this.#onPong() : this.#acknowledge(type, payload);
+        return has(Flag.ACK) ? undefined : this.#acknowledge(type, payload);
       case FrameType.GOAWAY:
-        this.#isDraining = true;
-        return this.#resetAbove(numberAt(payload, 0) & STREAM_ID_MAX, 'unsent');
+        return this.#onGoAway(payload);
       case FrameType.WINDOW_UPDATE:
-        return this.#onWindowUpdate(id, numberAt(payload, 0) & STREAM_ID_MAX);
-      case FrameType.PUSH_PROMISE:
-        throw protocolError('push is disabled');
+        return this.#onWindowUpdate(id, payload.readUInt32BE() & STREAM_ID_MAX);
       default:
     }
   }
@@ -178,11 +207,12 @@ export class Session implements FrameSink, Carrier {
       stream.sendWindow = this.#initialWindow;
       this.#streams.set(stream.id, stream);
       this.#sendHeaders(stream.id, this.#encoder.fields(headers));
+      this.#pinger.callOpened();
       this.flush(stream);
       this.#nextId += 2;
       this.#isDraining = this.#nextId > STREAM_ID_MAX;
     }
-    if (this.#isDraining && this.#streams.size === 0) this.#destroy();
+    if (this.#isDraining && this.#streams.size === 0) this.#destroy('the connection is drained');
   }
 
   #sendHeaders(id: number, block: Uint8Array): void {
@@ -202,8 +232,9 @@ export class Session implements FrameSink, Carrier {
     const stream = this.#streams.get(id);
     if (stream === undefined) return;
     stream.receivedBytes += frameBytes;
-    if (stream.receivedBytes > WINDOW_BYTES) throw protocolError('window exceeded');
-    if (data.length > 0) stream.events.onData(data);
+    if (stream.receivedBytes > WINDOW_BYTES)
+      throw new ConnectionError(ErrorCode.FLOW_CONTROL_ERROR, 'window exceeded');
+    if (frameBytes > 0) stream.events.onData(data);
     if (isLast) this.#onEnd(stream);
   }
 
@@ -217,26 +248,22 @@ export class Session implements FrameSink, Carrier {
     const stream = this.#streams.get(block.streamId);
     if (stream === undefined) return;
     stream.isRemoteEnded = block.endStream;
-    stream.events.onHeaders(fields);
-    if (block.endStream) this.#onEnd(stream);
+    stream.events.onHeaders(fields, block.endStream);
   }
 
   #onEnd(stream: Stream): void {
     if (stream.carrier === null) return;
     stream.isRemoteEnded = true;
-    stream.close();
     stream.events.onEnd();
   }
 
   #applySettings(payload: Buffer): void {
-    for (let at = 0; at < payload.length; at += SETTING_BYTES) {
-      const value = numberAt(payload, at + 2);
-      const id = payload.readUInt16BE(at);
-      if (id === Setting.MAX_CONCURRENT_STREAMS) this.#streamsMax = value;
-      if (id !== Setting.INITIAL_WINDOW_SIZE) continue;
-      for (const stream of this.#streams.values()) stream.sendWindow += value - this.#initialWindow;
-      this.#initialWindow = value;
-    }
+    const { streamsMax, initialWindow } = parseSettings(payload, 0, payload.length);
+    this.#streamsMax = streamsMax ?? this.#streamsMax;
+    const growth = (initialWindow ?? this.#initialWindow) - this.#initialWindow;
+    this.#initialWindow += growth;
+    for (const stream of this.#streams.values())
+      stream.sendWindow = checkedWindow(stream.sendWindow + growth);
     this.#acknowledge(FrameType.SETTINGS, EMPTY);
     this.#onSettings?.();
     this.#onSettings = null;
@@ -245,40 +272,42 @@ export class Session implements FrameSink, Carrier {
   }
 
   #onWindowUpdate(id: number, bytes: number): void {
+    if (bytes === 0) throw protocolError('WINDOW_UPDATE of 0 bytes');
     const stream = this.#streams.get(id);
     if (stream !== undefined) {
-      stream.sendWindow += bytes;
+      stream.sendWindow = checkedWindow(stream.sendWindow + bytes);
       this.flush(stream);
     } else if (id === 0) {
-      this.#sendWindow += bytes;
+      this.#sendWindow = checkedWindow(this.#sendWindow + bytes);
       for (const each of this.#streams.values()) this.flush(each);
     }
   }
 
-  /** etcd disconnects a client that pings without an open call. */
-  #ping({ timeoutMs }: KeepAlive): void {
-    if (this.#streams.size === 0 || this.#stopPingTimeout !== null) return;
-    this.#send(FrameType.PING, 0, 0, Buffer.alloc(PING_BYTES));
-    this.#stopPingTimeout = after(systemClock, timeoutMs || PING_TIMEOUT_MS, () => this.#destroy());
-  }
-
-  #onPong(): void {
-    this.#stopPingTimeout?.();
-    this.#stopPingTimeout = null;
+  #onGoAway(payload: Buffer): void {
+    const lastId = payload.readUInt32BE() & STREAM_ID_MAX;
+    const [code, debug] = [payload.readUInt32BE(4), payload.toString('latin1', GOAWAY_BYTES)];
+    // A graceful shutdown repeats its GOAWAY without the reason.
+    if (this.#goAway === null || code !== ErrorCode.NO_ERROR)
+      this.#goAway = goAwayText(code, debug);
+    if (lastId > 0 && lastId % 2 === 0) throw protocolError('GOAWAY with an even stream ID');
+    const isForPings = code === ErrorCode.ENHANCE_YOUR_CALM && debug === 'too_many_pings';
+    if (isForPings && !this.#isDraining) this.#onTooManyPings();
+    this.#isDraining = true;
+    this.#resetAbove(lastId, unsentFailure(this.#goAway));
   }
 
   /** Queued streams were never sent, whatever happened to the others. */
-  #resetAbove(lastId: number, reset: Reset): void {
-    for (const stream of this.#queued.keys()) this.#reset(stream, 'unsent');
-    for (const [id, stream] of this.#streams) if (id > lastId) this.#reset(stream, reset);
+  #resetAbove(lastId: number, failure: Failure): void {
+    for (const stream of this.#queued.keys()) this.#reset(stream, { ...failure, isUnsent: true });
+    for (const [id, stream] of this.#streams) if (id > lastId) this.#reset(stream, failure);
     this.#openQueued();
   }
 
-  #reset(stream: Stream | undefined, reset: Reset): void {
+  #reset(stream: Stream | undefined, failure: Failure): void {
     if (stream === undefined) return;
     this.#streams.delete(stream.id);
     stream.close();
-    stream.events.onReset(reset);
+    stream.events.onReset(failure);
   }
 
   #acknowledge(type: number, payload: Buffer): void {
@@ -304,7 +333,21 @@ export class Session implements FrameSink, Carrier {
     socket.write(bytes, (error) => void (error || onSent?.()));
   }
 
-  #destroy(): void {
+  /** The server is sent the reason if the socket takes it at once. */
+  #refuse(error: ConnectionError): void {
+    const payload = Buffer.concat([u32(0), u32(error.code), Buffer.from(error.message)]);
+    this.#send(FrameType.GOAWAY, 0, 0, payload);
+    this.#socket.uncork();
+    this.#destroy(this.#reading(violationText(error)));
+  }
+
+  #reading(problem: string): string {
+    const what = this.#onSettings === null ? 'from server' : 'server preface';
+    return `error reading ${what}: ${problem}`;
+  }
+
+  #destroy(cause: string): void {
+    this.#cause ??= cause;
     this.closed = true;
     this.#socket.destroy();
   }
@@ -312,18 +355,6 @@ export class Session implements FrameSink, Carrier {
 
 function continues(block: HeaderBlock, type: number, id: number): boolean {
   return type === FrameType.CONTINUATION && id === block.streamId;
-}
-
-function unpadded(payload: Buffer, flags: number): Buffer {
-  if ((flags & Flag.PADDED) === 0) return payload;
-  const end = payload.length - (payload[0] ?? 0);
-  if (end < 1) throw protocolError('too much padding');
-  return payload.subarray(1, end);
-}
-
-function numberAt(payload: Buffer, at: number): number {
-  if (payload.length < at + 4) throw frameSizeError('a frame');
-  return payload.readUInt32BE(at);
 }
 
 function u32(value: number): Buffer {

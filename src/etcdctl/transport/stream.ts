@@ -1,29 +1,28 @@
 /** The client's side of one HTTP/2 stream: what waits to be sent, and the two windows. */
 
 import type { Stop } from '../../base/ports.ts';
+import { ErrorCode } from '../../h2/frames.ts';
 import type { HeaderField } from '../../h2/hpack-static-table.ts';
+import type { Failure } from './failures.ts';
 
 /** Limit: what a server may send beyond what has been consumed. */
 export const WINDOW_BYTES: number = 4 * 1024 * 1024;
 
 export type Headers = readonly (readonly [name: string, value: string])[];
 
-/** The code of RST_STREAM, or a disconnection after or before the server saw the stream. */
-export type Reset = number | 'lost' | 'unsent';
-
 /** None is called after `close`. */
 export interface StreamEvents {
-  onHeaders(fields: readonly HeaderField[]): void;
+  onHeaders(fields: readonly HeaderField[], isLast: boolean): void;
   onData(chunk: Buffer): void;
   onEnd(): void;
-  onReset(reset: Reset): void;
+  onReset(failure: Failure): void;
 }
 
 /** The session, as a stream sees it. */
 export interface Carrier {
   flush(stream: Stream): void;
   grant(id: number, bytes: number): void;
-  remove(stream: Stream): void;
+  remove(stream: Stream, code: ErrorCode): void;
 }
 
 export class Stream {
@@ -62,9 +61,10 @@ export class Stream {
     this.receivedBytes = 0;
   }
 
-  close(): void {
+  /** `code` resets it, unless both sides have ended. */
+  close(code: ErrorCode = this.isRemoteEnded ? ErrorCode.NO_ERROR : ErrorCode.CANCEL): void {
     const { carrier } = this;
     this.carrier = null;
-    carrier?.remove(this);
+    carrier?.remove(this, code);
   }
 }
