@@ -88,6 +88,60 @@ describe('the audit log', () => {
     }
   });
 
+  it('gives each request on a stream its own outcome, and records ended watches', async () => {
+    etcd = await startEtcd({ memory: true, extAuditLogPath: path, bcryptCost: 4 });
+    const [key, secret] = [base64('key'), base64('secret')];
+    await post('lease/grant', { ID: '7', TTL: '600' });
+    await post('kv/put', { key });
+    await post('kv/compaction', { revision: '2' });
+    for (const name of ['root', 'app']) {
+      await post('auth/user/add', { name, password: name });
+      await post('auth/role/add', { name });
+      await post('auth/user/grant', { user: name, role: name });
+    }
+    await post('auth/role/grant', { name: 'app', perm: { key } });
+    await post('auth/enable', {});
+    const logIn = async (name: string) =>
+      (await post('auth/authenticate', { name, password: name }))['token'] ?? '';
+    const stream = async (route: string, requests: object[]) =>
+      fetch(`${etcd?.clientUrls[0]}/v3/${route}`, {
+        method: 'POST',
+        body: requests.map((request) => JSON.stringify(request)).join(''),
+        headers: { Authorization: await logIn('app') },
+      });
+    const linesOf = (name: string) => lines().filter(({ method }) => method?.endsWith(name));
+
+    await (await stream('lease/keepalive', [{ ID: '8' }, { ID: '7' }])).text();
+    expect(linesOf('LeaseKeepAlive')).toMatchObject([
+      { request: { ID: '8' }, code: 'NOT_FOUND' },
+      { request: { ID: '7' }, code: 'OK' },
+    ]);
+
+    const creates = [
+      { key: secret },
+      { key, watch_id: '5' },
+      { key, watch_id: '5' },
+      { key, start_revision: '1' },
+    ];
+    const watches = await stream(
+      'watch',
+      creates.map((one) => ({ create_request: one })),
+    );
+    await expect.poll(() => linesOf('Watch')).toHaveLength(5);
+    await post('auth/role/revoke', { role: 'app', key }, await logIn('root'));
+    await expect
+      .poll(() => linesOf('Watch'))
+      .toMatchObject([
+        { user: 'app', request: { create_request: { key: secret } }, code: 'PERMISSION_DENIED' },
+        { request: { create_request: { key } }, code: 'OK', watchId: 5 },
+        { code: 'INVALID_ARGUMENT' },
+        { code: 'OK', watchId: 0 },
+        { code: 'OUT_OF_RANGE', watchId: 0 },
+        { code: 'PERMISSION_DENIED', watchId: 5 },
+      ]);
+    await watches.body?.cancel();
+  });
+
   it('ends the start when its file cannot be written', async () => {
     const options = { memory: true, extAuditLogPath: folder };
     await expect(startEtcd(options)).rejects.toThrow('EISDIR');
@@ -98,10 +152,12 @@ describe('a line', () => {
   const written: string[] = [];
   let pending: Promise<void> | null;
   let gate: RpcGate;
+  let user: string;
 
   beforeEach(() => {
     written.length = 0;
     pending = null;
+    user = 'me';
     const plain: RpcGate = {
       unary(_method, request) {
         if (request[0] === 1) throw errors.keyNotFound;
@@ -112,7 +168,7 @@ describe('a line', () => {
       close() {},
     };
     const file = { write: (line: string) => written.push(line), written: () => pending };
-    gate = audited(plain, { file, nameOf: () => 'me', now: () => 0, boundary: quietBoundary() });
+    gate = audited(plain, { file, nameOf: () => user, now: () => 0, boundary: quietBoundary() });
   });
 
   const put = { ...KV.Put, call: (request: Uint8Array) => request };
@@ -151,6 +207,15 @@ describe('a line', () => {
     });
   });
 
+  it('names a user whose token the member learns of during the call', () => {
+    user = '';
+    const watch = { ...Watch.Watch, open: () => expect.unreachable() };
+    const input = gate.stream(watch, new FakeCaller(), new FakeOutput(() => null));
+    user = 'late';
+    input.message(Buffer.from('1a00', 'hex'));
+    expect(JSON.parse(written.join())).toMatchObject({ user: 'late', code: 'OK' });
+  });
+
   it('comes for each request on a stream, and for the error that ends it', () => {
     const open = () => ({ message() {}, halfClose() {}, close() {} });
     const watch = { ...Watch.Watch, open };
@@ -158,8 +223,10 @@ describe('a line', () => {
     let seen = output as Parameters<RpcGate['stream']>[2];
     const inner = gate.stream(watch, new FakeCaller(), output);
     inner.message(Buffer.from('0a030a0161', 'hex'));
+    expect(written).toEqual([]);
+    inner.close();
     expect(written.map((line) => JSON.parse(line))).toMatchObject([
-      { request: { create_request: { key: 'YQ==' } }, code: 'OK' },
+      { request: { create_request: { key: 'YQ==' } }, code: 'CANCELED' },
     ]);
     const ending: RpcGate = {
       unary: () => new Uint8Array(0),

@@ -11,14 +11,15 @@
  */
 
 import type { Boundary } from '../../base/boundary.ts';
-import { Code, codeOf } from '../../base/errors.ts';
+import { Code } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { messageSchemas } from '../../codec/gen/schema.ts';
 import { jsonFromWire } from '../../codec/json.ts';
 import { DecodeError } from '../../codec/wire.ts';
 import type { Caller } from './access.ts';
 import type { AuditFile } from './audit-file.ts';
-import type { StreamMethod, UnaryMethod } from './rpc.ts';
+import { OK, type Outcome, outcomeOf, protocolOf } from './audit-outcomes.ts';
+import type { Input, Output, StreamMethod, UnaryMethod } from './rpc.ts';
 import type { RpcGate } from './rpc-gate.ts';
 
 export interface AuditDeps {
@@ -37,13 +38,13 @@ export function audited(gate: RpcGate, deps: AuditDeps): RpcGate {
   return {
     ...gate,
     unary(method, request, caller) {
-      const record = recordOf(deps, method, caller);
+      const record = recorderOf(deps, method, caller);
       const succeed = (answer: Uint8Array): Uint8Array | Promise<Uint8Array> => {
-        tell(deps, record, { request, code: Code.OK });
+        record(fieldsOf(deps, method, request), OK);
         return deps.file.written()?.then(() => answer) ?? answer;
       };
       const fail = (error: unknown): Promise<never> => {
-        tell(deps, record, { request, code: codeOf(error) });
+        record(fieldsOf(deps, method, request), outcomeOf(error));
         const written = deps.file.written();
         if (written === null) throw error;
         return written.then(() => Promise.reject(error));
@@ -55,67 +56,91 @@ export function audited(gate: RpcGate, deps: AuditDeps): RpcGate {
         return fail(error);
       }
     },
-    stream(method, caller, output) {
-      const record = recordOf(deps, method, caller);
-      const attempt = <T>(request: Uint8Array | null, run: () => T): T => {
-        try {
-          return run();
-        } catch (error) {
-          tell(deps, record, { request, code: codeOf(error) });
-          throw error;
-        }
-      };
-      const seen = {
-        send: (response: Uint8Array) => output.send(response),
-        get bufferedBytes() {
-          return output.bufferedBytes;
-        },
-        onDrain: (fn: () => void) => output.onDrain(fn),
-        end(error: unknown) {
-          if (error !== null) tell(deps, record, { request: null, code: codeOf(error) });
-          output.end(error);
-        },
-      };
-      const input = attempt(null, () => gate.stream(method, caller, seen));
-      return {
-        message(request) {
-          attempt(request, () => input.message(request));
-          tell(deps, record, { request, code: Code.OK });
-        },
-        halfClose: () => input.halfClose(),
-        close: () => input.close(),
-      };
+    stream: (method, caller, output) => auditedStream(gate, deps, method, caller, output),
+  };
+}
+
+/** A request gets its line when a response or the end of the stream decides it. */
+function auditedStream(
+  gate: RpcGate,
+  deps: AuditDeps,
+  method: StreamMethod,
+  caller: Caller,
+  output: Output<Uint8Array>,
+): Input<Uint8Array> {
+  const record = recorderOf(deps, method, caller);
+  const protocol = protocolOf(method);
+  /** Limit: each service ends a stream on which too many requests wait. */
+  const waiting: object[] = [];
+  let ending: Outcome | null = null;
+  const finish = (outcome: Outcome): void => {
+    ending ??= outcome;
+    for (const fields of waiting.splice(0)) record(fields, ending);
+  };
+  const end = (error: unknown): void => {
+    if (error !== null && ending === null && waiting.length === 0) record({}, outcomeOf(error));
+    finish(outcomeOf(error));
+  };
+  const attempt = <T>(run: () => T): T => {
+    try {
+      return run();
+    } catch (error) {
+      end(error);
+      throw error;
+    }
+  };
+  const seen: Output<Uint8Array> = {
+    send(response) {
+      const found = deps.boundary.run('audit', () => protocol.read(response));
+      const fields = found?.isReply ? waiting.shift() : {};
+      if (found && fields) record(fields, found.outcome);
+      output.send(response);
+    },
+    get bufferedBytes() {
+      return output.bufferedBytes;
+    },
+    onDrain: (fn) => output.onDrain(fn),
+    end(error) {
+      end(error);
+      output.end(error);
+    },
+  };
+  const input = attempt(() => gate.stream(method, caller, seen));
+  return {
+    message(request) {
+      const fields = fieldsOf(deps, method, request);
+      const awaitsResponse = protocol.awaitsResponse(request);
+      if (awaitsResponse) waiting.push(fields);
+      try {
+        attempt(() => input.message(request));
+      } finally {
+        if (!awaitsResponse) record(fields, ending ?? OK);
+      }
+    },
+    halfClose: () => attempt(() => input.halfClose()),
+    close() {
+      finish({ code: Code.CANCELED });
+      input.close();
     },
   };
 }
 
-interface Asked {
-  readonly user: string;
-  readonly remote: string;
-  readonly method: Method;
-}
-
-/** Who calls is looked at before the call: it may be the one that ends the token. */
-function recordOf({ nameOf }: AuditDeps, method: Method, caller: Caller): Asked {
-  return { user: nameOf(caller), remote: caller.address ?? '', method };
-}
-
-function tell(
-  { file, now, boundary }: AuditDeps,
-  { user, remote, method }: Asked,
-  { request, code }: { readonly request: Uint8Array | null; readonly code: Code },
-): void {
-  const fields =
-    request === null ? {} : boundary.run('audit', () => requestFields(method, request));
-  const line = {
-    time: new Date(now()).toISOString(),
-    user,
-    remote,
-    method: method.path,
-    ...(fields ?? UNTOLD),
-    code: CODE_NAMES.get(code) ?? code,
+function recorderOf({ file, nameOf, now }: AuditDeps, { path }: Method, caller: Caller) {
+  // Before the call, which may be the one that revokes the token.
+  let user = nameOf(caller);
+  const remote = caller.address ?? '';
+  return (fields: object, outcome: Outcome): void => {
+    // A follower may learn of a new token only during the call.
+    user ||= nameOf(caller);
+    const time = new Date(now()).toISOString();
+    const code = CODE_NAMES.get(outcome.code) ?? outcome.code;
+    const line = { time, user, remote, method: path, ...fields, ...outcome, code };
+    file.write(`${JSON.stringify(line)}\n`);
   };
-  file.write(`${JSON.stringify(line)}\n`);
+}
+
+function fieldsOf({ boundary }: AuditDeps, method: Method, request: Uint8Array): object {
+  return boundary.run('audit', () => requestFields(method, request)) ?? UNTOLD;
 }
 
 /** Of a request that could not be told, which is no reason to keep silent about it. */

@@ -1,7 +1,11 @@
 // Who may call what while authentication is on: every method of the table, over gRPC and over the
-// JSON gateway, at a whole member.
+// JSON gateway, at a whole member. The audit log must say the same as the responses.
+import { readFileSync } from 'node:fs';
 import { type ClientHttp2Session, connect } from 'node:http2';
+import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { scratch } from '../../../test/storage/rows.ts';
+import { codeName } from '../../client/errors.ts';
 import { KV, methodSchemas } from '../../codec/gen/methods.ts';
 import { wireFromJson } from '../../codec/json.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
@@ -38,13 +42,14 @@ const REQUESTS: Readonly<Record<string, object>> = {
 };
 const REFUSAL = /user name is empty|permission denied/;
 
+const AUDIT = join(await scratch(afterAll), 'audit.log');
 let etcd: Etcd;
 let session: ClientHttp2Session;
 const tokens = { nobody: '', user: '', root: '' };
 type Who = keyof typeof tokens;
 
 beforeAll(async () => {
-  etcd = await startEtcd({ memory: true, bcryptCost: 4 });
+  etcd = await startEtcd({ memory: true, bcryptCost: 4, extAuditLogPath: AUDIT });
   session = connect(etcd.clientUrls[0] ?? '');
   await post('/v3/lease/grant', { TTL: '600', ID: LEASE });
   await post('/v3/kv/put', { key: KEY, lease: LEASE });
@@ -76,7 +81,8 @@ async function post(path: string, request: object, who: Who = 'nobody'): Promise
   let text = '';
   for await (const chunk of answer.body ?? []) {
     text += Buffer.from(chunk).toString();
-    if (!text.includes('"created":true') || text.includes('"canceled":true')) break;
+    if (who === 'root' || !text.includes('"created":true') || text.includes('"canceled":true'))
+      break;
   }
   aborted.abort();
   return text;
@@ -97,6 +103,8 @@ function call({ path, request }: MethodSchema, body: object, who: Who): Promise<
     });
     let seen = '';
     const note = (headers: object): void => {
+      const status = Number(Object(headers)['grpc-status'] ?? 0);
+      if (status > 0) seen += `"code":${status},`;
       seen += decodeURIComponent(String(Object(headers)['grpc-message'] ?? ''));
     };
     stream.on('response', note).on('trailers', note).on('error', reject);
@@ -110,11 +118,30 @@ function call({ path, request }: MethodSchema, body: object, who: Who): Promise<
 }
 
 /** What the caller hears over gRPC, and over the gateway where the method is there. */
-async function ask(row: MethodSchema, who: Who): Promise<readonly string[]> {
-  const body = REQUESTS[row.name] ?? {};
+async function ask(row: MethodSchema, who: Who, more = {}): Promise<readonly string[]> {
+  const body = { ...REQUESTS[row.name], ...more };
+  const before = readFileSync(AUDIT).length;
   const heard = [await call(row, body, who)];
   for (const path of row.post) heard.push(await post(path, body, who));
+  const lines = readFileSync(AUDIT).toString('utf8', before).trim().split('\n');
+  // AuthDisable has succeeded by the second call.
+  const user =
+    who === 'nobody' ? '' : expect.toBeOneOf(row.name === 'AuthDisable' ? [who, ''] : [who]);
+  expect(lines.map((line) => JSON.parse(line))).toMatchObject(
+    heard.map((text) => ({ method: row.path, user, ...outcomeIn(text) })),
+  );
   return heard;
+}
+
+function outcomeIn(heard: string): object {
+  const [, status] = /code": ?(\d+)/.exec(heard) ?? [];
+  // A watch is refused in a response.
+  const [, name = 'OK'] = /rpc error: code = (\w+)/.exec(heard) ?? [];
+  const code = status
+    ? codeName(Number(status))
+    : name.replace(/([a-z])([A-Z])/g, '$1_$2').toUpperCase();
+  const [refusal] = REFUSAL.exec(heard) ?? [];
+  return refusal === undefined ? { code } : { code, error: expect.stringContaining(refusal) };
 }
 
 it('there are the methods of etcd', () => {
@@ -150,4 +177,25 @@ describe('without a rule', () => {
   it.each(methodSchemas)('$path refuses even root', async (row) => {
     for (const heard of await ask(row, 'root')) expect(heard).toMatch(/permission denied/);
   });
+});
+
+describe('root', () => {
+  const isLast = ({ name }: MethodSchema) => Number(name === 'AuthDisable');
+  // Lease 7 is revoked on the way. No call may wait for a lock or cost the quorum.
+  const more: Readonly<Record<string, object>> = {
+    LeaseKeepAlive: { ID: '8' },
+    UserAdd: { name: 'new', password: 'new' },
+    Lock: { lease: '8' },
+    Campaign: { lease: '8' },
+    MemberAdd: { isLearner: true },
+  };
+  beforeAll(() => post('/v3/lease/grant', { TTL: '600', ID: '8' }, 'root'));
+
+  it.each(methodSchemas.toSorted((a, b) => isLast(a) - isLast(b)))(
+    'may call $path',
+    async (row) => {
+      for (const heard of await ask(row, 'root', more[row.name]))
+        expect(heard).not.toMatch(REFUSAL);
+    },
+  );
 });

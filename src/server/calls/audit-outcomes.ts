@@ -1,0 +1,84 @@
+/** What became of a request, read from its error or from the responses on its stream. */
+
+import { Code, codeOf, EtcdError, errors } from '../../base/errors.ts';
+import {
+  decodeLeaseKeepAliveResponse,
+  decodeWatchRequest,
+  decodeWatchResponse,
+} from '../../codec/gen/etcdserverpb.ts';
+import { Lease, Watch } from '../../codec/gen/methods.ts';
+import { DecodeError, decode } from '../../codec/wire.ts';
+import type { StreamMethod } from './rpc.ts';
+
+export interface Outcome {
+  readonly code: Code;
+  /** Safety: only a text of the catalogue, since others may quote the request. */
+  readonly error?: string;
+  readonly watchId?: number;
+}
+
+export const OK: Outcome = { code: Code.OK };
+const CATALOGUE = new Map(Object.values(errors).map((error) => [error.message, error]));
+
+/** `null` means success. */
+export function outcomeOf(error: unknown): Outcome {
+  const code = codeOf(error);
+  return error instanceof EtcdError && CATALOGUE.has(error.message)
+    ? { code, error: error.message }
+    : { code };
+}
+
+export interface StreamProtocol {
+  /** Whether a response will decide this request. Such requests are decided in order. */
+  awaitsResponse(request: Uint8Array): boolean;
+  /** `isReply`: it decides the oldest waiting request, if any. `null`: nothing to record. */
+  read(response: Uint8Array): { readonly isReply: boolean; readonly outcome: Outcome } | null;
+}
+
+const ACCEPTED = { isReply: true, outcome: OK };
+const ANY_STREAM: StreamProtocol = { awaitsResponse: () => true, read: () => ACCEPTED };
+
+const KEEP_ALIVE: StreamProtocol = {
+  awaitsResponse: () => true,
+  read(response) {
+    if (decode(decodeLeaseKeepAliveResponse, response).ttl > 0) return ACCEPTED;
+    return { isReply: true, outcome: outcomeOf(errors.leaseNotFound) };
+  },
+};
+
+/** A longer response holds events, and is not worth decoding. */
+const CONTROL_BYTES_MAX = 512;
+
+const WATCH: StreamProtocol = {
+  awaitsResponse(request) {
+    try {
+      return decode(decodeWatchRequest, request).requestUnion?.case === 'createRequest';
+    } catch (error) {
+      // It ends the stream, which decides it.
+      if (error instanceof DecodeError) return true;
+      throw error;
+    }
+  },
+  read(response) {
+    if (response.length > CONTROL_BYTES_MAX) return null;
+    const { created, canceled, cancelReason, compactRevision, watchId } = decode(
+      decodeWatchResponse,
+      response,
+    );
+    if (created)
+      return { isReply: true, outcome: canceled ? refusal(cancelReason) : { ...OK, watchId } };
+    const reason = compactRevision > 0 ? errors.compacted.message : cancelReason;
+    return reason === '' ? null : { isReply: false, outcome: { ...refusal(reason), watchId } };
+  },
+};
+
+/** etcd: the reason is an error's text, or that of its gRPC status. */
+function refusal(reason: string): Outcome {
+  const error = CATALOGUE.get(reason.replace(/^rpc error: .*? desc = /, ''));
+  return error === undefined ? { code: Code.INVALID_ARGUMENT } : outcomeOf(error);
+}
+
+export function protocolOf({ path }: StreamMethod): StreamProtocol {
+  if (path === Watch.Watch.path) return WATCH;
+  return path === Lease.LeaseKeepAlive.path ? KEEP_ALIVE : ANY_STREAM;
+}
