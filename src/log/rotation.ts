@@ -12,6 +12,8 @@ import {
   closeSync,
   createReadStream,
   createWriteStream,
+  fstatSync,
+  ftruncateSync,
   mkdirSync,
   openSync,
   renameSync,
@@ -57,6 +59,8 @@ export class RotatedFile {
   readonly #bytesMax: number;
   #descriptor: number | null = null;
   #bytes = 0;
+  /** The rest of a line whose beginning could not be removed from the file. */
+  #unfinished: Uint8Array = new Uint8Array(0);
   #closed = false;
   #tidying: Promise<void> | null = null;
   #tidyAgain = false;
@@ -80,9 +84,34 @@ export class RotatedFile {
     if (line.length > this.#bytesMax) {
       throw new Error(`write length ${line.length} exceeds maximum file size ${this.#bytesMax}`);
     }
+    if (this.#descriptor !== null) this.#finishLine(this.#descriptor);
     const descriptor = this.#fileFor(line.length);
-    for (let at = 0; at < line.length; ) at += writeSync(descriptor, line, at);
-    this.#bytes += line.length;
+    this.#unfinished = line;
+    try {
+      this.#finishLine(descriptor);
+    } catch (error) {
+      this.#takeBack(descriptor, line.length - this.#unfinished.length);
+      throw error;
+    }
+  }
+
+  #finishLine(descriptor: number): void {
+    while (this.#unfinished.length > 0) {
+      const count = writeSync(descriptor, this.#unfinished);
+      this.#unfinished = this.#unfinished.subarray(count);
+      this.#bytes += count;
+    }
+  }
+
+  /** A full disk takes a part of a line, which would spoil the next one too. */
+  #takeBack(descriptor: number, bytes: number): void {
+    try {
+      if (bytes > 0) ftruncateSync(descriptor, fstatSync(descriptor).size - bytes);
+      this.#bytes -= bytes;
+      this.#unfinished = new Uint8Array(0);
+    } catch {
+      // The file is append-only, or its disk fails. The next write finishes the line first.
+    }
   }
 
   close(): void {
@@ -123,7 +152,7 @@ export class RotatedFile {
   /** A new file belongs to whom the former belonged. */
   #open(before: Stats | null): number {
     mkdirSync(dirname(this.#path), { recursive: true, mode: DIR_MODE });
-    const descriptor = openSync(this.#path, 'w', before?.mode ?? FILE_MODE);
+    const descriptor = openSync(this.#path, 'a', before?.mode ?? FILE_MODE);
     if (before !== null) chownSync(this.#path, before.uid, before.gid);
     this.#descriptor = descriptor;
     this.#bytes = 0;

@@ -6,7 +6,7 @@
  * Limit: none of its own. Callers look at `bytes`, and then drop, refuse or wait.
  */
 
-import { writeSync } from 'node:fs';
+import { fstatSync, writeSync } from 'node:fs';
 import timers from 'node:timers';
 import { monotonicMs } from '../base/host.ts';
 
@@ -26,6 +26,7 @@ export type Done = (error: NodeJS.ErrnoException | null) => void;
 
 interface Entry {
   rest: Uint8Array;
+  readonly length: number;
   readonly done: Done;
   readonly queuedMs: number;
   next: Entry | null;
@@ -46,6 +47,8 @@ export class WriteQueue {
   #last: Entry | null = null;
   #bytes = 0;
   #retryMs = RETRY_MS_MIN;
+  /** The rest of a write that failed halfway. It precedes the next one, to keep lines whole. */
+  #torn: Uint8Array = new Uint8Array(0);
 
   constructor(descriptor: number) {
     this.#descriptor = descriptor;
@@ -57,7 +60,7 @@ export class WriteQueue {
   }
 
   write(bytes: Uint8Array, done: Done): void {
-    const entry = { rest: bytes, done, queuedMs: monotonicMs(), next: null };
+    const entry = { rest: bytes, length: bytes.length, done, queuedMs: monotonicMs(), next: null };
     if (this.#last === null) this.#first = entry;
     else this.#last.next = entry;
     this.#last = entry;
@@ -101,12 +104,14 @@ export class WriteQueue {
     for (let entry = this.#first; entry !== null; entry = this.#first) {
       const error = this.#writeRest(entry);
       if (error?.code === 'EAGAIN') return;
+      if (error !== null && entry.rest.length < entry.length) this.#torn = entry.rest;
       this.#finish(entry, error);
     }
   }
 
   #writeRest(entry: Entry): NodeJS.ErrnoException | null {
     try {
+      if (this.#torn.length > 0 && entry.length > 0) this.#writeTorn();
       while (entry.rest.length > 0) {
         const count = writeSync(this.#descriptor, entry.rest);
         entry.rest = entry.rest.subarray(count);
@@ -117,6 +122,14 @@ export class WriteQueue {
     } catch (error) {
       return error as NodeJS.ErrnoException;
     }
+  }
+
+  #writeTorn(): void {
+    const stats = fstatSync(this.#descriptor);
+    // An operator who has emptied the file to make room has removed the line's beginning too.
+    if (stats.isFile() && stats.size === 0) this.#torn = new Uint8Array(0);
+    while (this.#torn.length > 0)
+      this.#torn = this.#torn.subarray(writeSync(this.#descriptor, this.#torn));
   }
 
   #finish({ rest, next, done }: Entry, error: Error | null): void {

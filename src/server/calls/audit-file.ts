@@ -2,14 +2,16 @@
  * Where audit lines go: a regular file, which is rotated, or a pipe, socket or device.
  *
  * A full disk or a stalled reader must not become an outage, so requests are served even if their
- * lines are lost. No loss is silent: it is logged as an error and counted, and a `lost` event with
+ * lines are lost. No loss is silent: it is counted and logged as an error, and a `lost` event with
  * the number of lines precedes the next line that can be written.
  */
 
+import { monotonicMs } from '../../base/host.ts';
 import { limits } from '../../base/limits.ts';
 import type { Log } from '../../log/log.ts';
 import { RotatedFile } from '../../log/rotation.ts';
 import { droppedLines, type OpenStream, openStream, QUEUED_BYTES_MAX } from '../../log/streams.ts';
+import { removeTornLine } from '../../log/torn-line.ts';
 import { type Done, EXIT_WAIT_MS } from '../../log/write-queue.ts';
 
 export interface AuditFile {
@@ -23,10 +25,15 @@ interface Target extends Omit<AuditFile, 'write'> {
   write(line: Buffer, done: Done): void;
 }
 
+/** Limit: a lasting failure is logged this often, however many requests there are. */
+const REPORT_INTERVAL_MS = 60_000;
+
 /** `null` without a path. Throws when the file cannot be written. */
 export function openAuditFile(path: string, name: string, log: Log): AuditFile | null {
   if (path === '') return null;
   const stream = openStream(path);
+  let lost = stream === null && hadTornLine(path, log) ? 1 : 0;
+  let reportedMs = Number.NEGATIVE_INFINITY;
   const target = stream === null ? fileTarget(path, log) : streamTarget(stream, log);
   const event = (fields: object): Buffer =>
     Buffer.from(`${JSON.stringify({ time: new Date().toISOString(), ...fields })}\n`);
@@ -36,7 +43,6 @@ export function openAuditFile(path: string, name: string, log: Log): AuditFile |
     target.close();
     throw failures[0];
   }
-  let lost = 0;
   const markGap = (): void => {
     const lines = lost;
     lost = 0;
@@ -48,7 +54,9 @@ export function openAuditFile(path: string, name: string, log: Log): AuditFile |
     if (error === null) return;
     lost++;
     droppedLines.audit++;
-    log.error('audit line could not be written', { error: String(error) });
+    if (monotonicMs() - reportedMs < REPORT_INTERVAL_MS) return;
+    reportedMs = monotonicMs();
+    log.error('audit line could not be written', { error: String(error), 'lost-lines': lost });
   };
   return {
     write(line) {
@@ -61,6 +69,18 @@ export function openAuditFile(path: string, name: string, log: Log): AuditFile |
       target.close();
     },
   };
+}
+
+function hadTornLine(path: string, log: Log): boolean {
+  try {
+    return removeTornLine(path, '{"time":"');
+  } catch (error) {
+    // A file that is append-only or write-only can still be used.
+    if ((error as NodeJS.ErrnoException).code !== 'ENOENT') {
+      log.warn('cannot check the last line of the audit log', { error: String(error) });
+    }
+    return false;
+  }
 }
 
 function fileTarget(path: string, log: Log): Target {

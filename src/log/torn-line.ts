@@ -1,0 +1,30 @@
+/** A log file that a crash or a full disk has left in the middle of a line. */
+
+import { closeSync, fstatSync, ftruncateSync, openSync, readSync, writeSync } from 'node:fs';
+
+/** Limit: how far back the beginning of the last line is looked for. */
+const LINE_BYTES_MAX = 64 * 1024;
+const NEWLINE = 0x0a;
+
+/**
+ * Removes an unfinished last line that begins as `prefix` does, and returns whether there was one.
+ * Other text is not the log's to delete, and only gets its newline. Throws as node:fs does.
+ */
+export function removeTornLine(path: string, prefix: string): boolean {
+  const descriptor = openSync(path, 'r+');
+  try {
+    const { size } = fstatSync(descriptor);
+    const tail = Buffer.alloc(Math.min(size, LINE_BYTES_MAX));
+    readSync(descriptor, tail, 0, tail.length, size - tail.length);
+    const torn = tail.subarray(tail.lastIndexOf(NEWLINE) + 1);
+    if (torn.length === 0) return false;
+    // After a power cut, blocks that were not written read as zeros.
+    const [start = ''] = torn.toString('latin1', 0, prefix.length).split('\0');
+    const isOwn = torn.length < LINE_BYTES_MAX && prefix.startsWith(start);
+    if (isOwn) ftruncateSync(descriptor, size - torn.length);
+    else writeSync(descriptor, '\n', size);
+    return isOwn;
+  } finally {
+    closeSync(descriptor);
+  }
+}
