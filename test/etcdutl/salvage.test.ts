@@ -281,7 +281,39 @@ describe('entries that the backend has not applied', () => {
   });
 });
 
-it('lists v2 keys, which no snapshot holds', async () => {
+describe('everything that lost entries could have changed is listed', () => {
+  const KINDS = 'key,lease,user,role,member,alarm,auth,v2 key,compaction,version'.split(',');
+
+  it.each(['on', 'off'])('without a WAL, and with authentication %s', async (auth) => {
+    const dataDir = newPath();
+    await live(dataDir, async ({ rpc }) => {
+      await rpc.userAdd({ name: 'root', options: { noPassword: true } });
+      await rpc.userGrantRole({ user: 'root', role: 'root' });
+      if (auth === 'on') await rpc.authEnable({});
+    });
+    rmSync(join(dataDir, 'member/wal'), { recursive: true });
+    expect((await outcome(dataDir)).listed).toEqual([
+      ...KINDS.map((kind) => `uncertain ${kind} null`),
+      'uncertain auth authEnabled',
+    ]);
+    expect((await utl('salvage', dataDir, newPath())).stdout).toContain(
+      `authentication is ${auth} in the snapshot, and may have been`,
+    );
+  });
+
+  it('by name, for readable entries after a damaged one', async () => {
+    const dataDir = await restoredAfter(fill);
+    await onlyInWal(dataDir, async (client) => {
+      await client.compact((await client.put('damaged', OLD)).revision);
+      await client.rpc.memberAdd({ peerUrls: ['http://127.0.0.1:1'], isLearner: true });
+    });
+    flipBit(join(dataDir, 'member/wal'), OLD);
+    const listed = (await outcome(dataDir)).listed.join();
+    expect(listed).toMatch(/uncertain compaction compaction at index.*uncertain member change at/);
+  });
+});
+
+it('lists v2 keys, which it does not save', async () => {
   const dataDir = newPath();
   await live(dataDir, (_, etcd) => v2(etcd.clientUrls.join(), 'PUT /keys/old?value=1'), {
     enableV2: true,

@@ -26,9 +26,9 @@ import { decode } from '../../codec/wire.ts';
 import { keyBounds } from '../../mvcc/key-range.ts';
 import type { Entry } from '../../raft/messages.ts';
 import { checkCommand } from '../../replica/auth-apply.ts';
-import type { Command } from '../../replica/entry.ts';
+import { type Command, commandOf } from '../../replica/entry.ts';
 import { type Rebuilding, replay } from '../../replica/replay.ts';
-import type { Losses } from './losses.ts';
+import type { Kind, Losses } from './losses.ts';
 import { noteV2 } from './lost-rows.ts';
 
 /** What a request reads and may write, in whichever branch of a transaction. */
@@ -40,6 +40,12 @@ interface Footprint {
 }
 
 const CHANGES_AUTH = /^auth(?!enticate|Status|.*(Get|List)$)/;
+/** Commands whose result does not depend on any key, user or alarm. */
+const OF_CLUSTER: Partial<Record<Command['case'], Kind>> = {
+  clusterMemberAttrSet: 'member',
+  clusterVersionSet: 'version',
+  downgradeInfoSet: 'version',
+};
 const DEPENDS_ON_LOSS = 'a write in the WAL depends on data that is lost';
 
 export class CatchUp {
@@ -98,10 +104,13 @@ export class CatchUp {
 
   /** Lists what an entry that is not applied could have changed. */
   skip(entry: Entry, reason: string): void {
+    const losses = this.#losses;
+    const doubt = (kind: Kind, what: string): void =>
+      losses.add(kind, `${what} at index ${entry.index}`, reason, 'uncertain');
+    if (entry.type !== 'normal') return doubt('member', 'change');
     const command = this.#requestOf(entry)?.command;
     if (command === undefined) return;
     const { store, lessor } = this.#target.state;
-    const losses = this.#losses;
     const { puts, deletes } = footprintOf(command);
     const keys = puts.map(({ key }) => key);
     for (const { key, rangeEnd } of deletes) {
@@ -114,9 +123,14 @@ export class CatchUp {
       losses.doubtfulLeases.add(id);
       losses.add('lease', hexId(id), reason, 'uncertain');
     } else if (command.case === 'alarm' || CHANGES_AUTH.test(command.case)) {
-      const kind = command.case === 'alarm' ? 'alarm' : 'auth';
-      losses.add(kind, `${command.case} at index ${entry.index}`, reason, 'uncertain');
+      doubt(command.case === 'alarm' ? 'alarm' : 'auth', command.case);
       this.#isBlind = true;
+    } else if (command.case === 'leaseCheckpoint') {
+      for (const { id } of command.value.checkpoints)
+        losses.add('lease', hexId(id), reason, 'uncertain');
+    } else {
+      const kind = command.case === 'compaction' ? 'compaction' : OF_CLUSTER[command.case];
+      if (kind !== undefined) doubt(kind, command.case);
     }
     for (const key of keys) losses.doubtKey(key, reason);
     if (keys.length + deletes.length === 0) return;
@@ -128,7 +142,10 @@ export class CatchUp {
   #requestOf({ type, data }: Entry) {
     if (type !== 'normal' || data.length === 0) return null;
     if (isV2Request(data)) {
-      const { method, path } = decodeV2Request(data);
+      const request = decodeV2Request(data);
+      const command = commandOf(request);
+      if (command !== null) return { command, who: { user: '', revision: 0 } };
+      const { method, path } = request;
       const row = `vn${Buffer.from(path).toString('latin1')}`;
       if (method === 'PUT' || method === 'POST') noteV2(row, this.#losses);
       return null;
@@ -141,6 +158,7 @@ export class CatchUp {
   #isCertain(command: Command, { compares, puts, readsHistory }: Footprint, user: string): boolean {
     const { auth, lessor } = this.#target.state;
     const losses = this.#losses;
+    if (command.case in OF_CLUSTER) return true;
     if (this.#isBlind || (readsHistory && losses.isHistoryBroken)) return false;
     if (CHANGES_AUTH.test(command.case)) return !losses.has('user') && !losses.has('role');
     // Using a lease takes permission for all keys that are attached to it.

@@ -2,7 +2,20 @@
 
 import type { Key, LeaseId } from '../../base/types.ts';
 
-export type Kind = 'key' | 'lease' | 'user' | 'role' | 'member' | 'alarm' | 'auth' | 'v2 key';
+/** Everything that a WAL entry can change. */
+const KINDS = [
+  'key',
+  'lease',
+  'user',
+  'role',
+  'member',
+  'alarm',
+  'auth',
+  'v2 key',
+  'compaction',
+  'version',
+] as const;
+export type Kind = (typeof KINDS)[number];
 
 export interface Loss {
   readonly kind: Kind;
@@ -15,6 +28,8 @@ export interface Loss {
 
 /** Marks a key whose deletion is known, but has no readable record. It is removed, not listed. */
 export const DELETED = { state: 'lost', reason: 'it was deleted' } as const;
+
+const OTHER_AUTH = /^(v2 users|auth(User|Role)\w+ at index \d+)$/;
 
 export class Losses {
   /** Keys whose current state is not known. A later write takes a key out again. */
@@ -43,6 +58,20 @@ export class Losses {
   add(kind: Kind, name: string | null, reason: string, state: Loss['state'] = 'lost'): void {
     this.#others.set(`${kind}\0${name ?? reason}`, { kind, name, state, reason });
     this.#kinds.add(kind);
+  }
+
+  /** For entries of unknown content. */
+  doubtEveryKind(reason: string): void {
+    for (const kind of KINDS) this.add(kind, null, reason, 'uncertain');
+  }
+
+  /** What is listed about whether v3 authentication is on; `null` if nothing puts it in doubt. */
+  get authEnabled(): Loss['state'] | null {
+    const found = [...this.#others.values()].filter(
+      ({ kind, name }) => kind === 'auth' && (name === null || !OTHER_AUTH.test(name)),
+    );
+    if (found.length === 0) return null;
+    return found.some(({ state }) => state === 'lost') ? 'lost' : 'uncertain';
   }
 
   /** For `key`: whether keys are lost that have no name. */

@@ -124,7 +124,7 @@ async function applyTail(draft: Draft, tail: WalTail, doubt: string | null): Pro
     else catchUp.skip(entry, reason);
     if (contradictsDigest(draft)) problem ??= 'replaying the WAL does not give the recorded state';
   }
-  if (tail.isTorn) losses.add('key', null, TORN, 'uncertain');
+  if (tail.isTorn) losses.doubtEveryKind(TORN);
   if (await hasLostWal(target)) problem = 'the member had lost entries';
   if (problem === null) return;
   for (const entry of tail.later) catchUp.skip(entry, problem);
@@ -134,9 +134,7 @@ async function applyTail(draft: Draft, tail: WalTail, doubt: string | null): Pro
       return true;
     }),
   );
-  for (const kind of ['key', 'lease', 'user', 'role', 'member'] as const) {
-    losses.add(kind, null, `later changes are unknown: ${problem}`, 'uncertain');
-  }
+  losses.doubtEveryKind(`later changes are unknown: ${problem}`);
 }
 
 /** An entry may have had another result under the program that first applied it. */
@@ -147,7 +145,7 @@ function contradictsDigest({ target: { state }, catchUp, digest }: Draft): boole
 
 const TORN =
   'the last append to the WAL is incomplete. If a crash interrupted it, nothing is lost; ' +
-  'if it was damaged later, its writes are missing and some keys may have older values';
+  'if it was damaged later, its changes are missing';
 
 async function finishDraft(draft: Draft, { keepUncertain, signal }: RebuildOptions) {
   const { source, target, catchUp, losses } = draft;
@@ -203,11 +201,9 @@ function removeLost(
   if (auth.enabled && !auth.hasRole(ROOT, ROOT)) {
     rows.put(rowKey(buckets.auth, 'authEnabled'), Uint8Array.of(0));
     losses.add('auth', 'authEnabled', 'authentication is off in the snapshot, which lacks root');
-  } else if (!auth.enabled && losses.has('auth')) {
-    losses.add(
-      'auth',
-      'authEnabled',
-      'authentication is off in the snapshot, and may have been on',
-    );
+  } else if (losses.authEnabled !== null) {
+    const [is, other] = auth.enabled ? ['on', 'off'] : ['off', 'on'];
+    const reason = `authentication is ${is} in the snapshot, and may have been ${other}`;
+    losses.add('auth', 'authEnabled', reason, auth.enabled ? 'uncertain' : losses.authEnabled);
   }
 }

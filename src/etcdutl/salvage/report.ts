@@ -25,6 +25,8 @@ const PLURALS: Readonly<Record<Kind, string>> = {
   alarm: 'alarms',
   auth: 'authentication settings',
   'v2 key': 'v2 keys',
+  compaction: 'compactions',
+  version: 'changes of the cluster version or of a downgrade',
 };
 
 export function* reportText(report: Report): Generator<string> {
@@ -39,7 +41,8 @@ export function* reportText(report: Report): Generator<string> {
   if (!losses.some(isOptional)) return;
   yield keepsUncertain
     ? 'uncertain keys, users and roles have their last readable value, which may be outdated\n'
-    : 'uncertain keys, users and roles are left out; --keep-uncertain keeps their last values\n';
+    : 'keys, users and roles that are named as uncertain are left out; ' +
+      '--keep-uncertain keeps their last values\n';
 }
 
 /** Names are in base64, as keys are in etcdctl's JSON. */
