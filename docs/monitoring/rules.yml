@@ -68,15 +68,24 @@ groups:
           summary: "{{ $labels.instance }} serves a rebuilt backend that it could not verify"
           action: Compare it with a peer (endpoint hashkv --cluster) or a backup, then restart it.
       - alert: EtcdBackupTooOld
-        # Members without --ext-backup-dir have neither series.
+        # Members without --ext-backup-dir have neither series. A backup dated in the future has no known age.
         expr: >-
           time() - etcd_ext_backup_last_success_timestamp_seconds{job=~".*etcd.*"}
           > 2 * etcd_ext_backup_interval_seconds
+          or etcd_ext_backup_last_success_timestamp_seconds{job=~".*etcd.*"} - time() > 60
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has no good backup from the last two intervals"
-          action: Look for "backup failed" in its log. If there is none, check that the directory responds.
+          summary: "{{ $labels.instance }} has no good backup from the last two intervals, or its clock is ahead"
+          action: Look for "backup failed" in its log. If there is none, check its clock and that the directory responds.
+      - alert: EtcdBackupFailing
+        # A failed backup is retried within a minute, so a single failure does not raise this.
+        expr: increase(etcd_ext_backup_failures_total{job=~".*etcd.*"}[30m]) > 2.5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Backups of {{ $labels.instance }} have failed repeatedly in the last 30 minutes"
+          action: Its log gives the cause after "backup failed".
       - alert: EtcdFsyncSlow
         expr: >-
           histogram_quantile(0.99, sum by (instance, le)

@@ -33,8 +33,9 @@ import {
   type NamedMember,
 } from '../replica/founding.ts';
 import { Members } from '../replica/members.ts';
-import { positionRows } from '../replica/position.ts';
+import { positionRows, storedPosition } from '../replica/position.ts';
 import { openImage, replaceRows } from '../replica/snapshot-file.ts';
+import { V2BucketReader } from '../replica/v2-bucket.ts';
 import { LevelEngine } from '../storage/level-engine.ts';
 import { RowTable } from '../storage/rows.ts';
 import { Wal } from '../wal/wal.ts';
@@ -53,6 +54,7 @@ export interface RestoreOptions {
   readonly initialClusterToken: string;
   readonly initialAdvertisePeerUrls: string;
   readonly skipHashCheck: boolean;
+  readonly skipV2: boolean;
   /** Restores the keys as they were at this revision; 0: the latest. */
   readonly revision: number;
   /** Added to the newest revision, which is then compacted; 0: neither. */
@@ -106,7 +108,7 @@ async function withSource(options: RestoreOptions, use: (items: Items) => Promis
       await use((await openSnapshot(file)).all());
     });
   }
-  log.warn('restoring a backend; v2 data and writes that were only in its WAL are not included', {
+  log.warn('restoring a backend; writes that were only in its WAL are not included', {
     path: database,
   });
   // The temporary directory may be on the source's volume, which may be full.
@@ -185,8 +187,9 @@ async function fillRows(
 ): Promise<void> {
   const { signal, log, bumpRevision } = options;
   const rewind = new Rewind(options.revision);
+  const v2 = new V2BucketReader();
   const loaded = await replaceRows(engine, {
-    items: rewind.filter(items),
+    items: rewind.filter(v2.filter(items)),
     without: [buckets.members, buckets.membersRemoved],
     async breathe(bytes) {
       options.advance(bytes);
@@ -196,6 +199,7 @@ async function fillRows(
   });
   await loaded.commit(() => undefined);
   const rows = await RowTable.open(engine);
+  if (v2.isFound && !options.skipV2) restoreV2(v2, rows, options);
   await rewind.finish(rows, log);
   if (bumpRevision > 0n) bump(rows, rewind.latest, bumpRevision, log);
   const members = await Members.open(rows, { learnersMax: 0 });
@@ -213,6 +217,19 @@ async function fillRows(
     });
   }
   await rows.flush(positionRows(positionOf(cluster)));
+}
+
+function restoreV2(v2: V2BucketReader, rows: StagedRows, { log, revision }: RestoreOptions): void {
+  if (
+    !v2.stage(
+      rows,
+      storedPosition((key) => rows.get(key)),
+    )
+  ) {
+    return log.warn("skipped outdated v2 data, which Go's etcd has kept from an earlier backup");
+  }
+  log.info('restored v2 data; restore every other member with this etcdutl too');
+  if (revision > 0) log.warn('--revision does not apply to v2 data, which is as in the backup');
 }
 
 /** Clients must not meet revisions again that they have seen: it goes on far beyond them. */

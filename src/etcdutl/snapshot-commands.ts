@@ -104,6 +104,12 @@ const restoreFlags: readonly Flag[] = [
     usage: 'Restore the keys as they were at this revision (default: latest revision)',
   },
   {
+    name: 'skip-v2',
+    kind: 'bool',
+    default: 'false',
+    usage: 'Do not restore v2 keys, users and roles',
+  },
+  {
     name: 'bump-revision',
     kind: 'uint',
     default: '0',
@@ -146,6 +152,7 @@ export const restoreCommand = {
         initialClusterToken: flag('initial-cluster-token'),
         initialAdvertisePeerUrls: flag('initial-advertise-peer-urls'),
         skipHashCheck: isSet('skip-hash-check'),
+        skipV2: isSet('skip-v2'),
         revision: Number(flag('revision')),
         bumpRevision,
         memoryMapBytes: Number(flag('initial-memory-map-size')),

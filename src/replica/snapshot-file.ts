@@ -37,6 +37,7 @@ import type { SnapshotMetadata } from '../raft/messages.ts';
 import { Members, membershipStoreJson } from './members.ts';
 import { type GetRow, storedPosition, storedText } from './position.ts';
 import { hashView, withHash } from './state-hash.ts';
+import { hasV2Data, V2_BUCKET, writeV2Bucket } from './v2-bucket.ts';
 import { V2_ROWS, type V2Backend } from './v2-port.ts';
 
 /** etcd: bytes of the image in one message to a client. */
@@ -55,10 +56,12 @@ export interface OpenedState {
 /** Gives way to other work, and to who takes the bytes; rejects when nobody wants them any more. */
 export type Pace = () => Promise<void>;
 
-/** The rows of the engine at the moment of the call. Every piece read but the last one is full. */
+/** A backup of the engine at the moment of the call. Every piece read but the last one is full. */
 export async function openImage(engine: Pick<Engine, 'snapshot'>, pace: Pace): Promise<StateImage> {
   const view = engine.snapshot();
-  return closingOnError(view, () => imageOf(view, IMAGE_PIECE_BYTES, pace));
+  return closingOnError(view, async () =>
+    imageOf(view, IMAGE_PIECE_BYTES, pace, await hasV2Data(view)),
+  );
 }
 
 /**
@@ -112,12 +115,17 @@ async function rowsOf(view: EngineSnapshot, bucket: Bucket): Promise<GetRow> {
   return (key) => values.get(key) ?? null;
 }
 
-async function imageOf(view: EngineSnapshot, pieceBytes: number, pace: Pace): Promise<StateImage> {
-  const totals = await totalsOf(view, pace);
+async function imageOf(
+  view: EngineSnapshot,
+  pieceBytes: number,
+  pace: Pace,
+  withV2 = false,
+): Promise<StateImage> {
+  const totals = await totalsOf(view, pace, withV2);
   let isOpen = true;
   return {
     bytes: totals.pages * PAGE_BYTES,
-    read: () => piecesOf(view, totals, pieceBytes, pace),
+    read: () => piecesOf(view, totals, pieceBytes, pace, withV2),
     async close() {
       if (!isOpen) return;
       isOpen = false;
@@ -129,7 +137,7 @@ async function imageOf(view: EngineSnapshot, pieceBytes: number, pace: Pace): Pr
 /** Buckets that may be large have short keys; all others are looked through beforehand. */
 const LARGE: readonly Bucket[] = [buckets.key, buckets.lease];
 
-async function totalsOf(view: EngineSnapshot, pace: Pace): Promise<BboltTotals> {
+async function totalsOf(view: EngineSnapshot, pace: Pace, withV2: boolean): Promise<BboltTotals> {
   const counting = new BboltWriter(null);
   const small: Counted = { rows: 0, bytes: 0 };
   for (const bucket of allBuckets) {
@@ -141,14 +149,17 @@ async function totalsOf(view: EngineSnapshot, pace: Pace): Promise<BboltTotals> 
       await pace();
     }
   }
-  // The stored totals include these rows, but the file does not.
+  if (withV2)
+    for await (const _ of writeV2Bucket(counting, view, await positionOf(view))) await pace();
+  // The stored totals include these rows, whether or not the file does.
   for await (const rows of view.walk(V2_ROWS)) count(small, rows);
   const all = await storedTotals(view);
   const large = { rows: (all?.rows ?? 0) - small.rows, bytes: (all?.bytes ?? 0) - small.bytes };
   if (all === null) Object.assign(large, await countLarge(view, pace));
   const sizes = { buckets: LARGE.length, items: large.rows, bytes: large.bytes - large.rows };
   const root = counting.finish().root + leafPagesMax(sizes);
-  return { root, pages: root + rootPagesMax(allBuckets.map(({ name }) => name)) };
+  const names = allBuckets.map(({ name }) => name);
+  return { root, pages: root + rootPagesMax(withV2 ? [...names, V2_BUCKET] : names) };
 }
 
 async function storedTotals(view: EngineSnapshot): Promise<RowTotals | null> {
@@ -184,6 +195,7 @@ async function* piecesOf(
   totals: BboltTotals,
   pieceBytes: number,
   pace: Pace,
+  withV2: boolean,
 ): AsyncGenerator<Uint8Array> {
   const pieces = new Pieces(pieceBytes);
   const writer = new BboltWriter({ totals, write: (bytes) => pieces.add(bytes) });
@@ -191,6 +203,12 @@ async function* piecesOf(
     writer.bucket(bucket.name);
     for await (const rows of view.walk(bucketRange(bucket))) {
       writer.putRows(rows);
+      yield* pieces.takeFull();
+      await pace();
+    }
+  }
+  if (withV2) {
+    for await (const _ of writeV2Bucket(writer, view, await positionOf(view))) {
       yield* pieces.takeFull();
       await pace();
     }

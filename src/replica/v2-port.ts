@@ -10,7 +10,7 @@ import type { V2Request } from '../codec/v2-request.ts';
 import type { ConfChange, Snapshot } from '../raft/messages.ts';
 import type { Membership } from './members.ts';
 
-/** The rows of the v2 store. They sort after all buckets and are not part of a bbolt file. */
+/** The rows of the v2 store. They sort after all buckets; `v2-bucket.ts` puts them in a backup. */
 export const V2_ROWS = { from: 'v' as RowKey, to: 'w' as RowKey } as const;
 
 /** The result of a v2 entry. Only the v2 API looks inside. */
@@ -31,6 +31,8 @@ export interface V2State {
   readonly backlog: RowBacklog;
   /** Whether there are v2 keys or users, which etcd 3.6 and later cannot serve. */
   readonly hasData: boolean;
+  /** Above 0 if this member may have missed v2 entries. */
+  readonly missedUpTo: Index;
   apply(request: V2Request, index: Index): Steps<V2Outcome>;
   /** etcd 3.4 keeps members and the cluster version in the v2 store, so they advance its index. */
   clusterChanged(change: ConfChange['type'] | 'attributes' | 'version'): void;

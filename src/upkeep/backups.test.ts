@@ -140,6 +140,15 @@ describe('the schedule', () => {
     expect(numbers()).toEqual(['1', '2']);
   });
 
+  it('reports the true age of a backup that was taken while the clock was ahead', async () => {
+    const { advance, lastSuccessMs } = schedule();
+    stepMs = 1000 * HOUR;
+    await advance(0);
+    stepMs = 0;
+    await advance(30 * MINUTE);
+    expect((member.clock.now() - lastSuccessMs()) / MINUTE).toBeCloseTo(30, 1);
+  });
+
   it('goes on, and deletes the oldest, after the clock has stepped back', async () => {
     const first = schedule();
     await first.advance(0);

@@ -42,6 +42,8 @@ export class Backups {
   readonly #jobs: BackupJobs;
   #directory: BackupDirectory | null = null;
   #dueMs = Number.NEGATIVE_INFINITY;
+  /** When the newest good backup was taken, on the monotonic clock. */
+  #succeededMs: number | null = null;
   #running: Promise<void> | null = null;
 
   constructor(options: BackupOptions) {
@@ -59,6 +61,7 @@ export class Backups {
 
   /** `nowMs` is monotonic. Resolves when the backup that it began, if any, is over. */
   async tick(nowMs: number): Promise<void> {
+    this.#followClock();
     if (nowMs < this.#dueMs || this.#running !== null || this.#stop.signal.aborted) return;
     // A new cluster has not started yet.
     if (this.#options.replica.view().clusterVersion === '') return;
@@ -74,6 +77,15 @@ export class Backups {
     const waited = new AbortController();
     await Promise.race([this.#running, pause(systemClock, CLOSE_MS_MAX, waited.signal)]);
     waited.abort();
+  }
+
+  /** If the wall clock is set back, so is the metric. The backup would otherwise seem too young. */
+  #followClock(): void {
+    if (this.#succeededMs === null) return;
+    const { clock, metrics } = this.#options;
+    const seconds = Math.ceil((clock.now() - (clock.monotonic() - this.#succeededMs)) / 1000);
+    const gauge = metrics.lastSuccess.with({});
+    if (seconds < gauge.value) gauge.set(seconds);
   }
 
   async #run(nowMs: number): Promise<void> {
@@ -102,6 +114,7 @@ export class Backups {
     const isDated = newest !== undefined && newest.takenMs <= clock.now();
     if (isDated && (await this.#jobs.isIntact(newest.path))) {
       metrics.lastSuccess.with({}).set(newest.takenMs / 1000);
+      this.#succeededMs = clock.monotonic() - (clock.now() - newest.takenMs);
       this.#dueMs = nowMs + config.extBackupInterval - (clock.now() - newest.takenMs);
     }
     return directory;
@@ -118,7 +131,12 @@ export class Backups {
       await this.#write(part);
     });
     metrics.lastSuccess.with({}).set(takenMs / 1000);
+    this.#succeededMs = beganMs;
     log.info('saved backup', { path, took: goDuration(clock.monotonic() - beganMs) });
+    const { v2, members } = replica.view();
+    if (config.enableV2 && (v2?.missedUpTo ?? 0) > 0 && members.list().length > 1) {
+      log.warn('the backup lacks any v2 data that other members have: this one may have missed it');
+    }
     const failed = (error: unknown): void =>
       log.warn('failed to delete an old backup', { error: (error as Error).message });
     await directory.prune(config.extBackupRetention, failed).catch(failed);

@@ -354,7 +354,7 @@ async function outcome(command: readonly string[], words: readonly string[]): Pr
 function plain({ code, stdout, stderr }: Outcome): Outcome {
   const isOurs = (line: string) =>
     /^ +--.*(convert to Go etcd's format|With --to-etcd|Do not check the integrity)/.test(line) ||
-    /^ +(--revision|verify|salvage) /.test(line);
+    /^ +(--revision|--skip-v2|verify|salvage) /.test(line);
   const isBolts = (line: string) => /\tbbolt\t|Trimming/.test(line);
   const lines = stderr.split('\n').filter((line) => !isBolts(line) && !isOurs(line));
   const output = stdout.split('\n').filter((line) => !isOurs(line));

@@ -216,7 +216,7 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
     expect(await raised(groups.flatMap(({ rules }) => rules))).toEqual([]);
   });
 
-  it('raises the alert for an old backup, and for none at all', async () => {
+  it('raises alerts for backups that are old, missing, future-dated or failing', async () => {
     const age = 'time() - etcd_ext_backup_last_success_timestamp_seconds';
     expect(await query(`${age} < etcd_ext_backup_interval_seconds`)).toHaveLength(3);
     const series = (instance: string, lastSuccess: string) =>
@@ -234,12 +234,27 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
         series('ok', '0+60x60'),
         series('old', '900x60'),
         series('none', '0x60'),
+        series('ahead', '1000000x60'),
+        Object.entries({ never: '0x60', once: '0x44 1x15', always: '0x44 1+1x15' }).map(
+          ([instance, values]) => ({
+            series: `etcd_ext_backup_failures_total{job="etcd",instance="${instance}"}`,
+            values,
+          }),
+        ),
       ].flat(),
       promql_expr_test: [
         {
+          expr: firing.replace('TooOld', 'Failing'),
+          eval_time: '1h',
+          exp_samples: [{ labels: '{instance="always"}', value: 1 }],
+        },
+        {
           expr: firing,
           eval_time: '1h',
-          exp_samples: ['old', 'none'].map((one) => ({ labels: `{instance="${one}"}`, value: 1 })),
+          exp_samples: ['old', 'none', 'ahead'].map((one) => ({
+            labels: `{instance="${one}"}`,
+            value: 1,
+          })),
         },
       ],
     };

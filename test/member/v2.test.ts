@@ -42,7 +42,7 @@ it('replaces invalid UTF-8 in a value', async () => {
   expect((await send(etcd, 'PUT /keys/a?prevValue=%fex')).status).toBe(200);
 });
 
-it('keeps v2 keys with --force-new-cluster, and leaves them out of a snapshot file', async () => {
+it('keeps v2 keys with --force-new-cluster, and restores without them on request', async () => {
   const root = await mkdtemp(join(tmpdir(), 'etcd-v2-'));
   onTestFinished(() => rm(root, { recursive: true }));
   const [file, original, restored] = [join(root, 'a.db'), join(root, 'a'), join(root, 'b')];
@@ -53,7 +53,7 @@ it('keeps v2 keys with --force-new-cluster, and leaves them out of a snapshot fi
     await writeFile(file, etcd.client.maintenance.snapshot());
   }
   const silent = { out() {}, err() {} };
-  const words = ['snapshot', 'restore', file, '--data-dir', restored];
+  const words = ['snapshot', 'restore', file, '--data-dir', restored, '--skip-v2'];
   expect(await execute(etcdutl, words, silent)).toBe(0);
 
   await using forced = await startEtcd({

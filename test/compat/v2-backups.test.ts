@@ -1,0 +1,58 @@
+// Go's etcd and earlier releases restore the v3 keys of a backup that also holds v2 data.
+import { execFileSync } from 'node:child_process';
+import { readFile, writeFile } from 'node:fs/promises';
+import { expect, it, onTestFinished } from 'vitest';
+import { connect, startEtcd } from '../../src/index.ts';
+import { newPath, utl } from '../etcdutl/support.ts';
+import { tool } from '../storage/member.ts';
+import { referenceProgram } from '../support/go-programs.mjs';
+import { freePort } from '../support/ports.ts';
+import { Program } from '../support/program.ts';
+import { builtRelease, RELEASES } from '../support/releases.mjs';
+import { v2 } from '../support/v2.ts';
+
+async function backup(): Promise<string> {
+  const file = newPath('backup.db');
+  await using etcd = await startEtcd({ enableV2: true });
+  await v2(etcd.clientUrls.join(), 'PUT /keys/two?value=only-in-v2');
+  await etcd.client.put('three', '3');
+  await writeFile(file, etcd.client.maintenance.snapshot());
+  expect(await readFile(file, 'latin1')).toContain('only-in-v2');
+  return file;
+}
+
+async function expectOnlyV3(dataDir: string): Promise<void> {
+  await using etcd = await startEtcd({ enableV2: true, dataDir });
+  expect(await etcd.dump()).toEqual({ three: '3' });
+  expect((await v2(etcd.clientUrls.join(), 'GET /keys/two')).status).toBe(404);
+}
+
+it("Go's etcd serves it, and its later snapshots do not bring old v2 keys back", async () => {
+  const [file, dataDir, later, again] = [await backup(), newPath(), newPath(), newPath()];
+  const etcdutl = await referenceProgram('etcdutl');
+  const go = (...args: string[]) => String(execFileSync(etcdutl, args, { stdio: 'pipe' }));
+  expect(go('snapshot', 'status', file)).toBe((await utl('snapshot', 'status', file)).stdout);
+  go('snapshot', 'restore', file, '--data-dir', dataDir);
+  const url = `http://127.0.0.1:${await freePort()}`;
+  const server = new Program([
+    ...[await referenceProgram('etcd'), `--data-dir=${dataDir}`],
+    ...[`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`],
+    `--listen-peer-urls=http://127.0.0.1:${await freePort()}`,
+  ]);
+  onTestFinished(() => server.close());
+  await server.saw('ready to serve client requests');
+  const client = connect([url]);
+  onTestFinished(() => client.close());
+  expect(await client.get('three')).toBe('3');
+  await writeFile(later, client.maintenance.snapshot());
+  const { stderr } = await utl('snapshot', 'restore', later, '--data-dir', again);
+  expect(stderr).toContain('skipped outdated v2 data');
+  await expectOnlyV3(again);
+});
+
+it.each(RELEASES)('%s restores it', async (commit) => {
+  const dataDir = newPath();
+  const args = ['snapshot', 'restore', await backup(), '--data-dir', dataDir];
+  await tool('etcdutl', args, await builtRelease(commit));
+  await expectOnlyV3(dataDir);
+});
