@@ -4,12 +4,13 @@ import { lstatSync, readdirSync, rmdirSync } from 'node:fs';
 import { dirname, join, resolve, sep } from 'node:path';
 import { exists } from '../commands/files.ts';
 import { systemDisk } from '../platform/disk.ts';
+import { RESTORING_DIR } from '../replica/bootstrap.ts';
 import { isDraft, parseSegmentFile } from '../wal/segment.ts';
 import { namesIn } from './stopped-member.ts';
 
 /** Becomes `member` when the restore is complete. */
 export function buildingOf(dataDir: string): string {
-  return join(dataDir, 'member.restoring');
+  return join(dataDir, RESTORING_DIR);
 }
 
 export function walWhileBuilding(dataDir: string, walDir: string): string {

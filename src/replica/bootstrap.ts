@@ -80,9 +80,20 @@ export interface Bootstrapped {
   readonly forced: Pick<ForcedLog, 'foundCommit' | 'discarded'> | null;
 }
 
+/** Where `snapshot restore` builds the member directory. */
+export const RESTORING_DIR = 'member.restoring';
+
 /** The folders of a member, made where they are missing. */
 export async function makeFolders(disk: Disk, config: Settings): Promise<void> {
   const { memberDir, snapDir } = effective(config);
+  const isRestoring = (await disk.list(config.dataDir)).includes(RESTORING_DIR);
+  // Safety: it would start as a new, empty member.
+  if (isRestoring && (await disk.list(snapDir)).length === 0) {
+    throw new BootstrapError(
+      `a snapshot restore has not finished in ${config.dataDir}; if none is running, empty that ` +
+        'directory and any --wal-dir, and restore again',
+    );
+  }
   for (const dir of [config.dataDir, memberDir, snapDir]) await disk.makeDir(dir);
   await disk.syncDir(config.dataDir);
 }

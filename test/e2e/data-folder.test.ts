@@ -84,3 +84,12 @@ it('is refused to a second process, which ends at once', async () => {
   expect(second.log).toContain('another process uses the database in');
   expect(await first.stop()).toEqual({ code: null, signal: 'SIGTERM' });
 });
+
+it('is refused, at every start, if it holds only an unfinished restore', async () => {
+  await mkdir(join(data, 'member.restoring'), { recursive: true });
+  for (const _ of [1, 2]) {
+    const program = await start();
+    await expect(program.saw(READY)).rejects.toThrow('a snapshot restore has not finished');
+    expect((await program.end()).code).toBe(1);
+  }
+});
