@@ -2,6 +2,7 @@
 
 import { validateHeaderValue } from 'node:http';
 import type { Socket } from 'node:net';
+import { CopyPool } from '../base/copy-pool.ts';
 import type { Stop } from '../base/ports.ts';
 import { joinHostPort, splitUrl } from '../config/url.ts';
 import { memberProxies, proxyFor } from '../platform/http-proxy.ts';
@@ -65,8 +66,9 @@ export function requestStream(
   } else {
     // One buffer takes every read. Otherwise Node allocates 64 KiB for each.
     const buffer = Buffer.allocUnsafeSlow(READ_BYTES);
+    const pool = new CopyPool();
     const callback = (length: number): boolean => {
-      events.data(Buffer.from(buffer.subarray(0, length)));
+      events.data(pool.copy(buffer.subarray(0, length)));
       return true;
     };
     begin(

@@ -18,6 +18,7 @@
  */
 
 import { type Identity, NOBODY } from '../auth/identity.ts';
+import { CopyPool } from '../base/copy-pool.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import { allowManyListeners } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
@@ -107,6 +108,7 @@ export class Replica {
   readonly #started: Bootstrapped;
   readonly #raft: Raft;
   readonly #times: Effective;
+  readonly #entryPool = new CopyPool();
   readonly #proposals: Proposals;
   readonly #reads: ReadBarriers;
   readonly #appliedWaiters = new Waiters<{ readonly index: Index }>();
@@ -301,7 +303,7 @@ export class Replica {
     });
     if (data.length > this.#options.config.maxRequestBytes)
       return Promise.reject(errors.requestTooLarge);
-    return this.#offer(id, { kind: 'normal', data, onlyInTerm });
+    return this.#offer(id, { kind: 'normal', data: this.#entryPool.keep(data), onlyInTerm });
   }
 
   /**
@@ -314,7 +316,7 @@ export class Replica {
   ): Promise<R> {
     if (this.#phase !== 'running') return Promise.reject(errors.stopped);
     const id = this.requestIds.next();
-    return this.#offer(id, { kind, data: encode(id) });
+    return this.#offer(id, { kind, data: this.#entryPool.keep(encode(id)) });
   }
 
   /**

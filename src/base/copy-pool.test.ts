@@ -1,0 +1,18 @@
+import { expect, it } from 'vitest';
+import { CopyPool } from './copy-pool.ts';
+
+it('packs small buffers together, whatever is allocated between them', () => {
+  const pool = new CopyPool();
+  const kept = Array.from({ length: 200 }, (_, i) =>
+    pool.keep(Buffer.allocUnsafe(4000).fill(i).subarray(0, 100)),
+  );
+  expect(kept).toEqual(kept.map((_, i) => Buffer.alloc(100, i)));
+  expect(new Set(kept.map(({ buffer }) => buffer)).size).toBe(3);
+});
+
+it.each([0, 1, 4096, 4097, 70_000])('copies %i bytes', (length) => {
+  const source = Buffer.alloc(length, 1);
+  const copy = new CopyPool().copy(source);
+  source.fill(2);
+  expect(copy.equals(Buffer.alloc(length, 1))).toBe(true);
+});
