@@ -16,6 +16,7 @@ import type { ClientTls, Target } from '../tls/client-tls.ts';
 
 /** etcd's, with the default election timeout. */
 const CONNECT_TIMEOUT_MS = 2000;
+const TCP_KEEP_ALIVE_MS = 5000;
 const KEPT_IDLE_MS = 4000;
 const KEPT_MAX = 16;
 const KEPT = { keepAlive: true, maxFreeSockets: KEPT_MAX, timeout: KEPT_IDLE_MS };
@@ -77,6 +78,8 @@ export class Dialer {
         : this.#ownConnection(secure)),
     });
     opened.setNoDelay(true);
+    // A snapshot waits minutes for its response, also from a host that has crashed or rebooted.
+    if (connection === 'own') opened.setSocketKeepAlive(true, TCP_KEEP_ALIVE_MS);
     if (secure) opened.once('error', (error) => explainClose(opened, error));
     // A member lives as long as it can be reached, and not because it knows others.
     opened.once('socket', (socket) => this.#limitConnect(socket).unref());

@@ -39,6 +39,7 @@ export class Peer {
   readonly #writers: Readonly<Record<StreamKind, StreamWriter>>;
   readonly #readers: readonly StreamReader[];
   readonly #pipeline: Pipeline;
+  readonly #closing = new AbortController();
   #prober: Prober;
 
   constructor(context: PeerContext, id: MemberId, urls: readonly string[]) {
@@ -65,6 +66,11 @@ export class Peer {
   /** A stream ends with the process that opened it. A post could reach another program. */
   get checksProposalTerms(): boolean {
     return this.#writers.message.checksProposalTerms;
+  }
+
+  /** Aborted when the member is removed, or the transport closes. */
+  get closed(): AbortSignal {
+    return this.#closing.signal;
   }
 
   get isDialing(): boolean {
@@ -167,6 +173,7 @@ export class Peer {
   }
 
   close(): void {
+    this.#closing.abort();
     this.ignore();
     this.#writers.message.close();
     this.#writers.msgapp.close();

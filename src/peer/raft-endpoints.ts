@@ -254,7 +254,8 @@ async function receiveSnapshot(
     return { status: 400, text: 'wrong raft message type' };
   }
   observer.received(message.from, bytes);
-  return receiveDatabase(transport, message, { body, bytes });
+  const done = transport.snapshotBegins(message.term, () => cut(request));
+  return receiveDatabase(transport, message, { body, bytes }).finally(done);
 }
 
 async function receiveDatabase(

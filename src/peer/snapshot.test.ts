@@ -1,6 +1,7 @@
 // Whole states between transports: that they arrive, and that one that breaks off is not taken for
 // one.
 import { type AddressInfo, createServer as createNetServer } from 'node:net';
+import { buffer } from 'node:stream/consumers';
 import { afterEach, describe, expect, it } from 'vitest';
 import { HandClock } from '../../test/support/hand-clock.ts';
 import {
@@ -115,6 +116,51 @@ describe('a state', () => {
     expect(a.transport.activeSinceMs(b.id)).not.toBeNull();
     // And the next one gets through.
     expect(b.received).toEqual([]);
+  });
+
+  it("from a silent leader is cancelled by its successor's, but not by an earlier one's", async () => {
+    const seen: string[] = [];
+    const a = await start({ id: 0xa1n });
+    const b = await start({
+      id: 0xb2n,
+      // Its time stands still, so no timeout ends a transfer.
+      clock: new HandClock(),
+      async snapshot({ term }, body) {
+        seen.push(`${term} begins`);
+        await buffer(body).catch(() => seen.push(`${term} is cancelled`));
+      },
+    });
+    a.knows(b);
+    const send = (term: number, state: StateImage) =>
+      a.transport.sendSnapshot({ ...snap(a, b), term }, state, never);
+    async function* read() {
+      yield Buffer.alloc(MIB);
+      await new Promise(() => {});
+    }
+    void send(8, { ...image(2), read });
+    await eventually(() => seen.length === 1);
+    expect(await send(7, image(1))).toBe(true);
+    expect(seen).toEqual(['8 begins', '7 begins']);
+    expect(await send(9, image(1))).toBe(true);
+    await eventually(() => seen.includes('8 is cancelled'));
+  });
+
+  it('is given up when its silent receiver is removed', async () => {
+    let hasArrived = false;
+    const a = await start({ id: 0xa1n });
+    const b = await start({
+      id: 0xb2n,
+      async snapshot(_, body) {
+        await buffer(body);
+        hasArrived = true;
+        await new Promise(() => {});
+      },
+    });
+    await meet(a, b);
+    const sent = a.transport.sendSnapshot(snap(a, b), image(1), never);
+    await eventually(() => hasArrived);
+    a.transport.setMembers([], new Set([b.id]));
+    expect(await sent).toBe(false);
   });
 
   it('goes no further when it is called off, or the member ends', async () => {

@@ -21,6 +21,7 @@ import { limits } from '../base/limits.ts';
 import type { ClusterId, MemberId } from '../base/types.ts';
 import type { Message } from '../raft/messages.ts';
 import { type PeerObserver, silentObserver } from './context.ts';
+import { Prober } from './prober.ts';
 
 afterEach(closeAll);
 
@@ -484,4 +485,32 @@ it('leaves nothing behind when it is closed', async () => {
   a.transport.send([heartbeat(a, b, 2)]);
   a.knows(b);
   expect(kinds()).toBe('');
+});
+
+it('probes over one connection, and tries a new one only every five minutes', async () => {
+  const clock = new HandClock();
+  const [a, b] = [await start({ id: 0xa1n, clock }), await start({ id: 0xb2n, clock })];
+  const sockets: Socket[] = [];
+  b.server.on('request', ({ socket }) => sockets.push(socket));
+  const prober = new Prober(a.transport.context, b.id, [b.url]);
+  const probeAfter = async (ms: number): Promise<void> => {
+    const before = sockets.length;
+    await clock.advance(ms);
+    await eventually(() => {
+      prober.tick(clock.monotonic());
+      // The probe's timeout is the only timer beside those of the two transports.
+      return sockets.length > before && clock.timerCount === 2;
+    });
+  };
+  for (let i = 0; i < 5; i++) await probeAfter(3000);
+  expect(new Set(sockets).size).toBe(1);
+  await probeAfter(300_000);
+  expect(new Set(sockets).size).toBe(2);
+});
+
+it('binds proposals to a term only while a stream leads to a member that checks it', async () => {
+  const [a, b] = await two();
+  await eventually(() => a.transport.checksProposalTerms(b.id));
+  await b.transport.close();
+  await eventually(() => !a.transport.checksProposalTerms(b.id));
 });

@@ -18,6 +18,7 @@ import { MIN_CLUSTER_VERSION, SERVER_VERSION } from '../base/version.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Message } from '../raft/messages.ts';
 import type { PeerAddress, PeerEvents, Peers, SnapMessage } from '../raft/peers.ts';
+import { REQUEST_TERM } from '../replica/snapshot-request.ts';
 import { type PeerContext, type PeerLog, type PeerObserver, silentObserver } from './context.ts';
 import { Dialer } from './dialer.ts';
 import type { StreamKind } from './frames.ts';
@@ -56,6 +57,7 @@ export class Transport implements Peers {
   readonly #peers = new Map<MemberId, Peer>();
   readonly #remotes = new Map<MemberId, Remote>();
   readonly #deadlines = new Set<(nowMs: number) => void>();
+  readonly #incomingSnapshots = new Map<() => void, Term>();
   /** Removed members, which are still sent what was for them: that they were removed. */
   #leaving: { readonly peer: Peer; readonly untilMs: number }[] = [];
   #removed: ReadonlySet<MemberId> = new Set();
@@ -63,7 +65,7 @@ export class Transport implements Peers {
   #events: PeerEvents | null = null;
   #stopTicking: Stop | null = null;
   #tickMs = 0;
-  readonly #closing = new AbortController();
+  #isClosed = false;
   readonly #pacer: Pacer;
   readonly #heartbeats: HeartbeatWatch;
   readonly #heartbeatMs: number;
@@ -157,7 +159,7 @@ export class Transport implements Peers {
       return await peer.sendSnapshot(message, {
         image,
         ticks: this,
-        signal: AbortSignal.any([signal, this.#closing.signal]),
+        signal: AbortSignal.any([signal, peer.closed]),
       });
     } finally {
       await image.close();
@@ -225,6 +227,16 @@ export class Transport implements Peers {
     this.#peers.get(id)?.attach(kind, response, socket);
   }
 
+  /**
+   * Registers an incoming snapshot, and cancels those of earlier leaders. Only one is received at a
+   * time, so a leader that went silent halfway would block its successor's until the timeout.
+   */
+  snapshotBegins(term: Term, cancel: () => void): Stop {
+    for (const [cancelOther, other] of this.#incomingSnapshots) if (other < term) cancelOther();
+    if (term !== REQUEST_TERM) this.#incomingSnapshots.set(cancel, term);
+    return () => this.#incomingSnapshots.delete(cancel);
+  }
+
   /** Calls `check` with every tick. */
   everyTick(check: (nowMs: number) => void): Stop {
     this.#deadlines.add(check);
@@ -233,7 +245,7 @@ export class Transport implements Peers {
   }
 
   async close(): Promise<void> {
-    this.#closing.abort();
+    this.#isClosed = true;
     this.#events = null;
     this.#stopTicking?.();
     for (const peer of this.#peers.values()) {
@@ -245,10 +257,6 @@ export class Transport implements Peers {
     this.#peers.clear();
     this.#remotes.clear();
     this.context.dialer.close();
-  }
-
-  get #isClosed(): boolean {
-    return this.#closing.signal.aborted;
   }
 
   #set(id: MemberId, urls: readonly string[]): void {

@@ -159,6 +159,15 @@ describe('a silent host', () => {
       }
     }));
 
+  it('does not delay the SIGTERM of a member that waits for it', () =>
+    withCluster({ ctl }, async (cluster) => {
+      const { one, silent } = await founders(cluster);
+      one.launch(`${one.entry},${silent.entry}`, 'existing', ['--election-timeout=50000']);
+      await expect.poll(() => one.log).toContain('starting an etcd server');
+      await one.stop();
+      expect(one.log).not.toMatch(/timed out|i\/o timeout/);
+    }));
+
   it.each(['http', 'https'])('costs a joining member only the connect timeout, over %s', (scheme) =>
     withCluster({ ctl, flags: ['--peer-auto-tls'] }, async (cluster) => {
       const { one, silent } = await founders(cluster);

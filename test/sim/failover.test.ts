@@ -17,16 +17,20 @@ const FAULTS = {
   'is stopped': (leader: Machine) => leader.stop(),
 };
 
-/** Starts calls of every kind at both followers, from just before the fault until the election. */
-async function failover(seed: number, fault: keyof typeof FAULTS, checksTerms: boolean) {
-  const settings = { preVote: true, quotaBackendBytes: 0, snapshotCatchupEntries: 5000 };
+async function started(seed: number, snapshotCatchupEntries = 5000) {
+  const settings = { preVote: true, quotaBackendBytes: 0, snapshotCatchupEntries };
   const plan = { founders: 3, isStorm: false, isVerbose: false, lateMsMax: 0, flushMs: 0 };
   const cluster = new Cluster(seed, { ...plan, settings });
-  const { timeline, network, machines } = cluster;
-  network.checksProposalTerms = () => checksTerms;
-  for (const machine of machines) machine.boot();
+  for (const machine of cluster.machines) machine.boot();
   await cluster.until(5000);
-  const leader = machines.find(({ running }) => running?.replica.isLeader);
+  return { cluster, leader: cluster.machines.find(({ running }) => running?.replica.isLeader) };
+}
+
+/** Starts calls of every kind at both followers, from just before the fault until the election. */
+async function failover(seed: number, fault: keyof typeof FAULTS, checksTerms: boolean) {
+  const { cluster, leader } = await started(seed);
+  const { timeline, network } = cluster;
+  network.checksProposalTerms = () => checksTerms;
   const followers = cluster.running.filter(({ replica }) => !replica.isLeader);
   void leader.running.served.services.lease.leaseGrant({ id: LEASE, ttl: 60 });
   await cluster.until(100);
@@ -81,4 +85,24 @@ describe('every call ends within 300 ms of the election, and no write is applied
   it("a leader that is stopped passes on the proposals of Go's followers", async () => {
     for (const seed of SEEDS) expect(await failover(seed, 'is stopped', false)).toEqual(new Set());
   });
+});
+
+it('does not propose a write again that came back inside a snapshot', async () => {
+  const { cluster, leader } = await started(1, 5);
+  const [follower, other] = cluster.machines.filter((one) => one !== leader && one.running);
+  const put = ({ running }: Machine, value: string) =>
+    running.served.services.kv.put(putRequest('k', value, {}), LOCAL_CALLER);
+  for (const from of [leader, other])
+    cluster.network.link(from.number, follower.number).isCut = true;
+  const outcome = put(follower, 'once').catch((error) => error);
+  await cluster.until(50);
+  for (let i = 0; i < 300; i++) void put(leader, `${i}`);
+  await cluster.until(500);
+  void leader.running.replica.transferLeadership(other.memberId);
+  await cluster.until(100);
+  cluster.network.heal();
+  await cluster.until(2000);
+  expect(cluster.trace.counts.get('states installed')).toBe(1);
+  expect(cluster.judge.log.filter(({ value }) => value === 'once')).toHaveLength(1);
+  expect(await outcome).toBe(errors.timeoutDueToLeaderFail);
 });
