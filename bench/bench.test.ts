@@ -40,7 +40,11 @@ describe('a run', () => {
     const results = readResults(out);
     for (const { name, lines } of rowsNamed([group])) {
       expect(page).toContain(`| \`${name}\`: `);
-      const figures = lines?.map(({ figure }) => figure) ?? ['cold.rate', 'warm.rate', 'warm.rss'];
+      const figures = lines?.flatMap(({ figure, isCount }) => (isCount ? [] : figure)) ?? [
+        'cold.rate',
+        'warm.rate',
+        'warm.rss',
+      ];
       for (const figure of figures) {
         expect(results[name]?.rounds[0]?.[0]?.[figure], `${name} ${figure}`).toBeGreaterThan(0);
       }

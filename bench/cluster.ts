@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { keyOf } from '../src/client/pairs.ts';
 import { unaryMethods } from '../src/client/rpc.ts';
+import { Authority } from '../test/support/certificates.ts';
 import { freePort } from '../test/support/ports.ts';
 import type { Program } from '../test/support/program.ts';
 import { Connection } from './grpc.ts';
@@ -21,12 +22,15 @@ export const SEED = { key: keyOf('seed-key'), value: Buffer.alloc(256, 's') };
 
 export class Member {
   readonly url: string;
+  /** The CA of its certificate, if it uses TLS. */
+  readonly ca: string | undefined;
   readonly #flags: readonly string[];
   readonly #profile: string | undefined;
   #running: { program: Program; connection: Connection } | undefined;
 
-  constructor(url: string, flags: readonly string[], profile: string | undefined) {
+  constructor(url: string, flags: readonly string[], profile: string | undefined, ca?: string) {
     this.url = url;
+    this.ca = ca;
     this.#flags = flags;
     this.#profile = profile;
   }
@@ -51,7 +55,7 @@ export class Member {
     const program = launch(command, { BENCH_PROFILE: this.#profile });
     for (const end = performance.now() + READY_MS_MAX; ; await sleep(POLL_MS)) {
       this.#running?.connection.close();
-      this.#running = { program, connection: new Connection(this.url) };
+      this.#running = { program, connection: new Connection(this.url, this.ca) };
       try {
         await this.connection.call(unaryMethods.put, SEED);
         return;
@@ -84,6 +88,7 @@ export class Cluster {
   readonly directory: string;
   readonly members: Member[] = [];
   readonly #side: Side;
+  #tls: { readonly ca: string; readonly flags: readonly string[] } | undefined;
   readonly #profile: string | undefined;
 
   /** `profile` is the prefix of the files that get CPU profiles. */
@@ -93,9 +98,29 @@ export class Cluster {
     this.#profile = profile;
   }
 
-  /** Resolves with the leader once every member has acknowledged a write. */
-  async start(size: number, flags: readonly string[] = [], side = this.#side): Promise<Member> {
-    const url = async (): Promise<string> => `http://127.0.0.1:${await freePort()}`;
+  /** Before `start`: TLS for clients, and mutual TLS between the members. */
+  useTls(): void {
+    const ca = new Authority('benchmark CA', { folder: this.directory });
+    const { certFile, keyFile } = ca.issue();
+    const flags = [
+      ...[`--cert-file=${certFile}`, `--key-file=${keyFile}`],
+      ...[`--peer-cert-file=${certFile}`, `--peer-key-file=${keyFile}`],
+      ...[`--peer-trusted-ca-file=${ca.certFile}`, '--peer-client-cert-auth'],
+    ];
+    this.#tls = { ca: ca.cert, flags };
+  }
+
+  /**
+   * Resolves with the leader once every member has acknowledged a write. `sides` replaces the
+   * server of the first members.
+   */
+  async start(
+    size: number,
+    flags: readonly string[] = [],
+    sides: readonly Side[] = [],
+  ): Promise<Member> {
+    const scheme = this.#tls === undefined ? 'http' : 'https';
+    const url = async (): Promise<string> => `${scheme}://127.0.0.1:${await freePort()}`;
     const peers = await Promise.all(Array.from({ length: size }, url));
     for (const [i, peer] of peers.entries()) {
       const client = await url();
@@ -104,11 +129,15 @@ export class Cluster {
         ...[`--listen-client-urls=${client}`, `--advertise-client-urls=${client}`],
         ...[`--listen-peer-urls=${peer}`, `--initial-advertise-peer-urls=${peer}`],
         `--initial-cluster=${peers.map((each, n) => `m${n}=${each}`).join(',')}`,
-        ...[`--quota-backend-bytes=${2 ** 33}`, ...flags],
+        ...[`--quota-backend-bytes=${2 ** 33}`, ...(this.#tls?.flags ?? []), ...flags],
       ];
-      this.members.push(new Member(client, all, this.#profile));
+      this.members.push(new Member(client, all, this.#profile, this.#tls?.ca));
     }
-    await Promise.all(this.members.map((member) => member.start(side)));
+    await Promise.all(this.members.map((member, i) => member.start(sides[i] ?? this.#side)));
+    return this.leader();
+  }
+
+  async leader(): Promise<Member> {
     for (const member of this.members) if (await member.isLeader()) return member;
     throw new Error('the cluster has no leader');
   }

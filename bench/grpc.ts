@@ -49,8 +49,8 @@ export async function* messagesOf(stream: ClientHttp2Stream): AsyncGenerator<Buf
 export class Connection {
   readonly #session: ClientHttp2Session;
 
-  constructor(url: string) {
-    const options = { settings: { initialWindowSize: WINDOW_BYTES }, maxSessionMemory: 256 };
+  constructor(url: string, ca?: string) {
+    const options = { ca, settings: { initialWindowSize: WINDOW_BYTES }, maxSessionMemory: 256 };
     this.#session = connect(url, options, (session) => session.setLocalWindowSize(WINDOW_BYTES));
     // The streams report the same error.
     this.#session.on('error', () => undefined);

@@ -143,7 +143,7 @@ const takeOver: Row = {
   title: (scale) => `a follower of three etcd members with ${keysOf(scaled(100_000, scale))}`,
   lines: [{ figure: 'ms', what: 'downtime when it restarts as this server, ms' }],
   async measure({ cluster, side, scale }) {
-    const leader = await cluster.start(3, [], await otherSide('etcd', ''));
+    const leader = await cluster.start(3, [], Array(3).fill(await otherSide('etcd', '')));
     await fill(leader, scaled(100_000, scale), VALUE_BYTES);
     const [follower = leader] = cluster.members.filter((member) => member !== leader);
     const { revision } = await follower.state();

@@ -42,7 +42,7 @@ function cells(result: Result, other: number, line: Omit<Line, 'what'>): [string
   if (ours.length === 0) return ['', ''];
   const both = [ours, theirs].flatMap((values) => (values.length > 0 ? shown(median(values)) : []));
   const medians = judged(both.join(' / '), median(ours), limit) + named(limit);
-  if (theirs.length === 0) return [medians, ''];
+  if (theirs.length === 0 || line.isCount) return [medians, ''];
 
   const ratio = ratioOf(ours, theirs);
   // Rounded against the build under test.

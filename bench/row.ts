@@ -22,6 +22,8 @@ export interface Line {
   readonly figure: string;
   readonly what: string;
   readonly isRate?: true;
+  /** It may be 0, so it has no ratio. */
+  readonly isCount?: true;
   /** The worst acceptable ratio to etcd. */
   readonly goal?: number | undefined;
   /** The highest acceptable value. */
@@ -35,7 +37,16 @@ export interface LoadGoals {
   readonly p99?: number;
 }
 
-export const GROUPS = ['three', 'one', 'watch', 'page', 'operations', 'other'] as const;
+export const GROUPS = [
+  'three',
+  'one',
+  'watch',
+  'page',
+  'operations',
+  'failover',
+  'dcs',
+  'other',
+] as const;
 export type Group = (typeof GROUPS)[number];
 
 export interface Row {

@@ -1,6 +1,8 @@
 /** All rows, in the order of the report. */
 
 import { fileURLToPath } from 'node:url';
+import { DCS } from './dcs.ts';
+import { FAILOVER } from './failover.ts';
 import { LAB } from './lab.ts';
 import { LOADS } from './loads.ts';
 import { OPERATIONS } from './operations.ts';
@@ -30,6 +32,8 @@ const KIT: Row = {
 export const ROWS: readonly Row[] = [
   ...LOADS.map(rowOf),
   ...OPERATIONS,
+  ...FAILOVER,
+  ...DCS,
   PROGRESS,
   ...V2,
   KIT,
