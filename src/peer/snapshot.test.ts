@@ -118,7 +118,7 @@ describe('a state', () => {
     expect(b.received).toEqual([]);
   });
 
-  it("from a silent leader is cancelled by its successor's, but not by an earlier one's", async () => {
+  it("from a silent leader is cancelled only by a later leader's", async () => {
     const seen: string[] = [];
     const a = await start({ id: 0xa1n });
     const b = await start({

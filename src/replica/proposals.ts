@@ -113,7 +113,7 @@ export class Proposals {
     return true;
   }
 
-  /** Forgets a proposal whose time is up. Returns its error, or `null` if the cause is not known. */
+  /** Forgets a proposal whose time is up. Returns its error, or `null` if the cause is unknown. */
   withdraw(id: bigint): EtcdError | null {
     // etcd: a proposal that no leader took ends as a deadline.
     if (this.#unaccepted.delete(id)) return errors.deadlineExceeded;

@@ -345,7 +345,7 @@ export class Replica {
     return this.#transfers.add({ to }, this.#options.clock.monotonic(), timeoutMs);
   }
 
-  /** Calls `listener` when a new leader is known, and again when its first entry is applied here. */
+  /** Calls `listener` when a new leader is known, and again when its first entry is applied. */
   onLeaderChange(listener: () => void): void {
     this.#leaderListeners.push(listener);
   }
