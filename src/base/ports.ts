@@ -110,10 +110,12 @@ export interface RowWrite {
   readonly key: RowKey;
   readonly value: Uint8Array | null;
   /**
-   * False saves the engine a lookup. It promises that the key occurs once in the batch, that the
-   * row has no value of `limits.largeValueBytesMin` or more, and that a deleted `key` row exists.
+   * False promises that the key occurs once in the batch, and that the row has no value of
+   * `limits.largeValueBytesMin` or more.
    */
   readonly hadLarge?: boolean;
+  /** Of such a row that exists and is deleted, as `describe` returns it. It saves a lookup. */
+  readonly checksum?: number | undefined;
 }
 
 /** Rows with `from <= key < to`, ascending, at most `limit` of them. */
@@ -138,6 +140,11 @@ export function isDamage(error: unknown): boolean {
   return typeof error === 'object' && error !== null && 'kind' in error && error.kind === 'corrupt';
 }
 
+export interface RowSummary {
+  readonly bytes: number;
+  readonly checksum?: number;
+}
+
 /** A set of ordered, durable rows. Bytes handed over must not be changed afterwards. */
 export interface DurableRows {
   get(key: RowKey): Uint8Array | null;
@@ -146,8 +153,8 @@ export interface DurableRows {
    * order. `null` means only that `get` has to be asked.
    */
   readAhead?(key: RowKey): Uint8Array | null;
-  /** The length of what `get` would return, where that costs less than to read it. */
-  valueBytes?(key: RowKey): number | null;
+  /** The length and a checksum of what `get` would return, without reading a large value. */
+  describe?(key: RowKey): RowSummary | null;
   /** Atomic and synced before it resolves. One at a time. */
   write(batch: Iterable<RowWrite>): Promise<void>;
   /** The rows as they are at the moment of the call. */
@@ -206,8 +213,8 @@ export interface Rows {
   /** Like `get`, for one of many rows of bucket `key` that are known to exist. */
   getListed?(key: RowKey, isOnce: boolean): Uint8Array | null;
   put(key: RowKey, value: Uint8Array): void;
-  /** `valueBytes` from a caller that has just read the row saves looking for it. */
-  delete(key: RowKey, valueBytes?: number): void;
+  /** A caller that has just read the row passes its value or the length, which saves a lookup. */
+  delete(key: RowKey, known?: Uint8Array | number): void;
   /** Staged and engine rows merged, as they are at the moment of the call. */
   scan(range: RowRange): Promise<readonly Row[]>;
   /** The same for a range of any size: all its rows, a few at a time. */

@@ -54,7 +54,8 @@ export class WriteSums {
   }
 }
 
-function mixed(bits: number): number {
+/** CRCs are linear: in a plain sum, equal changes to two rows could cancel out. */
+export function mixed(bits: number): number {
   const product = Math.imul(bits, MULTIPLIER);
   return product ^ (product >>> 15);
 }

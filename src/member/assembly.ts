@@ -11,6 +11,7 @@ import type { Settings } from '../config/flags.ts';
 import { closingFields } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import type { Registry } from '../metrics/prom-registry.ts';
+import type { KeyIndex } from '../repair/lost-rows.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { Unlock } from '../storage/lock.ts';
 import type { Backends, MemberPorts } from './ports.ts';
@@ -66,7 +67,7 @@ export async function assembleMember(options: AssemblyOptions): Promise<Assemble
       firstAuth = null;
       return openRun({ ...options, ...hooks, auth, signal: stopping.signal });
     },
-    rebuild: backends && ((damage) => rebuild(options, backends, damage)),
+    rebuild: backends && ((damage, keyIndex) => rebuild(options, backends, damage, keyIndex)),
   });
   const close = (ending: Ending = 'alone'): Promise<void> => {
     closed ??= closing(options, async () => {
@@ -121,7 +122,12 @@ function memberOf(
   };
 }
 
-async function rebuild(options: AssemblyOptions, backends: Backends, damage: Error) {
+async function rebuild(
+  options: AssemblyOptions,
+  backends: Backends,
+  damage: Error,
+  keyIndex: KeyIndex,
+) {
   const { config, clock, random, breathe, log, openAuth, directory, network, stopping } = options;
   network.suspendClients();
   const peerClient = network.openPeerClient();
@@ -134,7 +140,10 @@ async function rebuild(options: AssemblyOptions, backends: Backends, damage: Err
   const ports = { clock, random, breathe, log, openAuth, disk: directory.disk, backends };
   const { signal } = stopping;
   try {
-    return await rebuildBackend({ ...ports, config, peerClient, connect, signal }, damage);
+    return await rebuildBackend(
+      { ...ports, config, peerClient, connect, keyIndex, signal },
+      damage,
+    );
   } finally {
     network.suspendPeers();
     peerClient.close();

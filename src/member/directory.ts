@@ -1,6 +1,6 @@
 /** A member's data directory as a port: on disk with LevelDB, or in memory. */
 
-import { existsSync, statSync } from 'node:fs';
+import { statSync } from 'node:fs';
 import type { Disk } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
@@ -18,7 +18,7 @@ import { copyIntactPrefix } from '../storage/open-copy.ts';
 import { Wal } from '../wal/wal.ts';
 import type { Backends, DataDirectory } from './ports.ts';
 import type { DataFolder, MemoryFolder } from './storage.ts';
-import { nextDatabase, takeOver } from './take-over.ts';
+import { isDatabaseMissing, takeOver } from './take-over.ts';
 
 export function memoryDirectory(config: Settings, memory: MemoryFolder): DataDirectory {
   return {
@@ -43,7 +43,10 @@ export function diskDirectory(config: Settings, log: Log): DataDirectory {
   const backends: Backends = {
     open: (path, onDamage) =>
       LevelEngine.open(path, onDamage === undefined ? { syncs } : { syncs, onDamage, onNotice }),
-    isMissing: () => isBackendMissing(disk, snapDir),
+    // That of Go's etcd is a file.
+    isMissing: async () =>
+      statSync(`${snapDir}/db`, { throwIfNoEntry: false })?.isFile() !== true &&
+      isDatabaseMissing(disk, snapDir),
     takeOver: () => takeOver(disk, config, log),
     openDamaged: (path) => DamagedBackend.open(path),
     copyIntactPrefix,
@@ -80,6 +83,7 @@ export async function openBackend(
 ): Promise<DataFolder> {
   const { snapDir, walDir } = effective(config);
   const hasWal = await Wal.exists(disk, walDir);
+  // It is created before the WAL. Replaying the WAL into a new one is a repair, and is checked.
   if (hasWal && (await backends.isMissing())) throw new StaleBackendError('it is missing');
   const known = await backends.takeOver();
   const engine = await backends.open(`${snapDir}/db`, onDamage);
@@ -92,15 +96,6 @@ export async function openBackend(
     await engine.close();
     throw error;
   }
-}
-
-/** It is created before the WAL. Replaying the WAL into a new one is a repair, and is checked. */
-async function isBackendMissing(disk: Disk, snapDir: string): Promise<boolean> {
-  if (existsSync(nextDatabase(snapDir))) return false;
-  const stats = statSync(`${snapDir}/db`, { throwIfNoEntry: false });
-  return (
-    stats === undefined || (stats.isDirectory() && (await disk.list(`${snapDir}/db`)).length === 0)
-  );
 }
 
 function touchFolders(folders: Readonly<Record<string, string>>, log: Log): void {

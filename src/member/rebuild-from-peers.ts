@@ -6,27 +6,37 @@
 import { bucketRange, buckets, keyInBucket } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
 import { pause } from '../base/ports.ts';
-import { hexId, type MemberId } from '../base/types.ts';
+import { hexId, type Index, type MemberId } from '../base/types.ts';
 import { EMPTY_CONF_STATE } from '../codec/raftpb.ts';
 import type { WalMetadata } from '../codec/walpb.ts';
 import { effective } from '../config/start.ts';
 import type { PeerClient } from '../peer/client.ts';
 import { memberIds } from '../raft/membership.ts';
 import type { Peers } from '../raft/peers.ts';
-import { compareRevisions, Mismatch, type Proof, type Witnesses } from '../repair/evidence.ts';
+import {
+  compareLostRevisions,
+  compareRevisions,
+  Mismatch,
+  type Proof,
+  type Witnesses,
+} from '../repair/evidence.ts';
 import { Gathering } from '../repair/gather.ts';
+import type { KeyIndex } from '../repair/lost-rows.ts';
 import type { Merge } from '../repair/merge.ts';
 import { pageOfRemains } from '../repair/pages.ts';
 import { compareHashes } from '../repair/peer-hashes.ts';
 import { type Donors, RowExchange } from '../repair/row-exchange.ts';
+import { walReach } from '../repair/wal-reach.ts';
 import { changed } from '../replica/force-new-cluster.ts';
 import { memberOf } from '../replica/members.ts';
 import type { Rebuilding } from '../replica/replay.ts';
 import { type Fetched, fetchState } from '../replica/state-fetch.ts';
 import type { Recovered } from '../wal/wal.ts';
 import { catchUp, type Site, type SiteOptions } from './rebuild-site.ts';
+import { WITHOUT_QUORUM } from './repair-advice.ts';
 
 export interface PeerOptions extends SiteOptions {
+  readonly keyIndex: KeyIndex;
   readonly peerClient: Pick<PeerClient, 'members' | 'hashKv'>;
   /** Creates a transport that serves the peer port. */
   readonly connect: (
@@ -37,6 +47,10 @@ export interface PeerOptions extends SiteOptions {
 
 const GATHER_INTERVAL_MS = 100;
 const GATHER_INTERVAL_MS_MAX = 5000;
+/** How long peers that are up to date get to connect, before an older snapshot is accepted. */
+const OLDER_SNAPSHOT_AFTER_MS = 2500;
+const REMINDER_MS = 60_000;
+const WAITING = 'waiting for a snapshot from a peer; if none is left, restore a backup';
 const GATHERED = Symbol('the lost rows are there');
 
 /** Waits for peers until it is aborted. `null`: there are none, or all have sent a wrong state. */
@@ -51,9 +65,7 @@ export async function fromPeers(
     return { stored, named: namedPeers(recovered, site.witnesses, stored) };
   });
   if (named?.length === 0 || options.config.forceNewCluster) return null;
-  options.log.warn('waiting for a snapshot from a peer; if none is left, restore a backup', {
-    error: damage.message,
-  });
+  options.log.warn(WAITING, { error: damage.message, advice: WITHOUT_QUORUM });
   const cluster: Cluster = { named, stored, urls: new Map(), distrusted: new Set() };
   let merge = givenMerge;
   do {
@@ -91,69 +103,125 @@ async function attempt(
   given: Attempt,
   target: Rebuilding,
 ): Promise<Proof | typeof GATHERED | null> {
-  const { options, site, cluster, recovered, merge } = given;
+  const { options, site, cluster, recovered } = given;
   const { exchange, members } = connect(given);
   const over = new AbortController();
   const signal = AbortSignal.any([options.signal, over.signal]);
-  const gathering = merge && gather(options, merge, exchange, signal).then(() => GATHERED);
-  const end = (reason: unknown): void => over.abort(reason);
-  gathering?.then(end, end);
   const { digest, position } = site.witnesses;
   // If replaying this member's log has gone wrong, the state has to be beyond what it applied.
   const applied = site.mismatch === null ? 0 : Math.max(digest?.index ?? 0, position?.index ?? 0);
   const index = Math.max(1, recovered.snapshot.index, applied);
-  const from = { peers: exchange.peers, members, distrusted: cluster.distrusted };
+  let oldest = index;
+  const end = (reason: unknown): void => over.abort(reason);
+  const gathering = gather(given, exchange, signal, (older) => {
+    oldest = Math.min(oldest, older);
+  }).then(() => end(GATHERED), end);
+  const stopReminding = options.clock.every(REMINDER_MS, () => {
+    const connected = exchange.active().map(hexId);
+    options.log.warn(WAITING, { index, connected, advice: WITHOUT_QUORUM });
+  });
+  const { distrusted } = cluster;
+  const from = { peers: exchange.peers, members, distrusted, snapshotIndex: () => oldest };
+  let connected: readonly MemberId[];
   let fetched: Fetched;
   try {
     fetched = await fetchState({ ...target, ...from, recovered, index, signal });
+    connected = exchange.active();
   } catch (error) {
     if (error === GATHERED) return GATHERED;
     throw error;
   } finally {
     over.abort();
-    await Promise.allSettled([gathering]);
+    stopReminding();
+    await gathering;
     await exchange.peers.close();
   }
-  return check(given, { ...target, state: fetched.state }, fetched);
+  return check(given, { ...target, state: fetched.state }, fetched, connected);
 }
 
-async function gather(options: PeerOptions, merge: Merge, donors: Donors, signal: AbortSignal) {
+/**
+ * Resolves once peers have supplied all lost rows. Meanwhile `onUsable` hears of donors' indexes
+ * from which the WAL continues.
+ */
+async function gather(
+  { options, site, recovered, merge }: Attempt,
+  donors: Donors,
+  signal: AbortSignal,
+  onUsable: (index: Index) => void,
+): Promise<void> {
+  const { clock, config, disk, keyIndex } = options;
+  const walReaches = walReach(disk, effective(config).walDir, recovered.wal);
+  const patientUntilMs = clock.monotonic() + OLDER_SNAPSHOT_AFTER_MS;
+  let usable = recovered.snapshot.index;
   for (let waitMs = GATHER_INTERVAL_MS; ; ) {
-    await pause(options.clock, waitMs, signal);
+    await pause(clock, waitMs, signal);
     signal.throwIfAborted();
     if (donors.active().length === 0) continue;
-    await merge.gather(new Gathering(donors, signal));
-    if (merge.isComplete) return;
+    const gathering = new Gathering(donors, signal);
+    await merge?.gather(gathering, keyIndex);
+    if (merge?.isComplete === true) return;
     waitMs = Math.min(2 * waitMs, GATHER_INTERVAL_MS_MAX);
+    if (site.mismatch !== null || clock.monotonic() < patientUntilMs) continue;
+    const index = await gathering.snapshotIndex(
+      async (index) => index < usable && walReaches(index, signal),
+    );
+    if (index === null) continue;
+    usable = index;
+    onUsable(index);
   }
 }
 
-/** A peer's state may differ in passwords' salts and the like, so only some evidence applies. */
-async function check(given: Attempt, target: Rebuilding, fetched: Fetched): Promise<Proof | null> {
+/**
+ * A peer's state may differ in passwords' salts and the like, so only some evidence applies. The
+ * donor may have diverged, so it is verified only if something else confirms its keys and values.
+ */
+async function check(
+  given: Attempt,
+  target: Rebuilding,
+  fetched: Fetched,
+  connected: readonly MemberId[],
+): Promise<Proof | null> {
   const { options, site, cluster, recovered } = given;
+  const { witnesses } = site;
   const { state } = target;
   const source = `member ${hexId(fetched.donor)}`;
   const { clusterId } = recovered.metadata;
-  const { requestTimeoutMs } = effective(options.config);
-  const ask = (url: string, revision: number) =>
-    options.peerClient.hashKv(url, revision, clusterId, requestTimeoutMs, options.signal);
+  const { requestTimeoutMs, electionTimeoutMs } = effective(options.config);
+  const ask = (id: MemberId, revision: number) => {
+    const ms = connected.includes(id) ? requestTimeoutMs : electionTimeoutMs;
+    const urls = cluster.urls.get(id) ?? [];
+    return Promise.any(
+      urls.map((url) => options.peerClient.hashKv(url, revision, clusterId, ms, options.signal)),
+    );
+  };
+  const others = { all: [...cluster.urls.keys()], distrusted: cluster.distrusted };
+  // Most of an older snapshot's way is a replay of the WAL, and is checked like one.
+  const backend = state.appliedIndex < recovered.snapshot.index ? witnesses.backend : null;
   const received = await site.unlessWrong(source, async () => {
-    const count = await compareRevisions(site.witnesses, state.rows, state.store);
-    const hashes = await compareHashes(target, fetched, cluster.urls, ask);
+    const count = await compareRevisions(witnesses, state.rows, state.store);
+    const hashes = await compareHashes(target, fetched, others, ask);
     const revisions = count === 0 ? [] : [`${count} revisions of keys in the damaged backend`];
     return { ...hashes, evidence: [...hashes.evidence, ...revisions] };
   });
   if (received === null) cluster.distrusted.add(fetched.donor);
   if (received === null) return null;
   const replayed = await site.unlessWrong(`${source} and the WAL`, async () => {
-    const proof = await catchUp(target, recovered, { ...site.witnesses, backend: null });
+    const proof = await catchUp(target, recovered, { ...witnesses, backend });
     if (proof === null) throw new Mismatch('it is older than the damaged backend');
     return proof;
   });
   if (replayed === null) return null;
+  const matches = await site.unlessWrong(source, () => compareLostRevisions(witnesses, state.rows));
+  if (matches === null) cluster.distrusted.add(fetched.donor);
+  if (matches === null) return null;
+  // An outdated backend knows nothing of the revisions that it has lost.
+  const reached = Math.max(1, recovered.snapshot.index, witnesses.digest?.index ?? 0);
+  const isCovered = matches && (witnesses.position?.index ?? 0) >= reached;
+  const digests = isCovered ? ['the digests of the damaged backend'] : [];
+  const isConfirmed = (isCovered || received.isSeconded) && !received.isDisputed;
   return {
-    evidence: [...received.evidence, ...replayed.evidence],
-    isVerified: received.isVerified && replayed.isVerified,
+    evidence: [...received.evidence, ...replayed.evidence, ...digests],
+    isVerified: isConfirmed && replayed.isVerified,
   };
 }
 

@@ -48,8 +48,8 @@ export class Site {
     return proof && { ...proof, evidence: [...first, ...proof.evidence] };
   }
 
-  buildMerged(merge: Merge): Promise<Proof | null> {
-    return this.build('the intact rows of the backend', async () => {
+  async buildMerged(merge: Merge): Promise<Proof | null> {
+    const proof = await this.build('the intact rows of the backend', async () => {
       const engine = await this.options.backends.open(this.path);
       try {
         const loaded = await engine.beginReplacement(merge.rows(this.path));
@@ -61,6 +61,9 @@ export class Site {
         `the digests and checksums of the damaged backend (${merge.gathered} rows from peers)`,
       ];
     });
+    if (proof === null || merge.unchecked === 0) return proof;
+    const gap = `nothing for the values of ${merge.unchecked} rows that an earlier release wrote`;
+    return { evidence: [...proof.evidence, gap], isVerified: false };
   }
 
   async unlessWrong<T>(source: string, make: () => Promise<T>): Promise<T | null> {

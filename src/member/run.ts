@@ -13,9 +13,10 @@ import type { Log } from '../log/log.ts';
 import { Mending } from '../repair/mend.ts';
 import { pageOfEngine } from '../repair/pages.ts';
 import { type Donors, RowExchange } from '../repair/row-exchange.ts';
+import { walReach } from '../repair/wal-reach.ts';
 import type { Start } from '../replica/bootstrap.ts';
 import type { Replica } from '../replica/replica.ts';
-import { LevelEngine } from '../storage/level-engine.ts';
+import { isRepairable } from '../storage/repairable.ts';
 import { Backups } from '../upkeep/backups.ts';
 import { createMonitors, type Monitors } from '../upkeep/monitors.ts';
 import { createScrub } from '../upkeep/scrub.ts';
@@ -130,10 +131,13 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     // The first leader decides the version of its cluster, for which others may be waiting.
     tick();
   };
-  const mending = (damage: Error): Mending | null =>
-    storage.engine instanceof LevelEngine
-      ? new Mending(storage.engine, parts.donors, damage)
-      : null;
+  const mending = (damage: Error): Mending | null => {
+    const { engine } = storage;
+    if (!isRepairable(engine)) return null;
+    const walReaches = walReach(options.directory.disk, effective(config).walDir, replica.wal);
+    const index = replica.view().store;
+    return new Mending({ engine, donors: parts.donors, index, walReaches, breathe }, damage);
+  };
   return { parts, replica, serve, mending, stop: stopOnce };
 }
 
@@ -168,12 +172,12 @@ async function openParts(options: RunOptions): Promise<Parts> {
         self: ids.memberId,
         clock,
         log,
-        members: () =>
-          storage.replica
-            .view()
-            .members.list()
-            .map(({ id }) => id),
-        read: (range) => pageOfEngine(folder.engine, `${effective(config).snapDir}/db`, range),
+        members() {
+          const known = storage.replica.view().members.list();
+          // A new member has no rows, but silence would make it pass for Go's etcd.
+          return (known.length > 0 ? known : storage.replica.remotes).map(({ id }) => id);
+        },
+        read: (range) => pageOfEngine(folder.engine, range),
       });
       donors = exchange;
       return config.enableV2 ? traffic.observe(exchange.peers) : exchange.peers;
@@ -211,10 +215,9 @@ async function openParts(options: RunOptions): Promise<Parts> {
   });
   const { disk } = directory;
   const { engine } = folder;
-  const scrub =
-    engine instanceof LevelEngine
-      ? createScrub({ config, clock, disk, engine, replica, log, metrics: observation.repair })
-      : null;
+  const scrub = isRepairable(engine)
+    ? createScrub({ config, clock, disk, engine, replica, log, metrics: observation.repair })
+    : null;
   const backups = new Backups({
     ...{ config, clock, log, disk, engine, replica, metrics: observation.backup },
     ...{ inMemory: directory.backends === null, isDamaged: options.isDamaged },

@@ -8,18 +8,21 @@
 import { AssertionError, must } from '../base/assert.ts';
 import { errors } from '../base/errors.ts';
 import { type Clock, type Disk, pause } from '../base/ports.ts';
+import { hexId } from '../base/types.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import type { RepairMetrics } from '../metrics/repair-families.ts';
+import type { KeyIndex } from '../repair/lost-rows.ts';
 import { isInValues, type Mending } from '../repair/mend.ts';
+import { walReach } from '../repair/wal-reach.ts';
 import { BootstrapError, StaleBackendError } from '../replica/bootstrap-error.ts';
 import { LOST_WAL_REMEDY } from '../replica/lost-wal.ts';
 import type { Replica } from '../replica/replica.ts';
 import { EngineError, isCorrupt } from '../storage/errors.ts';
-import { readHistory } from '../wal/history.ts';
 import { WalCorruptError } from '../wal/segment.ts';
 import { NO_SOURCE, type Rebuilt, unrepairable } from './rebuild.ts';
+import { adviceFor } from './repair-advice.ts';
 
 /**
  * A leader hands over to another member, unless all stop together. A member that is killed sends no
@@ -53,7 +56,7 @@ interface SupervisorOptions<R> {
   readonly stopping: AbortController;
   readonly open: (hooks: RunHooks) => Promise<R>;
   /** `null` for a member in memory. */
-  readonly rebuild: ((damage: Error) => Promise<Rebuilt>) | null;
+  readonly rebuild: ((damage: Error, index: KeyIndex) => Promise<Rebuilt>) | null;
   readonly onFatal: (error: unknown) => void;
 }
 
@@ -62,6 +65,7 @@ const REPAIRS_PER_HOUR_MAX = 3;
 const HOUR_MS = 3_600_000;
 /** How often peers are asked again for values that none of them had. */
 const MEND_INTERVAL_MS = 1000;
+const REMINDER_MS = 60_000;
 
 export class Supervisor<R extends Run> {
   readonly #options: SupervisorOptions<R>;
@@ -74,6 +78,9 @@ export class Supervisor<R extends Run> {
   #refusal: BootstrapError | null = null;
   /** The start or the recovery in progress. */
   #work: Promise<void> | null = null;
+  #isStarting = false;
+  /** A `#mend` that began while the run was waiting for a quorum. */
+  #earlyMend: Promise<boolean> | null = null;
 
   constructor(options: SupervisorOptions<R>) {
     this.#options = options;
@@ -107,7 +114,7 @@ export class Supervisor<R extends Run> {
       // Ends the wait for a quorum.
       else if (this.#mustRebuild && this.#run?.replica.stopping.aborted === false) {
         this.#run.replica.abandon();
-      }
+      } else this.#mendEarly();
     },
     onFatal: (error) => {
       const { stopping, log, onFatal } = this.#options;
@@ -170,7 +177,7 @@ export class Supervisor<R extends Run> {
       this.#run = await open(this.#hooks);
       onRunning?.();
       stopping.signal.throwIfAborted();
-      if (!this.#mustRebuild) await this.#run.serve();
+      if (!this.#mustRebuild) await this.#serve();
       if (this.#mustRebuild || this.#failure !== null) throw errors.stopped;
       this.#isServing = true;
       this.#work = null;
@@ -180,9 +187,39 @@ export class Supervisor<R extends Run> {
       const error = this.#failure === null ? thrown : this.#failure.error;
       this.#noteDamage(error);
       await this.#run?.stop(this.#mayBeDamage(error) ? 'repair' : 'alone');
+      if (this.#earlyMend !== null) await this.#earlyMend;
+      this.#earlyMend = null;
       if (this.#damage === null) throw error;
       return false;
     }
+  }
+
+  async #serve(): Promise<void> {
+    this.#isStarting = true;
+    try {
+      this.#mendEarly();
+      await this.run.serve();
+    } finally {
+      this.#isStarting = false;
+    }
+  }
+
+  /** The quorum that a start waits for may need a snapshot, which a damaged value prevents. */
+  #mendEarly(): void {
+    if (!this.#isStarting || this.#damage === null || this.#earlyMend !== null) return;
+    const { clock, stopping } = this.#options;
+    const { replica } = this.run;
+    // The pause lets peers connect.
+    this.#earlyMend = pause(clock, MEND_INTERVAL_MS, replica.stopping)
+      .then(() => this.#mend())
+      .catch((error: unknown) => {
+        if (!stopping.signal.aborted) this.#hooks.onFatal(error);
+        return false;
+      })
+      .then((isMended) => {
+        if (!isMended && this.#isStarting) replica.abandon();
+        return isMended;
+      });
   }
 
   #beginRecovery(): void {
@@ -193,18 +230,25 @@ export class Supervisor<R extends Run> {
     });
   }
 
-  async #recover(): Promise<void> {
+  /** True if the damage is gone, and the run goes on. */
+  async #mend(): Promise<boolean> {
     const mending = this.#damage && this.run.mending(this.#damage);
     const isMended = this.#damage && (await this.#repairWhileServing(this.#damage, mending));
-    if (isMended && this.#failure === null) {
-      // Safety: no wait in between. The engine reports only its first finding, which would be lost.
-      mending?.finish();
-      this.#damage = null;
-      this.#refusal = null;
-      this.#work = null;
-      this.#options.metrics.damaged.set(0);
-      return;
-    }
+    if (!isMended || this.#failure !== null) return false;
+    // Safety: no wait in between. The engine reports only its first finding, which would be lost.
+    mending?.finish();
+    this.#damage = null;
+    this.#refusal = null;
+    this.#earlyMend = null;
+    if (this.#isServing) this.#work = null;
+    this.#options.metrics.damaged.set(0);
+    return true;
+  }
+
+  async #recover(): Promise<void> {
+    if (await (this.#earlyMend ?? this.#mend())) return;
+    this.#earlyMend = null;
+    this.#options.stopping.signal.throwIfAborted();
     const hasFailed = this.run.replica.stopping.aborted;
     await this.run.stop('repair');
     this.#isServing = false;
@@ -242,6 +286,7 @@ export class Supervisor<R extends Run> {
         .view()
         .members.list()
         .some(({ id }) => replica.peers.activeSinceMs(id) !== null);
+    let remindMs = Number.NEGATIVE_INFINITY;
     try {
       for (let isFirst = true; ; isFirst = false) {
         signal.throwIfAborted();
@@ -249,9 +294,15 @@ export class Supervisor<R extends Run> {
         if (outcome === 'mended') break;
         if (outcome === 'rebuild') return false;
         if (isFirst && this.#refusal === null && (await this.#hasHistory(signal))) return false;
-        if (isFirst) {
+        if (outcome === 'waiting' && clock.monotonic() >= remindMs) {
+          remindMs = clock.monotonic() + REMINDER_MS;
+          const diverged = [...(mending?.diverged ?? [])].map(hexId).join() || undefined;
           const { message } = this.#refusal ?? unrepairable(damage, NO_SOURCE);
-          log.error('backend is damaged', { error: message, advice: adviceFor(damage) });
+          log.error('backend is damaged', {
+            error: message,
+            advice: adviceFor(damage),
+            'diverged-peers': diverged,
+          });
         }
         await pause(clock, mending === null ? config.heartbeatInterval : MEND_INTERVAL_MS, signal);
       }
@@ -271,10 +322,8 @@ export class Supervisor<R extends Run> {
   }
 
   #hasHistory(signal: AbortSignal): Promise<boolean> {
-    const range = { after: 0, upTo: this.run.replica.wal.snapshotIndex };
-    const skip = async (): Promise<void> => signal.throwIfAborted();
     const { config, disk } = this.#options;
-    return readHistory(disk, effective(config).walDir, range, skip);
+    return walReach(disk, effective(config).walDir, this.run.replica.wal)(0, signal);
   }
 
   get #isWornOut(): boolean {
@@ -292,7 +341,8 @@ export class Supervisor<R extends Run> {
       );
     }
     log.warn('backend is damaged; rebuilding it', { error: damage.message });
-    const rebuilt = await must(rebuild, 'only a backend on disk is damaged')(damage);
+    const index = this.#run?.replica.view().store ?? null;
+    const rebuilt = await must(rebuild, 'only a backend on disk is damaged')(damage, index);
     const { source, kept: path, evidence, isVerified } = rebuilt;
     const fields = { source, path, evidence };
     if (isVerified) log.warn('rebuilt the backend; the damaged one can be deleted', fields);
@@ -309,10 +359,4 @@ export class Supervisor<R extends Run> {
     metrics.damaged.set(0);
     metrics.repairs.with({ source }).inc();
   }
-}
-
-function adviceFor(damage: Error): string {
-  return isInValues(damage)
-    ? 'intact keys are served; overwrite or delete the keys that cannot be read, then compact'
-    : 'intact keys are served, but the member may not start again with this backend';
 }

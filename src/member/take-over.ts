@@ -106,6 +106,13 @@ function unusedName(names: readonly string[]): string {
   return name;
 }
 
+/** An empty directory is no backend, and keeps `endExchange` from putting the next one there. */
+export async function isDatabaseMissing(disk: Disk, snapDir: string): Promise<boolean> {
+  const names = await disk.list(snapDir);
+  if (!names.includes(HERE)) return !names.includes(NEXT);
+  return (await disk.list(`${snapDir}/${HERE}`)).length === 0;
+}
+
 /** Goes on where an exchange was interrupted. */
 export async function endExchange(disk: Disk, snapDir: string): Promise<void> {
   const names = await disk.list(snapDir);

@@ -15,7 +15,7 @@ import { metaRows } from '../base/buckets.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
 import { Exclusive } from '../base/exclusive.ts';
 import { limits } from '../base/limits.ts';
-import type { Rows, RowWrite } from '../base/ports.ts';
+import type { Row, Rows, RowWrite } from '../base/ports.ts';
 import { finish, type Steps } from '../base/steps.ts';
 import { EMPTY_KEY, type Key, type LeaseId, NO_LEASE, type Revision } from '../base/types.ts';
 import type { KeySizesRequest } from '../codec/gen/extpb.ts';
@@ -37,6 +37,7 @@ import {
   isLive,
   type KeyEntry,
   type KeyState,
+  knows,
   mainAt,
   subAt,
   visibleAt,
@@ -56,7 +57,7 @@ import {
   rowAt,
   scanSteps,
 } from './range.ts';
-import { decodeRevisionMark, encodeRevisionMark, firstRowOf } from './record.ts';
+import { decodeRevisionMark, encodeRevisionMark, firstRowOf, parseRecordKey } from './record.ts';
 import type { Tree } from './tree.ts';
 import { WriteTxn } from './write-txn.ts';
 
@@ -162,6 +163,13 @@ export class KvStore {
   /** Keys in the index, deleted ones included as long as they have a history, and their length. */
   get indexed(): { readonly keys: number; readonly keyLength: number } {
     return { keys: this.#tree().size, keyLength: this.#tree().keyLength };
+  }
+
+  /** Whether the index has the revision in a row of bucket `key`. It reads no rows. */
+  isIndexed({ key, value }: Row): boolean {
+    const { main, sub } = parseRecordKey(key);
+    const entry = this.#tree().get(decodeKeyState(value).key);
+    return entry !== null && knows(entry, main, sub);
   }
 
   /** Of the rows as they are, for another store; `null` while they are being changed. */

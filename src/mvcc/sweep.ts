@@ -128,8 +128,8 @@ export class Sweep {
       hasher?.add(part);
       for (let at = 0; at < part.length; at++) {
         if (kept.has(part, at)) continue;
-        // An outline does not tell the size of its row.
-        rows.delete(part.keyAt(at), hasher === null ? undefined : part.valueBytesAt(at));
+        // An outline does not tell the size or the checksum of its row.
+        rows.delete(part.keyAt(at), hasher === null ? undefined : part.valueAt(at));
         this.rowsDeleted++;
       }
       this.#seen.bytes += part.end - part.start;

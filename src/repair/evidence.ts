@@ -12,6 +12,7 @@ import { type GetRow, storedNumber } from '../replica/position.ts';
 import type { Rebuilding } from '../replica/replay.ts';
 import { digestOf, type StateDigest } from '../replica/state-digest.ts';
 import type { DamagedBackend, Remnant, Stretch } from '../storage/damaged-backend.ts';
+import { compareWith, type Share, shareOfRow } from '../storage/digests.ts';
 import { payloadOf } from '../storage/record.ts';
 import { isValueOf } from '../storage/value-reader.ts';
 
@@ -188,6 +189,36 @@ export async function compareRevisions(
     await others.close();
   }
   return count;
+}
+
+/**
+ * Compares a state from a peer with the digests of the ranges in which the damaged backend has lost
+ * revisions. False if some could not be compared, for example after a later compaction.
+ */
+export async function compareLostRevisions(
+  { backend, pace }: Witnesses,
+  rebuilt: Pick<Rows, 'walk'>,
+): Promise<boolean> {
+  let isAll = backend?.hasDigests === true;
+  for await (const stretch of backend?.stretches(bucketRange(buckets.key)) ?? []) {
+    await pace();
+    if (stretch.isComplete) continue;
+    const shares: Share[] = [];
+    for await (const rows of rebuilt.walk({
+      from: stretch.from as RowKey,
+      to: stretch.to as RowKey,
+    })) {
+      for (const row of rows) shares.push(shareOfRow(row));
+      if (shares.length > stretch.digest.count) break;
+    }
+    const match = compareWith(stretch.digest, shares);
+    if (match === 'other values') {
+      const last = nameOf(stretch.digest.last as RowKey);
+      throw new Mismatch(`a value up to ${last} differs from the damaged backend's digest`);
+    }
+    isAll &&= match === 'same';
+  }
+  return isAll;
 }
 
 /** A large value is compared by its checksum, so it need not be readable. */

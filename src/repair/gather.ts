@@ -4,27 +4,37 @@
  * digest of a range.
  */
 
-import { crc32c } from '../base/bytes.ts';
+import { metaRows } from '../base/buckets.ts';
 import { withinMemory } from '../base/memory-limit.ts';
 import type { Row } from '../base/ports.ts';
-import type { MemberId, RowKey } from '../base/types.ts';
-import { addsUp, type Stretch } from '../storage/damaged-backend.ts';
-import type { KeyRange } from '../storage/digests.ts';
-import { encodeRecord, storedKey } from '../storage/record.ts';
+import type { Index, MemberId, RowKey } from '../base/types.ts';
+import { storedNumber } from '../replica/position.ts';
+import type { Stretch } from '../storage/damaged-backend.ts';
+import { isWriteOnce, type KeyRange } from '../storage/digests.ts';
 import { isValueOf } from '../storage/value-reader.ts';
 import type { LostValue } from '../storage/view.ts';
+import { type KeyIndex, type Picked, pickLostRows } from './lost-rows.ts';
 import type { Donors, Page } from './row-exchange.ts';
 
 /** Limit: what is gathered stays in memory. A member that has lost more needs a snapshot. */
 export const GATHERED_BYTES_MAX: number = withinMemory(256 * 1024 * 1024, 1 / 8);
 
-const NO_ROWS: KeyRange = { from: '~', to: '~\0' };
+const POSITION: KeyRange = { from: metaRows.consistentIndex, to: `${metaRows.consistentIndex}\0` };
 
-/** One attempt, in which a donor that does not respond is not asked again. */
+/**
+ * One attempt. All donors are first asked for their position at once, and then for rows in the
+ * order of their responses, so a silent one delays no other. It is not asked again.
+ */
 export class Gathering {
   /** Connected, but of another implementation or release, or too slow. */
   readonly silent = new Set<MemberId>();
   readonly responsive = new Set<MemberId>();
+  /** They hold another value under the same revision. */
+  readonly diverged = new Set<MemberId>();
+  readonly #damaged = new Set<MemberId>();
+  /** The applied index of each donor, in the order of their responses. */
+  readonly #positions: (readonly [MemberId, Index])[] = [];
+  #probes: Set<Promise<void>> | null = null;
   readonly #donors: Donors;
   readonly #signal: AbortSignal;
 
@@ -36,8 +46,9 @@ export class Gathering {
   /** Those of the values, which are in key order, that some donor has. */
   async values(lost: readonly LostValue[]): Promise<Row[]> {
     const found: Row[] = [];
+    if (lost.length === 0) return found;
     let missing = lost;
-    for (const donor of this.#donors.active()) {
+    for await (const [donor] of this.#responders()) {
       const left: LostValue[] = [];
       let page = new Map<RowKey, Uint8Array>();
       /** The donor has shown all that it has below this key. */
@@ -50,35 +61,67 @@ export class Gathering {
           seen = response?.next ?? null;
         }
         const value = page.get(wanted.key);
-        if (value === undefined || !isValueOf(wanted.pointer, value)) left.push(wanted);
-        else found.push({ key: wanted.key, value: Buffer.from(value) });
+        if (value !== undefined && isValueOf(wanted.pointer, value)) {
+          found.push({ key: wanted.key, value: Buffer.from(value) });
+          continue;
+        }
+        if (value !== undefined && isWriteOnce(wanted.key)) this.diverged.add(donor);
+        left.push(wanted);
       }
       missing = left;
+      if (missing.length === 0) break;
     }
     return found;
   }
 
   /** The rows that complete a stretch; `null` if the donors' rows do not. */
-  async missingRows(stretch: Stretch): Promise<Row[] | null> {
+  async missingRows(stretch: Stretch, index: KeyIndex): Promise<Picked | null> {
     const own = new Set(stretch.rows.map(({ key }) => key));
-    const completes = (rows: readonly Row[]): boolean =>
-      addsUp(stretch.digest, [...stretch.rows, ...rows.map(asRecord)]);
     const ofAll = new Map<RowKey, Row>();
-    for (const donor of this.#donors.active()) {
+    for await (const [donor] of this.#responders()) {
       const rows = await this.#rowsBut(donor, stretch, own);
-      if (completes(rows)) return rows;
-      for (const row of rows) ofAll.set(row.key, row);
-      if (completes([...ofAll.values()])) return [...ofAll.values()];
+      let picked = pickLostRows(stretch, rows, index);
+      if (picked.match === 'other values') this.diverged.add(donor);
+      if (picked.match === 'other rows') {
+        for (const row of rows) ofAll.set(row.key, row);
+        if (ofAll.size > rows.length) picked = pickLostRows(stretch, [...ofAll.values()], index);
+      }
+      if (picked.match === 'same' || picked.match === 'same keys') return picked;
     }
     return null;
   }
 
-  /** One that knows of no damage of its own, and so could send a snapshot. */
-  async hasHealthyDonor(): Promise<boolean> {
-    for (const donor of this.#donors.active()) {
-      if ((await this.#ask(donor, NO_ROWS))?.isDamaged === false) return true;
+  /**
+   * The applied index of a donor that could send a snapshot of use; `null` if there is none. To be
+   * called last: a donor finds its own damage when it is asked for rows.
+   */
+  async snapshotIndex(isUsable: (index: Index) => Promise<boolean>): Promise<Index | null> {
+    for await (const [donor, index] of this.#responders()) {
+      const isSuspect = [this.#damaged, this.diverged, this.silent].some((ids) => ids.has(donor));
+      if (!isSuspect && index > 0 && (await isUsable(index))) return index;
     }
-    return false;
+    return null;
+  }
+
+  async *#responders(): AsyncGenerator<readonly [MemberId, Index]> {
+    this.#probes ??= new Set(this.#donors.active().map((donor) => this.#probe(donor)));
+    for (let at = 0; at < this.#positions.length || this.#probes.size > 0; ) {
+      const next = this.#positions[at];
+      if (next === undefined) await Promise.race(this.#probes);
+      else {
+        at++;
+        yield next;
+      }
+    }
+  }
+
+  #probe(donor: MemberId): Promise<void> {
+    const probe: Promise<void> = this.#ask(donor, POSITION).then((page) => {
+      const get = (key: RowKey) => page?.rows.find((row) => row.key === key)?.value ?? null;
+      if (page !== null) this.#positions.push([donor, storedNumber(get, metaRows.consistentIndex)]);
+      this.#probes?.delete(probe);
+    });
+    return probe;
   }
 
   async #rowsBut(donor: MemberId, range: KeyRange, own: ReadonlySet<RowKey>): Promise<Row[]> {
@@ -100,10 +143,7 @@ export class Gathering {
     if (this.silent.has(donor) || range.from >= range.to) return null;
     const page = await this.#donors.ask(donor, range, this.#signal);
     (page === null ? this.silent : this.responsive).add(donor);
+    if (page?.isDamaged === true) this.#damaged.add(donor);
     return page;
   }
-}
-
-function asRecord({ key, value }: Row): { readonly key: RowKey; readonly record: Buffer } {
-  return { key, record: encodeRecord(crc32c(storedKey(key)), value) };
 }

@@ -5,19 +5,32 @@
  */
 
 import type { MemberId } from '../base/types.ts';
-import { breathe } from '../platform/clock.ts';
-import { DamagedBackend } from '../storage/damaged-backend.ts';
 import { isCorrupt } from '../storage/errors.ts';
-import type { LevelEngine } from '../storage/level-engine.ts';
+import type { RepairableEngine } from '../storage/repairable.ts';
 import { isValueFile } from '../storage/value-reader.ts';
 import type { LostValue } from '../storage/view.ts';
 import { GATHERED_BYTES_MAX, Gathering } from './gather.ts';
+import type { KeyIndex } from './lost-rows.ts';
 import { Merge } from './merge.ts';
 import type { Donors } from './row-exchange.ts';
+import type { WalReach } from './wal-reach.ts';
 
-/** `mended`: nothing is damaged any more. `waiting`: no peer can help at the moment. */
-export type MendOutcome = 'mended' | 'waiting' | 'rebuild';
+/**
+ * `mended`: nothing is damaged any more. `waiting`: no peer can help at the moment. `soon`: a peer
+ * can, either with the lost values once it has caught up, or with a snapshot.
+ */
+export type MendOutcome = 'mended' | 'waiting' | 'soon' | 'rebuild';
 
+interface MendingOptions {
+  readonly engine: RepairableEngine;
+  readonly donors: Donors;
+  readonly index: KeyIndex;
+  readonly walReaches: WalReach;
+  readonly breathe: () => Promise<void>;
+}
+
+/** Longer than a peer that keeps up takes to flush a value. */
+const LAGGING_ATTEMPTS = 4;
 /** Longer than a peer that hangs counts as connected. */
 const SILENT_ATTEMPTS = 3;
 /**
@@ -34,7 +47,10 @@ export function isInValues(damage: Error): boolean {
 export class Mending {
   /** Values that were replaced so far. The others were compacted or overwritten. */
   replaced = 0;
-  readonly #engine: LevelEngine;
+  /** Peers that have offered a different value for a lost revision. */
+  readonly diverged = new Set<MemberId>();
+  readonly #options: MendingOptions;
+  readonly #engine: RepairableEngine;
   readonly #donors: Donors;
   readonly #damage: Error;
   #lost: readonly LostValue[] = [];
@@ -42,18 +58,21 @@ export class Mending {
   #findings = -1;
   #needsRebuild = false;
   #plan: Merge | null = null;
+  #laggingAttempts = 0;
   #planAttempts = 0;
   #nextPlanAttempt = 0;
   /** Attempts in a row that a connected peer has ignored, if it has never responded. */
   readonly #ignored = new Map<MemberId, number>();
 
-  constructor(engine: LevelEngine, donors: Donors, damage: Error) {
-    this.#engine = engine;
-    this.#donors = donors;
+  constructor(options: MendingOptions, damage: Error) {
+    this.#options = options;
+    this.#engine = options.engine;
+    this.#donors = options.donors;
     this.#damage = damage;
   }
 
   async attempt(signal: AbortSignal): Promise<MendOutcome> {
+    const { breathe, walReaches } = this.#options;
     const gathering = new Gathering(this.#donors, signal);
     const pace = (): Promise<void> => breathe().then(() => signal.throwIfAborted());
     try {
@@ -62,7 +81,12 @@ export class Mending {
       if (!isCorrupt(error)) throw error;
       this.#needsRebuild = true;
     }
-    if (this.#needsRebuild && (await this.#couldRebuild(gathering, pace))) return 'rebuild';
+    if (this.#needsRebuild && (await this.#couldMerge(gathering, pace))) return 'rebuild';
+    for (const id of gathering.diverged) this.diverged.add(id);
+    if ((await gathering.snapshotIndex((index) => walReaches(index, signal))) !== null) {
+      return this.#needsRebuild || ++this.#laggingAttempts >= LAGGING_ATTEMPTS ? 'rebuild' : 'soon';
+    }
+    this.#laggingAttempts = 0;
     return this.#hasSnapshotOnlyPeer(gathering) ? 'rebuild' : 'waiting';
   }
 
@@ -103,16 +127,16 @@ export class Mending {
   }
 
   /** Asking for the lost rows also shows peers whether they have lost them too. */
-  async #couldRebuild(gathering: Gathering, pace: () => Promise<void>): Promise<boolean> {
+  async #couldMerge(gathering: Gathering, pace: () => Promise<void>): Promise<boolean> {
     const isFirst = this.#planAttempts === 0;
     if (!isFirst && this.#donors.active().length === 0) return false;
     if (this.#planAttempts++ === this.#nextPlanAttempt) {
       this.#nextPlanAttempt += Math.min(this.#planAttempts, ATTEMPTS_PER_PLAN_MAX);
-      const backend = await DamagedBackend.open(this.#engine.path).catch(() => null);
+      const backend = await this.#engine.remains().catch(() => null);
       this.#plan = backend && (await Merge.plan(backend, pace).catch(() => null));
     }
-    await this.#plan?.gather(gathering);
-    return this.#plan?.isComplete === true || (await gathering.hasHealthyDonor());
+    await this.#plan?.gather(gathering, this.#options.index);
+    return this.#plan?.isComplete === true;
   }
 
   /** Go's etcd and earlier releases ignore requests for rows. */

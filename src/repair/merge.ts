@@ -10,6 +10,7 @@ import type { DamagedBackend, Remnant, Stretch } from '../storage/damaged-backen
 import { corrupt } from '../storage/errors.ts';
 import type { LostValue } from '../storage/view.ts';
 import { GATHERED_BYTES_MAX, type Gathering } from './gather.ts';
+import type { KeyIndex } from './lost-rows.ts';
 
 /** Limit: each gap keeps up to a few hundred records in memory. */
 const GAPS_MAX = 256;
@@ -24,6 +25,8 @@ export class Merge {
   /** By the start of their stretch. */
   readonly #missing = new Map<string, readonly Row[]>();
   #bytes = 0;
+  /** Rows from peers whose values could not be checked, for lack of a content sum. */
+  unchecked = 0;
 
   private constructor(backend: DamagedBackend, pace: () => Promise<void>) {
     this.#backend = backend;
@@ -58,13 +61,15 @@ export class Merge {
   }
 
   /** Asks the donors once for what is still lost. */
-  async gather(gathering: Gathering): Promise<void> {
+  async gather(gathering: Gathering, index: KeyIndex): Promise<void> {
     for (const { key, value } of await gathering.values(this.#lost)) this.#values.set(key, value);
     this.#lost = this.#lost.filter(({ key }) => !this.#values.has(key));
     for (const gap of this.#gaps) {
       if (this.#bytes > GATHERED_BYTES_MAX) break;
-      const rows = await gathering.missingRows(gap);
-      if (rows === null) continue;
+      const picked = await gathering.missingRows(gap, index);
+      if (picked === null) continue;
+      const { rows, match } = picked;
+      if (match !== 'same') this.unchecked += rows.length;
       this.#missing.set(gap.from, rows);
       for (const { key, value } of rows) this.#bytes += key.length + value.length;
     }

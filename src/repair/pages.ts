@@ -2,22 +2,22 @@
 
 import { type Engine, isDamage, type Row } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
-import { DamagedBackend } from '../storage/damaged-backend.ts';
+import type { DamagedBackend } from '../storage/damaged-backend.ts';
 import type { KeyRange } from '../storage/digests.ts';
-import { LevelEngine } from '../storage/level-engine.ts';
+import { isRepairable } from '../storage/repairable.ts';
 import { PAGE_BYTES, PAGE_ROWS, type Page } from './row-exchange.ts';
 
-/** Of a running member whose backend is in `path`. */
-export async function pageOfEngine(engine: Engine, path: string, range: KeyRange): Promise<Page> {
+/** Of a running member. */
+export async function pageOfEngine(engine: Engine, range: KeyRange): Promise<Page> {
   const [from, to] = [range.from as RowKey, range.to as RowKey];
   try {
     const rows = await engine.scan({ from, to, limit: PAGE_ROWS, bytesMax: PAGE_BYTES });
     const last = rows.at(-1);
-    const isDamaged = engine instanceof LevelEngine && engine.findings.length > 0;
+    const isDamaged = isRepairable(engine) && engine.findings.length > 0;
     return { rows, next: last === undefined ? null : `${last.key}\0`, isDamaged };
   } catch (error) {
-    if (!isDamage(error)) throw error;
-    return pageOfRemains(await DamagedBackend.open(path), range);
+    if (!isDamage(error) || !isRepairable(engine)) throw error;
+    return pageOfRemains(await engine.remains(), range);
   }
 }
 

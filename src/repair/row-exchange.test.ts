@@ -12,12 +12,16 @@ const [ASKER, DONOR] = [1n, 2n] as [MemberId, MemberId];
 const { signal } = new AbortController();
 
 /** Asks four times, every twenty seconds. Returns which requests got their page. */
-async function requestsTo(readMs: number): Promise<boolean[]> {
+async function requestsTo(
+  readMs: number,
+  connectedMs = Number.POSITIVE_INFINITY,
+): Promise<boolean[]> {
   const clock = new HandClock();
   const receivers = new Map<MemberId, (message: Message) => void>();
   const [asker] = [ASKER, DONOR].map((self) => {
     const peers = {
       start: ({ message }) => void receivers.set(self, message),
+      activeSinceMs: (_) => (clock.monotonic() < connectedMs ? 0 : null),
       send(messages) {
         for (const message of messages) receivers.get(message.to)?.(message);
       },
@@ -48,4 +52,8 @@ it('gets rows from a donor at once', async () => {
 
 it('waits longer for a donor whose responses come too late', async () => {
   expect(await requestsTo(10_000)).toEqual([false, false, true, true]);
+});
+
+it('stops waiting when the connection is lost', async () => {
+  expect(await requestsTo(2000, 20_500)).toEqual([true, false, false, false]);
 });

@@ -26,7 +26,7 @@ export interface Page {
 export interface Donors {
   /** Those that are connected. */
   active(): readonly MemberId[];
-  /** `null`: no response in time. */
+  /** `null`: no response in time, or the connection was lost. */
   ask(donor: MemberId, range: KeyRange, signal: AbortSignal): Promise<Page | null>;
 }
 
@@ -47,6 +47,7 @@ const HEADER_FIELDS = 5;
 /** Doubles with each response that comes too late: a damaged donor can take long for every page. */
 const RESPONSE_TIMEOUT_MS = 3000;
 const RESPONSE_TIMEOUT_MS_MAX = 60_000;
+const CONNECTION_CHECK_MS = 250;
 const LENGTH_BYTES = 4;
 
 export class RowExchange implements Donors {
@@ -86,17 +87,20 @@ export class RowExchange implements Donors {
     const name = JSON.stringify([String(donor), from, to]);
     const answered = new AbortController();
     let page: Page | null = null;
-    this.#waiting.set(name, (received) => {
+    const take = (received: Page): void => {
       page = received;
       answered.abort();
-    });
+    };
+    const { clock } = this.#options;
+    this.#waiting.set(name, take);
     this.#send(donor, [REQUEST, from, to]);
-    await pause(
-      this.#options.clock,
-      this.#timeoutMs(donor),
-      AbortSignal.any([signal, answered.signal]),
-    );
-    this.#waiting.delete(name);
+    const stopChecking = clock.every(CONNECTION_CHECK_MS, () => {
+      if (this.peers.activeSinceMs(donor) === null) answered.abort();
+    });
+    await pause(clock, this.#timeoutMs(donor), AbortSignal.any([signal, answered.signal]));
+    stopChecking();
+    // The next attempt may have asked the same by now.
+    if (this.#waiting.get(name) === take) this.#waiting.delete(name);
     signal.throwIfAborted();
     return page;
   }

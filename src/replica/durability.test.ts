@@ -6,6 +6,7 @@ import { must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import { keyFromText } from '../base/types.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
+import { storedPosition } from './position.ts';
 
 const SMALL = {
   ...{ raftLogBytesMax: 1_000_000, raftLogBytesAloneMax: 500_000 },
@@ -70,6 +71,25 @@ it('installs a state while rows are flushed, and starts on it again', async () =
   expect(lone.fatal).toEqual([]);
   await lone.close();
   await leader.close();
+});
+
+it('does not answer a request for a flush with one that began before it', async () => {
+  const lone = await LoneReplica.start();
+  const gate = new Gate();
+  const write = lone.engine.write.bind(lone.engine);
+  await lone.whileRunning(lone.replica.flush());
+  await lone.whileRunning(lone.put('first'));
+  lone.engine.write = (batch) => gate.pass().then(() => write(batch));
+  const first = lone.replica.flush();
+  await lone.whileRunning(lone.put('second'));
+  expect(gate.count).toBe(1);
+  const { applied } = lone.replica;
+  const flushed = lone.replica.flush().then(() => storedPosition((key) => lone.engine.get(key)));
+  await gate.openUntilQuiet();
+  await first;
+  expect((await flushed).index, 'the durable index after the second flush').toBe(applied);
+  lone.engine.write = write;
+  await lone.close();
 });
 
 it('ends a member at rest whose log could not write ahead', async () => {

@@ -29,6 +29,11 @@ import type { StateMachine } from './state-machine.ts';
 
 /** etcd: how long after a state was sent the entries behind it are kept. */
 const KEEP_LOG_MS = 30_000;
+/** After so many failures in a row, a member gets a snapshot only once per `RETRY_MS`. */
+const PROMPT_ATTEMPTS = 5;
+const RETRY_MS = 5000;
+/** A failure that long ago no longer counts. */
+const FORGET_MS = 60_000;
 
 export class Snapshots {
   readonly #options: BootstrapOptions;
@@ -37,6 +42,7 @@ export class Snapshots {
   readonly #stopping: AbortSignal;
   readonly #sending = new Set<MemberId>();
   readonly #underWay = new Set<Promise<void>>();
+  readonly #failures = new Map<MemberId, { readonly count: number; readonly atMs: number }>();
   #keepLogUntilMs = 0;
   #receiving = false;
   #incoming: IncomingState | null = null;
@@ -66,9 +72,21 @@ export class Snapshots {
     const { to } = message;
     if (this.#sending.has(to)) return null;
     if (this.#sending.size >= limits.statesSentMax) return Promise.resolve(false);
+    const { clock } = this.#options;
+    const nowMs = clock.monotonic();
+    for (const [id, { atMs }] of this.#failures)
+      if (nowMs - atMs > FORGET_MS) this.#failures.delete(id);
+    // Raft asks again with every heartbeat, and each attempt may read the whole backend.
+    const { count = 0, atMs = 0 } = this.#failures.get(to) ?? {};
+    if (count >= PROMPT_ATTEMPTS && nowMs - atMs < RETRY_MS) return Promise.resolve(false);
     this.#sending.add(to);
     const sent = this.#send(message).finally(() => this.#sending.delete(to));
-    this.#keep(sent);
+    this.#keep(
+      sent.then((isSent) => {
+        if (isSent) this.#failures.delete(to);
+        else this.#failures.set(to, { count: count + 1, atMs: clock.monotonic() });
+      }),
+    );
     return sent;
   }
 

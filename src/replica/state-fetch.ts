@@ -36,6 +36,8 @@ export interface FetchOptions extends Rebuilding {
   readonly recovered: Recovered;
   /** The least index that the state must have. The WAL knows that it is committed. */
   readonly index: Index;
+  /** The same for a snapshot. It is lower once an older one, which the WAL continues, has to do. */
+  readonly snapshotIndex: () => Index;
   readonly peers: Peers;
   /** The other members, as far as they are known by now. All other senders are ignored. */
   readonly members: ReadonlySet<MemberId>;
@@ -115,7 +117,8 @@ class StateFetch {
   }
 
   async #receive(message: SnapMessage, body: AsyncIterable<Uint8Array>): Promise<void> {
-    const { members, state, index, signal } = this.#options;
+    const { members, state, signal } = this.#options;
+    const index = this.#options.snapshotIndex();
     signal.throwIfAborted();
     if (this.#receiving !== null) throw new Error('another snapshot is being received');
     if (!members.has(message.from)) throw new Error('the sender is not a known member');
@@ -189,12 +192,12 @@ class StateFetch {
   }
 
   #request(): void {
-    const { peers, members, index } = this.#options;
+    const { peers, members, snapshotIndex } = this.#options;
     const active = [...members].filter((id) => peers.activeSinceMs(id) !== null);
     const donors = active.filter((id) => !this.#options.distrusted.has(id));
     const to = donors[this.#requests % donors.length];
     if (to === undefined || this.#receiving !== null) return;
-    peers.send([snapshotRequest(this.#raft.id, to, index)]);
+    peers.send([snapshotRequest(this.#raft.id, to, snapshotIndex())]);
     this.#requests++;
     if (this.#requests > ROUNDS * active.length * 2 ** this.#leaderChanges)
       this.#changeLeader(active);

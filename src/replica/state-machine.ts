@@ -104,6 +104,7 @@ export type StoreView = Pick<
   | 'visitRange'
   | 'compactionHashes'
   | 'copyIndex'
+  | 'isIndexed'
 >;
 /** Renewals change no lease but when it ends, which only the leader knows. */
 export type LessorView = Pick<

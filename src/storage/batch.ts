@@ -7,12 +7,12 @@ import { crc32c } from '../base/bytes.ts';
 import { limits } from '../base/limits.ts';
 import type { RowWrite } from '../base/ports.ts';
 import { breathe } from '../platform/clock.ts';
-import { isWriteOnce } from './digests.ts';
 import { type EngineError, isCorrupt } from './errors.ts';
 import type { Level, LevelBatch } from './level.ts';
 import { type Metadata, metadataChanges } from './metadata.ts';
 import {
   checksumOf,
+  contentOf,
   encodePointer,
   encodeRecord,
   isDisposable,
@@ -48,9 +48,9 @@ export class Batch {
   }
 
   async add(rows: Iterable<RowWrite>): Promise<void> {
-    for (const { key, value, hadLarge = true } of rows) {
+    for (const { key, value, hadLarge = true, checksum } of rows) {
       if (this.#mustWait()) await this.#wait();
-      const record = this.#set(key, value, hadLarge);
+      const record = this.#set(key, value, hadLarge ? undefined : checksum);
       if (hadLarge) this.#written.set(key, record);
     }
   }
@@ -70,7 +70,7 @@ export class Batch {
         const pointer = record === null ? null : pointerOf(record);
         if (pointer?.file === file.number) {
           this.#written.set(key, record);
-          this.#written.set(key, this.#set(key, await reader.value(pointer), true));
+          this.#written.set(key, this.#set(key, await reader.value(pointer)));
         }
         key = null;
       }
@@ -97,12 +97,13 @@ export class Batch {
     await this.#metadata.values.removeUnused();
   }
 
-  #set(key: string, value: Uint8Array | null, hadLarge: boolean): Buffer | null {
+  /** `deleted`: the checksum of the small record that is deleted, if it is known. */
+  #set(key: string, value: Uint8Array | null, deleted?: number): Buffer | null {
     const { digests, values } = this.#metadata;
     const stored = storedKey(key);
     const keySum = crc32c(stored);
     this.#work += 1 + ((value?.length ?? 0) >>> 10);
-    if (value === null && !hadLarge && isWriteOnce(key)) digests.remove(key, keySum, 0);
+    if (deleted !== undefined) digests.remove(key, keySum, deleted, deleted);
     else if (digests.mayHave(key)) this.#release(key, stored, keySum);
     if (value === null) {
       this.#chain.del(stored);
@@ -116,7 +117,7 @@ export class Batch {
             Buffer.concat([outlineOf(key, value), encodePointer(values.append(stored, value))]),
             POINTER,
           );
-    digests.add(key, keySum, checksumOf(record));
+    digests.add(key, keySum, record);
     this.#chain.put(stored, record);
     return record;
   }
@@ -127,7 +128,7 @@ export class Batch {
     if (record === null) return;
     const pointer = pointerOf(record);
     if (pointer !== null) this.#metadata.values.release(stored, pointer);
-    this.#metadata.digests.remove(key, keySum, checksumOf(record));
+    this.#metadata.digests.remove(key, keySum, checksumOf(record), contentOf(keySum, record));
   }
 
   #current(key: string, stored: Buffer, keySum: number): Buffer | null {

@@ -8,7 +8,6 @@ import { Digests } from './digests.ts';
 import { makeDatabase } from './level-writer.ts';
 import { type Metadata, metadataChanges } from './metadata.ts';
 import {
-  checksumOf,
   encodePointer,
   INLINE,
   Keys,
@@ -43,6 +42,7 @@ async function* allRecords(source: RowSource, metadata: Metadata): AsyncGenerato
     value === null ? [] : [{ key: key.toString('latin1'), value }],
   );
   records.push({ key: Keys.BATCH, value: encodeBatchNumber(0) });
+  records.sort((a, b) => (a.key < b.key ? -1 : 1));
   yield PackedRows.of({ from: '', to: '' }, records);
 }
 
@@ -79,7 +79,7 @@ function recordsOf(rows: PackedRows, { digests, values }: Metadata): PackedRows 
     }
     bounds[2 * row + 1] = start;
     bounds[2 * row + 2] = at;
-    digests.add(key, keySum, checksumOf(bytes, at));
+    digests.add(key, keySum, bytes, at);
   }
   return new PackedRows(Keys.ROW + rows.prefix, bytes, bounds);
 }

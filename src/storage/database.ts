@@ -16,13 +16,21 @@ import type {
   EngineSnapshot,
   Row,
   RowRange,
+  RowSummary,
   RowWrite,
   WalkRange,
 } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 import { breathe } from '../platform/clock.ts';
 import { Batch } from './batch.ts';
-import { DIGEST_ROWS, DigestCheck, Digests, isWriteOnce, type KeyRange } from './digests.ts';
+import {
+  DIGEST_ROWS,
+  type Digest,
+  DigestCheck,
+  Digests,
+  isWriteOnce,
+  type KeyRange,
+} from './digests.ts';
 import { EngineError, engineError, isCorrupt } from './errors.ts';
 import { hasSpace } from './files.ts';
 import { COMPACTION_BYTES_MAX, Level, type LevelOptions } from './level.ts';
@@ -30,7 +38,7 @@ import { readManifest } from './level-files.ts';
 import { type Metadata, readMetadata } from './metadata.ts';
 import { ReadAhead } from './read-ahead.ts';
 import {
-  checksumOf,
+  contentOf,
   isDisposable,
   type Pointer,
   payloadOf,
@@ -137,14 +145,16 @@ export class Database implements DurableRows {
     }
   }
 
-  valueBytes(key: RowKey): number | null {
+  describe(key: RowKey): RowSummary | null {
     if (this.#isRetired) return null;
     try {
       const stored = storedKey(key);
       const record = this.#level.get(stored);
       if (record === undefined) return null;
-      verifyRecord(this.path, crc32c(stored), record);
-      return (pointerOf(record) ?? payloadOf(record)).length;
+      const keySum = crc32c(stored);
+      verifyRecord(this.path, keySum, record);
+      const bytes = (pointerOf(record) ?? payloadOf(record)).length;
+      return { bytes, checksum: contentOf(keySum, record) };
     } catch (error) {
       throw this.#report(error);
     }
@@ -223,7 +233,8 @@ export class Database implements DurableRows {
   }
 
   async #scan(range: RowRange): Promise<readonly Row[]> {
-    await this.#splitFirstDigest(range);
+    // Keys that do not arrive in order grow one digest, which every page would read in full.
+    await this.#renewDigest(range.from, ({ count }) => count > 2 * DIGEST_ROWS);
     const { limit, bytesMax = Number.POSITIVE_INFINITY } = range;
     const rows: { readonly key: RowKey; value: Buffer }[] = [];
     let bytes = 0;
@@ -240,17 +251,35 @@ export class Database implements DurableRows {
     return rows;
   }
 
-  /** Keys that do not arrive in order grow one digest, which every page would read in full. */
-  async #splitFirstDigest({ from }: KeyRange): Promise<void> {
+  /** Computes the digest that covers a key anew, in parts. Resolves with the bytes read. */
+  async #renewDigest(from: string, isDue: (digest: Digest) => boolean): Promise<number> {
     const { digests } = this.#metadata;
     const [digest] = digests.within({ from, to: `${from}\0` });
-    if (digest === undefined || digest.count <= 2 * DIGEST_ROWS) return;
+    if (digest === undefined || !isDue(digest)) return 0;
     const parts = new Digests();
+    let bytes = 0;
     await this.#visit({ from: digest.from, to: `${digest.last}\0` }, (key, record) => {
-      parts.add(key, crc32c(storedKey(key)), checksumOf(record));
+      parts.add(key, crc32c(storedKey(key)), record);
+      bytes += key.length + record.length;
       return true;
     });
     digests.split(digest, parts);
+    return bytes;
+  }
+
+  /** Adds the content sums that an earlier release did not write. */
+  async completeDigests(pace: Pace): Promise<void> {
+    const isDue = ({ content }: Digest): boolean => content === null;
+    const due = this.#metadata.digests.list.filter(isDue);
+    if (due.length === 0) return;
+    const endReading = this.#beginReading();
+    try {
+      for (const { from } of due)
+        await pace(await this.#inTurn(() => this.#renewDigest(from, isDue)));
+      await this.#commit(() => {});
+    } finally {
+      endReading();
+    }
   }
 
   /** Resolves once the digests have confirmed the visited records. */

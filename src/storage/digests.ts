@@ -6,14 +6,19 @@
  * and the sum of their checksums, and is written in the same batch as they are. Readers always
  * cover whole ranges and compare.
  *
- * Rows of bucket `key` never change, so the checksum of their key stands for them. A compaction can
- * then delete them without reading them again.
+ * Rows of bucket `key` never change, so in that sum the checksum of their key stands for them. It
+ * says nothing of a value that comes from elsewhere. For that, a digest also has a content sum.
  */
 
 import { must } from '../base/assert.ts';
 import { buckets } from '../base/buckets.ts';
+import { crc32c } from '../base/bytes.ts';
+import { limits } from '../base/limits.ts';
+import type { Row } from '../base/ports.ts';
+import { mixed } from '../base/write-sums.ts';
 import { corrupt } from './errors.ts';
-import { latin1 } from './record.ts';
+import { checksumOf, contentOf, INLINE, latin1, storedKey } from './record.ts';
+import { valueChecksum } from './value-reader.ts';
 
 /** A range takes no further rows at its end once it has this many. */
 export const DIGEST_ROWS = 512;
@@ -27,6 +32,14 @@ export interface Digest {
   count: number;
   /** Modulo 2^32. */
   sum: number;
+  /** Covers keys and values. `null` if a release up to 0.4.0 was the last to change the range. */
+  content: number | null;
+}
+
+/** What one row adds to its digest. */
+export interface Share {
+  readonly sum: number;
+  readonly content: number;
 }
 
 export interface KeyRange {
@@ -38,6 +51,48 @@ export function isWriteOnce(key: string): boolean {
   return key.charCodeAt(0) === KEY_BUCKET;
 }
 
+const INLINE_KIND = Uint8Array.of(INLINE);
+
+/** `contentOf` the record that a row has, or would have. */
+export function contentOfValue(keySum: number, value: Uint8Array): number {
+  if (value.length >= limits.largeValueBytesMin) return keySum ^ valueChecksum(value);
+  return crc32c(INLINE_KIND, crc32c(value, keySum)) | 0;
+}
+
+/** Outside bucket `key`, the `sum` of a large value depends on its place, and is wrong here. */
+export function shareOfRow({ key, value }: Row): Share {
+  const keySum = crc32c(storedKey(key));
+  const content = contentOfValue(keySum, value);
+  return { sum: isWriteOnce(key) ? keySum : content, content: mixed(content) };
+}
+
+export function shareOfRecord({
+  key,
+  record,
+}: {
+  readonly key: string;
+  readonly record: Buffer;
+}): Share {
+  const keySum = crc32c(storedKey(key));
+  const sum = isWriteOnce(key) ? keySum : checksumOf(record);
+  return { sum, content: mixed(contentOf(keySum, record)) };
+}
+
+/** `same keys`: the digest has no content sum, so the values cannot be checked. */
+export type Match = 'same' | 'same keys' | 'other values' | 'other rows';
+
+export function compareWith(digest: Digest, shares: readonly Share[]): Match {
+  if (shares.length !== digest.count) return 'other rows';
+  const hasSum = shares.reduce((all, { sum }) => (all + sum) >>> 0, 0) === digest.sum;
+  const hasContent = shares.reduce((all, { content }) => (all + content) | 0, 0) === digest.content;
+  if (!isWriteOnce(digest.from)) {
+    return (digest.content === null ? hasSum : hasContent) ? 'same' : 'other rows';
+  }
+  if (!hasSum) return 'other rows';
+  if (digest.content === null) return 'same keys';
+  return hasContent ? 'same' : 'other values';
+}
+
 export class Digests {
   readonly #list: Digest[];
   /** Not stored yet, by `from`; `null` for one that was removed. */
@@ -46,7 +101,9 @@ export class Digests {
   /** The position that the last search found. */
   #recent = 0;
 
-  constructor(list: Digest[] = []) {
+  /** `removed`: ranges that no longer exist, of which something is still stored. */
+  constructor(list: Digest[] = [], removed: Iterable<string> = []) {
+    for (const from of removed) this.#changed.set(from, null);
     this.#list = list;
     for (const { sum } of list) this.#total = (this.#total + sum) >>> 0;
   }
@@ -70,25 +127,28 @@ export class Digests {
     return digest !== undefined && key <= digest.last;
   }
 
-  add(key: string, keySum: number, checksum: number): void {
+  /** The row's record ends at `end`. */
+  add(key: string, keySum: number, bytes: Buffer, end: number = bytes.length): void {
     const at = this.#indexOf(key);
     let digest = this.#list[at];
     const isFirst = digest?.from.charCodeAt(0) !== key.charCodeAt(0);
     if (digest === undefined || isFirst || (digest.count >= DIGEST_ROWS && key > digest.last)) {
-      digest = { from: isFirst ? key.slice(0, 1) : key, last: key, count: 0, sum: 0 };
+      digest = { from: isFirst ? key.slice(0, 1) : key, last: key, count: 0, sum: 0, content: 0 };
       this.#list.splice(at + 1, 0, digest);
     }
     if (key > digest.last) digest.last = key;
-    this.#change(digest, 1, isWriteOnce(key) ? keySum : checksum);
+    const sum = isWriteOnce(key) ? keySum : checksumOf(bytes, end);
+    this.#change(digest, 1, sum, mixed(contentOf(keySum, bytes, end)));
   }
 
-  remove(key: string, keySum: number, checksum: number): void {
+  remove(key: string, keySum: number, checksum: number, content: number): void {
     const digest = must(this.#list[this.#indexOf(key)], 'a row has a digest');
-    this.#change(digest, -1, -(isWriteOnce(key) ? keySum : checksum));
+    this.#change(digest, -1, -(isWriteOnce(key) ? keySum : checksum), -mixed(content));
   }
 
-  #change(digest: Digest, rows: number, sum: number): void {
+  #change(digest: Digest, rows: number, sum: number, content: number): void {
     digest.count += rows;
+    digest.content = digest.count === 0 ? 0 : added(digest.content, content);
     digest.sum = (digest.sum + sum) >>> 0;
     this.#total = (this.#total + sum) >>> 0;
     this.#changed.set(digest.from, digest);
@@ -101,7 +161,7 @@ export class Digests {
     return this.#list.slice(start, this.#list[last]?.from === to ? last : last + 1);
   }
 
-  /** Replaces a digest by smaller ones of the same rows. */
+  /** Replaces a digest by one or more new ones of the same rows. */
   split(digest: Digest, parts: Digests): void {
     const list = parts.#list.map((part, i) => (i === 0 ? { ...part, from: digest.from } : part));
     this.#list.splice(this.#indexOf(digest.from), 1, ...list);
@@ -117,6 +177,7 @@ export class Digests {
       if (digest.count > 0 && before.count + digest.count > DIGEST_ROWS) continue;
       before.count += digest.count;
       before.sum = (before.sum + digest.sum) >>> 0;
+      before.content = added(before.content, digest.content);
       before.last = digest.last;
       this.#list.splice(at, 1);
       this.#changed.set(before.from, before).set(from, null);
@@ -145,6 +206,10 @@ export class Digests {
     this.#recent = Math.max(0, low - 1);
     return low - 1;
   }
+}
+
+function added(a: number | null, b: number | null): number | null {
+  return a === null || b === null ? null : (a + b) | 0;
 }
 
 /** Compares the rows that a reader finds with their digests. */
@@ -196,7 +261,20 @@ export function encodeDigest({ last, count, sum }: Digest): Buffer {
   return bytes;
 }
 
-export function decodeDigest(from: string, bytes: Buffer): Digest {
+/**
+ * The content sum is a record of its own, which releases up to 0.4.0 ignore. It repeats its digest,
+ * so that it stops counting if such a release changes the range.
+ */
+export function encodeContent(digest: Digest): Buffer | null {
+  if (digest.content === null) return null;
+  const bytes = Buffer.concat([Buffer.alloc(4), encodeDigest(digest)]);
+  bytes.writeInt32LE(digest.content);
+  return bytes;
+}
+
+export function decodeDigest(from: string, bytes: Buffer, contentBytes?: Buffer): Digest {
   const last = bytes.toString('latin1', 8);
-  return { from, last, count: bytes.readInt32LE(0), sum: bytes.readUInt32LE(4) };
+  const count = bytes.readInt32LE(0);
+  const stored = contentBytes?.subarray(4).equals(bytes) ? contentBytes.readInt32LE(0) : null;
+  return { from, last, count, sum: bytes.readUInt32LE(4), content: count === 0 ? 0 : stored };
 }

@@ -6,15 +6,16 @@
 import { resolve } from 'node:path';
 import { assert } from '../base/assert.ts';
 import type {
-  Engine,
   EngineSnapshot,
   Replacement,
   Row,
   RowRange,
+  RowSummary,
   RowWrite,
 } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 import type { RowSource } from './bulk-load.ts';
+import { DamagedBackend } from './damaged-backend.ts';
 import type { Database } from './database.ts';
 import { type EngineError, engineError, isCorrupt } from './errors.ts';
 import { readGeneration, removeGeneration, switchGeneration } from './format.ts';
@@ -24,6 +25,7 @@ import {
   type GenerationOptions,
   openCurrent,
 } from './generations.ts';
+import type { RepairableEngine } from './repairable.ts';
 import type { LostValue, OnLost, Pace, ViewFiles } from './view.ts';
 
 export { hasDatabase } from './format.ts';
@@ -40,7 +42,7 @@ type Options = LevelEngineOptions &
 /** Limit: different findings of damage that are remembered. */
 const FINDINGS_MAX = 1000;
 
-export class LevelEngine implements Engine {
+export class LevelEngine implements RepairableEngine {
   readonly #path: string;
   readonly #options: Options;
   #current: Generation;
@@ -88,8 +90,8 @@ export class LevelEngine implements Engine {
     return this.#current.database.readAhead(key);
   }
 
-  valueBytes(key: RowKey): number | null {
-    return this.#current.database.valueBytes(key);
+  describe(key: RowKey): RowSummary | null {
+    return this.#current.database.describe(key);
   }
 
   async write(batch: Iterable<RowWrite>): Promise<void> {
@@ -110,13 +112,16 @@ export class LevelEngine implements Engine {
     return this.#current.database.withView(read);
   }
 
-  /** Verifies everything on disk. Rejects with the damage, or with what `pace` rejects with. */
   async scrub(pace: Pace, onLost?: OnLost): Promise<void> {
     await this.#current.database.scrub(pace, onLost);
     await readGeneration(this.#path).catch((error: unknown) => {
       if (isCorrupt(error)) this.#options.onDamage(error);
       throw error;
     });
+  }
+
+  completeDigests(pace: Pace): Promise<void> {
+    return this.#current.database.completeDigests(pace);
   }
 
   stillLost(lost: readonly LostValue[]): Promise<readonly LostValue[]> {
@@ -128,11 +133,10 @@ export class LevelEngine implements Engine {
     await this.#current.database.replaceValues(rows);
   }
 
-  get path(): string {
-    return this.#path;
+  remains(): Promise<DamagedBackend | null> {
+    return DamagedBackend.open(this.#path);
   }
 
-  /** The different kinds of damage that reads have met since `forgetDamage`. */
   get findings(): readonly EngineError[] {
     return [...this.#options.findings.values()];
   }
@@ -160,7 +164,7 @@ export class LevelEngine implements Engine {
     return {
       get: (key) => database.get(key),
       readAhead: (key) => database.readAhead(key),
-      valueBytes: (key) => database.valueBytes(key),
+      describe: (key) => database.describe(key),
       write: (batch) => database.write(batch),
       scan: (range) => database.scan(range),
       snapshot: () => database.snapshot(),

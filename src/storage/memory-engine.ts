@@ -71,6 +71,12 @@ export class MemoryEngine implements Engine {
     return new MemoryEngine(options, this.#storage);
   }
 
+  /** Of the durable rows in a range, also after the engine was closed. */
+  keysIn(range: Pick<RowRange, 'from' | 'to'>): readonly RowKey[] {
+    const limit = Number.POSITIVE_INFINITY;
+    return scanChunks(this.#storage.chunks, { ...range, limit }).map(({ key }) => key);
+  }
+
   /** Another engine with the rows that are durable now. */
   copy(): MemoryEngine {
     return new MemoryEngine({}, { ...this.#storage });

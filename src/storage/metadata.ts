@@ -4,7 +4,7 @@
  */
 
 import { crc32c } from '../base/bytes.ts';
-import { type Digest, Digests, decodeDigest, encodeDigest } from './digests.ts';
+import { Digests, decodeDigest, encodeContent, encodeDigest } from './digests.ts';
 import { corrupt } from './errors.ts';
 import type { Level } from './level.ts';
 import { encodeRecord, Keys, latin1, payloadOf, verifyRecord } from './record.ts';
@@ -15,24 +15,45 @@ export interface Metadata {
   readonly values: ValueFiles;
 }
 
+/** A LevelDB key and its record. */
+export type StoredRecord = readonly [key: string, record: Buffer];
+
 interface Head extends ValueFilesState {
   readonly total: number;
 }
 
 export async function readMetadata(level: Level, syncs: boolean): Promise<Metadata> {
-  const list: Digest[] = [];
-  let head: Head | null = null;
-  for await (const entries of level.entries(latin1(Keys.DIGEST), latin1(Keys.BATCH))) {
+  const records: StoredRecord[] = [];
+  for await (const entries of level.entries(latin1(Keys.DIGEST), latin1(Keys.END))) {
     for (const [key, record] of entries) {
-      verifyRecord(level.path, crc32c(key), record);
       const name = key.toString('latin1');
-      if (name === Keys.HEAD) head = JSON.parse(payloadOf(record).toString());
-      else list.push(decodeDigest(name.slice(1), payloadOf(record)));
+      if (name === Keys.BATCH) continue;
+      verifyRecord(level.path, crc32c(key), record);
+      records.push([name, record]);
     }
   }
-  const digests = new Digests(list);
-  if (head?.total !== digests.total) throw corrupt(level.path, 'a digest is missing or outdated');
-  return { digests, values: new ValueFiles(level.path, syncs, head) };
+  const parsed = parseMetadata(records);
+  if (parsed === null) throw corrupt(level.path, 'a digest is missing or outdated');
+  return { digests: parsed.digests, values: new ValueFiles(level.path, syncs, parsed.head) };
+}
+
+/** Of intact records in key order. `null` if a digest is missing or outdated. */
+export function parseMetadata(
+  records: readonly StoredRecord[],
+): { readonly digests: Digests; readonly head: Head } | null {
+  const under = (prefix: string): Map<string, Buffer> =>
+    new Map(
+      records
+        .filter(([key]) => key.startsWith(prefix))
+        .map(([key, record]) => [key.slice(prefix.length), payloadOf(record)]),
+    );
+  const [stored, contents] = [under(Keys.DIGEST), under(Keys.CONTENT)];
+  const digests = new Digests(
+    [...stored].map(([from, bytes]) => decodeDigest(from, bytes, contents.get(from))),
+    [...contents.keys()].filter((from) => !stored.has(from)),
+  );
+  const head: Head | null = JSON.parse(under(Keys.HEAD).get('')?.toString() ?? 'null');
+  return head?.total === digests.total ? { digests, head } : null;
 }
 
 /** LevelDB keys and their records; `null` deletes one. */
@@ -41,10 +62,14 @@ export function* metadataChanges({
   values,
 }: Metadata): Generator<readonly [Buffer, Buffer | null]> {
   for (const [from, digest] of digests.takeChanges()) {
-    const key = latin1(Keys.DIGEST + from);
-    yield [key, digest === null ? null : encodeRecord(crc32c(key), encodeDigest(digest))];
+    yield change(Keys.DIGEST + from, digest && encodeDigest(digest));
+    yield change(Keys.CONTENT + from, digest && encodeContent(digest));
   }
   const head: Head = { total: digests.total, ...values.state };
-  const key = latin1(Keys.HEAD);
-  yield [key, encodeRecord(crc32c(key), Buffer.from(JSON.stringify(head)))];
+  yield change(Keys.HEAD, Buffer.from(JSON.stringify(head)));
+}
+
+function change(name: string, payload: Buffer | null): readonly [Buffer, Buffer | null] {
+  const key = latin1(name);
+  return [key, payload && encodeRecord(crc32c(key), payload)];
 }

@@ -19,6 +19,8 @@ export const Keys = {
   DIGEST: '\x02',
   HEAD: '\x03',
   BATCH: '\x04',
+  /** Releases up to 0.4.0 do not read these. */
+  CONTENT: '\x04c',
   END: '\x05',
 } as const;
 
@@ -92,6 +94,14 @@ export function isIntact(keySum: number, record: Buffer): boolean {
 
 export function checksumOf(bytes: Buffer, end: number = bytes.length): number {
   return bytes.readUInt32LE(end - CHECKSUM_BYTES);
+}
+
+/** A checksum of a row's key and value that is the same on every member, wherever the value is. */
+export function contentOf(keySum: number, bytes: Buffer, end: number = bytes.length): number {
+  const kindAt = end - TRAILER_BYTES;
+  return bytes[kindAt] === POINTER
+    ? keySum ^ bytes.readInt32LE(kindAt - CHECKSUM_BYTES)
+    : bytes.readInt32LE(kindAt + 1);
 }
 
 export function payloadOf(record: Buffer): Buffer {

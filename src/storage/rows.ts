@@ -25,10 +25,20 @@ import {
 import { crc32c } from '../base/bytes.ts';
 import { limits } from '../base/limits.ts';
 import { PackedRows } from '../base/packed-rows.ts';
-import type { DurableRows, Row, RowRange, RowWrite, StagedRows, WalkRange } from '../base/ports.ts';
+import type {
+  DurableRows,
+  Row,
+  RowRange,
+  RowSummary,
+  RowWrite,
+  StagedRows,
+  WalkRange,
+} from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 import { partOf, WriteSums } from '../base/write-sums.ts';
+import { contentOfValue } from './digests.ts';
 import { lowest } from './level-tables.ts';
+import { storedKey } from './record.ts';
 import { RowCache, rowCacheBytes } from './row-cache.ts';
 import { checksumOnce } from './value-reader.ts';
 
@@ -56,6 +66,8 @@ class Staged {
   readonly #others = new Map<RowKey, Uint8Array | null>();
   /** Of the others, rows of which the engine may hold a large value. */
   readonly #large = new Set<RowKey>();
+  /** Of deleted rows of the append-only bucket. */
+  readonly checksums = new Map<RowKey, number>();
 
   get size(): number {
     return this.#addedKeys.length + this.#others.size;
@@ -101,9 +113,16 @@ class Staged {
     for (let at = 0; at < this.#addedKeys.length; at++) {
       const value = this.#addedValues[at] ?? null;
       // A row that was added and deleted again never reached the engine, which has to look it up.
-      yield { key: this.#addedKeys[at] as RowKey, value, hadLarge: value === null };
+      yield {
+        key: this.#addedKeys[at] as RowKey,
+        value,
+        hadLarge: value === null,
+        checksum: undefined,
+      };
     }
-    for (const [key, value] of this.#others) yield { key, value, hadLarge: this.#large.has(key) };
+    for (const [key, value] of this.#others) {
+      yield { key, value, hadLarge: this.#large.has(key), checksum: this.checksums.get(key) };
+    }
   }
 
   /** Rows of a range, in no order. Of the added ones only so many as hold the first `limit`. */
@@ -231,22 +250,30 @@ export class RowTable implements StagedRows {
   }
 
   /**
-   * Deletes a row; a missing one is not an error. `valueBytes`, the size of the value for a caller
+   * Deletes a row; a missing one is not an error. `known`, the value or its size from a caller
    * that has just read the row, saves looking for it; such a caller must be sure that it exists.
    */
-  delete(key: RowKey, valueBytes?: number): void {
-    const bytes = valueBytes ?? this.#valueBytes(key);
-    if (bytes === null) return;
+  delete(key: RowKey, known?: Uint8Array | number): void {
+    const former = typeof known === 'number' ? { bytes: known } : this.#describe(key, known);
+    if (former === null) return;
+    const { bytes, checksum }: RowSummary = former;
     this.#liveBytes -= key.length + bytes;
     this.#liveRows--;
     this.#stage(key, null, bytes);
+    // In other buckets, the engine may hold an older value than this one.
+    if (checksum !== undefined && key.charCodeAt(0) === this.#appendOnly) {
+      this.#staged.checksums.set(key, checksum);
+    }
   }
 
-  #valueBytes(key: RowKey): number | null {
-    const held = this.#inMemory(key);
-    if (held !== undefined) return held?.length ?? null;
-    if (this.#engine.valueBytes !== undefined) return this.#engine.valueBytes(key);
-    return this.#engine.get(key)?.length ?? null;
+  #describe(key: RowKey, held = this.#inMemory(key)): RowSummary | null {
+    const engine = this.#engine;
+    if (held === undefined && engine.describe !== undefined) return engine.describe(key);
+    const value = held === undefined ? engine.get(key) : held;
+    if (value === null) return null;
+    const bytes = value.length;
+    if (engine.describe === undefined || bytes >= limits.largeValueBytesMin) return { bytes };
+    return { bytes, checksum: contentOfValue(crc32c(storedKey(key)), value) };
   }
 
   scan(range: RowRange): Promise<readonly Row[]> {
@@ -331,7 +358,8 @@ export class RowTable implements StagedRows {
       yield row;
     }
     // One shape for all rows keeps the engine's loop optimized.
-    for (const { key, value, hadLarge = true } of own) yield { key, value, hadLarge };
+    for (const { key, value, hadLarge = true } of own)
+      yield { key, value, hadLarge, checksum: undefined };
   }
 
   over(engine: DurableRows): Promise<RowTable> {

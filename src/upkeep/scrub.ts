@@ -10,7 +10,7 @@ import type { Log } from '../log/log.ts';
 import type { RepairMetrics } from '../metrics/repair-families.ts';
 import type { Replica } from '../replica/replica.ts';
 import { isCorrupt } from '../storage/errors.ts';
-import type { LevelEngine } from '../storage/level-engine.ts';
+import type { RepairableEngine } from '../storage/repairable.ts';
 import { scanSegment } from '../wal/scan.ts';
 import { WalCorruptError } from '../wal/segment.ts';
 
@@ -18,7 +18,7 @@ interface ScrubOptions {
   readonly config: Settings;
   readonly clock: Clock;
   readonly disk: Disk;
-  readonly engine: LevelEngine;
+  readonly engine: RepairableEngine;
   readonly replica: Replica;
   readonly log: Log;
   readonly metrics: RepairMetrics;
@@ -39,6 +39,7 @@ export function createScrub(options: ScrubOptions): Periodic {
       const pace = pacer(options, signal);
       try {
         await engine.scrub(pace);
+        await engine.completeDigests?.(pace);
         await scrubWal(options, retired, pace);
         metrics.lastScrub.set(clock.now() / 1000);
       } catch (error) {

@@ -57,7 +57,10 @@ async function request(machine: Sandbox, method: string, body: object): Promise<
   }
 }
 
-describe.each(RELEASES)('from %s', (commit) => {
+// A package cannot be upgraded to its own version.
+const EARLIER = RELEASES.filter((commit) => commit !== '6dedf14' || manifest.version !== '0.4.0');
+
+describe.each(EARLIER)('from %s', (commit) => {
   it.each(Object.entries(MANAGERS))('the %s keeps data and settings', async (kind, manager) => {
     const machine = await Sandbox.open(await mkdtemp(join(folder, 'machine-')));
     onTestFinished(() => machine.close());
@@ -71,7 +74,7 @@ describe.each(RELEASES)('from %s', (commit) => {
       ${RPM} --initdb`);
 
     await install(await packagesOf(commit));
-    expect(await machine.sh(manager.version)).toMatch(/\+node0\.1\.0-1$/);
+    expect(await machine.sh(manager.version)).toMatch(/\+node0\.[14]\.0-1$/);
     await machine.sh(`echo '# mine' >>${CONFIG}`);
     await request(machine, 'put', { key: 'aw==', value: 'dg==' });
 

@@ -3,7 +3,7 @@
 import { appendFile, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { it } from 'vitest';
-import { builtRelease, RELEASES } from '../support/releases.mjs';
+import { builtRelease } from '../support/releases.mjs';
 import { CONTRADICTIONS } from './contradictions.ts';
 import { breaks, EXCEPTIONS } from './exceptions.ts';
 import { compile, projectOf, runExamples, runTests } from './project.ts';
@@ -37,8 +37,10 @@ const SUITES = {
   eefdbee: { files: THIRD, tests: 271, programs: 4 },
 };
 
+const COMMITS = Object.keys(SUITES) as (keyof typeof SUITES)[];
+
 // Concurrent, because the tests spend much of their time waiting.
-it.concurrent.for(RELEASES)('keeps the programs of %s', TIMEOUT, async (commit, { expect }) => {
+it.concurrent.for(COMMITS)('keeps the programs of %s', TIMEOUT, async (commit, { expect }) => {
   const { files, ...counts } = SUITES[commit];
   await using project = await projectOf(commit);
   const compiled = await compile(project, files);

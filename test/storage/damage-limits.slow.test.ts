@@ -1,6 +1,5 @@
 // Damage costs only what was damaged: members keep serving the rest, and heal from each other.
 // HEAL_SEEDS is the number of random cases for three members.
-import { createHash } from 'node:crypto';
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterEach, describe, expect, it, vi } from 'vitest';
@@ -12,7 +11,17 @@ import { LevelEngine } from '../../src/storage/level-engine.ts';
 import { flipBit } from '../support/damage.ts';
 import { DAMAGES, KINDS, pick } from './damages.ts';
 import { tool } from './member.ts';
-import { cluster, FROM_PEER, type Node, newNodes, remove, restore, SCRUB } from './nodes.ts';
+import {
+  cluster,
+  damage,
+  FROM_PEER,
+  type Node,
+  newNodes,
+  remove,
+  restore,
+  SCRUB,
+  text,
+} from './nodes.ts';
 import { filesIn } from './rows.ts';
 
 const SEEDS = Number(process.env['HEAL_SEEDS'] ?? 3);
@@ -21,12 +30,6 @@ const CORRUPT = 2;
 
 afterEach(() => void vi.restoreAllMocks());
 
-/** Text that does not compress, so that a file holds it verbatim. */
-const text = (seed: string, bytes: number) =>
-  createHash('shake128', { outputLength: (bytes * 3) / 4 })
-    .update(seed)
-    .digest('base64');
-
 /** Every tenth is large. */
 const PAIRS = Array.from({ length: 1200 }, (_, i): [string, string] => [
   `key${1000 + i}`,
@@ -34,12 +37,6 @@ const PAIRS = Array.from({ length: 1200 }, (_, i): [string, string] => [
 ]);
 const putAll = (client: EtcdClient, pairs = PAIRS) =>
   Promise.all(pairs.map(([key, value]) => client.put(key, value)));
-
-/** Two bits, because a member corrects one in a table by itself. */
-function damage(node: Node, value: string): void {
-  expect(flipBit(node.db, value.slice(20, 44))).not.toBeNull();
-  expect(flipBit(node.db, value.slice(21, 44))).not.toBeNull();
-}
 
 async function valuesAt({ etcd }: Node): Promise<unknown> {
   const { kvs } = await etcd.client.rpc.range({ key: 'key', rangeEnd: 'kez' });

@@ -6,6 +6,7 @@ import { onTestFinished } from 'vitest';
 import { type CallOptions, connect, type EtcdClient } from '../../src/index.ts';
 import { freePort } from '../support/ports.ts';
 import { Program } from '../support/program.ts';
+import type { Node } from './nodes.ts';
 import { noise } from './rows.ts';
 
 export const PROJECT = join(import.meta.dirname, '../..');
@@ -25,6 +26,17 @@ export async function spawnMember(dataDir: string, checkout = PROJECT, flags: st
   ]);
   onTestFinished(() => program.close());
   return { url, program };
+}
+
+/** A member of a cluster whose directory has been restored. */
+export function spawnNode({ name, dataDir, url, peerUrl }: Node, checkout = PROJECT): Program {
+  const program = new Program([
+    ...[process.execPath, join(checkout, 'dist/etcd.js'), '--name', name, '--data-dir', dataDir],
+    ...['--listen-client-urls', url, '--advertise-client-urls', url],
+    ...['--listen-peer-urls', peerUrl, '--initial-advertise-peer-urls', peerUrl],
+  ]);
+  onTestFinished(() => program.close());
+  return program;
 }
 
 export async function startMember(...args: Parameters<typeof spawnMember>) {

@@ -11,6 +11,7 @@ import { etcdutl } from '../../src/etcdutl/commands.ts';
 import { type Etcd, type EtcdClient, type EtcdOptions, startEtcd } from '../../src/index.ts';
 import { flipBit, largeValue } from '../support/damage.ts';
 import { freePort } from '../support/ports.ts';
+import { noise } from './rows.ts';
 
 export const VALUE = largeValue();
 export const SCRUB = { extScrubInterval: 100 };
@@ -150,6 +151,11 @@ export async function restore(
   const dataDir = join(root, 'origin');
   const origin = await startEtcd({ dataDir });
   await write(origin.client).finally(() => origin.close());
+  await restoreFrom(dataDir, nodes);
+}
+
+/** From a snapshot file or a data directory. */
+export async function restoreFrom(source: string, nodes: readonly Node[]): Promise<void> {
   for (const node of nodes) {
     const flags = [
       `--name=${node.name}`,
@@ -158,7 +164,7 @@ export async function restore(
       `--initial-advertise-peer-urls=${node.peerUrl}`,
     ];
     expect(
-      await execute(etcdutl, ['snapshot', 'restore', dataDir, ...flags], { out() {}, err() {} }),
+      await execute(etcdutl, ['snapshot', 'restore', source, ...flags], { out() {}, err() {} }),
     ).toBe(0);
   }
 }
@@ -166,3 +172,17 @@ export async function restore(
 export const remove = (path: string) => rm(path, { recursive: true });
 export const damageValue = (node: Node) =>
   expect.poll(() => flipBit(node.db, VALUE)).not.toBeNull();
+
+/** Text that does not compress, so that a file holds it verbatim. */
+export const text = (seed: string, bytes: number) =>
+  noise(seed, (bytes * 3) / 4).toString('base64');
+
+/** Two bits, because a member corrects one in a table by itself. */
+export function damage(node: Node, value: string): void {
+  expect(flipBit(node.db, value.slice(20, 44))).not.toBeNull();
+  expect(flipBit(node.db, value.slice(21, 44))).not.toBeNull();
+}
+
+/** Keeps earlier keys out of the table block that has the member's position. */
+export const pad = (client: EtcdClient) =>
+  Promise.all(Array.from({ length: 600 }, (_, i) => client.put(`pad${i}`, text(`${i}`, 200))));

@@ -5,7 +5,7 @@ import { execute } from '../../src/commands/command-line.ts';
 import { etcdutl } from '../../src/etcdutl/commands.ts';
 import { builtRelease } from '../support/releases.mjs';
 import { fill, PROJECT, readAll, spawnMember, startMember, tool } from './member.ts';
-import { scratch } from './rows.ts';
+import { digestMatches, scratch } from './rows.ts';
 
 const TIMEOUT = { timeout: 600_000 };
 
@@ -54,6 +54,36 @@ it.each([
     await expectWhole(dataDir, expected);
     await expectRefusal(dataDir, release);
     await expectWhole(dataDir, expected);
+  },
+);
+
+it.each(['eefdbee', '6dedf14'])(
+  'shares a directory with %s, and adds the content sums that it lacks',
+  TIMEOUT,
+  async (commit) => {
+    const release = await builtRelease(commit);
+    const dataDir = await scratch(onTestFinished);
+    const matches = () => digestMatches(join(dataDir, 'member/snap/db'));
+    let expected: unknown = null;
+    // In the second round, the release changes ranges that have content sums.
+    for (const round of [0, 2]) {
+      const old = await startMember(dataDir, release);
+      if (expected !== null) expect(await readAll(old.client)).toEqual(expected);
+      await fill(old.client, round);
+      expected = await readAll(old.client);
+      await old.stop();
+      expect(await matches()).toEqual(['same', 'same keys']);
+
+      const ours = await startMember(dataDir, PROJECT, ['--ext-scrub-interval=100ms']);
+      expect(await readAll(ours.client)).toEqual(expected);
+      const metrics = async () => (await fetch(`${ours.url}/metrics`)).text();
+      await expect.poll(metrics).toMatch(/^etcd_ext_storage_last_scrub_timestamp_seconds [1-9]/m);
+      await fill(ours.client, round + 1);
+      expected = await readAll(ours.client);
+      await ours.stop();
+      expect(await matches()).toEqual(['same']);
+      expect(old.program.log + ours.program.log).not.toMatch(/corrupt in|damaged|rebuil/);
+    }
   },
 );
 

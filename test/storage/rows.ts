@@ -3,8 +3,11 @@ import { createHash } from 'node:crypto';
 import { mkdtemp, readdir, readFile, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { must } from '../../src/base/assert.ts';
 import type { Engine, Row } from '../../src/base/ports.ts';
 import type { RowKey } from '../../src/base/types.ts';
+import { DamagedBackend } from '../../src/storage/damaged-backend.ts';
+import { compareWith, type Match, shareOfRow } from '../../src/storage/digests.ts';
 
 export const ALL = { from: 'a' as RowKey, to: 'z' as RowKey, limit: Number.POSITIVE_INFINITY };
 
@@ -40,6 +43,20 @@ export async function walked(engine: Pick<Engine, 'snapshot'>, range = ALL): Pro
   } finally {
     await view.close();
   }
+}
+
+/** The distinct results of comparing an intact backend's rows with its digests, like a peer's. */
+export async function digestMatches(path: string): Promise<Match[]> {
+  const backend = must(await DamagedBackend.open(path), 'it can be read');
+  const matches = new Set<Match>();
+  for await (const { digest, rows } of backend.stretches(ALL)) {
+    const shares = [];
+    for (const row of rows) {
+      shares.push(shareOfRow({ key: row.key, value: must(await backend.valueOf(row), 'intact') }));
+    }
+    matches.add(compareWith(digest, shares));
+  }
+  return [...matches].sort();
 }
 
 /** The files below a directory, without LevelDB's lock and diagnostics. */

@@ -1,0 +1,28 @@
+/** An engine that can be damaged in places: what the scrub and a repair need of it. */
+
+import type { Engine, Row } from '../base/ports.ts';
+import type { DamagedBackend } from './damaged-backend.ts';
+import type { EngineError } from './errors.ts';
+import type { LostValue, OnLost, Pace } from './view.ts';
+
+export interface RepairableEngine extends Engine {
+  /** The different kinds of damage that reads have met since `forgetDamage`. */
+  readonly findings: readonly EngineError[];
+  forgetDamage(): void;
+  /**
+   * Verifies everything on disk. Rejects with the damage, or with what `pace` rejects with.
+   * Damaged large values go to `onLost` instead, if it is given.
+   */
+  scrub(pace: Pace, onLost?: OnLost): Promise<void>;
+  /** Adds the content sums that an earlier release did not write. */
+  completeDigests?(pace: Pace): Promise<void>;
+  /** Those that have not been deleted or rewritten since. */
+  stillLost(lost: readonly LostValue[]): Promise<readonly LostValue[]>;
+  replaceValues(rows: readonly Row[]): Promise<void>;
+  /** What can still be read, past the damage. */
+  remains(): Promise<DamagedBackend | null>;
+}
+
+export function isRepairable(engine: Engine): engine is RepairableEngine {
+  return 'findings' in engine;
+}
