@@ -5,7 +5,6 @@
 
 import type { Disk, DiskFile, Random } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
-import { effective } from '../config/start.ts';
 import { openBackend } from '../member/directory.ts';
 import type { DataDirectory } from '../member/ports.ts';
 import { MemoryDisk, type MemoryFile } from '../platform/memory-disk.ts';
@@ -43,7 +42,7 @@ export class MachineDisk {
 
   constructor(random: Random, flushMs: number, config: Settings) {
     this.#config = config;
-    this.backends = new SimulatedBackends(this.#files, effective(config).snapDir);
+    this.backends = new SimulatedBackends(this.#files, config);
     this.#random = random;
     this.#flushMs = flushMs;
   }
@@ -74,9 +73,14 @@ export class MachineDisk {
   /** A new and empty disk. */
   replace(): void {
     this.#files = new MemoryDisk();
-    this.backends = new SimulatedBackends(this.#files, effective(this.#config).snapDir);
+    this.backends = new SimulatedBackends(this.#files, this.#config);
     this.#underWay.clear();
     this.heal();
+  }
+
+  /** From outside any process, in no time. */
+  list(path: string): Promise<readonly string[]> {
+    return this.#files.list(path);
   }
 
   /** While no process runs: a file or directory is gone for good. */

@@ -5,6 +5,7 @@
 
 import { must } from '../base/assert.ts';
 import { errors } from '../base/errors.ts';
+import { isDamage } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import type { Settings } from '../config/flags.ts';
 import type { Log } from '../log/log.ts';
@@ -238,6 +239,9 @@ export class Machine {
         warn: (message, fields) => {
           if (message.startsWith('rebuilt'))
             trace.count(`backends rebuilt from ${fields?.['source']}`);
+          if (/[1-9]\d* rows from peers/.test(`${fields?.['evidence']}`))
+            trace.count('records from peers');
+          if (message === 'replaced damaged values') trace.count('values from peers');
         },
         error: (message, fields) => {
           if (!life.isOver) monitor?.logged(this, `${message}: ${fields?.['error'] ?? ''}`);
@@ -305,6 +309,7 @@ export class Machine {
       // The supervisor would repair after a failed assertion, and only logs while it closes.
       failed: (error) => {
         const isExpected = error instanceof InjectedFault || error instanceof BootstrapError;
+        if (isDamage(error)) return;
         if (!isExpected || this.#isStopping) this.#fatal(life, error);
       },
     };

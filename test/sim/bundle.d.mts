@@ -1,12 +1,9 @@
 // What `bundle.mjs` offers to tests.
 
+import type { Patch } from '../support/patches.mjs';
 import type { simulate } from './simulation.ts';
 
-export interface Patch {
-  readonly file: string;
-  readonly from: string;
-  readonly to: string;
-}
+export type { Patch };
 
 export declare function load(
   entry: 'simulation.ts',

@@ -6,11 +6,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { rolldown } from 'rolldown';
+import { patching } from '../support/patches.mjs';
 
-/**
- * A change of one source file: `from` stands in it exactly once.
- * @typedef {{ readonly file: string, readonly from: string, readonly to: string }} Patch
- */
+/** @typedef {import('../support/patches.mjs').Patch} Patch */
 
 /**
  * @param {string} entry a file in this folder
@@ -25,24 +23,7 @@ export async function load(entry, patches = []) {
       input: join(import.meta.dirname, entry),
       platform: 'node',
       checks: { sourcemapBroken: false },
-      plugins: [
-        {
-          name: 'patches',
-          /** @param {string} code @param {string} id */
-          transform(code, id) {
-            let text = code;
-            for (const patch of patches) {
-              if (!id.replaceAll('\\', '/').endsWith(patch.file)) continue;
-              if (text.split(patch.from).length !== 2) {
-                throw new Error(`"${patch.from}" does not stand once in ${patch.file}`);
-              }
-              text = text.replace(patch.from, () => patch.to);
-              applied.add(patch);
-            }
-            return text === code ? null : text;
-          },
-        },
-      ],
+      plugins: [patching(patches, applied)],
     });
     await bundle.write({ dir, format: 'esm', entryFileNames: 'sim.mjs', sourcemap: 'inline' });
     await bundle.close();

@@ -1,3 +1,42 @@
 /** The seeds that are played at every change of the product. Even ones are storms of elections. */
 
 export const CI_SEEDS = { first: 1, last: 220 } as const;
+
+/** The same for the liveness mode. */
+export const LIVENESS_SEEDS = { first: 1, last: 60 } as const;
+
+interface Expected {
+  readonly isLiveness: boolean;
+  /** It is tried first, to save time. If a change has shifted it, the other seeds follow. */
+  readonly seed: number;
+  readonly failure: RegExp;
+}
+
+/** The planted bugs that are looked for at every change, and how a seed has to fail with each. */
+export const CI_MUTATIONS: Readonly<Record<string, Expected>> = {
+  'a silent founder outlasts each attempt to publish': {
+    isLiveness: true,
+    seed: 2,
+    failure: /^no quorum serves after first start/,
+  },
+  'a failed snapshot leaves its receiver inactive': {
+    isLiveness: true,
+    seed: 7,
+    failure: /^no quorum serves after damaged leader/,
+  },
+  'a member replaces damaged values only once it serves': {
+    isLiveness: true,
+    seed: 7,
+    failure: /^no quorum serves after damaged leader/,
+  },
+  'a proposal that its leader may pass on is proposed again': {
+    isLiveness: false,
+    seed: 37,
+    failure: /^once:/m,
+  },
+  'a leader appends a proposal of an earlier term': {
+    isLiveness: false,
+    seed: 23,
+    failure: /^once:/m,
+  },
+};

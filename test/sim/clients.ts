@@ -5,7 +5,7 @@
 
 import { must } from '../../src/base/assert.ts';
 import { EtcdError, errors } from '../../src/base/errors.ts';
-import type { Random } from '../../src/base/ports.ts';
+import { isDamage, type Random } from '../../src/base/ports.ts';
 import { pairOf, type Target } from '../../src/client/pairs.ts';
 import { rangeRequest } from '../../src/client/range.ts';
 import { deleteRequest, key as keyTest, op, putRequest } from '../../src/client/txn.ts';
@@ -142,6 +142,7 @@ export class Client {
   }
 
   #judge(error: unknown): Outcome {
+    if (isDamage(error)) return { case: 'unknown' };
     if (!(error instanceof EtcdError)) {
       this.#cluster.failed(error);
       return { case: 'unknown' };

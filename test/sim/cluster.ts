@@ -22,6 +22,7 @@ export class Cluster extends SimulatedCluster {
     const random = seededRandom(BigInt(seed) * 1000n + 1n);
     const settings = {
       compactionBatchLimit: 10,
+      extScrubInterval: 3000,
       maxLearners: 2,
       maxWals: 2,
       snapshotCount: oneOf(random, [10, 30, 100, 1_000_000]),

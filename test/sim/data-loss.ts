@@ -1,6 +1,6 @@
 /**
- * Faults that destroy data on one member at a time: a damaged backend, or a lost WAL. It also says
- * which complaints of a member they explain; any other fails the run.
+ * Faults that destroy data on one member at a time: a damaged backend, single damaged rows, or a
+ * lost WAL. It also says which complaints of a member they explain; any other fails the run.
  */
 
 import { limits } from '../../src/base/limits.ts';
@@ -8,13 +8,14 @@ import type { Random } from '../../src/base/ports.ts';
 import { effective } from '../../src/config/start.ts';
 import { LOST_LOG } from '../../src/raft/refusal.ts';
 import { oneOf } from '../../src/simulation/cluster.ts';
+import type { RowDamage } from '../../src/simulation/damageable-engine.ts';
 import type { Machine, Running } from '../../src/simulation/machine.ts';
 import type { Cluster } from './cluster.ts';
 
 const RETRY_MS = 200;
 const LAG_SECONDS_MAX = 5;
 const CANNOT_JOIN = /^(cannot fetch cluster info|error validating peerURLs|incompatible with)/;
-const REPAIRING = /^(found damage in the backend|backend is damaged)/;
+export const REPAIRING = /^(found damage in the backend|backend is damaged)/;
 
 /** From the injection until the member runs on an intact backend again. */
 interface Damage {
@@ -24,7 +25,7 @@ interface Damage {
 }
 
 export class DataLoss {
-  readonly kind: 'none' | 'backend' | 'WAL';
+  readonly kind: 'none' | 'rows' | 'backend' | 'WAL';
   readonly #cluster: Cluster;
   readonly #random: Random;
   #damage: Damage | null = null;
@@ -35,10 +36,11 @@ export class DataLoss {
     this.#cluster = cluster;
     this.#random = random;
     const { isStorm, founders } = cluster.plan;
-    const kind = oneOf(random, ['none', 'backend', 'backend', 'WAL'] as const);
-    this.kind = isStorm || founders < 3 ? 'none' : kind;
+    const kind = oneOf(random, ['rows', 'backend', 'backend', 'WAL'] as const);
+    const isSpared = kind === 'rows' && random.below(4) === 0;
+    this.kind = isSpared || isStorm || founders < 3 ? 'none' : kind;
     // A member needs its peers only if its WAL has been purged.
-    if (this.kind === 'backend' && random.below(2) === 0) {
+    if (this.kind === 'rows' || (this.kind === 'backend' && random.below(2) === 0)) {
       Object.assign(limits, { walSegmentBytes: 6 * 1024 });
     }
     cluster.explains = (machine, problem) => this.#explains(machine, problem);
@@ -54,7 +56,11 @@ export class DataLoss {
         if (this.#healthyVoters().includes(victim)) this.#strike(victim);
         this.start();
       };
-      if (this.#random.below(this.kind === 'backend' ? 4 : 2) === 0) strike();
+      const isAtOnce =
+        this.kind === 'rows'
+          ? this.#random.below(4) > 0
+          : this.#random.below(this.kind === 'backend' ? 4 : 2) === 0;
+      if (isAtOnce) strike();
       else this.#leaveAmongLaggards(victim, voters, strike);
     });
   }
@@ -72,7 +78,9 @@ export class DataLoss {
     if (damage !== null) {
       const { running: now, begin } = damage.machine;
       const isRemoved = begin === null || judge.removed.has(damage.before.replica.memberId);
-      if (!isRemoved && (now === null || now === damage.before)) return [];
+      const isDamaged =
+        this.kind === 'rows' ? damage.machine.disk.backends.isDamaged : now === damage.before;
+      if (!isRemoved && (now === null || isDamaged)) return [];
       this.#damage = null;
     }
     return voters.length === ids.length && voters.every(knowsAll) ? voters : [];
@@ -115,17 +123,25 @@ export class DataLoss {
       harm();
       this.#after(10, () => machine.boot());
     };
-    const faults: Record<string, () => void> =
-      this.kind === 'WAL'
-        ? {
-            'lost WAL': whileDown(() => disk.lose(walDir)),
-            'lost disk': whileDown(() => disk.replace()),
-          }
-        : {
-            'corrupt backend': () => disk.backends.corrupt(),
-            'missing backend': whileDown(() => disk.lose(`${snapDir}/db`)),
-            'outdated backend': whileDown(() => disk.backends.rollBack()),
-          };
+    const damageRows = (kind: RowDamage) => (): void => {
+      const rows = disk.backends.revisionRows();
+      for (let left = Math.min(rows.length, 1 + this.#random.below(3)); left > 0; left--) {
+        disk.backends.damageRow(oneOf(this.#random, rows), kind);
+      }
+    };
+    const faults: Record<string, () => void> = {
+      none: {},
+      WAL: {
+        'lost WAL': whileDown(() => disk.lose(walDir)),
+        'lost disk': whileDown(() => disk.replace()),
+      },
+      backend: {
+        'corrupt backend': () => disk.backends.corrupt(),
+        'missing backend': whileDown(() => disk.lose(`${snapDir}/db`)),
+        'outdated backend': whileDown(() => disk.backends.rollBack()),
+      },
+      rows: { 'damaged values': damageRows('value'), 'damaged records': damageRows('record') },
+    }[this.kind];
     if (this.kind === 'WAL') {
       this.#withoutWal = machine;
       machine.begin = { ...begin, initialClusterState: 'existing' };
@@ -141,7 +157,7 @@ export class DataLoss {
     if (machine === this.#withoutWal) return this.#remedyLostWal(machine, problem);
     const damage = this.#damage;
     if (machine !== damage?.machine) return false;
-    // A power loss may have taken the digest.
+    // A power loss may have taken the digest, or no second member could confirm a snapshot.
     if (/it is unverified|times within an hour/.test(problem)) return true;
     // A rebuilt backend has to open.
     return REPAIRING.test(problem) && machine.disk.backends.replacements === damage.replacements;

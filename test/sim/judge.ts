@@ -93,7 +93,9 @@ export class Judge {
     const isRefused = result instanceof EtcdError;
     assert(isRefused || kind !== 'put' || !alarms.has(AlarmType.NOSPACE), 'NOSPACE stops puts');
     // etcd: the request that crosses a member's own quota is applied, and still gets the error.
-    const verdict = isRefused && result !== errors.noSpace ? result.message : 'done';
+    // So is one whose response needs a damaged value.
+    const isApplied = !isRefused || result === errors.noSpace || result === errors.storageDamaged;
+    const verdict = isApplied ? 'done' : result.message;
     const effect = `${entry.term} ${kind} ${verdict}, revision ${store.revision}`;
     const known = this.#effects.get(entry.index);
     if (known !== undefined) {

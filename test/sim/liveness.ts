@@ -8,11 +8,17 @@ import type { Random } from '../../src/base/ports.ts';
 import type { LeaseId } from '../../src/base/types.ts';
 import { oneOf } from '../../src/simulation/cluster.ts';
 import type { Machine, Running } from '../../src/simulation/machine.ts';
+import type { Request } from '../support/model.ts';
 import { Client } from './clients.ts';
 import type { Cluster } from './cluster.ts';
+import { damageLeader } from './damaged-leader.ts';
 
-/** Without pre-vote, a member that cannot hear may disturb every election, in etcd too. */
-export const LIVENESS_SETTINGS = { preVote: true, quotaBackendBytes: 0, snapshotCatchupEntries: 5 };
+export const LIVENESS_PLAN = {
+  // Without pre-vote, a member that cannot hear may disturb every election, in etcd too.
+  settings: { preVote: true, quotaBackendBytes: 0, snapshotCatchupEntries: 5 },
+  // Healing does not change this, and on the slowest disks one snapshot takes 40 s to load.
+  flushMs: 100,
+};
 
 /** The rounds must have succeeded this long after the core was healed. */
 const SERVES_MS_MAX = 45_000;
@@ -20,7 +26,7 @@ const SERVES_MS_MAX = 45_000;
 const ROUND_MS = 1000;
 const ROUNDS_IN_A_ROW = 5;
 
-const HISTORIES = ['first start', 'random faults'] as const;
+const HISTORIES = ['first start', 'random faults', 'damaged leader'] as const;
 
 export class Liveness {
   readonly #cluster: Cluster;
@@ -51,7 +57,11 @@ export class Liveness {
     const begins = new Map(this.#members.map((machine) => [machine, machine.begin]));
     cluster.network.isSilent = true;
     cluster.trace.count(`liveness after ${this.#history}`);
-    const core = new Set<Machine>();
+    const core = new Set(
+      this.#history === 'damaged leader'
+        ? await damageLeader(cluster, this.#client, this.#random)
+        : [],
+    );
     if (this.hasRandomFaults) await cluster.until(this.#random.below(15_000));
     while (core.size < this.#quorum) core.add(oneOf(this.#random, this.#members));
     cluster.isBusy = false;
@@ -118,7 +128,7 @@ export class Liveness {
   #probe(running: Running, onServed: () => void): void {
     const client = this.#client;
     const { lease } = running.served.services;
-    const ask = (request): Promise<boolean> =>
+    const ask = (request: Request): Promise<boolean> =>
       new Promise((resolve) => {
         const operation = client.ask(running, request, false, () =>
           resolve(operation.outcome.case === 'ok'),

@@ -13,14 +13,46 @@ const DROPPED_ENTRY = {
 
 /** @type {Readonly<Record<string, readonly Patch[]>>} */
 export const mutations = {
+  // Node fires equal timers in the order of their start. Simulated ones jitter, hence the 1 ms.
+  'a silent founder outlasts each attempt to publish': [
+    {
+      file: 'src/member/publish.ts',
+      from: 'await clusterVersion.publishForm()',
+      to: `await Promise.race([
+        pause(clock, ANSWER_MS_MAX - 1, replica.stopping).then(() => null),
+        clusterVersion.publishForm(),
+      ])`,
+    },
+  ],
+  // The HTTP transport, which did this, is not simulated, so the patch does it one layer above.
+  'a failed snapshot leaves its receiver inactive': [
+    {
+      file: 'src/repair/row-exchange.ts',
+      from: 'this.#options = options;',
+      to: 'this.#options = options; const failed = new Set();',
+    },
+    {
+      file: 'src/repair/row-exchange.ts',
+      from: 'peers.sendSnapshot(message, image, signal)',
+      to: `peers.sendSnapshot(message, image, signal).then((isSent) => {
+        failed[isSent ? 'delete' : 'add'](message.to);
+        return isSent;
+      })`,
+    },
+    {
+      file: 'src/repair/row-exchange.ts',
+      from: '(id) => peers.activeSinceMs(id)',
+      to: '(id) => (failed.has(id) ? null : peers.activeSinceMs(id))',
+    },
+  ],
+  'a member replaces damaged values only once it serves': [
+    { file: 'src/member/supervisor.ts', from: 'this.#isStarting = true;', to: '' },
+  ],
   'a proposal that its leader may pass on is proposed again': [
     { file: 'src/replica/proposals.ts', from: 'isBound ? offer : null', to: 'offer' },
   ],
   'a leader appends a proposal of an earlier term': [
     { file: 'src/raft/proposals.ts', from: 'isBound ? core.term : 0', to: '0' },
-  ],
-  'a proposal that came back in a snapshot is proposed again': [
-    { file: 'src/replica/replica.ts', from: 'this.#proposals.snapshotInstalled();', to: '' },
   ],
   'a vote is not persisted': [
     {
@@ -114,7 +146,7 @@ export const mutations = {
     },
     {
       file: 'src/member/rebuild-from-peers.ts',
-      from: 'await catchUp(target, recovered, { ...site.witnesses, backend: null })',
+      from: 'await catchUp(target, recovered, { ...witnesses, backend })',
       to: 'received',
     },
   ],

@@ -2,12 +2,12 @@
 
 import { expect, it } from 'vitest';
 import { load } from './bundle.mjs';
-import { CI_SEEDS } from './ci-seeds.ts';
+import { CI_MUTATIONS, CI_SEEDS } from './ci-seeds.ts';
 import { mutations } from './mutations.mjs';
 
 const TIMEOUT_MS = 600_000;
 
-it.each(Object.keys(mutations))(
+it.each(Object.keys(mutations).filter((rule) => !(rule in CI_MUTATIONS)))(
   'when %s',
   async (rule) => {
     const { simulate } = await load('simulation.ts', mutations[rule] ?? []);

@@ -1,7 +1,7 @@
 /** Whole clusters under seeded faults; `npm run sim -- --seed N` repeats one seed. */
 
 import { describe, expect, it } from 'vitest';
-import { CI_SEEDS } from './ci-seeds.ts';
+import { CI_SEEDS, LIVENESS_SEEDS } from './ci-seeds.ts';
 import { simulate } from './simulation.ts';
 
 const SEEDS_PER_TEST = 20;
@@ -49,6 +49,13 @@ describe('no acknowledged write is lost, histories are linearizable, healed clus
       'fault: corrupt backend',
       'fault: missing backend',
       'fault: outdated backend',
+      'fault: damaged values',
+      'fault: damaged records',
+      'values from peers',
+      'records from peers',
+      'fault: late proposal',
+      'messages held for 2 ms',
+      'messages held for 5 ms',
       'fault: lost WAL',
       'fault: lost disk',
       'backends rebuilt from wal',
@@ -58,4 +65,32 @@ describe('no acknowledged write is lost, histories are linearizable, healed clus
       expect(happened.get(name) ?? 0, name).toBeGreaterThan(10);
     }
   });
+});
+
+it('a quorum serves while all other members keep their faults', {
+  timeout: TIMEOUT_MS,
+}, async () => {
+  const seen = new Set<string>();
+  for (let seed: number = LIVENESS_SEEDS.first; seed <= LIVENESS_SEEDS.last; seed++) {
+    const { failure, counts } = await simulate(seed, { isLiveness: true });
+    if (failure !== null) throw new Error(`liveness seed ${seed}`, { cause: failure });
+    for (const name of counts.keys()) seen.add(name);
+  }
+  const expected = [
+    'liveness after first start',
+    'liveness after random faults',
+    'liveness after damaged leader',
+    'lasting fault: powered off',
+    'lasting fault: hung',
+    'lasting fault: stalled disk',
+    'lasting fault: cannot receive',
+    'lasting fault: cannot send',
+    'lasting fault: some one-way links',
+    'damaged leader: compacted',
+    'damaged leader: followers damaged too',
+    'damaged leader: restarted',
+    'values from peers',
+    'records from peers',
+  ];
+  expect(expected.filter((name) => !seen.has(name))).toEqual([]);
 });

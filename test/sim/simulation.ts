@@ -14,7 +14,7 @@ import { Cluster } from './cluster.ts';
 import { DataLoss } from './data-loss.ts';
 import { Faults } from './faults.ts';
 import { LeaseHolder } from './lease-holders.ts';
-import { LIVENESS_SETTINGS, Liveness } from './liveness.ts';
+import { LIVENESS_PLAN, Liveness } from './liveness.ts';
 import { Operator } from './operator.ts';
 import { useSmallLimits } from './small-limits.ts';
 import { WatchClient } from './watchers.ts';
@@ -53,8 +53,8 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   const isStorm = !isLiveness && seed % 2 === 0;
   useSmallLimits(random, isStorm);
   const founders = [isStorm || isLiveness ? 5 : 1, 3, 3, 5][random.below(4)] ?? 3;
-  const settings = isLiveness ? LIVENESS_SETTINGS : {};
-  const cluster = new Cluster(seed, { founders, isStorm, isVerbose, settings });
+  const plan = isLiveness ? LIVENESS_PLAN : {};
+  const cluster = new Cluster(seed, { founders, isStorm, isVerbose, ...plan });
   const liveness = isLiveness ? new Liveness(cluster, seededRandom(random.u64())) : null;
   const run = new Run(cluster, random, liveness);
   let failure: Error | null = null;
@@ -181,6 +181,9 @@ class Run {
   #unrest(): string | null {
     const members = this.#members();
     if (typeof members === 'string') return members;
+    const { machines } = this.#cluster;
+    if (machines.some(({ running, disk }) => running !== null && disk.backends.isDamaged))
+      return 'a damaged row has not been repaired';
     for (const running of members.slice(0, 1)) this.#operator.freeSpace(running);
     if (this.#finals.length === 0) {
       this.#writeFinals(members);

@@ -1,7 +1,7 @@
 /** Clients that watch, fall behind, and go on at another member when theirs is gone. */
 
 import { assert, must } from '../../src/base/assert.ts';
-import type { Random } from '../../src/base/ports.ts';
+import { isDamage, type Random } from '../../src/base/ports.ts';
 import { EMPTY_KEY, keyFromText, type Revision } from '../../src/base/types.ts';
 import { eventOf } from '../../src/client/events.ts';
 import { streamMethods } from '../../src/client/rpc.ts';
@@ -119,7 +119,7 @@ export class WatchClient {
         onDrain = fn;
       },
       end: (error) => {
-        if (error instanceof InjectedFault) leave();
+        if (error instanceof InjectedFault || isDamage(error)) leave();
         else if (isOn) this.#cluster.failed(error ?? new Error('a watch has ended'));
       },
     } satisfies Output<Uint8Array>;
