@@ -1,0 +1,17 @@
+// Each planted bug fails its test at the expected assertion. Without a patch, those tests are part
+// of the unit and slow suites.
+import { execFile } from 'node:child_process';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { expect, it } from 'vitest';
+import { MUTATIONS } from './mutations.ts';
+
+it.each(Object.entries(MUTATIONS))('a test fails when %s', async (_, mutation) => {
+  const args = [join(import.meta.dirname, 'run-mutation.mjs'), JSON.stringify(mutation)];
+  const options = { cwd: join(import.meta.dirname, '../..'), timeout: 240_000 };
+  const { stdout } = await promisify(execFile)(process.execPath, args, options);
+  expect(JSON.parse(stdout)).toEqual({
+    isPlanted: true,
+    failures: [expect.stringContaining(mutation.failure)],
+  });
+});
