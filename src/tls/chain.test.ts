@@ -119,6 +119,12 @@ describe.each([
   });
 });
 
+it("rejects a server's ECDSA key that may not sign, but only in TLS 1.2", async () => {
+  const leaf = home.issue(adding('2.5.29.15', der(Tag.BIT_STRING, Buffer.from([4, 0x30]))));
+  expect(await asServer(leaf, home.cert)).toBe('served');
+  expect(await asServer(leaf, home.cert, { maxVersion: 'TLSv1.2' })).toMatch(/cipher|handshake/);
+});
+
 it("keeps to a revocation list in a client's options for Node", async () => {
   const [ca, serial] = [new Authority(), Buffer.from([7])];
   const crl = pem('X509 CRL', ca.revoke([serial]));
