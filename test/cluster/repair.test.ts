@@ -69,7 +69,8 @@ describe.each([tested, ...others])('with peers of $label', (other) => {
       await member.kill();
       await rm(dbOf(member), { recursive: true });
       await cluster.restart(member);
-      expect(member.log).toMatch(FROM_PEER);
+      // Neither a backend nor a second peer is left to confirm what the one peer sends.
+      expect(member.log).toMatch(/it is unverified.*"source":"peer"/);
       expect(await cluster.ctl(['get', 'large'], [member])).toContain(VALUE);
       await cluster.ctl(['auth', 'disable'], [peer]);
       await cluster.agree([member, peer]);
