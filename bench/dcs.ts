@@ -3,6 +3,7 @@
 import { Agent, request } from 'node:https';
 import { json } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { must } from '../src/base/assert.ts';
 import type { Member } from './cluster.ts';
 import { elapsedMs } from './processes.ts';
 import { check, grouped, type Row, scaled } from './row.ts';
@@ -85,7 +86,10 @@ const patroni: Row = {
   async measure({ cluster, scale }) {
     cluster.useTls();
     const leader = await cluster.start(MEMBERS);
-    const [follower] = cluster.members.filter((member) => member !== leader);
+    const follower = must(
+      cluster.members.find((member) => member !== leader),
+      'a member follows',
+    );
     const gateway = new Gateway(follower);
     await logIn(gateway);
     const { ID } = await gateway.post<{ ID: string }>('lease/grant', { TTL: 30 });

@@ -1,6 +1,7 @@
 /** Rows that lose the leader of three members, and time the clients of a follower. */
 
 import { setTimeout as sleep } from 'node:timers/promises';
+import { must } from '../src/base/assert.ts';
 import { keyOf, pairOf } from '../src/client/pairs.ts';
 import { unaryMethods } from '../src/client/rpc.ts';
 import type { Cluster, Member } from './cluster.ts';
@@ -60,9 +61,10 @@ async function election({ connection }: Member, former: bigint): Promise<number>
 }
 
 async function measure(cluster: Cluster, signal: NodeJS.Signals): Promise<Figures> {
-  const [leader, , follower] = cluster.members;
+  const [leader, , follower] = cluster.members as [Member, Member, Member];
   const { connection } = follower;
-  const targetId = (await leader.connection.call(unaryMethods.status, {})).header?.memberId ?? 0n;
+  const { header } = await leader.connection.call(unaryMethods.status, {});
+  const targetId = must(header, 'a response has a header').memberId;
   await (await cluster.leader()).connection.call(unaryMethods.moveLeader, { targetId });
   const { id } = await leader.connection.call(unaryMethods.leaseGrant, { ttl: TTL });
   const read = () => connection.call(unaryMethods.range, { key: KEY });
@@ -81,11 +83,11 @@ async function measure(cluster: Cluster, signal: NodeJS.Signals): Promise<Figure
   };
   const running = Promise.all(calls.map((call) => client(call, () => electedMs > 0)));
   const [clients] = await Promise.all([running, strike()]);
-  const [puts] = clients;
-  const { version } = pairOf((await read()).kvs[0]);
+  const puts = must(clients[0], 'the first client puts');
+  const { version } = pairOf(must((await read()).kvs[0], 'the key was written'));
   check('no put is lost', version >= puts.successes.length, true);
   check('no put is applied twice', version <= puts.calls, true);
-  const [put, range, renewal] = clients.map(longestWait);
+  const [put, range, renewal] = clients.map(longestWait) as [number, number, number];
   const resumed = clients.map(({ successes }) => Number(successes.find((ms) => ms > electedMs)));
   return {
     ...{ election: electedMs - faultMs, put, range, renewal },

@@ -150,7 +150,10 @@ function says(of: number, server: string, cluster = 'not_decided'): void {
 const settle = () => new Promise((resolve) => setImmediate(resolve));
 const set = (ver: string) => ({ kind: 'clusterVersionSet', value: { ver } });
 
-async function publish(versions: ClusterVersion, attributes): Promise<boolean> {
+async function publish(
+  versions: ClusterVersion,
+  attributes: Parameters<ClusterVersion['publish']>[1],
+): Promise<boolean> {
   const form = await versions.publishForm();
   if (form !== null) await versions.publish(form, attributes);
   return form !== null;

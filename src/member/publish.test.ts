@@ -8,8 +8,8 @@ it('tells again what has got no answer, but was carried out', async () => {
   let attempts = 0;
   const clusterVersion = {
     // The first entry came with a whole state: nobody hears that it was applied.
-    publish: () => (++attempts === 1 ? new Promise<boolean>(() => {}) : Promise.resolve(true)),
-    publishForm: async () => 'v3',
+    publish: () => (++attempts === 1 ? new Promise<void>(() => {}) : Promise.resolve()),
+    publishForm: async () => 'v3' as const,
     decide: () => Promise.resolve(),
   };
   const urls = ['http://127.0.0.1:2379'];
@@ -26,7 +26,7 @@ it.each(['publishForm', 'publish'])(
   async (slow) => {
     const { replica, clock } = await LoneReplica.start();
     const clusterVersion = {
-      publishForm: async () => 'v3',
+      publishForm: async () => 'v3' as const,
       publish: async () => {},
       decide: async () => {},
       [slow]: () => pause(clock, 1500, replica.stopping).then(() => 'v3'),

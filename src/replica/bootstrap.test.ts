@@ -184,6 +184,7 @@ const silent: Peers = {
   sendSnapshot: () => Promise.resolve(false),
   setMembers() {},
   activeSinceMs: () => null,
+  checksProposalTerms: () => false,
   close: () => Promise.resolve(),
 };
 

@@ -164,7 +164,8 @@ describe('without a quorum', () => {
       context: EMPTY_BYTES,
     });
     await lone.clock.settle();
-    const { context } = peers.sent.findLast(({ type }) => type === 'read-index');
+    const context =
+      peers.sent.findLast((sent) => sent.type === 'read-index')?.context ?? EMPTY_BYTES;
     const { memberId: to, term, applied: index } = lone.replica;
     peers.deliver({ type: 'read-index-resp', from: OTHER, to, term, index, context });
     await lone.clock.settle();

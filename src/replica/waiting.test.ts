@@ -1,4 +1,5 @@
 import { beforeEach, describe, expect, it } from 'vitest';
+import { must } from '../base/assert.ts';
 import { bytesFromU64 } from '../base/bytes.ts';
 import { errors } from '../base/errors.ts';
 import type { MemberId } from '../base/types.ts';
@@ -45,7 +46,7 @@ describe('what only the leader of one term may append', () => {
     const proposals = new Proposals(3, 100);
     const outcome = proposals.add(1n, { kind: 'normal', data, onlyInTerm: 3 }, 0, 10);
     const raft = fakeRaft('leader', 3);
-    proposals.offerTo(raft);
+    proposals.offerTo(raft, false);
     expect(raft.taken).toEqual([data]);
     proposals.outcomes.resolve(1n, 'done');
     await expect(outcome).resolves.toBe('done');
@@ -58,7 +59,7 @@ describe('what only the leader of one term may append', () => {
     const proposals = new Proposals(3, 100);
     const outcome = proposals.add(1n, { kind: 'normal', data, onlyInTerm: 3 }, 0, 10);
     const other = proposals.add(2n, { kind: 'normal', data }, 0, 10);
-    proposals.offerTo(raft);
+    proposals.offerTo(raft, false);
     expect(raft.taken).toHaveLength(1);
     expect(proposals.unaccepted).toBe(0);
     await expect(outcome).rejects.toBe(errors.leaderChanged);
@@ -103,9 +104,9 @@ describe('a forwarded proposal whose term has ended', () => {
     proposals.reachedTerm(4, 1000);
     proposals.offerTo(next, true);
     expect(next.taken).toEqual([]);
-    proposals.outcomes.expire(1099, (id) => proposals.withdraw(id));
+    proposals.outcomes.expire(1099, (id) => proposals.withdraw(id) ?? errors.timeout);
     expect(proposals.outcomes.size).toBe(1);
-    proposals.outcomes.expire(1100, (id) => proposals.withdraw(id));
+    proposals.outcomes.expire(1100, (id) => proposals.withdraw(id) ?? errors.timeout);
     await expect(outcome).rejects.toBe(errors.timeoutDueToLeaderFail);
   });
 });
@@ -191,7 +192,7 @@ describe('reads', () => {
     });
     expect(reads.open(nowMs)).toBeNull();
     reads.leaderChanged();
-    reads.confirm(reads.open(nowMs), 3, nowMs);
+    reads.confirm(must(reads.open(nowMs), 'a request is due'), 3, nowMs);
     reads.release(3);
     await Promise.all(waiting);
     expect(told).toEqual(['failed']);
@@ -199,7 +200,7 @@ describe('reads', () => {
 
   it('does not confirm a read by the response to an earlier request', async () => {
     const first = reads.join(nowMs);
-    const context = reads.open(nowMs);
+    const context = must(reads.open(nowMs), 'a request is due');
     const second = reads.join(nowMs);
     reads.open(nowMs);
     reads.confirm(context, 3, nowMs);

@@ -4,6 +4,7 @@
 import { execFileSync } from 'node:child_process';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
+import { must } from '../../src/base/assert.ts';
 import { errors } from '../../src/base/errors.ts';
 import { connect } from '../../src/index.ts';
 import { builtRelease } from '../support/releases.mjs';
@@ -12,18 +13,21 @@ import type { Member } from './support/member.ts';
 import { findPrograms } from './support/programs.ts';
 
 const { tested, others, ctl } = await findPrograms();
-const go = others.at(-1);
+const go = must(others.at(-1), 'an etcd is installed');
 const released = {
   ...tested,
-  label: 'a released etcd-node',
-  command: [process.execPath, `${await builtRelease('eefdbee')}/dist/etcd.js`],
+  label: 'etcd-node 0.4.0',
+  command: [process.execPath, `${await builtRelease('6dedf14')}/dist/etcd.js`],
 };
 const UNKNOWN_OUTCOME = errors.timeoutDueToLeaderFail.message;
 const KEY = btoa('k');
 
+type Three = [Member, Member, Member];
+type Fault = keyof typeof FAULTS;
+
 async function post({ endpoint }: Member, path: string, body: object) {
   const init = { method: 'POST', body: JSON.stringify(body), signal: AbortSignal.timeout(30_000) };
-  const json = await (await fetch(`http://${endpoint}/v3/${path}`, init)).json();
+  const json = JSON.parse(await (await fetch(`http://${endpoint}/v3/${path}`, init)).text());
   return json.result ?? (typeof json.error === 'object' ? json.error : json);
 }
 
@@ -39,8 +43,8 @@ const FAULTS = {
 };
 
 /** The errors of clients at the followers while the first member, the leader, meets the fault. */
-async function errorsDuring(cluster: Cluster, fault: keyof typeof FAULTS): Promise<string[]> {
-  const [leader, ...followers] = cluster.members;
+async function errorsDuring(cluster: Cluster, fault: Fault): Promise<string[]> {
+  const [leader, ...followers] = cluster.members as Three;
   await cluster.moveLeader(leader);
   const { ID } = await post(leader, 'lease/grant', { TTL: 600 });
   const requests = Object.entries({
@@ -69,7 +73,9 @@ async function errorsDuring(cluster: Cluster, fault: keyof typeof FAULTS): Promi
   try {
     await expect.poll(() => puts).toBeGreaterThan(20);
     await FAULTS[fault](cluster, leader);
-    await expect.poll(async () => followers.includes(await cluster.leaderNow())).toBe(true);
+    await expect
+      .poll(async () => followers.includes((await cluster.leaderNow()) ?? leader))
+      .toBe(true);
     await expect.poll(() => puts).toBeGreaterThan(puts + 20);
   } finally {
     isOver = true;
@@ -85,7 +91,7 @@ async function errorsDuring(cluster: Cluster, fault: keyof typeof FAULTS): Promi
 }
 
 describe('the clients of followers', () => {
-  it.each(Object.keys(FAULTS))('see no error when the leader %s', (fault) =>
+  it.each(Object.keys(FAULTS) as Fault[])('see no error when the leader %s', (fault) =>
     withCluster({ ctl }, async (cluster) => {
       await cluster.found([tested, tested, tested]);
       expect(await errorsDuring(cluster, fault)).toEqual([]);
@@ -118,7 +124,7 @@ it("Go's client, ours and Patroni do not take an unknown outcome for a refusal",
   // Time for the clients to send their writes before the followers miss the leader.
   withCluster({ ctl, flags: ['--election-timeout=3000'] }, async (cluster) => {
     await cluster.found([go, tested, tested]);
-    const [leader, follower] = cluster.members;
+    const [leader, follower] = cluster.members as Three;
     await cluster.moveLeader(leader);
     await using client = await connect([`http://${follower.endpoint}`], { timeoutMs: 30_000 });
     await client.get('k');
@@ -140,7 +146,7 @@ it("Go's client, ours and Patroni do not take an unknown outcome for a refusal",
 describe('a silent host', () => {
   async function founders(cluster: Cluster) {
     for (let i = 0; i < 3; i++) cluster.members.push(await cluster.newMember(tested));
-    const [one, two, silent] = cluster.members;
+    const [one, two, silent] = cluster.members as Three;
     for (const { host } of [one, two]) await cluster.network.cut(host, silent.host);
     return { one, two, silent, initial: cluster.members.map(({ entry }) => entry).join() };
   }

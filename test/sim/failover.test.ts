@@ -1,7 +1,9 @@
 /** What the clients of followers see when the leader is lost, in simulated time. */
 
 import { describe, expect, it } from 'vitest';
+import { must } from '../../src/base/assert.ts';
 import { errors } from '../../src/base/errors.ts';
+import type { LeaseId } from '../../src/base/types.ts';
 import { rangeRequest } from '../../src/client/range.ts';
 import { putRequest } from '../../src/client/txn.ts';
 import { LOCAL_CALLER } from '../../src/server/calls/access.ts';
@@ -9,11 +11,17 @@ import type { Machine } from '../../src/simulation/machine.ts';
 import { Cluster } from './cluster.ts';
 
 const SEEDS = [1, 2, 3];
-const LEASE = 7n;
+const LEASE = 7n as LeaseId;
+
+type Fault = keyof typeof FAULTS;
+
+const runningOn = ({ running }: Machine) => must(running, 'the member runs');
+const written = ({ judge }: Cluster) =>
+  judge.log.flatMap((event) => (event.type === 'put' ? event.value : []));
 
 const FAULTS = {
   'is killed': (leader: Machine) => leader.kill(),
-  'goes silent': (leader: Machine) => leader.life.pause(),
+  'goes silent': (leader: Machine) => runningOn(leader).life.pause(),
   'is stopped': (leader: Machine) => leader.stop(),
 };
 
@@ -23,34 +31,35 @@ async function started(seed: number, snapshotCatchupEntries = 5000) {
   const cluster = new Cluster(seed, { ...plan, settings });
   for (const machine of cluster.machines) machine.boot();
   await cluster.until(5000);
-  return { cluster, leader: cluster.machines.find(({ running }) => running?.replica.isLeader) };
+  const leader = cluster.machines.find(({ running }) => running?.replica.isLeader);
+  return { cluster, leader: must(leader, 'there is a leader') };
 }
 
 /** Starts calls of every kind at both followers, from just before the fault until the election. */
-async function failover(seed: number, fault: keyof typeof FAULTS, checksTerms: boolean) {
+async function failover(seed: number, fault: Fault, checksTerms: boolean) {
   const { cluster, leader } = await started(seed);
   const { timeline, network } = cluster;
   network.checksProposalTerms = () => checksTerms;
   const followers = cluster.running.filter(({ replica }) => !replica.isLeader);
-  void leader.running.served.services.lease.leaseGrant({ id: LEASE, ttl: 60 });
+  void runningOn(leader).served.services.lease.leaseGrant({ id: LEASE, ttl: 60 });
   await cluster.until(100);
 
-  const calls = [];
-  const track = (kind: string, response: Promise<unknown>, value?: string): void => {
+  const calls: { kind: string; value: string; endMs: number; error: Error | null }[] = [];
+  const track = (kind: string, response: unknown, value = ''): void => {
     const call = { kind, value, endMs: Number.POSITIVE_INFINITY, error: null };
     calls.push(call);
-    void response
+    void Promise.resolve(response)
       .catch((error) => Object.assign(call, { error }))
       .then(() => Object.assign(call, { endMs: timeline.nowMs }));
   };
-  const isAlive = ({ ttl }) => expect(ttl).toBeGreaterThan(0);
-  let electedMs = null;
+  const isAlive = ({ ttl }: { ttl: number }) => expect(ttl).toBeGreaterThan(0);
+  let electedMs = 0;
   cluster.onElected = () => {
-    electedMs ??= timeline.nowMs;
+    electedMs ||= timeline.nowMs;
   };
   leader.begin = null;
   timeline.after(3, () => FAULTS[fault](leader));
-  for (let step = 0; electedMs === null && step < 200; step++) {
+  for (let step = 0; electedMs === 0 && step < 200; step++) {
     for (const { kv, lease } of followers.map(({ served }) => served.services)) {
       const value = `${calls.length}`;
       track('put', kv.put(putRequest('k', value, {}), LOCAL_CALLER), value);
@@ -61,20 +70,19 @@ async function failover(seed: number, fault: keyof typeof FAULTS, checksTerms: b
     await cluster.until(step < 30 ? 0.5 : 100);
   }
   await cluster.until(1000);
-  expect(electedMs).not.toBeNull();
+  expect(electedMs).toBeGreaterThan(0);
   expect(Math.max(...calls.map(({ endMs }) => endMs)) - electedMs).toBeLessThan(300);
-  const written = cluster.judge.log.map(({ value }) => value);
   const acknowledged = calls.filter(({ kind, error }) => kind === 'put' && error === null);
-  expect(written.sort()).toEqual(acknowledged.map(({ value }) => value).sort());
+  expect(written(cluster).sort()).toEqual(acknowledged.map(({ value }) => value).sort());
   return new Set(calls.flatMap(({ kind, error }) => (error ? `${kind}: ${error.message}` : [])));
 }
 
 describe('every call ends within 300 ms of the election, and no write is applied twice', () => {
-  it.each(Object.keys(FAULTS))('none fails when the leader %s', async (fault) => {
+  it.each(Object.keys(FAULTS) as Fault[])('none fails when the leader %s', async (fault) => {
     for (const seed of SEEDS) expect(await failover(seed, fault, true)).toEqual(new Set());
   });
 
-  it.each(['is killed', 'goes silent'])(
+  it.each<Fault>(['is killed', 'goes silent'])(
     'writes have an unknown outcome when a leader that does not check terms %s',
     async (fault) => {
       const unknown = new Set([`put: ${errors.timeoutDueToLeaderFail.message}`]);
@@ -89,20 +97,23 @@ describe('every call ends within 300 ms of the election, and no write is applied
 
 it('does not propose a write again that came back inside a snapshot', async () => {
   const { cluster, leader } = await started(1, 5);
-  const [follower, other] = cluster.machines.filter((one) => one !== leader && one.running);
-  const put = ({ running }: Machine, value: string) =>
-    running.served.services.kv.put(putRequest('k', value, {}), LOCAL_CALLER);
+  const [follower, other] = cluster.machines.filter((one) => one !== leader && one.running) as [
+    Machine,
+    Machine,
+  ];
+  const put = (at: Machine, value: string) =>
+    runningOn(at).served.services.kv.put(putRequest('k', value, {}), LOCAL_CALLER);
   for (const from of [leader, other])
     cluster.network.link(from.number, follower.number).isCut = true;
   const outcome = put(follower, 'once').catch((error) => error);
   await cluster.until(50);
   for (let i = 0; i < 300; i++) void put(leader, `${i}`);
   await cluster.until(500);
-  void leader.running.replica.transferLeadership(other.memberId);
+  void runningOn(leader).replica.transferLeadership(runningOn(other).replica.memberId);
   await cluster.until(100);
   cluster.network.heal();
   await cluster.until(2000);
   expect(cluster.trace.counts.get('states installed')).toBe(1);
-  expect(cluster.judge.log.filter(({ value }) => value === 'once')).toHaveLength(1);
+  expect(written(cluster).filter((value) => value === 'once')).toHaveLength(1);
   expect(await outcome).toBe(errors.timeoutDueToLeaderFail);
 });
