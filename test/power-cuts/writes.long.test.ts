@@ -117,7 +117,11 @@ onEachFileSystem(() => {
       from: '.',
       commits: ['rename .*/db/.*CURRENT$'],
       needs: 'ldb$',
-      perform: (server) => server.saw(READY),
+      async perform(server) {
+        await server.saw(READY);
+        // As the next flush would. Until then XFS falls back to the log, and needs no new table.
+        await volume.run('sync', `${volume.dataDir}/member/snap/db/1`);
+      },
       check: () => expectRecovery(node, hasState(expected)),
     });
   });
