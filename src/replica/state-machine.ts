@@ -83,7 +83,7 @@ export interface View {
   readonly appliedTerm: Term;
   readonly clusterVersion: string;
   readonly downgradeInfo: DowngradeInfo;
-  readonly v2?: Pick<V2State, 'hasData'> | undefined;
+  readonly v2?: Pick<V2State, 'hasData' | 'missedUpTo'> | undefined;
 }
 
 export type StoreView = Pick<
