@@ -34,6 +34,9 @@ export class CompactionRunner {
 
   constructor(options: CompactionRunnerOptions) {
     this.#options = options;
+    // On Node 20, `AbortSignal.any` would leave a reference in `stopping` for every compaction.
+    const { stopping } = options;
+    stopping.addEventListener('abort', () => this.#stop.abort(stopping.reason), { once: true });
   }
 
   /** Begins if there is something to do and nothing under way. */
@@ -41,7 +44,7 @@ export class CompactionRunner {
     const { clock, pauseMs, stopping, failed } = this.#options;
     if (this.#underWay !== null || stopping.aborted || !store.compactionPending) return;
     this.#stop = new AbortController();
-    const signal = AbortSignal.any([this.#stop.signal, stopping]);
+    const { signal } = this.#stop;
     const stopwatch = new Stopwatch(this.#options);
     const between = async (): Promise<void> => {
       await pause(clock, pauseMs, signal);

@@ -381,11 +381,21 @@ export class Replica {
   ): Promise<T> {
     for (;;) {
       const { state, replaced } = this.#durability;
+      // On Node 20, `AbortSignal.any` would leave a reference in both signals for every call.
+      const over = new AbortController();
+      const abort = (): void => over.abort((stopped.aborted ? stopped : replaced).reason);
+      for (const source of [stopped, replaced]) {
+        allowManyListeners(source);
+        source.addEventListener('abort', abort);
+        if (source.aborted) abort();
+      }
       try {
-        const result = await work(state, AbortSignal.any([stopped, replaced]));
+        const result = await work(state, over.signal);
         if (!replaced.aborted) return result;
       } catch (error) {
         if (!replaced.aborted || stopped.aborted) throw error;
+      } finally {
+        for (const source of [stopped, replaced]) source.removeEventListener('abort', abort);
       }
     }
   }
