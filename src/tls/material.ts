@@ -247,8 +247,11 @@ function authorities(path: string, [file]: readonly Buffer[], log: Told): Trust 
     }
   }
   // Warnings only, since the other CAs of the file still work.
-  const warn = (subject: string | undefined, error: string, what = 'unusable'): void =>
-    log.warn(`${what} CA in trusted CA file`, { 'ca-file': path, subject: subject ?? '', error });
+  const warn = (
+    subject: string | undefined,
+    error: string,
+    message = 'unusable CA in trusted CA file',
+  ): void => log.warn(message, { 'ca-file': path, subject: subject ?? '', error });
   for (const {
     raw,
     keyProblem,
@@ -262,7 +265,7 @@ function authorities(path: string, [file]: readonly Buffer[], log: Told): Trust 
     // A weak CA verifies others, but OpenSSL will not send it in our own chain.
     const weak = weakness(openSslProblem({ cert: ca.toString() }) ?? '');
     if (error !== null) warn(ca.subject, error);
-    else if (weak !== null) warn(ca.subject, weak, 'weak');
+    else if (weak !== null) warn(ca.subject, weak, 'weak CA in trusted CA file');
   }
   for (const { pem, error } of trust.malformed) warn(new X509Certificate(pem).subject, error);
   const begun = text.match(/-----BEGIN [A-Z\d ]*(CERTIFICATE|PKCS7)-/g)?.length ?? 0;
