@@ -134,7 +134,8 @@ const HANDSHAKE_ERRORS: Readonly<Record<string, string>> = {
 export function handshakeError({ code = '', message }: CodedError): string {
   const alert = /^ERR_SSL_(?:TLSV1|TLSV13|SSLV3|SSL\/TLS)_ALERT_(.+)$/.exec(code)?.[1];
   if (alert !== undefined) return `remote error: tls: ${ALERTS[alert] ?? alert.toLowerCase()}`;
-  if (message.includes('ASN1_item_verify')) return WRONG_ISSUER;
+  const isUnverified = /ASN1_item_verify|provider signature failure/.test(message);
+  if (isUnverified && !message.includes('SSL routines')) return WRONG_ISSUER;
   if (message.includes('x509v3_cache_extensions')) return MALFORMED_EXTENSION;
   return HANDSHAKE_ERRORS[code] ?? weakness(message) ?? message;
 }
