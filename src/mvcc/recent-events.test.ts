@@ -84,3 +84,12 @@ describe('recent events', () => {
     expect(() => recent.add(8, [event(8)])).toThrow(AssertionError);
   });
 });
+
+it('keeps one to two minutes of a light load, however far that is below the byte limit', () => {
+  const recent = new RecentEvents(2 ** 30);
+  for (let second = 1; second <= 3600; second++) {
+    recent.add(second, [deleteEvent(keyFromText('k'), second)], 1000 * second);
+  }
+  expect(recent.between(3600 - 60, 3600)?.events).toHaveLength(61);
+  expect(recent.between(3600 - 121, 3600)).toBeNull();
+});

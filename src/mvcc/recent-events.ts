@@ -1,6 +1,6 @@
 /**
- * The newest events in memory, bounded in bytes, so that watchers that lag a little catch up
- * without reading the engine.
+ * The newest events in memory, bounded in bytes and age, so that watchers that lag a little catch
+ * up without reading the engine.
  *
  * Invariant: what it holds is dense, from its first revision to the newest one that changed
  * anything.
@@ -17,6 +17,11 @@ type Change = Event | readonly Event[];
 
 /** What an event costs beyond its bytes: the objects around them. */
 const EVENT_OVERHEAD_BYTES = 250;
+/**
+ * Limit: an event is kept for one or two such periods. On a quiet member each one holds a whole
+ * slab of Node's buffer pool, so the byte limit alone would let memory grow for many hours.
+ */
+const PERIOD_MS = 60_000;
 
 export class RecentEvents {
   readonly #bytesMax: number;
@@ -27,6 +32,9 @@ export class RecentEvents {
   /** Of the last change. */
   #newest: Revision = 0;
   #bytes = 0;
+  /** The current period: when it ends, and its first revision. */
+  #periodEndMs = 0;
+  #periodFirst: Revision = 0;
 
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax;
@@ -37,7 +45,7 @@ export class RecentEvents {
     return this.#bytes;
   }
 
-  add(revision: Revision, events: readonly Event[]): void {
+  add(revision: Revision, events: readonly Event[], nowMs = 0): void {
     const isEmpty = this.#head === this.#changes.length;
     assert(isEmpty || revision === this.#newest + 1, 'recent changes are dense');
     this.#newest = revision;
@@ -45,7 +53,13 @@ export class RecentEvents {
     const change = events.length === 1 && first !== undefined ? first : events;
     this.#changes.push(change);
     this.#bytes += bytesOf(change);
-    while (this.#bytes > this.#bytesMax) {
+    let countMax = Number.POSITIVE_INFINITY;
+    if (nowMs >= this.#periodEndMs) {
+      countMax = Math.max(1, revision - this.#periodFirst + 1);
+      this.#periodEndMs = nowMs + PERIOD_MS;
+      this.#periodFirst = revision;
+    }
+    while (this.#bytes > this.#bytesMax || this.#changes.length - this.#head > countMax) {
       this.#bytes -= bytesOf(this.#changes[this.#head] ?? []);
       this.#changes[this.#head++] = null;
     }

@@ -138,7 +138,7 @@ export class WatchHub {
   publish(revision: Revision, events: readonly Event[]): void {
     // What is kept for a while is what costs V8 most, and the first watcher can read history.
     if (this.#count === 0) return this.#recent.clear();
-    this.#recent.add(revision, events);
+    this.#recent.add(revision, events, this.#options.monotonic());
     if (this.#liveCount === 0) return;
     if (events.length > limits.watchEventsAtOnceMax) {
       this.deliverGathered();
