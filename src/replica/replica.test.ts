@@ -35,7 +35,9 @@ class SilentPeers implements Peers {
   send(messages: readonly Message[]): void {
     this.sent.push(...messages);
   }
-  start({ message }: PeerEvents): void {
+  unreachable: PeerEvents['unreachable'] = () => {};
+  start({ message, unreachable }: PeerEvents): void {
+    this.unreachable = unreachable;
     this.deliver = message;
   }
   activeSinceMs(): number {
@@ -203,6 +205,26 @@ describe('without a quorum', () => {
     await lone.clock.advance(100);
     expect(before.value).toBe(errors.timeoutDueToLeaderFail);
     expect(after.value).toBe(errors.timeout);
+  });
+
+  it('forwards nothing to a leader that is unreachable, until it proves alive', async () => {
+    const { lone, peers } = await withDeafPeer();
+    const envelope = { from: OTHER, to: lone.replica.memberId, term: lone.replica.term + 1 };
+    const forwardedAfterHeartbeat = async (): Promise<number> => {
+      peers.deliver({ type: 'heartbeat', ...envelope, commit: 0, context: EMPTY_BYTES });
+      await lone.clock.settle();
+      return peers.sent.filter(({ type }) => type === 'prop').length;
+    };
+    await forwardedAfterHeartbeat();
+    peers.unreachable(OTHER);
+    outcomeOf(lone.put('a'));
+    expect(await forwardedAfterHeartbeat()).toBe(0);
+    await lone.clock.advance(100);
+    expect(await forwardedAfterHeartbeat()).toBe(1);
+    peers.unreachable(OTHER);
+    const withheld = outcomeOf(lone.put('b'));
+    await lone.clock.advance(7100);
+    expect(withheld.value).toBe(errors.timeout);
   });
 
   it('takes no more than so many messages in one turn', async () => {

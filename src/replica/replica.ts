@@ -137,6 +137,10 @@ export class Replica {
   #endMs: number | null = null;
   #lead: MemberId | null = null;
   #leadElectedMs = Number.NEGATIVE_INFINITY;
+  /** When sending to the leader failed, unless it has been heard from well after that. */
+  #leadUnreachableMs: number | null = null;
+  /** When proposals last waited for that reason. */
+  #withheldMs = Number.NEGATIVE_INFINITY;
   readonly #stopping = new AbortController();
   #stopTicking: Stop | null = null;
   #phase: 'running' | 'closing' | 'failed' = 'running';
@@ -470,6 +474,12 @@ export class Replica {
 
   /** Raft survives the loss of what finds no room. */
   #receive(message: Message): void {
+    if (this.#leadUnreachableMs !== null && message.from === this.lead) {
+      // The last messages of a dead leader may arrive just after its stream has closed.
+      const { clock, config } = this.#options;
+      const isAlive = clock.monotonic() - this.#leadUnreachableMs >= config.heartbeatInterval;
+      if (isAlive) this.#leadUnreachableMs = null;
+    }
     if (this.#messages.length >= limits.messagesQueuedMax) return;
     this.#messages.push(message);
     this.#schedule();
@@ -625,7 +635,15 @@ export class Replica {
   #offerProposals(): void {
     const { lead } = this;
     if (lead === null) return;
-    this.#proposals.offerTo(this.#raft, !this.isLeader && this.peers.checksProposalTerms(lead));
+    const isBound = !this.isLeader && this.peers.checksProposalTerms(lead);
+    // If the leader has died, an unbound proposal would fail. One that waits goes to its successor.
+    if (isBound || this.#leadUnreachableMs === null) this.#proposals.offerTo(this.#raft, isBound);
+    else this.#withheldMs = this.#nowMs;
+  }
+
+  #unreachable(id: MemberId): void {
+    this.#raft.unreachable(id);
+    if (id === this.lead) this.#leadUnreachableMs ??= this.#options.clock.monotonic();
   }
 
   #send(messages: readonly Message[]): void {
@@ -778,7 +796,7 @@ export class Replica {
   #joinPeers(): void {
     this.peers.start({
       message: (message) => this.#receive(message),
-      unreachable: (id) => this.#guard(() => this.#raft.unreachable(id)),
+      unreachable: (id) => this.#guard(() => this.#unreachable(id)),
       snapshot: (message, body) =>
         this.#snapshots.receive(message, body, () => this.#takeSnapshot(message)),
       removed: () => this.#removed(),
@@ -808,6 +826,7 @@ export class Replica {
       for (const listener of this.#leaderListeners) listener();
     }
     this.#lead = role.lead;
+    this.#leadUnreachableMs = null;
     if (role.state !== 'leader') this.#leases.follow();
     for (const wait of this.#transfers.all()) {
       if (wait.to === role.lead) this.#transfers.resolve(wait);
@@ -817,7 +836,9 @@ export class Replica {
   #timeoutOf(id: bigint, sinceMs: number): EtcdError {
     this.#options.observer.proposalFailed();
     const known = this.#proposals.withdraw(id);
-    if (known !== null) return known;
+    // etcd would have forwarded a proposal that was withheld, and reported it as lost.
+    const wasWithheld = known === errors.deadlineExceeded && sinceMs <= this.#withheldMs;
+    if (known !== null && !wasWithheld) return known;
     return lostProposalError({
       sinceMs,
       electedMs: this.#leadElectedMs,

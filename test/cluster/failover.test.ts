@@ -128,7 +128,7 @@ it("Go's client, ours and Patroni do not take an unknown outcome for a refusal",
     await cluster.moveLeader(leader);
     await using client = await connect([`http://${follower.endpoint}`], { timeoutMs: 30_000 });
     await client.get('k');
-    await leader.kill();
+    leader.freeze();
     const [ours, theirs, json] = await Promise.all([
       client.put('k', 'ours').catch((error) => error),
       cluster.ctl(['put', 'k', 'go'], [follower]).catch((error) => error),
