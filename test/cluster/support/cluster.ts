@@ -22,8 +22,8 @@ const PROBE_MS_MAX = 1_000;
 const LEADER_MS_MAX = 20_000;
 const AGREE_MS_MAX = 60_000;
 const CTL_MS_MAX = 30_000;
-/** etcdctl itself has patience for five seconds. */
-const CTL_PATIENCE = '20s';
+/** The default is 5 s. A flag, because `put` sets its deadline before it reads the environment. */
+const CTL_TIMEOUT = '--command-timeout=20s';
 // Members must have been in touch for 5 s, and a learner must have caught up.
 const TOO_EARLY = /unhealthy cluster|in sync with leader|not enough started members/;
 
@@ -168,11 +168,10 @@ export class Cluster {
   async ctl(args: readonly string[], at: readonly Member[] = this.members): Promise<string> {
     // A learner answers next to nothing.
     const able = at.filter((member) => member.running && this.isVoter(member));
-    const command = [`--endpoints=${able.map(({ endpoint }) => endpoint)}`, ...args];
+    const command = [`--endpoints=${able.map(({ endpoint }) => endpoint)}`, CTL_TIMEOUT, ...args];
     const env: NodeJS.ProcessEnv = {
       PATH: process.env['PATH'] ?? '',
       ETCDCTL_API: '3',
-      ETCDCTL_COMMAND_TIMEOUT: CTL_PATIENCE,
     };
     if (this.user !== '') env['ETCDCTL_USER'] = this.user;
     const { stdout } = await run(this.#options.ctl, command, { env, timeout: CTL_MS_MAX });
