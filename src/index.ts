@@ -54,8 +54,10 @@ export {
   type ThreadLink,
   type ThreadOptions,
 } from './embed/remote/in-thread.ts';
+export type { Checkpoint, Rewindable, Rewound } from './embed/state/checkpoints.ts';
 export type { Difference, Seed, SeedValue } from './embed/state/contents.ts';
 export type { AuthOptions, AuthUser } from './embed/state/credentials.ts';
+export type { KeyScope } from './embed/state/key-scope.ts';
 export type { Logger } from './log/log.ts';
 export { BootstrapError } from './replica/bootstrap-error.ts';
 export { ListenError } from './server/front/listener.ts';

@@ -82,6 +82,7 @@ it('serves every documented route, with the documented request and response', as
   for (const each of [store, cluster]) {
     for (const name of ['heal', 'reset']) await on(each, name);
     await on(each, 'advance', { duration: '1s' });
+    await on(each, 'rewind', await on(each, 'checkpoint'));
   }
   for (const { path } of [link, store, cluster]) await call('DELETE', path);
   expect([...called].sort()).toEqual(documented.toSorted());

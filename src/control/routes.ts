@@ -17,7 +17,7 @@ export const RESOURCES = {
 export type Resource = keyof typeof RESOURCES;
 
 /** On a member they would act on its whole cluster, or are the cluster's `stop`. */
-const CLUSTER_WIDE = ['advance', 'heal', 'reset', 'close'];
+const CLUSTER_WIDE = ['advance', 'heal', 'reset', 'checkpoint', 'rewind', 'close'];
 
 const allOf = (properties: Record<string, Schema>) => fields(properties, Object.keys(properties));
 const optional = (description: string): Schema => ({ type: ['string', 'null'], description });

@@ -18,6 +18,8 @@ import { type Roster, readRoster, writeRoster } from './group/roster.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
 import { EmbeddedEtcd, type Etcd } from './member.ts';
 import { type EtcdOptions, type Plan, planOf } from './options.ts';
+import type { Checkpoint, Rewindable, Rewound } from './state/checkpoints.ts';
+import type { KeyScope } from './state/key-scope.ts';
 
 /**
  * Options for every member; the cluster chooses names and URLs. In memory and in real time,
@@ -36,7 +38,7 @@ export type ClusterOptions = Omit<
 >;
 
 /** Every method throws a `ValueError` for an unknown member name. */
-export interface EtcdCluster extends AsyncDisposable {
+export interface EtcdCluster extends AsyncDisposable, Rewindable {
   /** `m1`, `m2` and so on, including stopped members. */
   readonly names: readonly string[];
   /** The client URLs of the running members. */
@@ -310,6 +312,14 @@ class EmbeddedCluster implements EtcdCluster {
 
   heal(): void {
     this.#group.heal();
+  }
+
+  checkpoint(scope?: KeyScope): Promise<Checkpoint> {
+    return this.#group.checkpoints.checkpoint(scope);
+  }
+
+  rewind(checkpoint: Checkpoint | string, scope?: KeyScope): Promise<Rewound> {
+    return this.#group.checkpoints.rewind(checkpoint, scope);
   }
 
   reset(): Promise<void> {

@@ -18,10 +18,12 @@ import type { Host } from './group/host.ts';
 import { type LegacyServices, legacyServices } from './legacy-services.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
 import { type EtcdOptions, planOf, withDefaultDataDir } from './options.ts';
+import type { Checkpoint, Rewindable, Rewound } from './state/checkpoints.ts';
 import { type Difference, differences, dumpOf, type SeedValue } from './state/contents.ts';
+import type { KeyScope } from './state/key-scope.ts';
 import { withLocalClient } from './state/local-client.ts';
 
-export interface Etcd extends AsyncDisposable {
+export interface Etcd extends AsyncDisposable, Rewindable {
   readonly name: string;
   /** In hex, as etcd prints it. */
   readonly memberId: string;
@@ -197,6 +199,14 @@ export class EmbeddedEtcd implements Etcd {
   async fork(): Promise<Etcd> {
     const fork = await this.#group.fork(this.#host);
     return new EmbeddedEtcd(fork, must(fork.hosts[0], 'a host'));
+  }
+
+  checkpoint(scope?: KeyScope): Promise<Checkpoint> {
+    return this.#group.checkpoints.checkpoint(scope);
+  }
+
+  rewind(checkpoint: Checkpoint | string, scope?: KeyScope): Promise<Rewound> {
+    return this.#group.checkpoints.rewind(checkpoint, scope);
   }
 
   reset(): Promise<void> {

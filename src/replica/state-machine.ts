@@ -102,6 +102,7 @@ export type StoreView = Pick<
   | 'hold'
   | 'pair'
   | 'visitRange'
+  | 'eventsBetween'
   | 'compactionHashes'
   | 'copyIndex'
   | 'isIndexed'

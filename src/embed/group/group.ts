@@ -22,6 +22,7 @@ import type { RoutesOf } from '../faults/discovery.ts';
 import { PeerNetwork } from '../faults/peers.ts';
 import { type ClientLink, Link, type LinkOptions } from '../link.ts';
 import { checkClientTime, forkPlan, isSecure, type Plan } from '../options.ts';
+import { Checkpoints } from '../state/checkpoints.ts';
 import { readSeed, writeSeed } from '../state/contents.ts';
 import { copyStore } from '../state/copy-store.ts';
 import { type Certificate, enableAuth, rootLogin, writeCertificate } from '../state/credentials.ts';
@@ -42,6 +43,7 @@ export class Group {
   readonly network: PeerNetwork;
   readonly certificate: Certificate | null = null;
   readonly connectOptions: ConnectOptions;
+  readonly checkpoints: Checkpoints = new Checkpoints(this, (work) => this.#enqueue(work));
   readonly #clients = new Clients();
   /** Open links, each with the current URLs that it should lead to. */
   readonly #links = new Map<Link, () => readonly string[]>();

@@ -19,6 +19,7 @@ import { DiskFaults } from '../faults/disk.ts';
 import { Pause } from '../faults/pause.ts';
 import type { PeerNetwork } from '../faults/peers.ts';
 import type { Plan } from '../options.ts';
+import { WriteBarrier } from '../state/write-barrier.ts';
 import type { Time } from '../time/time.ts';
 
 export interface Surroundings {
@@ -42,6 +43,7 @@ export class Host {
   readonly calls: CallFaults = new CallFaults();
   readonly pause: Pause = new Pause();
   readonly disk: DiskFaults;
+  readonly writes: WriteBarrier = new WriteBarrier();
   /** Includes the chosen ports once it has listened. */
   settings: Options;
   /** Null for a member on disk. */
@@ -101,7 +103,8 @@ export class Host {
       between: (peers) => network.peers(this, peers),
       aroundRequest: network.requests(this),
       over: this.disk.over,
-      before: (gate) => this.pause.gate(this.calls.gate(advertisingLinks(gate, routesOf))),
+      before: (gate) =>
+        this.pause.gate(this.calls.gate(advertisingLinks(this.writes.gate(gate), routesOf))),
       onClient: (socket) => this.pause.silence(socket),
       onRunning: (member) => {
         run.member = member;

@@ -9,6 +9,7 @@ import type { DiskFault } from '../faults/disk.ts';
 import type { Etcd } from '../member.ts';
 import type { EtcdOptions } from '../options.ts';
 import { planOf, withDefaultDataDir } from '../options.ts';
+import type { Rewindable } from '../state/checkpoints.ts';
 import {
   KIT,
   type Kind,
@@ -41,7 +42,7 @@ type Shared =
  * Has `clientUrls`, `client`, `connectOptions`, `caFile`, `advance`, `reset`, `dump`, `history`,
  * `diff` and `close` as `Etcd` does. Its other methods resolve once they have taken effect.
  */
-export interface EtcdInThread extends AsyncDisposable, Pick<Etcd, Shared> {
+export interface EtcdInThread extends AsyncDisposable, Rewindable, Pick<Etcd, Shared> {
   fail(fault?: CallFault): Promise<ThreadFault>;
   disturbDisk(fault?: DiskFault): Promise<ThreadFault>;
   pause(): Promise<ThreadFault>;

@@ -11,14 +11,18 @@ import type { EmbeddedEtcd, startEtcd } from '../member.ts';
 import {
   BOOLEAN,
   CALL_FAULT,
+  CHECKPOINT,
+  CHECKPOINT_OR_ID,
   DISK_FAULT,
   DURATION,
   fields,
+  KEY_SCOPE,
   KEYS,
   LINK_FAULT,
   LINK_OPTIONS,
   NAME,
   OPTIONS,
+  REWOUND,
   type Schema,
   SIZE,
 } from './schemas.ts';
@@ -58,6 +62,16 @@ const link = {
 } as const;
 const heal = { summary: 'Clear all faults' } as const;
 const reset = { summary: 'Return to the initial state, on the same URLs' } as const;
+const checkpoint = {
+  summary: 'Remember the keys',
+  params: { scope: KEY_SCOPE },
+  returns: ['checkpoint', CHECKPOINT],
+} as const;
+const rewind = {
+  summary: 'Bring back the keys of a checkpoint, as a new revision',
+  params: { checkpoint: CHECKPOINT_OR_ID, scope: KEY_SCOPE },
+  returns: ['rewound', REWOUND],
+} as const;
 const close = { summary: 'Close it' } as const;
 const params = { name: NAME } as const;
 
@@ -83,6 +97,8 @@ export const OPERATIONS = {
     heal,
     fork: { summary: 'Start an independent copy', creates: 'member' },
     reset,
+    checkpoint,
+    rewind,
     dump: { summary: 'Read all keys and values', returns: ['keys', KEYS] },
     history: { params: { key: null } },
     diff: { params: { from: null, to: null } },
@@ -122,6 +138,8 @@ export const OPERATIONS = {
     link,
     heal,
     reset,
+    checkpoint,
+    rewind,
     close,
   },
   link: {

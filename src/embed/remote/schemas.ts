@@ -43,6 +43,24 @@ export const KEYS: Schema = {
   additionalProperties: { type: ['string', 'object'], description: 'text, or {"base64": "..."}' },
 };
 
+export const KEY_SCOPE = fields({
+  prefixes: { ...TEXTS, description: 'only keys with one of these prefixes' },
+  exclude: { ...TEXTS, description: 'no key with one of these prefixes' },
+});
+export const CHECKPOINT = fields({ id: TEXT, revision: COUNT, keyCount: COUNT }, [
+  'id',
+  'revision',
+  'keyCount',
+]);
+export const CHECKPOINT_OR_ID: Schema = {
+  type: ['object', 'string'],
+  description: 'a checkpoint or its id',
+};
+export const REWOUND = fields(
+  { revision: COUNT, restored: COUNT, deleted: COUNT, expired: TEXTS },
+  ['revision', 'restored', 'deleted', 'expired'],
+);
+
 const MILLISECONDS: Schema = { type: 'integer', minimum: 1, description: 'milliseconds' };
 const USER = fields({ password: TEXT, read: TEXTS, readWrite: TEXTS }, ['password']);
 

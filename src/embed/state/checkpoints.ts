@@ -1,0 +1,196 @@
+/** `checkpoint` and `rewind`: remembering the keys, and bringing them back as a new revision. */
+
+import { errors } from '../../base/errors.ts';
+import { keyTextOf } from '../../client/pairs.ts';
+import { encodeInternalRaftRequest, type RequestOp } from '../../codec/gen/etcdserverpb.ts';
+import { encode } from '../../codec/wire.ts';
+import { ValueError } from '../../config/go-text.ts';
+import { shapeOf } from '../../config/options.ts';
+import type { Member } from '../../member/member.ts';
+import { awake } from '../../platform/clock.ts';
+import { systemRandom } from '../../platform/random.ts';
+import type { TxnOutcome } from '../../replica/entry.ts';
+import type { Replica } from '../../replica/replica.ts';
+import type { PeerNetwork } from '../faults/peers.ts';
+import type { Host } from '../group/host.ts';
+import { hasQuorum, leaderOf } from '../group/quorum.ts';
+import type { Time } from '../time/time.ts';
+import { type KeyScope, type Scope, scopeOf } from './key-scope.ts';
+import { SavedKeys } from './saved-keys.ts';
+
+/** Plain data. The keys themselves stay with the store or cluster that made it. */
+export interface Checkpoint {
+  readonly id: string;
+  /** The revision whose keys it holds. */
+  readonly revision: number;
+  readonly keyCount: number;
+}
+
+/** What a rewind did. */
+export interface Rewound {
+  /** The revision at which the keys equal the checkpoint. It is not new if nothing differed. */
+  readonly revision: number;
+  /** How many keys were put back. */
+  readonly restored: number;
+  /** How many keys were deleted. */
+  readonly deleted: number;
+  /** Keys of the checkpoint that are absent, because their lease has expired or was revoked. */
+  readonly expired: readonly string[];
+}
+
+/** A store or cluster. On a member of a cluster, both methods act on the whole cluster. */
+export interface Rewindable {
+  /**
+   * Remembers the value and lease of every key in `scope` (default: all keys), for `rewind`. The
+   * checkpoint survives compaction, restarts and `reset`. The 100 most recently used ones are kept.
+   *
+   * Rejects with a `ValueError` if `scope` leaves no key, or if no majority of the members is
+   * running, connected and not paused.
+   */
+  checkpoint(scope?: KeyScope): Promise<Checkpoint>;
+  /**
+   * Brings back the keys of a checkpoint, or those of them in `scope`, as one new revision with
+   * ordinary events, so that watches and caches follow. Only keys that differ are written. Leases,
+   * users and faults stay as they are, and a key whose lease is gone does not come back.
+   * `checkpoint` may also be its `id`.
+   *
+   * Rejects as `checkpoint()` does, and with a `ValueError` for an unknown checkpoint or more than
+   * 32 MiB of changes. If the write fails, as under a NOSPACE alarm, it rejects with an `EtcdError`.
+   */
+  rewind(checkpoint: Checkpoint | string, scope?: KeyScope): Promise<Rewound>;
+}
+
+/** The group of members whose keys these are. */
+interface Site {
+  readonly hosts: readonly Host[];
+  readonly network: PeerNetwork;
+  readonly time: Time;
+  readonly isCluster: boolean;
+  catchUp(host: Host): Promise<Member>;
+  poll<T>(look: () => T): Promise<T>;
+}
+
+/** Runs `work` after the group's earlier operations. */
+type Enqueue = <T>(work: () => Promise<T>) => Promise<T>;
+
+/** Limit: each holds a copy of its keys. */
+const CHECKPOINTS_MAX = 100;
+/** Limit: a rewind is one Raft entry, which must fit in a message between members. */
+const ENTRY_MIB_MAX = 32;
+const ATTEMPTS_MAX = 10;
+
+export class Checkpoints implements Rewindable {
+  readonly #site: Site;
+  readonly #enqueue: Enqueue;
+  /** By ID, the least recently used first. */
+  readonly #saved = new Map<string, SavedKeys>();
+
+  constructor(site: Site, enqueue: Enqueue) {
+    this.#site = site;
+    this.#enqueue = (work) => awake(enqueue(work));
+  }
+
+  checkpoint(given: KeyScope = {}): Promise<Checkpoint> {
+    return this.#enqueue(async () => {
+      const scope = scopeOf('checkpoint()', given);
+      const { store } = (await this.#currentReplica('checkpoint()')).view();
+      const { revision } = store;
+      const saved = await SavedKeys.of(store, scope);
+      const id = systemRandom.u64().toString(16);
+      this.#keep(id, saved);
+      return { id, revision, keyCount: saved.size };
+    });
+  }
+
+  rewind(checkpoint: Checkpoint | string, given: KeyScope = {}): Promise<Rewound> {
+    return this.#enqueue(async () => {
+      const site = this.#site;
+      const saved = this.#find(checkpoint);
+      const scope = scopeOf('rewind()', given, saved.scope);
+      const reopens = site.hosts.map(({ writes }) => writes.close());
+      const isQuiet = (): boolean =>
+        !site.hosts.some((host) => host.writes.isBusy && hasQuorum(site, host));
+      try {
+        if (!isQuiet()) await site.time.during(site.poll(isQuiet));
+        return await this.#restore(await this.#currentReplica('rewind()'), saved, scope);
+      } finally {
+        for (const reopen of reopens) reopen();
+      }
+    });
+  }
+
+  /**
+   * Some writes do not pass the barrier: a lease's expiry, and those through a member that was
+   * started separately. If one comes between the comparison and the transaction, it compares again.
+   */
+  async #restore(replica: Replica, saved: SavedKeys, scope: Scope): Promise<Rewound> {
+    const counts = { restored: 0, deleted: 0 };
+    for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+      const { ops, ...compared } = await saved.changes(replica.view(), scope);
+      const expired = compared.expired.map(keyTextOf);
+      if (ops.length === 0) return { revision: compared.revision, ...counts, expired };
+      try {
+        const { revision } = await this.#site.time.during(commit(replica, ops));
+        for (const op of ops) counts[op.request?.case === 'requestPut' ? 'restored' : 'deleted']++;
+        if (revision === compared.revision + 1) return { revision, ...counts, expired };
+      } catch (error) {
+        if (error !== errors.leaseNotFound && error !== errors.authOldRevision) throw error;
+      }
+    }
+    throw new Error(
+      `rewind() was overtaken by other writes ${ATTEMPTS_MAX} times: ` +
+        'stop the clients of members that were started separately, or exclude their keys',
+    );
+  }
+
+  /** One that has applied every acknowledged write. */
+  async #currentReplica(what: string): Promise<Replica> {
+    const site = this.#site;
+    // For a single member, `catchUp` says whether it is stopped or paused.
+    const host =
+      leaderOf(site) ?? site.hosts.find((each) => !site.isCluster || hasQuorum(site, each));
+    if (host !== undefined) return (await site.time.during(site.catchUp(host))).replica;
+    throw new ValueError(`${what} needs a quorum: heal the cluster or restart its members first`);
+  }
+
+  #find(checkpoint: Checkpoint | string): SavedKeys {
+    const id: unknown = typeof checkpoint === 'string' ? checkpoint : checkpoint?.id;
+    if (typeof id !== 'string') {
+      const found = checkpoint instanceof Promise ? 'a promise' : shapeOf(checkpoint);
+      throw new ValueError(`rewind() needs the result of checkpoint() or its id, not ${found}`);
+    }
+    const saved = this.#saved.get(id);
+    if (saved === undefined) {
+      throw new ValueError(
+        `unknown checkpoint ${id}: it belongs to another store, ` +
+          `or is not among the ${CHECKPOINTS_MAX} most recently used`,
+      );
+    }
+    this.#keep(id, saved);
+    return saved;
+  }
+
+  #keep(id: string, saved: SavedKeys): void {
+    this.#saved.delete(id);
+    const [oldest = id] = this.#saved.set(id, saved).keys();
+    if (this.#saved.size > CHECKPOINTS_MAX) this.#saved.delete(oldest);
+  }
+}
+
+/** An ordinary transaction by root, without the limits on a client's request. */
+function commit(replica: Replica, success: readonly RequestOp[]): Promise<TxnOutcome> {
+  const { user: username, revision: authRevision } = replica.view().auth.root;
+  return replica.proposeEncoded('normal', (id) => {
+    const entry = encode(encodeInternalRaftRequest, {
+      id: 0n,
+      header: { id, username, authRevision },
+      request: { case: 'txn', value: { compare: [], success, failure: [] } },
+    });
+    const mib = Math.ceil(entry.length / 2 ** 20);
+    if (mib <= ENTRY_MIB_MAX) return entry;
+    throw new ValueError(
+      `rewind() would write ${mib} MiB in one revision, and the limit is ${ENTRY_MIB_MAX} MiB: ` +
+        'rewind in parts, with the option prefixes',
+    );
+  });
+}

@@ -1,0 +1,146 @@
+/**
+ * The keys of one checkpoint, and how a store differs from them. They are a copy, so compaction
+ * cannot affect them. The store's history, while it lasts, only says which keys to compare.
+ */
+
+import { EtcdError } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
+import type { Steps } from '../../base/steps.ts';
+import { EMPTY_KEY, type Key, NO_LEASE, type Revision } from '../../base/types.ts';
+import { endOfPrefix, NO_END } from '../../client/pairs.ts';
+import type { RequestOp } from '../../codec/gen/etcdserverpb.ts';
+import { type EncodedKeyValue, leaseOf, valueBytesOf } from '../../codec/key-value.ts';
+import { breathe, inTurns } from '../../platform/clock.ts';
+import type { StoreView, View } from '../../replica/state-machine.ts';
+import { covers, type Scope } from './key-scope.ts';
+
+export interface Changes {
+  /** The revision that was compared. */
+  readonly revision: Revision;
+  /** In key order. */
+  readonly ops: readonly RequestOp[];
+  /** Saved keys that cannot come back, because their lease is gone. */
+  readonly expired: readonly Key[];
+}
+
+export class SavedKeys {
+  readonly scope: Scope;
+  readonly #pairs = new Map<Key, EncodedKeyValue>();
+  /** Invariant: at `#revision`, `#store` differed from `#pairs` in no key but `#suspects`. */
+  readonly #suspects = new Set<Key>();
+  #store: WeakRef<StoreView>;
+  #revision: Revision;
+
+  private constructor(store: StoreView, scope: Scope) {
+    this.scope = scope;
+    this.#store = new WeakRef(store);
+    this.#revision = store.revision;
+  }
+
+  /** Copies the keys at the store's current revision. */
+  static async of(store: StoreView, scope: Scope): Promise<SavedKeys> {
+    const saved = new SavedKeys(store, scope);
+    const { revision } = store;
+    const save = (key: Key): void => {
+      const pair = store.pair(key, revision);
+      if (pair !== null) saved.#pairs.set(key, Buffer.from(pair));
+    };
+    const release = store.hold(revision);
+    await inTurns(visitScope(store, scope, revision, save)).finally(release);
+    return saved;
+  }
+
+  get size(): number {
+    return this.#pairs.size;
+  }
+
+  /** What makes the keys in `scope` equal to the saved ones. Calls must not overlap. */
+  async changes(view: View, scope: Scope): Promise<Changes> {
+    const { store } = view;
+    const { revision } = store;
+    const release = store.hold(revision);
+    try {
+      if (!(await this.#suspectWritten(store, revision))) {
+        await inTurns(this.#suspectAll(store, revision));
+      }
+      this.#store = new WeakRef(store);
+      this.#revision = revision;
+      return await inTurns(this.#compare(view, scope, revision));
+    } finally {
+      release();
+    }
+  }
+
+  /** False if the history is compacted, or is that of another member, restart or reset. */
+  async #suspectWritten(store: StoreView, revision: Revision): Promise<boolean> {
+    if (this.#store.deref() !== store) return false;
+    for (let from = this.#revision + 1; from <= revision; ) {
+      await breathe();
+      const history = await store.eventsBetween(from, revision);
+      if (history instanceof EtcdError || store.compactRevision >= from) return false;
+      for (const { key } of history.events) if (covers(this.scope, key)) this.#suspects.add(key);
+      from = history.next;
+    }
+    return true;
+  }
+
+  *#suspectAll(store: StoreView, revision: Revision): Steps<void> {
+    const suspect = (key: Key): void => void this.#suspects.add(key);
+    yield* visitEach(this.#pairs.keys(), suspect);
+    yield* visitScope(store, this.scope, revision, suspect);
+  }
+
+  *#compare({ store, lessor }: View, scope: Scope, revision: Revision): Steps<Changes> {
+    const wanted = new Map<Key, EncodedKeyValue | null>();
+    const expired: Key[] = [];
+    yield* visitEach(this.#suspects, (key) => {
+      const [saved, present] = [this.#pairs.get(key) ?? null, store.pair(key, revision)];
+      if (isSame(saved, present)) return void this.#suspects.delete(key);
+      if (!covers(scope, key)) return;
+      const lease = saved === null ? NO_LEASE : leaseOf(saved);
+      if (lease === NO_LEASE || lessor.has(lease)) return void wanted.set(key, saved);
+      expired.push(key);
+      if (present !== null) wanted.set(key, null);
+    });
+    const ops: RequestOp[] = [];
+    yield* visitEach([...wanted.keys()].sort(), (key) => {
+      ops.push(operationOf(key, wanted.get(key) ?? null));
+    });
+    return { revision, ops, expired: expired.sort() };
+  }
+}
+
+type Visit = (key: Key) => void;
+
+function* visitScope(store: StoreView, scope: Scope, at: Revision, visit: Visit): Steps<void> {
+  const visitCovered = ({ key }: { readonly key: Key }): boolean => {
+    if (covers(scope, key)) visit(key);
+    return true;
+  };
+  for (const prefix of scope.prefixes) {
+    yield* store.visitRange(prefix || NO_END, endOfPrefix(prefix), visitCovered, at);
+  }
+}
+
+function* visitEach(keys: Iterable<Key>, visit: Visit): Steps<void> {
+  let count = 0;
+  for (const key of keys) {
+    visit(key);
+    if (++count % limits.stepKeysMax === 0) yield;
+  }
+}
+
+function isSame(a: EncodedKeyValue | null, b: EncodedKeyValue | null): boolean {
+  if (a === null || b === null) return a === b;
+  return leaseOf(a) === leaseOf(b) && Buffer.compare(valueBytesOf(a), valueBytesOf(b)) === 0;
+}
+
+function operationOf(key: Key, pair: EncodedKeyValue | null): RequestOp {
+  if (pair === null) {
+    const value = { key, rangeEnd: EMPTY_KEY, prevKv: false };
+    return { request: { case: 'requestDeleteRange', value } };
+  }
+  const flags = { prevKv: false, ignoreValue: false, ignoreLease: false };
+  const value = { key, value: valueBytesOf(pair), lease: leaseOf(pair), ...flags };
+  return { request: { case: 'requestPut', value } };
+}
