@@ -5,6 +5,7 @@ export { EtcdError } from './base/errors.ts';
 export type { Fault } from './base/fault.ts';
 export type { Auth, Cluster, Maintenance } from './client/admin.ts';
 export { connect, type EtcdClient } from './client/client.ts';
+export { decodeKeyValue, decodeWatchEvent } from './client/decode.ts';
 export {
   ClientError,
   CompactedError,

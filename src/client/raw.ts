@@ -25,7 +25,8 @@ type Stream<M> =
 
 /**
  * Every RPC, with the messages of etcd's protocol in camelCase. Keys are bytes, or strings with one
- * character per byte; ids are bigints; omitted fields have protobuf's defaults.
+ * character per byte; ids are bigints; omitted fields have protobuf's defaults. Pairs and events
+ * in responses are protobuf bytes: read them with `decodeKeyValue` and `decodeWatchEvent`.
  */
 export type Rpc = { readonly [N in keyof typeof unaryMethods]: Unary<(typeof unaryMethods)[N]> } & {
   readonly [N in keyof typeof streamMethods]: Stream<(typeof streamMethods)[N]>;
