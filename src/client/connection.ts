@@ -169,6 +169,7 @@ export class Connection implements Streamer {
     sink: WatchSink,
     options: SubscribeOptions = {},
   ): Subscription {
+    this.runtime.checkCaller?.();
     const { endpoint, isAlone = endpoint !== undefined } = options;
     const mux = isAlone ? new WatchMux(this, { endpoint }) : this.#watches;
     return mux.watch(request, sink, options);
@@ -193,6 +194,7 @@ export class Connection implements Streamer {
     options: SendOptions,
     send: (link: Link, metadata: Metadata, attempt: Attempt) => T | Promise<T>,
   ): Promise<T> {
+    this.runtime.checkCaller?.();
     const { signal, endpoint, timeoutMs = this.timeoutMs, isBackground = false } = options;
     checkTimeout(timeoutMs);
     this.waits.throwIfEnded(signal);

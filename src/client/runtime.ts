@@ -19,6 +19,8 @@ export interface ClientRuntime {
    * which must not be a transient one, and drops token and channels. The client remains usable.
    */
   readonly onReset?: ((reset: (error: ClientError) => void) => Stop) | undefined;
+  /** Runs before each call, stream and watch. It throws if simulated code uses a real client. */
+  readonly checkCaller?: (() => void) | undefined;
   /** Receives errors of the user's callbacks that may reach no caller. The simulator fails then. */
   readonly onCallbackError?: ((error: unknown) => void) | undefined;
 }

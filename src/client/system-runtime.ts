@@ -1,13 +1,18 @@
 /** The client's default environment: real time, system randomness and gRPC over sockets. */
 
+import { hostProcess } from '../base/host.ts';
 import { systemClock } from '../platform/clock.ts';
 import { systemRandom } from '../platform/random.ts';
 import { usesTls } from './options.ts';
 import type { ClientRuntime } from './runtime.ts';
 
+/** Set on the process by `simulate`, where every loaded copy of this package sees it. */
+export const REAL_CALL_CHECK: unique symbol = Symbol.for('etcd-node.realCallCheck');
+
 export const systemRuntime: ClientRuntime = {
   clock: systemClock,
   random: systemRandom,
+  checkCaller: () => Reflect.get(hostProcess, REAL_CALL_CHECK)?.(),
   async openChannel(url, options) {
     // Loaded on demand: a program that makes no call does not pay for grpc-js.
     const { openGrpcChannel } = await import('./channel.ts');

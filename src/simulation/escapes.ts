@@ -4,6 +4,7 @@
  */
 
 import { createHook } from 'node:async_hooks';
+import { syncBuiltinESMExports } from 'node:module';
 import { hostProcess } from '../base/host.ts';
 import type { Stop } from '../base/ports.ts';
 
@@ -21,25 +22,24 @@ const USE_RANDOM = `use random() ${OR_OPTION}`;
 const USE_LATE = 'look the timer function up when it is called, not when its module loads';
 export const USE_STATE = 'replace it with an in-memory fake';
 
-/** Replaces globals until the result is called. They keep working, but each use is reported. */
+/** Replaces globals until the result is called. Each use is reported, and `fetch` also fails. */
 export function trapGlobals(report: Report): Stop {
   const restores: Stop[] = [];
   const used = (what: string, advice: string): void =>
     report(new Escape(`${what} is not simulated; ${advice}`));
   const trap = (owner: object | undefined, path: string, advice: string): void => {
     const name = path.slice(path.lastIndexOf('.') + 1);
-    const real: unknown = owner && Reflect.get(owner, name);
-    if (owner === undefined || typeof real !== 'function') return;
-    const apply = (_: unknown, self: unknown, args: unknown[]): unknown => {
-      used(`${path}()`, advice);
-      return Reflect.apply(real, self, args);
-    };
-    restores.push(replace(owner, name, new Proxy(real, { apply })));
+    restores.push(
+      intercept(owner, name, (_args, callReal) => {
+        used(`${path}()`, advice);
+        return callReal();
+      }),
+    );
   };
   trap(globalThis, 'setTimeout', USE_SLEEP);
   trap(globalThis, 'setInterval', USE_SLEEP);
   trap(globalThis, 'setImmediate', USE_SLEEP);
-  trap(globalThis, 'fetch', USE_STATE);
+  restores.push(intercept(globalThis, 'fetch', () => refuseFetch(report)));
   trap(AbortSignal, 'AbortSignal.timeout', `use clock.timeout() ${OR_OPTION}`);
   trap(Math, 'Math.random', USE_RANDOM);
   trap(globalThis.crypto, 'crypto.randomUUID', USE_RANDOM);
@@ -73,6 +73,12 @@ export function trapGlobals(report: Report): Stop {
   };
 }
 
+export async function refuseFetch(report: Report): Promise<never> {
+  const found = new Escape(`fetch() is not simulated; ${USE_STATE}`);
+  report(found);
+  throw found;
+}
+
 /** An exit would end the test's process, perhaps with the code of success. */
 export function trapExit(report: (error: Error) => void): Stop {
   return replace(process, 'exit', (code?: unknown) => refuseExit(code, report));
@@ -84,8 +90,11 @@ export function refuseExit(code: unknown, report: (error: Error) => void): never
   throw error;
 }
 
-/** Types of asynchronous resources that wait for the operating system or another thread. */
-const REAL_RESOURCE = /^(Timeout|Immediate|WORKER|ZLIB|FSREQ\w+|(?!TTY|SIGNAL|PIPEWRAP)\w+WRAP)$/;
+/**
+ * Types of asynchronous resources that wait for the operating system or another thread. ZLIB is
+ * not among them, because synchronous compression creates one too.
+ */
+const REAL_RESOURCE = /^(Timeout|Immediate|WORKER|FSREQ\w+|(?!TTY|SIGNAL|PIPEWRAP)\w+WRAP)$/;
 export const CONSOLE_METHODS: readonly string[] = [
   'log',
   'info',
@@ -130,6 +139,37 @@ export function silenceConsole(): Stop {
   return () => {
     for (const restore of restores) restore();
   };
+}
+
+/** Patches that overlapping simulations share. They are undone when the last one is released. */
+export function sharedPatches(apply: () => readonly Stop[]): () => Stop {
+  let users = 0;
+  let restores: readonly Stop[] = [];
+  return () => {
+    if (users === 0) {
+      restores = apply();
+      syncBuiltinESMExports();
+    }
+    users++;
+    return () => {
+      if (--users > 0) return;
+      for (const restore of restores.toReversed()) restore();
+      syncBuiltinESMExports();
+    };
+  };
+}
+
+/** Calls of `owner[name]` go to `handle`. Some environments lack the function. */
+export function intercept<Self, Args extends unknown[] = unknown[]>(
+  owner: object | undefined,
+  name: string,
+  handle: (args: Args, callReal: () => unknown, self: Self) => unknown,
+): Stop {
+  const real: unknown = owner && Reflect.get(owner, name);
+  if (owner === undefined || typeof real !== 'function') return () => {};
+  const apply = (_: unknown, self: Self, args: Args): unknown =>
+    handle(args, () => Reflect.apply(real, self, args), self);
+  return replace(owner, name, new Proxy(real, { apply }));
 }
 
 /** Sets a property to `value`, or to the getter `get`, until the result is called. */

@@ -5,14 +5,22 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks';
 import nodeCrypto from 'node:crypto';
-import { syncBuiltinESMExports } from 'node:module';
 import { performance as nodePerformance } from 'node:perf_hooks';
 import nodeTimers from 'node:timers';
 import timerPromises from 'node:timers/promises';
 import type { Random, Stop } from '../base/ports.ts';
 import { type EtcdClient, SIMULATED_CONNECT } from '../client/client.ts';
 import type { ConnectOptions } from '../client/options.ts';
-import { CONSOLE_METHODS, Escape, refuseExit, replace, USE_STATE } from './escapes.ts';
+import type { Channel, ChannelOptions } from '../client/runtime.ts';
+import {
+  CONSOLE_METHODS,
+  Escape,
+  intercept,
+  refuseExit,
+  refuseFetch,
+  replace,
+  sharedPatches,
+} from './escapes.ts';
 import { EPOCH_MS } from './life.ts';
 import { countReading, guarded } from './loops.ts';
 import { Timer, type TimerOptions, type Timers } from './timers.ts';
@@ -22,56 +30,56 @@ export interface Globals {
   readonly timers: Timers;
   readonly random: Random;
   connect(endpoints: string | readonly string[], options: ConnectOptions): EtcdClient;
+  /** For another client library: one channel for each of its endpoints. */
+  openChannels(urls: readonly string[], options: ChannelOptions): readonly Channel[];
   report(found: Escape): void;
   fail(error: Error): void;
 }
 
 const current = new AsyncLocalStorage<Globals | undefined>();
-let simulations = 0;
-let restores: Stop[] = [];
+const restores: Stop[] = [];
 
 /** `fn`, and all that it starts, uses `globals`. */
 export function withGlobals(globals: Globals, fn: () => void): void {
   current.run(globals, fn);
 }
 
-/** The real globals are back once every caller has called the result. */
-export function simulateGlobals(): Stop {
-  if (simulations++ === 0) {
-    routeTimers();
-    routeClocks();
-    routeRandomness();
-    routeOthers();
-    syncBuiltinESMExports();
-  }
-  return () => {
-    if (--simulations > 0) return;
-    for (const restore of restores.toReversed()) restore();
-    restores = [];
-    syncBuiltinESMExports();
-    // Before Node 24, it slows every promise of the process.
-    current.disable();
-  };
+/** `fn`, and all that it starts, uses the real globals. */
+export function withoutGlobals<T>(fn: () => T): T {
+  return current.getStore() === undefined ? fn() : current.run(undefined, fn);
 }
+
+/** Those of the calling worker. */
+export function currentGlobals(): Globals | undefined {
+  return current.getStore();
+}
+
+/** The real globals are back once every caller has called the result. */
+export const simulateGlobals: () => Stop = sharedPatches(() => {
+  routeTimers();
+  routeClocks();
+  routeRandomness();
+  routeOthers();
+  // Before Node 24, the storage slows every promise of the process.
+  return [() => current.disable(), ...restores.splice(0)];
+});
 
 export function fractionOf(random: Random): number {
   return random.below(2 ** 32) / 2 ** 32;
 }
 
-/** A worker's calls of `owner[name]` go to `simulated`. Some environments lack the function. */
+/** A worker's calls of `owner[name]` go to `simulated`. */
 function route<Args extends unknown[]>(
   owner: object | undefined,
   name: string,
   simulated: (globals: Globals, args: Args, callReal: () => unknown) => unknown,
 ): void {
-  const real: unknown = owner && Reflect.get(owner, name);
-  if (owner === undefined || typeof real !== 'function') return;
-  const apply = (_: unknown, self: unknown, args: Args): unknown => {
-    const globals = current.getStore();
-    if (globals === undefined) return Reflect.apply(real, self, args);
-    return simulated(globals, args, () => Reflect.apply(real, self, args));
-  };
-  restores.push(replace(owner, name, new Proxy(real, { apply })));
+  restores.push(
+    intercept(owner, name, (args: Args, callReal) => {
+      const globals = current.getStore();
+      return globals === undefined ? callReal() : simulated(globals, args, callReal);
+    }),
+  );
 }
 
 function routeTimers(): void {
@@ -172,9 +180,9 @@ function routeOthers(): void {
   const report = (owner: object | undefined, path: string, advice: string): void =>
     route(owner, path.slice(path.lastIndexOf('.') + 1), (globals, _, callReal) => {
       globals.report(new Escape(`${path}() is not simulated; ${advice}`));
-      return current.run(undefined, callReal);
+      return withoutGlobals(callReal);
     });
-  report(globalThis, 'fetch', USE_STATE);
+  route(globalThis, 'fetch', (globals) => refuseFetch(globals.report));
   for (const name of ['randomBytes', 'randomInt', 'randomFill', 'randomFillSync']) {
     report(nodeCrypto, `crypto.${name}`, 'use crypto.getRandomValues() or Math.random()');
   }
@@ -185,7 +193,7 @@ function routeOthers(): void {
   route(process, 'exit', ({ fail }, [code]) => refuseExit(code, fail));
   // A test runner's console may use timers or randomness, which must not change the run.
   for (const name of CONSOLE_METHODS) {
-    route(console, name, (_globals, _args, callReal) => current.run(undefined, callReal));
+    route(console, name, (_globals, _args, callReal) => withoutGlobals(callReal));
   }
   const connect = (...args: Parameters<Globals['connect']>): EtcdClient | undefined =>
     current.getStore()?.connect(...args);

@@ -32,6 +32,11 @@ export interface SimulationContext<State = undefined> {
   readonly signal: AbortSignal;
   /** Adds a line to the timeline. */
   readonly log: (text: string) => void;
+  /**
+   * Fails the seed with this message or error, and then throws it. Unlike an assertion, it counts
+   * even if something catches the error, as libraries do around event handlers.
+   */
+  readonly fail: (reason?: unknown) => never;
   /** What `setup` returned for this run. */
   readonly state: State;
 }
@@ -60,6 +65,12 @@ export interface SimulationOptions<State = undefined> {
    * libraries that they call. By default their use is reported as nondeterministic.
    */
   readonly simulateGlobals?: boolean | undefined;
+  /**
+   * npm's `etcd3` 1.1, as from `import * as etcd3 from 'etcd3'`. Each `new Etcd3()` in a worker,
+   * `setup` or `check` then connects to the simulated cluster. It turns on `simulateGlobals`.
+   * By default, that library's calls are refused.
+   */
+  readonly etcd3?: { readonly Etcd3: unknown } | undefined;
   /** If false, a failing seed is not run again to find the fewest faults that fail it. */
   readonly shrink?: boolean | undefined;
   /** Runs first in every run, without faults. Its result becomes `state`. */
@@ -74,7 +85,8 @@ export interface SimulationOptions<State = undefined> {
   readonly signal?: AbortSignal | undefined;
 }
 
-export interface Plan<State> extends Pick<SimulationOptions<State>, 'setup' | 'check' | 'signal'> {
+export interface Plan<State>
+  extends Pick<SimulationOptions<State>, 'setup' | 'check' | 'signal' | 'etcd3'> {
   readonly seed: number;
   readonly seeds: number;
   readonly members: number;
@@ -101,7 +113,8 @@ export function planOf<State>(options: SimulationOptions<State>): Plan<State> {
     duration = '30s',
     timeout = '2m',
     faults = DEFAULT_FAULTS,
-    simulateGlobals = false,
+    etcd3,
+    simulateGlobals = etcd3 !== undefined,
     shrink = true,
     workers,
     setup,
@@ -117,7 +130,13 @@ export function planOf<State>(options: SimulationOptions<State>): Plan<State> {
   for (const [name, flag] of Object.entries({ simulateGlobals, shrink })) {
     if (typeof flag !== 'boolean') refuse(name, 'true or false', flag);
   }
+  if (etcd3 !== undefined) {
+    const expected = "the module, as from import * as etcd3 from 'etcd3'";
+    if (typeof etcd3?.Etcd3 !== 'function') refuse('etcd3', expected, etcd3);
+    if (!simulateGlobals) refuse('simulateGlobals', 'true with the option etcd3', false);
+  }
   const plan = {
+    etcd3,
     seed: integer('seed', seed, 0, SEED_MAX),
     seeds: integer('seeds', seeds, 1, SEED_MAX),
     members: integer('members', members, 1, MEMBERS_MAX),

@@ -3,6 +3,7 @@
 import type { Random, Stop } from '../base/ports.ts';
 import { seededRandom } from '../platform/random.ts';
 import { oneOf, SimulatedCluster } from './cluster.ts';
+import { type Confinement, confined, confineSlice } from './confinement.ts';
 import {
   Escape,
   silenceConsole,
@@ -12,6 +13,7 @@ import {
   trapTimerCount,
 } from './escapes.ts';
 import { Injector } from './injector.ts';
+import { inlineInSlice } from './inline-work.ts';
 import { trapLoops } from './loops.ts';
 import type { Plan } from './options.ts';
 import { startRandomFaults } from './random-faults.ts';
@@ -45,6 +47,7 @@ export class Run<State> {
   readonly #random: Random;
   readonly #cluster: SimulatedCluster;
   readonly #processes: Worker[] = [];
+  readonly confinement: Confinement = { report: (found) => this.#cluster.failed(found) };
   #injected: readonly Fault[] = [];
   #isSuspect = false;
   /** The worker whose process the latest event ran in. */
@@ -70,7 +73,7 @@ export class Run<State> {
 
   async play(): Promise<Outcome> {
     const { trace, timeline } = this.#cluster;
-    const failure = await this.#phases().then(
+    const failure = await confined(this.confinement, () => this.#phases()).then(
       () => null,
       (error: Error) => error,
     );
@@ -217,16 +220,21 @@ export class Run<State> {
   #setTraps(scheduled: number): Stop[] {
     const cluster = this.#cluster;
     const { simulatesGlobals } = this.#plan;
-    const report = (found: Escape): void => cluster.failed(found);
+    const { report } = this.confinement;
     if (cluster.timeline.scheduled !== scheduled) {
       report(
-        new Escape('a worker was resumed from outside the simulation, by a real timer or I/O'),
+        new Escape(
+          'a worker was resumed from outside the simulation, by a real timer or I/O, ' +
+            "or by work in Node's thread pool",
+        ),
       );
     }
     const suspect = (): void => {
       this.#isSuspect = true;
     };
     const traps = [
+      confineSlice(this.confinement),
+      inlineInSlice(this.#purpose !== 'first'),
       trapErrors((how, error) => this.#blame(how, error)),
       trapExit((error) => this.#blame(undefined, error)),
       trapLoops(cluster.timeline, (error) => this.#blame(undefined, error)),

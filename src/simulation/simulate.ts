@@ -3,9 +3,12 @@
 import { createHash } from 'node:crypto';
 import { inspect, types } from 'node:util';
 import { ValueError } from '../config/go-text.ts';
+import { keepConfined, trapNetwork } from './confinement.ts';
 import { Escape } from './escapes.ts';
+import { simulateEtcd3 } from './etcd3.ts';
 import type { SimulationFault } from './fault-kinds.ts';
 import { simulateGlobals } from './globals.ts';
+import { prepareInlineWork } from './inline-work.ts';
 import { type Plan, planOf, type SimulationOptions } from './options.ts';
 import { type Outcome, Run } from './run.ts';
 import { type Fault, faultText, type ScheduledFault } from './schedule.ts';
@@ -78,11 +81,13 @@ export async function simulate<State = undefined>(
   options: SimulationOptions<State>,
 ): Promise<SimulationResult> {
   const plan = planOf(options);
-  const restore = plan.simulatesGlobals ? simulateGlobals() : undefined;
+  const restores = [prepareInlineWork(), trapNetwork()];
   try {
+    if (plan.etcd3 !== undefined) restores.push(simulateEtcd3(plan.etcd3));
+    if (plan.simulatesGlobals) restores.push(simulateGlobals());
     return await runSeeds(plan);
   } finally {
-    restore?.();
+    for (const restore of restores.toReversed()) restore();
   }
 }
 
@@ -115,10 +120,13 @@ async function runSeeds<State>(plan: Plan<State>): Promise<SimulationResult> {
 
 /** Throws unless the seed passes. */
 async function runSeed<State>(plan: Plan<State>, seed: number): Promise<Outcome> {
-  const outcome = await new Run(plan, seed, 'first').play();
+  const first = new Run(plan, seed, 'first');
+  const outcome = await first.play();
   plan.signal?.throwIfAborted();
   if (seed !== plan.seed && outcome.failure === null && !outcome.isSuspect) return outcome;
-  const failure = failureOf(outcome, await new Run(plan, seed, 'replay').play(), plan);
+  const replay = new Run(plan, seed, 'replay');
+  const failure = failureOf(outcome, await replay.play(), plan);
+  if (failure instanceof Escape) for (const run of [first, replay]) keepConfined(run.confinement);
   plan.signal?.throwIfAborted();
   if (failure === null) return outcome;
   const fails = async (schedule: readonly Fault[]): Promise<boolean> => {

@@ -119,7 +119,7 @@ export class Worker {
       urls.push(...urls.splice(0, random.below(urls.length)));
       return this.#connect(life, urls, options, (url) => cluster.frontends.get(url));
     };
-    return {
+    const context: Omit<SimulationContext, 'state'> = {
       name,
       client: connect(),
       connect,
@@ -127,29 +127,58 @@ export class Worker {
       random: () => fractionOf(random),
       signal,
       log: (text) => this.note(String(text).slice(0, LOG_CHARACTERS_MAX)),
+      fail: (reason = 'it called fail()') => {
+        const error = typeof reason === 'string' ? new Error(reason) : reason;
+        // Shrinking tells failures apart by where they were raised.
+        if (error !== reason) Error.captureStackTrace(error as Error, context.fail);
+        this.fail(error);
+        throw error;
+      },
     };
+    return context;
   }
 
   #globals(life: Life): Globals {
     const { cluster, random } = this.#parts;
-    const { machines, frontends } = cluster;
     return {
       timers: new Timers(life),
       random,
       report: (found) => cluster.failed(found),
       fail: (error) => this.fail(error),
       connect: (endpoints, options) => {
-        // The program's own URLs stand for the members in order. A single one is a load balancer.
-        const find = (url: string): Frontend | undefined => {
-          if (machines.some(({ clientUrl }) => clientUrl === url)) return frontends.get(url);
-          if (!urls.includes(url)) urls.push(url);
-          const own = urls.length > 1 ? machines[urls.indexOf(url) % machines.length] : undefined;
-          return frontends.get((own ?? oneOf(random, machines)).clientUrl);
-        };
+        const find = (url: string): Frontend | undefined => this.#frontendAt(url, urls);
         const client = this.#connect(life, endpoints, options, find);
         const urls = [...client.endpoints];
         return client;
       },
+      openChannels: (urls, options) =>
+        urls.map((url) => {
+          const find = (): Frontend | undefined => this.#frontendAt(url, [...urls]);
+          return new SimulatedChannel(this.#origin(life), find, options);
+        }),
+    };
+  }
+
+  /** The program's own `urls` stand for the members in order. A single one is a load balancer. */
+  #frontendAt(url: string, urls: string[]): Frontend | undefined {
+    const { cluster, random } = this.#parts;
+    const { machines, frontends } = cluster;
+    if (machines.some(({ clientUrl }) => clientUrl === url)) return frontends.get(url);
+    if (!urls.includes(url)) urls.push(url);
+    const own = urls.length > 1 ? machines[urls.indexOf(url) % machines.length] : undefined;
+    return frontends.get((own ?? oneOf(random, machines)).clientUrl);
+  }
+
+  #origin(life: Life): Origin {
+    const { number, cluster } = this.#parts;
+    return {
+      network: cluster.network,
+      number,
+      life,
+      connections: this.#connections,
+      note: (text, isRoutine, detail) => this.note(text, isRoutine, detail),
+      onRequest: (rpc, request) => !life.isOver && this.onRequest(rpc, request),
+      onResponse: (rpc) => this.onResponse(rpc),
     };
   }
 
@@ -159,16 +188,8 @@ export class Worker {
     options: ConnectOptions,
     find: (url: string) => Frontend | undefined,
   ): EtcdClient {
-    const { number, cluster, random } = this.#parts;
-    const origin: Origin = {
-      network: cluster.network,
-      number,
-      life,
-      connections: this.#connections,
-      note: (text, isRoutine, detail) => this.note(text, isRoutine, detail),
-      onRequest: (rpc, request) => !life.isOver && this.onRequest(rpc, request),
-      onResponse: (rpc) => this.onResponse(rpc),
-    };
+    const { random } = this.#parts;
+    const origin = this.#origin(life);
     const onCallbackError = (error: unknown): void => this.fail(error, 'an error in a callback');
     // A login may be on behalf of a background call, such as a lease renewal.
     const onNeedlessLogin: ConnectOptions['onNeedlessLogin'] = (refusal) => {
@@ -186,6 +207,7 @@ export class Worker {
         clock: clientClockOf(life),
         random,
         onCallbackError,
+        checkCaller: undefined,
         openChannel: (url, given) => new SimulatedChannel(origin, () => find(url), given),
       },
     );

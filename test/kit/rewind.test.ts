@@ -1,3 +1,5 @@
+/** `checkpoint` and `rewind`, as docs/rewind.md describes them. */
+
 import { createRequire } from 'node:module';
 import { describe, expect, it, vi } from 'vitest';
 import { errors } from '../../src/base/errors.ts';

@@ -55,7 +55,7 @@ export interface Rewindable {
    * `checkpoint` may also be its `id`.
    *
    * Rejects as `checkpoint()` does, and with a `ValueError` for an unknown checkpoint or more than
-   * 32 MiB of changes. If the write fails, as under a NOSPACE alarm, it rejects with an `EtcdError`.
+   * 32 MiB of changes. A failed write, as under a NOSPACE alarm, rejects with an `EtcdError`.
    */
   rewind(checkpoint: Checkpoint | string, scope?: KeyScope): Promise<Rewound>;
 }

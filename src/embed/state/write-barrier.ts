@@ -5,7 +5,7 @@ import type { RpcGate } from '../../server/calls/rpc-gate.ts';
 import { Pause } from '../faults/pause.ts';
 
 const WRITES = new Set('Put DeleteRange Txn LeaseRevoke Unlock Proclaim Resign'.split(' '));
-/** These write when they begin and may then wait indefinitely, so they do not count as in flight. */
+/** These write first and may then wait indefinitely, so they do not count as in flight. */
 const BLOCKING_WRITES = new Set(['Lock', 'Campaign']);
 
 export class WriteBarrier {
