@@ -37,13 +37,23 @@ export {
 export type { Watcher, WatchOptions } from './client/watch.ts';
 /** What a start rejects with. */
 export { ValueError } from './config/go-text.ts';
+export type {
+  Call,
+  CallControls,
+  CallFault,
+  CallFilter,
+  CallHold,
+  CallHoldOptions,
+  CallLog,
+  CallLogEvent,
+  CallWaitOptions,
+} from './embed/calls/types.ts';
 export {
   type ClusterOptions,
   type EtcdCluster,
   type LinkFault,
   startCluster,
 } from './embed/cluster.ts';
-export type { CallFault } from './embed/faults/calls.ts';
 export type { DiskFault } from './embed/faults/disk.ts';
 export type { ClientLink, LinkOptions } from './embed/link.ts';
 export { type Etcd, type MembershipStep, startEtcd } from './embed/member.ts';
@@ -51,7 +61,9 @@ export type { EtcdOptions } from './embed/options.ts';
 export {
   type EtcdInThread,
   startEtcdInThread,
+  type ThreadCallControls,
   type ThreadFault,
+  type ThreadHold,
   type ThreadLink,
   type ThreadOptions,
 } from './embed/remote/in-thread.ts';

@@ -15,6 +15,7 @@ import { ControlError } from './errors.ts';
 export interface Body {
   readonly duration?: string | number;
   readonly delay?: string | number;
+  readonly timeout?: string | number;
   readonly error?: string;
   readonly loss?: number;
   readonly name?: string;
@@ -25,6 +26,8 @@ export interface Body {
 
 /** Limit: an advance takes CPU time in proportion, and cannot be cancelled. */
 const ADVANCE_HOURS_MAX = 48;
+/** Limit: a wait must end before the server gives up on its request. */
+const WAIT_MINUTES_MAX = 4;
 
 /** `faults` are those that `heal` or `clear` would clear. */
 export function checkEffect(
@@ -68,7 +71,14 @@ export function checkEffect(
     case 'addMember':
       if (cluster.names.length < SIZE.maximum) return;
       throw new ControlError(429, `a cluster has at most ${SIZE.maximum} members`);
+    case 'waitForCall':
+    case 'reached':
+      return need(
+        millisecondsOf(body.timeout ?? 0, 'timeout') <= WAIT_MINUTES_MAX * 60_000,
+        `a timeout of at most ${WAIT_MINUTES_MAX}m`,
+      );
     case 'heal':
+    case 'release':
     case 'clear':
       if (faults().some(({ isActive }) => isActive)) return;
       throw new ControlError(409, `nothing to ${name}: no fault is active`);

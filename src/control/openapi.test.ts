@@ -1,5 +1,5 @@
 import { afterAll, expect, it } from 'vitest';
-import { controlCaller, type Described } from '../../test/support/control.ts';
+import { controlCaller, type Described, gatewayPut } from '../../test/support/control.ts';
 import { must } from '../base/assert.ts';
 import { OPERATIONS } from '../embed/remote/operations.ts';
 import type { Schema } from '../embed/remote/schemas.ts';
@@ -67,7 +67,20 @@ it('serves every documented route, with the documented request and response', as
     await on(cluster, 'restart', { name: 'm2' });
   }
   const member = await on(cluster, 'leader');
+  const plain = await call('POST', '/stores', { time: null });
+  for (const each of [plain, cluster, member, await on(plain, 'link')]) {
+    const hold = await on(each, 'hold');
+    const put = gatewayPut(each, 'a');
+    await on(hold, 'reached', { timeout: '1m' });
+    await call('GET', hold.path);
+    await on(hold, each === plain ? 'clear' : 'release');
+    await put;
+    for (const name of ['waitForCall', 'calls', 'callLog']) await on(each, name);
+    await on(each, 'fail', { method: 'txn' });
+  }
   for (const each of [store, member]) {
+    await on(each, 'history', { key: 'a' });
+    await on(each, 'diff', { from: 1 });
     for (const name of ['dump', 'fork', 'link', 'fail', 'pause']) await on(each, name);
     await on(each, 'disturbDisk', { delay: '1ms' });
   }
@@ -77,7 +90,7 @@ it('serves every documented route, with the documented request and response', as
   await on(fault, 'clear');
   const link = await on(cluster, 'link');
   await on(link, 'delay', { duration: 5 });
-  for (const name of ['cut', 'blackHole', 'heal']) await on(link, name);
+  for (const name of ['cut', 'blackHole', 'silenceConnections', 'heal']) await on(link, name);
   for (const { path } of [store, cluster, member, link, fault]) await call('GET', path);
   for (const each of [store, cluster]) {
     for (const name of ['heal', 'reset']) await on(each, name);

@@ -3,6 +3,7 @@
 import { fields, TEXT } from '../embed/remote/schemas.ts';
 import { STATUSES } from './errors.ts';
 import { DESCRIPTIONS, ROUTES, type Route } from './routes.ts';
+import { allowingNulls } from './validate.ts';
 
 export const OPENAPI_PATH = '/openapi.json';
 
@@ -34,7 +35,10 @@ export function openApi(): object {
 function described({ method, path, resource, name, operation, request, result }: Route): object {
   const { summary, returns } = operation;
   const response = returns ? fields({ [returns[0]]: returns[1] }, [returns[0]]) : named(result);
-  const requestBody = { required: Boolean(request.required?.length), ...json(request) };
+  const requestBody = {
+    required: Boolean(request.required?.length),
+    ...json(allowingNulls(request)),
+  };
   return {
     operationId: resource === null ? name : `${resource}_${name}`,
     summary,

@@ -58,13 +58,14 @@ export class Registry {
     checkEffect(name, entry.object, body, () => faultsUnder(entry).map(faultOf));
     const run = () => execute(RESOURCES[resource].kind, entry.object, name, args);
     if (name === 'close') return this.#close(entry, run);
-    if (operation.returns !== undefined) return { [operation.returns[0]]: await run() };
+    const { returns, toJson = (value) => value } = operation;
+    if (returns !== undefined) return { [returns[0]]: toJson((await run()) as never) };
     if (operation.creates === undefined) {
       await run();
       checkOpen(entry.owner);
       return describe(entry);
     }
-    if (result === 'link' || result === 'fault') {
+    if (result === 'link' || result === 'fault' || result === 'hold') {
       return this.#own(result, entry.owner, `${entry.path}/${name} ${JSON.stringify(body)}`, run);
     }
     return result === 'member' ? describe(memberOf(entry, await run())) : this.#start(result, run);
@@ -103,12 +104,18 @@ export class Registry {
     throw new ControlError(409, 'the control API is shutting down');
   }
 
-  async #own(resource: 'link' | 'fault', owner: Owner, cause: string, create: () => object) {
-    const others = [...owner.owned].filter((entry) => entry.resource === resource);
-    if (others.length >= this.#limits[resource]) {
+  async #own(
+    resource: 'link' | 'fault' | 'hold',
+    owner: Owner,
+    cause: string,
+    create: () => object,
+  ) {
+    const kind = countedAs(resource);
+    const others = [...owner.owned].filter((entry) => countedAs(entry.resource) === kind);
+    if (others.length >= this.#limits[kind]) {
       const spent = others.find(isSpent);
       if (spent === undefined) {
-        throw new ControlError(429, `a store or cluster has at most ${others.length} ${resource}s`);
+        throw new ControlError(429, `a store or cluster has at most ${others.length} ${kind}s`);
       }
       this.#forget(spent);
     }
@@ -163,18 +170,25 @@ function memberOf(cluster: Entry, member: Etcd): Entry {
   return { ...cluster, resource: 'member', path, object: member };
 }
 
+/** A hold is a fault with further operations. */
+function countedAs<R extends Resource>(resource: R | 'hold'): R | 'fault' {
+  return resource === 'hold' ? 'fault' : resource;
+}
+
 const faultOf = ({ object }: Entry): Fault => object as Fault;
 
 function isSpent(entry: Entry): boolean {
-  return entry.resource === 'fault' && faultOf(entry).hits > 0 && !faultOf(entry).isActive;
+  return (
+    countedAs(entry.resource) === 'fault' && faultOf(entry).hits > 0 && !faultOf(entry).isActive
+  );
 }
 
 /** The fault itself, those of a link, or all of a store or cluster. */
 function faultsUnder(entry: Entry): Entry[] {
-  if (entry.resource === 'fault') return [entry];
+  if (countedAs(entry.resource) === 'fault') return [entry];
   const prefix = entry.resource === 'link' ? `${entry.path}/` : '';
   return [...entry.owner.owned].filter(
-    ({ resource, cause }) => resource === 'fault' && cause.startsWith(prefix),
+    ({ resource, cause }) => countedAs(resource) === 'fault' && cause.startsWith(prefix),
   );
 }
 

@@ -2,7 +2,15 @@
 
 import { must } from '../base/assert.ts';
 import { type Kind, OPERATIONS, type Operation } from '../embed/remote/operations.ts';
-import { BOOLEAN, COUNT, fields, type Schema, TEXT, TEXTS } from '../embed/remote/schemas.ts';
+import {
+  allOf,
+  BOOLEAN,
+  COUNT,
+  fields,
+  type Schema,
+  TEXT,
+  TEXTS,
+} from '../embed/remote/schemas.ts';
 import { ControlError } from './errors.ts';
 
 /** What has a path. A store is a member on its own. */
@@ -12,6 +20,7 @@ export const RESOURCES = {
   member: { kind: 'member', path: '/clusters/{id}/members/{name}' },
   link: { kind: 'link', path: '/links/{id}' },
   fault: { kind: 'fault', path: '/faults/{id}' },
+  hold: { kind: 'hold', path: '/holds/{id}' },
 } as const satisfies Record<string, { readonly kind: Kind; readonly path: string }>;
 
 export type Resource = keyof typeof RESOURCES;
@@ -19,7 +28,6 @@ export type Resource = keyof typeof RESOURCES;
 /** On a member they would act on its whole cluster, or are the cluster's `stop`. */
 const CLUSTER_WIDE = ['advance', 'heal', 'reset', 'checkpoint', 'rewind', 'close'];
 
-const allOf = (properties: Record<string, Schema>) => fields(properties, Object.keys(properties));
 const optional = (description: string): Schema => ({ type: ['string', 'null'], description });
 
 const FAULT = allOf({
@@ -43,7 +51,8 @@ export const DESCRIPTIONS: Readonly<Record<Resource, Schema>> = {
   store: allOf({ ...ENDPOINT, unhitFaults }),
   cluster: allOf({ ...ENDPOINT, names: TEXTS, unhitFaults }),
   member: allOf({ ...ENDPOINT, name: TEXT, memberId: TEXT, isLeader: BOOLEAN }),
-  link: allOf(ENDPOINT),
+  link: allOf({ ...ENDPOINT, name: TEXT }),
+  hold: FAULT,
   fault: FAULT,
 };
 
@@ -91,7 +100,9 @@ function routeOf(
   const params = paramsOf(operation);
   const request = fields(
     Object.assign({}, ...params.map(([key, schema]) => schema.properties ?? { [key]: schema })),
-    params.filter(([, { properties }]) => properties === undefined).map(([key]) => key),
+    params
+      .filter(([, { properties, type }]) => properties === undefined && !type.includes('null'))
+      .map(([key]) => key),
   );
   const created = operation.creates as Resource | undefined;
   const isStore = created === 'member' && resource !== 'cluster';

@@ -13,7 +13,7 @@ import { ControlError } from './errors.ts';
 import { OPENAPI_PATH, openApi } from './openapi.ts';
 import { Registry } from './registry.ts';
 import { findRoute } from './routes.ts';
-import { validate } from './validate.ts';
+import { dropNulls, validate } from './validate.ts';
 
 export interface ControlOptions {
   /** What a request's options override. The API listens on their `host`. */
@@ -80,6 +80,7 @@ async function handle(request: IncomingMessage, registry: Registry, token: strin
   if (method === 'GET' && url === OPENAPI_PATH) return openApi();
   const [route, ...names] = findRoute(method, url);
   const body = await readJson(request, BODY_BYTES_MAX[route.resource === null ? 'start' : 'other']);
+  dropNulls(route.request, body);
   validate(route.request, body);
   return registry.call(route, names, body as Record<string, unknown>);
 }

@@ -3,7 +3,7 @@
 import { ValueError } from '../config/go-text.ts';
 import { shownKey } from '../config/key-file.ts';
 import { shapeOf } from '../config/options.ts';
-import type { JsonType, Schema } from '../embed/remote/schemas.ts';
+import { type JsonType, orNull, type Schema } from '../embed/remote/schemas.ts';
 
 const SHAPES: Readonly<Record<JsonType, string>> = {
   string: 'a string',
@@ -53,4 +53,31 @@ function validateFields(schema: Schema, object: object, path: string): void {
   }
   const missing = required.find((name) => !Object.hasOwn(object, name));
   if (missing !== undefined) throw new ValueError(`missing field ${pathOf(missing)}`);
+}
+
+/** Removes the optional fields that are null, which is how many JSON libraries omit a field. */
+export function dropNulls(schema: Schema, value: unknown): void {
+  if (typeof value !== 'object' || value === null) return;
+  const { properties = {}, required = [], additionalProperties } = schema;
+  for (const [name, each] of Object.entries(value)) {
+    const isDeclared = Object.hasOwn(properties, name);
+    const field = isDeclared ? properties[name] : additionalProperties;
+    if (each === null && isDeclared && !required.includes(name))
+      Reflect.deleteProperty(value, name);
+    else if (field) dropNulls(field, each);
+  }
+}
+
+/** The schema of what is valid after `dropNulls`. */
+export function allowingNulls(schema: Schema): Schema {
+  const { properties, required = [], additionalProperties: others } = schema;
+  const declared = Object.entries(properties ?? {}).map(([name, field]) => [
+    name,
+    allowingNulls(required.includes(name) ? field : orNull(field)),
+  ]);
+  return {
+    ...schema,
+    ...(properties && { properties: Object.fromEntries(declared) }),
+    ...(others && { additionalProperties: allowingNulls(others) }),
+  };
 }

@@ -10,6 +10,8 @@ import { checkFields } from '../config/check-fields.ts';
 import { delayOf } from '../config/durations.ts';
 import { ValueError } from '../config/go-text.ts';
 import { silentLog } from '../log/log.ts';
+import { ScopedCalls } from './calls/controls.ts';
+import type { CallControls } from './calls/types.ts';
 import type { PeerRule } from './faults/peers.ts';
 import { Group } from './group/group.ts';
 import type { Host } from './group/host.ts';
@@ -38,7 +40,7 @@ export type ClusterOptions = Omit<
 >;
 
 /** Every method throws a `ValueError` for an unknown member name. */
-export interface EtcdCluster extends AsyncDisposable, Rewindable {
+export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
   /** `m1`, `m2` and so on, including stopped members. */
   readonly names: readonly string[];
   /** The client URLs of the running members. */
@@ -117,7 +119,7 @@ export async function startCluster(
 
 const CUT = { loss: 1, delayMs: 0 } as const;
 
-class EmbeddedCluster implements EtcdCluster {
+class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   readonly #group: Group;
   readonly #handles = new Map<Host, EmbeddedEtcd>();
   /** Faults that the next one with the same key replaces. */
@@ -140,7 +142,12 @@ class EmbeddedCluster implements EtcdCluster {
   }
 
   private constructor(group: Group) {
+    super(group.calls, {});
     this.#group = group;
+  }
+
+  protected checkCan(use: string): void {
+    if (use !== 'read') this.#group.checkOpen();
   }
 
   get names(): readonly string[] {
@@ -269,21 +276,23 @@ class EmbeddedCluster implements EtcdCluster {
       throw new ValueError("partition() takes arrays of names: partition(['m1'], ['m2', 'm3'])");
     }
     const sides = groups.map((names) => new Set(names.map((name) => this.#host(name).name)));
-    return this.#replace('partition', {
+    const fault = this.#replace('partition', {
       ...CUT,
       covers: (from, to) =>
         from !== null && to !== null && !sides.some((side) => side.has(from) && side.has(to)),
     });
+    return this.logged(fault, 'partition', ...groups);
   }
 
   isolate(name: string, options: { readonly clients?: boolean } = {}): Fault {
     this.#host(name);
     checkFields('isolate()', options, { clients: 'a boolean' });
-    return this.#group.network.faults.add({
+    const fault = this.#group.network.faults.add({
       ...CUT,
       covers: (from, to) => from === name || to === name,
       clientsOf: options.clients === true ? name : undefined,
     });
+    return this.logged(fault, 'isolate', name, options);
   }
 
   disturb(from: string, to: string, how: LinkFault): Fault {
@@ -295,11 +304,12 @@ class EmbeddedCluster implements EtcdCluster {
     if (from === to && loss > 0) {
       throw new ValueError(`disturb() needs two different members, not ${to} twice`);
     }
-    return this.#replace(`${from} ${to}`, {
+    const fault = this.#replace(`${from} ${to}`, {
       loss,
       delayMs: delayOf(delay),
       covers: (sender, receiver) => sender === from && receiver === to,
     });
+    return this.logged(fault, 'disturb', from, to, how);
   }
 
   pause(name: string): Fault {

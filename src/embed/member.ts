@@ -11,7 +11,8 @@ import type { MemberStep } from '../cluster/member-changes.ts';
 import { ValueError } from '../config/go-text.ts';
 import type { Member } from '../member/member.ts';
 import type { Registry } from '../metrics/prom-registry.ts';
-import type { CallFault } from './faults/calls.ts';
+import { ScopedCalls } from './calls/controls.ts';
+import type { CallControls } from './calls/types.ts';
 import type { DiskFault } from './faults/disk.ts';
 import { Group } from './group/group.ts';
 import type { Host } from './group/host.ts';
@@ -23,7 +24,7 @@ import { type Difference, differences, dumpOf, type SeedValue } from './state/co
 import type { KeyScope } from './state/key-scope.ts';
 import { withLocalClient } from './state/local-client.ts';
 
-export interface Etcd extends AsyncDisposable, Rewindable {
+export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   readonly name: string;
   /** In hex, as etcd prints it. */
   readonly memberId: string;
@@ -47,8 +48,6 @@ export interface Etcd extends AsyncDisposable, Rewindable {
    * that became due has happened. A lease of `client` that expired has its signal aborted by then.
    */
   advance(duration: string | number): Promise<void>;
-  /** Makes the next calls of any client fail: `etcd.fail({ method: 'put', times: 2 })`. */
-  fail(fault?: CallFault): Fault;
   /** Makes the disk slow, full or broken. Replaces the previous fault; no argument clears it. */
   disturbDisk(fault?: DiskFault): Fault;
   /** Freezes the member like SIGSTOP: connections stay open, and requests wait. */
@@ -61,8 +60,8 @@ export interface Etcd extends AsyncDisposable, Rewindable {
   fork(): Promise<Etcd>;
   /**
    * Returns to the initial state (empty, seeded or as forked) on the same URLs, and clears all
-   * faults. Watches, leases and locks of `client` end. In a cluster it resets every member. Rejects
-   * if `dataDir` held data before the start.
+   * faults and the call log. Watches, leases and locks of `client` end. In a cluster it resets
+   * every member. Rejects if `dataDir` held data before the start.
    */
   reset(): Promise<void>;
   /**
@@ -108,7 +107,7 @@ export async function startEtcd(options: EtcdOptions = {}): Promise<Etcd> {
 }
 
 /** The handle of one host. It stays valid across restarts and resets. */
-export class EmbeddedEtcd implements Etcd {
+export class EmbeddedEtcd extends ScopedCalls implements Etcd {
   readonly name: string;
   readonly #group: Group;
   readonly #host: Host;
@@ -118,6 +117,7 @@ export class EmbeddedEtcd implements Etcd {
   #closedWith: Member | null = null;
 
   constructor(group: Group, host: Host) {
+    super(group.calls, { member: host.name });
     this.name = host.name;
     this.#group = group;
     this.#host = host;
@@ -174,18 +174,18 @@ export class EmbeddedEtcd implements Etcd {
     return this.#group.advance(duration);
   }
 
-  fail(fault: CallFault = {}): Fault {
-    this.checkRunning();
-    return this.#host.calls.add(fault);
+  protected checkCan(use: string): void {
+    if (use === 'inject') this.checkRunning();
+    else if (use === 'wait') this.#group.checkOpen();
   }
 
   disturbDisk(fault: DiskFault = {}): Fault {
-    return this.#host.disk.set(fault);
+    return this.logged(this.#host.disk.set(fault), 'disturbDisk', fault);
   }
 
   pause(): Fault {
     this.checkRunning();
-    return this.#host.pause.begin();
+    return this.logged(this.#host.pause.begin(), 'pause');
   }
 
   link(options: LinkOptions = {}): Promise<ClientLink> {

@@ -11,6 +11,7 @@ import { checkFields, type Fields } from '../config/check-fields.ts';
 import { ValueError } from '../config/go-text.ts';
 import { type Options, shapeOf } from '../config/options.ts';
 import type { Logger, LogLevel } from '../log/log.ts';
+import { checkCount } from './calls/match.ts';
 import type { Seed } from './state/contents.ts';
 import { type AuthOptions, checkAuth } from './state/credentials.ts';
 
@@ -51,6 +52,8 @@ export interface EtcdOptions extends Omit<Options, 'logger'> {
   readonly auth?: boolean | AuthOptions;
   /** Further options for `client`, such as a client certificate or another user. */
   readonly connectOptions?: ConnectOptions;
+  /** How many entries the call log keeps. 0 turns it off. Default: 10 000. */
+  readonly callLogSize?: number;
   /** Log to stderr at this level. By default nothing is logged. */
   readonly log?: LogLevel;
   /** Log to this pino-compatible logger, at its level. A string is etcd's `--logger` flag. */
@@ -71,6 +74,7 @@ const KIT_FIELDS = {
   tls: 'a boolean',
   auth: null,
   connectOptions: 'an object',
+  callLogSize: 'a number',
   log: ['debug', 'info', 'warn', 'error', 'panic', 'fatal'],
   logger: null,
   onFatal: 'a function',
@@ -126,6 +130,7 @@ function isKitOption([name, value]: [string, unknown]): boolean {
 function checkKit(kit: Plan['kit'], isInMemory: boolean): void {
   checkFields('options', kit, KIT_FIELDS);
   checkAuth(kit.auth);
+  checkCount('callLogSize', kit.callLogSize ?? 0, 0);
   if (kit.host !== undefined && (!isIPv4(kit.host) || kit.host === '0.0.0.0')) {
     throw new ValueError(`host must be an IPv4 address that clients can reach, not ${kit.host}`);
   }

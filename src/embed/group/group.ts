@@ -17,8 +17,10 @@ import type { Options } from '../../config/options.ts';
 import type { Member } from '../../member/member.ts';
 import type { MemoryFolder } from '../../member/storage.ts';
 import { FaultProxy } from '../../platform/fault-proxy.ts';
+import { Interceptor } from '../calls/interceptor.ts';
+import { Journal } from '../calls/journal.ts';
+import { operationText } from '../calls/match.ts';
 import { Clients, type Detour, mergeOptions } from '../clients.ts';
-import type { RoutesOf } from '../faults/discovery.ts';
 import { PeerNetwork } from '../faults/peers.ts';
 import { type ClientLink, Link, type LinkOptions } from '../link.ts';
 import { checkClientTime, forkPlan, isSecure, type Plan } from '../options.ts';
@@ -41,15 +43,16 @@ export class Group {
   readonly hosts: Host[] = [];
   readonly time: Time;
   readonly network: PeerNetwork;
+  readonly calls: Interceptor;
   readonly certificate: Certificate | null = null;
   readonly connectOptions: ConnectOptions;
   readonly checkpoints: Checkpoints = new Checkpoints(this, (work) => this.#enqueue(work));
   readonly #clients = new Clients();
   /** Open links, each with the current URLs that it should lead to. */
   readonly #links = new Map<Link, () => readonly string[]>();
-  readonly #advertised = new WeakSet<Link>();
   readonly #operations = new Exclusive();
   #pending = 0;
+  #linksOpened = 0;
   #tempDir: string | null = null;
   #seed: readonly Pair[] = [];
   /** What a single member in memory resets to. Other groups are provisioned again. */
@@ -63,7 +66,8 @@ export class Group {
     this.plan = plan;
     this.isCluster = isCluster;
     this.time = openTime(kit.time);
-    this.network = new PeerNetwork(this.hosts, this.time.clock, () => {
+    this.calls = new Interceptor(new Journal(this.time.clock, kit.callLogSize));
+    this.network = new PeerNetwork(this.hosts, this.time.delayClock, () => {
       for (const host of this.hosts) host.applyNetwork();
     });
     if (kit.tls === true && settings.certFile === undefined) {
@@ -237,6 +241,7 @@ export class Group {
 
   async reset(): Promise<void> {
     this.checkResettable();
+    this.#abortCalls('etcd was reset');
     this.heal();
     await this.exclusively(async () => {
       const stopped = this.#stopAll();
@@ -244,6 +249,8 @@ export class Group {
       for (const link of this.#links.keys()) link.reset();
       await stopped;
       await this.#wipe();
+      this.calls.log.clear();
+      this.calls.log.note('state', 'reset()');
       await this.#boot();
       await this.#provision();
     });
@@ -271,6 +278,7 @@ export class Group {
 
   async advance(duration: string | number): Promise<void> {
     this.checkOpen();
+    this.calls.log.note('state', operationText({}, 'advance', String(duration)));
     await this.time.advance(duration);
     this.#clients.expire(this.expiredLeases(this.#clients.leaseIds));
   }
@@ -292,15 +300,26 @@ export class Group {
 
   link(targets: () => readonly string[], given: LinkOptions): Promise<ClientLink> {
     return this.#enqueue(async () => {
-      const { isAdvertised, ...options } = given;
-      checkFields('link()', { isAdvertised }, { isAdvertised: 'a boolean' });
-      const link: Link = new Link(
-        new FaultProxy(this.time.exactClock, this.plan.kit.host),
-        (urls, detour) => this.connect(urls, options, detour),
-        () => this.#links.delete(link),
+      const { isAdvertised = false, name = `link${++this.#linksOpened}`, ...options } = given;
+      checkFields(
+        'link()',
+        { isAdvertised, name },
+        { isAdvertised: 'a boolean', name: 'a string' },
       );
+      if (name === '' || [...this.#links.keys()].some((other) => other.name === name)) {
+        throw new ValueError(`a link needs a name that no open link has, not "${name}"`);
+      }
+      const proxy = new FaultProxy(this.time.linkClock, this.plan.kit.host);
+      const link: Link = new Link({
+        name,
+        isAdvertised,
+        proxy,
+        calls: this.calls,
+        forward: (target) => proxy.forward(target),
+        connect: (urls, detour) => this.connect(urls, options, detour),
+        onClose: () => this.#links.delete(link),
+      });
       this.#links.set(link, targets);
-      if (isAdvertised) this.#advertised.add(link);
       try {
         await link.route(targets());
       } catch (error) {
@@ -311,22 +330,29 @@ export class Group {
     });
   }
 
-  readonly routesOf: RoutesOf = (address) =>
-    [...this.#links.keys()]
-      .filter((link) => this.#advertised.has(link))
-      .map((link) => link.routesOf(address))
-      .find(Boolean);
+  linkOf(address: string, listenUrls: readonly string[]): Link | undefined {
+    for (const link of this.#links.keys()) if (link.carries(address, listenUrls)) return link;
+    return undefined;
+  }
 
   async rerouteLinks(): Promise<void> {
     for (const [link, targets] of this.#links) await link.route(targets());
   }
 
   heal(): void {
+    this.calls.rules.clear();
     this.network.faults.clear();
     for (const each of [...this.hosts, ...this.#links.keys()]) each.heal();
   }
 
+  /** Comes before `heal`, which would execute the held requests. */
+  #abortCalls(reason: string): void {
+    this.calls.log.failWaiters(reason);
+    for (const { name } of this.hosts) this.calls.stopped(name);
+  }
+
   close(): Promise<void> {
+    this.#abortCalls('etcd was closed');
     // A pending operation may be waiting behind a fault.
     if (this.#pending > 0) this.heal();
     this.#closed ??= this.exclusively(async () => {

@@ -12,12 +12,14 @@ import { type Log, logOn, silentLog } from '../../log/log.ts';
 import { type Ending, type Member, type OpenedMember, openMember } from '../../member/member.ts';
 import { MemoryFolder } from '../../member/storage.ts';
 import { awake, systemClock } from '../../platform/clock.ts';
+import type { RpcGate } from '../../server/calls/rpc-gate.ts';
 import { isDraft, parseSegmentFile } from '../../wal/segment.ts';
-import { CallFaults } from '../faults/calls.ts';
-import { advertisingLinks, type RoutesOf } from '../faults/discovery.ts';
+import type { Interceptor } from '../calls/interceptor.ts';
+import { advertisingLinks } from '../faults/discovery.ts';
 import { DiskFaults } from '../faults/disk.ts';
 import { Pause } from '../faults/pause.ts';
 import type { PeerNetwork } from '../faults/peers.ts';
+import type { Link } from '../link.ts';
 import type { Plan } from '../options.ts';
 import { WriteBarrier } from '../state/write-barrier.ts';
 import type { Time } from '../time/time.ts';
@@ -27,7 +29,9 @@ export interface Surroundings {
   readonly time: Time;
   readonly network: PeerNetwork;
   readonly isCluster: boolean;
-  readonly routesOf: RoutesOf;
+  readonly calls: Interceptor;
+  /** The link of the client at `address`, as seen by the member on `listenUrls`. */
+  linkOf(address: string, listenUrls: readonly string[]): Link | undefined;
 }
 
 /** From binding the ports to closing them. */
@@ -40,7 +44,6 @@ interface Run {
 
 export class Host {
   readonly name: string;
-  readonly calls: CallFaults = new CallFaults();
   readonly pause: Pause = new Pause();
   readonly disk: DiskFaults;
   readonly writes: WriteBarrier = new WriteBarrier();
@@ -60,7 +63,7 @@ export class Host {
     this.name = settings.name ?? 'default';
     this.settings = settings;
     this.folder = around.plan.isInMemory ? new MemoryFolder() : null;
-    this.disk = new DiskFaults(around.time.clock);
+    this.disk = new DiskFaults(around.time.delayClock);
     this.#around = around;
   }
 
@@ -92,7 +95,7 @@ export class Host {
   /** Binds the ports. The members of a new cluster need each other's before they can start. */
   async listen(): Promise<void> {
     await this.#stopped;
-    const { plan, time, network, isCluster, routesOf } = this.#around;
+    const { plan, time, network, isCluster } = this.#around;
     this.disk.hasFailed = false;
     const opened = await openMember({
       config: configFromOptions(this.settings).config,
@@ -103,14 +106,14 @@ export class Host {
       between: (peers) => network.peers(this, peers),
       aroundRequest: network.requests(this),
       over: this.disk.over,
-      before: (gate) =>
-        this.pause.gate(this.calls.gate(advertisingLinks(this.writes.gate(gate), routesOf))),
+      before: (gate) => this.#intercept(this.writes.gate(gate)),
       onClient: (socket) => this.pause.silence(socket),
       onRunning: (member) => {
         run.member = member;
         this.latest = member;
         if (plan.kit.keepAlive !== true) member.unref();
         this.applyNetwork();
+        this.#logStart(member);
         run.onRunning();
       },
       onFatal: (error) => this.fail(error),
@@ -121,6 +124,34 @@ export class Host {
     const run: Run = { opened, member: null, onRunning: () => undefined, isReady: false };
     this.#run = run;
     this.configure({ listenClientUrls: opened.clientUrls, listenPeerUrls: opened.peerUrls });
+  }
+
+  #intercept(gate: RpcGate): RpcGate {
+    const { name, pause } = this;
+    const linkOf = (address: string): Link | undefined =>
+      this.#around.linkOf(address, this.settings.listenClientUrls ?? []);
+    const intercepted = this.#around.calls.gate({
+      name,
+      pause,
+      gate: advertisingLinks(gate, (address) => linkOf(address)?.advertisedRoutes),
+      // All clients of a Unix socket have the same address, which has no port.
+      linkOf: (address) => (address.includes(':') ? (linkOf(address)?.name ?? null) : null),
+    });
+    return pause.gate(intercepted);
+  }
+
+  /** Also logs each election that the member wins. */
+  #logStart({ replica }: Member): void {
+    const { log } = this.#around.calls;
+    log.note('member', `${this.name} started`);
+    let loggedTerm = 0;
+    const look = (): void => {
+      if (!replica.isLeader || replica.term === loggedTerm) return;
+      loggedTerm = replica.term;
+      log.note('leader', `${this.name} became the leader in term ${loggedTerm}`);
+    };
+    replica.onLeaderChange(look);
+    look();
   }
 
   configure(settings: Options): void {
@@ -158,10 +189,12 @@ export class Host {
     const run = this.#run;
     if (run === null) return this.#stopped;
     this.#run = null;
+    const { calls } = this.#around;
+    calls.log.note('member', `${this.name} ${ending === 'killed' ? 'crashed' : 'stopped'}`);
     const stopped = run.member?.close(ending) ?? run.opened.close();
     // The caller gets the error. It must not prevent a later start.
     this.#stopped = stopped.catch(() => undefined);
-    this.calls.clear();
+    calls.stopped(this.name);
     this.pause.clear();
     return stopped;
   }
@@ -194,7 +227,6 @@ export class Host {
   }
 
   heal(): void {
-    this.calls.clear();
     this.disk.clear();
     this.pause.clear();
   }

@@ -3,9 +3,18 @@
 import type { EtcdClient } from '../../client/client.ts';
 import type { ConnectOptions } from '../../client/connection.ts';
 import { ValueError } from '../../config/go-text.ts';
+import type {
+  Call,
+  CallControls,
+  CallFault,
+  CallFilter,
+  CallHold,
+  CallHoldOptions,
+  CallLog,
+} from '../calls/types.ts';
 import { Clients, mergeOptions } from '../clients.ts';
-import type { CallFault } from '../faults/calls.ts';
 import type { DiskFault } from '../faults/disk.ts';
+import type { LinkOptions } from '../link.ts';
 import type { Etcd } from '../member.ts';
 import type { EtcdOptions } from '../options.ts';
 import { planOf, withDefaultDataDir } from '../options.ts';
@@ -42,11 +51,14 @@ type Shared =
  * Has `clientUrls`, `client`, `connectOptions`, `caFile`, `advance`, `reset`, `dump`, `history`,
  * `diff` and `close` as `Etcd` does. Its other methods resolve once they have taken effect.
  */
-export interface EtcdInThread extends AsyncDisposable, Rewindable, Pick<Etcd, Shared> {
-  fail(fault?: CallFault): Promise<ThreadFault>;
+export interface EtcdInThread
+  extends AsyncDisposable,
+    Rewindable,
+    ThreadCallControls,
+    Pick<Etcd, Shared> {
   disturbDisk(fault?: DiskFault): Promise<ThreadFault>;
   pause(): Promise<ThreadFault>;
-  link(options?: ConnectOptions): Promise<ThreadLink>;
+  link(options?: Omit<LinkOptions, 'clientTime'>): Promise<ThreadLink>;
   heal(): Promise<void>;
   /** The copy runs in the same thread. */
   fork(): Promise<EtcdInThread>;
@@ -58,13 +70,29 @@ export interface ThreadFault extends AsyncDisposable {
   clear(): Promise<void>;
 }
 
+/** A `CallHold` in another thread. A test that blocks on the held call cannot release it. */
+export interface ThreadHold extends ThreadFault, Pick<CallHold, 'reached'> {
+  release(): Promise<void>;
+}
+
+/** `CallControls` in another thread. */
+export interface ThreadCallControls extends Pick<CallControls, 'waitForCall'> {
+  fail(fault?: CallFault): Promise<ThreadFault>;
+  hold(options?: CallHoldOptions): Promise<ThreadHold>;
+  calls(filter?: CallFilter): Promise<Call[]>;
+  /** Read it before `close`, which frees the log. */
+  callLog(options?: { readonly last?: number }): Promise<CallLog>;
+}
+
 /** A `ClientLink` in another thread. */
-export interface ThreadLink extends AsyncDisposable {
+export interface ThreadLink extends AsyncDisposable, ThreadCallControls {
+  readonly name: string;
   readonly clientUrls: readonly string[];
   readonly client: EtcdClient;
   cut(): Promise<ThreadFault>;
   delay(duration: string | number): Promise<ThreadFault>;
   blackHole(): Promise<ThreadFault>;
+  silenceConnections(): Promise<ThreadFault>;
   heal(): Promise<void>;
   close(): Promise<void>;
 }
@@ -124,8 +152,9 @@ function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdIn
       clients.reset();
       await remote.reset();
     },
-    async link(options = {}) {
-      const link = stubOf(thread, 'link', await remote.link());
+    async link({ name, isAdvertised = false, ...options } = {}) {
+      const own = { isAdvertised, ...(name === undefined ? {} : { name }) };
+      const link = stubOf(thread, 'link', await remote.link(own));
       const client = connect(link.clientUrls, options);
       const close = (): Promise<void> => client.close().then(() => thread.cleanUp(link.close()));
       return { ...link, client, close, [Symbol.asyncDispose]: close };
@@ -136,8 +165,7 @@ function memberIn(thread: ThreadChannel, reference: Reference<'member'>): EtcdIn
   };
 }
 
-function faultIn(thread: ThreadChannel, reference: Reference<'fault'>): ThreadFault {
-  const fault = stubOf(thread, 'fault', reference);
+function faultIn(thread: ThreadChannel, fault: Stub<'fault'>): ThreadFault {
   const clear = (): Promise<void> => thread.cleanUp(fault.clear());
   return { ...fault, clear, [Symbol.asyncDispose]: clear };
 }
@@ -148,7 +176,9 @@ type ResultOf<Own> = Own extends (...args: never[]) => infer Result ? Result : O
 
 /** The asynchronous form of the method or property `Own`. */
 type Method<Own, Row> = Row extends { creates: infer K extends Kind }
-  ? (...args: ArgumentsOf<Own>) => Promise<K extends 'fault' ? ThreadFault : Reference<K>>
+  ? (
+      ...args: ArgumentsOf<Own>
+    ) => Promise<K extends 'fault' ? ThreadFault : K extends 'hold' ? ThreadHold : Reference<K>>
   : ResultOf<Own> extends Promise<unknown>
     ? Own
     : (...args: ArgumentsOf<Own>) => Promise<ResultOf<Own>>;
@@ -165,7 +195,8 @@ function stubOf<K extends Kind>(thread: ThreadChannel, kind: K, reference: Refer
     const method = async (...args: readonly unknown[]): Promise<unknown> => {
       // A test runner passes its context to a hook such as `etcd.heal`, and that cannot be sent.
       const result = await thread.call(reference.target, name, args.slice(0, count));
-      return creates === 'fault' ? faultIn(thread, result as Reference<'fault'>) : result;
+      if (creates !== 'fault' && creates !== 'hold') return result;
+      return faultIn(thread, stubOf(thread, creates, result as Reference<typeof creates>));
     };
     return [name, method];
   });

@@ -22,9 +22,10 @@ it('gives the objects in a thread their documented members and no others', async
   await using etcd = await built.startEtcdInThread();
   const namesOf = (object: object): string => Object.keys(object).sort().join(' ');
   expect([etcd, await etcd.link(), await etcd.fail()].map(namesOf)).toEqual([
-    'advance caFile checkpoint client clientUrls close connectOptions diff disturbDisk dump ' +
-      'fail fork heal history link pause reset rewind',
-    'blackHole client clientUrls close cut delay heal',
+    'advance caFile callLog calls checkpoint client clientUrls close connectOptions diff ' +
+      'disturbDisk dump fail fork heal history hold link pause reset rewind waitForCall',
+    'blackHole callLog calls client clientUrls close cut delay fail heal hold name ' +
+      'silenceConnections waitForCall',
     'clear hits',
   ]);
 });

@@ -5,16 +5,29 @@
 
 import type { Fault } from '../../base/fault.ts';
 import { ValueError } from '../../config/go-text.ts';
+import type { CallHold } from '../calls/types.ts';
 import type { EtcdCluster, startCluster } from '../cluster.ts';
 import type { ClientLink } from '../link.ts';
 import type { EmbeddedEtcd, startEtcd } from '../member.ts';
 import {
-  BOOLEAN,
+  CALL,
   CALL_FAULT,
+  CALL_FILTER,
+  CALL_HOLD,
+  CALL_LOG,
+  CALL_WAIT,
+  HOLD_WAIT,
+} from './call-schemas.ts';
+import {
+  BOOLEAN,
+  CHANGES,
   CHECKPOINT,
   CHECKPOINT_OR_ID,
+  COUNT,
   DISK_FAULT,
   DURATION,
+  EVENTS,
+  eventsAsJson,
   fields,
   KEY_SCOPE,
   KEYS,
@@ -22,9 +35,11 @@ import {
   LINK_OPTIONS,
   NAME,
   OPTIONS,
+  orNull,
   REWOUND,
   type Schema,
   SIZE,
+  TEXT,
 } from './schemas.ts';
 
 export interface Objects {
@@ -36,6 +51,7 @@ export interface Objects {
   readonly cluster: EtcdCluster;
   readonly link: ClientLink;
   readonly fault: Fault;
+  readonly hold: CallHold;
 }
 
 export type Kind = keyof Objects;
@@ -52,6 +68,8 @@ export interface Operation {
   readonly creates?: Kind;
   /** The name and schema of a copied result. */
   readonly returns?: readonly [string, Schema];
+  /** Converts a result that JSON cannot carry as it is. */
+  readonly toJson?: (result: never) => unknown;
 }
 
 const advance = { summary: 'Advance manual time', params: { duration: DURATION } } as const;
@@ -74,6 +92,29 @@ const rewind = {
 } as const;
 const close = { summary: 'Close it' } as const;
 const params = { name: NAME } as const;
+const callControls = {
+  fail: { summary: 'Make the next calls fail', params: { fault: CALL_FAULT }, creates: 'fault' },
+  hold: {
+    summary: 'Hold the next calls or watch events',
+    params: { options: CALL_HOLD },
+    creates: 'hold',
+  },
+  calls: {
+    summary: 'List the matching calls',
+    params: { filter: CALL_FILTER },
+    returns: ['calls', { type: 'array', items: CALL }],
+  },
+  waitForCall: {
+    summary: 'Wait until a matching call has been responded to, which may have been earlier',
+    params: { options: CALL_WAIT },
+    returns: ['call', CALL],
+  },
+  callLog: {
+    summary: 'Read the call log, with faults and leader changes',
+    params: { options: fields({ last: COUNT }) },
+    returns: ['log', CALL_LOG],
+  },
+} as const;
 
 export const OPERATIONS = {
   kit: {
@@ -86,7 +127,7 @@ export const OPERATIONS = {
   },
   member: {
     advance,
-    fail: { summary: 'Make the next calls fail', params: { fault: CALL_FAULT }, creates: 'fault' },
+    ...callControls,
     disturbDisk: {
       summary: 'Make the disk slow, full or broken',
       params: { fault: DISK_FAULT },
@@ -100,8 +141,17 @@ export const OPERATIONS = {
     checkpoint,
     rewind,
     dump: { summary: 'Read all keys and values', returns: ['keys', KEYS] },
-    history: { params: { key: null } },
-    diff: { params: { from: null, to: null } },
+    history: {
+      summary: 'List the changes of a key since the last compaction',
+      params: { key: TEXT },
+      returns: ['events', EVENTS],
+      toJson: eventsAsJson,
+    },
+    diff: {
+      summary: 'List the keys that changed between two revisions',
+      params: { from: COUNT, to: orNull(COUNT) },
+      returns: ['changes', CHANGES],
+    },
     close,
     // For the kit's clients on the caller's side, which must notice an advance or a reset.
     expiredLeases: { params: { ids: null } },
@@ -109,6 +159,7 @@ export const OPERATIONS = {
   },
   cluster: {
     advance,
+    ...callControls,
     leader: { summary: 'Wait for a leader that a majority follows', creates: 'member' },
     stop: { summary: 'Shut a member down', params },
     crash: { summary: 'Kill a member, as in a power loss', params },
@@ -145,17 +196,32 @@ export const OPERATIONS = {
   link: {
     cut: { summary: 'Close open and new connections', creates: 'fault' },
     delay: {
-      summary: 'Delay traffic in each direction',
+      summary: 'Delay traffic in each direction; in manual time, real time and advance both count',
       params: { duration: DURATION },
       creates: 'fault',
     },
     blackHole: { summary: 'Hold all traffic', creates: 'fault' },
+    silenceConnections: {
+      summary: 'Let the open connections die unnoticed, while new ones work',
+      creates: 'fault',
+    },
+    ...callControls,
     heal,
     close,
   },
   fault: {
     hits: {},
     clear: { summary: 'Clear this fault' },
+  },
+  hold: {
+    hits: {},
+    reached: {
+      summary: 'Wait until a call is held',
+      params: { options: HOLD_WAIT },
+      returns: ['call', CALL],
+    },
+    release: { summary: 'Let the held calls continue, and hold no more' },
+    clear: { summary: 'The same as release' },
   },
 } as const satisfies { [K in Kind]: { [Name in keyof Objects[K]]?: Operation } };
 
@@ -177,7 +243,8 @@ export const PROPERTIES = {
   kit: [],
   member: ['clientUrls', 'connectOptions', 'caFile'],
   cluster: [],
-  link: ['clientUrls'],
+  link: ['name', 'clientUrls'],
+  hold: [],
   fault: [],
 } as const satisfies { [K in Kind]: readonly (keyof Objects[K])[] };
 

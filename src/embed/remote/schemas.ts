@@ -1,8 +1,8 @@
 /** The arguments of the kit's operations in JSON Schema, as far as JSON may express them. */
 
-import { Code } from '../../base/errors.ts';
+import type { WatchEvent } from '../../client/events.ts';
+import { textOrBase64 } from '../../config/key-file.ts';
 import type { LinkFault } from '../cluster.ts';
-import type { CallFault } from '../faults/calls.ts';
 import type { DiskFault } from '../faults/disk.ts';
 import type { EtcdOptions } from '../options.ts';
 
@@ -12,7 +12,8 @@ export interface Schema {
   readonly type: JsonType | readonly JsonType[];
   readonly description?: string;
   readonly default?: boolean;
-  readonly enum?: readonly string[];
+  readonly enum?: readonly (string | null)[];
+  readonly examples?: readonly string[];
   readonly minimum?: number;
   readonly maximum?: number;
   readonly items?: Schema;
@@ -26,6 +27,16 @@ export function fields(properties: Record<string, Schema>, required: string[] = 
   return { type: 'object', properties, required, additionalProperties: false };
 }
 
+/** An object with all of these fields and no others. */
+export function allOf(properties: Record<string, Schema>): Schema {
+  return fields(properties, Object.keys(properties));
+}
+
+export function orNull(schema: Schema): Schema {
+  const type = [...new Set([schema.type, 'null' as const].flat())];
+  return { ...schema, type, ...(schema.enum && { enum: [...schema.enum, null] }) };
+}
+
 export const TEXT: Schema = { type: 'string' };
 export const TEXTS: Schema = { type: 'array', items: TEXT };
 export const BOOLEAN: Schema = { type: 'boolean' };
@@ -37,10 +48,12 @@ export const DURATION: Schema = {
   description: 'a duration such as "30s", or milliseconds',
 };
 
+const DATA: Schema = { type: ['string', 'object'], description: 'text, or {"base64": "..."}' };
+
 export const KEYS: Schema = {
   type: 'object',
   description: 'values by key, never a file path',
-  additionalProperties: { type: ['string', 'object'], description: 'text, or {"base64": "..."}' },
+  additionalProperties: DATA,
 };
 
 export const KEY_SCOPE = fields({
@@ -76,6 +89,7 @@ export const OPTIONS = fields({
   authTokenTtl: { ...COUNT, description: 'seconds' },
   autoCompactionMode: { type: 'string', enum: ['periodic', 'revision'] },
   autoCompactionRetention: TEXT,
+  callLogSize: { ...COUNT, maximum: 100_000, description: 'entries; default 10000' },
   electionTimeout: MILLISECONDS,
   enableV2: BOOLEAN,
   heartbeatInterval: MILLISECONDS,
@@ -89,20 +103,13 @@ export const OPTIONS = fields({
 } satisfies { [Name in keyof EtcdOptions]: Schema });
 
 export const LINK_OPTIONS = fields({
+  name: { type: 'string', description: 'its name in the call log' },
   isAdvertised: {
     type: 'boolean',
     default: true,
     description: "whether the member list names the link's URLs to its clients",
   },
 });
-
-export const CALL_FAULT = fields({
-  method: { type: 'string', description: 'an RPC such as put, range, txn or watch' },
-  code: { type: 'string', enum: Object.keys(Code).filter((name) => name !== 'OK') },
-  message: TEXT,
-  times: { type: 'integer', minimum: 1 },
-  isCarriedOut: { type: 'boolean', description: 'whether only the response is lost' },
-} satisfies { [Name in keyof CallFault]: Schema });
 
 export const DISK_FAULT = fields({
   delay: DURATION,
@@ -113,3 +120,29 @@ export const LINK_FAULT = fields({
   delay: DURATION,
   loss: { type: 'number', minimum: 0, maximum: 1 },
 } satisfies Record<keyof LinkFault, Schema>);
+
+export const EVENTS: Schema = {
+  type: 'array',
+  items: allOf({
+    type: { type: 'string', enum: ['put', 'delete'] },
+    key: DATA,
+    value: DATA,
+    createRevision: COUNT,
+    modRevision: COUNT,
+    version: COUNT,
+    lease: { type: 'string', description: 'in decimal, or "0"' },
+  }),
+};
+
+export function eventsAsJson(events: readonly WatchEvent[]): object[] {
+  return events.map(({ type, keyBytes, bytes, createRevision, modRevision, version, lease }) => {
+    const [key, value] = [textOrBase64(keyBytes), textOrBase64(bytes)];
+    return { type, key, value, createRevision, modRevision, version, lease: String(lease) };
+  });
+}
+
+export const CHANGES: Schema = {
+  type: 'object',
+  description: 'the old and new value by key; null if the key did not exist',
+  additionalProperties: allOf({ from: orNull(TEXT), to: orNull(TEXT) }),
+};

@@ -11,8 +11,10 @@ import { Activity } from './activity.ts';
 export interface Time {
   /** For members, which tolerate late timers: a long advance runs them in batches. */
   readonly clock: Clock;
-  /** The same time, with timers that are never late. */
-  readonly exactClock: Clock;
+  /** For delays of disks and peers. A timer also fires if its time passes without an advance. */
+  readonly delayClock: Clock;
+  /** For the delays of links: `clientClock`, but its timers do not keep the process alive. */
+  readonly linkClock: Clock;
   /** Advances with `clock`, and in real time in between, so that retries and timeouts work. */
   readonly clientClock: Clock;
   /** Manual time waits for the work reported here. */
@@ -29,7 +31,8 @@ export function openTime(time: 'real' | 'manual' = 'real'): Time {
 
 const realTime: Time = {
   clock: memberClock,
-  exactClock: memberClock,
+  delayClock: memberClock,
+  linkClock: memberClock,
   clientClock: systemClock,
   activity: new Activity(),
   during: awake,
@@ -46,6 +49,8 @@ const LEAP_MS_MAX = 4000;
 const LEAPS = 1000;
 /** While an operation waits, this much time passes per real millisecond. */
 const HURRY_MS = 50;
+/** How often a delay looks at the real time, so it ends at most a tenth late. */
+const IDLE_CHECKS = 10;
 
 interface ExactTimer {
   remainingMs(): number;
@@ -55,7 +60,8 @@ interface ExactTimer {
 
 class ManualTime implements Time {
   readonly clock: Clock;
-  readonly exactClock: Clock;
+  readonly delayClock: Clock;
+  readonly linkClock: Clock;
   readonly clientClock: Clock;
   readonly activity = new Activity();
   readonly #timeline = new Timeline(() => this.activity.settled());
@@ -79,11 +85,15 @@ class ManualTime implements Time {
           fn();
         }),
     };
-    this.exactClock = { ...this.clock, every: (ms, fn) => this.#exactly(ms, fn, monotonic, null) };
+    this.delayClock = { ...this.clock, every: (ms, fn) => this.#everyOrIdle(ms, fn) };
     this.clientClock = {
       ...this.clock,
       monotonic: clientMs,
       every: (ms, fn) => this.#exactly(ms, fn, clientMs, systemClock),
+    };
+    this.linkClock = {
+      ...this.clientClock,
+      every: (ms, fn) => this.#exactly(ms, fn, clientMs, memberClock),
     };
   }
 
@@ -153,8 +163,25 @@ class ManualTime implements Time {
     };
   }
 
-  /** `real` wakes the timer if `nowMs` also advances by itself. */
-  #exactly(ms: number, fn: () => void, nowMs: () => number, real: Clock | null): Stop {
+  #everyOrIdle(ms: number, fn: () => void): Stop {
+    const idleMs = (): number => this.#idleMs + this.#currentIdleMs();
+    let sinceMs = idleMs();
+    const fire = (): void => {
+      sinceMs = idleMs();
+      fn();
+    };
+    const stopManual = this.#every(ms, fire);
+    const stopReal = memberClock.every(Math.ceil(ms / IDLE_CHECKS), () => {
+      if (idleMs() - sinceMs >= ms) fire();
+    });
+    return () => {
+      stopManual();
+      stopReal();
+    };
+  }
+
+  /** `real` wakes the timer, because `nowMs` also advances by itself. */
+  #exactly(ms: number, fn: () => void, nowMs: () => number, real: Clock): Stop {
     const periodMs = Math.max(1, ms);
     let dueMs = nowMs() + periodMs;
     let stopReal: Stop | undefined;
@@ -165,12 +192,12 @@ class ManualTime implements Time {
         const isDue = timer.remainingMs() === 0;
         if (isDue) dueMs = nowMs() + periodMs;
         stopReal?.();
-        stopReal = real?.every(timer.remainingMs(), timer.poll);
+        stopReal = real.every(timer.remainingMs(), timer.poll);
         if (isDue) fn();
       },
     };
     this.#exactTimers.add(timer);
-    stopReal = real?.every(periodMs, timer.poll);
+    stopReal = real.every(periodMs, timer.poll);
     return () => {
       stopReal?.();
       this.#exactTimers.delete(timer);
