@@ -1,25 +1,25 @@
 /**
- * Who is heard next. Thousands of connections may have received something in one turn of the event
- * loop, and what some of them sent may take a thousand times as long to read as it took to send. So
- * a turn has some milliseconds for all of them, and who finds none left stands in a line.
+ * Fair queueing of parse time across connections. Thousands of connections may become readable in
+ * one event loop iteration, and some input takes a thousand times longer to parse than to send.
+ * Each iteration therefore has a time budget, and connections queue once it is spent.
  *
- * The line is fair by time, not by turns (weighted fair queueing): its clock shows what each of
- * those who wait should have had by now, and they stand in the order in which they would be done if
- * all were heard together. Who says little is heard soon, and who says much comes once a round. How
- * long somebody will take is not known; it is taken to be as long as the last time.
+ * The queue shares time, not turns (weighted fair queueing). A virtual clock tracks the time that
+ * each waiting connection is entitled to, and connections run in order of virtual finish time. A
+ * cheap connection runs soon, and an expensive one runs once per round. The cost of a connection's
+ * next time slice is estimated from its previous one.
  */
 
 import { afterPromises } from './host.ts';
 import { limits } from './limits.ts';
 import type { Clock } from './ports.ts';
 
-/** What is known of one connection. */
+/** The scheduling state of one connection. */
 export interface Hearing {
-  /** When what it has had would be over, on the clock of the line. */
+  /** The virtual finish time of the connection's last time slice. */
   doneMs: number;
-  /** For how long it was heard the last time. */
+  /** The real duration of the connection's last time slice. */
   tookMs: number;
-  /** What it asks for while it is heard; `null` when it is not. */
+  /** Work requested during the current time slice, to be queued after it. `null` between slices. */
   asked: (() => void)[] | null;
 }
 
@@ -29,33 +29,33 @@ interface Waiting {
   readonly work: () => void;
 }
 
-/** Of what one took at once: who was heard while the process had a pause hardly pays for it. */
+/** The most that one time slice is charged, so that a process pause penalizes no connection. */
 const COUNTED_MS_MAX = 0.25;
 
 export class Receiving {
   readonly #clock: Pick<Clock, 'monotonic' | 'defer'>;
-  /** The next one first; equal ones in the order in which they came. */
+  /** Sorted by virtual finish time, with ties in arrival order. */
   readonly #line: Waiting[] = [];
-  /** The clock of the line. */
+  /** The virtual clock. */
   #sharedMs = 0;
-  /** When this turn of the event loop began to hear connections; `null` when it has not. */
+  /** When this event loop iteration started to use its time budget, or `null` if it has not. */
   #sinceMs: number | null = null;
 
   constructor(clock: Pick<Clock, 'monotonic' | 'defer'>) {
     this.#clock = clock;
   }
 
-  /** Connections that wait to be heard. */
+  /** The number of queued work items. */
   get waiting(): number {
     return this.#line.length;
   }
 
-  /** For a new connection. */
+  /** Creates the scheduling state for a new connection. */
   newcomer(): Hearing {
     return { doneMs: this.#sharedMs, tookMs: 0, asked: null };
   }
 
-  /** Does `work` at once if there is time; otherwise says false, and does it when there is. */
+  /** Runs `work` now if the time budget allows. Otherwise queues it and returns false. */
   take(hearing: Hearing, work: () => void): boolean {
     if (!this.#hasTime()) {
       this.wait(hearing, work);
@@ -66,7 +66,7 @@ export class Receiving {
     return true;
   }
 
-  /** Does `work` when it is the connection's turn, never at once. */
+  /** Queues `work` for the connection's next time slice. Never runs it synchronously. */
   wait(hearing: Hearing, work: () => void): void {
     if (hearing.asked === null) this.#queue(hearing, work);
     else hearing.asked.push(work);
@@ -88,8 +88,8 @@ export class Receiving {
   #hear(hearing: Hearing, work: () => void): void {
     const beganMs = this.#clock.monotonic();
     hearing.asked = [];
-    // What follows from it at once is a part of it: streams hand on in the next tick, calls go on
-    // when their promises have settled, and so does a TLS handshake that has begun.
+    // Charge the ticks and promise callbacks that `work` triggers to this time slice too, because
+    // streams, calls and TLS handshakes continue in them.
     afterPromises(() => this.#heard(hearing, beganMs));
     work();
   }
@@ -104,7 +104,7 @@ export class Receiving {
     this.#next();
   }
 
-  /** When it is done if it takes as long as the last time. */
+  /** The virtual finish time of a slice that takes as long as the connection's last one. */
   #after({ doneMs, tookMs }: Hearing): number {
     return Math.max(doneMs, this.#sharedMs) + Math.min(tookMs, COUNTED_MS_MAX);
   }
