@@ -1,12 +1,12 @@
 /**
- * One HTTP/2 connection of the server: preface, settings, streams, flow control and its end. It
- * does at once what the peer asks for, and writes once per turn.
+ * The server side of an HTTP/2 connection: preface, settings, streams, flow control and shutdown.
+ * Frames are handled as they are parsed, and the resulting output is batched into one write.
  *
- * Invariants: a stream is in the table from its HEADERS until both sides have ended it or one has
- * reset it. Every violation of the protocol ends the connection with GOAWAY and the right code.
- * Everything a peer can make us keep is bounded (limits.h2*).
+ * Invariants: a stream is in `#streams` from its HEADERS frame until both sides have closed it or
+ * one has reset it. A connection error sends GOAWAY with the matching code and closes the
+ * connection. All memory that a peer can make us hold is bounded (`limits.h2*`).
  *
- * It keeps no timer: its owner calls `tick`. It knows nothing of services.
+ * The connection has no timers, so its owner must call `tick`. It is independent of the services.
  */
 
 import { afterPromises } from '../base/host.ts';
@@ -44,8 +44,8 @@ import { Stream, type StreamHost } from './stream.ts';
 export type { Http2Connection, Http2Options } from './options.ts';
 
 /**
- * Starts to serve a connection. `head` is what was read of it already; `commonName` is the name in
- * the certificate by which the client is known, '' for none.
+ * Starts serving a connection. `head` holds the bytes already read from the socket. `commonName`
+ * comes from the client's certificate, and is '' if there is none.
  */
 export function serveHttp2(
   socket: Http2Socket,
@@ -56,16 +56,16 @@ export function serveHttp2(
   return new Connection(socket, options, head, commonName);
 }
 
-/** The payload of our ping between the two GOAWAYs of a graceful end. */
+/** The payload of the PING sent between the two GOAWAY frames of a graceful shutdown. */
 const DRAIN_PING = Buffer.from('drained?', 'latin1');
 const ALIVE_PING = Buffer.from('alive???', 'latin1');
-/** Read before the next turn of the event loop: what a socket hands over may hold 2 000 calls. */
+/** Frames parsed in one time slice. A single chunk from the socket may hold 2 000 calls. */
 const FRAMES_PER_TURN = 1000;
-/** Read of one connection while others wait to be heard. */
+/** Frames parsed in one time slice while other connections are waiting. */
 const FRAMES_AMONG_OTHERS = 64;
-/** Decompressed at once, plus one frame: gzip can make a megabyte of a kilobyte. */
+/** A time slice ends after decompressing this much, since gzip can expand 1 KiB to 1 MiB. */
 const DECOMPRESSED_BYTES_PER_TURN = 1024 * 1024;
-/** Limit: data for a stream that was reset longer ago draws one more reset. */
+/** Number of reset stream IDs remembered. DATA on a forgotten one gets another RST_STREAM. */
 const RESET_IDS_MAX = 256;
 const STREAMS_UNLIMITED = 0xffffffff;
 
@@ -95,13 +95,13 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   readonly #faults: RateBudget;
   readonly #streamsMax: number;
   readonly #streams = new Map<number, Stream>();
-  /** Streams with an answer that waits for credit or room of the connection; the first is next. */
+  /** Streams blocked on the connection's window, send buffer or byte budget, in FIFO order. */
   readonly #waiting = new Set<Stream>();
-  /** Streams with an answer that waits for credit of their own. */
+  /** Streams blocked on their own flow-control window. */
   readonly #poor = new Set<Stream>();
-  /** Streams answered before the peer has ended its side; reset when the turn is over. */
+  /** Streams whose response finished before the request did. The next flush closes them. */
   #answeredEarly: Stream[] = [];
-  /** Bytes of the preface that were seen, and whether settings followed. */
+  /** Bytes of the client preface received so far. `#established` is set by the first SETTINGS. */
   #prefaceBytes = 0;
   #established = false;
   #block: HeaderBlock | null = null;
@@ -109,12 +109,12 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #receiveWindow: number = limits.h2ConnectionWindowBytes;
   #uncredited = 0;
   #deadlines = 0;
-  /** Draining: the first GOAWAY is out; refusing: the last one too; closing: only bytes leave. */
+  /** 'draining' follows the first GOAWAY and 'refusing' the final one. 'closing' only flushes. */
   #phase: 'open' | 'draining' | 'refusing' | 'closing' | 'closed' = 'open';
-  /** When the phase has lasted long enough; while 'open', when the peer must have begun. */
+  /** The deadline of the current phase. In 'open', it applies only until SETTINGS arrives. */
   #phaseEndsMs: number;
   #readingPaused = false;
-  /** Something was received that waits for its time. */
+  /** True while received data waits for a time slice. */
   #isLate = false;
   #awaitsTurn = false;
 
@@ -126,7 +126,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.callBufferedBytesMax = options.callBufferedBytesMax;
     this.peer = peerName(socket);
     this.commonName = commonName;
-    // Promises that are settled already may answer too before the buffer leaves.
+    // Flush after pending promise callbacks, so that their responses share the write.
     this.output = new Output(socket, () => afterPromises(this.#flush));
     this.#pings = new PingPolicy(options.keepalive.minTimeMs);
     this.#bandwidthPings = new BandwidthPings(this.output);
@@ -139,10 +139,10 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.#greet();
     socket.on('data', (chunk: Buffer) => this.#onData(chunk));
     socket.on('drain', () => this.#onDrain());
-    // Thousands may end at once: Node must not close each before we have the time.
+    // Thousands of peers may disconnect at once, so close their sockets through the fair queue.
     socket.allowHalfOpen = true;
     socket.on('end', () => this.#onEnd());
-    // What went wrong with a peer's socket matters to nobody here; 'close' follows.
+    // A socket error is not worth reporting. Just close the connection.
     socket.on('error', () => this.destroy());
     socket.on('close', () => this.#onClosed());
     socket.resume();
@@ -182,7 +182,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     else if (verdict === 'dead') this.destroy();
   }
 
-  // --- for streams ---
+  // --- StreamHost ---
 
   get congested(): boolean {
     return this.output.pendingBytes > limits.h2SendBufferBytesMax;
@@ -270,7 +270,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     if (this.#receiveWindow < 0) {
       throw new ConnectionError(ErrorCode.FLOW_CONTROL_ERROR, 'connection window exceeded');
     }
-    // The credit of the connection does not wait for the calls, or slow ones would stop others.
+    // Replenish the connection window on receipt, so that a slow call cannot block the others.
     this.#uncredited += bytes;
     if (this.#uncredited >= limits.h2ConnectionWindowBytes / 2) this.#credit();
     const padding = (flags & Flag.PADDED) === 0 ? -1 : paddingBytes(chunk, start, end);
@@ -363,7 +363,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
   }
 
-  /** For a stream that is not in the table. */
+  /** Resets a stream that is not in `#streams`. */
   #refuseStream(streamId: number, code: ErrorCode): void {
     this.#sendReset(streamId, code);
     this.#countFault();
@@ -422,7 +422,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
       this.encoder.setTableBytesMax(settings.headerTableBytes);
     }
     if (settings.frameBytesMax !== null) {
-      // Larger frames than the default would only make calls wait for each other.
+      // Never exceed the default frame size: larger frames only add head-of-line blocking.
       this.peerFrameBytesMax = Math.min(settings.frameBytesMax, FRAME_BYTES_DEFAULT);
     }
     this.output.settingsAck();
@@ -430,10 +430,11 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   }
 
   /**
-   * RFC 9113, 6.9.2: windows of open streams move by the difference, and may become negative. There
-   * may be 200 000 of them, and thousands of such changes, so none is looked at here.
+   * Applies SETTINGS_INITIAL_WINDOW_SIZE. The windows of open streams shift by the difference and
+   * may become negative (RFC 9113, 6.9.2). They are stored relative to `streamWindow`, so that a
+   * change need not visit up to 200 000 streams.
    *
-   * etcd: it does not end the connection when the window of a stream becomes too large by this.
+   * As in etcd, a stream window that overflows this way is not a connection error.
    */
   #setStreamWindow(bytes: number): void {
     const hasGrown = bytes > this.streamWindow;
@@ -475,7 +476,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
     const stream = this.#streams.get(streamId);
     if (stream === undefined) {
-      // etcd: a fault that is told even when the stream is over.
+      // As in etcd, a zero increment is an error even on a closed stream.
       if (increment === 0) this.#refuseStream(streamId, ErrorCode.PROTOCOL_ERROR);
       return;
     }
@@ -509,7 +510,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
   }
 
-  /** Each waiting stream in turn takes what it can. */
+  /** Lets the blocked streams send, in order, until the connection is blocked again. */
   #pumpWaiting(): void {
     for (const stream of this.#waiting) {
       if (this.sendWindow <= 0 || this.congested || this.#awaitTurn()) return;
@@ -519,8 +520,8 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   }
 
   /**
-   * A peer that reads as fast as it is written to leaves a long answer no reason to wait, so there
-   * is one: true when enough was sent in this turn, and the rest goes on in the next.
+   * If `turnBytes` is spent, defers sending to the next event loop iteration and returns true.
+   * Otherwise a large response to a fast reader would never yield.
    */
   #awaitTurn(): boolean {
     if (this.turnBytes > 0) return false;
@@ -538,7 +539,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     });
   }
 
-  /** Resets and settings are cheap to send and not so cheap to obey: an excess ends it. */
+  /** Rate-limits resets and SETTINGS, which are cheap to send but costly to handle. */
   #countFault(): void {
     if (this.closed || this.#faults.take(this.#options.monotonic())) return;
     this.#fail(ErrorCode.ENHANCE_YOUR_CALM, 'too many resets');
@@ -576,13 +577,13 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
   }
 
-  /** What comes after this chunk, the end too, waits in the socket. */
+  /** Pauses the socket, so that later data and EOF wait until the current chunk is parsed. */
   #hold(): void {
     this.#isLate = true;
     this.#socket.pause();
   }
 
-  /** Returns what is left for the next time. */
+  /** Parses frames for one time slice. Returns the rest of the chunk, or `null` if it is done. */
   #read(chunk: Buffer): Buffer | null {
     this.#idle.heard();
     this.decompressedBytes = 0;
@@ -607,7 +608,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.#options.receiving.take(this.#hearing, () => this.destroy());
   }
 
-  /** Takes the preface off; what follows it may be in the same chunk. */
+  /** Checks and strips the client preface, and returns the rest of the chunk. */
   #readPreface(chunk: Buffer): Buffer {
     const bytes = Math.min(chunk.length, CLIENT_PREFACE.length - this.#prefaceBytes);
     const from = this.#prefaceBytes;
@@ -618,7 +619,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     return chunk.subarray(bytes);
   }
 
-  /** A peer that does not read gets no more done: everything it asks for would have to be kept. */
+  /** Stops reading from a peer that does not read its responses, which would otherwise pile up. */
   #pauseReading(): void {
     this.#flush();
     if (this.#readingPaused || this.output.pendingBytes <= limits.h2UnreadBytesMax) return;
@@ -641,7 +642,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.output.flush();
   };
 
-  /** etcd: a call that is over takes no more from its client. */
+  /** As in etcd, sends RST_STREAM(NO_ERROR) on finished calls whose client is still sending. */
   #resetAnswered(): void {
     const streams = this.#answeredEarly;
     this.#answeredEarly = [];
@@ -652,7 +653,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
   }
 
-  // --- the end ---
+  // --- shutdown ---
 
   #refuseMore(): void {
     this.#phase = 'refusing';
@@ -666,7 +667,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.#close();
   }
 
-  /** Sends what is there and then ends; what still arrives is thrown away. */
+  /** Cancels all streams, flushes the output and ends the socket. Further input is discarded. */
   #close(): void {
     this.#enter('closing', limits.h2LingerMs);
     this.#abandonAll();
@@ -698,18 +699,18 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   }
 }
 
-/** A client's streams are odd, and open in ascending order. */
+/** Whether the client has not opened this stream yet. Its stream IDs are odd and ascending. */
 function isIdle(streamId: number, lastStreamId: number): boolean {
   return streamId === 0 || streamId % 2 === 0 || streamId > lastStreamId;
 }
 
-/** Priorities mean nothing here, but these are sent by nobody who means well. */
+/** Priorities are ignored, but a stream that depends on itself is still a protocol error. */
 function judgeDependency(streamId: number, chunk: Buffer, start: number): void {
   const dependsOn = chunk.readUInt32BE(start) & STREAM_ID_MAX;
   if (dependsOn === streamId) throw protocolError('a stream that depends on itself');
 }
 
-/** Padding at the end of a frame, without its length byte at the start. */
+/** Returns the Pad Length of a padded frame, which excludes the length byte itself. */
 function paddingBytes(chunk: Buffer, start: number, end: number): number {
   const padding = chunk[start] ?? 0;
   if (start + 1 + padding > end) throw protocolError('padding beyond the frame');

@@ -1,18 +1,18 @@
 /**
- * Cuts what a connection receives into frames. A frame that lies whole in a chunk is handed on in
- * place; only a frame that is spread over chunks is put together in memory of its own. So a slice
- * of a frame stays as it is for ever.
+ * Splits a connection's input into frames. A frame within one chunk is passed on without copying,
+ * and a frame that spans chunks is assembled in a new buffer. Buffers are never reused, so the sink
+ * may keep slices of a frame.
  *
- * Limit: it keeps at most one frame, of at most `FRAME_BYTES_DEFAULT`.
+ * Limit: at most one partial frame is buffered, with a payload of up to `FRAME_BYTES_DEFAULT`.
  */
 
 import { EMPTY_BYTES } from '../base/types.ts';
 import { ConnectionError, ErrorCode, FRAME_BYTES_DEFAULT, FRAME_HEADER_BYTES } from './frames.ts';
 
 export interface FrameSink {
-  /** True once further frames are of no interest. */
+  /** True once the sink wants no more frames. */
   readonly closed: boolean;
-  /** True once the frames of this read have cost enough; the rest is returned. */
+  /** True once this read has used up its work budget. `read` then returns the unparsed rest. */
   readonly mustYield: boolean;
   /** The payload is `chunk` from `start` to `end`. */
   onFrame(
@@ -29,7 +29,7 @@ const NOTHING = Buffer.from(EMPTY_BYTES);
 
 export class FrameReader {
   readonly #sink: FrameSink;
-  /** The beginning of a frame: as long as the frame once its header is complete. */
+  /** Buffers a partial frame. It is sized for the whole frame once the header is complete. */
   #kept: Buffer = NOTHING;
   #keptBytes = 0;
 
@@ -38,8 +38,8 @@ export class FrameReader {
   }
 
   /**
-   * Hands on at most `framesMax`, and returns what is left if there are more. Throws
-   * `ConnectionError` when a frame is too long.
+   * Passes up to `framesMax` frames of `chunk` to the sink, and returns the unparsed rest if it
+   * stops early. Throws `ConnectionError` if a frame is too large.
    */
   read(chunk: Buffer, framesMax: number): Buffer | null {
     const sink = this.#sink;
@@ -63,7 +63,7 @@ export class FrameReader {
     this.#keptBytes = chunk.copy(this.#kept, 0, pos);
   }
 
-  /** Completes the kept frame; returns where the rest of the chunk begins. */
+  /** Continues the partial frame from `chunk`, and returns the number of bytes consumed. */
   #complete(chunk: Buffer): number {
     let pos = this.#take(chunk, 0);
     if (this.#keptBytes < this.#kept.length) return pos;

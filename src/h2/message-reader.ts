@@ -1,9 +1,9 @@
 /**
- * Cuts the request bytes of one call into gRPC messages and decompresses them. A message inside one
- * frame is handed on as a slice; one that is spread over frames is put together.
+ * Splits the request bytes of a call into gRPC messages and decompresses them. A message within one
+ * frame is passed on as a slice, and one that spans frames is reassembled.
  *
- * Limit: a message has at most `messageBytesMax`, and memory grows with what has arrived, not with
- * what was announced.
+ * Limit: a message has at most `messageBytesMax` bytes. Memory use follows the bytes received, not
+ * the declared length.
  */
 
 import { gunzipSync } from 'node:zlib';
@@ -14,7 +14,7 @@ import { EMPTY_BYTES } from '../base/types.ts';
 export interface MessageSink {
   readonly closed: boolean;
   onBytes(message: Uint8Array): void;
-  /** The cost of a compressed message, whether or not it was valid. */
+  /** Reports the bytes decompressed. A failed attempt is charged as a message of maximum size. */
   onDecompressed(bytes: number): void;
   onBadMessage(code: Code, text: string): void;
 }
@@ -26,17 +26,17 @@ export class MessageReader {
   readonly #bytesMax: number;
   readonly #encoding: string;
   readonly #onLost: () => void;
-  /** Prefix and message as far as they are here; `null` until one comes in parts. */
+  /** The partial message, with its prefix. `null` until a message first spans frames. */
   #kept: Assembly | null = null;
 
-  /** `onLost`: there is no room for a message that has begun, and of which nothing is kept. */
+  /** `onLost` is called if the memory budget evicts a partially received message. */
   constructor(bytesMax: number, encoding: string, onLost: () => void) {
     this.#bytesMax = bytesMax;
     this.#encoding = encoding;
     this.#onLost = onLost;
   }
 
-  /** A message has begun and is not complete; etcd: a part of a prefix does not count. */
+  /** Whether a message is partially received. As in etcd, a partial prefix does not count. */
   get insideMessage(): boolean {
     return this.#kept !== null && this.#kept.length >= PREFIX_BYTES;
   }
@@ -73,7 +73,7 @@ export class MessageReader {
     return false;
   }
 
-  /** Goes on with the kept message; returns where the rest begins. */
+  /** Continues the partial message, and returns the offset of the first unconsumed byte. */
   #complete(kept: Assembly, chunk: Buffer, start: number, end: number, sink: MessageSink): number {
     let pos = start;
     const take = (total: number): boolean => {

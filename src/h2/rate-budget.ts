@@ -1,4 +1,4 @@
-/** A budget that is refilled with time: so many at once, so many per second in the long run. */
+/** A token bucket with a burst size and a refill rate per second. */
 
 export class RateBudget {
   readonly #burst: number;
@@ -13,7 +13,7 @@ export class RateBudget {
     this.#atMs = nowMs;
   }
 
-  /** False when the budget is used up; what is refused costs nothing. */
+  /** Takes one token. Returns false, and takes nothing, if none is available. */
   take(nowMs: number): boolean {
     const refilled = this.#left + (nowMs - this.#atMs) * this.#perMs;
     this.#left = Math.min(this.#burst, refilled);
