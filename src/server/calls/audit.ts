@@ -1,13 +1,13 @@
 /**
- * The audit log: one JSON line for every request of a client that was decided, with who asked, from
- * where, for what, and with which outcome. An extension that is off unless it is asked for.
+ * The audit log, an opt-in extension: one JSON line per completed client request, with the user,
+ * remote address, request and outcome.
  *
- * Safety: only fields that `proto/` marks as audited are told, so values, passwords, hashes and
- * tokens never are. A unary response waits for its line; `audit-file.ts` says for how long, and
- * what happens to a line that cannot be written.
+ * Safety: only fields that `proto/` marks as audited are logged, which excludes values, passwords,
+ * hashes and tokens. A unary response waits until its line is written. See `audit-file.ts` for the
+ * timeout and for write failures.
  *
- * Limits: limits.auditRequestBytesMax bytes of one request. It does not see other members'
- * requests, and not the health and metrics endpoints.
+ * Limits: a request over `limits.auditRequestBytesMax` is logged by size only. Peer requests and
+ * the health and metrics endpoints are not audited.
  */
 
 import type { Boundary } from '../../base/boundary.ts';
@@ -24,7 +24,7 @@ import type { RpcGate } from './rpc-gate.ts';
 
 export interface AuditDeps {
   readonly file: Pick<AuditFile, 'write' | 'written'>;
-  /** The name that a caller goes by; '' for none. */
+  /** Returns the caller's user name, or '' if it has none. */
   readonly nameOf: (caller: Caller) => string;
   /** Milliseconds since the epoch. */
   readonly now: () => number;
@@ -33,7 +33,7 @@ export interface AuditDeps {
 
 type Method = UnaryMethod | StreamMethod;
 
-/** The same gate, which tells of every call that passes it or is refused. */
+/** Wraps `gate` so that every call is audited, including those that it rejects. */
 export function audited(gate: RpcGate, deps: AuditDeps): RpcGate {
   return {
     ...gate,
@@ -60,7 +60,7 @@ export function audited(gate: RpcGate, deps: AuditDeps): RpcGate {
   };
 }
 
-/** A request gets its line when a response or the end of the stream decides it. */
+/** Logs each request of a stream once a response or the end of the stream gives its outcome. */
 function auditedStream(
   gate: RpcGate,
   deps: AuditDeps,
@@ -70,7 +70,7 @@ function auditedStream(
 ): Input<Uint8Array> {
   const record = recorderOf(deps, method, caller);
   const protocol = protocolOf(method);
-  /** Limit: each service ends a stream on which too many requests wait. */
+  /** This is bounded, because each service fails a stream with too many pending requests. */
   const waiting: object[] = [];
   let ending: Outcome | null = null;
   const finish = (outcome: Outcome): void => {
@@ -126,7 +126,7 @@ function auditedStream(
 }
 
 function recorderOf({ file, nameOf, now }: AuditDeps, { path }: Method, caller: Caller) {
-  // Before the call, which may be the one that revokes the token.
+  // Look up the user before the call, which may itself revoke the token.
   let user = nameOf(caller);
   const remote = caller.address ?? '';
   return (fields: object, outcome: Outcome): void => {
@@ -143,7 +143,7 @@ function fieldsOf({ boundary }: AuditDeps, method: Method, request: Uint8Array):
   return boundary.run('audit', () => requestFields(method, request)) ?? UNTOLD;
 }
 
-/** Of a request that could not be told, which is no reason to keep silent about it. */
+/** Logged in place of a request that cannot be decoded, so that it still gets a line. */
 const UNTOLD = { malformed: true };
 
 const CODE_NAMES: ReadonlyMap<Code, string> = new Map(
@@ -156,7 +156,7 @@ function requestFields({ request: { type } }: Method, bytes: Uint8Array): object
     const length = JSON.stringify(request).length;
     return length > limits.auditRequestBytesMax ? { requestBytes: bytes.length } : { request };
   } catch (error) {
-    // The latter for what is nested deeper than the stack reaches, or longer than a string may be.
+    // A RangeError means that the request overflowed the stack or the maximum string length.
     if (error instanceof DecodeError || error instanceof RangeError) return UNTOLD;
     throw error;
   }
@@ -164,7 +164,7 @@ function requestFields({ request: { type } }: Method, bytes: Uint8Array): object
 
 type Fields = Readonly<Record<string, unknown>>;
 
-/** The audited fields of a message, given as its JSON. */
+/** Returns only the audited fields of a message in JSON form. */
 function told(type: string, message: Fields): Fields {
   const fields: Record<string, unknown> = {};
   for (const { name, kind, type: inner, audited } of messageSchemas[type] ?? []) {

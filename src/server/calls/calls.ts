@@ -1,9 +1,9 @@
 /**
- * What every call of a client passes, whichever way it came: it is counted, carried out behind the
- * gate and answered, and whatever is thrown on the way ends this call and nothing else. A transport
- * brings requests as bytes and takes answers; it has no errors to judge.
+ * The call lifecycle that all transports share: record metrics, run the method through the
+ * `RpcGate`, and respond. An exception fails only its own call. Transports just deliver request
+ * bytes and send the results.
  *
- * Invariant: a call is answered once, and what observes it cannot change its answer.
+ * Invariant: a call completes exactly once, and observers cannot change its result.
  */
 
 import type { Boundary } from '../../base/boundary.ts';
@@ -27,15 +27,15 @@ export interface Calls {
   readonly monotonic: () => number;
 }
 
-/** Counts per method. None of its functions throws. */
+/** Records per-method metrics. Its methods must not throw. */
 export interface CallObserver {
   started(method: Method, clientApiVersion: string | null): void;
   received(method: Method, bytes: number): void;
   sent(method: Method, bytes: number): void;
   handled(method: Method, code: Code, seconds: number): void;
-  /** A unary call that was understood. */
+  /** Called when a unary call completes, unless its request was missing or malformed. */
   answered(call: AnsweredCall): void;
-  /** A stream got what is no message of its kind. */
+  /** Called when a stream receives a malformed message. */
   receiveFailed(method: Method): void;
 }
 
@@ -58,7 +58,7 @@ export class UnaryCall {
   readonly #startedMs: number;
   #request: Uint8Array | null = null;
 
-  /** `answer` is called once, also when the caller is gone. */
+  /** `answer` is called with the result, even if the caller has cancelled. */
   constructor(
     calls: Calls,
     method: UnaryMethod,
@@ -73,7 +73,7 @@ export class UnaryCall {
     calls.observer.started(method, caller.metadata('client-api-version'));
   }
 
-  /** The request; a second one is not looked at. */
+  /** Executes the request. Any further message is ignored. */
   message(request: Uint8Array): void {
     if (this.#request !== null) return;
     this.#request = request;
@@ -113,7 +113,7 @@ export class UnaryCall {
     observer.answered({ method, request, response, ms, caller });
   }
 
-  /** What the caller was told: an answer that cannot be given is a failure. */
+  /** Sends the outcome, or an error if sending throws. Returns the one that was sent. */
   #tell(outcome: Uint8Array | EtcdError): Uint8Array | EtcdError {
     const { boundary } = this.#calls;
     const { path } = this.#method;
@@ -128,15 +128,15 @@ export class UnaryCall {
   }
 }
 
-/** Where the answers of a stream go. */
+/** The transport's sink for the responses of a stream. */
 export interface Answers extends Omit<Output<Uint8Array>, 'end'> {
-  /** Nothing follows; `null` means OK. */
+  /** Ends the stream. `null` means OK. */
   end(error: EtcdError | null): void;
 }
 
 /**
- * It is open from its construction until its answers end or its caller is gone, whichever is first,
- * and then closes its input once.
+ * A streaming call. It is open until the service ends it or the caller cancels it, and then it
+ * closes the service's `Input` exactly once.
  */
 export class StreamCall implements Output<Uint8Array> {
   readonly #calls: Calls;

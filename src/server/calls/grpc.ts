@@ -1,4 +1,4 @@
-/** gRPC as one way to call the methods: calls of the HTTP/2 transport in, answers out. */
+/** Dispatches gRPC calls from the HTTP/2 transport to the service methods. */
 
 import { Code, EtcdError } from '../../base/errors.ts';
 import type { GrpcCall } from '../../h2/grpc-call.ts';
@@ -38,7 +38,7 @@ function refuseUnknown(methods: ReadonlyMap<string, Method>, call: GrpcCall): vo
   call.end(Code.UNIMPLEMENTED, service === '' ? `malformed method name: "${call.path}"` : text);
 }
 
-/** The answers of a stream. */
+/** Writes the responses of a stream to a gRPC call. */
 class GrpcAnswers implements Answers {
   readonly #call: GrpcCall;
   #waiting: (() => void)[] = [];
@@ -89,7 +89,7 @@ class GrpcCaller implements Caller {
   }
 
   get commonName(): string {
-    // etcd: a call that says that it comes through a gateway is not its client's own.
+    // As in etcd, ignore the certificate if a gateway relayed the call: it is not the client's.
     return this.#call.metadata.has('grpcgateway-accept') ? '' : this.#call.commonName;
   }
 

@@ -1,9 +1,9 @@
 /**
- * What every call passes before its service sees it, whichever way it came (etcd's interceptors):
- * a learner serves little, the client API version must be text, and who requires a leader gets none
- * of the waiting.
+ * The checks that precede every call on every transport (etcd's interceptors). A learner serves
+ * only some methods, the client API version must be valid UTF-8, and a call that requires a leader
+ * fails immediately if there is none.
  *
- * It knows the streams that are open, to end them when the leader is lost or the member stops.
+ * The gate tracks open streams, so that it can fail them on loss of the leader or on shutdown.
  */
 
 import { ROOT } from '../../auth/auth-store.ts';
@@ -23,7 +23,7 @@ export interface RpcGate {
   close(): void;
 }
 
-/** etcd: election timeouts without a leader after which streams are ended. */
+/** As in etcd, streams that require a leader fail after this many election timeouts without one. */
 const LEADERLESS_TIMEOUTS_MAX = 3;
 
 interface OpenStream {
@@ -108,7 +108,7 @@ function withinBudget(
   }
 }
 
-/** Whether a learner, which may lag behind for long, answers this call. */
+/** Whether a learner, whose state may be far behind, is allowed to serve this call. */
 function learnerAnswers({ learner, request }: UnaryMethod, bytes: Uint8Array): boolean {
   if (learner !== 'SERIALIZABLE') return learner === 'ALWAYS';
   const asked = requestOf(request.decode, bytes) as { readonly serializable?: boolean };
@@ -128,18 +128,17 @@ function isUtf8(text: string): boolean {
 
 export interface UserLimitDeps {
   readonly perSecond: number;
-  /** The name that a caller goes by; '' for none. */
+  /** Returns the caller's user name, or '' if it has none. */
   readonly nameOf: (caller: Caller) => string;
   readonly monotonic: () => number;
 }
 
 /**
- * The same gate, with so many requests per second for each user, and for each address of callers
- * who are nobody; beyond them it refuses with `ResourceExhausted`. An extension that is off unless
- * it is asked for. What is said on an open stream is bounded elsewhere, and root is not held up, so
- * that somebody can still see to things.
+ * Wraps `gate` with an opt-in rate limit per user, or per address for anonymous callers. Calls over
+ * the limit fail with `ResourceExhausted`. Messages on an open stream are not counted, and have
+ * their own limits. The root user is exempt, so that an operator can always intervene.
  *
- * Limits: limits.userBudgetsMax callers are told apart; the one that was idle longest is forgotten.
+ * Limit: `limits.userBudgetsMax` callers are tracked, and the least recently seen is evicted.
  */
 export function limitedPerUser(gate: RpcGate, deps: UserLimitDeps): RpcGate {
   const budgets = new Map<string, RateBudget>();
@@ -149,7 +148,7 @@ export function limitedPerUser(gate: RpcGate, deps: UserLimitDeps): RpcGate {
     const nowMs = deps.monotonic();
     const key = user === '' ? hostOf(caller) : `user ${user}`;
     const budget = budgets.get(key) ?? new RateBudget(deps.perSecond, deps.perSecond, nowMs);
-    // The one used last is the last in the map.
+    // Reinsert the key to keep the map in LRU order.
     budgets.delete(key);
     budgets.set(key, budget);
     if (budgets.size > limits.userBudgetsMax) budgets.delete(budgets.keys().next().value ?? '');

@@ -1,7 +1,7 @@
 /**
- * etcd's lines about requests that took too long, or could not be applied: `request stats` about a
- * call, from its first byte to its answer, and what applying an entry or reading took. Whether one
- * was slow costs a comparison; everything else is found out for those that were.
+ * etcd's log lines for slow and failed requests: `request stats` for a whole call, and the warnings
+ * for a slow or failed apply or a slow read. The details are computed only for requests that are
+ * logged, so the others cost just a comparison.
  */
 
 import { EtcdError, errors } from '../../base/errors.ts';
@@ -54,10 +54,10 @@ export class SlowRequests {
   readonly #log: Log;
   readonly #limitMs: number;
   readonly #count: () => void;
-  /** A header as of now; unknown until the member has begun. */
+  /** Returns the current response header. This is a placeholder until the member has started. */
   header: () => ResponseHeader = () => revisionHeader(0);
 
-  /** `limitMs` is etcd's --warning-apply-duration; `count` is called for each that was slower. */
+  /** `limitMs` is --warning-apply-duration. `count` is called for each request that exceeds it. */
   constructor(log: Log, limitMs: number, count: () => void) {
     this.#log = log;
     this.#limitMs = limitMs;
@@ -67,7 +67,7 @@ export class SlowRequests {
   applied({ kind, result }: Applied, entry: Entry, seconds: number): void {
     const ms = seconds * 1000;
     const error = result instanceof EtcdError ? result : null;
-    // etcd: a compaction that is too late does no harm.
+    // As in etcd, an already compacted revision is not logged as a failure.
     const isFailed = error !== null && error !== errors.compacted;
     const isSlow = ms > this.#limitMs;
     if (!isSlow && !isFailed) return;
@@ -137,7 +137,7 @@ function txnSize({ revision, succeeded, responses }: TxnOutcome): string {
   return `responses:<${counts.join(' ')}> size:${encodedLength(encodeTxnResponse, whole)}`;
 }
 
-/** Of a header that tells nothing but a revision. */
+/** Returns a response header with only the revision set. */
 function revisionHeader(revision: Revision): ResponseHeader {
   return { clusterId: 0n as ClusterId, memberId: 0n as MemberId, revision, raftTerm: 0 };
 }
@@ -172,7 +172,7 @@ const encoders: Encoders = {
   authRoleList: (w, { names }, header) => encodeAuthRoleListResponse(w, { header, roles: names }),
 };
 
-/** etcd: these have no answer. */
+/** Request kinds for which etcd's apply produces no response. */
 const UNANSWERED: ReadonlySet<string> = new Set([
   'clusterVersionSet',
   'clusterMemberAttrSet',
@@ -182,8 +182,8 @@ const UNANSWERED: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * `size:27`: how large etcd's answer to an applied request is, the message that the state machine
- * makes before the service has filled in the header. Empty where there is no answer.
+ * Formats the size of etcd's apply response, such as `size:27`. It is measured before the service
+ * fills in the header. Returns '' if there is no response.
  */
 export function appliedSizeText(kind: string, result: Result, header: ResponseHeader): string {
   if (UNANSWERED.has(kind)) return '';
@@ -200,7 +200,7 @@ export function appliedSizeText(kind: string, result: Result, header: ResponseHe
   return `size:${encode(write, result).length}`;
 }
 
-/** Most answers of auth and leases are nothing but a header. */
+/** The size of a response that holds only a header, as most auth and lease responses do. */
 function headerOnly(header: ResponseHeader): number {
   return encode(encodeAuthEnableResponse, { header }).length;
 }
@@ -232,8 +232,8 @@ const APPLIED_TEXTS: ReadonlyMap<EtcdError, string> = new Map([
 ]);
 
 /**
- * What etcd's log calls an error that a client is told by another text: the words of the package in
- * which it arose.
+ * Returns the message that etcd logs for an error. That is the message of the Go package that
+ * raised it, which may differ from the one that clients see.
  */
 export function appliedErrorText(error: EtcdError): string {
   return APPLIED_TEXTS.get(error) ?? error.message;
@@ -248,7 +248,7 @@ interface Stats {
 
 export class RequestStats {
   readonly #log: Log;
-  /** Calls that took longer get a line. */
+  /** Calls that take longer than this are logged. */
   readonly #limitMs: number;
   readonly #level: 'debug' | 'warn';
   readonly #now: () => number;
@@ -278,7 +278,7 @@ export class RequestStats {
   }
 }
 
-/** `null` for methods of which etcd tells nothing more. */
+/** Returns `null` for methods for which etcd logs no details. */
 function statsOf(
   { work, request: { type, decode: decoder } }: UnaryMethod,
   request: Uint8Array,
@@ -309,7 +309,7 @@ function statsOf(
   }
 }
 
-/** A field that is a number, without looking into all that such an answer may hold. */
+/** Reads one integer field without decoding the whole response, which may be large. */
 function numberIn(response: Uint8Array | null, field: number): number {
   if (response === null) return 0;
   const r = new Reader(response);
@@ -321,7 +321,7 @@ function numberIn(response: Uint8Array | null, field: number): number {
   return 0;
 }
 
-/** etcd: of the operations that were carried out. */
+/** As in etcd, the request count and size cover only the branch that was executed. */
 function txnStats(request: Uint8Array, response: Uint8Array | null): Stats {
   if (response === null) return { requestCount: 0, requestSize: 0, responseCount: 0, content: '' };
   const asked = decode(decodeTxnRequest, request);

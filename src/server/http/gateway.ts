@@ -27,13 +27,13 @@ export interface GatewayDeps extends Omit<StreamDeps, 'deadlines'> {
 
 export interface Gateway {
   answer(path: string, exchange: Exchange): void;
-  /** Opens a stream whose requests come as text; `null` when there is none on that path. */
+  /** Opens a bidirectional stream of JSON requests. Returns `null` if `path` has no such method. */
   open(path: string, caller: Caller, sink: LineSink): JsonRequests | null;
-  /** Whether `open` would find one. */
+  /** Whether `path` is the route of a bidirectional method. */
   canOpen(path: string): boolean;
-  /** Bytes that the text of one request may have. */
+  /** The maximum size of one request's JSON. */
   readonly textBytesMax: number;
-  /** Called often with the monotonic time; ends the calls whose deadline has passed. */
+  /** Fails the calls whose deadline has passed. Called periodically with the monotonic time. */
   tick(nowMs: number): void;
 }
 
@@ -86,7 +86,7 @@ function answerUnary(
     caller.cancel();
   });
   const ask = (body: Buffer | EtcdError): void => {
-    // Only what is a request counts as a call.
+    // Parse first, so that a malformed body is not counted as a call in the metrics.
     const request = requestFromJson(deps, method, body);
     const call = new UnaryCall(deps.calls, method, caller, (outcome) => {
       if (outcome instanceof EtcdError) return refuse(outcome);

@@ -1,4 +1,4 @@
-/** One exchange of the JSON gateway: the body in, a JSON answer or an error out. */
+/** Reads the body of a gateway request, and writes its JSON response or error. */
 
 import type { IncomingMessage } from 'node:http';
 import type { Readable, Writable } from 'node:stream';
@@ -12,38 +12,38 @@ import { textBytesMax } from './gateway-request.ts';
 
 export const JSON_TYPE = 'application/json';
 
-/** What is asked of a request, by whichever HTTP it came: Node's has it. */
+/** The subset of Node's `IncomingMessage` that both HTTP/1.1 and HTTP/2 requests provide. */
 export interface HttpRequest
   extends Readable,
     Pick<IncomingMessage, 'method' | 'url' | 'headers' | 'headersDistinct'> {}
 
 export interface HttpResponse extends Writable {
   readonly headersSent: boolean;
-  /** `headers` are names and values in turn. */
+  /** `headers` is a flat list of alternating names and values. */
   writeHead(status: number, headers: string[]): unknown;
 }
 
-/** Who asks. It is closed when its connection is, or its part of one. */
+/** The client of a request. It emits 'close' when its connection or HTTP/2 stream closes. */
 export interface HttpClient extends Pick<Writable, 'destroyed' | 'once' | 'off'> {
-  /** `host:port`. */
+  /** The client's `host:port`. */
   readonly peer: string;
   readonly isSecure: boolean;
-  /** In its certificate, where that makes it a user; otherwise ''. */
+  /** The common name of the client's certificate if it identifies a user, otherwise ''. */
   readonly commonName: string;
 }
 
-/** A request and what answers it. */
+/** An HTTP request and its response. */
 export interface Exchange {
   readonly request: HttpRequest;
   readonly response: HttpResponse;
   readonly client: HttpClient;
-  /** Headers of every answer, as names and values in turn. */
+  /** Headers to add to any response, as alternating names and values. */
   readonly common: readonly string[];
 }
 
 /**
- * Answers with the JSON form of a message of that type. The promise is for a long one, of which
- * some is still to be written.
+ * Responds with a protobuf message of the given type as JSON. For a large message it returns a
+ * promise that resolves when writing is done, and otherwise `null`.
  */
 export function answerMessage(
   { response, common }: Exchange,
@@ -65,13 +65,13 @@ export function answerMessage(
   const text = jsonFromWire(type, message);
   const bytes = Buffer.byteLength(text);
   response.writeHead(200, [...headers, 'Content-Length', String(bytes)]);
-  // Text that is ASCII is copied without being converted.
+  // ASCII text can be written as latin1, which skips UTF-8 encoding.
   response.end(text, bytes === text.length ? 'latin1' : 'utf8');
   if (response.writableLength > 0) holdUntilTaken(response, bytes);
   return null;
 }
 
-/** A long text is made as fast as its client takes it, in turns with other work. */
+/** Writes a large response in chunks, respecting backpressure and yielding between chunks. */
 async function writePieces(
   response: HttpResponse,
   type: string,
@@ -81,17 +81,17 @@ async function writePieces(
   const hold = holdUntilTaken(response, left);
   for (const piece of jsonPieces(type, message)) {
     if (!response.write(piece)) await roomIn(response);
-    // There may be room at once, again and again.
+    // Always yield, because a fast client may never cause backpressure.
     await breathe();
     if (response.destroyed) return;
-    // Base64 is a third longer than its bytes.
+    // Estimate the message bytes left: four base64 characters encode three bytes.
     left = Math.max(1, left - (3 * piece.length) / 4);
     hold(left);
   }
   response.end();
 }
 
-/** Or it is over. */
+/** Resolves when the response drains or closes. */
 function roomIn(response: HttpResponse): Promise<void> {
   return new Promise((resolve) => {
     const done = (): void => {
@@ -102,7 +102,7 @@ function roomIn(response: HttpResponse): Promise<void> {
   });
 }
 
-/** The answer counts with all others that wait for their clients. */
+/** Charges the response to `answerMemory` until it closes. Eviction destroys the response. */
 function holdUntilTaken(response: HttpResponse, bytes: number): (bytes: number) => void {
   const hold = answerMemory.share(() => response.destroy());
   hold(bytes);
@@ -121,8 +121,8 @@ export function answerError({ response, common }: Exchange, error: EtcdError): v
 }
 
 /**
- * Hears the whole body once, or why it is refused. Of what is too large nothing is kept, but it is
- * read to its end: a client that still writes would not read the answer.
+ * Calls `done` once with the whole body or an error. An oversized body is discarded but still read
+ * to the end, because a client that is still writing would not read the response.
  */
 export function readBody(
   requestBytesMax: number,

@@ -1,6 +1,6 @@
 /**
- * HTTP on the client port: what comes before the gateway, and the plain endpoints. Order and
- * texts are those of etcd's access controller and Go's ServeMux.
+ * HTTP on the client port: access checks, routing, and the endpoints outside the gateway. The order
+ * of checks and the messages follow etcd's access controller and Go's ServeMux.
  */
 
 import { createServer, type IncomingMessage, type Server } from 'node:http';
@@ -35,19 +35,19 @@ export interface HttpDeps {
   /** `null` with --enable-grpc-gateway=false. */
   readonly gateway: Gateway | null;
   readonly health: Health;
-  /** Without files where it is not wanted. */
+  /** The files of the web UI. Empty if it is disabled. */
   readonly page: Page;
   readonly cors: readonly string[];
   readonly hostWhitelist: readonly string[];
   readonly isAuthEnabled: () => boolean;
-  /** Empty until decided. */
+  /** Returns '' until the cluster version is decided. */
   readonly clusterVersion: () => string;
   readonly renderMetrics: () => Promise<string>;
   readonly debugVars: () => string;
   readonly boundary: Boundary;
 }
 
-/** Answers only /metrics and the health endpoints, for --listen-metrics-urls. */
+/** The 'metrics' scope (--listen-metrics-urls) serves only /metrics and the health endpoints. */
 export type HttpScope = 'client' | 'metrics';
 
 export function createHttp(deps: HttpDeps, scope: HttpScope): Server {
@@ -56,7 +56,7 @@ export function createHttp(deps: HttpDeps, scope: HttpScope): Server {
     requestTimeout: 0,
     headersTimeout: limits.httpHeadersTimeoutMs,
     maxHeaderSize: limits.httpHeaderBytesMax,
-    // Some clients offer HTTP/2 with their first request, which is answered as if they did not.
+    // Upgrade only to WebSocket. A request that offers h2c is served as ordinary HTTP/1.1.
     shouldUpgradeCallback: (request: IncomingMessage) =>
       scope === 'client' && webSocketPath(deps, request) !== null,
   };
@@ -86,7 +86,7 @@ export function createHttp(deps: HttpDeps, scope: HttpScope): Server {
   return server;
 }
 
-/** Answers requests that come over HTTP/2 and are no calls. */
+/** Returns the handler for non-gRPC requests over HTTP/2. */
 export function plainHandler(deps: HttpDeps): (stream: PlainExchange) => void {
   return (stream) => receiveOver(stream, (bare) => serveGuarded(deps, 'client', bare));
 }
@@ -109,7 +109,7 @@ function serve(deps: HttpDeps, scope: HttpScope, bare: Exchange): void | Promise
 
 const BAD_REQUEST = '400 Bad Request';
 
-/** Go refuses them: of two hosts, a proxy before us may have judged the other one. */
+/** Like Go, we reject duplicate Host headers: a proxy may have checked the other one. */
 function hasTwoHosts({ rawHeaders }: IncomingMessage): boolean {
   let hosts = 0;
   for (let i = 0; i < rawHeaders.length; i += 2) {
@@ -119,7 +119,7 @@ function hasTwoHosts({ rawHeaders }: IncomingMessage): boolean {
   return hosts > 1;
 }
 
-/** Of the stream that a WebSocket is wanted for; `null`: the request is like any other. */
+/** Returns the gateway path of an acceptable WebSocket upgrade, or `null` for any other request. */
 function webSocketPath(deps: HttpDeps, request: IncomingMessage): string | null {
   const { gateway } = deps;
   const found = requestPath(request.url ?? '/');
@@ -153,8 +153,8 @@ function openWebSocket(
 }
 
 /**
- * Node 20 does not ask whether an upgrade is wanted. It has let go of the connection by now, so the
- * request is read again without the offer.
+ * Declines an upgrade on Node versions without `shouldUpgradeCallback`, such as 20. Node has
+ * already detached the socket, so the request is fed back in without its upgrade headers.
  */
 function replay(server: Server, request: IncomingMessage, socket: Duplex, head: Buffer): void {
   const lines = [`${request.method} ${request.url} HTTP/${request.httpVersion}`];
@@ -179,7 +179,7 @@ const COMMON_NAME_REFUSED =
   'CommonName of client sending a request against gateway will be ignored and ' +
   'not used as expected\n';
 
-/** etcd: users of the gateway have tokens; who hopes for the name in its certificate is told. */
+/** As in etcd, with auth on the gateway rejects a certificate's common name. It needs a token. */
 function mistakenForUser({ gateway, isAuthEnabled }: HttpDeps, exchange: Exchange): boolean {
   if (gateway === null || !/^\/v3(beta)?\//.test(exchange.request.url ?? '')) return false;
   return isAuthEnabled() && exchange.client.commonName !== '';
@@ -189,7 +189,7 @@ function isAny(list: readonly string[]): boolean {
   return list.length === 0 || list.includes('*');
 }
 
-/** etcd: within TLS any host will do, since the certificate has said which one this is. */
+/** As in etcd, TLS connections skip the whitelist, since the certificate identifies the host. */
 function hostAllowed(
   whitelist: readonly string[],
   { headers }: Pick<HttpRequest, 'headers'>,
@@ -204,8 +204,8 @@ function hostAllowed(
 const ORIGIN_REFUSED = 'requests from this origin are not allowed; see --cors\n';
 
 /**
- * etcd lets pages of other sites write, and open watches, even where --cors does not name them:
- * they only cannot read the answers of requests. Who looks at this page has others open too.
+ * etcd lets origins outside --cors write and open watches, and only hides the responses. With the
+ * web UI enabled we reject them, because the UI user's browser also visits other sites.
  */
 function originAllowed({ page, cors }: HttpDeps, { headers }: Pick<HttpRequest, 'headers'>) {
   const { origin, host } = headers;
@@ -241,7 +241,7 @@ function route(deps: HttpDeps, scope: HttpScope, exchange: Exchange): void | Pro
   if (found.kind === 'redirect') return redirect(exchange, found.location);
   let { path } = found;
   if (scope === 'client' && deps.gateway !== null) {
-    // etcd: the gateway's former prefix still works.
+    // As in etcd, the legacy /v3beta/ prefix still works.
     if (path.startsWith('/v3beta/')) path = path.replace('/v3beta/', '/v3/');
     if (path.startsWith('/v3/')) return deps.gateway.answer(path, exchange);
     if (path === '/v3') return redirect(exchange, target.replace('/v3', '/v3/'));
@@ -276,7 +276,7 @@ function endpointOf(deps: HttpDeps, scope: HttpScope, path: string): Endpoint | 
   }
 }
 
-/** etcd: Prometheus' own handler, which takes any verb. */
+/** Accepts any HTTP method, like the Prometheus handler that etcd uses. */
 function metricsEndpoint(deps: HttpDeps): Endpoint {
   return {
     anyVerb: true,
@@ -287,13 +287,13 @@ function metricsEndpoint(deps: HttpDeps): Endpoint {
         return answer(exchange, 200, ['Content-Type', type], text);
       }
       const headers = ['Content-Encoding', 'gzip', 'Content-Type', type];
-      // In the thread pool. The text has 180 kB, of which a tenth is left.
+      // Compress in the thread pool. The text is about 180 kB and shrinks to a tenth.
       answer(exchange, 200, headers, await promisify(gzip)(text));
     },
   };
 }
 
-/** etcd: who takes plain text as gladly gets plain text. */
+/** As in etcd, gzip is used only if its quality value is strictly higher than identity's. */
 function prefersGzip(acceptEncoding = ''): boolean {
   const weights = { gzip: 0, plain: 0 };
   for (const offer of acceptEncoding.split(',')) {
@@ -341,7 +341,7 @@ function pageEndpoint({ page }: HttpDeps, path: string): Endpoint | null {
   return {
     anyVerb: false,
     async answer(_query, exchange) {
-      // Other pages may ask the gateway, and have no use for this one.
+      // Omit the CORS headers: other origins may call the gateway, but do not need the UI's files.
       answer({ ...exchange, common: [] }, 200, file.headers, file.body);
     },
   };
@@ -373,7 +373,7 @@ function probeEndpoint(deps: HttpDeps, path: string): Endpoint | null {
 
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 
-/** As Go's http.Error writes it. */
+/** Writes a plain text response with the headers of Go's http.Error. */
 function answerText(
   exchange: Exchange,
   status: number,
@@ -384,7 +384,7 @@ function answerText(
   answer(exchange, status, [...headers, ...type], text);
 }
 
-/** As Go's http.Redirect writes it. */
+/** Writes a 307 response like Go's http.Redirect. */
 function redirect(exchange: Exchange, location: string): void {
   const { method } = exchange.request;
   if (method !== 'GET' && method !== 'HEAD') {

@@ -1,23 +1,23 @@
 /**
- * The page at /ui/: a few files, which the build makes of `src/ui` and which are sent as they are.
- * What the page knows it asks of the JSON gateway, like everybody else.
+ * The static files of the web UI at /ui/, which are built from `src/ui`. The UI gets its data from
+ * the JSON gateway like any other client.
  */
 
 import { readdirSync, readFileSync } from 'node:fs';
 import { extname } from 'node:path';
 
 interface PageFile {
-  /** Names and values in turn. */
+  /** Alternating header names and values. */
   readonly headers: readonly string[];
   readonly body: Uint8Array;
 }
 
-/** By their paths. */
+/** The web UI's files by URL path. */
 export type Page = ReadonlyMap<string, PageFile>;
 
 export const PAGE_PATH = '/ui/';
 
-/** Where a built program has its page: beside itself. */
+/** The directory of the built web UI, next to the bundled program. */
 export const BUILT_PAGE = new URL('./ui/', import.meta.url);
 
 const TYPES: Readonly<Record<string, string>> = {
@@ -27,8 +27,8 @@ const TYPES: Readonly<Record<string, string>> = {
 };
 
 /**
- * Only this page's own files run, and they talk only to where they came from; text can never become
- * a script, and no other page can show this one in a frame to catch clicks.
+ * Allows scripts, styles and connections from the same origin only. Trusted Types keep text from
+ * being run as script, and `frame-ancestors` prevents clickjacking.
  */
 const CONTENT_SECURITY_POLICY = [
   "default-src 'none'",
@@ -56,7 +56,7 @@ export function readPage(folder: URL): Page {
   return new Map(
     readdirSync(folder).map((name) => {
       const isHtml = name === 'index.html';
-      // The others have a hash in their names.
+      // All files except index.html have a content hash in their names, so they never change.
       const caching = isHtml ? 'no-cache' : 'public, max-age=31536000, immutable';
       const type = TYPES[extname(name)] ?? 'application/octet-stream';
       const headers = ['Cache-Control', caching, 'Content-Type', type, ...SECURITY];

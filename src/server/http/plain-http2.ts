@@ -1,6 +1,6 @@
 /**
- * Requests that came over HTTP/2 and are no calls, in the form that `node:http` gives to others:
- * whoever answers them does not know the difference.
+ * Adapts non-gRPC HTTP/2 requests to the request and response interfaces of `node:http`, so that
+ * the same handlers serve both protocols.
  */
 
 import type { IncomingHttpHeaders } from 'node:http';
@@ -9,8 +9,8 @@ import type { PlainExchange } from '../../h2/plain-exchange.ts';
 import type { Exchange, HttpClient } from './http-exchange.ts';
 
 /**
- * `serve` is called once something of the body has come, or its end. etcd: a body that is not as
- * long as its head has said is refused, even if nobody wants it.
+ * Calls `serve` once the first chunk or the end of the body arrives. As in etcd, a body that does
+ * not match Content-Length is rejected even if the handler would not read it.
  */
 export function receiveOver(stream: PlainExchange, serve: (exchange: Exchange) => void): void {
   const request = new Http2Request(stream);
@@ -36,7 +36,7 @@ export function receiveOver(stream: PlainExchange, serve: (exchange: Exchange) =
 class Http2Request extends Readable {
   readonly method: string;
   readonly url: string;
-  /** The first value of each, as Go looks at them. */
+  /** The first value of each header, as Go's `Header.Get` returns it. */
   readonly headers: IncomingHttpHeaders = {};
   readonly headersDistinct: Record<string, string[]> = {};
   readonly #stream: PlainExchange;
@@ -58,7 +58,7 @@ class Http2Request extends Readable {
   }
 }
 
-/** Of HTTP/1.1 and its connections only. */
+/** Connection-specific headers, which HTTP/2 forbids (RFC 9113, 8.2.2). */
 const NOT_SENT = /^(connection|keep-alive|transfer-encoding)$/i;
 
 class Http2Response extends Writable implements HttpClient {

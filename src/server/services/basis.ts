@@ -1,4 +1,4 @@
-/** What every service stands on: the member, as far as services may know it. */
+/** The parts of a member that the services depend on. */
 
 import type { EtcdError } from '../../base/errors.ts';
 import type { World } from '../../base/ports.ts';
@@ -22,12 +22,12 @@ export interface Basis extends World {
     readonly kv: KvObserver;
     readonly watch: WatchObserver;
     readonly maintenance: MaintenanceObserver;
-    /** This member was asked to promote a learner, and has done so or refused. */
+    /** Records the result of a request to promote a learner. `null` means success. */
     promoted(error: EtcdError | null): void;
   };
 }
 
-/** The header of an answer that speaks of `revision`, which is the present one if not given. */
+/** Returns a response header for `revision`, which defaults to the store's current revision. */
 export function headerAt(
   { replica }: Pick<Basis, 'replica'>,
   revision: Revision = replica.view().store.revision,
@@ -36,26 +36,26 @@ export function headerAt(
   return { clusterId, memberId, revision, raftTerm };
 }
 
-/** Reads that do not go through the log; times are in seconds. */
+/** Observes reads that bypass the Raft log, for metrics and the slow-request log. */
 export interface KvObserver {
-  /** One range was read from the store. */
+  /** Records how long the store took to read a range. */
   rangeRead(seconds: number, ok: boolean): void;
-  /** A read was answered, so long after it was asked for. */
+  /** Records the total latency of a read, including the wait for the read index. */
   readAnswered(kind: 'range' | 'readonlyTxn', seconds: number, ok: boolean): void;
-  /** What a range was answered with, and the milliseconds since it was asked for. */
+  /** Reports a range's result and total latency, for the slow-request log. */
   rangeDone(request: RangeRequest, found: RangeResult | EtcdError, ms: number): void;
-  /** The same of a transaction that only reads, without the wait for its turn. */
+  /** Like `rangeDone`, for a read-only transaction. `ms` excludes the wait for the read index. */
   txnDone(request: TxnRequest, outcome: TxnOutcome | EtcdError, ms: number): void;
 }
 
-/** Hears how long it took to encode and hand over what a stream sends. */
+/** Records how long a watch stream took to encode and queue its responses. */
 export interface WatchObserver {
   controlSent(seconds: number): void;
   eventsSent(seconds: number, events: number): void;
   progressSent(seconds: number): void;
 }
 
-/** Hears of long work that has ended, and of its seconds. */
+/** Records the durations of completed Hash, HashKV and Snapshot calls. */
 export interface MaintenanceObserver {
   hashed(seconds: number): void;
   revisionHashed(seconds: number): void;

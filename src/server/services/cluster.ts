@@ -1,4 +1,4 @@
-/** The Cluster service: who the members are, and changing them. */
+/** The Cluster service: lists and changes the membership. */
 
 import { EtcdError, errors } from '../../base/errors.ts';
 import type { MemberId } from '../../base/types.ts';
@@ -11,11 +11,11 @@ import { type Caller, tokenOf } from '../calls/access.ts';
 import type { Service } from '../calls/rpc.ts';
 import { type Basis, headerAt } from './basis.ts';
 
-/** How the leader is asked, which alone knows how far a learner is. */
+/** Forwards a promotion to the leader, since only the leader knows a learner's progress. */
 export interface PromotePeers {
   /**
-   * The members afterwards. Rejects with `memberNotFound`, `memberNotLearner` or `learnerNotReady`
-   * when the leader says so.
+   * Returns the members after the promotion. Rejects with the leader's `memberNotFound`,
+   * `memberNotLearner` or `learnerNotReady` error.
    */
   promote(
     url: string,
@@ -52,8 +52,8 @@ export function createCluster(
     return list();
   };
   /**
-   * Patroni before 4.0.10 asks the gateway for the members before it authenticates, and after a
-   * restart with the token of before, as servers of its time allowed. It asks every few seconds.
+   * Patroni before 4.0.10 lists the members without a token, or with a stale one after a restart,
+   * which older etcd versions allowed. It retries every few seconds, so warn only once.
    */
   const knownOverGateway = async (caller: Caller): Promise<void> => {
     try {
@@ -72,7 +72,7 @@ export function createCluster(
   return {
     async memberAdd({ peerUrls, isLearner }, caller) {
       if (access.enabled) {
-        // etcd: URLs are looked at before rights are.
+        // As in etcd, validate the URLs before checking permissions.
         normalUrls(peerUrls);
         await access.admin(caller);
       }
@@ -98,7 +98,7 @@ export function createCluster(
     },
 
     async memberPromote({ id }, caller) {
-      // Who is known by a certificate cannot be told to another member; etcd cannot either.
+      // As in etcd, only a token can be forwarded to the leader, not a certificate's identity.
       const token = caller === undefined ? null : tokenOf(caller);
       const wasLearner = replica.view().members.get(id)?.isLearner === true;
       let forwarded = 0;

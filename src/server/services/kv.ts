@@ -1,4 +1,4 @@
-/** The KV service: checks, then a barrier and a read, or a proposal. */
+/** The KV service: validates requests, proposes writes and serves reads from the local store. */
 
 import { type Identity, NOBODY } from '../../auth/identity.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
@@ -29,7 +29,7 @@ import { drained, type Output, type Service } from '../calls/rpc.ts';
 import { type Basis, headerAt } from './basis.ts';
 import { checkDeleteRange, checkPut, checkRange, checkRangeStream, checkTxn } from './kv-checks.ts';
 
-/** A caller that goes away ends a long read. */
+/** The KV handlers. A long read stops when its caller cancels. */
 export type Kv = Service<typeof KV, 'Range'>;
 
 export function createKv(basis: Basis): Kv {
@@ -87,7 +87,7 @@ export function createKv(basis: Basis): Kv {
   };
 }
 
-/** Short ranges are answered at once; long ones give way to heartbeats and other clients. */
+/** Reads a short range synchronously. A long one yields to heartbeats and other clients. */
 function readRange(
   basis: Basis,
   request: RangeRequest,
@@ -112,7 +112,7 @@ function readRange(
   return found instanceof Promise ? found.then(answer) : answer(found);
 }
 
-/** A read that may be long. Most are done with their first step, which is taken at once. */
+/** Runs a possibly long read. The first step runs synchronously, and completes most reads. */
 function readInSteps<T>(
   basis: Basis,
   asked: { readonly revision: Revision; readonly caller: Caller | undefined },
@@ -125,8 +125,8 @@ function readInSteps<T>(
 }
 
 /**
- * Gives way between the steps. What is compacted meanwhile stays until the read is done; when an
- * install has come between, it begins again.
+ * Continues a long read, yielding between steps. It holds its revision, so compaction deletes
+ * nothing that it needs. If a snapshot is installed meanwhile, the read restarts.
  */
 async function readOn<T>(
   { replica, breathe }: Basis,
@@ -187,8 +187,7 @@ async function readOnlyTxn(
 ) {
   const { replica, access } = basis;
   const askedMs = basis.clock.monotonic();
-  // etcd: with no operations at all "every operation is serializable" holds, so a transaction of
-  // comparisons alone is answered locally.
+  // As in etcd, a transaction with only comparisons counts as serializable and is served locally.
   if (!ops.every(isSerializable)) await replica.readBarrier();
   const startedMs = basis.clock.monotonic();
   const outcome = await access.guard(
@@ -221,7 +220,7 @@ async function compact(
   const who = access.enabled ? await access.identify(caller) : NOBODY;
   try {
     const { revision } = await replica.propose('compaction', request, who);
-    // The answer of a physical compaction means that the space is free on this member.
+    // A physical compaction responds only after this member has deleted the old revisions.
     if (request.physical) await replica.whenCompacted();
     return { header: headerAt(basis, revision) };
   } catch (error) {
@@ -230,7 +229,7 @@ async function compact(
   }
 }
 
-/** etcd: chunks begin with 10 keys and grow or shrink with the size of what was sent. */
+/** As in etcd, the first chunk has 10 keys, and later ones adapt to the size of the responses. */
 const FIRST_CHUNK_KEYS = 10;
 
 async function streamRange(
@@ -259,7 +258,7 @@ async function streamChecked(
   const revision = request.revision > 0 ? request.revision : store.revision;
   const stream = { basis, caller, output, header: headerAt(basis, store.revision) };
   const range = { ...request, revision, sortOrder: 0, sortTarget: 0, limit: 0 };
-  // etcd: a negative limit is below the size of a chunk, and means everything at once.
+  // As in etcd, a negative limit returns everything in a single response.
   if (request.countOnly || request.limit < 0 || (await isSortedWhole(stream, range, request))) {
     const { sortTarget, limit } = request;
     const whole = { ...range, sortTarget, limit: Math.max(0, limit) };
@@ -270,8 +269,8 @@ async function streamChecked(
 }
 
 /**
- * etcd: each chunk is sorted by the target. That makes sense where there is one chunk; with more of
- * them it loses keys, so they come in key order here.
+ * Whether the request sorts by a target other than the key and fits in one chunk. etcd sorts each
+ * chunk, which loses keys if there are several, so we send larger results in key order.
  */
 async function isSortedWhole(
   stream: RangeStream,
@@ -299,7 +298,7 @@ async function readWhole({ basis, caller }: RangeStream, range: ReadOptions): Pr
   return found;
 }
 
-/** `limit` 0: none. */
+/** Sends all chunks but the last, which it returns. A `limit` of 0 means no limit. */
 async function streamChunks(
   stream: RangeStream,
   range: ReadOptions,
@@ -327,7 +326,7 @@ async function streamChunks(
   return null;
 }
 
-/** So many pairs, or what there is to the end; `next` is the key of the pair that follows. */
+/** Reads up to `keys` pairs. `next` is the key to continue from, or `null` at the end. */
 async function readChunk(
   { basis, caller }: RangeStream,
   range: ReadOptions,
@@ -350,7 +349,7 @@ async function countFrom(stream: RangeStream, range: ReadOptions, key: Key): Pro
   return (await readWhole(stream, { ...range, key, countOnly: true })).count;
 }
 
-/** etcd: sizes are those of a whole range response, with a header of only the revision. */
+/** Returns the next chunk's key count. As in etcd, it depends on the last response's full size. */
 function nextChunk(
   keys: number,
   { kvs, revision }: { readonly kvs: readonly EncodedKeyValue[]; readonly revision: Revision },

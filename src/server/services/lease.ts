@@ -1,6 +1,6 @@
 /**
- * The Lease service. Grants and revokes go through the log; only the primary lessor, the leader's,
- * keeps time, so keep-alives and remaining times are asked there, over the peer port if need be.
+ * The Lease service. Grants and revocations go through Raft. Only the leader's lessor (the primary)
+ * tracks expiry, so followers forward keep-alives and TTL lookups to the leader's peer port.
  */
 
 import { type Identity, NOBODY } from '../../auth/identity.ts';
@@ -24,9 +24,9 @@ import type { Access, Caller } from '../calls/access.ts';
 import { drained, type Input, type Output, type Service } from '../calls/rpc.ts';
 import { type Basis, headerAt } from './basis.ts';
 
-/** How other members are asked. Both reject with `leaseNotFound` when the leader says so. */
+/** Forwards lease requests to the leader. Both methods may reject with its `leaseNotFound`. */
 export interface LeasePeers {
-  /** The granted TTL. */
+  /** Renews the lease and returns its granted TTL. */
   leaseKeepAlive(url: string, id: LeaseId, signal: AbortSignal): Promise<number>;
   leaseTimeToLive(
     url: string,
@@ -37,15 +37,15 @@ export interface LeasePeers {
 }
 
 export interface LeaseService extends Service<typeof Lease> {
-  /** One keep-alive. */
+  /** Handles one keep-alive request, forwarding it to the leader if necessary. */
   renew(request: LeaseKeepAliveRequest, caller?: Caller): Promise<LeaseKeepAliveResponse>;
-  /** The same without a wait; `null` where there may be one. */
+  /** The synchronous fast path of `renew`. Returns `null` if the caller must use `renew`. */
   renewNow(request: LeaseKeepAliveRequest): LeaseKeepAliveResponse | null;
   /** Called once per heartbeat interval. */
   tick(nowMs: number): void;
 }
 
-/** etcd: heartbeat intervals without a tick after which a leader doubts that it still is one. */
+/** As in etcd, a leader must confirm its leadership after this many intervals without a tick. */
 const SILENT_TICKS_MAX = 3;
 
 export function createLease(
@@ -60,15 +60,15 @@ export function createLease(
   const renewsFast = gateEnabled(config.featureGates, 'FastLeaseKeepAlive');
   const silentMsMax = SILENT_TICKS_MAX * config.heartbeatInterval;
   let tickedMs = clock.monotonic();
-  /** Silences so far, and the one after which this member was last known to lead. */
+  /** The number of stalls so far. `clearedSilence` is its value when leadership was confirmed. */
   let silences = 0;
   let clearedSilence = 0;
 
   /**
-   * A process that was stopped for a while may still believe that it leads, and must not renew
-   * leases that the new leader lets expire. etcd asks no more once it has ticked again, and a
-   * process that goes on ticks before it looks at requests; here only a quorum ends the doubt.
-   * If another member turns out to lead, the renewal is forwarded to it.
+   * A leader that was paused may have been deposed, and must not renew leases that the new leader
+   * will expire. etcd skips this check once it has ticked again, but a resumed process ticks before
+   * it handles requests, so we require a quorum's confirmation after every stall. If another member
+   * is now the leader, the renewal is forwarded to it.
    */
   async function ensureLeadership(): Promise<void> {
     const silence = silences;
@@ -87,7 +87,7 @@ export function createLease(
   }
 
   async function renewHere(id: LeaseId, check: () => Promise<void>): Promise<number> {
-    // One that is not there may have been granted and not be applied yet.
+    // A missing lease may have a grant that is committed but not yet applied.
     if (!renewsFast || leaseOf(id) === null) await primary.caughtUp();
     await check();
     return primary.renew(id);
@@ -96,7 +96,7 @@ export function createLease(
   const service: LeaseService = {
     async leaseGrant(request, caller) {
       if (!space.fits(leaseGrantCost(request))) await space.refuse();
-      // The id is drawn before proposing, so that every member grants the same one.
+      // Choose the ID before proposing, so that every member grants the same one.
       const id = request.id === NO_LEASE ? replica.requestIds.nextLease() : request.id;
       const who = await access.known(caller);
       const ttl = Math.max(request.ttl, replica.view().lessor.minTtlSeconds);
@@ -129,8 +129,8 @@ export function createLease(
 
     async renew({ id }, caller) {
       const check = () => checkLeases(access, caller, 'write', () => [leaseOf(id)]);
-      // etcd: the header is older than the renewal, so that its revision cannot be beyond that of a
-      // concurrent revoke.
+      // As in etcd, take the header before renewing, so that its revision cannot exceed that of a
+      // concurrent revocation.
       const before = header();
       if (replica.lead === replica.memberId) await ensureLeadership();
       // The peer port does not know the caller, so a renewal is authorized before it is forwarded.
@@ -160,9 +160,9 @@ export function createLease(
       }
       const { ttl, grantedTtl } = found;
       if (!keys) return { header: header(), id, ttl, grantedTtl, keys: [] };
-      // Many may have waited for one answer of a quorum, and a lease may have 100 000 keys.
+      // Yield first: one quorum response may wake many calls, and a lease may have 100 000 keys.
       await breathe();
-      // What the leader names may be attached here only later. (etcd names it to anybody.)
+      // The leader may return keys not yet attached on this member. Unlike etcd, check those too.
       const named = { keys: found.keys };
       await checkLeases(access, caller, 'read', () => [named]);
       return { header: header(), id, ttl, grantedTtl, ...named };
@@ -182,7 +182,7 @@ export function createLease(
   return service;
 }
 
-/** etcd: a lease that is not there is an answer here, not an error. */
+/** Maps `leaseNotFound` to `value`, where etcd reports a missing lease in the response. */
 function missingAs<T>(value: T): (error: unknown) => T {
   return (error) => {
     if (error === errors.leaseNotFound) return value;
@@ -190,7 +190,7 @@ function missingAs<T>(value: T): (error: unknown) => T {
   };
 }
 
-/** One answer per request, in order; after the last request and its answer the stream ends. */
+/** Sends one response per request, in order. After a half-close, ends once all are sent. */
 function keepAlive(
   lease: LeaseService,
   caller: Caller,
@@ -237,9 +237,8 @@ function keepAlive(
 }
 
 /**
- * Rejects who may not do this with every key of these leases: a lease belongs to nobody, and what
- * counts is the keys that are attached to it. Administrators may, whatever the revision at which
- * they were known.
+ * Rejects unless the caller has permission `how` on every key attached to these leases. A lease has
+ * no owner, so only its keys matter. Administrators pass even if the auth revision has changed.
  */
 async function checkLeases(
   access: Access,

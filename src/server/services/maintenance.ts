@@ -1,6 +1,6 @@
 /**
- * The Maintenance service: state, alarms, hashes and defragmentation of this member, its data as a
- * file, and what is asked of the whole cluster: another leader, or a lower version.
+ * The Maintenance service: status, alarms, hashes, defragmentation, snapshots, leadership transfer
+ * and downgrade.
  */
 
 import { createHash } from 'node:crypto';
@@ -37,7 +37,7 @@ import { drained, type Output, type Service } from '../calls/rpc.ts';
 import { type Basis, headerAt } from './basis.ts';
 import { logServingStatus, type Serving } from './grpc-health.ts';
 
-/** Where the data of the member lie. */
+/** The parts of the backend that the Maintenance service uses. */
 export interface Database {
   readonly engine: Engine;
   readonly size: DatabaseSize;
@@ -77,7 +77,7 @@ export function createMaintenance(
       hashes--;
     }
   };
-  /** Damage is shown as an alarm. It is not raised, since that would stop the whole cluster. */
+  /** Lists local damage as a CORRUPT alarm without raising it, which would stop the cluster. */
   const withDamage = (alarms: readonly AlarmMember[]): readonly AlarmMember[] => {
     const own = { memberId: replica.memberId, alarm: AlarmType.CORRUPT };
     const isOwn = ({ memberId, alarm }: AlarmMember) =>
@@ -138,7 +138,7 @@ export function createMaintenance(
       return { header: header(currentRevision), hash, compactRevision, hashRevision };
     },
 
-    /** Gives space back while everything goes on. */
+    /** Reclaims disk space without blocking reads or writes. */
     async defragment() {
       await compactionsFinished(replica);
       log.info('starting defragment');
@@ -159,7 +159,7 @@ export function createMaintenance(
       return { header: null };
     },
 
-    /** etcd: the answer has no header. */
+    /** As in etcd, the response has no header. */
     async moveLeader({ targetId }) {
       await leaderTransfer.moveLeader(targetId);
       return { header: null };
@@ -177,7 +177,7 @@ export function createSnapshot(
 ): Service<typeof Rows, 'Status'>['snapshot'] {
   let running = 0;
   return (_request, caller, output) => {
-    // Each one keeps the space of rows that are deleted meanwhile.
+    // Limit concurrent snapshots: each one pins the disk space of rows deleted while it runs.
     if (running >= limits.snapshotsMax) throw errors.tooManyRequests;
     running++;
     return streamSnapshot(basis, engine, caller, output).finally(() => {
@@ -187,9 +187,9 @@ export function createSnapshot(
 }
 
 /**
- * The state of this member as a bbolt file, the form in which etcd and its tools take it, followed
- * by its SHA-256. It holds back when the network does, and gives way to others in every turn of the
- * event loop: a backup that nobody notices is over as soon as it can be.
+ * Streams this member's state in etcd's snapshot format: a bbolt file followed by its SHA-256. It
+ * respects backpressure and yields to the event loop, but has no rate limit, so that a backup
+ * finishes as soon as possible.
  */
 async function streamSnapshot(
   { clock, breathe, replica, observation }: Basis,
@@ -228,8 +228,8 @@ async function streamSnapshot(
 const INT64_MAX = 2n ** 63n - 1n;
 
 /**
- * The cluster version that a client means, without its patch; `null` for what is none. etcd reads
- * `3.6`, and every semantic version, but no leading v.
+ * Normalizes a downgrade target to `major.minor.0`, or returns `null` if it is invalid. Like etcd,
+ * it accepts `3.6` and any semantic version, but no leading "v".
  */
 export function targetVersionOf(text: string): string | null {
   return minorOf(text) ?? minorOf(`${text}.0`);
@@ -245,13 +245,13 @@ function minorOf(text: string): string | null {
 }
 
 /**
- * Asks the cluster to become one of the minor version below, which lets members of that version
- * join, and ends or tries out such a request. What follows from it is the leader's affair
+ * Creates the Downgrade handler, which validates, enables or cancels a downgrade to the previous
+ * minor version so that members of that version can join. The leader performs the downgrade
  * (`cluster/cluster-version.ts`).
  */
 export function createDowngrade(basis: Pick<Basis, 'replica' | 'log'>) {
   const { replica, log } = basis;
-  /** `3.7`: the version of the cluster, as all answers tell it. */
+  /** Every response carries the current cluster version as `major.minor`. */
   function answer(): DowngradeResponse {
     const [major, minor] = replica.view().clusterVersion.split('.');
     return { header: headerAt(basis), version: `${major}.${minor}` };
@@ -285,7 +285,7 @@ export function createDowngrade(basis: Pick<Basis, 'replica' | 'log'>) {
     return answer();
   }
 
-  /** etcd: what went wrong is only logged, and the answer is the same. */
+  /** As in etcd, a failure is only logged, and the client still gets a successful response. */
   async function cancel(): Promise<DowngradeResponse> {
     try {
       await replica.readBarrier();
@@ -315,7 +315,7 @@ export function createDowngrade(basis: Pick<Basis, 'replica' | 'log'>) {
   };
 }
 
-/** Anything else is a bug. */
+/** Returns the message of an `EtcdError`. Any other error is a bug and is rethrown. */
 function refusal(error: unknown): string {
   if (error instanceof EtcdError) return error.message;
   throw error;

@@ -6,7 +6,7 @@ import type { Usage } from '../../codec/gen/methods.ts';
 import type { Service } from '../calls/rpc.ts';
 import { type Basis, headerAt } from './basis.ts';
 
-/** Limit: bounds the time and the size of a response. */
+/** Bounds the time that one response takes, and its size. */
 const STEPS_PER_PAGE = 8;
 
 export function createUsage(basis: Basis): Service<typeof Usage> {

@@ -37,13 +37,13 @@ export function encodeResponse(fields: Partial<PartResponse>): Uint8Array {
 
 /** Events of whole revisions, encoded for any watch ID. */
 export interface EventBatch {
-  /** The field `header` of a response. */
+  /** The encoded `header` field of a response. */
   readonly header: Uint8Array;
-  /** The revision in that header. */
+  /** The revision in `header`. */
   readonly revision: Revision;
-  /** The field `events`. */
+  /** The encoded `events` field of a response. */
   readonly bytes: Uint8Array;
-  /** Where each event ends. */
+  /** The end offset of each event in `bytes`. */
   readonly ends: readonly number[];
 }
 
@@ -54,11 +54,11 @@ interface Receiver {
 
 const EVENTS_TAG = 90;
 const WATCH_ID_TAG = 16;
-/** Limit: watch IDs whose responses are cached, and the bytes of one response. */
+/** Limits of the response cache: the number of watch IDs, and the size of one response. */
 const CACHED_IDS_MAX = 1000;
 const CACHED_BYTES_MAX = 4096;
 
-/** Caches the last batch, since the hub gives the watchers of one range the same list in a row. */
+/** Caches the last batch, since the hub passes the same events to each watcher of a range. */
 export class EventEncoder {
   readonly #basis: Pick<Basis, 'replica'>;
   #last: {
@@ -66,7 +66,7 @@ export class EventEncoder {
     readonly prevKv: boolean;
     readonly term: number;
     readonly batch: EventBatch;
-    /** By watch ID, since each stream counts from 0. */
+    /** Encoded responses by watch ID. IDs repeat across streams, since each counts from 0. */
     readonly responses: Map<number, Uint8Array>;
   } | null = null;
 
@@ -151,7 +151,7 @@ function writeWatchId(w: Writer, id: number): void {
   w.int64(id);
 }
 
-/** With previous values if there is a store to ask. Adds the end of each event to `ends`. */
+/** Encodes events, with `prev_kv` if `previous` is given. Appends their end offsets to `ends`. */
 function writeEvents(
   w: Writer,
   events: readonly Event[],

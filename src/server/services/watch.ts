@@ -1,8 +1,8 @@
 /**
- * The Watch service: many watches on one stream, each a watcher of the hub under an id.
+ * The Watch service. A stream multiplexes many watches, each with an ID and a watcher in the hub.
  *
- * What is particular to a client lives here: ids, filters, previous values, fragments, progress and
- * the form of the answers (etcd's `v3rpc/watch.go` and `mvcc/watcher.go`).
+ * This file handles the per-client features: IDs, filters, previous values, fragmentation and
+ * progress notifications (etcd's `v3rpc/watch.go` and `mvcc/watcher.go`).
  */
 
 import { type Identity, NOBODY } from '../../auth/identity.ts';
@@ -36,7 +36,7 @@ import {
   type PartResponse,
 } from './watch-responses.ts';
 
-/** The method table's rows, with responses that are encoded already. */
+/** The Watch method table, changed to accept responses that are already encoded. */
 export const WATCH = {
   Watch: {
     ...watchRows.Watch,
@@ -49,39 +49,39 @@ export const WATCH = {
 
 export interface WatchService extends Service<typeof WATCH> {
   streamCount(): number;
-  /** Called often with the time in milliseconds; sends the progress that is due. */
+  /** Rechecks permissions and sends due progress notifications. Called once per heartbeat. */
   tick(nowMs: number): void;
 }
 
-/** etcd: the id in answers that concern no watch, or all of them. */
+/** etcd's watch ID for responses that apply to no watch, or to all watches of the stream. */
 const NO_WATCH_ID = -1;
 
 interface Watch extends PacedWatch {
   readonly id: number;
   readonly watcher: Watcher;
-  /** As asked for: 0 is "from now on". */
+  /** The requested start revision. 0 means "from now on". */
   readonly startRevision: Revision;
   readonly wantsPut: boolean;
   readonly wantsDelete: boolean;
   readonly prevKv: boolean;
   readonly fragment: boolean;
   readonly progressNotify: boolean;
-  /** Nothing was sent since the last tick of the progress timer. */
+  /** True if the watch has had no events since the last progress interval ended. */
   quiet: boolean;
   readonly right: ReadRight;
-  /** What it takes of the budget. */
+  /** The size of the key and range end, as charged to the shared budget. */
   readonly bytes: number;
 }
 
 /** What all streams of a member share. */
 interface Shared {
-  /** For the keys of their watches. */
+  /** Limits the memory held by the keys of all watches. */
   readonly budget: RequestBudget;
   readonly encoder: EventEncoder;
   readonly pacer: WatchPacer;
 }
 
-/** `isPaced`: see `WatchPacer`. */
+/** `isPaced` enables the merging of responses under load. See `WatchPacer`. */
 export function createWatch(basis: Basis, isPaced: boolean): WatchService {
   const streams = new Set<WatchStream>();
   const shared: Shared = {
@@ -114,16 +114,16 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   readonly #watches = new Map<number, Watch>();
   readonly #byWatcher = new Map<Watcher, Watch>();
   readonly #blocked = new Set<Watcher>();
-  /** Watches whose permission was taken away, and that are still to be ended. */
+  /** Watches that have lost read permission. The next tick cancels them. */
   #expelled: Watch[] = [];
-  /** At which state of users and roles all watches were last looked at. */
+  /** The auth revision at which the permissions of all watches were last checked. */
   #judgedAt = 0;
   readonly #progressPeriodMs: number;
   #nextId = 0;
   #nextProgressMs: number;
   #stopProgressTimer: Stop | null = null;
   #waitsForDrain = false;
-  /** Requests behind one whose token is not known here yet; `null`: none has to wait. */
+  /** Requests queued while a create request waits for its token to resolve, otherwise `null`. */
   #held: WatchRequest[] | null = null;
   #closed = false;
 
@@ -141,7 +141,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#caller = caller;
     this.#output = output;
     this.#onClose = onClose;
-    // etcd: up to a tenth is added, so that streams do not all report at once.
+    // As in etcd, add up to 10% of jitter, so that streams do not all report at once.
     const { progressNotifyMs } = effective(basis.config);
     const jitterMs = Math.max(1, Math.floor(progressNotifyMs / 10));
     this.#progressPeriodMs = progressNotifyMs + basis.random.below(jitterMs);
@@ -175,7 +175,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     }
   }
 
-  /** etcd: the end of the requests does not end the watches. */
+  /** As in etcd, watches continue after the client half-closes the stream. */
   halfClose(): void {}
 
   close(): void {
@@ -232,7 +232,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#scheduleProgress(nowMs);
   }
 
-  /** Ticks come once per heartbeat. What is due before the next one gets a timer. */
+  /** Sets a timer if a progress notification is due before the next heartbeat tick. */
   #scheduleProgress(nowMs: number): void {
     const { clock, config } = this.#basis;
     const dueMs = this.#nextProgressMs;
@@ -269,7 +269,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   #create(request: WatchCreateRequest): void {
-    // etcd: an empty key is the lowest one.
+    // As in etcd, an empty key means the smallest possible key.
     const key = request.key === '' ? FROM_KEY : request.key;
     if (request.startRevision < 0) return this.#refuse(errors.compacted.message);
     if (!this.#basis.access.enabled) return this.#createPermitted(NOBODY, key, request);
@@ -283,7 +283,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     }
   }
 
-  /** Answers in order: what comes meanwhile waits. */
+  /** Creates the watch once the caller is identified. Later requests queue, to preserve order. */
   async #hold(identified: Promise<Identity>, key: Key, request: WatchCreateRequest): Promise<void> {
     const held: WatchRequest[] = [];
     this.#held = held;
@@ -319,7 +319,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     const bytes = key.length + rangeEnd.length;
     if (!this.#budget.admit(bytes)) return this.#refuse(statusText(errors.overloaded));
     this.#send({ header: this.#header(), watchId: id, created: true });
-    // A response that finds no room ends the stream.
+    // Sending closes the stream if the memory budget for responses is exhausted.
     if (this.#closed) return this.#budget.release(bytes);
     const watch: Watch = {
       id,
@@ -342,8 +342,8 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   /**
-   * Beyond etcd, where permission is asked once: a watch sees nothing more of what its user may no
-   * longer read. It is ended at the next tick, since the hub is busy with it now.
+   * Whether the user may still read the watched range. (etcd checks only at creation.) If not,
+   * events stop now, but the watch is cancelled on the next tick because the hub may be using it.
    */
   #mayGoOn(watch: Watch): boolean {
     if (watch.right.holds) return true;
@@ -364,7 +364,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   #end(watch: Watch, cancelReason: string): void {
     this.#pacer.release(watch);
-    // A response that finds no room ends the stream.
+    // Sending the held events closes the stream if the memory budget for responses is exhausted.
     if (this.#closed) return;
     this.#forget(watch);
     this.#send({ header: this.#header(), watchId: watch.id, canceled: true, cancelReason });
@@ -398,13 +398,13 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     });
   }
 
-  /** etcd: cancelling an unknown id is not answered. */
+  /** As in etcd, cancelling an unknown ID gets no response. */
   #cancel({ watchId }: WatchCancelRequest): void {
     const watch = this.#watches.get(watchId);
     if (watch !== undefined) this.#end(watch, '');
   }
 
-  /** etcd: answered only when every watch of the stream has seen everything up to now. */
+  /** As in etcd, a progress request gets a response only if all the stream's watches are synced. */
   #progress(): void {
     if (this.#watches.size === 0 || this.#isFull) return;
     for (const watch of this.#watches.values()) if (!this.#isSynced(watch)) return;
@@ -416,7 +416,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     return this.#output.bufferedBytes > limits.watchBytesBufferedMax;
   }
 
-  /** etcd: one that begins in the future has not seen everything up to now, but nothing at all. */
+  /** As in etcd, a watch that starts at a future revision does not count as synced. */
   #isSynced({ watcher, startRevision }: Watch): boolean {
     return watcher.state === 'live' && startRevision <= this.#basis.replica.view().store.revision;
   }
@@ -459,7 +459,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 }
 
-/** etcd: why a watch is refused for lack of rights, as the text of a gRPC status. */
+/** Auth errors that etcd reports as a watch's cancel reason. Others become `permissionDenied`. */
 const TOLD: readonly EtcdError[] = [
   errors.invalidAuthToken,
   errors.authOldRevision,
