@@ -1,7 +1,7 @@
 /**
- * The log as all parts of a member know it: by means of a logger, which may be that of an embedding
- * program. Each line knows where it comes from; repetitions beyond `sampling.ts`'s limits are not
- * written. What lines look like is `lines.ts`'s affair.
+ * The logging interface of a member. It writes to a `Logger`, which an embedding program may
+ * supply. It adds the call site to each line and drops excess repetitions (`sampling.ts`).
+ * Formatting is in `lines.ts`.
  */
 
 import { AssertionError } from '../base/assert.ts';
@@ -9,7 +9,7 @@ import { attempt } from './outputs.ts';
 import { sampler, throttle } from './sampling.ts';
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error' | 'panic' | 'fatal';
-/** Ids that etcd prints in hex, and durations in Go's text, are turned into text by the caller. */
+/** A field value. The caller must format hex IDs and Go durations as strings itself. */
 type LogValue =
   | string
   | number
@@ -29,13 +29,13 @@ export interface Log {
   readonly info: Write;
   readonly warn: Write;
   readonly error: Write;
-  /** Writes the line and throws: a violated expectation. */
+  /** Writes the line and throws an `AssertionError`. */
   readonly panic: WriteAndEnd;
-  /** Writes the line and ends the process with code 1. */
+  /** Writes the line and exits the process with code 1. */
   readonly fatal: WriteAndEnd;
-  /** Whether lines of a level are written: ask before building costly fields. */
+  /** Whether a level is enabled. Check it before building expensive fields. */
   readonly enabled: (level: LogLevel) => boolean;
-  /** The same log with a `logger` key, as etcd has for raft. */
+  /** Returns a child log whose lines have a `logger` key, like etcd's "raft" logger. */
   readonly named: (name: string) => Log;
 }
 
@@ -50,7 +50,7 @@ export interface Logger {
   isLevelEnabled?(level: string): boolean;
 }
 
-/** Discards everything but still throws and exits. */
+/** A log that discards all lines. `panic` still throws, and `fatal` still exits. */
 export function silentLog(): Log {
   return logOn(NOBODY);
 }
@@ -67,11 +67,11 @@ const NOBODY: Logger = {
 interface Manner {
   readonly now?: () => number;
   readonly exit?: (code: number) => never;
-  /** etcd: what goes to the journal is not sampled and carries no stack. */
+  /** Disables sampling and stack traces, as etcd does for the systemd journal. */
   readonly isPlain?: boolean;
 }
 
-/** The log by means of a logger, whose level decides what is written. */
+/** Creates a `Log` that writes to `logger`, at the logger's level. */
 export function logOn(logger: Logger, manner: Manner = {}): Log {
   const { now = Date.now, exit = process.exit, isPlain = false } = manner;
   const isSampled = isPlain ? () => true : sampler(now);
@@ -134,7 +134,7 @@ export function timestamp(milliseconds: number): string {
 
 const STACK_FRAMES_MAX = 16;
 
-/** What called the log; the frames above `below` are left out. */
+/** Returns up to `limit` stack frames, starting at the caller of `below`. */
 function callFrames(below: (msg: string) => unknown, limit: number): string[] {
   const holder: { stack?: string } = {};
   const before = Error.stackTraceLimit;
@@ -145,7 +145,7 @@ function callFrames(below: (msg: string) => unknown, limit: number): string[] {
   return stack.split('\n').slice(1);
 }
 
-/** `    at put (file:///…/server/kv.js:12:3)` as name and `…/server/kv.js:12`. */
+/** Parses `at put (file:///…/server/kv.js:12:3)` into `put` and `…/server/kv.js:12`. */
 function parseFrame(frame: string): { readonly name: string; readonly location: string } {
   const match = /^\s*at (?:(.*?) \()?(?:file:\/\/)?(.*?):(\d+):\d+\)?$/.exec(frame);
   if (match === null) return { name: frame.trim(), location: '' };
@@ -157,7 +157,7 @@ function shortCaller(frame: string): string {
   return location.split(/[\\/]/).slice(-2).join('/');
 }
 
-/** As Go prints stacks: function, then tab and position. */
+/** Formats a stack as Go does: each function, then its location on a tab-indented line. */
 function goStack(frames: readonly string[]): string {
   return frames
     .map(parseFrame)

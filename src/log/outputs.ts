@@ -1,7 +1,7 @@
 /**
- * Where lines of the log go: the standard streams, files, files that rotate, the journal. A line is
- * with the operating system when `write` returns, unless the reader of a pipe, socket or terminal
- * is behind: then it is queued, and beyond a limit dropped and counted.
+ * Log outputs: standard streams, files, rotated files and the systemd journal. Writes are
+ * synchronous unless the reader of a pipe, socket or terminal is behind. Lines are then queued up
+ * to a limit, beyond which they are dropped and counted.
  */
 
 import { closeSync, existsSync, openSync } from 'node:fs';
@@ -19,25 +19,25 @@ import {
 } from './streams.ts';
 import { WriteQueue } from './write-queue.ts';
 
-/** `record` is the line in JSON, where that is not its form. Throws when it cannot be written. */
+/** Writes a line, or throws. `record` is its JSON form, if `line` is in another format. */
 type Output = (line: string, record?: string) => void;
 
 interface Opening {
   readonly outputs: readonly string[];
-  /** `null`: files grow. */
+  /** `null` disables rotation. */
   readonly rotation: LogRotation | null;
   /**
-   * Closed when no output needs it. `null`: the journal's lines go to stderr, which under systemd
-   * is the journal too.
+   * The journal's socket, which is closed if no output needs it. If `null`, journal lines go to
+   * stderr, which systemd also sends to the journal.
    */
   readonly journal: number | null;
-  /** Hears of rotated files that could not be compressed or removed. */
+  /** Called when a rotated file cannot be compressed or removed. */
   readonly onProblem: (error: unknown) => void;
-  /** Called when the reader of an output has caught up. */
+  /** Reports the number of dropped lines, once the output's reader has caught up. */
   readonly onDropped: (output: string, lines: number) => void;
 }
 
-/** An output cannot be written to; the text is Go's. */
+/** An output cannot be opened. The message matches etcd's. */
 export class LogOutputError extends Error {
   override readonly name = 'LogOutputError';
 }
@@ -46,7 +46,7 @@ const JOURNAL_SOCKET = '/run/systemd/journal/socket';
 const JOURNAL = 'systemd/journal';
 const FILE_MODE = 0o666;
 
-/** All as one, which does not throw. Throws a `LogOutputError` when one cannot be opened. */
+/** Opens all outputs, or throws `LogOutputError`. The returned writer never throws. */
 export function openOutputs(opening: Opening): Output {
   const outputs = openEach(opening);
   return (line, record) => {
@@ -54,13 +54,13 @@ export function openOutputs(opening: Opening): Output {
   };
 }
 
-/** A standard stream for other lines that may be dropped as the log's are. */
+/** Returns a writer to stdout or stderr that, like the log, drops lines if the reader is slow. */
 export function standardLog(descriptor: Standard, onDropped: (lines: number) => void): Output {
   const queue = standardQueue(descriptor);
   return queuedOutput(queue, onDropped, (line) => queue.write(Buffer.from(line), () => undefined));
 }
 
-/** A log that cannot be written must not stop the member. As zap does, stderr is told. */
+/** Runs `write`. A failure must not stop the member, so it is reported on stderr, as zap does. */
 export function attempt(write: () => void): void {
   try {
     write();
@@ -77,7 +77,7 @@ function reportFailure(error: Error | null): void {
   if (stderr.bytes < QUEUED_BYTES_MAX) stderr.write(line, () => undefined);
 }
 
-/** etcd: each output once, and /dev/null silences all of them. */
+/** As in etcd, duplicate outputs are opened once, and /dev/null disables all outputs. */
 function openEach(opening: Opening): readonly Output[] {
   const { outputs, journal } = opening;
   const isJournal = outputs.includes(JOURNAL) && !outputs.includes('/dev/null');
@@ -114,7 +114,7 @@ function openOutput(target: string, { rotation, onProblem, onDropped }: Opening)
   return (line) => file.write(Buffer.from(line, 'utf8'));
 }
 
-/** etcd: an output is a URL when it is no absolute path; files alone are known. */
+/** As in etcd, an output may be a URL, but only the file scheme is supported. */
 function pathOf(target: string): string {
   const scheme = /^([a-z][a-z0-9+.-]*):/i.exec(target)?.[1]?.toLowerCase();
   if (scheme === undefined || isAbsolute(target)) return target;
@@ -165,7 +165,7 @@ function queuedOutput(
   };
 }
 
-/** etcd: what the journal does not take goes to stderr, entries beyond one datagram among it. */
+/** As in etcd, entries that the journal rejects, such as oversized ones, go to stderr. */
 function journalOutput(descriptor: number, { onDropped }: Opening, stderr: Output): Output {
   const queue = new WriteQueue(descriptor);
   const report = (lines: number): void => onDropped(JOURNAL, lines);
@@ -177,7 +177,7 @@ function journalOutput(descriptor: number, { onDropped }: Opening, stderr: Outpu
   });
 }
 
-/** etcd: syslog's priorities, where both ways to end are critical. */
+/** The syslog priority of each level. As in etcd, panic and fatal are both critical. */
 const PRIORITIES: Readonly<Record<string, number>> = {
   debug: 7,
   info: 6,
@@ -188,9 +188,9 @@ const PRIORITIES: Readonly<Record<string, number>> = {
 };
 
 /**
- * A datagram of the journal's native protocol: fields, each `NAME=value` and a newline, or, where
- * the value holds newlines, the name, a newline, the length in 64 bits little-endian, the value and
- * a newline. `line` is the whole line, `caller` the place `folder/file:line`.
+ * Encodes a datagram of the journal's native protocol. A field is `NAME=value\n`. If the value
+ * contains newlines, it is `NAME\n`, a 64-bit little-endian length, the value and `\n`. `caller`
+ * has the form `directory/file:line`.
  */
 export function journalEntry(line: string, level: string, caller: string): Buffer {
   return Buffer.concat([
