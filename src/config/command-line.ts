@@ -1,7 +1,7 @@
 /**
- * From a command line to settings, as etcd does it: Go's flag syntax, ETCD_ variables, or a
- * configuration file in place of both. Pure apart from `readFile`: what is to be printed, logged or
- * ended comes back as data.
+ * Parses settings as etcd does: from Go-style flags and ETCD_ variables, or from a configuration
+ * file that replaces both. It is pure apart from `readFile`: output, log lines and the exit code
+ * are returned as data.
  */
 
 import {
@@ -56,7 +56,7 @@ export type CommandLine =
       readonly kind: 'run';
       readonly config: Settings;
       readonly notes: readonly LogNote[];
-      /** Whether anything was said about the log. */
+      /** Whether any logging setting was given explicitly. */
       readonly isLogSet: boolean;
     }
   /** Write both texts and exit. */
@@ -79,19 +79,19 @@ export type CommandLine =
 type Environment = Readonly<Record<string, string | undefined>>;
 
 export interface Surroundings {
-  /** What the process was started as; shown in the first log line. */
+  /** The program name, shown in the "Running" log line. */
   readonly program?: string;
-  /** Replaces default advertise hosts. */
+  /** The host to advertise if the member listens on 0.0.0.0 with default advertise URLs. */
   readonly defaultHost?: DefaultHost;
 }
 
-/** State of one reading. */
+/** The mutable state of one parse. */
 interface Reading {
   readonly draft: Draft;
   readonly explicit: Set<FlagName>;
   readonly notes: LogNote[];
   readonly env: Environment;
-  /** Whatever the file has, where one is read. */
+  /** The keys present in the configuration file, or `null` if no file is used. */
   fileKeys: ReadonlySet<string> | null;
 }
 
@@ -112,7 +112,7 @@ const deprecated: readonly (readonly [FlagName, string])[] = [
 const RAFT_TIMEOUT_MS_MIN = 5000;
 const WARNING_UNARY_MS = 300;
 
-/** `argv` without the program; `readFile` throws as node:fs does. */
+/** `argv` excludes the program name. `readFile` must throw errors like those of node:fs. */
 export function parseCommandLine(
   argv: readonly string[],
   env: Environment,
@@ -194,7 +194,7 @@ const logLevels: ReadonlyMap<string, LogLevel> = new Map([
   ['fatal', 'fatal'],
 ]);
 
-/** What the log is to be opened with; zap's spellings of a level are put into one form. */
+/** Extracts the logging settings, and normalizes zap's level names. */
 export function logSettings(config: Settings): LogSettings {
   return {
     level: logLevels.get(config.logLevel.toLowerCase()) ?? 'info',
@@ -360,7 +360,7 @@ function fromCommandLine(reading: Reading): Outcome {
   return verify(reading, new Set<string>(explicit), true);
 }
 
-/** etcd: a flag that is given shadows its variable, which is an error even when they agree. */
+/** Reads ETCD_ variables. As in etcd, setting both a flag and its variable is always fatal. */
 function readEnvironment(reading: Reading): Outcome {
   const { notes, env } = reading;
   const shadowed = new Set([...reading.explicit].map(variableOf));
@@ -472,7 +472,7 @@ function readErrorText(path: string, error: unknown): string {
   }
 }
 
-// ---- both -----------------------------------------------------------------------------------
+// ---- validation -----------------------------------------------------------------------------
 
 function verify(reading: Reading, given: ReadonlySet<string>, fromCommandLine: boolean): Outcome {
   const { draft, notes } = reading;
@@ -482,7 +482,7 @@ function verify(reading: Reading, given: ReadonlySet<string>, fromCommandLine: b
   if (verdict.panic !== null) {
     return { kind: 'stop', stderr: `${verdict.panic}\n`, exitCode: 2 };
   }
-  // etcd: the effect of --v2-deprecation is gone, and 0 means the default here.
+  // As in etcd, --v2-deprecation is ignored, and a warning duration of 0 means the default.
   draft.v2Deprecation = 'write-only';
   if (draft.warningUnaryRequestDuration === 0) draft.warningUnaryRequestDuration = WARNING_UNARY_MS;
   if (draft.logger === 'capnslog') {
@@ -492,7 +492,7 @@ function verify(reading: Reading, given: ReadonlySet<string>, fromCommandLine: b
   }
   if (fromCommandLine && verdict.logReady) warnDeprecated(notes, given);
   if (verdict.error === null) return { kind: 'ok' };
-  // etcd: the log of a file that does not verify is forgotten again.
+  // As in etcd, the log settings of a configuration file that fails validation are discarded.
   const logReady = verdict.logReady && fromCommandLine;
   return { kind: 'error', message: verdict.error, logReady };
 }

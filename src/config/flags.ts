@@ -26,7 +26,7 @@ import {
   type ValueKind,
 } from './kinds.ts';
 
-/** One row. */
+/** The definition of one setting. */
 interface FlagSpec<V> {
   readonly kind: ValueKind<V>;
   readonly default: V;
@@ -182,7 +182,7 @@ const unsafeFlags = {
   'unsafe-no-fsync': bool(false, 'Disable fsync. Acknowledged writes can be lost.'),
 };
 
-/** Known to the parser, not part of the printed list. */
+/** Accepted by the parser, but not listed by --help. */
 const commandFlags = {
   'config-file': text('', 'Path to a YAML or JSON configuration file.', { yaml: null }),
   version: bool(false, 'Print the version and exit.', { yaml: null }),
@@ -292,7 +292,7 @@ const clusterFlags = {
   ),
 };
 
-// Settings of what the member shows to the outside: TLS, auth, monitoring, logging, tracing.
+// Settings for TLS, auth, monitoring, logging and tracing.
 
 const CLIENT = 'client-transport-security';
 const PEER = 'peer-transport-security';
@@ -499,10 +499,10 @@ export const extensionFlags = {
   ),
 };
 
-/** The clear level leaves room, so that the next writes do not raise the alarm again. */
+/** Leaves headroom below the quota, so that the next writes do not raise the alarm again. */
 const CLEAR_PERCENT_MAX = 95;
 
-/** What is wrong with them; `null`: nothing. */
+/** Validates the extension settings. Returns an error message, or `null` if they are valid. */
 export function extensionError(config: {
   readonly extBackupDir: string;
   readonly extBackupInterval: number;
@@ -557,7 +557,7 @@ export type Settings = {
   readonly [N in FlagName as Camel<N>]: SpecValue<(typeof flags)[N]>;
 };
 type SettingName = keyof Settings;
-/** Settings that are being read. */
+/** Mutable settings, used during parsing. */
 export type Draft = { -readonly [N in SettingName]: Settings[N] };
 
 const settingNames = Object.fromEntries(
@@ -567,7 +567,7 @@ const settingNames = Object.fromEntries(
   ]),
 ) as Readonly<Record<FlagName, SettingName>>;
 
-/** `listen-peer-urls` as `listenPeerUrls`. */
+/** Converts a flag name to camelCase: `listen-peer-urls` becomes `listenPeerUrls`. */
 export function settingName(name: FlagName): SettingName {
   return settingNames[name];
 }
@@ -576,7 +576,7 @@ export function isFlagName(name: string): name is FlagName {
   return Object.hasOwn(flags, name);
 }
 
-/** The row of a setting, its value type forgotten; `readFlag` and `readYaml` keep both together. */
+/** Returns a flag's definition, untyped. Use `readFlag` or `readYaml` to set its value. */
 export function specOf(name: FlagName): FlagSpec<unknown> {
   return flags[name] as unknown as FlagSpec<unknown>;
 }
@@ -616,7 +616,7 @@ function group(title: string, rows: object): FlagGroup {
   return { title, names: names.filter((name) => specOf(name).fileOnly !== true) };
 }
 
-/** The groups of the printed list, in etcd's order. */
+/** The sections of --help, in etcd's order. */
 export const flagGroups: readonly FlagGroup[] = [
   group('Member', memberFlags),
   group('Clustering', clusterFlags),
@@ -630,8 +630,8 @@ export const flagGroups: readonly FlagGroup[] = [
   group('Extensions that etcd does not have', extensionFlags),
 ];
 
-// Settings that are taken and have no effect here, for reasons that docs/compat.md gives. Whoever
-// sets one is told so.
+// Settings that are accepted but have no effect, for the reasons in docs/compat.md. The member logs
+// any that are set.
 
 export const inertFlags: ReadonlySet<FlagName> = new Set<FlagName>([
   'backend-batch-interval',
@@ -645,7 +645,7 @@ export const inertFlags: ReadonlySet<FlagName> = new Set<FlagName>([
   'socket-reuse-port',
 ]);
 
-/** Those that were given another value than their default. */
+/** Returns the inert flags that are set to a non-default value. */
 export function inertSettings(config: Settings): readonly FlagName[] {
   return flagNames.filter(
     (name) => inertFlags.has(name) && config[settingName(name)] !== specOf(name).default,

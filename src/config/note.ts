@@ -1,13 +1,13 @@
 /**
- * What is told of the settings: log records that arise while they are being read, when there may be
- * no log yet, and whoever runs the program writes them once it is open; and what may not be shown.
+ * Log records produced while settings are parsed. The log is not open yet, so the caller writes
+ * them later. This file also redacts secrets from settings.
  */
 
 import type { Log } from '../log/log.ts';
 import { isFlagName } from './flags.ts';
 
 export interface LogNote {
-  /** `default`: JSON to stderr at info, while the log settings are unknown; or the real log. */
+  /** The log to use. `default` is JSON on stderr, for when the log settings are not yet known. */
   readonly via: 'default' | 'configured';
   readonly level: 'info' | 'warn' | 'fatal';
   readonly msg: string;
@@ -23,7 +23,7 @@ export function note(
   return { via, level, msg, fields };
 }
 
-/** Writes the notes in their order. A fatal one ends the process. */
+/** Writes the notes in order. A fatal note exits the process. */
 export function writeNotes(
   notes: readonly LogNote[],
   logs: { readonly byDefault: Log; readonly configured: Log | null },
@@ -34,14 +34,14 @@ export function writeNotes(
   }
 }
 
-// What settings hold that neither the log nor a page may show. etcd prints all of it.
+// Replaces secrets in logs and HTTP responses. etcd prints them in full.
 
 const HIDDEN = '***';
 
-/** The value of a setting as others may see it. */
+/** Returns a setting's value with any password redacted. */
 function shownValue(name: string, value: string): string {
   if (name === 'discovery-password' && value !== '') return HIDDEN;
-  // The password may stand behind the name of the user.
+  // The value may have the form `name:password`.
   if (name === 'discovery-user') return value.replace(/:.*/s, `:${HIDDEN}`);
   return value;
 }
@@ -50,7 +50,7 @@ export function shownUser(discoveryUser: string): string {
   return shownValue('discovery-user', discoveryUser);
 }
 
-/** A command line with its program or without. */
+/** Redacts the passwords in a command line, which may include the program name. */
 export function shownArguments(argv: readonly string[]): readonly string[] {
   let name = '';
   return argv.map((argument) => {
@@ -67,7 +67,7 @@ export function shownArguments(argv: readonly string[]): readonly string[] {
   });
 }
 
-/** An environment variable's value. Images for containers have passwords of their own in them. */
+/** Redacts a variable's value, including the password variables that container images define. */
 export function shownVariable(key: string, value: string): string {
   const name = key
     .replace(/^ETCD_/, '')
