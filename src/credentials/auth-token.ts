@@ -1,6 +1,6 @@
 /**
- * What `--auth-token` asks for: simple tokens, signed ones with their options, or none. Options
- * that are wrong end the start, with etcd's log lines, before anything is written anywhere.
+ * Creates the token provider that `--auth-token` selects: simple, JWT or none. Invalid options fail
+ * startup with etcd's log lines, before any data is written.
  */
 
 import { createHash } from 'node:crypto';
@@ -17,7 +17,7 @@ import { isSigningMethod, openSigningKey, SignedTokens, SigningKeyError } from '
 interface AuthTokenOptions {
   /** The text of `--auth-token`. */
   readonly authToken: string;
-  /** Seconds that a simple token lives. */
+  /** The TTL of a simple token in seconds. */
   readonly authTokenTtl: number;
   readonly random: Random;
   readonly clock: Pick<Clock, 'now' | 'monotonic'>;
@@ -28,7 +28,7 @@ const JWT_OPTIONS: readonly string[] = ['sign-method', 'pub-key', 'priv-key', 't
 const DEFAULT_TTL_MS = 300_000;
 const INVALID_OPTIONS = 'auth: invalid auth options';
 
-/** Throws `ValueError` with etcd's text, after etcd's log lines. */
+/** For invalid options, logs what etcd logs and throws `ValueError` with etcd's message. */
 export function openTokenProvider(options: AuthTokenOptions): TokenProvider {
   try {
     return open(options);
@@ -105,7 +105,7 @@ function readTtl(text: string): number {
   return ttlMs;
 }
 
-/** Go's words for the system's errors that a path can cause. */
+/** Go's messages for common file system errors. */
 const FILE_FAULTS: Readonly<Record<string, string>> = {
   EACCES: 'permission denied',
   EISDIR: 'is a directory',
@@ -123,7 +123,7 @@ function readKeyFile(path: string): Buffer {
   }
 }
 
-/** `--auth-token ''`: who is known by a certificate needs no token, and nobody else gets in. */
+/** The provider for `--auth-token ''`. Only client certificates can authenticate. */
 const NO_TOKENS: TokenProvider = {
   prefix: () => '',
   assign: () => {
@@ -137,7 +137,7 @@ const NO_TOKENS: TokenProvider = {
   tick: () => {},
 };
 
-/** What log lines show of a token. */
+/** A short hash that identifies a token in the log without revealing it. */
 export function tokenFingerprint(token: string): string {
   return createHash('sha256').update(token).digest('hex').slice(0, 12);
 }

@@ -1,11 +1,10 @@
 /**
- * Signed tokens (JWT) as etcd makes and reads them: the claims username, revision and exp, and one
- * method of signing. Nothing is remembered: a token is good until its time is over or the auth
- * revision has moved on, on every member that has the key.
+ * JWTs compatible with etcd's: the claims are username, revision and exp, and one signing method is
+ * configured. Tokens are stateless. Any member with the key accepts one until it expires or the
+ * auth revision changes.
  *
- * Signatures that were found right are kept for a while, since each request brings one and checking
- * it takes longer than the request. Safety: what is kept is the token as a whole, and its times are
- * looked at each time.
+ * Verified tokens are cached, because checking a signature takes longer than a typical request.
+ * Safety: the cache key is the whole token, and its `exp` and `nbf` are checked on every use.
  */
 
 import {
@@ -37,7 +36,7 @@ interface SignedTokensOptions {
 
 type Claims = Readonly<Record<string, unknown>>;
 
-/** Why a token is refused, in the words of Go's library. */
+/** A token is invalid. The message matches that of Go's JWT library. */
 class TokenFault extends Error {
   override readonly name = 'TokenFault';
 }
@@ -45,7 +44,7 @@ class TokenFault extends Error {
 export class SignedTokens implements TokenProvider {
   readonly #options: SignedTokensOptions;
   readonly #header: string;
-  /** Claims of tokens whose signature is right, the longest known first. */
+  /** The claims of tokens with a verified signature, oldest first. */
   readonly #verified = new Map<string, Claims>();
 
   constructor(options: SignedTokensOptions) {
@@ -106,7 +105,7 @@ export class SignedTokens implements TokenProvider {
 
   tick(): void {}
 
-  /** The claims of a token with the right signature. Throws `TokenFault`. */
+  /** Verifies the signature, then caches and returns the claims. Throws `TokenFault`. */
   #verify(token: string): Claims {
     const { key } = this.#options;
     const [header = '', claims = '', signature = '', ...more] = token.split('.', 4);
@@ -148,15 +147,15 @@ export class SignedTokens implements TokenProvider {
 }
 
 /**
- * etcd: Go's conversion to a uint64 makes a revision of the far future of what does not fit, a
- * negative one included; counted quantities saturate here.
+ * Converts the revision claim. In etcd, a negative or oversized value becomes a huge uint64, so
+ * here it saturates at the largest safe integer.
  */
 function revisionOf(claim: number): number {
   const whole = Math.trunc(claim);
   return whole < 0 ? Number.MAX_SAFE_INTEGER : Math.min(whole, Number.MAX_SAFE_INTEGER);
 }
 
-/** Throws `TokenFault` when a token is over or has not begun. */
+/** Throws `TokenFault` if the token has expired or is not valid yet. */
 function checkTimes(claims: Claims, nowSeconds: number): void {
   const faults: string[] = [];
   const exp = timeOf(claims, 'exp', faults);
@@ -166,7 +165,7 @@ function checkTimes(claims: Claims, nowSeconds: number): void {
   if (faults.length > 0) throw new TokenFault(`token has invalid claims: ${faults.join(', ')}`);
 }
 
-/** etcd: a time that is missing or 0 binds nobody. */
+/** Reads a time claim. As in etcd, a missing or zero claim is not enforced. */
 function timeOf(claims: Claims, name: string, faults: string[]): number | null {
   if (!Object.hasOwn(claims, name) || claims[name] === 0) return null;
   const value = claims[name];
@@ -207,7 +206,7 @@ function encode(text: string): string {
   return Buffer.from(text).toString('base64url');
 }
 
-/** As Go's encoding/json writes it, which escapes what HTML could mistake. */
+/** Serializes like Go's encoding/json, which escapes characters that are special in HTML. */
 function goJson(value: unknown): string {
   return JSON.stringify(value).replace(
     /[<>&\u2028\u2029]/g,
@@ -215,24 +214,24 @@ function goJson(value: unknown): string {
   );
 }
 
-// Keys for signed tokens: the methods of RFC 7518 that etcd knows, over Node's crypto. A key file
-// holds what Go's reader takes: the first PEM block, whatever its label says, as PKCS #1, SEC 1,
+// JWT signing keys for the RFC 7518 algorithms that etcd supports, using Node's crypto. As in Go,
+// the first PEM block of a key file is used regardless of its label. It may hold PKCS #1, SEC 1,
 // PKCS #8, a public key or a certificate.
 //
-// It signs and verifies bytes and knows nothing of tokens. Faults are told in Go's words, as a
-// `SigningKeyError`, except for the reason why DER could not be read, which is its own.
+// The code below only signs and verifies bytes. It throws `SigningKeyError` with Go's messages,
+// except for the details of DER parse errors.
 
 export class SigningKeyError extends Error {
   override readonly name = 'SigningKeyError';
 }
 
-/** `null` for a signature that is right, or Go's words for what is wrong with it. */
+/** Returns `null` for a valid signature, and otherwise Go's error message. */
 type Verify = (text: string, signature: Uint8Array) => string | null;
 
 export interface SigningKey {
   /** RFC 7518's name of the method, as in a token's header. */
   readonly method: string;
-  /** `null` with a public key only. Throws `SigningKeyError` when the key cannot sign so. */
+  /** `null` without a private key. Throws `SigningKeyError` if the key does not suit the method. */
   readonly sign: ((text: string) => Uint8Array) | null;
   readonly verify: Verify;
 }
@@ -242,7 +241,7 @@ type Family = 'HMAC' | 'RSA' | 'RSA-PSS' | 'ECDSA' | 'Ed25519';
 interface Method {
   readonly family: Family;
   readonly hash: string | null;
-  /** ECDSA: bytes of each half of a signature, and Node's name of the only curve that signs. */
+  /** For ECDSA: the size of each of r and s, and Node's name for the required curve. */
   readonly halfBytes: number;
   readonly curve: string;
 }
@@ -267,14 +266,14 @@ const METHODS: ReadonlyMap<string, Method> = new Map([
   ['EdDSA', method('Ed25519', null)],
 ]);
 
-/** The library knows this one too, and etcd refuses it a step later than others. */
+/** Go's JWT library recognizes "none", so etcd rejects it later and with a different error. */
 const UNSIGNED = 'none';
 
 export function isSigningMethod(name: string): boolean {
   return METHODS.has(name) || name === UNSIGNED;
 }
 
-/** Empty bytes stand for a key that is not given. Throws `SigningKeyError`. */
+/** An empty buffer means that the key was not given. Throws `SigningKeyError`. */
 export function openSigningKey(name: string, publicPem: Buffer, privatePem: Buffer): SigningKey {
   const found = METHODS.get(name);
   if (found === undefined) {
@@ -321,7 +320,7 @@ function signWith(how: Method, key: KeyObject, text: string): Uint8Array {
   try {
     return cryptoSign(how.hash, Buffer.from(text), keyInput(how, key, saltLength));
   } catch {
-    // Keys that were read and have the right curve only fail by being too short for the hash.
+    // At this point, signing can fail only because an RSA key is too short for the hash.
     throw new SigningKeyError('crypto/rsa: message too long for RSA key size');
   }
 }
@@ -356,7 +355,7 @@ interface KeyKind {
   /** The form of private keys that Go tries before PKCS #8. */
   readonly ownForm: 'pkcs1' | 'sec1' | null;
   readonly certificates: boolean;
-  /** What Go says of a wrong signature. */
+  /** Go's error message for an invalid signature. */
   readonly fault: string;
 }
 
@@ -385,21 +384,21 @@ const KINDS: Readonly<Record<Exclude<Family, 'HMAC'>, KeyKind>> = {
     fault: 'ed25519: verification error',
   },
 };
-/** Go's curves. */
+/** The elliptic curves that Go supports. */
 const CURVES: readonly string[] = ['secp224r1', 'prime256v1', 'secp384r1', 'secp521r1'];
 
 function readPrivate(kind: KeyKind, pem: Buffer): KeyObject {
   const der = firstBlock(pem);
   const { ownForm, type } = kind;
   const own = ownForm === null ? null : parsed(der, ownForm);
-  // Newer Nodes read each of the two older forms where the other one is asked for.
+  // Check the key type: newer Node versions accept PKCS #1 and SEC 1 interchangeably.
   const key = own?.asymmetricKeyType === type ? own : parsed(der, 'pkcs8');
   if (key === null) throw new SigningKeyError(privateFault(der));
   if (!isOf(kind, key)) throw new SigningKeyError(`key is not a valid ${kind.name} private key`);
   return key;
 }
 
-/** Go recognizes the forms that other methods would have taken. */
+/** Returns Go's parse error, which has a hint if the key is in another algorithm's format. */
 function privateFault(der: Buffer): string {
   for (const [form, type, reader] of [
     ['sec1', 'ec', 'ParseECPrivateKey'],
