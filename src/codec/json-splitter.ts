@@ -1,8 +1,8 @@
 /**
- * Cuts a stream of bytes into JSON values: white space or nothing may stand between them. A value
- * is complete at its closing bracket; what is not an object or a list ends at white space.
+ * Splits a byte stream into JSON values, optionally separated by white space. An object or array
+ * ends at its closing bracket, and any other value ends at white space.
  *
- * Each byte is looked at once, however the stream is cut. It does not check the values.
+ * Each byte is scanned once, regardless of chunk boundaries. The values are not validated.
  */
 
 import type { Assembly } from '../base/memory-budget.ts';
@@ -13,9 +13,9 @@ const BACKSLASH = 0x5c;
 
 export class JsonSplitter {
   readonly #bytesMax: number;
-  /** The beginning of a value that is not complete. */
+  /** Buffers a value that spans chunks. */
   readonly #begun: Assembly;
-  /** What the next byte is a part of. */
+  /** The scanner's state before the next byte. */
   #place: 'space' | 'scalar' | 'nested' | 'string' | 'escape' = 'space';
   #depth = 0;
 
@@ -64,7 +64,7 @@ export class JsonSplitter {
     return values;
   }
 
-  /** What is left when the stream has ended: an incomplete value, or nothing. */
+  /** Returns the unterminated value at the end of the stream, or `null` if there is none. */
   end(): Buffer | null {
     return this.#begun.length === 0 ? null : this.#begun.take();
   }
