@@ -1,8 +1,8 @@
 /**
- * Whether the certificates that a peer presents lead to a trusted CA.
+ * Verifies that the certificates presented by a peer form a chain to a trusted CA.
  *
- * Safety: this is the only verifier. OpenSSL checks signatures for it, but its opinion of the chain
- * is not asked. test/compat/chains.test.ts compares the rules with Go's.
+ * Safety: this is the only verifier. It uses OpenSSL to check signatures, but not to validate the
+ * chain. test/compat/chains.test.ts compares its rules with Go's.
  */
 
 import type { X509Certificate } from 'node:crypto';
@@ -17,24 +17,24 @@ import { DerError, loadCertificate } from './x509.ts';
 
 interface ChainTerms {
   readonly trust: Trust;
-  /** What the peer is. */
+  /** The peer's role, which determines the required extended key usage. */
   readonly role: 'server' | 'client';
   readonly nowMs: number;
 }
 
-/** From the leaf to a trusted certificate. */
+/** A certificate path, from the leaf towards a trusted certificate. */
 type Path = readonly ParsedCertificate[];
 
-/** Limit: Go's, on the issuers that are tried for one peer. */
+/** Go's limit on the number of candidate issuers tried for one peer. */
 const CANDIDATES_MAX = 100;
-/** Limit: of these, the presented ones. Anyone can send keys that take milliseconds each. */
+/** A lower limit for candidates from the peer, whose keys may each take milliseconds to check. */
 const PRESENTED_CANDIDATES_MAX = 16;
 const USAGES = { server: oid('1.3.6.1.5.5.7.3.1'), client: oid('1.3.6.1.5.5.7.3.2') };
 const ANY_USAGE = oid('2.5.29.37.0');
-/** Limit: Go's, on presented keys. */
+/** Go's limit on the size of a presented RSA key. */
 const RSA_BITS_MAX = 8192;
 
-/** Why the peer is refused, in Go's words; null if it is accepted. */
+/** Returns Go's error message if the chain is rejected, or null if it is valid. */
 export function chainProblem(presented: Presented, terms: ChainTerms): string | null {
   let search: PathSearch;
   try {
@@ -54,7 +54,7 @@ class PathSearch {
   #candidates = 0;
   #presentedCandidates = 0;
   #problem: string | null = null;
-  /** Of a path that reached a trusted certificate, which says more than a dead end. */
+  /** The first error of a path that reached a trusted CA. It is more useful than a dead end's. */
   #pathProblem: string | null = null;
 
   /** Throws `DerError` if Go cannot parse one of the presented certificates, needed or not. */
@@ -72,7 +72,7 @@ class PathSearch {
     }
   }
 
-  /** Why there is no path: the first thing that was wrong with one. */
+  /** The error to report if no valid path was found. */
   get problem(): string {
     if (this.#candidates > CANDIDATES_MAX || this.#presentedCandidates > PRESENTED_CANDIDATES_MAX) {
       return 'signature check attempts limit reached while verifying certificate chain';
@@ -93,7 +93,7 @@ class PathSearch {
     const isIssuer = (ca: ParsedCertificate, isTrusted: boolean): boolean =>
       ca.subject === top.issuer &&
       ++this.#candidates <= CANDIDATES_MAX &&
-      // No loops, also not through CAs that have signed each other.
+      // Avoid cycles, including those through cross-signed CAs.
       !path.some((each) => isSameEntity(each, ca)) &&
       (isTrusted || ++this.#presentedCandidates <= PRESENTED_CANDIDATES_MAX) &&
       this.#hasSigned(ca, top) &&
@@ -123,7 +123,7 @@ class PathSearch {
   }
 
   #issuerProblem(ca: ParsedCertificate, below: Path, isTrusted: boolean): string | null {
-    // A certificate before version 3 cannot say that it is a CA, so only the operator can.
+    // A certificate before version 3 has no CA flag, so it may sign only if it is trusted.
     if (!(ca.isCa || (isTrusted && !ca.isVersion3)) || !ca.maySign) {
       return because('invalid signature: parent certificate cannot sign this kind of certificate');
     }
@@ -144,7 +144,7 @@ class PathSearch {
   }
 }
 
-/** Trusted CAs as OpenSSL has parsed them, which takes longer than verifying a signature. */
+/** Caches OpenSSL's parsed certificates, since parsing takes longer than verifying a signature. */
 const loaded = new WeakMap<ParsedCertificate, X509Certificate>();
 
 function x509Of(

@@ -1,12 +1,12 @@
 /**
- * The server's half of TLS: turns accepted connections into secure ones, and says no.
+ * The server side of TLS: performs the handshake on accepted connections and verifies clients.
  *
- * Node has no hook for verifying a certificate during the handshake, so that is done after it, and
- * nothing is read from a connection until then. The number and the time of handshakes are bounded.
+ * Node has no hook for verifying a certificate during the handshake, so that happens afterwards,
+ * before any application data is read. The number and duration of handshakes are bounded.
  *
- * Safety: the answer to a client's first message takes a millisecond, with a long key five, and
- * OpenSSL gives it as soon as it has the message. So it gets that only when it is the connection's
- * turn: a thousand clients may have said hello at once.
+ * Safety: responding to a ClientHello takes 1 ms, or 5 ms with a large key, and OpenSSL does it as
+ * soon as it has the message. A thousand may arrive at once, so each is withheld from OpenSSL until
+ * the fair queue grants it a time slice.
  */
 
 import type { X509Certificate } from 'node:crypto';
@@ -31,7 +31,7 @@ import { DerError, revokedSerials, serialKey } from './x509.ts';
 export interface ServerTlsOptions {
   readonly info: TlsInfo;
   readonly endpoint: 'client' | 'peer';
-  /** Whether certificates must be of the address from which they come. */
+  /** Whether a client's certificate must match the address it connects from. */
   readonly checksSource: boolean;
   readonly log: Log;
   readonly boundary: Boundary;
@@ -44,10 +44,10 @@ export interface ServerTlsOptions {
   readonly handshakesMax?: number;
 }
 
-/** What a protocol is offered to clients that ask which there are, the first one they know. */
+/** The ALPN protocols to offer, in order of preference. */
 export type Protocols = readonly ('http/1.1' | 'h2')[];
 
-/** `commonName` is that of the client's certificate where it makes a user, otherwise ''. */
+/** `commonName` is the client certificate's if client cert auth is enabled, and otherwise ''. */
 type OnSecure = (socket: TLSSocket, commonName: string) => void;
 
 const NO_RESOLVER: Resolver = { names: async () => [], addresses: async () => [] };
@@ -57,22 +57,22 @@ export class ServerTls {
   readonly #material: Material;
   readonly #revoked: FileBacked<ReadonlySet<string>> | null;
   readonly #demandsCertificate: boolean;
-  /** The one that has waited longest is the first. */
+  /** The handshakes in progress, oldest first. */
   readonly #underWay = new Set<Handshake>();
   /**
-   * Clients that wait for an answer to their hello. The latest is answered first: among a thousand
-   * it is the one that still has patience, and all would lose theirs if they were served in order.
+   * Pending ClientHellos, served newest first. Under overload the newest client is the least likely
+   * to have timed out, whereas in FIFO order they all would.
    */
   readonly #hellos: (() => void)[] = [];
 
-  /** Throws a `TlsError` with Go's text when the settings or their files do not work. */
+  /** Throws a `TlsError` if the settings or their files are invalid. */
   constructor(options: ServerTlsOptions) {
     const { info, log } = options;
     const problem = settingsProblem(info);
     if (problem !== null) throw new TlsError(problem);
     this.#options = options;
     this.#material = new Material(info, 'server', log);
-    // Their files are looked at before anybody connects, as in etcd.
+    // As in etcd, also validate the certificate and key for outgoing connections at startup.
     if (info.clientCertFile !== '') new Material(info, 'client', log);
     this.#demandsCertificate = info.trustedCaFile !== '' || info.clientCertAuth;
     this.#revoked =
@@ -81,7 +81,7 @@ export class ServerTls {
         : new FileBacked([info.crlFile], ([file]) => revokedSerials(file ?? Buffer.alloc(0)));
   }
 
-  /** Takes over an accepted connection; ends it when it does not become secure. */
+  /** Performs the handshake on an accepted connection, and closes the connection if it fails. */
   accept(raw: Socket, protocols: Protocols, onSecure: OnSecure): void {
     const remoteName = peerName(raw);
     const handshake = new Handshake(raw, remoteName, {
@@ -143,7 +143,7 @@ export class ServerTls {
     onSecure(socket, isUser ? commonNameOf(cert) : '');
   }
 
-  /** What is wrong with a client's certificate, in etcd's order. */
+  /** Checks a client's certificate in etcd's order. Returns the first error, or `null`. */
   async #problem(presented: Presented, trust: Trust, socket: TLSSocket): Promise<string | null> {
     const { info, checksSource, now, resolver = NO_RESOLVER } = this.#options;
     const [cert] = presented;
@@ -161,7 +161,7 @@ export class ServerTls {
     return this.#revocation(presented);
   }
 
-  /** etcd: every presented certificate counts, and an unreadable list refuses everybody. */
+  /** Checks every presented certificate. As in etcd, an unreadable CRL rejects all clients. */
   #revocation(presented: Presented): string | null {
     if (this.#revoked === null) return null;
     let revoked: ReadonlySet<string>;
@@ -191,10 +191,10 @@ interface HandshakeTerms {
   readonly protocols: Protocols;
 }
 
-/** etcd: bytes of a message in a handshake; nobody's first one comes near it. */
+/** Go's size limit for a handshake message. A real ClientHello is far smaller. */
 const HELLO_BYTES_MAX = 65_536;
 
-/** One connection from its first byte to its verdict, of which there is exactly one. */
+/** One server handshake, from its first byte until it either succeeds or is refused. */
 class Handshake {
   readonly #raw: Socket;
   readonly #remoteName: string;
@@ -213,7 +213,7 @@ class Handshake {
     return this.#isOver;
   }
 
-  /** Calls `onHello` when there is something to answer, which is then unread again. */
+  /** Waits for a complete ClientHello, pushes it back onto the socket, and calls `onHello`. */
   awaitHello(msMax: number, onHello: () => void): void {
     const raw = this.#raw;
     const hello = new ClientHello();
@@ -259,17 +259,17 @@ class Handshake {
       socket.destroy();
     };
     socket.on('error', onError);
-    // Errors of a connection that no TLS server owns are told by this event only.
+    // A socket without a `tls.Server` reports handshake errors only through this internal event.
     socket.on('_tlsError', onError);
   }
 
   onSecure(judge: (socket: TLSSocket) => void): void {
     const socket = this.#socket;
-    // `secure` is when the handshake is done; its owner would be told by `secureConnection`.
+    // Without a `tls.Server` there is no `secureConnection` event, so listen for `secure`.
     socket?.once('secure', () => judge(socket));
   }
 
-  /** False when it had been refused before. */
+  /** Marks the handshake as successful. Returns false if it was already refused. */
   succeed(): boolean {
     if (this.#isOver) return false;
     this.#end();
@@ -288,7 +288,7 @@ class Handshake {
       error,
     };
     const msg = `rejected connection on ${endpoint} endpoint`;
-    // Who looks whether a port is open says nothing.
+    // Port probes disconnect without sending anything, and do not deserve a warning.
     if (error === 'EOF') log.debug(msg, fields);
     else log.warn(msg, fields);
     this.#socket?.destroy();
@@ -301,7 +301,7 @@ class Handshake {
   }
 }
 
-/** etcd: Go's words. */
+/** Go's error message for an oversized handshake message. */
 function tooLong(bytes: number): string {
   const most = `maximum of ${HELLO_BYTES_MAX} bytes`;
   return `tls: handshake message of length ${bytes} bytes exceeds ${most}`;
