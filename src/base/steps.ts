@@ -31,7 +31,7 @@ export function* sorted<T>(
   return yield* sorting.end();
 }
 
-/** The same of what comes a few at a time, of which hardly more than `max` is kept. */
+/** Like `sorted`, for items that arrive in batches. It keeps at most `max` items of each batch. */
 export class Sorting<T> {
   readonly #compare: (a: T, b: T) => number;
   readonly #max: number;

@@ -453,7 +453,7 @@ const tracingFlags = {
   'distributed-tracing-sampling-rate': int(0, 'Number of traces sampled per million.'),
 };
 
-// Settings that etcd does not have. Each one is off unless it is asked for.
+// Settings that etcd does not have. All but the background scrub are off by default.
 
 export const extensionFlags = {
   'ext-backup-dir': text(

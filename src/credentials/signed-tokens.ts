@@ -193,7 +193,7 @@ function readObject(what: string, segment: string, goType: string): Claims {
   );
 }
 
-/** Strict, so that one token has one text. */
+/** Decodes unpadded base64url. Unlike `Buffer.from`, it rejects invalid characters and lengths. */
 function decode(what: string, segment: string): Buffer {
   const bad = segment.search(/[^A-Za-z0-9_-]/);
   const at = bad < 0 && segment.length % 4 === 1 ? segment.length - 1 : bad;

@@ -1,7 +1,7 @@
 /**
- * All metrics of one server, in typed groups; there is no global registry, so several servers can
- * live in one process. `server.ts` hands each module its group. Pure modules have none: whoever
- * drives them observes.
+ * All metrics of one server, in typed groups. There is no global registry, so one process can run
+ * several servers. Pure modules have no metrics of their own: the code that drives them records
+ * their metrics.
  */
 
 import { backupMetrics } from './backup-families.ts';

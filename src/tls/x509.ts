@@ -159,8 +159,8 @@ export function sequenceOf(item: DerItem | undefined): readonly DerItem[] {
   return readDer(item.content);
 }
 
-// The certificate that a member makes for itself, for --auto-tls and --peer-auto-tls: the fields
-// and the key that etcd gives it.
+// The self-signed certificate for --auto-tls and --peer-auto-tls. It has the same fields as etcd's,
+// but a key on a different curve.
 
 const DAY_MS = 86_400_000;
 const ECDSA_WITH_SHA512 = '1.2.840.10045.4.3.4';

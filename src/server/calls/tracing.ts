@@ -126,7 +126,7 @@ export class Tracer {
     this.#export();
   }
 
-  /** Exports what is left, as long as the collector takes it. */
+  /** Waits for the export in flight, exports one more batch, and closes the exporter. */
   async close(): Promise<void> {
     await this.#exporting;
     this.#export();

@@ -380,7 +380,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#blocked.delete(watcher);
   }
 
-  /** `null`: taken, or no room. 0 asks for the lowest free id. */
+  /** Returns `null` if the ID is in use or the stream is full. 0 requests the next unused ID. */
   #takeId(wanted: number): number | null {
     if (this.#watches.size >= limits.watchesPerStreamMax) return null;
     if (wanted !== 0) return this.#watches.has(wanted) ? null : wanted;
