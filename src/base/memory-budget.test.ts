@@ -1,5 +1,4 @@
-// What slow clients make the process keep is counted together, and whoever stands still makes room
-// for those who get on.
+// Memory held for slow clients shares a budget, and stalled holders are evicted first.
 
 import type { IncomingMessage } from 'node:http';
 import { PassThrough } from 'node:stream';
@@ -20,7 +19,7 @@ afterEach(() => {
   expect(requestMemory.bytes).toBe(0);
 });
 
-/** Some that hold a share of the budget, and the names of those who had to let go. */
+/** Named holders of the budget, and the names of those that were evicted. */
 function holders(budget: MemoryBudget): {
   hold: (name: string, bytes: number) => void;
   lost: string[];
@@ -35,15 +34,15 @@ function holders(budget: MemoryBudget): {
   return { hold, lost };
 }
 
-describe('memory for requests', () => {
+describe('the request memory budget', () => {
   const options = { bytesMax: 10 * STEP, progress: 'more' } as const;
 
-  it('is taken from whoever has stood still for longest, and from no others', () => {
+  it('evicts only the holder that has stalled longest', () => {
     const budget = new MemoryBudget(options);
     const { hold, lost } = holders(budget);
     for (const name of ['a', 'b', 'c', 'd']) hold(name, 3 * STEP);
     expect(lost).toEqual([]);
-    // A byte more is no progress, a step is.
+    // One more byte does not count as progress, but `STEP` bytes do.
     hold('a', 3 * STEP + 1);
     hold('b', 4 * STEP);
     hold('e', 1);
@@ -55,7 +54,7 @@ describe('memory for requests', () => {
     expect(budget.bytes).toBe(0);
   });
 
-  it('is taken from those who begin and do not go on for too long', () => {
+  it('evicts holders after the idle timeout', () => {
     const budget = new MemoryBudget({ ...options, idleMsMax: 1000 });
     const { hold, lost } = holders(budget);
     hold('a', 1);
@@ -74,7 +73,7 @@ describe('memory for requests', () => {
   });
 });
 
-it('memory for answers is left to those who read, and the newcomer goes away', () => {
+it('the response budget evicts a new holder unless another one has stalled', () => {
   const budget = new MemoryBudget({ bytesMax: 10 * STEP, progress: 'less', patienceMs: 1000 });
   const { hold, lost } = holders(budget);
   hold('reads', 8 * STEP);
@@ -83,14 +82,14 @@ it('memory for answers is left to those who read, and the newcomer goes away', (
   expect(lost).toEqual(['comes']);
   vi.advanceTimersByTime(1000);
   hold('reads', 7 * STEP);
-  // That more waits for it is no progress.
+  // A growing backlog does not count as progress.
   hold('sleeps', 9 * STEP);
   hold('comes', 1);
   expect(lost).toEqual(['comes', 'sleeps']);
 });
 
-describe('the parts of a request', () => {
-  it('become one, however tiny they are', () => {
+describe('the chunks of a request', () => {
+  it('are reassembled, even from single bytes', () => {
     const parts = new Assembly(requestMemory);
     const text = 'x'.repeat(1000) + 'y'.repeat(1000);
     for (const character of text) parts.add(Buffer.from(character));
@@ -99,7 +98,7 @@ describe('the parts of a request', () => {
     expect([parts.length, requestMemory.bytes]).toEqual([0, 0]);
   });
 
-  it('are not kept where there is no room', () => {
+  it('are dropped on eviction', () => {
     const budget = new MemoryBudget({ bytesMax: 10, progress: 'more' });
     const parts = [0, 1, 2].map(() => new Assembly(budget));
     for (const part of parts) part.add(Buffer.alloc(8));
@@ -116,7 +115,7 @@ describe('the body of a JSON request', () => {
     });
   }
 
-  it('is counted until its end', async () => {
+  it('is charged to the budget until it is complete', async () => {
     let counted = 0;
     const body = await read((stream) => {
       stream.write('half', () => {
@@ -127,7 +126,7 @@ describe('the body of a JSON request', () => {
     expect([String(body), counted]).toEqual(['halfmore', 4]);
   });
 
-  it('that had to make room is read to its end and refused', async () => {
+  it('is read to its end and rejected after eviction', async () => {
     const others = requestMemory.share(() => {});
     const refused = await read((stream) => {
       stream.write('half', () => {

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, it } from 'vitest';
 import { limits } from './limits.ts';
 import { type Hearing, Receiving } from './receiving.ts';
 
-/** Moves only when somebody works. */
+/** The fake clock, which only work advances. */
 let nowMs: number;
 let turns: number;
 let receiving: Receiving;
@@ -28,7 +28,7 @@ afterEach(async () => {
   await expect.poll(() => receiving.waiting).toBe(0);
 });
 
-/** A connection that has always something to say, which takes `ms` each time. */
+/** A connection that always has input, which takes `ms` per time slice. */
 function talker(ms: number, onHeard: () => void = () => undefined): Hearing {
   const hearing = receiving.newcomer();
   const speak = (): void => {
@@ -41,13 +41,13 @@ function talker(ms: number, onHeard: () => void = () => undefined): Hearing {
   return hearing;
 }
 
-/** How long it takes until a connection is heard that says something now. */
+/** The queueing delay of input that arrives now. */
 function heard(hearing: Hearing): Promise<number> {
   const beganMs = nowMs;
   return new Promise((resolve) => receiving.wait(hearing, () => resolve(nowMs - beganMs)));
 }
 
-it('hears at once while there is time, and then nobody until the next turn', async () => {
+it('runs work immediately within the time budget, and queues the rest', async () => {
   const taken: string[] = [];
   const take = (name: string): boolean =>
     receiving.take(receiving.newcomer(), () => {
@@ -58,18 +58,18 @@ it('hears at once while there is time, and then nobody until the next turn', asy
   await expect.poll(() => taken).toEqual(['a 0', 'b 0', 'c 1', 'd 1', 'e 2']);
 });
 
-it('lets nobody wait for those who have much to say', async () => {
+it('does not delay a quiet connection behind busy ones', async () => {
   for (let i = 0; i < 300; i++) talker(1);
   const rare = receiving.newcomer();
   for (let i = 0; i < 20; i++) {
-    // At first nobody is known, and all stand in the order in which they came.
+    // Initially no costs are known, so the queue is FIFO.
     expect(await heard(rare)).toBeLessThan(i === 0 ? 301 : 5);
     const untilMs = nowMs + 100;
     while (nowMs < untilMs) await new Promise((resolve) => setImmediate(resolve));
   }
 });
 
-it('hears who has much to say once a round, though newcomers never end', async () => {
+it('does not starve a busy connection when new connections keep arriving', async () => {
   let rounds = 0;
   talker(1, () => rounds++);
   for (let i = 0; i < 100; i++) {
@@ -84,7 +84,7 @@ it('hears who has much to say once a round, though newcomers never end', async (
   expect(rounds).toBeGreaterThan(10);
 });
 
-it('forgets what was taken while nobody waited', async () => {
+it('does not penalize time used while the queue was empty', async () => {
   const busy = receiving.newcomer();
   for (let i = 0; i < 1000; i++) {
     receiving.take(busy, () => {
