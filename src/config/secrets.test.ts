@@ -9,14 +9,14 @@ describe('secrets in settings', () => {
     [['--discovery-user=u:hunter2']],
     [['--discovery-user', 'u:hunter2', '--no-such-flag']],
     [['--discovery-password', 'hunter2', 'stray']],
-  ])('are not in what is logged of %j', (argv) => {
+  ])('are redacted from the logged arguments %j', (argv) => {
     const parsed = parseCommandLine(argv, {}, () => '');
     const notes = parsed.kind === 'print' ? parsed.stderr : JSON.stringify(parsed.notes);
     expect(notes).not.toBe('');
     expect(notes).not.toContain('hunter2');
   });
 
-  it('are not in what is logged of the environment', () => {
+  it('are redacted from logged environment variables', () => {
     const env = {
       ETCD_DISCOVERY_PASSWORD: 'hunter2',
       ETCD_DISCOVERY_USER: 'u:hunter2',
