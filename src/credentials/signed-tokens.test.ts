@@ -41,7 +41,7 @@ function tokens(key: SigningKey): { signed: SignedTokens; warned: string[]; setN
 }
 type SetNow = (ms: number) => void;
 
-/** A token of the right key with any header and claims. */
+/** A correctly signed token with arbitrary header and claims. */
 function forge(header: unknown, claims: unknown): string {
   const part = (value: unknown): string =>
     Buffer.from(typeof value === 'string' ? value : JSON.stringify(value)).toString('base64url');
@@ -52,7 +52,7 @@ function forge(header: unknown, claims: unknown): string {
 const HEADER = { alg: 'HS256', typ: 'JWT' };
 const CLAIMS = { username: 'u', revision: 7, exp: NOW_MS / 1000 + 10 };
 
-/** What is said of a token. */
+/** Returns the warning logged for a rejected token. */
 function faultOf(token: string): string {
   const { signed, warned } = tokens(secret);
   expect(signed.info(token)).toBeNull();
@@ -65,7 +65,7 @@ it('reads a signing key saved as UTF-16', () => {
   expect(signed.info(signed.assign('u', 7))).toEqual({ user: 'u', revision: 7 });
 });
 
-describe('a signed token', () => {
+describe('a JWT', () => {
   const methods: readonly (readonly [string, Pair])[] = [
     ...['RS256', 'RS384', 'RS512', 'PS256', 'PS384', 'PS512'].map((name) => [name, rsa] as const),
     ['ES256', p256],
@@ -73,7 +73,7 @@ describe('a signed token', () => {
     ['ES512', p521],
     ['EdDSA', ed],
   ];
-  it.each(methods)('is made and read with %s', (name, pair) => {
+  it.each(methods)('is signed and verified with %s', (name, pair) => {
     const { signed } = tokens(openSigningKey(name, publicPem(pair), privatePem(pair)));
     const token = signed.assign('u', 7);
     expect(signed.info(token)).toEqual({ user: 'u', revision: 7 });
@@ -84,7 +84,7 @@ describe('a signed token', () => {
     expect(reader.info(changed)).toBeNull();
   });
 
-  it.each(['HS256', 'HS384', 'HS512'])('is made and read with %s', (name) => {
+  it.each(['HS256', 'HS384', 'HS512'])('is signed and verified with %s', (name) => {
     const [key, other] = ['secret', 'other'].map((text) =>
       openSigningKey(name, NONE, Buffer.from(text)),
     ) as [SigningKey, SigningKey];
@@ -101,7 +101,7 @@ describe('a signed token', () => {
     expect(atob(claims)).toBe(`{"exp":1800000300,"revision":7,"username":"${name}"}`);
   });
 
-  it('cannot be made with a key that does not fit', () => {
+  it('cannot be signed with a key that does not suit the method', () => {
     const failing = (name: string, pair: Pair): unknown => {
       try {
         return tokens(openSigningKey(name, NONE, privatePem(pair))).signed.assign('u', 1);
@@ -122,14 +122,14 @@ it.each([
   [7.9, 7],
   [1e30, Number.MAX_SAFE_INTEGER],
   [-1, Number.MAX_SAFE_INTEGER],
-])('a token may claim the revision %d, which is taken for %d', (revision, expected) => {
+])('reads the revision claim %d as %d', (revision, expected) => {
   const { signed } = tokens(secret);
   const info = signed.info(forge(HEADER, { ...CLAIMS, revision }));
   expect(info).toEqual({ user: 'u', revision: expected });
 });
 
-describe('the time of a token', () => {
-  it('ends with its second, known or not', () => {
+describe('the validity period of a JWT', () => {
+  it('expires exactly at exp, even if the token is cached', () => {
     const { signed, warned, setNow } = tokens(secret);
     const token = signed.assign('u', 7);
     setNow(NOW_MS - 500 + 299_999);
@@ -141,7 +141,7 @@ describe('the time of a token', () => {
     expect(signed.info(token)).not.toBeNull();
   });
 
-  it('is read as Go reads it', () => {
+  it('is checked from exp and nbf as in Go', () => {
     const said = (times: object): string => faultOf(forge(HEADER, { ...CLAIMS, ...times }));
     expect(said({ exp: 1 })).toBe('token has invalid claims: token is expired');
     expect(said({ nbf: 2e9 })).toBe('token has invalid claims: token is not valid yet');
@@ -160,7 +160,7 @@ describe('the time of a token', () => {
   });
 });
 
-it('refuses other claims, methods and forms in the words of Go', () => {
+it('rejects invalid claims, algorithms and encodings with the messages of Go', () => {
   const good = forge(HEADER, CLAIMS);
   const [header = '', claims = '', signature = ''] = good.split('.');
   const malformed = 'token is malformed: ';
