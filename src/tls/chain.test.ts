@@ -125,7 +125,7 @@ it("rejects a server's ECDSA key that may not sign, but only in TLS 1.2", async 
   expect(await asServer(leaf, home.cert, { maxVersion: 'TLSv1.2' })).toMatch(/cipher|handshake/);
 });
 
-it("keeps to a revocation list in a client's options for Node", async () => {
+it('enforces a CRL passed in the Node TLS options of a client', async () => {
   const [ca, serial] = [new Authority(), Buffer.from([7])];
   const crl = pem('X509 CRL', ca.revoke([serial]));
   expect(await asServer(ca.issue(), ca.cert, { crl })).toBe('served');
