@@ -167,18 +167,14 @@ describe('connections', () => {
     expect(await answer).toContain('GET /late');
   });
 
-  it.runIf(process.platform === 'linux')(
-    'have TCP keepalive enabled',
-    async () => {
-      await client();
-      while (listener.connectionCount() === 0)
-        await new Promise((resolve) => setImmediate(resolve));
-      const port = Number(new URL(listener.url).port).toString(16).toUpperCase().padStart(4, '0');
-      // Addresses, state 01 for established, queues, and a timer, of which 02 is the keepalive.
-      const own = new RegExp(`^ *\\d+: \\w+:${port} \\w+:\\w+ 01 \\w+:\\w+ (\\d+):`, 'm');
-      expect(own.exec(readFileSync('/proc/net/tcp', 'latin1'))?.[1]).toBe('02');
-    },
-  );
+  it.runIf(process.platform === 'linux')('have TCP keepalive enabled', async () => {
+    await client();
+    while (listener.connectionCount() === 0) await new Promise((resolve) => setImmediate(resolve));
+    const port = Number(new URL(listener.url).port).toString(16).toUpperCase().padStart(4, '0');
+    // Addresses, state 01 for established, queues, and a timer, of which 02 is the keepalive.
+    const own = new RegExp(`^ *\\d+: \\w+:${port} \\w+:\\w+ 01 \\w+:\\w+ (\\d+):`, 'm');
+    expect(own.exec(readFileSync('/proc/net/tcp', 'latin1'))?.[1]).toBe('02');
+  });
 
   it('may stay idle, close or reset without affecting others', async () => {
     listener.serve(handlers());
