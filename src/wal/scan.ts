@@ -59,7 +59,7 @@ export async function* scanSegment(
 
 class Chain {
   offset = 0;
-  /** Below `offset` once the zeros after the last record have begun. */
+  /** End of the last record. `offset` moves past it in the zeros that follow. */
   recordsEnd = 0;
   /** Where the last append claims to end. Even an empty segment has a header. */
   appendEnd = 1;
