@@ -1,30 +1,26 @@
 /**
- * The memory that the leaves of one tree lie in: pieces of a few large blocks. With a buffer of its
- * own, each leaf is four objects for V8, and every twenty megabytes of them set off a collection
- * that visits all: an index that grows would cost the square of its size.
+ * Allocates the memory of one tree's leaves from a few large blocks. With its own buffer, each leaf
+ * would be four V8 objects, and every 20 MB of buffers would trigger a full garbage collection, so
+ * growing the index would take quadratic time.
  *
- * A piece is taken behind the last one and is never used again by itself. What is given up stays
- * until its whole block is free. Once that is too much, leaves move out of blocks that are mostly
- * given up, a few with each piece that is taken.
- * So blocks hold at most half as much again as their leaves, and some megabytes, but for a while
- * after much was deleted.
- *
- * It knows nothing of what leaves hold.
+ * This is a bump allocator: freed bytes are reused only when their whole block is free. Once too
+ * much is wasted, each allocation moves a few leaves out of sparse blocks. Blocks thus total at
+ * most 1.5 times the live bytes plus a few megabytes, except for a while after a mass deletion.
  */
 
 import { assert } from '../base/assert.ts';
 
-/** Bytes, the same ones in two forms. */
+/** A block of memory. `bytes` and `view` cover the same bytes. */
 export interface Block {
   readonly bytes: Buffer;
   readonly view: DataView;
-  /** Where the next piece begins. */
+  /** Offset of the next allocation. */
   end: number;
-  /** Bytes of pieces that nobody has given up. */
+  /** Bytes allocated and not yet freed. Always 0 in a dedicated block. */
   live: number;
 }
 
-/** Who has a piece, and can take another one for it. */
+/** The owner of an allocation. The arena calls `move` to make it reallocate. */
 export interface Tenant {
   readonly next: Tenant | null;
   readonly block: Block;
@@ -32,23 +28,23 @@ export interface Tenant {
   move(): void;
 }
 
-/** Tests have smaller ones. */
+/** Configurable so that tests can use smaller sizes. */
 export interface ArenaSizes {
   readonly blockBytesMax: number;
-  /** Bytes given up that nobody minds. */
+  /** Wasted bytes that are tolerated in addition to half of the live bytes. */
   readonly slackBytes: number;
 }
 
 const SIZES: ArenaSizes = { blockBytesMax: 1024 * 1024, slackBytes: 2 * 1024 * 1024 };
-/** Of a new tree, which may stay small. */
+/** The first block is small, because the tree may stay small. */
 const FIRST_BLOCK_BYTES = 8 * 1024;
-/** The part of a block from which on a piece has one of its own. */
+/** An allocation larger than this fraction of a full block gets a dedicated block. */
 const OWN_BLOCK_PART = 1 / 8;
-/** The part in use below which a block is worth leaving. */
+/** Leaves are moved out of a block if less than this fraction of it is live. */
 const SPARSE_PART = 3 / 4;
-/** Bytes moved for each that is taken: enough to keep up. */
+/** Bytes moved per byte allocated, enough for defragmentation to keep up. */
 const MOVED_PER_BYTE = 4;
-/** What it costs to look at a leaf, in bytes moved. */
+/** The cost of visiting a leaf, expressed in bytes moved. */
 const LOOK_BYTES = 64;
 
 const NO_BYTES = Buffer.alloc(0);
@@ -60,12 +56,12 @@ export const NO_BLOCK: Block = {
 };
 
 export class Arena {
-  /** The first of all leaves, where there is a tree of them. */
+  /** The head of the linked list of leaves; null until they belong to a tree. */
   first: Tenant | null = null;
   readonly #sizes: ArenaSizes;
   #current = NO_BLOCK;
   #free: Block[] = [];
-  /** Of all blocks but those that have one piece. */
+  /** Total size of all blocks except dedicated ones. */
   #bytes = 0;
   #live = 0;
   #next: Tenant | null = null;
@@ -75,12 +71,12 @@ export class Arena {
     this.#sizes = sizes;
   }
 
-  /** Bytes of blocks, and how many of them are in use. */
+  /** The total and live bytes of all blocks except dedicated ones. */
   get usage(): { readonly bytes: number; readonly live: number } {
     return { bytes: this.#bytes, live: this.#live };
   }
 
-  /** The last `size` bytes up to the end of the block that is returned. */
+  /** Allocates `size` bytes. They begin at `end - size` in the returned block. */
   take(size: number): Block {
     const { blockBytesMax } = this.#sizes;
     if (size > blockBytesMax * OWN_BLOCK_PART) {
@@ -98,7 +94,7 @@ export class Arena {
     return this.#current;
   }
 
-  /** A copy of `bytes` as a block, in which pieces lie where they are: they have to say so. */
+  /** Copies `bytes` into a new block. Register each allocation in it with `occupy`. */
   adopt(bytes: Uint8Array): Block {
     const memory = new SharedArrayBuffer(bytes.length);
     const block = { bytes: Buffer.from(memory), view: new DataView(memory), end: 0, live: 0 };
@@ -107,7 +103,7 @@ export class Arena {
     return block;
   }
 
-  /** Tells of a piece in such a block. */
+  /** Accounts for `size` live bytes in a block from `adopt`. */
   occupy(block: Block, size: number): void {
     block.live += size;
     this.#live += size;
@@ -115,7 +111,7 @@ export class Arena {
 
   #newBlock(size: number): Block {
     const wanted = Math.max(size, FIRST_BLOCK_BYTES, this.#bytes);
-    // V8 does not count shared memory.
+    // Shared memory does not count towards V8's garbage collection threshold.
     const memory = new SharedArrayBuffer(Math.min(this.#sizes.blockBytesMax, wanted));
     this.#bytes += memory.byteLength;
     return { bytes: Buffer.from(memory), view: new DataView(memory), end: 0, live: 0 };
@@ -137,7 +133,7 @@ export class Arena {
     } else this.#bytes -= block.bytes.length;
   }
 
-  /** To be called when a piece of `size` bytes was taken, and everything is in its place. */
+  /** Defragments incrementally. Call it after allocating `size` bytes, with all leaves valid. */
   tidy(size: number): void {
     if (this.#isMoving || this.first === null) return;
     if (this.#bytes - this.#live <= this.#live / 2 + this.#sizes.slackBytes) return;

@@ -1,13 +1,12 @@
 /**
- * Physical compaction: forgetting, in the background, what a compaction has made unreachable. The
- * logical effect took place when the entry was applied; nothing here changes an answer.
+ * Physical compaction: deletes compacted revisions in the background. The logical compaction took
+ * effect when its entry was applied, so nothing here changes the result of a read.
  *
- * A job waits for reads that have begun before it. Then it trims the index and deletes rows
- * (`sweep.ts`). Afterwards it notes the finished revision, so that a job that was interrupted is
- * done again from the beginning.
+ * A job waits for running reads below its revision, trims the index and deletes rows (`sweep.ts`).
+ * Only then does it record the finished revision, so an interrupted job starts over.
  *
- * Invariant: jobs run one after the other in the order of their revisions; at most two wait, since
- * a later one makes one that has not begun superfluous.
+ * Invariant: jobs run one at a time, in revision order. The queue holds at most two, because a new
+ * job supersedes the second.
  */
 
 import { metaRows } from '../base/buckets.ts';
@@ -22,14 +21,14 @@ import type { Tree } from './tree.ts';
 
 export interface CompactionJob {
   readonly revision: Revision;
-  /** The compact revision before; -1 if none. */
+  /** The previous compact revision; -1 if none. */
   readonly previous: Revision;
-  /** It was interrupted, so the index may no longer know all the rows to delete. */
+  /** The job was interrupted, so the index may no longer list all the rows to delete. */
   readonly isResumed: boolean;
 }
 
 interface Scheduled extends CompactionJob {
-  /** Whether the compaction before had finished, so that the hash covers exactly what it should. */
+  /** Whether to compute a hash. It is only valid if the previous compaction had finished. */
   readonly keepHash: boolean;
   readonly sweep: Sweep;
 }
@@ -42,16 +41,16 @@ export interface CompactorDeps extends SweepDeps {
 export interface CompactionRun {
   /** Waits between two batches of rows (etcd: --compaction-sleep-interval). */
   readonly pause: () => Promise<void>;
-  /** Stops between two batches; the job begins anew at the next run. */
+  /** Aborts between batches. The next run restarts the job. */
   readonly signal: AbortSignal;
   readonly progress?: CompactionProgress;
 }
 
-/** What happens while a job is carried out, for whoever measures it. */
+/** Callbacks that report a job's progress, for metrics and logs. */
 export interface CompactionProgress {
   began(revision: Revision): void;
   indexTrimmed(): void;
-  /** A batch of rows was looked at, or what was left for the last one. */
+  /** Called after each batch of rows, including the final partial one. */
   rowsSeen(): void;
   finished(job: FinishedCompaction): void;
 }
@@ -59,9 +58,9 @@ export interface CompactionProgress {
 export interface FinishedCompaction {
   readonly revision: Revision;
   readonly rowsDeleted: number;
-  /** Of the rows that were there, before any was deleted; `null` if it is unavailable. */
+  /** The hash of the rows before any was deleted; `null` if it is unavailable. */
   readonly hash: number | null;
-  /** False when the compaction before had not finished, or this one was interrupted. */
+  /** False if the previous compaction had not finished, or this one was interrupted. */
   readonly hashKept: boolean;
 }
 
@@ -74,7 +73,7 @@ export class Compactor {
   readonly #deps: CompactorDeps;
   readonly #jobs: Scheduled[] = [];
   readonly #waiters = new Set<Waiter>();
-  /** What long reads look at. */
+  /** The revisions pinned by running reads; see `hold`. */
   readonly #held = new Set<{ readonly revision: Revision }>();
   #onLetGo: (() => void) | null = null;
   #finished: Revision;
@@ -87,12 +86,12 @@ export class Compactor {
     this.#begun = finished;
   }
 
-  /** What is visible below is being deleted, or is gone. */
+  /** Revision of the last job that started. Reads below it may find their rows deleted. */
   get begun(): Revision {
     return this.#begun;
   }
 
-  /** -1 if none. */
+  /** Revision of the last job that finished; -1 if none. */
   get finished(): Revision {
     return this.#finished;
   }
@@ -108,7 +107,7 @@ export class Compactor {
     this.#jobs.push({ ...job, keepHash, sweep });
   }
 
-  /** Jobs keep pace with what is written while they wait or run. */
+  /** Reports a write to the queued and running jobs, which pace themselves by the writes. */
   wrote(rows: number, bytes: number): void {
     for (const { sweep } of this.#jobs) sweep.wrote(rows, bytes);
   }
@@ -146,8 +145,8 @@ export class Compactor {
   }
 
   /**
-   * Until what is returned is called, nothing is deleted that a reader at `revision` sees. A
-   * compaction takes effect at once all the same, for those who ask later.
+   * Keeps the rows visible at `revision` from being deleted until the returned function is called.
+   * A compaction still takes effect immediately for new reads.
    */
   hold(revision: Revision): () => void {
     const held = { revision };
@@ -185,7 +184,7 @@ export class Compactor {
       if (signal.aborted) return;
       const { revision, keepHash: hashKept, sweep } = job;
       this.#begun = revision;
-      // In case it does not come to its end.
+      // If the job is interrupted, the next run must treat it as resumed.
       this.#jobs[0] = { ...job, isResumed: true, keepHash: false };
       progress?.began(revision);
       const hash = await this.#carryOut(job, run).catch((error: unknown) => {
@@ -243,14 +242,14 @@ export class Compactor {
 }
 
 interface TrimNotes {
-  /** The records at or below the revision that survive. */
+  /** Receives the records at or below the compact revision that survive. */
   readonly kept: Pick<KeptRecords, 'add'>;
-  /** Those that do not, in the form of `KeyEntry.history`. */
+  /** Receives the removed revisions, encoded as in `KeyEntry.history`. */
   readonly dropped: Float64Array[];
   readonly signal: AbortSignal;
 }
 
-/** Forgets what a compaction makes unreachable. Whether a record at or below it survives. */
+/** Compacts the index at `revision`. Returns whether any record at or below it survives. */
 export async function trimIndex(
   tree: Tree,
   revision: Revision,

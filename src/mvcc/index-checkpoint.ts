@@ -1,17 +1,16 @@
 /**
- * A copy of the index among the member's own rows, so that a start reads it in one go instead of
- * every row of bucket `key`.
+ * A checkpoint of the key index, stored in member-local rows, so that startup need not read every
+ * row of bucket `key`.
  *
- * It is in pieces, each of some neighbouring leaves, and is brought up to date from the first to
- * the last while keys go on changing, some with each flush. A piece whose leaves have not changed
- * since it was made stays as it is. So pieces are of different ages, but each is in one batch with
- * all the rows that it speaks of. At a start, what has changed since the copy was begun is taken
- * from the rows: those are there one by one in the order of revisions, and the index says itself
- * which of them it knows.
+ * It consists of chunks of adjacent leaves. Each flush writes a few chunks, in key order, while
+ * writes continue; a chunk whose leaves are unchanged is reused. Chunks therefore differ in age,
+ * but none is durable before the rows that it refers to. Startup replays the rows written since the
+ * checkpoint began, and skips the revisions that the index already has.
  *
- * Invariants: the mark names pieces that are whole, since it is written with the last of them. What
- * a compaction beyond the beginning has deleted can no longer be told from the rows, so such a copy
- * is of no use. Without a mark, or with a damaged piece, the index is built from all rows.
+ * Invariant: the manifest names a complete checkpoint, because it changes in the same batch as the
+ * last chunk. A compaction past the checkpoint's revision makes it unusable, since it deletes rows
+ * that the replay needs. Without a manifest, or if a chunk is corrupt, the index is rebuilt from
+ * all rows.
  */
 
 import { readU64BE, u64Key } from '../base/bytes.ts';
@@ -22,44 +21,43 @@ import { trimIndex } from './compaction.ts';
 import { Leaf } from './leaf.ts';
 import { Tree } from './tree.ts';
 
-/** The member's own affair: below every bucket, and not counted. */
+/** The manifest's row. It is member-local: it sorts below every bucket and is not counted. */
 const MARK_ROW = '!copy' as RowKey;
-/** The same of a layout that was in use for some days. */
+/** The manifest's row in an obsolete layout, whose rows are deleted when found. */
 const FORMER_MARK_ROW = '!index' as RowKey;
 
 function pieceRow(id: number): RowKey {
   return `${MARK_ROW}${u64Key(id)}` as RowKey;
 }
 
-/** Simulations and tests have smaller ones. */
+/** Configurable so that simulations and tests can use smaller sizes. */
 export interface CheckpointSizes {
-  /** Rows that are read so fast that a copy is not worth while. */
+  /** No checkpoint is started until startup would have to read more rows than this. */
   readonly rowsMin: number;
-  /** Of a piece: it is made in a few milliseconds. */
+  /** Target size of a chunk, small enough to encode in a few milliseconds. */
   readonly pieceBytes: number;
 }
 
 const SIZES: CheckpointSizes = { rowsMin: 20_000, pieceBytes: 1024 * 1024 };
 /**
- * Bytes that were written for the last copy, for each change after it until there is a new one: a
- * change costs as much again to copy, wherever it is. If every piece has changed, an eighth of the
- * keys has.
+ * Bounds write amplification: a new checkpoint is due after one change per this many bytes that the
+ * last one cost. If it rewrote every chunk, that is when about an eighth of the keys have changed.
  */
 const COPY_BYTES_PER_CHANGE = 640;
-/** What it costs to look at a leaf, in bytes written. */
+/** The cost of checking an unchanged leaf, expressed in bytes written. */
 const LOOK_BYTES = 64;
-/** Keys copied for each change, so that a copy ends before there are many more. */
+/** Keys checkpointed per change, so that the checkpoint outpaces the writes. */
 const COPIED_PER_CHANGE = 8;
-/** Of one flush: they are made in one go, and so are looks at others. */
+/** Limits on the chunks written and examined per flush, since that work does not yield. */
 const PIECES_AT_ONCE = 4;
 const LOOKS_AT_ONCE = 64;
 const WORD_BYTES = 4;
-/** Part of the checksum, so that pieces of an earlier layout are not taken for sound ones. */
+/** Seeds the checksum, so that chunks in an older layout fail it. */
 const LAYOUT = 2;
-/** Before the leaves of a piece: its checksum, and how many there are. */
+/** Size of a chunk's header: its checksum and its number of leaves. */
 const HEAD_BYTES = 2 * WORD_BYTES;
 
-/** Some neighbouring leaves, as they are in one row. */
+/** A chunk of a checkpoint: adjacent leaves stored in one row. */
 export interface Piece {
   readonly id: number;
   readonly first: Leaf;
@@ -67,22 +65,22 @@ export interface Piece {
   readonly bytes: number;
 }
 
-/** A copy, whole or begun. */
+/** A checkpoint, complete or in progress. */
 interface Copy {
-  /** The store's when it was begun: everything up to there is in it. */
+  /** The store's revision when the checkpoint began. It includes all changes up to this one. */
   readonly revision: Revision;
-  /** Up to where the index had been compacted by then; -1 for never. */
+  /** The last finished compaction when the checkpoint began; -1 if none. */
   readonly compacted: Revision;
-  /** Of its pieces, in order. */
+  /** The IDs of its chunks, in key order. */
   readonly ids: number[];
 }
 
 const NO_COPY: Copy = { revision: 0, compacted: 0, ids: [] };
 
-/** Where a store stands. */
+/** The current revision and compaction state of a store. */
 export interface Standing {
   readonly revision: Revision;
-  /** What was compacted, and how far the index and the rows have been cleared of it. */
+  /** The logical compact revision. `finished` is how far physical compaction has completed. */
   readonly compactRevision: Revision;
   readonly finished: Revision;
 }
@@ -90,26 +88,26 @@ export interface Standing {
 export class IndexCheckpoints {
   readonly #tree: Tree;
   readonly #sizes: CheckpointSizes;
-  /** The newest pieces, by the leaf that they begin with: no leaf is whole in two of them. */
+  /** The newest chunks, by their first leaf. No leaf is entirely in two of them. */
   readonly #pieces = new Map<Leaf, Piece>();
-  /** All that have a row. */
+  /** The IDs of all chunks that have a row. */
   readonly #stored: Set<number>;
   #former: readonly RowKey[];
   #whole: Copy;
   #begun: Copy | null = null;
-  /** What the one that was begun has cost so far, and what the whole one has. */
+  /** The cost in bytes of the checkpoint in progress, and of the last complete one. */
   #begunBytes = 0;
   #wholeBytes = 0;
-  /** Where the next piece begins; null at the end. */
+  /** The first key of the next chunk; null after the last chunk. */
   #next: Key | null = null;
-  /** Rows that a start would have to read: with the whole copy, and with the one begun. */
+  /** Rows that startup would replay after the complete checkpoint, and after the next one. */
   #unread: number;
   #unreadNext = 0;
-  /** Since the last piece. */
+  /** Changes since the checkpoint last advanced. */
   #changes = 0;
   #lastId: number;
 
-  /** `pieces`: what the index was made of, and `rowsRead` besides. */
+  /** The index was loaded from the chunks `pieces` and from `rowsRead` further rows. */
   constructor(
     rows: Rows,
     { tree, pieces, rowsRead }: { tree: Tree; pieces: readonly Piece[]; rowsRead: number },
@@ -135,7 +133,7 @@ export class IndexCheckpoints {
   /** Whether `next` has something to write. */
   isDue(standing: Standing): boolean {
     if (this.#begun !== null || this.#isOutdated(standing)) return true;
-    // What a former life has begun, and nobody needs.
+    // Leftover rows need deleting, such as chunks of a checkpoint that a restart interrupted.
     return this.#stored.size > this.#whole.ids.length || this.#former.length > 0;
   }
 
@@ -145,7 +143,7 @@ export class IndexCheckpoints {
     return unread > Math.max(this.#sizes.rowsMin, this.#wholeBytes / COPY_BYTES_PER_CHANGE);
   }
 
-  /** The next pieces, to be written in one batch with every row that the index knows of. */
+  /** Returns the next checkpoint rows. Write them in one batch with all staged rows. */
   next(standing: Standing): readonly RowWrite[] {
     if (!this.isDue(standing)) return [];
     if (this.#begun !== null && this.#begun.revision < standing.compactRevision) this.#begun = null;
@@ -169,7 +167,7 @@ export class IndexCheckpoints {
     this.#begunBytes = 0;
     this.#next = EMPTY_KEY;
     this.#unreadNext = 0;
-    // Those before would ask for many pieces at once.
+    // Counting earlier changes would make the first step write many chunks at once.
     this.#changes = 0;
   }
 
@@ -201,7 +199,7 @@ export class IndexCheckpoints {
 
   #end(begun: Copy): void {
     const ids = new Set(begun.ids);
-    // Their leaves are no longer there, or have come into others.
+    // Forget the chunks whose leaves were removed or now belong to other chunks.
     for (const [leaf, { id }] of this.#pieces) if (!ids.has(id)) this.#pieces.delete(leaf);
     this.#whole = begun;
     this.#wholeBytes = this.#begunBytes;
@@ -209,7 +207,7 @@ export class IndexCheckpoints {
     this.#begun = null;
   }
 
-  /** The piece that begins with a leaf and is as the index is, and the leaf behind it. */
+  /** Returns the chunk that begins at `first` and the leaf after it, if it is unchanged. */
   #sameFrom(first: Leaf): { readonly piece: Piece; readonly behind: Leaf | null } | null {
     const piece = this.#pieces.get(first);
     if (piece === undefined) return null;
@@ -221,7 +219,7 @@ export class IndexCheckpoints {
     return { piece, behind: leaf };
   }
 
-  /** Of the keys from `from` on, which lie in `first` and behind it. */
+  /** Encodes a chunk that begins at key `from` in leaf `first`, and advances `#next`. */
   #piece(first: Leaf, from: Key, id: number): { value: Uint8Array; keys: number } {
     const parts: Leaf[] = [];
     let leavesBytes = 0;
@@ -245,21 +243,21 @@ export class IndexCheckpoints {
     for (const part of parts) at = part.pack(value, at);
     value.writeUInt32LE(parts.length, WORD_BYTES);
     value.writeUInt32LE(checksumOf(value), 0);
-    // Of a leaf that was cut, the beginning is in another piece.
+    // A chunk that begins in the middle of a leaf cannot be reused.
     if (parts[0] === first) {
       this.#pieces.set(first, { id, first, leaves: parts.length, bytes: value.length });
     }
     return { value, keys };
   }
 
-  /** Small ones come into the one before, or there would be more and more. */
+  /** Whether to reuse the chunk at `leaf`. Small ones are merged, or they would accumulate. */
   #isWorthKeeping(leaf: Leaf): boolean {
     const same = this.#sameFrom(leaf);
     return same !== null && same.piece.bytes * 2 >= this.#sizes.pieceBytes;
   }
 }
 
-/** Leaves change between two pieces, so the first keys of one may be in the last piece already. */
+/** The entries of `leaf` from `key` on. Leaves change, so a chunk may begin inside one. */
 function partFrom(leaf: Leaf, key: Key): Leaf {
   const from = leaf.lowerBound(key);
   if (from === 0) return leaf;
@@ -268,7 +266,7 @@ function partFrom(leaf: Leaf, key: Key): Leaf {
   return part;
 }
 
-/** What the copy holds, and up to which revision it has everything. Null: none is of use. */
+/** Loads the checkpoint, which is complete up to `revision`. Returns null if none is usable. */
 export async function readCheckpoint(
   rows: Rows,
   { compactRevision, finished }: Omit<Standing, 'revision'>,
@@ -298,7 +296,7 @@ export async function readCheckpoint(
   return { tree, revision, pieces };
 }
 
-/** False when the piece is damaged. */
+/** Appends a chunk's leaves to `leaves`. Returns false if the chunk is corrupt. */
 function unpack(value: Uint8Array, arena: Arena, leaves: Leaf[]): boolean {
   if (value.length < HEAD_BYTES || value.length % WORD_BYTES !== 0) return false;
   const block = arena.adopt(value);
@@ -314,8 +312,8 @@ function unpack(value: Uint8Array, arena: Arena, leaves: Leaf[]): boolean {
 }
 
 /**
- * Of all but the first word. It notices what a disk has damaged, and takes a quarter of the time of
- * the log's checksum.
+ * Checksums all but the first word of a chunk. It detects disk corruption, and is four times faster
+ * than the WAL's CRC-32C.
  */
 function checksumOf(piece: Uint8Array): number {
   const words = new Uint32Array(piece.buffer, piece.byteOffset, piece.length / WORD_BYTES);
@@ -327,7 +325,7 @@ function checksumOf(piece: Uint8Array): number {
   return sum >>> 0;
 }
 
-/** The whole copy, and then all pieces that there are. */
+/** Encodes the manifest: the complete checkpoint, followed by the IDs of all stored chunks. */
 function encodeMark({ revision, compacted, ids }: Copy, stored: ReadonlySet<number>): Uint8Array {
   const numbers = [revision, compacted + 1, ids.length, ...ids, ...stored];
   return Buffer.from(numbers.map(u64Key).join(''), 'latin1');
@@ -342,7 +340,7 @@ function readMark(rows: Pick<Rows, 'get'>): { readonly whole: Copy; readonly sto
   return { whole, stored: ids.slice(length) };
 }
 
-/** The mark of the former layout, and the pieces of the two copies that it names. */
+/** The rows of the obsolete layout: its manifest and the chunks of its two checkpoints. */
 function formerRows(rows: Pick<Rows, 'get'>): RowKey[] {
   const mark = Buffer.from(rows.get(FORMER_MARK_ROW, true) ?? EMPTY_BYTES).toString('latin1');
   const found: RowKey[] = mark === '' ? [] : [FORMER_MARK_ROW];

@@ -1,14 +1,11 @@
 /**
- * Up to a few dozen keys with their revisions, packed into bytes outside V8's heap (`arena.ts`).
- * There are very many keys, and as objects each would take twice the memory and be visited by every
- * garbage collection.
+ * A B+-tree leaf: up to 64 keys and their revisions, packed outside V8's heap (`arena.ts`). As
+ * objects, keys would take twice the memory and slow down every garbage collection.
  *
- * The bytes are records of a fixed size in the order of keys, a hint for each of them, and then, in
- * any order, the text of each key and its older revisions. Only of a long history the array is kept
- * as it is. The hints are what a search looks at: they lie side by side, where the texts of a few
- * keys would be as many places that the processor has to wait for.
- *
- * It knows nothing of the tree that it is a leaf of.
+ * The layout is fixed-size records in key order, then one hint per key, then the text area, which
+ * holds each key's bytes and older revisions in any order. Only long histories stay in arrays. A
+ * search compares the hints first: they are contiguous, whereas each key's bytes could cost a cache
+ * miss.
  */
 
 import { writeLatin1 } from '../base/bytes.ts';
@@ -16,34 +13,34 @@ import type { Key, LeaseId, Revision } from '../base/types.ts';
 import { Arena, type Block, NO_BLOCK, type Tenant } from './arena.ts';
 import type { KeyEntry } from './key-index.ts';
 
-/** Limit: keys of a leaf. */
+/** Limit: keys per leaf. */
 export const LEAF_KEYS_MAX = 64;
 
-/** Where the fields of a record lie, in bytes. */
+/** Byte offsets of the fields in a record. */
 const CREATE_REVISION = 0;
 const MOD_REVISION = 8;
 const VERSION = 16;
 const LEASE = 24;
 const MOD_SUB = 32;
-/** From the beginning of the text. */
+/** This field holds the key's offset from the start of the text area. */
 const KEY_START = 36;
 const KEY_LENGTH = 40;
-/** Numbers behind the text of the key; 0 also for a history that is kept as an array. */
+/** This field counts the history numbers after the key; 0 if the history is in an array. */
 const HISTORY_LENGTH = 44;
 const RECORD_BYTES = 48;
 const NUMBER_BYTES = 8;
-/** The characters of a key behind those that all keys of the leaf begin with. */
+/** A hint is the first bytes of a key after the leaf's common prefix. */
 const HINT_BYTES = 4;
-/** All that there is room for with each key, but for its text. */
+/** Fixed bytes per key, excluding the text area. */
 const KEY_BYTES = RECORD_BYTES + HINT_BYTES;
-/** Before the records of a packed leaf. */
+/** Numbers in the header that `pack` writes before the records. */
 const HEAD_NUMBERS = 5;
 
-/** Numbers from which on a history is kept as an array, which grows in place. */
+/** A history of at least this many numbers is kept in an array, which grows in place. */
 const LONG_HISTORY = 64;
-/** Characters from which on a native call is faster than a loop: a key may have a million. */
+/** Above this length a native call is faster than a loop. A key may have a million bytes. */
 const LONG_TEXT = 256;
-/** Records for which a leaf that has run out of room gets more. */
+/** Spare record slots that a leaf gets when it is reallocated. */
 const SPARE_RECORDS = 16;
 
 /** The entries `from <= at < to` of a leaf. */
@@ -57,23 +54,23 @@ export class Leaf implements Tenant {
   readonly leaf = true;
   readonly arena: Arena;
   next: Leaf | null = null;
-  /** For whoever copies leaves: false again when something has changed in it. */
+  /** Set when the leaf is checkpointed, and cleared when it changes. */
   isCopied = false;
   #length = 0;
-  /** Its piece of memory: places below are counted from where that begins. */
+  /** The leaf occupies `size` bytes of `block` from `begin`. Offsets below are into `block`. */
   block = NO_BLOCK;
   begin = 0;
   size = 0;
-  /** Where hints begin, behind the last record that there is room for. */
+  /** Offset of the hints, which follow the last record slot. */
   #hintStart = 0;
-  /** Of text and histories. */
+  /** Offset of the text area, which holds keys and short histories. */
   #textStart = 0;
   #textEnd = 0;
-  /** Bytes among them that no key has any more. */
+  /** Bytes in the text area that no key uses any more. */
   #unused = 0;
-  /** The long ones, by position; null when there is none. */
+  /** The histories kept in arrays, by position. Null until one is needed. */
   #longHistories: (number[] | null)[] | null = null;
-  /** How many characters all keys begin with, or fewer: where those of the hints are taken from. */
+  /** Length of a prefix shared by all keys, not always the longest. Hints start after it. */
   #common = 0;
 
   constructor(arena = new Arena()) {
@@ -84,7 +81,7 @@ export class Leaf implements Tenant {
     return this.#length;
   }
 
-  /** Valid until a key comes into the leaf or leaves it. */
+  /** Returns a view of an entry, valid until a key is inserted into or removed from the leaf. */
   entry(at: number): KeyEntry {
     return new Packed(this, at);
   }
@@ -96,7 +93,7 @@ export class Leaf implements Tenant {
     return this.block.bytes.toString('latin1', start, end) as Key;
   }
 
-  /** To be changed only by setting it, unless it is a long one. */
+  /** Returns a copy of a short history, but a long history's own array. */
   historyAt(at: number): number[] | null {
     const record = this.#recordAt(at);
     const length = this.block.view.getUint32(record + HISTORY_LENGTH, true);
@@ -141,7 +138,7 @@ export class Leaf implements Tenant {
     if (spared > 0) this.#giveUp(spared * NUMBER_BYTES);
   }
 
-  /** Adds a revision to the history, which mostly has room for it. */
+  /** Appends a revision to a key's history, usually in place. */
   archive(at: number, main: Revision, kind: number): void {
     this.isCopied = false;
     const length = this.historyLengthAt(at);
@@ -161,7 +158,7 @@ export class Leaf implements Tenant {
     view.setUint32(record + HISTORY_LENGTH, length + 2, true);
   }
 
-  /** Moves a key's text and history to the end, where there is room for a longer one. */
+  /** Moves a key and its history to the end of the text area, with space for `historyLength`. */
   #moveText(at: number, historyLength: number): void {
     const moved = this.#textBytes(at);
     const keyLength = this.block.view.getUint32(this.#recordAt(at) + KEY_LENGTH, true);
@@ -186,7 +183,7 @@ export class Leaf implements Tenant {
     return live;
   }
 
-  /** Of all keys together. */
+  /** Total length of all keys. */
   get keyLength(): number {
     let length = 0;
     for (let at = 0; at < this.#length; at++) {
@@ -212,12 +209,12 @@ export class Leaf implements Tenant {
       if (order < 0) low = middle + 1;
       else high = middle;
     }
-    // A key that begins otherwise has no place among the others.
+    // Hints are meaningless for a key without the common prefix: it sorts before or after all keys.
     const order = this.#compare(Math.min(low, this.#length - 1), key, this.#common);
     return order === 0 ? ~low : order < 0 ? ~this.#length : ~0;
   }
 
-  /** How the beginning of a key that is here compares to that of another. */
+  /** Compares the key at `at` with `key`, looking at no more than `lengthMax` bytes. */
   #compare(at: number, key: string, lengthMax: number): number {
     const { bytes, view } = this.block;
     const record = this.#recordAt(at);
@@ -236,7 +233,7 @@ export class Leaf implements Tenant {
     return order === 0 ? length - otherLength : order;
   }
 
-  /** Tells the hints of a key that came to either end. */
+  /** Sets the hint of a new key. Recomputes all hints if the key shortens the common prefix. */
   #hintAt(at: number, key: Key): void {
     if (this.#length === 1) this.#common = key.length;
     else if (at === 0 || at === this.#length - 1) {
@@ -323,7 +320,7 @@ export class Leaf implements Tenant {
     this.#giveUp(textBytes);
   }
 
-  /** Once it is most of them, the others move closer together. */
+  /** Frees bytes of the text area, and repacks the leaf once more than half of it is unused. */
   #giveUp(textBytes: number): void {
     this.#unused += textBytes;
     if (this.#unused * 2 <= this.#textEnd - this.#textStart) return;
@@ -331,8 +328,8 @@ export class Leaf implements Tenant {
   }
 
   /**
-   * Puts entries of leaves, also of this one, in the place of what it holds, with room for some
-   * more, and for `more` bytes of text and history.
+   * Reallocates the leaf with the entries of `parts`, which may refer to this leaf. Leaves space
+   * for some more records, and for `more` bytes of keys and history.
    */
   fill(parts: readonly Part[], more = 0): void {
     this.isCopied = false;
@@ -344,7 +341,7 @@ export class Leaf implements Tenant {
     }
     const room = Math.min(LEAF_KEYS_MAX, length + SPARE_RECORDS);
     const textRoom = Math.ceil((text / Math.max(1, length)) * room);
-    // Where a history has grown, others will.
+    // Add a quarter: if one history has grown, others probably will.
     const needed = more === 0 ? text : text + (text >>> 2) + more;
     const size = room * KEY_BYTES + Math.max(textRoom, needed);
     const block = this.arena.take(size);
@@ -378,14 +375,14 @@ export class Leaf implements Tenant {
     this.arena.tidy(size);
   }
 
-  /** Room in an empty leaf for as many keys as it may have, of the lengths of another one's. */
+  /** Allocates an empty leaf at full capacity, with as many key bytes as the given leaf has. */
   reserveFor({ keyLength }: Leaf): void {
     const size = LEAF_KEYS_MAX * KEY_BYTES + keyLength;
     const block = this.arena.take(size);
     this.#lieAt(block, block.end - size, size, LEAF_KEYS_MAX, 0);
   }
 
-  /** Lets go of what it lies in, for good. */
+  /** Frees the leaf's memory. The leaf must not be used afterwards. */
   release(): void {
     this.arena.give(this.block, this.size);
     this.#length = 0;
@@ -401,7 +398,7 @@ export class Leaf implements Tenant {
     this.arena.give(block, size);
   }
 
-  /** `room`: of how many keys. */
+  /** Points the leaf at an allocation with `room` record slots. */
   #lieAt(block: Block, begin: number, size: number, room: number, textBytes: number): void {
     this.block = block;
     this.begin = begin;
@@ -415,7 +412,7 @@ export class Leaf implements Tenant {
     return (this.#textStart - this.begin) / KEY_BYTES;
   }
 
-  /** Another leaf with the same entries, which changes by itself. */
+  /** Returns an independent copy in `arena`. */
   copy(arena: Arena): Leaf {
     const copy = new Leaf(arena);
     const { block, begin, size } = this;
@@ -425,12 +422,12 @@ export class Leaf implements Tenant {
     copy.#length = this.#length;
     copy.#common = this.#common;
     copy.#unused = this.#unused;
-    // These are changed in place.
+    // Long histories are mutated in place, so they cannot be shared.
     copy.#longHistories = this.#longHistories?.map((history) => history?.slice() ?? null) ?? null;
     return copy;
   }
 
-  /** What `pack` writes. */
+  /** The number of bytes that `pack` writes. */
   get packedBytes(): number {
     let numbers = HEAD_NUMBERS;
     for (const history of this.#longHistories ?? []) {
@@ -440,7 +437,7 @@ export class Leaf implements Tenant {
     return numbers * NUMBER_BYTES + this.#length * KEY_BYTES + text;
   }
 
-  /** Writes all that it holds, as `unpack` takes it. Returns where that ends. */
+  /** Serializes the leaf for `unpack`. Returns the end offset. */
   pack(target: Buffer, from: number): number {
     const length = this.#length;
     const textBytes = this.#textEnd - this.#textStart;
@@ -462,7 +459,7 @@ export class Leaf implements Tenant {
     return at;
   }
 
-  /** Of what `pack` has written: the leaf lies where that does. */
+  /** Deserializes the output of `pack`. The leaf uses the bytes in `block` without copying. */
   static unpack(
     block: Block,
     from: number,
@@ -498,7 +495,7 @@ export class Leaf implements Tenant {
     return this.begin + at * RECORD_BYTES;
   }
 
-  /** Of a key and the history behind it. */
+  /** Bytes of the text area reserved for a key and its history. */
   #textBytes(at: number): number {
     const record = this.#recordAt(at);
     const historyLength = this.block.view.getUint32(record + HISTORY_LENGTH, true);
@@ -507,7 +504,7 @@ export class Leaf implements Tenant {
   }
 }
 
-/** Numbers that a history of some has room for: it moves when their count has doubled. */
+/** Capacity of a history: its length rounded up to a power of two, so that it rarely moves. */
 function roomFor(historyLength: number): number {
   return historyLength <= 2 ? historyLength : 1 << (32 - Math.clz32(historyLength - 1));
 }
@@ -520,7 +517,7 @@ function hintOf(key: string, from: number): number {
   return hint;
 }
 
-/** An entry where it lies: what is assigned here is changed there. */
+/** A view of an entry in a leaf. Its setters write through to the leaf's bytes. */
 class Packed implements KeyEntry {
   readonly #leaf: Leaf;
   readonly #at: number;

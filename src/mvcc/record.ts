@@ -47,7 +47,7 @@ export function recordRowKey(main: Revision, sub: number): RowKey {
   ) as RowKey;
 }
 
-/** The same, with the mark of a deletion. */
+/** Like `recordRowKey`, with the tombstone suffix. */
 export function tombstoneRowKey(main: Revision, sub: number): RowKey {
   const high = Math.floor(main / 0x1_0000_0000);
   const low = main >>> 0;
@@ -88,7 +88,7 @@ export function parseRecordKey(key: RowKey): RecordKey {
   };
 }
 
-// The same of one of packed rows, part by part.
+// This and the next two functions parse one field of a packed row's key in place.
 
 export function mainRevisionAt({ bytes, bounds }: PackedRows, at: number): Revision {
   return u64At(bytes, bounds[2 * at] as number);
@@ -107,7 +107,7 @@ export function firstRowOf(main: Revision): RowKey {
   return rowKey(buckets.key, u64Key(main));
 }
 
-/** A compaction mark of bucket `meta`: a revision key with sub 0. */
+/** Encodes a compact revision for bucket `meta`: a revision key with sub revision 0. */
 export function encodeRevisionMark(main: Revision): Uint8Array {
   return Buffer.from(recordRowKey(main, 0).slice(1), 'latin1');
 }

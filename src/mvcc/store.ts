@@ -1,13 +1,13 @@
 /**
- * The multi-version store: every change of every key under its revision, and an index in memory
- * that knows which revisions a key has.
+ * The MVCC store: every change of every key under its revision, and an in-memory index of each
+ * key's revisions.
  *
- * Invariants: `revision` only grows, by one per write transaction that changed something; every
- * revision of the index has its row; nothing below `compactRevision` is ever answered. Writing is
- * synchronous and happens in one transaction at a time.
+ * Invariants: `revision` grows by one per write transaction that changes something; every revision
+ * in the index has its row; a new read below `compactRevision` fails. Only one write transaction is
+ * open at a time, and it never waits for I/O.
  *
- * It knows nothing of Raft, leases (beyond the id in a pair), permissions or watchers, and never
- * looks at time.
+ * The store is independent of Raft, permissions, watchers and time. Of a lease it knows only the
+ * ID.
  */
 
 import { assert } from '../base/assert.ts';
@@ -64,16 +64,16 @@ import { WriteTxn } from './write-txn.ts';
 export interface StoreOptions {
   /** etcd: --compaction-batch-limit. */
   readonly compactionBatchLimit?: number;
-  /** Lets other work run; awaited between the slices of long scans. */
+  /** Yields to the event loop. Awaited between the steps of long scans. */
   readonly breathe?: () => Promise<void>;
-  /** Of the rows, where whoever wrote them has built it on the way; null: it is built now. */
+  /** An index that was built while the rows were written. If absent, `open` builds one. */
   readonly index?: Index | null;
   readonly checkpointSizes?: CheckpointSizes | undefined;
-  /** The store whose place this one will take: hashes of the last compactions stay known. */
+  /** The store that this one replaces. Its compaction hashes are carried over. */
   readonly former?: KvStore | null;
 }
 
-/** What the rows say of the last compaction. */
+/** The compact revisions stored in bucket `meta`. */
 interface CompactionMarks {
   readonly finished: Revision;
   readonly scheduled: Revision;
@@ -105,7 +105,7 @@ export class KvStore {
     this.#breathe = options.breathe;
     this.#revision = index.revision;
     this.#compactRevision = Math.max(finished, scheduled);
-    // etcd: a store restored with a bumped revision may only have marks that reach so far.
+    // etcd: after a restore that bumps the revision, the compact revision may exceed all rows.
     this.#revision = Math.max(this.#revision, this.#compactRevision, FIRST_REVISION);
     this.#source = { tree: index.tree, newest: this.#revision, rows };
     this.#compactor = new Compactor(
@@ -125,7 +125,7 @@ export class KvStore {
     }
   }
 
-  /** An interrupted compaction waits for `runCompaction`. */
+  /** Opens the store. An interrupted compaction resumes at the next `runCompaction`. */
   static async open(rows: Rows, options: StoreOptions = {}): Promise<KvStore> {
     const {
       compactionBatchLimit = 1000,
@@ -160,7 +160,7 @@ export class KvStore {
     return this.#tree().weight;
   }
 
-  /** Keys in the index, deleted ones included as long as they have a history, and their length. */
+  /** The number and total length of indexed keys, including deleted keys not yet compacted. */
   get indexed(): { readonly keys: number; readonly keyLength: number } {
     return { keys: this.#tree().size, keyLength: this.#tree().keyLength };
   }
@@ -172,7 +172,7 @@ export class KvStore {
     return entry !== null && knows(entry, main, sub);
   }
 
-  /** Of the rows as they are, for another store; `null` while they are being changed. */
+  /** Copies the index for another store. Returns `null` during a write or a compaction. */
   copyIndex(): Index | null {
     if (this.#writing || this.#compactor.pending) return null;
     return copyIndex({ tree: this.#tree(), revision: this.#revision, rowsRead: 0, pieces: [] });
@@ -183,16 +183,16 @@ export class KvStore {
   }
 
   /**
-   * A long read at `revision`, 0 or below for the current one, finds what it needs until what is
-   * returned is called, also when that is compacted meanwhile.
+   * Pins `revision` (0 or below: the current one) for a long read. Its rows are kept until the
+   * returned function is called, even if it is compacted meanwhile.
    */
   hold(revision: Revision): () => void {
     return this.#compactor.hold(revision <= 0 ? this.#revision : revision);
   }
 
   /**
-   * The same as `range` in steps, as the store was at `current`. A read whose revision nobody holds
-   * is `compacted` when a compaction overtakes it.
+   * Like `range`, but in steps, with `current` as the store's revision. Unless the caller uses
+   * `hold`, the read fails with `compacted` if a compaction overtakes it.
    */
   *rangeSteps(
     options: ReadOptions,
@@ -211,7 +211,7 @@ export class KvStore {
     }
   }
 
-  /** The next piece of a plain range at a revision; filters, order and limit are left aside. */
+  /** Reads the next chunk of a range in key order, without filters, sorting or a count. */
   chunk(
     options: Pick<ReadOptions, 'key' | 'rangeEnd' | 'keysOnly' | 'revision'>,
     pairsMax: number,
@@ -229,8 +229,8 @@ export class KvStore {
   }
 
   /**
-   * What a reader at `revision`, which is held or not compacted, sees of a key, without value. The
-   * object may belong to the index and change with the next write: it is not to be kept.
+   * Returns a key's metadata at `revision`, which must be held or not compacted. Do not keep the
+   * result: it may be a view of the index, which the next write changes.
    */
   get(key: Key, revision: Revision = this.#revision): KeyState | null {
     const entry = this.#tree().get(key);
@@ -248,7 +248,7 @@ export class KvStore {
     return this.at(key, this.#revision);
   }
 
-  /** Visits what `get` tells of the keys of a range, in order, until `visit` returns false. */
+  /** Visits the metadata of each key in a range, in order, until `visit` returns false. */
   visitRange(
     key: Key,
     rangeEnd: Key,
@@ -269,12 +269,12 @@ export class KvStore {
     });
   }
 
-  /** What a reader at `revision` sees of a key; null when that is nothing, or compacted. */
+  /** Returns a key's pair at `revision`; null if it had none, or `revision` is compacted. */
   at(key: Key, revision: Revision): EncodedKeyValue | null {
     return revision < this.#compactRevision ? null : this.pair(key, revision);
   }
 
-  /** What `get` tells of a key, with its value. */
+  /** Like `get`, but returns the encoded pair, including the value. */
   pair(key: Key, revision: Revision): EncodedKeyValue | null {
     const entry = this.#tree().get(key);
     if (entry === null) return null;
@@ -299,7 +299,7 @@ export class KvStore {
     },
   };
 
-  /** Takes effect at once for readers. What it made unreachable is deleted by `runCompaction`. */
+  /** Compacts logically, which affects reads at once. `runCompaction` deletes the rows. */
   compact(revision: Revision): EtcdError | null {
     assert(!this.#writing, 'a compaction is a request of its own');
     if (revision <= this.#compactRevision) return errors.compacted;
@@ -311,14 +311,14 @@ export class KvStore {
     return null;
   }
 
-  /** Whether `checkpointRows` has some. */
+  /** Whether `checkpointRows` has rows to write. */
   get isCheckpointDue(): boolean {
     return this.#checkpoints.isDue(this.#standing());
   }
 
   /**
-   * A piece of a copy of the index, which makes the next start faster. To be written in one batch
-   * with all rows that are staged now, between two entries.
+   * Returns the next rows of the index checkpoint, which speeds up startup. Call it between two
+   * entries, and write the result in one batch with all staged rows.
    */
   checkpointRows(): readonly RowWrite[] {
     assert(!this.#writing, 'a transaction has not ended');
@@ -335,7 +335,7 @@ export class KvStore {
     return this.#compactor.pending;
   }
 
-  /** Deletes what compactions have made unreachable, until nothing of it is left. */
+  /** Runs the pending physical compactions until all have finished or `signal` aborts. */
   runCompaction(
     pause: () => Promise<void>,
     signal: AbortSignal,
@@ -344,7 +344,7 @@ export class KvStore {
     return this.#compactor.run({ pause, signal, ...(progress && { progress }) });
   }
 
-  /** Resolves when the newest compaction has been carried out physically; rejects when aborted. */
+  /** Resolves when the newest compaction has deleted its rows; rejects when aborted. */
   whenCompacted(signal: AbortSignal): Promise<void> {
     return this.#compactor.whenFinished(this.#compactRevision, signal);
   }
@@ -356,14 +356,14 @@ export class KvStore {
 
   /** etcd's HashKV at a revision, 0 for the current one. Rejects when aborted. */
   hashKv(revision: Revision, signal: AbortSignal | null = null): Promise<HashResult | EtcdError> {
-    // Deletions of a compaction in between would change what is hashed.
+    // A compaction must not delete rows while they are being hashed.
     return this.#exclusive.run(async () => {
       signal?.throwIfAborted();
       return this.#hashKv(revision, signal);
     });
   }
 
-  /** Resolves when every hash that was asked for before has come to its end. */
+  /** Resolves when all earlier `hashKv` calls have finished. */
   whenHashed(): Promise<void> {
     return this.#exclusive.run(async () => {});
   }
@@ -397,7 +397,7 @@ export class KvStore {
     if (hashRevision < 0) {
       return { hash: HASH_OF_NOTHING, hashRevision, compactRevision, currentRevision };
     }
-    // etcd: it is answered, also when the revision is compacted meanwhile.
+    // etcd: the hash succeeds even if its revision is compacted meanwhile.
     const letGo = this.#compactor.hold(hashRevision);
     try {
       const kept = await this.#keptAt(hashRevision, compactRevision);
@@ -415,9 +415,9 @@ export class KvStore {
     }
   }
 
-  /** Of the records up to a compaction, those that a reader sees; null: it sees nothing at all. */
+  /** The records up to `compactRevision` visible at `revision`; null if no key is visible. */
   async #keptAt(revision: Revision, compactRevision: Revision): Promise<KeptRecords | null> {
-    // Nobody asks for them.
+    // Without a compaction, the hasher never consults the set.
     if (compactRevision < 0) return null;
     const kept = new KeptRecords(this.#tree().size, compactRevision, (main, sub, key) =>
       this.#isVisibleAt(revision, main, sub, key),
@@ -451,7 +451,7 @@ export class KvStore {
 
   #pin(revision: Revision, current: Revision): Revision | EtcdError {
     if (revision > current) return errors.futureRev;
-    // The current one may be that of the beginning of a transaction, which is held.
+    // `current` may be a transaction's held start revision, readable until deletion begins.
     if (revision <= 0) return current < this.#compactor.begun ? errors.compacted : current;
     return revision < this.#compactRevision ? errors.compacted : revision;
   }

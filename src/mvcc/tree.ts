@@ -1,16 +1,15 @@
 /**
- * A B+-tree of keys and their revisions, in the order of the keys' bytes.
+ * A B+-tree of keys and their revisions, in byte order.
  *
- * A key weighs 1 while it has a value, else 0, and inner nodes keep the sum of each subtree: how
- * much lies in a range is known without walking it. Whoever changes that in an entry must say so
- * through `reweigh`.
+ * A live key has weight 1 and a deleted key 0. Inner nodes store the weight of each subtree, so a
+ * range is counted without a scan. A caller that deletes or revives an entry must call `reweigh`.
  *
  * Invariant: keys ascend strictly inside a node and across the chain of leaves; child i of an inner
  * node holds the keys k with `keys[i - 1] <= k < keys[i]`; all leaves have the same depth.
  *
- * Leaves that fill up at the right end of the tree are left full, since ascending insertion is
- * common; others split in halves. Entries lie where they are stored (`leaf.ts`), so what `get` and
- * `scan` hand out is valid until the next insertion or deletion. There is none during a scan.
+ * Appending to a full last leaf leaves it full, since ascending insertion is common; other leaves
+ * split in half. `get` and `scan` return views into leaves (`leaf.ts`), valid until the next
+ * insertion or deletion. Do not insert or delete during a scan.
  */
 
 import { assert } from '../base/assert.ts';
@@ -21,12 +20,12 @@ import { LEAF_KEYS_MAX, Leaf, type Part } from './leaf.ts';
 /** Limit: entries of a leaf and children of an inner node. */
 const NODE_MAX = LEAF_KEYS_MAX;
 const NODE_MIN = 20;
-/** Children of an inner node that is made at once: there is room for some more. */
+/** Children per inner node in a bulk-built tree, which leaves space for insertions. */
 const NODE_FILLED = 48;
 
 interface Inner {
   readonly leaf: false;
-  /** One fewer than children. */
+  /** Separator keys, one fewer than `children`. */
   keys: string[];
   children: Node[];
   weights: number[];
@@ -44,16 +43,16 @@ export class Tree {
   #size = 0;
   #keyLength = 0;
   #weight = 0;
-  /** What the insertion under way found to be present. */
+  /** The existing entry, if the current `insert` found its key in the tree. */
   #present: KeyEntry | null = null;
 
-  /** `first` stays the first leaf, whatever comes and goes. */
+  /** `first` remains the leftmost leaf through all splits and merges. */
   constructor(first = new Leaf()) {
     this.#root = first;
     first.arena.first = first;
   }
 
-  /** Of leaves in the order of their keys, none of them empty, in one arena. */
+  /** Builds a tree from non-empty leaves that are in key order and share an arena. */
   static of(leaves: readonly Leaf[]): Tree {
     const tree = new Tree(leaves[0]);
     let nodes: { readonly node: Node; readonly first: string; readonly weight: number }[] = [];
@@ -67,7 +66,7 @@ export class Tree {
     });
     while (nodes.length > 1) {
       const parents: typeof nodes = [];
-      // Even shares, so that none is too small.
+      // Distribute the children evenly, so that no parent is underfull.
       const count = Math.ceil(nodes.length / NODE_FILLED);
       for (let i = 0; i < count; i++) {
         const from = Math.floor((i * nodes.length) / count);
@@ -91,12 +90,12 @@ export class Tree {
     return this.#size;
   }
 
-  /** Of all keys together. */
+  /** Total length of all keys. */
   get keyLength(): number {
     return this.#keyLength;
   }
 
-  /** The weight of all keys. */
+  /** The number of live keys. */
   get weight(): number {
     return this.#weight;
   }
@@ -107,7 +106,7 @@ export class Tree {
     return at < 0 ? null : leaf.entry(at);
   }
 
-  /** An entry that is present already stays, and is returned. */
+  /** Inserts an entry and returns null. If the key exists, returns its entry unchanged. */
   insert(entry: KeyEntry): KeyEntry | null {
     const weight = weightOf(entry);
     this.#present = null;
@@ -145,7 +144,7 @@ export class Tree {
     return true;
   }
 
-  /** Tells that the weight of `key`, which must be present, has grown by `delta`. */
+  /** Adds `delta` to the weights on the path to `key`, which must be in the tree. */
   reweigh(key: string, delta: number): void {
     this.#weight += delta;
     let node = this.#root;
@@ -156,7 +155,7 @@ export class Tree {
     }
   }
 
-  /** Tells that the weights of the keys from `first` to `last` may have changed. */
+  /** Recomputes the weights after changes to the keys from `first` to `last`, inclusive. */
   reweighBetween(first: string, last: string): void {
     this.#weight = this.#recount(this.#root, first, last);
   }
@@ -188,7 +187,7 @@ export class Tree {
     }
   }
 
-  /** Another tree with the same entries, which changes by itself. */
+  /** Returns an independent copy. */
   copy(): Tree {
     const arena = new Arena();
     let first: Leaf | undefined;
@@ -367,7 +366,7 @@ function splitLeaf(leaf: Leaf, at: number, entry: KeyEntry): Split {
   return { key: right.keyAt(0), right };
 }
 
-/** Takes the upper part of an overfull node off; the key between the parts moves up. */
+/** Splits off the upper part of an overfull node. The separator moves up to the parent. */
 function splitInner(node: Inner, atEnd: boolean): Split {
   const { keys, children, weights } = node;
   const middle = atEnd ? children.length - 2 : children.length >>> 1;
