@@ -1,13 +1,12 @@
 /**
- * Users, roles and whether they count: etcd's auth store. Changes come from applied entries and are
- * the same on every member; each is an outcome, `null` or an error from the catalogue, and an error
- * has changed nothing.
+ * etcd's auth store: users, roles and whether auth is enabled. Changes come from applied entries
+ * and are the same on every member. Each returns `null`, or an `EtcdError` and changes nothing.
  *
- * Invariant: the auth revision grows by one with every change of users, roles and permissions and
- * with switching authentication off, so that who was known before has to say again who it is.
+ * Invariant: the auth revision grows by one with every change to users, roles or permissions, and
+ * when auth is disabled. Identities with an older revision must authenticate again.
  *
- * It knows no requests of the key-value store and no callers, and hashes no passwords but those of
- * entries that members before 3.5 have made.
+ * The store is independent of KV requests and connections. It hashes passwords only for entries
+ * proposed by members older than 3.5.
  */
 
 import { buckets, rowKey } from '../base/buckets.ts';
@@ -43,13 +42,13 @@ export interface AuthStoreOptions {
   readonly rows: Rows;
   readonly tokens: Pick<TokenProvider, 'assign' | 'invalidateUsers' | 'enable' | 'disable'>;
   /**
-   * Entries of members before 3.5 carry the password itself, and every member hashes it when it
-   * applies them.
+   * Entries from members older than 3.5 carry the plaintext password, which every member hashes
+   * during apply.
    */
   readonly passwords: Pick<Passwords, 'hashNow'>;
 }
 
-/** What happened, in etcd's words, for whoever writes a log. */
+/** A log message with etcd's text, for the caller to write. */
 export interface AuthNote {
   readonly level: 'info' | 'warn' | 'error';
   readonly msg: string;
@@ -63,13 +62,13 @@ export class AuthStore {
   readonly #rows: Rows;
   readonly #users: AuthTable<User>;
   readonly #roles: AuthTable<Role>;
-  /** By user; forgotten with every change. */
+  /** Cache of merged permissions by user, cleared on every change. */
   readonly #permissions = new Map<string, UserPermissions>();
   #notes: readonly AuthNote[] = NO_NOTES;
   #enabled: boolean;
   #revision: number;
 
-  /** Users and roles are loaded next. A database without auth revision gets the first one. */
+  /** The caller then loads `tables`. A backend without an auth revision gets revision 1. */
   constructor(options: AuthStoreOptions) {
     const { rows } = options;
     this.#options = options;
@@ -96,9 +95,9 @@ export class AuthStore {
   }
 
   /**
-   * Takes the place of another store. Tokens are the member's and stay valid where users are still
-   * the same; a user without the former password was changed, or is another one of that name. (etcd
-   * keeps them all.)
+   * Takes over from the store that this one replaces. Tokens belong to the member and stay valid,
+   * except for users who are gone or whose password hash differs, which means they were changed or
+   * recreated. etcd keeps all tokens.
    */
   succeed(former: AuthStore): void {
     const { tokens } = this.#options;
@@ -113,7 +112,7 @@ export class AuthStore {
     tokens.invalidateUsers(changed);
   }
 
-  /** As whom the member itself proposes. */
+  /** The identity for the member's own proposals. */
   get root(): Identity {
     return this.#enabled ? { user: ROOT, revision: this.#revision } : NOBODY;
   }
@@ -138,7 +137,7 @@ export class AuthStore {
     return this.#users.get(user)?.roles.includes(role) === true;
   }
 
-  /** `null`, or why not. */
+  /** Returns `null` if `who` may access the key or range, and otherwise the error. */
   check(who: Identity, access: Access, key: Key, rangeEnd: Key = EMPTY_KEY): EtcdError | null {
     if (!this.#enabled) return null;
     if (who.revision === 0) return errors.userEmpty;
@@ -150,7 +149,7 @@ export class AuthStore {
     return allowed ? null : errors.permissionDenied;
   }
 
-  /** etcd: administrators may go on with an old revision. */
+  /** etcd: the admin check accepts an outdated auth revision. */
   checkAdmin({ user: name }: Identity): EtcdError | null {
     if (!this.#enabled) return null;
     if (name === '') return errors.userEmpty;
@@ -159,7 +158,7 @@ export class AuthStore {
     return user.roles.includes(ROOT) ? null : errors.permissionDenied;
   }
 
-  /** Those since the last call; a change makes one or none. */
+  /** Returns and clears the pending log message. Each change produces at most one. */
   takeNotes(): readonly AuthNote[] {
     const notes = this.#notes;
     this.#notes = NO_NOTES;
@@ -190,7 +189,7 @@ export class AuthStore {
     return this.#changed();
   }
 
-  /** The password was checked by who proposed this. `index` becomes a part of a simple token. */
+  /** Issues a token; the proposer has checked the password. A simple token includes `index`. */
   authenticate({ name, simpleToken }: InternalAuthenticateRequest, index: Index) {
     if (!this.#enabled) return errors.authNotEnabled;
     const user = this.#users.get(name);
@@ -316,7 +315,7 @@ export class AuthStore {
     if (role === null) return errors.roleNotFound;
     this.#roles.put({ ...role, keyPermission: withPermission(role.keyPermission, perm) });
     this.#note('info', 'granted/updated a permission to a user', {
-      // etcd: the role, under this name.
+      // etcd: logs the role's name as `user-name`.
       'user-name': name,
       'permission-name': PERMISSION_NAMES[perm.permType] ?? '',
       key: text(perm.key),
@@ -361,7 +360,7 @@ export class AuthStore {
       const hash = this.#options.passwords.hashNow(password);
       return hash === null ? null : Buffer.from(hash);
     }
-    // etcd: Go's decoder passes over line ends.
+    // etcd: Go's base64 decoder ignores line breaks.
     const text = hashedPassword.replace(/[\r\n]/g, '');
     return BASE64.test(text) ? Buffer.from(text, 'base64') : null;
   }
@@ -383,8 +382,8 @@ export class AuthStore {
 }
 
 /**
- * etcd: only the first permission with the key is looked at, so that one with another range end
- * comes twice. Which is the first is left to a sort, and members must agree.
+ * etcd: compares only with the first permission for the key, so one with another range end can be
+ * added twice. The sort decides which is first, and all members must agree on it.
  */
 function withPermission(permissions: readonly Permission[], perm: Permission): Permission[] {
   const first = permissions.findIndex(({ key }) => key >= perm.key);
@@ -409,7 +408,7 @@ function without(user: User, role: string): User {
   return { ...user, roles: user.roles.filter((name) => name !== role) };
 }
 
-// etcd: ends here for good, as its database file takes no longer keys.
+// etcd: crashes permanently on a longer name, which exceeds bbolt's maximum key size.
 function isTooLong(name: string): boolean {
   return Buffer.byteLength(name) > limits.authNameBytesMax;
 }
