@@ -1,4 +1,4 @@
-/** Reads the intact rows of a damaged backend from its files, without LevelDB or any change. */
+/** Reads the intact rows of a damaged backend directly from its files, which it never modifies. */
 
 import { crc32c } from '../base/bytes.ts';
 import type { RowKey } from '../base/types.ts';
@@ -23,7 +23,7 @@ export interface Remnant {
   readonly pointer: Pointer | null;
 }
 
-/** The rows of one digest. */
+/** The surviving rows in the key range of one digest. */
 export interface Stretch extends KeyRange {
   readonly digest: Digest;
   readonly rows: readonly Remnant[];
@@ -31,12 +31,12 @@ export interface Stretch extends KeyRange {
   readonly isComplete: boolean;
 }
 
-/** Where the remains are: in files, or in the simulator's memory. */
+/** Access to the damaged data: files, or memory in the simulator. */
 interface Source {
   readonly digests: Digests | null;
-  /** The intact ones in a range of LevelDB keys, in order. */
+  /** Yields the intact records in a range of LevelDB keys, in order. */
   records(from: Buffer, to: Buffer): AsyncIterable<StoredRecord> | Iterable<StoredRecord>;
-  /** `null` if it is damaged. */
+  /** Reads a value from its value file; `null` if it is damaged. */
   value(pointer: Pointer): Promise<Buffer | null>;
 }
 
@@ -47,7 +47,7 @@ export class DamagedBackend {
     this.#source = source;
   }
 
-  /** `null` if the files that list its tables are lost, or it has an older format. */
+  /** Returns `null` if the files that list the tables are lost, or the format is older. */
   static async open(path: string): Promise<DamagedBackend | null> {
     try {
       const directory = generationPath(path, await readGeneration(path));
@@ -71,19 +71,19 @@ export class DamagedBackend {
     }
   }
 
-  /** Without them, nothing tells which rows are missing. */
+  /** Without digests, missing rows cannot be detected. */
   get hasDigests(): boolean {
     return this.#source.digests !== null;
   }
 
-  /** In order. Rows of bucket `key` may have been compacted, and others may be outdated. */
+  /** Yields intact rows in order. They may be outdated or, in bucket `key`, compacted. */
   async *rows({ from, to }: KeyRange): AsyncGenerator<Remnant> {
     for await (const [key, record] of this.#source.records(storedKey(from), storedKey(to))) {
       yield { key: key.slice(1) as RowKey, record, pointer: pointerOf(record) };
     }
   }
 
-  /** Those of whole buckets. None without digests. */
+  /** Yields the rows grouped by digest, if digests exist. `range` must span whole buckets. */
   async *stretches(range: KeyRange = ALL_ROWS): AsyncGenerator<Stretch> {
     const all = this.rows(range);
     try {
@@ -102,7 +102,7 @@ export class DamagedBackend {
     }
   }
 
-  /** `null` if it is damaged. */
+  /** Returns a row's value; `null` if it is damaged. */
   async valueOf({ record, pointer }: Remnant): Promise<Buffer | null> {
     return pointer === null ? payloadOf(record) : this.#source.value(pointer);
   }
@@ -120,7 +120,7 @@ async function* intactRecords(
     for (let at = 0; at < entries.length; at++) {
       const [stored, record] = [entries.keyAt(at), entries.valueAt(at)];
       const key = stored.toString('latin1');
-      // The key of a damaged deletion can upset the order.
+      // A deletion has no checksum, so a corrupt key in one can break the merge order.
       if (entries.isDeletedAt(at) || key <= last || !isIntact(crc32c(stored), record)) continue;
       last = key;
       yield [key, record];

@@ -1,15 +1,13 @@
 /**
- * Reads rows from LevelDB's table files, without LevelDB: its binding makes two buffers of each row
- * that it hands over, which takes ten times as long as to find the row. So whoever wants them all
- * comes here.
+ * Reads LevelDB's table files directly, for bulk reads. LevelDB's binding allocates two buffers per
+ * row, which takes ten times as long as finding the row.
  *
- * A table is a list of blocks, each a list of entries in order, and an index of these blocks
- * (LevelDB's doc/table_format.md). An entry is one version of a row, numbered in the order of
- * writing. Tables of one level follow each other; those of level 0, and the levels, lie above each
- * other, and the highest number counts.
+ * A table consists of blocks of sorted entries and an index of those blocks (LevelDB's
+ * doc/table_format.md). An entry is one version of a row, with a sequence number. Above level 0,
+ * the tables of a level do not overlap. Where tables do overlap, the highest sequence number wins.
  *
- * Safety: whoever calls sees to it that the files stay, and that all versions are in them. It knows
- * nothing of how that is done, nor of what rows mean.
+ * Safety: the caller must keep the files from being deleted, and supply any newer entries that are
+ * not in tables yet.
  */
 
 import { type FileHandle, open } from 'node:fs/promises';
@@ -26,20 +24,20 @@ export function tableName({ number }: TableFile): string {
   return `${number.padStart(6, '0')}.ldb`;
 }
 
-/** Tables whose keys ascend from one to the next. */
+/** A sorted run: non-overlapping tables in key order. */
 export type Run = readonly TableFile[];
 
-/** Its bounds are keys as LevelDB has them. */
+/** A range of LevelDB keys, `from <= key < to`. */
 export interface EntryRange {
   readonly from: Buffer;
   readonly to: Buffer;
-  /** Bytes that all its keys begin with; they are left out of the entries. */
+  /** Length of a prefix shared by all keys in the range, which is stripped from the entries. */
   readonly prefixBytes: number;
-  /** Entries are valid only until the next ones are asked for. */
+  /** If true, buffers are reused: entries are valid only until the next are requested. */
   readonly isTransient?: boolean;
 }
 
-/** LevelDB's property `leveldb.sstables`: a headline for each level, and a line for each table. */
+/** Parses the property `leveldb.sstables`: a heading per level, then a line per table. */
 export function runsOf(listing: string): readonly Run[] {
   const [, ...levels] = listing.split(/^--- level \d+ ---$/m);
   const [young = [], ...older] = levels.map((level) =>
@@ -65,7 +63,7 @@ export function newestEntries(
   return mergeNewest(logged === undefined ? sources : [...sources, logged]);
 }
 
-/** Each source is in order. */
+/** Merges sorted sources, keeping the newest version of each key. */
 export async function* mergeNewest(
   sources: readonly AsyncGenerator<Entries>[],
 ): AsyncGenerator<Entries> {
@@ -115,10 +113,10 @@ export async function verifyTable(
   await pace?.(file.bytes);
 }
 
-/** Entries of one run in a row that are handed on as they are; fewer are put together. */
+/** This many consecutive entries from one source are yielded without copying. */
 const LONG_STRETCH = 256;
 
-/** The head that goes on first; of several at the same row, the one with the newest version. */
+/** The cursor with the smallest key. Among equal keys, the newest version wins. */
 function firstOf(heads: readonly Head[], except: Head | null): Head | null {
   let first: Head | null = null;
   for (const head of heads) {
@@ -131,12 +129,12 @@ function firstOf(heads: readonly Head[], except: Head | null): Head | null {
   return first;
 }
 
-/** By the rows that they have come to. */
+/** Compares two cursors by their current keys. */
 function compare(a: Head, b: Head): number {
   return compareKeys(a.entries, a.at, b.entries, b.at);
 }
 
-/** Where the reading of a run has come to. */
+/** A cursor over one sorted source of the merge. */
 class Head {
   readonly #source: AsyncGenerator<Entries>;
   #isOver = false;
@@ -151,24 +149,24 @@ class Head {
     return this.entries.sequenceAt(this.at);
   }
 
-  /** What was at hand is used up, and more may come. */
+  /** Whether the buffered entries are used up and the source may have more. */
   get isPassed(): boolean {
     return this.at >= this.entries.length && !this.#isOver;
   }
 
-  /** The end of what is at hand and below the row that `other` has come to. */
+  /** The end of the buffered entries that sort before the current key of `other`. */
   endBelow(other: Head): number {
     const { length } = this.entries;
     const isBelow = (i: number): boolean =>
       compareKeys(this.entries, i, other.entries, other.at) < 0;
-    // Either all that is at hand, or not far.
+    // Usually all entries qualify or only a few: try the last, then search exponentially.
     if (isBelow(length - 1)) return length;
     let step = 1;
     while (this.at + step < length && isBelow(this.at + step)) step *= 2;
     return lowest(this.at + (step >>> 1), this.at + step, (i) => i >= length || !isBelow(i));
   }
 
-  /** Passes this row, and older versions of it. */
+  /** Advances this cursor, and all others that are at an older version of the same key. */
   passWith(heads: readonly Head[]): void {
     for (const head of heads) {
       if (head !== this && head.at < head.entries.length && compare(head, this) === 0) head.at++;
@@ -188,7 +186,7 @@ class Head {
   }
 }
 
-/** The newest versions within one run. */
+/** Yields the newest version of each key within one run. */
 async function* entriesOf(folder: string, run: Run, range: EntryRange): AsyncGenerator<Entries> {
   const decoder = new Decoder(range);
   for (let i = await firstTable(folder, run, range); i < run.length; i++) {
@@ -213,7 +211,7 @@ async function* entriesOf(folder: string, run: Run, range: EntryRange): AsyncGen
   if (decoder.entries.length > 0) yield decoder.take();
 }
 
-/** The first one that may have rows of the range. */
+/** Index of the first table in `run` that may have keys in `range`. */
 async function firstTable(folder: string, run: Run, range: EntryRange): Promise<number> {
   let [low, high] = [0, run.length - 1];
   while (low < high) {
@@ -226,7 +224,7 @@ async function firstTable(folder: string, run: Run, range: EntryRange): Promise<
   return low;
 }
 
-/** The first index from `low` on where `holds` is true, if it is so from there on. */
+/** Binary search: the first index in [`low`, `high`) where `holds` is true, or else `high`. */
 export function lowest(low: number, high: number, holds: (i: number) => boolean): number {
   let [from, to] = [low, high];
   while (from < to) {
@@ -237,7 +235,7 @@ export function lowest(low: number, high: number, holds: (i: number) => boolean)
   return from;
 }
 
-/** The blocks of a table. It has thousands and is often opened for one, so none gets an object. */
+/** A table's block index. It stays packed: there are thousands of blocks, and few are read. */
 export class BlockIndex {
   readonly #entries: Entries;
 
@@ -261,7 +259,7 @@ export class BlockIndex {
     return lowest(0, this.length, (at) => !this.isBelow(at, key));
   }
 
-  /** Where a block lies in the file, with its trailer. */
+  /** The byte range of a block in the file, including its trailer. */
   place(at: number): { readonly start: number; readonly end: number } {
     const { memory, bounds } = this.#entries;
     const numbers = new Varints(memory.bytes, bounds[2 * at + 1] as number);
@@ -270,22 +268,22 @@ export class BlockIndex {
   }
 }
 
-/** As it lies in the file. */
+/** A raw block, possibly compressed, with its trailer. */
 interface Block {
   readonly bytes: Buffer;
-  /** It is known that all its keys lie in the range. */
+  /** True if all its keys are known to be in the range, so they need no bounds check. */
   readonly isInside: boolean;
 }
 
 export const FOOTER_BYTES = 48;
 export const MAGIC = Buffer.from('57fb808b247547db', 'hex');
-/** After a block: how it is compressed, and a checksum. */
+/** Size of a block's trailer: compression type and checksum. */
 export const TRAILER_BYTES = 5;
-/** After a key: the kind and the number of its version. */
+/** Size of an internal key's suffix: entry type and sequence number. */
 const VERSION_BYTES = 8;
 const READ_BYTES = 256 * 1024;
 
-/** Where the index of filters starts, and that of blocks. `end` is the offset of the footer. */
+/** Returns the offsets of the metaindex (`start`) and index (`middle`). The footer is at `end`. */
 export function parseFooter(footer: Buffer, end: number): { start: number; middle: number } {
   const numbers = new Varints(footer, 0);
   const start = numbers.next();
@@ -349,11 +347,11 @@ export class Table {
     return this.#blocks.isBelow(this.#blocks.length - 1, range.from);
   }
 
-  /** The blocks that may have keys of the range, as many at once as one read brings. */
+  /** Yields the blocks that may have keys in `range`, in batches of one file read. */
   async *blocksFrom(range: EntryRange): AsyncGenerator<readonly Block[]> {
     const first = this.#blocks.countBelow(range.from);
     const last = this.#blocks.countBelow(range.to);
-    // One more, so that the reader meets a key beyond the range and stops.
+    // Include one more block, so that the decoder sees a key beyond the range and stops.
     const end = Math.min(last + 2, this.#blocks.length);
     let ahead = this.#read(first, end);
     for (let at = first; at < end; ) {
@@ -361,7 +359,7 @@ export class Table {
       const from = at;
       at += blocks.length;
       ahead = this.#read(at, end);
-      // Whoever waits for it hears of a failure; it may come before somebody does.
+      // Avoids an unhandled rejection if the read fails before it is awaited.
       ahead.catch(() => {});
       yield blocks.map((bytes, i) => ({ bytes, isInside: from + i > first && from + i < last }));
     }
@@ -424,7 +422,7 @@ function damaged(text: string): Error {
   return Object.assign(new Error(text), { code: 'LEVEL_CORRUPTION' });
 }
 
-/** Numbers of seven bits a byte, the lowest first. */
+/** Reads consecutive base-128 varints. */
 export class Varints {
   readonly #bytes: Buffer;
   at: number;
@@ -454,20 +452,20 @@ export class Varints {
   }
 }
 
-/** Entries handed out at once, so that what is done with them takes about a millisecond. */
+/** Limits on the entries per step, so that processing them takes about a millisecond. */
 const ENTRIES_PER_STEP = 2048;
 const BYTES_PER_STEP = 128 * 1024;
 const SPARE_BYTES = 8 * 1024;
 
 /**
- * Neighbouring entries one after the other in memory: key, value, key, value. To make an object of
- * each would take longer than all the rest.
+ * Consecutive entries packed into one buffer: key, value, key, value. Creating an object per entry
+ * would take longer than all the other work.
  */
 export class Entries {
   memory: Memory = NO_MEMORY;
-  /** Where each key and its value begin, by turns, and where the last value ends. */
+  /** Alternating start offsets of keys and values, then the end of the last value. */
   bounds: Uint32Array = NO_BOUNDS;
-  /** Their numbers; of a deletion it is `-1 - number`. */
+  /** Each entry's sequence number; `-1 - sequence` for a deletion. */
   versions: Float64Array = NO_VERSIONS;
   length = 0;
   deletions = 0;
@@ -506,7 +504,7 @@ export class Entries {
     return rows;
   }
 
-  /** The entries `from <= at < to`, where they lie. */
+  /** A view of the entries `from <= at < to`, without copying. */
   part(from: number, to: number): Entries {
     if (from === 0 && to === this.length) return this;
     const part = new Entries();
@@ -519,7 +517,7 @@ export class Entries {
     return part;
   }
 
-  /** Adds one of parts of a key and of a block. */
+  /** Appends an entry, copying its key from `key` and its value from `block`. */
   add(
     key: Memory,
     keyFrom: number,
@@ -545,7 +543,7 @@ export class Entries {
     this.length++;
   }
 
-  /** Copies entries `from <= at < to` of others behind its own. */
+  /** Appends copies of the entries `from <= at < to` of `others`. */
   append(others: Entries, from: number, to: number): void {
     const start = others.bounds[2 * from] as number;
     const end = others.bounds[2 * to] as number;
@@ -597,13 +595,13 @@ function compareKeys(a: Entries, i: number, b: Entries, j: number): number {
   return aTo - aFrom - (bTo - bFrom);
 }
 
-/** Below it a loop is faster than a call into the runtime. */
+/** Up to this size, a copy loop is faster than a call into the runtime. */
 const LOOP_BYTES_MAX = 256;
 const WORD_BYTES = 4;
 
 /**
- * Four bytes at a time: most pieces are short, and byte by byte they take three times as long.
- * Up to three bytes behind the last one are copied as well, so both sides must have them.
+ * Copies short ranges four bytes at a time, which is three times faster than bytewise. It may copy
+ * up to three extra bytes, so both buffers need that much padding.
  */
 function copy(source: Memory, from: number, to: number, target: Memory, at: number): void {
   if (to - from > LOOP_BYTES_MAX) {
@@ -616,7 +614,7 @@ function copy(source: Memory, from: number, to: number, target: Memory, at: numb
   }
 }
 
-/** The same bytes in two ways. */
+/** A `Buffer` and a `DataView` of the same bytes. */
 export interface Memory {
   readonly bytes: Buffer;
   readonly view: DataView;
@@ -626,21 +624,21 @@ export function memoryOf(bytes: Buffer): Memory {
   return { bytes, view: new DataView(bytes.buffer, bytes.byteOffset, bytes.length) };
 }
 
-/** Makes entries of a run's blocks, in their order: of a row, the newest version that is seen. */
+/** Decodes the blocks of a run, in order, keeping the newest version of each key. */
 export class Decoder {
   readonly #range: EntryRange | null;
   readonly #unpacker = new Unpacker();
   entries: Entries = new Entries();
-  /** The key that was read last, with its version; the next often begins in the same way. */
+  /** The last internal key read. The next key is prefix-compressed against it. */
   #key: Memory = memoryOf(Buffer.alloc(KEY_ROOM_BYTES));
-  /** Without its version. */
+  /** Length of that key without its 8-byte suffix. */
   #keyBytes = -1;
-  /** Of that row a version is among the entries. */
+  /** Whether a version of the current key was already added, so older ones are skipped. */
   #isTaken = false;
-  /** What comes now lies behind the range. */
+  /** Set once the decoder has passed the end of the range. */
   isOver = false;
 
-  /** `null`: all versions of all rows, as for the list of a table's blocks. */
+  /** A `null` range keeps every version of every key, as an index block requires. */
   constructor(range: EntryRange | null) {
     this.#range = range;
   }
@@ -736,7 +734,7 @@ function compareBytes(key: Uint8Array, keyBytes: number, bound: Buffer): number 
   return keyBytes - bound.length;
 }
 
-/** Blocks as they were before they were compressed, in the same memory each time. */
+/** Verifies and decompresses blocks. Each result is valid until the next call. */
 class Unpacker {
   #room: Memory = memoryOf(Buffer.allocUnsafeSlow(UNPACKED_BYTES));
 
@@ -763,13 +761,13 @@ class Unpacker {
 
 const UNPACKED_BYTES = 8 * 1024;
 
-/** LevelDB stores no plain checksum, since one of bytes that hold their own is worth little. */
+/** LevelDB's masked CRC-32C. It is masked because a CRC over data with embedded CRCs is weak. */
 export function maskedSum(bytes: Buffer, start: number, end: number): number {
   const sum = crc32c(bytes, 0, start, end);
   return (((sum >>> 15) | (sum << 17)) + 0xa282_ead8) >>> 0;
 }
 
-/** Snappy: pieces that are there, and references to what came before. */
+/** Decompresses Snappy data, a sequence of literals and back-references. */
 function unsnap(packed: Memory, start: number, end: number, out: Memory, length: number): void {
   const [source, target] = [packed.bytes, out.bytes];
   let at = start;
@@ -805,14 +803,14 @@ function unsnap(packed: Memory, start: number, end: number, out: Memory, length:
       throw damaged('invalid compressed block');
     const next = filled + bytes;
     if (back >= WORD_BYTES) copyBack(out.view, filled - back, filled, next);
-    // What is copied is what this copy writes.
+    // Source and target overlap within a word, so copy bytewise.
     else for (; filled < next; filled++) target[filled] = target[filled - back] as number;
     filled = next;
   }
   if (filled !== length) throw damaged('wrong block length');
 }
 
-/** A word is whole before it is read, if that is at least a word behind. */
+/** Copies a back-reference by words. `from` must be at least a word before `at`. */
 function copyBack(memory: DataView, from: number, at: number, end: number): void {
   for (let i = from, j = at; j < end; i += WORD_BYTES, j += WORD_BYTES) {
     memory.setInt32(j, memory.getInt32(i, true), true);

@@ -26,7 +26,7 @@ import {
 import { SequentialReader } from './value-reader.ts';
 
 export const ALL_ROWS: KeyRange = { from: '', to: '\xff\xff\xff' };
-/** Of the large values that are handed out together. */
+/** Target size of the large values that are read per step. */
 const BYTES_PER_STEP = 128 * 1024;
 const CHECKSUM_BYTES = 4;
 const MISMATCH = 'a record does not match its checksum';
@@ -75,7 +75,7 @@ export class View {
     return new View(level.path, { ...pinned, release }, digests.copy());
   }
 
-  /** It pins nothing itself. */
+  /** Reads the files of a view that is open elsewhere, without pinning them again. */
   static of({ path, runs, batches, digests }: ViewFiles): View {
     const buffers = batches.map((one) => Buffer.from(one.buffer, one.byteOffset, one.length));
     const pinned = { runs, batches: buffers, release: async (): Promise<void> => {} };
@@ -126,7 +126,7 @@ export class View {
         found.push(row);
         bytes += row.key.length + row.value.length;
         if (found.length < limit && bytes < bytesMax) continue;
-        // The walk stops before it has compared the digest of the last rows.
+        // Stopping the walk early skips the last digest check, so verify the returned range here.
         for await (const _ of this.#chunks({ from: range.from, to: `${row.key}\0` }));
         return found;
       }
