@@ -46,7 +46,7 @@ export class BackupDirectory {
       await rename(path + PART, path);
       await this.#sync();
     } catch (error) {
-      // The first error is the cause.
+      // Ignore cleanup errors, which would hide the cause.
       await Promise.allSettled([rm(path + PART), rm(path)]);
       throw error;
     }

@@ -30,7 +30,7 @@ export async function writeBackup(
     let written = 0;
     let syncedAt = 0;
     for await (const chunk of image.read()) {
-      // Repeatedly, since the member and others write there too.
+      // Check after every sync, since the member and others also use this file system.
       if (isShared && written === syncedAt) await checkSpace(path, image.bytes - written);
       hash.update(chunk);
       await file.writeFile(chunk);
@@ -63,7 +63,7 @@ async function checkSpace(path: string, neededBytes: number): Promise<void> {
   );
 }
 
-/** Rejects unless the file is `bytes` of a database that can be restored, and then its `digest`. */
+/** Rejects unless the file is a restorable database of size `bytes`, followed by `digest`. */
 export async function verifyBackup(
   path: string,
   { bytes, digest }: { readonly bytes: number; readonly digest: Buffer },
@@ -100,7 +100,7 @@ export async function verifyBackup(
   }
 }
 
-/** For a backup that an earlier run has written: against the SHA-256 at its end. */
+/** Verifies an existing backup against the SHA-256 at its end. */
 export async function isIntactBackup(path: string, pace: Pace): Promise<boolean> {
   const digest = Buffer.alloc(SHA_256_BYTES);
   try {

@@ -64,7 +64,7 @@ async function inProcess(job: Job, signal: AbortSignal): Promise<boolean> {
       child.on('close', (code, signalName) =>
         reject(new Error(`the backup process exited without a result: ${signalName ?? code}`)),
       );
-      // Without a process there is an `error` event.
+      // If the spawn failed, an `error` event follows.
       if (child.pid === undefined) return;
       lowerPriority(child.pid);
       child.unref();
@@ -79,13 +79,13 @@ async function inProcess(job: Job, signal: AbortSignal): Promise<boolean> {
   }
 }
 
-/** At once, because on Linux only the threads that start afterwards inherit it. */
+/** Call right after the fork: on Linux, only threads started later inherit the priority. */
 function lowerPriority(pid: number): void {
   try {
     // Not the lowest, with which a backup would hardly advance on a busy machine.
     setPriority(pid, constants.priority.PRIORITY_BELOW_NORMAL);
   } catch {
-    // The member's own is lower already, or a sandbox forbids it. The backup is as good.
+    // The member's priority is already lower, or a sandbox forbids it. The backup still works.
   }
 }
 
@@ -114,7 +114,7 @@ async function writeAndVerify(
   await verifyBackup(path, { bytes: image.bytes, digest }, pace);
 }
 
-/** In real time, because an embedded member's clock may stand still. */
+/** Throttles the backup in real time, because an embedded member's clock may be frozen. */
 function pacer(signal: AbortSignal): Pace {
   let restedMs = memberClock.monotonic();
   return async () => {

@@ -1,6 +1,6 @@
 /**
- * What a member looks after in the background, from tick to tick: the cluster's version, a
- * downgrade, whether all members hold the same, and file descriptors.
+ * A member's periodic background checks: the cluster version, downgrades, corruption across
+ * members, and file descriptors.
  */
 
 import type { Boundary } from '../base/boundary.ts';
@@ -32,10 +32,10 @@ export interface MonitorsDeps {
 }
 
 export interface Monitors {
-  /** Before the member serves anybody. Rejects with `BootstrapError` when it must not. */
+  /** Runs the startup checks. Rejects with `BootstrapError` if the member must not serve. */
   begin(isRestarted: boolean): Promise<void>;
   readonly upkeep: Upkeep;
-  /** Nothing is under way afterwards that needs the member's data. */
+  /** Stops the checks, and waits until none is using the member's data. */
   close(): Promise<void>;
 }
 
@@ -117,7 +117,7 @@ function corruptionCheck(
     readBarrier: () => replica.readBarrier(),
     raise(id) {
       const alarm = { action: AlarmAction.ACTIVATE, memberId: id, alarm: AlarmType.CORRUPT };
-      // etcd: the next comparison finds the same.
+      // etcd: a failed proposal is ignored, since the next check raises the alarm again.
       boundary.run('corruption alarm', () =>
         replica.propose('alarm', alarm).catch(expectEtcdError),
       );
