@@ -1,7 +1,6 @@
 /**
- * A file as a bbolt reader wants it: in blocks, of which the last ones are kept. Pages of a new
- * database mostly lie in the order in which they are read; those of one that has been compacted for
- * years lie anywhere.
+ * Reads a bbolt file through an LRU cache of blocks. The pages of a new database are mostly in
+ * reading order, but years of compactions scatter them.
  */
 
 import { limits } from '../base/limits.ts';
@@ -19,13 +18,13 @@ export async function openBboltFile(file: Pick<DiskFile, 'size' | 'read'>): Prom
 
 function inBlocks(file: Pick<DiskFile, 'read'>): BboltSource {
   const { stateBlockBytes: blockBytes, stateBlocksKept } = limits;
-  /** By number; what was used last comes last. */
+  /** Blocks by number, least recently used first. */
   const kept = new Map<number, Uint8Array>();
   return {
     async read(offset, length) {
       const number = Math.floor(offset / blockBytes);
       const start = offset - number * blockBytes;
-      // Values that are long, or cross a border.
+      // Reads that cross a block boundary bypass the cache.
       if (start + length > blockBytes) return file.read(offset, length);
       const block = kept.get(number) ?? (await file.read(number * blockBytes, blockBytes));
       kept.delete(number);
