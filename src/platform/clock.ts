@@ -1,8 +1,8 @@
 /**
  * The real clock. The only place that reads time or sets timers for the member's core.
  *
- * After a long turn or a sleep the event loop runs timers first and reads its sockets then. Whoever
- * is called by this clock judges others by their silence, so it is called after that reading.
+ * After a pause, the event loop runs timers before it polls sockets. Timer callbacks treat silence
+ * as failure, so this clock defers them until pending input has been read.
  */
 
 import timers from 'node:timers';
@@ -57,7 +57,7 @@ export const systemClock: Clock = {
   },
 };
 
-/** For members, which live as long as somebody can reach them: their listeners keep Node alive. */
+/** A clock with unref'd timers, so that only a member's listeners keep Node alive. */
 export const memberClock: Clock = { ...systemClock, every: (ms, fn) => every(ms, fn, false) };
 
 /** Calls `fn` once after `ms`, unless it is stopped first. */
@@ -69,7 +69,7 @@ export function after(clock: Pick<Clock, 'every'>, ms: number, fn: () => void): 
   return stop;
 }
 
-/** Keeps Node alive until `work` has settled, where nothing else may. */
+/** Keeps Node alive until `work` has settled. */
 export async function awake<T>(work: Promise<T>): Promise<T> {
   const stop = systemClock.every(LONG_MS, () => undefined);
   try {
@@ -81,15 +81,15 @@ export async function awake<T>(work: Promise<T>): Promise<T> {
 
 const LONG_MS = 1_000_000_000;
 
-/** Long work that waits for its next turn, in the order of asking. */
+/** FIFO queue of long-running tasks that wait to resume. */
 const breathless: (() => void)[] = [];
 let isBreathDue = false;
 let breathsBeganMs = Number.NEGATIVE_INFINITY;
 
 /**
- * Awaited between the steps of long reads, scans, hashes: goes on at once while all such work has
- * used less than its share of this turn of the event loop. Otherwise sockets and timers come first,
- * and then whoever has waited longest.
+ * Await this between the steps of long reads, scans and hashes. It resolves immediately while their
+ * shared time budget for this event loop iteration lasts. Otherwise it yields to sockets and
+ * timers, and tasks resume in FIFO order.
  */
 export function breathe(): Promise<void> {
   if (monotonicMs() - breathsBeganMs < limits.longWorkMsPerTurn) return Promise.resolve();
@@ -99,7 +99,7 @@ export function breathe(): Promise<void> {
   });
 }
 
-/** Takes all steps, and lets others go on between them. */
+/** Runs `steps` to completion, awaiting `pause` before each step. */
 export async function inTurns<T>(steps: Steps<T>, pause = breathe): Promise<T> {
   for (;;) {
     await pause();
@@ -120,7 +120,7 @@ function breatheNextTurn(): void {
 
 function letBreathe(): void {
   breathless.shift()?.();
-  // After the step that is taken now, and all that settles with it: the answer may be made there.
+  // Wait for this step and its microtasks, which may build the response and so use up time.
   afterPromises(letNextBreathe);
 }
 
@@ -130,5 +130,5 @@ function letNextBreathe(): void {
   else breatheNextTurn();
 }
 
-/** Shared by all connections, of clients and of members. */
+/** The fair queue for parse time, shared by all client and peer connections. */
 export const receiving = new Receiving(systemClock);

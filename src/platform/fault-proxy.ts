@@ -27,7 +27,7 @@ const isBlackHole = ({ kind }: Rule): boolean => kind === 'black hole';
 const QUEUED_BYTES_MAX = 4 * 1024 * 1024;
 const QUEUED_CHUNKS_MAX = 4096;
 
-/** It does not keep the process alive. */
+/** The proxy's sockets do not keep the process alive. */
 export class FaultProxy {
   readonly #clock: Clock;
   readonly #host: string;

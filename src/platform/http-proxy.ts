@@ -13,11 +13,11 @@ export interface Address {
 
 export interface HttpProxy extends Address {
   readonly scheme: string;
-  /** Its credentials, if it has any. */
+  /** The `Proxy-Authorization` header, if the proxy URL has credentials. */
   readonly headers: Readonly<Record<string, string>>;
 }
 
-/** What members follow. Only the server program sets it: an embedded member connects directly. */
+/** Members' proxy variables. Only the server program sets them; embedded members use no proxy. */
 export const memberProxies: { env: ProxyEnv } = { env: {} };
 
 /** Null for a direct connection. As in Go, a variable that is not a URL counts as unset. */

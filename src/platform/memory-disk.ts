@@ -1,10 +1,10 @@
 /**
- * A disk in memory, for embedded members without a data directory, tests and simulation. Same
- * contract as the real one, and a crash on demand: what was synced survives, every 4 KiB block and
- * every directory that was changed since survives or not as the caller decides.
+ * An in-memory `Disk` for embedded members without a data directory, tests and simulation. It can
+ * simulate a power loss: synced data survives, and the caller decides for each unsynced 4 KiB block
+ * and each unsynced directory.
  *
- * A file keeps the former content of its unsynced blocks until the next sync, so the price of being
- * able to crash is small enough to pay always.
+ * A file keeps the previous content of its unsynced blocks only until the next sync, which is cheap
+ * enough to be always on.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -20,12 +20,12 @@ type Unsynced =
 
 type DiskOperation = 'write' | 'sync' | 'read' | 'allocate' | 'truncate' | 'directory';
 
-/** Called before an operation takes effect; what it throws is what the operation fails with. */
+/** Called before each operation. Throw to make the operation fail with that error. */
 type DiskFault = (operation: DiskOperation, path: string) => void;
 
 type Node = FileNode | DirNode;
 
-/** The copy of a node, the same one each time. */
+/** Copies a node. It is memoized, so shared nodes stay shared. */
 type CopyOf = (node: Node) => Node;
 
 class DirNode {
@@ -47,13 +47,13 @@ class DirNode {
 
 class FileNode {
   readonly kind = 'file';
-  /** What was written; behind it, up to `size`, are zeros. */
+  /** The written bytes. Beyond this buffer, the file reads as zeros up to `size`. */
   bytes: Buffer = Buffer.alloc(0);
   size = 0;
   durableSize = 0;
-  /** Durable content of every block that was changed since. */
+  /** The durable content of each block that has changed since its last sync. */
   readonly undo: Map<number, Buffer> = new Map();
-  /** Changed blocks that a failed sync has tried: no later one does, unless they change again. */
+  /** Dirty blocks of a failed sync. As on Linux, later syncs skip them unless rewritten. */
   readonly #forgotten = new Set<number>();
 
   copy(): FileNode {
@@ -66,7 +66,7 @@ class FileNode {
     return copy;
   }
 
-  /** Notes what the blocks of [start, end) hold before they change. */
+  /** Saves the blocks of [start, end) in `undo` before they change. */
   remember(start: number, end: number): void {
     for (let b = Math.floor(start / BLOCK_BYTES); b * BLOCK_BYTES < end; b++) {
       this.#forgotten.delete(b);
@@ -137,8 +137,8 @@ class FileNode {
 
 export interface MemoryFile extends DiskFile {
   /**
-   * Does what a sync does that fails: what it should have written can be read and survives a crash
-   * or not, whatever is synced afterwards.
+   * Simulates a failed fsync: the dirty blocks stay readable, but later syncs do not make them
+   * durable, so a crash may still lose them.
    */
   failSync(): void;
 }
@@ -146,7 +146,7 @@ export interface MemoryFile extends DiskFile {
 export class MemoryDisk implements Disk {
   readonly #root: DirNode;
   #fault: DiskFault | null = null;
-  /** Handles of an earlier life are dead. */
+  /** Incremented by `crash` and `abandon`, which invalidates all open handles. */
   #life = 0;
 
   constructor(root = new DirNode()) {
@@ -174,13 +174,13 @@ export class MemoryDisk implements Disk {
     this.#fault = fault;
   }
 
-  /** Loses power: `survives` is asked once for everything that was not synced. */
+  /** Simulates a power loss. `survives` decides for each unsynced block and directory. */
   crash(survives: (what: Unsynced) => boolean): void {
     this.#life++;
     crashDir(this.#root, '', survives);
   }
 
-  /** Its process ends: open handles are dead, what was written stays, synced or not. */
+  /** Simulates a process exit: open handles become invalid, but unsynced writes remain. */
   abandon(): void {
     this.#life++;
   }

@@ -1,7 +1,7 @@
 /**
- * Virtual time, for the simulation and for embedded members whose time a test holds: one queue of
- * events, ordered by time and then by the order of asking. Between two events everything that they
- * have made runnable runs to its end.
+ * Virtual time, for the simulator and for embedded members with a test-controlled clock. Events are
+ * ordered by time, then by when they were scheduled. All work that one event makes runnable
+ * finishes before the next event.
  */
 
 import { Heap } from '../base/heap.ts';
@@ -12,7 +12,7 @@ interface Due {
   readonly run: () => void;
 }
 
-/** Events in a row at one moment. */
+/** Limit: consecutive events at the same time, beyond which an endless loop is assumed. */
 const STILL_MAX = 100_000;
 
 export class Timeline {
@@ -23,7 +23,7 @@ export class Timeline {
   #step = 0;
   #still = 0;
 
-  /** `settled` resolves when nothing moves any more; by default, when no promise has work left. */
+  /** `settled` resolves once an event's work is done; by default, after pending microtasks. */
   constructor(settled: () => Promise<void> = nextTurn) {
     this.#settled = settled;
   }
@@ -58,8 +58,8 @@ export class Timeline {
   }
 
   /**
-   * Runs events until `isOver`, or until none is left before `untilMs`. With `leapMs`, what falls
-   * due within so long runs together, at its end: as after a short sleep, and far cheaper.
+   * Runs events until `isOver`, or until none is due by `untilMs`. With `leapMs`, the events within
+   * that interval run together at its end, as after a short pause, which is far cheaper.
    */
   async run(untilMs: number, isOver: () => boolean, leapMs = 0): Promise<void> {
     while (!isOver() && this.runNext(untilMs, leapMs)) await this.#settled();
