@@ -23,7 +23,7 @@ import {
 } from './call.ts';
 import type { Context } from './context.ts';
 
-/** From basic auth or, without that header, from the common name of the client certificate. */
+/** Identifies the user by basic auth or, without that header, by the certificate's common name. */
 async function userOf(accounts: Accounts, call: Call): Promise<User | null> {
   if (!call.request.headers.authorization) return accounts.findUser(call.client.commonName);
   const given = basicCredentials(call);
