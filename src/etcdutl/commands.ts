@@ -100,7 +100,7 @@ const walDirFlag: Flag = {
   isDirectory: true,
 };
 
-/** Tells a check that could not be made from one that found damage, which exits with 1. */
+/** Exit code for a check that could not be completed. Finding damage exits with 1. */
 const NOT_CHECKED = 2;
 const VERDICTS = { ok: 'ok', damaged: 'FAILED', unchecked: 'NOT CHECKED' } as const;
 
@@ -130,7 +130,7 @@ const verifyCommand: Command = {
   },
 };
 
-/** The snapshot was written, but lacks something. */
+/** Exit code for a salvage that wrote its snapshot, but with lost or uncertain data. */
 const INCOMPLETE = 3;
 
 const salvageCommand: Command = {

@@ -1,4 +1,4 @@
-/** Whether the backend and the WAL of a stopped member belong together, as a start would decide. */
+/** Checks that the backend and the WAL of a stopped member match, by the rules of startup. */
 
 import type { Disk } from '../base/ports.ts';
 import type { Index } from '../base/types.ts';

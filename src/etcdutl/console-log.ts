@@ -4,7 +4,7 @@ import type { Call } from '../commands/command.ts';
 import { createLog } from '../log/lines.ts';
 import type { Log } from '../log/log.ts';
 
-/** etcd's tools log for a reader, with times to the second. */
+/** etcd's tools log in console format, with timestamps in whole seconds. */
 export function consoleLog({ err }: Call): Log {
   return createLog({
     level: 'info',

@@ -1,4 +1,4 @@
-/** `defrag`: gives the space of deleted rows in a stopped member's folder back to the disk. */
+/** `defrag`: frees the disk space of deleted rows in a stopped member's data directory. */
 
 import { statOf } from '../commands/files.ts';
 import { goDuration } from '../go-forms/duration.ts';

@@ -1,7 +1,7 @@
 /**
- * The rows of a bbolt file, for those who read rows: a store can be opened over them. They cannot
- * be changed. A scan that goes on where the one before ended reads on; any other begins anew at the
- * start of its bucket, so this is for walks from the front, a few of them.
+ * A read-only `Rows` over a bbolt file, so that a store can be opened on it. A scan that continues
+ * the previous one reuses its cursor. Any other restarts at the beginning of its bucket, so this
+ * suits only a few sequential passes.
  */
 
 import { assert } from '../base/assert.ts';
@@ -12,7 +12,7 @@ import type { Row, RowRange, Rows } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 import type { BboltBucket, BboltReader } from '../bbolt/reader.ts';
 
-/** Rows of the buckets named here are found by key as well, so these are the small ones. */
+/** The buckets in `small` are loaded into memory. `get` finds only their rows. */
 export async function openFileRows(
   reader: BboltReader,
   small: readonly Bucket[],
@@ -121,6 +121,6 @@ interface Cursor {
   readonly leaves: AsyncGenerator<PackedRows>;
   leaf: readonly Row[];
   at: number;
-  /** Where a scan begins that reads on. */
+  /** A scan that starts at this key can reuse the cursor. */
   next: RowKey | null;
 }

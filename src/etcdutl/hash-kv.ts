@@ -1,4 +1,4 @@
-/** What `hashkv` tells: the hash of the history in a snapshot or a data folder, as a member's. */
+/** `hashkv`: computes a member's HashKV from a snapshot file or a data directory. */
 
 import { buckets } from '../base/buckets.ts';
 import { EtcdError } from '../base/errors.ts';
@@ -13,7 +13,7 @@ import { openSnapshot, withFile } from './snapshot-file.ts';
 export interface Hashing {
   readonly revision: number;
   readonly advance: (bytes: number) => void;
-  /** Lets other work run. */
+  /** Yields to the event loop. */
   readonly breathe: () => Promise<void>;
 }
 
@@ -31,7 +31,7 @@ export function hashOfDatabase(source: ReadOnly, hashing: Hashing): Promise<Hash
 async function hashOf(rows: Rows, { revision, breathe }: Hashing): Promise<HashResult> {
   const store = await KvStore.open(rows, { breathe });
   const result = await store.hashKv(revision);
-  // etcd: the store's own words, without the server's name before them.
+  // etcd: prints the store's error without the server's prefix.
   if (result instanceof EtcdError) throw new Error(result.message.replace('etcdserver: ', ''));
   return result;
 }

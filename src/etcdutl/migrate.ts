@@ -1,7 +1,6 @@
 /**
- * `migrate`: etcd's tool takes a data folder to the schema of another release. Folders here have
- * one schema, and a server of another release cannot read them, so only what is asked for already
- * can be had.
+ * `migrate`: etcd's tool converts a data directory to another release's schema. Ours have a single
+ * schema, which etcd cannot read, so this succeeds only if the target is the current version.
  */
 
 import { metaRows } from '../base/buckets.ts';

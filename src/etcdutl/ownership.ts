@@ -26,7 +26,7 @@ export async function keepingOwner(
   const ofRoot = () =>
     [...roots.flatMap((root) => filesIn(root)), ...segments()].filter((file) => file.uid === 0);
   const before = new Set(ofRoot().map(({ id }) => id));
-  // A signal takes effect once the files have their owner.
+  // Defer signals until the ownership has been restored.
   await interruptible(() =>
     change().finally(() => {
       for (const { path, id } of ofRoot()) if (!before.has(id)) lchownSync(path, uid, gid);
@@ -34,7 +34,7 @@ export async function keepingOwner(
   );
 }
 
-/** Follows no link below `directory`. An ID stays the same when its file is renamed. */
+/** Lists files recursively, without following links. An `id` survives a rename. */
 function filesIn(directory: string, names = /./): { path: string; id: string; uid: number }[] {
   return namesIn(directory).flatMap((name) => {
     const path = join(directory, name);

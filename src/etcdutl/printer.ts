@@ -12,7 +12,7 @@ export interface Printed {
 
 export type Print = (result: Printed) => void;
 
-/** etcd: an unknown form is noticed before there is anything to print. */
+/** etcd: an unknown format is rejected before the command does its work. */
 export function printerOf({ flag, out }: Call): Print {
   switch (flag('write-out')) {
     case 'simple':

@@ -28,8 +28,8 @@ export interface ReadOnly {
 }
 
 /**
- * Keeps a member from starting while `read` runs. That takes write access to its lock file. Without
- * it, a running member shows by the files that it changes, and the result is rejected.
+ * Keeps a member from starting while `read` runs, which needs write access to its lock file.
+ * Without that, a running member is detected by changes to its files, and the call rejects.
  */
 export async function whileStopped<T>(
   source: ReadOnly,
@@ -60,7 +60,7 @@ export function readDatabase<T>(
 ): Promise<T> {
   return whileStopped(source, (scratch) => withCopy(source.database, { scratch }, read)).catch(
     (error: Error) => {
-      // etcd: the commands that it has too say only this when they do not get the lock.
+      // etcd: its versions of these commands print only "timeout" if they cannot get the lock.
       throw error instanceof LockTimeout ? new Error('timeout', { cause: error }) : error;
     },
   );

@@ -8,7 +8,7 @@ import { RESTORING_DIR } from '../replica/bootstrap.ts';
 import { isDraft, parseSegmentFile } from '../wal/segment.ts';
 import { namesIn } from './stopped-member.ts';
 
-/** Becomes `member` when the restore is complete. */
+/** The staging directory, renamed to `member` when the restore is complete. */
 export function buildingOf(dataDir: string): string {
   return join(dataDir, RESTORING_DIR);
 }
@@ -25,7 +25,7 @@ export function checkTargets(dataDir: string, walDir: string): void {
   if (!isFree(walDir)) throw new Error(`wal-dir ${JSON.stringify(walDir)} exists`);
 }
 
-/** Missing, or a directory that is as empty as a new file system. */
+/** Whether `path` is missing, or a directory that is empty except for `lost+found`. */
 function isFree(path: string): boolean {
   try {
     if (lstatSync(path, { throwIfNoEntry: false }) === undefined) return true;
@@ -54,7 +54,7 @@ export async function removingOnError(
   }
 }
 
-/** The path and its parents, as far as they do not exist. */
+/** Lists those of `path` and its ancestors that do not exist, deepest first. */
 function missingParts(path: string): readonly string[] {
   return exists(path) || dirname(path) === path ? [] : [path, ...missingParts(dirname(path))];
 }

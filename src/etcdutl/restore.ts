@@ -1,11 +1,11 @@
 /**
- * A data folder for a member of a new cluster, made from a saved snapshot: keys, leases, users and
- * alarms are the snapshot's, the members are new. All members restore the same file with the same
- * initial cluster, and come to the same ids, as with etcd's own tool.
+ * Creates the data directory of a member of a new cluster from a snapshot. Keys, leases, users and
+ * alarms come from the snapshot; the membership is new. Members that restore the same file with the
+ * same initial cluster derive the same IDs, as with etcd's tool.
  *
- * Invariants: the folder `member` comes into its place whole, by one rename, and the log before it,
- * so no server ever starts on half a restore; what fails, or is interrupted, leaves nothing behind;
- * nothing that was there before is touched.
+ * Invariants: `member` appears by a single rename after the WAL is written, so no server starts on
+ * a partial restore; a failed or cancelled restore leaves nothing behind; existing files are never
+ * touched.
  */
 
 import { must } from '../base/assert.ts';
@@ -57,14 +57,14 @@ export interface RestoreOptions {
   readonly skipV2: boolean;
   /** Restores the keys as they were at this revision; 0: the latest. */
   readonly revision: number;
-  /** Added to the newest revision, which is then compacted; 0: neither. */
+  /** Added to the newest revision, and the result is marked compacted; 0 does neither. */
   readonly bumpRevision: bigint;
-  /** Said and not used: nothing is mapped. */
+  /** Only logged, since nothing is memory-mapped. */
   readonly memoryMapBytes: number;
   readonly log: Log;
-  /** Hears of bytes read: the file is read once for its hash and once for its rows. */
+  /** Reports bytes read. The file is read twice: for its hash, and for its rows. */
   readonly advance: (bytes: number) => void;
-  /** Lets other work run. */
+  /** Yields to the event loop. */
   readonly breathe: () => Promise<void>;
   readonly signal: AbortSignal;
 }
@@ -111,7 +111,7 @@ async function withSource(options: RestoreOptions, use: (items: Items) => Promis
   log.warn('restoring a backend; writes that were only in its WAL are not included', {
     path: database,
   });
-  // The temporary directory may be on the source's volume, which may be full.
+  // Copy into the target: the temporary directory may share the source's volume, and be full.
   await systemDisk.makeDir(options.dataDir);
   return whileStopped({ database, timeoutMs: 1, scratchIn: options.dataDir, signal }, (scratch) =>
     withVerifiedCopy(
@@ -125,13 +125,13 @@ async function withSource(options: RestoreOptions, use: (items: Items) => Promis
   );
 }
 
-/** The new cluster: its members, and what the log of each begins with. */
+/** The members of the new cluster, and the initial WAL contents. */
 interface NewCluster {
   readonly members: readonly NamedMember[];
   readonly log: FoundingLog;
 }
 
-/** Rejects with what is wrong with the flags. */
+/** Rejects if the cluster flags are invalid. */
 async function newCluster(options: RestoreOptions): Promise<NewCluster> {
   const { name, initialCluster, initialClusterToken } = options;
   const settings: FounderSettings = {
@@ -143,7 +143,7 @@ async function newCluster(options: RestoreOptions): Promise<NewCluster> {
   try {
     initialClusterUrls(initialCluster);
   } catch (error) {
-    // The server says where it read them.
+    // Unwrap the cause: the outer error is the server's, and says where the URLs came from.
     throw error instanceof ValueError && error.cause instanceof Error ? error.cause : error;
   }
   const problem = await founderProblem(settings, new PeerUrls(resolveHost, systemClock));
@@ -232,7 +232,7 @@ function restoreV2(v2: V2BucketReader, rows: StagedRows, { log, revision }: Rest
   if (revision > 0) log.warn('--revision does not apply to v2 data, which is as in the backup');
 }
 
-/** Clients must not meet revisions again that they have seen: it goes on far beyond them. */
+/** Raises the revision, so that revisions that clients have already seen are not reused. */
 function bump(rows: StagedRows, latest: number, by: bigint, log: Log): void {
   const sum = BigInt(latest) + by;
   if (sum > BigInt(Number.MAX_SAFE_INTEGER)) throw new Error(`revision ${sum} is too large`);
@@ -242,13 +242,13 @@ function bump(rows: StagedRows, latest: number, by: bigint, log: Log): void {
     'bump-amount': Number(by),
     'new-latest-revision': revision,
   });
-  // etcd: a record without a key, which the compaction at the first start takes away.
+  // etcd: writes an empty record, without a key, to hold the new revision.
   rows.put(recordRowKey(revision, 0), EMPTY_BYTES);
   log.info('marking revision compacted', { revision });
   rows.put(metaRows.scheduledCompactRev, encodeRevisionMark(revision));
 }
 
-/** All members are in: the entries that add them count as applied. */
+/** The applied position after the entries that add the initial members. */
 function positionOf({ members, log }: NewCluster): SnapshotMetadata {
   const voters = members.map(({ id }) => id);
   return {
@@ -258,7 +258,7 @@ function positionOf({ members, log }: NewCluster): SnapshotMetadata {
   };
 }
 
-/** The mark says that the entries before it are not enough for who joins later. */
+/** Creates the WAL. Its snapshot record makes later members get a snapshot, not just entries. */
 async function makeLog(dir: string, cluster: NewCluster): Promise<void> {
   const { metadata, entries, hardState } = cluster.log;
   const options = { clock: systemClock };

@@ -165,7 +165,7 @@ export const restoreCommand = {
   },
 } satisfies Command;
 
-/** A missing file is noticed later, after everything that etcd looks at first. */
+/** Returns 0 for a missing file, which is reported later to keep etcd's order of errors. */
 function fileBytes(path: string): number {
   try {
     return statOf(path).size;

@@ -1,6 +1,6 @@
 /**
- * A bbolt file as an operator has it: a saved snapshot, or the database of a Go member. It is only
- * read. What is wrong with it as a whole is said in bbolt's words.
+ * Reads a bbolt file supplied by an operator: a saved snapshot, or the database of a Go member.
+ * Errors about the file as a whole use bbolt's messages.
  */
 
 import { createHash } from 'node:crypto';
@@ -26,7 +26,7 @@ const MAGIC = 0xed0c_daed;
 const MAGIC_AT = 16;
 const VERSION = 2;
 
-/** The file is closed again when `use` has ended. */
+/** Opens the file read-only, and closes it once `use` has settled. */
 export async function withFile<T>(path: string, use: (file: SnapshotFile) => Promise<T>) {
   let file: DiskFile;
   try {
@@ -41,7 +41,7 @@ export async function withFile<T>(path: string, use: (file: SnapshotFile) => Pro
   }
 }
 
-/** Throws when no bbolt would open the file, and when its end is missing. */
+/** Throws if bbolt would refuse the file, or if it is truncated. */
 export async function openSnapshot({ file, bytes }: SnapshotFile): Promise<BboltReader> {
   const first = await file.read(0, FIRST_BYTES).catch(() => Buffer.alloc(0));
   try {
@@ -53,7 +53,7 @@ export async function openSnapshot({ file, bytes }: SnapshotFile): Promise<Bbolt
   }
 }
 
-/** etcd: pages are whole sectors, so a hash behind them shows in the size of the file. */
+/** etcd: pages are multiples of 512 bytes, so the file size shows whether a hash follows them. */
 export async function checkHash(
   { file, bytes }: SnapshotFile,
   advance: (bytes: number) => void,
@@ -76,7 +76,7 @@ export async function checkHash(
   throw new Error(`expected sha256 [${[...expected].join(' ')}], got [${[...got].join(' ')}]`);
 }
 
-/** What bbolt says of a file that it does not open; null when it would open it. */
+/** Returns bbolt's error for a file that it cannot open; null if it would open it. */
 function openProblem(first: Buffer, bytes: number): string | null {
   if (first.length < FIRST_BYTES) return 'invalid database';
   if (bytes < META_PAGES * FIRST_BYTES) return `file size too small ${bytes}`;
@@ -85,7 +85,7 @@ function openProblem(first: Buffer, bytes: number): string | null {
   return first.readUInt32LE(MAGIC_AT + 4) === VERSION ? 'checksum error' : 'version mismatch';
 }
 
-/** etcd's text for what its checker finds, of which this is the first. */
+/** etcd's message for a failed integrity check. We report only the first error. */
 export function integrityText(error: unknown): string {
   const reason = error instanceof Error ? error.message : String(error);
   return `snapshot file integrity check failed. 1 errors found.\n${reason}`;

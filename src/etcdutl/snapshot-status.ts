@@ -1,6 +1,6 @@
 /**
- * What `snapshot status` tells: a checksum over everything in the file, its newest revision and its
- * live keys. A file that `snapshot restore` would refuse is not given a status.
+ * `snapshot status`: computes a checksum of a file's contents, its newest revision and its number
+ * of live keys. It rejects a file that `snapshot restore` would refuse.
  */
 
 import { buckets, keyInBucket, metaRows, rowKey } from '../base/buckets.ts';
@@ -19,14 +19,14 @@ export interface SnapshotStatus {
   readonly hash: number;
   readonly revision: number;
   readonly totalKey: number;
-  /** In all buckets, which etcd 3.4 and 3.5 report as the number of keys. */
+  /** The records in all buckets, which etcd 3.4 and 3.5 report as the number of keys. */
   readonly totalRecords: number;
   readonly totalSize: number;
-  /** Of the storage; empty when it is older than 3.6. */
+  /** The storage version; empty before 3.6. */
   readonly version: string;
 }
 
-/** The file is read twice, for its hash and for its records. `advance` hears of the bytes. */
+/** Reads the file twice, for its hash and for its records. `advance` reports the bytes read. */
 export async function snapshotStatus(
   path: string,
   skipHashCheck: boolean,

@@ -41,8 +41,8 @@ export function lockDirectoryOf(database: string): string | null {
 }
 
 /**
- * Holds the directory lock until the engine is closed. An older format is migrated, and `log` is
- * the only one to learn of damage that the migration finds.
+ * Holds the directory lock until the engine is closed. An older format is migrated, and damage that
+ * the migration finds is reported only to `log`.
  */
 export async function openDatabase(
   database: string,
@@ -86,7 +86,7 @@ async function retryWhileLocked<T>(timeoutMs: number, attempt: () => Promise<T>)
     } catch (error) {
       if (!(error instanceof EngineError) || error.kind !== 'locked') throw error;
       const waited = systemClock.monotonic() - since;
-      // etcd's word for it.
+      // etcd: uses this exact message.
       if (timeoutMs !== 0 && waited >= timeoutMs) throw new Error('timeout', { cause: error });
       await pause(systemClock, LOCK_RETRY_MS, signal);
     }

@@ -1,9 +1,9 @@
 /**
- * `migrate --to-etcd`: Go's etcd starts on the folder of a stopped member, as the same member. The
- * database becomes a bbolt file, and the log gets a mark where it stands, with the file that older
- * releases look for beside a mark. What the log holds beyond it is applied by whoever starts next.
+ * `migrate --to-etcd`: converts a stopped member's data directory for Go's etcd, which starts as
+ * the same member. The backend becomes a bbolt file. The WAL gets a snapshot record at the applied
+ * index, with the `.snap` file that older releases require. Later entries are applied at startup.
  *
- * What interrupts it leaves a folder that this server starts on; done again, it ends.
+ * If it is interrupted, this server can still start on the directory, and a rerun completes it.
  */
 
 import { assert } from '../base/assert.ts';
@@ -55,7 +55,7 @@ export async function toEtcd(options: ToEtcdOptions): Promise<void> {
 
 async function convert(options: ToEtcdOptions, path: string, snapDir: string): Promise<void> {
   const { disk, dataDir, walDir, timeoutMs, force = false, log } = options;
-  // Its lock keeps a member from starting until all is in place.
+  // The engine's lock keeps a member from starting until the conversion is complete.
   const engine = await openDatabase(path, timeoutMs, log);
   try {
     // The new snapshot record would hide a truncated WAL, and etcd would vote with it.

@@ -13,7 +13,7 @@ import { RowTable } from '../storage/rows.ts';
 import { v2Backend } from '../v2/backend.ts';
 import { lacksV2 } from '../v2/store/snapshot.ts';
 
-/** Why it could not, or `null`. `entries` are those of the WAL: some may not be applied yet. */
+/** Returns why etcd could not serve it, or `null`. The WAL's `entries` may be unapplied. */
 export async function v2Problem(engine: Engine, entries: readonly Entry[]): Promise<string | null> {
   const rows = await RowTable.open(engine);
   const get = rows.get.bind(rows);

@@ -85,7 +85,7 @@ export async function verify(options: VerifyOptions): Promise<readonly Finding[]
 function isDamage(error: unknown): boolean {
   const kinds = [DamageError, WalCorruptError, BootstrapError, DecodeError];
   if (isCorrupt(error) || kinds.some((kind) => error instanceof kind)) return true;
-  // A bad sector in the WAL. Errors of the backend's copy are in LevelDB's or in our own words.
+  // A bad sector in the WAL. Read errors in the backend arrive as `EngineError` instead.
   const { code, syscall } = error as NodeJS.ErrnoException;
   return code === 'EIO' && syscall === 'read';
 }
@@ -131,7 +131,7 @@ async function verifyWal(member: StoppedMember) {
   };
 }
 
-/** A start does not read these; only a rebuild of the backend does. */
+/** Verifies the segments before the last snapshot, which only a backend rebuild reads. */
 async function verifyOldSegments(dir: string, { snapshot }: RecoveredLog, signal: AbortSignal) {
   const segments = await listSegments(systemDisk, dir);
   const old = segments.slice(

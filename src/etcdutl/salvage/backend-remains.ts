@@ -37,7 +37,7 @@ export interface Damage {
   readonly rows: readonly DamagedRow[];
   /** The ranges that have rows. `null`: not known. */
   readonly extents: readonly Span[] | null;
-  /** The applied index was read from the snapshot that the backend was first loaded from. */
+  /** True if the applied index that was read came from the bulk-loaded snapshot. */
   readonly hasLoadedIndex: boolean;
 }
 
@@ -57,13 +57,13 @@ export class BackendRemains {
   readonly #values: SequentialReader;
   /** Empty unless they add up to the total in the head record. */
   readonly #tallies: readonly Tally[];
-  /** Of the head record, which each batch writes after its rows. -1: there is none. */
+  /** Sequence number of the head record, which follows each batch's rows; -1 if unusable. */
   readonly #headSequence: number;
   #newestSequence = 0;
   #hasLoadedIndex = false;
   #at = -1;
   readonly #damagedRows: DamagedRow[] = [];
-  /** Rows that no digest knows of. */
+  /** Rows that no digest covers. */
   readonly #strays: Span[] = [];
 
   private constructor(level: LevelRemains, digests: readonly Digest[], headSequence: number) {
@@ -155,7 +155,7 @@ export class BackendRemains {
     const isExplained = this.#level.damaged.some((span) => overlap(span, metadata) !== null);
     let gaps = isExplained ? located : [EVERYTHING];
     let extents: Span[] | null = null;
-    // An older head and its digests show through where the newest are lost.
+    // Trust the digests only if no row is newer: losing the newest head exposes an older one.
     if (this.#headSequence >= this.#newestSequence) {
       extents = this.#tallies.map(({ digest }) => spanOf(digest));
       const wrong = this.#tallies
@@ -171,7 +171,7 @@ export class BackendRemains {
   }
 }
 
-/** Of all records in the tables that `level-writer.ts` writes. */
+/** The sequence number that `level-writer.ts` gives every record. */
 const BULK_LOAD_SEQUENCE = 1;
 const STEP_BYTES = 1024 * 1024;
 

@@ -49,13 +49,13 @@ const OF_CLUSTER: Partial<Record<Command['case'], Kind>> = {
 const DEPENDS_ON_LOSS = 'a write in the WAL depends on data that is lost';
 
 export class CatchUp {
-  /** How many entries may have used a revision that this state has not. */
+  /** The number of entries that may have consumed a revision on the member but not here. */
   missedRevisions = 0;
   readonly #target: Rebuilding;
   readonly #losses: Losses;
   /** Keys with the right value, whose version or revisions may differ from the member's. */
   readonly #renumbered = new Set<Key>();
-  /** It is not known which requests an alarm or a permission would refuse. */
+  /** True if it is unknown which requests an alarm or a permission would have refused. */
   #isBlind: boolean;
 
   /** `isRevisionKnown`: the state is at the revision that the member had. */
@@ -87,7 +87,7 @@ export class CatchUp {
     const isAllowed = !checkCommand(command, who, state) && !state.alarms.has(AlarmType.CORRUPT);
     const deletesAll = command.case === 'deleteRange' && isAllowed;
     const deletable = covered.filter((key) => deletesAll || store.get(key) !== null);
-    // Whether it deletes anything decides whether it uses a revision.
+    // A delete consumes a revision only if it finds a key, which may be one that is lost.
     const mayDiffer =
       command.case === 'leaseRevoke'
         ? this.#lacksKeys
@@ -102,7 +102,7 @@ export class CatchUp {
     }
   }
 
-  /** Lists what an entry that is not applied could have changed. */
+  /** Marks everything that a skipped entry could have changed as uncertain. */
   skip(entry: Entry, reason: string): void {
     const losses = this.#losses;
     const doubt = (kind: Kind, what: string): void =>

@@ -4,7 +4,7 @@ import { open, readFile } from 'node:fs/promises';
 
 const SECTOR_BYTES = 4096;
 
-/** What the device cannot read is zeros in the result, and a missing file is empty. */
+/** Reads a file, with zeros for unreadable sectors. A missing file reads as empty. */
 export async function readWhatIsLeft(path: string): Promise<Buffer> {
   try {
     return await readFile(path);

@@ -39,7 +39,7 @@ export interface Loaded {
   readonly index: Index;
   readonly damage: Damage;
   readonly losses: Losses;
-  /** If it is not exact, the backend has applied at least this much. */
+  /** The backend's applied position. Unless `isExact`, it is a lower bound. */
   readonly applied: Applied & { readonly isExact: boolean };
   /** The revision that the backend had; `null` if that is not known. */
   readonly revision: Revision | null;
@@ -64,7 +64,7 @@ export async function load(options: LoadOptions, engine: Engine): Promise<Loaded
   findLostKeys(evidence, losses);
   await findLostRows(damage, rows, losses, options.keepUncertain);
 
-  // Without the marks, compacted revisions would be served from the records that are left of them.
+  // Without the compact revision, reads of compacted history would return incomplete results.
   if (!hasMarks) losses.isHistoryBroken = true;
   const last = lastRevision(damage);
   const revision = Math.max(store.revision, last ?? 0);

@@ -32,9 +32,9 @@ export const DELETED = { state: 'lost', reason: 'it was deleted' } as const;
 const OTHER_AUTH = /^(v2 users|auth(User|Role)\w+ at index \d+)$/;
 
 export class Losses {
-  /** Keys whose current state is not known. A later write takes a key out again. */
+  /** Keys whose current state is unknown. Replaying a later write removes a key from here. */
   readonly keys = new Map<Key, Pick<Loss, 'state' | 'reason'>>();
-  /** Of those, the names that were read from damaged records, and that nothing confirms. */
+  /** Lost keys whose names were read from damaged records and could not be confirmed. */
   readonly guessedKeys = new Set<Key>();
   /** Leases that may or may not exist. */
   readonly doubtfulLeases = new Set<LeaseId>();
@@ -54,18 +54,18 @@ export class Losses {
     else if (!this.keys.has(key)) this.keys.set(key, { state: 'uncertain', reason });
   }
 
-  /** Anything but a named key. */
+  /** Records any loss other than that of a named key. */
   add(kind: Kind, name: string | null, reason: string, state: Loss['state'] = 'lost'): void {
     this.#others.set(`${kind}\0${name ?? reason}`, { kind, name, state, reason });
     this.#kinds.add(kind);
   }
 
-  /** For entries of unknown content. */
+  /** Marks every kind of data as uncertain, for entries whose content is unknown. */
   doubtEveryKind(reason: string): void {
     for (const kind of KINDS) this.add(kind, null, reason, 'uncertain');
   }
 
-  /** What is listed about whether v3 authentication is on; `null` if nothing puts it in doubt. */
+  /** Whether the v3 auth on/off setting is lost or uncertain; `null` if it is known. */
   get authEnabled(): Loss['state'] | null {
     const found = [...this.#others.values()].filter(
       ({ kind, name }) => kind === 'auth' && (name === null || !OTHER_AUTH.test(name)),
@@ -74,7 +74,7 @@ export class Losses {
     return found.some(({ state }) => state === 'lost') ? 'lost' : 'uncertain';
   }
 
-  /** For `key`: whether keys are lost that have no name. */
+  /** Whether a loss of this kind was added. For `key`, only unnamed keys count. */
   has(kind: Kind): boolean {
     return this.#kinds.has(kind);
   }

@@ -24,7 +24,7 @@ import { DELETED, type Losses } from './losses.ts';
 
 export interface KeyEvidence {
   readonly damage: Damage;
-  /** Both are over the readable records. */
+  /** `tree` and `store` are built from the readable records only. */
   readonly tree: Tree;
   readonly store: Pick<KvStore, 'get'>;
   /** Compaction has finished up to `finished`, and has deleted nothing above `scheduled`. */
@@ -111,7 +111,7 @@ class Names {
   readonly #losses: Losses;
   /** The last damaged record of each key. */
   readonly #last = new Map<Key, KeyState>();
-  /** By the creation revision and version of the record that was overwritten: when that was. */
+  /** Maps a record's create revision and version to the revision that overwrote it. */
   readonly #overwritten = new Map<string, Revision>();
 
   constructor(evidence: KeyEvidence, losses: Losses) {
@@ -119,7 +119,7 @@ class Names {
     this.#losses = losses;
   }
 
-  /** Takes the records in order. False if the key of this one cannot be told. */
+  /** Attributes a damaged record to its key, or returns false. Call it in revision order. */
   add({ key: row, bytes }: DamagedRow): boolean {
     const { store, finished } = this.#evidence;
     const claim = decoded(bytes);
@@ -149,7 +149,7 @@ class Names {
     for (let at = 0; ; at++) if (mainAt(entry, at) > after) return mainAt(entry, at);
   }
 
-  /** Keys that one transaction created confirm each other's records, should a name be damaged. */
+  /** Keys created together share a create revision, so a damaged record may belong to any. */
   doubtSiblings(): void {
     if (this.#overwritten.size === 0) return;
     forEach(this.#evidence.tree, ({ key, createRevision, modRevision, version }) => {

@@ -1,4 +1,4 @@
-/** What the damage costs outside the keys: leases, users, roles, members and alarms. */
+/** Finds the losses other than v3 keys: leases, users, roles, members, alarms and v2 data. */
 
 import { type Bucket, buckets, keyInBucket } from '../../base/buckets.ts';
 import type { StagedRows } from '../../base/ports.ts';

@@ -33,7 +33,7 @@ import { agrees } from './whole-wal.ts';
 export interface RebuildOptions extends LoadOptions {
   readonly dataDir: string;
   readonly walDir: string;
-  /** The caller closes what it returns. */
+  /** Creates a scratch engine. The caller of `rebuild` closes it. */
   readonly newEngine: () => Promise<Engine>;
 }
 
@@ -108,7 +108,7 @@ async function fromWholeWal(
   return draft;
 }
 
-/** `doubt`: why no entry can be applied. */
+/** If `doubt` is set, all entries are skipped with that reason. */
 async function applyTail(draft: Draft, tail: WalTail, doubt: string | null): Promise<void> {
   const { target, catchUp, losses } = draft;
   const { state } = target;
@@ -137,7 +137,7 @@ async function applyTail(draft: Draft, tail: WalTail, doubt: string | null): Pro
   losses.doubtEveryKind(`later changes are unknown: ${problem}`);
 }
 
-/** An entry may have had another result under the program that first applied it. */
+/** Detects a replay that diverges from the release that first applied the entries. */
 function contradictsDigest({ target: { state }, catchUp, digest }: Draft): boolean {
   if (state.appliedIndex !== digest?.index || catchUp.missedRevisions > 0) return false;
   return state.store.revision !== digest.totals['revision'];
@@ -157,7 +157,7 @@ async function finishDraft(draft: Draft, { keepUncertain, signal }: RebuildOptio
     store.compact(revision);
     await store.runCompaction(breathe, signal);
     signal.throwIfAborted();
-    // Clients must not meet a revision again that they have seen.
+    // Skip revisions that clients may already have seen.
     revision += catchUp.missedRevisions;
     rows.put(metaRows.scheduledCompactRev, encodeRevisionMark(revision));
     rows.put(metaRows.finishedCompactRev, encodeRevisionMark(revision));

@@ -32,7 +32,7 @@ export interface Applied {
 }
 
 export interface WalTail {
-  /** Dense, from the entry after the applied one. */
+  /** The consecutive entries after the applied index. */
   readonly entries: readonly Entry[];
   readonly commit: Index;
   /** Why later entries may be missing, or `null`. */
@@ -79,11 +79,11 @@ class Tail {
   #later: Entry[] = [];
   #commit: Index = 0;
   #lastIndex: Index;
-  /** Of the entry at the applied index, once that has been read. */
+  /** The term of the entry at the applied index, once that has been read. */
   #termAtApplied: Term | null = null;
-  /** How many entries the damaged records since the last readable entry could be. */
+  /** The most entries that damaged records since the last readable entry could have held. */
   #skipped = 0;
-  /** The values on which the checksum chain may continue; empty if it is not known. */
+  /** Candidate values of the rolling crc; empty if it is unknown. */
   #seeds: readonly number[] = [];
 
   constructor(applied: Applied, lastIndex: Index) {
@@ -125,7 +125,7 @@ class Tail {
     }
     const sums = this.#seeds.map((seed) => crc32c(data, seed));
     const isIntact = sums.includes(crc);
-    // Either the data or the stored checksum is wrong.
+    // After a mismatch, either the data or the stored crc is wrong, so try both next time.
     this.#seeds = isIntact ? [crc] : [crc, ...sums.slice(0, 2)];
     try {
       if (isIntact && this.#take(record)) return;
@@ -198,7 +198,7 @@ class Tail {
   }
 }
 
-/** Without the zeros that are written ahead. */
+/** The length of a segment without its preallocated zeros. */
 function usedBytes(segment: Buffer): number {
   let end = segment.length;
   while (end >= STEP_BYTES && isZero(segment, end - STEP_BYTES, end)) end -= STEP_BYTES;
