@@ -44,7 +44,7 @@ export interface Stop {
   readonly reason: StopReason;
   /** Offset of the invalid frame, or of where the next frame would begin. */
   readonly offset: number;
-  /** Behind the bad frame if its length word can be believed, else the end of the file. */
+  /** End of the invalid frame, capped at the file's end; of its length word if malformed. */
   readonly frameEnd: number;
 }
 
