@@ -212,7 +212,7 @@ export class Tree {
     return copy;
   }
 
-  /** The leaf that holds the first key at or after `from`, if any does. */
+  /** Returns the leaf that holds `from`, or into which it would be inserted. */
   leafWith(from: string): Leaf {
     return this.#leafFor(from);
   }

@@ -219,7 +219,7 @@ export class WatchHub {
     this.#allFallBehind(revision + 1);
   }
 
-  /** No watcher is told anything any more. Resolves when history is no longer read. */
+  /** Stops catching up. Resolves when history is no longer being read. */
   async close(): Promise<void> {
     this.#closed = true;
     await this.#catchUp;
