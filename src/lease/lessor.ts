@@ -284,8 +284,8 @@ export class Lessor {
   }
 
   /**
-   * A lease that was over at `atMs`, for the caller to revoke; `null`: there is none. It is named
-   * once, and again only after `revokeFailed`.
+   * Returns a lease that had expired at `atMs`, for the caller to revoke, or `null`. The same lease
+   * is returned again only after `revokeFailed`, a promotion or a rebuild of the heap.
    */
   nextExpired(atMs: number): LeaseId | null {
     while ((this.#heap.first?.atMs ?? FOREVER) <= atMs) {
