@@ -107,7 +107,7 @@ export class LevelEngine implements RepairableEngine {
     return this.#current.database.snapshot();
   }
 
-  /** A snapshot for another thread, until `read` settles. Damage that it finds is reported. */
+  /** Pins a view for another process until `read` settles. Reports damage that it finds. */
   withView<T>(read: (files: ViewFiles) => Promise<T>): Promise<T> {
     return this.#current.database.withView(read);
   }
