@@ -14,7 +14,7 @@ import {
   visibleAt,
 } from './key-index.ts';
 
-/** The example at the head of the file: `2 3 5t | 8 9 10`. */
+/** The example from the header of `key-index.ts`: `2 3 5t | 8 9 10`. */
 function example(): KeyEntry {
   const state = { createRevision: 2, modRevision: 2, version: 1, lease: NO_LEASE };
   const entry = newEntry(keyFromText('k'), state, 0);
@@ -84,7 +84,7 @@ describe('compaction of the example', () => {
     expect(shown(entry)).toBe(left);
   });
 
-  it('leaves nothing of a key whose tombstone lies below', () => {
+  it('removes a key whose final tombstone is below the compact revision', () => {
     const entry = example();
     recordDelete(entry, 12, 0);
     expect(compactEntry(entry, 12)).toBe('kept');
@@ -101,7 +101,7 @@ describe('a key put and deleted under one revision', () => {
     return entry;
   }
 
-  it('is seen by nobody', () => {
+  it('is visible at no revision', () => {
     const entry = putAndDeleted();
     expect(visibleAt(entry, 3)).toBe(ABSENT);
     expect(visibleAt(entry, 4)).toBe(ABSENT);
@@ -109,7 +109,7 @@ describe('a key put and deleted under one revision', () => {
     expect(knows(entry, 4, 1)).toBe(true);
   });
 
-  it('keeps its tombstone alone when compacted there', () => {
+  it('keeps only its tombstone when compacted at that revision', () => {
     const entry = putAndDeleted();
     expect(compactEntry(entry, 4)).toBe('kept');
     expect(knows(entry, 4, 0)).toBe(false);
