@@ -78,7 +78,7 @@ it('serves nothing from a damaged block', async () => {
   expect(() => table.getListed(victim.key, false)).toThrow('checksum');
 });
 
-it('takes a removed table for a miss, but reports a table that cannot be read', async () => {
+it('treats a removed table as a miss, but reports an unreadable one', async () => {
   const rows = revisions(1, 3000);
   const { engine, path } = await engineWith(rows);
   const names = await readdir(path, { recursive: true });
