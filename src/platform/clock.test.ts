@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { limits } from '../base/limits.ts';
 import { after, breathe, systemClock, timeoutSignal } from './clock.ts';
 
-/** Turns of the event loop that the process has begun. */
+/** Counts iterations of the event loop. */
 function countTurns(): { readonly count: () => number; readonly stop: () => void } {
   let turns = 0;
   let next = setImmediate(function turn() {
@@ -17,7 +17,7 @@ function work(ms: number): void {
   while (performance.now() < endsMs);
 }
 
-it('lets all long work have a share of each turn, one after the other', async () => {
+it('resumes long-running tasks round-robin, yielding to the event loop', async () => {
   const turns = countTurns();
   const taken: string[] = [];
   const worker = async (name: string): Promise<void> => {
@@ -30,11 +30,11 @@ it('lets all long work have a share of each turn, one after the other', async ()
   await Promise.all(['a', 'b', 'c'].map(worker));
   turns.stop();
   expect(taken.map((step) => step[0]).join('')).toBe('abcabcabcabcabc');
-  // No turn had the steps of two.
+  // No iteration ran more than one step.
   expect(new Set(taken.map((step) => step.slice(2))).size).toBe(taken.length);
 });
 
-it('counts what is done when several promises have settled after a step', async () => {
+it('charges work in later microtasks to the time budget of the step', async () => {
   const turns = countTurns();
   const taken: number[] = [];
   const settled = async (hops: number): Promise<void> => {
@@ -51,7 +51,7 @@ it('counts what is done when several promises have settled after a step', async 
   expect(new Set(taken).size).toBe(10);
 });
 
-it('does not wait for the next turn after each short step', async () => {
+it('does not yield to the event loop after every short step', async () => {
   const turns = countTurns();
   for (let step = 0; step < 1000; step++) await breathe();
   turns.stop();
