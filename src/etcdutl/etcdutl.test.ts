@@ -1,4 +1,4 @@
-// What only shows without etcd's tool beside: proposals for shells, and migration.
+// Tests that have no differential counterpart against etcd's tool: completion and migration.
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -15,7 +15,7 @@ describe('completion', () => {
     [['version', '-w', 'j'], 'fields\njson\nprotobuf\nsimple\ntable\n:0\n'],
     [['completion', 'b'], 'bash\n:4\n'],
     [['bogus', ''], ':0\n'],
-  ])('proposes what may follow %j', async (words, proposals) => {
+  ])('suggests completions for %j', async (words, proposals) => {
     expect(await utl('__complete', ...words)).toEqual({ code: 0, stdout: proposals, stderr: '' });
   });
 
@@ -27,7 +27,7 @@ describe('completion', () => {
 });
 
 describe('migrate', () => {
-  it('finds what is asked for already, and refuses the rest', async () => {
+  it('accepts the current storage version and rejects any other', async () => {
     const dir = await mkdtemp(join(tmpdir(), 'etcdutl-'));
     try {
       const engine = await LevelEngine.open(join(dir, 'member/snap/db'));
