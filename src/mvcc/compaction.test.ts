@@ -226,17 +226,20 @@ describe('a compaction with slow or corrupt reads', () => {
     expect(await entries()).toEqual([...unhurried, '14', '15', '16']);
   });
 
-  it.each([0, 1, 5, 11])('deletes the remaining rows if corruption follows %i intact rows', async (intact) => {
-    fill();
-    const walk = rows.walk.bind(rows);
-    rows.walk = async function* (range) {
-      for await (const step of walk(range)) if (intact > 0) yield step.part(0, intact);
-      throw Object.assign(new Error('a bad value'), { kind: 'corrupt' });
-    };
-    await store.runCompaction(noPause, never);
-    expect(await entries()).toEqual(unhurried);
-    expect(store.compactionHashes()).toEqual([]);
-  });
+  it.each([0, 1, 5, 11])(
+    'deletes the remaining rows if corruption follows %i intact rows',
+    async (intact) => {
+      fill();
+      const walk = rows.walk.bind(rows);
+      rows.walk = async function* (range) {
+        for await (const step of walk(range)) if (intact > 0) yield step.part(0, intact);
+        throw Object.assign(new Error('a bad value'), { kind: 'corrupt' });
+      };
+      await store.runCompaction(noPause, never);
+      expect(await entries()).toEqual(unhurried);
+      expect(store.compactionHashes()).toEqual([]);
+    },
+  );
 
   it('fails on any other error', async () => {
     fill();

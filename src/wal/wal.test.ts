@@ -124,18 +124,21 @@ describe('Wal', () => {
     expect(() => third.append(unsynced)).toThrow('always synced');
   });
 
-  test.each(['loop', 'pool'] as const)('a failed fsync stops all further writes (%s)', async (sync) => {
-    const { disk, wal } = await newWal({ sync });
-    await save(wal, [entry(1)]);
-    disk.setFault((operation) => {
-      if (operation === 'sync') throw new Error('EIO');
-    });
-    await expect(async () => save(wal, [entry(2)])).rejects.toThrow('EIO');
-    disk.setFault(null);
-    expect(() => save(wal, [entry(2)])).toThrow('EIO');
-    await wal.close();
-    expect((await Wal.open(disk, DIR, options)).entries.length).toBeGreaterThanOrEqual(1);
-  });
+  test.each(['loop', 'pool'] as const)(
+    'a failed fsync stops all further writes (%s)',
+    async (sync) => {
+      const { disk, wal } = await newWal({ sync });
+      await save(wal, [entry(1)]);
+      disk.setFault((operation) => {
+        if (operation === 'sync') throw new Error('EIO');
+      });
+      await expect(async () => save(wal, [entry(2)])).rejects.toThrow('EIO');
+      disk.setFault(null);
+      expect(() => save(wal, [entry(2)])).toThrow('EIO');
+      await wal.close();
+      expect((await Wal.open(disk, DIR, options)).entries.length).toBeGreaterThanOrEqual(1);
+    },
+  );
 
   test('a failed preallocation fails a later append', async () => {
     const { disk, wal } = await newWal();
