@@ -55,6 +55,7 @@ export {
   startCluster,
 } from './embed/cluster.ts';
 export type { DiskFault } from './embed/faults/disk.ts';
+export type { ServerLog } from './embed/group/server-logs.ts';
 export type { ClientLink, LinkOptions } from './embed/link.ts';
 export { type Etcd, type MembershipStep, startEtcd } from './embed/member.ts';
 export type { EtcdOptions } from './embed/options.ts';

@@ -26,7 +26,7 @@ export const RESOURCES = {
 export type Resource = keyof typeof RESOURCES;
 
 /** On a member they would act on its whole cluster, or are the cluster's `stop`. */
-const CLUSTER_WIDE = ['advance', 'heal', 'reset', 'checkpoint', 'rewind', 'close'];
+const CLUSTER_WIDE = ['advance', 'heal', 'reset', 'checkpoint', 'rewind', 'serverLog', 'close'];
 
 const optional = (description: string): Schema => ({ type: ['string', 'null'], description });
 

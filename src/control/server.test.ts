@@ -50,6 +50,28 @@ describe('stores', () => {
     expect((await post(`${fork.path}/dump`)).keys).toEqual({ ...seed, c: '1' });
   });
 
+  it('serve their history, differences and server log, and take null as no value', async () => {
+    const store = await post('/stores', { seed: { a: { base64: '/w==' } }, tls: null });
+    await gatewayPut(store, 'a');
+    expect(await post(`${store.path}/history`, { key: 'a' })).toMatchObject({
+      events: [{ value: { base64: '/w==' } }, { value: '1', modRevision: 3, lease: '0' }],
+    });
+    expect(await post(`${store.path}/diff`, { from: 1, to: null })).toEqual({
+      changes: { a: { from: null, to: '1' } },
+    });
+    expect(await send('POST', `${store.path}/diff`, { from: null })).toEqual(refusal(400, 'from'));
+    expect(JSON.stringify(await post(`${store.path}/serverLog`))).toContain('ready to serve');
+    expect(JSON.stringify(await get('/openapi.json'))).toContain('deleteRange, txn');
+  });
+
+  it('list a hold that no call reached as an unhit fault', async () => {
+    const { path } = await post('/stores');
+    const hold = await post(`${path}/hold`, { method: 'txn', prefix: null });
+    const late = await send('POST', `${hold.path}/reached`, { timeout: 1 });
+    expect(late).toEqual(refusal(409, 'was not reached'));
+    expect((await close(path)).unhitFaults).toMatchObject([{ path: hold.path }]);
+  });
+
   it('come with their CA and credentials', async () => {
     const store = await post('/stores', { tls: true, auth: { rootPassword: 'secret' } });
     const login = { username: 'root', password: 'secret' };

@@ -19,6 +19,8 @@ export interface ControlOptions {
   /** What a request's options override. The API listens on their `host`. */
   readonly defaults?: ClusterOptions;
   readonly port?: number | undefined;
+  /** In ASCII. Default: a random one. */
+  readonly token?: string | undefined;
   readonly storesMax?: number | undefined;
   readonly faultsMax?: number;
 }
@@ -31,6 +33,7 @@ export interface Control extends AsyncDisposable {
 }
 
 export const STORES_MAX = 100;
+const FIXED = { memory: true, keepLog: true } as const;
 const LINKS_MAX = 100;
 const FAULTS_MAX = 1000;
 const CONNECTIONS_MAX = 1000;
@@ -41,11 +44,11 @@ const BODY_BYTES_MAX = { start: 16 * 1024 * 1024, other: 16 * 1024 };
 export async function startControl(options: ControlOptions = {}): Promise<Control> {
   const { defaults = {}, port = 0, storesMax = STORES_MAX, faultsMax = FAULTS_MAX } = options;
   const { host = '127.0.0.1' } = defaults;
-  const token = randomBytes(24).toString('hex');
+  const token = options.token ?? randomBytes(24).toString('hex');
   const registry = new Registry(
     {
-      startEtcd: (own) => startEtcd({ ...defaults, ...own, memory: true }),
-      startCluster: (size, own) => startCluster(size, { ...defaults, ...own, memory: true }),
+      startEtcd: (own) => startEtcd({ ...defaults, ...own, ...FIXED }),
+      startCluster: (size, own) => startCluster(size, { ...defaults, ...own, ...FIXED }),
     },
     { store: storesMax, link: LINKS_MAX, fault: faultsMax },
   );
@@ -63,7 +66,7 @@ export async function startControl(options: ControlOptions = {}): Promise<Contro
   // A failed accept affects one connection.
   server.on('error', () => undefined);
   return {
-    url: `http://${host}:${(server.address() as AddressInfo).port}`,
+    url: `http://${defaults.advertiseHost ?? host}:${(server.address() as AddressInfo).port}`,
     token,
     adopt: (cluster) => registry.adopt(cluster),
     async [Symbol.asyncDispose]() {

@@ -1,7 +1,6 @@
 /** Parses the command lines of `dev`, `run` and `serve`: their own flags, and server flags. */
 
 import { parseArgs } from 'node:util';
-import { logSettings } from '../config/command-line.ts';
 import {
   defaultDraft,
   type FlagName,
@@ -36,15 +35,7 @@ export interface Arguments<Own> {
 export class UsageError extends Error {}
 
 /** Flags that would have no effect on an embedded member. */
-const STANDALONE_ONLY: readonly FlagName[] = [
-  'config-file',
-  'version',
-  'logger',
-  'log-outputs',
-  'log-format',
-  'enable-log-rotation',
-  'log-rotation-config-json',
-];
+const STANDALONE_ONLY: readonly FlagName[] = ['config-file', 'version', 'logger'];
 
 /** Runs `command` and returns its exit code: 2 for bad usage, 1 for any other error. */
 export async function withArguments<Own>(
@@ -105,7 +96,6 @@ function parseArguments<Own>(words: readonly string[], syntax: Syntax<Own>): Arg
       );
     }
     options[settingName(name)] = Reflect.get(draft, settingName(name));
-    if (name === 'log-level') options['log'] = logSettings(draft).level;
   }
   return { own: own as Partial<Own>, options, positionals };
 }

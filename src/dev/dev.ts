@@ -67,7 +67,7 @@ async function start({ own: { port }, options, positionals }: Arguments<Own>): P
       hostWhitelist: ['127.0.0.1', 'localhost'],
       cors: [`http://localhost:${PORT}`],
       keepAlive: true,
-      log: 'error',
+      logLevel: 'error',
       ...(seed === undefined ? {} : { seed }),
       ...options,
     });

@@ -17,6 +17,7 @@ import { Group } from './group/group.ts';
 import type { Host } from './group/host.ts';
 import { hasQuorum, leaderOf } from './group/quorum.ts';
 import { type Roster, readRoster, writeRoster } from './group/roster.ts';
+import type { ServerLog } from './group/server-logs.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
 import { EmbeddedEtcd, type Etcd } from './member.ts';
 import { type EtcdOptions, type Plan, planOf } from './options.ts';
@@ -87,6 +88,8 @@ export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
   heal(): void;
   /** Starts all current members afresh as voters, as `Etcd.reset` describes. */
   reset(): Promise<void>;
+  /** The end of the log of all members. Throws a `ValueError` without the option `keepLog`. */
+  serverLog(): ServerLog;
   close(): Promise<void>;
 }
 
@@ -155,7 +158,7 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
   }
 
   get clientUrls(): readonly string[] {
-    return this.#group.hosts.flatMap(({ running }) => running?.clientUrls ?? []);
+    return this.#group.hosts.flatMap(({ running, clientUrls }) => (running ? clientUrls : []));
   }
 
   get client(): EtcdClient {
@@ -320,6 +323,10 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     return this.#group.link(() => this.#allClientUrls(), options);
   }
 
+  serverLog(): ServerLog {
+    return this.#group.logs.read();
+  }
+
   heal(): void {
     this.#group.heal();
   }
@@ -382,6 +389,7 @@ class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
     const { hosts } = this.#group;
     await Promise.all([this.#handles.get(host)?.closeClient(), host.stop('together')]);
     hosts.splice(hosts.indexOf(host), 1);
+    host.ports.release();
     this.#handles.delete(host);
   }
 

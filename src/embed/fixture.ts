@@ -1,10 +1,9 @@
-/** What test runners share: each test has an etcd of its own, whose log is shown if it fails. */
+/** What test runners share: each test has an etcd of its own, whose logs are shown if it fails. */
 
 import type { EtcdClient } from '../client/client.ts';
 import { ValueError } from '../config/go-text.ts';
-import type { Logger } from '../log/log.ts';
 import { type Etcd, startEtcd } from './member.ts';
-import type { EtcdOptions } from './options.ts';
+import { type EtcdOptions, LOG_SETTINGS } from './options.ts';
 
 export interface Fixture {
   /** A new member, closed after the test. */
@@ -88,32 +87,24 @@ function testCase(options: EtcdOptions, body: Body) {
 }
 
 const LINES_MAX = 200;
+const CALLS_MAX = 50;
 
-/** Keeps the last lines of the log, unless they go elsewhere. */
+/** `showLog` prints the end of the server's log, unless it goes elsewhere, and of the calls. */
 export async function startLogged(options: EtcdOptions) {
-  let lines: string[] = [];
-  const note = (level: string) => (fields: object, msg: string) => {
-    const text = JSON.stringify(fields, (_, value) =>
-      typeof value === 'bigint' ? String(value) : value,
-    );
-    lines.push(`${level} ${msg} ${text}\n`);
-    if (lines.length > 2 * LINES_MAX) lines = lines.slice(-LINES_MAX);
-  };
-  const logger: Logger = {
-    debug: () => undefined,
-    info: note('info'),
-    warn: note('warn'),
-    error: note('error'),
-    fatal: note('fatal'),
-    isLevelEnabled: (level) => level !== 'debug' && level !== 'trace',
-  };
-  const isOwn = options.log === undefined && options.logger === undefined;
-  const etcd = await startEtcd(isOwn ? { ...options, logger } : options);
+  const logOptions = ['log', 'logger', ...LOG_SETTINGS] as const;
+  const { keepLog = logOptions.every((name) => options[name] === undefined) } = options;
+  const etcd = await startEtcd({ ...options, keepLog });
   return {
     etcd,
     showLog(): void {
-      if (lines.length === 0) return;
-      process.stderr.write(`The last lines of etcd's log:\n${lines.slice(-LINES_MAX).join('')}`);
+      if (keepLog) {
+        const lines = etcd.serverLog().lines.slice(-LINES_MAX);
+        process.stderr.write(`The last lines of etcd's log:\n${lines.join('\n')}\n`);
+      }
+      if (options.callLogSize === 0) return;
+      process.stderr.write(
+        `The end of etcd's call log:\n${etcd.callLog({ last: CALLS_MAX }).text}`,
+      );
     },
   };
 }

@@ -118,7 +118,7 @@ export class Link extends ScopedCalls implements ClientLink {
   }
 
   delay(duration: string | number): Fault {
-    return this.logged(this.#proxy.delay(duration), 'delay', duration);
+    return this.loggedDelay(this.#proxy.delay(duration), 'delay', duration, duration);
   }
 
   blackHole(): Fault {

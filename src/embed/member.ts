@@ -16,6 +16,7 @@ import type { CallControls } from './calls/types.ts';
 import type { DiskFault } from './faults/disk.ts';
 import { Group } from './group/group.ts';
 import type { Host } from './group/host.ts';
+import type { ServerLog } from './group/server-logs.ts';
 import { type LegacyServices, legacyServices } from './legacy-services.ts';
 import type { ClientLink, LinkOptions } from './link.ts';
 import { type EtcdOptions, planOf, withDefaultDataDir } from './options.ts';
@@ -82,6 +83,8 @@ export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
   changeMembers(steps: readonly MembershipStep[]): Promise<readonly string[]>;
   /** A prom-client registry with the live metrics, except `process_*`, until the next restart. */
   metricsRegistry(): Promise<Registry>;
+  /** The end of the log of all members. Throws a `ValueError` without the option `keepLog`. */
+  serverLog(): ServerLog;
   close(): Promise<void>;
 }
 
@@ -180,7 +183,7 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
   }
 
   disturbDisk(fault: DiskFault = {}): Fault {
-    return this.logged(this.#host.disk.set(fault), 'disturbDisk', fault);
+    return this.loggedDelay(this.#host.disk.set(fault), 'disturbDisk', fault, fault.delay ?? 0);
   }
 
   pause(): Fault {
@@ -190,6 +193,10 @@ export class EmbeddedEtcd extends ScopedCalls implements Etcd {
 
   link(options: LinkOptions = {}): Promise<ClientLink> {
     return this.#group.link(() => this.clientUrls, options);
+  }
+
+  serverLog(): ServerLog {
+    return this.#group.logs.read();
   }
 
   heal(): void {

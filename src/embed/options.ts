@@ -10,6 +10,7 @@ import type { ConnectOptions } from '../client/connection.ts';
 import { checkFields, type Fields } from '../config/check-fields.ts';
 import { ValueError } from '../config/go-text.ts';
 import { type Options, shapeOf } from '../config/options.ts';
+import { parsePortRange } from '../config/port-range.ts';
 import type { Logger, LogLevel } from '../log/log.ts';
 import { checkCount } from './calls/match.ts';
 import type { Seed } from './state/contents.ts';
@@ -32,6 +33,16 @@ export interface EtcdOptions extends Omit<Options, 'logger'> {
   readonly memory?: boolean;
   /** The IPv4 address on which members, forks and links accept clients. Default: `127.0.0.1`. */
   readonly host?: string;
+  /**
+   * The host name or IPv4 address in `clientUrls`, the member list and the generated certificate,
+   * for clients behind forwarded ports. With it, `host` may be `0.0.0.0`. Default: `host`.
+   */
+  readonly advertiseHost?: string;
+  /**
+   * The client ports for members, forks and links, such as '23790-23839'. When all are in use,
+   * opening another rejects with a `ListenError`. Default: any free port.
+   */
+  readonly ports?: string;
   /** `manual` stops the clock of an in-memory member until `advance` is called. Default: `real`. */
   readonly time?: 'real' | 'manual';
   /**
@@ -54,7 +65,12 @@ export interface EtcdOptions extends Omit<Options, 'logger'> {
   readonly connectOptions?: ConnectOptions;
   /** How many entries the call log keeps. 0 turns it off. Default: 10 000. */
   readonly callLogSize?: number;
-  /** Log to stderr at this level. By default nothing is logged. */
+  /** Keep the end of the server's log for `serverLog`. Not with `logger`. Default: false. */
+  readonly keepLog?: boolean;
+  /**
+   * Log at this level, to stderr or `logOutputs`. Nothing is logged unless this option, `logger`,
+   * `logLevel`, `logOutputs` or `logFormat` is given.
+   */
   readonly log?: LogLevel;
   /** Log to this pino-compatible logger, at its level. A string is etcd's `--logger` flag. */
   readonly logger?: Logger | string;
@@ -67,6 +83,9 @@ export interface EtcdOptions extends Omit<Options, 'logger'> {
 const KIT_FIELDS = {
   memory: 'a boolean',
   host: 'a string',
+  advertiseHost: 'a string',
+  ports: 'a string',
+  keepLog: 'a boolean',
   time: ['real', 'manual'],
   clientTime: ['real', 'manual'],
   keepAlive: 'a boolean',
@@ -87,6 +106,9 @@ export interface Plan {
   readonly settings: Options;
   readonly isInMemory: boolean;
 }
+
+/** Any of these turns logging on. */
+export const LOG_SETTINGS = ['logLevel', 'logOutputs', 'logFormat', 'enableLogRotation'] as const;
 
 const PATH_SETTING = /(Dir|File|Path)$|^discovery(Cert|Key|Cacert)$/;
 /** The lowest that bcrypt allows. etcd's default would add about 60 ms to every login. */
@@ -131,17 +153,29 @@ function checkKit(kit: Plan['kit'], isInMemory: boolean): void {
   checkFields('options', kit, KIT_FIELDS);
   checkAuth(kit.auth);
   checkCount('callLogSize', kit.callLogSize ?? 0, 0);
-  if (kit.host !== undefined && (!isIPv4(kit.host) || kit.host === '0.0.0.0')) {
-    throw new ValueError(`host must be an IPv4 address that clients can reach, not ${kit.host}`);
-  }
+  checkAddresses(kit);
   checkClientTime(kit.clientTime, kit.time);
   if (kit.time === 'manual' && !isInMemory) {
     throw new ValueError("time: 'manual' requires in-memory members: remove the dataDir option");
   }
   if (kit.logger === undefined) return;
   if (kit.log !== undefined) throw new ValueError('log and logger exclude each other: give one');
+  if (kit.keepLog) throw new ValueError('keepLog and logger exclude each other: give one');
   if (typeof Object(kit.logger).info !== 'function') {
     throw new ValueError('option logger must be a logger such as pino()');
+  }
+}
+
+function checkAddresses({ host = '127.0.0.1', advertiseHost, ports }: Plan['kit']): void {
+  if (ports !== undefined) parsePortRange(ports);
+  if (!isIPv4(host) || (advertiseHost ?? host) === '0.0.0.0') {
+    throw new ValueError(
+      `host must be an IPv4 address that clients can reach, not ${host}. ` +
+        'To listen on 0.0.0.0, give the address for clients as advertiseHost (--advertise-host)',
+    );
+  }
+  if (advertiseHost !== undefined && !/^[\w.-]+$/.test(advertiseHost)) {
+    throw new ValueError(`advertiseHost must be a host name or IPv4 address, not ${advertiseHost}`);
   }
 }
 

@@ -35,6 +35,8 @@ interface Opening {
   readonly onProblem: (error: unknown) => void;
   /** Reports the number of dropped lines, once the output's reader has caught up. */
   readonly onDropped: (output: string, lines: number) => void;
+  /** Receives a function that closes each opened file, for a log that ends before its process. */
+  readonly onOpened?: (close: () => void) => void;
 }
 
 /** An output cannot be opened. The message matches etcd's. */
@@ -102,15 +104,24 @@ function openEach(opening: Opening): readonly Output[] {
   return opened;
 }
 
-function openOutput(target: string, { rotation, onProblem, onDropped }: Opening): Output {
+function openOutput(target: string, opening: Opening): Output {
+  const { rotation, onProblem, onDropped, onOpened } = opening;
   const queued = (queue: WriteQueue) => queuedOutput(queue, (lines) => onDropped(target, lines));
   if (target === 'stderr') return queued(standardQueue(STDERR));
   if (target === 'stdout') return queued(standardQueue(STDOUT));
   const path = rotation === null ? pathOf(target) : target;
   const stream = openStream(path);
-  if (stream !== null) return queued(stream.queue);
-  if (rotation === null) return queued(new WriteQueue(openSync(path, 'a', FILE_MODE)));
+  if (stream !== null) {
+    onOpened?.(() => stream.close());
+    return queued(stream.queue);
+  }
+  if (rotation === null) {
+    const descriptor = openSync(path, 'a', FILE_MODE);
+    onOpened?.(() => closeSync(descriptor));
+    return queued(new WriteQueue(descriptor));
+  }
   const file = new RotatedFile(path, rotation, onProblem);
+  onOpened?.(() => file.close());
   return (line) => file.write(Buffer.from(line, 'utf8'));
 }
 

@@ -2,6 +2,7 @@
 
 import type { Fault } from '../../base/fault.ts';
 import { checkFields } from '../../config/check-fields.ts';
+import { delayOf } from '../../config/durations.ts';
 import type { Interceptor } from './interceptor.ts';
 import { WAIT_FIELDS } from './journal.ts';
 import { callMatcher, checkCount, FILTER_FIELDS, operationText, type Scope } from './match.ts';
@@ -19,6 +20,8 @@ import type {
 
 /** Faults behind which a client can wait for ever, without a call in the log. */
 const BLOCKING = ['pause', 'blackHole', 'silenceConnections'];
+/** A delay of this length looks the same. */
+const BLOCKING_DELAY_MS = 10_000;
 
 export abstract class ScopedCalls implements CallControls {
   readonly #calls: Interceptor;
@@ -86,6 +89,12 @@ export abstract class ScopedCalls implements CallControls {
   protected logged(fault: Fault, name: string, ...args: readonly unknown[]): Fault {
     const text = operationText(this.#scope, name, ...args);
     return this.#calls.logged(fault, text, BLOCKING.includes(name));
+  }
+
+  /** `logged` for a fault that delays traffic. */
+  protected loggedDelay(fault: Fault, name: string, given: unknown, delay: string | number): Fault {
+    const text = operationText(this.#scope, name, given);
+    return this.#calls.logged(fault, text, delayOf(delay) >= BLOCKING_DELAY_MS);
   }
 
   protected clearCallFaults(): void {

@@ -41,6 +41,10 @@ export class Interceptor {
     this.log = log;
   }
 
+  get hasWatches(): boolean {
+    return [...this.#streams].some((stream) => stream.hasWatches);
+  }
+
   fail(given: CallFault, scope: Scope): Fault {
     const failure = new Failure(given, scope);
     this.rules.add(this.logged(failure, failure.rule.text));

@@ -55,6 +55,11 @@ export class InterceptedStream implements Output<Uint8Array> {
     this.#isAwaited = !parts.opening.isBackground;
   }
 
+  get hasWatches(): boolean {
+    const { records } = this.#parts;
+    return records.isWatch && records.spans.length > 0;
+  }
+
   /** The service's `input` with this stream in front of it. */
   before(input: Input<Uint8Array>, onClose: () => void): Input<Uint8Array> {
     return {

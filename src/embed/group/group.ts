@@ -17,11 +17,13 @@ import type { Options } from '../../config/options.ts';
 import type { Member } from '../../member/member.ts';
 import type { MemoryFolder } from '../../member/storage.ts';
 import { FaultProxy } from '../../platform/fault-proxy.ts';
+import { advertised, Ports } from '../addresses.ts';
 import { Interceptor } from '../calls/interceptor.ts';
 import { Journal } from '../calls/journal.ts';
 import { operationText } from '../calls/match.ts';
 import { Clients, type Detour, mergeOptions } from '../clients.ts';
 import { PeerNetwork } from '../faults/peers.ts';
+import { warnOfIgnoredOptions } from '../ignored-options.ts';
 import { type ClientLink, Link, type LinkOptions } from '../link.ts';
 import { checkClientTime, forkPlan, isSecure, type Plan } from '../options.ts';
 import { Checkpoints } from '../state/checkpoints.ts';
@@ -32,6 +34,8 @@ import { withLocalClient } from '../state/local-client.ts';
 import { openTime, type Time } from '../time/time.ts';
 import { Host } from './host.ts';
 import { hasQuorum, leaderOf, newestReplica } from './quorum.ts';
+import { ServerLogs } from './server-logs.ts';
+import { Stalls } from './stalls.ts';
 import { makeTempDir, removeTempDir } from './temp-dir.ts';
 
 const ELECTIONS_WAITED = 10;
@@ -44,6 +48,8 @@ export class Group {
   readonly time: Time;
   readonly network: PeerNetwork;
   readonly calls: Interceptor;
+  readonly logs: ServerLogs;
+  readonly stalls: Stalls = new Stalls(this);
   readonly certificate: Certificate | null = null;
   readonly connectOptions: ConnectOptions;
   readonly checkpoints: Checkpoints = new Checkpoints(this, (work) => this.#enqueue(work));
@@ -65,13 +71,14 @@ export class Group {
     const { kit, settings } = plan;
     this.plan = plan;
     this.isCluster = isCluster;
+    this.logs = new ServerLogs(plan);
     this.time = openTime(kit.time);
     this.calls = new Interceptor(new Journal(this.time.clock, kit.callLogSize));
     this.network = new PeerNetwork(this.hosts, this.time.delayClock, () => {
       for (const host of this.hosts) host.applyNetwork();
     });
     if (kit.tls === true && settings.certFile === undefined) {
-      this.certificate = writeCertificate(this.tempDir(), kit.host);
+      this.certificate = writeCertificate(this.tempDir(), kit.advertiseHost ?? kit.host);
     }
     // Any other certificate may be for any name, but the listener is known to be ours.
     const tls = this.certificate ? { ca: this.certificate.ca } : { rejectUnauthorized: false };
@@ -97,6 +104,7 @@ export class Group {
   /** Resolves when every member accepts writes. Leaves nothing open if it fails. */
   async start(): Promise<void> {
     const { seed, connectOptions } = this.plan.kit;
+    warnOfIgnoredOptions(this.plan);
     try {
       // Clients are created on first use, but bad options should fail the start.
       if (connectOptions !== undefined) await this.connect(['localhost']).close();
@@ -115,6 +123,7 @@ export class Group {
 
   async #boot(): Promise<void> {
     const { hosts } = this;
+    this.stalls.start();
     if (this.#baseline !== null) must(hosts[0], 'a host').folder = this.#baseline.copy();
     await allSettled(hosts.map((host) => host.listen()));
     if (this.isCluster) {
@@ -309,15 +318,22 @@ export class Group {
       if (name === '' || [...this.#links.keys()].some((other) => other.name === name)) {
         throw new ValueError(`a link needs a name that no open link has, not "${name}"`);
       }
-      const proxy = new FaultProxy(this.time.linkClock, this.plan.kit.host);
+      const { kit } = this.plan;
+      const [proxy, ports] = [new FaultProxy(this.time.linkClock, kit.host), new Ports(kit)];
       const link: Link = new Link({
         name,
         isAdvertised,
         proxy,
         calls: this.calls,
-        forward: (target) => proxy.forward(target),
+        forward: async (target) => {
+          const url = await proxy.forward(this.#listenUrlOf(target), await ports.take());
+          return advertised(url, kit.advertiseHost);
+        },
         connect: (urls, detour) => this.connect(urls, options, detour),
-        onClose: () => this.#links.delete(link),
+        onClose: () => {
+          this.#links.delete(link);
+          ports.release();
+        },
       });
       this.#links.set(link, targets);
       try {
@@ -328,6 +344,11 @@ export class Group {
       }
       return link;
     });
+  }
+
+  #listenUrlOf(clientUrl: string): string {
+    const index = this.hosts.flatMap(({ clientUrls }) => clientUrls).indexOf(clientUrl);
+    return this.hosts.flatMap(({ listenUrls }) => listenUrls)[index] ?? clientUrl;
   }
 
   linkOf(address: string, listenUrls: readonly string[]): Link | undefined {
@@ -360,6 +381,9 @@ export class Group {
         await Promise.all([...this.#links.keys()].map((link) => link.close()));
         await this.#stopAll();
       } finally {
+        this.stalls.stop();
+        this.logs.close();
+        for (const { ports } of this.hosts) ports.release();
         if (this.#tempDir !== null) removeTempDir(this.#tempDir);
       }
     });

@@ -8,12 +8,12 @@ import { join } from 'node:path';
 import { must } from '../../base/assert.ts';
 import type { MemberId } from '../../base/types.ts';
 import { configFromOptions, type Options } from '../../config/options.ts';
-import { type Log, logOn, silentLog } from '../../log/log.ts';
 import { type Ending, type Member, type OpenedMember, openMember } from '../../member/member.ts';
 import { MemoryFolder } from '../../member/storage.ts';
 import { awake, systemClock } from '../../platform/clock.ts';
 import type { RpcGate } from '../../server/calls/rpc-gate.ts';
 import { isDraft, parseSegmentFile } from '../../wal/segment.ts';
+import { advertised, Ports } from '../addresses.ts';
 import type { Interceptor } from '../calls/interceptor.ts';
 import { advertisingLinks } from '../faults/discovery.ts';
 import { DiskFaults } from '../faults/disk.ts';
@@ -23,6 +23,7 @@ import type { Link } from '../link.ts';
 import type { Plan } from '../options.ts';
 import { WriteBarrier } from '../state/write-barrier.ts';
 import type { Time } from '../time/time.ts';
+import type { ServerLogs } from './server-logs.ts';
 
 export interface Surroundings {
   readonly plan: Plan;
@@ -30,6 +31,7 @@ export interface Surroundings {
   readonly network: PeerNetwork;
   readonly isCluster: boolean;
   readonly calls: Interceptor;
+  readonly logs: ServerLogs;
   /** The link of the client at `address`, as seen by the member on `listenUrls`. */
   linkOf(address: string, listenUrls: readonly string[]): Link | undefined;
 }
@@ -46,6 +48,7 @@ export class Host {
   readonly name: string;
   readonly pause: Pause = new Pause();
   readonly disk: DiskFaults;
+  readonly ports: Ports;
   readonly writes: WriteBarrier = new WriteBarrier();
   /** Includes the chosen ports once it has listened. */
   settings: Options;
@@ -64,6 +67,7 @@ export class Host {
     this.settings = settings;
     this.folder = around.plan.isInMemory ? new MemoryFolder() : null;
     this.disk = new DiskFaults(around.time.delayClock);
+    this.ports = new Ports(around.plan.kit);
     this.#around = around;
   }
 
@@ -85,6 +89,10 @@ export class Host {
   }
 
   get clientUrls(): readonly string[] {
+    return this.listenUrls.map((url) => advertised(url, this.#around.plan.kit.advertiseHost));
+  }
+
+  get listenUrls(): readonly string[] {
     return this.settings.listenClientUrls ?? [];
   }
 
@@ -95,11 +103,15 @@ export class Host {
   /** Binds the ports. The members of a new cluster need each other's before they can start. */
   async listen(): Promise<void> {
     await this.#stopped;
-    const { plan, time, network, isCluster } = this.#around;
+    const { plan, time, network, isCluster, logs } = this.#around;
     this.disk.hasFailed = false;
+    if (plan.kit.ports !== undefined) {
+      this.configure({ listenClientUrls: await this.ports.assign(this.listenUrls) });
+    }
+    const { config } = configFromOptions(this.settings);
     const opened = await openMember({
-      config: configFromOptions(this.settings).config,
-      log: await logOf(plan.kit),
+      config,
+      log: await logs.open(config, isCluster ? `${this.name} ` : ''),
       clock: this.pause.clock(time.clock),
       memory: this.folder,
       foundsTogether: isCluster && plan.isInMemory,
@@ -124,12 +136,15 @@ export class Host {
     const run: Run = { opened, member: null, onRunning: () => undefined, isReady: false };
     this.#run = run;
     this.configure({ listenClientUrls: opened.clientUrls, listenPeerUrls: opened.peerUrls });
+    if (plan.kit.advertiseHost !== undefined && plan.settings.advertiseClientUrls === undefined) {
+      this.configure({ advertiseClientUrls: this.clientUrls });
+    }
   }
 
   #intercept(gate: RpcGate): RpcGate {
     const { name, pause } = this;
     const linkOf = (address: string): Link | undefined =>
-      this.#around.linkOf(address, this.settings.listenClientUrls ?? []);
+      this.#around.linkOf(address, this.listenUrls);
     const intercepted = this.#around.calls.gate({
       name,
       pause,
@@ -230,15 +245,6 @@ export class Host {
     this.disk.clear();
     this.pause.clear();
   }
-}
-
-async function logOf({ log: level, logger }: Plan['kit']): Promise<Log> {
-  if (typeof logger === 'object') return logOn(logger);
-  if (level === undefined) return silentLog();
-  // Loaded on demand: most tests log nothing.
-  const { createLog } = await import('../../log/lines.ts');
-  const format = process.stderr.isTTY === true ? 'terminal' : 'json';
-  return createLog({ level, format, outputs: ['stderr'] });
 }
 
 function throwUncaught(error: unknown): void {

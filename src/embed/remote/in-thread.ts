@@ -14,6 +14,7 @@ import type {
 } from '../calls/types.ts';
 import { Clients, mergeOptions } from '../clients.ts';
 import type { DiskFault } from '../faults/disk.ts';
+import type { ServerLog } from '../group/server-logs.ts';
 import type { LinkOptions } from '../link.ts';
 import type { Etcd } from '../member.ts';
 import type { EtcdOptions } from '../options.ts';
@@ -60,6 +61,7 @@ export interface EtcdInThread
   pause(): Promise<ThreadFault>;
   link(options?: Omit<LinkOptions, 'clientTime'>): Promise<ThreadLink>;
   heal(): Promise<void>;
+  serverLog(): Promise<ServerLog>;
   /** The copy runs in the same thread. */
   fork(): Promise<EtcdInThread>;
 }

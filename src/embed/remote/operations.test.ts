@@ -23,7 +23,7 @@ it('gives the objects in a thread their documented members and no others', async
   const namesOf = (object: object): string => Object.keys(object).sort().join(' ');
   expect([etcd, await etcd.link(), await etcd.fail()].map(namesOf)).toEqual([
     'advance caFile callLog calls checkpoint client clientUrls close connectOptions diff ' +
-      'disturbDisk dump fail fork heal history hold link pause reset rewind waitForCall',
+      'disturbDisk dump fail fork heal history hold link pause reset rewind serverLog waitForCall',
     'blackHole callLog calls client clientUrls close cut delay fail heal hold name ' +
       'silenceConnections waitForCall',
     'clear hits',

@@ -19,6 +19,7 @@ import {
   HOLD_WAIT,
 } from './call-schemas.ts';
 import {
+  allOf,
   BOOLEAN,
   CHANGES,
   CHECKPOINT,
@@ -40,6 +41,7 @@ import {
   type Schema,
   SIZE,
   TEXT,
+  TEXTS,
 } from './schemas.ts';
 
 export interface Objects {
@@ -90,6 +92,10 @@ const rewind = {
   params: { checkpoint: CHECKPOINT_OR_ID, scope: KEY_SCOPE },
   returns: ['rewound', REWOUND],
 } as const;
+const serverLog = {
+  summary: "Read the end of the server's log",
+  returns: ['log', allOf({ lines: TEXTS, dropped: COUNT })],
+} as const;
 const close = { summary: 'Close it' } as const;
 const params = { name: NAME } as const;
 const callControls = {
@@ -138,6 +144,7 @@ export const OPERATIONS = {
     heal,
     fork: { summary: 'Start an independent copy', creates: 'member' },
     reset,
+    serverLog,
     checkpoint,
     rewind,
     dump: { summary: 'Read all keys and values', returns: ['keys', KEYS] },
@@ -189,6 +196,7 @@ export const OPERATIONS = {
     link,
     heal,
     reset,
+    serverLog,
     checkpoint,
     rewind,
     close,
