@@ -37,8 +37,8 @@ class Http2Request extends Readable {
   readonly method: string;
   readonly url: string;
   /** The first value of each header, as Go's `Header.Get` returns it. */
-  readonly headers: IncomingHttpHeaders = {};
-  readonly headersDistinct: Record<string, string[]> = {};
+  readonly headers: IncomingHttpHeaders = Object.create(null);
+  readonly headersDistinct: Record<string, string[]> = Object.create(null);
   readonly #stream: PlainExchange;
 
   constructor(stream: PlainExchange) {
