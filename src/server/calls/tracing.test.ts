@@ -233,6 +233,12 @@ describe('a member with tracing', () => {
     expect(named('lease_renew').attributes).toEqual({ id: '77' });
   });
 
+  it('ends the span of a stream that is rejected', async () => {
+    await post('watch', '{}', { 'Grpc-Metadata-client-api-version': '\xff' });
+    await etcd.close();
+    expect(spans.map(({ name }) => name)).toEqual(['etcdserverpb.Watch/Watch']);
+  });
+
   it('exports nothing at a rate of 0', async () => {
     await etcd.close();
     spans = [];

@@ -273,7 +273,12 @@ export function traced(gate: RpcGate, tracer: Tracer): RpcGate {
       // A keep-alive's span ends with its response. Other request spans end with the stream.
       const answersEach = method.name === 'LeaseKeepAlive';
       const open = (seen: Output<Uint8Array>) => gate.stream(method, caller, seen);
-      return tracedStream(span, { output, answersEach }, open);
+      try {
+        return tracedStream(span, { output, answersEach }, open);
+      } catch (error) {
+        span.end(codeOf(error), messageOf(error));
+        throw error;
+      }
     },
   };
 }
