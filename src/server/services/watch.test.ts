@@ -139,6 +139,16 @@ describe('creating', () => {
     ]);
   });
 
+  it('names the limit when the stream is full', () => {
+    const limit = vi.spyOn(limits, 'watchesPerStreamMax', 'get').mockReturnValue(1 as never);
+    onTestFinished(() => limit.mockRestore());
+    create('a');
+    create('b');
+    expect(taken()[1]).toMatchObject({
+      cancelReason: 'etcdserver: too many watches on one stream',
+    });
+  });
+
   it('fails for a negative revision and an empty range, in that order', () => {
     create('b', { rangeEnd: k('a') });
     create('b', { rangeEnd: k('b') });

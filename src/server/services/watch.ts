@@ -314,6 +314,8 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     if (rangeEnd !== '' && rangeEnd !== FROM_KEY && key >= rangeEnd) {
       return this.#refuse('mvcc: watcher range is empty');
     }
+    if (this.#watches.size >= limits.watchesPerStreamMax)
+      return this.#refuse('etcdserver: too many watches on one stream');
     const id = this.#takeId(request.watchId);
     if (id === null) return this.#refuse('mvcc: duplicate watch ID provided on the WatchStream');
     const bytes = key.length + rangeEnd.length;
@@ -380,9 +382,8 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#blocked.delete(watcher);
   }
 
-  /** Returns `null` if the ID is in use or the stream is full. 0 requests the next unused ID. */
+  /** Returns `null` if the ID is in use. 0 requests the next unused ID. */
   #takeId(wanted: number): number | null {
-    if (this.#watches.size >= limits.watchesPerStreamMax) return null;
     if (wanted !== 0) return this.#watches.has(wanted) ? null : wanted;
     while (this.#watches.has(this.#nextId)) this.#nextId++;
     return this.#nextId++;
