@@ -65,7 +65,7 @@ const unescapes: ReadonlyMap<string, string> = new Map(
   [...escapes].map(([character, escaped]) => [escaped, character]),
 );
 const ESCAPE =
-  /\\(?:x([0-9a-f]{2})|([0-3][0-7]{2})|u([0-9a-f]{4})|U([0-9a-f]{8})|[abfnrtv\\"])|\\/gi;
+  /\\(?:x([\da-fA-F]{2})|([0-3][0-7]{2})|u([\da-fA-F]{4})|U([\da-fA-F]{8})|[abfnrtv\\"])|\\/g;
 
 /** Go's strconv.Unquote, with latin1 input and output. Returns null for invalid input. */
 export function goUnquote(quoted: string): string | null {
@@ -75,10 +75,10 @@ export function goUnquote(quoted: string): string | null {
   const text = inner.replace(ESCAPE, (whole, hex, octal, short, long) => {
     if (hex !== undefined) return String.fromCharCode(Number.parseInt(hex, 16));
     if (octal !== undefined) return String.fromCharCode(Number.parseInt(octal, 8));
-    const point = Number.parseInt(short ?? long ?? '0', 16);
+    const point = Number.parseInt(short ?? long ?? '-1', 16);
     const known = unescapes.get(whole);
     if (known !== undefined) return known;
-    if (point === 0 || point > 0x10ffff || (point >= 0xd800 && point < 0xe000)) isWrong = true;
+    if (point < 0 || point > 0x10ffff || (point >= 0xd800 && point < 0xe000)) isWrong = true;
     return isWrong ? '' : Buffer.from(String.fromCodePoint(point), 'utf8').toString('latin1');
   });
   return isWrong ? null : text;
