@@ -125,9 +125,12 @@ const memberFlags = {
   'grpc-keepalive-min-time': duration(5 * SECOND, 'Minimum interval allowed between client pings.'),
   'grpc-keepalive-interval': duration(
     2 * HOUR,
-    'Idle time before the server pings a client; 0 disables pings.',
+    'Idle time before the server pings a client; 0 restores this default and the timeout default.',
   ),
-  'grpc-keepalive-timeout': duration(20 * SECOND, 'Timeout for a keepalive ping; 0 disables it.'),
+  'grpc-keepalive-timeout': duration(
+    20 * SECOND,
+    'Timeout for a keepalive ping; 0 restores this default and the interval default.',
+  ),
   'socket-reuse-port': bool(false, 'Set SO_REUSEPORT on listeners.', {
     yaml: 'socket-options.reuse-port',
   }),
