@@ -65,23 +65,31 @@ describe.each([true, false])('with simulateGlobals: %s', (simulateGlobals) => {
     });
   });
 
-  it('a worker that a real timer resumes after the simulation sends nothing', async () => {
-    let release = () => {};
-    const released = new Promise<void>((resolve) => {
-      release = resolve;
-    });
-    const put = putWith(connect);
-    const outcomes: Promise<string>[] = [];
-    const late = () => Promise.all([realSleep(1), released]).then(() => put('leak'));
-    await failureOf({
-      simulateGlobals,
-      workers: [() => outcomes.push(late().then(String, String))],
-    });
-    release();
-    const refused = expect.stringContaining('nothing was sent');
-    expect(await Promise.all(outcomes)).toEqual([refused, refused]);
-    await expectNoLeak();
-  });
+  it.each([true, false])(
+    'a worker that resumes after the run sends nothing (timer: %s)',
+    async (hasTimer) => {
+      let release = () => {};
+      const released = new Promise<void>((resolve) => {
+        release = resolve;
+      });
+      const put = putWith(connect);
+      const outcomes: Promise<string>[] = [];
+      const late = () => Promise.all([hasTimer && realSleep(1), released]).then(() => put('leak'));
+      await failureOf({
+        simulateGlobals,
+        workers: [
+          () => {
+            outcomes.push(late().then(String, String));
+            return outcomes.at(-1);
+          },
+        ],
+      });
+      release();
+      const refused = expect.stringContaining('nothing was sent');
+      expect(await Promise.all(outcomes)).toEqual([refused, refused]);
+      await expectNoLeak();
+    },
+  );
 });
 
 it('outside code that a worker wakes sends nothing', async () => {

@@ -126,7 +126,8 @@ async function runSeed<State>(plan: Plan<State>, seed: number): Promise<Outcome>
   if (seed !== plan.seed && outcome.failure === null && !outcome.isSuspect) return outcome;
   const replay = new Run(plan, seed, 'replay');
   const failure = failureOf(outcome, await replay.play(), plan);
-  if (failure instanceof Escape) for (const run of [first, replay]) keepConfined(run.confinement);
+  // A worker that did not return may be waiting for something real.
+  if (failure !== null) for (const run of [first, replay]) keepConfined(run.confinement);
   plan.signal?.throwIfAborted();
   if (failure === null) return outcome;
   const fails = async (schedule: readonly Fault[]): Promise<boolean> => {
