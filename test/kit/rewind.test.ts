@@ -218,6 +218,18 @@ describe('what is not a key', () => {
     expect(await etcd.client.auth.users()).toEqual(['ann']);
   });
 
+  it('a held call does not delay a rewind, and the call log shows both', async () => {
+    await using etcd = await startEtcd(OPTIONS);
+    const checkpoint = await etcd.checkpoint();
+    const hold = etcd.hold({ method: 'put', isCarriedOut: true });
+    const put = etcd.client.put('d', '4');
+    await hold.reached();
+    await etcd.rewind(checkpoint);
+    hold.release();
+    await put;
+    expect(etcd.callLog().text).toMatch(/checkpoint of.*put.*revision 4: 0 restored, 1 deleted/s);
+  });
+
   it('a NOSPACE alarm stays, and fails a rewind that puts', async () => {
     await using etcd = await startEtcd(OPTIONS);
     const checkpoint = await etcd.checkpoint();

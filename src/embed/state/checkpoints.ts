@@ -66,6 +66,7 @@ interface Site {
   readonly network: PeerNetwork;
   readonly time: Time;
   readonly isCluster: boolean;
+  readonly calls: { readonly log: { note(kind: 'state', text: string): void } };
   catchUp(host: Host): Promise<Member>;
   poll<T>(look: () => T): Promise<T>;
 }
@@ -98,6 +99,7 @@ export class Checkpoints implements Rewindable {
       const saved = await SavedKeys.of(store, scope);
       const id = systemRandom.u64().toString(16);
       this.#keep(id, saved);
+      this.#site.calls.log.note('state', `checkpoint of revision ${revision}`);
       return { id, revision, keyCount: saved.size };
     });
   }
@@ -112,7 +114,10 @@ export class Checkpoints implements Rewindable {
         !site.hosts.some((host) => host.writes.isBusy && hasQuorum(site, host));
       try {
         if (!isQuiet()) await site.time.during(site.poll(isQuiet));
-        return await this.#restore(await this.#currentReplica('rewind()'), saved, scope);
+        const rewound = await this.#restore(await this.#currentReplica('rewind()'), saved, scope);
+        const counts = `${rewound.restored} restored, ${rewound.deleted} deleted`;
+        site.calls.log.note('state', `rewind at revision ${rewound.revision}: ${counts}`);
+        return rewound;
       } finally {
         for (const reopen of reopens) reopen();
       }
