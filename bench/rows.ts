@@ -8,6 +8,7 @@ import { LOADS } from './loads.ts';
 import { OPERATIONS } from './operations.ts';
 import { run } from './processes.ts';
 import { PROGRESS } from './progress.ts';
+import { REWIND } from './rewind.ts';
 import { GROUPS, type Row } from './row.ts';
 import { rowOf } from './tool.ts';
 import { V2 } from './v2.ts';
@@ -37,6 +38,7 @@ export const ROWS: readonly Row[] = [
   PROGRESS,
   ...V2,
   KIT,
+  ...REWIND,
   LAB,
 ].sort((a, b) => GROUPS.indexOf(a.group) - GROUPS.indexOf(b.group));
 
