@@ -8,13 +8,21 @@ import { type Call, type Command, CommandError, nameOf } from '../commands/comma
 import { execute } from '../commands/command-line.ts';
 import { untilSignal } from '../commands/interruptible.ts';
 import { stdio } from '../platform/stdio.ts';
-import { Console, VERBS } from './console.ts';
-import { ask, listen, type Perform, prompt, readCommands, SOCKET, serve } from './control.ts';
-import { list } from './nodes.ts';
-import { LAB_FLAGS, optionsOf } from './options.ts';
+import { list } from './cluster/nodes.ts';
+import { DEFAULT_DIR, folderOf } from './cluster/setup.ts';
+import { LAB_FLAGS, optionsOf } from './config/options.ts';
+import { Console, VERBS } from './prompt/console.ts';
+import {
+  ask,
+  listen,
+  type Perform,
+  prompt,
+  readCommands,
+  SOCKET,
+  serve,
+} from './prompt/control.ts';
 import { runCommand } from './scenario/command.ts';
 import { openLab } from './session.ts';
-import { DEFAULT_DIR, folderOf } from './setup.ts';
 
 /** Only these may be abbreviated, so that further commands make no abbreviation ambiguous. */
 const SHORTENED =

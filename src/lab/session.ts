@@ -1,23 +1,23 @@
 /** A Patroni lab from its start to its end, as the prompt and scenarios use it. */
 
 import { setMaxListeners } from 'node:events';
-import { actionOf, perform, type Step } from './actions.ts';
-import { labError, loginOf, logsOf } from './directory.ts';
-import { Faults } from './faults.ts';
-import { readFinal, settle } from './final.ts';
-import { type Lab, type Print, waitingFor } from './lab.ts';
-import { Links } from './links.ts';
-import { dynamicConfigOf, failoverMsOf, setMode, untilModesApply } from './nodes.ts';
-import type { LabOptions } from './options.ts';
-import { Probes } from './probes.ts';
-import { Processes } from './processes.ts';
-import { lastLines, stopProgram } from './programs.ts';
-import type { LabRecord } from './record.ts';
-import { type Prepared, prepare } from './setup.ts';
-import { beginRecord, startAll } from './start.ts';
-import { lineOf, Timeline } from './timeline.ts';
-import type { ConfigChange } from './user-config.ts';
-import { isUnknown, type Verdict, verdictOf } from './verdict.ts';
+import { type Lab, type Print, waitingFor } from './cluster/lab.ts';
+import { Links } from './cluster/links.ts';
+import { dynamicConfigOf, failoverMsOf, setMode, untilModesApply } from './cluster/nodes.ts';
+import { Processes } from './cluster/processes.ts';
+import { lastLines, stopProgram } from './cluster/programs.ts';
+import { type Prepared, prepare } from './cluster/setup.ts';
+import { beginRecord, startAll } from './cluster/start.ts';
+import { labError, loginOf, logsOf } from './config/directory.ts';
+import type { LabOptions } from './config/options.ts';
+import type { ConfigChange } from './config/user-config.ts';
+import { actionOf, perform, type Step } from './faults/actions.ts';
+import { Faults } from './faults/faults.ts';
+import { readFinal, settle } from './observe/final.ts';
+import { Probes } from './observe/probes.ts';
+import type { LabRecord } from './observe/record.ts';
+import { lineOf, Timeline } from './observe/timeline.ts';
+import { isUnknown, type Verdict, verdictOf } from './observe/verdict.ts';
 
 export interface VerdictOptions {
   /** The start of the window, by default that of the record. */

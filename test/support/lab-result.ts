@@ -1,8 +1,8 @@
 // Made-up records of a Patroni lab, and the results that scenarios would compute from them.
-import { emptyRecord, type LabRecord, type Role } from '../../src/lab/record.ts';
+import { emptyRecord, type LabRecord, type Role } from '../../src/lab/observe/record.ts';
+import { type Final, type Unknown, verdictOf } from '../../src/lab/observe/verdict.ts';
 import { type Result, statusOf } from '../../src/lab/scenario/result.ts';
 import { parseScenario } from '../../src/lab/scenario/scenario.ts';
-import { type Final, type Unknown, verdictOf } from '../../src/lab/verdict.ts';
 
 export const END_MS = 40_000;
 

@@ -1,7 +1,7 @@
 /** The timeline of a result's page: a lane for the cluster, and one for each node. */
 
-import { type LabRecord, type Message, type Role, seconds, type Write } from '../record.ts';
-import { isUnknown, STALL_MS, WRITE_EVERY_MS } from '../verdict.ts';
+import { type LabRecord, type Message, type Role, seconds, type Write } from '../observe/record.ts';
+import { isUnknown, STALL_MS, WRITE_EVERY_MS } from '../observe/verdict.ts';
 import { html, type Markup } from './markup.ts';
 import type { Result } from './result.ts';
 

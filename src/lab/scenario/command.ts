@@ -5,7 +5,7 @@ import { join, parse, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type Call, type Command, CommandError } from '../../commands/command.ts';
 import { MIB, readTextFile } from '../../config/text-file.ts';
-import { LAB_FLAGS, optionsOf } from '../options.ts';
+import { LAB_FLAGS, optionsOf } from '../config/options.ts';
 import { startLab } from '../session.ts';
 import { pageOf } from './page.ts';
 import { EXIT_CODES, junitOf, type Result, statusOf, textOf } from './result.ts';

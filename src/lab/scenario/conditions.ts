@@ -1,6 +1,6 @@
 /** What a scenario's `until` step can wait for, as the lab's probes see it. */
 
-import type { LabRecord, Role } from '../record.ts';
+import type { LabRecord, Role } from '../observe/record.ts';
 
 /** The times are those at which the scenario's latest action began and took effect. */
 export type Condition = (record: LabRecord, action: Action) => boolean;

@@ -1,7 +1,7 @@
 /** What a scenario can expect of a verdict. What the lab did not observe never passes. */
 
-import { type LabRecord, seconds } from '../record.ts';
-import { isUnknown, type Unknown, type Verdict } from '../verdict.ts';
+import { type LabRecord, seconds } from '../observe/record.ts';
+import { isUnknown, type Unknown, type Verdict } from '../observe/verdict.ts';
 
 export interface Finding {
   readonly status: 'passed' | 'failed' | 'unknown';

@@ -1,6 +1,6 @@
 /** A scenario's result as one HTML page, without scripts or other files. */
 
-import { seconds } from '../record.ts';
+import { seconds } from '../observe/record.ts';
 import { chartOf, eventsOf } from './chart.ts';
 import { html, type Markup } from './markup.ts';
 import { LABELS, type Result, summaryOf } from './result.ts';

@@ -1,9 +1,9 @@
 /** The result of a scenario, which is also its JSON file, and its text and JUnit forms. */
 
-import type { Settings } from '../options.ts';
-import type { LabRecord } from '../record.ts';
+import type { Settings } from '../config/options.ts';
+import type { LabRecord } from '../observe/record.ts';
+import type { Verdict } from '../observe/verdict.ts';
 import type { Session } from '../session.ts';
-import type { Verdict } from '../verdict.ts';
 import type { Finding } from './expectations.ts';
 import { escaped } from './markup.ts';
 import type { Line } from './source.ts';

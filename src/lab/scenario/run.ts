@@ -1,11 +1,11 @@
 /** Runs a scenario's steps in a lab, and checks its expectations. */
 
 import { setTimeout } from 'node:timers/promises';
-import type { Print } from '../lab.ts';
-import type { Settings } from '../options.ts';
-import { seconds } from '../record.ts';
+import type { Print } from '../cluster/lab.ts';
+import type { Settings } from '../config/options.ts';
+import { seconds } from '../observe/record.ts';
+import { describeVerdict } from '../observe/verdict.ts';
 import type { Session } from '../session.ts';
-import { describeVerdict } from '../verdict.ts';
 import { type Condition, isHealthy } from './conditions.ts';
 import type { Check, Result } from './result.ts';
 import type { Scenario } from './scenario.ts';

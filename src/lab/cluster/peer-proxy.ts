@@ -5,7 +5,7 @@
 
 import { once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import { type Fault, FaultSet } from '../base/fault.ts';
+import { type Fault, FaultSet } from '../../base/fault.ts';
 
 const HEAD_BYTES_MAX = 4096;
 /** Limit: callers keep opening connections. TCP would also give up on them. */

@@ -1,7 +1,7 @@
 /** The active faults of a lab. They add up, and each lasts until `heal` or for its set time. */
 
-import { type Lab, type Print, sleep } from './lab.ts';
-import type { FaultSpan } from './record.ts';
+import { type Lab, type Print, sleep } from '../cluster/lab.ts';
+import type { FaultSpan } from '../observe/record.ts';
 
 /** A fault that has been injected. */
 export interface Injected {

@@ -3,8 +3,8 @@ import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { configOf, endpointOf } from './directory.ts';
-import type { LabOptions } from './options.ts';
+import { configOf, endpointOf } from '../config/directory.ts';
+import type { LabOptions } from '../config/options.ts';
 import { prepare } from './setup.ts';
 
 const hasUser = process.getuid?.() !== 0 || spawnSync('id', ['postgres']).status === 0;

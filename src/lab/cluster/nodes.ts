@@ -3,14 +3,14 @@
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import { yaml } from '../config/yaml.ts';
-import { appliedConfigOf, configOf, fileOf, labError, valueAt } from './directory.ts';
+import { yaml } from '../../config/yaml.ts';
+import { appliedConfigOf, configOf, fileOf, labError, valueAt } from '../config/directory.ts';
+import { type FaultSpan, seconds } from '../observe/record.ts';
 import { getJson } from './http.ts';
 import { type Lab, type Print, until, WAIT_MS_MAX, waitingFor } from './lab.ts';
 import { hasQuorum } from './members.ts';
 import { asUser } from './processes.ts';
 import { lastMessageOf, run, startIfDown, stopProgram } from './programs.ts';
-import { type FaultSpan, seconds } from './record.ts';
 
 const PATRONICTL_MS_MAX = 60_000;
 const RESPONSE_MS_MAX = 10_000;

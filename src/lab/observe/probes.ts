@@ -1,7 +1,7 @@
 /** Asks each node for its role, and writes numbered rows to every node that accepts them. */
 
 import { randomInt } from 'node:crypto';
-import { must } from '../base/assert.ts';
+import { must } from '../../base/assert.ts';
 import type { BlindSpan, Role, Write } from './record.ts';
 import { Connection, isOfServer, isRejection, type Login, queryOnce } from './sql.ts';
 import type { Timeline } from './timeline.ts';

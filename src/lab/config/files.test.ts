@@ -4,11 +4,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { parseCommandLine } from '../config/command-line.ts';
+import { parseCommandLine } from '../../config/command-line.ts';
 import { portsOf, writeFiles } from './files.ts';
 
 const MEMBERS = ['etcd1', 'etcd2', 'etcd3'];
-const COMPOSE = new URL('../../docs/patroni/compose.yaml', import.meta.url);
+const COMPOSE = new URL('../../../docs/patroni/compose.yaml', import.meta.url);
 
 let into: string;
 beforeEach(() => {

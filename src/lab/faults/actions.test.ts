@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
+import { namesOf } from '../config/options.ts';
 import { parseStep } from './actions.ts';
-import { namesOf } from './options.ts';
 
 const names = namesOf({ nodes: 2 });
 

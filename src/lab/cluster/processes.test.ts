@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { must } from '../base/assert.ts';
+import { must } from '../../base/assert.ts';
 import { asUser, Processes } from './processes.ts';
 
 it('has its guard end a frozen program', async () => {

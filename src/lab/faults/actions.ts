@@ -1,12 +1,23 @@
 /** The one table of a lab's actions and faults, for its prompt and for the steps of scenarios. */
 
-import { nameOf } from '../commands/command.ts';
-import { parseDuration } from '../go-forms/duration.ts';
+import { nameOf } from '../../commands/command.ts';
+import { parseDuration } from '../../go-forms/duration.ts';
+import { oneOf, waitingFor } from '../cluster/lab.ts';
+import {
+  failover,
+  ROLE_NAMES,
+  resolveName,
+  setConfig,
+  setMode,
+  switchover,
+} from '../cluster/nodes.ts';
+import { startIfDown, startProgram } from '../cluster/programs.ts';
+import { freeQuota, isQuotaFilled } from '../cluster/quota.ts';
+import { labError } from '../config/directory.ts';
+import type { Names } from '../config/options.ts';
 import { backUp, restore, wipe } from './dcs-data.ts';
 import { blackHole, cut, cutMember, fillQuotaFault, latency, loseQuorum } from './dcs-faults.ts';
-import { labError } from './directory.ts';
 import type { Context, Injected } from './faults.ts';
-import { oneOf, waitingFor } from './lab.ts';
 import {
   freezePatroni,
   freezePostgres,
@@ -15,10 +26,6 @@ import {
   killPatroni,
   killPostgres,
 } from './node-faults.ts';
-import { failover, ROLE_NAMES, resolveName, setConfig, setMode, switchover } from './nodes.ts';
-import type { Names } from './options.ts';
-import { startIfDown, startProgram } from './programs.ts';
-import { freeQuota, isQuotaFilled } from './quota.ts';
 
 const LATENCY_MS_MAX = 60_000;
 const FOR_MS_MAX = 24 * 3_600_000;

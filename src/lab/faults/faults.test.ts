@@ -1,8 +1,8 @@
 import { setTimeout } from 'node:timers/promises';
 import { expect, it } from 'vitest';
+import type { Lab } from '../cluster/lab.ts';
+import { Timeline } from '../observe/timeline.ts';
 import { Faults } from './faults.ts';
-import type { Lab } from './lab.ts';
-import { Timeline } from './timeline.ts';
 
 it('a fault that is slow to inject still lasts for its time', async () => {
   const timeline = new Timeline(new Map());

@@ -4,7 +4,7 @@
  */
 
 import { readFileSync, statSync } from 'node:fs';
-import { yaml } from '../config/yaml.ts';
+import { yaml } from '../../config/yaml.ts';
 import { labError, valueAt } from './directory.ts';
 import type { LabOptions, Settings } from './options.ts';
 

@@ -1,6 +1,6 @@
 /** The options of a Patroni lab, and the flags that set them. */
 
-import type { Call, Flag } from '../commands/command.ts';
+import type { Call, Flag } from '../../commands/command.ts';
 import { labError } from './directory.ts';
 
 export type Settings = Readonly<Record<string, unknown>>;

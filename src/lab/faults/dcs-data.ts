@@ -11,7 +11,12 @@ import {
 } from 'node:fs';
 import { rm, writeFile } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
-import { yaml } from '../config/yaml.ts';
+import { yaml } from '../../config/yaml.ts';
+import { type Lab, type Print, until, waitingFor } from '../cluster/lab.ts';
+import { openClient } from '../cluster/members.ts';
+import { asUser } from '../cluster/processes.ts';
+import { run, startIfDown, stopProgram } from '../cluster/programs.ts';
+import { forgetQuota } from '../cluster/quota.ts';
 import {
   type Directory,
   dcsOf,
@@ -19,13 +24,8 @@ import {
   fileOf,
   labError,
   memberConfigOf,
-} from './directory.ts';
+} from '../config/directory.ts';
 import type { Context, Injected } from './faults.ts';
-import { type Lab, type Print, until, waitingFor } from './lab.ts';
-import { openClient } from './members.ts';
-import { asUser } from './processes.ts';
-import { run, startIfDown, stopProgram } from './programs.ts';
-import { forgetQuota } from './quota.ts';
 
 const RESTORE_MS_MAX = 120_000;
 

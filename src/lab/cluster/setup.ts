@@ -15,14 +15,21 @@ import {
 } from 'node:fs';
 import { createServer, type Server } from 'node:net';
 import { delimiter, dirname, join, resolve } from 'node:path';
-import type { Call, CommandError } from '../commands/command.ts';
-import { configOf, type Directory, dcsOf, isLab, labError, readDirectory } from './directory.ts';
-import { CERTIFICATES, type Plan, portsOf, writeFiles } from './files.ts';
+import type { Call, CommandError } from '../../commands/command.ts';
+import {
+  configOf,
+  type Directory,
+  dcsOf,
+  isLab,
+  labError,
+  readDirectory,
+} from '../config/directory.ts';
+import { CERTIFICATES, type Plan, portsOf, writeFiles } from '../config/files.ts';
+import { checkOptions, type LabOptions } from '../config/options.ts';
+import { type ConfigChange, describeChanges, UserConfig } from '../config/user-config.ts';
 import type { Print, Programs } from './lab.ts';
-import { checkOptions, type LabOptions } from './options.ts';
 import { asUser, type User } from './processes.ts';
 import { run } from './programs.ts';
-import { type ConfigChange, describeChanges, UserConfig } from './user-config.ts';
 
 export const DEFAULT_DIR = 'patroni-lab';
 /** Ranges of ports. All end below those that the system hands out. */

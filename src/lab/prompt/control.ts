@@ -5,10 +5,10 @@ import { existsSync, lstatSync, rmSync } from 'node:fs';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import type { Call } from '../commands/command.ts';
-import { labError } from './directory.ts';
-import type { Lab, Print } from './lab.ts';
-import { folderOf } from './setup.ts';
+import type { Call } from '../../commands/command.ts';
+import type { Lab, Print } from '../cluster/lab.ts';
+import { folderOf } from '../cluster/setup.ts';
+import { labError } from '../config/directory.ts';
 
 export const SOCKET = 'control';
 

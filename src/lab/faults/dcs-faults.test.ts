@@ -5,14 +5,14 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { FaultProxy } from '../platform/fault-proxy.ts';
+import { FaultProxy } from '../../platform/fault-proxy.ts';
+import type { Lab } from '../cluster/lab.ts';
+import type { DcsLink } from '../cluster/links.ts';
+import { readDirectory } from '../config/directory.ts';
+import { writeFiles } from '../config/files.ts';
+import { Timeline } from '../observe/timeline.ts';
 import { onLinks } from './dcs-faults.ts';
-import { readDirectory } from './directory.ts';
 import { Faults } from './faults.ts';
-import { writeFiles } from './files.ts';
-import type { Lab } from './lab.ts';
-import type { DcsLink } from './links.ts';
-import { Timeline } from './timeline.ts';
 
 it('fails a fault that has no effect, and undoes it', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'etcd-lab-faults-'));

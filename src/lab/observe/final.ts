@@ -1,8 +1,8 @@
 /** Waits for a lab to recover, and reads what its final primary and the replicas hold. */
 
-import type { Faults } from './faults.ts';
-import { type Lab, type Print, poll, sleep } from './lab.ts';
-import { describeNode, timingOf, whyNotLeader } from './nodes.ts';
+import { type Lab, type Print, poll, sleep } from '../cluster/lab.ts';
+import { describeNode, timingOf, whyNotLeader } from '../cluster/nodes.ts';
+import type { Faults } from '../faults/faults.ts';
 import { type Final, isUnknown, STALL_MS, type Unknown } from './verdict.ts';
 
 /** How long a streaming replica gets to show a new row. */

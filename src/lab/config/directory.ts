@@ -2,10 +2,10 @@
 
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { CommandError, Exit } from '../commands/command.ts';
-import { yaml } from '../config/yaml.ts';
+import { CommandError, Exit } from '../../commands/command.ts';
+import { yaml } from '../../config/yaml.ts';
+import type { Login } from '../observe/sql.ts';
 import type { Dcs } from './files.ts';
-import type { Login } from './sql.ts';
 
 export interface Directory {
   /** Absolute. */

@@ -4,10 +4,17 @@ import { execFile } from 'node:child_process';
 import { closeSync, existsSync, fstatSync, openSync, readFileSync, readSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { configOf, type Directory, dataDirOf, fileOf, labError, logsOf } from './directory.ts';
+import {
+  configOf,
+  type Directory,
+  dataDirOf,
+  fileOf,
+  labError,
+  logsOf,
+} from '../config/directory.ts';
+import { decisionIn } from '../observe/timeline.ts';
 import type { Lab } from './lab.ts';
 import { asUser, signalAll } from './processes.ts';
-import { decisionIn } from './timeline.ts';
 
 const TAIL_BYTES = 64 * 1024;
 const LOG_LINES_SHOWN = 15;

@@ -1,12 +1,18 @@
 /** The faults that kill, freeze or isolate a node. */
 
 import { existsSync } from 'node:fs';
+import { type Lab, type Obstacle, sleep, until } from '../cluster/lab.ts';
+import { signalAll } from '../cluster/processes.ts';
+import {
+  postgresPids,
+  postmasterOf,
+  processTable,
+  startIfDown,
+  stopProgram,
+} from '../cluster/programs.ts';
+import { configOf, labError } from '../config/directory.ts';
 import { onLinks } from './dcs-faults.ts';
-import { configOf, labError } from './directory.ts';
 import type { Context, Injected } from './faults.ts';
-import { type Lab, type Obstacle, sleep, until } from './lab.ts';
-import { signalAll } from './processes.ts';
-import { postgresPids, postmasterOf, processTable, startIfDown, stopProgram } from './programs.ts';
 
 const EFFECT_MS_MAX = 30_000;
 const KILL_AGAIN_MS = 100;

@@ -2,8 +2,8 @@
 
 import { existsSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { ownDataDirOf } from './dcs-data.ts';
-import { configOf, dataDirOf } from './directory.ts';
+import { configOf, dataDirOf } from '../config/directory.ts';
+import { ownDataDirOf } from '../faults/dcs-data.ts';
 import { type Lab, type Print, until, waitingFor } from './lab.ts';
 import { untilVersionIsDecided } from './members.ts';
 import { describeNode, leaderOf, whyNotLeader } from './nodes.ts';

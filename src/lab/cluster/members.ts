@@ -2,9 +2,9 @@
 
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { MIN_CLUSTER_VERSION } from '../base/version.ts';
-import { connect, type EtcdClient } from '../client/client.ts';
-import { configOf, type Directory, dcsOf, endpointOf } from './directory.ts';
+import { MIN_CLUSTER_VERSION } from '../../base/version.ts';
+import { connect, type EtcdClient } from '../../client/client.ts';
+import { configOf, type Directory, dcsOf, endpointOf } from '../config/directory.ts';
 import { getJson } from './http.ts';
 import { type Lab, type Print, until } from './lab.ts';
 

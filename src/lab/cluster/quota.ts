@@ -2,9 +2,9 @@
 
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { errors } from '../base/errors.ts';
-import { ClientError } from '../client/errors.ts';
-import { type Directory, labError, memberConfigOf } from './directory.ts';
+import { errors } from '../../base/errors.ts';
+import { ClientError } from '../../client/errors.ts';
+import { type Directory, labError, memberConfigOf } from '../config/directory.ts';
 import { endpoints, openClient } from './members.ts';
 
 const MIB = 1024 * 1024;

@@ -1,11 +1,11 @@
 /** A running Patroni lab, and how it waits. */
 
 import { setTimeout } from 'node:timers/promises';
-import { type Directory, labError } from './directory.ts';
+import { type Directory, labError } from '../config/directory.ts';
+import type { Probes } from '../observe/probes.ts';
+import type { Timeline } from '../observe/timeline.ts';
 import type { Links } from './links.ts';
-import type { Probes } from './probes.ts';
 import type { Processes, User } from './processes.ts';
-import type { Timeline } from './timeline.ts';
 
 export type Print = (text: string) => void;
 

@@ -1,13 +1,13 @@
 /** The faults that break etcd for Patroni. */
 
-import type { Fault } from '../base/fault.ts';
-import { endpointOf, labError } from './directory.ts';
+import type { Fault } from '../../base/fault.ts';
+import { type Lab, until, waitingFor } from '../cluster/lab.ts';
+import type { DcsLink } from '../cluster/links.ts';
+import { clusterVersionAt, openClient } from '../cluster/members.ts';
+import { startIfDown, stopProgram } from '../cluster/programs.ts';
+import { fillQuota, freeQuota, isQuotaFilled } from '../cluster/quota.ts';
+import { endpointOf, labError } from '../config/directory.ts';
 import type { Context, Injected } from './faults.ts';
-import { type Lab, until, waitingFor } from './lab.ts';
-import type { DcsLink } from './links.ts';
-import { clusterVersionAt, openClient } from './members.ts';
-import { startIfDown, stopProgram } from './programs.ts';
-import { fillQuota, freeQuota, isQuotaFilled } from './quota.ts';
 
 /** A request on loopback that takes this long counts as held. */
 const HELD_MS = 300;

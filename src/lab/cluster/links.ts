@@ -4,11 +4,18 @@
  */
 
 import { writeFileSync } from 'node:fs';
-import type { Fault } from '../base/fault.ts';
-import { yaml } from '../config/yaml.ts';
-import { FaultProxy } from '../platform/fault-proxy.ts';
-import { configOf, type Directory, dcsOf, fileOf, labError, memberConfigOf } from './directory.ts';
-import { PROXY_PORT_OFFSET } from './files.ts';
+import type { Fault } from '../../base/fault.ts';
+import { yaml } from '../../config/yaml.ts';
+import { FaultProxy } from '../../platform/fault-proxy.ts';
+import {
+  configOf,
+  type Directory,
+  dcsOf,
+  fileOf,
+  labError,
+  memberConfigOf,
+} from '../config/directory.ts';
+import { PROXY_PORT_OFFSET } from '../config/files.ts';
 import { type CallerOf, PeerProxy } from './peer-proxy.ts';
 
 /** From one node to one member. */

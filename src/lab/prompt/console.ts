@@ -1,15 +1,15 @@
 /** The commands of an interactive lab. Each action prints its timeline and a verdict. */
 
-import { nameOf } from '../commands/command.ts';
-import { ACTIONS, actionOf, parseStep, type Step } from './actions.ts';
-import { labError } from './directory.ts';
-import { settle } from './final.ts';
-import { type Print, sleep, WAIT_MS_MAX } from './lab.ts';
-import { failoverMsOf, list } from './nodes.ts';
-import { seconds } from './record.ts';
-import type { Session } from './session.ts';
-import { lineOf } from './timeline.ts';
-import { describeVerdict, STALL_MS, summaryOf, type Verdict } from './verdict.ts';
+import { nameOf } from '../../commands/command.ts';
+import { type Print, sleep, WAIT_MS_MAX } from '../cluster/lab.ts';
+import { failoverMsOf, list } from '../cluster/nodes.ts';
+import { labError } from '../config/directory.ts';
+import { ACTIONS, actionOf, parseStep, type Step } from '../faults/actions.ts';
+import { settle } from '../observe/final.ts';
+import { seconds } from '../observe/record.ts';
+import { lineOf } from '../observe/timeline.ts';
+import { describeVerdict, STALL_MS, summaryOf, type Verdict } from '../observe/verdict.ts';
+import type { Session } from '../session.ts';
 
 /** Limit: of the lines that came while no command was printing. */
 const BACKLOG_LINES_MAX = 500;

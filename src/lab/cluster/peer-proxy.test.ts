@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { expect, it, onTestFinished } from 'vitest';
-import { freePort } from '../../test/support/ports.ts';
+import { freePort } from '../../../test/support/ports.ts';
 import { PeerProxy } from './peer-proxy.ts';
 
 it('holds the connections of one caller, and resumes the established ones', async () => {
