@@ -62,6 +62,7 @@ export const metaRows = {
   storageVersion: rowKey(buckets.meta, 'storageVersion'),
   term: rowKey(buckets.meta, 'term'),
 } as const;
+export const clusterVersionRow = rowKey(buckets.cluster, 'clusterVersion');
 
 // The number of rows and the total size of their keys and values. The totals are stored in an
 // internal row, in the same batch as the rows they count, so they are consistent in every view.

@@ -5,6 +5,7 @@
  * It says nothing about what an entry will do: that depends on the state it meets.
  */
 
+import { type Identity, NOBODY } from '../auth/identity.ts';
 import { must } from '../base/assert.ts';
 import type { EtcdError } from '../base/errors.ts';
 import { EMPTY_BYTES, hexId, type LeaseId, type MemberId, type Revision } from '../base/types.ts';
@@ -176,6 +177,26 @@ export function entryProblem({ type, data }: Entry): string | null {
     // Whatever reading it throws, applying it would throw too.
     return `an entry cannot be read: ${error instanceof Error ? error.message : error}`;
   }
+}
+
+/** The content of a normal entry: a command and its caller, or a request to the v2 store. */
+export function decodeCommand(data: Uint8Array): {
+  readonly command: Command | null;
+  readonly who: Identity;
+  readonly v2: V2Request | null;
+} {
+  if (isV2Request(data)) {
+    const request = decodeV2Request(data);
+    const command = commandOf(request);
+    return { command, who: NOBODY, v2: command === null ? request : null };
+  }
+  const { header, request: command } = decode(decodeInternalRaftRequest, data);
+  const who = header === null ? NOBODY : { user: header.username, revision: header.authRevision };
+  return { command, who, v2: null };
+}
+
+export function storesV2Data({ method }: V2Request): boolean {
+  return method === 'PUT' || method === 'POST';
 }
 
 function commandProblem(data: Uint8Array): string | null {

@@ -3,21 +3,18 @@
  * stands, who the members were there, and what the v2 store held.
  */
 
-import { buckets, metaRows, rowKey } from '../base/buckets.ts';
+import { clusterVersionRow, metaRows } from '../base/buckets.ts';
 import type { Disk, StagedRows, World } from '../base/ports.ts';
 import { finish } from '../base/steps.ts';
 import type { Index } from '../base/types.ts';
 import { clusterVersionProblem } from '../base/version.ts';
-import { decodeInternalRaftRequest } from '../codec/gen/etcdserverpb.ts';
 import { decodeConfChange, EMPTY_CONF_STATE } from '../codec/raftpb.ts';
 import { decodeSnapFile, snapFile } from '../codec/snappb.ts';
-import { decodeV2Request, isV2Request } from '../codec/v2-request.ts';
-import { decode } from '../codec/wire.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { ConfState, Entry, SnapshotMetadata } from '../raft/messages.ts';
 import type { RecoveredLog } from '../wal/recover.ts';
-import { type Command, commandOf } from './entry.ts';
+import { decodeCommand } from './entry.ts';
 import { Members, type Membership, parseMembershipStore } from './members.ts';
 import { ambiguousEntry } from './older-rules.ts';
 import { positionRows, storedNumber, storedText } from './position.ts';
@@ -53,7 +50,7 @@ export async function settle(
 /** etcd: 3.4 does not store the term. The log knows it. */
 function positionIn(rows: StagedRows, log: RecoveredLog): Pick<SnapshotMetadata, 'index' | 'term'> {
   const get = rows.get.bind(rows);
-  const problem = clusterVersionProblem(storedText(get, rowKey(buckets.cluster, 'clusterVersion')));
+  const problem = clusterVersionProblem(storedText(get, clusterVersionRow));
   if (problem !== null) throw new Error(problem);
   const index = storedNumber(get, metaRows.consistentIndex);
   const { snapshot, entries } = log;
@@ -107,14 +104,8 @@ function membersAt(
 }
 
 function replayV2({ data, index }: Entry, v2: V2State, members: Members): void {
-  let command: Command | null;
-  if (isV2Request(data)) {
-    const request = decodeV2Request(data);
-    command = commandOf(request);
-    if (command === null) finish(v2.apply(request, index));
-  } else {
-    command = decode(decodeInternalRaftRequest, data).request;
-  }
+  const { command, v2: request } = decodeCommand(data);
+  if (request !== null) finish(v2.apply(request, index));
   if (command?.case === 'clusterVersionSet') v2.clusterChanged('version');
   if (command?.case === 'clusterMemberAttrSet' && members.get(command.value.memberId) !== null) {
     v2.clusterChanged('attributes');

@@ -7,15 +7,10 @@
 import type { StagedRows } from '../base/ports.ts';
 import { finish } from '../base/steps.ts';
 import { type Index, NO_LEASE } from '../base/types.ts';
-import {
-  decodeInternalRaftRequest,
-  type RequestOp,
-  type TxnRequest,
-} from '../codec/gen/etcdserverpb.ts';
-import { isV2Request } from '../codec/v2-request.ts';
-import { decode } from '../codec/wire.ts';
+import type { RequestOp, TxnRequest } from '../codec/gen/etcdserverpb.ts';
 import type { Entry } from '../raft/messages.ts';
 import { checkTxnAccess } from './auth-apply.ts';
+import { decodeCommand } from './entry.ts';
 import { openState, type StateOptions } from './open-state.ts';
 
 const BEFORE_3_7 = /^3\.[0-6]\./;
@@ -49,15 +44,15 @@ export async function ambiguousEntry(
 }
 
 function doubtfulTxn({ type, data }: Entry) {
-  if (type !== 'normal' || data.length === 0 || isV2Request(data)) return null;
-  const { header, request } = decode(decodeInternalRaftRequest, data);
-  if (header === null || header.username === '' || request?.case !== 'txn') return null;
-  const txn = request.value;
+  if (type !== 'normal' || data.length === 0) return null;
+  const { command, who } = decodeCommand(data);
+  if (who.user === '' || command?.case !== 'txn') return null;
+  const txn = command.value;
   const isDoubtful = ({ request: op }: RequestOp): boolean =>
     op?.case === 'requestTxn' ||
     (op?.case === 'requestPut' && (op.value.prevKv || op.value.lease !== NO_LEASE));
   if (![...txn.success, ...txn.failure].some(isDoubtful)) return null;
-  return { txn, who: { user: header.username, revision: header.authRevision } };
+  return { txn, who };
 }
 
 function asOlderSee(txn: TxnRequest): TxnRequest {

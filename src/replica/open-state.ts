@@ -1,7 +1,7 @@
 /** Loads the state machine from backend rows. */
 
 import { AuthStore, type AuthStoreOptions } from '../auth/auth-store.ts';
-import { type Bucket, bucketRange, buckets, rowKey } from '../base/buckets.ts';
+import { type Bucket, bucketRange, buckets, clusterVersionRow } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
 import type { Row, StagedRows, World } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
@@ -72,7 +72,7 @@ export async function openState(
       members: await Members.open(rows, { learnersMax: config.maxLearners }),
       v2: await options.v2?.open(rows, storedPosition(get).index, options),
       position: storedPosition(get),
-      clusterVersion: storedText(get, rowKey(buckets.cluster, 'clusterVersion')),
+      clusterVersion: storedText(get, clusterVersionRow),
       downgradeInfo: storedDowngrade(get),
     },
     options.space,

@@ -15,10 +15,10 @@ import {
   type Bucket,
   bucketRange,
   buckets,
+  clusterVersionRow,
   decodeTotals,
   encodeTotals,
   type RowTotals,
-  rowKey,
   TOTALS_ROW,
   TOTALS_ROW_END,
 } from '../base/buckets.ts';
@@ -105,8 +105,6 @@ async function positionOf(view: EngineSnapshot): Promise<SnapshotMetadata> {
 async function clusterVersionOf(view: EngineSnapshot): Promise<string> {
   return storedText(await rowsOf(view, buckets.cluster), clusterVersionRow);
 }
-
-const clusterVersionRow = rowKey(buckets.cluster, 'clusterVersion');
 
 /** Of a bucket that has a handful. */
 async function rowsOf(view: EngineSnapshot, bucket: Bucket): Promise<GetRow> {

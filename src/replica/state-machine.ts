@@ -11,7 +11,7 @@
 import type { AuthNote, AuthStore } from '../auth/auth-store.ts';
 import { type Identity, NOBODY } from '../auth/identity.ts';
 import { assert } from '../base/assert.ts';
-import { buckets, metaRows, rowKey } from '../base/buckets.ts';
+import { clusterVersionRow, metaRows } from '../base/buckets.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import type { StagedRows } from '../base/ports.ts';
 import { type Steps, sorted } from '../base/steps.ts';
@@ -44,6 +44,7 @@ import {
   type Result,
   txnCost,
 } from './entry.ts';
+import { CHANGES } from './footprint.ts';
 import type { Members } from './members.ts';
 import { type DowngradeInfo, downgradeJson, downgradeRow, NO_DOWNGRADE } from './position.ts';
 import { applyDeleteRange, applyPut, applyTxn, deleteKeys, type MvccCounts } from './txn.ts';
@@ -143,7 +144,6 @@ export interface StateMachineParts {
   readonly v2?: V2State | undefined;
 }
 
-const clusterVersionRow = rowKey(buckets.cluster, 'clusterVersion');
 /** etcd: a database says its version, which follows the cluster's, from 3.6 on. */
 const BEFORE_3_6 = /^3\.[0-5]\./;
 
@@ -243,7 +243,7 @@ export class StateMachine implements View {
     const { id: requestId, username: user, authRevision } = header;
     const who = user === '' && authRevision === 0 ? NOBODY : { user, revision: authRevision };
     const cost = costOf(request);
-    const refused = this.#refusal(request, cost, who);
+    const refused = this.refusal(request, who, cost);
     let result: Result = refused;
     if (refused === null) {
       const fits = cost === 0 || this.#space(cost);
@@ -268,8 +268,9 @@ export class StateMachine implements View {
     if (former.v2 !== undefined) this.v2?.succeed(former.v2);
   }
 
-  #refusal(command: Command, cost: number, who: Identity): EtcdError | null {
-    if (changesData(command) && this.alarms.has(AlarmType.CORRUPT)) return errors.corrupt;
+  /** The error with which an alarm or a missing permission rejects the command, if any. */
+  refusal(command: Command, who: Identity, cost = costOf(command)): EtcdError | null {
+    if (this.alarms.has(AlarmType.CORRUPT) && changesData(command)) return errors.corrupt;
     if (cost > 0 && this.alarms.has(AlarmType.NOSPACE)) return errors.noSpace;
     return checkCommand(command, who, this);
   }
@@ -410,17 +411,8 @@ function isLong(command: Command): command is LongCommand {
 }
 
 function changesData(command: Command): boolean {
-  switch (command.case) {
-    case 'put':
-    case 'deleteRange':
-    case 'txn':
-    case 'compaction':
-    case 'leaseGrant':
-    case 'leaseRevoke':
-      return true;
-    default:
-      return false;
-  }
+  const kind = CHANGES[command.case];
+  return kind === 'key' || kind === 'compaction' || kind === 'lease';
 }
 
 function costOf(command: Command): number {

@@ -41,6 +41,7 @@ import type { KvStore } from '../mvcc/store.ts';
 import type { WatchHub } from '../mvcc/watch-hub.ts';
 import type { WriteTxn } from '../mvcc/write-txn.ts';
 import type { DeleteRangeOutcome, PutOutcome, TxnOutcome } from './entry.ts';
+import { keepsPrevious, readsHistory } from './footprint.ts';
 
 /** Operations of a transaction carried out in one step, where each is small. */
 const OPS_PER_STEP = 50;
@@ -314,7 +315,7 @@ function checkRange(
   store: ReadState['store'],
   current: Revision,
 ): EtcdError | null {
-  if (request.revision === 0) return null;
+  if (!readsHistory(request)) return null;
   if (request.revision > current) return errors.futureRev;
   return request.revision < store.compactRevision ? errors.compacted : null;
 }
@@ -323,14 +324,14 @@ function checkRange(
 function checkPut(request: PutRequest, { store, lessor, counts }: ReadState): EtcdError | null {
   if (request.lease !== NO_LEASE && !lessor.has(request.lease)) return errors.leaseNotFound;
   if (readsBefore(request)) counts.ranges++;
-  if (request.ignoreValue || request.ignoreLease) {
+  if (keepsPrevious(request)) {
     if (store.get(request.key) === null) return errors.keyNotFound;
   }
   return null;
 }
 
-function readsBefore({ prevKv, ignoreValue, ignoreLease }: PutRequest): boolean {
-  return prevKv || ignoreValue || ignoreLease;
+function readsBefore(request: PutRequest): boolean {
+  return request.prevKv || keepsPrevious(request);
 }
 
 function* runOps(path: Path, change: Change): Steps<ResponseOp[]> {
@@ -394,7 +395,7 @@ function rangeResponse(found: RangeResult | EtcdError, { counts }: ReadState): R
 function put(request: PutRequest, { write, state }: Change): EncodedKeyValue | null {
   const { lessor, counts } = state;
   let { value, lease: leaseId } = request;
-  if (request.ignoreValue || request.ignoreLease) {
+  if (keepsPrevious(request)) {
     const kv = write.latest(request.key);
     // The key existed when it was checked, but a deletion without end in the same transaction may
     // have taken it: then there is nothing to keep. (etcd 3.7.1 panics here.)

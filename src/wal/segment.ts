@@ -256,13 +256,13 @@ class SegmentReader {
 // The crc does not cover a record's type, and entries and hard states begin with the same fields.
 // These checks reject data that fits only the other message, to detect a corrupt type.
 
-function soundEntry(data: Uint8Array): Entry {
+export function soundEntry(data: Uint8Array): Entry {
   const entry = decodeEntry(data);
   if (entry.term === Number.MAX_SAFE_INTEGER) throw new DecodeError('wal: term is out of range');
   return entry;
 }
 
-function soundState(data: Uint8Array): HardState {
+export function soundState(data: Uint8Array): HardState {
   const state = decodeHardState(data);
   if (encodeHardState(state).length < data.length)
     throw new DecodeError('wal: unexpected data in hard state');

@@ -13,39 +13,22 @@ import {
   type LeaseId,
   NO_LEASE,
 } from '../../base/types.ts';
-import {
-  AlarmType,
-  type Compare,
-  type DeleteRangeRequest,
-  decodeInternalRaftRequest,
-  type PutRequest,
-  type RequestOp,
-} from '../../codec/gen/etcdserverpb.ts';
-import { decodeV2Request, isV2Request } from '../../codec/v2-request.ts';
-import { decode } from '../../codec/wire.ts';
+import type { Compare, DeleteRangeRequest } from '../../codec/gen/etcdserverpb.ts';
 import { keyBounds } from '../../mvcc/key-range.ts';
 import type { Entry } from '../../raft/messages.ts';
-import { checkCommand } from '../../replica/auth-apply.ts';
-import { type Command, commandOf } from '../../replica/entry.ts';
+import { type Command, decodeCommand, storesV2Data } from '../../replica/entry.ts';
+import {
+  CHANGES,
+  comparesContent,
+  type Footprint,
+  footprintOf,
+  keepsPrevious,
+  readsHistory,
+} from '../../replica/footprint.ts';
 import { type Rebuilding, replay } from '../../replica/replay.ts';
 import type { Kind, Losses } from './losses.ts';
 import { noteV2 } from './lost-rows.ts';
 
-/** What a request reads and may write, in whichever branch of a transaction. */
-interface Footprint {
-  readonly compares: Compare[];
-  readonly puts: PutRequest[];
-  readonly deletes: DeleteRangeRequest[];
-  readsHistory: boolean;
-}
-
-const CHANGES_AUTH = /^auth(?!enticate|Status|.*(Get|List)$)/;
-/** Commands whose result does not depend on any key, user or alarm. */
-const OF_CLUSTER: Partial<Record<Command['case'], Kind>> = {
-  clusterMemberAttrSet: 'member',
-  clusterVersionSet: 'version',
-  downgradeInfoSet: 'version',
-};
 const DEPENDS_ON_LOSS = 'a write in the WAL depends on data that is lost';
 
 export class CatchUp {
@@ -84,8 +67,7 @@ export class CatchUp {
       footprint.puts.map(({ key }) => key).filter((key) => !this.#knows(key)),
     );
     const covered = footprint.deletes.flatMap((range) => this.#lostIn(range));
-    const isAllowed = !checkCommand(command, who, state) && !state.alarms.has(AlarmType.CORRUPT);
-    const deletesAll = command.case === 'deleteRange' && isAllowed;
+    const deletesAll = command.case === 'deleteRange' && state.refusal(command, who) === null;
     const deletable = covered.filter((key) => deletesAll || store.get(key) !== null);
     // A delete consumes a revision only if it finds a key, which may be one that is lost.
     const mayDiffer =
@@ -122,15 +104,13 @@ export class CatchUp {
         for (const key of lessor.get(id)?.keys ?? []) keys.push(key);
       losses.doubtfulLeases.add(id);
       losses.add('lease', hexId(id), reason, 'uncertain');
-    } else if (command.case === 'alarm' || CHANGES_AUTH.test(command.case)) {
-      doubt(command.case === 'alarm' ? 'alarm' : 'auth', command.case);
-      this.#isBlind = true;
     } else if (command.case === 'leaseCheckpoint') {
       for (const { id } of command.value.checkpoints)
         losses.add('lease', hexId(id), reason, 'uncertain');
     } else {
-      const kind = command.case === 'compaction' ? 'compaction' : OF_CLUSTER[command.case];
-      if (kind !== undefined) doubt(kind, command.case);
+      const kind = CHANGES[command.case];
+      if (kind !== null && kind !== 'key') doubt(kind, command.case);
+      if (kind === 'alarm' || kind === 'auth') this.#isBlind = true;
     }
     for (const key of keys) losses.doubtKey(key, reason);
     if (keys.length + deletes.length === 0) return;
@@ -141,26 +121,20 @@ export class CatchUp {
   /** `null` for entries that change no v3 data. v2 writes are listed as lost. */
   #requestOf({ type, data }: Entry) {
     if (type !== 'normal' || data.length === 0) return null;
-    if (isV2Request(data)) {
-      const request = decodeV2Request(data);
-      const command = commandOf(request);
-      if (command !== null) return { command, who: { user: '', revision: 0 } };
-      const { method, path } = request;
-      const row = `vn${Buffer.from(path).toString('latin1')}`;
-      if (method === 'PUT' || method === 'POST') noteV2(row, this.#losses);
-      return null;
-    }
-    const { header, request: command } = decode(decodeInternalRaftRequest, data);
-    const who = { user: header?.username ?? '', revision: header?.authRevision ?? 0 };
+    const { command, who, v2 } = decodeCommand(data);
+    if (v2 !== null && storesV2Data(v2))
+      noteV2(`vn${Buffer.from(v2.path).toString('latin1')}`, this.#losses);
     return command === null ? null : { command, who };
   }
 
-  #isCertain(command: Command, { compares, puts, readsHistory }: Footprint, user: string): boolean {
+  #isCertain(command: Command, { compares, puts, ranges }: Footprint, user: string): boolean {
     const { auth, lessor } = this.#target.state;
     const losses = this.#losses;
-    if (command.case in OF_CLUSTER) return true;
-    if (this.#isBlind || (readsHistory && losses.isHistoryBroken)) return false;
-    if (CHANGES_AUTH.test(command.case)) return !losses.has('user') && !losses.has('role');
+    const kind = CHANGES[command.case];
+    // These depend on no key, user or alarm.
+    if (kind === 'member' || kind === 'version') return true;
+    if (this.#isBlind || (ranges.some(readsHistory) && losses.isHistoryBroken)) return false;
+    if (kind === 'auth') return !losses.has('user') && !losses.has('role');
     // Using a lease takes permission for all keys that are attached to it.
     const isPermitted = !auth.enabled || auth.hasRole(user, ROOT) || !this.#lacksKeys;
     if (command.case === 'leaseRevoke') return isPermitted;
@@ -168,17 +142,17 @@ export class CatchUp {
       isPermitted && !losses.doubtfulLeases.has(id) && (lessor.has(id) || !losses.has('lease'));
     return (
       compares.every((compare) => this.#canCompare(compare)) &&
-      puts.every(({ key, lease, ignoreValue, ignoreLease }) => {
-        if ((ignoreValue || ignoreLease) && !this.#knows(key)) return false;
-        return lease === NO_LEASE || knowsLease(lease);
+      puts.every((put) => {
+        if (keepsPrevious(put) && !this.#knows(put.key)) return false;
+        return put.lease === NO_LEASE || knowsLease(put.lease);
       })
     );
   }
 
-  #canCompare({ key, rangeEnd, targetUnion }: Compare): boolean {
+  #canCompare(compare: Compare): boolean {
+    const { key, rangeEnd } = compare;
     if (rangeEnd !== EMPTY_KEY) return !this.#lacksKeys && this.#renumbered.size === 0;
-    const isOfContent = targetUnion?.case === 'value' || targetUnion?.case === 'lease';
-    return this.#knows(key) && (isOfContent || !this.#renumbered.has(key));
+    return this.#knows(key) && (comparesContent(compare) || !this.#renumbered.has(key));
   }
 
   #knows(key: Key): boolean {
@@ -200,22 +174,4 @@ export class CatchUp {
     const { from, to } = keyBounds(key, rangeEnd);
     return [...keys.keys()].filter((lost) => lost >= from && (to === null || lost < to));
   }
-}
-
-function footprintOf(command: Command): Footprint {
-  const footprint: Footprint = { compares: [], puts: [], deletes: [], readsHistory: false };
-  const add = ({ request }: RequestOp): void => {
-    if (request?.case === 'requestPut') footprint.puts.push(request.value);
-    if (request?.case === 'requestDeleteRange') footprint.deletes.push(request.value);
-    if (request?.case === 'requestRange' && request.value.revision > 0)
-      footprint.readsHistory = true;
-    if (request?.case !== 'requestTxn') return;
-    const { compare, success, failure } = request.value;
-    footprint.compares.push(...compare);
-    for (const op of [...success, ...failure]) add(op);
-  };
-  if (command.case === 'put') footprint.puts.push(command.value);
-  if (command.case === 'deleteRange') footprint.deletes.push(command.value);
-  if (command.case === 'txn') add({ request: { case: 'requestTxn', value: command.value } });
-  return footprint;
 }

@@ -6,7 +6,6 @@
 import { join } from 'node:path';
 import { crc32c } from '../../base/bytes.ts';
 import type { Index, Term } from '../../base/types.ts';
-import { decodeEntry, decodeHardState, encodeHardState } from '../../codec/raftpb.ts';
 import { decodeWalSnapshot } from '../../codec/walpb.ts';
 import { DecodeError } from '../../codec/wire.ts';
 import { systemDisk } from '../../platform/disk.ts';
@@ -20,7 +19,13 @@ import {
   WORD_BYTES,
 } from '../../wal/record.ts';
 import { listSegments } from '../../wal/scan.ts';
-import { readSegment, type SegmentName, WalCorruptError } from '../../wal/segment.ts';
+import {
+  readSegment,
+  type SegmentName,
+  soundEntry,
+  soundState,
+  WalCorruptError,
+} from '../../wal/segment.ts';
 import { isZero } from '../../wal/tail.ts';
 import { readWhatIsLeft } from './files.ts';
 
@@ -128,27 +133,23 @@ class Tail {
     // After a mismatch, either the data or the stored crc is wrong, so try both next time.
     this.#seeds = isIntact ? [crc] : [crc, ...sums.slice(0, 2)];
     try {
-      if (isIntact && this.#take(record)) return;
+      if (isIntact) return this.#take(record);
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error;
     }
     this.#skipped++;
   }
 
-  /** False if the data does not fit the type, which no checksum covers. */
-  #take({ type, data }: WalRecord): boolean {
+  /** Throws a `DecodeError` if the data does not fit the type, which no checksum covers. */
+  #take({ type, data }: WalRecord): void {
     if (type === RecordType.ENTRY) {
-      const entry = decodeEntry(data);
-      if (entry.term === Number.MAX_SAFE_INTEGER) return false;
-      this.#addEntry(entry);
+      this.#addEntry(soundEntry(data));
     } else if (type === RecordType.STATE) {
-      const state = decodeHardState(data);
-      if (encodeHardState(state).length < data.length) return false;
+      const state = soundState(data);
       if (this.problem === null) this.#commit = state.commit;
     } else if (type === RecordType.SNAPSHOT) {
       this.#addSnapshot(decodeWalSnapshot(data));
     }
-    return true;
   }
 
   #addEntry(entry: Entry): void {
