@@ -1,4 +1,4 @@
-/** The files of --cert, --key and --cacert as TLS takes them. */
+/** Builds a TLS context from the files named by --cert, --key and --cacert. */
 
 import { type ClientFiles, clientContext } from '../tls/dial.ts';
 import { TlsError } from '../tls/material.ts';
@@ -7,7 +7,7 @@ import type { ShortLog } from './log.ts';
 
 export type Secrets = ClientFiles;
 
-/** Throws Go's text for files that do not work. */
+/** Throws a `CommandError` with Go's message if a file is unreadable or invalid. */
 export function contextOf(files: Secrets, log: ShortLog) {
   try {
     return clientContext(files, log);

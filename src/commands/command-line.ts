@@ -1,8 +1,6 @@
 /**
- * The command line, read as etcd's tools read theirs: flags anywhere, commands by any unambiguous
- * beginning of their name, and the same words when something is wrong.
- *
- * It knows nothing of what the commands do.
+ * Parses and dispatches a command line as etcd's tools do: flags may appear anywhere, a command may
+ * be abbreviated to any unambiguous prefix, and usage errors have the same messages.
  */
 
 import {
@@ -35,19 +33,19 @@ import { find, withoutFlags } from './find.ts';
 import { suggestions } from './suggestions.ts';
 import { helpOf, usageOf } from './usage.ts';
 
-/** A command line that was understood. */
+/** A successfully parsed command line. */
 export interface Asked {
   readonly path: Path;
   readonly call: Omit<Call, keyof Output>;
 }
 
-/** What is wrong with one, and what to say after it. */
+/** A usage error, and the usage text to print after it. */
 export interface Misuse {
   readonly problem: string;
   readonly usage: string;
 }
 
-/** The exit code. */
+/** Runs the command that `args` select, and resolves with the exit code. */
 export async function execute(
   tree: Program,
   args: readonly string[],
@@ -93,7 +91,7 @@ export function readCommand(program: Program, args: readonly string[]): Asked | 
   const parsed = parse(path, rest);
   if (typeof parsed === 'string') return misuse(parsed);
   const { values, positional } = parsed;
-  // An empty word, or one after `--`.
+  // The check above misses an empty argument and arguments after `--`.
   const [stray] = positional;
   if (stray !== undefined && hasCommands(path)) return unknownCommand(path, stray);
   const call = callOf(path, parsed);
@@ -144,7 +142,7 @@ function withHelp(tree: Program): Program {
         return;
       }
       err(`Unknown help topic [${args.map((arg) => `\`${arg}\``).join(' ')}]\n`);
-      // etcd: the flag that asks for help is not there yet.
+      // etcd does not list the --help flag in this case.
       err(usageOf([root], root.sharedFlags ?? []));
       throw new CommandError(Exit.ERROR, '');
     },
@@ -159,7 +157,7 @@ interface Parsed {
   readonly dashAt: number | null;
 }
 
-/** A text says what is wrong. */
+/** Splits `args` into flag values and positional arguments, or returns an error message. */
 function parse(path: Path, args: readonly string[]): Parsed | string {
   const values = new Map<string, string>();
   const positional: string[] = [];
@@ -222,7 +220,7 @@ function parseShort(
   return null;
 }
 
-/** As Go's %q of a character. */
+/** Quotes a character like Go's %q, but without escapes. */
 function goRune(letter: string): string {
   return `'${letter}'`;
 }
@@ -244,7 +242,7 @@ type Read = { readonly value: string } | { readonly problem: string };
 const INT64_MAX = (1n << 63n) - 1n;
 const UINT64_MAX = (1n << 64n) - 1n;
 
-/** The value in one form: numbers in decimal, durations in milliseconds. */
+/** Validates and normalizes a flag value: integers to decimal, durations to milliseconds. */
 export function readValue({ kind }: Flag, text: string): Read {
   switch (kind) {
     case 'string':

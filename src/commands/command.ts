@@ -1,7 +1,4 @@
-/**
- * What a tree of commands is made of, for programs whose users know etcd's. It knows nothing of
- * what they do and how they are given.
- */
+/** Types and helpers for declaring a tree of commands in the style of etcd's tools. */
 
 export interface Flag {
   readonly name: string;
@@ -10,60 +7,60 @@ export interface Flag {
   readonly default: string;
   readonly usage: string;
   readonly required?: boolean;
-  /** Where it is given, nothing is required. */
+  /** If this flag is given, the command's required flags may be omitted. */
   readonly standsAlone?: boolean;
-  /** For completion. */
+  /** The values that shell completion offers. */
   readonly values?: readonly string[];
   readonly isDirectory?: boolean;
 }
 
 export interface Command {
-  /** The last part of its name, followed by what it takes. */
+  /** The usage line: the command's own name, followed by its arguments. */
   readonly use: string;
   readonly short: string;
-  /** Said in its own help instead of `short`. */
+  /** Replaces `short` in the command's own help. */
   readonly long?: string;
   readonly examples?: string;
-  /** etcd's tool has no such command: help does not list it, and only its whole name finds it. */
+  /** Marks a command that etcd's tool lacks. Help omits it, and it cannot be abbreviated. */
   readonly isExtra?: boolean;
-  /** Help lists it, but only its whole name finds it, so older abbreviations stay unambiguous. */
+  /** The command is listed but cannot be abbreviated, so existing abbreviations stay unique. */
   readonly needsFullName?: boolean;
-  /** The exit code for a wrong flag or argument, where 1 has another meaning. */
+  /** The exit code for a usage error, for commands in which 1 has another meaning. */
   readonly misuseCode?: number;
-  /** The heading under which the program lists it. */
+  /** The heading under which the program's help lists the command. */
   readonly group?: string;
   readonly flags?: readonly Flag[];
-  /** Those that the commands below it take as well. */
+  /** Flags that subcommands inherit. */
   readonly sharedFlags?: readonly Flag[];
   readonly commands?: readonly Command[];
-  /** The one argument it takes must be among these; absent: `run` looks at them. */
+  /** Requires exactly one argument: any ('one') or one from the list. If absent, `run` checks. */
   readonly args?: 'one' | readonly string[];
-  /** Absent: it only groups others. */
+  /** Absent if the command only groups subcommands. */
   readonly run?: (call: Call) => Promise<void> | void;
-  /** What its next argument may be, for shells that ask. */
+  /** Returns shell completions for the last argument of `call`. */
   readonly propose?: (call: Call) => Promise<readonly string[]>;
 }
 
-/** The root of a tree. */
+/** The root of a command tree. */
 export interface Program extends Command {
-  /** Headings in their order; the last one has `help`. */
+  /** The help headings, in order. The `help` command is listed under the last one. */
   readonly groups?: readonly string[];
-  /** Ends every help, which then lists no flags of the program: a command of its own does. */
+  /** A footer for every help text. If set, help omits the global flags; a command lists them. */
   readonly helpEnd?: string;
-  /** etcdutl: help is the usage alone, and an error of usage is told once more at the end. */
+  /** etcdutl's style: help has no description, and a usage error is repeated after the usage. */
   readonly isTerse?: boolean;
 }
 
-/** What a command is given. Values are as the flags say, checked. */
+/** One invocation of a command: its arguments, validated flag values and output streams. */
 export interface Call {
   readonly args: readonly string[];
-  /** How many of them came before `--`; null without one. */
+  /** The number of `args` before `--`, or null if there is no `--`. */
   readonly dashAt: number | null;
-  /** Flags that it has from the commands above it. */
+  /** The flags inherited from parent commands. */
   readonly inherited: readonly Flag[];
   readonly flag: (name: string) => string;
   readonly isSet: (name: string) => boolean;
-  /** Whether the flag was among the arguments, with whatever value. */
+  /** Whether the user set the flag explicitly, to any value. */
   readonly isGiven: (name: string) => boolean;
   readonly out: (text: string | Uint8Array) => void;
   readonly err: (text: string) => void;
@@ -71,10 +68,10 @@ export interface Call {
 
 export type Output = Pick<Call, 'out' | 'err'>;
 
-/** A command in its place: the program first. */
+/** The chain of commands from the root program to a subcommand. */
 export type Path = readonly [Program, ...Command[]];
 
-/** Ends the program with etcd's exit code and its text on stderr; '' where all has been said. */
+/** Makes the program exit with `exitCode`. The message is printed on stderr unless it is empty. */
 export class CommandError extends Error {
   override readonly name = 'CommandError';
   readonly exitCode: number;
@@ -106,18 +103,18 @@ export function nameOf(command: Command): string {
   return command.use.split(' ')[0] ?? '';
 }
 
-/** Those that help lists as a command's own. */
+/** Returns the flags that the command itself declares, plus --help. */
 export function ownFlags(path: Path): readonly Flag[] {
   const { flags = [], sharedFlags = [], ...command } = last(path);
   return [...flags, ...sharedFlags, helpFlag(nameOf(command))];
 }
 
-/** Those that it has from the commands above it, the program's first. */
+/** Returns the flags inherited from parent commands, starting with the root's. */
 export function inheritedFlags(path: Path): readonly Flag[] {
   return path.slice(0, -1).flatMap(({ sharedFlags = [] }) => sharedFlags);
 }
 
-/** A command looks up dozens of flags. */
+/** Caches `allFlags`, because a command does dozens of flag lookups. */
 const flagsByPath = new WeakMap<Path, readonly Flag[]>();
 
 export function allFlags(path: Path): readonly Flag[] {

@@ -1,8 +1,8 @@
 /**
- * Completion for shells. A shell's script only hands over the words typed so far (`__complete`) and
- * offers what comes back: a line per proposal, with a tab before its description, then a colon and
- * a number that says whether files (0), directories (16) or nothing else (4) may follow; 6: nothing
- * else, and the word may go on.
+ * Shell completion. The shell script passes the words typed so far to `__complete`, which prints
+ * one candidate per line, with a tab before its description. The last line is a colon and a
+ * directive: also offer files (0), directories (16), nothing else (4), or nothing else and append
+ * no space (6).
  */
 
 import {
@@ -23,10 +23,10 @@ import { find, withoutFlags } from './find.ts';
 
 const Directive = { FILES: 0, NOTHING_ELSE: 4, MAY_GO_ON: 6, DIRECTORIES: 16 } as const;
 
-/** Reads the words before the one that is being typed; null: they make no sense. */
+/** Parses the words before the one being completed. Returns null on a usage error. */
 export type ReadWords = (words: readonly string[]) => Omit<Call, keyof Output> | null;
 
-/** The answer to a shell; null: no shell has asked. */
+/** Returns the output for a completion request, or null if `args` are not such a request. */
 export async function completionOf(
   program: Program,
   args: readonly string[],
@@ -48,7 +48,7 @@ interface Proposals {
   readonly directive: number;
 }
 
-/** What a command itself knows of its next argument; null: nothing. */
+/** Returns candidates from the command's `propose` hook, or null if no hook applies. */
 async function proposeValues(
   program: Program,
   words: readonly string[],
@@ -90,7 +90,7 @@ function propose(root: Path, words: readonly string[], begun: string): Proposals
   return { proposals: starting([...names, ...args]), directive: Directive.NOTHING_ELSE };
 }
 
-/** The flag whose value is being typed. */
+/** Returns the flag whose value is being completed, if any. */
 function valueWanted(path: Path, before: string, begun: string): Flag | null {
   const inOne = /^--([^=]+)=/.exec(begun)?.[1];
   if (inOne !== undefined) return longFlag(path, inOne) ?? null;
@@ -188,7 +188,7 @@ Register-ArgumentCompleter -Native -CommandName ${name} -ScriptBlock {
 
 const scripts: Readonly<Record<string, (name: string) => string>> = { bash, zsh, fish, powershell };
 
-/** Prints the script for a shell; `name` is the program's. */
+/** Builds the command that prints a shell's completion script for the program `name`. */
 export function completionCommand(name: string): Command {
   return {
     use: 'completion [bash|zsh|fish|powershell]',

@@ -1,6 +1,6 @@
 /**
- * Variables in place of flags, `ETCDCTL_ENDPOINTS` for `--endpoints`, as etcd's tools take them:
- * for the flags that a command has from those above it, and never for one that is given.
+ * Reads flags from environment variables, such as `ETCDCTL_ENDPOINTS` for `--endpoints`. As in
+ * etcd's tools, this covers only inherited flags, and setting both forms is an error.
  */
 
 import type { Log } from '../log/log.ts';
@@ -9,7 +9,7 @@ import { readValue } from './command-line.ts';
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
-/** `ignored`: names that begin alike and mean something else. */
+/** Unknown variables with `prefix` cause a warning, unless they are listed in `ignored`. */
 export function withEnvironment(
   call: Call,
   prefix: string,
@@ -30,7 +30,7 @@ export function withEnvironment(
     }
     if (text === '') continue;
     const read = readValue(flag, text);
-    // etcd: what cannot be read counts as absent.
+    // As in etcd, an invalid value is ignored.
     if ('value' in read) values.set(flag.name, read.value);
   }
   for (const [name, text] of Object.entries(environment)) {

@@ -1,4 +1,4 @@
-/** Paths that an operator names, in the words of Go's `os` where something is wrong with them. */
+/** Helpers for user-supplied paths, with the error messages of Go's `os` package. */
 
 import { type Stats, statSync } from 'node:fs';
 
@@ -12,7 +12,7 @@ const reasons: ReadonlyMap<unknown, string> = new Map([
   ['EROFS', 'read-only file system'],
 ]);
 
-/** Throws Go's text when there is no such file. */
+/** Like `statSync`, but throws with Go's error message. */
 export function statOf(path: string): Stats {
   try {
     return statSync(path);

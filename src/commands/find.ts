@@ -1,4 +1,4 @@
-/** Which command is meant by a list of arguments. */
+/** Resolves command-line arguments to a command in the tree. */
 
 import { type Command, last, longFlag, nameOf, type Path, shortFlag } from './command.ts';
 
@@ -7,7 +7,7 @@ export interface Found {
   readonly rest: readonly string[];
 }
 
-/** The command that is meant, and the arguments without its name. */
+/** Returns the deepest command that `args` name, and `args` without the command names. */
 export function find(path: Path, args: readonly string[]): Found {
   const [name] = withoutFlags(args, path);
   const next = name === undefined ? null : child(last(path), name);
@@ -35,7 +35,7 @@ function positionOf(args: readonly string[], path: Path, name: string): number {
   return args.length;
 }
 
-/** What is neither a flag nor, as far as can be told, the value of one. */
+/** Returns the non-empty positional arguments before `--`. Assumes unknown flags take a value. */
 export function withoutFlags(args: readonly string[], path: Path): readonly string[] {
   const names: string[] = [];
   for (let i = 0; i < args.length; i++) {

@@ -1,10 +1,10 @@
-/** Work that an operator may end, by the signals that would end the program. */
+/** Runs work that SIGINT or SIGTERM can abort. */
 
 import { drainQueues } from '../log/write-queue.ts';
 
 const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 
-/** The work cleans up after itself; then the program ends by the signal it was sent, as etcd's. */
+/** On a signal, aborts `work`, lets it clean up, then dies of that signal, as etcd's tools do. */
 export async function interruptible<T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> {
   let ended: NodeJS.Signals | null = null;
   try {
@@ -19,7 +19,7 @@ export async function interruptible<T>(work: (signal: AbortSignal) => Promise<T>
   }
 }
 
-/** The same for work to which such a signal is the usual end. */
+/** Aborts `work` on a signal without killing the process, for work that normally stops this way. */
 export async function untilSignal<T>(
   work: (signal: AbortSignal) => Promise<T>,
   onSignal: (signal: NodeJS.Signals) => void = () => undefined,

@@ -1,13 +1,13 @@
 /**
- * What etcd's client logs, as lines of JSON on standard error. They are few, and a library for them
- * would take longer to load than most commands.
+ * A minimal logger that writes JSON lines to stderr, like etcd's client. Commands log little, and
+ * loading a logging library would take longer than running most of them.
  */
 
 import type { Log } from '../log/log.ts';
 
 export type ShortLog = Pick<Log, 'info' | 'warn' | 'error'>;
 
-/** `logger`: which part of the client says it. */
+/** `logger` is the component name that appears in each line. */
 export function logTo(err: (text: string) => void, logger?: string): ShortLog {
   const at =
     (level: string): Log['info'] =>

@@ -1,4 +1,4 @@
-/** The manual page of a program, in troff's language, from the tables that its help comes from. */
+/** Generates a program's man page in troff from its command tree. */
 
 import { SERVER_VERSION } from '../base/version.ts';
 import {
@@ -12,7 +12,7 @@ import {
 } from './command.ts';
 import { defaultOf, useLine } from './usage.ts';
 
-/** Prints the page, for `man -l -`; `program` is known by the time that it is asked for. */
+/** Prints the page for `man -l -`. `program` is a function because it contains this command. */
 export function manualCommand(program: () => Program): Command {
   return {
     use: 'manual',
@@ -41,7 +41,7 @@ export function manualOf(program: Program): string {
   ].join('\n');
 }
 
-/** Those that do something, in the order of their names. */
+/** Returns the runnable commands at and below `path`, sorted by name. */
 function commandsOf(path: Path): readonly Path[] {
   const { commands = [], run } = last(path);
   const below = [...commands]
@@ -73,12 +73,12 @@ function flagLines(flag: Flag): readonly string[] {
   return ['.TP', head, plain(`${usage}${defaultOf(flag)}`)];
 }
 
-/** As it is written, line by line. */
+/** Renders `text` with its line breaks preserved. */
 function textLines(text: string): readonly string[] {
   return ['.nf', ...text.trim().split('\n').map(plain), '.fi'];
 }
 
-/** Nothing in it is taken for a request or an escape. */
+/** Escapes `text` so that troff reads no part of it as a request or an escape sequence. */
 function plain(text: string): string {
   const escaped = text.replaceAll('\\', '\\e').replaceAll('-', '\\-');
   return /^[.']/.test(escaped) ? `\\&${escaped}` : escaped;

@@ -1,12 +1,12 @@
-/** How far long work has come: a bar on a terminal, and nothing elsewhere. */
+/** A progress bar for long operations. It is drawn only on a terminal. */
 
 import { humanBytes } from '../go-forms/human-bytes.ts';
 import { systemClock } from '../platform/clock.ts';
 
 export interface Progress {
-  /** So much more is done. */
+  /** Adds `amount` to the completed work. */
   advance(amount: number): void;
-  /** Takes the bar away again. */
+  /** Erases the bar. */
   end(): void;
 }
 
@@ -17,11 +17,11 @@ export interface Terminal {
 
 const BAR_COLUMNS = 30;
 const REDRAW_MS = 100;
-/** Work that ends sooner shows no bar. */
+/** The delay before the first draw, so that short operations show no bar. */
 const PATIENCE_MS = 300;
 const CLEAR_LINE = '\r\x1b[K';
 
-/** `show`: what is counted, bytes where nothing else is said. */
+/** `show` formats the total, by default as a size in bytes. */
 export function progressOf(
   label: string,
   total: number,

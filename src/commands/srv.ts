@@ -1,4 +1,4 @@
-/** Endpoints that a domain names in its SRV records, those behind TLS first. */
+/** Discovers client endpoints from a domain's SRV records. TLS endpoints come first. */
 
 import { serviceResolver } from '../platform/hosts.ts';
 import { CommandError, Exit } from './command.ts';

@@ -2,7 +2,7 @@
 
 import type { ClientError } from '../client/errors.ts';
 
-/** As Go prints a gRPC status. A call that found no connection ends with its time. */
+/** Formats a gRPC status like grpc-go, where failing to connect shows as DeadlineExceeded. */
 export function statusText({ code, text, isUnsent }: ClientError): string {
   if (isUnsent && code === 'UNAVAILABLE') {
     const why = `latest balancer error: connection error: desc = "transport: ${text}"`;

@@ -1,23 +1,23 @@
-/** What may have been meant by a command that does not exist. */
+/** "Did you mean this?" suggestions for an unknown command. */
 
 import { type Command, nameOf } from './command.ts';
 
 const DISTANCE_MAX = 2;
 
-/** Empty, or lines to be put behind the error. */
+/** Returns the lines to append to the error message, or '' if no command is similar. */
 export function suggestions(typed: string, { commands = [] }: Command): string {
   const wanted = typed.toLowerCase();
   const near = commands
     .filter(({ isExtra }) => isExtra !== true)
     .map(nameOf)
-    // etcd: the command that lists the others is not among them.
+    // etcd never suggests `help`.
     .filter((name) => name !== 'help')
     .filter((name) => name.startsWith(wanted) || distance(wanted, name) <= DISTANCE_MAX);
   if (near.length === 0) return '';
   return `\n\nDid you mean this?\n${near.map((name) => `\t${name}\n`).join('')}`;
 }
 
-/** Levenshtein's. */
+/** Returns the Levenshtein distance. */
 function distance(a: string, b: string): number {
   let row = Array.from({ length: b.length + 1 }, (_, j) => j);
   for (let i = 1; i <= a.length; i++) {

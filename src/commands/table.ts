@@ -1,4 +1,4 @@
-/** Tables as etcd's tools draw them: a heading in the middle of its column, cells to the right. */
+/** Draws tables as etcd's tools do, with centred headings and right-aligned cells. */
 
 export interface Table {
   readonly columns: readonly string[];

@@ -1,4 +1,4 @@
-/** The help of a command, in the form in which etcd's tools print it. */
+/** Formats a command's help and usage text as etcd's tools do. */
 
 import { goQuote } from '../config/go-text.ts';
 import {
@@ -15,7 +15,7 @@ import {
 const NAME_COLUMNS_MIN = 11;
 const FLAG_GAP = 3;
 
-/** What is printed when somebody asks for help. */
+/** Returns the output of --help and of the `help` command. */
 export function helpOf(path: Path): string {
   const [{ isTerse = false, helpEnd = '' }] = path;
   const { long, short } = last(path);
@@ -23,7 +23,7 @@ export function helpOf(path: Path): string {
   return `${text}${usageOf(path)}${helpEnd}`;
 }
 
-/** `flags`: its own, where they are not the usual ones. */
+/** `flags` overrides what is listed under "Flags:". */
 export function usageOf(path: Path, flags: readonly Flag[] = ownFlags(path)): string {
   const { run, examples, commands: all = [] } = last(path);
   const commands = all.filter(({ isExtra }) => isExtra !== true);
@@ -52,7 +52,7 @@ function isOf({ sharedFlags = [] }: Command, flag: Flag): boolean {
 export function useLine(path: Path): string {
   const { use, args } = last(path);
   const parents = path.slice(0, -1).map(nameOf);
-  // etcd: a command that lists its arguments does not mention flags.
+  // As in etcd, a command with a fixed list of valid arguments omits "[flags]".
   const flags = Array.isArray(args) ? '' : ' [flags]';
   return `${[...parents, use].join(' ')}${flags}`;
 }
