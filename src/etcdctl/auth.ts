@@ -1,4 +1,4 @@
-/** Authentication, users and roles. */
+/** The `auth`, `user` and `role` commands. */
 
 import { errors } from '../base/errors.ts';
 import type { Key } from '../base/types.ts';
@@ -15,7 +15,7 @@ import { headerFields, isHex, message, type Shown, show, textOfKey } from './out
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
 
-/** The arguments, of which there must be so many. */
+/** Returns the arguments, or fails with `problem` unless there are exactly `count`. */
 function argsOf({ args }: Call, count: number, problem: string): readonly string[] {
   if (args.length !== count) throw badArgs(problem);
   return args;
@@ -63,7 +63,7 @@ const authCommands: readonly Command[] = [
   },
 ];
 
-/** Gives the user `root` its role on the way, if that is all that is missing. */
+/** Enables authentication. If the user `root` lacks the root role, creates and grants it first. */
 async function enable(cluster: Cluster): Promise<void> {
   const { rpc } = cluster.client();
   for (;;) {
@@ -87,13 +87,13 @@ export const authCommand: Command = {
   commands: authCommands,
 };
 
-/** What answers show that say nothing but that it is done. */
+/** Returns the `simple` and `fields` output for a response that has only a header. */
 function done(call: Call, header: ResponseHeader | null, said: string): Omit<Shown, 'json'> {
   return { simple: () => [`${said}\n`], fields: () => [headerFields(header, isHex(call))] };
 }
 
 function newPassword(call: Call, user: string): string {
-  // etcd: the first word of the line.
+  // As in etcd, the password is the first word of the line.
   if (!call.isSet('interactive')) return readLine().trim().split(/\s/)[0] ?? '';
   const password = askSecret(`Password of ${user}: `, call.out);
   if (password === '') throw badArgs('empty password');
@@ -266,7 +266,7 @@ export const userCommand: Command = {
 
 const OPEN_END = '\0' as Key;
 
-/** The range of a permission. An empty key stands for all keys if a flag says so. */
+/** Parses a permission's key range. With --prefix or --from-key, an empty key means all keys. */
 function rangeFrom(call: Call, words: readonly string[]): { key: Key; rangeEnd: Key } {
   const [first = '', end] = words;
   const [prefix, fromKey] = [call.isSet('prefix'), call.isSet('from-key')];
@@ -418,7 +418,7 @@ function revoked(key: string, end: Key): string {
   return `Permission of range ${rangeText(key, end)}`;
 }
 
-/** etcd: an open end has no bracket. */
+/** etcd prints an open-ended range without a closing bracket. */
 function rangeText(key: string, end: Key): string {
   return end === OPEN_END ? `[${key}, <open ended>` : `[${key}, ${textOfKey(end)})`;
 }

@@ -1,4 +1,4 @@
-/** Whether a cluster is fast enough, and how much memory keys take, tried out with own keys. */
+/** `check perf` and `check datascale`: measure write performance and memory use with test keys. */
 
 import type { EtcdClient } from '../client/client.ts';
 import { ClientError } from '../client/errors.ts';
@@ -12,7 +12,7 @@ import { type Cluster, withCluster } from './cluster.ts';
 import { UTILITY } from './groups.ts';
 
 interface Load {
-  /** Writes a second; of `datascale`, all of them. */
+  /** Writes per second for `perf`; total writes for `datascale`. */
   readonly writes: number;
   readonly clients: number;
 }
@@ -44,7 +44,7 @@ const SIZES: Readonly<Record<string, Size>> = {
 
 const PERF_SECONDS = 60;
 const CLEANUP_MS = 30_000;
-/** A pass has nine tenths of the writes asked for, none of which took longer, as evenly as that. */
+/** Thresholds to pass: share of the target rate, maximum latency, latency standard deviation. */
 const PASS = { share: 0.9, slowestSeconds: 0.5, deviationSeconds: 0.1 };
 
 function loadOf(call: Call, loads: Readonly<Record<Size, Load>>): Load {
@@ -110,7 +110,7 @@ const perfCommand: Command = {
   },
 };
 
-/** What is there already would be deleted at the end. */
+/** Fails if `prefix` already has keys, because the cleanup would delete them. */
 async function refuseKeys(client: EtcdClient, prefix: string, before: string, after: string) {
   if ((await client.count({ prefix })) === 0) return;
   const advice = `Delete with ${before}${prefix}${after} first`;
@@ -128,7 +128,7 @@ interface Writing {
 
 interface Measured {
   readonly seconds: number;
-  /** Of each write that went well. */
+  /** The latency of each successful write, in seconds. */
   readonly latencies: readonly number[];
   readonly errors: ReadonlyMap<string, number>;
 }
@@ -137,7 +137,7 @@ const KEY_BYTES = { perf: 256, datascale: 512 };
 const VALUE_BYTES = { perf: 1024, datascale: 512 };
 const RANDOM_BYTES = 8;
 
-/** Many clients write keys of their own, each one after the other, no more of them than wanted. */
+/** Puts random keys from concurrent clients, at most `perSecond`, up to `count` or `until`. */
 async function write(
   cluster: Cluster,
   prefix: string,
@@ -147,7 +147,7 @@ async function write(
   const value = Buffer.alloc(
     keyBytes === KEY_BYTES.perf ? VALUE_BYTES.perf : VALUE_BYTES.datascale,
   );
-  // Loaded by those who check, and not by every command.
+  // Imported lazily so that other commands start faster.
   const { randomBytes } = await import('node:crypto');
   const latencies: number[] = [];
   const errors = new Map<string, number>();
@@ -160,7 +160,7 @@ async function write(
     while (begun < count && !signal.aborted) {
       begun++;
       const now = systemClock.monotonic();
-      // What could not be written in time is not made up for.
+      // After falling behind the target rate, do not burst to catch up.
       due = Math.max(due + 1000 / perSecond, now);
       if (due >= until) return;
       if (due > now + 1) await connection.pause(due - now);
@@ -293,7 +293,7 @@ const datascaleCommand: Command = {
 
 const MEMORY = /^process_resident_memory_bytes (\S+)$/m;
 
-/** What the member says of itself in its metrics. */
+/** Reads the first endpoint's resident memory, in bytes, from its /metrics. */
 async function memoryOf({ call, endpoints, tls }: Cluster, when: string): Promise<number> {
   const [endpoint = ''] = endpoints;
   const url = /^https?:\/\//.test(endpoint) ? endpoint : `http://${endpoint}`;

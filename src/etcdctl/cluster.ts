@@ -1,6 +1,6 @@
 /**
- * A command's way to the cluster: what flags, variables and files say of it, a client made of that,
- * and etcdctl's words for what goes wrong.
+ * Connects a command to the cluster: builds clients from flags, environment variables and TLS
+ * files, and turns client errors into etcdctl's messages.
  */
 
 import { errors } from '../base/errors.ts';
@@ -20,22 +20,22 @@ import { FORMATS } from './flags.ts';
 import { SocketChannel } from './transport/channel.ts';
 
 const PREFIX = 'ETCDCTL';
-/** Read elsewhere, or by etcdctl before 3.6, for which every script sets it. */
+/** Variables that map to no flag but must cause no warning. Many scripts set ETCDCTL_API. */
 const OTHER_VARIABLES = ['ETCDCTL_API', 'ETCDCTL_WATCH_KEY', 'ETCDCTL_WATCH_RANGE_END'];
-/** grpc-go: the client's own limit, and the shortest time between its questions. */
+/** The Go client's default message size limits, and grpc-go's minimum ping interval. */
 const REQUEST_BYTES_MAX = 2 * 1024 * 1024;
 const ANSWER_BYTES_MAX = 2 ** 31 - 1;
 const KEEP_ALIVE_MS_MIN = 10_000;
 
 export type Use = (cluster: Cluster) => Promise<void>;
 
-/** What etcdctl makes of a failed call. */
+/** Overrides the exit code and the message for a failed RPC. */
 export interface Failing {
   readonly exitCode?: number;
   readonly say?: (text: string) => string;
 }
 
-/** Runs the command with a cluster, and lets go of it. */
+/** Runs `use` with a `Cluster`, translates its errors, and closes the connections. */
 export async function withCluster(call: Call, use: Use, failing: Failing = {}): Promise<void> {
   const cluster = await Cluster.open(call);
   try {
@@ -48,10 +48,10 @@ export async function withCluster(call: Call, use: Use, failing: Failing = {}): 
 }
 
 export class Cluster {
-  /** With what variables say. */
+  /** The invocation, with environment variables applied to its flags. */
   readonly call: Call;
   readonly log: ShortLog;
-  /** Where the command was told to go. */
+  /** The endpoints from --endpoints or SRV discovery. */
   readonly endpoints: readonly string[];
   readonly #options: ConnectOptions;
   readonly #connections: Connection[] = [];
@@ -85,13 +85,13 @@ export class Cluster {
     return new Cluster(call, log, endpoints, { ...commonOptions(call), ...user, tls });
   }
 
-  /** Another cluster, with the same limits. */
+  /** Connects to another cluster with the same timeouts and size limits. */
   elsewhere(endpoint: string, options: Pick<ConnectOptions, 'tls' | 'username' | 'password'>) {
     return this.#opened([endpoint], { ...commonOptions(this.call), ...options });
   }
 
   connection(endpoints = this.endpoints): Connection {
-    // etcd's client logs that the login was refused, and goes on.
+    // If authentication is disabled, etcd's client logs the rejected login and continues.
     const onNeedlessLogin = (refusal: ClientError): void => void this.tell(refusal);
     return this.#opened(endpoints, { ...this.#options, onNeedlessLogin });
   }
@@ -116,16 +116,16 @@ export class Cluster {
     for (const connection of this.#connections) connection.close();
   }
 
-  /** What to end the program with. */
+  /** Logs a `ClientError` and converts it to a `CommandError`. Returns other errors unchanged. */
   failed(error: unknown, { exitCode = Exit.ERROR, say = (text) => text }: Failing = {}): unknown {
     if (!(error instanceof ClientError)) return error;
     const text = this.tell(error);
-    // etcd: a client logs in before the command begins.
+    // etcd's client authenticates while connecting, so a failed login is a connection error.
     if (error.method === AUTHENTICATE) return new CommandError(Exit.BAD_CONNECTION, text);
     return new CommandError(exitCode, say(text));
   }
 
-  /** Logs a failed call as etcd's client does, and gives the text that a user reads. */
+  /** Logs a failed RPC as etcd's client does, and returns the message for the user. */
   tell(error: ClientError, logger = 'etcd-client'): string {
     const status = statusText(error);
     if (isLogged(error)) {
@@ -154,7 +154,7 @@ export class Cluster {
 }
 
 const AUTHENTICATE = 'Auth/Authenticate';
-/** Go's client prints where it lies in memory, which tells one from the other. */
+/** Stands in for the memory address that identifies a Go client in its log lines. */
 const ADDRESS = `0x${(BigInt(process.pid) << 24n).toString(16)}`;
 
 function commonOptions(call: Call): ConnectionOptions {
@@ -168,7 +168,7 @@ function commonOptions(call: Call): ConnectionOptions {
   }
   return {
     timeoutMs: number('command-timeout'),
-    // etcd: it does not limit a dial. Its default would be too short for a login on a busy server.
+    // The default is not applied: etcd does not limit a dial, and a busy server's login is slower.
     dialTimeoutMs: call.isGiven('dial-timeout') ? number('dial-timeout') || NEVER : undefined,
     requestBytesMax,
     answerBytesMax,
@@ -217,7 +217,7 @@ async function tlsOf(secrets: Secrets, call: Call, log: ShortLog): Promise<Conne
   };
   const isPlain = call.isSet('insecure-transport') && Object.keys(options).length === 0;
   if (Object.values(secrets).every((path) => path === '')) return isPlain ? undefined : options;
-  // Most commands need no certificates, and loading what reads them takes long.
+  // Imported lazily: the TLS code is slow to load, and most invocations use no certificates.
   const { contextOf } = await import('../commands/certificates.ts');
   return { ...options, secureContext: contextOf(secrets, log) };
 }
@@ -230,7 +230,7 @@ function userOf(call: Call): User {
   return loginOf(call.flag('user'), call.flag('password'), 'Password: ', call);
 }
 
-/** etcd: without a name or a password nobody logs in. */
+/** Prompts for a missing password. As in etcd, an empty name or password means no login. */
 export function loginOf(user: string, given: string, prompt: string, { out }: Call): User {
   if (user === '') return {};
   const colon = user.indexOf(':');
@@ -240,7 +240,7 @@ export function loginOf(user: string, given: string, prompt: string, { out }: Ca
   return username === '' || password === '' ? {} : { username, password };
 }
 
-/** A line that a terminal does not show. */
+/** Prompts for a line with terminal echo turned off. */
 export function askSecret(prompt: string, out: Call['out']): string {
   out(prompt);
   const terminal = (mode: string): void => {
@@ -256,7 +256,7 @@ export function askSecret(prompt: string, out: Call['out']): string {
   }
 }
 
-/** From standard input, and not a byte more: what follows may be for somebody else. */
+/** Reads one line from stdin, byte by byte, so that the rest is left for the next reader. */
 export function readLine(): string {
   const bytes: number[] = [];
   const byte = Buffer.alloc(1);
@@ -273,7 +273,7 @@ function tellSettings(call: Call): void {
   call.err(shown.sort().join(''));
 }
 
-/** The part of an endpoint that gRPC calls its authority. */
+/** Strips the scheme from an endpoint, which leaves its gRPC authority. */
 function authorityOf(endpoint: string): string {
   return endpoint.replace(/^([a-z]+:\/\/|unixs?:)/, '');
 }
@@ -290,7 +290,7 @@ function peerText(peer: Peer | null): string {
   return `Peer{Addr: '${address}', LocalAddr: '${localAddress}', AuthInfo: '${info}'}`;
 }
 
-/** Errors of etcd that its own client does not know by name. */
+/** Server errors that etcd's Go client does not recognize, and so prints as a full gRPC status. */
 const UNKNOWN: readonly Error[] = [
   errors.invalidClientApiVersion,
   errors.watchCanceled,

@@ -95,7 +95,7 @@ class Tally {
   add({ key, liveBytes, historyBytes }: KeySize): readonly Row[] {
     const [open, separator] = [this.#open, this.#separator];
     const closed = this.close(open.findLastIndex(({ prefix }) => key.startsWith(prefix)) + 1);
-    // A separator right after the prefix is no level: `/a/b` is in `/a/`, not in `/`.
+    // A separator right after the prefix starts no level: `/a/b` counts under `/a/`, not `/`.
     const { length } = this.total.prefix;
     const first = key.startsWith(separator, length) ? length + separator.length : length;
     while (open.length < this.#depth) {
@@ -173,7 +173,7 @@ const table: NewPrinter = (out, { hasHistory }) => {
 
 const PRINTERS: Readonly<Record<string, NewPrinter>> = { simple, json, table };
 
-/** Quoted if it is empty, or would break the line or the terminal. */
+/** Formats a prefix, quoting it if it is empty, not UTF-8, or has quotes or control characters. */
 function shown(prefix: Key): string {
   const bytes = bytesFromKey(prefix);
   const plain = bytes.toString();

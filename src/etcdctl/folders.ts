@@ -1,6 +1,6 @@
 /**
- * Keys seen as paths. A folder costs one question, however much is in it: the next question begins
- * behind it.
+ * `etcdctl ls` and key completion, which treat keys as paths. A directory costs at most one range
+ * request whatever its size, because the next request starts after its last possible key.
  */
 
 import { bytesFromKey, type Key } from '../base/types.ts';
@@ -17,7 +17,7 @@ const PAGE_KEYS = 200;
 const PROPOSALS_MAX = 500;
 const PROPOSE_MS = 1000;
 
-/** Keys and folders that begin so, each up to the next separator, all as of one revision. */
+/** Yields the distinct keys with `prefix`, cut after the next separator, at one revision. */
 export async function* entriesOf(
   client: EtcdClient,
   prefix: string,
@@ -43,12 +43,12 @@ export async function* entriesOf(
     }
     if (!page.more) return;
     if (folder !== null) from = rangeOf({ prefix: bytesFromKey(folder) }).rangeEnd;
-    // Nothing comes after a folder of bytes that are all the largest.
+    // No key can follow a directory whose name consists only of 0xff bytes.
     if (from === '\0') return;
   }
 }
 
-/** For a shell that asks how a key may go on. Who cannot be asked proposes nothing. */
+/** Returns shell completions for a key. If a request fails, returns those found so far. */
 export async function proposeKeys(call: Call): Promise<readonly string[]> {
   const options = {
     ...call,

@@ -1,6 +1,6 @@
 /**
- * Messages as Go's encoding/json prints their structs, which is not protobuf's JSON: numbers bare,
- * enums as numbers, zeros left out, and the characters of HTML escaped.
+ * Prints messages as Go's encoding/json prints their structs. Unlike protobuf's JSON mapping,
+ * integers are unquoted, enums are numeric, and HTML characters are escaped. Zeros are omitted.
  */
 
 import { must } from '../base/assert.ts';
@@ -8,21 +8,21 @@ import { messageSchemas } from '../codec/gen/schema.ts';
 import type { FieldSchema } from '../codec/schema.ts';
 import { Reader } from '../codec/wire.ts';
 
-/** Ids that `--hex` turns into text. */
+/** The fields that `--hex` prints as hexadecimal strings. */
 const IDS = ['cluster_id', 'member_id', 'ID'];
 
-/** Limit: V8's strings hold 512 MiB, and a response can be larger. */
+/** Limit: longer output stays in chunks, since a response can exceed V8's 512 MiB string limit. */
 const JOINED_LENGTH_MAX = 128 << 20;
 
-/** JSON text in consecutive pieces. */
+/** JSON text in consecutive chunks. */
 export type JsonPieces = readonly string[];
 
-/** `message`: its full name, of which `bytes` are the encoding. */
+/** Converts protobuf `bytes` to JSON. `message` is the fully qualified name of their type. */
 export function goJsonPieces(message: string, bytes: Uint8Array, hexIds = false): JsonPieces {
   return printed(message, new Reader(bytes), hexIds);
 }
 
-/** For a message that is known to be small. */
+/** Returns the JSON as one string. Use it only for messages that are known to be small. */
 export function goJson(message: string, bytes: Uint8Array): string {
   return goJsonPieces(message, bytes).join('');
 }
@@ -52,7 +52,7 @@ export function goJsonString(text: string): string {
   );
 }
 
-/** An object of texts that are JSON already; undefined ones are left out. */
+/** Builds a JSON object from values that are already JSON text. Omits undefined values. */
 export function goJsonObject(fields: Readonly<Record<string, string | undefined>>): string {
   const present = Object.entries(fields).filter(([, value]) => value !== undefined);
   return `{${present.map(([name, value]) => `"${name}":${value}`).join(',')}}`;
@@ -79,7 +79,7 @@ function printed(message: string, reader: Reader, hexIds: boolean): JsonPieces {
     const [open, end] = field.repeated ? ['[', ']'] : ['', ''];
     return [enclosed(`"${field.name}":${open}`, found, end)];
   });
-  // Go keeps what is one of several in a field of its own.
+  // Go's generated structs wrap a oneof in a field of its own.
   const [{ oneof } = { oneof: '' }] = schema;
   if (oneof === '') return enclosed('{', parts, '}');
   return enclosed(`{"${oneof[0]?.toUpperCase()}${oneof.slice(1)}":{`, parts, '}}');

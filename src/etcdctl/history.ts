@@ -1,4 +1,4 @@
-/** What keys were: all that is still known of one, and what has changed between two revisions. */
+/** `history` lists a key's uncompacted changes, and `diff` compares the keys at two revisions. */
 
 import { type Change, changesOf } from '../client/history.ts';
 import type { KeyValue } from '../client/pairs.ts';

@@ -15,7 +15,7 @@ export interface SizesPage {
   readonly sizes: readonly KeySize[];
 }
 
-/** Limit: a range is limited by keys and not by bytes, so a larger response is refused unread. */
+/** Limit: larger responses are rejected unread. A range request can limit only the key count. */
 export const RESPONSE_BYTES_MAX = 16 * 1024 * 1024;
 const PAGE_BYTES = 2 * 1024 * 1024;
 const FIRST_PAGE_KEYS = 10;
@@ -41,7 +41,7 @@ export async function* sizesOf(connection: Connection, range: KeyRange): AsyncGe
   }
 }
 
-/** Reads every value. */
+/** The fallback for servers without the KeySizes RPC. It has to read every value. */
 async function* sizesFromRanges(
   connection: Connection,
   range: KeyRange,

@@ -1,6 +1,6 @@
 /**
- * Keys and their values. Requests are made apart from the commands, since the lines of a
- * transaction are the same commands without a client.
+ * The `get`, `put`, `del` and `compaction` commands. Requests are built by separate functions
+ * because `txn` reuses them for its input lines.
  */
 
 import type { Key, LeaseId } from '../base/types.ts';
@@ -25,7 +25,7 @@ import { inputBytes } from './lines.ts';
 import { decimalOf, revisionOf, signedHexOf } from './numbers.ts';
 import { headerFields, isHex, message, type Part, pairFields, pairLines, show } from './output.ts';
 
-/** How the words of a call stand for bytes: as text, or one character each. */
+/** How arguments are converted to bytes: as UTF-8, or one byte per character. */
 export type Encoding = 'utf8' | 'latin1';
 type Words = Omit<Call, keyof Output>;
 
@@ -36,7 +36,7 @@ const TWO_RANGES = '`--prefix` and `--from-key` cannot be set at the same time, 
 const TOO_MANY =
   'too many arguments, only accept one argument when `--prefix` or `--from-key` is set';
 
-/** The range that the arguments and `--prefix` or `--from-key` mean. */
+/** Builds the key range from the arguments and `--prefix` or `--from-key`. */
 function rangeFrom(call: Words, encoding: Encoding): Pick<RangeRequest, 'key' | 'rangeEnd'> {
   const [first = '', end] = call.args.map((word) => Buffer.from(word, encoding));
   const key = Buffer.from(first);
@@ -79,7 +79,7 @@ const TARGETS: Readonly<Record<string, number>> = {
   VERSION: SortTarget.VERSION,
 };
 
-/** etcd: the reads of keys and of members answer alike. */
+/** Parses --consistency. As in etcd, `get` and `member list` report the same error. */
 export function isSerializable(consistency: string): boolean {
   if (consistency === 's') return true;
   if (consistency === 'l') return false;
@@ -114,7 +114,7 @@ export function getRequest(call: Words, encoding: Encoding = 'utf8'): RangeReque
     ...rangeFrom(call, encoding),
     limit: revisionOf(flag('limit')),
     revision: revision('rev'),
-    // etcd: the client leaves out an order that is that of the keys anyway.
+    // etcd's client omits ascending order by key, because that is the default.
     sortOrder: sortTarget === SortTarget.KEY && sortOrder === SortOrder.ASCEND ? 0 : sortOrder,
     sortTarget,
     serializable,
@@ -154,7 +154,7 @@ export const getCommand: Command = {
   },
 };
 
-/** The parts of a streamed answer, put together. */
+/** Calls RangeStream and merges its chunks into one response. */
 async function streamed(cluster: Cluster, request: RangeRequest): Promise<RangeResponse> {
   const { rpc } = cluster.client();
   const signal = timeoutSignal(cluster.timeoutMs);
@@ -307,7 +307,7 @@ export const deleteCommand: Command = {
   },
 };
 
-/** Time to change one's mind about a range, which may have been meant as two keys. */
+/** Warns and waits before a two-argument `del` without --range: the user may mean two keys. */
 export async function regretTime({ args, isSet: has, err }: Words & Output): Promise<void> {
   const [from, to] = args.map((word) => JSON.stringify(word));
   if (to === undefined || has('range')) return;

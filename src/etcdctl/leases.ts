@@ -1,4 +1,4 @@
-/** Leases: granting, ending and prolonging them, and what is known of them. */
+/** The `lease` commands: grant, revoke, timetolive, list and keep-alive. */
 
 import type { LeaseId } from '../base/types.ts';
 import { ClientError } from '../client/errors.ts';
@@ -24,7 +24,7 @@ import {
 } from './output.ts';
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
-/** What etcdctl calls a bad connection, whatever went wrong. */
+/** Some of etcdctl's lease commands exit with the "bad connection" code for any failed RPC. */
 const UNREACHED: Failing = { exitCode: Exit.BAD_CONNECTION };
 
 function leaseOf({ args }: Call, problem: string): LeaseId {
@@ -36,8 +36,8 @@ function leaseOf({ args }: Call, problem: string): LeaseId {
 }
 
 /**
- * Go's answers about leases hold their header in such a way that JSON has its fields among their
- * own, and protobuf nothing else.
+ * The Go client's lease responses embed the header struct. Their JSON therefore has the header's
+ * fields at the top level, and their protobuf output is only the header.
  */
 function leaseForms(
   header: ResponseHeader | null,
@@ -221,7 +221,7 @@ async function keepAlive(cluster: Cluster, id: LeaseId): Promise<void> {
   };
   // etcd: the first renewal may take a second more than --dial-timeout.
   const firstMs = Math.max(cluster.timeoutMs, Number(call.flag('dial-timeout')) + 1000);
-  /** Until then an outage is no reason to give up. */
+  /** When the lease expires; 0 before the first renewal. Failed renewals are retried until then. */
   let endsAt = 0;
   for (;;) {
     const askedAt = systemClock.monotonic();

@@ -1,10 +1,10 @@
-/** Lines that are typed or piped in while a command runs, and how they fall into words. */
+/** Reads standard input, and splits input lines into arguments. */
 
 import { readToEnd } from '../base/read-blocking.ts';
 import { CommandError, Exit } from '../commands/command.ts';
 import { goUnquote } from '../config/go-text.ts';
 
-/** Limit: a value or line of standard input. It ends `yes | etcdctl put` before memory does. */
+/** Limit: the size of a value or line on stdin, so `yes | etcdctl put` cannot exhaust memory. */
 const INPUT_MIB_MAX = 256;
 const INPUT_BYTES_MAX = INPUT_MIB_MAX * 1024 * 1024;
 
@@ -12,12 +12,11 @@ function tooLong(): never {
   throw new CommandError(Exit.INVALID_INPUT, `the input is longer than ${INPUT_MIB_MAX} MiB`);
 }
 
-/** All of standard input. */
 export function inputBytes(): Buffer {
   return readToEnd(0, INPUT_BYTES_MAX) ?? tooLong();
 }
 
-/** One character a byte, without their ends. etcd: a last line without an end is none. */
+/** Yields stdin's lines as latin1, without newlines. Like etcd, drops an unterminated last line. */
 export async function* inputLines(): AsyncGenerator<string, void, undefined> {
   let begun = '';
   for await (const chunk of process.stdin.setEncoding('latin1')) {
@@ -33,7 +32,7 @@ export async function* inputLines(): AsyncGenerator<string, void, undefined> {
 
 const WORD = /"(?:[^"\\]|\\.)*"|'[^']*'|[^'"\t\n\f\r ][^\t\n\f\r ]*[^'"\t\n\f\r ]?/g;
 
-/** As a shell would, more or less; what stands in double quotes has Go's escapes. */
+/** Splits a line into words, roughly as a shell does. Double-quoted words use Go's escapes. */
 export function wordsOf(line: string): readonly string[] {
   return (line.match(WORD) ?? []).map((word) => {
     if (word.startsWith("'")) return word.slice(1, -1);

@@ -1,4 +1,4 @@
-/** Locks and elections, held from a terminal or while a program runs. */
+/** The `lock` and `elect` commands. */
 
 import { once } from 'node:events';
 import type { Hold } from '../client/hold.ts';
@@ -38,7 +38,7 @@ export const lockCommand: Command = {
   },
 };
 
-/** Ends with the exit code of the program, which a signal reaches too. */
+/** Runs `program` while the lock is held. If it fails, etcdctl exits with its exit code. */
 async function runHolding(lock: Hold, program: readonly string[]): Promise<void> {
   const [name = '', ...args] = program;
   const env = {
@@ -57,12 +57,12 @@ async function runHolding(lock: Hold, program: readonly string[]): Promise<void>
   if (lock.signal.aborted) throw new CommandError(Exit.ERROR, 'session expired');
   const problem = problemOf(name, ended);
   if (problem === null) return;
-  // Go's number for a program that a signal has ended.
+  // Go reports -1, which becomes exit code 255, for a process killed by a signal.
   const code = ended.signal === null ? ended.status : 255;
   throw new CommandError(code ?? Exit.ERROR, problem);
 }
 
-/** Shows the key that says whose it is, and keeps it until the operator has enough. */
+/** Prints the lock or leader key, and holds it until `signal` aborts or the session expires. */
 async function showAndKeep(
   cluster: Cluster,
   hold: Hold,
@@ -102,10 +102,10 @@ export const electCommand: Command = {
   },
 };
 
-/** etcd: seconds of a session that is told no time. */
+/** etcd's default session TTL, in seconds. */
 const SESSION_TTL = 60;
 
-/** etcd: one that is told none, or less, has that too. */
+/** Returns --ttl. As in etcd, a value of 0 or less logs a warning and selects the default. */
 function sessionTtl({ call }: Cluster): number {
   const ttl = Number(call.flag('ttl'));
   if (ttl > 0) return ttl;
@@ -118,7 +118,7 @@ async function listen(cluster: Cluster, name: string, signal: AbortSignal): Prom
   const client = cluster.client();
   try {
     for await (const { keyBytes, modRevision } of client.observe(name, { signal })) {
-      // Read once more, for the header that is shown with it.
+      // Read the key again, because the output needs a response header.
       const key = Buffer.from(keyBytes).toString('latin1');
       const { header, kvs } = await client.rpc.range({ key, revision: modRevision }, { signal });
       showPairs(cluster.call, { header, kvs, more: false, count: 0 });

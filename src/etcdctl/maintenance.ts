@@ -1,4 +1,4 @@
-/** What an operator asks of single members, and of the cluster as a whole. */
+/** The `endpoint`, `defrag`, `alarm` and `downgrade` commands. */
 
 import { errors } from '../base/errors.ts';
 import { hexId } from '../base/types.ts';
@@ -27,7 +27,7 @@ import { headerFields, isHex, message, show, wireOf } from './output.ts';
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
 
-/** Those given, or with `--cluster` those that the members tell of themselves. */
+/** Returns the configured endpoints or, with `--cluster`, all members' advertised client URLs. */
 async function endpointsOf(cluster: Cluster): Promise<readonly string[]> {
   const { call, endpoints } = cluster;
   if (!call.isSet('cluster')) return endpoints;
@@ -41,7 +41,7 @@ async function endpointsOf(cluster: Cluster): Promise<readonly string[]> {
   }
 }
 
-/** Asks one member after the other, and says at once who does not answer. */
+/** Queries the endpoints in sequence, and prints each failure as it occurs. */
 async function askEach<T>(
   cluster: Cluster,
   what: string,
@@ -75,7 +75,7 @@ const healthCommand: Command = {
     withCluster(given, async (cluster) => {
       const { call } = cluster;
       const endpoints = await endpointsOf(cluster);
-      // In the order in which they answer.
+      // Results are listed in order of completion.
       const found: Health[] = [];
       await Promise.all(
         endpoints.map(async (endpoint) => {
@@ -125,7 +125,7 @@ const healthCommand: Command = {
     }),
 };
 
-/** As long as a read comes back, the member has a quorum. */
+/** An endpoint is healthy if it serves a linearizable read (so has a quorum) and lists no alarm. */
 async function healthOf(cluster: Cluster, endpoint: string): Promise<Health> {
   const { rpc } = cluster.client([endpoint]);
   const since = systemClock.monotonic();
@@ -134,7 +134,7 @@ async function healthOf(cluster: Cluster, endpoint: string): Promise<Health> {
     await rpc.range({ key: 'health' });
   } catch (thrown) {
     if (!(thrown instanceof ClientError)) throw thrown;
-    // Who may not read it was answered all the same.
+    // "Permission denied" still counts as healthy, since the member processed the read.
     const text = cluster.tell(thrown, 'client');
     if (!thrown.is(errors.permissionDenied)) error = text;
     if (thrown.method === 'Auth/Authenticate') return { endpoint, health: false, took: '', error };
@@ -160,7 +160,7 @@ function alarmName(type: number): string {
   return Object.entries(AlarmType).find(([, value]) => value === type)?.[0] ?? 'UNKNOWN';
 }
 
-/** Go prints a list that was never begun as null. */
+/** Builds a JSON array. An empty one is `null`, as Go prints a nil slice. */
 function listOf(objects: readonly string[]): string {
   return objects.length === 0 ? 'null' : `[${objects.join(',')}]`;
 }
@@ -221,7 +221,7 @@ const STATUS_COLUMNS = [
 function statusRow(endpoint: string, status: StatusResponse): readonly string[] {
   const { dbSize, dbSizeInUse, leader, downgradeInfo } = status;
   const memberId = status.header?.memberId ?? 0n;
-  // etcd's tool divides by a size of 0, and ends.
+  // etcd's etcdctl panics with a division by zero if `dbSize` is 0.
   const inUse = dbSize === 0 ? 100 : Math.floor((dbSizeInUse * 100) / dbSize);
   return [
     endpoint,

@@ -1,4 +1,4 @@
-/** Who belongs to the cluster, and who of them leads. */
+/** The `member` and `move-leader` commands. */
 
 import { hexId, type MemberId } from '../base/types.ts';
 import type { Member, MemberListResponse, ResponseHeader } from '../codec/gen/etcdserverpb.ts';
@@ -29,7 +29,7 @@ function peerUrlsOf(call: Call): readonly string[] {
   return urls.split(',');
 }
 
-/** etcd: its client looks at them before it asks, in the words of the server. */
+/** Like etcd's client, validates peer URLs before sending them, with the server's messages. */
 function checkUrls(urls: readonly string[]): void {
   try {
     for (const url of urls) checkUrl(url.trim());

@@ -1,4 +1,4 @@
-/** A copy of some keys in another cluster: first what there is, then every change. */
+/** `make-mirror`: copies a prefix to another cluster, then watches it and replays every change. */
 
 import { errors } from '../base/errors.ts';
 import type { EtcdClient } from '../client/client.ts';
@@ -101,7 +101,7 @@ async function destinationOf(cluster: Cluster, endpoint: string): Promise<EtcdCl
   return cluster.clientOf(cluster.elsewhere(endpoint, { ...login, tls }));
 }
 
-/** Writes under the names that keys have in the other cluster, as much at once as it takes. */
+/** Rewrites keys to the destination prefix and writes them in batches of up to --max-txn-ops. */
 class Mirror {
   written = 0;
   readonly #client: EtcdClient;
@@ -119,7 +119,7 @@ class Mirror {
     this.#opsMax = Math.max(1, Number(call.flag('max-txn-ops')));
   }
 
-  /** Null: the key is deleted. */
+  /** Queues a put, or a delete if `value` is null. */
   async write(key: Uint8Array, value: Uint8Array | null): Promise<void> {
     if (this.#ops.length >= this.#opsMax) await this.flush();
     const name = Buffer.concat([this.#to, key.subarray(this.#from.length)]);
@@ -157,7 +157,7 @@ async function copy(cluster: Cluster, mirror: Mirror): Promise<void> {
     if (answer.canceled) throw cancellationOf(answer);
     let last = 0;
     for (const { type, keyBytes, bytes, modRevision } of answer.events.map(eventOf)) {
-      // One transaction must not write a key twice.
+      // Flush between revisions, because a transaction must not write a key twice.
       if (modRevision !== last) await mirror.flush();
       last = modRevision;
       await mirror.write(keyBytes, type === 'delete' ? null : bytes);

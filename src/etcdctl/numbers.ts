@@ -1,11 +1,11 @@
-/** Numbers among the arguments, as Go reads them, with its words for those that are none. */
+/** Parses numeric arguments like Go's strconv, with the same error messages. */
 
 import { goQuote, saturate } from '../config/go-text.ts';
 
 const INT64_MAX = (1n << 63n) - 1n;
 const UINT64_MAX = (1n << 64n) - 1n;
 
-/** The number, or what strconv says of the text. */
+/** Returns the number, or strconv's error message. */
 function parse(parser: string, text: string, base: 10 | 16, min: bigint, max: bigint) {
   const fault = (reason: string): string =>
     `strconv.${parser}: parsing ${goQuote(text)}: ${reason}`;
@@ -22,17 +22,17 @@ export function decimalOf(text: string): bigint | string {
   return parse('ParseInt', text, 10, -INT64_MAX - 1n, INT64_MAX);
 }
 
-/** Ids of leases. */
+/** Parses a hexadecimal int64, such as a lease ID. */
 export function signedHexOf(text: string): bigint | string {
   return parse('ParseInt', text, 16, -INT64_MAX - 1n, INT64_MAX);
 }
 
-/** Ids of members. */
+/** Parses a hexadecimal uint64, such as a member ID. */
 export function hexOf(text: string): bigint | string {
   return parse('ParseUint', text, 16, 0n, UINT64_MAX);
 }
 
-/** Of a flag, which is a whole number already. */
+/** Converts an already validated integer to a number, saturating if it is out of range. */
 export function revisionOf(flag: string): number {
   return saturate(BigInt(flag));
 }

@@ -1,6 +1,6 @@
 /**
- * Answers in the forms of `--write-out`, byte for byte as etcdctl prints them. Each command says
- * how its answer is read by people; JSON and protobuf follow from the message itself.
+ * Prints responses in the `--write-out` formats, byte for byte as etcdctl does. Each command
+ * supplies its human-readable formats; JSON and protobuf are derived from the message.
  */
 
 import { bytesFromKey, hexId, type Key } from '../base/types.ts';
@@ -12,7 +12,7 @@ import { type Table, tableText } from '../commands/table.ts';
 import { goQuoteBytes } from '../config/go-text.ts';
 import { goJson, goJsonPieces, type JsonPieces } from './go-json.ts';
 
-/** Text, or bytes that may be none. */
+/** A chunk of output: text, or raw bytes that need not be valid UTF-8. */
 export type Part = string | Uint8Array;
 
 type Responses = {
@@ -24,7 +24,7 @@ type Name = keyof Responses;
 
 export interface Shown {
   readonly simple: () => readonly Part[];
-  /** Absent in these: etcdctl refuses the form, once it has the answer. */
+  /** The remaining formats are optional. As in etcdctl, a missing one fails only after the RPC. */
   readonly fields?: () => readonly Part[];
   readonly table?: () => Table;
   readonly json?: () => string | JsonPieces;
@@ -47,7 +47,7 @@ export function show({ flag, out }: Call, shown: Shown): void {
   else throw unsupported();
 }
 
-/** The forms that any answer has by being a message: `...message('Put', answer)`. */
+/** Returns the JSON and protobuf formats of a response. Usage: `...message('Put', response)`. */
 export function message<N extends Name>(
   name: N,
   answer: Responses[N],
@@ -61,12 +61,11 @@ export function message<N extends Name>(
 }
 
 export function wireOf<N extends Name>(name: N, answer: Responses[N]): Uint8Array {
-  // The names are checked by the types; only the compiler cannot follow them.
+  // `Name` guarantees that the encoder exists, but the compiler cannot type the computed lookup.
   const encoders = messages as unknown as Readonly<Record<string, (w: Writer, m: unknown) => void>>;
   return encode(encoders[`encode${name}Response`] ?? (() => undefined), answer);
 }
 
-/** The bytes of a header alone. */
 export function headerWire(header: Header): Uint8Array {
   return header === null ? new Uint8Array(0) : encode(messages.encodeResponseHeader, header);
 }
@@ -81,7 +80,7 @@ export function isHex(call: Call): boolean {
 
 type Header = messages.ResponseHeader | null;
 
-/** The header in the form `fields`. */
+/** Formats a response header for `--write-out=fields`. */
 export function headerFields(header: Header, hex: boolean): string {
   const { clusterId = 0n, memberId = 0n, revision = 0, raftTerm = 0 } = header ?? {};
   const id = (value: bigint): string => (hex ? hexId(value) : String(value));
@@ -92,7 +91,7 @@ export function headerFields(header: Header, hex: boolean): string {
   );
 }
 
-/** Pairs as etcd sends them, in the form `fields`. */
+/** Formats an encoded KeyValue for `--write-out=fields`. */
 export function pairFields(prefix: string, encoded: Uint8Array, hex: boolean): string {
   const { key, createRevision, modRevision, version, value, lease } = decodeKeyValue(encoded);
   const shown = Buffer.from(value).toString('latin1');
@@ -106,7 +105,7 @@ export function pairFields(prefix: string, encoded: Uint8Array, hex: boolean): s
   ].join('');
 }
 
-/** Key and value on a line each, or the value alone. */
+/** Formats the key and the value on one line each, or only the value. */
 export function pairLines(encoded: Uint8Array, hex: boolean, valueOnly = false): readonly Part[] {
   const { key, value } = decodeKeyValue(encoded);
   const bytes = bytesFromKey(key);
@@ -118,13 +117,13 @@ function hexBytes(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString('hex').replace(/../g, '\\x$&');
 }
 
-/** Go's %016x. */
+/** Formats like Go's %016x. */
 export function paddedHex(id: bigint): string {
   const hex = (id < 0n ? -id : id).toString(16);
   return id < 0n ? `-${hex.padStart(15, '0')}` : hex.padStart(16, '0');
 }
 
-/** Go's %16x: as wide, with blanks. */
+/** Formats like Go's %16x, which pads with spaces. */
 export function spacedHex(id: bigint): string {
   return hexId(id).padStart(16);
 }

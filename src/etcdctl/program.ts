@@ -88,7 +88,7 @@ PowerShell:
 `,
 };
 
-/** In the order in which etcdctl proposes them to who has mistyped one. */
+/** The order of `commands` is the order of etcdctl's suggestions for a mistyped command. */
 export const etcdctl: Program = {
   ...root,
   commands: [

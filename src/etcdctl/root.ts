@@ -1,4 +1,4 @@
-/** The root of etcdctl's commands, and those that scripts call in loops. */
+/** etcdctl's root with only the subcommands that scripts call in loops, for fast startup. */
 
 import { nameOf, type Program } from '../commands/command.ts';
 import { withoutFlags } from '../commands/find.ts';
@@ -20,7 +20,7 @@ export const root: Program = {
   commands: COMMON,
 };
 
-/** Whether `root` runs these arguments as the whole tree does, which then need not be loaded. */
+/** Whether `args` name a command in `COMMON`, so that the full tree need not be loaded. */
 export function isCommon(args: readonly string[]): boolean {
   const [name] = withoutFlags(args, [root]);
   return COMMON.some((command) => nameOf(command) === name);

@@ -1,4 +1,4 @@
-/** The whole state of one member as a file, of which there is either all or nothing. */
+/** The `snapshot` commands. `save` writes a member's snapshot to a file atomically. */
 
 import type { FileHandle } from 'node:fs/promises';
 import { dirname } from 'node:path';
@@ -18,7 +18,7 @@ import { type Cluster, textOf, withCluster } from './cluster.ts';
 import { MAINTENANCE } from './groups.ts';
 
 const PRIVATE = 0o600;
-/** A file of whole sectors has a digest behind it. */
+/** A complete snapshot is a whole number of sectors followed by a SHA-256 digest. */
 const SECTOR_BYTES = 512;
 const DIGEST_BYTES = 32;
 
@@ -64,7 +64,7 @@ const saveCommand: Command = {
 };
 
 async function save(cluster: Cluster, path: string, interrupt: AbortSignal): Promise<void> {
-  // Not at the top: every command loads this file.
+  // Imported lazily, because this file is loaded with the whole command tree.
   const { open, rename, rm } = await import('node:fs/promises');
   const { systemDisk } = await import('../platform/disk.ts');
   const { call, log } = cluster;
@@ -78,7 +78,7 @@ async function save(cluster: Cluster, path: string, interrupt: AbortSignal): Pro
   }
   try {
     log.info('created temporary db file', { path: part });
-    // etcd: a snapshot takes as long as it takes, unless it is told otherwise.
+    // As in etcd, the download has no timeout unless --command-timeout is given.
     const limits = call.isGiven('command-timeout') ? [timeoutSignal(cluster.timeoutMs)] : [];
     const version = await receive(cluster, file, AbortSignal.any([interrupt, ...limits]));
     await file.sync();
@@ -104,7 +104,7 @@ async function save(cluster: Cluster, path: string, interrupt: AbortSignal): Pro
   }
 }
 
-/** The version of the state, which members before 3.6 do not tell. */
+/** Downloads the snapshot and returns its storage version, which is empty before etcd 3.6. */
 async function receive(cluster: Cluster, file: FileHandle, signal: AbortSignal): Promise<string> {
   const { log, endpoints } = cluster;
   const endpoint = endpoints[0] ?? '';
@@ -155,7 +155,7 @@ export const snapshotCommand: Command = {
   short: 'Manages etcd node snapshots',
   examples,
   group: MAINTENANCE,
-  // etcd 3.6 moved these two to etcdutl. Scripts for earlier releases still call them.
+  // etcd 3.6 has `status` and `restore` only in etcdutl, but older scripts call them here.
   commands: [
     saveCommand,
     offline(statusCommand, (call) => printStatus(call, 'etcdctl')),

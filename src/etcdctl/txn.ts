@@ -1,4 +1,4 @@
-/** Transactions, as lines of standard input: conditions, what to do, and what to do otherwise. */
+/** `txn`: reads comparisons, success requests and failure requests from standard input. */
 
 import type { Key, LeaseId } from '../base/types.ts';
 import {
@@ -97,7 +97,7 @@ Refer to https://github.com/etcd-io/etcd/blob/main/etcdctl/README.md#txn-options
   },
 };
 
-/** What a line may be, with the flags that it has on the command line. */
+/** The commands allowed in a request line. They take the same flags as on the command line. */
 const requests: Program = {
   use: '',
   short: '',
@@ -135,7 +135,7 @@ const RESULTS: Readonly<Record<string, number>> = {
 
 const QUOTED = /^ *("(?:[^"\\]|\\.)*"|`[^`]*`)/;
 
-/** `mod("key") > "0"`: only so much is read as fits, and told back when it was not all. */
+/** Parses a comparison such as `mod("key") > "0"`. A syntax error shows the part that parsed. */
 export function compareOf(line: string): Compare {
   const shown = readable(line);
   const open = line.indexOf('(');
@@ -157,7 +157,7 @@ export function compareOf(line: string): Compare {
     throw invalid(`malformed comparison: ${shown}; got ${got}`);
   }
   const result = RESULTS[sign];
-  // Not a panic, with which etcdctl answers here.
+  // etcd's etcdctl panics on an unknown operator; report an error instead.
   if (result === undefined)
     throw invalid(`malformed comparison: ${shown} (unknown result ${sign})`);
   const compare = { key: key as Key, rangeEnd: '' as Key, result };

@@ -1,4 +1,4 @@
-/** Watching, also several ranges from one terminal, and running a program for each event. */
+/** The `watch` command, including interactive mode and running a program for each event. */
 
 import { EventEmitter } from 'node:events';
 import type { Key } from '../base/types.ts';
@@ -47,11 +47,11 @@ type Words = Omit<Call, keyof Output>;
 
 interface Asked {
   readonly request: Partial<WatchCreateRequest>;
-  /** To run for each event. */
+  /** The program and arguments to run for each event; empty for none. */
   readonly program: readonly string[];
 }
 
-/** The range from variables, which then may not be among the words. */
+/** The range from the ETCDCTL_WATCH_* variables. If set, the arguments must not name a key. */
 interface FromEnvironment {
   readonly key: string;
   readonly rangeEnd: string;
@@ -154,7 +154,7 @@ async function watchByLines(cluster: Cluster, preset: FromEnvironment): Promise<
   await failed.finally(() => ending.abort());
 }
 
-/** Prints what a watch brings, until etcd ends it. */
+/** Prints a watch's responses until it is cancelled or fails, or `signal` aborts. */
 async function follow(
   cluster: Cluster,
   { request, program }: Asked,
@@ -227,7 +227,7 @@ function watchJson(answer: WatchResponse, reason: string): JsonPieces {
   ];
 }
 
-/** One after the other, so that a program sees the events in their order. */
+/** Runs `program` for one event, synchronously, so that events are handled in order. */
 function runFor(
   { err }: Call,
   program: readonly string[],
@@ -259,7 +259,7 @@ interface Ended {
   readonly signal: NodeJS.Signals | null;
 }
 
-/** What Go says of a program that did not end well. */
+/** Returns Go's error message for a failed child process, or null if it succeeded. */
 export function problemOf(name: string, { error, status, signal }: Ended): string | null {
   if (error !== undefined) {
     const isMissing = 'code' in error && error.code === 'ENOENT' && !name.includes('/');

@@ -13,7 +13,7 @@ import type { Session } from './session.ts';
 import { type Headers, Stream, type StreamEvents } from './stream.ts';
 
 const PREFIX_BYTES = 5;
-/** Limit: what an error shows of a response that is not gRPC. */
+/** Limit: how much of a non-gRPC response body is quoted in the error. */
 const BODY_BYTES_MAX = 1024;
 
 export class Call implements ChannelStream, StreamEvents {
@@ -21,10 +21,10 @@ export class Call implements ChannelStream, StreamEvents {
   readonly #bytesMax: number;
   readonly #peer: Peer | null;
   readonly #stream = new Stream(this);
-  /** Received and not delivered. Limit: one message, and the window while the call is paused. */
+  /** Undelivered data. Limit: one message, plus the flow-control window while paused. */
   #chunks: Buffer[] = [];
   #bytes = 0;
-  /** What the next message takes with its prefix, as far as is known. */
+  /** The size of the next message with its prefix; only the prefix until that has been read. */
   #needed = PREFIX_BYTES;
   #hasHeaders = false;
   /** Set if the response is not gRPC. */
@@ -85,7 +85,7 @@ export class Call implements ChannelStream, StreamEvents {
     if (!this.#hasHeaders) {
       this.#finish(internal('received DATA before the response headers'), ErrorCode.PROTOCOL_ERROR);
     } else if (this.#httpFailure === null) {
-      // Padding alone must still open the window again.
+      // A frame with only padding adds no chunk, but must still replenish the window.
       if (chunk.length > 0) this.#chunks.push(chunk);
       this.#bytes += chunk.length;
       this.#deliver();
@@ -101,7 +101,7 @@ export class Call implements ChannelStream, StreamEvents {
 
   onReset(failure: Failure): void {
     const http = this.#httpFailure;
-    // A server that has begun to respond has seen the request, whatever it says later.
+    // Once response headers have arrived, the server has seen the request, so it is not unsent.
     if (http === null) this.#finish(this.#hasHeaders ? { ...failure, isUnsent: false } : failure);
     else this.#finish({ ...http, text: `${http.text}\ndata: ${goQuoteBytes(this.#body)}` });
   }

@@ -4,7 +4,7 @@ import { connect, type NetConnectOpts, type Socket } from 'node:net';
 import type { Address } from '../../client/address.ts';
 import { after, systemClock } from '../../platform/clock.ts';
 
-/** The head start of each address of a name before the next one is tried too (RFC 8305). */
+/** The delay before a host's next address is tried in parallel (RFC 8305). */
 const HEAD_START_MS = 250;
 /** Cheaper than `isIP`, whose pattern for IPv6 takes milliseconds to compile. */
 const NUMERIC = /^\d+\.\d+\.\d+\.\d+$|:/;
@@ -18,7 +18,7 @@ export class Dialer {
     const { host, port } = to;
     if (NUMERIC.test(host)) return this.#race([{ host, port, noDelay: true }]);
     const { lookup } = await import('node:dns/promises');
-    // As in Go, no host means this one.
+    // As in Go, an empty host means the local machine.
     const found = await lookup(host || 'localhost', { all: true });
     return this.#race(found.map(({ address }) => ({ host: address, port, noDelay: true })));
   }
@@ -28,7 +28,7 @@ export class Dialer {
     for (const socket of this.#sockets) socket.destroy();
   }
 
-  /** Not Node's `autoSelectFamily`, which abandons a slow attempt when it begins the next. */
+  /** Races connection attempts. Node's `autoSelectFamily` would abandon a slow one for the next. */
   #race(targets: readonly NetConnectOpts[]): Promise<Socket> {
     const waiting = [...targets];
     const attempts = new Set<Socket>();

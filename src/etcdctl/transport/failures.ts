@@ -1,4 +1,4 @@
-/** Why a stream or a connection failed, with grpc-go's codes and words. */
+/** Stream and connection failures, with grpc-go's status codes and messages. */
 
 import type { CodeName } from '../../client/errors.ts';
 import { goQuoteBytes } from '../../config/go-text.ts';

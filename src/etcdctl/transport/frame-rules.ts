@@ -1,4 +1,4 @@
-/** What RFC 9113 requires of a server's frames. Each check throws a `ConnectionError`. */
+/** Validates a server's frames against RFC 9113. A failed check throws a `ConnectionError`. */
 
 import {
   ConnectionError,

@@ -38,7 +38,7 @@ export class Pinger {
     if (this.#state === 'pinged') this.#check();
   }
 
-  /** After a long silence, a new call is checked at once. */
+  /** Pings at once if a ping became due while no call was open. */
   callOpened(): void {
     if (this.#state === 'dormant') this.#check();
   }

@@ -25,7 +25,7 @@ function field(fields: Fields, wanted: string): string | undefined {
   return fields.findLast(({ name }) => name === wanted)?.value;
 }
 
-/** RFC 9113, sections 8.1 to 8.3. `isFirst`: no final HTTP status has arrived before. */
+/** Returns a violation of RFC 9113, 8.1 to 8.3, or null. `isFirst` is false for trailers. */
 export function malformation(fields: Fields, isFirst: boolean, isLast: boolean): string | null {
   if (!isFirst && !isLast) return 'a HEADERS frame cannot appear in the middle of a stream';
   for (const [i, { name, value }] of fields.entries()) {
@@ -45,7 +45,7 @@ export function isInformational(fields: Fields): boolean {
   return field(fields, ':status')?.startsWith('1') === true;
 }
 
-/** `null` for a gRPC response. Others come from a proxy or from another kind of server. */
+/** Returns the failure for a non-gRPC response, such as a proxy's error page; otherwise null. */
 export function httpFailure(fields: Fields): Failure | null {
   const type = field(fields, 'content-type');
   if (/^application\/grpc($|[+;])/.test(type ?? '')) return null;
@@ -61,7 +61,7 @@ export function httpFailure(fields: Fields): Failure | null {
   };
 }
 
-/** `null` for OK. */
+/** Returns the gRPC status in the trailers, or null for OK. */
 export function statusOf(trailers: Fields): Failure | null {
   const status = field(trailers, 'grpc-status');
   if (status === undefined) return { code: 'INTERNAL', text: 'the trailers have no grpc-status' };

@@ -38,7 +38,7 @@ import { type Carrier, type Headers, type Stream, WINDOW_BYTES } from './stream.
 const EMPTY = Buffer.alloc(0);
 const SETTING_BYTES = 6;
 const FIELD_BYTES_MAX = 1024 * 1024;
-/** Limit: acknowledgements for a server that asks for them and does not read. */
+/** Limit: unsent PING and SETTINGS acknowledgements, which pile up if the server does not read. */
 const UNSENT_ACKS_MAX = 10_000;
 
 /** The connection ended before the server's settings arrived. */
@@ -53,7 +53,7 @@ export class Session implements FrameSink, Carrier {
   readonly #decoder = new HpackDecoder();
   readonly #encoder = new ResponseEncoder();
   readonly #streams = new Map<number, Stream>();
-  /** Streams beyond the server's limit, in order. */
+  /** Streams waiting, in order, for a slot under the server's MAX_CONCURRENT_STREAMS. */
   readonly #queued = new Map<Stream, Headers>();
   #onSettings: Stop | null = null;
   #isDraining = false;
@@ -242,7 +242,7 @@ export class Session implements FrameSink, Carrier {
     block.add(part);
     this.#block = isComplete ? null : block;
     if (!isComplete) return;
-    // Also for a cancelled stream, since the block may change the table.
+    // Decode even for a cancelled stream, because the block may update the HPACK dynamic table.
     const bytes = block.joined();
     const fields = this.#decoder.decode(bytes, 0, bytes.length, FIELD_BYTES_MAX);
     const stream = this.#streams.get(block.streamId);
@@ -296,7 +296,7 @@ export class Session implements FrameSink, Carrier {
     this.#resetAbove(lastId, unsentFailure(this.#goAway));
   }
 
-  /** Queued streams were never sent, whatever happened to the others. */
+  /** Fails the open streams above `lastId` and all queued streams. Queued ones count as unsent. */
   #resetAbove(lastId: number, failure: Failure): void {
     for (const stream of this.#queued.keys()) this.#reset(stream, { ...failure, isUnsent: true });
     for (const [id, stream] of this.#streams) if (id > lastId) this.#reset(stream, failure);
@@ -322,7 +322,7 @@ export class Session implements FrameSink, Carrier {
     this.#write(frame, onSent);
   }
 
-  /** The frames of one tick leave in one system call. */
+  /** Corks the socket so that all frames of one tick are written in one system call. */
   #write(bytes: Buffer, onSent?: Stop): void {
     const socket = this.#socket;
     if (socket.destroyed) return;
@@ -333,7 +333,7 @@ export class Session implements FrameSink, Carrier {
     socket.write(bytes, (error) => void (error || onSent?.()));
   }
 
-  /** The server is sent the reason if the socket takes it at once. */
+  /** Sends a best-effort GOAWAY with the error, then closes the connection without waiting. */
   #refuse(error: ConnectionError): void {
     const payload = Buffer.concat([u32(0), u32(error.code), Buffer.from(error.message)]);
     this.#send(FrameType.GOAWAY, 0, 0, payload);

@@ -1,16 +1,16 @@
-/** The client's side of one HTTP/2 stream: what waits to be sent, and the two windows. */
+/** The client's side of one HTTP/2 stream: its send queue and its flow-control windows. */
 
 import type { Stop } from '../../base/ports.ts';
 import { ErrorCode } from '../../h2/frames.ts';
 import type { HeaderField } from '../../h2/hpack-static-table.ts';
 import type { Failure } from './failures.ts';
 
-/** Limit: what a server may send beyond what has been consumed. */
+/** Limit: the receive window, which bounds the bytes received but not yet consumed. */
 export const WINDOW_BYTES: number = 4 * 1024 * 1024;
 
 export type Headers = readonly (readonly [name: string, value: string])[];
 
-/** None is called after `close`. */
+/** None of these callbacks is called once the stream's owner has called `close`. */
 export interface StreamEvents {
   onHeaders(fields: readonly HeaderField[], isLast: boolean): void;
   onData(chunk: Buffer): void;
@@ -18,7 +18,7 @@ export interface StreamEvents {
   onReset(failure: Failure): void;
 }
 
-/** The session, as a stream sees it. */
+/** The part of `Session` that a stream uses. */
 export interface Carrier {
   flush(stream: Stream): void;
   grant(id: number, bytes: number): void;
@@ -33,7 +33,7 @@ export class Stream {
   /** 0 until its headers are sent. */
   id = 0;
   sendWindow = 0;
-  /** Received since the last window update. */
+  /** Bytes received since the last WINDOW_UPDATE. */
   receivedBytes = 0;
   sending: 'open' | 'ending' | 'ended' = 'open';
   isRemoteEnded = false;
@@ -54,14 +54,14 @@ export class Stream {
     this.carrier?.flush(this);
   }
 
-  /** What has arrived is consumed, so the server may send more. */
+  /** Call when all received data is consumed. Sends WINDOW_UPDATE after a quarter of the window. */
   replenish(): void {
     if (this.receivedBytes < WINDOW_BYTES / 4) return;
     this.carrier?.grant(this.id, this.receivedBytes);
     this.receivedBytes = 0;
   }
 
-  /** `code` resets it, unless both sides have ended. */
+  /** Closes the stream. Sends RST_STREAM with `code` if it is still open in either direction. */
   close(code: ErrorCode = this.isRemoteEnded ? ErrorCode.NO_ERROR : ErrorCode.CANCEL): void {
     const { carrier } = this;
     this.carrier = null;

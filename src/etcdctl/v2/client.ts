@@ -30,10 +30,10 @@ export interface Response {
   readonly text: string;
 }
 
-/** A failure before the request was sent, so another endpoint may take it. */
+/** A failure before the request was sent, so it is safe to retry on another endpoint. */
 class NotSent extends Error {}
 
-/** Prints the message as it is and ends the command. */
+/** Prints the message verbatim on stderr and fails the command with `exitCode`. */
 export function fail({ err }: Call, message: string, exitCode: number = Exit.ERROR): never {
   err(`${message}\n`);
   throw new CommandError(exitCode, '');
@@ -69,7 +69,7 @@ export class Client {
     });
   }
 
-  /** For members, users and roles. Ends the command with the server's message on an error. */
+  /** Sends a members or auth API request. On an error, fails with the server's message. */
   async json<T>(method: string, path: string, value?: object): Promise<T> {
     const body = value && { type: 'application/json', text: JSON.stringify(value) };
     const response = await this.send({ method, path, body });
@@ -138,7 +138,7 @@ export class Client {
       request.on('response', resolve).end(body?.text);
     });
     request.removeAllListeners('timeout');
-    // The proxy's way to say that it cannot reach this endpoint.
+    // An HTTP proxy uses these statuses when it cannot reach the endpoint.
     if (route.hostname !== undefined && [502, 503, 504].includes(response.statusCode ?? 0)) {
       response.resume();
       throw new Error(`the HTTP proxy responded with status ${response.statusCode}`);

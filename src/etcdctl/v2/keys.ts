@@ -165,7 +165,7 @@ async function watch(call: Call): Promise<void> {
       recursive: call.flag('recursive'),
     });
     after ||= response.index;
-    // A member that stops ends the poll without an event.
+    // A member that shuts down closes the long poll without an event, so poll again.
     if (response.text === '') continue;
     const result = resultOf(response);
     after = result.node.modifiedIndex ?? after;
@@ -235,7 +235,7 @@ function print({ flag, out }: Call, { action, node, prevNode, index }: Result): 
   }
 }
 
-/** With the fields and the order of Go's client. */
+/** Returns the node with the JSON fields and field order of the Go client. */
 function nodeJson(node: Node): object {
   const { key = '', dir, value = '', createdIndex = 0, modifiedIndex = 0, expiration, ttl } = node;
   const nodes = node.nodes?.map(nodeJson) ?? null;
