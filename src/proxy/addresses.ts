@@ -73,7 +73,7 @@ async function isSame(listen: Address, endpoint: Address): Promise<boolean> {
   return own === other || (['0.0.0.0', '::'].includes(own) && /^(127\.|::1$)/.test(other));
 }
 
-/** DNS is not trusted: a discovered endpoint must have a certificate for the domain. */
+/** Returns why `url` fails TLS verification for the domain, or null. DNS alone is not trusted. */
 async function tlsProblem(
   url: string,
   servername: string,

@@ -1,4 +1,4 @@
-/** One client's call to the proxy: its requests in order, its responses, and a single end. */
+/** One client's call to the proxy: queues its requests, sends responses, and ends it only once. */
 
 import { Code, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
@@ -7,7 +7,7 @@ import type { Metadata } from '../client/runtime.ts';
 import type { GrpcCall } from '../h2/grpc-call.ts';
 import { metadataOf, type Upstream } from './upstream.ts';
 
-/** Limit: unread requests at which flow control stops the client, and at which the call fails. */
+/** Limit: the queued request count that pauses the client, and the bytes that fail the call. */
 const QUEUED_PAUSE = 16;
 const QUEUED_BYTES_MAX = 32 * 1024 * 1024;
 const REQUEST_OVERHEAD_BYTES = 100;
@@ -61,12 +61,12 @@ export class Downstream {
     return this.#ended.signal;
   }
 
-  /** The client is not reading its responses. */
+  /** Whether too many response bytes are buffered because the client reads too slowly. */
   get isFull(): boolean {
     return this.#call.bufferedBytes > limits.watchBytesBufferedMax;
   }
 
-  /** Up to `count` requests, once there is room for responses. Empty after the last request. */
+  /** Returns up to `count` requests, waiting while `isFull`. Returns none at the end of input. */
   async read(count: number): Promise<readonly Uint8Array[]> {
     this.#release(this.#admitted.length - this.#requests.length);
     while (!this.signal.aborted) {
@@ -87,7 +87,7 @@ export class Downstream {
     if (!this.signal.aborted) this.#call.send(response);
   }
 
-  /** Null means OK. */
+  /** Ends the call with the status for `error`, or with OK if it is null. */
   end(error: unknown): void {
     if (this.signal.aborted) return;
     const status = error === null ? null : this.#upstream.statusOf(error);

@@ -12,7 +12,7 @@ import { socketLookup } from '../platform/name-lookup.ts';
 import { type Address, endpointsOf, parseAddress, type RunningProxy } from './addresses.ts';
 
 const DIAL_TIMEOUT_MS = 2000;
-/** With no endpoint left to try, a slow connection is better than none. */
+/** The last candidate gets a longer timeout, because a slow connection is better than none. */
 const LAST_DIAL_TIMEOUT_MS = 20_000;
 const SOCKET = {
   allowHalfOpen: true,
@@ -23,7 +23,7 @@ const SOCKET = {
 
 interface Remote extends Address {
   readonly priority: number;
-  /** Until then it is tried last. */
+  /** After a failed dial, the endpoint is tried last until this time. */
   retryAt: number;
   lastTurn: number;
 }

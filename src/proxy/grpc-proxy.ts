@@ -96,7 +96,7 @@ function flagProblem({ flag }: Call): string | null {
     return 'invalid advertise-client-url ""';
   if (!/^$|^https?:\/\//.test(flag('metrics-addr')))
     return '--metrics-addr must be an http or https URL';
-  // Ignoring it would leave other leasing clients with stale data after writes through this proxy.
+  // Ignoring this flag would leave leasing clients with stale data after writes via this proxy.
   return flag('experimental-leasing-prefix') === ''
     ? null
     : '--experimental-leasing-prefix is not supported';
@@ -133,7 +133,7 @@ async function serve(call: Call, served: Served): Promise<RunningProxy> {
     };
     boundary.call('http', respond, () => response.destroy());
   });
-  // Starts its timeouts, although it gets its connections from our listeners.
+  // Node starts its timeout checks on 'listening', and this server never listens itself.
   http.emit('listening');
   const connections = new Set<Http2Connection>();
   const options = http2Options(call, served, (closed) => connections.delete(closed));

@@ -5,7 +5,7 @@ import type { Waits } from '../client/waits.ts';
 import type { WatchResponse } from '../codec/gen/etcdserverpb.ts';
 import type { Watcher } from './watch-groups.ts';
 
-/** A member ignores the request while any client's watch is catching up, so it is repeated. */
+/** The retry interval. A member ignores progress requests while a stream has an unsynced watch. */
 const ASK_MS = 100;
 const ASKS_MAX = 50;
 
@@ -60,7 +60,7 @@ export class ProgressRequests {
     this.#client.ask();
   }
 
-  /** A client resumes from the revision, so a watcher that has had a later one is left out. */
+  /** Skips watchers that have seen a later revision, since clients resume from the reported one. */
   #respond(response: WatchResponse): void {
     const { watchers, send } = this.#client;
     const idle = [...watchers].filter(([, { next }]) => next <= revisionOf(response) + 1);

@@ -11,14 +11,14 @@ import type { Log } from '../log/log.ts';
 
 export interface Registration {
   readonly address: string;
-  /** Empty: do not register. */
+  /** The key prefix. If it is empty, the proxy does not register. */
   readonly prefix: string;
   readonly ttl: number;
 }
 
 const RETRY_MS = 1000;
 
-/** Until the connection closes. */
+/** Keeps this proxy registered under a lease, retrying until the connection closes. */
 export async function stayRegistered(
   keys: Namespace,
   waits: Waits,
@@ -62,7 +62,7 @@ function parseRecord(text: string): Member[] {
       ? [memberOf(String(JSON.parse(metadata).name), address)]
       : [];
   } catch {
-    // Some other key under the prefix.
+    // Ignore keys under the prefix that are not registrations.
     return [];
   }
 }

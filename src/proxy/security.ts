@@ -29,7 +29,7 @@ export function upstreamTls({ flag, isSet }: Call, log: Log): TlsOptions | undef
   return { secureContext, rejectUnauthorized };
 }
 
-/** The flags mean what they mean for a member's client listener. Null: no TLS. */
+/** Interprets the flags as for a member's client listener. Returns null if TLS is off. */
 export function listenerTls(
   { flag, isSet }: Call,
   address: string,

@@ -109,7 +109,7 @@ export class Services {
     stream.halfClose();
   }
 
-  /** The response, unless the call is simply forwarded. */
+  /** Serves the member list and cacheable ranges. Returns undefined for calls to forward. */
   #local(
     row: MethodSchema,
     bytes: Uint8Array,

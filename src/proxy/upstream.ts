@@ -17,7 +17,7 @@ import { DecodeError } from '../codec/wire.ts';
 import type { GrpcCall } from '../h2/grpc-call.ts';
 import { Batcher } from './batcher.ts';
 
-/** How long a call is retried after its first failure, before the caller is told. */
+/** How long a call is retried after its first failure before the error is returned. */
 const RETRY_MS_MAX = 1000;
 const HEALTH_TIMEOUT_MS = 3000;
 const ANY_KEY = { key: 'health' as Key };
@@ -34,7 +34,7 @@ export class Upstream {
     this.#boundary = boundary;
   }
 
-  /** A call inside the namespace. */
+  /** Makes a unary call with the --namespace prefix applied to its keys. */
   call<Req, Res>(
     method: Method<Req, Res>,
     request: Partial<Req>,
@@ -68,7 +68,7 @@ export class Upstream {
     });
   }
 
-  /** Why no member with a leader can be reached; null if one can. */
+  /** Returns null if a member with a leader is reachable, or else an error message. */
   async problem(): Promise<string | null> {
     const options = { metadata: { hasleader: 'true' }, timeoutMs: HEALTH_TIMEOUT_MS };
     try {
@@ -79,7 +79,7 @@ export class Upstream {
     }
   }
 
-  /** What the proxy's caller is told. */
+  /** Converts an error to the gRPC status for the proxy's client. */
   statusOf(error: unknown): EtcdError {
     if (error instanceof DecodeError) {
       return new EtcdError(Code.INTERNAL, `grpc: error unmarshalling request: ${error.message}`);
@@ -91,7 +91,7 @@ export class Upstream {
         `grpc-proxy: no etcd member is reachable: ${error.text}`,
       );
     }
-    // The proxy's own timeout is not the caller's deadline.
+    // Avoid DEADLINE_EXCEEDED: the timeout may be the proxy's own rather than the client's.
     return error.code === 'DEADLINE_EXCEEDED'
       ? errors.timeout
       : new EtcdError(Code[error.code], error.text);

@@ -16,11 +16,11 @@ import type { Upstream } from './upstream.ts';
 export interface Watcher {
   readonly token: string | undefined;
   readonly request: WatchCreateRequest;
-  /** The first revision that it has not seen. */
+  /** The first revision that the watcher has not seen. */
   next: number;
-  /** Events, progress or cancellation. False if there was no room, which detaches the watcher. */
+  /** Sends events, progress or a cancellation. A full client returns false and is detached. */
   deliver(response: WatchResponse): boolean;
-  /** The response to a progress request, which any client may have made. */
+  /** Receives the response to a progress request, which another client may have sent. */
   report(response: WatchResponse): void;
   fail(error: EtcdError): void;
 }
@@ -36,7 +36,7 @@ interface Group {
 export class WatchGroups {
   eventsCoalesced = 0;
   readonly #upstream: Upstream;
-  /** Several per key while some are catching up. */
+  /** Groups by token, range and options. An entry has several while some are catching up. */
   readonly #groups = new Map<string, Set<Group>>();
   readonly #groupOf = new Map<Watcher, Group>();
   readonly #byToken = new Map<string | undefined, { readonly mux: WatchMux; groups: number }>();
@@ -50,7 +50,7 @@ export class WatchGroups {
     return this.#groupOf.size - this.#groupCount;
   }
 
-  /** The cluster has reached `revision`. A watcher whose `next` is 0 starts now. */
+  /** Adds the watcher to a group. The cluster has reached `revision`; a `next` of 0 means now. */
   attach(watcher: Watcher, revision: number): void {
     const { key, rangeEnd, filters, prevKv } = watcher.request;
     const shared = { key, rangeEnd, filters, prevKv, progressNotify: true };
@@ -129,7 +129,7 @@ export class WatchGroups {
     if (!canceled)
       return this.#broadcast(group, response, events.map(eventRevision), header?.revision ?? 0);
     for (const watcher of this.#dissolve(group)) {
-      // It may only have shared the group with a watcher that was too far behind.
+      // The group's revision was compacted, but this watcher's may not be. If so, it continues.
       if (compactRevision > 0 && watcher.next >= compactRevision)
         this.attach(watcher, compactRevision);
       else watcher.deliver(response);
@@ -158,7 +158,7 @@ export class WatchGroups {
     }
   }
 
-  /** Clients reconnect after UNAVAILABLE, and then learn the cause or bring a new token. */
+  /** Fails the watchers with UNAVAILABLE. Clients reconnect, then see the cause or log in. */
   #fail(group: Group, reason: string): void {
     const error = new EtcdError(Code.UNAVAILABLE, `grpc-proxy: upstream watch failed (${reason})`);
     for (const watcher of this.#dissolve(group)) watcher.fail(error);

@@ -31,7 +31,7 @@ export class WatchStream {
   readonly #upstream: Upstream;
   readonly #groups: WatchGroups;
   readonly #watchers = new Map<number, Watcher>();
-  /** Detached until the client has read its responses. */
+  /** Watchers detached from their groups until the client has read its buffered responses. */
   readonly #blocked = new Set<Watcher>();
   readonly #progress: ProgressRequests;
   #header: ResponseHeader = decode(decodeResponseHeader, new Uint8Array(0));
@@ -133,7 +133,7 @@ export class WatchStream {
     return true;
   }
 
-  /** Only after its cancellation was sent: the others may now get a progress response. */
+  /** Removes a watcher. Send its cancellation first: this may trigger a progress response. */
   #forget(id: number): void {
     const watcher = this.#watchers.get(id);
     if (watcher === undefined) return;
