@@ -1,4 +1,4 @@
-/** The cluster as this member sees it: who is there, who leads, how full it is, how busy. */
+/** The cluster view: members, leader, database size and request rates, as this member sees them. */
 
 import { useRef } from 'preact/hooks';
 import type { Gateway, Status } from './gateway.ts';
@@ -7,7 +7,7 @@ import { Fact, Trouble, useAnswer } from './parts.tsx';
 import { sizeOf } from './value.tsx';
 
 const EVERY_MS = 3000;
-/** Limit: those that are asked for most. */
+/** Limit: the number of methods shown, busiest first. */
 const METHODS_MAX = 8;
 const [CHART_WIDTH, CHART_HEIGHT] = [600, 80];
 
@@ -16,7 +16,7 @@ export interface Sample {
   readonly status: Status;
 }
 
-/** Limit: how many are kept, a second apart. */
+/** Limit: the number of status samples kept. One is taken every second. */
 export const SAMPLES_MAX = 120;
 
 interface ClusterViewProps {
@@ -83,7 +83,7 @@ export function ClusterView({ gateway, samples }: ClusterViewProps) {
   );
 }
 
-/** What clients have asked for since the last look, this page among them. */
+/** Shows the request rate per method since the last poll, including the web UI's own requests. */
 function Requests({ gateway }: { gateway: Gateway }) {
   const last = useRef<{ atMs: number; counts: ReadonlyMap<string, number> } | null>(null);
   const ask = async (): Promise<readonly (readonly [string, number])[]> => {
@@ -126,7 +126,7 @@ function Space({ status: { bytes, bytesInUse, bytesMax } }: { status: Status }) 
   );
 }
 
-/** Revisions per second between neighbours. */
+/** Returns the revisions per second between consecutive samples. */
 export function ratesOf(samples: readonly Sample[]): readonly number[] {
   return samples.slice(1).map(({ atMs, status }, i) => {
     const before = samples[i] ?? { atMs, status };

@@ -1,6 +1,6 @@
 /**
- * What the page asks of its member, all of it over etcd's JSON gateway. Numbers of 64 bits stay the
- * text that they are there, unless they count something.
+ * The web UI's client for etcd's JSON gateway. 64-bit IDs stay decimal strings, as on the wire;
+ * revisions, counts and sizes are converted to numbers.
  */
 
 import { type Bytes, EVERYTHING, merged, only, type Span } from './bytes.ts';
@@ -9,7 +9,7 @@ const CALL_MS_MAX = 15_000;
 const RECONNECT_MS = 1000;
 const KEPT_AS = 'etcd user';
 const UNAUTHENTICATED = 16;
-/** A line of the member's metrics for each method and outcome. */
+/** Matches the request counters in /metrics, which has one line per method and status code. */
 const HANDLED = /^grpc_server_handled_total\{.*grpc_method="(\w+)".*\} (\S+)$/gm;
 
 export interface KeyValue {
@@ -18,7 +18,7 @@ export interface KeyValue {
   readonly created: number;
   readonly revision: number;
   readonly version: number;
-  /** '0': none. */
+  /** The lease ID, or '0' for none. */
   readonly lease: string;
 }
 
@@ -61,13 +61,13 @@ export interface Alarm {
 
 export interface Lease {
   readonly id: string;
-  /** Seconds; below 0 when it is over. */
+  /** The remaining TTL in seconds; negative if the lease has expired. */
   readonly left: number;
   readonly granted: number;
   readonly keys: readonly Bytes[];
 }
 
-/** The member has answered, and does not do it. */
+/** An error response from the member, with its gRPC status code. */
 export class Refusal extends Error {
   override readonly name = 'Refusal';
   readonly code: number;
@@ -79,10 +79,10 @@ export class Refusal extends Error {
 }
 
 export class Gateway {
-  /** `null`: nobody. */
+  /** The logged-in user, or null. */
   user: string | null = null;
   #token: string | null = null;
-  /** Called when the member no longer knows who asks. */
+  /** Called on logout, and when the member rejects a request as unauthenticated. */
   onStranger: () => void = () => undefined;
 
   constructor() {
@@ -90,7 +90,7 @@ export class Gateway {
     if (kept !== null) ({ user: this.user, token: this.#token } = JSON.parse(kept));
   }
 
-  /** Whether somebody has to log in first. */
+  /** Whether authentication is enabled and there is no token yet. */
   async needsLogin(): Promise<boolean> {
     const { enabled = false } = await this.#call('auth/status');
     if (!enabled) this.#remember(null, null);
@@ -139,7 +139,7 @@ export class Gateway {
     return alarms.map((alarm) => ({ memberId: alarm.memberID ?? '0', kind: alarm.alarm }));
   }
 
-  /** How many requests of clients the member has answered, by their method. */
+  /** Returns the number of client requests that the member has handled, by method. */
   async requests(): Promise<ReadonlyMap<string, number>> {
     const response = await fetch(new URL('../metrics', document.baseURI), this.#bounded());
     const counts = new Map<string, number>();
@@ -149,7 +149,7 @@ export class Gateway {
     return counts;
   }
 
-  /** What the user may read: etcd refuses a range of which a part is not allowed. */
+  /** Returns the ranges that the user may read. etcd rejects a range that is partly forbidden. */
   async readable(): Promise<readonly Span[]> {
     if (this.user === null || this.user === 'root') return [EVERYTHING];
     const { roles = [] } = await this.#call('auth/user/get', { name: this.user });
@@ -166,7 +166,7 @@ export class Gateway {
     return merged(spans);
   }
 
-  /** The first keys of a span, without their values. */
+  /** Returns the first `limit` keys of a span, without values, and the span's total key count. */
   async keys({ from, to }: Span, limit: number) {
     const request = { key: btoa(from), range_end: btoa(to), limit, keys_only: true };
     const { header, kvs = [], count = 0 } = await this.#call('kv/range', request);
@@ -180,13 +180,13 @@ export class Gateway {
   }
 
   /**
-   * Puts a value where the key still is as it was at `revision`, 0 for a new key. False: somebody
-   * was there before.
+   * Puts the value if the key's mod revision is still `revision` (0 for a new key). Returns false
+   * if the key has been modified since.
    */
   async put(key: Bytes, value: Bytes, revision: number, ttl = 0): Promise<boolean> {
     const lease = ttl === 0 ? '0' : (await this.#call('lease/grant', { TTL: ttl })).ID;
     const put = { key: btoa(key), value: btoa(value) };
-    // A lease stays when the value changes.
+    // An update keeps the key's lease.
     const how = revision === 0 ? { lease } : { ignore_lease: true };
     return this.#when(key, revision, { request_put: { ...put, ...how } });
   }
@@ -221,8 +221,8 @@ export class Gateway {
   }
 
   /**
-   * Hears of all changes from a revision on, 0 for those to come, as far as they are not compacted.
-   * Connects again when the member was away. Returns what ends it.
+   * Watches `span` from `fromRevision` (0 means now), skipping compacted revisions. Reconnects if
+   * the connection drops. Returns a function that cancels the watch.
    */
   watch(span: Span, fromRevision: number, hear: Hearing): () => void {
     let next = fromRevision;
@@ -298,12 +298,12 @@ export class Gateway {
     const answer = await response.json();
     if (response.ok) return answer;
     const refusal = new Refusal(answer.message ?? response.statusText, answer.code ?? 0);
-    // The second is what nobody hears once authentication is on.
+    // A request without a token gets "user name is empty" once authentication is enabled.
     if (refusal.code === UNAUTHENTICATED || refusal.message === 'user name is empty') this.logout();
     throw refusal;
   }
 
-  /** For this tab alone, and not as a cookie, which other pages' requests would carry too. */
+  /** Stores the login for this tab only. A cookie would also be sent with other pages' requests. */
   #remember(user: string | null, token: string | null): void {
     this.user = user;
     this.#token = token;
@@ -314,15 +314,15 @@ export class Gateway {
 
 export interface Hearing {
   changes(changes: readonly Change[]): void;
-  /** What is wrong; `null`: nothing any more. */
+  /** Reports an error message, or null once the error has cleared. */
   trouble(text: string | null): void;
   /** The member has created the watch. Called again after each reconnection. */
   created?(): void;
-  /** Changes were compacted before they could be heard of. */
+  /** Called when events were missed because they had been compacted. */
   gap?(): void;
 }
 
-/** Answers as they come: what is 0, empty or false is not there. */
+/** The gateway's JSON responses by path. Fields that are 0, empty or false are omitted. */
 interface Answers {
   'auth/status': { enabled?: boolean };
   'auth/authenticate': { token: string };

@@ -1,4 +1,4 @@
-/** One key: its value as it is now, all that it was, and a way to change it. */
+/** The pane for one key: its current value, its history and an editor. */
 
 import { useEffect, useMemo, useState } from 'preact/hooks';
 import { type Bytes, bytesOf, only, shown, textOf } from './bytes.ts';
@@ -7,14 +7,14 @@ import { indented } from './json.ts';
 import { Fact, focused, Sure, Trouble, textOfError, useAnswer, useShortcuts } from './parts.tsx';
 import { Difference, type Form, formsOf, sizeOf, Value } from './value.tsx';
 
-/** Limit: versions that are kept of one key. */
+/** Limit: the number of versions kept in the history view. */
 const VERSIONS_MAX = 1000;
 const LEASE_EVERY_MS = 1000;
 
 interface KeyPaneProps {
   readonly gateway: Gateway;
   readonly path: Bytes;
-  /** Something was changed here. */
+  /** Called after the key was saved or deleted in this pane. */
   readonly onChange: () => void;
   readonly onClose: () => void;
 }
@@ -32,7 +32,7 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
   const [current, setCurrent] = useState<Current>('reading');
   const [trouble, setTrouble] = useState<string | null>(null);
   const [view, setView] = useState<View>('value');
-  /** What was begun there stays while somebody looks at the value or its history. */
+  /** Keeps the editor mounted, so that a draft survives a switch to the value or history tab. */
   const [isEdited, setEdited] = useState(false);
   const see = (next: View): void => {
     setView(next);
@@ -143,7 +143,7 @@ function LeaseFact({ gateway, id }: { gateway: Gateway; id: string }) {
   return <Fact name="lease">{`${hexOf(id)}${end}`}</Fact>;
 }
 
-/** As etcdctl prints it. */
+/** Formats a decimal ID in hexadecimal, the base that etcdctl uses. */
 export function hexOf(id: string): string {
   return BigInt.asUintN(64, BigInt(id)).toString(16);
 }
@@ -168,7 +168,7 @@ function Forms({ value }: { value: Bytes }) {
   );
 }
 
-/** What the member still has of it, the newest first. */
+/** Lists the key's uncompacted versions, newest first, with a diff for the selected one. */
 function History({ gateway, path, current }: { gateway: Gateway; path: Bytes; current: Current }) {
   const [past, setPast] = useState<readonly Change[]>([]);
   const [chosen, setChosen] = useState<number | null>(null);
@@ -212,14 +212,14 @@ function History({ gateway, path, current }: { gateway: Gateway; path: Bytes; cu
 interface EditorProps {
   readonly gateway: Gateway;
   readonly path: Bytes;
-  /** `null`: it is not there yet. */
+  /** Null if the key does not exist. */
   readonly current: KeyValue | null;
   readonly onDone: (isChanged: boolean) => void;
 }
 
 /**
- * How a value is written down for an editor, and read from it. Browsers have one kind of line break
- * there: text with another one gets it back, and text that mixes them is edited as bytes.
+ * Converts a value to and from editor text. A textarea normalizes line breaks to LF, so CRLF is
+ * restored on saving, and a value with mixed line breaks is edited as base64.
  */
 interface Notation {
   readonly name: string;
@@ -249,7 +249,7 @@ function notationOf(value: Bytes): Notation {
   return DOS_LINES.read(DOS_LINES.write(value)) === value ? DOS_LINES : BASE64;
 }
 
-/** It never overwrites what nobody has seen. */
+/** Saves with a compare-and-swap, so a concurrent change is overwritten only after confirmation. */
 export function Editor({ gateway, path, current, onDone }: EditorProps) {
   const [seen, setSeen] = useState(current);
   const [notation] = useState(() => notationOf(current?.value ?? ''));

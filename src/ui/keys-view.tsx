@@ -1,4 +1,4 @@
-/** All keys that the user may read, and beside them the one that is looked at. */
+/** The keys view: a tree of the keys that the user may read, next to the selected key's pane. */
 
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { type Bytes, bytesOf, type Span, textOf } from './bytes.ts';
@@ -8,12 +8,12 @@ import { Trouble, textOfError, useAnswer, useShortcuts } from './parts.tsx';
 import { type Folder, type ReadKeys, Tree } from './tree.ts';
 import { TreeView } from './tree-view.tsx';
 
-/** Up to here the tree follows changes by itself; beyond it somebody has to ask. */
+/** The tree refreshes automatically up to this many rows. A larger one shows a reload button. */
 const ROWS_FOLLOWED_MAX = 2000;
 
 interface KeysViewProps {
   readonly gateway: Gateway;
-  /** Of the member; the tree is read anew when it grows. */
+  /** The member's current revision. A change triggers a refresh of the tree. */
   readonly revision: number;
   readonly selected: Bytes | null;
   readonly onSelect: (key: Bytes | null) => void;
@@ -66,7 +66,7 @@ function Keys({
     if (revision === 0) return;
     if (readAt === 0) setReadAt((last) => last || revision);
     else if (revision !== readAt && tree.rows.length <= ROWS_FOLLOWED_MAX) void refresh();
-    // It may have grown while the tree was read.
+    // `readAt` is a dependency because the revision may have advanced during a refresh.
   }, [revision, readAt]);
   useShortcuts({ '/': () => search.current?.focus(), n: () => setNew(true) });
   const isStale = readAt !== 0 && revision > readAt && tree.rows.length > ROWS_FOLLOWED_MAX;
@@ -159,7 +159,7 @@ function Hints() {
 
 interface NewKeyProps {
   readonly gateway: Gateway;
-  /** Where it is proposed to be. */
+  /** The prefix with which the key field is prefilled. */
   readonly folder: Bytes;
   readonly onDone: (key: Bytes | null) => void;
 }
@@ -167,7 +167,7 @@ interface NewKeyProps {
 function NewKey({ gateway, folder, onDone }: NewKeyProps) {
   const [key, setKey] = useState(textOf(folder) ?? '');
   const input = useRef<HTMLInputElement>(null);
-  // After the editor, which takes the focus for itself.
+  // This runs after the editor has focused itself, so the key field ends up with the focus.
   useLayoutEffect(() => input.current?.focus(), []);
   return (
     <section class="pane" aria-label="New key">

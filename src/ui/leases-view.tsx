@@ -1,11 +1,11 @@
-/** Leases, how long they still last, and the keys that end with them. */
+/** The leases view: each lease with its remaining TTL and attached keys. */
 
 import { type Bytes, shown } from './bytes.ts';
 import type { Gateway } from './gateway.ts';
 import { hexOf } from './key-pane.tsx';
 import { Sure, Trouble, useAnswer } from './parts.tsx';
 
-/** Limit: leases that are asked about one by one, and keys shown of each. */
+/** Limit: the leases fetched (one request each), and the keys shown per lease. */
 const LEASES_MAX = 100;
 const KEYS_MAX = 5;
 const EVERY_MS = 3000;

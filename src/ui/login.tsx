@@ -1,4 +1,4 @@
-/** Names and passwords are those of etcd's users. */
+/** The login form, which authenticates as an etcd user. */
 
 import { useState } from 'preact/hooks';
 import type { Gateway } from './gateway.ts';

@@ -1,6 +1,6 @@
 /**
- * The page at /ui/: looks at a cluster by way of one member, with the rights of whoever logs in. It
- * knows etcd's JSON gateway, and nothing of the server that it comes from.
+ * Entry point of the web UI at /ui/. It accesses the cluster through one member's JSON gateway,
+ * with the logged-in user's permissions, and does not depend on the server's internals.
  */
 
 import { render } from 'preact';
@@ -19,7 +19,7 @@ const VIEWS = ['keys', 'watch', 'leases', 'cluster'] as const;
 type View = (typeof VIEWS)[number];
 const EVERY_MS = 1000;
 
-/** The address says what is looked at, so that the browser's own buttons work. */
+/** The current view and key. They are kept in the URL fragment so that Back and Forward work. */
 interface Place {
   readonly view: View;
   readonly key: Bytes | null;
@@ -31,7 +31,7 @@ function placeOf(hash: string): Place {
   try {
     return { view, key: key === '' ? null : decodeURIComponent(key) };
   } catch {
-    // Somebody has typed it.
+    // A hand-edited URL may have invalid percent-encoding.
     return { view, key: null };
   }
 }
@@ -123,7 +123,7 @@ function Cluster({ gateway }: { gateway: Gateway }) {
   );
 }
 
-/** The worst of what is wrong; `null`: nothing. */
+/** Returns the most severe problem, or null if the cluster is healthy. */
 function problemOf(
   hasLeader: boolean,
   hasAnswer: boolean,

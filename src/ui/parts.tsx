@@ -1,4 +1,4 @@
-/** Small things that all views have: answers that are awaited, and what to do about a refusal. */
+/** Hooks and small components that the views share: data fetching, shortcuts and error display. */
 
 import type { ComponentChildren } from 'preact';
 import { useCallback, useEffect, useLayoutEffect, useState } from 'preact/hooks';
@@ -9,10 +9,10 @@ export interface Asked<T> {
   readonly again: () => void;
 }
 
-/** Between an error and the next try, where nothing else says when to ask again. */
+/** The delay before a failed request is retried, if there is no polling interval. */
 const RETRY_MS = 3000;
 
-/** Asks when it appears, when `about` changes, after an error, and every so often. */
+/** Calls `ask` on mount, when `about` changes, after an error, and every `everyMs` if not 0. */
 export function useAnswer<T>(ask: () => Promise<T>, about: unknown, everyMs = 0): Asked<T> {
   const [state, setState] = useState<{ answer: T | null; trouble: string | null; about: unknown }>({
     answer: null,
@@ -27,7 +27,7 @@ export function useAnswer<T>(ask: () => Promise<T>, about: unknown, everyMs = 0)
     const run = async (): Promise<void> => {
       let waitMs = everyMs;
       try {
-        // Nobody looks at a page in the background.
+        // Skip polling while the tab is hidden.
         const answer = document.hidden && everyMs > 0 ? null : await ask();
         if (isCurrent && answer !== null) setState({ answer, trouble: null, about });
       } catch (error) {
@@ -45,12 +45,12 @@ export function useAnswer<T>(ask: () => Promise<T>, about: unknown, everyMs = 0)
   return state.about === about ? { ...state, again } : { answer: null, trouble: null, again };
 }
 
-/** As `ref` of what somebody wants to write into as soon as it is there. */
+/** A `ref` callback that focuses the element when it mounts. */
 export function focused(element: HTMLElement | null): void {
   element?.focus();
 }
 
-/** Keys that do something while nobody types. */
+/** Registers keyboard shortcuts. They are ignored while an input field has the focus. */
 export function useShortcuts(shortcuts: Readonly<Record<string, () => void>>): void {
   // An ordinary effect runs after the paint, and would miss a key pressed in between.
   useLayoutEffect(() => {
@@ -81,7 +81,7 @@ export function Trouble({ text }: { text: string | null }) {
   );
 }
 
-/** One of several in a `dl`. */
+/** A name and its value in a `dl` list. */
 export function Fact({ name, children }: { name: string; children: ComponentChildren }) {
   return (
     <div>
@@ -97,7 +97,7 @@ interface SureProps {
   readonly children: ComponentChildren;
 }
 
-/** A button that asks once more. */
+/** A button that asks for confirmation. */
 export function Sure({ question, onSure, children }: SureProps) {
   const [isAsked, setAsked] = useState(false);
   if (!isAsked) {

@@ -1,13 +1,13 @@
 /**
- * The tree on the screen: only rows that can be seen are drawn, and what is not there yet is read
- * when its place comes into view.
+ * Renders the key tree as a virtual list: only rows near the viewport are drawn, and more keys are
+ * loaded when their placeholder row scrolls into view.
  */
 
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { type Bytes, shown } from './bytes.ts';
 import type { Folder, Leaf, Row, Tree } from './tree.ts';
 
-/** As in the style sheet. */
+/** Must match the row height in style.css. */
 const ROW_PX = window.matchMedia('(pointer: coarse)').matches ? 44 : 26;
 const ROWS_BEYOND = 8;
 
@@ -46,7 +46,7 @@ export function TreeView({ tree, selected, onSelect, onTrouble }: TreeViewProps)
     const { scrollTop, clientHeight } = box.current;
     if (top < scrollTop) box.current.scrollTop = top;
     if (top + ROW_PX > scrollTop + clientHeight) {
-      // The rows may not have grown to it yet.
+      // Wait a frame, because the list may not have been rendered at its new height yet.
       requestAnimationFrame(() => box.current?.scrollTo({ top: top + ROW_PX - clientHeight }));
     }
   };
@@ -137,7 +137,7 @@ export function TreeView({ tree, selected, onSelect, onTrouble }: TreeViewProps)
   );
 }
 
-/** A key and a folder may have the same path. */
+/** Identifies a row. It includes `kind` because a key and a folder may have the same path. */
 type Cursor = Pick<Leaf | Folder, 'kind' | 'path'>;
 
 function isAt({ kind, path }: Cursor, cursor: Cursor | null): boolean {

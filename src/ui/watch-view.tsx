@@ -1,11 +1,11 @@
-/** Changes as they happen, the newest first. */
+/** The watch view: a live list of events, newest first. */
 
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { type Bytes, bytesOf, type Span, shown, spanOf, within } from './bytes.ts';
 import type { Change, Gateway } from './gateway.ts';
 import { Trouble, useAnswer } from './parts.tsx';
 
-/** Limit: changes that are kept. */
+/** Limit: the number of events kept. */
 const CHANGES_MAX = 300;
 const VALUE_SHOWN_MAX = 200;
 
@@ -78,7 +78,7 @@ function Changes({ gateway, spans, isPaused, onSelect }: ChangesProps) {
       const time = new Date().toLocaleTimeString();
       const heard = more.slice(-CHANGES_MAX).map((change) => ({ ...change, time }));
       latest.current = [...heard.reverse(), ...latest.current].slice(0, CHANGES_MAX);
-      // However many come, they are drawn once per frame.
+      // Render at most once per frame, however many events arrive.
       if (frame === 0) frame = requestAnimationFrame(draw);
     };
     const pending = new Set(spans);
