@@ -1,4 +1,4 @@
-/** The program: etcd's client for the command line. */
+/** Entry point of `etcdctl`, the command-line client. */
 
 import { execute } from './commands/command-line.ts';
 import { isCommon, root } from './etcdctl/root.ts';
@@ -16,7 +16,7 @@ async function main(): Promise<void> {
     process.exitCode = await execute(program, args, stdio);
   }
   await flushStdio();
-  // A name lookup or an unread standard input may still be pending.
+  // Exit explicitly: a pending DNS lookup or unread stdin could keep the process alive.
   process.exit();
 }
 

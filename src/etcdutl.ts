@@ -1,4 +1,4 @@
-/** The program: etcd's tool for snapshots and for data folders that no server uses. */
+/** Entry point of `etcdutl`, the tool for snapshots and offline data directories. */
 
 import { execute } from './commands/command-line.ts';
 import { etcdutl } from './etcdutl/commands.ts';
