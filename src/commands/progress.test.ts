@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { progressOf } from './progress.ts';
 
-describe('the progress of long work', () => {
-  it('is a bar on a terminal, taken away at the end', () => {
+describe('the progress bar', () => {
+  it('is drawn on a terminal and erased at the end', () => {
     let time = 0;
     const written: string[] = [];
     const terminal = { isTTY: true, write: (text: string) => written.push(text) };
@@ -22,7 +22,7 @@ describe('the progress of long work', () => {
     expect(written.at(-1)).toBe('\r\x1b[K');
   });
 
-  it('is not shown for short work, nor where nobody looks', () => {
+  it('is not drawn for short operations or without a terminal', () => {
     const written: string[] = [];
     const write = (text: string) => written.push(text);
     for (const isTTY of [true, false]) {
