@@ -1,4 +1,4 @@
-// What etcdctl does beyond etcd's, and otherwise; test/compat compares the rest with etcd's own.
+// etcdctl's extensions and deliberate differences. test/compat compares the rest with etcd's.
 import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -12,7 +12,7 @@ import { isCommon, root } from './root.ts';
 let cluster: EtcdCluster;
 let endpoint: string;
 let dir: string;
-/** Where keys are mirrored to. */
+/** The destination of make-mirror. */
 let other: EtcdCluster;
 
 const WAIT = { timeout: 20_000, interval: 50 };
@@ -53,7 +53,7 @@ describe('keys as a tree', () => {
     expect((await run('ls', 'app/', '-w', 'json')).out).toBe('["app/db/","app/name"]\n');
   });
 
-  it('are proposed to a shell, which may go on', async () => {
+ 'are offered as shell completions, without a trailing space' on', async () => {
     const proposed = await run('__complete', `--endpoints=${endpoint}`, 'get', 'app');
     expect(proposed.out).toBe('app/\nappendix\n:6\n');
     const nobody = await run('__complete', '--endpoints=127.0.0.1:1', 'get', 'app');
@@ -61,14 +61,14 @@ describe('keys as a tree', () => {
   });
 });
 
-describe('the past', () => {
-  it('of a key is every change of it', async () => {
+descr'history and diff'ast', () => {
+ 'history lists every change of a key' it', async () => {
     expect((await run('history', 'app/name')).out).toBe('4 PUT\nfirst\n6 PUT\nsecond\nline\n');
     expect((await run('history', 'app/db/port')).out).toBe('3 PUT\n5432\n7 DELETE\n\n');
     expect((await run('history', 'nothing')).out).toBe('');
   });
 
-  it('differs from the present', async () => {
+ 'diff compares two revisions'ent', async () => {
     expect((await run('diff', '4', '7')).out).toBe(
       'app/db/port\n-5432\napp/name\n-first\n+second\n+line\nappendix\n+x\n',
     );
@@ -92,14 +92,13 @@ it('stops the command of a lock that is lost', async () => {
   await run('del', '--prefix', 'lost/');
   expect(await holding).toMatchObject({ code: 1, err: 'Error: session expired\n' });
 });
-
-it('a lock for no time is held as long as a session lasts by itself', async () => {
+'lock --ttl=0 warns and uses the default session TTL'elf', async () => {
   const { code, err } = await run('lock', 'brief', '--ttl=0', 'true');
   expect(JSON.parse(err)).toMatchObject({ level: 'warn', 'current-session-ttl': 60 });
   expect(code).toBe(0);
 });
 
-it.each(['json', 'yaml'])('what is exported as %s can be imported', async (format) => {
+it.each(['json', 'yaml'a %s export can be imported'ted', async (format) => {
   const bytes = Uint8Array.of(0xff, 0);
   const file = join(dir, `keys.${format}`);
   const { out } = await run('export', 'app', '--format', format);
@@ -115,8 +114,8 @@ it.each(['json', 'yaml'])('what is exported as %s can be imported', async (forma
   expect((await run('del', 'copy/', '--prefix')).out).toBe('2\n');
 });
 
-describe("otherwise than etcd's", () => {
-  it('a mirror from some revision on keeps the names of keys', async () => {
+descr"differences from etcd's etcdctl"d's", () => {
+ 'make-mirror --rev keeps the key names'eys', async () => {
     const target = must(other.clientUrls[0], 'a URL');
     const mirror = run('make-mirror', target, '--prefix=mirrored/', '--rev=1');
     await run('put', 'mirrored/a', '1');
@@ -130,7 +129,7 @@ describe("otherwise than etcd's", () => {
     expect((await mirror).code).toBe(1);
   });
 
-  it('every short command ends in time where nobody answers', async () => {
+ 'every short command times out if no server responds'ers', async () => {
     for (const command of ['user list', 'lease list', 'role get r']) {
       const limits = ['--endpoints=127.0.0.1:1', '--command-timeout=100ms'];
       const { code, err } = await run(...command.split(' '), ...limits);
@@ -148,7 +147,7 @@ describe("otherwise than etcd's", () => {
     expect(names).toEqual(['saved.db']);
   });
 
-  it('the variable of etcd before 3.6 is nothing unknown', async () => {
+ 'ETCDCTL_API causes no warning about an unrecognized variable'own', async () => {
     process.env['ETCDCTL_API'] = '3';
     process.env['ETCDCTL_NOPE'] = '1';
     try {
@@ -161,7 +160,7 @@ describe("otherwise than etcd's", () => {
     }
   });
 
-  it('a manual page is made of the same tables as help', async () => {
+ 'the man page is generated from the same commands as the help'elp', async () => {
     const { out } = await run('manual');
     expect(out).toMatch(/^\.TH ETCDCTL 1 /);
     expect(out).toContain('\n\\fB\\-\\-limit\\fR \\fIint\\fR\nMaximum number of results\n');

@@ -127,7 +127,7 @@ describe('calls', () => {
     expect(responses.map(String)).toEqual(texts);
   });
 
-  it('hold the server back while paused, and lose nothing', async () => {
+  it('apply backpressure while paused, and lose nothing', async () => {
     const count = (4 * WINDOW_BYTES) / 1024;
     let served: ServerHttp2Stream | undefined;
     const channel = await connected((stream, headers) => {
@@ -169,7 +169,7 @@ describe('calls', () => {
     await expect.poll(() => streams[0]?.rstCode).toBe(constants.NGHTTP2_CANCEL);
   });
 
-  it('refuse a token that is no header value', async () => {
+  it('reject a token that is not a valid header value', async () => {
     const channel = await connected(echo);
     await expect(call(channel, undefined, { token: 'a\nb' })).rejects.toThrow('non-printable');
   });
@@ -242,7 +242,7 @@ describe('the connection', () => {
     expect(await call(channel).then(() => 'OK', statusText)).toContain(ours);
   });
 
-  it('tells the server why it is closed', async () => {
+  it('sends GOAWAY with the reason for closing', async () => {
     const server = await scriptedServer([frame(6, 0, 0)]);
     const channel = channelTo(server.endpoint);
     await channel.connect();
@@ -257,7 +257,7 @@ describe('the connection', () => {
     expect(await call(channel)).toHaveLength(0);
   });
 
-  it('is pinged half as often after the server has complained', async () => {
+  it('is pinged half as often after too_many_pings', async () => {
     const server = await scriptedServer([goAway(1, 11, 'too_many_pings')], 'end');
     const warn = vi.fn();
     const channel = new SocketChannel(server.endpoint, OPTIONS, { warn });
