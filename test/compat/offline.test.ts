@@ -1,4 +1,4 @@
-// Go's tools as judges of `salvage`, and of the snapshot commands that etcdctl had up to 3.5.
+// Checks `salvage`, and the snapshot commands that etcdctl had up to 3.5, against Go's tools.
 import { execFile } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';

@@ -1,6 +1,5 @@
-// The state that one member sends to another, between this member and etcd. Ours becomes a data
-// directory, as etcd makes one of a state that it has received, and an etcd goes on from there;
-// etcd's is received here.
+// Raft snapshots between this server and etcd. Ours is installed in a data directory as etcd would
+// install it, and etcd starts from it; etcd's is received by this server.
 
 import { execFile } from 'node:child_process';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
@@ -135,9 +134,9 @@ async function sentTo(learner: MemberId, etcd: Server, body: Buffer): Promise<Se
   return { message: { type: 'snap', from: voter, to: learner, term, snapshot }, body };
 }
 
-describe.runIf(restorers.length > 0)('a state sent to another member', () => {
+describe.runIf(restorers.length > 0)('a Raft snapshot', () => {
   for (const { server, version } of restorers) {
-    it(`is one that etcd ${version} goes on from`, async () => {
+    it(`can be used by etcd ${version}`, async () => {
       const leader = await leaderOf(olderThan(version, 3, 6) ? '3.4.0' : '3.7.0');
       const etcd = await Server.start({
         label: `etcd ${version}`,
