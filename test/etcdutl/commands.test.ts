@@ -52,7 +52,7 @@ describe('snapshot status and restore', () => {
     }
   });
 
-  it('status takes a file without a hash if asked to', async () => {
+  it('status accepts a file without a hash on request', async () => {
     const path = newPath('copied.db');
     writeFileSync(path, readFileSync(backup).subarray(0, -32));
     const expected = await utl('snapshot', 'status', backup);

@@ -122,7 +122,7 @@ describe('a damaged value', () => {
     expect(await outcome(dataDir)).toEqual({ keys, listed: ['lost key large'] });
   });
 
-  it('makes older keys uncertain if its key cannot be told', async () => {
+  it('makes older keys uncertain if its key cannot be identified', async () => {
     const dataDir = await restoredAfter(fill);
     const file = `${flipBit(join(dataDir, DB), CURRENT)}`;
     writeFileSync(file, readFileSync(file).subarray(0, -CURRENT.length));

@@ -113,7 +113,7 @@ describe.runIf(isRoot)('as root', () => {
     expect(output).not.toMatch(/FAILED|corrupt/);
   });
 
-  it('restore takes mount points', { timeout: 120_000 }, () => {
+  it('restore accepts mount points', { timeout: 120_000 }, () => {
     const volume = newDirectory();
     for (const name of ['data', 'wal']) mkdirSync(join(volume, name));
     const script = [

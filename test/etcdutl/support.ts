@@ -1,4 +1,4 @@
-// Runs the command-line tools inside the test, in directories that go with the run.
+// Runs the command-line tools in the test process, in temporary directories.
 import { spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { cpSync, lstatSync, mkdtempSync, readdirSync, readFileSync } from 'node:fs';

@@ -147,7 +147,7 @@ it('snapshot status points to verify for a backend directory', async () => {
 });
 
 describe('snapshot restore', () => {
-  it('takes a copied backend, unless it is damaged', async () => {
+  it('accepts a copied backend, unless it is damaged', async () => {
     const copy = await copyOf(DB);
     expect((await restored(copy, '--skip-hash-check')).keys).toEqual(dumps.get(LATEST));
     flipBit(copy, VALUE);
