@@ -1,6 +1,6 @@
 /**
- * Clients that write, read and swap, each one thing at a time, at the KV service of whichever
- * member they find, even an unpublished one. What they ask and hear goes into the history.
+ * Clients that write, read and compare-and-swap, one request at a time, through the KV service of
+ * any member, even an unpublished one. Requests and responses are recorded in the history.
  */
 
 import { must } from '../../src/base/assert.ts';

@@ -1,7 +1,7 @@
 /**
- * Watches all members from outside and knows what must hold among them at every moment: Raft's
- * invariants, equal states from equal entries, leases that live as long as was promised. On the way
- * it writes down what the cluster did: its log of events by revision.
+ * The invariant checker. It observes all members and checks Raft's invariants, that equal entries
+ * give equal states, and that no lease expires early. It also records the cluster's events by
+ * revision.
  */
 
 import { assert, must } from '../../src/base/assert.ts';

@@ -1,4 +1,4 @@
-/** Clients that hold a lease with a key or two, keep it alive for a while, and let it end. */
+/** Clients that hold a lease with a key or two, renew it for a while, and then give it up. */
 
 import type { EtcdError } from '../../src/base/errors.ts';
 import type { Random } from '../../src/base/ports.ts';

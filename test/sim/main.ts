@@ -1,7 +1,7 @@
 /**
- * The command line of the simulation: `--seed N` plays one seed and shows its trace, `--seeds A-B`
- * plays many and prints figures. `--liveness` selects the liveness mode.
- * Ends with 1 when a seed fails.
+ * The simulator's command line. `--seed N` runs one seed and prints its trace, `--seeds A-B` runs
+ * many and prints statistics, and `--liveness` selects the liveness mode. Exits with 1 if a seed
+ * fails.
  */
 
 import { parseArgs } from 'node:util';

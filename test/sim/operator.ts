@@ -1,6 +1,6 @@
 /**
- * Whoever runs the cluster: adds members on spare machines, promotes, removes, hands the leadership
- * over, compacts, frees space. What the table of members says is what gets started.
+ * The simulated operator: adds members on spare machines, promotes and removes them, transfers
+ * leadership, compacts and frees space. It starts the members that the member list contains.
  */
 
 import { must } from '../../src/base/assert.ts';

@@ -1,6 +1,6 @@
 /**
- * One run: a cluster under faults and load for a while, then everything is healed and it has to
- * make progress, and at last the history of all clients is checked. The seed decides everything.
+ * One run: a cluster runs under faults and load, is healed and must make progress, and then the
+ * clients' history is checked. The run is fully determined by its seed.
  */
 
 import { assert } from '../../src/base/assert.ts';

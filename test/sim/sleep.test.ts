@@ -1,4 +1,4 @@
-/** A healthy cluster whose processes sleep, stall and have late timers, and should not mind. */
+/** A healthy cluster must tolerate processes that sleep, stall or have late timers. */
 
 import { beforeEach, describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';

@@ -1,7 +1,7 @@
 /**
- * The product's limits, made so small that a short run reaches them: segments of the log are cut,
- * queues overflow, watchers fall behind, pages and slices end in awkward places. How small differs
- * from seed to seed.
+ * Shrinks the server's limits so that a short run reaches them: WAL segments are cut, queues
+ * overflow, watchers fall behind, and pages and slices end at awkward boundaries. The values vary
+ * by seed.
  */
 
 import { must } from '../../src/base/assert.ts';

@@ -1,4 +1,4 @@
-/** Clients that watch, fall behind, and go on at another member when theirs is gone. */
+/** Clients that watch, fall behind, and resume on another member when theirs is down. */
 
 import { assert, must } from '../../src/base/assert.ts';
 import { isDamage, type Random } from '../../src/base/ports.ts';
