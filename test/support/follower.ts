@@ -1,4 +1,4 @@
-/** A learner that gets whole states from a leader, both in memory; what lies between is by hand. */
+/** An in-memory learner that receives snapshots from a leader. The test drives the transport. */
 
 import { must } from '../../src/base/assert.ts';
 import type { MemberId } from '../../src/base/types.ts';

@@ -1,6 +1,6 @@
 /**
- * The client's end of an HTTP/2 connection at the level of frames, for tests of the server's end:
- * it sends whatever it is told to, and shows which frames came back.
+ * A frame-level HTTP/2 client for testing the server. It sends arbitrary frames and records the
+ * frames that it receives.
  */
 
 import { Duplex } from 'node:stream';

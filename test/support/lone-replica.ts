@@ -1,4 +1,4 @@
-/** A member of one over a disk and an engine in memory, with a clock moved by hand. */
+/** A single-member cluster on an in-memory disk and engine, with a manual clock. */
 
 import { must } from '../../src/base/assert.ts';
 import type { StagedRows } from '../../src/base/ports.ts';
