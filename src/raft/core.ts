@@ -58,7 +58,7 @@ export interface Outbox {
   appendsDue: boolean;
   /** A read waits for a heartbeat round that started after it. */
   readsDue: boolean;
-  /** The commit mark moved and a tick went by: worth writing even on its own. */
+  /** A tick has passed since the last `Persist`, so a new commit index alone is written too. */
   commitDue: boolean;
 }
 
@@ -89,7 +89,7 @@ export interface Core {
   reads: ReadQueue;
   electionElapsed: number;
   heartbeatElapsed: number;
-  /** In [electionTicks, 2 * electionTicks), drawn again at every change of role. */
+  /** Random in [electionTicks, 2 * electionTicks). `resetForTerm` draws a new value. */
   electionTimeout: number;
   transferee: MemberId | null;
   /** A second conf change is refused until everything up to here is applied. */

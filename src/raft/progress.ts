@@ -1,13 +1,13 @@
 /**
- * What a leader believes about one member, and every transition of that belief. Nothing outside
- * this file assigns to a field of `Progress` except `recentActive`.
+ * The leader's view of one member's replication progress, and its state transitions. Other files
+ * assign only to `recentActive` and `learner`.
  *
- * - probe: the end of the follower's log is not known; one append at a time finds it.
- * - replicate: it is known; appends are sent optimistically, within the inflight window.
- * - snapshot: the entries it needs are compacted; nothing is sent until the snapshot has arrived.
+ * - probe: the last matching index is unknown. The leader sends one append at a time to find it.
+ * - replicate: appends are pipelined, up to the inflight window.
+ * - snapshot: the follower needs compacted entries. Appends pause while a snapshot is sent.
  *
- * Invariant: `match < next`. Entries in (match, next) are in flight. In the snapshot state
- * `next == pending + 1`.
+ * Invariant: `match < next`. In the replicate state, entries in (match, next) are in flight. The
+ * snapshot state begins with `next == pending + 1`.
  */
 
 import { assert } from '../base/assert.ts';

@@ -1,14 +1,14 @@
 /**
- * The log of one member: an array of entries behind a base position, and the marks on it.
+ * The in-memory Raft log: an array of the entries after a compacted base position.
  *
- *   base < first .. applied <= applying <= min(commit, durable) .. last
+ * Unless a snapshot is pending: base <= applied <= applying <= min(commit, durable) <= last.
  *
- * `durable` is what this member's disk is known to hold of exactly this log; an entry that gets
- * overwritten takes the mark back with it. Entries are handed out for persisting once, at most one
- * hand-out at a time, so an acknowledgement can only name entries that are still there.
+ * `durable` is the index up to which the disk is known to match this log. Overwriting an entry
+ * lowers it. Only one `Persist` is in flight at a time, and its completion never marks an entry as
+ * durable that was overwritten in the meantime.
  *
- * Invariants: indexes are dense, terms do not fall, nothing committed is ever overwritten, `commit`
- * never falls. Refuses to know terms of office, votes, members and bytes on disk.
+ * Invariants: indexes are consecutive, terms never decrease, committed entries are never
+ * overwritten, and `commit` never decreases.
  */
 
 import { assert } from '../base/assert.ts';

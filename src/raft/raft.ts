@@ -269,9 +269,9 @@ export class Raft {
   }
 
   /**
-   * Called when a conf-change entry is applied, with `null` for one that was found invalid.
-   * Returns the configuration from here on. A leader only appends changes that can be made; one
-   * that cannot is a broken leader's, and changes nothing on any member.
+   * Applies a committed conf change and returns the new configuration. `null` stands for a change
+   * that failed validation. A change that is invalid for the configuration is ignored, whereas
+   * etcd-io/raft panics.
    */
   applyConfChange(change: ConfChange | ConfChangeV2 | null): ConfState {
     const core = this.#core;
