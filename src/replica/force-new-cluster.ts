@@ -62,8 +62,8 @@ export function forceAlone(
 }
 
 /**
- * A change that apply will refuse is counted here as made. That does no harm: to remove a member
- * that was never added is refused in turn.
+ * Returns the configuration after `entry`, even if the member table will reject the change at
+ * apply. A rejected addition is harmless, because the removal of that member is rejected too.
  */
 export function changed(config: ConfState, entry: Entry): ConfState {
   if (entry.type === 'normal') return config;

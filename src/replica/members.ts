@@ -141,7 +141,7 @@ export class Members {
     return Members.#read(rows, new Members(rows, options.learnersMax));
   }
 
-  /** The table as the rows of a view say it; it cannot be changed. */
+  /** Loads the table from a backend view. Changes to it are not stored. */
   static view(rows: Pick<Rows, 'scan'>): Promise<Members> {
     return Members.#read(rows, new Members(UNWRITTEN, 0));
   }

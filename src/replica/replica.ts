@@ -311,8 +311,8 @@ export class Replica {
   }
 
   /**
-   * Puts an entry into the log that is not an `InternalRaftRequest`, and waits as `propose` does.
-   * What `encode` makes carries the id that it is given.
+   * Proposes an entry that is not an `InternalRaftRequest`, and waits until it is applied locally.
+   * `encode` must embed the given request ID in the entry.
    */
   proposeEncoded<R extends Result>(
     kind: Offer['kind'],
@@ -324,8 +324,8 @@ export class Replica {
   }
 
   /**
-   * Resolves when the change is applied here; rejects with the verdict of the membership table, as
-   * `timeout` when Raft would not have it (another change is pending), or as `propose` does.
+   * Proposes a conf change and waits until it is applied locally. Rejects with a validation error,
+   * `stopped` or a timeout. It also times out if Raft discards it because another one is pending.
    */
   async changeMembership(change: Omit<ConfChange, 'id'>): Promise<void> {
     await this.proposeEncoded('conf-change', (id) => encodeConfChange({ ...change, id }));
