@@ -1,10 +1,10 @@
 /**
- * The state of one Raft member as one plain object, and the outputs that gather in it. The step
- * functions in this folder read and change it; `Raft` is the only one that holds it for long.
+ * The state of one Raft member and its pending outputs, as one plain object. `Raft` owns it, and
+ * the functions in this directory operate on it.
  *
- * Safety: an output goes either to `now` or to `afterPersist`. What promises something to others
- * (votes, acknowledgements) or is judged by the length of our log (requests for votes) waits until
- * the state behind it is durable. Thesis 3.8.
+ * Safety: a message is queued in either `now` or `afterPersist`. Votes and acknowledgements are
+ * promises, and vote requests cite the end of the log, so all three wait until the state that they
+ * depend on is durable (thesis 3.8).
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -30,7 +30,7 @@ export interface ReadState {
   readonly index: Index;
 }
 
-/** What does not change while the member runs. */
+/** Parameters that are fixed while the member runs. */
 export interface Settings {
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
@@ -42,9 +42,9 @@ export interface Settings {
   readonly uncommittedBytesMax: number;
   readonly readsPendingMax: number;
   readonly window: InflightLimits;
-  /** Reads the bytes of a conf-change entry; `null` when they are malformed. */
+  /** Decodes a conf-change entry. Returns `null` if it is malformed. */
   readonly decodeConfChange: (entry: Entry) => ConfChange | ConfChangeV2 | null;
-  /** Why an entry of another member must not enter the log; `null`: it may. */
+  /** Returns the reason to reject an entry received from a peer, or `null` if it is valid. */
   readonly entryProblem: (entry: Entry) => string | null;
 }
 
@@ -52,9 +52,9 @@ export interface Outbox {
   now: Message[];
   afterPersist: Message[];
   reads: ReadState[];
-  /** Proposals for the leader, gathered into as few messages as their bytes allow. */
+  /** Proposals to forward to the leader, batched into messages of up to `appendBytesMax`. */
   forward: Entry[];
-  /** Followers may have something to receive; looked at once per `takeReady`. */
+  /** Followers may need new entries or a new commit index. Checked once per `takeReady`. */
   appendsDue: boolean;
   /** A read waits for a heartbeat round that started after it. */
   readsDue: boolean;
@@ -62,7 +62,7 @@ export interface Outbox {
   commitDue: boolean;
 }
 
-/** What the disk holds and what is on its way there. At most one hand-out is in flight. */
+/** The durable hard state and the one being written. At most one `Persist` is in flight. */
 export interface Durability {
   inFlight: HardState | null;
   inFlightTicks: number;
@@ -82,7 +82,7 @@ export interface Core {
   lead: MemberId | null;
   state: StateName;
   config: ConfState;
-  /** Ids that take part in replication, ascending: the order in which members are served. */
+  /** IDs of all voters and learners, ascending. Broadcasts are sent in this order. */
   members: readonly MemberId[];
   readonly progress: Map<MemberId, Progress>;
   readonly votes: Map<MemberId, boolean>;
@@ -92,7 +92,7 @@ export interface Core {
   /** Random in [electionTicks, 2 * electionTicks). `resetForTerm` draws a new value. */
   electionTimeout: number;
   transferee: MemberId | null;
-  /** A second conf change is refused until everything up to here is applied. */
+  /** The leader accepts no conf change until this index is applied. */
   pendingConfIndex: Index;
   uncommittedBytes: number;
 }
@@ -102,7 +102,7 @@ export function sendNow(core: Core, message: Message): void {
   core.outbox.now.push(message);
 }
 
-/** Leaves when everything decided so far is durable. */
+/** Queues a message that is sent once the current term, vote and log are durable. */
 export function sendAfterPersist(core: Core, message: Message): void {
   assert(message.to !== core.id, 'a member does not write to itself');
   core.outbox.afterPersist.push(message);
@@ -116,24 +116,24 @@ export function progressOf(core: Core, id: MemberId): Progress {
   return must(core.progress.get(id), 'a member has progress');
 }
 
-/** Whether anybody else's vote counts. */
+/** Whether the configuration has a voter other than this member. */
 export function hasOtherVoters(core: Core): boolean {
   const { voters, votersOutgoing } = core.config;
   return voters.some((id) => id !== core.id) || votersOutgoing.some((id) => id !== core.id);
 }
 
-/** A voter that is not about to be replaced by a snapshot, on a disk that keeps up. */
+/** Whether this member may campaign. */
 export function isPromotable(core: Core): boolean {
   if (core.abstains) return false;
   return isVoter(core.config, core.id) && !core.log.snapshotPending && !diskStalled(core);
 }
 
-/** The hand-out in flight has taken longer than a whole election: this disk cannot lead. */
+/** Whether the `Persist` in flight has taken longer than an election timeout. */
 export function diskStalled(core: Core): boolean {
   return core.durability.inFlightTicks > core.settings.electionTicks;
 }
 
-/** Brings the progress map in line with the configuration; who stays keeps what is known of it. */
+/** Updates the progress map to match the configuration. Remaining members keep their progress. */
 export function syncProgress(core: Core): void {
   core.members = memberIds(core.config);
   const staying = new Set(core.members);
@@ -147,13 +147,13 @@ export function syncProgress(core: Core): void {
       known.learner = learner;
       continue;
     }
-    // A new member starts as active, or the next quorum check could depose us before it spoke.
+    // A new member starts as active, or a quorum check could fail before its first response.
     const next = Math.max(core.log.last, 1);
     core.progress.set(id, newProgress({ match: 0, next, learner, recentActive: true }));
   }
 }
 
-/** Forgets everything that belonged to a role or a term of office. */
+/** Moves to `term`, and resets the leader, timers, tallied votes, progress and pending reads. */
 export function resetForTerm(core: Core, term: Term): void {
   assert(term >= core.term, 'terms never go back');
   if (core.term !== term) {
@@ -196,7 +196,7 @@ export function becomeFollower(core: Core, term: Term, lead: MemberId | null): v
   core.state = 'follower';
 }
 
-/** Only the state changes: neither term nor vote, so a failed pre-vote leaves no trace. */
+/** Leaves the term and vote unchanged, so a failed pre-vote does not disrupt the cluster. */
 export function becomePreCandidate(core: Core): void {
   assert(core.state !== 'leader', 'a leader does not campaign');
   core.votes.clear();

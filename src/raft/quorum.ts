@@ -1,16 +1,16 @@
 /**
- * The arithmetic of majorities and of joint majorities (thesis 4.3): which index a quorum has
- * acknowledged, and how an election stands. Knows ids and numbers, nothing of logs or terms.
+ * Majority and joint quorums (thesis 4.3): computes the index that a quorum has acknowledged, and
+ * the result of a vote.
  *
- * An empty set of voters commits everything and wins every vote. That makes it the neutral element
- * of a joint quorum, so a configuration that is not joint needs no special case.
+ * An empty set of voters commits everything and wins every vote. It is thus the neutral element of
+ * a joint quorum, and a configuration that is not joint needs no special case.
  */
 
 import type { Index, MemberId } from '../base/types.ts';
 
 export type VoteResult = 'won' | 'lost' | 'pending';
 
-/** What an empty majority has acknowledged: more than any real index. */
+/** The quorum index of an empty set of voters. It exceeds every real index. */
 export const EVERYTHING: Index = Number.MAX_SAFE_INTEGER;
 
 /** The largest index that more than half of the voters have acknowledged. */
@@ -27,11 +27,11 @@ export function majorityIndex(
     while (at > 0 && (sorted[at - 1] ?? 0) > index) at--;
     sorted.splice(at, 0, index);
   }
-  // Ascending: everyone from this position on, a majority, has acknowledged at least this much.
+  // The list ascends, so the voters from this position on are a majority with at least this index.
   return sorted[size - (Math.floor(size / 2) + 1)] ?? 0;
 }
 
-/** A joint decision needs both majorities. */
+/** The largest index that both the incoming and the outgoing majority have acknowledged. */
 export function jointIndex(
   incoming: readonly MemberId[],
   outgoing: readonly MemberId[],

@@ -24,7 +24,7 @@ export function entryBytes(entry: Entry): number {
 
 export interface Position {
   readonly index: Index;
-  /** 0 when it is not known: compacted, or the position before the first entry. */
+  /** 0 if the term is unknown, or at index 0. */
   readonly term: Term;
 }
 
@@ -37,7 +37,7 @@ export class RaftLog {
   #applying: Index;
   #applied: Index;
   #durable: Index;
-  /** Last index of the hand-out in flight that has not been overwritten since. */
+  /** The last index of the `Persist` in flight, lowered if its entries are overwritten. */
   #handedTo: Index;
   /** A snapshot that replaced the log and is not durable yet. */
   #snapshot: Snapshot | null = null;
@@ -57,7 +57,7 @@ export class RaftLog {
     assert(restored.applied >= this.#baseIndex, 'what is compacted has been applied');
     assert(restored.applied <= this.last, 'what is applied is in the log');
     assert(restored.commit <= this.last, 'what is committed is in the log');
-    // The commit mark is written without a sync, so it may trail what is known to be committed.
+    // The commit index is written without an fsync, so it may lag behind the applied index.
     this.#commit = Math.max(restored.commit, restored.applied);
     this.#applied = restored.applied;
     this.#applying = restored.applied;
@@ -73,7 +73,7 @@ export class RaftLog {
     return this.#baseIndex + this.#entries.length;
   }
 
-  /** Memory that the entries take. */
+  /** The total size of the entries, as `entryBytes` estimates it. */
   get bytes(): number {
     return this.#bytes;
   }
@@ -98,7 +98,7 @@ export class RaftLog {
     return this.#snapshot !== null;
   }
 
-  /** `null` outside [base, last]. The base's own term is known though its entry is gone. */
+  /** Returns `null` outside [base, last]. The term at the base is kept after compaction. */
   termAt(index: Index): Term | null {
     if (index === this.#baseIndex) return this.#baseTerm;
     return this.#entries[index - this.#baseIndex - 1]?.term ?? null;
@@ -112,12 +112,12 @@ export class RaftLog {
     return this.termAt(index) === term;
   }
 
-  /** Thesis 3.6.1: the later last term wins, then the longer log. */
+  /** Whether a log ending at (index, term) is at least as up to date as ours (thesis 3.6.1). */
   isUpToDate(index: Index, term: Term): boolean {
     return term > this.lastTerm || (term === this.lastTerm && index >= this.last);
   }
 
-  /** A leader's own entry. */
+  /** Appends an entry that this member created as leader. */
   append(entry: Entry): void {
     assert(entry.index === this.last + 1, 'a leader appends at the end of its log');
     assert(entry.term >= this.lastTerm, 'terms do not fall along the log');
@@ -126,9 +126,9 @@ export class RaftLog {
   }
 
   /**
-   * A leader's entries behind (prevIndex, prevTerm). Returns the last index now known to equal the
-   * leader's log, or `null` when the logs differ at `prevIndex`. What is already there is kept:
-   * the message may be old and the log may have grown since.
+   * Appends the leader's entries after (prevIndex, prevTerm). Returns the last index now known to
+   * match the leader's log, or `null` if the logs differ at `prevIndex`. The log is truncated only
+   * at a conflict, because the message may be stale and the log may have grown since.
    */
   maybeAppend(prevIndex: Index, prevTerm: Term, entries: readonly Entry[]): Index | null {
     if (!this.matches(prevIndex, prevTerm)) return null;
@@ -154,8 +154,8 @@ export class RaftLog {
   }
 
   /**
-   * The largest position at or below `index` whose term is at most `term`: the best guess at where
-   * this log stops to differ from one that has `term` there. The term is 0 where it is unknown.
+   * Returns the last position at or below `index` whose term is at most `term` or unknown (0). This
+   * is the best guess at the last match with a log that has `term` at `index`.
    */
   findConflictByTerm(index: Index, term: Term): Position {
     for (let at = index; at > 0; at--) {
@@ -166,7 +166,7 @@ export class RaftLog {
     return { index: 0, term: 0 };
   }
 
-  /** Entries from `from` on, up to `bytesMax` but at least one if there is one. */
+  /** Returns entries starting at `from`, up to `bytesMax`. The first may exceed that limit. */
   entriesFrom(from: Index, bytesMax: number): readonly Entry[] {
     return this.#slice(from, this.last, bytesMax);
   }
@@ -191,14 +191,14 @@ export class RaftLog {
     this.#commit = index;
   }
 
-  /** Thesis 3.6.2: counting copies commits entries of the current term only. */
+  /** Commits up to `index` only if that entry is from the leader's `term` (thesis 3.6.2). */
   maybeCommit(index: Index, term: Term): boolean {
     if (index <= this.#commit || !this.matches(index, term)) return false;
     this.commitTo(index);
     return true;
   }
 
-  /** A snapshot replaces the whole log. It counts as applied when it is durable. */
+  /** Replaces the whole log with a snapshot, which counts as applied once it is durable. */
   restore(snapshot: Snapshot): void {
     const { index, term } = snapshot.metadata;
     assert(index > this.#commit, 'a snapshot brings the log forward');
@@ -216,7 +216,7 @@ export class RaftLog {
     return this.#snapshot !== null || this.last > this.#durable;
   }
 
-  /** Everything that is not durable; must not be called while a hand-out is in flight. */
+  /** Returns what is not durable yet. Must not be called while a `Persist` is in flight. */
   handOut(): { readonly snapshot: Snapshot | null; readonly entries: readonly Entry[] } {
     const entries = this.#entries.slice(this.#durable - this.#baseIndex);
     this.#handedTo = this.last;
@@ -224,7 +224,7 @@ export class RaftLog {
     return { snapshot: this.#snapshot, entries };
   }
 
-  /** The hand-out is durable, and if it held a snapshot, the state machine stands at it. */
+  /** Marks the `Persist` in flight as durable, and its snapshot, if any, as applied. */
   persisted(): void {
     this.#durable = Math.max(this.#durable, this.#handedTo);
     const snapshot = this.#handedSnapshot;
@@ -236,7 +236,7 @@ export class RaftLog {
   }
 
   get hasApplicable(): boolean {
-    // One batch at a time bounds what is handed out, and keeps conf changes in step with `applied`.
+    // Applying one batch at a time bounds memory, and keeps conf changes in step with `applied`.
     return (
       this.#snapshot === null &&
       this.#applying === this.#applied &&
@@ -266,7 +266,7 @@ export class RaftLog {
     return false;
   }
 
-  /** Forgets entries up to `index`; what is not applied and durable stays. */
+  /** Discards entries up to and including `index`, which must be applied and durable. */
   compact(index: Index): void {
     if (index <= this.#baseIndex) return;
     assert(index <= Math.min(this.#applied, this.#durable), 'only what is applied is compacted');
@@ -276,8 +276,8 @@ export class RaftLog {
   }
 
   /**
-   * Keeps the last `entriesMax` of the applied entries, and fewer as long as all entries together
-   * take more than `bytesMax`.
+   * Compacts the log to at most `entriesMax` applied entries, and further while it exceeds
+   * `bytesMax`. Unapplied entries are always kept.
    */
   trim(entriesMax: number, bytesMax: number): void {
     const last = Math.min(this.#applied, this.#durable);

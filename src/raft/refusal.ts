@@ -1,10 +1,10 @@
 /**
- * What no member that keeps to the protocol would send to this one: messages that contradict
- * themselves, or what this member knows for certain. They come from a broken or hostile sender, or
- * tell that this member has lost what it once acknowledged. They change nothing and are not
- * answered, for an assertion would let whoever reaches the peer port end the member.
+ * Validates incoming messages. One that contradicts itself or this member's state comes from a
+ * faulty or hostile peer, or shows that this member has lost acknowledged entries. Raft drops it
+ * without a response, because an assertion would let anyone with access to the peer port crash the
+ * member.
  *
- * It does not judge whether what is said is true: a member can lie in ways that nobody can see.
+ * This is not Byzantine fault tolerance: a plausible but false message passes.
  */
 
 import { limits } from '../base/limits.ts';
@@ -15,7 +15,7 @@ import type { Entry, Message } from './messages.ts';
 
 export const LOST_LOG = 'commit index is beyond the log, which may be truncated, damaged or lost';
 
-/** Why `message` must not be looked at; `null`: it may be. */
+/** Returns the reason to drop `message`, or `null` if it is valid. */
 export function refusalOf(core: Core, message: Message): string | null {
   if (message.from === core.id && !isForwarded(message)) return 'sender ID is the local member ID';
   if (message.from === 0n) return 'sender ID is 0';
@@ -39,20 +39,20 @@ export function refusalOf(core: Core, message: Message): string | null {
 }
 
 /**
- * etcd: a follower passes on what a leader is asked for and leaves the asker's name on it. So who
- * is elected after it has asked gets its own request back from the leader before. In a request for
- * a transfer, `from` names the one that is to lead.
+ * Whether the message may carry the local ID in `from`. As in etcd, forwarding keeps `from`, so a
+ * newly elected leader can get its own request back from the previous leader. In `transfer-leader`,
+ * `from` is the transferee.
  */
 function isForwarded({ type }: Message): boolean {
   return type === 'prop' || type === 'read-index' || type === 'transfer-leader';
 }
 
-/** Counting on from there would reach numbers that are no longer exact. */
+/** Whether a term or index is so large that later increments could lose integer precision. */
 function isBeyond(value: number): boolean {
   return value > limits.raftNumberMax;
 }
 
-/** The entries follow each other, their terms do not fall, and none is later than the message's. */
+/** Checks that indexes are consecutive, and terms neither decrease nor exceed the message's. */
 function entriesProblem(
   index: Index,
   logTerm: Term,
@@ -80,8 +80,8 @@ function unknownEntry(
 }
 
 /**
- * A leader names no more than this member has acknowledged in its term. An earlier leader's
- * heartbeat is answered without being looked at.
+ * A heartbeat's commit index never exceeds what this member has acknowledged, so one beyond the log
+ * means that entries were lost. Heartbeats of earlier terms are exempt, as `step` ignores theirs.
  */
 function heartbeatProblem(
   core: Core,

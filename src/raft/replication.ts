@@ -1,7 +1,7 @@
 /**
- * The leader's side of log replication (thesis 3.5, 10.2): what to send to whom, and what the
- * answers mean. Sending new entries is put off until `takeReady`, so that everything proposed in
- * one turn leaves in one message per follower.
+ * The leader's side of log replication (thesis 3.5, 10.2): sends appends, heartbeats and snapshots,
+ * and handles the responses. New entries are broadcast in `takeReady`, so the proposals of one turn
+ * are batched for each follower.
  */
 
 import { assert } from '../base/assert.ts';
@@ -38,14 +38,14 @@ export function appendOwn(core: Core, type: EntryType, data: Uint8Array): void {
   core.outbox.appendsDue = true;
 }
 
-/** The leader's own entries became durable: its disk is one more copy. */
+/** Counts the leader's own durable entries towards the commit quorum. */
 export function acknowledgeOwn(core: Core): void {
   const own = ownProgress(core);
   if (own === null) return;
   if (maybeAdvance(own, core.log.durable)) maybeCommit(core);
 }
 
-/** Moves the commit index to what a quorum holds, if that is an entry of this term. */
+/** Commits the highest index that a quorum has acknowledged, if its entry is from this term. */
 export function maybeCommit(core: Core): boolean {
   const { voters, votersOutgoing } = core.config;
   const index = jointIndex(voters, votersOutgoing, (id) => core.progress.get(id)?.match ?? 0);
@@ -66,7 +66,7 @@ export function broadcastAppends(core: Core): void {
   }
 }
 
-/** One append, empty if need be: a probe, or news of the commit index. */
+/** Like `maybeSendAppend`, but also sends an empty append, to probe or carry the commit index. */
 export function sendAppend(core: Core, id: MemberId, progress: Progress): void {
   maybeSendAppend(core, id, progress, true);
 }
@@ -102,8 +102,8 @@ function maybeSendAppend(
 }
 
 /**
- * Offers the state as applied here. The message carries only the metadata: the state itself is
- * streamed by whoever takes the message, at this index or a later one.
+ * Sends a snapshot at the applied index, unless the follower is inactive. The message has only the
+ * metadata. The replica streams the data, at this index or a later one.
  */
 function maybeSendSnapshot(core: Core, id: MemberId, progress: Progress): boolean {
   if (!progress.recentActive) return false;
@@ -119,7 +119,7 @@ function maybeSendSnapshot(core: Core, id: MemberId, progress: Progress): boolea
   return true;
 }
 
-/** What a snapshot of the state machine, taken now, has to say about the log. */
+/** Returns the metadata of a snapshot at the applied index. */
 function appliedMetadata(core: Core): SnapshotMetadata {
   const index = core.log.applied;
   const term = core.log.termAt(index);
@@ -128,7 +128,7 @@ function appliedMetadata(core: Core): SnapshotMetadata {
 }
 
 /**
- * Safety: the commit index sent is one the follower is known to hold, for a heartbeat, unlike an
+ * Safety: the commit index is capped at the follower's `match`, because a heartbeat, unlike an
  * append, does not check that the logs match.
  */
 export function broadcastHeartbeat(core: Core): void {
@@ -151,9 +151,9 @@ export function handleAppResp(core: Core, message: AppResp): void {
 }
 
 /**
- * Both sides skip whole terms (thesis 3.5, end): the follower has named the last position that can
- * match what we sent; the leader goes on from there to the last own one that can match that. A
- * 3.4 follower names no term, and its hint is simply the end of its log.
+ * Backtracks by whole terms (end of thesis 3.5). The follower's hint is its last position that
+ * could match, and the leader probes at its own last position that could match the hint. An etcd
+ * 3.4 follower sends no term, and its hint is its last index.
  */
 function handleRejection(core: Core, message: AppResp, progress: Progress): void {
   const { rejectHint, logTerm } = message;
@@ -164,7 +164,7 @@ function handleRejection(core: Core, message: AppResp, progress: Progress): void
 }
 
 function handleAcknowledgement(core: Core, from: MemberId, index: Index, progress: Progress): void {
-  // Nobody can have what the leader has not: a peer that says so must not make anything committed.
+  // An acknowledgement beyond the leader's log is bogus and must not count towards a commit.
   if (index > core.log.last) return;
   const probed = progress.flow.kind === 'probe' && progress.match === index;
   if (!maybeAdvance(progress, index) && !probed) return;
@@ -173,7 +173,7 @@ function handleAcknowledgement(core: Core, from: MemberId, index: Index, progres
       becomeReplicate(progress, core.settings.window);
       break;
     case 'snapshot':
-      // Whatever snapshot it got, from wherever: what counts is that our log can take it from here.
+      // Resume if our log continues from `match`, regardless of which snapshot the follower got.
       if (progress.match + 1 >= core.log.first) {
         becomeReplicate(progress, core.settings.window);
       }
@@ -192,7 +192,7 @@ export function handleHeartbeatResp(core: Core, message: HeartbeatResp): void {
   if (progress === undefined) return;
   progress.recentActive = true;
   resume(progress);
-  // A full window gets an empty append here: if all that filled it was lost, its answer says so.
+  // With a full window this append is empty. Its response shows whether earlier ones were lost.
   if (progress.match < core.log.last || progress.flow.kind === 'probe') {
     sendAppend(core, message.from, progress);
   }
