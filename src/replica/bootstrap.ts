@@ -1,11 +1,11 @@
 /**
- * From a data folder to a running replica: found a new cluster, begin as a joiner of one that is
- * there, or recover what was there.
+ * Builds a replica's Raft, WAL and state machine: bootstraps a new cluster, joins an existing one,
+ * or recovers from the data directory.
  *
- * Recovery has one case. The engine knows how far it has applied (a); the WAL holds the entries
- * after its last snapshot mark, which is at or below a, because a mark is only written once the
- * engine is flushed. Raft starts at a and hands out (a, commit] to be applied again. Only a state
- * that was received as a whole may be ahead of the log, which then gets its mark first.
+ * A WAL snapshot record is written only after a flush, so the WAL has every entry after the
+ * backend's applied index. Recovery starts Raft at that index and applies the entries up to the
+ * commit index again. The backend can be ahead of the WAL only after a snapshot was received, in
+ * which case recovery first writes the missing snapshot record.
  */
 
 import { must } from '../base/assert.ts';
@@ -40,26 +40,26 @@ export {
   type NamedMember,
 } from './founding.ts';
 
-/** How a member begins that has no log. What a log and a database say comes before this. */
+/** How a member without a WAL starts. Not used if the data directory has one. */
 export type Start =
   | ({ readonly kind: 'new' } & Founding)
   | {
-      /** The cluster is there and knows this member; it sends everything. */
+      /** Join a running cluster that has already added this member. The leader sends the data. */
       readonly kind: 'existing';
       readonly clusterId: ClusterId;
       readonly memberId: MemberId;
-      /** All members with their addresses, as the cluster itself told them. */
+      /** The members and their peer URLs, as reported by the cluster. */
       readonly remotes: readonly PeerAddress[];
       /** The member has run before, and other members may rely on the log that it had. */
       readonly hasLostWal?: boolean;
     };
 
-/** What a member's replica lives on: its settings, the world around it, and what is its own. */
+/** The configuration, ports and storage that a replica is built from. */
 export interface BootstrapOptions extends StateOptions {
   readonly disk: Disk;
   readonly engine: Engine;
   readonly rows: StagedRows;
-  /** How to begin; only asked where there is no log. */
+  /** Decides whether to bootstrap or join a cluster. Called only if there is no WAL. */
   readonly start: () => Promise<Start>;
   readonly observer: { readonly wal: WalObserver };
 }
@@ -71,23 +71,23 @@ export interface Bootstrapped {
   readonly wal: Wal;
   readonly state: StateMachine;
   readonly snapshotIndex: Index;
-  /** False when this start made the log. */
+  /** Whether the WAL existed before this start. */
   readonly restarted: boolean;
-  /** Addresses for a joiner, until it has applied the entries that name its members. */
+  /** Peer addresses that a joining member uses until it has applied the membership entries. */
   readonly remotes: readonly PeerAddress[];
   readonly repaired: Recovered['repaired'];
-  /** Set when the other members were removed by this start. */
+  /** Set if this start applied `--force-new-cluster`. */
   readonly forced: Pick<ForcedLog, 'foundCommit' | 'discarded'> | null;
 }
 
 /** Where `snapshot restore` builds the member directory. */
 export const RESTORING_DIR = 'member.restoring';
 
-/** The folders of a member, made where they are missing. */
+/** Creates the member's directories if they are missing. */
 export async function makeFolders(disk: Disk, config: Settings): Promise<void> {
   const { memberDir, snapDir } = effective(config);
   const isRestoring = (await disk.list(config.dataDir)).includes(RESTORING_DIR);
-  // Safety: it would start as a new, empty member.
+  // Safety: after an unfinished restore, the member would otherwise start as a new, empty one.
   if (isRestoring && (await disk.list(snapDir)).length === 0) {
     throw new BootstrapError(
       `a snapshot restore has not finished in ${config.dataDir}; if none is running, empty that ` +
@@ -98,9 +98,8 @@ export async function makeFolders(disk: Disk, config: Settings): Promise<void> {
   await disk.syncDir(config.dataDir);
 }
 
-/** What has been read already by whoever made the folder, or took it over. */
+/** Data that the caller loaded while creating or converting the directory, to avoid rereading. */
 export interface KnownState {
-  /** Of the keys. */
   readonly index?: KeyIndex | null;
   readonly log?: RecoveredLog | null;
 }
@@ -177,8 +176,8 @@ export async function restoreRaft(
 }
 
 /**
- * Whether database and log belong together. A database that was deleted is built again from the
- * log, as long as the log still begins at its first entry.
+ * Throws unless the WAL covers the backend's applied index. An empty backend passes if `snapshot`
+ * is at index 0, because the entries then rebuild it.
  */
 export function checkPosition(
   applied: Index,
@@ -199,7 +198,7 @@ export function checkPosition(
   }
 }
 
-/** `null` when there is no log yet. */
+/** Opens the WAL and completes an interrupted snapshot install. Returns `null` without a WAL. */
 async function recover(
   options: BootstrapOptions,
   read: RecoveredLog | null,
@@ -222,10 +221,10 @@ async function recover(
 }
 
 /**
- * Writes into the log that the database stands at `position`, and closes it. A state that was
- * received is the engine's before the log hears of it. When the last life ended in between, the log
- * lacks the mark, and what it holds may be of another history. A term may always be raised; no vote
- * was cast in it, for that would be in the log.
+ * Writes a snapshot record for `position` and closes the WAL. A received snapshot is installed in
+ * the backend before its record is written. After a crash in between, the WAL lacks the record and
+ * may hold conflicting entries. Raising the term and clearing the vote is safe, because a vote in
+ * the higher term would be in the WAL.
  */
 export async function markPosition(
   { wal, hardState }: Pick<Recovered, 'wal' | 'hardState'>,
@@ -250,7 +249,7 @@ function walOptions(options: BootstrapOptions): WalOptions {
   return { clock, walsMax: config.maxWals, observer: observer.wal };
 }
 
-/** The log appears as a whole or not at all, so one without entries is a joiner's. */
+/** Creates the WAL atomically, so a WAL without entries always belongs to a joining member. */
 async function begin(options: BootstrapOptions, start: Start): Promise<Recovered> {
   const { metadata, entries, hardState } =
     start.kind === 'new' ? foundingLog(start) : joining(start);

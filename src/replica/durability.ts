@@ -1,19 +1,17 @@
 /**
- * The one way to the disk. The log and the state behind it each do one thing at a time:
+ * Orders the replica's writes to the WAL and the backend. Each runs one operation at a time.
  *
- *   log:    idle → append → idle
- *   state:  idle → flush → mark → release → idle
- *           idle → install → idle
+ * Clients wait for WAL appends, so an append waits only for another WAL write. The backend goes
+ * through these stages concurrently:
+ * - flush: writes the staged rows and the applied index in one synced batch.
+ * - mark: after a flush, writes a WAL snapshot record, from which the next start replays. This
+ *   happens every --snapshot-count entries, or when the WAL has grown too much.
+ * - release: releases the WAL segments before that record.
+ * - install: replaces the state with a received snapshot, and writes its snapshot record.
  *
- * Clients wait for appends, so an append waits for nothing but another write of the log. Meanwhile
- * rows are flushed to the engine, in one synced batch with the position up to which entries are
- * applied. Every --snapshot-count entries, or when it has grown long, the log then gets a mark of
- * that position, from which the next start reads it, and lets go of what lies before. An install
- * puts another member's state in the place of this one's, and a mark of it in the log.
- *
- * Invariants: only what is durable in the log is flushed; marks ascend and never pass what the
- * engine holds; nothing is flushed, marked or appended during an install; only what a mark covers
- * is released. After a failure nothing is begun any more, and the owner ends the member.
+ * Invariants: only entries that are durable in the WAL are flushed. Snapshot records ascend and
+ * never pass the backend. No other write runs during an install. Only segments covered by a
+ * snapshot record are released. After a failure no stage starts, and the owner stops the member.
  */
 
 import { assert } from '../base/assert.ts';
@@ -34,10 +32,10 @@ export interface DurabilityObserver {
   snapshotSaved(index: Index): void;
 }
 
-/** A state that was received, checked and loaded, but is not this member's yet. */
+/** A snapshot that is received, validated and loaded, but not installed yet. */
 export interface IncomingState {
   readonly state: StateMachine;
-  /** Its rows, which are not the engine's yet. */
+  /** The snapshot's rows, which replace the backend's on `commit`. */
   readonly replacement: Replacement;
 }
 
@@ -46,11 +44,11 @@ export interface DurabilityOptions {
   readonly raft: Pick<Raft, 'durableIndex' | 'isAlone'>;
   readonly wal: Wal;
   readonly state: StateMachine;
-  /** Of the newest mark in the log. */
+  /** Index of the latest snapshot record in the WAL. */
   readonly snapshotIndex: Index;
   readonly snapshotEntries: number;
   readonly observer: DurabilityObserver;
-  /** Changes rows beside the applying of entries, and must not while they are replaced. */
+  /** Compaction deletes rows in the background, so an install must stop it first. */
   readonly compaction: Pick<CompactionRunner, 'stop'>;
   readonly failed: (error: unknown) => void;
   readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
@@ -67,17 +65,17 @@ export class Durability {
   #state: StateMachine;
   #isReplaced = new AbortController();
   #stage: 'idle' | 'flush' | 'mark' | 'release' | 'install' = 'idle';
-  /** The stages under way, up to the next 'idle'. */
+  /** Settles when the running stages have finished or failed. */
   #stages: Promise<void> | null = null;
-  /** The last write of the log that was asked for, until it is done. */
+  /** The last queued WAL write, or `null` if none is pending. */
   #write: Promise<void> | null = null;
-  /** Who waits for a flush; the one under way is for the first of them. */
+  /** Callers waiting for a flush. A running flush serves only those queued before it began. */
   #asked: {
     readonly marks: boolean;
     readonly resolve: () => void;
     readonly reject: (error: unknown) => void;
   }[] = [];
-  /** What waits for 'idle', and is then installed. */
+  /** The snapshot install that is running, or waiting for the 'idle' stage. */
   #install: Install | null = null;
   #flushedIndex: Index;
   #flushedMs: number;
@@ -92,29 +90,29 @@ export class Durability {
     this.#flushedIndex = options.state.appliedIndex;
     this.#flushedMs = options.clock.monotonic();
     this.#markedIndex = options.snapshotIndex;
-    // A state that another program has written has no digest yet.
+    // Record the digest now, because a backend that another program wrote has none yet.
     const digest = digestRow(options.state);
     if (digest !== null) options.recordDigest?.(digest.value);
   }
 
-  /** This member's state: the one pointer to it, which an install swaps. */
+  /** The current state machine. Installing a snapshot replaces it. */
   get state(): StateMachine {
     return this.#state;
   }
 
-  /** Aborted when another state takes the place of the present one. */
+  /** Aborted when a snapshot replaces the current state machine. */
   get replaced(): AbortSignal {
     return this.#isReplaced.signal;
   }
 
-  /** Null: it is durable already. Throws, or rejects, when the disk fails. */
+  /** Appends to the WAL. Returns `null` if already done. Throws or rejects on a disk error. */
   append(persist: Persist): Promise<void> | null {
     assert(persist.snapshot === null, 'a state is not appended but installed');
     assert(this.#install === null, 'nothing is appended during an install');
     return this.#inLog(() => this.#options.wal.append(persist));
   }
 
-  /** Puts a received state, and what Raft has to say with it, in the place of state and log. */
+  /** Replaces the state machine with a received snapshot, then writes `persist` to the WAL. */
   install(persist: Persist, incoming: IncomingState): Promise<void> {
     assert(this.#install === null, 'one state is installed at a time');
     return new Promise((resolve) => {
@@ -136,12 +134,12 @@ export class Durability {
   }
 
   /**
-   * Begins what is due. Called after each turn, and whenever something has come to its end. What
-   * begins here takes or replaces the state as it is: it has to stand between two entries.
+   * Starts an install or a flush if one is due. Called after each turn and when the stages finish.
+   * Both need a consistent state, so neither starts while an entry is partly applied.
    */
   advance(): void {
     const { wal, failed } = this.#options;
-    // The log also writes ahead of its appends, and may fail while nobody appends.
+    // The WAL preallocates in the background, so it can fail between appends.
     if (wal.failure !== null) failed(wal.failure);
     if (this.#state.v2?.backlog.isEmpty === false) return this.#stageSoon(this.#state.v2.backlog);
     if (this.#stage !== 'idle' || this.#isAbandoned) return;
@@ -150,13 +148,13 @@ export class Durability {
     else if (this.#isFlushDue()) this.#begin(this.#checkpoint());
   }
 
-  /** Nothing is begun any more. */
+  /** Prevents further flushes and installs, and rejects the callers waiting for a flush. */
   abandon(): void {
     this.#isAbandoned = true;
     for (const { reject } of this.#asked.splice(0)) reject(errors.stopped);
   }
 
-  /** Everything applied is durable, unless the member has failed, and nothing is under way. */
+  /** Flushes the applied state unless the member has failed, and waits for writes in flight. */
   async close(): Promise<void> {
     try {
       if (!this.#isAbandoned) await this.flush();
@@ -208,7 +206,7 @@ export class Durability {
     );
   }
 
-  /** Whether a start would have too much of the log to read behind its last mark. */
+  /** Whether enough entries or bytes follow the last WAL snapshot record to write a new one. */
   #isMarkDue(index: Index): boolean {
     const { raft, wal, snapshotEntries } = this.#options;
     const bytesMax = raft.isAlone ? limits.walUnmarkedBytesAloneMax : limits.walUnmarkedBytesMax;
@@ -259,11 +257,11 @@ export class Durability {
       this.#isReplaced.abort();
       this.#isReplaced = new AbortController();
     });
-    // From here on the log can only be read from this mark.
+    // The snapshot replaces the log, so recovery must start from this record.
     await wal.saveSnapshot(position, persist.hardState);
     await wal.append(persist);
     await wal.release(position.index);
-    // It has been told to stop.
+    // Wait for hashes of the old store, which the install has already cancelled.
     await former.store.whenHashed();
     this.#flushedIndex = position.index;
     this.#markedIndex = position.index;
@@ -271,7 +269,7 @@ export class Durability {
     resolve();
   }
 
-  /** One write of the log at a time, in the order of asking. */
+  /** Serializes WAL writes in call order. */
   #inLog(write: () => Promise<void> | null): Promise<void> | null {
     const pending = this.#write === null ? write() : this.#write.then(() => write() ?? undefined);
     this.#write = pending;

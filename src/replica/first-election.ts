@@ -1,6 +1,6 @@
 /**
- * The first election after a start. etcd: once enough others are in reach, a member need not wait
- * out the whole election timeout, since nobody can have been promised its silence.
+ * Speeds up the first election after a start, like etcd's --initial-election-tick-advance. Once a
+ * quorum is connected and no leader is known, the election timer is fast-forwarded.
  */
 
 import type { MemberId } from '../base/types.ts';
@@ -25,8 +25,8 @@ export class FirstElection {
     if (2 * reached.length <= voters.length) return;
     this.#isOver = true;
     for (let i = 2; i < this.#electionTicks; i++) raft.tick();
-    // A cluster that was just founded has had no leader whose time might have to be waited out:
-    // its log is the entries that name its members.
+    // A new cluster, whose log has only the bootstrap entries, has no previous leader to wait for.
+    // The member with the lowest ID campaigns immediately.
     const isFounding = raft.term === 1 && raft.lastIndex === voters.length;
     if (isFounding && voters.every((id) => id >= raft.id)) raft.campaign();
   }

@@ -7,17 +7,17 @@ import type { Entry, HardState } from '../raft/messages.ts';
 import { BootstrapError } from './bootstrap-error.ts';
 import { clusterIdOf, compareIds, type Member, memberIdOf, memberJson } from './members.ts';
 
-/** All that founding members are told, by the same flags. */
+/** A member of a new cluster, as listed in `--initial-cluster`. */
 export interface FoundingMember {
   readonly name: string;
   readonly peerUrls: readonly string[];
 }
 
 export interface Founding {
-  /** Of this member. */
+  /** The local member's name. */
   readonly name: string;
   readonly clusterToken: string;
-  /** All founding members, this one among them, in any order. */
+  /** All initial members, including the local one, in any order. */
   readonly initialCluster: readonly FoundingMember[];
 }
 
@@ -29,7 +29,7 @@ export interface FoundingLog {
 
 export type NamedMember = FoundingMember & Pick<Member, 'id'>;
 
-/** The founding members with their ids, ascending. Throws `BootstrapError`. */
+/** Returns the initial members, sorted by ID. Throws `BootstrapError` on a zero or duplicate ID. */
 export function foundingMembers(founding: Founding): readonly NamedMember[] {
   const members = founding.initialCluster
     .map(({ name, peerUrls }) => ({
@@ -48,9 +48,9 @@ export function foundingMembers(founding: Founding): readonly NamedMember[] {
 }
 
 /**
- * What the log of a new cluster begins with. Every founding member works it out for itself from
- * the same flags, so it has to come out equal, byte for byte, on all of them, etcd's included: one
- * entry per founding member, in ascending order of ids, all of term 1, committed.
+ * Builds the initial log of a new cluster: one committed entry of term 1 per member, sorted by ID.
+ * Each member derives it independently from the same flags, so the bytes must be identical on all
+ * of them, including Go members.
  */
 export function foundingLog(founding: Founding): FoundingLog {
   const members = foundingMembers(founding);

@@ -1,6 +1,6 @@
 /**
- * What the database of Go's etcd does not say, or not right, and its log does: at which entry it
- * stands, who the members were there, and what the v2 store held.
+ * Completes a backend taken over from Go's etcd, using its WAL. That backend may lack the applied
+ * term, may have wrong members, and never contains the v2 store.
  */
 
 import { clusterVersionRow, metaRows } from '../base/buckets.ts';
@@ -20,7 +20,7 @@ import { ambiguousEntry } from './older-rules.ts';
 import { positionRows, storedNumber, storedText } from './position.ts';
 import type { V2Backend, V2State } from './v2-port.ts';
 
-/** `rows` hold the database as it is. Rejects when this server cannot go on with it. */
+/** Completes the imported `rows` and returns their applied index. Rejects if they are unusable. */
 export async function settle(
   rows: StagedRows,
   log: RecoveredLog,
@@ -47,7 +47,7 @@ export async function settle(
   return index;
 }
 
-/** etcd: 3.4 does not store the term. The log knows it. */
+/** Returns the applied index and its term. The term is from the WAL, as etcd 3.4 stores none. */
 function positionIn(rows: StagedRows, log: RecoveredLog): Pick<SnapshotMetadata, 'index' | 'term'> {
   const get = rows.get.bind(rows);
   const problem = clusterVersionProblem(storedText(get, clusterVersionRow));
@@ -72,12 +72,12 @@ async function readSnapshot(disk: Disk, config: Settings, mark: SnapshotMetadata
 }
 
 /**
- * Makes the table say who the members were when the entry at `applied` had been applied, so that
- * what follows it in the log is judged as everywhere. The file's own table may be ahead of that,
- * and up to 3.5 it may be wrong: it can hold members of a cluster that it was restored from, and
- * have promoted ones as learners. So members come from the last mark and the log behind it; only
- * names and client URLs, which every member tells anew, are the file's. The same replay brings the
- * v2 store up to `applied`, because etcd saves that only in snapshots.
+ * Rebuilds the member table as of `applied`, so that later entries are validated as on the other
+ * members. The imported table may be ahead of that index. Up to etcd 3.5 it may also be wrong: it
+ * can list members from before a restore, or promoted members as learners. Members therefore come
+ * from the last snapshot and the entries after it. Only names and client URLs, which members
+ * republish, come from the imported table. The same replay brings the v2 store up to `applied`,
+ * because etcd saves that only in snapshots.
  */
 function membersAt(
   applied: Index,

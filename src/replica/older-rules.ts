@@ -1,7 +1,7 @@
 /**
- * Older releases of etcd check fewer permissions in a transaction: none for `prev_kv` or the lease
- * of a put, and none in nested transactions. Which patch releases do, the log does not say. Entries
- * that such a server has acknowledged, but not yet stored, must not be refused by its successor.
+ * Older etcd releases check fewer permissions in a transaction: none for a put's `prev_kv` or
+ * lease, and none in nested transactions. The log does not show which patch release applied it.
+ * After a takeover, replay must not reject an entry that such a server acknowledged.
  */
 
 import type { StagedRows } from '../base/ports.ts';
@@ -20,8 +20,8 @@ const NO_SECRETS: StateOptions['auth'] = {
 };
 
 /**
- * The first of the entries behind `rows` whose result depends on who applies it; `null` if there is
- * none. It tries them out, so what is staged in `rows` must not be flushed afterwards.
+ * Returns the index of the first entry that an older etcd would authorize and this server would
+ * not, or `null`. It applies entries to `rows`, which must not be flushed afterwards.
  */
 export async function ambiguousEntry(
   options: Pick<StateOptions, 'config' | 'clock' | 'breathe'>,

@@ -23,13 +23,13 @@ export interface StateOptions extends World {
   readonly v2?: V2Backend;
   readonly auth: Omit<AuthStoreOptions, 'rows'>;
   readonly checkpointSizes?: StoreOptions['checkpointSizes'];
-  /** Whether so many more bytes fit below the quota. */
+  /** Whether `cost` more bytes fit within the quota. */
   readonly space: (cost: number) => boolean;
 }
 
 /**
- * From rows to a state: at a start, and when another member's was received. That one will take the
- * place of `former`, and goes on with what outlives a state. Of its rows there is an index already.
+ * Loads a state machine at startup or from a received snapshot. The snapshot replaces `former`,
+ * whose watchers and counters carry over. `index` is the key index, if it is already built.
  */
 export async function openState(
   options: Omit<StateOptions, 'random'>,

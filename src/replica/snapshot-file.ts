@@ -1,13 +1,13 @@
 /**
- * A whole state as a bbolt file, the form in which etcd, its tools and its members take it: made of
- * the engine's rows, and loaded into an engine that has none.
+ * Converts between backend rows and a bbolt file, the snapshot format of etcd and its tools.
  *
- * To make one, a view of the engine is read once, from front to back. A bbolt file begins with its
- * number of pages, which follows, up to a few that stay free, from the number and size of the rows.
- * Writes go on meanwhile and are not in it. Memory holds one page of rows, and pieces made of it.
+ * The file is streamed in one pass over a backend view, so it excludes concurrent writes. A bbolt
+ * file starts with its page count, which is computed in advance from the number and size of the
+ * rows. That is an upper bound, so a few pages stay free. Only one batch of rows and its output
+ * chunks are held in memory.
  *
- * It knows nothing of what rows mean beyond where a state stands and who the members are: rows lie
- * in the engine under etcd's keys, with etcd's values.
+ * The backend uses etcd's keys and values, so rows are copied unchanged. Only the applied position,
+ * the members and the cluster version are interpreted.
  */
 
 import {
@@ -40,23 +40,23 @@ import { hashView, withHash } from './state-hash.ts';
 import { hasV2Data, V2_BUCKET, writeV2Bucket } from './v2-bucket.ts';
 import { V2_ROWS, type V2Backend } from './v2-port.ts';
 
-/** etcd: bytes of the image in one message to a client. */
+/** etcd's chunk size for streaming a snapshot to a client. */
 export const IMAGE_PIECE_BYTES: number = 32 * 1024;
-/** The same between members, where nobody minds its size. */
+/** The chunk size for streaming a snapshot to a peer, which need not match etcd's. */
 const STATE_PIECE_BYTES = 256 * 1024;
 
 export interface OpenedState {
-  /** Where the state stands. */
+  /** The applied index, term and configuration of the snapshot. */
   readonly metadata: SnapshotMetadata;
   /** The `data` of the Raft snapshot: the members as 3.4 and 3.5 read them, and the v2 store. */
   readonly membership: Uint8Array;
   readonly image: StateImage;
 }
 
-/** Gives way to other work, and to who takes the bytes; rejects when nobody wants them any more. */
+/** Yields to the event loop and the consumer. Rejects if the transfer was cancelled. */
 export type Pace = () => Promise<void>;
 
-/** A backup of the engine at the moment of the call. Every piece read but the last one is full. */
+/** Opens a backup of the backend as of this call. All chunks but the last have the full size. */
 export async function openImage(engine: Pick<Engine, 'snapshot'>, pace: Pace): Promise<StateImage> {
   const view = engine.snapshot();
   return closingOnError(view, async () =>
@@ -65,8 +65,8 @@ export async function openImage(engine: Pick<Engine, 'snapshot'>, pace: Pace): P
 }
 
 /**
- * The same as one member sends it to another. Everything comes from one view, which `isHashed`
- * reads twice.
+ * Opens a snapshot to send to a peer. Its metadata and data come from one view. `isHashed` adds a
+ * hash of the backend, which costs a second pass.
  */
 export async function openStateImage(
   engine: Pick<Engine, 'snapshot'>,
@@ -106,7 +106,7 @@ async function clusterVersionOf(view: EngineSnapshot): Promise<string> {
   return storedText(await rowsOf(view, buckets.cluster), clusterVersionRow);
 }
 
-/** Of a bucket that has a handful. */
+/** Loads a small bucket (at most one scan page) and returns a lookup function. */
 async function rowsOf(view: EngineSnapshot, bucket: Bucket): Promise<GetRow> {
   const rows = await view.scan({ ...bucketRange(bucket), limit: limits.scanPageRowsMax });
   const values = new Map(rows.map(({ key, value }) => [key, value]));
@@ -132,7 +132,7 @@ async function imageOf(
   };
 }
 
-/** Buckets that may be large have short keys; all others are looked through beforehand. */
+/** These buckets have short keys, so the row totals bound their pages. The others are scanned. */
 const LARGE: readonly Bucket[] = [buckets.key, buckets.lease];
 
 async function totalsOf(view: EngineSnapshot, pace: Pace, withV2: boolean): Promise<BboltTotals> {
@@ -165,7 +165,7 @@ async function storedTotals(view: EngineSnapshot): Promise<RowTotals | null> {
   return decodeTotals(row?.value ?? null);
 }
 
-/** The engine was filled by something else than a table of rows, or by an earlier version. */
+/** Counts the rows of the large buckets by scanning, for a backend without stored totals. */
 async function countLarge(view: EngineSnapshot, pace: Pace): Promise<Counted> {
   const totals: Counted = { rows: 0, bytes: 0 };
   for (const bucket of LARGE) {
@@ -187,7 +187,7 @@ function count(totals: Counted, rows: PackedRows): void {
   totals.bytes += rows.length * rows.prefix.length + rows.end - rows.start;
 }
 
-/** Rows outside of buckets are the engine's own affair. */
+/** Generates the bbolt file in chunks. Member-local rows, which are in no bucket, are omitted. */
 async function* piecesOf(
   view: EngineSnapshot,
   totals: BboltTotals,
@@ -215,7 +215,7 @@ async function* piecesOf(
   yield* pieces.takeAll();
 }
 
-/** Cuts what is written into pieces of one size. */
+/** Splits a byte stream into fixed-size chunks. */
 class Pieces {
   readonly #pieceBytes: number;
   #full: Uint8Array[] = [];
@@ -253,23 +253,22 @@ class Pieces {
 }
 
 export interface RowLoad {
-  /** Of all buckets of a file, in order. */
+  /** The items of all buckets in the file, in order. */
   readonly items: AsyncIterable<BucketItems>;
-  /** Left out. */
+  /** Buckets to skip. */
   readonly without?: readonly Bucket[];
-  /** Sees the rows of bucket `key` in order. */
+  /** Called for each row of the `key` bucket, in order. */
   readonly record?: (row: Row) => void;
-  /** Gives way to other work after so many more bytes. */
+  /** Called with the size of each loaded batch, to yield to the event loop. */
   readonly breathe: (bytes: number) => Promise<void>;
 }
 
-/** Without these there is nothing to go on with; all versions of etcd make them at their start. */
+/** Buckets that a snapshot must have. Every etcd version creates them at startup. */
 const REQUIRED = [buckets.key, buckets.lease, buckets.members, buckets.meta];
 
 /**
- * A replacement of all rows of an engine by those of a file that another member sent, or that an
- * operator restores. Rejects, with nothing left behind, when the file is broken, or lacks what
- * every state has.
+ * Loads a received or restored snapshot file into a `Replacement` for the backend's rows. Rejects,
+ * leaving nothing behind, if the file is corrupt or lacks a required bucket.
  */
 export async function replaceRows(
   engine: Pick<Engine, 'beginReplacement'>,
@@ -298,14 +297,14 @@ async function* countedRows(
   }
 }
 
-/** All rows of a file, in their order. */
+/** Yields the rows of a snapshot file in order. Throws if a required bucket is missing. */
 export async function* rowsIn(load: RowLoad): AsyncGenerator<PackedRows> {
   const { items: all, without = [], breathe } = load;
   const found = new Set<string>();
   for await (const { name, items } of all) {
     found.add(name);
     const bucket = allBuckets.find((known) => known.name === name);
-    // etcd: names that are not known are those of older versions.
+    // Skip unknown buckets, such as those left by older etcd versions.
     if (bucket === undefined || without.includes(bucket)) continue;
     const rows = new PackedRows(bucket.letter, items.bytes, items.bounds);
     if (bucket === buckets.key) for (const row of rows) load.record?.(row);

@@ -1,9 +1,9 @@
 /**
- * Whole states on their way between members, in both directions. A member that lacks entries which
- * its leader has dropped gets the leader's state as a file; it loads the file aside, and only when
- * nothing can be wrong with it any more does its Raft hear of it.
+ * Sends and receives snapshots. A follower that needs compacted entries gets the leader's state as
+ * a file. It loads and validates the file next to its current state, and only then passes the
+ * message to Raft.
  *
- * It refuses to know how a state looks (`snapshot-file.ts`), and how it travels (`peers`).
+ * `snapshot-file.ts` has the file format, and `Peers` is the transport.
  */
 
 import { assert } from '../base/assert.ts';
@@ -27,12 +27,12 @@ import { type OpenedState, openStateImage, type RowLoad, replaceRows } from './s
 import { REQUEST_TERM } from './snapshot-request.ts';
 import type { StateMachine } from './state-machine.ts';
 
-/** etcd: how long after a state was sent the entries behind it are kept. */
+/** As in etcd, the entries after a snapshot are kept this long after it was sent. */
 const KEEP_LOG_MS = 30_000;
-/** After so many failures in a row, a member gets a snapshot only once per `RETRY_MS`. */
+/** After this many consecutive failures, a peer is sent a snapshot only once per `RETRY_MS`. */
 const PROMPT_ATTEMPTS = 5;
 const RETRY_MS = 5000;
-/** A failure that long ago no longer counts. */
+/** A peer's failure count is reset this long after its last failure. */
 const FORGET_MS = 60_000;
 
 export class Snapshots {
@@ -59,14 +59,14 @@ export class Snapshots {
     this.#stopping = stopping;
   }
 
-  /** etcd: a member that takes a state, or has just done so, will need the entries behind it. */
+  /** Whether a snapshot is being sent or was just sent, so its receiver needs later entries. */
   get needsLog(): boolean {
     return this.#sending.size > 0 || this.#options.clock.monotonic() < this.#keepLogUntilMs;
   }
 
   /**
-   * Sends the state at `message`'s position or a later one; false: it did not arrive. `null`: one
-   * is on its way there already. Rejects when the disk fails.
+   * Sends a snapshot at `message`'s index or later, and resolves to whether it was delivered.
+   * Returns `null` if one is already being sent to that peer. Rejects on a disk error.
    */
   send(message: SnapMessage): Promise<boolean> | null {
     const { to } = message;
@@ -76,7 +76,7 @@ export class Snapshots {
     const nowMs = clock.monotonic();
     for (const [id, { atMs }] of this.#failures)
       if (nowMs - atMs > FORGET_MS) this.#failures.delete(id);
-    // Raft asks again with every heartbeat, and each attempt may read the whole backend.
+    // Back off, as Raft retries with every heartbeat and each attempt may read the whole backend.
     const { count = 0, atMs = 0 } = this.#failures.get(to) ?? {};
     if (count >= PROMPT_ATTEMPTS && nowMs - atMs < RETRY_MS) return Promise.resolve(false);
     this.#sending.add(to);
@@ -91,8 +91,8 @@ export class Snapshots {
   }
 
   /**
-   * For `PeerEvents.snapshot`. `offer` gives the message to Raft once nothing can be wrong with the
-   * state any more; true: Raft wants it.
+   * Implements `PeerEvents.snapshot`. Once the snapshot is loaded and validated, `offer` passes the
+   * message to Raft and returns whether Raft accepted it.
    */
   receive(
     message: SnapMessage,
@@ -123,7 +123,7 @@ export class Snapshots {
     }
   }
 
-  /** Raft wants the state at `metadata` installed: it is the one that was offered. */
+  /** Returns the received snapshot for installation. It must be the one at `metadata`. */
   take(metadata: SnapshotMetadata): IncomingState {
     const incoming = this.#incoming;
     assert(incoming !== null, 'Raft only takes a snapshot that was received');
@@ -135,12 +135,12 @@ export class Snapshots {
     return incoming;
   }
 
-  /** What was taken is this member's state; the next one may come. */
+  /** Reports that the snapshot is installed, so that another can be received. */
   installed(): void {
     this.#receiving = false;
   }
 
-  /** Everything that was under way has ended. */
+  /** Waits for all transfers, and discards a received snapshot that was not installed. */
   async close(): Promise<void> {
     while (this.#underWay.size > 0) await Promise.all(this.#underWay);
     await this.#incoming?.replacement.discard();
@@ -158,13 +158,13 @@ export class Snapshots {
       await this.#durability.flush();
       opened = await openStateImage(engine, pace, this.#options.v2, message.term === REQUEST_TERM);
     } catch (error) {
-      // The engine has reported its damage, and the member may be able to keep serving.
+      // Corruption is not fatal here: the backend has reported it, and may be able to keep serving.
       if (stopping.aborted || isDamage(error)) return false;
       throw error;
     }
     const { metadata, membership, image } = opened;
-    // The member is ending, and the flush was not carried out; or it took so long that another
-    // leader's entries were applied, and a state of that term is not this member's to send.
+    // Give up if the backend is behind the requested index, or if it contains entries of a later
+    // term, which means that this leader was deposed during the flush.
     const isDeposed = message.term !== REQUEST_TERM && metadata.term > message.term;
     if (metadata.index < message.snapshot.metadata.index || isDeposed) {
       await image.close();
@@ -176,7 +176,7 @@ export class Snapshots {
     return isSent;
   }
 
-  /** Who asked hears of what fails; `close` only has to know that it is over. */
+  /** Tracks `work` so that `close` can wait for it. Its errors are left to the caller. */
   #keep(work: Promise<unknown>): void {
     const over = work.then(
       () => void this.#underWay.delete(over),
@@ -188,21 +188,19 @@ export class Snapshots {
 
 export type ReceiveOptions = Omit<BootstrapOptions, 'rows' | 'start' | 'observer'>;
 
-/** Of the names of such files. */
+/** Matches the names of temporary files for received snapshots. */
 const RECEIVED_FILE = /^[0-9a-f]{16}\.snap\.db$/;
 
 /**
- * A state that another member sends is stored, looked into, and loaded into a replacement of the
- * engine's rows, with a state machine over it, before this member changes in any way. So everything
- * that can be wrong with it is found first; then the switch is one small synced write, and an
- * exchange of what lies in memory, in one step.
+ * Loads a received snapshot into a `Replacement`, validates it and opens a state machine over it,
+ * without changing the current state. Installing it then takes only one small synced write and a
+ * pointer swap.
  *
- * Invariants: a state that cannot be used leaves neither file nor rows behind, and one that a crash
- * interrupted leaves nothing that the next start does not remove; memory holds the new index beside
- * the old one and a few MiB of rows, however large the file is.
+ * Invariants: an unusable snapshot leaves no file or rows behind, and the next start removes what a
+ * crash leaves. Memory holds both key indexes and a few MiB of rows, however large the file is.
  *
- * Rejects when the state cannot be used; the error says why. One at a time. Whoever gave the body
- * ends it then.
+ * Rejects with the reason if the snapshot is unusable, and the caller must then close `body`. Calls
+ * must not overlap.
  */
 export async function receiveState(
   options: ReceiveOptions,
@@ -217,7 +215,7 @@ export async function receiveState(
   let replacement: Replacement | null = null;
   let isReceived = false;
   try {
-    // The state keeps this, and outlives the signal.
+    // The state machine keeps this function, so it must ignore `signal` after the transfer.
     const breathe = async (): Promise<void> => {
       await options.breathe();
       if (!isReceived) signal.throwIfAborted();
@@ -251,7 +249,7 @@ export async function receiveState(
   }
 }
 
-/** What a life that was interrupted has left in the folder. */
+/** Deletes the temporary files of received snapshots, including any left by a crash. */
 export async function removeReceived(options: ReceiveOptions): Promise<void> {
   const { disk } = options;
   const dir = folderOf(options);
@@ -261,8 +259,8 @@ export async function removeReceived(options: ReceiveOptions): Promise<void> {
 }
 
 /**
- * Nothing relies on the file after a crash. It is synced all the same, as a device that fails tells
- * of it there, and in portions, so that the log's own syncs need not wait for the whole of it.
+ * Writes `body` to a temporary file. It need not survive a crash, but fsync reveals device errors.
+ * It is synced incrementally, so that WAL syncs do not wait behind one large fsync.
  */
 async function store(disk: Disk, path: string, body: AsyncIterable<Uint8Array>): Promise<void> {
   const file = await disk.open(path, 'create');
@@ -323,18 +321,17 @@ async function loadFile(
 function checkPosition(get: GetRow, { index, term }: SnapshotMetadata): void {
   const found = storedNumber(get, metaRows.consistentIndex);
   if (found !== index) throw new Error(`its applied index is ${found}`);
-  // etcd: 3.4 stores no term, and for good keeps the one of a state that it was sent itself.
+  // An older term is valid: etcd 3.4 never updates this row, but keeps one from a snapshot.
   const foundTerm = storedNumber(get, metaRows.term);
   if (foundTerm > term) throw new Error(`its last entry has term ${foundTerm}, not ${term}`);
 }
 
 /**
- * Who the members are in a state that was received. Raft's configuration in the message decides;
- * the file says what their URLs and names are. etcd: files of 3.4 may still hold members of a
- * cluster that they were once restored from, and up to 3.5 a learner that was promoted may have
- * stayed one in the file; the message then says it right, in the v2 store's JSON.
+ * Makes a received snapshot's member table match the Raft configuration in its metadata. A file
+ * from etcd 3.4 may list members from before a restore, in which case the members come from the v2
+ * store JSON in `data`. Up to 3.5, the file may also list a promoted member as a learner.
  *
- * Throws when neither the file nor the message knows the members of the configuration.
+ * Throws if neither the file nor `data` has exactly the members of the configuration.
  */
 export async function reconcileMembers(
   rows: StagedRows,

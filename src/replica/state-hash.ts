@@ -5,7 +5,7 @@ import { crc32c } from '../base/bytes.ts';
 import type { Engine, EngineSnapshot } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 
-/** Depends on when the member last wrote; etcd 3.7 leaves it out too. */
+/** Rows that depend on when the member last flushed. etcd 3.7 also omits them from the hash. */
 const LEFT_OUT: ReadonlySet<RowKey> = new Set([
   metaRows.consistentIndex,
   metaRows.term,
@@ -45,7 +45,7 @@ export function withHash(data: Uint8Array, hash: number): Uint8Array {
   return Buffer.concat([Buffer.from(`{"BackendHash":${hash},`), data.subarray(1)]);
 }
 
-/** `null` if the sender added none. */
+/** Returns the hash that `withHash` added to a snapshot's `data`, or `null` if there is none. */
 export function hashIn(data: Uint8Array): number | null {
   const match = /^\{"BackendHash":(\d+),/.exec(Buffer.from(data.subarray(0, 32)).toString());
   return match === null ? null : Number(match[1]);

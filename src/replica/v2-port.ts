@@ -21,9 +21,9 @@ export interface V2Outcome {
 /** Rows of applied entries that are not staged yet. Nothing may be flushed while there are any. */
 export interface RowBacklog {
   readonly isEmpty: boolean;
-  /** Until this is called, each entry stages all its rows. */
+  /** Enables the backlog. Until then, each entry stages all its rows while it is applied. */
   allow(): void;
-  /** Stages a few of them. */
+  /** Stages a small batch of rows from the backlog. */
   step(): void;
 }
 

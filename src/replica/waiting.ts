@@ -1,10 +1,9 @@
 /**
- * Everybody who waits for something to happen in the replica: requests on their way through the
- * log, linearizable reads, those who need an entry applied or another member to lead.
+ * Request IDs, and promises with deadlines for callers that wait on the replica: for a proposal, a
+ * linearizable read, an applied index or a leadership transfer.
  *
- * Each waits until a deadline at the latest. Nobody has a timer: the replica says what time it is,
- * after it has looked at what has happened, so that an outcome that is there counts before the
- * deadline, however late that is looked at.
+ * Waiters have no timers. The replica calls `expire` at the end of each turn, so a result that is
+ * available wins over its deadline, however late the turn runs.
  */
 
 import type { EtcdError } from '../base/errors.ts';
@@ -17,10 +16,10 @@ interface Waiter<Answer> {
   deadlineMs: number;
 }
 
-/** Promises by what they wait for. */
+/** Pending promises, keyed by what they wait for. */
 export class Waiters<What, Answer = void> {
   readonly #waiters = new Map<What, Waiter<Answer>>();
-  /** No deadline is earlier, so that most looks at the time cost nothing. */
+  /** A lower bound on all deadlines, which lets most `expire` calls return immediately. */
   #earliestMs = Number.POSITIVE_INFINITY;
 
   get size(): number {
@@ -39,7 +38,7 @@ export class Waiters<What, Answer = void> {
     });
   }
 
-  /** Since when `what` is waited for; `null`: nobody does. */
+  /** Returns when the wait for `what` began, or `null` if there is no such waiter. */
   sinceMs(what: What): number | null {
     return this.#waiters.get(what)?.sinceMs ?? null;
   }
@@ -68,7 +67,7 @@ export class Waiters<What, Answer = void> {
     for (const what of this.#waiters.keys()) this.reject(what, error);
   }
 
-  /** Ends the wait of those whose time is up, with the error that `verdict` names. */
+  /** Rejects each waiter whose deadline has passed, with the error that `verdict` returns. */
   expire(nowMs: number, verdict: (what: What, sinceMs: number) => EtcdError): void {
     if (nowMs < this.#earliestMs) return;
     this.#earliestMs = Number.POSITIVE_INFINITY;
@@ -84,9 +83,9 @@ const SUFFIX_MASK = (1n << SUFFIX_BITS) - 1n;
 const MILLIS_MASK = (1n << 40n) - 1n;
 
 /**
- * Ids of requests, and of leases when the client leaves the choice to us, made as etcd makes them
- * (`pkg/idutil`): the low 16 bits of the member id, then 48 bits that start from the wall clock in
- * milliseconds shifted by 8, so that a restarted member does not repeat the ids of its last life.
+ * Generates request IDs and server-chosen lease IDs as etcd's `pkg/idutil` does: the low 16 bits of
+ * the member ID, then a 48-bit counter. The counter starts at the wall clock in milliseconds,
+ * shifted left by 8, so that a restarted member does not reuse IDs.
  */
 export class RequestIds {
   readonly #prefix: bigint;
