@@ -1,4 +1,4 @@
-// Messages that no member sends: they change nothing, are not answered, and end nobody.
+// Invalid messages are dropped without a state change, a response or a crash.
 import { beforeEach, describe, expect, it } from 'vitest';
 import type { MemberId } from '../base/types.ts';
 import { EMPTY_CONF_STATE } from './membership.ts';
@@ -18,7 +18,7 @@ function append(fields: Partial<Extract<Message, { type: 'app' }>>): Message {
   return { type: 'app', entries: [], ...base, ...fields };
 }
 
-describe('refused', () => {
+describe('message validation', () => {
   let raft: Raft;
 
   beforeEach(() => {
@@ -51,28 +51,28 @@ describe('refused', () => {
   const metadata = { index: 9, term: 5, confState: { ...EMPTY_CONF_STATE, voters: [SELF] } };
   const snap = { type: 'snap', from: OTHER, to: SELF, term: 5 } as const;
   const messages: readonly (readonly [string, Message])[] = [
-    ['what says to be from here', append({ from: SELF })],
-    ['what is from nobody', append({ from: 0n as MemberId })],
-    ['a term that nobody has reached', append({ term: Number.MAX_SAFE_INTEGER })],
+    ['the local ID as sender', append({ from: SELF })],
+    ['sender ID 0', append({ from: 0n as MemberId })],
+    ['a term out of range', append({ term: Number.MAX_SAFE_INTEGER })],
     ['entries with a gap', append({ entries: [entry(3, 5), entry(5, 5)] })],
-    ['entries that do not follow', append({ entries: [entry(9, 5)] })],
-    ['entries whose terms fall', append({ entries: [entry(3, 5), entry(4, 4)] })],
-    ['entries before their predecessor', append({ entries: [entry(3, 2)] })],
-    ['entries of a later term', append({ entries: [entry(3, 6)] })],
+    ['entries that do not follow the previous index', append({ entries: [entry(9, 5)] })],
+    ['decreasing entry terms', append({ entries: [entry(3, 5), entry(4, 4)] })],
+    ['an entry term below logTerm', append({ entries: [entry(3, 2)] })],
+    ['an entry term above the message term', append({ entries: [entry(3, 6)] })],
     ['entries that cannot be applied', append({ entries: [entry(3, 5, 'bad')] })],
-    ['such proposals', { type: 'prop', from: OTHER, to: SELF, entries: [entry(0, 0, 'bad')] }],
-    ['a commit beyond the log', { ...heartbeat, commit: 3 }],
-    ['the same in a later term', { ...heartbeat, term: 6, commit: 3 }],
+    ['bad proposals', { type: 'prop', from: OTHER, to: SELF, entries: [entry(0, 0, 'bad')] }],
+    ['a commit index beyond the log', { ...heartbeat, commit: 3 }],
+    ['a higher-term commit beyond the log', { ...heartbeat, term: 6, commit: 3 }],
     [
-      'a state of a later term',
+      'a snapshot term above the message term',
       { ...snap, snapshot: { metadata: { ...metadata, term: 6 }, data: NOTHING } },
     ],
     [
-      'a state with no configuration',
+      'a snapshot with an invalid configuration',
       { ...snap, snapshot: { metadata: { ...metadata, confState: both }, data: NOTHING } },
     ],
     [
-      'a state at no index',
+      'a snapshot index out of range',
       { ...snap, snapshot: { metadata: { ...metadata, index: 2 ** 53 - 1 }, data: NOTHING } },
     ],
   ];
@@ -89,25 +89,25 @@ describe('refused', () => {
     });
   }
 
-  it('is nothing that a leader says', () => {
+  it('accepts valid appends and heartbeats', () => {
     expect(raft.step(append({ entries: [entry(3, 4), entry(4, 5)], commit: 9 }))).toBe(null);
     expect(raft.step({ ...heartbeat, commit: 4 })).toBe(null);
     expect(raft.lead).toBe(OTHER);
     expect(raft.commit).toBe(4);
   });
 
-  it('is not what an earlier leader says: it must hear of the later term', () => {
+  it('accepts a stale heartbeat whose commit index is beyond the log', () => {
     expect(raft.step({ ...heartbeat, term: 4, commit: 9 })).toBe(null);
     raft.takeReady();
     expect(raft.term).toBe(5);
   });
 
-  it('is not a request to hand over to this member itself', () => {
+  it('accepts a transfer-leader message that names the local member', () => {
     const message: Message = { type: 'transfer-leader', from: SELF, to: SELF, term: 0 };
     expect(raft.step(message)).toBe(null);
   });
 
-  it('but a change in the log that cannot be made changes nothing', () => {
+  it('ignores an invalid conf change at apply', () => {
     const before = raft.confState;
     const leave = { transition: 'auto', changes: [], context: NOTHING } as const;
     expect(raft.applyConfChange(leave)).toEqual(before);
