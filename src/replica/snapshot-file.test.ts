@@ -34,7 +34,7 @@ class CountedEngine extends MemoryEngine {
   }
 }
 
-it('says where the state stands, with the members of just that moment', async () => {
+it('takes snapshot metadata and membership from one consistent view', async () => {
   const lone = await LoneReplica.start();
   await lone.whileRunning(lone.put('a'));
   const memberAttributes = { name: 'one', clientUrls: ['http://127.0.0.1:2379'] };
@@ -46,7 +46,7 @@ it('says where the state stands, with the members of just that moment', async ()
   await lone.whileRunning(lone.replica.flush());
   const { applied, confState, term } = lone.replica;
   const opened = openStateImage(lone.engine, noPause);
-  // What is applied after the view was opened is in neither part of it.
+  // Entries applied after the view was opened are not in the snapshot.
   await lone.whileRunning(lone.replica.propose('clusterVersionSet', { ver: '3.7.0' }));
   await lone.whileRunning(lone.replica.flush());
   const { metadata, membership, image } = await opened;
@@ -67,7 +67,7 @@ it('says where the state stands, with the members of just that moment', async ()
   await lone.close();
 });
 
-it('comes in full pieces, as many bytes as were promised, again when read again', async () => {
+it('streams fixed-size chunks that add up to the announced size, and can be reread', async () => {
   const engine = new CountedEngine();
   const rows: RowWrite[] = [];
   for (let i = 0; i < 5000; i++) {
@@ -98,7 +98,7 @@ it('comes in full pieces, as many bytes as were promised, again when read again'
   expect(engine.views).toBe(0);
 });
 
-it('closes its view when it is given up before it is made', async () => {
+it('closes its view if it is cancelled while opening', async () => {
   const engine = new CountedEngine();
   await engine.write([{ key: 'kx' as RowKey, value: Buffer.alloc(1) }]);
   const givenUp = () => Promise.reject(new Error('nobody wants it'));
