@@ -1,6 +1,7 @@
 /**
- * What a member asks others at their peer URLs, one URL at a time. An answer that is an error of
- * the catalogue rejects with it; no answer in time, or one that makes no sense, with another error.
+ * The client for non-Raft requests to another member's peer URL. A response that stands for an
+ * error in the catalogue rejects with that `EtcdError`. A timeout or a malformed response rejects
+ * with another kind of error.
  */
 
 import { errors } from '../base/errors.ts';
@@ -41,30 +42,30 @@ export interface PeerMembers {
 
 export interface PeerVersions {
   readonly server: string;
-  /** `not_decided` until it is. */
+  /** The cluster version, or `not_decided` until the leader has set one. */
   readonly cluster: string;
   /**
-   * The member knows joint membership changes, which only ours do: they say `true` in the header
-   * `X-Etcd-Joint-Changes`, since the text is etcd's.
+   * Whether the member supports joint consensus, which only etcd-node does. It is sent in the
+   * `X-Etcd-Joint-Changes` header, so that the response body stays the same as etcd's.
    */
   readonly jointChanges?: boolean;
-  /** See `V2_STORE_HEADER`. */
+  /** The status of the member's v2 store, from `V2_STORE_HEADER`. */
   readonly v2Store?: string | undefined;
 }
 
 export interface PeerHash {
-  /** At which the other member stands. */
+  /** The peer's current revision. */
   readonly revision: Revision;
   readonly hash: number;
   readonly compactRevision: Revision;
-  /** At which was hashed; 0 from members before 3.6. */
+  /** The revision that was hashed. Members older than 3.6 omit it, which gives 0. */
   readonly hashRevision: Revision;
 }
 
-/** What is asked of members that may not be of this cluster. */
+/** The requests that can be sent to a member without knowing its cluster ID. */
 export type PeerRequests = Pick<PeerClient, 'members' | 'version' | 'downgradeEnabled'>;
 
-/** For questions that are ended by a signal. */
+/** The timeout of requests that specify none and rely on an abort signal. */
 const TIMEOUT_MS_MAX = 60_000;
 
 interface Question {
@@ -114,7 +115,7 @@ export class PeerClient {
     return { server: etcdserver, cluster: etcdcluster, jointChanges, v2Store };
   }
 
-  /** etcd: members before 3.5 do not know the question, and are taken as not having answered. */
+  /** Rejects for members older than etcd 3.5, which do not have this endpoint. */
   async downgradeEnabled(url: string, timeoutMs: number): Promise<boolean> {
     const { body } = await this.#askOk(url, '/downgrade/enabled', { timeoutMs });
     const text = body.toString();
@@ -124,8 +125,8 @@ export class PeerClient {
   }
 
   /**
-   * The members afterwards. Rejects with `memberNotFound`, `memberNotLearner`, `learnerNotReady` or
-   * `timeout`.
+   * Promotes a learner and returns the new member list. Rejects with `memberNotFound`,
+   * `memberNotLearner`, `learnerNotReady` or `timeout`.
    */
   async promote(
     url: string,
@@ -136,7 +137,7 @@ export class PeerClient {
     const answer = await this.#ask(url, `/members/promote/${id}`, {
       method: 'POST',
       headers: token === null ? {} : { Authorization: token },
-      // Asked again, it would have another answer; a connection of its own is not asked again.
+      // Promotion is not idempotent, and `exchange` never retries on a dedicated connection.
       connection: 'own',
       signal,
     });
@@ -151,7 +152,7 @@ export class PeerClient {
     return parseMembers(text);
   }
 
-  /** The granted TTL. Rejects with `leaseNotFound`, `timeoutWaitAppliedIndex`. */
+  /** Returns the granted TTL. Rejects with `leaseNotFound` or `timeoutWaitAppliedIndex`. */
   async leaseKeepAlive(url: string, id: LeaseId, signal: AbortSignal): Promise<number> {
     const asked = encode(encodeLeaseKeepAliveRequest, { id });
     const body = await this.#askLease(url, '/leases', asked, signal);
@@ -160,7 +161,7 @@ export class PeerClient {
     return answer.ttl;
   }
 
-  /** Rejects with `leaseNotFound`, `timeoutWaitAppliedIndex`. */
+  /** Rejects with `leaseNotFound` or `timeoutWaitAppliedIndex`. */
   async leaseTimeToLive(
     url: string,
     id: LeaseId,
@@ -264,16 +265,16 @@ function objectOf(value: unknown): Readonly<Record<string, unknown>> {
   return value as Readonly<Record<string, unknown>>;
 }
 
-/** Go leaves out what is zero. */
+/** Reads a numeric JSON field. A missing field is 0, because Go omits zero values. */
 function countOf(value: unknown): number {
   if (value === undefined) return 0;
   if (typeof value !== 'number') throw new Error('not a number');
   return value;
 }
 
-// etcd's JSON list of members, read with exact ids: they are numbers beyond 2^53.
+// Parses etcd's JSON member list. `JSON.parse` would round member IDs, which can exceed 2^53.
 
-/** Throws `DecodeError`. Unknown fields are passed over. */
+/** Throws `DecodeError` for malformed input. Skips unknown fields. */
 export function parseMembers(text: string): readonly Member[] {
   const scanner = new JsonScanner(text);
   const members = listOf(scanner, () => readMember(scanner));
@@ -281,7 +282,7 @@ export function parseMembers(text: string): readonly Member[] {
   return members;
 }
 
-/** Go writes an empty list as null. */
+/** Reads a JSON array, or the `null` that Go writes for a nil slice. */
 function listOf<T>(scanner: JsonScanner, read: () => T): readonly T[] {
   const items: T[] = [];
   if (scanner.skipNull()) return items;

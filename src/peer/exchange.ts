@@ -1,6 +1,6 @@
 /**
- * One request to another member and its whole answer, within a bounded time and with a bounded
- * body. Redirects are answers like any other.
+ * Sends one HTTP request to a peer and buffers the response, with a timeout and a size limit.
+ * Redirects are not followed.
  */
 
 import type { IncomingHttpHeaders } from 'node:http';
@@ -12,7 +12,7 @@ interface ExchangeOptions extends DialOptions {
   readonly body: Uint8Array;
   readonly timeoutMs: number;
   readonly answerBytesMax: number;
-  /** Ends the exchange early. */
+  /** Cancels the request. */
   readonly signal: AbortSignal | null;
 }
 
@@ -27,14 +27,14 @@ interface ExchangePorts {
   readonly clock: Pick<Clock, 'every'>;
 }
 
-/** Rejects when there is no whole answer, with the reason of the connection's end. */
+/** Resolves with a response of any status. Rejects if no complete response arrives. */
 export function exchange(ports: ExchangePorts, options: ExchangeOptions): Promise<Answer> {
   return attempt(ports, options, options.connection === 'own');
 }
 
 /**
- * A kept connection may have been closed by the other end while the request was on its way to it;
- * then nothing is known of the other end yet, and a second attempt tells.
+ * The peer may close a pooled connection just as a request is sent on it. That reset says nothing
+ * about the peer's health, so the request is retried once.
  */
 function attempt(ports: ExchangePorts, options: ExchangeOptions, isLast: boolean): Promise<Answer> {
   const { method, headers, body, timeoutMs, signal } = options;
@@ -46,7 +46,7 @@ function attempt(ports: ExchangePorts, options: ExchangeOptions, isLast: boolean
     const stopClock = ports.clock.every(timeoutMs, () => fail(new Error(TIMEOUT)));
     const abort = (): void => fail(new Error(ABORTED));
     let isSettled = false;
-    /** False the second time: ending a request makes it report an error of its own. */
+    /** Returns false if already settled: destroying a request makes it emit another error. */
     const settle = (): boolean => {
       if (isSettled) return false;
       isSettled = true;
@@ -83,7 +83,7 @@ function attempt(ports: ExchangePorts, options: ExchangeOptions, isLast: boolean
   });
 }
 
-/** Why something did not work. A broken invariant is no such reason. */
+/** Returns the error's message. Rethrows an `AssertionError`, which indicates a bug. */
 export function reasonOf(error: unknown): string {
   if (error instanceof AssertionError) throw error;
   return error instanceof Error ? error.message : String(error);

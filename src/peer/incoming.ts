@@ -1,8 +1,8 @@
 /**
- * A request of another member, as the peer port reads it piece by piece and answers it. A sender
- * that stops in the middle, without a word, is given up after as long as etcd waits for it.
+ * Reads request bodies on the peer port, and writes responses. A sender that stalls in the middle
+ * of a body is disconnected after etcd's read timeout.
  *
- * Limit: what is kept of all bodies at once, limits.peerPostsBytesMax; streamed parts do not count.
+ * Limit: all buffered bodies share `limits.peerPostsBytesMax`. Streamed bytes do not count.
  */
 
 import type { IncomingMessage, ServerResponse } from 'node:http';
@@ -12,11 +12,11 @@ import { SOCKET_TIMEOUT_MS } from './context.ts';
 import { ByteQueue } from './frames.ts';
 
 export interface Ticks {
-  /** Calls `check` with every tick. */
+  /** Calls `check` on every tick of the transport. */
   everyTick(check: (nowMs: number) => void): Stop;
 }
 
-/** The body is longer than it may be. */
+/** The body exceeds its size limit, or the memory budget that all bodies share. */
 export class TooLongError extends Error {
   override readonly name = 'TooLongError';
 }
@@ -27,9 +27,9 @@ export class IncomingBody {
   readonly #queue = new ByteQueue();
   readonly #stop: Stop;
   readonly #hold: (bytes: number) => void;
-  /** Since when a piece is awaited; `null`: none is. `undefined` until a tick tells the time. */
+  /** When the pending read began: `null` if there is none, `undefined` until the next tick. */
   #waitingSinceMs: number | null | undefined = null;
-  /** What waits here to become whole, as far as it is counted with that of all others. */
+  /** The bytes that this body has charged to the shared memory budget. */
   #keptBytes = 0;
 
   constructor(request: IncomingMessage, ticks: Ticks) {
@@ -53,18 +53,18 @@ export class IncomingBody {
     if (!this.#request.closed) this.#hold(this.#keptBytes);
   }
 
-  /** Exactly `count` bytes. Rejects when the body ends before. */
+  /** Reads exactly `count` bytes. Rejects if the body is shorter. */
   async take(count: number): Promise<Buffer> {
     while (this.#queue.available < count) {
       const piece = await this.#next();
-      // In Go's words: nothing at all, or less than was to come.
+      // These are the error messages of Go's `io.ReadFull`.
       if (piece === null) throw new Error(this.#queue.available === 0 ? 'EOF' : 'unexpected EOF');
       this.#push(piece);
     }
     return this.#queue.take(count);
   }
 
-  /** The whole body. Rejects with `TooLongError` when it has more than `bytesMax`. */
+  /** Reads the whole body. Rejects with `TooLongError` if it exceeds `bytesMax`. */
   async all(bytesMax: number): Promise<Buffer> {
     for (;;) {
       const piece = await this.#next();
@@ -74,7 +74,7 @@ export class IncomingBody {
     }
   }
 
-  /** What was not taken. Throws when the sender breaks off. */
+  /** Streams the unread part of the body. Throws if the sender disconnects or stalls. */
   async *rest(): AsyncGenerator<Uint8Array, void, void> {
     yield* this.#queue.takeAll();
     for (let piece = await this.#next(); piece !== null; piece = await this.#next()) yield piece;
@@ -97,12 +97,12 @@ export class IncomingBody {
 
 const TIMEOUT = 'i/o timeout';
 
-// Answers: Go's `http.Error` and the few other forms.
+// Response helpers.
 
 export const JSON_TYPE = 'application/json';
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 
-/** As Go's http.Error: the text and a line's end. */
+/** Sends the text and a newline, like Go's `http.Error`. */
 export function answerError(response: ServerResponse, status: number, text: string): void {
   response.setHeader('X-Content-Type-Options', 'nosniff');
   answer(response, { status, type: TEXT_TYPE, body: `${text}\n` });
@@ -126,12 +126,12 @@ export function answer(
   response.writeHead(status).end(body);
 }
 
-/** Answers and closes the connection: what follows on it would not be understood. */
+/** Sends an error and closes the connection, which may still hold an unread request body. */
 export function answerLast(response: ServerResponse, status: number, text: string): void {
   response.setHeader('Connection', 'close');
   answerError(response, status, text);
   const { req } = response;
-  // The sender may not have read the answer yet; it sees it before the end.
+  // Close only after the response is written, so that the sender can still read it.
   response.once('finish', () => req.destroy());
 }
 
@@ -139,7 +139,7 @@ export function notFound(response: ServerResponse): void {
   answerError(response, 404, '404 page not found');
 }
 
-/** False when the method is another, which is answered. */
+/** Responds with 405 and returns false if the request uses another method. */
 export function allowMethod(response: ServerResponse, method: 'GET' | 'POST'): boolean {
   if (response.req.method === method) return true;
   response.setHeader('Allow', method);

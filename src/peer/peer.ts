@@ -1,6 +1,6 @@
 /**
- * Another member as the transport sees it: its streams in both directions, the requests that stand
- * in for them, and the probes. A `Remote` is a member of which only its URLs are known.
+ * The transport's state for one other member: streams in both directions, the pipeline that is used
+ * while there is no stream, and the prober. A `Remote` has only a pipeline.
  */
 
 import type { ServerResponse } from 'node:http';
@@ -63,7 +63,7 @@ export class Peer {
     this.#prober = new Prober(context, id, urls);
   }
 
-  /** A stream ends with the process that opened it. A post could reach another program. */
+  /** False without a stream: a stream is tied to one process, but a POST may reach another. */
   get checksProposalTerms(): boolean {
     return this.#writers.message.checksProposalTerms;
   }
@@ -89,8 +89,8 @@ export class Peer {
   }
 
   /**
-   * The message leaves with the next `flush`. Appends have a stream of their own; without streams
-   * everything is posted.
+   * Queues the message on a stream until the next `flush`. Appends prefer the msgapp stream.
+   * Without a suitable stream, the message goes through the pipeline.
    */
   send(message: Message): void {
     const { message: messages, msgapp } = this.#writers;
@@ -109,7 +109,7 @@ export class Peer {
     });
   }
 
-  /** True when the member has taken the state. Rejects only for a bug. */
+  /** Resolves with true if the peer accepted the snapshot. Rejects only on a bug. */
   async sendSnapshot(
     message: SnapMessage,
     sending: Pick<Sending, 'image' | 'ticks' | 'signal'>,
@@ -148,8 +148,8 @@ export class Peer {
   }
 
   /**
-   * An open stream has its own timeouts, and activates the peer only when it connects. If a failed
-   * post overruled it, the peer would stay inactive for as long as the stream works.
+   * A failed POST does not deactivate a peer with an open stream, which has its own timeouts. A
+   * stream activates the peer only on connecting, so the peer would stay inactive while it works.
    */
   #postFailed(failure: Failure): void {
     if (!this.#writers.message.isAttached) this.status.deactivate(failure);
@@ -166,7 +166,7 @@ export class Peer {
     this.#prober.tick(nowMs);
   }
 
-  /** It was removed: nothing of it is heard any more. `close` follows. */
+  /** Stops reading from and probing a removed member. Sending works until `close`. */
   ignore(): void {
     for (const reader of this.#readers) reader.close();
     this.#prober.close();
@@ -181,7 +181,7 @@ export class Peer {
   }
 }
 
-/** Somebody who wrote to us before we heard that it is a member: posts are all it gets. */
+/** A sender that is not yet in this member's membership. It is reached only by pipeline. */
 export class Remote {
   readonly #context: PeerContext;
   readonly #id: MemberId;
@@ -210,8 +210,8 @@ export class Remote {
   }
 }
 
-// The way out to a member that has not dialled us: each message in a request of its own. etcd: four
-// of them at once, and a short queue, since this is only for the time until the streams stand.
+// Sends each message in its own POST to a peer that has not opened a stream. As in etcd, four
+// requests run at once. The queue is short, since it is needed only until the streams connect.
 
 const SOURCE = 'pipeline';
 
@@ -237,7 +237,7 @@ export class Pipeline {
     this.#status = peer.status;
   }
 
-  /** False when there is no room: the message is not taken. */
+  /** Returns false, and drops the message, if the queue is full. */
   enqueue(message: Message): boolean {
     if (this.#queue.length >= limits.peerPipelineQueueMax) return false;
     if (this.#queuedBytes >= limits.peerPipelineQueueBytesMax) return false;
@@ -301,9 +301,9 @@ export class Pipeline {
   }
 }
 
-// What another member's answer to a posted message or snapshot means.
+// Interprets the response to a posted message or snapshot.
 
-/** Why it was not taken; `null`: it was. Reports that this member was removed. */
+/** Returns why the peer rejected the request, or `null`. Calls `removed` on status 403. */
 function postProblem(
   context: Pick<PeerContext, 'log' | 'clusterId' | 'removed'>,
   { to, url, answer }: { readonly to: MemberId; readonly url: string; readonly answer: Answer },

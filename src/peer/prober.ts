@@ -12,13 +12,13 @@ import { goDuration } from '../go-forms/duration.ts';
 import { type PeerContext, SOCKET_TIMEOUT_MS, UrlPicker } from './context.ts';
 import { exchange, reasonOf } from './exchange.ts';
 
-/** Below the time after which the dialer closes an idle connection. */
+/** Shorter than the dialer's idle timeout, so that probes reuse their connection. */
 const PROBE_MS = 3000;
 const NEW_CONNECTION_MS = 300_000;
 const REPORT_MS = 30_000;
 const REPORT_TROUBLE_MS = 5000;
 const CLOCK_DRIFT_MS_MAX = 1000;
-/** Weight of a new round trip in the smoothed one. */
+/** The weight of a new sample in the smoothed round-trip time. */
 const ALPHA = 0.125;
 
 /** etcd has a prober for each of these, and dashboards and log filters expect both. */
@@ -30,13 +30,13 @@ export class Prober {
   readonly #picker: UrlPicker;
   readonly #closing = new AbortController();
   #probedMs: number;
-  /** From then on each probe opens a connection, until one succeeds. */
+  /** From this time on, each probe opens a new connection until one succeeds. */
   #connectDueMs: number;
   #reportDueMs: number;
   #isAsking = false;
   #isHealthy = false;
   #error: string | undefined;
-  /** Smoothed; 0 before the first answer. */
+  /** The smoothed round-trip time; 0 before the first response. */
   #roundTripMs = 0;
   #clockDriftMs = 0;
 
@@ -118,7 +118,7 @@ export class Prober {
 
 const NO_BODY = new Uint8Array(0);
 
-/** Milliseconds since the epoch. Throws for an answer that is none. */
+/** Returns the peer's Unix time in milliseconds. Throws for a malformed or unhealthy response. */
 function remoteTime(text: string): number {
   const health = JSON.parse(text) as { readonly OK?: unknown; readonly Now?: unknown } | null;
   const now = typeof health?.Now === 'string' ? Date.parse(health.Now) : Number.NaN;

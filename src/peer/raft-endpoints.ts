@@ -1,7 +1,6 @@
 /**
- * What other members ask of this one's transport, everything under `/raft`: streams, posted
- * messages, snapshots and probes. Checks, their order and their texts are etcd's, because the
- * callers compare them.
+ * HTTP handlers under `/raft`: streams, posted messages, snapshots and probes. The checks, their
+ * order and their error messages match etcd's, because peers compare the messages.
  */
 
 import type { IncomingMessage, ServerResponse } from 'node:http';
@@ -37,7 +36,7 @@ const STREAM_PATHS: ReadonlyMap<string, StreamKind> = new Map([
   ['/raft/stream/msgapp', 'msgapp'],
 ]);
 
-/** `path`: of the URL, without its query. Rejects only for a bug. */
+/** `path` is the URL path without the query. Rejects only on a bug. */
 export async function serveRaft(
   transport: Transport,
   path: string,
@@ -89,7 +88,7 @@ function serveStream(
     log.warn('ignored streaming request; ID mismatch', { ...fields, 'remote-peer-id-header': to });
     return answerError(response, 412, 'to field mismatch');
   }
-  // Somebody who has sent another request before this one is not a member.
+  // A pipelined HTTP request has no socket yet. Members never pipeline HTTP requests.
   if (response.socket === null) return cut(request);
   response.writeHead(200);
   response.flushHeaders();
@@ -126,7 +125,7 @@ async function servePost(
       const problem = transport.problemOf(message);
       if (problem !== null) {
         log.warn('failed to process Raft message', { ...local, error: problem });
-        // etcd cuts the connection too.
+        // etcd also closes the connection.
         return answerLast(response, 500, 'error processing raft message');
       }
       deliver(message);
@@ -156,7 +155,7 @@ async function serveSnapshot(
   else answerLast(response, problem.status, problem.text);
 }
 
-/** False when it is not, which is answered. */
+/** Checks the sender's versions and cluster ID. Rejects the request if it returns false. */
 function isCompatible(
   { context }: Transport,
   request: IncomingMessage,
@@ -165,7 +164,7 @@ function isCompatible(
   const { memberId, clusterId, log } = context;
   const remote = remoteVersions(request.headers);
   if (remote === null) {
-    // etcd's handler panics there.
+    // etcd's handler panics on a malformed version, which closes the connection.
     cut(request);
     return false;
   }
@@ -194,7 +193,7 @@ function isCompatible(
   return false;
 }
 
-/** False when the sender names URLs that are none: etcd's handler panics there. */
+/** Adds the sender as a remote. Returns false for invalid URLs, where etcd's handler panics. */
 function addRemoteFrom(transport: Transport, request: IncomingMessage): boolean {
   const from = headerOf(request.headers, 'x-server-from');
   const urls = headerOf(request.headers, 'x-peerurls');
@@ -214,8 +213,7 @@ function cut(request: IncomingMessage): void {
   request.socket.destroy();
 }
 
-// A whole state arrives: the message that announces it, and behind it, to the end of the request,
-// the bytes of the database.
+// A snapshot request's body is a length-prefixed Raft message, followed by the database.
 
 interface SnapshotProblem {
   readonly status: 400 | 500;
@@ -225,7 +223,7 @@ interface SnapshotProblem {
 const LENGTH_BYTES = 8;
 const TWO_32 = 0x1_0000_0000;
 
-/** `null`: Raft has had the message. */
+/** Resolves with `null` once the snapshot is accepted, or with the error to respond with. */
 async function receiveSnapshot(
   transport: Transport,
   request: IncomingMessage,

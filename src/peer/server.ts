@@ -1,7 +1,7 @@
 /**
- * The peer port: an HTTP server, and what it answers beside Raft, which members ask each other
- * before they join, and followers the leader. Statuses and texts are etcd's, because the callers
- * tell errors apart by them. Its connections come from whoever listens.
+ * The HTTP server of the peer port, and its non-Raft endpoints, which serve joining members and
+ * requests forwarded to the leader. Status codes and messages match etcd's, because callers
+ * identify errors by them. The server does not listen: the frontend passes it connections.
  */
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
@@ -39,7 +39,7 @@ import {
 import { serveRaft } from './raft-endpoints.ts';
 import type { Transport } from './transport.ts';
 
-/** Longer than etcd's members keep a connection on which nothing is said. */
+/** Longer than etcd members keep an idle connection open. */
 const KEEP_ALIVE_MS = 10_000;
 
 /** Without `api`, only Raft traffic is served. */
@@ -48,7 +48,7 @@ export function createPeerServer(transport: Transport, api: PeerApi | null): Ser
   const server = createServer(
     {
       keepAliveTimeout: KEEP_ALIVE_MS,
-      // Streams last, and a state takes as long as it takes; both have deadlines of their own.
+      // Streams and snapshots have no maximum duration. Both have their own stall timeouts.
       requestTimeout: 0,
       headersTimeout: limits.httpHeadersTimeoutMs,
       maxHeaderSize: limits.httpHeaderBytesMax,
@@ -73,23 +73,23 @@ export function createPeerServer(transport: Transport, api: PeerApi | null): Ser
   return server;
 }
 
-/** What the member answers: values and texts. Refusals are errors of the catalogue. */
+/** The member's implementation of the non-Raft endpoints. Failures are `EtcdError`s. */
 export interface PeerApi {
   readonly clusterId: ClusterId;
-  /** etcd's JSON list of all members, with the newline that Go ends it with. */
+  /** Returns the member list in etcd's JSON format, including Go's trailing newline. */
   members(): string;
-  /** The text of `/version`. */
+  /** Returns the response body of `/version`. */
   version(): string;
   /** The value of `V2_STORE_HEADER`. */
   v2Store?(): string;
   /**
-   * The list of members afterwards. Rejects with `memberNotFound`, `memberNotLearner`,
-   * `learnerNotReady`, or anything else that a promotion may end with.
+   * Promotes a learner and returns the new member list as JSON. Rejects with `memberNotFound`,
+   * `memberNotLearner`, `learnerNotReady`, or any other error of a promotion.
    */
   promote(id: MemberId, token: string | null): Promise<string>;
-  /** The granted TTL. Rejects as `leaseTimeToLive` does. */
+  /** Renews the lease and returns its granted TTL. Rejects as `leaseTimeToLive` does. */
   leaseKeepAlive(id: LeaseId): Promise<number>;
-  /** Rejects with `leaseNotFound`, `notPrimaryLessor`, `timeoutWaitAppliedIndex`. */
+  /** Rejects with `leaseNotFound`, `notPrimaryLessor` or `timeoutWaitAppliedIndex`. */
   leaseTimeToLive(id: LeaseId, keys: boolean): Promise<LeaseTimes>;
   /** Rejects with `compacted` or `futureRev`. */
   hashKv(revision: Revision): Promise<HashKVResponse>;
@@ -125,7 +125,7 @@ const ENDPOINTS: ReadonlyMap<string, Serve> = new Map<string, Serve>([
 ]);
 const PROMOTE_PREFIX = '/members/promote/';
 
-/** `path`: of the URL, without its query. Rejects only for a bug. */
+/** `path` is the URL path without the query. Rejects only on a bug. */
 async function serveApi(
   deps: ApiDeps,
   path: string,
@@ -153,7 +153,7 @@ function serveVersion({ api }: ApiDeps, _request: IncomingMessage, response: Ser
   answer(response, { status: 200, type: JSON_TYPE, body: api.version() });
 }
 
-// etcd: these reach a caller as texts of other packages than those that clients see.
+// etcd sends peers the messages of its internal errors, which differ from those that clients get.
 const NOT_FOUND_TEXT = 'membership: ID not found';
 const NOT_LEARNER_TEXT = 'membership: can only promote a learner member';
 const LEASE_NOT_FOUND_TEXT = 'lease not found';
@@ -211,7 +211,7 @@ async function serveTimeToLive(
   const asked = await readLeaseRequest(deps, request, response, decodeLeaseInternalRequest);
   if (asked === null) return;
   const { leaseTimeToLiveRequest } = asked;
-  // etcd's handler panics there.
+  // etcd's handler panics on a missing request, which closes the connection.
   if (leaseTimeToLiveRequest === null) return void request.socket.destroy();
   const { id, keys } = leaseTimeToLiveRequest;
   try {
@@ -233,7 +233,7 @@ const EMPTY_HEADER = {
 };
 const PROTOBUF_TYPE = 'application/protobuf';
 
-/** `null`: the request was refused. */
+/** Returns `null` if the request is invalid, after sending the error response. */
 async function readLeaseRequest<T>(
   { transport }: ApiDeps,
   request: IncomingMessage,
@@ -303,7 +303,7 @@ async function serveHashKv(
   }
 }
 
-/** `null` for what Go would not read as a request. */
+/** Parses the revision of a HashKV request. Returns `null` if the request is malformed. */
 function revisionOf(text: string): number | null {
   let asked: unknown;
   try {
@@ -317,7 +317,7 @@ function revisionOf(text: string): number | null {
   return Number.isInteger(revision) ? (revision as number) : null;
 }
 
-/** As Go prints the message: what is zero is left out. */
+/** Encodes the response as Go's JSON encoder does, which omits zero values. */
 function hashText({ header, hash, compactRevision, hashRevision }: HashKVResponse): string {
   const parts = [`"header":{"revision":${header?.revision ?? 0}}`];
   if (hash !== 0) parts.push(`"hash":${hash}`);
@@ -345,13 +345,13 @@ function tellCluster({ clusterId }: PeerApi, response: ServerResponse): void {
   response.setHeader('X-Etcd-Cluster-ID', hexId(clusterId));
 }
 
-/** Anything else is a bug. */
+/** Returns an `EtcdError`, and rethrows any other error, which indicates a bug. */
 function expected(error: unknown): EtcdError {
   if (error instanceof EtcdError) return error;
   throw error;
 }
 
-/** As Go's ParseUint to base 10. */
+/** Parses like Go's `ParseUint` with base 10. Returns `null` for invalid input. */
 function parseDecimalId(text: string): MemberId | null {
   if (!/^\d+$/.test(text)) return null;
   const id = BigInt(text);

@@ -1,10 +1,8 @@
 /**
- * A whole state on its way to another member: one request whose body is the message that announces
- * it and behind it the bytes of the database, as fast as the other end takes them and not faster
- * than the limit.
+ * Sends a snapshot to a peer in one request, whose body is the Raft message followed by the
+ * database. The transfer respects backpressure and a rate limit.
  *
- * It ends in a bounded time: when the other end takes nothing for long, when it does not say
- * whether it has the state, or when it is called off.
+ * It fails if the peer stops reading or does not respond in time, or if the signal is aborted.
  */
 
 import type { ClientRequest, IncomingMessage } from 'node:http';
@@ -30,7 +28,7 @@ export interface Sending {
   readonly signal: AbortSignal;
 }
 
-/** The other end's answer. Rejects when there is none, or the image cannot be read. */
+/** Resolves with the peer's response. Rejects if none arrives or the image cannot be read. */
 export async function postSnapshot(sending: Sending): Promise<Answer> {
   const post = new SnapshotPost(sending);
   try {
@@ -48,12 +46,12 @@ class SnapshotPost {
   #fail: (error: Error) => void = () => {};
   #failure: Error | null = null;
   #isAnswered = false;
-  /** Of the other end, there must be something until then. */
+  /** The transfer times out unless the peer reads more data or responds by this time. */
   #deadlineMs: number;
-  /** Bytes that may still be sent, refilled as time passes. */
+  /** The rate limiter's token bucket, in bytes. */
   #budget: number = limits.peerSnapshotBytesPerSecondMax;
   #refilledMs: number;
-  /** Wakes whoever waits for room, time or the end. */
+  /** Wakes `#write` when the socket drains, the budget is refilled or the request finishes. */
   #wake: () => void = () => {};
 
   constructor(sending: Sending) {
@@ -80,7 +78,7 @@ class SnapshotPost {
         collect(
           response,
           (answer) => {
-            // A refusal comes before everything was sent: the rest is of no use.
+            // A rejection can arrive before the whole body is sent. Sending then stops.
             this.#isAnswered = true;
             resolve(answer);
             this.#wake();
@@ -89,7 +87,7 @@ class SnapshotPost {
         );
       });
     });
-    // Whoever reads the image hears of it first; `run` passes it on.
+    // Avoids an unhandled rejection while `run` is still writing. `run` reports the error.
     this.#answer.catch(() => {});
     this.#request.on('error', this.#fail);
     this.#request.on('close', () => this.#fail(new Error('connection closed')));
@@ -135,7 +133,7 @@ class SnapshotPost {
 
   async #write(bytes: Uint8Array): Promise<void> {
     while (this.#isOpen && this.#budget <= 0) {
-      // Nothing is expected of the other end while nothing is sent to it.
+      // Time spent waiting for the rate limiter is not a stall of the peer.
       this.#deadlineMs = this.#sending.context.clock.monotonic() + limits.peerSnapshotStallMsMax;
       await this.#woken();
     }

@@ -38,7 +38,7 @@ interface Connection {
   readonly socket: Socket;
   readonly encoder: FrameEncoder;
   readonly checksProposalTerms: boolean;
-  /** Writes that the socket has not finished, and when it last finished one. */
+  /** The number of socket writes in flight. `progressMs` is when they last made progress. */
   writes: number;
   progressMs: number;
 }
@@ -64,12 +64,12 @@ export class StreamWriter {
     return this.#connection !== null;
   }
 
-  /** Whether the process that reads this stream has said so. */
+  /** Whether the peer set `PROPOSAL_TERMS_HEADER` when it opened the current connection. */
   get checksProposalTerms(): boolean {
     return this.#connection?.checksProposalTerms ?? false;
   }
 
-  /** Takes over a request that was answered with a head and nothing else. */
+  /** Takes over a stream request whose response headers, and no body, have been sent. */
   attach(response: ServerResponse, socket: Socket): void {
     const { clock, log, memberId } = this.#context;
     const encoder = this.kind === 'msgapp' ? new AppendEncoder() : new MessageEncoder();
@@ -101,7 +101,7 @@ export class StreamWriter {
     log.info('established TCP streaming connection with remote peer', this.#fields());
   }
 
-  /** False when there is no room: the message is not taken. */
+  /** Returns false, and drops the message, if the queue is full. */
   enqueue(message: Message): boolean {
     if (this.#queue.length >= limits.peerStreamQueueMax) return false;
     if (this.#queuedBytes >= limits.peerStreamQueueBytesMax) return false;
@@ -119,7 +119,7 @@ export class StreamWriter {
     }
     if (nowMs - this.#heartbeatMs < HEARTBEAT_MS) return;
     this.#heartbeatMs = nowMs;
-    // What is still on its way in the socket is a sign of life too.
+    // A write in flight already shows the peer that the connection is alive.
     if (connection.writes > 0) return;
     const frames = new FrameWriter(HEARTBEAT_BYTES_MAX);
     connection.encoder.heartbeat(frames);
@@ -131,7 +131,7 @@ export class StreamWriter {
     this.#context.log.warn('closed TCP streaming connection with remote peer', this.#fields());
   }
 
-  /** Also called by sockets, above which nobody waits. */
+  /** Writes queued messages. It catches exceptions, because socket callbacks also call it. */
   flush(): void {
     if (this.#queue.length === 0) return;
     const giveUp = ({ message }: Error): void => this.#lose('write', message);
@@ -154,7 +154,7 @@ export class StreamWriter {
     for (const message of queue.splice(0, taken)) this.#queuedBytes -= messageBytesMax(message);
   }
 
-  /** Writes messages from `first` on and returns the first that is left. */
+  /** Writes one batch, starting at queue index `first`. Returns the index after the batch. */
   #writeBatch(connection: Connection, first: number): number {
     let next = first;
     let bytes = 0;
@@ -186,13 +186,13 @@ export class StreamWriter {
     const source = STREAM_NAMES[this.kind];
     this.#status.deactivate({ action, source, reason });
     observer.sendFailed(this.#peer);
-    // Of what the socket has taken, nobody knows what arrived.
+    // Even completed writes may not have arrived, so report the peer as unreachable.
     if (!this.#close()) return;
     this.#context.unreachable(this.#peer);
     log.warn('lost TCP streaming connection with remote peer', this.#fields());
   }
 
-  /** Lets go of the connection and of what waits for it. False when there is none. */
+  /** Closes the connection and drops the queue. Returns false if there was no connection. */
   #close(): boolean {
     const connection = this.#connection;
     if (connection === null) return false;
@@ -200,7 +200,7 @@ export class StreamWriter {
     if (this.#queue.length > 0 || connection.writes > 0) this.#context.unreachable(this.#peer);
     this.#queue = [];
     this.#queuedBytes = 0;
-    // A proper end of the body, unless the connection is stuck.
+    // End the body cleanly, unless writes are pending on a possibly stalled socket.
     if (connection.writes === 0) connection.response.end();
     else connection.socket.destroy();
     return true;

@@ -28,13 +28,13 @@ import { Peer, Remote } from './peer.ts';
 interface TransportOptions {
   readonly memberId: MemberId;
   readonly clusterId: ClusterId;
-  /** As this member advertises them. */
+  /** This member's advertised peer URLs. */
   readonly peerUrls: readonly string[];
-  /** How long a connection to another member may take to come about. */
+  /** The timeout for establishing a connection to a peer. */
   readonly dialTimeoutMs: number;
-  /** etcd: --heartbeat-interval. */
+  /** The value of `--heartbeat-interval`. */
   readonly heartbeatMs: number;
-  /** See `Pacer`. */
+  /** Whether `Pacer` may delay messages by a few milliseconds to merge them. */
   readonly holdsCommits: boolean;
   readonly clock: Clock;
   readonly log: PeerLog;
@@ -45,11 +45,11 @@ interface TransportOptions {
   readonly onRemote?: ((id: MemberId, urls: readonly string[]) => void) | undefined;
 }
 
-/** Twice as often as the shortest interval that is to be kept. */
+/** Half of the shortest interval that ticks drive, which is the redial interval. */
 const TICK_MS = 50;
-/** While all streams are open, every interval is over a second, and a wake-up costs CPU time. */
+/** Used while all streams are open, to save CPU time. Every interval is then over a second. */
 const IDLE_TICK_MS = 500;
-/** How long what a removed member is told may take to leave. */
+/** How long the outbound streams to a removed member stay open for its last messages. */
 const FAREWELL_MS = 200;
 
 export class Transport implements Peers {
@@ -58,7 +58,7 @@ export class Transport implements Peers {
   readonly #remotes = new Map<MemberId, Remote>();
   readonly #deadlines = new Set<(nowMs: number) => void>();
   readonly #incomingSnapshots = new Map<() => void, Term>();
-  /** Removed members, which are still sent what was for them: that they were removed. */
+  /** Removed members whose queued messages are still sent, so they learn of their removal. */
   #leaving: { readonly peer: Peer; readonly untilMs: number }[] = [];
   #removed: ReadonlySet<MemberId> = new Set();
   #lost = new Set<MemberId>();
@@ -116,7 +116,7 @@ export class Transport implements Peers {
     this.#tickEvery(isIdle ? IDLE_TICK_MS : TICK_MS);
   }
 
-  /** `null` before it is started and after it is closed. */
+  /** `null` before `start` and after `close`. */
   get events(): PeerEvents | null {
     return this.#events;
   }
@@ -127,7 +127,7 @@ export class Transport implements Peers {
       if (message.type === 'heartbeat') this.#watch(message);
       this.#remotes.get(message.to)?.send(message);
     }
-    // Now: a leader syncs its log next, perhaps in this thread, and the others can do so meanwhile.
+    // Send now, so followers work during the leader's WAL fsync, which may block this thread.
     this.#pacer.send(messages);
   }
 
@@ -190,7 +190,7 @@ export class Transport implements Peers {
     return this.#removed.has(id);
   }
 
-  /** Somebody writes to us whom we do not know yet. `urls` must be ones that can be dialled. */
+  /** Registers a sender that is not yet a known member. `urls` must be valid peer URLs. */
   addRemote(id: MemberId, urls: readonly string[]): void {
     const { log, memberId } = this.context;
     if (this.#isClosed || id === memberId || this.#removed.has(id)) return;
@@ -201,7 +201,7 @@ export class Transport implements Peers {
     this.#onRemote?.(id, urls);
   }
 
-  /** Why a message is not taken, which is logged; `null`: it is. */
+  /** Logs and returns the reason to reject a message, or returns `null` to accept it. */
   problemOf({ from, to }: Message): string | null {
     const { log, memberId } = this.context;
     const local = hexId(memberId);
@@ -222,7 +222,7 @@ export class Transport implements Peers {
     return this.#peers.has(id);
   }
 
-  /** A member that is known has dialled us for its messages. */
+  /** Passes a stream that a known peer has dialed to that peer's stream writer. */
   attach(id: MemberId, kind: StreamKind, response: ServerResponse, socket: Socket): void {
     this.#peers.get(id)?.attach(kind, response, socket);
   }
@@ -237,7 +237,7 @@ export class Transport implements Peers {
     return () => this.#incomingSnapshots.delete(cancel);
   }
 
-  /** Calls `check` with every tick. */
+  /** Calls `check` on every tick, until the returned function is called. */
   everyTick(check: (nowMs: number) => void): Stop {
     this.#deadlines.add(check);
     this.#tickEvery(TICK_MS);
@@ -268,7 +268,7 @@ export class Transport implements Peers {
       this.#remotes.delete(id);
       const peer = new Peer(this.context, id, urls);
       this.#peers.set(id, peer);
-      // Not to lose the time until the next tick.
+      // Dial now instead of on the next tick.
       if (this.#events !== null) peer.tick(clock.monotonic());
       log.info('added remote peer', this.#fields(id, urls));
     } else if (known.picker.urls.join() !== urls.join()) {
@@ -314,7 +314,7 @@ export class Transport implements Peers {
     }
   }
 
-  /** Once for all that was lost in this turn, and after whoever lost it has returned. */
+  /** Reports an unreachable peer in a microtask, once for all failures until then. */
   #report(id: MemberId): void {
     if (this.#lost.size === 0) {
       microtask(() => {
@@ -335,8 +335,8 @@ export class Transport implements Peers {
   }
 }
 
-// Whether a leader's heartbeats leave on time. etcd takes a late one as a sign that the member is
-// overloaded, most often by its disk.
+// Detects late heartbeats of a leader. As in etcd, they indicate that the member is overloaded,
+// usually by a slow disk.
 
 interface Heartbeat {
   readonly to: MemberId;
@@ -348,7 +348,7 @@ export class HeartbeatWatch {
   readonly #sentMs = new Map<MemberId, number>();
   #term: Term = 0;
 
-  /** etcd: a heartbeat is late after twice its interval. */
+  /** As in etcd, a heartbeat is late after twice the heartbeat interval. */
   constructor(heartbeatMs: number) {
     this.#maxMs = 2 * heartbeatMs;
   }
@@ -357,10 +357,10 @@ export class HeartbeatWatch {
     return this.#maxMs;
   }
 
-  /** By how many milliseconds a heartbeat that leaves now is late; 0: it is not. */
+  /** Records a heartbeat. Returns how many milliseconds late it is, or 0 if it is on time. */
   sent({ to, term }: Heartbeat, nowMs: number): number {
     if (term !== this.#term) {
-      // What lies between two terms of office is no delay.
+      // The gap between two terms as leader is not a delay.
       this.#term = term;
       this.#sentMs.clear();
     }
