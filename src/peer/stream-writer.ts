@@ -1,10 +1,10 @@
 /**
- * One way out to another member: a queue of messages and, while that member has dialled us for it,
- * a connection that takes them. What is queued between two flushes leaves in one write.
+ * An outbound stream to a peer: a message queue, and the connection that the peer has dialed to
+ * read it. Messages queued between two flushes are written in batches.
  *
- * Invariants: nothing waits for more than the queue's limits; of a connection that ends, what was
- * not handed over is given up and reported, since Raft sends again what matters. The connection's
- * head was written by `node:http`; the chunks of its body are written here.
+ * The queue is bounded. When the connection closes, unsent messages are dropped and the peer is
+ * reported unreachable, so that Raft resends what it needs. `node:http` writes the response
+ * headers; this class writes the body's chunks directly to the socket.
  */
 
 import type { ServerResponse } from 'node:http';

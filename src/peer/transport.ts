@@ -1,9 +1,9 @@
 /**
- * The other members, over etcd's peer protocol (rafthttp): who they are, what goes to whom and
- * which way, and what comes in. A member of any etcd 3.x can be at the other end.
+ * The transport for etcd's peer protocol (rafthttp). It tracks peers, routes outgoing messages and
+ * delivers incoming ones. A peer may run any etcd 3.x.
  *
- * Messages may get lost, and Raft copes; so every queue is short, a full one drops, and nothing
- * here waits for anybody. One timer drives all deadlines and repetitions.
+ * Raft tolerates message loss, so queues are short, a full queue drops messages, and `send` never
+ * blocks. One timer drives the stream and snapshot timeouts, redials and probes.
  */
 
 import type { ServerResponse } from 'node:http';
