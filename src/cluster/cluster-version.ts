@@ -1,13 +1,11 @@
 /**
- * The cluster's version: what every member is able to do, decided by the leader from what the
- * members say of themselves. It is only ever raised, except on the way of a downgrade. A member
- * also tells its name and client URLs from here, because both are told in one of two forms, and the
- * version decides which.
+ * The cluster version, which the leader sets to the lowest server version of all members. It only
+ * increases, except during a downgrade. This file also publishes the member's name and client URLs,
+ * because both proposals have a v2 and a v3 form, and the members' versions decide which to use.
  *
- * The forms: members of 3.4 end themselves when they meet a request of today, and members of 3.7
- * when they meet one of the v2 store. So the older form is used exactly as long as some member is
- * of 3.4. Who has not answered might be; it is waited for only for a short while, since otherwise
- * one member that is down could keep the others from starting.
+ * etcd 3.4 crashes on the v3 form and etcd 3.7 on the v2 form, so the v2 form is used only while a
+ * member may run 3.4. A member that has not responded might. The wait for it is short, because
+ * otherwise one member that is down could keep the others from starting.
  */
 
 import { must } from '../base/assert.ts';
@@ -41,7 +39,7 @@ interface ClusterVersionDeps {
     | 'whenApplied'
   >;
   readonly peers: Pick<PeerRequests, 'version'>;
-  /** What a joiner knows of the others before it has applied the entries that name them. */
+  /** The peers that a joining member knows before it has applied their membership entries. */
   readonly remotes: readonly PeerAddress[];
   readonly requestTimeoutMs: number;
   /** Monotonic milliseconds. */
@@ -51,28 +49,28 @@ interface ClusterVersionDeps {
 
 type RequestForm = 'v2' | 'v3';
 
-/** etcd: how often the leader asks the members. */
+/** How often the leader polls the members' versions, as in etcd. */
 const MONITOR_MS = 4000;
-/** After how long it asks again when it could not decide. */
+/** The delay before the leader polls again when it could not choose a request form. */
 const RETRY_MS = 200;
-/** How long a member that might be of 3.4 is waited for. */
+/** How long to wait for an unresponsive member that might run etcd 3.4. */
 const PATIENCE_MS = 1000;
 const OWN = must(parseVersion(SERVER_VERSION), 'the own version is one');
-/** From here on every member understands the requests of today. */
+/** The first version that understands the v3 request form. */
 const V3_SINCE: Version = { major: 3, minor: 5, patch: 0 };
 
-/** etcd: from here on a database says its version. */
+/** The first etcd version that records a storage version in its database. */
 const STORAGE_SINCE: Version = { major: 3, minor: 6, patch: 0 };
 
-/** What the members said, this one included. */
+/** The versions that the members reported, including this one. */
 export interface Census {
-  /** `null` for a member that did not answer, or not with a version. */
+  /** Each member's server version; `null` if its response was missing or malformed. */
   readonly servers: readonly (Version | null)[];
-  /** The cluster's version here, or the highest that another member knows; `null`: undecided. */
+  /** The local cluster version, else the highest that a peer reports; `null` if undecided. */
   readonly cluster: Version | null;
 }
 
-/** `null`: it depends on members that did not answer. */
+/** Returns the request form, or `null` if it depends on members that did not respond. */
 export function formFor({ servers, cluster }: Census): RequestForm | null {
   if (cluster !== null && compareMinor(cluster, V3_SINCE) >= 0) return 'v3';
   if (servers.some((server) => server !== null && compareMinor(server, V3_SINCE) < 0)) return 'v2';
@@ -81,7 +79,7 @@ export function formFor({ servers, cluster }: Census): RequestForm | null {
   return isUndecided ? null : 'v2';
 }
 
-/** The version to set, or `null` to leave it. */
+/** Returns the cluster version to set, or `null` to keep the current one. */
 export function versionFor({ servers, cluster }: Census): Version | null {
   const lowest = lowestOf(servers);
   if (cluster === null) return lowest ?? parseVersion(MIN_CLUSTER_VERSION);
@@ -89,7 +87,7 @@ export function versionFor({ servers, cluster }: Census): Version | null {
   return compareMinor(cluster, lowest) < 0 ? lowest : null;
 }
 
-/** The version to set while a downgrade is under way, `null` to leave it, or why it cannot be. */
+/** `versionFor` during a downgrade. For an invalid target, returns the conflicting version. */
 export function downgradedVersionFor({ servers, cluster }: Census, target: string): Downgraded {
   const lowest = lowestOf(servers);
   if (cluster === null || lowest === null) return { version: null };
@@ -107,7 +105,7 @@ type Downgraded =
   | { readonly version: Version | null }
   | { readonly name: 'cluster-version' | 'minimal-server-version'; readonly from: Version };
 
-/** `null` when one of them is not known. */
+/** Returns the lowest server version, or `null` if any is unknown. */
 function lowestOf(servers: readonly (Version | null)[]): Version | null {
   let lowest = OWN;
   for (const server of servers) {
@@ -127,11 +125,11 @@ function highestOf(versions: readonly (Version | null)[]): Version | null {
 export class ClusterVersion {
   readonly #deps: ClusterVersionDeps;
   readonly #startedMs: number;
-  /** The term of office in which was asked last, and when. */
+  /** The term of the last poll. `#askedMs` is its time. */
   #askedTerm = -1;
   #askedMs = 0;
   #deciding: Promise<void> | null = null;
-  /** What was applied when it was last looked at. */
+  /** The cluster version that `#logChange` last saw. */
   #applied = '';
 
   constructor(deps: ClusterVersionDeps) {
@@ -159,7 +157,7 @@ export class ClusterVersion {
     }
   }
 
-  /** etcd's lines about what was applied; harnesses of 3.4 wait for the last one. */
+  /** Logs a version change as etcd does. Harnesses for 3.4 wait for "enabled capabilities". */
   #logChange(): void {
     const { replica, log } = this.#deps;
     const applied = replica.view().clusterVersion;
@@ -188,7 +186,7 @@ export class ClusterVersion {
     });
   }
 
-  /** The version of the database is set with the cluster's. */
+  /** Logs the change of the storage version, which follows the cluster version. */
   #logStorage(from: string, to: string): void {
     const { replica, log } = this.#deps;
     log.info('cluster version differs from storage version.', {
@@ -205,8 +203,9 @@ export class ClusterVersion {
   }
 
   /**
-   * Sets the version when it is due. Rejects as `propose` does. Who comes while it is being decided
-   * waits for that decision: a member that is alone asks for it as well as its ticks.
+   * Proposes a new cluster version if one is due. Rejects as `propose` does. Concurrent callers
+   * share one attempt, because a single-member cluster calls this at startup as well as from
+   * `tick`.
    */
   decide(): Promise<void> {
     this.#deciding ??= this.#decide().finally(() => {
@@ -256,15 +255,15 @@ export class ClusterVersion {
   }
 
   /**
-   * The form in which to publish this member; `null` if that is not known yet. Waits up to a second
-   * for each URL of a silent member.
+   * Returns the request form for `publish`, or `null` if it is not known yet. Waits up to a second
+   * for each URL of an unresponsive member.
    */
   async publishForm(): Promise<RequestForm | null> {
     const { replica } = this.#deps;
-    // Not to wait for anybody's answer where it makes no difference.
+    // A cluster version of 3.5 or later settles the form, so no peer needs to be polled.
     const known = { servers: [], cluster: parseVersion(replica.view().clusterVersion) };
     const isKnown = known.cluster !== null && compareMinor(known.cluster, V3_SINCE) >= 0;
-    // Until the log is replayed the member table may be empty, and hide a member of 3.4.
+    // Until the WAL is replayed, the member table may be empty and so hide a 3.4 member.
     if (!isKnown) await replica.whenApplied(replica.commit);
     return this.#formNow(isKnown ? known : await this.#census(PATIENCE_MS));
   }
@@ -285,7 +284,7 @@ export class ClusterVersion {
     return formFor(census) ?? (isPatient ? null : 'v3');
   }
 
-  /** What every member says of itself, this one included. */
+  /** Returns the server version of every member, including this one. */
   async memberVersions(): Promise<readonly MemberVersion[]> {
     const { replica, requestTimeoutMs } = this.#deps;
     const ask = async (member: PeerAddress): Promise<MemberVersion> => {
@@ -301,7 +300,7 @@ export class ClusterVersion {
     const own = parseVersion(replica.view().clusterVersion);
     const answers = await Promise.all(this.#others().map((member) => this.#ask(member, timeoutMs)));
     const servers = answers.map((answer) => (answer === null ? null : parseVersion(answer.server)));
-    // A joiner has not applied yet what the cluster decided.
+    // A joining member has not applied the cluster version yet, so it uses its peers'.
     const cluster = own ?? highestOf(answers.map((answer) => parseVersion(answer?.cluster ?? '')));
     const higher = servers.find((server) => server !== null && compareMinor(OWN, server) < 0);
     if (higher !== undefined && replica.isLeader) {
@@ -312,7 +311,7 @@ export class ClusterVersion {
   }
 
   /**
-   * A cluster of 3.4 or 3.5 with v2 data behaves as if a member of that release were still there.
+   * Whether v2 data pins the cluster version at 3.4 or 3.5, as a member of that release would.
    * Those releases refuse a higher cluster version, and no later etcd can read the data.
    */
   #isHeldAt(cluster: Version, answers: readonly (PeerVersions | null)[]): boolean {
@@ -360,13 +359,13 @@ function minorText({ major, minor }: Version): string {
 
 interface MemberVersion {
   readonly id: MemberId;
-  /** As the member says it; `null` when it did not answer. */
+  /** The server version that the member reported; `null` if it did not respond. */
   readonly server: string | null;
 }
 
 /**
- * Ends a downgrade that has come to its end: when all members, whose `versions` it is given, are of
- * the target's. Does nothing on a member that does not lead, or when there is no downgrade.
+ * Finishes a downgrade once `versions` shows that all members run the target version. Does nothing
+ * unless this member is the leader and a downgrade is enabled.
  */
 export async function endDowngrade(
   replica: Pick<Replica, 'isLeader' | 'propose' | 'view'>,

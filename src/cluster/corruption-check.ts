@@ -1,12 +1,12 @@
 /**
- * Whether all members hold the same: etcd's three comparisons of hashes, with its decisions and
- * log lines. What is found is told by the CORRUPT alarm of the member that differs; one that finds
- * itself different at its start does not start.
+ * etcd's three corruption checks (initial, periodic and compaction), with the same decisions and
+ * log lines. The leader raises the CORRUPT alarm for a member whose hash differs. A member that
+ * fails the initial check does not start.
  *
- * Invariant: nobody is accused but by hashes that cover the same history, so only those at the same
- * compact revision are compared. Who does not answer, or lags, is not accused of anything.
+ * Invariant: hashes are compared only at the same compact revision, so that they cover the same
+ * history. A member that lags or does not respond is never reported as corrupt.
  *
- * It knows nothing of when it is called, or how members are asked.
+ * The caller schedules the checks and provides the requests to peers.
  */
 
 import { EtcdError, errors } from '../base/errors.ts';
@@ -17,9 +17,9 @@ import { reasonOf } from '../peer/exchange.ts';
 import type { PeerAddress } from '../raft/peers.ts';
 import { BootstrapError } from '../replica/bootstrap.ts';
 
-/** What another member answers. */
+/** A peer's HashKV response. */
 export interface PeerHash {
-  /** At which the other member stands. */
+  /** The peer's current revision. */
   readonly revision: Revision;
   readonly hash: number;
   readonly compactRevision: Revision;
@@ -29,17 +29,17 @@ interface CorruptionCheckDeps {
   readonly memberId: MemberId;
   /** All members but this one. */
   readonly others: () => readonly PeerAddress[];
-  /** Of this member's data at a revision, 0 for the current one. */
+  /** Hashes the local store at a revision; 0 means the current revision. */
   readonly hash: (revision: Revision) => Promise<HashResult | EtcdError>;
-  /** Oldest first. */
+  /** Returns the hashes of recent compactions, oldest first. */
   readonly compactionHashes: () => readonly CompactionHash[];
-  /** Asks at one peer URL; ends within the request timeout, with an error of any kind. */
+  /** Requests the hash from one peer URL. Resolves or rejects within the request timeout. */
   readonly ask: (url: string, revision: Revision) => Promise<PeerHash>;
   /** Rejects as a linearizable read does. */
   readonly readBarrier: () => Promise<void>;
-  /** Activates the alarm of a member, or of all of them (0), without waiting for it. */
+  /** Raises the CORRUPT alarm for a member, or the whole cluster (ID 0), without waiting. */
   readonly raise: (member: MemberId) => void;
-  /** As etcd prints it. */
+  /** The request timeout as a Go duration string, for log lines. */
   readonly requestTimeout: string;
   readonly log: Log;
 }
@@ -51,7 +51,7 @@ interface PeerAnswer {
   readonly error: unknown;
 }
 
-/** Stands for the whole cluster where it is not known who is wrong. */
+/** The member ID of an alarm when the corrupt member cannot be identified. */
 const WHOLE_CLUSTER = 0n as MemberId;
 
 export class CorruptionCheck {
@@ -65,7 +65,7 @@ export class CorruptionCheck {
     this.#self = hexId(deps.memberId);
   }
 
-  /** Before a member that comes back serves anybody. Rejects with `BootstrapError`. */
+  /** Runs before a restarted member serves requests. Rejects with `BootstrapError`. */
   async initial(): Promise<void> {
     const { log, requestTimeout } = this.#deps;
     const local = { 'local-member-id': this.#self };
@@ -82,7 +82,7 @@ export class CorruptionCheck {
     log.info('initial corruption checking passed; no corruption', local);
   }
 
-  /** As the leader: everything, at this moment. Rejects as the barrier does. */
+  /** Compares hashes at the leader's current revision. Rejects if `readBarrier` or `hash` fails. */
   async periodic(): Promise<void> {
     const { log, memberId, readBarrier } = this.#deps;
     const before = await this.#ownHash();
@@ -105,13 +105,13 @@ export class CorruptionCheck {
     for (const { peer, hash } of answered) {
       if (hash !== null && this.#accuses(hash, peer.id, before, after)) accused.push(peer.id);
     }
-    // etcd: one in a pass.
+    // As in etcd, one check raises at most one alarm.
     const [first] = accused;
     if (first !== undefined) this.#deps.raise(first);
     log.info('finished peer corruption check', { 'number-of-peers-checked': answered.length });
   }
 
-  /** As the leader: what compactions have hashed, back to the newest that all members know. */
+  /** Compares the leader's unchecked compaction hashes, newest first, until one is conclusive. */
   async compactions(): Promise<void> {
     const { log, compactionHashes, requestTimeout } = this.#deps;
     log.info('starting compact hash check', {
@@ -183,7 +183,7 @@ export class CorruptionCheck {
     const isSame = hash.compactRevision === own.compactRevision;
     log.warn(`found different ${isSame ? 'hash' : 'compact revision'} values from remote peer`, {
       ...local,
-      // etcd: read from the answer's header, in which it is not told.
+      // etcd logs the member ID of the response header, which is never set.
       'remote-peer-id': '0',
       'remote-peer-endpoints': peer.peerUrls,
       'remote-peer-revision': hash.revision,
@@ -193,7 +193,7 @@ export class CorruptionCheck {
     return isSame;
   }
 
-  /** `before` and `after`: this member's hash before the others were asked, and after. */
+  /** Whether the peer is corrupt. The local hashes are from `before` and `after` the request. */
   #accuses(peer: PeerHash, id: MemberId, before: HashResult, after: HashResult): boolean {
     const { log } = this.#deps;
     const follower = { 'follower-peer-id': hexId(id) };
@@ -230,7 +230,7 @@ export class CorruptionCheck {
     return isAccused;
   }
 
-  /** Whether nothing is left to do; false: some member could not be compared, try an older hash. */
+  /** Returns false if no hash differs but some peer was skipped, so an older hash is needed. */
   #settles(own: CompactionHash, answers: readonly PeerAnswer[]): boolean {
     const byHash = new Map<number, MemberId[]>([[own.hash, [this.#deps.memberId]]]);
     let compared = 0;
@@ -319,7 +319,7 @@ function numbered({ hashRevision, compactRevision, hash }: HashResult, which: 1 
   };
 }
 
-/** Why a member's answer cannot be compared; `null` when it can. */
+/** Returns why a peer's hash cannot be compared, or `null` if it can. */
 function skipped(own: CompactionHash, hash: PeerHash | null): string | null {
   if (hash === null) return 'no response';
   if (hash.compactRevision === own.compactRevision) return null;
@@ -329,7 +329,7 @@ function skipped(own: CompactionHash, hash: PeerHash | null): string | null {
   );
 }
 
-/** etcd's line about a member that was reached and has no hash to tell. */
+/** Returns etcd's log message for a peer that responded with a known error, or `null`. */
 function unreached(error: unknown): string | null {
   if (error === errors.futureRev) return 'cannot fetch hash from slow remote peer';
   if (error === errors.compacted) {

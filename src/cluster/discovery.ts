@@ -45,12 +45,12 @@ export interface StoredPairs {
   readonly revision: Revision;
 }
 
-/** The etcd that serves. Errors have the texts of Go's client. */
+/** The etcd cluster that serves discovery. Error messages match those of the Go client. */
 export interface DiscoveryStore {
-  /** One key, or all that begin with it. */
+  /** Reads one key, or all keys with that prefix. */
   get(key: string, isPrefix: boolean, signal: AbortSignal): Promise<StoredPairs>;
   put(key: string, value: string, signal: AbortSignal): Promise<void>;
-  /** Resolves once a key that begins so has changed, at that revision or later. */
+  /** Resolves once a key with the prefix has changed at revision `from` or later. */
   changed(prefix: string, from: Revision, signal: AbortSignal): Promise<void>;
 }
 
@@ -60,12 +60,12 @@ interface Registered {
   readonly revision: Revision;
 }
 
-/** etcd: 2^n seconds after the nth failure in a row, up to this n. */
+/** As in etcd, the backoff after n consecutive failures is 2^n seconds. This caps n. */
 const BACKOFF_EXPONENT_MAX = 8;
 
 /**
- * Registers `self`, which is `name=url` pairs, and waits for the others. The result is what
- * --initial-cluster would be.
+ * Registers `self`, a list of `name=url` pairs, and waits for the other members. Returns the
+ * cluster in the format of `--initial-cluster`.
  */
 export async function discoverCluster(
   surroundings: Surroundings,
@@ -75,7 +75,7 @@ export async function discoverCluster(
   const { config, clock, signal } = surroundings;
   const service = new Service(config, surroundings.log);
   try {
-    // etcd: only this must succeed at once.
+    // As in etcd, the login is the only step that is not retried.
     await within(clock, config.discoveryDialTimeout, signal, (ended) => service.logIn(ended));
     return await new Discovery(service, surroundings, memberId).join(self);
   } finally {
@@ -83,7 +83,7 @@ export async function discoverCluster(
   }
 }
 
-/** Ends `request`, by its signal, when the time is over. */
+/** Runs `request` with a signal that aborts after `ms`, or when `signal` does. */
 async function within<T>(
   clock: Pick<Clock, 'every'>,
   ms: number,
@@ -106,7 +106,7 @@ export class Discovery {
   readonly #deps: Surroundings;
   readonly #folder: string;
   readonly #ownKey: string;
-  /** Keys of members that were told of. */
+  /** The member keys that have already been logged. */
   readonly #known = new Set<string>();
   #failures = 0;
   #isWaiting = false;
@@ -144,11 +144,11 @@ export class Discovery {
     }
   }
 
-  /** Rejects when there is no place for this member. */
+  /** Reads the cluster size and members. Rejects if the cluster is full without this member. */
   async #check(): Promise<Registered> {
     for (;;) {
       try {
-        // etcd: every look but those of the wait tells all that it finds.
+        // etcd logs all members on each check, but only new ones while it waits for peers.
         if (!this.#isWaiting) this.#known.clear();
         const size = await this.#size();
         const found = await this.#members(size);
@@ -240,7 +240,7 @@ export class Discovery {
     }
   }
 
-  /** One request with its timeout. A failure is told and thrown. */
+  /** Runs one request with its timeout. Logs and rethrows a failure. */
   async #ask<T>(
     failure: string,
     fields: LogFields,
@@ -255,7 +255,7 @@ export class Discovery {
     }
   }
 
-  /** Waits before the next try; throws what no further try would change. */
+  /** Backs off before the next attempt. Rethrows if the error is permanent or after an abort. */
   async #retry(error: unknown, reason: string): Promise<void> {
     const { clock, signal } = this.#deps;
     if (error instanceof Refusal || signal.aborted) throw error;
@@ -276,7 +276,7 @@ export class Discovery {
   }
 }
 
-/** The service by means of the client. Throws when the files of its certificates cannot be read. */
+/** A `DiscoveryStore` over the client. The constructor throws if a TLS file cannot be read. */
 class Service implements DiscoveryStore {
   readonly #settings: Settings;
   readonly #connection: Connection;
@@ -288,7 +288,7 @@ class Service implements DiscoveryStore {
     this.#settings = settings;
     const options = {
       proxyEnv: memberProxies.env,
-      // etcd: a user without a password, or the reverse, is nobody.
+      // As in etcd, credentials are used only if both the user and the password are set.
       ...(username === '' || password === '' ? {} : { username, password }),
       ...(timeMs > 0 && timeoutMs > 0 ? { keepAlive } : {}),
       tls: tlsOptions(settings, log),
@@ -344,12 +344,12 @@ class Service implements DiscoveryStore {
   }
 }
 
-/** gRPC asks no more often, whatever it is told. */
+/** grpc-go raises any shorter keepalive interval to this minimum. */
 const KEEPALIVE_MS_MIN = 10_000;
-/** The longest that a timer knows: the signal ends each call before. */
+/** The longest delay that a timer supports. Each call's signal aborts it sooner. */
 const UNTIL_SIGNAL_MS = 2 ** 31 - 1;
 
-/** etcd's own texts stand alone, others behind gRPC's code. */
+/** Formats an error as the Go client does: only non-etcd errors get the gRPC code as a prefix. */
 function inGoWords(error: unknown): unknown {
   if (!(error instanceof ClientError) || /^(etcdserver|auth): /.test(error.text)) {
     return error instanceof ClientError ? new Error(error.text, { cause: error }) : error;
@@ -358,7 +358,7 @@ function inGoWords(error: unknown): unknown {
   return new Error(`rpc error: code = ${code} desc = ${error.text}`, { cause: error });
 }
 
-/** etcd: with none of these settings there is no TLS, unless an endpoint asks for it. */
+/** Returns `undefined` without TLS flags. As in etcd, the endpoint's scheme then decides. */
 function tlsOptions(settings: Settings, log: Log): TlsOptions | undefined {
   const { discoveryCert: cert, discoveryKey: key, discoveryCacert: ca } = settings;
   const { discoveryServerName: servername, discoveryInsecureSkipTlsVerify: trusting } = settings;
@@ -374,7 +374,7 @@ function tlsOptions(settings: Settings, log: Log): TlsOptions | undefined {
   };
 }
 
-/** What trying again does not change. */
+/** A permanent discovery error, which is not retried. */
 class Refusal extends Error {
   override readonly name = 'Refusal';
 }

@@ -23,7 +23,7 @@ interface LeaderCallsDeps {
 }
 
 interface LeaderCall<T> {
-  /** Runs the call on this member, which leads. */
+  /** Runs the call locally, when this member is the leader. */
   readonly here: () => Promise<T>;
   /** The error of `here` after which the call is retried. All others are final. */
   readonly notHere: EtcdError;
@@ -39,10 +39,10 @@ interface LeaderCall<T> {
  */
 export type AskLeader = <T>(call: LeaderCall<T>) => Promise<T>;
 
-/** `null`: the attempt failed, and the call is retried. */
+/** Resolves with `null` if the attempt failed and the call should be retried. */
 type Attempt<T> = Promise<{ readonly value: T } | null>;
 
-/** etcd: the pause after a leader that could not be reached. */
+/** The retry interval when the leader is unreachable, as in etcd. */
 const RETRY_MS = 50;
 
 export function createLeaderCalls({
@@ -103,7 +103,7 @@ export function createLeaderCalls({
 
   return async (call) => {
     if (replica.stopping.aborted) throw errors.stopped;
-    // The usual case needs no timer.
+    // A call that the local leader can serve needs no timer.
     const response = await here(call);
     if (response !== null) return response.value;
     if (replica.stopping.aborted) throw errors.stopped;
@@ -146,7 +146,7 @@ class RetryQueue {
     this.#clock = clock;
   }
 
-  /** Also resolves when the signal is aborted. */
+  /** Resolves when the call is released or the signal is aborted. */
   wait(signal: AbortSignal): Promise<void> {
     if (signal.aborted) return Promise.resolve();
     return new Promise((resolve) => {

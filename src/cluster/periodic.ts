@@ -1,17 +1,17 @@
 /**
- * Work that is due again and again, on the time of the ticks it is given. One run is under way at
- * a time: what falls due meanwhile is done once, after it.
+ * Runs a task at an interval, driven by the caller's ticks. Runs never overlap: if the task falls
+ * due during a run, it runs once afterwards.
  */
 
 import { errors } from '../base/errors.ts';
 
-/** Work by its name, to be called once per heartbeat interval; some of it takes longer. */
+/** Named background tasks, each called once per heartbeat interval. Some take longer than that. */
 export type Upkeep = Readonly<Record<string, (nowMs: number) => void | Promise<void>>>;
 
 interface PeriodicWork {
-  /** Milliseconds from one beginning to the next; 0: never. */
+  /** The time from the start of one run to the start of the next. 0 disables the task. */
   readonly intervalMs: number;
-  /** Ends soon after the signal is aborted; how it ends then does not matter. */
+  /** Must settle soon after the signal is aborted. Errors after the abort are ignored. */
   readonly run: (signal: AbortSignal) => Promise<void>;
 }
 
@@ -25,7 +25,7 @@ export class Periodic {
     this.#work = work;
   }
 
-  /** Settles as the run does that has begun; how one ends that was told to stop does not matter. */
+  /** Starts a run if one is due, and returns its promise. Errors after `close` are ignored. */
   tick(now: number): Promise<void> | undefined {
     const { intervalMs } = this.#work;
     this.#begunMs ??= now;
@@ -49,7 +49,7 @@ export class Periodic {
     }
   }
 
-  /** Resolves when nothing is under way any more, and nothing will be. */
+  /** Aborts the current run, waits for it, and prevents further runs. */
   async close(): Promise<void> {
     this.#stop.abort(errors.stopped);
     await this.#underWay?.catch(() => {});
