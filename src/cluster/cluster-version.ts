@@ -138,8 +138,8 @@ export class ClusterVersion {
   }
 
   /**
-   * To be called with every tick: the leader decides when it has committed in its term, and every
-   * four seconds after. Settles when that is done, and rejects with anything but a refused request.
+   * Called on every tick. The leader runs `decide` once it has applied an entry of its term, and
+   * then every four seconds. An `EtcdError` is logged; any other error rejects.
    */
   async tick(now: number): Promise<void> {
     const { replica, log } = this.#deps;

@@ -1,10 +1,10 @@
 /**
- * Discovery by means of another etcd: members that were told the same token meet under its keys,
- * until as many have come as a key says, and found a cluster together. etcd's keys, order, texts
- * and pauses.
+ * v3 discovery. Members with the same token register in another etcd cluster, wait until the
+ * configured cluster size is reached, and then bootstrap together. The keys, request order,
+ * messages and backoff match etcd's.
  *
- * Every request ends after --discovery-request-timeout; the whole goes on until it succeeds, is
- * refused, or the signal ends it.
+ * Each get and put times out after `--discovery-request-timeout`. Discovery retries until it
+ * succeeds, fails permanently or is aborted.
  */
 
 import { posix } from 'node:path';

@@ -1,11 +1,9 @@
 /**
- * Changes of the membership that start at this member: what is checked before one is proposed
- * (etcd's strict reconfiguration check, and whether a learner has caught up), in etcd's order, and
- * the entry that asks for it.
+ * Validates and proposes membership changes. The checks run in etcd's order: the strict
+ * reconfiguration check, and whether a learner has caught up.
  *
- * These checks look at what this member sees now and protect against mistakes; the verdict that
- * counts is that of the membership table when the entry is applied. It knows nothing of requests
- * and answers, and does not ask other members.
+ * They use this member's current view, and only guard against operator mistakes. The membership
+ * table makes the final decision when the entry is applied.
  */
 
 import { type EtcdError, errors } from '../base/errors.ts';
