@@ -23,22 +23,22 @@ import { type Ending, Supervisor } from './supervisor.ts';
 
 export interface AssemblyOptions extends MemberPorts {
   readonly config: Settings;
-  /** See `chooseStart`. */
+  /** All initial members start together, so the "already bootstrapped" check is skipped. */
   readonly foundsTogether: boolean;
-  /** Aborting it ends the start. Closing the member aborts it. */
+  /** Aborting it cancels startup. Closing the member aborts it. */
   readonly stopping: AbortController;
   /** Called when the member serves its peers and begins to wait for a quorum. */
   readonly onRunning: (member: AssembledMember) => void;
-  /** Hears that the replica has ended, by a broken disk or a bug: the member should end too. */
+  /** Called when a disk failure or a bug has stopped the replica. The member should be closed. */
   readonly onFatal: (error: unknown) => void;
-  /** The cluster has removed this member for good: it should be closed. */
+  /** Called when this member was removed from the cluster. The member should be closed. */
   readonly onRemoved: () => void;
 }
 
 export interface AssembledMember {
   readonly memberId: MemberId;
   readonly clusterId: ClusterId;
-  /** A repair replaces this, `engine` and `served`: do not keep them. */
+  /** A repair replaces `replica`, `engine` and `served`, so do not cache them. */
   readonly replica: Replica;
   readonly engine: Engine;
   readonly served: Pick<Served, 'services' | 'methods'>;
@@ -48,8 +48,8 @@ export interface AssembledMember {
 }
 
 /**
- * Resolves when the member serves clients. It owns what outlives a repair: the network, the
- * directory lock and the metrics. It closes them also when it fails.
+ * Resolves when the member serves clients. The member owns the resources that outlive a repair: the
+ * network, the directory lock and the metrics. They are also closed if startup fails.
  */
 export async function assembleMember(options: AssemblyOptions): Promise<AssembledMember> {
   const { log, directory, network, observation, openAuth, stopping } = options;
@@ -150,7 +150,7 @@ async function rebuild(
   }
 }
 
-/** etcd: these lines are also around the end of a start that has failed. */
+/** Runs `close` between etcd's two shutdown log lines, which a failed startup also logs. */
 export async function closing(
   { config, log }: { readonly config: Settings; readonly log: Log },
   close: () => Promise<void>,

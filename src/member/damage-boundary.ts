@@ -1,4 +1,4 @@
-/** A member's boundary. A damaged backend is no bug, and the supervisor logs it. */
+/** A member's error boundary. Backend corruption is not a bug, and the supervisor logs it. */
 
 import { Boundary } from '../base/boundary.ts';
 import { type EtcdError, errors } from '../base/errors.ts';

@@ -27,7 +27,7 @@ export function memoryDirectory(config: Settings, memory: MemoryFolder): DataDir
     lock: async () => null,
     async open() {
       await makeFolders(memory.disk, config);
-      // Where all folders lie was there before them on a real disk.
+      // Sync the root, which on a real disk would already be durable.
       await memory.disk.syncDir('');
       return memory.reopen();
     },
@@ -43,7 +43,7 @@ export function diskDirectory(config: Settings, log: Log): DataDirectory {
   const backends: Backends = {
     open: (path, onDamage) =>
       LevelEngine.open(path, onDamage === undefined ? { syncs } : { syncs, onDamage, onNotice }),
-    // That of Go's etcd is a file.
+    // The backend of Go's etcd is a file, not a directory.
     isMissing: async () =>
       statSync(`${snapDir}/db`, { throwIfNoEntry: false })?.isFile() !== true &&
       isDatabaseMissing(disk, snapDir),
@@ -83,7 +83,7 @@ export async function openBackend(
 ): Promise<DataFolder> {
   const { snapDir, walDir } = effective(config);
   const hasWal = await Wal.exists(disk, walDir);
-  // It is created before the WAL. Replaying the WAL into a new one is a repair, and is checked.
+  // The backend is created before the WAL, so it was lost. Only a checked repair may recreate it.
   if (hasWal && (await backends.isMissing())) throw new StaleBackendError('it is missing');
   const known = await backends.takeOver();
   const engine = await backends.open(`${snapDir}/db`, onDamage);

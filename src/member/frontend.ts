@@ -1,4 +1,4 @@
-/** Everything that listens: client, HTTP-only, metrics and peer URLs, bound early, served late. */
+/** The client, HTTP-only, metrics and peer listeners. They are bound first and served later. */
 
 import { createServer, type Server as HttpServer } from 'node:http';
 import type { Socket } from 'node:net';
@@ -44,7 +44,7 @@ import type { Security } from './security.ts';
 
 export interface Served {
   readonly methods: readonly Method[];
-  /** The name that a caller goes by; '' for none. */
+  /** Returns the caller's user name, or '' if it has none. */
   readonly nameOf: (caller: Caller) => string;
   readonly replica: Replica;
   readonly kv: Pick<Kv, 'range'>;
@@ -53,36 +53,36 @@ export interface Served {
   readonly v2: (gate: RpcGate) => V2Api;
   readonly debugVars: () => string;
   readonly monotonic: () => number;
-  /** What stands between clients and the gate. */
+  /** Wraps the gate that client calls pass through, so that tests can inject faults. */
   readonly before: (gate: RpcGate) => RpcGate;
   /** Called with each client connection before it is served. */
   readonly onClient?: ((socket: Socket) => void) | undefined;
 }
 
 export interface Frontend {
-  /** As listened on, with the ports that were chosen for port 0. */
+  /** The listen URLs, with port 0 replaced by the assigned port. */
   readonly clientUrls: readonly string[];
   readonly advertisedUrls: readonly string[];
   readonly peerUrls: readonly string[];
-  /** Other members are answered before clients: a quorum is what clients wait for. */
+  /** Peers are served before clients, because serving clients requires a quorum. */
   servePeers(http: HttpServer): void;
   serve(served: Served): void;
   /** Disconnects all clients. Until the next `serve`, `status` serves HTTP and gRPC is refused. */
   suspendClients(status: HttpServer): void;
-  /** Disconnects all peers, and turns them away until the next `servePeers`. */
+  /** Disconnects all peers, and responds with 503 until the next `servePeers`. */
   suspendPeers(): void;
-  /** Called once per heartbeat interval, until it is closed. */
+  /** Called once per heartbeat interval until the frontend is closed. */
   tick(nowMs: number): void;
   /**
-   * Accepts and starts nothing of clients any more, ends their streams, and waits for a bounded
-   * time until the requests under way are answered. Other members are still served.
+   * Stops accepting client connections and calls, closes client streams, and waits a bounded time
+   * for requests in flight. Peers are still served.
    */
   drain(): Promise<void>;
-  /** Clients, and nobody else, find the network down, or up again. */
+  /** Simulates a network outage for clients, or ends it. Peers are not affected. */
   severClients(isSevered: boolean): void;
-  /** From now on it does not keep Node alive. */
+  /** Stops the listeners from keeping the process alive. */
   unref(): void;
-  /** Ends every connection. */
+  /** Closes the listeners and all connections. */
   close(): Promise<void>;
 }
 
@@ -105,7 +105,7 @@ export async function openFrontend(
     const listeners: Listener[] = [];
     for (const url of urls) {
       const { secure } = splitUrl(url);
-      // etcd: one port may serve both, and then has two URLs.
+      // As in etcd, an address that is listed with both schemes serves TLS and plaintext.
       const isMixed = secure && urls.includes(plainUrl(url));
       if (urls.some((other) => other !== url && plainUrl(other) === url)) continue;
       const listener = await listen(url, { tls: secure ? tlsOf() : null, isMixed, limit });
@@ -137,7 +137,7 @@ export async function openFrontend(
 interface Given {
   readonly log: Log;
   readonly opened: readonly Listener[];
-  /** `null`: it was one of these that could not be opened. */
+  /** The peer listeners, or `null` if opening one of them failed. */
   readonly peers: readonly Listener[] | null;
 }
 
@@ -152,8 +152,8 @@ async function giveUp({ log, opened, peers }: Given, error: unknown): Promise<vo
 }
 
 /**
- * For other members until this one knows who it is. They would wait for an answer, and with it keep
- * themselves from starting. One serves all members of a process, and is never closed.
+ * Responds to peers with 503 until this member can serve them. Without a response, their own
+ * startup would block. All members in the process share this server, which is never closed.
  */
 let notReady: HttpServer | null = null;
 
@@ -217,11 +217,11 @@ function frontendOf(given: Opened): Frontend {
       const clientHttp = createHttp(http, 'client');
       const metricsHttp = createHttp(http, 'metrics');
       https.push(clientHttp, metricsHttp);
-      // Node's server keeps account of its connections, and of their timeouts, once it listens;
-      // ours get their connections from elsewhere.
+      // Node's HTTP server tracks connections and their timeouts only after `listening`. These
+      // servers never listen themselves, so emit the event for them.
       for (const server of https) server.emit('listening');
       const split = httpOnly.length > 0;
-      // etcd: only within TLS, and not where HTTP has URLs of its own.
+      // As in etcd, non-gRPC HTTP/2 is served only over TLS and without separate HTTP URLs.
       const onPlain = split ? undefined : plainHandler(http);
       const onHttp2 = reported(
         served,
@@ -256,7 +256,7 @@ function frontendOf(given: Opened): Frontend {
       gateway?.tick(nowMs);
       requestMemory.tick();
       if (end === null) return;
-      // Requests that were under way have left their connections idle meanwhile.
+      // While draining, close the connections whose requests have finished.
       for (const http of https) http.closeIdleConnections();
       end.deadlineMs ??= nowMs + limits.closeGraceMs;
       if (nowMs >= end.deadlineMs) end.giveUp();
@@ -339,19 +339,19 @@ function addressOf({ url }: Listener): string {
   return url.replace(/^\w+:\/\//, '');
 }
 
-/** What is under way when the member stops may finish until a deadline, which ticks tell. */
+/** The grace period for requests in flight at shutdown. The next tick sets the deadline. */
 interface Ending {
   deadlineMs: number | null;
   readonly giveUp: () => void;
 }
 
-/** A URL advertised with port 0 means the port that was chosen. */
+/** Replaces port 0 in an advertised URL with the port of the first client listener. */
 function withPort(url: string, clients: readonly Listener[]): string {
   const port = clients[0] === undefined ? '' : new URL(clients[0].url).port;
   return url.replace(/:0$/, `:${port}`);
 }
 
-/** The outermost sees every call: what is refused is audited too. */
+/** Builds the chain of gates. Auditing is outermost, so that it also records rejected calls. */
 function gateOf({ config, boundary, audit }: Opened, served: Served): RpcGate {
   const { nameOf, monotonic } = served;
   const { tracer } = served.observation;
@@ -367,7 +367,7 @@ interface Http2Parts {
   readonly served: Served;
   readonly calls: Calls;
   readonly connections: Set<Http2Connection>;
-  /** Requests within TLS that are no calls. */
+  /** Handles non-gRPC HTTP/2 requests on TLS connections. */
   readonly onPlain: Http2Options['onPlain'];
 }
 

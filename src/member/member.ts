@@ -1,4 +1,4 @@
-/** A member of the program or the test kit: `assembleMember` with the ports of this machine. */
+/** Starts a member for the server or the test kit: `assembleMember` with real system I/O. */
 
 import { availableParallelism } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
@@ -27,42 +27,42 @@ import { type MemoryFolder, openAuth } from './storage.ts';
 import type { Ending } from './supervisor.ts';
 
 export interface MemberOptions extends NetworkOptions {
-  /** Where a member in memory keeps its state; `null`: in its data folder. */
+  /** The storage of an in-memory member; `null` to use the data directory. */
   readonly memory: MemoryFolder | null;
-  /** What stands between this member's replica and its disk; mostly nothing. */
+  /** Wraps the replica's disk, so that tests can inject faults. */
   readonly over?: (disk: Disk) => Disk;
   /** Called during `start`, when the member serves its peers and begins to wait for a quorum. */
   readonly onRunning?: (member: Member) => void;
-  /** See `WatchPacer`. Not where the clock may be paused. */
+  /** Enables `WatchPacer`. Must be off if the clock can be paused. */
   readonly pacesWatches?: boolean;
-  /** See `chooseStart`. */
+  /** All initial members start together, so the "already bootstrapped" check is skipped. */
   readonly foundsTogether?: boolean;
-  /** Hears that the replica has ended, by a broken disk or a bug: the member should end too. */
+  /** Called when a disk failure or a bug has stopped the replica. The member should be closed. */
   readonly onFatal: (error: unknown) => void;
-  /** The cluster has removed this member for good: it should be closed. */
+  /** Called when this member was removed from the cluster. The member should be closed. */
   readonly onRemoved: () => void;
 }
 
-/** A member that listens, and has not looked at its data folder yet. */
+/** A member that has bound its listeners, but has not opened its backend or WAL yet. */
 export interface OpenedMember {
-  /** As listened on, with the ports that were chosen for port 0. */
+  /** The listen URLs, with port 0 replaced by the assigned port. */
   readonly clientUrls: readonly string[];
   readonly peerUrls: readonly string[];
   /**
-   * Resolves when the member has published itself, so that the next linearizable write succeeds;
-   * a cluster of several must have a quorum for that. Closes the listeners when it fails.
+   * Resolves when the member has published itself and can serve writes, which requires a quorum.
+   * Closes the listeners if it fails.
    */
   start(config: Settings): Promise<Member>;
   close(): Promise<void>;
 }
 
 export interface Member extends AssembledMember {
-  /** As listened on, with the ports that were chosen for port 0. */
+  /** The listen URLs, with port 0 replaced by the assigned port. */
   readonly clientUrls: readonly string[];
   readonly peerUrls: readonly string[];
-  /** From now on it does not keep Node alive. */
+  /** Stops the listeners from keeping the process alive. */
   unref(): void;
-  /** Clients, and nobody else, find the network down, or up again. */
+  /** Simulates a network outage for clients, or ends it. Peers are not affected. */
   severClients(isSevered: boolean): void;
 }
 
@@ -152,7 +152,7 @@ function directoryOf({ config, log, memory, over = (disk) => disk }: MemberOptio
   };
 }
 
-/** The settings that the member starts with, told in the log. */
+/** Resolves and logs the settings that the member starts with. */
 async function foundSettings(
   { log, memory }: MemberOptions,
   given: Settings,
@@ -186,9 +186,8 @@ async function foundSettings(
 }
 
 /**
- * Who founds the cluster, where the settings do not list them but say how to find out: the same
- * settings with --initial-cluster, and the token that goes into ids, filled in. For a member
- * without a log. Rejects with `BootstrapError`.
+ * Fills in `--initial-cluster` for a member without a WAL that uses DNS or v3 discovery. With v3
+ * discovery it also sets the cluster token, from which IDs derive. Rejects with `BootstrapError`.
  */
 async function withInitialCluster(
   config: Settings,
@@ -196,7 +195,7 @@ async function withInitialCluster(
   log: Log,
 ): Promise<Settings> {
   if (config.discoveryEndpoints.length > 0) {
-    // etcd: a cluster of this member alone, until the discovery service names the others.
+    // As in etcd, the cluster lists only this member until discovery finds the others.
     const initialCluster = initialClusterFromName(config.name, config.initialAdvertisePeerUrls);
     return freeze({ ...config, initialCluster, initialClusterToken: config.discoveryToken });
   }

@@ -1,6 +1,6 @@
 /**
- * Rebuilds a backend with the help of peers: from the rows that it lacks if they can supply those,
- * or from a whole snapshot, whichever is there first.
+ * Rebuilds a backend from peers. It requests both the lost rows and a full snapshot, and uses
+ * whichever arrives first.
  */
 
 import { bucketRange, buckets, keyInBucket } from '../base/buckets.ts';
@@ -53,7 +53,7 @@ const REMINDER_MS = 60_000;
 const WAITING = 'waiting for a snapshot from a peer; if none is left, restore a backup';
 const GATHERED = Symbol('the lost rows are there');
 
-/** Waits for peers until it is aborted. `null`: there are none, or all have sent a wrong state. */
+/** Waits for peers until aborted. Returns `null` if there are none, or all sent bad snapshots. */
 export async function fromPeers(
   options: PeerOptions,
   site: Site,
@@ -86,7 +86,7 @@ interface Cluster {
   /** The other members according to the WAL. */
   readonly named: readonly MemberId[] | null;
   readonly stored: PeerUrls;
-  /** Of those that were admitted. */
+  /** The peer URLs of the members that `connect` has admitted. */
   readonly urls: Map<MemberId, readonly string[]>;
   readonly distrusted: Set<MemberId>;
 }
@@ -108,7 +108,7 @@ async function attempt(
   const over = new AbortController();
   const signal = AbortSignal.any([options.signal, over.signal]);
   const { digest, position } = site.witnesses;
-  // If replaying this member's log has gone wrong, the state has to be beyond what it applied.
+  // After a mismatch, WAL replay is suspect, so the snapshot must cover all that was applied.
   const applied = site.mismatch === null ? 0 : Math.max(digest?.index ?? 0, position?.index ?? 0);
   const index = Math.max(1, recovered.snapshot.index, applied);
   let oldest = index;
@@ -140,8 +140,8 @@ async function attempt(
 }
 
 /**
- * Resolves once peers have supplied all lost rows. Meanwhile `onUsable` hears of donors' indexes
- * from which the WAL continues.
+ * Resolves once peers have supplied all lost rows. Meanwhile it calls `onUsable` with the index of
+ * any older snapshot that a donor could send and the local WAL can bring up to date.
  */
 async function gather(
   { options, site, recovered, merge }: Attempt,
@@ -172,8 +172,9 @@ async function gather(
 }
 
 /**
- * A peer's state may differ in passwords' salts and the like, so only some evidence applies. The
- * donor may have diverged, so it is verified only if something else confirms its keys and values.
+ * Checks a peer's snapshot. Members can differ in details such as password salts, so only some
+ * evidence applies. The donor may have diverged, so `isVerified` needs a second source for the
+ * keys.
  */
 async function check(
   given: Attempt,
@@ -195,7 +196,7 @@ async function check(
     );
   };
   const others = { all: [...cluster.urls.keys()], distrusted: cluster.distrusted };
-  // Most of an older snapshot's way is a replay of the WAL, and is checked like one.
+  // An older snapshot is brought up to date by WAL replay, so it gets the checks of a replay.
   const backend = state.appliedIndex < recovered.snapshot.index ? witnesses.backend : null;
   const received = await site.unlessWrong(source, async () => {
     const count = await compareRevisions(witnesses, state.rows, state.store);
@@ -214,7 +215,7 @@ async function check(
   const matches = await site.unlessWrong(source, () => compareLostRevisions(witnesses, state.rows));
   if (matches === null) cluster.distrusted.add(fetched.donor);
   if (matches === null) return null;
-  // An outdated backend knows nothing of the revisions that it has lost.
+  // An outdated backend has no digests for its missing revisions, so it cannot confirm them.
   const reached = Math.max(1, recovered.snapshot.index, witnesses.digest?.index ?? 0);
   const isCovered = matches && (witnesses.position?.index ?? 0) >= reached;
   const digests = isCovered ? ['the digests of the damaged backend'] : [];
@@ -253,7 +254,7 @@ function connect({ options, site, cluster, recovered }: Attempt) {
     );
   };
   const peers = options.connect(recovered.metadata, meet);
-  // Members that are all being repaired have nobody to dial them.
+  // Dial the stored peers too: if all members are under repair, none would dial this one.
   for (const [id, urls] of cluster.stored) meet(id, urls);
   const exchange = new RowExchange(peers, {
     self,
@@ -265,7 +266,7 @@ function connect({ options, site, cluster, recovered }: Attempt) {
   return { exchange, members };
 }
 
-/** As far as the damaged backend tells them, unless it is outdated. */
+/** Returns the peer URLs that are readable in the damaged backend; none if it is outdated. */
 async function storedPeers({ backend, position }: Witnesses, wal: Recovered): Promise<PeerUrls> {
   const stored = new Map<MemberId, readonly string[]>();
   if (backend === null || (position !== null && position.index < wal.snapshot.index)) return stored;
@@ -277,19 +278,19 @@ async function storedPeers({ backend, position }: Witnesses, wal: Recovered): Pr
   return stored;
 }
 
-/** The other members; `null` if they are unknown. */
+/** Returns the other members according to the WAL and digest, or `null` if they are unknown. */
 function namedPeers(wal: Recovered, { digest }: Witnesses, stored: PeerUrls): MemberId[] | null {
   const { snapshot, hardState, metadata } = wal;
   let { confState } = snapshot;
   let { entries } = wal;
   const recorded = digest !== null && digest.index >= snapshot.index ? digest : null;
   if (recorded !== null) {
-    // The WAL also has changes that were refused when they were applied.
+    // Prefer the digest's members, because the WAL also holds changes that failed to apply.
     const voters = recorded.memberIds.map((id) => BigInt(`0x${id}`) as MemberId);
     confState = { ...EMPTY_CONF_STATE, voters };
     entries = entries.filter(({ index }) => index > recorded.index);
   } else if (snapshot.index > 0 && confState.voters.length === 0) {
-    // etcd: 3.4 stores no configuration in its snapshot records.
+    // etcd 3.4 stores no configuration in its snapshot records.
     if (stored.size === 0) return null;
     confState = { ...confState, voters: [...stored.keys()] };
   }

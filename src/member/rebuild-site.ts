@@ -1,4 +1,4 @@
-/** Where a backend is rebuilt: a first state is put there, brought up to date, and checked. */
+/** The staging directory of a rebuild, where a base state is loaded, caught up and checked. */
 
 import type { Disk, World } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
@@ -26,7 +26,7 @@ export class Site {
   readonly options: SiteOptions;
   readonly witnesses: Witnesses;
   readonly path: string;
-  /** Why the last wrong result was thrown away. */
+  /** Why the last rebuilt backend was discarded. */
   mismatch: string | null = null;
 
   constructor(options: SiteOptions, witnesses: Witnesses) {
@@ -36,8 +36,8 @@ export class Site {
   }
 
   /**
-   * `begin` puts the first state at `path`, if any, and names what vouches for it. `null`: the WAL
-   * does not continue from that state, or the result is wrong.
+   * `begin` writes the base state, if any, to `path` and returns the evidence for it. Resolves with
+   * `null` if the WAL does not continue from that state, or if the result fails a check.
    */
   async build(source: string, begin: () => Promise<readonly string[]>): Promise<Proof | null> {
     await this.options.disk.remove(this.path);
@@ -84,7 +84,7 @@ export class Site {
   }
 
   async withState<T>(use: (target: Rebuilding) => Promise<T>): Promise<T> {
-    // Its own token provider: replayed logins must not make expired tokens valid again.
+    // Use a separate token provider, so that replayed logins do not revive expired tokens.
     const auth = this.options.openAuth();
     const engine = await this.options.backends.open(this.path);
     try {
@@ -99,8 +99,8 @@ export class Site {
 }
 
 /**
- * Replays the WAL as far as a start needs it and the witnesses can follow, which leaves only the
- * last moments to the start. `null` if the WAL does not suffice. Rejects with a `Mismatch`.
+ * Replays the WAL up to its last snapshot record and on to the last index that can be checked.
+ * Startup applies the rest. Returns `null` if the WAL lacks entries. Rejects with a `Mismatch`.
  */
 export async function catchUp(
   given: Rebuilding,
@@ -109,7 +109,7 @@ export async function catchUp(
 ): Promise<Proof | null> {
   const { state } = given;
   const start = state.appliedIndex;
-  // Before its first batches, a restored backend has the index of its backup.
+  // An early state of a restored backend has the backup's index, which may be beyond this WAL.
   const isReceived = receivedIndex((key) => state.rows.get(key)) === start;
   if (start > snapshot.index + entries.length && !isReceived) return null;
   const check = new ReplayCheck(witnesses, start);

@@ -1,6 +1,6 @@
 /**
- * Builds a new backend beside a damaged one: from what this member has if that suffices, else with
- * the help of peers. Each result is compared with evidence, and a wrong one is thrown away.
+ * Builds a new backend beside a damaged one: from local data if possible, otherwise from peers.
+ * Each result is checked (`repair/evidence.ts`), and discarded on a mismatch.
  *
  * Invariant: the damaged backend stays in place, unchanged, until its replacement is complete and
  * durable. It is then kept as `db.damaged`. The caller holds the directory lock.
@@ -20,7 +20,7 @@ export type RebuildOptions = PeerOptions;
 
 export interface Rebuilt extends Proof {
   readonly source: 'wal' | 'peer';
-  /** Where the damaged backend is now. */
+  /** The path to which the damaged backend was moved. */
   readonly kept: string;
 }
 
@@ -41,7 +41,7 @@ export async function rebuildBackend(options: RebuildOptions, damage: Error): Pr
   const { config, disk, backends, breathe, signal } = options;
   const { walDir, snapDir } = effective(config);
   if (!(await Wal.exists(disk, walDir))) throw unrepairable(damage, `${walDir} has no WAL`);
-  // The other sources do not depend on the damaged files, whatever is wrong with them.
+  // No error in reading the damaged backend is fatal, because the WAL or a peer may suffice.
   const unreadable = (error: unknown): null => {
     signal.throwIfAborted();
     options.log.info('the damaged backend cannot be read', { error: String(error) });
@@ -65,7 +65,7 @@ export async function rebuildBackend(options: RebuildOptions, damage: Error): Pr
     }
     if (proof === null) throw unrepairable(damage, site.mismatch ?? NO_SOURCE);
     await disk.syncDir(site.path);
-    // The damage may be that the whole directory is gone.
+    // `exchangeDatabase` needs a directory to rename, and the damaged one may be missing.
     await disk.makeDir(`${snapDir}/db`);
     await disk.remove(nextDatabase(snapDir));
     await disk.rename(site.path, nextDatabase(snapDir));
@@ -75,7 +75,7 @@ export async function rebuildBackend(options: RebuildOptions, damage: Error): Pr
   }
 }
 
-/** Continues from an older state that the damaged backend still holds. */
+/** Rebuilds from an older, intact state within the damaged backend, plus the WAL. */
 function fromIntactPrefix(site: Site): Promise<Proof | null> {
   const { config, backends, log, signal } = site.options;
   return site

@@ -1,4 +1,4 @@
-/** What the log tells an operator about damage that cannot be repaired. Tests follow each step. */
+/** The advice logged for operators when damage cannot be repaired. Tests cover each step. */
 
 import { isInValues } from '../repair/mend.ts';
 

@@ -51,7 +51,7 @@ export interface Parts {
   readonly backups: Backups;
   readonly v2: V2Parts;
   readonly donors: Donors;
-  /** `null` in memory. */
+  /** `null` for an in-memory member. */
   readonly scrub: Periodic | null;
 }
 
@@ -87,7 +87,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
   const stop = async (ending: Ending | 'repair'): Promise<void> => {
     if (ending === 'repair') {
       network.suspendClients();
-      // Damage is reported from inside a read, perhaps in the middle of the replica's turn.
+      // Yield first: damage is reported from inside a read, possibly during the replica's turn.
       await breathe();
       if (!replica.stopping.aborted) await handOver(served.leaderTransfer, log);
       replica.abandon();
@@ -128,7 +128,7 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
       debugVars: () => debugVars(replica),
       isDamaged: options.isDamaged,
     });
-    // The first leader decides the version of its cluster, for which others may be waiting.
+    // Tick now, so that a first leader sets the cluster version, which others may be waiting for.
     tick();
   };
   const mending = (damage: Error): Mending | null => {
@@ -174,7 +174,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
         log,
         members() {
           const known = storage.replica.view().members.list();
-          // A new member has no rows, but silence would make it pass for Go's etcd.
+          // A new member has no rows but must respond, or peers would take it for Go's etcd.
           return (known.length > 0 ? known : storage.replica.remotes).map(({ id }) => id);
         },
         read: (range) => pageOfEngine(folder.engine, range),
@@ -245,7 +245,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
   return parts;
 }
 
-/** How a member begins that has no log. */
+/** Decides whether a member without a WAL bootstraps or joins a cluster. */
 function startOf(
   { config, clock, log, network, foundsTogether, signal }: RunOptions,
   peers: PeerRequester,
@@ -259,7 +259,7 @@ function startOf(
   );
 }
 
-/** Calls `cancel` if the member is stopped during `work`, whose result then means nothing. */
+/** Runs `work`. If the member stops meanwhile, calls `cancel` and rejects once `work` settles. */
 async function untilStopped<T>(
   signal: AbortSignal,
   cancel: () => void,
@@ -311,7 +311,7 @@ function logPublished({ config, log, network }: RunOptions, replica: Replica): v
   });
 }
 
-/** So that the others need not wait for an election timeout. */
+/** Transfers leadership, so that the other members need not wait for an election timeout. */
 async function handOver(leaderTransfer: LeaderTransfer, log: Log): Promise<void> {
   try {
     await leaderTransfer.handOver();

@@ -1,7 +1,4 @@
-/**
- * TLS of one member: which listeners and connections are secure, by which files, and what its log
- * says about that at start.
- */
+/** A member's TLS configuration for listeners and peer connections, and its startup log lines. */
 
 import type { Boundary } from '../base/boundary.ts';
 import type { Settings } from '../config/flags.ts';
@@ -18,14 +15,14 @@ import { TlsError } from '../tls/material.ts';
 import { ServerTls } from '../tls/server-tls.ts';
 import { clientTls, describe, hasCertificate, peerTls, type TlsInfo } from '../tls/tls-info.ts';
 
-/** Each is made when it is first asked for, and throws a `TlsError` when its files do not work. */
+/** Each TLS configuration is created on first use. Unusable files throw a `TlsError`. */
 export interface Security {
   readonly forClients: () => ServerTls;
   readonly forMetrics: () => ServerTls;
   readonly forPeers: () => ServerTls;
-  /** To other members. */
+  /** The TLS configuration for dialing peers. */
   readonly toPeers: () => ClientTls;
-  /** The lines of a start, when it has come to these listeners. */
+  /** These log the TLS settings at startup, just before the respective listeners open. */
   readonly announcePeers: () => void;
   readonly announceClients: () => void;
 }
@@ -36,11 +33,11 @@ export interface SecurityOptions {
   readonly inMemory: boolean;
 }
 
-/** Makes certificates for --auto-tls where there are none. */
+/** With `--auto-tls` or `--peer-auto-tls`, missing certificates are generated on first use. */
 export function openSecurity(config: Settings, given: SecurityOptions): Security {
   const { log, boundary, inMemory } = given;
   const now = realTimeMs;
-  // etcd makes each side's certificate when it comes to that side's listeners.
+  // As in etcd, the peer and client certificates are each generated as their listeners open.
   const options = { inMemory, nowMs: now() };
   const peer = once(() => peerTls(config, log, options));
   const client = once(() => clientTls(config, log, options));

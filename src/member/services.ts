@@ -1,4 +1,4 @@
-/** The services of a member, and their methods as transports find them. */
+/** Creates a member's services, and the method table that gRPC and the gateway dispatch on. */
 
 import type { World } from '../base/ports.ts';
 import { createAutoPromotion } from '../cluster/auto-promotion.ts';
@@ -51,7 +51,7 @@ export interface Services {
   readonly auth: AuthService;
 }
 
-/** What services ask of other members. */
+/** The requests that services send to peers. */
 export type PeerCalls = LeasePeers & PromotePeers & Pick<PeerRequests, 'version'>;
 
 export interface ServiceOptions extends World {
@@ -61,7 +61,7 @@ export interface ServiceOptions extends World {
   readonly auth: AuthParts;
   readonly observation: Observation;
   readonly peers: PeerCalls;
-  /** See `WatchPacer`. */
+  /** Enables `WatchPacer`. */
   readonly pacesWatches?: boolean;
   readonly isDamaged?: () => boolean;
 }
@@ -70,11 +70,11 @@ export interface Served {
   readonly services: Services;
   readonly methods: readonly Method[];
   readonly leaderTransfer: LeaderTransfer;
-  /** What other members may ask. */
+  /** The non-Raft endpoints of the peer port. */
   readonly peerApi: PeerApi;
-  /** The name that a caller goes by; '' for none. */
+  /** Returns the caller's user name, or '' if it has none. */
   readonly nameOf: (caller: Caller) => string;
-  /** Several membership changes in one step. */
+  /** Applies several membership changes atomically, by joint consensus. */
   readonly changeMembers: ChangeMembers;
   readonly upkeep: Upkeep;
 }
@@ -148,7 +148,7 @@ export function createServices(options: ServiceOptions): Served {
   };
 }
 
-/** `null` where there is no quota. */
+/** Returns `null` if the quota is disabled. */
 function newSpaceWatch(options: ServiceOptions): SpaceWatch | null {
   const { config, log, storage, observation } = options;
   const { quotaBytes } = effective(config);

@@ -1,6 +1,6 @@
 /**
- * From a data folder to a replica that can be started, and what looks after its space. Real members
- * and those of tests are opened here alike; they differ in the folder and the world that they get.
+ * Opens a replica on a data directory, with its quota and defragmentation. Real and test members
+ * share this code, and differ only in the directory and ports that they pass.
  */
 
 import type { Passwords, TokenProvider } from '../auth/token-provider.ts';
@@ -31,7 +31,7 @@ export interface StorageOptions
       'config' | 'start' | 'connect' | 'auth' | 'v2' | 'checkpointSizes' | 'onFatal' | 'onRemoved'
     > {
   readonly folder: DataFolder;
-  /** Of the process, as V8 was told. */
+  /** V8's heap size limit. */
   readonly heapBytes: number;
   readonly log: Log;
   readonly observation: Pick<Observation, 'replica' | 'compactions' | 'defragmentation'>;
@@ -45,7 +45,7 @@ export interface Storage {
   readonly replica: Replica;
 }
 
-/** Takes over the folder, also when it fails. */
+/** Takes ownership of the directory's backend, and closes it on failure. */
 export async function openStorage(options: StorageOptions): Promise<Storage> {
   try {
     return await openReplica(options);
@@ -59,7 +59,7 @@ async function openReplica(options: StorageOptions): Promise<Storage> {
   const { folder, ...given } = options;
   const { config, clock, heapBytes, log, observation } = given;
   const { disk, engine, recordDigest } = folder;
-  // What lies in memory is not kept there twice.
+  // An in-memory backend needs no row cache.
   const rows = await RowTable.open(
     engine,
     recordDigest === undefined ? { cacheBytes: 0 } : { keepsSums: true },
@@ -89,19 +89,19 @@ async function openReplica(options: StorageOptions): Promise<Storage> {
   return { engine, size, space, defragmentation, replica };
 }
 
-/** Where a member keeps what it must not forget: a folder, or memory. */
+/** A member's opened storage, on disk or in memory. */
 export interface DataFolder extends KnownState {
   readonly disk: Disk;
   readonly engine: Engine;
-  /** Left out in memory, where a backend is never rebuilt. */
+  /** Omitted for an in-memory member, whose backend is never rebuilt. */
   readonly recordDigest?: (digest: Uint8Array) => void;
 }
 
-/** Outlives the member, but not the process. */
+/** An in-memory data directory. It survives member restarts, but not the process. */
 export class MemoryFolder {
   readonly disk: MemoryDisk;
   #engine: MemoryEngine;
-  /** Of the keys in the engine; `null`: the next start builds it. */
+  /** The key index for `#engine`; `null` if the next startup must build it. */
   #index: KeyIndex | null;
 
   constructor(disk = new MemoryDisk(), engine = new MemoryEngine(), index: KeyIndex | null = null) {
@@ -111,15 +111,15 @@ export class MemoryFolder {
   }
 
   /**
-   * What a member begins with that has the state of this one, and goes its own way. Its log begins
-   * behind that state, so there is nothing to read or to apply again.
+   * Creates an independent data directory with the replica's current state. Its WAL begins after
+   * that state, so a member that starts on it has nothing to replay.
    */
   async fork(config: Settings, replica: Replica): Promise<MemoryFolder> {
     await replica.flush();
     const engine = this.#engine.copy();
     const position = storedPosition((key) => engine.get(key));
     const { appliedIndex, store } = replica.view();
-    // It may have gone on since, or be in the midst of an entry.
+    // The key index is reusable only if nothing was applied, even partly, since the flush.
     const index = appliedIndex === position.index ? store.copyIndex() : null;
     const disk = new MemoryDisk();
     await makeFolders(disk, config);
@@ -130,20 +130,20 @@ export class MemoryFolder {
     return new MemoryFolder(disk, engine, index);
   }
 
-  /** Another one with the same content. */
+  /** Returns an independent copy. */
   copy(): MemoryFolder {
     const index = this.#index === null ? null : copyIndex(this.#index);
     return new MemoryFolder(this.disk.copy(), this.#engine.copy(), index);
   }
 
-  /** What a loss of power leaves at this moment; the member may go on writing here. */
+  /** Returns a copy as a power loss would leave it. The member can keep using the original. */
   afterPowerLoss(): MemoryFolder {
     const left = this.copy();
     left.disk.crash(() => false);
     return left;
   }
 
-  /** As the last member left it. */
+  /** Opens the directory in the state in which the previous member left it. */
   reopen(): DataFolder {
     const index = this.#index;
     this.#index = null;
@@ -157,7 +157,7 @@ export interface AuthParts {
   readonly passwords: Passwords;
 }
 
-/** Tokens and the hashing of passwords. Throws `ValueError` when `--auth-token` makes no sense. */
+/** Creates the token provider and password hasher. Throws `ValueError` for a bad `--auth-token`. */
 export function openAuth(config: Settings, clock: Clock, log: Log): AuthParts {
   const { authToken, authTokenTtl, bcryptCost: cost } = config;
   const common = { random: systemRandom, clock, log };

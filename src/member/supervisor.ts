@@ -25,8 +25,8 @@ import { NO_SOURCE, type Rebuilt, unrepairable } from './rebuild.ts';
 import { adviceFor } from './repair-advice.ts';
 
 /**
- * A leader hands over to another member, unless all stop together. A member that is killed sends no
- * response and writes nothing more.
+ * How a member stops. `alone`: a leader first transfers leadership. `together`: all members stop,
+ * so it does not. `killed`: the member sends no more responses and writes nothing more.
  */
 export type Ending = 'alone' | 'together' | 'killed';
 
@@ -35,9 +35,9 @@ export interface Run {
   readonly replica: Replica;
   /** Resolves when clients are served. */
   serve(): Promise<void>;
-  /** `null` for a backend without value files. */
+  /** Begins an online repair. Returns `null` for a backend without value files. */
   mending(damage: Error): Mending | null;
-  /** Only the first call counts. `repair` keeps the listeners, and flushes nothing. */
+  /** Only the first call has an effect. `repair` keeps the listeners, and flushes nothing. */
   stop(how: Ending | 'repair'): Promise<void>;
 }
 
@@ -74,9 +74,9 @@ export class Supervisor<R extends Run> {
   #damage: Error | null = null;
   #failure: { readonly error: unknown } | null = null;
   #repairsMs: number[] = [];
-  /** Why the last rebuild failed, while the member serves what is intact instead. */
+  /** Why the last rebuild failed. Set while the member serves its intact data instead. */
   #refusal: BootstrapError | null = null;
-  /** The start or the recovery in progress. */
+  /** The startup or recovery in progress. */
   #work: Promise<void> | null = null;
   #isStarting = false;
   /** A `#mend` that began while the run was waiting for a quorum. */
@@ -86,7 +86,7 @@ export class Supervisor<R extends Run> {
     this.#options = options;
   }
 
-  /** During a repair, the one that was stopped. */
+  /** The current run. During a rebuild, this is the run that was stopped. */
   get run(): R {
     return must(this.#run, 'the backend has been opened');
   }
@@ -111,7 +111,7 @@ export class Supervisor<R extends Run> {
     onDamage: (error) => {
       this.#noteDamage(error);
       if (this.#isServing) this.#beginRecovery();
-      // Ends the wait for a quorum.
+      // Abandoning the replica cancels startup's wait for a quorum.
       else if (this.#mustRebuild && this.#run?.replica.stopping.aborted === false) {
         this.#run.replica.abandon();
       } else this.#mendEarly();
@@ -145,7 +145,7 @@ export class Supervisor<R extends Run> {
     return this.#damage !== null && !isInValues(this.#damage);
   }
 
-  /** A lost record fails an assertion first. The engine reports it by the time it is closed. */
+  /** A lost record can fail an assertion before the engine reports it, at the latest on close. */
   #mayBeDamage(error: unknown): boolean {
     if (this.#options.rebuild === null) return false;
     return this.#damage !== null || error instanceof AssertionError;
@@ -170,7 +170,7 @@ export class Supervisor<R extends Run> {
     return error;
   }
 
-  /** False if it met damage. */
+  /** Opens and serves a run. Returns false if the backend must be rebuilt first. */
   async #tryRun(onRunning?: () => void): Promise<boolean> {
     const { open, stopping } = this.#options;
     try {
@@ -204,7 +204,7 @@ export class Supervisor<R extends Run> {
     }
   }
 
-  /** The quorum that a start waits for may need a snapshot, which a damaged value prevents. */
+  /** Repairs values during startup: a quorum may need a snapshot, which damage would block. */
   #mendEarly(): void {
     if (!this.#isStarting || this.#damage === null || this.#earlyMend !== null) return;
     const { clock, stopping } = this.#options;
@@ -230,12 +230,12 @@ export class Supervisor<R extends Run> {
     });
   }
 
-  /** True if the damage is gone, and the run goes on. */
+  /** Tries to repair the damage online. Returns true if it is gone and the run continues. */
   async #mend(): Promise<boolean> {
     const mending = this.#damage && this.run.mending(this.#damage);
     const isMended = this.#damage && (await this.#repairWhileServing(this.#damage, mending));
     if (!isMended || this.#failure !== null) return false;
-    // Safety: no wait in between. The engine reports only its first finding, which would be lost.
+    // Safety: do not await below. The engine reports only its first finding, which would be lost.
     mending?.finish();
     this.#damage = null;
     this.#refusal = null;
@@ -264,7 +264,7 @@ export class Supervisor<R extends Run> {
     await this.#bringUp();
   }
 
-  /** No source gave a backend that could be trusted, so the damaged one serves again. */
+  /** Serves from the damaged backend again, after no source gave a trustworthy rebuild. */
   async #resume(damage: Error, refusal: BootstrapError): Promise<void> {
     this.#damage = null;
     this.#refusal = refusal;
@@ -274,8 +274,8 @@ export class Supervisor<R extends Run> {
   }
 
   /**
-   * Keeps serving the data that is intact until the damage is gone (true), or a rebuild is possible
-   * or the replica has stopped anyway (false).
+   * Keeps serving intact data while it tries to repair. Returns true once the damage is gone, and
+   * false once a rebuild is possible or the replica has stopped.
    */
   async #repairWhileServing(damage: Error, mending: Mending | null): Promise<boolean> {
     const { config, clock, log, metrics, stopping } = this.#options;
