@@ -273,7 +273,7 @@ async function untilStopped<T>(
   });
 }
 
-/** Who still waits for an answer is told that the server stops, before the connections end. */
+/** Closes a run's components. Pending requests fail with `stopped`. */
 async function closeParts(parts: Parts): Promise<void> {
   const { storage, auth, peerClient, monitors, scrub } = parts;
   const scrubbed = scrub?.close();
