@@ -1,6 +1,6 @@
 /**
- * Compares a rebuilt state with what did not come from the rebuild: the digest that the member
- * recorded while it was healthy, and the rows that can still be read in the damaged backend.
+ * Checks a rebuilt state against independent evidence: the digest that the member recorded while it
+ * was healthy, and the rows that are still readable in the damaged backend.
  */
 
 import { bucketRange, buckets, metaRows } from '../base/buckets.ts';
@@ -16,31 +16,31 @@ import { compareWith, type Share, shareOfRow } from '../storage/digests.ts';
 import { payloadOf } from '../storage/record.ts';
 import { isValueOf } from '../storage/value-reader.ts';
 
-/** One that is being rebuilt, outside any replica. */
+/** A state machine that is being rebuilt, outside any replica. */
 type State = Rebuilding['state'];
 
 /** The rebuilt state is wrong, and must not be served. */
 export class Mismatch extends Error {}
 
-/** What a rebuilt state was found to agree with. */
+/** The evidence that a rebuilt state was checked against. */
 export interface Proof {
   readonly evidence: readonly string[];
-  /** False if some of the state, or some of the entries behind it, was compared with nothing. */
+  /** False if part of the state, or some of the replayed entries, could not be checked. */
   readonly isVerified: boolean;
 }
 
-/** What survived the damage. */
+/** The surviving data that a rebuilt state can be checked against. */
 export interface Witnesses {
   readonly digest: StateDigest | null;
   readonly backend: DamagedBackend | null;
-  /** Where the damaged backend stands; `null` if that is lost. */
+  /** The damaged backend's applied index and compaction status; `null` if unreadable. */
   readonly position: Position | null;
   readonly pace: () => Promise<void>;
 }
 
 interface Position {
   readonly index: Index;
-  /** No compaction is under way. */
+  /** No compaction is in progress. */
   readonly isCompacted: boolean;
 }
 
@@ -57,26 +57,26 @@ export async function positionOf(backend: DamagedBackend | null): Promise<Positi
   return null;
 }
 
-/** Follows a replay, and compares at each index that a witness can speak for. */
+/** Checks a WAL replay as it reaches the digest's index and the damaged backend's index. */
 export class ReplayCheck {
   readonly #witnesses: Witnesses;
   readonly #evidence: string[] = [];
-  /** All entries from the start up to here are confirmed. */
+  /** The index up to which the replayed entries are verified. */
   #confirmed: Index;
 
-  /** The state at `start` is not in doubt: it is empty, or was checked otherwise. */
+  /** The state at index `start` is trusted: it is empty, or was checked elsewhere. */
   constructor(witnesses: Witnesses, start: Index) {
     this.#witnesses = witnesses;
     this.#confirmed = start;
   }
 
-  /** How far the replay has to go. */
+  /** The last index that can be checked, which the replay must reach. */
   get lastIndex(): Index {
     const { digest, position } = this.#witnesses;
     return Math.max(digest?.index ?? 0, position?.index ?? 0);
   }
 
-  /** After each entry and its compaction. Rejects with a `Mismatch`. */
+  /** Called after each entry and any compaction that it starts. Rejects with a `Mismatch`. */
   async applied(state: State): Promise<void> {
     const { digest, backend, position, pace } = this.#witnesses;
     const index = state.appliedIndex;
@@ -86,7 +86,7 @@ export class ReplayCheck {
     const { rows, gaps } = await compareStates(backend, position, state, pace);
     const lost = gaps.size === 0 ? '' : `, where some ${[...gaps].join(' and ')} are lost`;
     this.#evidence.push(`${rows} rows of the damaged backend at index ${index}${lost}`);
-    // A wrong or missing key would shift the revisions of those that can be read.
+    // Gaps in the keys are tolerated: a wrong or missing write would shift the readable revisions.
     if ([...gaps].every((part) => part === 'keys')) this.#confirmed = index;
   }
 
@@ -115,7 +115,7 @@ export class ReplayCheck {
   }
 }
 
-/** Both stand at the same index. */
+/** Compares the rows of the damaged backend and the rebuilt state at the same applied index. */
 async function compareStates(
   backend: DamagedBackend,
   position: Position,
@@ -127,7 +127,7 @@ async function compareStates(
   const others = new RowCursor(state.rows);
   const surplus = (key: RowKey): void => {
     if (partOf(key) === null) return;
-    // etcd: older versions delete the tombstone at the compacted revision.
+    // Older etcd versions delete the tombstone at the compacted revision.
     const record = partOf(key) === 'keys' ? parseRecordKey(key) : null;
     if (record?.tombstone === true && record.main === compactRevision) return;
     throw new Mismatch(`it has ${nameOf(key)}, which the damaged backend does not have`);
@@ -165,8 +165,9 @@ function partIn({ from }: Stretch): Part | null {
 }
 
 /**
- * For a state from a peer, which may stand at another index. A revision of a key is the same on all
- * members for good. Resolves with the number of revisions compared.
+ * Compares a peer's snapshot with the damaged backend's readable revisions, and returns how many it
+ * compared. Their applied indexes may differ, since a revision is immutable and the same
+ * everywhere.
  */
 export async function compareRevisions(
   { backend, pace }: Witnesses,
@@ -192,8 +193,8 @@ export async function compareRevisions(
 }
 
 /**
- * Compares a state from a peer with the digests of the ranges in which the damaged backend has lost
- * revisions. False if some could not be compared, for example after a later compaction.
+ * Compares a peer's snapshot with the digests of the ranges in which the damaged backend has lost
+ * revisions. Returns false if some could not be compared, for example after a later compaction.
  */
 export async function compareLostRevisions(
   { backend, pace }: Witnesses,
@@ -233,7 +234,7 @@ function nameOf(key: RowKey): string {
   return part === 'keys' ? `revision ${parseRecordKey(key).main}` : `a record of ${part}`;
 }
 
-/** Goes through rows in order. */
+/** Iterates over rows in key order. */
 class RowCursor {
   readonly #steps: ReturnType<Rows['walk']>;
   #rows: readonly { readonly key: RowKey; readonly value: Uint8Array }[] = [];
@@ -243,7 +244,7 @@ class RowCursor {
     this.#steps = rows.walk(range);
   }
 
-  /** The keys of the rows that it passes. */
+  /** Advances to the first row at or after `key`. Returns the keys of the skipped rows. */
   async passTo(key: string): Promise<readonly RowKey[]> {
     const passed: RowKey[] = [];
     for (
@@ -257,7 +258,7 @@ class RowCursor {
     return passed;
   }
 
-  /** The value of the next row, if that has this key. */
+  /** Consumes the next row and returns its value if it has this key; otherwise returns `null`. */
   async take(key: RowKey): Promise<Uint8Array | null> {
     const row = await this.#peek();
     if (row?.key !== key) return null;

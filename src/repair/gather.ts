@@ -16,20 +16,20 @@ import type { LostValue } from '../storage/view.ts';
 import { type KeyIndex, type Picked, pickLostRows } from './lost-rows.ts';
 import type { Donors, Page } from './row-exchange.ts';
 
-/** Limit: what is gathered stays in memory. A member that has lost more needs a snapshot. */
+/** Limit: fetched rows are held in memory. A member that has lost more needs a snapshot. */
 export const GATHERED_BYTES_MAX: number = withinMemory(256 * 1024 * 1024, 1 / 8);
 
 const POSITION: KeyRange = { from: metaRows.consistentIndex, to: `${metaRows.consistentIndex}\0` };
 
 /**
- * One attempt. All donors are first asked for their position at once, and then for rows in the
- * order of their responses, so a silent one delays no other. It is not asked again.
+ * One attempt to fetch rows. It asks all donors for their applied index in parallel, then for rows
+ * in the order they responded, so an unresponsive donor delays no other and is not asked again.
  */
 export class Gathering {
-  /** Connected, but of another implementation or release, or too slow. */
+  /** Connected donors that did not respond: Go's etcd, an earlier release, or too slow. */
   readonly silent = new Set<MemberId>();
   readonly responsive = new Set<MemberId>();
-  /** They hold another value under the same revision. */
+  /** Donors that hold a different value for the same revision. */
   readonly diverged = new Set<MemberId>();
   readonly #damaged = new Set<MemberId>();
   /** The applied index of each donor, in the order of their responses. */
@@ -43,7 +43,7 @@ export class Gathering {
     this.#signal = signal;
   }
 
-  /** Those of the values, which are in key order, that some donor has. */
+  /** Returns the lost values that some donor can supply. `lost` must be in key order. */
   async values(lost: readonly LostValue[]): Promise<Row[]> {
     const found: Row[] = [];
     if (lost.length === 0) return found;
@@ -51,7 +51,7 @@ export class Gathering {
     for await (const [donor] of this.#responders()) {
       const left: LostValue[] = [];
       let page = new Map<RowKey, Uint8Array>();
-      /** The donor has shown all that it has below this key. */
+      /** The key at which the donor's next page begins; `null` if there are no more pages. */
       let seen: string | null = '';
       for (const wanted of missing) {
         if (seen !== null && wanted.key >= seen) {
@@ -74,7 +74,7 @@ export class Gathering {
     return found;
   }
 
-  /** The rows that complete a stretch; `null` if the donors' rows do not. */
+  /** Returns the rows missing from a range, or `null` if the donors cannot supply them all. */
   async missingRows(stretch: Stretch, index: KeyIndex): Promise<Picked | null> {
     const own = new Set(stretch.rows.map(({ key }) => key));
     const ofAll = new Map<RowKey, Row>();
@@ -92,8 +92,8 @@ export class Gathering {
   }
 
   /**
-   * The applied index of a donor that could send a snapshot of use; `null` if there is none. To be
-   * called last: a donor finds its own damage when it is asked for rows.
+   * Returns the applied index of a donor that could send a usable snapshot, or `null`. Call this
+   * last, because a donor may detect its own damage only when it is asked for rows.
    */
   async snapshotIndex(isUsable: (index: Index) => Promise<boolean>): Promise<Index | null> {
     for await (const [donor, index] of this.#responders()) {

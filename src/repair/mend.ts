@@ -1,7 +1,7 @@
 /**
- * What a damaged member does while it keeps serving: it replaces damaged large values by a peer's,
- * and finds out whether peers could help with a rebuild. A member that stops for one may be unable
- * to open its backend again, so it must not stop in vain.
+ * Online repair. While the member keeps serving, it replaces damaged large values with a peer's
+ * copies, and checks whether peers could support a rebuild. A member that stops for a rebuild may
+ * be unable to reopen its backend, so it should stop only if the rebuild can succeed.
  */
 
 import type { MemberId } from '../base/types.ts';
@@ -16,8 +16,8 @@ import type { Donors } from './row-exchange.ts';
 import type { WalReach } from './wal-reach.ts';
 
 /**
- * `mended`: nothing is damaged any more. `waiting`: no peer can help at the moment. `soon`: a peer
- * can, either with the lost values once it has caught up, or with a snapshot.
+ * `mended`: no damage is left. `waiting`: no peer can help now. `soon`: a peer can send a snapshot,
+ * but may have the lost values once it catches up. `rebuild`: the member should stop and rebuild.
  */
 export type MendOutcome = 'mended' | 'waiting' | 'soon' | 'rebuild';
 
@@ -29,13 +29,13 @@ interface MendingOptions {
   readonly breathe: () => Promise<void>;
 }
 
-/** Longer than a peer that keeps up takes to flush a value. */
+/** Attempts before falling back to a snapshot. A healthy peer flushes a value sooner. */
 const LAGGING_ATTEMPTS = 4;
-/** Longer than a peer that hangs counts as connected. */
+/** Ignored attempts before a peer counts as snapshot-only. A hung peer disconnects sooner. */
 const SILENT_ATTEMPTS = 3;
 /**
- * The files of a running member change, so a plan can fail or be wrong about what is lost. Each one
- * reads the whole backend, and is kept for twice as many attempts as the last, up to this number.
+ * A running member's files change, so a plan can fail or be outdated and must be redone. Planning
+ * reads the whole backend, so the number of attempts between plans doubles, up to this limit.
  */
 const ATTEMPTS_PER_PLAN_MAX = 60;
 
@@ -43,9 +43,9 @@ export function isInValues(damage: Error): boolean {
   return isCorrupt(damage) && isValueFile(damage.path);
 }
 
-/** From a report of damage until there is none. */
+/** One online repair, from the first report of damage until no damage is left. */
 export class Mending {
-  /** Values that were replaced so far. The others were compacted or overwritten. */
+  /** The number of values replaced so far. Compacted or overwritten values need no repair. */
   replaced = 0;
   /** Peers that have offered a different value for a lost revision. */
   readonly diverged = new Set<MemberId>();
@@ -61,7 +61,7 @@ export class Mending {
   #laggingAttempts = 0;
   #planAttempts = 0;
   #nextPlanAttempt = 0;
-  /** Attempts in a row that a connected peer has ignored, if it has never responded. */
+  /** Consecutive attempts that each connected peer ignored; -Infinity once it has responded. */
   readonly #ignored = new Map<MemberId, number>();
 
   constructor(options: MendingOptions, damage: Error) {
@@ -90,12 +90,12 @@ export class Mending {
     return this.#hasSnapshotOnlyPeer(gathering) ? 'rebuild' : 'waiting';
   }
 
-  /** After `mended`. From now on, the engine reports damage again. */
+  /** Called after the outcome `mended`, so that the engine reports new damage again. */
   finish(): void {
     this.#engine.forgetDamage();
   }
 
-  /** True when no damage is left. Rejects with damage that is not in values, or too much. */
+  /** Returns true if no damage is left. Rejects if it is outside value files or too large. */
   async #replaceValues(gathering: Gathering, pace: () => Promise<void>): Promise<boolean> {
     const engine = this.#engine;
     do {
@@ -126,7 +126,7 @@ export class Mending {
     this.#lost = lost;
   }
 
-  /** Asking for the lost rows also shows peers whether they have lost them too. */
+  /** Whether peers can supply all lost rows. Asking also makes them detect their own damage. */
   async #couldMerge(gathering: Gathering, pace: () => Promise<void>): Promise<boolean> {
     const isFirst = this.#planAttempts === 0;
     if (!isFirst && this.#donors.active().length === 0) return false;
@@ -139,7 +139,7 @@ export class Mending {
     return this.#plan?.isComplete === true;
   }
 
-  /** Go's etcd and earlier releases ignore requests for rows. */
+  /** Whether a peer keeps ignoring row requests, as Go's etcd and earlier releases do. */
   #hasSnapshotOnlyPeer({ silent, responsive }: Gathering): boolean {
     const ignored = this.#ignored;
     for (const id of responsive) ignored.set(id, Number.NEGATIVE_INFINITY);

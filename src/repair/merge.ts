@@ -1,6 +1,6 @@
 /**
- * Makes a backend of the intact rows of a damaged one and of the rows that peers have. It needs no
- * peer that is whole, so members that are damaged in different places heal each other.
+ * Builds a backend from the intact rows of a damaged one, plus rows from peers. No peer needs to be
+ * fully intact, so members that are damaged in different places can repair each other.
  */
 
 import { PackedRows } from '../base/packed-rows.ts';
@@ -22,10 +22,10 @@ export class Merge {
   #gaps: Stretch[] = [];
   #lost: LostValue[] = [];
   readonly #values = new Map<RowKey, Uint8Array>();
-  /** By the start of their stretch. */
+  /** The rows fetched for each gap, keyed by the start of its range. */
   readonly #missing = new Map<string, readonly Row[]>();
   #bytes = 0;
-  /** Rows from peers whose values could not be checked, for lack of a content sum. */
+  /** The number of fetched rows whose values could not be checked, for lack of a content sum. */
   unchecked = 0;
 
   private constructor(backend: DamagedBackend, pace: () => Promise<void>) {
@@ -33,7 +33,7 @@ export class Merge {
     this.#pace = pace;
   }
 
-  /** Finds what is lost. `null` if that cannot be told, or is too much. */
+  /** Finds the lost rows. Returns `null` if the backend has no digests or has lost too much. */
   static async plan(backend: DamagedBackend, pace: () => Promise<void>): Promise<Merge | null> {
     if (!backend.hasDigests) return null;
     const merge = new Merge(backend, pace);
@@ -60,7 +60,7 @@ export class Merge {
     return this.#lost.length === 0 && this.#gaps.length === 0;
   }
 
-  /** Asks the donors once for what is still lost. */
+  /** Makes one attempt to fetch the rows that are still missing. */
   async gather(gathering: Gathering, index: KeyIndex): Promise<void> {
     for (const { key, value } of await gathering.values(this.#lost)) this.#values.set(key, value);
     this.#lost = this.#lost.filter(({ key }) => !this.#values.has(key));
@@ -76,7 +76,7 @@ export class Merge {
     this.#gaps = this.#gaps.filter(({ from }) => !this.#missing.has(from));
   }
 
-  /** All rows in order, once nothing is lost. Rejects if the damage has spread meanwhile. */
+  /** Yields all rows in key order. Requires `isComplete`. Throws if the damage has spread. */
   async *rows(path: string): AsyncGenerator<PackedRows> {
     let rows: Row[] = [];
     let bytes = 0;
@@ -105,13 +105,13 @@ export class Merge {
   }
 }
 
-/** Rows below the buckets differ between members, and a start can do without them. */
+/** Whether the range holds member-local rows, which sort before the buckets and are optional. */
 function isOwn({ from }: Stretch): boolean {
   return from.startsWith('!');
 }
 
 function neededRows(stretch: Stretch): readonly Remnant[] {
   if (!isOwn(stretch)) return stretch.rows;
-  // The index checkpoint is made anew.
+  // Drop the key index checkpoint, which will be recreated.
   return stretch.isComplete ? stretch.rows.filter(({ key }) => !/^!(copy|index)/.test(key)) : [];
 }

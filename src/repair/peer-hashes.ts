@@ -1,4 +1,4 @@
-/** Compares a state that came from a peer with the hashes that peers compute of their own. */
+/** Checks a peer's snapshot against the hashes that peers compute over their own data. */
 
 import { EtcdError } from '../base/errors.ts';
 import { hexId, type MemberId, type Revision } from '../base/types.ts';
@@ -12,7 +12,7 @@ export interface Agreement {
   readonly evidence: readonly string[];
   /** A member other than the donor has the same keys and values. */
   readonly isSeconded: boolean;
-  /** Some member has different ones. */
+  /** Some trusted member has different keys or values. */
   readonly isDisputed: boolean;
 }
 
@@ -24,7 +24,7 @@ export async function compareHashes(
   askHashKv: (peer: MemberId, revision: Revision) => Promise<PeerHash>,
 ): Promise<Agreement> {
   const evidence: string[] = [];
-  // Go's etcd tells other members only a hash of its keys.
+  // Only an etcd-node donor sends a hash of its whole backend. Go's etcd offers only HashKV.
   if (hash !== null) {
     const name = `the hash of the whole backend of member ${hexId(donor)}`;
     if ((await hashDatabase(engine, breathe)) !== hash)
