@@ -49,7 +49,7 @@ it.each([
   `${CHUNKED}3\r\nab`,
   `${CHUNKED}1\r\na\r\n`,
   'HTTP/1.1 410 Gone\r\nContent-Length: 3\r\n\r\nab',
-])('does not take the truncated %j for complete', (text) => {
+])('does not treat the truncated %j as complete', (text) => {
   expect(parse(text, text.length, true).ends).toBe(0);
 });
 
@@ -69,7 +69,7 @@ it.each([
   }
 });
 
-it('limits the head', () => {
+it('limits the header size', () => {
   const text = `HTTP/1.1 200 OK\r\nX: ${'x'.repeat(maxHeaderSize)}\r\n\r\n`;
   for (const bytes of [1000, text.length]) expect(() => parse(text, bytes)).toThrow('too long');
 });
