@@ -1,4 +1,4 @@
-// When a member with a damaged value gives up on rows from a peer and stops for a snapshot.
+// Tests when online repair of a damaged value falls back to rebuilding from a snapshot.
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { metaRows } from '../base/buckets.ts';
 import type { MemberId } from '../base/types.ts';
@@ -55,7 +55,7 @@ it('rebuilds once a connected peer has ignored three attempts in a row', async (
   ]);
 });
 
-it('rebuilds beside a peer that stays behind, if the WAL continues from its state', async () => {
+it('rebuilds from a peer that keeps lagging, if the WAL continues from its index', async () => {
   expect(await outcomesOf(Array(4).fill('behind'))).toEqual(['soon', 'soon', 'soon', 'rebuild']);
 });
 
@@ -63,11 +63,11 @@ it.each([
   ['is too far behind for its snapshot to help', Array<string>(6).fill('far behind')],
   ['responded before it was paused', ['responds', 'silent', 'silent', 'silent', 'silent']],
   ['loses its connection in between', ['silent', 'silent', 'gone', 'silent', 'silent']],
-])('keeps serving beside a peer that %s', async (_, steps) => {
+])('keeps serving with a peer that %s', async (_, steps) => {
   expect(await outcomesOf(steps)).toEqual(steps.map(() => 'waiting'));
 });
 
-it('soon plans again if its files changed during a plan, and then ever less often', async () => {
+it('replans with exponential backoff if files change during planning', async () => {
   onTestFinished(() => void vi.restoreAllMocks());
   const planned: number[] = [];
   let attempt = 0;
