@@ -20,7 +20,7 @@ export interface Failure {
   readonly text: string;
   /** The method, as in `KV/Put`; empty where there was none. */
   readonly method?: string;
-  /** It never left this process, so nobody can have carried it out. */
+  /** The request was not sent, or its HTTP/2 stream was refused, so it was not executed. */
   readonly isUnsent?: boolean;
   /** It changes something, and whether that has happened is not known. */
   readonly isOutcomeUnknown?: boolean;
@@ -39,7 +39,7 @@ export class ClientError extends Error {
   readonly text: string;
   /** Such as `KV/Put`. */
   readonly method: string;
-  /** The request was never sent, so it was not applied. */
+  /** The request was not sent, or its HTTP/2 stream was refused, so it was not applied. */
   readonly isUnsent: boolean;
   /** The request was a write that may or may not have been applied. */
   readonly isOutcomeUnknown: boolean;
