@@ -52,7 +52,7 @@ export class MachineDisk {
     this.#stalledUntilMs = ms;
   }
 
-  /** The process ends in the midst of the `operations`-th operation from now. */
+  /** Lets `operations` more operations pass, then calls `onInterrupted` and fails the next. */
   interruptAfter(operations: number, onInterrupted: () => void): void {
     this.#operationsLeft = operations;
     this.#onInterrupted = onInterrupted;
