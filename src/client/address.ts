@@ -1,4 +1,4 @@
-/** Where an endpoint's URL leads, and Go's words for the ways in which connecting to it fails. */
+/** Parses endpoint URLs, and formats connection errors with the same text as grpc-go. */
 
 import type { Socket } from 'node:net';
 import { type HttpProxy, type ProxyEnv, proxyFor } from '../platform/http-proxy.ts';
@@ -6,19 +6,19 @@ import type { Peer } from './errors.ts';
 import { usesTls } from './options.ts';
 
 export interface Address {
-  /** Where the socket goes. */
+  /** The first hop, which the socket connects to: the proxy if any, otherwise the endpoint. */
   readonly first: { readonly path: string } | { readonly host: string; readonly port: number };
   /** The `:authority` of requests. */
   readonly authority: string;
-  /** As Go tells it. */
+  /** The prefix of Go's dial errors, such as `dial tcp 127.0.0.1:2379`. */
   readonly dialed: string;
   readonly host: string;
   readonly isSecure: boolean;
-  /** If set, it is `first`. */
+  /** The HTTP proxy to tunnel through, or null for a direct connection. */
   readonly proxy: HttpProxy | null;
 }
 
-/** etcd: `unix:` may be followed by two slashes or none; without a scheme, `tls` decides. */
+/** As in etcd, `//` after `unix:` is optional, and a URL without a scheme uses TLS if `hasTls`. */
 export function addressOf(url: string, hasTls: boolean, proxyEnv: ProxyEnv): Address {
   const [, name = '', rest = url] = /^(https?|unixs?):(?:\/\/)?(.*?)\/?$/.exec(url) ?? [];
   const isSecure = usesTls(url, hasTls);
@@ -52,7 +52,7 @@ export function lookupProblem({ host, proxy }: Address): string {
   return `${DIALING}dial tcp: lookup ${proxy?.host ?? host}: no such host`;
 }
 
-/** `reason` is the message of the error that ended the attempt. */
+/** Translates `reason`, the error message of a failed connection attempt, to grpc-go's text. */
 export function dialProblem({ dialed }: Address, reason: string): string {
   if (reason.startsWith(HANDSHAKE)) return reason;
   if (reason.startsWith('proxyconnect ')) return DIALING + reason;

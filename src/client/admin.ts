@@ -1,6 +1,6 @@
 /**
- * What administrators ask for: users and roles, members, upkeep. Ids of members are hex, as etcd
- * prints them. Whatever is missing here lies in `client.rpc`.
+ * The auth, cluster and maintenance APIs. Member IDs are hexadecimal strings, as etcd prints them.
+ * RPCs without a wrapper here are available through `client.rpc`.
  */
 
 import { must } from '../base/assert.ts';
@@ -19,7 +19,7 @@ export type PermissionType = keyof typeof PERMISSIONS;
 export interface Permission {
   readonly type: PermissionType;
   readonly from: string;
-  /** Exclusive. Empty for the single key `from`, a zero byte for all keys from it on. */
+  /** The exclusive range end. Empty means only the key `from`; `'\0'` means no upper bound. */
   readonly to: string;
 }
 
@@ -40,7 +40,7 @@ export class Auth {
     this.#call = callOn(connection);
   }
 
-  /** Needs a user `root` that has the role `root`. */
+  /** Enables authentication. A user `root` with the role `root` must exist. */
   async enable(options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.authEnable, {}, options);
   }
@@ -53,7 +53,7 @@ export class Auth {
     return (await this.#call(unaryMethods.authStatus, {}, options)).enabled;
   }
 
-  /** A user without a password can authenticate only with a client certificate. */
+  /** Adds a user. A user without a password can authenticate only with a client certificate. */
   async addUser(name: string, password?: string, options?: CallOptions): Promise<void> {
     const request = { name, password: password ?? '' };
     const noPassword = { options: { noPassword: true } };
@@ -73,7 +73,7 @@ export class Auth {
     return (await this.#call(unaryMethods.userList, {}, options)).users;
   }
 
-  /** All roles, or those of one user. */
+  /** Lists the roles of `user`, or all roles if `user` is omitted. */
   async roles(user?: string, options?: CallOptions): Promise<readonly string[]> {
     if (user === undefined) {
       return (await this.#call(unaryMethods.roleList, {}, options)).roles;
@@ -124,7 +124,7 @@ export class Auth {
 
 export interface ClusterMember {
   readonly id: string;
-  /** Empty until it has started. */
+  /** Empty until the member has started for the first time. */
   readonly name: string;
   readonly peerUrls: readonly string[];
   readonly clientUrls: readonly string[];
@@ -161,7 +161,7 @@ export class Cluster {
     await this.#call(unaryMethods.memberUpdate, { id: idOf(id), peerUrls }, options);
   }
 
-  /** Makes a learner a voting member. Fails until it has caught up. */
+  /** Promotes a learner to a voting member. Fails unless it has caught up with the leader. */
   async promote(id: string, options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.memberPromote, { id: idOf(id) }, options);
   }
@@ -169,7 +169,7 @@ export class Cluster {
 
 export interface Status {
   readonly memberId: string;
-  /** The id of the leader, `0` while there is none. */
+  /** The leader's member ID, or `'0'` if the member knows of no leader. */
   readonly leader: string;
   readonly version: string;
   readonly dbSize: number;

@@ -1,6 +1,6 @@
 /**
- * gRPC to one endpoint over grpc-js, with connection errors worded as in Go. Deadlines and
- * reconnects are left to the caller: grpc-js would time them with a `Date` that tests fake.
+ * A gRPC channel to one endpoint, built on grpc-js, with grpc-go's error texts. The caller handles
+ * deadlines and reconnects, because grpc-js times them with `Date`, which tests may fake.
  */
 
 import { isIP, type Socket } from 'node:net';
@@ -64,11 +64,11 @@ class GrpcChannel implements Channel {
       'grpc.dns_min_time_between_resolutions_ms': 1000,
       'grpc.keepalive_time_ms': timerMs(keepAlive.intervalMs),
       'grpc.keepalive_timeout_ms': timerMs(keepAlive.timeoutMs),
-      // What is closed is closed, even if another client has the same endpoint.
+      // Do not share the connection with other clients, so that `close` really closes it.
       'grpc.use_local_subchannel_pool': 1,
-      // Which calls may be repeated is decided by the caller.
+      // The caller decides which calls are safe to retry.
       'grpc.enable_retries': 0,
-      // grpc-js has other rules than Go, and reads them from `process.env`.
+      // The proxy rules of grpc-js differ from Go's, and it always reads them from `process.env`.
       'grpc.enable_http_proxy': 0,
       ...(proxy === null ? {} : { 'grpc.default_authority': authority }),
       'grpc.service_config_disable_resolution': 1,
@@ -147,7 +147,7 @@ class GrpcChannel implements Channel {
     });
   }
 
-  /** Why a call has found no connection to leave by; null: it has left. */
+  /** Returns the dial error if the call failed for lack of a connection, otherwise null. */
   #connectionProblem(details: string): string | null {
     if (details.startsWith('Name resolution failed')) return lookupProblem(this.#address);
     const [, reason] =
@@ -159,7 +159,7 @@ class GrpcChannel implements Channel {
 
 type GrpcCall = ReturnType<Grpc.Channel['createCall']>;
 
-/** A call of grpc-js takes one write and one read at a time. */
+/** Wraps a grpc-js call, which allows only one pending write and one pending read. */
 class GrpcStream implements ChannelStream {
   readonly #call: GrpcCall;
   readonly #unsent: (readonly [Uint8Array, Stop | undefined])[] = [];
@@ -188,7 +188,7 @@ class GrpcStream implements ChannelStream {
     const cancel = (): void =>
       this.#call.cancelWithStatus(grpc.status.CANCELLED, 'context canceled');
     cancel();
-    // grpc-js opens the HTTP/2 stream a few promises after `start`, even if it was cancelled since.
+    // Cancel again: grpc-js opens the stream a few microtasks after `start`, even if cancelled.
     systemClock.defer(cancel);
   }
 
@@ -208,7 +208,7 @@ class GrpcStream implements ChannelStream {
     if (!this.#isPaused) this.resume();
   }
 
-  /** True the first time. */
+  /** Marks the stream as finished. Returns false if it already was. */
   finish(): boolean {
     const wasOpen = !this.#isOver;
     this.#isOver = true;
@@ -235,8 +235,8 @@ class GrpcStream implements ChannelStream {
 }
 
 /**
- * Secures the connections that grpc-js has made: only here it can be said what is wrong with a
- * certificate, and who is at the other end.
+ * Returns credentials that run our own TLS handshake on the sockets that grpc-js opens. This is the
+ * only hook that can report exact certificate errors and the peer's address.
  */
 function credentialsOf(
   host: string,
@@ -279,7 +279,7 @@ function metadataOf(pairs: Metadata): Grpc.Metadata {
   return metadata;
 }
 
-/** What grpc-js says of itself, and Go. Other texts are the server's. */
+/** Maps the error texts of grpc-js to those of grpc-go. Other texts pass through unchanged. */
 const GO_WORDS: readonly (readonly [RegExp, string])[] = [
   [/^(Connection dropped|(read|write) E[A-Z]+)$/, 'error reading from server: EOF'],
   [

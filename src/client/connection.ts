@@ -1,6 +1,6 @@
 /**
- * Sends calls and opens streams to a cluster, with deadlines, login and retries. Nothing is sent
- * before a connection exists, so it is known which failed calls cannot have been executed.
+ * Sends calls and opens streams to a cluster, with deadlines, login and retries. A request is sent
+ * only on an established connection, so a call that fails while connecting was not executed.
  */
 
 import { errors } from '../base/errors.ts';
@@ -32,12 +32,12 @@ import { WatchMux } from './watch-mux.ts';
 export type { CallOptions, ConnectOptions };
 
 const TIMEOUT_MS = 10_000;
-/** A call pending this long, or a quarter of its timeout, has its endpoint probed. */
+/** An endpoint is probed once a call has waited this long, or a quarter of its timeout if less. */
 const SLOW_MS = 500;
 const KEEP_ALIVE: KeepAlive = { intervalMs: 10_000, timeoutMs: 5000 };
 
 export interface ConnectionOptions extends ConnectOptions {
-  /** The timeout of the first login, before that of the call begins. Streams get at least this. */
+  /** A separate timeout for the first login. It is also the minimum of `openTimeoutMs`. */
   readonly dialTimeoutMs?: number | undefined;
 }
 
@@ -63,7 +63,7 @@ export class Connection implements Streamer {
   readonly #watches: WatchMux = new WatchMux(this);
   readonly #late = new LateRequests();
   #isLoaded = false;
-  /** Undefined after the first login. */
+  /** The first login's own timeout. Undefined if there is none, or once that login succeeded. */
   #loginTimeoutMs: number | undefined;
 
   constructor(
@@ -105,7 +105,7 @@ export class Connection implements Streamer {
     return method.decode(response);
   }
 
-  /** Opens a stream. The timeout covers connecting and login; the signal, the whole stream. */
+  /** Opens a stream. The timeout covers connecting and login. The signal covers the stream too. */
   open<Req, Res>(
     method: Method<Req, Res>,
     handler: StreamHandler<Res>,
@@ -224,7 +224,7 @@ export class Connection implements Streamer {
         if (!(thrown instanceof ClientError)) throw thrown;
         const isUnsent = thrown.isUnsent || (link === undefined && isInconclusive(thrown));
         isOutcomeUnknown ||= !method.isRepeatable && !isUnsent && isInconclusive(thrown);
-        // Running out of time before sending says less than the previous failure.
+        // Keep the previous error if this attempt only timed out before it was sent.
         if (last === undefined || !isUnsent || thrown.code !== 'DEADLINE_EXCEEDED') {
           last = amended(named(thrown, method), { isUnsent });
         }
@@ -270,7 +270,7 @@ export class Connection implements Streamer {
     const { username: name = '', password = '' } = this.#options;
     try {
       return await this.login.renew(attempt, async () => {
-        // Shared with other calls, so it outlives this one's signal and timeout.
+        // Other calls share this login, so it must outlive this call's signal and timeout.
         const deadline = Math.max(attempt.deadline, this.waits.now() + this.timeoutMs);
         const { timeoutMs } = attempt;
         const own = {

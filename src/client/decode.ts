@@ -6,13 +6,13 @@ import { eventOf, type WatchEvent } from './events.ts';
 import { type KeyValue, pairOf } from './pairs.ts';
 
 /**
- * Decodes a pair in a response of `client.rpc`: an item of `kvs` or `prevKvs`, a `prevKv`, or an
- * election's `kv`. An absent field, which is null, stays null. Throws a `TypeError` for anything
- * else that is not an encoded pair.
+ * Decodes a key-value pair from a `client.rpc` response: an item of `kvs` or `prevKvs`, a `prevKv`,
+ * or an election's `kv`. Returns null for null (an absent field). Throws a `TypeError` for any
+ * other input that is not an encoded pair.
  */
 export function decodeKeyValue(encoded: Uint8Array): KeyValue;
 export function decodeKeyValue(encoded: Uint8Array | null): KeyValue | null;
-/** The signature that `kvs.map(decodeKeyValue)` sees. */
+/** Decodes a key-value pair. TypeScript uses this last overload for `kvs.map(decodeKeyValue)`. */
 export function decodeKeyValue(encoded: Uint8Array): KeyValue;
 export function decodeKeyValue(encoded: Uint8Array | null): KeyValue | null {
   return encoded === null ? null : decoded('decodeKeyValue needs a pair', pairOf, encoded);

@@ -31,7 +31,7 @@ export async function leaderOf(
   return { leader: response.kvs.map(pairOf)[0] ?? null, revision: revisionOf(response) };
 }
 
-/** The timeout covers the first read. After it, the observer outlasts any outage. */
+/** Yields each new leader or value. Only the first read times out; later ones retry forever. */
 export async function* observe(
   requester: Requester,
   name: Text,
@@ -41,7 +41,7 @@ export async function* observe(
   let reported: KeyValue | null = null;
   for (let next = options; ; next = patient) {
     const { leader, revision } = await leaderOf(requester, name, next);
-    // A successor's key can be older than its predecessor's last proclamation.
+    // Compare pairs, not revisions: a new leader's key can be older than the last one reported.
     if (leader !== null && !isSamePair(leader, reported)) {
       reported = leader;
       yield leader;

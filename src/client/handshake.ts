@@ -15,7 +15,7 @@ export function secured(plain: Socket, host: string, tls: TlsOptions): Promise<T
     };
     const options = {
       socket: plain,
-      // An address is not sent as a name.
+      // SNI allows only host names, not IP addresses.
       ...(isIP(host) === 0 ? { servername: host } : {}),
       ...tls,
       ALPNProtocols: ['h2'],

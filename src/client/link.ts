@@ -26,7 +26,7 @@ export class Link {
     return this.#isRetired;
   }
 
-  /** Counts a call until the result is called. Calls that can move elsewhere pass `onRetire`. */
+  /** Tracks a call until the returned function runs. A call that can fail over has `onRetire`. */
   track(onRetire?: (error: ClientError) => void): Stop {
     if (this.#isRetired) throw this.#retiredError(true);
     const call = { onRetire };
@@ -36,7 +36,7 @@ export class Link {
     };
   }
 
-  /** Takes no new calls, and closes once those that cannot be retried elsewhere have finished. */
+  /** Stops accepting calls. The channel closes once calls that cannot fail over have finished. */
   retire(): void {
     if (this.#isRetired) return;
     this.#isRetired = true;
@@ -44,7 +44,7 @@ export class Link {
     for (const { onRetire } of this.#calls) onRetire?.(this.#retiredError(false));
   }
 
-  /** One request and its response. The result cancels the call. */
+  /** Sends one request and receives one response. Returns a function that cancels the call. */
   ask(
     { path, isBidi }: { readonly path: string; readonly isBidi: boolean },
     request: Uint8Array,

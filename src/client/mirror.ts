@@ -39,8 +39,8 @@ const DELETED = {
 } as const;
 
 /**
- * Created by `client.mirror`. It always equals the range at `revision`, and lags during an outage.
- * Once it has stopped, reading it throws the reason.
+ * A local copy of a range, created by `client.mirror`. It equals the range at `revision`, and lags
+ * during an outage. After the mirror stops, reads throw the error that stopped it.
  */
 export class Mirror implements AsyncDisposable {
   readonly #requester: Requester;
@@ -128,7 +128,7 @@ export class Mirror implements AsyncDisposable {
       }
     } catch (error) {
       if (!lacksRevision(error)) throw error;
-      // Compaction cannot overtake a single request.
+      // Retry without paging: a single request cannot lose its revision between pages.
       return this.#list({ ...options, pageSize: 0 });
     }
     this.#pairs = pairs;
@@ -161,7 +161,7 @@ export class Mirror implements AsyncDisposable {
     }
   }
 
-  /** A restored store can have the same cluster id and any revision, so only its contents tell. */
+  /** Detects a restored store by its contents, since its cluster ID and revision may not differ. */
   async #matches(options: RangeOptions): Promise<boolean> {
     let count = 0;
     for await (const { kvs } of pagesOf(this.#requester, this.#target, options)) {
@@ -201,7 +201,7 @@ export class Mirror implements AsyncDisposable {
   }
 }
 
-/** A pair that is kept must not pin the whole response that it came in. */
+/** Copies `bytes`, so that a retained pair does not keep its whole response in memory. */
 function copyOf(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes);
 }

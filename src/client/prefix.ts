@@ -8,7 +8,7 @@ import { endOfPrefix, type KeyRange, NO_END } from './pairs.ts';
 import type { Requester } from './requester.ts';
 import { type Method, streamMethods, unaryMethods } from './rpc.ts';
 
-/** A comparison to whose key no prefix is added. */
+/** A comparison whose key already includes its namespace, so no prefix is added. */
 export interface FullKeyCompare extends pb.Compare {
   readonly isFullKey: true;
 }
@@ -68,7 +68,7 @@ export class Prefix {
     this.#translate(streamMethods.observe, name, kv);
   }
 
-  /** The method as seen from inside the namespace; the same one if it carries no keys. */
+  /** Wraps `method` to add and strip the prefix. A method without keys is returned unchanged. */
   method<Req, Res>(method: Method<Req, Res>): Method<Req, Res> {
     const inside = this.#methods.get(method.path) as Method<Req, Res> | undefined;
     return inside === undefined ? method : { ...inside, isRepeatable: method.isRepeatable };
@@ -82,7 +82,7 @@ export class Prefix {
     return { ...request, key: key === '' && end === '' ? '' : this.#prefix + key, rangeEnd: end };
   };
 
-  /** Wraps a function that creates watches. */
+  /** Wraps `watch` to add the prefix to its range and strip it from its events. */
   watching(watch: Requester['watch']): Requester['watch'] {
     return (request, sink, options) => {
       const message = (response: pb.WatchResponse): void =>

@@ -1,12 +1,12 @@
 /**
- * A contender's key in the queue of a lock or election, and every write to it. The key is named
- * after its lease, so a later contender with that lease uses it again, and an attempt that got no
- * response may be applied at any later time. None of them may undo a later write:
+ * A contender's key in the queue of a lock or election. The key is named after its lease, so a
+ * later contender with the same lease reuses it. A request that got no response may still be
+ * applied at any time, and must not undo a later write:
  *
- * - A new value is conditional on the key's mod revision.
- * - A deletion is conditional on its create revision, and no contender adopts such a key again.
- * - A creation has no such condition: a deleted key looks like one that never existed. While
- *   one is unaccounted for, the unused key is watched, and deleted if it appears.
+ * - An update is conditional on the key's mod revision.
+ * - A deletion is conditional on the create revision. Once it is sent, no contender adopts the key.
+ * - A creation cannot be guarded, because a deleted key looks like one that never existed. While a
+ *   creation may still arrive, the unused key is watched, and deleted if it appears.
  */
 
 import { hexId } from '../base/types.ts';
@@ -23,7 +23,7 @@ import { WatchQueue } from './watch-queue.ts';
 
 const SWEEP_RETRY_MS = 1000;
 
-/** What the contenders that use one key know about it. */
+/** State shared by all contenders that use the same key. */
 class Shared {
   readonly users = new Set<QueueKey>();
   /** 0 if the key is not known to exist. */
@@ -34,17 +34,17 @@ class Shared {
   /** Attempts to create the key that got no response, and whose effect has not been seen. */
   unanswered = 0;
   entering = 0;
-  /** The end of the queue of creations and new values, which are sent one at a time. */
+  /** The tail of the promise chain that serializes creations and updates. Null when idle. */
   lastWrite: Promise<void> | null = null;
   sweep: AbortController | null = null;
 }
 
-/** By lease, then by the key outside any namespace. */
+/** Indexed by lease, then by the full key including its namespace prefix. */
 const sharedByLease = new WeakMap<Lease, Map<string, Shared>>();
 
 export class QueueKey {
   readonly key: string;
-  /** Its create revision. 0 until it has entered the queue. */
+  /** The key's create revision, or 0 until this contender has entered the queue. */
   revision = 0;
   readonly #requester: Requester;
   readonly #prefix: string;
@@ -66,7 +66,7 @@ export class QueueKey {
     this.#stopSweep();
   }
 
-  /** Creates the key or finds it. With `isAlone`, it is created only in an empty queue. */
+  /** Creates the key or adopts an existing one. `isAlone` creates it only if the queue is empty. */
   enter(
     value: Text,
     isAlone: boolean,
@@ -103,7 +103,7 @@ export class QueueKey {
     });
   }
 
-  /** Replaces the value. False if the key was deleted. */
+  /** Replaces the value. Returns false if the key was deleted. */
   write(value: Text, options: CallOptions = {}): Promise<boolean> {
     const [shared, { waits }] = [this.#shared, this.#requester];
     const { signal, timeoutMs = this.#requester.timeoutMs } = options;
@@ -125,13 +125,13 @@ export class QueueKey {
         const [found] = outcome.results;
         if (found?.createRevision !== this.revision) return false;
         shared.modRevision = found.modRevision;
-        // An earlier attempt was applied, which has made the condition of all others false.
+        // An earlier attempt was applied, so any other attempt will fail its mod revision check.
         if (Buffer.compare(found.bytes, bytes) === 0) return true;
       }
     });
   }
 
-  /** This contender no longer needs the key. */
+  /** Records that this contender no longer needs the key. */
   detach(): void {
     this.#shared.users.delete(this);
   }
@@ -174,7 +174,7 @@ export class QueueKey {
     await cleared;
   }
 
-  /** Deletes the key whenever a late attempt creates it, until all of them are accounted for. */
+  /** Deletes the key whenever a late request recreates it, until no such request is outstanding. */
   async #sweep(first: Promise<number>, options: SendOptions): Promise<void> {
     for (let cleared = first; ; cleared = this.#clear(options)) {
       try {
@@ -190,7 +190,7 @@ export class QueueKey {
     this.#forgetIfGone();
   }
 
-  /** Resolves with a revision at which no key of these contenders existed. */
+  /** Deletes the key if these contenders created it. Returns a revision at which theirs is gone. */
   async #clear(options: SendOptions): Promise<number> {
     const shared = this.#shared;
     for (;;) {
@@ -202,7 +202,7 @@ export class QueueKey {
     }
   }
 
-  /** `found` is the key if it exists with another create revision. */
+  /** Deletes the key if it has `createRevision`. Otherwise returns it, if it exists, as `found`. */
   async #delete(
     createRevision: number,
     options: SendOptions | undefined,
@@ -255,7 +255,7 @@ export class QueueKey {
   }
 }
 
-/** False if it may have been missed: the history was compacted, or the store may be another. */
+/** Waits for an event on `key`. Returns false if compaction or an outage may have hidden it. */
 export async function awaitEvent(
   requester: Requester,
   key: string,

@@ -1,4 +1,4 @@
-/** `client.rpc`. Requests are checked first: the generated encoders trust their input. */
+/** Implements `client.rpc`. It validates requests, because the generated encoders do not. */
 
 import { inspect, types } from 'node:util';
 import { keyFromBytes } from '../base/types.ts';

@@ -47,7 +47,7 @@ class Attempt implements Stm {
   readonly #options: () => CallOptions;
   readonly #reads = new Map<string, Promise<KeyValue | null>>();
   readonly #writes = new Map<string, { bytes: Uint8Array | null; operation: Operation<unknown> }>();
-  /** Set by the first read. */
+  /** The revision that all reads use. 0 until the first read completes. */
   #revision = 0;
   #isOver = false;
 
@@ -79,7 +79,7 @@ class Attempt implements Stm {
     this.#writes.set(this.#nameOf(key), { bytes: null, operation: op.delete(key) });
   }
 
-  /** False on a conflict. */
+  /** Commits the buffered writes. Returns false on a conflict. */
   async commit(): Promise<boolean> {
     this.#isOver = true;
     if (this.#writes.size === 0) return true;

@@ -6,7 +6,7 @@ import { systemRandom } from '../platform/random.ts';
 import { usesTls } from './options.ts';
 import type { ClientRuntime } from './runtime.ts';
 
-/** Set on the process by `simulate`, where every loaded copy of this package sees it. */
+/** The key of the hook that `simulate` sets on `process`, where every package copy can see it. */
 export const REAL_CALL_CHECK: unique symbol = Symbol.for('etcd-node.realCallCheck');
 
 export const systemRuntime: ClientRuntime = {
@@ -20,7 +20,7 @@ export const systemRuntime: ClientRuntime = {
   },
 };
 
-/** For the programs. As etcd's do, they trust the system's CAs unless they are given others. */
+/** The runtime of the command-line programs. Like etcd's, they trust the system CAs by default. */
 export const programRuntime: Partial<ClientRuntime> = {
   async openChannel(url, options) {
     if (!usesTls(url, options.tls !== undefined)) return systemRuntime.openChannel(url, options);
