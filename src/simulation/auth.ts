@@ -1,4 +1,4 @@
-/** Tokens and passwords of simulated members. bcrypt would need threads and random salts. */
+/** Auth for simulated members. Password hashes are fake: bcrypt needs threads and random salts. */
 
 import { SimpleTokens } from '../auth/simple-tokens.ts';
 import type { Random } from '../base/ports.ts';

@@ -1,6 +1,6 @@
 /**
- * The backends on a simulated disk. Each is an engine in memory, named by the one file in its
- * directory, so that it is renamed, removed and lost with that directory.
+ * The backends on a simulated disk. Each is an in-memory engine, identified by the name of the only
+ * file in its directory, so it is renamed, removed or lost together with that directory.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -25,12 +25,12 @@ import type { Life } from './life.ts';
 
 interface Stored extends DamageableRows {
   engine: MemoryEngine;
-  /** What it held some writes ago. */
+  /** A copy of `engine` from a few writes ago, used to simulate lost writes. */
   older: MemoryEngine;
   isCorrupt: boolean;
 }
 
-/** How a process reaches the disk. */
+/** One process's access to the disk. */
 interface Access {
   readonly life: Life;
   readonly disk: Disk;
@@ -42,15 +42,15 @@ const WRITES_PER_COPY = 8;
 export class SimulatedBackends {
   readonly #files: MemoryDisk;
   readonly #snapDir: string;
-  /** Only where the scrub is configured: its timers would change what users' seeds do. */
+  /** Row damage needs the scrub, which is opt-in: its timers would change how users' seeds run. */
   readonly #hasRowFaults: boolean;
   readonly #stored: Stored[] = [];
-  /** The last one that a member has opened to serve from. */
+  /** The backend that a member most recently opened for serving. */
   #serving: { readonly stored: Stored; readonly reportDamage: () => void } | null = null;
   #engine: DamageableEngine | null = null;
-  /** Never synced, as on a real disk. */
+  /** The recorded state digest. Like the real file, it is never synced and can be lost. */
   digest: Uint8Array | null = null;
-  /** How often a rebuilt backend has taken the place of another. */
+  /** How many times a rebuilt backend has replaced the serving one. */
   replacements = 0;
 
   constructor(files: MemoryDisk, config: Settings) {
@@ -59,7 +59,7 @@ export class SimulatedBackends {
     this.#hasRowFaults = config.extScrubInterval > 0;
   }
 
-  /** A running member hears of it at once, as from its scrub. The backend does not open again. */
+  /** Corrupts the backend so that it cannot be reopened, and notifies a running member at once. */
   corrupt(): void {
     const { stored, reportDamage } = must(this.#serving, 'a backend has been opened');
     stored.isCorrupt = true;
@@ -71,18 +71,18 @@ export class SimulatedBackends {
     return this.#serving?.stored.engine.keysIn(bucketRange(buckets.key)) ?? [];
   }
 
-  /** The member finds it when it next reads that row from its backend, as the scrub does. */
+  /** Damages one row. The member notices when it or its scrub next reads the row. */
   damageRow(key: RowKey, kind: RowDamage): void {
     assert(this.#hasRowFaults, 'the cluster has an extScrubInterval');
     must(this.#serving, 'a backend has been opened').stored.damages.set(key, kind);
   }
 
-  /** It has a damaged row, or the member has not finished with one that it found. */
+  /** Whether a row is damaged, or the member has not finished repairing damage that it found. */
   get isDamaged(): boolean {
     return (this.#serving?.stored.damages.size ?? 0) + (this.#engine?.findings.length ?? 0) > 0;
   }
 
-  /** While no process runs: the backend loses its last writes. */
+  /** Discards the backend's last writes. Call it only while the member is down. */
   rollBack(): void {
     const { stored } = must(this.#serving, 'a backend has been opened');
     stored.engine = stored.older.copy();
@@ -94,7 +94,7 @@ export class SimulatedBackends {
     return {
       open: (path, onDamage) => this.#open(access, path, onDamage),
       async isMissing() {
-        // One slow operation, as in earlier releases, so that users' seeds keep their course.
+        // Do exactly one slow disk operation. Any other count would change how users' seeds run.
         await disk.list(snapDir);
         return isDatabaseMissing(files, snapDir);
       },
@@ -142,7 +142,7 @@ export class SimulatedBackends {
     return name === undefined ? undefined : this.#stored[Number(name)];
   }
 
-  /** In no time, and durably. */
+  /** Creates a backend durably, without taking simulated time. */
   async #create(path: string, engine: MemoryEngine): Promise<Stored> {
     const stored = { engine, older: engine.copy(), isCorrupt: false, damages: new Map() };
     await this.#files.makeDir(path);

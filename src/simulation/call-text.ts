@@ -1,4 +1,4 @@
-/** Keys, values and revisions of calls, for the timeline. Other RPCs may carry passwords. */
+/** Formats KV, lease and watch calls for the timeline. Other RPCs may contain passwords. */
 
 import { hexId, type Key, type LeaseId } from '../base/types.ts';
 import { eventOf } from '../client/events.ts';
@@ -9,7 +9,7 @@ import type { Detail } from './trace.ts';
 
 const TEXT_CHARACTERS_MAX = 60;
 const ITEMS_MAX = 5;
-/** Smaller messages are kept, and decoded only if their line is shown. */
+/** Messages up to this size are retained, and decoded only if their timeline line is shown. */
 const KEPT_BYTES_MAX = 2048;
 const OPERATORS = ['=', '>', '<', '!='];
 
@@ -77,7 +77,7 @@ export function responseText(rpc: string, bytes: Uint8Array): Detail | undefined
 function detail(describe: Texts[string] | undefined, bytes: Uint8Array): Detail | undefined {
   if (describe === undefined) return undefined;
   if (bytes.length > KEPT_BYTES_MAX) return describe(bytes);
-  // The worker may change the bytes that it receives.
+  // Copy the bytes, because the worker may modify them later.
   const copy = Buffer.from(bytes);
   return () => describe(copy);
 }

@@ -75,7 +75,7 @@ export class SimulatedChannel implements Channel {
     return this.#call(path, metadata, listener, null);
   }
 
-  /** A unary call, which has a `request`, takes two lines of the timeline. A stream takes more. */
+  /** Starts a call and logs it in the timeline. `request` is null for a stream. */
   #call(
     path: string,
     metadata: Metadata,
@@ -110,7 +110,7 @@ export class SimulatedChannel implements Channel {
         if (error === null || (isCancelled && hasResponse)) {
           origin.note(`${call} finished`, true, result);
         } else {
-          // The client retries reads by itself, and probes endpoints with them.
+          // Failed reads are routine: the client retries them, and uses them as health probes.
           const isRoutine = rpc === 'Range';
           origin.note(
             `${call} failed: ${isCancelled ? 'no response' : error.text}`,

@@ -1,4 +1,4 @@
-/** A simulated cluster: its timeline, network and machines. A supervisor restarts dead members. */
+/** A simulated cluster: its timeline, network and machines. It restarts members that exit. */
 
 import { must } from '../base/assert.ts';
 import { Boundary } from '../base/boundary.ts';
@@ -20,16 +20,16 @@ const TOKEN = 'simulation';
 export interface ClusterPlan {
   readonly seed: number;
   readonly random: Random;
-  /** Initial members. */
+  /** The number of initial members. */
   readonly founders: number;
-  /** Including spare machines, which may join later. */
+  /** The number of machines, including spares that may join later. */
   readonly machines: number;
   readonly settings: Partial<Settings>;
   /** The longest extra time that a backend flush takes. */
   readonly flushMs: number;
   /** The longest time by which a member's timer fires late. */
   readonly lateMsMax: number;
-  /** An election storm: leaders and voters fail at once, and the network is slow. */
+  /** Whether to simulate an election storm: a slow network, and leaders and voters that crash. */
   readonly isStorm: boolean;
   /** Keeps the last lines of the trace. */
   readonly isVerbose: boolean;
@@ -46,10 +46,10 @@ export class SimulatedCluster implements Environment {
   readonly machines: readonly Machine[];
   readonly frontends: Map<string, Frontend> = new Map();
   readonly peerPorts: Map<string, PeerPort> = new Map();
-  /** How long each machine stays down after its next crash. Random for the others. */
+  /** How long a machine stays down after its next crash, in ms. Random if it has no entry. */
   readonly downtimes: Map<Machine, number> = new Map();
   monitor: Monitor | null = null;
-  /** Faults are being injected. */
+  /** True until the fault injection phase is over. */
   isBusy = true;
   isOver = false;
   onElected: (machine: Machine) => void = () => {};
@@ -93,7 +93,7 @@ export class SimulatedCluster implements Environment {
     return this.machines.find(({ peerUrl }) => peerUrl === url) ?? null;
   }
 
-  /** A few microseconds in any case: timers that coincide take two events each. */
+  /** How late a timer fires. There is always jitter: coinciding timers cost two events each. */
   timerLateMs(): number {
     const { random, lateMsMax } = this.plan;
     return random.below((this.isBusy ? lateMsMax * 1000 : 0) + 10) / 1000;
@@ -109,7 +109,7 @@ export class SimulatedCluster implements Environment {
     this.timeline.after(ms, () => machine.boot());
   }
 
-  /** Everything works again from now on. */
+  /** Clears network and disk faults, resumes paused members and restarts those that are down. */
   heal(): void {
     this.network.heal();
     for (const machine of this.machines) {

@@ -1,7 +1,7 @@
 /**
- * Keeps simulated code away from real servers: its calls on real clients and sockets are refused
- * before anything is sent. Code counts as simulated during a slice, and at any time if a run
- * started it, since a real timer or I/O can resume a worker between slices or after the run.
+ * Keeps simulated code away from real servers: its calls on real clients and sockets fail before
+ * anything is sent. All code in a slice counts as simulated. So does code in a run's async context,
+ * because a real timer or I/O can resume a worker between slices or after the run.
  */
 
 import { AsyncLocalStorage } from 'node:async_hooks';
@@ -12,7 +12,7 @@ import type { Stop } from '../base/ports.ts';
 import { REAL_CALL_CHECK } from '../client/system-runtime.ts';
 import { Escape, intercept, replace, sharedPatches, USE_STATE } from './escapes.ts';
 
-/** One run, as the traps see it. */
+/** The interface through which the traps report an escape to a run. */
 export interface Confinement {
   report(found: Escape): void;
 }
@@ -26,26 +26,26 @@ const started = new AsyncLocalStorage<Confinement>();
 let inSlice: Confinement | undefined;
 let sessionPrototype: object | undefined;
 
-/** Sets the traps, until every caller has called the result. */
+/** Installs the network traps. They stay until every caller has called the returned function. */
 export const trapNetwork: () => Stop = sharedPatches(() => [
-  // Before Node 24, it slows every promise of the process.
+  // Before Node 24, an enabled AsyncLocalStorage slows down every promise in the process.
   () => started.disable(),
   trapClients(),
   ...trapSockets(),
 ]);
 const unreachable = new FinalizationRegistry<Stop>((release) => release());
 
-/** Confines `run` and all that it starts, while the traps are set. */
+/** Treats `run` and all async work that it starts as simulated while the traps are installed. */
 export function confined<T>(confinement: Confinement, run: () => Promise<T>): Promise<T> {
   return started.run(confinement, run);
 }
 
-/** For a run whose workers may still be resumed: the traps stay until nothing can resume them. */
+/** Keeps the traps until `confinement` is garbage collected, when no worker can resume any more. */
 export function keepConfined(confinement: Confinement): void {
   unreachable.register(confinement, trapNetwork());
 }
 
-/** Also confines outside code that a worker wakes, such as the consumer of a module's queue. */
+/** Confines all code in a slice, even outside code that a worker wakes, like a queue consumer. */
 export function confineSlice(confinement: Confinement): Stop {
   inSlice = confinement;
   return () => {
@@ -75,14 +75,14 @@ function trapClients(): Stop {
   });
 }
 
-/** A refused socket fails as it would on a broken network, which libraries are prepared for. */
+/** Destroys sockets that simulated code uses. Libraries handle that like any network error. */
 function trapSockets(): Stop[] {
   const isRefused = (socket: Socket): boolean => {
     const found = refusal('real I/O (a network connection)', USE_FAKE);
     if (found !== null) socket.destroy(found);
     return found !== null;
   };
-  // Standard output is a socket too.
+  // Trap only TCP, because stdout can be a `Socket` too.
   const isTcp = (socket: Socket): boolean => socket.connecting || socket.remotePort !== undefined;
   sessionPrototype ??= http2SessionPrototype();
   return [
@@ -103,7 +103,7 @@ function trapSockets(): Stop[] {
   ];
 }
 
-/** Node does not export the class, so this opens a session on a stream in memory. */
+/** Node does not export `ClientHttp2Session`, so this opens a session on an in-memory stream. */
 function http2SessionPrototype(): object {
   const { connect } = hostProcess.getBuiltinModule('node:http2');
   const session = connect('http://unused.invalid', { createConnection: () => new PassThrough() });

@@ -20,31 +20,31 @@ import type { Detail } from './trace.ts';
 
 const RETRANSMIT_MS = 200;
 
-/** The worker's end. */
+/** The worker's end of a connection. */
 export interface Origin {
   readonly network: Network;
-  /** Its address in the network. */
+  /** The worker's address in the simulated network. */
   readonly number: number;
   readonly life: Life;
   readonly connections: Set<Connection>;
   note(text: string, isRoutine?: boolean, detail?: Detail): void;
-  /** A unary request is leaving. True if a fault has taken it off the connection. */
+  /** Called for each unary request. Returns true if a fault has taken over its delivery. */
   onRequest(rpc: string, request: SentRequest): boolean;
-  /** A response is on its way, which is a good moment for a fault. */
+  /** Called while a response is in flight, so that a fault can be injected at that moment. */
   onResponse(rpc: string): void;
 }
 
 export interface SentRequest {
-  /** The member that it was sent to. */
+  /** The client URL of the member that the request was sent to. */
   readonly url: string;
   readonly path: string;
   readonly metadata: Metadata;
   readonly bytes: Uint8Array;
-  /** Ends the call for the worker. */
+  /** Fails the call on the worker's side. */
   fail(error: ClientError): void;
 }
 
-/** Runs `packet` at the other end. */
+/** One direction of a connection. It runs `packet` in the receiving process. */
 type Pipe = (packet: () => void) => void;
 
 function pipe(network: Network, link: Link, from: Life, to: Life): Pipe {
@@ -66,7 +66,7 @@ export class Connection {
   readonly #options: ChannelOptions;
   readonly #toMember: Pipe;
   readonly #toWorker: Pipe;
-  /** Ends each open call. */
+  /** For each open call, the function that fails it. */
   readonly #calls = new Set<(error: ClientError) => void>();
   readonly #cleanups: readonly Stop[];
   isOpen = true;
@@ -91,7 +91,7 @@ export class Connection {
     this.#toMember(() => this.#toWorker(acknowledged));
   }
 
-  /** Open calls fail. Requests that were already sent still reach the member. */
+  /** Closes the connection and fails its calls. Requests already sent still reach the member. */
   reset(): void {
     if (!this.isOpen) return;
     this.isOpen = false;

@@ -1,6 +1,6 @@
 /**
- * An engine in memory whose rows can be damaged one by one. As on a disk, nothing notices until a
- * read meets such a row. The read then fails, and the engine reports it.
+ * An in-memory engine in which individual rows can be damaged. As on a real disk, damage goes
+ * unnoticed until the row is read. The read then fails, and the engine reports the damage.
  */
 
 import { crc32c } from '../base/bytes.ts';
@@ -33,11 +33,11 @@ import type { RepairableEngine } from '../storage/repairable.ts';
 import { valueChecksum, valueFilePath } from '../storage/value-reader.ts';
 import { ALL_ROWS, type LostValue, type OnLost, type Pace } from '../storage/view.ts';
 
-/** `value`: the row counts as large, and only its value is damaged. `record`: all of it is lost. */
+/** `value` damages only the value, as if it were in a value file. `record` loses the whole row. */
 export type RowDamage = 'value' | 'record';
 type Damages = Map<RowKey, RowDamage>;
 
-/** What outlives a process. A replacement of all rows begins a new map. */
+/** The state that survives a restart. Replacing all rows starts a new `damages` map. */
 export interface DamageableRows {
   readonly engine: MemoryEngine;
   damages: Damages;
@@ -143,7 +143,7 @@ function checked(rows: DurableRows, damages: Damages, report: Report): CheckedRo
       return value && { bytes: value.length };
     },
     write(batch) {
-      // The engine takes the rows in the moment in which they become durable.
+      // A write repairs a row once it is durable, which is when the engine iterates the batch.
       function* healing(): Generator<RowWrite> {
         for (const row of batch) {
           damages.delete(row.key);
@@ -166,7 +166,7 @@ function checked(rows: DurableRows, damages: Damages, report: Report): CheckedRo
   };
 }
 
-/** The records and digests that a backend on disk would have, without the damaged ones. */
+/** Builds what a repair could read from a real backend: all digests, and the undamaged data. */
 export async function remainsOf(stored: DamageableRows): Promise<DamagedBackend> {
   const damages = new Map(stored.damages);
   const rows = await stored.engine.copy().scan(EVERYTHING);

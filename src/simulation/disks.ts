@@ -1,6 +1,6 @@
 /**
- * A machine's disk: files and backends in memory that take time, stall, fail, and lose what was not
- * synced when the power goes. What the disk holds outlives the processes that use it.
+ * A machine's simulated disk, with files and backends in memory. Operations take time and can stall
+ * or fail. The contents survive process restarts, but a power loss may drop unsynced writes.
  */
 
 import type { Disk, DiskFile, Random } from '../base/ports.ts';
@@ -12,31 +12,31 @@ import { makeFolders } from '../replica/bootstrap.ts';
 import { SimulatedBackends } from './backends.ts';
 import type { Life } from './life.ts';
 
-/** An error that the simulation has asked for. */
+/** An error that the simulation injected on purpose. */
 export class InjectedFault extends Error {
   override readonly name = 'InjectedFault';
 }
 
-/** What the device says, once to each descriptor. */
+/** An I/O error (EIO) from the device. It is reported once per file descriptor. */
 class DeviceFault extends InjectedFault {}
 
 export class MachineDisk {
   readonly #random: Random;
-  /** Milliseconds that a flush of rows takes at most beside other operations. */
+  /** The maximum extra time that a backend flush takes, on top of the disk's latency. */
   readonly #flushMs: number;
   readonly #config: Settings;
   #files = new MemoryDisk();
   backends: SimulatedBackends;
   #stalledUntilMs = 0;
-  /** Operations that a stall has caught stay blocked until then, even after `heal`. */
+  /** Operations that began during a stall stay blocked until this time, even after `heal`. */
   blockedUntilMs = 0;
-  /** Operations until the process is interrupted in one. */
+  /** How many more operations pass before one is interrupted. Null if none will be. */
   #operationsLeft: number | null = null;
   #onInterrupted: (() => void) | null = null;
-  /** One operation in so many fails; 0: none. */
+  /** Each operation fails with a probability of 1 in this number. 0 disables failures. */
   failsOneIn = 0;
   #nextSyncFails = false;
-  /** Milliseconds that an operation takes at most. */
+  /** The maximum latency of an operation, not counting stalls. */
   latencyMs = 2;
   readonly #underWay = new Set<() => void>();
 
@@ -70,7 +70,7 @@ export class MachineDisk {
     this.latencyMs = 2;
   }
 
-  /** A new and empty disk. */
+  /** Replaces the disk with an empty one. */
   replace(): void {
     this.#files = new MemoryDisk();
     this.backends = new SimulatedBackends(this.#files, this.#config);
@@ -78,12 +78,12 @@ export class MachineDisk {
     this.heal();
   }
 
-  /** From outside any process, in no time. */
+  /** Lists a directory from outside any process, without taking simulated time. */
   list(path: string): Promise<readonly string[]> {
     return this.#files.list(path);
   }
 
-  /** While no process runs: a file or directory is gone for good. */
+  /** Durably removes a file or directory. Call it only while the member is down. */
   async lose(path: string): Promise<void> {
     await this.#files.remove(path);
     await this.#files.syncDir(path.slice(0, path.lastIndexOf('/')));
@@ -105,14 +105,14 @@ export class MachineDisk {
     };
   }
 
-  /** The process has ended; its writes stay, synced or not. */
+  /** Simulates a process exit. Completed writes survive, whether or not they were synced. */
   processEnded(): void {
     this.#landMaybe();
     this.#operationsLeft = null;
     this.#files.abandon();
   }
 
-  /** What was not synced survives in part. */
+  /** Simulates a power loss. All, some or none of the unsynced writes survive. */
   powerLost(): void {
     this.#landMaybe();
     this.#operationsLeft = null;

@@ -1,6 +1,6 @@
 /**
- * Detects simulated code that uses real time, randomness or I/O. The traps are set only during a
- * slice, so whatever they catch was caused by the simulation.
+ * Detects escapes: uses of real time, randomness or I/O by simulated code. The traps are installed
+ * only during a slice (see `slice.ts`), so anything they catch was caused by the simulation.
  */
 
 import { createHook } from 'node:async_hooks';
@@ -8,7 +8,7 @@ import { syncBuiltinESMExports } from 'node:module';
 import { hostProcess } from '../base/host.ts';
 import type { Stop } from '../base/ports.ts';
 
-/** Its stack shows the offending call. */
+/** The error for a run that depends on something unsimulated. A trap's stack shows the call. */
 export class Escape extends Error {
   override readonly name = 'Escape';
 }
@@ -22,7 +22,7 @@ const USE_RANDOM = `use random() ${OR_OPTION}`;
 const USE_LATE = 'look the timer function up when it is called, not when its module loads';
 export const USE_STATE = 'replace it with an in-memory fake';
 
-/** Replaces globals until the result is called. Each use is reported, and `fetch` also fails. */
+/** Reports each use of a nondeterministic global, and fails `fetch`. Returns an undo function. */
 export function trapGlobals(report: Report): Stop {
   const restores: Stop[] = [];
   const used = (what: string, advice: string): void =>
@@ -79,7 +79,7 @@ export async function refuseFetch(report: Report): Promise<never> {
   throw found;
 }
 
-/** An exit would end the test's process, perhaps with the code of success. */
+/** Traps `process.exit`, which would terminate the test process, possibly with exit code 0. */
 export function trapExit(report: (error: Error) => void): Stop {
   return replace(process, 'exit', (code?: unknown) => refuseExit(code, report));
 }
@@ -123,7 +123,7 @@ export function trapResources(report: Report, simulatesGlobals: boolean): Stop {
   return () => void hook.disable();
 }
 
-/** A cheap hint at the same: calls `onGrowth` if more real timers are pending than before. */
+/** A cheap substitute for `trapResources`: on release, calls `onGrowth` if timers were added. */
 export function trapTimerCount(onGrowth: () => void): Stop {
   const count = (): number =>
     hostProcess.getActiveResourcesInfo().filter((type) => type === 'Timeout').length;
@@ -133,7 +133,7 @@ export function trapTimerCount(onGrowth: () => void): Stop {
   };
 }
 
-/** For further runs of a seed. Their output would be a duplicate, and may itself be I/O. */
+/** Silences the console in reruns of a seed, whose output is a duplicate and may cause real I/O. */
 export function silenceConsole(): Stop {
   const restores = CONSOLE_METHODS.map((name) => replace(console, name, () => {}));
   return () => {
@@ -141,7 +141,7 @@ export function silenceConsole(): Stop {
   };
 }
 
-/** Patches that overlapping simulations share. They are undone when the last one is released. */
+/** Reference-counts patches that concurrent simulations share. The last release undoes them. */
 export function sharedPatches(apply: () => readonly Stop[]): () => Stop {
   let users = 0;
   let restores: readonly Stop[] = [];
@@ -159,7 +159,7 @@ export function sharedPatches(apply: () => readonly Stop[]): () => Stop {
   };
 }
 
-/** Calls of `owner[name]` go to `handle`. Some environments lack the function. */
+/** Redirects calls of `owner[name]` to `handle`. Does nothing if the function does not exist. */
 export function intercept<Self, Args extends unknown[] = unknown[]>(
   owner: object | undefined,
   name: string,
@@ -172,7 +172,7 @@ export function intercept<Self, Args extends unknown[] = unknown[]>(
   return replace(owner, name, new Proxy(real, { apply }));
 }
 
-/** Sets a property to `value`, or to the getter `get`, until the result is called. */
+/** Sets a property to `value`, or to the getter `get`. Returns a function that restores it. */
 export function replace(
   owner: object,
   name: PropertyKey,
@@ -183,7 +183,7 @@ export function replace(
   const content = get === undefined ? { value, writable: true } : { get };
   Reflect.defineProperty(owner, name, { ...content, configurable: true });
   return () => {
-    // Fake timers or a spy that came later stay in place.
+    // If fake timers or a spy have replaced the property since, leave them in place.
     if (Object.getOwnPropertyDescriptor(owner, name)?.value !== value) return;
     if (before === undefined) Reflect.deleteProperty(owner, name);
     else Reflect.defineProperty(owner, name, before);

@@ -1,6 +1,6 @@
 /**
- * The option `etcd3`: a client of npm's etcd3 that a worker creates gets simulated gRPC channels.
- * The library has no hook for all its clients, so this uses the connection pool of version 1.1.
+ * Implements the `etcd3` option: clients of npm's etcd3 that a worker creates get simulated gRPC
+ * channels. The library has no global hook, so this patches the connection pool of version 1.1.
  */
 
 import { must } from '../base/assert.ts';
@@ -23,7 +23,7 @@ interface Pool {
   };
   readonly hosts: readonly { readonly host: string; getServiceClient(name: 'Auth'): AuthClient }[];
   readonly authenticator: { getCredentialsFromHost: LogIn };
-  /** The constructor calls it before it reads `options`. */
+  /** The pool's constructor calls this before it reads `options`, so a patch can change them. */
   buildAuthentication(): unknown;
   /** Every call and stream begins here. */
   withConnection(): unknown;
@@ -43,7 +43,7 @@ const DEFAULT_HOST = '127.0.0.1:2379';
 const simulatedPools = new WeakSet<Pool>();
 const patchesByClass = new WeakMap<object, () => Stop>();
 
-/** The library is unchanged again once every caller has called the result. */
+/** Patches the library until every caller has called the returned function. */
 export function simulateEtcd3(module: object): Stop {
   const library = module as Library;
   const prototype = poolPrototypeOf(library);

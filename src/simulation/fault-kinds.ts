@@ -24,7 +24,7 @@ export const DEFAULT_FAULTS: readonly SimulationFault[] = [
   'worker-partition',
   'connection-reset',
 ];
-/** What `'all'` stands for. It never grows, because tests that pass with it would begin to fail. */
+/** The kinds that `'all'` selects. Never add one: users' passing tests could start to fail. */
 export const ALL_FAULTS: readonly SimulationFault[] = [
   ...DEFAULT_FAULTS,
   'worker-crash',

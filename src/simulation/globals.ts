@@ -1,6 +1,6 @@
 /**
- * The option `simulateGlobals`. Time, timers, randomness and `connect` are replaced by functions
- * that ask the asynchronous context who is calling: only workers get simulated ones.
+ * Implements the `simulateGlobals` option. It replaces clocks, timers, randomness and `connect`
+ * with functions that check the async context, so that only workers get the simulated versions.
  */
 
 import { AsyncLocalStorage } from 'node:async_hooks';
@@ -25,12 +25,12 @@ import { EPOCH_MS } from './life.ts';
 import { countReading, guarded } from './loops.ts';
 import { Timer, type TimerOptions, type Timers } from './timers.ts';
 
-/** What one worker process has in place of the globals. */
+/** The simulated globals of one worker process. */
 export interface Globals {
   readonly timers: Timers;
   readonly random: Random;
   connect(endpoints: string | readonly string[], options: ConnectOptions): EtcdClient;
-  /** For another client library: one channel for each of its endpoints. */
+  /** Opens one channel per endpoint, for a third-party client library. */
   openChannels(urls: readonly string[], options: ChannelOptions): readonly Channel[];
   report(found: Escape): void;
   fail(error: Error): void;
@@ -39,28 +39,28 @@ export interface Globals {
 const current = new AsyncLocalStorage<Globals | undefined>();
 const restores: Stop[] = [];
 
-/** `fn`, and all that it starts, uses `globals`. */
+/** Runs `fn`, and all async work that it starts, with `globals`. */
 export function withGlobals(globals: Globals, fn: () => void): void {
   current.run(globals, fn);
 }
 
-/** `fn`, and all that it starts, uses the real globals. */
+/** Runs `fn`, and all async work that it starts, with the real globals. */
 export function withoutGlobals<T>(fn: () => T): T {
   return current.getStore() === undefined ? fn() : current.run(undefined, fn);
 }
 
-/** Those of the calling worker. */
+/** Returns the calling worker's globals, or undefined outside a worker. */
 export function currentGlobals(): Globals | undefined {
   return current.getStore();
 }
 
-/** The real globals are back once every caller has called the result. */
+/** Patches the globals until every caller has called the returned function. */
 export const simulateGlobals: () => Stop = sharedPatches(() => {
   routeTimers();
   routeClocks();
   routeRandomness();
   routeOthers();
-  // Before Node 24, the storage slows every promise of the process.
+  // Before Node 24, an enabled AsyncLocalStorage slows down every promise in the process.
   return [() => current.disable(), ...restores.splice(0)];
 });
 
@@ -68,7 +68,7 @@ export function fractionOf(random: Random): number {
   return random.below(2 ** 32) / 2 ** 32;
 }
 
-/** A worker's calls of `owner[name]` go to `simulated`. */
+/** Redirects workers' calls of `owner[name]` to `simulated`. Other callers get the original. */
 function route<Args extends unknown[]>(
   owner: object | undefined,
   name: string,
@@ -150,7 +150,7 @@ function routeClocks(): void {
       Reflect.construct(real, args.length === 0 ? [now()] : args, newTarget),
     get(real, name) {
       const value: unknown = Reflect.get(real, name);
-      // A function that replaces it later is left alone.
+      // If other code has replaced `Date.now` since, return its replacement.
       return value === realNow ? now : value;
     },
   });
@@ -166,9 +166,9 @@ function routeRandomness(): void {
       ),
     );
   }
-  // That of node:crypto calls this one.
+  // This also covers `getRandomValues` of node:crypto, which delegates to the global one.
   route<[ArrayBufferView]>(globalThis.crypto, 'getRandomValues', ({ random }, [view], callReal) => {
-    // It checks the argument.
+    // Call the real function to validate the argument.
     callReal();
     const bytes = new Uint8Array(view.buffer, view.byteOffset, view.byteLength);
     for (let i = 0; i < bytes.length; i++) bytes[i] = random.below(256);

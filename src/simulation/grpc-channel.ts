@@ -26,7 +26,7 @@ const STREAMING = /\/(Watch|LeaseKeepAlive|Snapshot)$/;
 const RECONNECT_MS = 1000;
 const NEVER_MS = 2 ** 31 - 1;
 
-/** With the defaults of grpc-js, which sends no pings. A negative value turns a limit off. */
+/** Reads grpc-js options, with its defaults (no pings). Zero or less disables a setting. */
 export function channelOptionsOf(options: Readonly<Record<string, unknown>>): ChannelOptions {
   const setting = (name: string, fallback: number): number | undefined => {
     const value = Number(options[`grpc.${name}`] ?? fallback);
@@ -42,7 +42,7 @@ export function channelOptionsOf(options: Readonly<Record<string, unknown>>): Ch
   };
 }
 
-/** As in grpc-js, channels share a connection, and closing one lets its open calls go on. */
+/** As in grpc-js, channels share a connection, and closing one does not cancel its open calls. */
 export function grpcChannel(target: string, connection: Channel, life: Life): object {
   let isClosed = false;
   return {
@@ -73,7 +73,7 @@ type Sender = Pick<ChannelStream, 'send' | 'halfClose'>;
 
 class Call {
   readonly #parts: CallParts;
-  /** Until it is connected. grpc-js writes one message at a time, which bounds this. */
+  /** Operations queued until connected. Bounded, because grpc-js writes one message at a time. */
   readonly #unsent: ((sender: Sender) => void)[] = [];
   readonly #cleanups: Stop[] = [];
   #sender: Sender | null = null;
@@ -108,7 +108,7 @@ class Call {
     this.#whenConnected((sender) => sender.halfClose());
   }
 
-  /** Every call finishes here, also a successful one. */
+  /** Finishes the call with a status. Successful calls finish here too. */
   cancelWithStatus(code: number, details: string): void {
     if (this.#isOver) return;
     this.#isOver = true;

@@ -15,26 +15,26 @@ import type { Worker } from './worker.ts';
 
 const DURATION_MS = 5000;
 const LATENCY_MS = 250;
-/** How often a fault looks for the leader or follower that it is waiting for. */
+/** How often a fault polls for its target while there is no leader or follower. */
 const POLL_MS = 10;
-/** Keeps faults from coinciding with timers, where the order of scheduling would decide. */
+/** Offsets faults from timers. On a tie, the order in which they were scheduled would matter. */
 const OFFSET_MS = 0.000_37;
 
-/** The kinds that have an effect even if they last no time. */
+/** The fault kinds that have an effect even with a duration of 0. */
 const INSTANT_KINDS = ['member-crash', 'worker-crash', 'connection-reset', 'compaction'];
 
-/** A worker's write request has left, or a response to it is in flight. */
+/** When a fault can trigger: as a worker sends a write, or while any response is in flight. */
 export type Moment = 'request' | 'response';
 
 export class Injector {
   readonly cluster: SimulatedCluster;
   readonly workers: readonly Worker[];
   readonly durationMs: number;
-  /** In the order in which they struck. */
+  /** The faults injected so far, in order. */
   readonly injected: Fault[] = [];
-  /** May add a fault for this very moment. */
+  /** Called before waiting faults are matched, so it can add one that triggers immediately. */
   onMoment: (worker: Worker, moment: Moment, rpc: string) => void = () => {};
-  /** Delayed requests that have no outcome yet. */
+  /** The number of delayed requests that have not completed yet. */
   lateRequests = 0;
   readonly #startMs: number;
   /** Faults that wait for a request or a response. */
@@ -60,7 +60,7 @@ export class Injector {
     }
   }
 
-  /** On the scale of a fault's `at`. */
+  /** The time since the workers started, comparable with a fault's `at`. */
   get nowMs(): number {
     return this.cluster.timeline.nowMs - this.#startMs;
   }
@@ -69,7 +69,7 @@ export class Injector {
     return this.cluster.machines.find(({ running }) => running?.replica.isLeader);
   }
 
-  /** Calls `fn` at that time, unless the faults have been healed by then. */
+  /** Calls `fn` at `atMs`, unless the fault injection phase is over by then. */
   at(atMs: number, fn: () => void): void {
     this.cluster.timeline.at(this.#startMs + atMs + OFFSET_MS, () => {
       if (this.cluster.isBusy) fn();
@@ -92,7 +92,7 @@ export class Injector {
     const machine = this.#machineOf(fault.target ?? 'leader');
     if (machine === undefined) return this.at(this.nowMs + POLL_MS, () => this.strike(fault));
     if (fault.variant === undefined) return this.#compact(fault, machine);
-    // The details of one fault must not depend on which others the schedule has.
+    // Seed each fault separately, so that its details do not depend on the rest of the schedule.
     const random = seededRandom((BigInt(this.cluster.plan.seed) << 32n) + BigInt(fault.at | 0));
     const faults = new MemberFaults(this.cluster, random, this.#msOf(fault));
     if (!faults.canAffect(fault.variant, machine)) return;
@@ -100,7 +100,7 @@ export class Injector {
     this.#record(fault);
   }
 
-  /** A fault without an effect must not count as injected. */
+  /** Whether a zero latency or duration makes the fault a no-op, which must not be recorded. */
   #isEmpty(fault: Fault): boolean {
     return fault.latency === 0 || (this.#msOf(fault) === 0 && !INSTANT_KINDS.includes(fault.kind));
   }
@@ -126,7 +126,7 @@ export class Injector {
     this.cluster.trace.count(fault.kind);
   }
 
-  /** No fault lasts beyond the healing. */
+  /** Returns the fault's duration, capped at the end of the fault injection phase. */
   #msOf({ duration = DURATION_MS }: Fault): number {
     return Math.min(duration, Math.max(0, Math.floor(this.durationMs - this.nowMs)));
   }
@@ -138,7 +138,7 @@ export class Injector {
     return machines.find(({ running }) => running?.replica.isLeader === false);
   }
 
-  /** Returns a description for the timeline. */
+  /** Injects a fault into a worker, and returns its description for the timeline. */
   #strikeWorker(fault: Fault, worker: Worker): string {
     const { machines, network, timeline } = this.cluster;
     const ms = this.#msOf(fault);
@@ -179,10 +179,10 @@ export class Injector {
       const { revision } = replica.view().store;
       if (revision <= this.#compacted || !this.cluster.isBusy) return;
       this.#compacted = revision;
-      // There are many, and they would crowd the other faults out of the short timeline.
+      // Log it as routine, or compactions would crowd other faults out of the short timeline.
       leader.note(`fault: compaction up to revision ${revision}`, true);
       this.#record(fault);
-      // It fails without a quorum.
+      // The proposal fails without a quorum, which is harmless.
       replica.propose('compaction', { revision, physical: false }).catch(() => {});
     });
   }

@@ -1,7 +1,7 @@
 /**
- * Output and pure computation, which Node would hand to its thread pool. Their results do not
- * depend on the outside, only their timing does. So during a slice they are done at once, with the
- * synchronous form of the same function, and take no simulated time.
+ * Runs output and pure computation synchronously during a slice, instead of in Node's thread pool.
+ * Their results are deterministic, but the thread pool's timing is not. Each call uses the
+ * synchronous variant of the same function and takes no simulated time.
  */
 
 import crypto from 'node:crypto';
@@ -21,7 +21,7 @@ const STANDARD_OUTPUTS: readonly unknown[] = [1, 2];
 const { nextTick } = hostProcess;
 let slice: { readonly isSilent: boolean } | null = null;
 
-/** With `isSilent`, what is written to standard output and standard error is dropped. */
+/** Enables inlining for one slice. With `isSilent`, writes to stdout and stderr are dropped. */
 export function inlineInSlice(isSilent: boolean): Stop {
   slice = { isSilent };
   return () => {
@@ -29,7 +29,7 @@ export function inlineInSlice(isSilent: boolean): Stop {
   };
 }
 
-/** Outside of slices, the replaced functions behave as before. */
+/** Installs the patches. Outside a slice, the patched functions behave as usual. */
 export const prepareInlineWork: () => Stop = sharedPatches(() => {
   const zlib = hostProcess.getBuiltinModule('node:zlib');
   return [
@@ -52,7 +52,7 @@ export const prepareInlineWork: () => Stop = sharedPatches(() => {
   ];
 });
 
-/** `passesData`: the callback also gets the second argument back. */
+/** Inlines `owner[name]`. With `passesData`, its callback also gets the data, as in `fs.write`. */
 function inline(owner: object, name: string, passesData = false): Stop {
   return intercept(owner, name, (args, callReal) => {
     const callback = args.at(-1);
@@ -61,7 +61,7 @@ function inline(owner: object, name: string, passesData = false): Stop {
       const result = Reflect.apply(Reflect.get(owner, `${name}Sync`), owner, args.slice(0, -1));
       return nextTick(callback, null, result, ...(passesData ? [args[1]] : []));
     } catch (error) {
-      // A pipe is full. The writer's retries must follow real time, as the reader does.
+      // The pipe is full. Its reader runs in real time, so the writer must retry in real time too.
       if (Object(error).code === 'EAGAIN') return withoutGlobals(callReal);
       return nextTick(callback, error);
     }

@@ -13,9 +13,9 @@ import { remoteCaller, type SentRequest } from './connection.ts';
 import { rpcName } from './schedule.ts';
 import type { Worker } from './worker.ts';
 
-/** Shorter than etcd's, so that the caller has time for further calls before the delivery. */
+/** Shorter than etcd's request timeout, so the caller can make more calls before the delivery. */
 const TIMEOUT_MS_MAX = 1000;
-/** How often the request looks for a member while all are down. */
+/** The interval at which delivery is retried while all members are down. */
 const POLL_MS = 100;
 
 export function deliverLate(

@@ -1,7 +1,7 @@
 /**
- * A simulated process from start to exit: its clock, and the entry point of all its events. After
- * exit it receives nothing. While paused or blocked it receives events later, in the same order.
- * Its timers may fire late, and missed intervals are not made up.
+ * A simulated process from start to exit. It owns the process's clock and dispatches its events.
+ * Events are dropped after exit, and are delayed in order while the process is paused or blocked.
+ * Timers may fire late, and missed intervals are skipped.
  */
 
 import type { Clock, Stop } from '../base/ports.ts';
@@ -21,13 +21,10 @@ export class Life {
   #heldUntilMs = 0;
   #refs = 0;
   readonly clock: Clock;
-  /** Runs each event of this process. */
+  /** Wraps each event of this process. Workers override it to set their async context. */
   enter: (event: () => void) => void = call;
 
-  /**
-   * `ran` is called in every event that has reached this process; `lateMs` says how late the next
-   * call of a timer is.
-   */
+  /** `ran` is called after each event. `lateMs` returns how late the next timer fires. */
   constructor(timeline: Timeline, ran: () => void, lateMs: () => number = () => 0) {
     this.#timeline = timeline;
     this.#ran = ran;
@@ -48,7 +45,7 @@ export class Life {
     return this.#isPaused;
   }
 
-  /** Milliseconds from now until this process, if it is held up, goes on. */
+  /** How much longer this process stays blocked, or 0 if it is not blocked. */
   get lagMs(): number {
     return this.#localMs() - this.#timeline.nowMs;
   }
@@ -58,7 +55,7 @@ export class Life {
     return this.#refs > 0;
   }
 
-  /** Counts such a timer or call until the result is called. */
+  /** Counts a pending timer or call for `hasRefs`, until the returned function is called. */
   ref(): Stop {
     let count = 1;
     this.#refs++;
@@ -68,7 +65,7 @@ export class Life {
     };
   }
 
-  /** Runs `fn` in this process as soon as it listens. */
+  /** Runs `fn` in this process as soon as it is neither paused nor blocked. */
   run(fn: () => void): void {
     if (this.#isOver) return;
     if (this.#isPaused) {
@@ -85,12 +82,12 @@ export class Life {
     this.#timeline.after(ms + this.lagMs, () => this.run(fn));
   }
 
-  /** Never resolves when the process ends before. */
+  /** Never resolves if the process exits first. */
   sleep(ms: number): Promise<void> {
     return new Promise((resolve) => this.after(ms, resolve));
   }
 
-  /** A turn, or a call of the operating system, that does not end for so long. */
+  /** Blocks the process's event loop for `ms`, like a long computation or system call. */
   hold(ms: number): void {
     this.#heldUntilMs = this.#localMs() + ms;
   }
@@ -107,7 +104,7 @@ export class Life {
     for (const fn of backlog) this.after(0, fn);
   }
 
-  /** `fn` is called when the process ends, however that comes. */
+  /** Calls `fn` when the process exits for any reason, or immediately if it already has. */
   onEnd(fn: () => void): () => void {
     if (this.#isOver) fn();
     else this.#onEnd.add(fn);
@@ -133,7 +130,7 @@ export class Life {
       fn();
       if (!isStopped) next();
     };
-    // Input that was waiting for the process comes first, as with the real clock.
+    // Pending input is handled before the timer fires, as with the real clock.
     const due = (): void => (this.#timeline.hasDue ? this.after(0, fire) : fire());
     const next = (): void => this.after(ms + this.#lateMs(), due);
     next();

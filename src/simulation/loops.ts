@@ -15,9 +15,9 @@ import { Txn } from '../client/txn.ts';
 import { Watcher } from '../client/watch.ts';
 import type { Timeline } from '../platform/timeline.ts';
 
-/** Limit: calls in one event, each after the last. Calls that start together count as one. */
+/** The maximum sequential calls in one event. Calls that start concurrently count as one. */
 const CALLS_MAX = 50_000;
-/** Limit: readings of the clock in one event. */
+/** The maximum number of clock reads in one event. */
 const READINGS_MAX = 5_000_000;
 
 interface Counter {
@@ -28,7 +28,7 @@ interface Counter {
   readings: number;
 }
 
-/** Set during a slice. */
+/** The current slice's counter, or null outside a slice. */
 let active: Counter | null = null;
 let isRoundCounted = false;
 let isClientGuarded = false;
@@ -41,7 +41,7 @@ export function trapLoops(timeline: Timeline, report: Counter['report']): Stop {
   };
 }
 
-/** Past the limit the call's promise never settles: the loop would catch an error. */
+/** Counts calls of `fn`. Past the limit its promise hangs, since the loop would catch an error. */
 export function guarded<Fn extends (...args: never[]) => unknown>(fn: Fn): Fn {
   return new Proxy(fn, {
     apply(_, self, args) {
@@ -55,7 +55,7 @@ export function guarded<Fn extends (...args: never[]) => unknown>(fn: Fn): Fn {
   });
 }
 
-/** Throws in a loop that polls the clock without waiting. */
+/** Counts a clock read, and throws if a worker is busy-waiting on the clock. */
 export function countReading(): void {
   const counter = counterOfEvent();
   if (counter === null || ++counter.readings <= READINGS_MAX) return;
@@ -89,7 +89,7 @@ function counterOfEvent(): Counter | null {
   return active;
 }
 
-/** Bad arguments fail before a call reaches its connection, so every public method counts. */
+/** Guards every public method, because a call with bad arguments never reaches the connection. */
 function guardClient(): void {
   isClientGuarded = true;
   for (const { prototype } of [EtcdClient, Namespace, Txn, Lease, Hold, Watcher, Connection]) {

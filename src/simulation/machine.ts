@@ -1,6 +1,6 @@
 /**
- * A simulated machine: a disk, a network address, and at times a process that runs the production
- * member on simulated ports.
+ * A simulated machine: a disk, a network address and, while it is up, a process that runs the
+ * production member code on simulated ports.
  */
 
 import { must } from '../base/assert.ts';
@@ -27,14 +27,14 @@ import type { Trace } from './trace.ts';
 
 /** Checks the server's own invariants across all members. */
 export interface Monitor {
-  /** Members whose removal has been applied somewhere. */
+  /** Members whose removal at least one member has applied. */
   readonly removed: ReadonlySet<MemberId>;
   joined(started: Bootstrapped): void;
   /** Called after every event in a member's process. */
   check(started: Bootstrapped): void;
   applied(entry: Entry, applied: Applied, view: View): void;
   ended(id: MemberId): void;
-  /** A line of level error. */
+  /** Called for each line that a member logs at error level. */
   logged(machine: Machine, text: string): void;
 }
 
@@ -52,7 +52,7 @@ export interface Environment extends Wiring {
   wentDown(machine: Machine): void;
 }
 
-/** A process that has recovered its data and started its replica. A repair begins anew. */
+/** A member that has recovered its data and started its replica. A repair creates a new one. */
 export interface Running {
   readonly life: Life;
   readonly replica: Replica;
@@ -71,9 +71,9 @@ export class Machine {
   #running: Running | null = null;
   #member: AssembledMember | null = null;
   #isStopping = false;
-  /** The flags that count on an empty disk; `null`: the machine is spare. */
+  /** The bootstrap flags, used on an empty disk. Null for a spare or removed machine. */
   begin: Pick<Settings, 'initialCluster' | 'initialClusterState'> | null = null;
-  /** The member that this machine runs, once it has been up. */
+  /** The ID of this machine's member. Null until it has started once. */
   memberId: MemberId | null = null;
 
   constructor(number: number, seed: bigint, flushMs: number, around: Environment) {
@@ -84,12 +84,12 @@ export class Machine {
     this.disk = new MachineDisk(seededRandom(seed ^ 0x5eedn), flushMs, around.config);
   }
 
-  /** `null` while nothing answers here. */
+  /** The running member, or null while it is down, starting or stopping. */
   get running(): Running | null {
     return this.#isStopping || this.#running?.replica.stopping.aborted ? null : this.#running;
   }
 
-  /** The process, also one that is still starting. */
+  /** The current process, even if it is still starting. Null while the machine is down. */
   get life(): Life | null {
     return this.#life;
   }
@@ -130,7 +130,7 @@ export class Machine {
     });
   }
 
-  /** The process is no more, at once; its writes stay in the system's memory. */
+  /** Kills the process, like SIGKILL. Its unsynced writes stay in the page cache. */
   kill(): void {
     if (this.#life === null) return;
     this.note('is killed');
@@ -143,7 +143,7 @@ export class Machine {
     this.#end(() => this.disk.powerLost());
   }
 
-  /** The same in the midst of an operation of the disk. */
+  /** Kills the process or cuts the power during disk I/O, after `operations` more operations. */
   interruptAfter(operations: number, how: 'kill' | 'power loss'): void {
     const life = this.#life;
     this.disk.interruptAfter(operations, () => {
@@ -156,7 +156,7 @@ export class Machine {
     });
   }
 
-  /** Ends as a process does that is asked to. */
+  /** Shuts the member down gracefully, like SIGTERM. */
   stop(): void {
     const [running, member] = [this.running, this.#member];
     if (running === null || member === null) return;
@@ -206,7 +206,7 @@ export class Machine {
 
   #exit(life: Life): void {
     life.end();
-    // Not in the midst of what the process is doing.
+    // Clean up in a separate event, because the process's code may still be on the stack.
     this.#around.network.timeline.after(0, () => {
       if (this.#life === life) this.#end(() => this.disk.processEnded());
     });
@@ -300,13 +300,13 @@ export class Machine {
     };
     return {
       observer,
-      // A few keys of many lives are worth a copy of the index, in several pieces.
+      // Tiny sizes, so that a few keys with many revisions produce a multi-chunk index checkpoint.
       checkpointSizes: { rowsMin: 50, pieceBytes: 1 },
       started: (run) => {
         running = { ...run, life, started: must(found, 'the replica has read its disk') };
         if (!life.isOver) this.#running = running;
       },
-      // The supervisor would repair after a failed assertion, and only logs while it closes.
+      // Fail the run here: the supervisor would repair after an assertion, or just log if closing.
       failed: (error) => {
         const isExpected = error instanceof InjectedFault || error instanceof BootstrapError;
         if (isDamage(error)) return;
@@ -326,7 +326,7 @@ export class Machine {
   }
 }
 
-/** An unexpected error fails the run. An injected one ends the process, through its replica. */
+/** Fails the run on an unexpected error. Injected faults are left to the replica, which exits. */
 class StrictBoundary extends DamageBoundary {
   readonly #onBug: (error: unknown) => void;
 

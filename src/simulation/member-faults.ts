@@ -9,9 +9,9 @@ import type { Link } from './network.ts';
 
 type Variant = readonly [kind: SimulationFault, inject: (by: MemberFaults, at: Machine) => void];
 
-/** Of a thousand snapshot chunks so many break their stream on a bad network. */
+/** The chance per 1000 that a snapshot stream breaks at each chunk on a bad network. */
 const STREAMS_BREAK = 20;
-/** The variants that act on their target's process. */
+/** The variants that have no effect unless the target has a process. */
 const OF_PROCESS = ['power loss', 'kill', 'stop', 'pause', 'blocked event loop'];
 
 export class MemberFaults {
@@ -45,7 +45,7 @@ export class MemberFaults {
   readonly #random: Random;
   readonly #ms: number | undefined;
 
-  /** Faults last for `ms`, or else for a random time. */
+  /** Faults last for `ms`, or for a random time if it is omitted. */
   constructor(cluster: SimulatedCluster, random: Random, ms?: number) {
     this.#cluster = cluster;
     this.#random = random;
@@ -90,7 +90,7 @@ export class MemberFaults {
     return kind === 'disk' || kind === 'slow-network' ? this.#lastsMs() : this.#partedMs();
   }
 
-  /** Leaders fall before they have done much, and voters forget what they have not written. */
+  /** Starts an election storm: new leaders fail early, and voters crash right after voting. */
   storm(): void {
     const { machines, network, timeline } = this.#cluster;
     const { below } = this.#random;
@@ -99,7 +99,7 @@ export class MemberFaults {
       for (const other of machines) Object.assign(network.link(one.number, other.number), slow);
     }
     this.#cluster.onElected = (machine) => {
-      // Cut off before its first entry is anywhere else, or with some of them under way.
+      // Isolate the leader before it replicates any entry, or fail it with entries in flight.
       if (below(2) === 0) timeline.after(0, () => this.#isolate(machine, 500 + below(3000)));
       else timeline.after(below(1500), () => this.#topple(machine));
     };
@@ -127,13 +127,13 @@ export class MemberFaults {
     else this.#isolate(machine, 500 + this.#random.below(3000));
   }
 
-  /** How long a fault lasts: mostly a moment, at times several elections. */
+  /** Returns a fault's duration: usually short, but sometimes several election timeouts. */
   #lastsMs(): number {
     if (this.#ms !== undefined) return this.#ms;
     return this.#random.below(3) > 0 ? this.#random.below(1500) : this.#random.below(9000);
   }
 
-  /** Mostly long enough for the others to elect a leader. */
+  /** Returns a partition's or pause's duration: usually long enough to elect a new leader. */
   #partedMs(): number {
     if (this.#ms !== undefined) return this.#ms;
     return this.#random.below(3) === 0 ? this.#lastsMs() : 1500 + this.#random.below(4000);
@@ -157,7 +157,7 @@ export class MemberFaults {
     this.#cluster.timeline.after(this.#partedMs(), () => life.resume());
   }
 
-  /** The machine under all these machines is put to sleep, and all wake together. */
+  /** Pauses all members and resumes them together, as if their shared host were suspended. */
   #sleep(): void {
     const lives = this.#cluster.machines.flatMap(({ life }) => life ?? []);
     for (const life of lives) life.pause();
@@ -187,7 +187,7 @@ export class MemberFaults {
     const ms = this.#partedMs();
     const others = this.#cluster.machines.filter((other) => other !== machine);
     const chosen = others.filter(() => all || this.#random.below(2) !== 0);
-    // A fault of a schedule must have an effect.
+    // A scheduled fault must have an effect, so cut all links if none was chosen.
     for (const other of chosen.length === 0 && this.#ms !== undefined ? others : chosen) {
       if (inwards) this.#change(other, machine, { isCut: true }, ms);
       else this.#change(machine, other, { isCut: true }, ms);
@@ -263,7 +263,7 @@ export class MemberFaults {
     });
   }
 
-  /** One sync fails and all others succeed, until the power goes and shows what is missing. */
+  /** Fails a single fsync, and later cuts the power to expose any write that it lost. */
   #loseWrite(machine: Machine): void {
     machine.disk.failNextSync();
     this.#cluster.timeline.after(100 + this.#random.below(2000), () => {
@@ -271,7 +271,7 @@ export class MemberFaults {
     });
   }
 
-  /** What a process has not synced must not count for the next one either. */
+  /** Kills, restarts and then powers off all members, to catch recovery trusting unsynced data. */
   #killAndCut(): void {
     const { machines, timeline } = this.#cluster;
     for (const machine of machines) machine.interruptAfter(this.#random.below(8), 'kill');

@@ -16,7 +16,7 @@ export interface Wiring {
   readonly config: Settings;
   /** The members that accept clients, by client URL. */
   readonly frontends: Map<string, Frontend>;
-  /** Those that answer other members' requests, by peer URL. */
+  /** The members that accept peer requests, by peer URL. */
   readonly peerPorts: Map<string, PeerPort>;
 }
 
@@ -30,7 +30,7 @@ interface Address {
 export interface Frontend {
   readonly machine: Address;
   readonly life: Life;
-  /** By path, without the leading slash. */
+  /** The RPC methods by gRPC path, without the leading slash. */
   readonly methods: ReadonlyMap<string, Method>;
   readonly calls: Calls;
 }
@@ -45,7 +45,7 @@ export function memberNetwork(
   const { number, clientUrl, peerUrl } = machine;
   const { monotonic } = life.clock;
   let gate: RpcGate | null = null;
-  // A process that has ended must not close the ports of the next one.
+  // A process that has exited must not close the listeners of its successor.
   const refuseClients = (): void => {
     if (frontends.get(clientUrl)?.life === life) frontends.delete(clientUrl);
   };

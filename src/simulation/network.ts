@@ -1,6 +1,6 @@
 /**
- * The network between members: delay, loss, duplicates, another order, directions that are cut.
- * Messages travel as the bytes of etcd's encoding; whole states as a stream that may break off.
+ * The simulated peer network, with delay, loss, duplication, reordering and one-way partitions.
+ * Raft messages are sent in etcd's wire encoding, and snapshots as streams that can break.
  */
 
 import { must } from '../base/assert.ts';
@@ -16,21 +16,21 @@ import type { PeerAddress, PeerEvents, Peers, SnapMessage } from '../raft/peers.
 import type { Life } from './life.ts';
 import type { Trace } from './trace.ts';
 
-/** How messages from one machine to another fare. */
+/** The network conditions in one direction between two machines. */
 export interface Link {
   isCut: boolean;
-  /** Of a thousand messages so many are lost, and so many arrive twice. */
+  /** How many messages per 1000 are lost. The next field is how many are duplicated. */
   lost: number;
   repeated: number;
   delayMs: number;
-  /** On top of `delayMs`, and different for each message: the more, the less order. */
+  /** The maximum random delay added to `delayMs` for each message. It causes reordering. */
   jitterMs: number;
 }
 
 const HEALTHY: Link = { isCut: false, lost: 0, repeated: 0, delayMs: 0.3, jitterMs: 0.5 };
-/** Milliseconds until a sender learns that nobody listens. */
+/** The time until a sender learns that its peer is unreachable. */
 const NOTICE_MS = 20;
-/** Milliseconds between attempts to connect, which need no messages. */
+/** The interval at which a member dials its peers, even if it has no messages to send. */
 const DIAL_MS = 300;
 const ADDRESSES_MAX = 4096;
 
@@ -40,17 +40,17 @@ export class Network {
   readonly trace: Trace;
   readonly #links = new Map<number, Link>();
   readonly #listeners = new Map<MemberId, SimPeers>();
-  /** A vote was given by the member of this machine. */
+  /** Called when the member on `machine` grants a vote. */
   onVote: (machine: number) => void = () => {};
-  /** Of a thousand streams with a whole state so many break off at each piece. */
+  /** The chance per 1000 that a snapshot stream breaks at each chunk. */
   streamsBreak = 0;
-  /** A member that does not gets unbound proposals, and passes them on as Go's etcd does. */
+  /** If false, the member gets proposals not bound to a term, and forwards them as etcd does. */
   checksProposalTerms: (id: MemberId) => boolean = () => true;
   /** The extra delay of the next forwarded proposal, as when its stream is stuck. */
   proposalDelayMs: () => number = () => 0;
-  /** No connection is refused or reset: a request that cannot be answered waits for its timeout. */
+  /** If set, a peer request that cannot get a response times out instead of failing early. */
   isSilent = false;
-  /** Members send through the `Pacer`, as the program does. */
+  /** Whether members send through the `Pacer`, as they do in production. */
   isPaced = false;
 
   constructor(timeline: Timeline, random: Random, trace: Trace) {
@@ -59,7 +59,7 @@ export class Network {
     this.trace = trace;
   }
 
-  /** From one machine, by its number, to another. */
+  /** Returns the one-way link between two network addresses, creating it if needed. */
   link(from: number, to: number): Link {
     const name = from * ADDRESSES_MAX + to;
     let link = this.#links.get(name);
@@ -88,7 +88,7 @@ export class Network {
     this.#listeners.set(peers.id, peers);
   }
 
-  /** The process that runs this member now, if any. */
+  /** Returns the transport of member `id`, or null if the member is not running. */
   listener(id: MemberId): SimPeers | null {
     const peers = this.#listeners.get(id);
     return peers === undefined || peers.life.isOver || peers.isClosed ? null : peers;
@@ -167,7 +167,7 @@ export class SimPeers implements Peers {
       this.#activeSince.delete(id);
       return;
     }
-    // Its arrival would change nothing.
+    // Skip the dial if the target already counts this member as active and not removed.
     if (target.#activeSince.has(this.id) && !target.#removed.has(this.id)) return;
     const travelMs = this.#network.travelMs(link);
     this.life.after(travelMs, () => target.life.run(() => target.#refuses(this)));
@@ -218,8 +218,8 @@ export class SimPeers implements Peers {
       if (link.isCut) this.#lost(message.to);
       return;
     }
-    // A forwarded proposal that came twice would be carried out twice, as by etcd; no transport of
-    // either repeats one.
+    // Never duplicate a forwarded proposal. It would be applied twice, as in etcd, and neither
+    // etcd's transport nor ours resends one.
     const mayRepeat = message.type !== 'prop' && this.#network.chance(link.repeated);
     const copies = mayRepeat ? 2 : 1;
     if (copies === 2) trace.count('messages repeated');
@@ -249,12 +249,12 @@ export class SimPeers implements Peers {
     this.events.message(message);
   }
 
-  /** etcd: who was removed is told so and not listened to. */
+  /** Whether to reject traffic from `from`. As in etcd, a removed sender is told of its removal. */
   #refuses(from: SimPeers): boolean {
     if (this.isClosed) return true;
     if (!this.#removed.has(from.id)) {
       if (!this.#known.has(from.id)) this.#options.onRemote?.(from.id, [from.#options.peerUrl]);
-      // etcd: who calls says where it can be reached, for its addition may not have come here yet.
+      // etcd: accept unknown senders, since this member may not have applied their addition yet.
       this.#known.add(from.id);
       if (!this.#activeSince.has(from.id)) {
         this.#activeSince.set(from.id, this.#network.timeline.nowMs);
@@ -312,13 +312,13 @@ export class SimPeers implements Peers {
     });
   }
 
-  /** Runs in the receiver's process, except for the reading of the image. */
+  /** Streams a snapshot's chunks. It runs in the receiver's process, except for reading `image`. */
   async *#pieces(image: StateImage, target: SimPeers, link: Link): AsyncGenerator<Uint8Array> {
     const broken = new Promise<never>((_resolve, reject) => {
       const breakOff = (): void => target.life.after(0, () => reject(new Error('broken off')));
       this.life.onEnd(breakOff);
     });
-    // Nobody may be waiting for it when it comes.
+    // Avoid an unhandled rejection if the sender exits while nothing awaits `broken`.
     broken.catch(() => {});
     const pieces = image.read()[Symbol.asyncIterator]();
     for (;;) {

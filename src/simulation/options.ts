@@ -18,10 +18,10 @@ export interface SimulationClock {
   timeout(duration: string | number): AbortSignal;
 }
 
-/** What `setup`, each worker and `check` receive. */
+/** The argument passed to `setup`, each worker and `check`. */
 export interface SimulationContext<State = undefined> {
   readonly name: string;
-  /** Connected to all members over the simulated network. It need not be closed. */
+  /** A client for all members, on the simulated network. You do not need to close it. */
   readonly client: EtcdClient;
   /** Opens another client, for example with a user or a different timeout. */
   readonly connect: (options?: ConnectOptions) => EtcdClient;
@@ -33,8 +33,8 @@ export interface SimulationContext<State = undefined> {
   /** Adds a line to the timeline. */
   readonly log: (text: string) => void;
   /**
-   * Fails the seed with this message or error, and then throws it. Unlike an assertion, it counts
-   * even if something catches the error, as libraries do around event handlers.
+   * Fails the seed with this message or error, and then throws it. Unlike a failed assertion, it
+   * takes effect even if the error is caught, as libraries often do around event handlers.
    */
   readonly fail: (reason?: unknown) => never;
   /** What `setup` returned for this run. */
@@ -49,7 +49,7 @@ export interface SimulationOptions<State = undefined> {
   readonly seed?: number | undefined;
   /** How many consecutive seeds to run: 100 by default, or 1 if `seed` is given. */
   readonly seeds?: number | undefined;
-  /** From 1 to 9; 3 by default. */
+  /** The number of cluster members, from 1 to 9; 3 by default. */
   readonly members?: number | undefined;
   /** Simulated time during which faults are injected; `'30s'` by default. */
   readonly duration?: string | number | undefined;
@@ -71,11 +71,11 @@ export interface SimulationOptions<State = undefined> {
    * By default, that library's calls are refused.
    */
   readonly etcd3?: { readonly Etcd3: unknown } | undefined;
-  /** If false, a failing seed is not run again to find the fewest faults that fail it. */
+  /** Whether to rerun a failing seed to find the fewest faults that fail it; true by default. */
   readonly shrink?: boolean | undefined;
   /** Runs first in every run, without faults. Its result becomes `state`. */
   readonly setup?: ((context: SimulationContext) => State | Promise<State>) | undefined;
-  /** By name, or as a list, whose workers are named `w1`, `w2` and so on. */
+  /** The workers by name, or a list of them, which are then named `w1`, `w2` and so on. */
   readonly workers:
     | Readonly<Record<string, SimulationWorker<State>>>
     | readonly SimulationWorker<State>[];

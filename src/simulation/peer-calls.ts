@@ -9,7 +9,7 @@ import type { Network } from './network.ts';
 /** Time until the sender learns that there will be no response. */
 const NOTICE_MS = 100;
 
-/** What listens at a peer URL. */
+/** The server that listens at a peer URL. */
 export interface PeerPort {
   readonly machine: number;
   readonly life: Life;
@@ -21,7 +21,7 @@ interface Routes {
   readonly peerPorts: ReadonlyMap<string, PeerPort>;
 }
 
-/** For the process `life` on the machine numbered `from`. */
+/** Creates the peer client for a process on the machine numbered `from`. */
 export function peerCalls(routes: Routes, from: number, life: Life): PeerRequester {
   const { network } = routes;
 

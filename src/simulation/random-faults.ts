@@ -23,12 +23,12 @@ const WORKER_KINDS: readonly SimulationFault[] = [
 
 const SHORT_MS_MAX = 1500;
 const QUIET_MS_MAX = 8000;
-/** A worker's fault strikes within this many responses or this time, whichever comes first. */
+/** A worker's next fault triggers within this many responses, or else within `ARMED_MS_MAX`. */
 const RESPONSES_MAX = 12;
 const ARMED_MS_MAX = 8000;
-/** `late-delivery` strikes within this many writes. */
+/** A `late-delivery` fault triggers within this many writes. */
 const WRITES_MAX = 4;
-/** How long before its request or response a recorded fault begins to wait for it. */
+/** The most by which a recorded fault's `at` precedes the request or response that triggers it. */
 const LEAD_MS_MAX = 100;
 
 export function startRandomFaults(
@@ -63,7 +63,7 @@ function startMemberFaults(injector: Injector, allowed: readonly string[], rando
   if (allowed.length === 0) return;
   const { cluster } = injector;
   const variants = someOf(random, allowed);
-  // Bugs of workers need a cluster that is up most of the time.
+  // Keep member faults rare: bugs in workers show only if the cluster is up most of the time.
   repeat(injector, random, oneOf(random, [4000, 15_000, 30_000, 60_000]), (at) => {
     const variant = oneOf(random, variants);
     const kind = MemberFaults.kindOf(variant);
@@ -75,7 +75,7 @@ function startMemberFaults(injector: Injector, allowed: readonly string[], rando
   });
 }
 
-/** They harm only a worker that another fault has left behind, so they must be frequent. */
+/** Compactions must be frequent, because they only affect a worker that another fault delayed. */
 function startCompactions(injector: Injector, random: Random): void {
   repeat(injector, random, oneOf(random, [1000, 4000, 15_000]), (at) => {
     if (injector.leader !== undefined) injector.strike({ at, kind: 'compaction' });
@@ -83,8 +83,8 @@ function startCompactions(injector: Injector, random: Random): void {
 }
 
 /**
- * One fault at a time. The dangerous moments last a millisecond or so, which random times would
- * rarely hit, so most faults strike while a response is in flight.
+ * Injects one fault at a time into a worker. Race windows last about a millisecond, which random
+ * times would rarely hit, so most faults trigger while a response is in flight.
  */
 function startWorkerFaults(
   injector: Injector,
@@ -130,7 +130,7 @@ function startWorkerFaults(
     const previousMs = lastMs[moment].get(rpc) ?? -nowMs - 1;
     lastMs[moment].set(rpc, nowMs);
     if (armed?.moment !== moment || armed.left-- > 0) return;
-    // Well between the previous such call and this one, so that a shrunk run still hits this one.
+    // Set `at` between the previous such call and this one, so a shrunk run still hits this one.
     const earlyMs = Math.floor(Math.max(0, nowMs - LEAD_MS_MAX, (previousMs + nowMs) / 2));
     injector.add({ ...choose(armed.kind, earlyMs > previousMs ? earlyMs : nowMs), on: rpc });
   };

@@ -25,7 +25,7 @@ import { type Program, Worker } from './worker.ts';
 const RECOVERY_MS_MAX = 120_000;
 
 const PROBE_MS = 500;
-/** How long calls and timers that nothing awaits may go on at the end of a run. */
+/** How long unawaited calls and timers may keep running at the end of a run. */
 const LINGER_MS = 2000;
 
 export interface Outcome {
@@ -34,11 +34,11 @@ export interface Outcome {
   /** Null if the seed passed. */
   readonly failure: Error | null;
   readonly injected: readonly Fault[];
-  /** Real timers were started. A replay finds out by whom. */
+  /** Whether real timers were started during the run. A replay then finds their source. */
   readonly isSuspect: boolean;
 }
 
-/** A replay looks harder for escapes, and is slower. Only the first run has console output. */
+/** A replay uses slower, more thorough escape detection. Only the first run prints output. */
 type Purpose = 'first' | 'replay' | 'shrink';
 
 export class Run<State> {
@@ -159,7 +159,7 @@ export class Run<State> {
     );
   }
 
-  /** Until every member serves clients and has completed a linearizable read. */
+  /** Runs until every member serves clients and has completed a linearizable read. */
   async #untilHealthy(): Promise<void> {
     const { machines, timeline, frontends } = this.#cluster;
     const endMs = timeline.nowMs + RECOVERY_MS_MAX;
@@ -169,7 +169,7 @@ export class Run<State> {
       for (const { running, clientUrl, disk } of members) {
         if (!frontends.has(clientUrl) || disk.blockedUntilMs > timeline.nowMs) continue;
         running?.life.after(0, () => {
-          // A failed read is repeated in the next round.
+          // A failed read is retried in the next round.
           running.replica.readBarrier().then(
             () => confirmed++,
             () => {},
@@ -204,7 +204,7 @@ export class Run<State> {
     try {
       return timeline.runNext(endMs);
     } catch (error) {
-      // Before an event, the timeline throws if those before it have kept time from passing.
+      // If no event ran, the timeline threw because time is stuck. Blame the previous event.
       if (timeline.step === step) this.#actor = previous;
       this.#blame(timeline.step === step ? undefined : 'an uncaught exception', error);
       return false;
@@ -216,7 +216,7 @@ export class Run<State> {
     else this.#cluster.failed(new Error('the simulation failed outside the workers', { cause }));
   }
 
-  /** `scheduled` is the timeline's count after the last slice. Nothing may move between slices. */
+  /** `scheduled` is the timeline's event count after the last slice. Any change is an escape. */
   #setTraps(scheduled: number): Stop[] {
     const cluster = this.#cluster;
     const { simulatesGlobals } = this.#plan;

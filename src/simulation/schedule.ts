@@ -1,4 +1,4 @@
-/** Faults as data: what a user writes by hand, and what a run records and shrinks. */
+/** Fault schedules, which a user can write and which a run records for replay and shrinking. */
 
 import { inspect } from 'node:util';
 import { streamMethods, unaryMethods } from '../client/rpc.ts';
@@ -9,27 +9,27 @@ import { MemberFaults } from './member-faults.ts';
 
 /** One fault of a schedule. A duration is milliseconds or text such as `'5s'`. */
 export interface ScheduledFault {
-  /** Time after the start of the workers. */
+  /** When to inject the fault, measured from the start of the workers. */
   readonly at: string | number;
   readonly kind: SimulationFault;
   /** A worker's name; or `m1`, `m2` and so on, `leader` or `follower`. `compaction` has none. */
   readonly target?: string | undefined;
-  /** How long it lasts, a crashed target is down, or a request is delayed; `'5s'` by default. */
+  /** The length of the fault, of a crash's downtime or of a request's delay; `'5s'` by default. */
   readonly duration?: string | number | undefined;
   /**
-   * For a worker: an RPC such as `Txn`. The fault waits from `at` until a response to it is in
-   * flight. `late-delivery` waits for such a request, by default for any write.
+   * For a worker: an RPC such as `Txn`. The fault triggers when the first response to that RPC
+   * after `at` is in flight. `late-delivery` triggers on the request, by default on any write.
    */
   readonly on?: string | undefined;
   /** For a member: the form of the fault, such as `power loss`. */
   readonly variant?: string | undefined;
-  /** For `worker-partition`: the one member that is out of reach. All of them by default. */
+  /** For `worker-partition`: the member to cut the worker off from; all members by default. */
   readonly from?: string | undefined;
-  /** For `slow-network` at a worker; `'250ms'` by default. */
+  /** For `slow-network` at a worker: the one-way delay; `'250ms'` by default. */
   readonly latency?: string | number | undefined;
 }
 
-/** Validated, with times in milliseconds. A fault of members has a `variant`. */
+/** A validated fault, with times in milliseconds. A member fault always has a `variant`. */
 export interface Fault extends ScheduledFault {
   readonly at: number;
   readonly duration?: number;
@@ -60,7 +60,7 @@ const DEFAULT_VARIANTS: Partial<Record<SimulationFault, string>> = {
   disk: 'disk stall',
 };
 
-/** Besides `at` and `kind`, for the kinds that do not only concern members. */
+/** The fields allowed besides `at` and `kind`, for faults that do not target a member. */
 const FIELDS: Partial<Record<SimulationFault, readonly string[]>> = {
   'worker-pause': ['target', 'on', 'duration'],
   'worker-partition': ['target', 'on', 'duration', 'from'],
@@ -111,7 +111,7 @@ export function checkedFault(given: ScheduledFault, scope: Scope): Fault {
   };
 }
 
-/** As JavaScript, on one line. */
+/** Formats a fault as a JavaScript literal on one line. */
 export function faultText(fault: ScheduledFault): string {
   return inspect(fault, { breakLength: Number.POSITIVE_INFINITY });
 }

@@ -2,20 +2,20 @@
 
 import type { Fault } from './schedule.ts';
 
-/** Limit: runs for one failure. */
+/** The maximum number of runs spent on shrinking one failure. */
 const RUNS_MAX = 200;
 
 export interface Shrunk {
   readonly faults: readonly Fault[];
-  /** How many there were. */
+  /** The number of faults before shrinking. */
   readonly before: number;
   /** False if the search ended early. */
   readonly isMinimal: boolean;
 }
 
 /**
- * Removes faults in ever smaller groups, until no single one can go. Every result has been seen to
- * fail; null if not even `all` does.
+ * Removes faults in ever smaller groups, until no single fault can be removed. The returned
+ * schedule has always been seen to fail. Returns null if `all` does not reproduce the failure.
  */
 export async function shrink(
   all: readonly Fault[],
@@ -41,7 +41,7 @@ export async function shrink(
   }
 }
 
-/** Those that remove most come first. */
+/** Yields the subsets to try: the empty one, then ever smaller groups and their complements. */
 function* subsetsOf(faults: readonly Fault[]): Generator<readonly Fault[]> {
   yield [];
   for (let size = faults.length; size > 1; ) {

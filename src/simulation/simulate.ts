@@ -15,7 +15,7 @@ import { type Fault, faultText, type ScheduledFault } from './schedule.ts';
 import { type Shrunk, shrink } from './shrink.ts';
 
 const LINES_SHOWN = 25;
-/** The short timeline has routine events, such as calls, only among this many last ones. */
+/** The short timeline shows routine events, such as calls, only in this many final lines. */
 const LAST_LINES = 6;
 
 export interface SimulationResult {
@@ -35,7 +35,7 @@ export interface SimulationResult {
 export class SimulationError extends Error {
   override readonly name = 'SimulationError';
   readonly seed: number;
-  /** The run depends on something other than its seed, so it may not replay. */
+  /** True if the run depends on something other than its seed, so it may not replay. */
   readonly isNondeterministic: boolean;
   /** Faults, elections, calls and `log` lines; at least the last 4 000. */
   readonly timeline: readonly string[];
@@ -63,7 +63,7 @@ export class SimulationError extends Error {
     this.isNondeterministic = isNondeterministic;
     this.timeline = timeline;
     this.schedule = shrunk?.faults ?? null;
-    // Test runners print enumerable properties. One has thousands of lines, one is in the message.
+    // Test runners print enumerable properties. `timeline` is huge; `schedule` is in the message.
     Object.defineProperties(this, {
       timeline: { enumerable: false },
       schedule: { enumerable: false },
@@ -106,7 +106,7 @@ async function runSeeds<State>(plan: Plan<State>): Promise<SimulationResult> {
     }
     for (const fault of outcome.injected) unused.delete(fault);
     if (seed < plan.seed + plan.seeds - 1) continue;
-    // A regression test whose fault never strikes would pass without testing anything.
+    // A regression test whose fault is never injected would pass without testing anything.
     for (const fault of unused) {
       throw new ValueError(
         `simulate: no seed injected the fault ${faultText(fault)}: ` +
@@ -126,7 +126,7 @@ async function runSeed<State>(plan: Plan<State>, seed: number): Promise<Outcome>
   if (seed !== plan.seed && outcome.failure === null && !outcome.isSuspect) return outcome;
   const replay = new Run(plan, seed, 'replay');
   const failure = failureOf(outcome, await replay.play(), plan);
-  // A worker that did not return may be waiting for something real.
+  // A worker that did not return may still be resumed by a real timer or I/O.
   if (failure !== null) for (const run of [first, replay]) keepConfined(run.confinement);
   plan.signal?.throwIfAborted();
   if (failure === null) return outcome;
@@ -140,7 +140,7 @@ async function runSeed<State>(plan: Plan<State>, seed: number): Promise<Outcome>
   throw new SimulationError(seed, failure, shortTimeline(outcome), timelineOf(outcome), shrunk);
 }
 
-/** Shrinking must not slip to another bug. Values and the worker may differ, but not the site. */
+/** Identifies a failure by error name, code and throw site, so shrinking stays on the same bug. */
 function symptomOf(failure: Error): string {
   const cause = 'cause' in failure ? failure.cause : failure;
   const { name, code, stack } = Object(cause);

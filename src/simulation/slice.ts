@@ -1,17 +1,17 @@
 /**
- * Runs simulated events on the real event loop, each in an immediate of its own. Node runs queued
- * immediates back to back, and after each one it runs promise callbacks and reports unhandled
- * rejections. So whatever happens during a slice was caused by its latest event.
+ * Runs a slice: a batch of simulated events, each in its own immediate. Node runs queued immediates
+ * back to back, and after each one it runs promise callbacks and reports unhandled rejections. So
+ * anything that happens during a slice was caused by its latest event.
  */
 
 import { hostProcess } from '../base/host.ts';
 import type { Stop } from '../base/ports.ts';
 import { systemClock } from '../platform/clock.ts';
 
-/** Limit: simulated events per turn of the real event loop. */
+/** The maximum number of simulated events per iteration of the real event loop. */
 const SLICE_EVENTS = 500;
 
-/** Calls `step` until it returns false or the slice is full. The traps are set meanwhile. */
+/** Calls `step` with the traps installed, until it returns false or the slice is full. */
 export function runSlice(setTraps: () => readonly Stop[], step: () => boolean): Promise<void> {
   return new Promise((resolve) => {
     let traps: readonly Stop[] = [];
@@ -30,7 +30,7 @@ export function runSlice(setTraps: () => readonly Stop[], step: () => boolean): 
   });
 }
 
-/** Takes uncaught errors from Node and the test runner, which would report them without a seed. */
+/** Intercepts uncaught errors, which Node or the test runner would report without the seed. */
 export function trapErrors(report: (how: string, error: unknown) => void): Stop {
   const restores = [
     takeOver('uncaughtException', (error) => report('an uncaught exception', error)),

@@ -22,7 +22,7 @@ export interface TimerOptions {
 /** The timers of one process. */
 export class Timers {
   readonly life: Life;
-  /** Those whose id was asked for. */
+  /** Pending timers that have been converted to a numeric ID. */
   readonly byId: Map<number, Timer> = new Map();
   nextId: number = FIRST_ID;
 
@@ -37,7 +37,7 @@ export class Timers {
     }
     const given = Number(delay);
     const ms = given >= 1 && given <= TIMER_MS_MAX ? Math.trunc(given) : 1;
-    // The callback sees the stores of the worker's own AsyncLocalStorage.
+    // Preserve the async context, so that the worker's own AsyncLocalStorage works in callbacks.
     const scope = new AsyncResource('SimulatedTimer');
     const run = (): void => void scope.runInAsyncScope(() => Reflect.apply(callback, timer, args));
     const timer = new Timer(this, kind === 'immediate' ? IMMEDIATE_MS : ms, kind, run);
@@ -108,13 +108,13 @@ export class Timers {
   }
 }
 
-/** What Node's `Timeout` and `Immediate` offer. */
+/** A simulated timer with the methods of Node's `Timeout` and `Immediate`. */
 export class Timer {
   readonly #timers: Timers;
   readonly #ms: number;
   readonly #kind: TimerKind;
   readonly #run: () => void;
-  /** The event that may fire it. Null when it is not pending. */
+  /** The only scheduled event that may fire this timer, or null if the timer is not pending. */
   #pending: (() => void) | null = null;
   #release: Stop | undefined;
   #hasRef = true;

@@ -5,7 +5,7 @@ import { crc32c } from '../base/bytes.ts';
 const LINES_KEPT = 4000;
 const FNV_PRIME = 0x0100_0193;
 
-/** The end of a line, which is not hashed. A function is called only if the line is shown. */
+/** A suffix of a timeline line, excluded from the hash. A function is called only for display. */
 export type Detail = string | (() => string);
 
 export interface Note {
@@ -21,7 +21,7 @@ export class Trace {
   readonly counts = new Map<string, number>();
   /** The last lines of a verbose run, including Raft messages. */
   readonly lines: string[] = [];
-  /** The last events that concern users of the cluster. */
+  /** The most recent events of the user-facing timeline. */
   readonly notes: Note[] = [];
   #a = 0x811c_9dc5;
   #b = 0x1234_5677;
@@ -45,7 +45,7 @@ export class Trace {
     if (this.#isVerbose) keep(this.lines, `${nowMs.toFixed(3)} ${text}`);
   }
 
-  /** For frequent events, whose text is made only in a verbose run. */
+  /** Records a frequent event by hashing `bytes`. `text` is called only in a verbose run. */
   addBytes(nowMs: number, bytes: Uint8Array, text: () => string): void {
     this.mix(nowMs * 1000);
     this.mix(crc32c(bytes));

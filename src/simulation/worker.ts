@@ -20,13 +20,13 @@ export type Program = (context: Omit<SimulationContext, 'state'>) => unknown;
 
 interface WorkerParts {
   readonly name: string;
-  /** Its address in the network. */
+  /** The worker's address in the simulated network. */
   readonly number: number;
   readonly program: Program;
   readonly cluster: SimulatedCluster;
   readonly random: Random;
   readonly simulatesGlobals: boolean;
-  /** Called in each event of its process. */
+  /** Called before each event in the worker's process. */
   readonly onEvent: (worker: Worker) => void;
 }
 
@@ -50,7 +50,7 @@ export class Worker {
     this.life = this.#start(0);
   }
 
-  /** Like a Node process, a program that uses the globals lives on while it has timers or calls. */
+  /** With simulated globals, pending timers and calls keep a returned worker active, as in Node. */
   get isActive(): boolean {
     return !this.isDone || (this.#parts.simulatesGlobals && this.life.hasRefs);
   }
@@ -66,7 +66,7 @@ export class Worker {
     trace.note(timeline.nowMs, `${this.name} ${text}`, isRoutine, detail);
   }
 
-  /** Asks the program to return. */
+  /** Aborts the worker's `signal`, which asks its program to return. */
   stop(): void {
     this.life.after(0, () => this.#stop.abort());
   }
@@ -75,7 +75,7 @@ export class Worker {
     for (const connection of this.#connections) connection.reset();
   }
 
-  /** No `finally` block runs and no lease is revoked. The program starts again after `downMs`. */
+  /** Kills the worker, running no `finally` and revoking no lease. It restarts after `downMs`. */
   crash(downMs: number): void {
     this.life.end();
     this.resetConnections();
@@ -99,7 +99,7 @@ export class Worker {
       try {
         await program(this.#context(life, signal));
       } catch (cause) {
-        // A promise that another worker resolves can resume it.
+        // A crashed worker can still be resumed by a promise that another worker resolves.
         if (life.isOver) return this.fail(cause, 'an error after its crash');
         if (!isAbortBy(signal, cause)) this.fail(cause);
       }
@@ -159,7 +159,7 @@ export class Worker {
     };
   }
 
-  /** The program's own `urls` stand for the members in order. A single one is a load balancer. */
+  /** Maps the program's `urls` to the members in order. A single URL acts as a load balancer. */
   #frontendAt(url: string, urls: string[]): Frontend | undefined {
     const { cluster, random } = this.#parts;
     const { machines, frontends } = cluster;
@@ -191,7 +191,7 @@ export class Worker {
     const { random } = this.#parts;
     const origin = this.#origin(life);
     const onCallbackError = (error: unknown): void => this.fail(error, 'an error in a callback');
-    // A login may be on behalf of a background call, such as a lease renewal.
+    // Report errors here: a background call, such as a lease renewal, would swallow them.
     const onNeedlessLogin: ConnectOptions['onNeedlessLogin'] = (refusal) => {
       try {
         options.onNeedlessLogin?.(refusal);
