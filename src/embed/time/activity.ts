@@ -1,6 +1,6 @@
 /**
- * Detects that members and clients in this process have nothing left to do, so that manual time can
- * take its next step. They talk over real sockets, so this is inferred from what they report.
+ * Detects when the members and clients in this process are idle, so that manual time can advance.
+ * They communicate over real sockets, so idleness is inferred from the activity that they report.
  */
 
 import type { Stop } from '../../base/ports.ts';
@@ -8,11 +8,11 @@ import { systemClock } from '../../platform/clock.ts';
 
 /** Loopback data arrives in the next turn of the event loop, and a connection within a few. */
 const QUIET_TURNS = 8;
-/** Real time for a response, which may include hashing a password on another thread. */
+/** The real time to wait for a response, which may include hashing a password on another thread. */
 const RESPONSE_MS_MAX = 500;
-/** A turn counts for no more than this, so that a starved process does not give up early. */
+/** Caps the time counted per event loop turn, so a CPU-starved process does not give up early. */
 const TURN_MS_MAX = 5;
-/** Limit: a client that never stops sending must not stop time. */
+/** Bounds the wait, so that a client that never stops sending cannot keep time from advancing. */
 const BUSY_TURNS_MAX = 10_000;
 
 export class Activity {
@@ -26,7 +26,7 @@ export class Activity {
     this.#events++;
   }
 
-  /** Time waits until the result is called, unless requests on this route are known to stall. */
+  /** Makes `settled` wait for a response, unless `route` is stalled. Call the result on arrival. */
   expect(route: string): Stop {
     const request = { route };
     const step = this.#steps;

@@ -9,11 +9,11 @@ import { Timeline } from '../../platform/timeline.ts';
 import { Activity } from './activity.ts';
 
 export interface Time {
-  /** For members, which tolerate late timers: a long advance runs them in batches. */
+  /** The members' clock. They tolerate late timers, so a long advance fires timers in batches. */
   readonly clock: Clock;
-  /** For delays of disks and peers. A timer also fires if its time passes without an advance. */
+  /** The clock for disk and peer delays. Its timers also fire in real time between advances. */
   readonly delayClock: Clock;
-  /** For the delays of links: `clientClock`, but its timers do not keep the process alive. */
+  /** The clock for link delays: `clientClock`, but its timers do not keep the process alive. */
   readonly linkClock: Clock;
   /** Advances with `clock`, and in real time in between, so that retries and timeouts work. */
   readonly clientClock: Clock;
@@ -21,7 +21,7 @@ export interface Time {
   readonly activity: Activity;
   /** Keeps the process alive until `work` has settled, and lets time pass if `work` needs it. */
   during<T>(work: Promise<T>): Promise<T>;
-  /** Resolves when everything that became due has happened. */
+  /** Advances manual time, and resolves once the timers that became due have run. */
   advance(duration: string | number): Promise<void>;
 }
 
@@ -41,20 +41,20 @@ const realTime: Time = {
   },
 };
 
-/** As much as Raft accepts in one tick. */
+/** The smallest leap: half the default election timeout, the most that Raft ticks at once. */
 const LEAP_MS_MIN = 500;
-/** Below the time after which an idle peer connection counts as dead. */
+/** The largest leap. It is below the timeout after which an idle peer connection is dropped. */
 const LEAP_MS_MAX = 4000;
-/** Steps per advance, within the two limits above. */
+/** The target number of leaps (batches of timers) per advance, within the two limits above. */
 const LEAPS = 1000;
-/** While an operation waits, this much time passes per real millisecond. */
+/** While `during` waits, manual time advances in steps of this size, a real millisecond apart. */
 const HURRY_MS = 50;
-/** How often a delay looks at the real time, so it ends at most a tenth late. */
+/** A delay polls real time this many times per period, so it fires at most a tenth late. */
 const IDLE_CHECKS = 10;
 
 interface ExactTimer {
   remainingMs(): number;
-  /** Fires if it is due. */
+  /** Fires the timer if it is due. */
   poll(): void;
 }
 
@@ -67,7 +67,7 @@ class ManualTime implements Time {
   readonly #timeline = new Timeline(() => this.activity.settled());
   readonly #exactTimers = new Set<ExactTimer>();
   readonly #driver = new Exclusive();
-  /** Real time spent outside of `#pass`, up to `#idleSinceMs`, which is null inside it. */
+  /** Real time spent outside `#pass`, up to `#idleSinceMs`. That field is null during `#pass`. */
   #idleMs = 0;
   #idleSinceMs: number | null = systemClock.monotonic();
 
@@ -136,7 +136,7 @@ class ManualTime implements Time {
     });
   }
 
-  /** One leap, or less if an exact timer is due sooner. */
+  /** Advances by one leap, or by less if an exact timer is due sooner. */
   async #step(untilMs: number, leapMs: number, isOver: () => boolean): Promise<void> {
     let stepMs = Math.max(leapMs, HURRY_MS);
     for (const timer of this.#exactTimers) stepMs = Math.min(stepMs, timer.remainingMs());
@@ -180,7 +180,7 @@ class ManualTime implements Time {
     };
   }
 
-  /** `real` wakes the timer, because `nowMs` also advances by itself. */
+  /** Starts a timer that leaps never overshoot. `real` polls it, as `nowMs` also has real time. */
   #exactly(ms: number, fn: () => void, nowMs: () => number, real: Clock): Stop {
     const periodMs = Math.max(1, ms);
     let dueMs = nowMs() + periodMs;
