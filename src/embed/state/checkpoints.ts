@@ -1,4 +1,4 @@
-/** `checkpoint` and `rewind`: remembering the keys, and bringing them back as a new revision. */
+/** Implements `checkpoint`, which saves the keys, and `rewind`, which restores them. */
 
 import { errors } from '../../base/errors.ts';
 import { keyTextOf } from '../../client/pairs.ts';
@@ -18,19 +18,19 @@ import type { Time } from '../time/time.ts';
 import { type KeyScope, type Scope, scopeOf } from './key-scope.ts';
 import { SavedKeys } from './saved-keys.ts';
 
-/** Plain data. The keys themselves stay with the store or cluster that made it. */
+/** A serializable handle to saved keys. The keys stay in the store or cluster that saved them. */
 export interface Checkpoint {
   readonly id: string;
-  /** The revision whose keys it holds. */
+  /** The revision at which the keys were saved. */
   readonly revision: number;
   readonly keyCount: number;
 }
 
-/** What a rewind did. */
+/** The result of `rewind`. */
 export interface Rewound {
-  /** The revision at which the keys equal the checkpoint. It is not new if nothing differed. */
+  /** The revision at which the keys equal the checkpoint. A no-op rewind creates no revision. */
   readonly revision: number;
-  /** How many keys were put back. */
+  /** How many keys were restored to their saved value and lease. */
   readonly restored: number;
   /** How many keys were deleted. */
   readonly deleted: number;
@@ -41,18 +41,18 @@ export interface Rewound {
 /** A store or cluster. On a member of a cluster, both methods act on the whole cluster. */
 export interface Rewindable {
   /**
-   * Remembers the value and lease of every key in `scope` (default: all keys), for `rewind`. The
+   * Saves the value and lease of every key in `scope` (default: all keys), for `rewind`. The
    * checkpoint survives compaction, restarts and `reset`. The 100 most recently used ones are kept.
    *
-   * Rejects with a `ValueError` if `scope` leaves no key, or if no majority of the members is
-   * running, connected and not paused.
+   * Rejects with a `ValueError` if `scope` excludes every possible key, or unless a quorum of
+   * members is running, connected and not paused.
    */
   checkpoint(scope?: KeyScope): Promise<Checkpoint>;
   /**
-   * Brings back the keys of a checkpoint, or those of them in `scope`, as one new revision with
-   * ordinary events, so that watches and caches follow. Only keys that differ are written. Leases,
-   * users and faults stay as they are, and a key whose lease is gone does not come back.
-   * `checkpoint` may also be its `id`.
+   * Restores the keys of a checkpoint, or only those in `scope`, in one new revision with ordinary
+   * events, so that watches and caches stay in sync. Only keys that differ are written. Leases,
+   * users and faults are unchanged, and a key whose lease no longer exists is not restored.
+   * `checkpoint` may also be a checkpoint's `id`.
    *
    * Rejects as `checkpoint()` does, and with a `ValueError` for an unknown checkpoint or more than
    * 32 MiB of changes. A failed write, as under a NOSPACE alarm, rejects with an `EtcdError`.
@@ -60,7 +60,7 @@ export interface Rewindable {
   rewind(checkpoint: Checkpoint | string, scope?: KeyScope): Promise<Rewound>;
 }
 
-/** The group of members whose keys these are. */
+/** The parts of the member group that checkpoints need. */
 interface Site {
   readonly hosts: readonly Host[];
   readonly network: PeerNetwork;
@@ -74,16 +74,16 @@ interface Site {
 /** Runs `work` after the group's earlier operations. */
 type Enqueue = <T>(work: () => Promise<T>) => Promise<T>;
 
-/** Limit: each holds a copy of its keys. */
+/** Bounds memory use, because each checkpoint holds a copy of its keys. */
 const CHECKPOINTS_MAX = 100;
-/** Limit: a rewind is one Raft entry, which must fit in a message between members. */
+/** A rewind is a single Raft entry, which must fit in one peer message. */
 const ENTRY_MIB_MAX = 32;
 const ATTEMPTS_MAX = 10;
 
 export class Checkpoints implements Rewindable {
   readonly #site: Site;
   readonly #enqueue: Enqueue;
-  /** By ID, the least recently used first. */
+  /** The checkpoints by ID, least recently used first. */
   readonly #saved = new Map<string, SavedKeys>();
 
   constructor(site: Site, enqueue: Enqueue) {
@@ -125,8 +125,8 @@ export class Checkpoints implements Rewindable {
   }
 
   /**
-   * Some writes do not pass the barrier: a lease's expiry, and those through a member that was
-   * started separately. If one comes between the comparison and the transaction, it compares again.
+   * Lease expiry and writes through a separately started member bypass the write barrier. If such a
+   * write commits between the comparison and the transaction, the keys are compared again.
    */
   async #restore(replica: Replica, saved: SavedKeys, scope: Scope): Promise<Rewound> {
     const counts = { restored: 0, deleted: 0 };
@@ -148,10 +148,10 @@ export class Checkpoints implements Rewindable {
     );
   }
 
-  /** One that has applied every acknowledged write. */
+  /** Returns a replica that has applied every acknowledged write. */
   async #currentReplica(what: string): Promise<Replica> {
     const site = this.#site;
-    // For a single member, `catchUp` says whether it is stopped or paused.
+    // A single member needs no quorum check: `catchUp` rejects if it is stopped or paused.
     const host =
       leaderOf(site) ?? site.hosts.find((each) => !site.isCluster || hasQuorum(site, each));
     if (host !== undefined) return (await site.time.during(site.catchUp(host))).replica;
@@ -182,7 +182,7 @@ export class Checkpoints implements Rewindable {
   }
 }
 
-/** An ordinary transaction by root, without the limits on a client's request. */
+/** Proposes an ordinary transaction as root, bypassing the limits on client requests. */
 function commit(replica: Replica, success: readonly RequestOp[]): Promise<TxnOutcome> {
   const { user: username, revision: authRevision } = replica.view().auth.root;
   return replica.proposeEncoded('normal', (id) => {

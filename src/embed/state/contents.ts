@@ -1,4 +1,4 @@
-/** The contents of a store as tests write and read them: seeds, dumps and differences. */
+/** Seeds a store with keys, dumps its contents, and compares two of its revisions. */
 
 import { isUtf8 } from 'node:buffer';
 import { extname } from 'node:path';
@@ -28,13 +28,13 @@ export type SeedValue =
 /** Values by key, or the path of a `.json`, `.yaml` or `.db` file. */
 export type Seed = Readonly<Record<string, SeedValue>> | string;
 
-/** Null means that the key did not exist. Data that is not UTF-8 appears as `base64:…`. */
+/** A key's old and new value; null if it did not exist. Non-UTF-8 data appears as `base64:…`. */
 export interface Difference {
   readonly from: string | null;
   readonly to: string | null;
 }
 
-/** Validates the whole seed. Rejects with a `ValueError`, or the file system's error. */
+/** Reads and validates the whole seed. Rejects with a `ValueError` or a file system error. */
 export async function readSeed(seed: Seed): Promise<readonly Pair[]> {
   if (typeof seed !== 'string') return pairsOfObject(seed, 'option seed');
   const type = extname(seed).toLowerCase();
@@ -89,7 +89,7 @@ export async function differences(
   return byName(found);
 }
 
-/** A binary key gets a name that no text key has. */
+/** Builds an object by key. A binary key is named `base64:…`, plus `_` until the name is unique. */
 function byName<T>(entries: readonly (readonly [Uint8Array, T])[]): Record<string, T> {
   const named = new Map<string, T>();
   for (const [key, value] of entries) if (isUtf8(key)) named.set(shown(key), value);

@@ -11,7 +11,7 @@ import { makeSelfSigned } from '../../tls/x509.ts';
 export interface AuthOptions {
   /** The password of the user `root`. Default: `root`. */
   readonly rootPassword?: string;
-  /** Further users by name. Each gets a role of the same name. */
+  /** Additional users by name. Each gets a role of the same name. */
   readonly users?: Readonly<Record<string, AuthUser>>;
 }
 
@@ -57,12 +57,12 @@ export async function enableAuth({ auth }: EtcdClient, given: true | AuthOptions
 }
 
 export interface Certificate {
-  /** PEM. The certificate is self-signed, so it is its own CA. */
+  /** The certificate in PEM format. It is self-signed, so it is its own CA. */
   readonly ca: string;
   readonly files: { readonly certFile: string; readonly keyFile: string };
 }
 
-/** One per process and host, so that a client that trusts a member also trusts its forks. */
+/** Caches one certificate per host, so that a client that trusts a member also trusts its forks. */
 const pairs = new Map<string, ReturnType<typeof makeSelfSigned>>();
 
 export function writeCertificate(dir: string, host = '127.0.0.1'): Certificate {

@@ -8,9 +8,9 @@ import { ValueError } from '../../config/go-text.ts';
 import { shapeOf } from '../../config/options.ts';
 
 export interface KeyScope {
-  /** Only keys with one of these prefixes. Default: all keys. */
+  /** Include only keys with one of these prefixes. Default: all keys. */
   readonly prefixes?: readonly Text[] | undefined;
-  /** No key with one of these prefixes, even if `prefixes` includes it. Default: none. */
+  /** Exclude keys with one of these prefixes, even if `prefixes` includes them. Default: none. */
   readonly exclude?: readonly Text[] | undefined;
 }
 
@@ -21,7 +21,7 @@ export interface Scope {
 
 const EVERYTHING: Scope = { prefixes: [keyOf('')], exclude: [] };
 
-/** The part of `outer` that `given` selects. An empty one is an error: it would rewind nothing. */
+/** Intersects `given` with `outer`. Throws if the result is empty, as it would rewind nothing. */
 export function scopeOf(what: string, given: KeyScope, outer: Scope = EVERYTHING): Scope {
   checkFields(what, given, { prefixes: 'an array', exclude: 'an array' });
   const exclude = [...outer.exclude, ...keysOf('exclude', given.exclude ?? [])];

@@ -1,6 +1,6 @@
 /**
- * The client behind `seed`, `dump`, `history` and `diff`. It calls one member's methods directly,
- * as root, so TLS, passwords and injected faults cannot affect it, and it uses up no fault.
+ * The client behind `seed`, `dump`, `history` and `diff`. It calls one member's services directly
+ * as root, so it bypasses TLS, passwords and injected call faults, and does not consume a fault.
  */
 
 import { must } from '../../base/assert.ts';
@@ -16,7 +16,7 @@ import type { Method, StreamMethod, UnaryMethod } from '../../server/calls/rpc.t
 
 const ROOT: Caller = { ...LOCAL_CALLER, commonName: 'root' };
 
-/** Reads return the member's own copy: the caller decides whether it must catch up first. */
+/** All reads are serializable. A caller that needs current data must let the member catch up. */
 export async function withLocalClient<T>(
   member: Member,
   use: (client: EtcdClient) => Promise<T>,

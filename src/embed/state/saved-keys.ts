@@ -1,6 +1,6 @@
 /**
- * The keys of one checkpoint, and how a store differs from them. They are a copy, so compaction
- * cannot affect them. The store's history, while it lasts, only says which keys to compare.
+ * The keys of one checkpoint, and their comparison with a store. The keys are copied, so compaction
+ * cannot affect them. The store's history, if available, only narrows down which keys to compare.
  */
 
 import { EtcdError } from '../../base/errors.ts';
@@ -17,16 +17,16 @@ import { covers, type Scope } from './key-scope.ts';
 export interface Changes {
   /** The revision that was compared. */
   readonly revision: Revision;
-  /** In key order. */
+  /** The puts and deletes that restore the saved keys, in key order. */
   readonly ops: readonly RequestOp[];
-  /** Saved keys that cannot come back, because their lease is gone. */
+  /** Saved keys that cannot be restored, because their lease no longer exists. */
   readonly expired: readonly Key[];
 }
 
 export class SavedKeys {
   readonly scope: Scope;
   readonly #pairs = new Map<Key, EncodedKeyValue>();
-  /** Invariant: at `#revision`, `#store` differed from `#pairs` in no key but `#suspects`. */
+  /** Invariant: contains every key in scope where `#store` at `#revision` differs from `#pairs`. */
   readonly #suspects = new Set<Key>();
   #store: WeakRef<StoreView>;
   #revision: Revision;
@@ -54,7 +54,7 @@ export class SavedKeys {
     return this.#pairs.size;
   }
 
-  /** What makes the keys in `scope` equal to the saved ones. Calls must not overlap. */
+  /** Computes the writes that restore the saved keys in `scope`. Calls must not overlap. */
   async changes(view: View, scope: Scope): Promise<Changes> {
     const { store } = view;
     const { revision } = store;
@@ -71,7 +71,7 @@ export class SavedKeys {
     }
   }
 
-  /** False if the history is compacted, or is that of another member, restart or reset. */
+  /** Adds keys written since `#revision`. False if compacted, or if `store` is another instance. */
   async #suspectWritten(store: StoreView, revision: Revision): Promise<boolean> {
     if (this.#store.deref() !== store) return false;
     for (let from = this.#revision + 1; from <= revision; ) {

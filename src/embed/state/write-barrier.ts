@@ -17,7 +17,7 @@ export class WriteBarrier {
     return this.#inFlight > 0;
   }
 
-  /** New writes wait until the result is called. */
+  /** Blocks new writes until the returned function is called. */
   close(): Stop {
     const fault = this.#pause.begin();
     return () => fault.clear();
