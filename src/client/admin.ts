@@ -36,6 +36,7 @@ function callOn(connection: Connection): Call {
 export class Auth {
   readonly #call: Call;
 
+  /** @internal */
   constructor(connection: Connection) {
     this.#call = callOn(connection);
   }
@@ -134,6 +135,7 @@ export interface ClusterMember {
 export class Cluster {
   readonly #call: Call;
 
+  /** @internal */
   constructor(connection: Connection) {
     this.#call = callOn(connection);
   }
@@ -189,6 +191,7 @@ export class Maintenance {
   readonly #connection: Connection;
   readonly #call: Call;
 
+  /** @internal */
   constructor(connection: Connection) {
     this.#connection = connection;
     this.#call = callOn(connection);

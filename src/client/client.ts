@@ -84,6 +84,7 @@ export class EtcdClient extends Namespace implements AsyncDisposable {
   readonly maintenance: Maintenance;
   readonly #connection: Connection;
 
+  /** @internal */
   constructor(connection: Connection) {
     super(connection);
     this.#connection = connection;

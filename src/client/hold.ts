@@ -78,7 +78,7 @@ export class Hold implements AsyncDisposable {
     const stopListening = requester.waits.onEnd(lease.signal, this.#end);
   }
 
-  /** Joins the queue and waits to become the holder. `value` is null for a lock. */
+  /** @internal Joins the queue and waits to become the holder. `value` is null for a lock. */
   static async wait(
     requester: Requester,
     name: Text,
@@ -88,7 +88,7 @@ export class Hold implements AsyncDisposable {
     return must(await Hold.#take(requester, name, value, options, true), 'a waiter is not refused');
   }
 
-  /** Acquires the lock without waiting. Returns null if another contender is ahead. */
+  /** @internal Acquires the lock without waiting. Returns null if another contender is ahead. */
   static attempt(requester: Requester, name: Text, options: HoldOptions): Promise<Hold | null> {
     return Hold.#take(requester, name, null, options, false);
   }

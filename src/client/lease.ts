@@ -50,6 +50,7 @@ export class Lease implements AsyncDisposable {
     ];
   }
 
+  /** @internal */
   static async grant(
     requester: Requester,
     ttl: number,

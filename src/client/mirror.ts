@@ -58,6 +58,7 @@ export class Mirror implements AsyncDisposable {
     this.#onChange = options.onChange;
   }
 
+  /** @internal */
   static async open(requester: Requester, target: Target, options: MirrorOptions): Promise<Mirror> {
     const { signal, timeoutMs, onChange } = options;
     if (typeof options === 'function' || (onChange != null && typeof onChange !== 'function')) {

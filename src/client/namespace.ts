@@ -56,6 +56,7 @@ export class Namespace {
   readonly #root: Requester;
   readonly #requester: Requester;
 
+  /** @internal */
   constructor(root: Requester, prefix = '') {
     this.#root = root;
     this.#requester = prefix === '' ? root : prefixed(root, prefix as Key);

@@ -165,11 +165,13 @@ export class Txn<
   readonly #connection: Requester;
   readonly #parts: Parts;
 
+  /** @internal */
   constructor(connection: Requester, parts: Parts) {
     this.#connection = connection;
     this.#parts = parts;
   }
 
+  /** @internal */
   static on(requester: Requester): Txn {
     return new Txn(requester, { conditions: [], done: [], otherwise: [] });
   }

@@ -52,6 +52,7 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
   /** The pending check for a replaced store after an outage. Events are held back meanwhile. */
   #check: Promise<void> | null = null;
 
+  /** @internal */
   constructor(requester: Requester, target: Target, options: WatchOptions) {
     const { from = 0, previous: prevKv = false } = options;
     const { key, rangeEnd } = rangeOf(target);
