@@ -48,7 +48,7 @@ it('the library behaves as it does over real gRPC', async () => {
   expect(timeline.join()).toContain('w1 Put at m1 finished');
 });
 
-it('its hosts stand for the members', async () => {
+it('maps the hosts option to the simulated members', async () => {
   const worker = async () => {
     const client = new Etcd3({ hosts: ['https://a.invalid', 'https://b.invalid'] });
     for (let i = 0; i < 20; i++) await client.get('a');
@@ -57,7 +57,7 @@ it('its hosts stand for the members', async () => {
   expect(new Set(timeline.join().match(/(?<=Range at )m\d/g))).toEqual(new Set(['m1', 'm2']));
 });
 
-it('its own retry applies a put twice when the response is lost', async () => {
+it('a retry by the library applies a put twice when the response is lost', async () => {
   const worker: SimulationWorker = async ({ client }) => {
     await new Etcd3({ hosts }).put('a').value('1');
     expect((await client.find('a'))?.version).toBe(2);
@@ -87,7 +87,7 @@ it('a watch reconnects after a crash of the member', async () => {
   await run(worker, { faults: [{ at: '1s', kind: 'member-crash', target: 'm1', duration: '1s' }] });
 });
 
-it('fail() counts where the library swallows an exception', async () => {
+it('fail() fails the seed even if the library swallows the exception', async () => {
   const onElected =
     (handle: SimulationWorker): SimulationWorker =>
     (context) => {

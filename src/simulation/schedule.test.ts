@@ -53,7 +53,7 @@ describe('a schedule written by hand', () => {
     });
   });
 
-  it('is an error if a fault never strikes', async () => {
+  it('is an error if a fault is never injected', async () => {
     const faults = [{ at: 0, kind: 'worker-pause', target: 'w1', on: 'Txn' }] as const;
     await expect(simulate({ ...options, faults })).rejects.toThrow(/no seed injected .* on: 'Txn'/);
   });
@@ -135,7 +135,7 @@ describe('shrinking', () => {
     expect(again.message).toContain('stalled twice');
   });
 
-  it('says so if no fault is needed', async () => {
+  it('reports that the seed also fails without faults', async () => {
     const { message, schedule } = await failureOf({ ...options, faults: [pause(100, 10)] });
     expect(message).toContain('It also fails with { faults: [] }.');
     expect(schedule).toEqual([]);
@@ -145,7 +145,7 @@ describe('shrinking', () => {
     expect((await failureOf({ ...options, shrink: false })).schedule).toBeNull();
   });
 
-  it('stops at its limit, and claims nothing that it has not seen fail', async () => {
+  it('stops at its run limit, and returns only schedules that failed', async () => {
     const all: Fault[] = Array.from({ length: 300 }, (_, at) => ({ at, kind: 'compaction' }));
     const stubborn = await shrink(all, async ({ length }) => length === all.length);
     expect(stubborn).toEqual({ faults: all, before: 300, isMinimal: false });

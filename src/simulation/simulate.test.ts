@@ -19,7 +19,7 @@ afterEach(() => void vi.useRealTimers());
 describe('a seed', () => {
   const options = { workers: [writer, writer], faults: 'all', duration: '5s' } as const;
 
-  it('gives the same trace beside other simulations and under fake timers', async () => {
+  it('is deterministic with concurrent simulations and under fake timers', async () => {
     const hashOf = async (seed: number) => (await simulate({ ...options, seed })).traceHash;
     const [one, other] = await Promise.all([hashOf(1), hashOf(2)]);
     expect(one).not.toBe(other);
