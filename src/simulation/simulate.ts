@@ -118,7 +118,6 @@ async function runSeeds<State>(plan: Plan<State>): Promise<SimulationResult> {
   }
 }
 
-/** Throws unless the seed passes. */
 async function runSeed<State>(plan: Plan<State>, seed: number): Promise<Outcome> {
   const first = new Run(plan, seed, 'first');
   const outcome = await first.play();

@@ -19,7 +19,6 @@ export interface TimerOptions {
   readonly ref?: boolean | undefined;
 }
 
-/** The timers of one process. */
 export class Timers {
   readonly life: Life;
   /** Pending timers that have been converted to a numeric ID. */
