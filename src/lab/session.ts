@@ -1,23 +1,30 @@
 /** A Patroni lab from its start to its end, as the prompt and scenarios use it. */
 
 import { setMaxListeners } from 'node:events';
+import { HAPROXY, startHaproxy } from './cluster/haproxy.ts';
 import { type Lab, type Print, waitingFor } from './cluster/lab.ts';
 import { Links } from './cluster/links.ts';
-import { dynamicConfigOf, failoverMsOf, setMode, untilModesApply } from './cluster/nodes.ts';
+import { whyExited } from './cluster/logs.ts';
+import { failoverMsOf, setMode, untilModesApply } from './cluster/nodes.ts';
 import { Processes } from './cluster/processes.ts';
-import { lastLines, stopProgram } from './cluster/programs.ts';
+import { stopProgram } from './cluster/programs.ts';
 import { type Prepared, prepare } from './cluster/setup.ts';
 import { beginRecord, startAll } from './cluster/start.ts';
+import { Watchdogs } from './cluster/watchdog.ts';
 import { labError, loginOf, logsOf } from './config/directory.ts';
 import type { LabOptions } from './config/options.ts';
 import type { ConfigChange } from './config/user-config.ts';
-import { actionOf, perform, type Step } from './faults/actions.ts';
+import { describeChanges } from './config/user-config.ts';
+import { ACTIONS, perform, type Step } from './faults/actions.ts';
+import { resetByWatchdog } from './faults/crashes.ts';
 import { Faults } from './faults/faults.ts';
+import { Clients } from './observe/clients.ts';
 import { readFinal, settle } from './observe/final.ts';
 import { Probes } from './observe/probes.ts';
 import type { LabRecord } from './observe/record.ts';
+import { readIgnored } from './observe/settings.ts';
 import { lineOf, Timeline } from './observe/timeline.ts';
-import { isUnknown, type Verdict, verdictOf } from './observe/verdict.ts';
+import { clientsOf, isUnknown, type Verdict, verdictOf } from './observe/verdict.ts';
 
 export interface VerdictOptions {
   /** The start of the window, by default that of the record. */
@@ -55,7 +62,7 @@ export class Session {
   readonly nodes: readonly string[];
   readonly members: readonly string[];
   /** What became of the user's configuration. */
-  readonly changes: readonly ConfigChange[];
+  readonly changes: ConfigChange[];
   readonly versions: Prepared['versions'];
   readonly record: LabRecord;
   /** Aborted when the lab stops. */
@@ -65,13 +72,14 @@ export class Session {
   readonly #options: LabOptions;
   readonly #print: Print;
   readonly #releasePorts: () => void;
-  /** When each row was first found missing. */
-  readonly #lostAtMs = new Map<number, number>();
+  /** When each row was first found missing, by client and ID. */
+  readonly #lostAtMs = new Map<string, number>();
+  readonly #isNew: boolean;
   #isUp = false;
   #closed: Promise<void> | undefined;
 
   constructor(prepared: Prepared, options: LabOptions, print: Print, signal: AbortSignal) {
-    const { directory, programs } = prepared;
+    const { directory, programs, sites, versions } = prepared;
     const { folder, nodes, members } = directory;
     const end = new AbortController();
     setMaxListeners(0, end.signal);
@@ -80,18 +88,26 @@ export class Session {
     const timeline = new Timeline(new Map(nodes.map((node) => [node, logsOf(directory, node)])));
     const logins = new Map(nodes.map((node) => [node, loginOf(directory, node)]));
     const processes = new Processes(folder, (name) => {
-      const text = `${name} exited unexpectedly. ${lastLines(directory, name)}`;
+      const text = `${name} exited unexpectedly. ${whyExited(directory, name)}`;
       if (!this.#isUp) return end.abort(labError(text));
       timeline.action(`${name} exited unexpectedly`);
       print(`${text}\n`);
     });
     const [links, probes] = [new Links(directory), new Probes(logins, timeline)];
-    this.lab = { ...directory, ...programs, processes, links, timeline, probes, end };
+    const clients = new Clients(logins, probes, timeline);
+    const watchdogs = new Watchdogs((node) => {
+      resetByWatchdog(this.lab, this.faults, node).catch(({ message }: Error) =>
+        end.abort(labError(`cannot reset ${node} for its watchdog: ${message}`)),
+      );
+    });
+    const parts = { processes, links, timeline, probes, clients, watchdogs };
+    this.lab = { ...directory, ...programs, ...parts, sites, versions, end };
     this.faults = new Faults(this.lab);
     this.folder = folder;
     this.nodes = nodes;
     this.members = members;
-    this.changes = prepared.changes;
+    this.changes = [...prepared.changes];
+    this.#isNew = prepared.isNew;
     this.versions = prepared.versions;
     this.record = timeline.record;
     this.signal = end.signal;
@@ -104,9 +120,13 @@ export class Session {
     const [lab, print] = [this.lab, this.#print];
     const { failsafe, sync } = this.#options;
     await startAll(lab, print);
+    if (this.#options.haproxy) await startHaproxy(lab);
     if (failsafe !== undefined) await setMode(lab, print, 'failsafe_mode', failsafe);
     if (sync !== undefined) await setMode(lab, print, 'synchronous_mode', sync);
     await untilModesApply(lab, print);
+    const ignored = this.#isNew ? await readIgnored(lab) : [];
+    this.changes.push(...ignored);
+    print(describeChanges(ignored));
     await beginRecord(lab, print);
     this.#isUp = true;
   }
@@ -116,15 +136,11 @@ export class Session {
     return this.lab.timeline.now();
   }
 
-  /** As a running Patroni has applied it. */
-  dynamicConfig(): Readonly<Record<string, unknown>> {
-    return dynamicConfigOf(this.lab);
-  }
-
   /** How much longer it may take until the active and irreversible faults lead to a failover. */
   unwatchedMs(): number {
     const span = this.record.faults.findLast(
-      ({ action, toMs }) => toMs === null || actionOf(action).isFinal,
+      ({ action, toMs }) =>
+        toMs === null || ACTIONS.some(({ name, isFinal }) => isFinal && name === action),
     );
     if (span === undefined) return 0;
     return Math.max((span.toMs ?? span.fromMs) + failoverMsOf(this.lab) - this.now(), 0);
@@ -143,18 +159,27 @@ export class Session {
     const { toMs, final } = await waitingFor(print, () => 'the rows', readFinal(this.lab));
     this.signal.throwIfAborted();
     const verdict = verdictOf(this.record, [fromMs, toMs], final);
+    const clients = clientsOf(verdict).map(([kind, own]) => [kind, this.#withNewLosses(kind, own)]);
+    return { ...this.#withNewLosses('', verdict), clients: Object.fromEntries(clients) };
+  }
+
+  /** Leaves out the rows that were found missing before the verdict's window. */
+  #withNewLosses(client: string, verdict: Verdict): Verdict {
     if (isUnknown(verdict.lost)) return verdict;
-    const lost = verdict.lost.filter((id) => (this.#lostAtMs.get(id) ?? toMs) > fromMs);
-    for (const id of lost) if (!this.#lostAtMs.has(id)) this.#lostAtMs.set(id, toMs);
+    const lost = verdict.lost.filter((id) => {
+      const atMs = this.#lostAtMs.get(client + id) ?? verdict.toMs;
+      this.#lostAtMs.set(client + id, atMs);
+      return atMs > verdict.fromMs;
+    });
     return { ...verdict, lost, lostBefore: verdict.lost.length - lost.length };
   }
 
-  /** Prints the timeline until the result is called. */
+  /** Prints the timeline until the returned function is called. */
   follow(print: Print, originMs = 0): () => void {
     return this.lab.timeline.listen((message) => print(lineOf(message, originMs)));
   }
 
-  /** Keeps the directory. */
+  /** Stops all programs, and keeps the directory. */
   close(): Promise<void> {
     this.#closed ??= this.#close();
     return this.#closed;
@@ -165,18 +190,20 @@ export class Session {
     const { processes, links } = lab;
     lab.end.abort();
     lab.probes.stop();
+    lab.clients.stop();
     lab.timeline.stop();
     const stop = async (): Promise<void> => {
       await this.faults.idle();
       links.heal();
       // One file that has become unreadable must not keep the other programs running.
-      for (const names of [lab.nodes, lab.members]) {
+      for (const names of [[HAPROXY, ...lab.nodes], lab.members]) {
         await Promise.allSettled(names.map((name) => stopProgram(lab, name, 'SIGTERM')));
       }
     };
     const running = () => [...lab.nodes, ...lab.members].filter((name) => processes.has(name));
     await waitingFor(this.#print, () => `${running().join(', ')} to stop`, stop());
     processes.close();
+    lab.watchdogs.close();
     await links.close();
     this.#releasePorts();
   }

@@ -2,17 +2,20 @@
 
 import { setTimeout } from 'node:timers/promises';
 import { type Directory, labError } from '../config/directory.ts';
+import type { Sites } from '../config/sites.ts';
+import type { Clients } from '../observe/clients.ts';
 import type { Probes } from '../observe/probes.ts';
 import type { Timeline } from '../observe/timeline.ts';
 import type { Links } from './links.ts';
 import type { Processes, User } from './processes.ts';
+import type { Watchdogs } from './watchdog.ts';
 
 export type Print = (text: string) => void;
 
 export interface Programs {
   readonly patroni: string;
   readonly patronictl: string;
-  /** The directory of PostgreSQL's. */
+  /** The directory of PostgreSQL's programs. */
   readonly binDir: string;
   readonly user: User | null;
 }
@@ -22,6 +25,10 @@ export interface Lab extends Directory, Programs {
   readonly links: Links;
   readonly timeline: Timeline;
   readonly probes: Probes;
+  readonly clients: Clients;
+  readonly watchdogs: Watchdogs;
+  readonly sites: Sites;
+  readonly versions: { readonly patroni: string; readonly postgres: string };
   /** Aborted to stop the lab, with a `CommandError` if it has failed. */
   readonly end: AbortController;
 }

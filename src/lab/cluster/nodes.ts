@@ -5,12 +5,14 @@ import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { yaml } from '../../config/yaml.ts';
 import { appliedConfigOf, configOf, fileOf, labError, valueAt } from '../config/directory.ts';
+import { isOn, synchronousModeOf } from '../config/features.ts';
 import { type FaultSpan, seconds } from '../observe/record.ts';
 import { getJson } from './http.ts';
 import { type Lab, type Print, until, WAIT_MS_MAX, waitingFor } from './lab.ts';
+import { lastMessageOf } from './logs.ts';
 import { hasQuorum } from './members.ts';
 import { asUser } from './processes.ts';
-import { lastMessageOf, run, startIfDown, stopProgram } from './programs.ts';
+import { run, startIfDown, stopProgram } from './programs.ts';
 
 const PATRONICTL_MS_MAX = 60_000;
 const RESPONSE_MS_MAX = 10_000;
@@ -18,16 +20,18 @@ const RESPONSE_MS_MAX = 10_000;
 /** Names that are resolved when an action runs. */
 export const ROLE_NAMES = ['leader', 'replica', 'sync'];
 
-/** In the response to GET /cluster. */
+/** A node in the response to GET /cluster. */
 interface Member {
   readonly name: string;
   readonly role: string;
-  readonly tags?: { readonly nofailover?: boolean; readonly nosync?: boolean };
+  readonly tags?: {
+    readonly nofailover?: boolean;
+    readonly nosync?: boolean;
+    readonly replicatefrom?: string;
+  };
 }
 
 const isSync = ({ role }: Member): boolean => /^(sync|quorum)_standby$/.test(role);
-/** As Patroni reads its switches. `quorum` is a value of synchronous_mode. */
-const isOn = (value: unknown): boolean => /^(true|on|yes|1|quorum)$/i.test(String(value));
 
 async function patronictl(lab: Lab, print: Print, ...args: string[]): Promise<string> {
   if (!hasQuorum(lab)) throw labError('etcd has no quorum: "heal" restarts its members');
@@ -195,7 +199,7 @@ export async function setConfig(lab: Lab, print: Print, key: string, text: strin
   await untilModesApply(lab, print, [key]);
 }
 
-/** Patroni accepts each of these, and PostgreSQL runs on as before. */
+/** Refuses a parameter that Patroni would accept without any effect on PostgreSQL. */
 async function checkParameter(lab: Lab, name: string): Promise<void> {
   const refuse = (why: string) => labError(`setting ${name} would have no effect: ${why}`);
   for (const node of lab.nodes) {
@@ -226,13 +230,22 @@ export async function untilModesApply(
       return null;
     });
   }
-  if (isWanted('synchronous_mode') && !isOn(config['pause'])) {
+  const mode = synchronousModeOf(config['synchronous_mode'], lab.versions.patroni);
+  if (isWanted('synchronous_mode') && mode !== false && !isOn(config['pause'])) {
     await until(lab, print, 'a synchronous standby', async () => {
       const leader = leaderOf(lab);
       const members = await membersOf(lab, leader);
       const isFit = ({ name, tags }: Member): boolean =>
-        name !== leader && nodes.includes(name) && !tags?.nosync && !tags?.nofailover;
-      return members.some(isSync) || !members.some(isFit) ? null : lastMessageOf(lab, leader);
+        name !== leader &&
+        nodes.includes(name) &&
+        !tags?.nosync &&
+        !tags?.replicatefrom &&
+        !tags?.nofailover;
+      const fit = members.filter(isFit);
+      const streaming = fit.filter(({ name }) => lab.probes.roleOf(name) === 'replica').length;
+      const count = mode === 'quorum' ? streaming : Number(config['synchronous_node_count'] ?? 1);
+      const wanted = Math.max(Math.min(count, streaming), Math.min(fit.length, 1));
+      return members.filter(isSync).length >= wanted ? null : lastMessageOf(lab, leader);
     });
   }
 }

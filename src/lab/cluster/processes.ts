@@ -1,6 +1,6 @@
 /**
- * The programs of a lab. Each writes to a log of its own in the lab's folder, and none outlives
- * this process, however it ends. It knows nothing of what they do.
+ * The child processes of a lab. Each has a log in the lab's directory, and a guard process stops
+ * them all even if this process is killed.
  */
 
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process';
@@ -9,17 +9,17 @@ import { closeSync, openSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 
-/** PostgreSQL refuses to run as root; null: everything runs as whoever started the lab. */
+/** The account for PostgreSQL, which refuses to run as root. Null stands for the current user. */
 export interface User {
   readonly uid: number;
   readonly gid: number;
   readonly home: string;
 }
 
-/** Patroni stops PostgreSQL first, which writes out what it has. */
+/** Patroni stops PostgreSQL first, which writes a checkpoint. */
 const STOP_MS_MAX = 30_000;
 
-/** Ends what is on the last line once nobody can write more of them, by force if it must. */
+/** When its input closes, it sends SIGTERM and later SIGKILL to the PIDs on the last line. */
 const GUARD = `while read -r line; do pids=$line; done
 kill $pids; kill -CONT $pids
 for second in $(seq ${STOP_MS_MAX / 1000}); do
@@ -45,13 +45,13 @@ export class Processes {
   readonly #folder: string;
   readonly #running = new Map<string, ChildProcess>();
   readonly #started = new Set<string>();
-  /** Those that were told to end. */
+  /** The children that the lab has signalled to exit. */
   readonly #expected = new WeakSet<ChildProcess>();
   readonly #adopted = new Set<Adopted>();
   readonly #onLost: (name: string) => void;
   #guard: ChildProcess | undefined;
 
-  /** `onLost` hears of those that end by themselves. */
+  /** `onLost` is called when a child exits unexpectedly. */
   constructor(folder: string, onLost: (name: string) => void) {
     this.#folder = folder;
     this.#onLost = onLost;
@@ -84,7 +84,7 @@ export class Processes {
     const log = openSync(join(this.#folder, `${name}.log`), 'a', 0o600);
     const account = asUser(user);
     const child = spawn(file, args, {
-      // A terminal's Ctrl-C is for the lab, which ends its programs in their order.
+      // A terminal's Ctrl-C is for the lab, which stops its programs in order.
       detached: true,
       cwd: this.#folder,
       stdio: ['ignore', log, log],
@@ -120,8 +120,8 @@ export class Processes {
   }
 
   /**
-   * Has the guard end these processes of `name` too, and freezes them if asked to. The result
-   * undoes both.
+   * Registers more processes of `name` with the guard, and optionally freezes them. The returned
+   * function undoes both.
    */
   adopt(name: string, pids: readonly number[], isFrozen: boolean): () => void {
     const adopted = { name, pids, isFrozen };

@@ -1,23 +1,13 @@
-/** Starts and stops a lab's nodes and members, and finds their processes and last messages. */
+/** Starts and stops a lab's nodes and members, and finds their processes. */
 
 import { execFile } from 'node:child_process';
-import { closeSync, existsSync, fstatSync, openSync, readFileSync, readSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import {
-  configOf,
-  type Directory,
-  dataDirOf,
-  fileOf,
-  labError,
-  logsOf,
-} from '../config/directory.ts';
-import { decisionIn } from '../observe/timeline.ts';
+import { configOf, dataDirOf, fileOf, labError } from '../config/directory.ts';
 import type { Lab } from './lab.ts';
 import { asUser, signalAll } from './processes.ts';
 
-const TAIL_BYTES = 64 * 1024;
-const LOG_LINES_SHOWN = 15;
 const TOOL_MS_MAX = 60_000;
 
 export const run = promisify(execFile);
@@ -26,6 +16,7 @@ export async function startProgram(lab: Lab, name: string): Promise<void> {
   lab.end.signal.throwIfAborted();
   if (lab.processes.has(name)) throw labError(`${name} is already running`);
   if (lab.nodes.includes(name)) {
+    await lab.watchdogs.attach(lab, name, lab.user);
     const command = [lab.patroni, fileOf(lab, name)] as const;
     return lab.processes.start(name, command, lab.user, lab.links.envOf(name));
   }
@@ -47,6 +38,7 @@ export async function stopProgram(
   const frozen = lab.processes.frozenOf(name);
   if (signal === 'SIGTERM') lab.processes.release(name);
   await lab.processes.end(name, signal);
+  lab.watchdogs.disarm(name);
   if (signal === 'SIGKILL') signalAll(frozen, signal);
   // A killed Patroni leaves its PostgreSQL running.
   if (lab.nodes.includes(name) && postmasterOf(lab, name) !== null) {
@@ -55,10 +47,11 @@ export async function stopProgram(
     // It fails if PostgreSQL has crashed and left its PID file.
     await run(join(lab.binDir, 'pg_ctl'), args, options).catch(() => undefined);
   }
+  lab.links.peers.discardWalOf(name);
   lab.processes.release(name);
 }
 
-/** According to its PID file, which may be stale. */
+/** The PID in postmaster.pid, which may be stale. */
 export function postmasterOf(lab: Lab, node: string): number | null {
   try {
     const text = readFileSync(join(dataDirOf(lab, node), 'postmaster.pid'), 'utf8');
@@ -75,7 +68,7 @@ interface Process {
   readonly command: string;
 }
 
-/** Without zombies. */
+/** All processes of the machine, except zombies. */
 export async function processTable(): Promise<Process[]> {
   const args = ['-A', '-ww', '-o', 'pid=', '-o', 'ppid=', '-o', 'stat=', '-o', 'args='];
   const { stdout } = await run('ps', args, { timeout: TOOL_MS_MAX, maxBuffer: 2 ** 26 }).catch(
@@ -97,30 +90,4 @@ export async function postgresPids(lab: Lab, node: string): Promise<number[]> {
   const own = table.find(({ pid, command }) => pid === postmaster && command.includes(dataDir));
   if (own === undefined) return [];
   return [own, ...table.filter(({ parent }) => parent === own.pid)].map(({ pid }) => pid);
-}
-
-function tail(path: string): string[] {
-  if (!existsSync(path)) return [];
-  const file = openSync(path, 'r');
-  const buffer = Buffer.alloc(TAIL_BYTES);
-  const position = Math.max(fstatSync(file).size - TAIL_BYTES, 0);
-  const length = readSync(file, buffer, { position });
-  closeSync(file);
-  return buffer.toString('utf8', 0, length).trimEnd().split('\n');
-}
-
-export function lastLines(lab: Directory, name: string): string {
-  const logs = logsOf(lab, name);
-  return logs.map((log) => [`${log}:`, ...tail(log).slice(-LOG_LINES_SHOWN)].join('\n')).join('\n');
-}
-
-/** What Patroni last decided, and any recent fatal error of PostgreSQL. */
-export function lastMessageOf(lab: Directory, node: string): string {
-  const lines = logsOf(lab, node).flatMap(tail);
-  const decision = lines.map(decisionIn).findLast(Boolean) ?? 'nothing';
-  const fatal = lines
-    .slice(-LOG_LINES_SHOWN)
-    .map((line) => /FATAL: {2}(?!the database system is)(.*)/.exec(line)?.[1])
-    .findLast(Boolean);
-  return `Patroni says "${decision}"${fatal === undefined ? '' : `, PostgreSQL "${fatal}"`}`;
 }

@@ -25,9 +25,12 @@ import {
   readDirectory,
 } from '../config/directory.ts';
 import { CERTIFICATES, type Plan, portsOf, writeFiles } from '../config/files.ts';
-import { checkOptions, type LabOptions } from '../config/options.ts';
+import { inspectMachine } from '../config/machine.ts';
+import { checkOptions, type LabOptions, namesOf } from '../config/options.ts';
+import { parseSites, type Sites } from '../config/sites.ts';
 import { type ConfigChange, describeChanges, UserConfig } from '../config/user-config.ts';
-import type { Print, Programs } from './lab.ts';
+import { findHaproxy } from './haproxy.ts';
+import type { Lab, Print, Programs } from './lab.ts';
 import { asUser, type User } from './processes.ts';
 import { run } from './programs.ts';
 
@@ -43,7 +46,9 @@ const DIGEST = 'config.sha256';
 export interface Prepared {
   readonly directory: Directory;
   readonly programs: Programs;
-  readonly versions: { readonly patroni: string; readonly postgres: string };
+  readonly versions: Lab['versions'];
+  readonly sites: Sites;
+  readonly isNew: boolean;
   readonly changes: readonly ConfigChange[];
   readonly releasePorts: () => void;
 }
@@ -53,17 +58,19 @@ export async function prepare(options: LabOptions, print: Print): Promise<Prepar
   const isNew = !isLab(folder);
   // As the size of an existing lab is in its files, `--nodes` is not checked for it.
   checkOptions(isNew ? options : { ...options, nodes: 9 });
-  const config = new UserConfig(options);
-  const digest = createHash('sha256').update(config.identity).digest('hex');
+  const given = new UserConfig(options);
+  const digest = createHash('sha256').update(given.identity).digest('hex');
   const existing = isNew ? null : readDirectory(folder);
-  if (existing !== null) checkExisting(existing, options, config.isEmpty ? null : digest);
+  if (existing !== null) checkExisting(existing, options, given.isEmpty ? null : digest);
+  const sites = parseSites(options.sites, existing ?? namesOf(options));
+  if (options.haproxy) findHaproxy();
   const own = existing === null ? undefined : configOf(existing, 'pg1').postgresql.bin_dir;
   const programs = findPrograms(options, own);
   const [patroni, postgres] = await Promise.all([
     versionOf('Patroni', programs.patroni, programs.user),
     versionOf('PostgreSQL', join(programs.binDir, 'postgres'), programs.user),
   ]);
-  const common = { programs, versions: { patroni, postgres } };
+  const common = { programs, sites, isNew, versions: { patroni, postgres } };
   if (existing !== null) {
     print(`Using the existing lab in ${folder}\n`);
     return { ...common, directory: existing, changes: [], releasePorts: () => undefined };
@@ -71,6 +78,7 @@ export async function prepare(options: LabOptions, print: Print): Promise<Prepar
   if (existsSync(folder) && readdirSync(folder).length > 0) {
     throw labError(`${folder} is not empty and is not a lab: choose another --dir`);
   }
+  const config = new UserConfig(options, await inspectMachine(programs.binDir, postgres));
   const { nodes = 3, members = 3, tls: isTls = false } = options;
   const ranges = options.spreadPorts ? rangesOf(SPREAD, folder) : rangesOf(USUAL);
   const { firstPort, releasePorts } = await freePorts(ranges, { nodes, members });
@@ -86,7 +94,7 @@ export async function prepare(options: LabOptions, print: Print): Promise<Prepar
   return { ...common, directory: readDirectory(folder), changes: config.changes, releasePorts };
 }
 
-/** Ignoring one of these would test something other than what was asked for. */
+/** Refuses options that differ from the existing lab's, since they would have no effect. */
 function checkExisting(lab: Directory, options: LabOptions, digest: string | null): void {
   const refuse = (what: string): never => {
     throw labError(`this lab uses ${what}: delete it or choose another --dir`);
@@ -182,7 +190,7 @@ async function makeFolder(plan: Plan, user: User | null, config: UserConfig, dig
   }
 }
 
-/** Their first ports. With `seed`, labs are unlikely to take the range of a stopped one. */
+/** The first port of each range. With `seed`, a lab is unlikely to take a stopped lab's range. */
 function rangesOf({ first, count }: typeof USUAL, seed?: string): number[] {
   const start = seed === undefined ? 0 : createHash('sha256').update(seed).digest().readUInt32BE();
   return Array.from({ length: count }, (_, i) => first + ((start + i) % count) * PORTS_STEP);

@@ -4,6 +4,8 @@ import { existsSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node
 import { join } from 'node:path';
 import { configOf, dataDirOf } from '../config/directory.ts';
 import { ownDataDirOf } from '../faults/dcs-data.ts';
+import { queryOnce } from '../observe/sql.ts';
+import { HAPROXY, haproxyLoginOf } from './haproxy.ts';
 import { type Lab, type Print, until, waitingFor } from './lab.ts';
 import { untilVersionIsDecided } from './members.ts';
 import { describeNode, leaderOf, whyNotLeader } from './nodes.ts';
@@ -15,7 +17,7 @@ const markerOf = ({ folder }: Lab, node: string): string => join(folder, `${node
 
 const hasData = (lab: Lab, node: string): boolean => existsSync(dataDirOf(lab, node));
 
-/** It is moved and not deleted, because Patroni may have been run on it by hand since. */
+/** Moves unfinished data instead of deleting it: the user may have run Patroni on it since. */
 function setAsideUnfinished(lab: Lab, print: Print): void {
   const unfinished = lab.nodes.filter((node) => existsSync(markerOf(lab, node)));
   if (unfinished.length === 0) return;
@@ -82,7 +84,19 @@ export async function beginRecord(lab: Lab, print: Print): Promise<void> {
       (await probes.isReady(node)) ? null : describeNode(lab, node),
     );
   }
+  const haproxy = lab.processes.has(HAPROXY) ? haproxyLoginOf(lab) : null;
+  if (haproxy !== null) {
+    // HAProxy uses all nodes in turn until it has checked them.
+    await until(lab, print, 'HAProxy to find the primary', async () => {
+      for (const _ of nodes) {
+        const rows = await queryOnce(haproxy, 'select where pg_is_in_recovery()');
+        if (rows.length > 0) return 'it still uses a replica';
+      }
+      return null;
+    });
+  }
   probes.record();
+  lab.clients.start(haproxy);
   await until(lab, print, 'the first write', () => {
     const { writes } = lab.timeline.record;
     if (writes.some(({ outcome }) => outcome === 'acknowledged')) return null;

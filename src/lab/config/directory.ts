@@ -8,7 +8,7 @@ import type { Login } from '../observe/sql.ts';
 import type { Dcs } from './files.ts';
 
 export interface Directory {
-  /** Absolute. */
+  /** An absolute path. */
   readonly folder: string;
   readonly nodes: readonly string[];
   readonly members: readonly string[];
@@ -31,7 +31,11 @@ interface NodeConfig extends Partial<Record<Dcs, DcsSection>> {
   readonly restapi: Certificate & { readonly connect_address: string };
   readonly ctl?: Certificate;
   readonly log?: { readonly dir?: string; readonly level?: string; readonly format?: unknown };
-  readonly watchdog?: { readonly mode?: string | boolean; readonly device?: string };
+  readonly watchdog?: {
+    readonly mode?: string | boolean;
+    readonly driver?: string;
+    readonly device?: string;
+  };
   readonly postgresql: {
     readonly connect_address: string;
     readonly data_dir: string;
@@ -74,9 +78,16 @@ export function readDirectory(folder: string): Directory {
 
 export const fileOf = ({ folder }: Directory, name: string): string => join(folder, `${name}.yml`);
 
+/** Parsed files by their text. Polling reads them several times a second. */
+const parsed = new Map<string, unknown>();
+const PARSED_MAX = 200;
+
 function read<Config>(lab: Directory, name: string, required: readonly string[]): Config {
   try {
-    const config = yaml().parse(readFileSync(fileOf(lab, name), 'utf8'), { merge: true }) ?? {};
+    const text = readFileSync(fileOf(lab, name), 'utf8');
+    const config = parsed.get(text) ?? yaml().parse(text, { merge: true }) ?? {};
+    if (parsed.size >= PARSED_MAX) parsed.clear();
+    parsed.set(text, config);
     const missing = required.find((path) => typeof valueAt(config, path) !== 'string');
     if (missing !== undefined) throw new Error(`the lab needs ${missing}`);
     return config;

@@ -1,7 +1,4 @@
-/**
- * The files of a Patroni lab: written for readers, who copy from them to machines of their own. It
- * knows nothing of what runs.
- */
+/** Writes a lab's configuration files, with comments for users who copy them to real machines. */
 
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -17,20 +14,20 @@ export const PROXY_PORT_OFFSET = 40;
 export type Dcs = 'etcd' | 'etcd3';
 
 export interface Plan {
-  /** Where the files will lie. */
+  /** The final directory of the files. */
   readonly folder: string;
   readonly nodes: number;
   readonly members: number;
   readonly dcs: Dcs;
   readonly isTls: boolean;
-  /** The first of as many as `portsOf` says. */
+  /** The start of the range that `portsOf` uses. */
   readonly firstPort: number;
   /** Where PostgreSQL's programs are. */
   readonly binDir: string;
   readonly password: string;
 }
 
-/** Port by port what a member and a node need, the same last digit for the same name. */
+/** The last digit of a port is the number of its member or node. */
 const portsFrom = (first: number) => ({
   client: (i: number): number => first + i,
   peer: (i: number): number => first + 10 + i,
@@ -65,7 +62,7 @@ export function writeFiles(
   if (plan.isTls) write(CERTIFICATES, certificatesFile(plan), 0o700);
 }
 
-/** Run once, in the folder; makes `tls/`. */
+/** A script that runs once and creates `tls/`. */
 export const CERTIFICATES = 'certificates.sh';
 
 function memberFile(plan: Plan, name: string, i: number): string {
@@ -183,7 +180,8 @@ postgresql:
     # Usually /run/postgresql. The lab only uses TCP.
     unix_socket_directories: ''
 
-# In production, a watchdog resets a primary whose Patroni hangs. Here it would reset your machine.
+# In production, a watchdog resets a primary whose Patroni hangs. The lab never opens a real one.
+# It emulates one for "driver: testing" with a device inside its directory.
 watchdog:
   mode: 'off'
 `;

@@ -2,10 +2,11 @@
 
 import type { Call, Flag } from '../../commands/command.ts';
 import { labError } from './directory.ts';
+import { type Names, parseSites } from './sites.ts';
 
 export type Settings = Readonly<Record<string, unknown>>;
 
-/** An existing lab takes only `dir`, `failsafe`, `sync` and `patroni`. */
+/** An existing lab takes only `dir`, `failsafe`, `sync`, `patroni`, `sites` and `haproxy`. */
 export interface LabOptions {
   readonly dir: string;
   readonly nodes?: number;
@@ -28,14 +29,12 @@ export interface LabOptions {
   readonly postgresBin?: string;
   /** Choose the ports by a hash of `dir`, instead of the first free ones from 12300. */
   readonly spreadPorts?: boolean;
+  /** A number of sites, or their layout. */
+  readonly sites?: string;
+  readonly haproxy?: boolean;
 }
 
-export interface Names {
-  readonly nodes: readonly string[];
-  readonly members: readonly string[];
-}
-
-const flag = (name: string, kind: Flag['kind'], byDefault: string, usage: string): Flag => ({
+export const flag = (name: string, kind: Flag['kind'], byDefault: string, usage: string): Flag => ({
   name,
   kind,
   default: byDefault,
@@ -54,23 +53,32 @@ export const LAB_FLAGS: readonly Flag[] = [
   flag('patroni', 'string', 'patroni', 'the Patroni program, with patronictl beside it'),
   flag('postgres-bin', 'string', '', "the directory of PostgreSQL's programs for a new lab"),
   flag('spread-ports', 'bool', 'false', "choose a new lab's ports by --dir, not from 12300 on"),
+  flag('sites', 'string', '', 'a number of sites, or a layout: a=pg1,etcd1,etcd2/b=pg2,pg3,etcd3'),
+  flag('haproxy', 'bool', 'false', 'also write through an HAProxy that checks /primary'),
 ];
 
-/** Only those whose flags were given. */
-export function optionsOf(call: Call): Omit<LabOptions, 'dir'> {
-  const entries = LAB_FLAGS.filter(({ name }) => call.isGiven(name)).map(({ name, kind }) => {
-    const option = name.replace(/-(.)/, (_, letter: string) => letter.toUpperCase());
-    if (kind === 'bool') return [option, call.isSet(name)];
-    return [option, kind === 'uint' ? Number(call.flag(name)) : call.flag(name)];
-  });
+/** Returns only the options whose flags were given. */
+export function optionsOf(call: Call, flags = LAB_FLAGS): Omit<LabOptions, 'dir'> {
+  const entries = flags
+    .filter(({ name }) => call.isGiven(name))
+    .map(({ name, kind }) => {
+      const option = name.replace(/-(.)/, (_, letter: string) => letter.toUpperCase());
+      if (kind === 'bool') return [option, call.isSet(name)];
+      return [option, kind === 'uint' ? Number(call.flag(name)) : call.flag(name)];
+    });
   return Object.fromEntries(entries);
 }
 
-/** Those of a new lab. */
-export function namesOf({ nodes = 3, members = 3 }: Omit<LabOptions, 'dir'>): Names {
+/** The names that a new lab with these options has. */
+export function namesOf({
+  nodes = 3,
+  members = 3,
+  sites,
+}: Omit<LabOptions, 'dir'>): Required<Names> {
   const numbered = (prefix: string, length: number): string[] =>
     Array.from({ length }, (_, i) => `${prefix}${i + 1}`);
-  return { nodes: numbered('pg', nodes), members: numbered('etcd', members) };
+  const names = { nodes: numbered('pg', nodes), members: numbered('etcd', members) };
+  return { ...names, sites: parseSites(sites, names) };
 }
 
 export function checkOptions(options: Omit<LabOptions, 'dir'>): void {
@@ -80,10 +88,11 @@ export function checkOptions(options: Omit<LabOptions, 'dir'>): void {
   if (dcs !== 'etcd' && dcs !== 'etcd3') throw labError('--dcs must be etcd or etcd3');
   const { config, patroni, postgresBin } = options;
   for (const [name, value] of Object.entries({ config, patroni, 'postgres-bin': postgresBin })) {
-    // From an unset variable: the lab's default would be tested instead.
+    // An unset shell variable must not make the lab test its default instead.
     if (value === '') throw labError(`--${name} is empty`);
   }
-  const names = namesOf(options).nodes;
+  if (options.tls && options.sites) throw labError('--sites cannot be combined with --tls');
+  const names = namesOf({ nodes }).nodes;
   const other = Object.keys(nodeOverrides).find((name) => !names.includes(name));
   if (other !== undefined) throw labError(`${other} is not one of ${names.join(', ')}`);
 }

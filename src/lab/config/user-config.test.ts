@@ -52,6 +52,8 @@ postgresql:
     SSL_Cert_File: /prod.crt
     log_directory: /prod
     cron.host: prod
+    bg_mon.listen_address: prod
+    pgsodium.getkey_script: /prod/run-key
     Archive_Cleanup_Command: /prod/run-cleanup
     "work_mem = 1MB\\ninclude": /prod
 `;
@@ -79,7 +81,7 @@ it('keeps the settings of a production file, and none of its addresses, paths or
   expect(JSON.stringify(settings)).not.toContain('prod');
   expect(settings).toMatchObject({
     name: 'pg2',
-    watchdog: { mode: 'off' },
+    watchdog: { mode: 'required', driver: 'testing', device: '/lab/pg2/watchdog' },
     tags: { noloadbalance: true },
     bootstrap: {
       initdb: ['data-checksums', { encoding: 'UTF8' }],
@@ -99,7 +101,7 @@ it('keeps the settings of a production file, and none of its addresses, paths or
   expect(read('pg2')).toContain('# The leader renews its key');
   expect(report).toMatch(/^Replaced .*: scope, .*postgresql\.authentication/m);
   expect(report).toMatch(/^Left out .*--allow-commands.*postgresql\.pre_promote/m);
-  expect(report).toMatch(/^Left out .*: watchdog$/m);
+  expect(report).toMatch(/^Replaced .*: watchdog\.device$/m);
   expect(report).toMatch(/^Default .*: bootstrap\.dcs\.loop_wait/m);
   expect(report).not.toContain('prod');
 });
@@ -111,11 +113,13 @@ it("gives a file Patroni's defaults, with which a failover is slower than with t
     postgresql: { use_pg_rewind: false, use_slots: true },
   });
   expect(report).toMatch(/^Left out .misspelt.*dcs\.tll, .*dcs\.failsafe_mode$/m);
+  expect(settingsOf('pg1').watchdog).toEqual({ mode: 'off' });
+  expect(report).toMatch(/^Added .*checksums.*initdb$.*^Added .*: watchdog$/ms);
 });
 
 it('keeps commands if asked to, and still no addresses', () => {
   const text = JSON.stringify(merge(PRODUCTION, { allowCommands: true }).settingsOf('pg1'));
-  expect(text.match(/\/prod\/run-/g)).toHaveLength(8);
+  expect(text.match(/\/prod\/run-/g)).toHaveLength(9);
   expect(text.replaceAll('/prod/run-', '')).not.toContain('prod');
 });
 

@@ -24,6 +24,10 @@ it.each([
   ['cut for 1s 2s', 'usage: cut [node] [for <time>]'],
   ['wipe-dcs for 1s', 'usage: wipe-dcs'],
   ['latency 2m', 'expected a duration of up to 1m'],
+  ['throttle-wal 5', 'expected a size'],
+  ['load 0 1kB', 'expected from 1 to 100000 writes'],
+  ['load 100 1MB', 'exceeds 64MB a second'],
+  ['site-latency 1s', 'site-latency needs --sites'],
   ['set ttl', 'expected key=value'],
 ])('refuses %j', (line, message) => {
   expect(() => parseStep(line, names)).toThrow(message);

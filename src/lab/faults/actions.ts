@@ -14,20 +14,18 @@ import {
 import { startIfDown, startProgram } from '../cluster/programs.ts';
 import { freeQuota, isQuotaFilled } from '../cluster/quota.ts';
 import { labError } from '../config/directory.ts';
-import type { Names } from '../config/options.ts';
+import type { Names } from '../config/sites.ts';
+import { crash, crashPostgres, loseSite } from './crashes.ts';
 import { backUp, restore, wipe } from './dcs-data.ts';
 import { blackHole, cut, cutMember, fillQuotaFault, latency, loseQuorum } from './dcs-faults.ts';
 import type { Context, Injected } from './faults.ts';
-import {
-  freezePatroni,
-  freezePostgres,
-  isolate,
-  kill,
-  killPatroni,
-  killPostgres,
-} from './node-faults.ts';
+import { cutSite, isolate, siteLatency } from './network.ts';
+import { freezePatroni, freezePostgres, kill, killPatroni, killPostgres } from './node-faults.ts';
+import { load, slowReplication } from './replication.ts';
 
 const LATENCY_MS_MAX = 60_000;
+const SIZE_MAX = 64 * 1024 * 1024;
+const RATE_MAX = 100_000;
 const FOR_MS_MAX = 24 * 3_600_000;
 
 export interface Step {
@@ -46,10 +44,10 @@ interface Entry {
    * or wait for recovery.
    */
   readonly after: 'glance' | 'watch' | 'settle';
-  /** For an absent `[node]`. */
-  readonly byDefault?: 'leader' | 'all';
+  /** The default of `[node]`. */
+  readonly byDefault?: 'leader' | 'replica' | 'all';
   readonly takesAll?: boolean;
-  /** Each has either `act` or `inject`. They get names of nodes, and no longer of roles. */
+  /** Each has either `act` or `inject`. Roles in the arguments are resolved to nodes first. */
   readonly act?: (context: Context, ...args: string[]) => Promise<void>;
   readonly inject?: (context: Context, ...args: string[]) => Promise<Injected> | Injected;
   /** It cannot be undone. */
@@ -69,6 +67,8 @@ const onNode = (name: string, short: string, inject: NonNullable<Entry['inject']
   byDefault: 'leader',
   inject,
 });
+
+const ON_REPLICATION = { after: 'glance', byDefault: 'replica', takesAll: true } as const;
 
 const ENTRIES: readonly Entry[] = [
   {
@@ -92,6 +92,52 @@ const ENTRIES: readonly Entry[] = [
   onNode('freeze-postgres', "Stop a node's PostgreSQL with SIGSTOP", freezePostgres),
   onNode('kill-patroni', "Kill a node's Patroni and leave its PostgreSQL", killPatroni),
   onNode('kill-postgres', "Kill a node's PostgreSQL, which Patroni restarts", killPostgres),
+  onNode('crash', "Cut a node's power while its replication lags", crash),
+  onNode('crash-postgres', "Kill a node's PostgreSQL while its replication lags", crashPostgres),
+  {
+    ...ON_REPLICATION,
+    use: 'delay-wal <time> [node]',
+    short: "Delay a node's replication (default: a replica's)",
+    inject: (context, time, node) =>
+      slowReplication(context, node, `delayed by ${time}`, { delayMs: latencyOf(time) }),
+  },
+  {
+    ...ON_REPLICATION,
+    use: 'throttle-wal <size> [node]',
+    short: "Limit a node's replication to this size a second",
+    inject: (context, size, node) =>
+      slowReplication(context, node, `limited to ${size}/s`, { bytesPerSecond: sizeOf(size) }),
+  },
+  {
+    ...ON_REPLICATION,
+    use: 'hold-wal [node]',
+    short: "Stop a node's replication, and nothing else",
+    inject: (context, node) => slowReplication(context, node, 'held', { isHeld: true }),
+  },
+  {
+    use: 'load <rate> <size>',
+    short: 'Add this many writes of this size a second',
+    after: 'glance',
+    inject: (context, rate, size) => load(context, Number(rate), sizeOf(size)),
+  },
+  {
+    use: 'lose-site <site>',
+    short: 'Crash all nodes and members of a site',
+    after: 'watch',
+    inject: loseSite,
+  },
+  {
+    use: 'cut-site <site>',
+    short: 'Cut a site off from the others',
+    after: 'watch',
+    inject: cutSite,
+  },
+  {
+    use: 'site-latency <time>',
+    short: 'Delay round trips between sites',
+    after: 'watch',
+    inject: (context, time) => siteLatency(context, time, latencyOf(time)),
+  },
   {
     use: 'cut-member <member> [node]',
     short: 'Cut a member off from its peers; the node reaches only it',
@@ -200,10 +246,25 @@ function durationOf(text: string | undefined, msMax: number, advice: string): nu
 const latencyOf = (text?: string): number =>
   durationOf(text, LATENCY_MS_MAX, '1m, such as 500ms or 3s');
 
+/** The units are PostgreSQL's, so 1kB is 1024 bytes. */
+function sizeOf(text = ''): number {
+  const [, count, unit = ''] = /^(\d+)(B|kB|MB)$/.exec(text) ?? [];
+  const bytes = Number(count) * 1024 ** ['B', 'kB', 'MB'].indexOf(unit);
+  if (bytes > 0 && bytes <= SIZE_MAX) return bytes;
+  throw labError('expected a size of up to 64MB, such as 100B or 8kB');
+}
+
+function checkLoad(rate = '', size = ''): void {
+  if (!/^[1-9]\d*$/.test(rate) || Number(rate) > RATE_MAX) {
+    throw labError(`expected from 1 to ${RATE_MAX} writes a second`);
+  }
+  if (Number(rate) * sizeOf(size) > SIZE_MAX) throw labError('the load exceeds 64MB a second');
+}
+
 const parametersOf = ({ use }: Action): string[] => use.split(' ').slice(1);
 
 /** Checks a line such as `cut leader for 10s`. It needs no running lab. */
-export function parseStep(line: string, { nodes, members }: Names): Step {
+export function parseStep(line: string, { nodes, members, sites }: Names): Step {
   const [name, ...words] = line.trim().split(/\s+/);
   const action = actionOf(name);
   const at = action.isFault ? words.indexOf('for') : -1;
@@ -212,12 +273,16 @@ export function parseStep(line: string, { nodes, members }: Names): Step {
   if (args.length > parameters.length || (at >= 0 && words.length > at + 2)) {
     throw labError(`usage: ${action.use}${action.isFault ? ' [for <time>]' : ''}`);
   }
+  if (/\bsite\b/.test(action.name) && !sites?.size) throw labError(`${name} needs --sites`);
   const checks: Readonly<Record<string, (arg?: string) => unknown>> = {
     '[node]': (arg) => oneOf([...nodes, ...ROLE_NAMES, ...(action.takesAll ? ['all'] : [])], arg),
     '<name>': (arg) => oneOf([...nodes, ...members, ...(action.inject ? ROLE_NAMES : [])], arg),
     '<member>': (arg) => oneOf(members, arg),
     '<on|off>': (arg) => oneOf(['on', 'off'], arg),
+    '<site>': (arg) => oneOf([...(sites?.keys() ?? [])], arg),
     '<time>': latencyOf,
+    '<size>': sizeOf,
+    '<rate>': () => checkLoad(...args),
     '<key=value>': (arg = '') => {
       if (!/^\w[\w.]*=./.test(arg)) throw labError('expected key=value, such as ttl=30');
     },

@@ -10,23 +10,23 @@ import { endpointOf, labError } from '../config/directory.ts';
 import type { Context, Injected } from './faults.ts';
 
 /** A request on loopback that takes this long counts as held. */
-const HELD_MS = 300;
+export const HELD_MS = 300;
 const EFFECT_MS_MAX = 60_000;
 
 /** Injects a fault on the nodes' links to etcd, which lets no response through for `heldMs`. */
 export function onLinks(
   lab: Lab,
   nodes: readonly string[],
-  inject: (link: DcsLink) => Fault | null,
+  inject: (link: DcsLink, node: string) => Fault | null,
   heldMs = HELD_MS,
 ): { targets: readonly string[]; check: () => Promise<void>; undo: () => void } {
   for (const node of nodes) {
     if (lab.links.dcsLinksOf(node).some(({ traffic }) => traffic.hits > 0)) continue;
     throw labError(`the fault would have no effect: ${node} does not use the lab's proxies`);
   }
-  const faults = nodes
-    .flatMap((node) => lab.links.dcsLinksOf(node))
-    .map((link) => ({ host: link.host, fault: inject(link) }));
+  const faults = nodes.flatMap((node) =>
+    lab.links.dcsLinksOf(node).map((link) => ({ host: link.host, fault: inject(link, node) })),
+  );
   const responds = (host: string): Promise<boolean> =>
     clusterVersionAt(lab, host, heldMs).then(Boolean, () => false);
   return {
@@ -40,6 +40,9 @@ export function onLinks(
     },
   };
 }
+
+export const leadsTo = (lab: Lab, { target }: DcsLink, member: string): boolean =>
+  target.endsWith(`:${new URL(endpointOf(lab, member)).port}`);
 
 const nodesOf = (lab: Lab, name: string): readonly string[] =>
   name === 'all' ? lab.nodes : [name];
@@ -97,9 +100,10 @@ export function cutMember({ lab, print }: Context, member: string, node?: string
     throw labError('this fault needs peer URLs as the lab writes them without --tls');
   }
   const endpoint = endpointOf(lab, member);
-  const isOwn = ({ target }: DcsLink): boolean => target.endsWith(`:${new URL(endpoint).port}`);
   const nodes = node === undefined ? [] : [node];
-  const links = onLinks(lab, nodes, (link) => (isOwn(link) ? null : link.proxy.cut()));
+  const links = onLinks(lab, nodes, (link) =>
+    leadsTo(lab, link, member) ? null : link.proxy.cut(),
+  );
   const fault = lab.links.peers.isolate(member);
   return {
     text: `${member} is cut off from its peers${node ? `, and ${node} reaches only it` : ''}`,

@@ -3,6 +3,9 @@
 import { type Lab, type Print, sleep } from '../cluster/lab.ts';
 import type { FaultSpan } from '../observe/record.ts';
 
+/** The `action` of the one fault that no step injects. */
+export const WATCHDOG_RESET = 'watchdog';
+
 /** A fault that has been injected. */
 export interface Injected {
   readonly text: string;
@@ -78,13 +81,13 @@ export class Faults {
     });
   }
 
-  /** From now on, because injecting it may have taken longer than that. */
+  /** `ms` counts from now, because injecting the fault may have taken longer than that. */
   async undoAfter(span: FaultSpan, ms: number): Promise<void> {
     await sleep(this.#lab, ms);
     await this.inTurn(() => this.#undo(span));
   }
 
-  /** Call it in a turn. Newest first, except that freeing the quota needs a healthy etcd. */
+  /** Call it within `inTurn`. It undoes the newest first, and the quota last, which needs etcd. */
   async undoAll(): Promise<void> {
     const spans = this.active.filter((span) => !this.#active.get(span)?.survivesHeal).reverse();
     const isQuota = ({ action }: FaultSpan): number => Number(action === 'fill-quota');

@@ -1,6 +1,5 @@
-/** The faults that kill, freeze or isolate a node. */
+/** The faults that kill or freeze a node's programs. */
 
-import { existsSync } from 'node:fs';
 import { type Lab, type Obstacle, sleep, until } from '../cluster/lab.ts';
 import { signalAll } from '../cluster/processes.ts';
 import {
@@ -10,8 +9,7 @@ import {
   startIfDown,
   stopProgram,
 } from '../cluster/programs.ts';
-import { configOf, labError } from '../config/directory.ts';
-import { onLinks } from './dcs-faults.ts';
+import { labError } from '../config/directory.ts';
 import type { Context, Injected } from './faults.ts';
 
 const EFFECT_MS_MAX = 30_000;
@@ -22,7 +20,7 @@ const shown =
   (): Promise<void> =>
     until(lab, print, what, obstacle, EFFECT_MS_MAX);
 
-/** A member, or a node's Patroni and PostgreSQL. */
+/** Kills a member, or a node's Patroni and PostgreSQL. */
 export async function kill(context: Context, name: string): Promise<Injected> {
   const { lab, print, isTimed } = context;
   const isNode = lab.nodes.includes(name);
@@ -43,10 +41,6 @@ export async function kill(context: Context, name: string): Promise<Injected> {
 function patroniPid(lab: Lab, node: string): number {
   const pid = lab.processes.pidOf(node);
   if (pid === undefined) throw labError(`the Patroni of ${node} is not running`);
-  const { mode, device = '/dev/watchdog' } = configOf(lab, node).watchdog ?? {};
-  if (mode !== 'off' && mode !== false && existsSync(device)) {
-    throw labError(`${device} could reset this machine: set watchdog.mode to off in ${node}.yml`);
-  }
   return pid;
 }
 
@@ -76,6 +70,7 @@ export async function killPostgres(context: Context, node: string): Promise<Inje
   const { lab, isTimed } = context;
   const pids = await runningPostgres(lab, node);
   signalAll(pids, 'SIGKILL');
+  lab.links.peers.discardWalOf(node);
   const check = shown(context, `the PostgreSQL of ${node} to exit`, async () => {
     const left = (await processTable()).find(({ pid }) => pids.includes(pid));
     return left === undefined ? null : `process ${left.pid} is still running`;
@@ -140,38 +135,5 @@ export async function freezePostgres(context: Context, node: string): Promise<In
       first.undo();
     },
     isOver: () => !postmaster.every((pid) => lab.processes.frozenOf(node).includes(pid)),
-  };
-}
-
-/** From etcd, the other Patronis and replication. Clients still reach it. */
-export async function isolate({ lab }: Context, node: string): Promise<Injected> {
-  const { links, probes } = lab;
-  const direct = lab.nodes.find((name) => !links.isProxied(name));
-  if (direct !== undefined) {
-    throw labError(`this fault needs loopback addresses and no TLS for REST in ${direct}.yml`);
-  }
-  const dcs = onLinks(lab, [node], ({ proxy }) => proxy.blackHole());
-  const fault = links.peers.isolate(node);
-  return {
-    text: `${node} is cut off from etcd, the other nodes and replication`,
-    targets: [node],
-    async check() {
-      await dcs.check();
-      for (const sender of [...probes.nodesThatAre('primary'), ...probes.nodesThatAre('replica')]) {
-        const streams = await probes.query<{ name: string; port: number }>(
-          sender,
-          'select application_name as name, client_port as port from pg_stat_replication',
-        );
-        for (const { name, port } of streams) {
-          const isAffected = lab.nodes.includes(name) && [sender, name].includes(node);
-          if (!isAffected || links.peers.holds(port)) continue;
-          throw labError(`the fault had no effect: ${name} still replicates from ${sender}`);
-        }
-      }
-    },
-    undo() {
-      dcs.undo();
-      fault.clear();
-    },
   };
 }

@@ -2,7 +2,7 @@
 
 import { type Lab, type Print, poll, sleep } from '../cluster/lab.ts';
 import { describeNode, timingOf, whyNotLeader } from '../cluster/nodes.ts';
-import type { Faults } from '../faults/faults.ts';
+import { type Faults, WATCHDOG_RESET } from '../faults/faults.ts';
 import { type Final, isUnknown, STALL_MS, type Unknown } from './verdict.ts';
 
 /** How long a streaming replica gets to show a new row. */
@@ -17,7 +17,7 @@ function primaryOf({ probes }: Lab): string | Unknown {
   return { unknown: `${[first, ...others].join(' and ')} are primaries, and either may survive` };
 }
 
-/** Of `nodes`, those that do not show a row that was written to `primary` from `fromId` on. */
+/** Returns the nodes that do not show a row that was written to `primary` from `fromId` on. */
 function behind({ probes }: Lab, nodes: readonly string[], primary: string, fromId: number) {
   return nodes.filter(
     (node) =>
@@ -34,6 +34,8 @@ export async function settle(lab: Lab, faults: Faults, print: Print, ms: number)
   await sleep(lab, waitedMs);
   const fromId = lab.probes.nextId;
   const obstacle = async (): Promise<string | null> => {
+    const reset = faults.active.find(({ action }) => action === WATCHDOG_RESET);
+    if (reset !== undefined) return reset.text;
     const primary = primaryOf(lab);
     if (isUnknown(primary)) return primary.unknown;
     const running = lab.nodes.filter((node) => node === primary || lab.processes.has(node));
@@ -60,9 +62,57 @@ export async function readFinal(lab: Lab): Promise<{ toMs: number; final: Final 
   const primary = primaryOf(lab);
   if (isUnknown(primary)) return { toMs, final: primary };
   const late = behind(lab, nodes, primary, fromId);
-  const notRejoined = late.includes(primary) ? { unknown: `${primary} commits no write` } : late;
-  const ids = await probes.idsOn(primary).catch(({ message }: Error) => ({
-    unknown: `cannot read the rows of ${primary}: ${message}`,
-  }));
-  return { toMs, final: { primary, ids, notRejoined } };
+  const followers = nodes.filter((node) => node !== primary && !late.includes(node));
+  // The replicas are read first, so the primary has every row that it has sent to them.
+  const held = await Promise.all(followers.map((node) => contentOf(lab, node)));
+  const own = await contentOf(lab, primary);
+  if (isUnknown(own)) return { toMs, final: { primary, ids: own, notRejoined: own } };
+  const rows = { primary, ids: own.ids, clientIds: own.clientIds };
+  const unknown = late.includes(primary)
+    ? { unknown: `${primary} commits no write` }
+    : held.find(isUnknown);
+  if (unknown !== undefined) return { toMs, final: { ...rows, notRejoined: unknown } };
+  const problems = new Map(late.map((node) => [node, `no new WAL: ${describeNode(lab, node)}`]));
+  for (const content of held) {
+    if (isUnknown(content)) continue;
+    const problem = divergenceOf(content, own);
+    if (problem !== null) problems.set(content.node, problem);
+  }
+  const [notRejoined, rejoinProblems] = [[...problems.keys()], [...problems.values()]];
+  return { toMs, final: { ...rows, notRejoined, rejoinProblems } };
+}
+
+export interface Content {
+  readonly node: string;
+  /** The timeline that the node writes or receives. */
+  readonly timeline: number | null;
+  readonly ids: ReadonlySet<number>;
+  readonly clientIds: ReadonlySet<number>;
+}
+
+/** The name of a WAL file begins with its timeline. */
+const TIMELINE = `select case when pg_is_in_recovery()
+  then (select received_tli from pg_stat_wal_receiver)
+  else ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int end as timeline`;
+
+async function contentOf({ probes }: Lab, node: string): Promise<Content | Unknown> {
+  try {
+    const [row] = await probes.query<Pick<Content, 'timeline'>>(node, TIMELINE);
+    const ids = await probes.idsOn(node, 'writes');
+    const clientIds = await probes.idsOn(node, 'client_writes');
+    return { node, timeline: row?.timeline ?? null, ids, clientIds };
+  } catch (error) {
+    return { unknown: `cannot read the rows of ${node}: ${(error as Error).message}` };
+  }
+}
+
+/** Null if the replica is on the primary's timeline and has no row of its own. */
+export function divergenceOf(replica: Content, primary: Content): string | null {
+  if (replica.timeline !== primary.timeline) {
+    return `${replica.node} does not receive timeline ${primary.timeline} of ${primary.node}`;
+  }
+  const { length } = (['ids', 'clientIds'] as const).flatMap((table) =>
+    [...replica[table]].filter((id) => !primary[table].has(id)),
+  );
+  return length === 0 ? null : `${primary.node} lacks ${length} of the rows of ${replica.node}`;
 }

@@ -8,16 +8,20 @@ import type { Timeline } from './timeline.ts';
 import { STALL_MS, WRITE_EVERY_MS } from './verdict.ts';
 
 const TABLE = 'etcd_node_lab.writes';
-const ROLE = `select pg_is_in_recovery() as standby,
+const CLIENT_TABLE = 'etcd_node_lab.client_writes';
+const UNDEFINED_TABLE = '42P01';
+const ROLE = `select pg_is_in_recovery() as standby, pg_last_wal_receive_lsn() as received,
   exists (select from pg_stat_wal_receiver where status = 'streaming') as streaming,
   current_setting('recovery_min_apply_delay', true) <> '0' as delayed`;
 /** A longer pause of this process is a gap in the record, and no outage of the nodes. */
 const PAUSE_MS_MAX = 3000;
 
+type Table = 'writes' | 'client_writes';
+
 interface Probe {
   readonly node: string;
   readonly login: Login;
-  /** Separate, because a commit can wait for a synchronous standby. */
+  /** The reader has its own connection, because a commit can wait for a synchronous standby. */
   readonly reader: Connection;
   readonly writer: Connection;
   role: Role;
@@ -28,6 +32,10 @@ interface Probe {
   isDelayed: boolean;
   /** The highest row that the node has shown. */
   newestId: number;
+  /** The end of the WAL that it had received when last asked, and the next ID at that time. */
+  received: { readonly lsn: string | null; readonly nextId: number };
+  /** The node has received WAL since this was the next ID. */
+  receivedSinceId: number;
   lastWrite: Write | null;
   /** What the timeline last said about its writes. */
   said: string;
@@ -39,7 +47,7 @@ interface Probe {
 export class Probes {
   readonly #timeline: Timeline;
   readonly #probes: readonly Probe[];
-  /** Tells this start's rows from those of earlier ones. */
+  /** Distinguishes this start's rows from those of earlier ones. */
   readonly #run = randomInt(2 ** 31);
   #nextId = 1;
   #isRecording = false;
@@ -51,6 +59,7 @@ export class Probes {
     this.#probes = [...logins].map(([node, login]) => ({
       ...{ node, login, reader: new Connection(login), writer: new Connection(login) },
       ...{ role: 'down', problem: '', askedMs: null, isDelayed: false, newestId: 0 },
+      ...{ received: { lsn: null, nextId: 0 }, receivedSinceId: 0 },
       ...{ lastWrite: null, said: '', writeProblem: null, blind: null },
     }));
   }
@@ -66,7 +75,8 @@ export class Probes {
       `set synchronous_commit = local;
       create schema if not exists etcd_node_lab;
       create table if not exists ${TABLE} (run int, id int, primary key (run, id));
-      truncate ${TABLE};
+      create table if not exists ${CLIENT_TABLE} (run int, id int);
+      truncate ${TABLE}, ${CLIENT_TABLE};
       insert into ${TABLE} values (${this.#run}, 0)`,
     );
   }
@@ -117,17 +127,27 @@ export class Probes {
     return this.#nextId;
   }
 
-  /** Whether `node` shows a row that was sent to `primary`, with `fromId` or a later ID. */
+  /**
+   * Whether `node` shows a row that was sent to `primary`, with `fromId` or a later ID. A delayed
+   * standby only has to have received WAL since then.
+   */
   hasRowOf(node: string, primary: string, fromId: number): boolean {
-    const { newestId, isDelayed } = this.#probeOf(node);
-    if (isDelayed) return true;
+    const { newestId, isDelayed, receivedSinceId } = this.#probeOf(node);
+    if (isDelayed) return receivedSinceId > fromId;
     if (newestId < fromId) return false;
     return this.#timeline.record.writes.findLast(({ id }) => id === newestId)?.node === primary;
   }
 
-  async idsOn(node: string): Promise<Set<number>> {
-    const text = `select array_agg(id) as ids from ${TABLE} where run = ${this.#run}`;
-    const [row] = await this.query<{ ids: number[] | null }>(node, text);
+  insertOf(table: Table, id: number): string {
+    return `insert into etcd_node_lab.${table} values (${this.#run}, ${id})`;
+  }
+
+  async idsOn(node: string, table: Table): Promise<Set<number>> {
+    const text = `select array_agg(id) as ids from etcd_node_lab.${table} where run = ${this.#run}`;
+    const [row] = await this.query<{ ids: number[] | null }>(node, text).catch((error) => {
+      if (error.code === UNDEFINED_TABLE && this.#probeOf(node).isDelayed) return [];
+      throw error;
+    });
     return new Set(row?.ids);
   }
 
@@ -170,14 +190,17 @@ export class Probes {
       type Row = {
         standby: boolean;
         streaming: boolean;
+        received: string | null;
         delayed: boolean | null;
         id?: number | null;
       };
       const hasTable = this.#isRecording && !probe.isDelayed;
       const [row] = await probe.reader.query<Row>(hasTable ? ROLE + newest : ROLE);
-      const { standby, streaming, delayed, id } = must(row, 'the query has one row');
+      const { standby, streaming, received, delayed, id } = must(row, 'the query has one row');
       probe.isDelayed = standby && delayed === true;
       probe.newestId = id ?? 0;
+      if (received !== probe.received.lsn) probe.receivedSinceId = probe.received.nextId;
+      probe.received = { lsn: received, nextId: this.#nextId };
       this.#setRole(probe, standby ? (streaming ? 'replica' : 'detached') : 'primary');
     } catch (error) {
       this.#setRole(probe, isOfServer(error) ? 'down' : 'unknown', (error as Error).message);
@@ -209,7 +232,7 @@ export class Probes {
     try {
       await writer.connect();
       isSent = true;
-      await writer.query(`insert into ${TABLE} values (${this.#run}, ${write.id})`);
+      await writer.query(this.insertOf('writes', write.id));
       write.outcome = 'acknowledged';
       probe.writeProblem = null;
     } catch (error) {

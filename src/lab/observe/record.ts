@@ -16,7 +16,8 @@ export interface RoleChange {
 export interface Write {
   /** Unique across nodes. */
   readonly id: number;
-  readonly node: string;
+  /** `haproxy` until a connection through HAProxy has reached a node. */
+  node: string;
   readonly startMs: number;
   /** Null while it is in flight. */
   endMs: number | null;
@@ -24,6 +25,9 @@ export interface Write {
   outcome: 'acknowledged' | 'failed' | 'unknown';
   error?: string;
 }
+
+export const CLIENT_KINDS = ['reconnecting', 'cancelling', 'haproxy'] as const;
+export type ClientKind = (typeof CLIENT_KINDS)[number];
 
 export interface FaultSpan {
   readonly action: string;
@@ -58,7 +62,10 @@ export interface LabRecord {
   /** Zero, until the record reaches its size limit and drops what is older. */
   completeFromMs: number;
   readonly roles: RoleChange[];
+  /** The writes over one persistent connection to each node. */
   readonly writes: Write[];
+  /** The writes of the other kinds of client, which share a table and a series of IDs. */
+  readonly clients: Partial<Record<ClientKind, Write[]>>;
   readonly faults: FaultSpan[];
   readonly blind: BlindSpan[];
   readonly messages: Message[];
@@ -68,12 +75,55 @@ export interface LabRecord {
 const ENTRIES_MAX = 200_000;
 
 export function emptyRecord(nodes: readonly string[]): LabRecord {
-  return { nodes, completeFromMs: 0, roles: [], writes: [], faults: [], blind: [], messages: [] };
+  return {
+    nodes,
+    completeFromMs: 0,
+    roles: [],
+    writes: [],
+    clients: {},
+    faults: [],
+    blind: [],
+    messages: [],
+  };
+}
+
+/** A copy of what happened from `originMs` on, with that time as zero. */
+export function excerptOf(record: LabRecord, originMs: number): LabRecord {
+  const shift = (ms: number): number => Math.max(ms - originMs, 0);
+  const writes = (list: readonly Write[]): Write[] =>
+    list
+      .filter(({ startMs }) => startMs >= originMs)
+      .map((one) => ({
+        ...one,
+        startMs: shift(one.startMs),
+        endMs: one.endMs && shift(one.endMs),
+      }));
+  const spans = <Span extends FaultSpan | BlindSpan>(list: readonly Span[]): Span[] =>
+    list
+      .filter(({ toMs }) => (toMs ?? Infinity) > originMs)
+      .map((one) => ({ ...one, fromMs: shift(one.fromMs), toMs: one.toMs && shift(one.toMs) }));
+  const events = <Event extends RoleChange | Message>(list: readonly Event[]): Event[] =>
+    list.filter(({ atMs }) => atMs > originMs).map((one) => ({ ...one, atMs: shift(one.atMs) }));
+  const { nodes, roles, clients } = record;
+  const initial = nodes.flatMap(
+    (node) => roles.findLast((one) => one.node === node && one.atMs <= originMs) ?? [],
+  );
+  return {
+    nodes,
+    completeFromMs: shift(record.completeFromMs),
+    roles: [...initial.map((one) => ({ ...one, atMs: 0 })), ...events(roles)],
+    writes: writes(record.writes),
+    clients: Object.fromEntries(Object.entries(clients).map(([kind, own]) => [kind, writes(own)])),
+    faults: spans(record.faults),
+    blind: spans(record.blind),
+    messages: events(record.messages),
+  };
 }
 
 /** Drops the older half of each list that is full. */
 export function trim(record: LabRecord): void {
-  for (const list of [record.roles, record.writes, record.faults, record.blind, record.messages]) {
+  const { roles, writes, clients, faults, blind, messages } = record;
+  for (const list of [roles, writes, ...Object.values(clients), faults, blind, messages]) {
     if (list.length < ENTRIES_MAX) continue;
     list.splice(0, ENTRIES_MAX / 2);
     const [first = { atMs: 0 }] = list;

@@ -1,6 +1,6 @@
 /** Computes from a record whether writes were available, went to one primary, and survived. */
 
-import { type LabRecord, seconds, type Write } from './record.ts';
+import { CLIENT_KINDS, type ClientKind, type LabRecord, seconds, type Write } from './record.ts';
 
 /** The pause between a node's writes, which is the resolution of all times here. */
 export const WRITE_EVERY_MS = 200;
@@ -18,7 +18,7 @@ export const isUnknown = (value: unknown): value is Unknown =>
 export interface Verdict {
   readonly fromMs: number;
   readonly toMs: number;
-  /** Of the writes that were in flight at any time in this window. */
+  /** Counts the writes that were in flight at any time in this window. */
   readonly writes: Readonly<Record<Write['outcome'], number>>;
   /** Total time without a writable node. */
   readonly unavailableMs: number | Unknown;
@@ -26,7 +26,7 @@ export interface Verdict {
   readonly longestStallMs: number | Unknown;
   /** The times without an acknowledged write, even if `unavailableMs` is unknown. */
   readonly outages: readonly Span[];
-  /** At the end of the window. */
+  /** Whether writes succeeded at the end of the window. */
   readonly isWritable: boolean | Unknown;
   /** Time with more than one writable primary. `nodes` is empty if there was none. */
   readonly splitBrain:
@@ -34,7 +34,7 @@ export interface Verdict {
     | Unknown;
   /** The nodes that acknowledged writes, in the order of their first one. */
   readonly writers: readonly string[] | Unknown;
-  /** At the end of the window. */
+  /** The primary at the end of the window. */
   readonly primary: string | Unknown;
   /** The IDs of acknowledged rows that `primary` lacks, also from before the window. */
   readonly lost: readonly number[] | Unknown;
@@ -42,12 +42,28 @@ export interface Verdict {
   readonly lostBefore?: number;
   /** The other nodes, if they do not replicate from `primary`. */
   readonly notRejoined: readonly string[] | Unknown;
+  /** A sentence for each of those nodes, with PostgreSQL's reason if it gave one. */
+  readonly rejoinProblems: readonly string[];
+  /** The fields above are about the persistent connections. These are for the other clients. */
+  readonly clients?: Partial<Record<ClientKind, Verdict>>;
 }
+
+/** Each completes "a client". */
+export const CLIENT_NAMES: Readonly<Record<ClientKind, string>> = {
+  reconnecting: 'that opens new connections',
+  cancelling: 'that cancels slow commits',
+  haproxy: 'behind HAProxy',
+};
+
+export const clientsOf = ({ clients }: Verdict): [ClientKind, Verdict][] =>
+  Object.entries(clients ?? {}) as [ClientKind, Verdict][];
 
 /** What the nodes held at the end of a window, read after that end. */
 export interface Final {
   readonly primary: string;
   readonly ids: ReadonlySet<number> | Unknown;
+  readonly clientIds?: ReadonlySet<number> | Unknown;
+  readonly rejoinProblems?: readonly string[];
   readonly notRejoined: readonly string[] | Unknown;
 }
 
@@ -61,6 +77,19 @@ const overlap = (a: Span, b: Span): boolean => a[0] < b[1] && b[0] < a[1];
 const total = (spans: readonly Span[]): number => spans.reduce((ms, [a, b]) => ms + b - a, 0);
 
 export function verdictOf(record: LabRecord, window: Span, final: Final | Unknown): Verdict {
+  const clients: Verdict['clients'] = {};
+  const theirs = isUnknown(final)
+    ? final
+    : { ...final, ids: final.clientIds ?? { unknown: 'the rows were not read' } };
+  for (const kind of CLIENT_KINDS) {
+    const writes = record.clients[kind];
+    if (writes !== undefined)
+      clients[kind] = verdictOnWrites({ ...record, writes }, window, theirs);
+  }
+  return { ...verdictOnWrites(record, window, final), clients };
+}
+
+function verdictOnWrites(record: LabRecord, window: Span, final: Final | Unknown): Verdict {
   const [fromMs, toMs] = window;
   // A write that ended after the window was in flight at its end.
   const writes = record.writes
@@ -85,6 +114,7 @@ export function verdictOf(record: LabRecord, window: Span, final: Final | Unknow
     primary: isUnknown(final) ? final : final.primary,
     lost: lostOf(record, window, isUnknown(final) ? final : final.ids),
     notRejoined: isUnknown(final) ? final : final.notRejoined,
+    rejoinProblems: isUnknown(final) ? [] : (final.rejoinProblems ?? []),
   };
 }
 
@@ -225,8 +255,20 @@ export function describeVerdict(verdict: Verdict): string {
         ? `All replicas follow ${primary}.`
         : `Not following ${primary}: ${nodes.join(', ')}.`,
     ),
+    ...verdict.rejoinProblems.map((problem) => `  ${problem}`),
+    ...clientsOf(verdict).map(([kind, own]) => `A client ${CLIENT_NAMES[kind]}: ${briefOf(own)}.`),
   ];
   return `${lines.join('\n')}\n`;
+}
+
+/** The verdict on one kind of client, in a few words. */
+export function briefOf({ lost, splitBrain, unavailableMs }: Verdict): string {
+  const count = isUnknown(splitBrain) ? 'unknown' : Math.max(splitBrain.nodes.length, 1);
+  return [
+    `lost writes ${isUnknown(lost) ? 'unknown' : lost.length}`,
+    `primaries at once ${count}`,
+    `downtime ${isUnknown(unavailableMs) ? 'unknown' : seconds(unavailableMs)}`,
+  ].join(', ');
 }
 
 function line<T>(subject: string, value: T | Unknown, describe: (value: T) => string): string {

@@ -11,7 +11,7 @@ import { lineOf } from '../observe/timeline.ts';
 import { describeVerdict, STALL_MS, summaryOf, type Verdict } from '../observe/verdict.ts';
 import type { Session } from '../session.ts';
 
-/** Limit: of the lines that came while no command was printing. */
+/** Limit: timeline lines that are shown from the time while no command was printing. */
 const BACKLOG_LINES_MAX = 500;
 
 export const VERBS: readonly { readonly use: string; readonly short: string }[] = [
@@ -44,7 +44,7 @@ export class Console {
     if (word === 'list') return this.#list(print);
     if (!this.isUp) throw labError('the lab is still starting');
     if (word === 'verdict') return printVerdict(await session.verdict({ print }), print);
-    const step = parseStep(line, session);
+    const step = parseStep(line, session.lab);
     if (session.faults.active.length === 0 && this.#performing === 0) {
       this.#sinceMs = this.#printedMs = session.now();
     }

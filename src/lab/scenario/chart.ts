@@ -38,7 +38,8 @@ export function eventsOf({ steps, record }: Result): Message[] {
   return [...own, ...(record?.messages ?? [])].sort((a, b) => a.atMs - b.atMs);
 }
 
-export function chartOf(result: Result, record: LabRecord): Markup {
+/** `prefix` begins each ID, so that a page can have several charts. */
+export function chartOf(result: Result, record: LabRecord, prefix: string): Markup {
   const { verdict } = result;
   const events = eventsOf(result);
   const lastMs = Math.max(events.at(-1)?.atMs ?? 0, record.writes.at(-1)?.startMs ?? 0, 1000);
@@ -62,7 +63,7 @@ export function chartOf(result: Result, record: LabRecord): Markup {
     const links = events.map(({ atMs, text, source: from }, i) => {
       if (from !== source || atMs > endMs) return '';
       const title = `${seconds(atMs)}: ${text}`;
-      return html`<a href="#e${i}" style="left:${percent(atMs)}" title="${title}"></a>\n`;
+      return html`<a href="#${prefix}e${i}" style="left:${percent(atMs)}" title="${title}"></a>\n`;
     });
     return html`<span>${name}</span><div class="track marks">${links}</div>\n`;
   };
@@ -99,7 +100,8 @@ export function chartOf(result: Result, record: LabRecord): Markup {
       marks('Patroni', node),
     ]),
   );
-  return html`<div id="chart" style="--tick:${percent(tickMs)}">${cluster}${nodes}</div>
+  return html`<div id="${prefix}chart" class="chart" style="--tick:${percent(tickMs)}">
+${cluster}${nodes}</div>
 <p class="note">Roles: ${legendOf(ROLES)}<br>Writes: ${legendOf(WRITES)}<br>
 Point at a bar or dot for details. A dot links to its message.`;
 }

@@ -3,19 +3,19 @@
 import { existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs';
 import { join, parse, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { type Call, type Command, CommandError } from '../../commands/command.ts';
+import type { Call, Command } from '../../commands/command.ts';
 import { MIB, readTextFile } from '../../config/text-file.ts';
 import { LAB_FLAGS, optionsOf } from '../config/options.ts';
-import { startLab } from '../session.ts';
+import { readEffective } from '../observe/settings.ts';
 import { pageOf } from './page.ts';
+import { exitWith, OUT_FLAG, removeLogs, untilEnded } from './reporting.ts';
 import { EXIT_CODES, junitOf, type Result, statusOf, textOf } from './result.ts';
-import { messageOf, play, settingsOf } from './run.ts';
+import { messageOf, play } from './run.ts';
 import { parseScenario } from './scenario.ts';
-import { inTemporaryDirectory } from './temporary.ts';
+import { withLab } from './temporary.ts';
 
 /** Relative to dist/. */
 const SHIPPED = '../docs/patroni/scenarios/';
-const ENDINGS = ['SIGINT', 'SIGTERM', 'uncaughtException'] as const;
 
 export const runCommand: Command = {
   use: 'run <scenario>',
@@ -27,22 +27,8 @@ replace the scenario's options. With --dir, the lab is created there and kept.
 Exit code 0: all expectations held. 1: one failed. 2: the lab could not run, or not observe one.`,
   needsFullName: true,
   misuseCode: EXIT_CODES.error,
-  flags: [
-    ...LAB_FLAGS,
-    {
-      name: 'out',
-      kind: 'string',
-      default: 'patroni-results',
-      usage: 'directory for the JSON, JUnit and HTML results',
-      isDirectory: true,
-    },
-  ],
-  async run(call) {
-    const status = await runAndReport(call).catch((error) => {
-      throw new CommandError(EXIT_CODES.error, messageOf(error));
-    });
-    if (status !== 'passed') throw new CommandError(EXIT_CODES[status], '');
-  },
+  flags: [...LAB_FLAGS, OUT_FLAG],
+  run: (call) => exitWith(runAndReport(call)),
 };
 
 async function runAndReport(call: Call): Promise<Result['status']> {
@@ -59,11 +45,12 @@ async function runAndReport(call: Call): Promise<Result['status']> {
   // Safety: however this process exits, the results of an earlier run do not stand for this one.
   mkdirSync(call.flag('out'), { recursive: true });
   write(base, result);
+  removeLogs(base);
   const update = (part: Partial<Result>): void => {
     result = { ...result, ...part };
   };
   try {
-    await untilEnded((signal) => runScenario(call, path, signal, update));
+    await untilEnded((signal) => runScenario(call, path, base, signal, update));
   } catch (error) {
     update({ error: messageOf(error) });
   }
@@ -71,34 +58,29 @@ async function runAndReport(call: Call): Promise<Result['status']> {
   update({ status: statusOf(result.checks, result.error), durationMs });
   write(base, result);
   if (result.error !== null) throw new Error(result.error);
-  call.out(`\n${textOf(result)}Results: ${base}.html, .json and .xml\n`);
+  call.out(`\n${textOf(result)}Results: ${base}.html, .json and .xml\nLogs: ${base}.*.log\n`);
   return result.status;
 }
 
 async function runScenario(
   call: Call,
   path: string,
+  base: string,
   signal: AbortSignal,
   update: (part: Partial<Result>) => void,
 ): Promise<void> {
   const scenario = parseScenario(readTextFile(path, MIB), optionsOf(call));
   update({ description: scenario.description });
-  const runIn = async (dir: string): Promise<void> => {
-    const options = { spreadPorts: true, ...scenario.options, dir };
-    const lab = await startLab(options, call.out, signal);
-    try {
-      update({ lab: { versions: lab.versions, settings: settingsOf(lab), changes: lab.changes } });
-      update(await play(scenario, lab, call.out));
-      update({ record: structuredClone(lab.record) });
-    } finally {
-      await lab.close();
-    }
-  };
-  if (!call.isGiven('dir')) return inTemporaryDirectory(runIn);
-  const dir = resolve(call.flag('dir'));
+  const dir = call.isGiven('dir') ? resolve(call.flag('dir')) : undefined;
   // An existing lab would keep its own configuration.
-  if (existsSync(dir) && readdirSync(dir).length > 0) throw new Error(`${dir} is not empty`);
-  return runIn(dir);
+  if (dir && existsSync(dir) && readdirSync(dir).length > 0) throw new Error(`${dir} is not empty`);
+  const options = { ...scenario.options, ...(dir && { dir }) };
+  await withLab(options, { logPrefix: `${base}.`, print: call.out, signal }, async (session) => {
+    const settings = await readEffective(session.lab);
+    update({ lab: { versions: session.versions, settings, changes: session.changes } });
+    update(await play(scenario, session, settings, call.out));
+    update({ record: structuredClone(session.record) });
+  });
 }
 
 function pathOf([name, ...more]: readonly string[]): string {
@@ -115,18 +97,4 @@ function write(base: string, result: Result): void {
   writeFileSync(`${base}.xml`, junitOf(result));
   writeFileSync(`${base}.json`, `${JSON.stringify(result)}\n`);
   writeFileSync(`${base}.html`, pageOf(result));
-}
-
-/** Turns what would end the process, with an exit code of Node's choice, into an error. */
-async function untilEnded(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
-  const controller = new AbortController();
-  const end = (cause: unknown): void =>
-    controller.abort(new Error(`interrupted by ${messageOf(cause)}`));
-  for (const event of ENDINGS) process.on(event, end);
-  try {
-    await work(controller.signal);
-  } finally {
-    for (const event of ENDINGS) process.off(event, end);
-  }
-  controller.signal.throwIfAborted();
 }

@@ -92,3 +92,22 @@ it.each<[string, readonly Phase[], number, boolean]>([
   const action = { fromMs: actionSeconds * 1000, toMs: actionSeconds * 1000 };
   expect(CONDITIONS[name]?.(recordOf(phases), action)).toBe(isReached);
 });
+
+it('until new-leader is reached if the first commit on it waits for a standby', () => {
+  const record = recordOf([...FAILOVER.slice(0, 3), ['pg2', 'primary', 20, 20]]);
+  record.writes.push({ id: 999, node: 'pg2', startMs: 20_000, endMs: null, outcome: 'unknown' });
+  const isReachedAt = (ms: number) =>
+    CONDITIONS['new-leader']?.(record, { fromMs: 0, toMs: 0 }, ms);
+  expect([20_100, 23_000].map(isReachedAt)).toEqual([false, true]);
+});
+
+it('an expectation can be about another kind of client', () => {
+  const record = recordOf(STEADY);
+  record.clients.reconnecting = recordOf(FAILOVER).writes;
+  const statusFor = (client: string) =>
+    resultOf(record, finalOf(record, 'pg1'), [`unavailable-at-most 5s${client}`]).status;
+  const clients = ['', ' for reconnecting', ' for cancelling'];
+  expect(clients.map(statusFor)).toEqual(['passed', 'failed', 'error']);
+  expect(() => statusFor(' for haproxy')).toThrow('needs --haproxy');
+  expect(() => statusFor(' for me')).toThrow('unknown client "me"');
+});

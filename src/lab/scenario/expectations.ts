@@ -1,7 +1,8 @@
 /** What a scenario can expect of a verdict. What the lab did not observe never passes. */
 
-import { type LabRecord, seconds } from '../observe/record.ts';
+import { type ClientKind, type LabRecord, seconds } from '../observe/record.ts';
 import { isUnknown, type Unknown, type Verdict } from '../observe/verdict.ts';
+import type { Topic } from './notes.ts';
 
 export interface Finding {
   readonly status: 'passed' | 'failed' | 'unknown';
@@ -10,8 +11,9 @@ export interface Finding {
 }
 
 export interface Expectation {
-  /** With `<time>` if it takes a limit. */
+  /** The name, followed by `<time>` if it takes a limit. */
   readonly use: string;
+  readonly topic: Topic;
   readonly check: (verdict: Verdict, record: LabRecord, limitMs: number) => Finding;
 }
 
@@ -21,7 +23,7 @@ function finding<T>(value: T | Unknown, check: (value: T) => [holds: boolean, st
   return { status: holds ? 'passed' : 'failed', observed };
 }
 
-/** In order. A primary that acknowledged nothing counts too. */
+/** The primaries in order of time, including any that acknowledged nothing. */
 function primariesOf({ writers, primary }: Verdict, { roles }: LabRecord): string[] | Unknown {
   const seen = roles.filter(({ role }) => role === 'primary').map(({ node }) => node);
   if (new Set(seen).size > 1) return [...new Set(seen)];
@@ -32,6 +34,7 @@ function primariesOf({ writers, primary }: Verdict, { roles }: LabRecord): strin
 export const EXPECTATIONS: readonly Expectation[] = [
   {
     use: 'no-lost-writes',
+    topic: 'durability',
     check: ({ lost, writes, primary }) =>
       finding(lost, ({ length }) => [
         length === 0,
@@ -40,6 +43,7 @@ export const EXPECTATIONS: readonly Expectation[] = [
   },
   {
     use: 'one-primary',
+    topic: 'primaries',
     check: ({ splitBrain, writes }) =>
       finding(writes.acknowledged > 0 ? splitBrain : NO_WRITES, ({ ms, nodes }) =>
         nodes.length === 0
@@ -49,16 +53,19 @@ export const EXPECTATIONS: readonly Expectation[] = [
   },
   {
     use: 'unavailable-at-most <time>',
+    topic: 'availability',
     check: (verdict, _, limitMs) =>
       withinLimit(verdict, verdict.unavailableMs, limitMs, 'no node took writes for'),
   },
   {
     use: 'stall-at-most <time>',
+    topic: 'availability',
     check: (verdict, _, limitMs) =>
       withinLimit(verdict, verdict.longestStallMs, limitMs, 'the longest stall was'),
   },
   {
     use: 'same-leader',
+    topic: 'leader',
     check: (verdict, record) =>
       finding(primariesOf(verdict, record), (nodes) =>
         nodes.length === 1
@@ -68,6 +75,7 @@ export const EXPECTATIONS: readonly Expectation[] = [
   },
   {
     use: 'new-leader',
+    topic: 'leader',
     check({ primary }, { roles }) {
       const first = roles.find(({ role }) => role === 'primary')?.node;
       return finding(first === undefined ? NO_WRITES : primary, (last) => [
@@ -78,14 +86,30 @@ export const EXPECTATIONS: readonly Expectation[] = [
   },
   {
     use: 'replicas-rejoin',
-    check: ({ notRejoined, primary }) =>
+    topic: 'rejoin',
+    check: ({ notRejoined, rejoinProblems, primary }) =>
       finding(notRejoined, (nodes) =>
         nodes.length === 0
           ? [true, `all other nodes replicate from ${primary}`]
-          : [false, `not replicating from ${primary}: ${nodes.join(', ')}`],
+          : [
+              false,
+              [`not replicating from ${primary}: ${nodes.join(', ')}`, ...rejoinProblems].join(
+                '; ',
+              ),
+            ],
       ),
   },
 ];
+
+/** The same expectation about the writes of another kind of client. */
+export function forClient(expectation: Expectation, kind: ClientKind): Expectation {
+  const check: Expectation['check'] = ({ clients }, record, limitMs) => {
+    const own = clients?.[kind];
+    if (own === undefined) return { status: 'unknown', observed: `no ${kind} client ran` };
+    return expectation.check(own, record, limitMs);
+  };
+  return { ...expectation, check };
+}
 
 const NO_WRITES: Unknown = { unknown: 'no write was acknowledged' };
 

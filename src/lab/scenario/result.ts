@@ -1,6 +1,7 @@
 /** The result of a scenario, which is also its JSON file, and its text and JUnit forms. */
 
 import type { Settings } from '../config/options.ts';
+import { describeChanges } from '../config/user-config.ts';
 import type { LabRecord } from '../observe/record.ts';
 import type { Verdict } from '../observe/verdict.ts';
 import type { Session } from '../session.ts';
@@ -9,7 +10,10 @@ import { escaped } from './markup.ts';
 import type { Line } from './source.ts';
 
 /** An expectation, or an `until` step that timed out. */
-export type Check = Line & Finding;
+export type Check = Line & Finding & { readonly notes?: readonly string[] };
+
+const withNotes = ({ observed, notes = [] }: Omit<Check, 'line'>): string =>
+  [observed, ...notes].join('\n        note: ');
 
 export interface Result {
   readonly name: string;
@@ -20,9 +24,9 @@ export interface Result {
   readonly startedAt: string;
   readonly durationMs: number;
   readonly checks: readonly Check[];
-  /** Those that began, on the record's clock. */
+  /** The steps that began, on the record's clock. */
   readonly steps: readonly (Line & { readonly atMs: number })[];
-  /** Null if it did not start. */
+  /** Null if the lab did not start. */
   readonly lab: (Pick<Session, 'versions' | 'changes'> & { readonly settings: Settings }) | null;
   readonly verdict: Verdict | null;
   readonly record: LabRecord | null;
@@ -50,33 +54,43 @@ export function summaryOf({ status, checks, error }: Result): string {
 
 export function textOf(result: Result): string {
   const lines = result.checks.map(
-    ({ status, text, observed }) => `${LABELS[status].padEnd(8)}${text}: ${observed}\n`,
+    (check) => `${LABELS[check.status].padEnd(8)}${check.text}: ${withNotes(check)}\n`,
   );
   return `${lines.join('')}\n${LABELS[result.status]} ${result.name}: ${summaryOf(result)}\n`;
 }
 
+type Case = Omit<Check, 'line'>;
+type Suite = Pick<Result, 'name' | 'checks' | 'error' | 'startedAt' | 'durationMs' | 'lab'>;
+
+function casesOf({ checks, error }: Suite): readonly Case[] {
+  if (error === null) return checks;
+  return [{ text: 'the lab runs', status: 'unknown', observed: error }, ...checks];
+}
+
+function countsOf(cases: readonly Case[]): string {
+  const count = (wanted: Check['status']) => cases.filter(({ status }) => status === wanted).length;
+  return `tests="${cases.length}" failures="${count('failed')}" errors="${count('unknown')}"`;
+}
+
 /** An unknown is an error, since CI systems show a skipped test as green. */
-export function junitOf({ name, checks, error, startedAt, durationMs }: Result): string {
-  const run: Omit<Check, 'line'> = {
-    text: 'the lab runs',
-    status: 'unknown',
-    observed: error ?? '',
-  };
-  const all = error === null ? checks : [run, ...checks];
-  const cases = all.map(({ text, status, observed }) => {
-    const tag = { passed: 'system-out', failed: 'failure', unknown: 'error' }[status];
-    const message = status === 'passed' ? '' : ` message="${escaped(observed)}"`;
-    return `    <testcase classname="${escaped(name)}" name="${escaped(text)}">
-      <${tag}${message}>${escaped(observed)}</${tag}>
+function suiteOf(suite: Suite): string {
+  const { name, startedAt, durationMs, lab } = suite;
+  const cases = casesOf(suite).map((one) => {
+    const tag = { passed: 'system-out', failed: 'failure', unknown: 'error' }[one.status];
+    const message = one.status === 'passed' ? '' : ` message="${escaped(one.observed)}"`;
+    return `    <testcase classname="${escaped(name)}" name="${escaped(one.text)}">
+      <${tag}${message}>${escaped(withNotes(one))}</${tag}>
     </testcase>\n`;
   });
-  const count = (wanted: Check['status']) => all.filter(({ status }) => status === wanted).length;
-  const counts = `tests="${all.length}" failures="${count('failed')}" errors="${count('unknown')}"`;
+  const changes = escaped(describeChanges(lab?.changes ?? []));
   const time = `timestamp="${startedAt.slice(0, 19)}" time="${(durationMs / 1000).toFixed(3)}"`;
+  return `  <testsuite name="${escaped(name)}" ${countsOf(casesOf(suite))} ${time}>
+${cases.join('')}${changes && `    <system-out>${changes}</system-out>\n`}  </testsuite>\n`;
+}
+
+export function junitOf(...suites: readonly Suite[]): string {
   return `<?xml version="1.0" encoding="UTF-8"?>
-<testsuites ${counts}>
-  <testsuite name="${escaped(name)}" ${counts} ${time}>
-${cases.join('')}  </testsuite>
-</testsuites>
+<testsuites ${countsOf(suites.flatMap(casesOf))}>
+${suites.map(suiteOf).join('')}</testsuites>
 `;
 }

@@ -2,11 +2,12 @@
 
 import { setTimeout } from 'node:timers/promises';
 import type { Print } from '../cluster/lab.ts';
-import type { Settings } from '../config/options.ts';
 import { seconds } from '../observe/record.ts';
-import { describeVerdict } from '../observe/verdict.ts';
+import { type Effective, readEffective } from '../observe/settings.ts';
+import { describeVerdict, type Verdict } from '../observe/verdict.ts';
 import type { Session } from '../session.ts';
 import { type Condition, isHealthy } from './conditions.ts';
+import { notesOn, type Topic } from './notes.ts';
 import type { Check, Result } from './result.ts';
 import type { Scenario } from './scenario.ts';
 
@@ -17,7 +18,12 @@ const FIRST_WRITE_MS_MAX = 120_000;
 
 export type Outcome = Pick<Result, 'checks' | 'steps' | 'verdict' | 'error'>;
 
-export async function play(scenario: Scenario, lab: Session, print: Print): Promise<Outcome> {
+export async function play(
+  scenario: Scenario,
+  lab: Session,
+  initial: Effective,
+  print: Print,
+): Promise<Outcome> {
   const steps: Result['steps'][number][] = [];
   const checks: Check[] = [];
   const endings: Promise<unknown>[] = [];
@@ -25,10 +31,14 @@ export async function play(scenario: Scenario, lab: Session, print: Print): Prom
   const sleep = (ms: number): Promise<void> => setTimeout(ms, undefined, { signal: lab.signal });
   let action = { fromMs: 0, toMs: 0 };
   let where = '';
+  const settings = [initial];
+  const notesOf = (topic: Topic, verdict: Verdict | null): string[] => [
+    ...new Set(settings.flatMap((one) => notesOn(topic, one, lab.changes, verdict))),
+  ];
 
   async function isReached(condition: Condition, withinMs: number): Promise<boolean> {
     for (const deadline = lab.now() + withinMs; ; await sleep(POLL_MS)) {
-      if (!condition(lab.record, action)) {
+      if (!condition(lab.record, action, lab.now())) {
         if (lab.now() > deadline) return false;
         // A cluster also looks healthy until it notices a fault.
       } else if (condition !== isHealthy || lab.unwatchedMs() === 0) return true;
@@ -52,9 +62,18 @@ export async function play(scenario: Scenario, lab: Session, print: Print): Prom
         const { ended } = await lab.perform(step.action, print);
         action = { fromMs, toMs: lab.now() };
         endings.push(ended);
+        if (step.action.action === 'set' && lab.lab.probes.nodesThatAre('primary').length > 0) {
+          settings.push(await readEffective(lab.lab));
+        }
       } else if (!(await isReached(step.until, step.withinMs))) {
         const observed = `not within ${seconds(step.withinMs)}; later steps were skipped`;
-        checks.push({ line, text, status: 'failed', observed });
+        checks.push({
+          line,
+          text,
+          status: 'failed',
+          observed,
+          notes: notesOf('availability', null),
+        });
         break;
       }
     }
@@ -66,8 +85,9 @@ export async function play(scenario: Scenario, lab: Session, print: Print): Prom
     const verdict = await lab.verdict({ settleMs: scenario.settleMs, print });
     lab.signal.throwIfAborted();
     print(`\n${describeVerdict(verdict)}`);
-    for (const { line, text, check, limitMs } of scenario.expectations) {
-      checks.push({ line, text, ...check(verdict, lab.record, limitMs) });
+    for (const { line, text, topic, check, limitMs } of scenario.expectations) {
+      const notes = notesOf(topic, verdict);
+      checks.push({ line, text, ...check(verdict, lab.record, limitMs), notes });
     }
     return { checks, steps, verdict, error: null };
   } catch (error) {
@@ -76,17 +96,6 @@ export async function play(scenario: Scenario, lab: Session, print: Print): Prom
   } finally {
     unfollow();
   }
-}
-
-/** Patroni's defaults for the settings that decide most verdicts. */
-const DEFAULTS = {
-  ...{ ttl: 30, loop_wait: 10, retry_timeout: 10 },
-  ...{ synchronous_mode: false, failsafe_mode: false },
-};
-
-export function settingsOf(lab: Session): Settings {
-  const config = lab.dynamicConfig();
-  return Object.fromEntries(Object.entries(DEFAULTS).map(([key, or]) => [key, config[key] ?? or]));
 }
 
 export const messageOf = (error: unknown): string =>

@@ -7,8 +7,9 @@ import { parseDuration } from '../../go-forms/duration.ts';
 import { checkOptions, type LabOptions, namesOf, type Settings } from '../config/options.ts';
 import { checkOverrides, checkSetting } from '../config/user-config.ts';
 import { ACTIONS, actionOf, parseStep, type Step } from '../faults/actions.ts';
+import { CLIENT_KINDS, type ClientKind } from '../observe/record.ts';
 import { CONDITIONS, type Condition } from './conditions.ts';
-import { EXPECTATIONS, type Expectation } from './expectations.ts';
+import { EXPECTATIONS, type Expectation, forClient } from './expectations.ts';
 import { booleanOf, checkName, type Line, mappingOf, numberOf, Source, textOf } from './source.ts';
 
 export type Options = Omit<LabOptions, 'dir'>;
@@ -40,6 +41,12 @@ const LAB_KEYS: Readonly<Record<string, (value: unknown, directory: string) => O
   tls: (value) => ({ tls: booleanOf(value) }),
   failsafe: (value) => ({ failsafe: booleanOf(value) }),
   sync: (value) => ({ sync: booleanOf(value) }),
+  haproxy: (value) => ({ haproxy: booleanOf(value) }),
+  sites(value) {
+    if (typeof value !== 'object') return { sites: String(value) };
+    const sites = Object.entries(mappingOf(value)).map(([site, names]) => `${site}=${names}`);
+    return { sites: sites.join('/') };
+  },
   config: (value, directory) =>
     typeof value === 'string'
       ? { config: resolve(directory, value) }
@@ -68,7 +75,7 @@ export function parseScenario(file: TextFile, flags: Options = {}): Scenario {
     options,
     steps,
     settleMs: source.read(['settle'], (value) => timeOf(value ?? SETTLE)),
-    expectations: source.list('expect', expectationOf),
+    expectations: source.list('expect', (text) => expectationOf(text, options)),
   };
 }
 
@@ -84,6 +91,7 @@ function optionsIn(source: Source, flags: Options): Options {
       checkOptions(options);
     });
   }
+  source.read(['lab', 'sites'], () => namesOf(options));
   return options;
 }
 
@@ -105,21 +113,27 @@ function instructionOf(text: string, options: Options): Instruction {
   return { until: must(CONDITIONS[name], 'a known condition'), withinMs: timeOf(time) };
 }
 
-/** The verdict would come before the leader key expires, and pass. */
+/** Refuses a fault as the last step: the verdict would precede the expiry of the leader key. */
 function checkLast(step: Instruction | undefined): void {
   if (step === undefined || !('action' in step) || step.action.forMs !== undefined) return;
   if (actionOf(step.action.action).inject === undefined) return;
   throw new Error('the scenario would end before this has an effect; add a "wait" or "until" step');
 }
 
-function expectationOf(text: string): Expectation & { limitMs: number } {
-  const [word = '', ...args] = text.split(' ');
+function expectationOf(text: string, options: Options): Expectation & { limitMs: number } {
+  const [, head = text, client] = /^(.*) for (\S+)$/.exec(text) ?? [];
+  const [word = '', ...args] = head.split(' ');
   const names = EXPECTATIONS.map(({ use }) => firstWord(use));
   checkName('expectation', word, names);
   const expectation = must(EXPECTATIONS[names.indexOf(word)], 'a known expectation');
   const { use } = expectation;
   if (args.length !== use.split(' ').length - 1) throw new Error(`usage: ${use}`);
-  return { ...expectation, limitMs: timeOf(args[0] ?? '0s') };
+  const limitMs = timeOf(args[0] ?? '0s');
+  if (client === undefined) return { ...expectation, limitMs };
+  checkName('client', client, CLIENT_KINDS);
+  if (/leader|rejoin/.test(expectation.topic)) throw new Error(`${word} is not about a client`);
+  if (client === 'haproxy' && !options.haproxy) throw new Error('this client needs --haproxy');
+  return { ...forClient(expectation, client as ClientKind), limitMs };
 }
 
 function timeOf(value: unknown): number {

@@ -13,11 +13,21 @@ td:last-child, .note, #description { overflow-wrap: anywhere; }
 .note { color: #566070; font-size: 13px; margin: 8px 0; }
 .badge { display: block; padding: 1px 8px; border-radius: 4px; font-size: 13px;
   text-align: center; }
+th { text-align: left; padding: 3px 14px 3px 0; }
+ul.note { margin: 2px 0; padding-left: 18px; }
+li { overflow-wrap: anywhere; }
+.wide { overflow-x: auto; }
+.grid tr { border-bottom: 1px solid #d5dae1; }
+.grid td:last-child { overflow-wrap: normal; }
+.bad { color: #c0212f; font-weight: 600; }
+pre { background: #f3f5f8; padding: 8px 12px; overflow-x: auto; }
+summary { cursor: pointer; }
+.trial { border-top: 2px solid #566070; margin-top: 24px; }
 .is-passed { background: #1a7441; color: #fff; }
 .is-failed, .lost, .split { background: #c0212f; color: #fff; }
 .is-error, .is-unknown { background: #f4c24b; }
 
-#chart { margin-top: 16px; border-bottom: 1px solid #d5dae1; }
+.chart { margin-top: 16px; border-bottom: 1px solid #d5dae1; }
 .lane { display: grid; grid-template-columns: 64px 1fr; border-top: 1px solid #d5dae1;
   padding: 8px 0 4px; }
 .lane h3 { margin: 0; font-size: 15px; }
@@ -47,10 +57,10 @@ td:last-child, .note, #description { overflow-wrap: anywhere; }
 .lost, .split, .outage { font-weight: 600; }
 .bar.fault { background: #6b3fa0; color: #fff; }
 
-#log { font: 13px/1.35 ui-monospace, monospace; width: 100%; }
-#log td { padding-block: 1px; white-space: nowrap; }
-#log td:first-child { text-align: right; color: #566070; }
-#log td:last-child { white-space: pre-wrap; width: 100%; }
-#log .own { background: #f1edf7; }
-#log :target { background: #fbe7a8; }
+.log { font: 13px/1.35 ui-monospace, monospace; width: 100%; }
+.log td { padding-block: 1px; white-space: nowrap; }
+.log td:first-child { text-align: right; color: #566070; }
+.log td:last-child { white-space: pre-wrap; width: 100%; }
+.log .own { background: #f1edf7; }
+.log :target { background: #fbe7a8; }
 `;
