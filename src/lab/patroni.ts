@@ -8,6 +8,7 @@ import { type Call, type Command, CommandError, nameOf } from '../commands/comma
 import { execute } from '../commands/command-line.ts';
 import { untilSignal } from '../commands/interruptible.ts';
 import { stdio } from '../platform/stdio.ts';
+import { checkCommand } from './check/command.ts';
 import { list } from './cluster/nodes.ts';
 import { DEFAULT_DIR, folderOf } from './cluster/setup.ts';
 import { LAB_FLAGS, optionsOf } from './config/options.ts';
@@ -50,11 +51,12 @@ terminal. PostgreSQL and Patroni must be installed.`,
       return { use, short, needsFullName, run: (call) => ask(use, call) };
     }),
     runCommand,
+    checkCommand,
   ],
   run: (call) => untilSignal((signal) => runLab(call, signal)),
 };
 
-/** The exit code. */
+/** Returns the exit code. */
 export function lab(words: readonly string[]): Promise<number> {
   const program = {
     use: 'etcd-node',
