@@ -53,7 +53,7 @@ describe('keys as a tree', () => {
     expect((await run('ls', 'app/', '-w', 'json')).out).toBe('["app/db/","app/name"]\n');
   });
 
- 'are offered as shell completions, without a trailing space' on', async () => {
+    const proposed = await run('__complete', `--endpoints=${endpoint}`, 'get', 'app');
     const proposed = await run('__complete', `--endpoints=${endpoint}`, 'get', 'app');
     expect(proposed.out).toBe('app/\nappendix\n:6\n');
     const nobody = await run('__complete', '--endpoints=127.0.0.1:1', 'get', 'app');
@@ -61,14 +61,14 @@ describe('keys as a tree', () => {
   });
 });
 
-descr'history and diff'ast', () => {
- 'history lists every change of a key' it', async () => {
+  it('history and diff', async () => {
+    expect((await run('history', 'app/name')).out).toBe('4 PUT\nfirst\n6 PUT\nsecond\nline\n');
     expect((await run('history', 'app/name')).out).toBe('4 PUT\nfirst\n6 PUT\nsecond\nline\n');
     expect((await run('history', 'app/db/port')).out).toBe('3 PUT\n5432\n7 DELETE\n\n');
     expect((await run('history', 'nothing')).out).toBe('');
   });
 
- 'diff compares two revisions'ent', async () => {
+    expect((await run('diff', '4', '7')).out).toBe(
     expect((await run('diff', '4', '7')).out).toBe(
       'app/db/port\n-5432\napp/name\n-first\n+second\n+line\nappendix\n+x\n',
     );
@@ -92,13 +92,13 @@ it('stops the command of a lock that is lost', async () => {
   await run('del', '--prefix', 'lost/');
   expect(await holding).toMatchObject({ code: 1, err: 'Error: session expired\n' });
 });
-'lock --ttl=0 warns and uses the default session TTL'elf', async () => {
+it('lock --ttl=0 warns and uses the default session TTL', async () => {
   const { code, err } = await run('lock', 'brief', '--ttl=0', 'true');
   expect(JSON.parse(err)).toMatchObject({ level: 'warn', 'current-session-ttl': 60 });
   expect(code).toBe(0);
 });
 
-it.each(['json', 'yaml'a %s export can be imported'ted', async (format) => {
+it.each(['json', 'yaml'])('a %s export can be imported', async (format) => {
   const bytes = Uint8Array.of(0xff, 0);
   const file = join(dir, `keys.${format}`);
   const { out } = await run('export', 'app', '--format', format);
@@ -114,8 +114,8 @@ it.each(['json', 'yaml'a %s export can be imported'ted', async (format) => {
   expect((await run('del', 'copy/', '--prefix')).out).toBe('2\n');
 });
 
-descr"differences from etcd's etcdctl"d's", () => {
- 'make-mirror --rev keeps the key names'eys', async () => {
+describe("differences from etcd's etcdctl", () => {
+  it('make-mirror --rev keeps the key names', async () => {
     const target = must(other.clientUrls[0], 'a URL');
     const mirror = run('make-mirror', target, '--prefix=mirrored/', '--rev=1');
     await run('put', 'mirrored/a', '1');
@@ -129,7 +129,7 @@ descr"differences from etcd's etcdctl"d's", () => {
     expect((await mirror).code).toBe(1);
   });
 
- 'every short command times out if no server responds'ers', async () => {
+  it('every short command times out if no server responds', async () => {
     for (const command of ['user list', 'lease list', 'role get r']) {
       const limits = ['--endpoints=127.0.0.1:1', '--command-timeout=100ms'];
       const { code, err } = await run(...command.split(' '), ...limits);
@@ -147,7 +147,7 @@ descr"differences from etcd's etcdctl"d's", () => {
     expect(names).toEqual(['saved.db']);
   });
 
- 'ETCDCTL_API causes no warning about an unrecognized variable'own', async () => {
+  it('ETCDCTL_API causes no warning about an unrecognized variable', async () => {
     process.env['ETCDCTL_API'] = '3';
     process.env['ETCDCTL_NOPE'] = '1';
     try {
@@ -160,7 +160,7 @@ descr"differences from etcd's etcdctl"d's", () => {
     }
   });
 
- 'the man page is generated from the same commands as the help'elp', async () => {
+  it('the man page is generated from the same commands as the help', async () => {
     const { out } = await run('manual');
     expect(out).toMatch(/^\.TH ETCDCTL 1 /);
     expect(out).toContain('\n\\fB\\-\\-limit\\fR \\fIint\\fR\nMaximum number of results\n');
