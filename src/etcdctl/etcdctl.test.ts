@@ -53,7 +53,7 @@ describe('keys as a tree', () => {
     expect((await run('ls', 'app/', '-w', 'json')).out).toBe('["app/db/","app/name"]\n');
   });
 
-    const proposed = await run('__complete', `--endpoints=${endpoint}`, 'get', 'app');
+  it('are offered as shell completions, without a trailing space', async () => {
     const proposed = await run('__complete', `--endpoints=${endpoint}`, 'get', 'app');
     expect(proposed.out).toBe('app/\nappendix\n:6\n');
     const nobody = await run('__complete', '--endpoints=127.0.0.1:1', 'get', 'app');
@@ -61,14 +61,14 @@ describe('keys as a tree', () => {
   });
 });
 
-  it('history and diff', async () => {
-    expect((await run('history', 'app/name')).out).toBe('4 PUT\nfirst\n6 PUT\nsecond\nline\n');
+describe('history and diff', () => {
+  it('history lists every change of a key', async () => {
     expect((await run('history', 'app/name')).out).toBe('4 PUT\nfirst\n6 PUT\nsecond\nline\n');
     expect((await run('history', 'app/db/port')).out).toBe('3 PUT\n5432\n7 DELETE\n\n');
     expect((await run('history', 'nothing')).out).toBe('');
   });
 
-    expect((await run('diff', '4', '7')).out).toBe(
+  it('diff compares two revisions', async () => {
     expect((await run('diff', '4', '7')).out).toBe(
       'app/db/port\n-5432\napp/name\n-first\n+second\n+line\nappendix\n+x\n',
     );
