@@ -54,6 +54,10 @@ export class ReadAhead {
     this.#live = new LiveTables(path);
   }
 
+  get cachedIndexes(): number {
+    return this.#indexes.size;
+  }
+
   /** The verified value, or `null` if the caller has to look it up. */
   get(key: string): Uint8Array | null {
     try {
@@ -85,6 +89,10 @@ export class ReadAhead {
     let value = this.#search(key);
     if (value === null) {
       this.#tables = this.#live.list();
+      const live = new Set(this.#tables.map(({ number }) => number));
+      for (const number of this.#indexes.keys()) {
+        if (!live.has(number)) this.#indexes.delete(number);
+      }
       value = this.#search(key);
     }
     this.#streak = value === null ? -BACKOFF_READS : 0;
