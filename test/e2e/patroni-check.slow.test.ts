@@ -15,14 +15,15 @@ it.runIf(isInstalled)(
     const [trial] = run.result.failures;
     // A machine that was too busy must say so, and must not pass.
     await run.expectExit(trial?.wasTooBusy ? 2 : 0);
-    expect(output).toMatch(trial?.wasTooBusy ? /too busy/ : /^PASS +postgres-crash +none .* yes/m);
+    expect(run.file('lab1.pg1.log')).toContain('initialized a new cluster');
+    if (trial?.wasTooBusy) return expect(output).toMatch(/^ERROR +postgres-crash.*too busy/ms);
+    expect(output).toMatch(/^PASS +postgres-crash +none .* yes/m);
     expect(trial?.verdict).toMatchObject({ lost: [], primary: 'pg1' });
     for (const text of [output, run.file('json'), run.file('xml'), run.file('html')]) {
       expect(text).toContain('fsync is off');
       expect(text).toContain('this PostgreSQL lacks absent');
       expect(text).toContain('PostgreSQL runs with 100');
     }
-    expect(run.file('lab1.pg1.log')).toContain('initialized a new cluster');
   },
   LAB_MS_MAX,
 );

@@ -18,13 +18,13 @@ import {
 import { PROXY_PORT_OFFSET } from '../config/files.ts';
 import { type CallerOf, PeerProxy } from './peer-proxy.ts';
 
-/** From one node to one member. */
+/** The proxy from one node to one member. */
 export interface DcsLink {
-  /** Of the member, as host:port. */
+  /** The member's address, as host:port. */
   readonly target: string;
   readonly host: string;
   readonly proxy: FaultProxy;
-  /** Changes nothing. Its hits show that the link is in use. */
+  /** A fault without effect, whose hits show that the link is in use. */
   readonly traffic: Fault;
 }
 
@@ -39,7 +39,7 @@ export class Links {
   readonly #lab: Directory;
   readonly #dcs = new Map<string, DcsLink[]>();
   readonly #env = new Map<string, Record<string, string>>();
-  /** Those behind `peers`. */
+  /** The nodes and members whose ports are behind `peers`. */
   readonly #proxied = new Set<string>();
 
   constructor(lab: Directory) {

@@ -23,6 +23,12 @@ async function whileLagging<T>(
   names: readonly string[],
   strike: () => Promise<T>,
 ): Promise<T> {
+  // Safety: a primary that is only slow to respond must not be spared the lag.
+  const whoIsSlow = (): string | null => {
+    const slow = lab.probes.nodesThatAre('unresponsive').filter((node) => names.includes(node));
+    return slow.find((node) => lab.processes.frozenOf(node).length === 0) ?? null;
+  };
+  await until(lab, print, 'a node to respond', whoIsSlow, EFFECT_MS_MAX);
   const primary = lab.probes.nodesThatAre('primary').find((node) => names.includes(node));
   if (primary === undefined) return strike();
   checkProxied(lab);

@@ -14,8 +14,15 @@ it.each([
 });
 
 it('lists the parameters that PostgreSQL does not use, whatever their spelling', () => {
-  const parameters = { fsync: true, Work_Mem: '1024kB', max_connections: 7, absent: 1 };
+  const parameters = {
+    wal_level: 'hot_standby',
+    fsync: true,
+    Work_Mem: '1024kB',
+    max_connections: 7,
+    absent: 1,
+  };
   const rows = [
+    { name: 'wal_level', written: 'replica', shown: 'replica' },
     { name: 'fsync', written: 'True', shown: 'on' },
     { name: 'work_mem', written: '1024kB', shown: '1MB' },
     { name: 'max_connections', written: '100', shown: '100' },

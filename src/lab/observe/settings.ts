@@ -1,6 +1,6 @@
 /** Reads back the settings that Patroni and PostgreSQL use, and compares them with the files. */
 
-import type { Lab } from '../cluster/lab.ts';
+import { type Lab, until } from '../cluster/lab.ts';
 import { dynamicConfigOf, leaderOf } from '../cluster/nodes.ts';
 import { configOf, valueAt } from '../config/directory.ts';
 import {
@@ -17,8 +17,19 @@ import type { ConfigChange } from '../config/user-config.ts';
 /** The settings that decide most verdicts, as the primary uses them. */
 export type Effective = Awaited<ReturnType<typeof readEffective>>;
 
+/** On a busy machine, the primary can be unresponsive for a moment. */
+async function awaitLeader(lab: Lab): Promise<string> {
+  let leader = '';
+  const obstacle = (): null => {
+    leader = leaderOf(lab);
+    return null;
+  };
+  await until(lab, () => undefined, 'a primary', obstacle);
+  return leader;
+}
+
 export async function readEffective(lab: Lab) {
-  const leader = leaderOf(lab);
+  const leader = await awaitLeader(lab);
   const [dynamic, file] = [dynamicConfigOf(lab), configOf(lab, leader)];
   const rows = await lab.probes.query<{ name: string; setting: string }>(
     leader,
@@ -50,6 +61,7 @@ type Ignored = readonly [path: string, reason: string];
 /** For a new lab, whose dynamic configuration has come from `bootstrap.dcs`. */
 export async function readIgnored(lab: Lab): Promise<ConfigChange[]> {
   const effective = await readEffective(lab);
+  const leader = await awaitLeader(lab);
   const found: Ignored[] = [];
   for (const node of lab.nodes) {
     const file = configOf(lab, node);
@@ -57,10 +69,10 @@ export async function readIgnored(lab: Lab): Promise<ConfigChange[]> {
     found.push(...ignoredByPatroni(file, effective, lab.versions.patroni, lab.nodes.length));
     found.push(...ignoredByPostgres(file, rows));
     // The settings of a standby are parameters since PostgreSQL 12.
-    if (node === leaderOf(lab) || isOlder(lab.versions.postgres, '12')) continue;
+    if (node === leader || isOlder(lab.versions.postgres, '12')) continue;
     found.push(...ignoredByPostgres(file, rows, 'recovery_conf'));
   }
-  const { watchdog = { mode: 'off' } } = configOf(lab, leaderOf(lab));
+  const { watchdog = { mode: 'off' } } = configOf(lab, leader);
   if (watchdogModeOf(watchdog.mode) !== effective.watchdog) {
     found.push(['watchdog', 'Patroni did not arm it']);
   }
@@ -126,6 +138,7 @@ export function* ignoredByPostgres(
   const plain = (value: unknown): string =>
     String(value)
       .toLowerCase()
+      .replace(/^hot_standby$/, 'replica')
       .replace(/^(true|yes)$/, 'on')
       .replace(/^(false|no)$/, 'off');
   const isSame = (a: unknown, b: string | null): boolean =>
@@ -133,7 +146,10 @@ export function* ignoredByPostgres(
   for (const section of [`bootstrap.dcs.postgresql.${part}`, `postgresql.${part}`]) {
     for (const [key, value] of Object.entries(sectionOf(file, section))) {
       const row = rows.find(({ name }) => name === key.toLowerCase());
-      if (row === undefined) {
+      if (row === undefined && key === 'wal_keep_segments') {
+        const size = rows.find(({ name }) => name === 'wal_keep_size')?.shown;
+        yield [`${section}.${key}`, `PostgreSQL runs with wal_keep_size ${size} instead`];
+      } else if (row === undefined) {
         yield [`${section}.${key}`, 'this PostgreSQL and its libraries have no such parameter'];
       } else if (!isSame(value, row.written) && !isSame(value, row.shown)) {
         yield [`${section}.${key}`, `PostgreSQL runs with ${row.shown ?? 'another value'}`];

@@ -68,7 +68,7 @@ export class Connection {
   }
 }
 
-/** On a connection of its own. */
+/** Runs one query on a new connection, with a timeout. */
 export async function queryOnce<Row>(login: Login, text: string): Promise<Row[]> {
   const connection = new Connection(login);
   let isLate = false;

@@ -72,7 +72,7 @@ export class Timeline {
     for (const listener of this.#listeners) listener(message);
   }
 
-  /** Until the result is called. */
+  /** Calls `listener` for each new message, until the returned function is called. */
   listen(listener: (message: Message) => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);

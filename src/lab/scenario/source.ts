@@ -60,7 +60,7 @@ export class Source {
     );
   }
 
-  /** Of the key or list item, or else of the nearest one around it. */
+  /** The offset of the key or list item, or else of the nearest one around it. */
   #offsetOf(path: Path): number {
     if (path.length === 0) return 0;
     const { isMap, isNode } = yaml();
