@@ -67,9 +67,9 @@ async function main(): Promise<void> {
     return;
   }
   // Any explicit log setting selects etcd's log formats, even on a terminal.
-  const isForPeople = !parsed.isLogSet && isatty(STDERR);
+  const useTerminalFormat = !parsed.isLogSet && isatty(STDERR);
   if (parsed.kind === 'fail') {
-    openLogs(parsed.log, parsed.notes, isForPeople);
+    openLogs(parsed.log, parsed.notes, useTerminalFormat);
     stdio.err(parsed.stderr);
     await flushStdio();
     process.exitCode = parsed.exitCode;
@@ -77,7 +77,7 @@ async function main(): Promise<void> {
   }
   const { config, notes } = parsed;
   const settings = { ...logSettings(config), journal: launched.journal };
-  const log = openLogs(settings, [VERSION_NOTE, ...notes], isForPeople).configured;
+  const log = openLogs(settings, [VERSION_NOTE, ...notes], useTerminalFormat).configured;
   try {
     await run(config, launched, log);
   } catch (error) {
@@ -110,7 +110,7 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
     memory: null,
     pacesWatches: true,
     holdsCommits: true,
-    between: (peers) => peers,
+    wrapPeers: (peers) => peers,
     onFatal: (error) => log.fatal('member failed', { error: textOf(error) }),
     onRemoved() {
       log.warn('server error', {
@@ -141,8 +141,12 @@ const DEFAULT_LOG = { level: 'info', format: 'json', outputs: ['default'] } as c
  * Opens the default and configured loggers and writes `notes` to them. `settings` is null if not
  * yet known. As in etcd, an output that cannot be opened is reported before any other flag error.
  */
-function openLogs(settings: LogOptions | null, notes: readonly LogNote[], isForPeople: boolean) {
-  const form = isForPeople ? ({ format: 'terminal' } as const) : {};
+function openLogs(
+  settings: LogOptions | null,
+  notes: readonly LogNote[],
+  useTerminalFormat: boolean,
+) {
+  const form = useTerminalFormat ? ({ format: 'terminal' } as const) : {};
   const log = createLog({ ...DEFAULT_LOG, ...form });
   try {
     const configured = settings === null ? log : createLog({ ...settings, ...form });

@@ -9,7 +9,7 @@ import { encodeRole, encodeUser, Type } from '../codec/gen/authpb.ts';
 import { encode } from '../codec/wire.ts';
 import { AuthStore, type AuthStoreOptions } from './auth-store.ts';
 import { newUser } from './auth-tables.ts';
-import { NOBODY } from './identity.ts';
+import { ANONYMOUS_IDENTITY } from './identity.ts';
 
 const k = keyFromText;
 const OPEN = '\x00' as Key;
@@ -254,9 +254,9 @@ describe('enabling and disabling auth', () => {
 describe('permission checks', () => {
   it('allow everything while auth is disabled', () => {
     const { auth } = new Store();
-    expect(auth.check(NOBODY, 'write', k('a'))).toBeNull();
-    expect(auth.checkAdmin(NOBODY)).toBeNull();
-    expect(auth.root).toBe(NOBODY);
+    expect(auth.check(ANONYMOUS_IDENTITY, 'write', k('a'))).toBeNull();
+    expect(auth.checkAdmin(ANONYMOUS_IDENTITY)).toBeNull();
+    expect(auth.root).toBe(ANONYMOUS_IDENTITY);
   });
 
   it('test the identity, then the auth revision, then the permissions', () => {
@@ -264,7 +264,7 @@ describe('permission checks', () => {
     const { auth } = store;
     store.grant('r', Type.READ, 'a');
     const read = (who: { user: string; revision: number }) => auth.check(who, 'read', k('a'));
-    expect(read(NOBODY)).toBe(errors.userEmpty);
+    expect(read(ANONYMOUS_IDENTITY)).toBe(errors.userEmpty);
     expect(read(store.as('u', auth.revision - 1))).toBe(errors.authOldRevision);
     expect(read(store.as('root', auth.revision - 1))).toBe(errors.authOldRevision);
     expect(read(store.as('gone'))).toBe(errors.permissionDenied);
@@ -276,7 +276,7 @@ describe('permission checks', () => {
 
   it('for admins require the root role and ignore the auth revision', () => {
     const store = new Store().withUsers('u');
-    expect(store.auth.checkAdmin(NOBODY)).toBe(errors.userEmpty);
+    expect(store.auth.checkAdmin(ANONYMOUS_IDENTITY)).toBe(errors.userEmpty);
     expect(store.auth.checkAdmin(store.as(''))).toBe(errors.userEmpty);
     expect(store.auth.checkAdmin(store.as('gone'))).toBe(errors.userNotFound);
     expect(store.auth.checkAdmin(store.as('u'))).toBe(errors.permissionDenied);

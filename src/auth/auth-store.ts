@@ -24,7 +24,7 @@ import type {
   InternalAuthenticateRequest,
 } from '../codec/gen/etcdserverpb.ts';
 import { AuthTable, byBytes, newUser } from './auth-tables.ts';
-import { type Identity, NOBODY } from './identity.ts';
+import { ANONYMOUS_IDENTITY, type Identity } from './identity.ts';
 import { type Access, isPermissionRange, UserPermissions } from './permissions.ts';
 import type { Passwords, TokenProvider } from './token-provider.ts';
 
@@ -49,13 +49,13 @@ export interface AuthStoreOptions {
 }
 
 /** A log message with etcd's text, for the caller to write. */
-export interface AuthNote {
+export interface AuthLogEntry {
   readonly level: 'info' | 'warn' | 'error';
   readonly msg: string;
   readonly fields: Readonly<Record<string, string | readonly string[]>>;
 }
 
-const NO_NOTES: readonly AuthNote[] = [];
+const NO_LOG_ENTRIES: readonly AuthLogEntry[] = [];
 
 export class AuthStore {
   readonly #options: AuthStoreOptions;
@@ -64,7 +64,7 @@ export class AuthStore {
   readonly #roles: AuthTable<Role>;
   /** Cache of merged permissions by user, cleared on every change. */
   readonly #permissions = new Map<string, UserPermissions>();
-  #notes: readonly AuthNote[] = NO_NOTES;
+  #logEntries: readonly AuthLogEntry[] = NO_LOG_ENTRIES;
   #enabled: boolean;
   #revision: number;
 
@@ -114,7 +114,7 @@ export class AuthStore {
 
   /** The identity for the member's own proposals. */
   get root(): Identity {
-    return this.#enabled ? { user: ROOT, revision: this.#revision } : NOBODY;
+    return this.#enabled ? { user: ROOT, revision: this.#revision } : ANONYMOUS_IDENTITY;
   }
 
   user(name: string): User | null {
@@ -159,15 +159,15 @@ export class AuthStore {
   }
 
   /** Returns and clears the pending log message. Each change produces at most one. */
-  takeNotes(): readonly AuthNote[] {
-    const notes = this.#notes;
-    this.#notes = NO_NOTES;
+  takeLogEntries(): readonly AuthLogEntry[] {
+    const notes = this.#logEntries;
+    this.#logEntries = NO_LOG_ENTRIES;
     return notes;
   }
 
   enable(): EtcdError | null {
     if (this.#enabled) {
-      this.#note('info', 'authentication is already enabled; ignored auth enable request');
+      this.#log('info', 'authentication is already enabled; ignored auth enable request');
       return null;
     }
     const root = this.#users.get(ROOT);
@@ -176,7 +176,7 @@ export class AuthStore {
     this.#enabled = true;
     this.#rows.put(enabledRow, ENABLED);
     this.#options.tokens.enable();
-    this.#note('info', 'enabled authentication');
+    this.#log('info', 'enabled authentication');
     return null;
   }
 
@@ -185,7 +185,7 @@ export class AuthStore {
     this.#enabled = false;
     this.#rows.put(enabledRow, DISABLED);
     this.#options.tokens.disable();
-    this.#note('info', 'disabled authentication');
+    this.#log('info', 'disabled authentication');
     return this.#changed();
   }
 
@@ -211,20 +211,20 @@ export class AuthStore {
     const password = options.noPassword ? EMPTY_BYTES : this.#passwordOf(request);
     if (password === null) return errors.noPasswordUser;
     this.#users.put({ ...newUser(name), password, options });
-    this.#note('info', 'added a user', { 'user-name': name });
+    this.#log('info', 'added a user', { 'user-name': name });
     return this.#changed();
   }
 
   deleteUser(name: string): EtcdError | null {
     if (this.#enabled && name === ROOT) {
-      this.#note('error', "cannot delete 'root' user", { 'user-name': name });
+      this.#log('error', "cannot delete 'root' user", { 'user-name': name });
       return errors.invalidAuthMgmt;
     }
     const user = this.#users.get(name);
     if (user === null) return errors.userNotFound;
     this.#users.delete(name);
     this.#options.tokens.invalidateUsers(new Set([name]));
-    this.#note('info', 'deleted a user', { 'user-name': name, 'user-roles': user.roles });
+    this.#log('info', 'deleted a user', { 'user-name': name, 'user-roles': user.roles });
     return this.#changed();
   }
 
@@ -236,8 +236,8 @@ export class AuthStore {
     if (password === null) return errors.noPasswordUser;
     this.#users.put({ ...user, password });
     this.#options.tokens.invalidateUsers(new Set([request.name]));
-    const told = { 'user-name': request.name, 'user-roles': user.roles };
-    this.#note('info', 'changed a password of a user', told);
+    const logFields = { 'user-name': request.name, 'user-roles': user.roles };
+    this.#log('info', 'changed a password of a user', logFields);
     return this.#changed();
   }
 
@@ -247,7 +247,7 @@ export class AuthStore {
     if (user === null) return errors.userNotFound;
     if (role !== ROOT && this.#roles.get(role) === null) return errors.roleNotFound;
     if (user.roles.includes(role)) {
-      this.#note('warn', 'ignored grant role request to a user', {
+      this.#log('warn', 'ignored grant role request to a user', {
         'user-name': name,
         'user-roles': user.roles,
         'duplicate-role-name': role,
@@ -257,7 +257,7 @@ export class AuthStore {
     const next = user.roles.findIndex((other) => byBytes(other, role) > 0);
     const roles = user.roles.toSpliced(next < 0 ? user.roles.length : next, 0, role);
     this.#users.put({ ...user, roles });
-    this.#note('info', 'granted a role to a user', {
+    this.#log('info', 'granted a role to a user', {
       'user-name': name,
       'user-roles': roles,
       'added-role-name': role,
@@ -267,8 +267,8 @@ export class AuthStore {
 
   revokeRole(name: string, role: string): EtcdError | null {
     if (this.#enabled && name === ROOT && role === ROOT) {
-      const told = { 'user-name': name, 'role-name': role };
-      this.#note('error', "'root' user cannot revoke 'root' role", told);
+      const logFields = { 'user-name': name, 'role-name': role };
+      this.#log('error', "'root' user cannot revoke 'root' role", logFields);
       return errors.invalidAuthMgmt;
     }
     const user = this.#users.get(name);
@@ -276,7 +276,7 @@ export class AuthStore {
     if (!user.roles.includes(role)) return errors.roleNotGranted;
     const updated = without(user, role);
     this.#users.put(updated);
-    this.#note('info', 'revoked a role from a user', {
+    this.#log('info', 'revoked a role from a user', {
       'user-name': name,
       'old-user-roles': user.roles,
       'new-user-roles': updated.roles,
@@ -290,18 +290,18 @@ export class AuthStore {
     if (isTooLong(name)) return errors.requestTooLarge;
     if (this.#roles.get(name) !== null) return errors.roleAlreadyExist;
     this.#roles.put({ name: Buffer.from(name), keyPermission: [] });
-    this.#note('info', 'created a role', { 'role-name': name });
+    this.#log('info', 'created a role', { 'role-name': name });
     return this.#changed();
   }
 
   deleteRole(name: string): EtcdError | null {
     if (this.#enabled && name === ROOT) {
-      this.#note('error', "cannot delete 'root' role", { 'role-name': name });
+      this.#log('error', "cannot delete 'root' role", { 'role-name': name });
       return errors.invalidAuthMgmt;
     }
     if (this.#roles.get(name) === null) return errors.roleNotFound;
     this.#roles.delete(name);
-    this.#note('info', 'deleted a role', { 'role-name': name });
+    this.#log('info', 'deleted a role', { 'role-name': name });
     for (const user of this.#users.all()) {
       if (user.roles.includes(name)) this.#users.put(without(user, name));
     }
@@ -314,7 +314,7 @@ export class AuthStore {
     const role = this.#roles.get(name);
     if (role === null) return errors.roleNotFound;
     this.#roles.put({ ...role, keyPermission: withPermission(role.keyPermission, perm) });
-    this.#note('info', 'granted/updated a permission to a user', {
+    this.#log('info', 'granted/updated a permission to a user', {
       // etcd: logs the role's name as `user-name`.
       'user-name': name,
       'permission-name': PERMISSION_NAMES[perm.permType] ?? '',
@@ -332,7 +332,7 @@ export class AuthStore {
     );
     if (keyPermission.length === role.keyPermission.length) return errors.permissionNotGranted;
     this.#roles.put({ ...role, keyPermission });
-    this.#note('info', 'revoked a permission on range', {
+    this.#log('info', 'revoked a permission on range', {
       'role-name': request.role,
       key: text(request.key),
       'range-end': text(request.rangeEnd),
@@ -365,8 +365,8 @@ export class AuthStore {
     return BASE64.test(text) ? Buffer.from(text, 'base64') : null;
   }
 
-  #note(level: AuthNote['level'], msg: string, fields: AuthNote['fields'] = {}): void {
-    this.#notes = [{ level, msg, fields }];
+  #log(level: AuthLogEntry['level'], msg: string, fields: AuthLogEntry['fields'] = {}): void {
+    this.#logEntries = [{ level, msg, fields }];
   }
 
   #changed(): null {

@@ -11,4 +11,4 @@ export interface Identity {
 }
 
 /** The anonymous identity, also used for all callers while auth is disabled. */
-export const NOBODY: Identity = { user: '', revision: 0 };
+export const ANONYMOUS_IDENTITY: Identity = { user: '', revision: 0 };

@@ -63,7 +63,7 @@ export class SimpleTokens implements TokenProvider {
     const token = `${prefix}.${index}`;
     if (!this.#enabled) return token;
     assert(!this.#logins.has(token), 'an entry makes a token once');
-    if (this.#logins.size >= this.#max) this.#forgetOldest();
+    if (this.#logins.size >= this.#max) this.#evictOldest();
     this.#logins.set(token, { user, deadlineMs: this.#nowMs + this.#ttlMs });
     return token;
   }
@@ -105,7 +105,7 @@ export class SimpleTokens implements TokenProvider {
     }
   }
 
-  #forgetOldest(): void {
+  #evictOldest(): void {
     for (const token of this.#logins.keys()) {
       this.#logins.delete(token);
       return;

@@ -21,8 +21,8 @@ beforeEach(() => {
 
 describe('an unexpected exception', () => {
   it('is logged with its stack, counted, and returned as an internal error', () => {
-    expect(boundary.answerTo('/a/B', bug)).toBe(errors.internal);
-    expect(boundary.answerTo('/a/B', 'thrown text')).toBe(errors.internal);
+    expect(boundary.toClientError('/a/B', bug)).toBe(errors.internal);
+    expect(boundary.toClientError('/a/B', 'thrown text')).toBe(errors.internal);
     expect([...boundary.counts]).toEqual([['/a/B', 2]]);
     const [first = '', second = ''] = lines;
     expect(JSON.parse(first)).toMatchObject({ level: 'error', where: '/a/B', error: bug.stack });

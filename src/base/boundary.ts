@@ -31,15 +31,15 @@ export class Boundary {
   }
 
   /** Logs and counts an exception. `where` must be a fixed label, never client input. */
-  met(where: string, error: unknown): void {
+  report(where: string, error: unknown): void {
     this.#counts.set(where, (this.#counts.get(where) ?? 0) + 1);
     this.#log.error('unexpected error', { where, error: textOf(error) });
   }
 
   /** Returns an `EtcdError` unchanged. Reports any other error and returns `errors.internal`. */
-  answerTo(where: string, error: unknown): EtcdError {
+  toClientError(where: string, error: unknown): EtcdError {
     if (error instanceof EtcdError) return error;
-    this.met(where, error);
+    this.report(where, error);
     return errors.internal;
   }
 
@@ -47,10 +47,10 @@ export class Boundary {
   run<T>(where: string, work: () => T): T | null {
     try {
       const running = work();
-      if (running instanceof Promise) running.catch((error: unknown) => this.met(where, error));
+      if (running instanceof Promise) running.catch((error: unknown) => this.report(where, error));
       return running;
     } catch (error) {
-      this.met(where, error);
+      this.report(where, error);
       return null;
     }
   }
@@ -58,7 +58,7 @@ export class Boundary {
   /** Runs part of a call. If it throws or rejects, calls `fail` with the error for the client. */
   call(where: string, work: () => unknown, fail: (error: EtcdError) => void): void {
     const failed = (error: unknown): void => {
-      const told = this.answerTo(where, error);
+      const told = this.toClientError(where, error);
       this.run(where, () => fail(told));
     };
     try {
@@ -77,7 +77,7 @@ export class Boundary {
         try {
           value.apply(observer, told);
         } catch (error) {
-          this.met(where, error);
+          this.report(where, error);
         }
       };
       return [name, observe];

@@ -3,7 +3,7 @@
  * and HashKV. Counters are handled as two 32-bit halves to avoid `bigint`.
  */
 
-import { FOLDED_BYTES_MIN, folded } from './crc-folding.ts';
+import { FOLDED_BYTES_MIN, foldForCrc } from './crc-folding.ts';
 
 const TWO_32 = 0x1_0000_0000;
 
@@ -136,14 +136,14 @@ const [t0, t1, t2, t3, t4, t5, t6, t7] = tables as [
  * chunks, pass the result for the preceding bytes as `seed`.
  */
 export function crc32c(bytes: Uint8Array, seed = 0, from = 0, to = bytes.length): number {
-  const rest = to - from < FOLDED_BYTES_MIN ? null : folded(bytes, ~seed, from, to);
-  if (rest === null) return ~tabled(bytes, ~seed, from, to) >>> 0;
-  return ~tabled(rest.bytes, 0, 0, rest.length) >>> 0;
+  const rest = to - from < FOLDED_BYTES_MIN ? null : foldForCrc(bytes, ~seed, from, to);
+  if (rest === null) return ~crcByTable(bytes, ~seed, from, to) >>> 0;
+  return ~crcByTable(rest.bytes, 0, 0, rest.length) >>> 0;
 }
 
 /** The eight tables concatenated into one array, which V8 indexes faster. */
-const joined = new Int32Array(8 * 256);
-for (const [n, table] of tables.entries()) joined.set(table, 256 * n);
+const joinedTables = new Int32Array(8 * 256);
+for (const [n, table] of tables.entries()) joinedTables.set(table, 256 * n);
 
 /**
  * `crc32c` for many short ranges of one buffer, as a signed number. In the same pass it moves the
@@ -156,7 +156,7 @@ export function crc32cMoving(
   to: number,
   shift: number,
 ): number {
-  const table = joined;
+  const table = joinedTables;
   let crc = ~seed;
   let i = from;
   for (; i + 8 <= to; i += 8) {
@@ -184,7 +184,7 @@ export function crc32cMoving(
 }
 
 /** Feeds `bytes[from, to)` into the CRC register using the tables, and returns the new value. */
-function tabled(bytes: Uint8Array, register: number, from: number, to: number): number {
+function crcByTable(bytes: Uint8Array, register: number, from: number, to: number): number {
   const wholeEnd = to - ((to - from) & 7);
   let crc = register;
   let i = from;

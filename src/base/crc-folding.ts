@@ -45,7 +45,7 @@ let folding: Folding | null | undefined;
  * input starting from `register`. The result is valid until the next call. Returns `null` if
  * WebAssembly is unavailable.
  */
-export function folded(
+export function foldForCrc(
   bytes: Uint8Array,
   register: number,
   from: number,
@@ -53,13 +53,13 @@ export function folded(
 ): Folded | null {
   if (folding === undefined) folding = instantiate();
   if (folding === null) return null;
-  const room = new Uint8Array(folding.memory.buffer);
+  const scratch = new Uint8Array(folding.memory.buffer);
   let length = 0;
   for (let at = from; at < to; ) {
-    const part = bytes.subarray(at, Math.min(to, at + room.length - length));
-    room.set(part, length);
+    const part = bytes.subarray(at, Math.min(to, at + scratch.length - length));
+    scratch.set(part, length);
     if (at === from) {
-      for (let i = 0; i < 4; i++) room[i] = (room[i] as number) ^ (register >>> (8 * i));
+      for (let i = 0; i < 4; i++) scratch[i] = (scratch[i] as number) ^ (register >>> (8 * i));
     }
     at += part.length;
     length += part.length;
@@ -67,10 +67,10 @@ export function folded(
     if (blocks <= 0) continue;
     const end = blocks * BLOCK_BYTES;
     folding.fold(end);
-    room.copyWithin(0, end, length);
+    scratch.copyWithin(0, end, length);
     length -= end;
   }
-  return { bytes: room, length };
+  return { bytes: scratch, length };
 }
 
 function instantiate(): Folding | null {

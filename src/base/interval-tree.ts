@@ -26,7 +26,7 @@ interface Node<T> {
   interval: Interval;
   value: T;
   /** Greatest end in the subtree. */
-  reach: string;
+  maxEnd: string;
   isRed: boolean;
   parent: Node<T> | null;
   readonly children: [Node<T> | null, Node<T> | null];
@@ -40,7 +40,7 @@ export class IntervalTree<T> {
     const node: Node<T> = {
       interval,
       value,
-      reach: interval.to,
+      maxEnd: interval.to,
       isRed: true,
       parent: null,
       children: [null, null],
@@ -54,8 +54,8 @@ export class IntervalTree<T> {
       const side = compareIntervals(interval, node.parent.interval) < 0 ? LEFT : RIGHT;
       node.parent.children[side] = node;
     }
-    measureUp(node.parent);
-    this.#separateReds(node);
+    updateMaxEndToRoot(node.parent);
+    this.#insertFixup(node);
   }
 
   /** Returns the value stored for exactly this interval, or `null`. */
@@ -79,11 +79,11 @@ export class IntervalTree<T> {
     const { parent, isRed } = node;
     const side = sideOf(node);
     const child = node.children[LEFT] ?? node.children[RIGHT];
-    this.#put(child, parent, side);
-    measureUp(parent);
+    this.#link(child, parent, side);
+    updateMaxEndToRoot(parent);
     // An only child is always red. Making it black restores the black height.
     if (child !== null) child.isRed = false;
-    else if (!isRed && parent !== null) this.#restoreBlack(parent, side);
+    else if (!isRed && parent !== null) this.#deleteFixup(parent, side);
   }
 
   /** Returns all values, sorted by interval. */
@@ -131,21 +131,22 @@ export class IntervalTree<T> {
     return compareKeys(to, range.to) >= 0 && compareKeys(from, range.from) <= 0;
   }
 
-  /** Visits the nodes that overlap `range`, in order. Returns false as soon as `see` does. */
-  #search(range: Interval, see: (node: Node<T>) => boolean): boolean {
+  /** Visits the nodes that overlap `range`, in order. Returns false as soon as `visit` does. */
+  #search(range: Interval, visit: (node: Node<T>) => boolean): boolean {
     // The stack of nodes to visit, with their right subtrees, once their left subtrees are done.
     const path: Node<T>[] = [];
     for (let at = this.#root; ; ) {
       while (at !== null) {
-        const where = place(range, at.interval);
+        const where = comparePosition(range, at.interval);
         // Prune the subtree exactly as etcd does. This affects the result for an inverted range.
-        if (where > 0 && place({ from: at.interval.from, to: at.reach }, range) !== 0) break;
+        if (where > 0 && comparePosition({ from: at.interval.from, to: at.maxEnd }, range) !== 0)
+          break;
         if (where >= 0) path.push(at);
         at = at.children[LEFT];
       }
       const node = path.pop();
       if (node === undefined) return true;
-      if (place(range, node.interval) === 0 && !see(node)) return false;
+      if (comparePosition(range, node.interval) === 0 && !visit(node)) return false;
       at = node.children[RIGHT];
     }
   }
@@ -160,7 +161,7 @@ export class IntervalTree<T> {
   }
 
   /** Rebalances after an insert, so that no red node has a red child (Cormen et al., 13.3). */
-  #separateReds(added: Node<T>): void {
+  #insertFixup(added: Node<T>): void {
     let node = added;
     for (;;) {
       const { parent } = node;
@@ -188,7 +189,7 @@ export class IntervalTree<T> {
   }
 
   /** Rebalances after a delete left side `light` one black node short (Cormen et al., 13.4). */
-  #restoreBlack(under: Node<T>, light: Side): void {
+  #deleteFixup(under: Node<T>, light: Side): void {
     let parent = under;
     let side = light;
     for (;;) {
@@ -229,14 +230,14 @@ export class IntervalTree<T> {
     const child = must(node.children[other(side)], 'somebody takes its place');
     const { parent } = node;
     const at = sideOf(node);
-    this.#put(child.children[side], node, other(side));
-    this.#put(node, child, side);
-    this.#put(child, parent, at);
-    measure(node);
-    measure(child);
+    this.#link(child.children[side], node, other(side));
+    this.#link(node, child, side);
+    this.#link(child, parent, at);
+    updateMaxEnd(node);
+    updateMaxEnd(child);
   }
 
-  #put(node: Node<T> | null, parent: Node<T> | null, side: Side): void {
+  #link(node: Node<T> | null, parent: Node<T> | null, side: Side): void {
     if (parent === null) this.#root = node;
     else parent.children[side] = node;
     if (node !== null) node.parent = parent;
@@ -263,19 +264,19 @@ function sideOf<T>(node: Node<T>): Side {
   return node.parent?.children[RIGHT] === node ? RIGHT : LEFT;
 }
 
-function measure<T>(node: Node<T>): void {
-  node.reach = node.interval.to;
+function updateMaxEnd<T>(node: Node<T>): void {
+  node.maxEnd = node.interval.to;
   for (const child of node.children) {
-    if (child !== null && compareKeys(child.reach, node.reach) > 0) node.reach = child.reach;
+    if (child !== null && compareKeys(child.maxEnd, node.maxEnd) > 0) node.maxEnd = child.maxEnd;
   }
 }
 
-function measureUp<T>(from: Node<T> | null): void {
-  for (let at = from; at !== null; at = at.parent) measure(at);
+function updateMaxEndToRoot<T>(from: Node<T> | null): void {
+  for (let at = from; at !== null; at = at.parent) updateMaxEnd(at);
 }
 
 /** Returns -1 if `a` is entirely before `b`, 1 if it is entirely after, and 0 if they overlap. */
-function place(a: Interval, b: Interval): number {
+function comparePosition(a: Interval, b: Interval): number {
   if (compareKeys(a.from, b.from) < 0 && compareKeys(a.to, b.from) <= 0) return -1;
   return compareKeys(a.from, b.to) >= 0 ? 1 : 0;
 }

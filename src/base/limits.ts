@@ -77,9 +77,9 @@ export const limits = {
   /** Bytes of zeros preallocated at a time after the end of the WAL. */
   walReserveBytes: 1 * MIB,
   /** WAL bytes that trigger a snapshot record, whatever the entry count. Startup must read them. */
-  walUnmarkedBytesMax: withinMemory(256 * MIB, 1 / 16),
+  walBytesPerSnapshotMax: withinMemory(256 * MIB, 1 / 16),
   /** The same limit for a single-member cluster, where no follower needs older entries. */
-  walUnmarkedBytesAloneMax: withinMemory(32 * MIB, 1 / 16),
+  walBytesPerSnapshotAloneMax: withinMemory(32 * MIB, 1 / 16),
   /** A batch of entries is split into WAL appends of about this size. */
   walPartBytes: 6 * MIB,
   /** The largest WAL append buffer that is kept for reuse. */
@@ -109,7 +109,7 @@ export const limits = {
   /** A revision with more events is not delivered inline. Watchers get it by catching up. */
   watchEventsAtOnceMax: 5000,
   /** Batched watch events are delivered as soon as they reach this size. */
-  watchGatheredBytesMax: 64 * KIB,
+  watchBatchBytesMax: 64 * KIB,
   /** Bytes of recent events kept for watchers that lag a little. */
   watchRecentBytesMax: withinMemory(8 * MIB, 1 / 64),
   /** Bytes of responses buffered for one stream before its producer waits. */
@@ -133,7 +133,7 @@ export const limits = {
   /** Maximum number of concurrent Hash and HashKV requests. Each may scan the whole backend. */
   hashesMax: 16,
   /** etcd: maximum number of snapshots in flight to peers. */
-  statesSentMax: 16,
+  snapshotsInflightMax: 16,
   /** Peer messages queued for the replica. Further ones are dropped, which Raft tolerates. */
   messagesQueuedMax: 10_000,
   /** etcd: messages waiting for one stream to another member. */
@@ -164,22 +164,22 @@ export const limits = {
   /** A snapshot transfer fails if the peer reads nothing for this long. */
   peerSnapshotStallMsMax: 30_000,
   /** etcd: how long to wait for the peer's response after sending a snapshot. */
-  peerSnapshotAnswerMsMax: 300_000,
+  peerSnapshotResponseMsMax: 300_000,
   /** Maximum size of a peer response that carries only a status or an error message. */
-  peerRefusalBytesMax: 64 * KIB,
+  peerErrorBodyBytesMax: 64 * KIB,
   /** etcd: maximum sizes of a peer request, such as a lease lookup, and of its response. */
   peerRequestBytesMax: 64 * KIB,
-  peerAnswerBytesMax: 100 * MIB,
+  peerResponseBytesMax: 100 * MIB,
   /** Maximum number of remotes: peers that contact this member before it knows them as members. */
   peerRemotesMax: 64,
   /** A snapshot download pauses while more than this is buffered for the client. */
   snapshotBufferedBytesMax: 1 * MIB,
   /** The file of an incoming snapshot is synced after every this many bytes. */
-  stateUnsyncedBytesMax: 16 * MIB,
+  snapshotUnsyncedBytesMax: 16 * MIB,
   /** Block size for reading a received snapshot file. A multiple of every bbolt page size. */
-  stateBlockBytes: 512 * KIB,
+  snapshotBlockBytes: 512 * KIB,
   /** Number of blocks cached while a received snapshot file is open. */
-  stateBlocksKept: 64,
+  snapshotBlocksCached: 64,
   /** Maximum number of current and removed members loaded at startup. */
   membersMax: 10_000,
   /** Maximum number of alarms loaded at startup: two per member. */
@@ -193,9 +193,9 @@ export const limits = {
   /** Simple tokens kept, at about 200 bytes each. The least recently used are evicted. */
   simpleTokensMax: 250_000,
   /** Size of the cache of verified JWTs, in entries of about 1 KiB. */
-  signedTokensKnownMax: 10_000,
+  jwtCacheEntriesMax: 10_000,
   /** Concurrent bcrypt operations. They share the thread pool with the WAL's fsyncs. */
-  passwordsAtOnce: 2,
+  passwordConcurrency: 2,
   /** Queued bcrypt operations. Each takes about 50 ms at the default cost. */
   passwordsQueuedMax: 1000,
   /** Maximum length of a request's JSON in the audit log. For a longer one, the size is logged. */
@@ -220,9 +220,9 @@ export const limits = {
   /** Bytes that a holder of a `MemoryBudget` must transfer for it to count as progress. */
   memoryStepBytes: 16 * KIB,
   /** Total bytes of responses that clients have not read yet. */
-  waitingAnswerBytesMax: withinMemory(1024 * MIB, 1 / 4),
+  unreadResponseBytesMax: withinMemory(1024 * MIB, 1 / 4),
   /** A buffered response must stall for this long before it can be evicted for another one. */
-  answerPatienceMs: 5000,
+  responseGraceMs: 5000,
   /** etcd: idle time before TCP keepalive probes start. */
   tcpKeepaliveMs: 30_000,
   /** Connections accepted before the member is ready. */
@@ -240,8 +240,8 @@ export const limits = {
   /** Maximum number of pipelined HTTP/1.1 requests waiting on one connection. */
   httpPipelinedMax: 100,
   /** Bounds on the bytes parsed from one HTTP/1.1 connection before yielding to others. */
-  httpPieceBytesMin: 512,
-  httpPieceBytesMax: 64 * KIB,
+  httpChunkBytesMin: 512,
+  httpChunkBytesMax: 64 * KIB,
   /** Bytes of the head of an HTTP request. */
   httpHeaderBytesMax: 256 * KIB,
   /** Hard limit on open streams per connection, regardless of --max-concurrent-streams. */
@@ -270,7 +270,7 @@ export const limits = {
   /** Spans queued for export. Further ones are dropped. */
   tracedSpansMax: 2048,
   /** Maximum number of open request spans on one traced stream. */
-  tracedWorksMax: 128,
+  tracedRequestsPerStreamMax: 128,
   /** Bytes of request metadata on one call. */
   headerBytesMax: 16 * KIB,
 } as const;

@@ -6,7 +6,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { readBody } from '../server/http/http-exchange.ts';
 import { errors } from './errors.ts';
 import { limits } from './limits.ts';
-import { Assembly, MemoryBudget, requestMemory } from './memory-budget.ts';
+import { MemoryBudget, ReassemblyBuffer, requestMemory } from './memory-budget.ts';
 
 const STEP = limits.memoryStepBytes;
 
@@ -74,7 +74,7 @@ describe('the request memory budget', () => {
 });
 
 it('the response budget evicts a new holder unless another one has stalled', () => {
-  const budget = new MemoryBudget({ bytesMax: 10 * STEP, progress: 'less', patienceMs: 1000 });
+  const budget = new MemoryBudget({ bytesMax: 10 * STEP, progress: 'less', graceMs: 1000 });
   const { hold, lost } = holders(budget);
   hold('reads', 8 * STEP);
   hold('sleeps', 8 * STEP);
@@ -90,7 +90,7 @@ it('the response budget evicts a new holder unless another one has stalled', () 
 
 describe('the chunks of a request', () => {
   it('are reassembled, even from single bytes', () => {
-    const parts = new Assembly(requestMemory);
+    const parts = new ReassemblyBuffer(requestMemory);
     const text = 'x'.repeat(1000) + 'y'.repeat(1000);
     for (const character of text) parts.add(Buffer.from(character));
     expect([parts.length, requestMemory.bytes]).toEqual([2000, 2000]);
@@ -100,9 +100,13 @@ describe('the chunks of a request', () => {
 
   it('are dropped on eviction', () => {
     const budget = new MemoryBudget({ bytesMax: 10, progress: 'more' });
-    const parts = [0, 1, 2].map(() => new Assembly(budget));
+    const parts = [0, 1, 2].map(() => new ReassemblyBuffer(budget));
     for (const part of parts) part.add(Buffer.alloc(8));
-    expect(parts.map(({ isLost, length }) => (isLost ? 'lost' : length))).toEqual(['lost', 8, 8]);
+    expect(parts.map(({ isEvicted, length }) => (isEvicted ? 'lost' : length))).toEqual([
+      'lost',
+      8,
+      8,
+    ]);
   });
 });
 
@@ -131,9 +135,9 @@ describe('the body of a JSON request', () => {
     const refused = await read((stream) => {
       stream.write('half', () => {
         others(limits.incompleteRequestBytesMax);
-        const newcomer = requestMemory.share(() => {});
-        newcomer(1);
-        newcomer(0);
+        const requester = requestMemory.share(() => {});
+        requester(1);
+        requester(0);
         stream.end('more');
       });
     });

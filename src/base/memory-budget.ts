@@ -13,17 +13,17 @@ interface BudgetOptions {
   /** What counts as progress: holding more bytes (receiving) or fewer bytes (sending). */
   readonly progress: 'more' | 'less';
   /** A holder must stall for this long before it can be evicted for another one. */
-  readonly patienceMs?: number;
+  readonly graceMs?: number;
   /** A holder that stalls for this long is evicted even if the budget is not exceeded. */
   readonly idleMsMax?: number;
 }
 
 interface Holder {
   bytes: number;
-  /** Bytes of progress since `steppedMs`. */
+  /** Bytes of progress since `lastProgressMs`. */
   progress: number;
-  steppedMs: number;
-  readonly onLost: () => void;
+  lastProgressMs: number;
+  readonly onEvicted: () => void;
 }
 
 export class MemoryBudget {
@@ -42,10 +42,10 @@ export class MemoryBudget {
 
   /**
    * Adds a holder. Call the returned function with the number of bytes now held, or 0 to release
-   * them. `onLost` is called on eviction, possibly from within that function.
+   * them. `onEvicted` is called on eviction, possibly from within that function.
    */
-  share(onLost: () => void): (bytes: number) => void {
-    const holder = { bytes: 0, progress: 0, steppedMs: 0, onLost };
+  share(onEvicted: () => void): (bytes: number) => void {
+    const holder = { bytes: 0, progress: 0, lastProgressMs: 0, onEvicted };
     return (bytes) => this.#hold(holder, bytes);
   }
 
@@ -54,8 +54,8 @@ export class MemoryBudget {
     const { idleMsMax = Number.POSITIVE_INFINITY } = this.#options;
     const nowMs = performance.now();
     for (const holder of this.#holders) {
-      if (nowMs - holder.steppedMs < idleMsMax) return;
-      this.#lose(holder);
+      if (nowMs - holder.lastProgressMs < idleMsMax) return;
+      this.#evict(holder);
     }
   }
 
@@ -70,28 +70,28 @@ export class MemoryBudget {
     holder.progress += Math.max(0, this.#options.progress === 'more' ? more : -more);
     if (holder.progress >= limits.memoryStepBytes || !this.#holders.has(holder)) {
       holder.progress = 0;
-      holder.steppedMs = performance.now();
+      holder.lastProgressMs = performance.now();
       this.#holders.delete(holder);
       this.#holders.add(holder);
     }
     // A holder may cross the limit. Eviction starts when the other holders alone exceed it.
-    if (more > 0 && this.#bytes - bytes > this.#options.bytesMax) this.#makeRoomFor(holder);
+    if (more > 0 && this.#bytes - bytes > this.#options.bytesMax) this.#evictFor(holder);
   }
 
-  #makeRoomFor(newcomer: Holder): void {
-    const { bytesMax, patienceMs = 0 } = this.#options;
+  #evictFor(requester: Holder): void {
+    const { bytesMax, graceMs = 0 } = this.#options;
     const nowMs = performance.now();
     for (const holder of this.#holders) {
-      if (nowMs - holder.steppedMs < patienceMs) break;
-      this.#lose(holder);
-      if (holder === newcomer || this.#bytes - newcomer.bytes <= bytesMax) return;
+      if (nowMs - holder.lastProgressMs < graceMs) break;
+      this.#evict(holder);
+      if (holder === requester || this.#bytes - requester.bytes <= bytesMax) return;
     }
-    this.#lose(newcomer);
+    this.#evict(requester);
   }
 
-  #lose(holder: Holder): void {
+  #evict(holder: Holder): void {
     this.#hold(holder, 0);
-    holder.onLost();
+    holder.onEvicted();
   }
 }
 
@@ -102,15 +102,15 @@ export const requestMemory = new MemoryBudget({
   idleMsMax: limits.requestIdleMsMax,
 });
 /** The process-wide budget for partially received peer requests. */
-export const postMemory = new MemoryBudget({
+export const peerRequestMemory = new MemoryBudget({
   bytesMax: limits.peerPostsBytesMax,
   progress: 'more',
 });
 /** The process-wide budget for responses that clients have not read yet. */
-export const answerMemory = new MemoryBudget({
-  bytesMax: limits.waitingAnswerBytesMax,
+export const responseMemory = new MemoryBudget({
+  bytesMax: limits.unreadResponseBytesMax,
   progress: 'less',
-  patienceMs: limits.answerPatienceMs,
+  graceMs: limits.responseGraceMs,
 });
 
 /** Requests up to this size bypass `RequestBudget`. Only their number is limited. */
@@ -145,17 +145,17 @@ export class RequestBudget {
  * Reassembles a request from chunks, charged to a `MemoryBudget`. It uses one buffer that grows
  * geometrically, so that many tiny chunks cost neither an object each nor quadratic copying.
  */
-export class Assembly {
+export class ReassemblyBuffer {
   #buffer: Buffer = NOTHING;
   #length = 0;
-  #isLost = false;
+  #isEvicted = false;
   readonly #hold: (bytes: number) => void;
 
-  constructor(budget: MemoryBudget, onLost: () => void = () => {}) {
+  constructor(budget: MemoryBudget, onEvicted: () => void = () => {}) {
     this.#hold = budget.share(() => {
-      this.#isLost = true;
+      this.#isEvicted = true;
       this.clear();
-      onLost();
+      onEvicted();
     });
   }
 
@@ -164,8 +164,8 @@ export class Assembly {
   }
 
   /** True once the budget has evicted this buffer. Further chunks are ignored. */
-  get isLost(): boolean {
-    return this.#isLost;
+  get isEvicted(): boolean {
+    return this.#isEvicted;
   }
 
   /** The bytes received so far. */
@@ -174,21 +174,21 @@ export class Assembly {
   }
 
   /** Appends a chunk. `total` is the final size, if known. It is not allocated in advance. */
-  add(piece: Uint8Array, total = Number.POSITIVE_INFINITY): void {
-    if (this.#isLost || piece.length === 0) return;
-    const length = this.#length + piece.length;
+  add(chunk: Uint8Array, total = Number.POSITIVE_INFINITY): void {
+    if (this.#isEvicted || chunk.length === 0) return;
+    const length = this.#length + chunk.length;
     this.#hold(length);
-    if (this.#isLost) return;
+    if (this.#isEvicted) return;
     if (length > this.#buffer.length) {
       // If the final size is known, grow faster so that most bytes are never copied again. The
       // operating system commits only the pages that are written.
       const growth = total === Number.POSITIVE_INFINITY ? 2 : 8;
-      const room = Math.min(growth * this.#buffer.length, total);
-      const larger = Buffer.allocUnsafe(Math.max(length, room));
+      const capacity = Math.min(growth * this.#buffer.length, total);
+      const larger = Buffer.allocUnsafe(Math.max(length, capacity));
       this.#buffer.copy(larger, 0, 0, this.#length);
       this.#buffer = larger;
     }
-    this.#buffer.set(piece, this.#length);
+    this.#buffer.set(chunk, this.#length);
     this.#length = length;
   }
 

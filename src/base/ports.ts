@@ -89,11 +89,11 @@ export interface DiskFile {
 }
 
 /** The clock, randomness and scheduling that a member gets from its process. */
-export interface World {
+export interface RuntimePorts {
   readonly clock: Clock;
   readonly random: Random;
   /** Yields to the event loop between steps of a long task. */
-  readonly breathe: () => Promise<void>;
+  readonly yieldToLoop: () => Promise<void>;
 }
 
 export interface Row {
@@ -240,7 +240,7 @@ export interface StagedRows extends Rows {
 }
 
 /** A snapshot in bbolt format, generated as it is read. It must be closed even if never read. */
-export interface StateImage {
+export interface SnapshotImage {
   readonly bytes: number;
   read(): AsyncIterable<Uint8Array>;
   close(): Promise<void>;

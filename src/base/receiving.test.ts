@@ -1,18 +1,18 @@
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { limits } from './limits.ts';
-import { type Hearing, Receiving } from './receiving.ts';
+import { FairQueue, type Flow } from './receiving.ts';
 
 /** The fake clock, which only work advances. */
 let nowMs: number;
 let turns: number;
-let receiving: Receiving;
+let receiving: FairQueue;
 let isOver: boolean;
 
 beforeEach(() => {
   isOver = false;
   nowMs = 0;
   turns = 0;
-  receiving = new Receiving({
+  fairQueue = new FairQueue({
     monotonic: () => nowMs,
     defer: (fn) => {
       setImmediate(() => {
@@ -25,32 +25,32 @@ beforeEach(() => {
 
 afterEach(async () => {
   isOver = true;
-  await expect.poll(() => receiving.waiting).toBe(0);
+  await expect.poll(() => fairQueue.waiting).toBe(0);
 });
 
 /** A connection that always has input, which takes `ms` per time slice. */
-function talker(ms: number, onHeard: () => void = () => undefined): Hearing {
-  const hearing = receiving.newcomer();
+function talker(ms: number, onHeard: () => void = () => undefined): Flow {
+  const hearing = fairQueue.createFlow();
   const speak = (): void => {
     if (isOver) return;
     nowMs += ms;
     onHeard();
-    receiving.wait(hearing, speak);
+    fairQueue.wait(hearing, speak);
   };
-  receiving.wait(hearing, speak);
+  fairQueue.wait(hearing, speak);
   return hearing;
 }
 
 /** The queueing delay of input that arrives now. */
-function heard(hearing: Hearing): Promise<number> {
+function heard(hearing: Flow): Promise<number> {
   const beganMs = nowMs;
-  return new Promise((resolve) => receiving.wait(hearing, () => resolve(nowMs - beganMs)));
+  return new Promise((resolve) => fairQueue.wait(hearing, () => resolve(nowMs - beganMs)));
 }
 
 it('runs work immediately within the time budget, and queues the rest', async () => {
   const taken: string[] = [];
   const take = (name: string): boolean =>
-    receiving.take(receiving.newcomer(), () => {
+    fairQueue.take(fairQueue.createFlow(), () => {
       nowMs += limits.receiveMsPerTurn / 2;
       taken.push(`${name} ${turns}`);
     });
@@ -60,7 +60,7 @@ it('runs work immediately within the time budget, and queues the rest', async ()
 
 it('does not delay a quiet connection behind busy ones', async () => {
   for (let i = 0; i < 300; i++) talker(1);
-  const rare = receiving.newcomer();
+  const rare = fairQueue.createFlow();
   for (let i = 0; i < 20; i++) {
     // Initially no costs are known, so the queue is FIFO.
     expect(await heard(rare)).toBeLessThan(i === 0 ? 301 : 5);
@@ -76,18 +76,18 @@ it('does not starve a busy connection when new connections keep arriving', async
     const newcomer = (): void => {
       if (isOver) return;
       nowMs += 0.5;
-      receiving.wait(receiving.newcomer(), newcomer);
+      fairQueue.wait(fairQueue.createFlow(), newcomer);
     };
-    receiving.wait(receiving.newcomer(), newcomer);
+    fairQueue.wait(fairQueue.createFlow(), newcomer);
   }
   while (nowMs < 5000) await new Promise((resolve) => setImmediate(resolve));
   expect(rounds).toBeGreaterThan(10);
 });
 
 it('does not penalize time used while the queue was empty', async () => {
-  const busy = receiving.newcomer();
+  const busy = fairQueue.createFlow();
   for (let i = 0; i < 1000; i++) {
-    receiving.take(busy, () => {
+    fairQueue.take(busy, () => {
       nowMs += 1;
     });
     await new Promise((resolve) => setImmediate(resolve));

@@ -14,30 +14,30 @@ import { limits } from './limits.ts';
 import type { Clock } from './ports.ts';
 
 /** The scheduling state of one connection. */
-export interface Hearing {
+export interface Flow {
   /** The virtual finish time of the connection's last time slice. */
-  doneMs: number;
+  virtualFinishMs: number;
   /** The real duration of the connection's last time slice. */
-  tookMs: number;
+  lastSliceMs: number;
   /** Work requested during the current time slice, to be queued after it. `null` between slices. */
   asked: (() => void)[] | null;
 }
 
-interface Waiting {
+interface QueuedWork {
   readonly dueMs: number;
-  readonly hearing: Hearing;
+  readonly flow: Flow;
   readonly work: () => void;
 }
 
 /** The most that one time slice is charged, so that a process pause penalizes no connection. */
-const COUNTED_MS_MAX = 0.25;
+const CHARGED_MS_MAX = 0.25;
 
-export class Receiving {
+export class FairQueue {
   readonly #clock: Pick<Clock, 'monotonic' | 'defer'>;
   /** Sorted by virtual finish time, with ties in arrival order. */
-  readonly #line: Waiting[] = [];
+  readonly #entries: QueuedWork[] = [];
   /** The virtual clock. */
-  #sharedMs = 0;
+  #virtualMs = 0;
   /** When this event loop iteration started to use its time budget, or `null` if it has not. */
   #sinceMs: number | null = null;
 
@@ -47,66 +47,66 @@ export class Receiving {
 
   /** The number of queued work items. */
   get waiting(): number {
-    return this.#line.length;
+    return this.#entries.length;
   }
 
   /** Creates the scheduling state for a new connection. */
-  newcomer(): Hearing {
-    return { doneMs: this.#sharedMs, tookMs: 0, asked: null };
+  createFlow(): Flow {
+    return { virtualFinishMs: this.#virtualMs, lastSliceMs: 0, asked: null };
   }
 
   /** Runs `work` now if the time budget allows. Otherwise queues it and returns false. */
-  take(hearing: Hearing, work: () => void): boolean {
+  take(flow: Flow, work: () => void): boolean {
     if (!this.#hasTime()) {
-      this.wait(hearing, work);
+      this.wait(flow, work);
       return false;
     }
-    if (hearing.asked === null) this.#hear(hearing, work);
+    if (flow.asked === null) this.#runSlice(flow, work);
     else work();
     return true;
   }
 
   /** Queues `work` for the connection's next time slice. Never runs it synchronously. */
-  wait(hearing: Hearing, work: () => void): void {
-    if (hearing.asked === null) this.#queue(hearing, work);
-    else hearing.asked.push(work);
+  wait(flow: Flow, work: () => void): void {
+    if (flow.asked === null) this.#enqueue(flow, work);
+    else flow.asked.push(work);
   }
 
-  #queue(hearing: Hearing, work: () => void): void {
-    const dueMs = this.#after(hearing);
+  #enqueue(flow: Flow, work: () => void): void {
+    const dueMs = this.#nextFinishMs(flow);
     let low = 0;
-    let high = this.#line.length;
+    let high = this.#entries.length;
     while (low < high) {
       const middle = (low + high) >> 1;
-      if ((this.#line[middle]?.dueMs ?? 0) <= dueMs) low = middle + 1;
+      if ((this.#entries[middle]?.dueMs ?? 0) <= dueMs) low = middle + 1;
       else high = middle;
     }
-    this.#line.splice(low, 0, { dueMs, hearing, work });
+    this.#entries.splice(low, 0, { dueMs, flow, work });
     this.#hasTime();
   }
 
-  #hear(hearing: Hearing, work: () => void): void {
+  #runSlice(flow: Flow, work: () => void): void {
     const beganMs = this.#clock.monotonic();
-    hearing.asked = [];
+    flow.asked = [];
     // Charge the ticks and promise callbacks that `work` triggers to this time slice too, because
     // streams, calls and TLS handshakes continue in them.
-    afterPromises(() => this.#heard(hearing, beganMs));
+    afterPromises(() => this.#endSlice(flow, beganMs));
     work();
   }
 
-  #heard(hearing: Hearing, beganMs: number): void {
-    const { asked } = hearing;
-    hearing.asked = null;
-    hearing.tookMs = this.#clock.monotonic() - beganMs;
-    hearing.doneMs = this.#after(hearing);
-    this.#sharedMs += Math.min(hearing.tookMs, COUNTED_MS_MAX) / (this.#line.length + 1);
-    for (const work of asked ?? []) this.#queue(hearing, work);
+  #endSlice(flow: Flow, beganMs: number): void {
+    const { asked } = flow;
+    flow.asked = null;
+    flow.lastSliceMs = this.#clock.monotonic() - beganMs;
+    flow.virtualFinishMs = this.#nextFinishMs(flow);
+    this.#virtualMs += Math.min(flow.lastSliceMs, CHARGED_MS_MAX) / (this.#entries.length + 1);
+    for (const work of asked ?? []) this.#enqueue(flow, work);
     this.#next();
   }
 
   /** The virtual finish time of a slice that takes as long as the connection's last one. */
-  #after({ doneMs, tookMs }: Hearing): number {
-    return Math.max(doneMs, this.#sharedMs) + Math.min(tookMs, COUNTED_MS_MAX);
+  #nextFinishMs({ virtualFinishMs, lastSliceMs }: Flow): number {
+    return Math.max(virtualFinishMs, this.#virtualMs) + Math.min(lastSliceMs, CHARGED_MS_MAX);
   }
 
   #hasTime(): boolean {
@@ -121,8 +121,8 @@ export class Receiving {
   }
 
   #next(): void {
-    if (this.#line.length === 0 || !this.#hasTime()) return;
-    const next = this.#line.shift();
-    if (next !== undefined) this.#hear(next.hearing, next.work);
+    if (this.#entries.length === 0 || !this.#hasTime()) return;
+    const next = this.#entries.shift();
+    if (next !== undefined) this.#runSlice(next.flow, next.work);
   }
 }

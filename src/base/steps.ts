@@ -23,7 +23,7 @@ export function* sorted<T>(
   compare: (a: T, b: T) => number,
   max = Number.POSITIVE_INFINITY,
 ): Steps<readonly T[]> {
-  const sorting = new Sorting(compare, max);
+  const sorting = new BatchSorter(compare, max);
   for (let from = 0; from < items.length; from += SORTED_PER_STEP) {
     sorting.add(items.slice(from, from + SORTED_PER_STEP));
     yield;
@@ -32,7 +32,7 @@ export function* sorted<T>(
 }
 
 /** Like `sorted`, for items that arrive in batches. It keeps at most `max` items of each batch. */
-export class Sorting<T> {
+export class BatchSorter<T> {
   readonly #compare: (a: T, b: T) => number;
   readonly #max: number;
   #runs: (readonly T[])[] = [];

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { sourceOf } from '../../test/support/bytes-source.ts';
 import { ELEMENT_BYTES, PAGE_HEADER_BYTES, PageFlag } from './format.ts';
-import { beginOf, isInOrder, readInOrder } from './in-order.ts';
+import { isInOrder, peekHead, readInOrder } from './in-order.ts';
 import { BboltReader, type BucketItems } from './reader.ts';
 import { BboltWriter, PAGE_BYTES } from './writer.ts';
 
@@ -40,7 +40,7 @@ async function itemsOf(all: AsyncIterable<BucketItems>): Promise<readonly string
 }
 
 async function arrived(image: Buffer, bytes = 7000): Promise<readonly string[]> {
-  const { head, all } = await beginOf(piecesOf(image, bytes));
+  const { head, all } = await peekHead(piecesOf(image, bytes));
   expect(isInOrder(head)).toBe(true);
   return itemsOf(readInOrder(all));
 }

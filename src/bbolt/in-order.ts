@@ -20,35 +20,35 @@ import {
   readMeta,
   readU64,
 } from './format.ts';
-import { ANYWHERE, type BucketItems, inSteps, NO_ITEMS, readBranch, readLeaf } from './reader.ts';
+import { type BucketItems, inSteps, NO_ITEMS, readBranch, readLeaf, UNBOUNDED } from './reader.ts';
 import { PAGE_BYTES, TXID } from './writer.ts';
 
 /** The meta pages and the first label page. */
 const HEAD_PAGES = FIRST_PAGE + 1;
 
 /** A stream (`all`) and its first bytes (`head`): `HEAD_PAGES` or more, unless it is shorter. */
-export interface Arriving {
+export interface PeekedStream {
   readonly head: Buffer;
   readonly all: AsyncIterable<Uint8Array>;
 }
 
-export async function beginOf(pieces: AsyncIterable<Uint8Array>): Promise<Arriving> {
-  const source = pieces[Symbol.asyncIterator]();
+export async function peekHead(chunks: AsyncIterable<Uint8Array>): Promise<PeekedStream> {
+  const source = chunks[Symbol.asyncIterator]();
   const first: Uint8Array[] = [];
   let bytes = 0;
   while (bytes < HEAD_PAGES * PAGE_BYTES) {
-    const piece = await source.next();
-    if (piece.done === true) break;
-    first.push(piece.value);
-    bytes += piece.value.length;
+    const chunk = await source.next();
+    if (chunk.done === true) break;
+    first.push(chunk.value);
+    bytes += chunk.value.length;
   }
   const head = Buffer.concat(first);
   async function* all(): AsyncGenerator<Uint8Array> {
     yield head;
     for (;;) {
-      const piece = await source.next();
-      if (piece.done === true) return;
-      yield piece.value;
+      const chunk = await source.next();
+      if (chunk.done === true) return;
+      yield chunk.value;
     }
   }
   return { head, all: all() };
@@ -98,7 +98,7 @@ export async function* readInOrder(all: AsyncIterable<Uint8Array>): AsyncGenerat
   if (bucket !== null) roots.set(bucket.name, bucket.root());
   const root = await pages.next(meta.root, meta.pages);
   if (readHead(root).flags !== PageFlag.LEAF) throw new BboltError(meta.root, 'no root');
-  for (const { key, value } of readLeaf(root, meta.root, ANYWHERE, BUCKET_ITEM)) {
+  for (const { key, value } of readLeaf(root, meta.root, UNBOUNDED, BUCKET_ITEM)) {
     if (value.length !== BUCKET_HEADER_BYTES || roots.get(key) !== readU64(value as Buffer, 0)) {
       throw new BboltError(meta.root, `bucket ${JSON.stringify(key)} has an unexpected root`);
     }
@@ -113,37 +113,37 @@ class Bucket {
   readonly name: string;
   #lastKey = '';
   /** The pages that have no parent yet, each with the first key of its subtree. */
-  readonly #tops = new Map<number, string>();
+  readonly #parentless = new Map<number, string>();
 
   constructor(name: string) {
     this.name = name;
   }
 
   addLeaf(page: Buffer, id: number): PackedRows {
-    const items = readLeaf(page, id, ANYWHERE, 0);
+    const items = readLeaf(page, id, UNBOUNDED, 0);
     const first = items.length > 0 ? items.restOfKeyAt(0) : '';
     if (items.length > 0) {
       if (first <= this.#lastKey) throw new BboltError(id, 'keys out of order');
       this.#lastKey = items.restOfKeyAt(items.length - 1);
     }
-    this.#tops.set(id, first);
+    this.#parentless.set(id, first);
     return items;
   }
 
   addBranch(page: Buffer, id: number): void {
-    const children = readBranch(page, id, ANYWHERE);
+    const children = readBranch(page, id, UNBOUNDED);
     for (const child of children) {
-      const first = this.#tops.get(child.page);
+      const first = this.#parentless.get(child.page);
       if (first === undefined) throw new BboltError(id, 'child pages are missing');
       if (first !== child.key) throw new BboltError(id, 'branch key does not match its child');
-      this.#tops.delete(child.page);
+      this.#parentless.delete(child.page);
     }
-    this.#tops.set(id, children[0]?.key ?? '');
+    this.#parentless.set(id, children[0]?.key ?? '');
   }
 
   root(): number {
-    const [root] = this.#tops.keys();
-    if (root === undefined || this.#tops.size > 1) {
+    const [root] = this.#parentless.keys();
+    if (root === undefined || this.#parentless.size > 1) {
       throw new BboltError(null, `bucket ${JSON.stringify(this.name)} is incomplete`);
     }
     return root;
@@ -157,16 +157,16 @@ function isLeafOfBuckets(page: Buffer): boolean {
 
 /** Returns the bucket name in a label page; null if the page is not a label. */
 function labelIn(page: Buffer, id: number): string | null {
-  const items = readLeaf(page, id, ANYWHERE, BUCKET_ITEM);
+  const items = readLeaf(page, id, UNBOUNDED, BUCKET_ITEM);
   return items.valueBytesAt(0) === 0 ? items.restOfKeyAt(0) : null;
 }
 
 /** Splits a byte stream into pages. Each is valid until the next is read. */
 class Pages {
   readonly #source: AsyncIterator<Uint8Array>;
-  #piece: Uint8Array = new Uint8Array(0);
+  #chunk: Uint8Array = new Uint8Array(0);
   #taken = 0;
-  #room = Buffer.allocUnsafeSlow(ROOM_BYTES);
+  #buffer = Buffer.allocUnsafeSlow(BUFFER_BYTES);
 
   constructor(all: AsyncIterable<Uint8Array>) {
     this.#source = all[Symbol.asyncIterator]();
@@ -187,29 +187,29 @@ class Pages {
   async take(pages: number, before = 0): Promise<Buffer> {
     const length = pages * PAGE_BYTES;
     let filled = before * PAGE_BYTES;
-    if (length > this.#room.length) {
+    if (length > this.#buffer.length) {
       const larger = Buffer.allocUnsafeSlow(length);
-      this.#room.copy(larger, 0, 0, filled);
-      this.#room = larger;
+      this.#buffer.copy(larger, 0, 0, filled);
+      this.#buffer = larger;
     }
     while (filled < length) {
-      if (this.#piece.length === 0) {
-        const piece = await this.#source.next();
-        if (piece.done === true) throw new BboltError(null, `it ends after ${this.#taken} bytes`);
-        this.#piece = piece.value;
-        this.#taken += piece.value.length;
+      if (this.#chunk.length === 0) {
+        const chunk = await this.#source.next();
+        if (chunk.done === true) throw new BboltError(null, `it ends after ${this.#taken} bytes`);
+        this.#chunk = chunk.value;
+        this.#taken += chunk.value.length;
       }
-      const part = this.#piece.subarray(0, length - filled);
-      this.#room.set(part, filled);
+      const part = this.#chunk.subarray(0, length - filled);
+      this.#buffer.set(part, filled);
       filled += part.length;
-      this.#piece = this.#piece.subarray(part.length);
+      this.#chunk = this.#chunk.subarray(part.length);
     }
-    return this.#room.subarray(0, length);
+    return this.#buffer.subarray(0, length);
   }
 }
 
 /** Initial buffer size, enough for most pages with their overflow. */
-const ROOM_BYTES = 256 * 1024;
+const BUFFER_BYTES = 256 * 1024;
 
 /** The writer fills unused pages with zeros. */
 function isFree(page: Buffer): boolean {

@@ -48,7 +48,7 @@ interface Bounds {
   readonly to: string | null;
 }
 
-export const ANYWHERE: Bounds = { from: '', to: null };
+export const UNBOUNDED: Bounds = { from: '', to: null };
 /** Items handed out at once. */
 const ITEMS_PER_STEP = 512;
 /** Limit: depth of a tree. It also stops cycles of pages. */
@@ -82,7 +82,7 @@ export class BboltReader {
 
   async buckets(): Promise<readonly BboltBucket[]> {
     const buckets: BboltBucket[] = [];
-    for await (const items of this.#walk(this.meta.root, ANYWHERE, BUCKET_ITEM)) {
+    for await (const items of this.#walk(this.meta.root, UNBOUNDED, BUCKET_ITEM)) {
       for (const { key, value } of items) buckets.push(bucketOf(key, bufferOf(value)));
     }
     return buckets;
@@ -99,8 +99,8 @@ export class BboltReader {
 
   /** The items of a bucket in order, a few at a time, whatever the size of the pages. */
   async *items({ root }: BboltBucket): AsyncGenerator<PackedRows> {
-    if (typeof root === 'number') yield* this.#walk(root, ANYWHERE, 0);
-    else yield* inSteps(readLeaf(bufferOf(root), null, ANYWHERE, 0));
+    if (typeof root === 'number') yield* this.#walk(root, UNBOUNDED, 0);
+    else yield* inSteps(readLeaf(bufferOf(root), null, UNBOUNDED, 0));
   }
 
   async *#walk(

@@ -79,6 +79,6 @@ it('reads each block at most once, even if pages are scattered', async () => {
     for await (const items of reader.items(bucket)) for (const { key } of items) keys.push(key);
   }
   expect(keys).toEqual(Array.from({ length: ITEMS }, (_, i) => String(i).padStart(8, '0')));
-  expect(bytes.length).toBeGreaterThan(8 * limits.stateBlockBytes);
+  expect(bytes.length).toBeGreaterThan(8 * limits.snapshotBlockBytes);
   expect(read).toBeLessThanOrEqual(bytes.length);
 });

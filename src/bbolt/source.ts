@@ -17,7 +17,7 @@ export async function openBboltFile(file: Pick<DiskFile, 'size' | 'read'>): Prom
 }
 
 function inBlocks(file: Pick<DiskFile, 'read'>): BboltSource {
-  const { stateBlockBytes: blockBytes, stateBlocksKept } = limits;
+  const { snapshotBlockBytes: blockBytes, snapshotBlocksCached } = limits;
   /** Blocks by number, least recently used first. */
   const kept = new Map<number, Uint8Array>();
   return {
@@ -30,7 +30,7 @@ function inBlocks(file: Pick<DiskFile, 'read'>): BboltSource {
       kept.delete(number);
       kept.set(number, block);
       const [oldest] = kept.keys();
-      if (kept.size > stateBlocksKept && oldest !== undefined) kept.delete(oldest);
+      if (kept.size > snapshotBlocksCached && oldest !== undefined) kept.delete(oldest);
       return block.subarray(start, start + length);
     },
   };

@@ -138,13 +138,13 @@ export class BboltWriter {
   /** Writes the root, and returns its page number and the total page count. */
   finish(): BboltTotals {
     this.#endBucket();
-    const promised = this.#target?.totals ?? null;
-    if (promised !== null) this.#pages.skipTo(promised.root);
+    const declared = this.#target?.totals ?? null;
+    if (declared !== null) this.#pages.skipTo(declared.root);
     const root = this.#root.finish();
-    if (promised === null) return { root, pages: this.#pages.next };
-    assert(root === promised.root, 'the root is one page');
-    this.#pages.skipTo(promised.pages);
-    return promised;
+    if (declared === null) return { root, pages: this.#pages.next };
+    assert(root === declared.root, 'the root is one page');
+    this.#pages.skipTo(declared.pages);
+    return declared;
   }
 
   #endBucket(): void {
@@ -211,7 +211,7 @@ class PageWriter {
     const pages = Math.ceil(bytes / PAGE_BYTES);
     this.next += pages;
     if (this.#target !== null) {
-      const page = this.#room(pages * PAGE_BYTES);
+      const page = this.#scratch(pages * PAGE_BYTES);
       fill(page, id, pages - 1);
       page.fill(0, bytes);
       this.#target.write(page);
@@ -220,12 +220,12 @@ class PageWriter {
   }
 
   /** Returns a scratch buffer, which is reused for all but very large pages. */
-  #room(bytes: number): Buffer {
+  #scratch(bytes: number): Buffer {
     if (bytes === PAGE_BYTES) return this.#page;
     if (bytes > this.#kept.length) {
-      const room = Buffer.allocUnsafeSlow(bytes);
-      if (bytes > 2 * LEAF_BYTES) return room;
-      this.#kept = room;
+      const larger = Buffer.allocUnsafeSlow(bytes);
+      if (bytes > 2 * LEAF_BYTES) return larger;
+      this.#kept = larger;
     }
     return this.#kept.subarray(0, bytes);
   }

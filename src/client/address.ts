@@ -7,11 +7,11 @@ import { usesTls } from './options.ts';
 
 export interface Address {
   /** The first hop, which the socket connects to: the proxy if any, otherwise the endpoint. */
-  readonly first: { readonly path: string } | { readonly host: string; readonly port: number };
+  readonly firstHop: { readonly path: string } | { readonly host: string; readonly port: number };
   /** The `:authority` of requests. */
   readonly authority: string;
   /** The prefix of Go's dial errors, such as `dial tcp 127.0.0.1:2379`. */
-  readonly dialed: string;
+  readonly dialPrefix: string;
   readonly host: string;
   readonly isSecure: boolean;
   /** The HTTP proxy to tunnel through, or null for a direct connection. */
@@ -24,16 +24,23 @@ export function addressOf(url: string, hasTls: boolean, proxyEnv: ProxyEnv): Add
   const isSecure = usesTls(url, hasTls);
   if (name.startsWith('unix')) {
     const host = rest.slice(rest.lastIndexOf('/') + 1).replace(/:\d+$/, '');
-    const dialed = `dial unix ${rest}`;
-    return { first: { path: rest }, authority: 'localhost', dialed, host, isSecure, proxy: null };
+    const dialPrefix = `dial unix ${rest}`;
+    return {
+      firstHop: { path: rest },
+      authority: 'localhost',
+      dialPrefix,
+      host,
+      isSecure,
+      proxy: null,
+    };
   }
   const [, bracketed, plain = ''] = /^(?:\[(.*?)\]|(.*?))(?::\d*)?$/.exec(rest) ?? [];
   const host = bracketed ?? plain;
   const port = Number(/:(\d+)$/.exec(rest)?.[1] ?? (isSecure ? 443 : 80));
   const proxy = proxyFor(proxyEnv, 'grpc', { host, port });
-  const first = proxy ?? { host, port };
-  const dialed = `dial tcp ${addressText(first.host, first.port)}`;
-  return { first, authority: addressText(host, port), dialed, host, isSecure, proxy };
+  const firstHop = proxy ?? { host, port };
+  const dialPrefix = `dial tcp ${addressText(firstHop.host, firstHop.port)}`;
+  return { firstHop, authority: addressText(host, port), dialPrefix, host, isSecure, proxy };
 }
 
 export function addressText(host = '', port = 0): string {
@@ -48,18 +55,18 @@ export function peerOf(socket: Socket, isSecure: boolean): Peer {
   };
 }
 
-export function lookupProblem({ host, proxy }: Address): string {
+export function lookupErrorText({ host, proxy }: Address): string {
   return `${DIALING}dial tcp: lookup ${proxy?.host ?? host}: no such host`;
 }
 
 /** Translates `reason`, the error message of a failed connection attempt, to grpc-go's text. */
-export function dialProblem({ dialed }: Address, reason: string): string {
+export function dialErrorText({ dialPrefix }: Address, reason: string): string {
   if (reason.startsWith(HANDSHAKE)) return reason;
   if (reason.startsWith('proxyconnect ')) return DIALING + reason;
   const [, code = ''] = /^connect (E[A-Z]+)/.exec(reason) ?? [];
   // The server accepted the connection, but did not speak HTTP/2.
   if (code === '') return 'error reading server preface: EOF';
-  return `${DIALING}${dialed}: connect: ${REASONS[code] ?? reason}`;
+  return `${DIALING}${dialPrefix}: connect: ${REASONS[code] ?? reason}`;
 }
 
 const DIALING = 'Error while dialing: ';

@@ -142,8 +142,8 @@ export class Cluster {
 
   async members(options?: CallOptions): Promise<readonly ClusterMember[]> {
     const request = { linearizable: true };
-    const answer = await this.#call(unaryMethods.memberList, request, options);
-    return answer.members.map(memberOf);
+    const response = await this.#call(unaryMethods.memberList, request, options);
+    return response.members.map(memberOf);
   }
 
   async add(
@@ -200,10 +200,10 @@ export class Maintenance {
   /** The status of the member at `endpoint`. */
   async status(endpoint: string, options: CallOptions = {}): Promise<Status> {
     const call = { ...options, endpoint };
-    const answer = await this.#call(unaryMethods.status, {}, call);
-    const { version, dbSize, dbSizeInUse, raftTerm, raftIndex, isLearner, errors } = answer;
-    const memberId = hexId(must(answer.header, 'an answer has a header').memberId);
-    const leader = hexId(answer.leader);
+    const response = await this.#call(unaryMethods.status, {}, call);
+    const { version, dbSize, dbSizeInUse, raftTerm, raftIndex, isLearner, errors } = response;
+    const memberId = hexId(must(response.header, 'an answer has a header').memberId);
+    const leader = hexId(response.leader);
     const sizes = { dbSize, dbSizeInUse };
     return { memberId, leader, version, ...sizes, raftTerm, raftIndex, isLearner, errors };
   }
@@ -238,8 +238,8 @@ export class Maintenance {
   /** Streams a snapshot file for `etcdutl snapshot restore`. */
   async *snapshot(options?: CallOptions): AsyncGenerator<Uint8Array, void, undefined> {
     warnOfUnknown('snapshot', options);
-    const pieces = streamOf(this.#connection, streamMethods.snapshot, [{}], options);
-    for await (const { blob } of pieces) yield blob;
+    const chunks = streamOf(this.#connection, streamMethods.snapshot, [{}], options);
+    for await (const { blob } of chunks) yield blob;
   }
 }
 

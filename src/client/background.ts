@@ -9,12 +9,12 @@ export const BACKGROUND_HEADER = 'etcd-node-background';
 export const SINGLE_REQUEST_HEADER = 'etcd-node-single-request';
 
 /** Watches share a stream, so each request is marked by prepending unknown protobuf field 2047. */
-const MARK = Uint8Array.of(0xf8, 0x7f, 1);
+const BACKGROUND_MARKER = Uint8Array.of(0xf8, 0x7f, 1);
 
 export function markedAsBackground(request: Uint8Array): Uint8Array {
-  return Buffer.concat([MARK, request]);
+  return Buffer.concat([BACKGROUND_MARKER, request]);
 }
 
 export function isMarkedAsBackground(request: Uint8Array): boolean {
-  return MARK.every((byte, i) => request[i] === byte);
+  return BACKGROUND_MARKER.every((byte, i) => request[i] === byte);
 }

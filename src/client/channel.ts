@@ -13,12 +13,12 @@ import {
   type Address,
   addressOf,
   addressText,
-  dialProblem,
-  lookupProblem,
+  dialErrorText,
+  lookupErrorText,
   peerOf,
 } from './address.ts';
 import { ClientError, codeName, type Peer } from './errors.ts';
-import { secured } from './handshake.ts';
+import { tlsHandshake } from './handshake.ts';
 import type {
   Channel,
   ChannelOptions,
@@ -134,26 +134,29 @@ class GrpcChannel implements Channel {
   }
 
   #errorOf({ code, details }: Pick<Grpc.StatusObject, 'code' | 'details'>): ClientError {
-    const problem = this.#connectionProblem(details);
+    const problem = this.#connectionErrorText(details);
     if (problem !== null) {
       return new ClientError({ code: 'UNAVAILABLE', text: problem, isUnsent: true });
     }
-    const [pattern, words] = GO_WORDS.find(([pattern]) => pattern.test(details)) ?? [/^/, ''];
+    const [pattern, replacement] = GO_ERROR_TEXTS.find(([pattern]) => pattern.test(details)) ?? [
+      /^/,
+      '',
+    ];
     return new ClientError({
       code: codeName(code),
-      text: details.replace(pattern, words),
+      text: details.replace(pattern, replacement),
       isUnsent: details === 'Stream refused by server',
       peer: this.peer,
     });
   }
 
   /** Returns the dial error if the call failed for lack of a connection, otherwise null. */
-  #connectionProblem(details: string): string | null {
-    if (details.startsWith('Name resolution failed')) return lookupProblem(this.#address);
+  #connectionErrorText(details: string): string | null {
+    if (details.startsWith('Name resolution failed')) return lookupErrorText(this.#address);
     const [, reason] =
       /^No connection established\. Last error: (?:Error: )?(.*?)\. Resolution/s.exec(details) ??
       [];
-    return reason === undefined ? null : dialProblem(this.#address, reason);
+    return reason === undefined ? null : dialErrorText(this.#address, reason);
   }
 }
 
@@ -167,7 +170,7 @@ class GrpcStream implements ChannelStream {
   #isHalfCloseDue = false;
   #isReading = false;
   #isPaused = false;
-  #isOver = false;
+  #isFinished = false;
 
   constructor(call: GrpcCall) {
     this.#call = call;
@@ -198,7 +201,7 @@ class GrpcStream implements ChannelStream {
 
   resume(): void {
     this.#isPaused = false;
-    if (this.#isReading || this.#isOver) return;
+    if (this.#isReading || this.#isFinished) return;
     this.#isReading = true;
     this.#call.startRead();
   }
@@ -210,13 +213,13 @@ class GrpcStream implements ChannelStream {
 
   /** Marks the stream as finished. Returns false if it already was. */
   finish(): boolean {
-    const wasOpen = !this.#isOver;
-    this.#isOver = true;
+    const wasOpen = !this.#isFinished;
+    this.#isFinished = true;
     return wasOpen;
   }
 
   #write(): void {
-    if (this.#isOver) return;
+    if (this.#isFinished) return;
     const next = this.#isWriting ? undefined : this.#unsent.shift();
     if (next !== undefined) {
       const [{ buffer, byteOffset, length }, onSent] = next;
@@ -257,7 +260,7 @@ function credentialsOf(
         async connect(socket) {
           await prepare(socket);
           if (tls === null) return { socket, secure: false };
-          return { socket: await secured(socket, host, tls), secure: true };
+          return { socket: await tlsHandshake(socket, host, tls), secure: true };
         },
         waitForReady: async () => undefined,
         getCallCredentials: () => grpc.CallCredentials.createEmpty(),
@@ -267,10 +270,10 @@ function credentialsOf(
   })();
 }
 
-function targetOf({ first }: Address): string {
-  if ('path' in first) return `unix:${first.path}`;
-  const scheme = isIP(first.host) === 0 ? 'dns' : `ipv${isIP(first.host)}`;
-  return `${scheme}:${addressText(first.host, first.port)}`;
+function targetOf({ firstHop }: Address): string {
+  if ('path' in firstHop) return `unix:${firstHop.path}`;
+  const scheme = isIP(firstHop.host) === 0 ? 'dns' : `ipv${isIP(firstHop.host)}`;
+  return `${scheme}:${addressText(firstHop.host, firstHop.port)}`;
 }
 
 function metadataOf(pairs: Metadata): Grpc.Metadata {
@@ -280,7 +283,7 @@ function metadataOf(pairs: Metadata): Grpc.Metadata {
 }
 
 /** Maps the error texts of grpc-js to those of grpc-go. Other texts pass through unchanged. */
-const GO_WORDS: readonly (readonly [RegExp, string])[] = [
+const GO_ERROR_TEXTS: readonly (readonly [RegExp, string])[] = [
   [/^(Connection dropped|(read|write) E[A-Z]+)$/, 'error reading from server: EOF'],
   [
     /^Received message larger than max \((\d+) vs/,

@@ -97,10 +97,10 @@ export class Connection implements Streamer {
     options: SendOptions = {},
   ): Promise<Res> {
     const bytes = this.#encode(method, request);
-    const isHarmful = method.isRepeatable && this.#late.areHarmful(method.path, bytes);
-    const sent = isHarmful ? { ...method, isRepeatable: false } : method;
-    const response = await this.#retrying(sent, options, (link, metadata, attempt) =>
-      this.#ask(link, method, bytes, metadata, attempt),
+    const isUnsafeToRetry = method.isRepeatable && this.#late.isUnsafeToRetry(method.path, bytes);
+    const sent = isUnsafeToRetry ? { ...method, isRepeatable: false } : method;
+    const response = await this.#withRetries(sent, options, (link, metadata, attempt) =>
+      this.#sendUnary(link, method, bytes, metadata, attempt),
     );
     return method.decode(response);
   }
@@ -111,37 +111,37 @@ export class Connection implements Streamer {
     handler: StreamHandler<Res>,
     options: StreamOptions = {},
   ): Promise<OpenStream<Req>> {
-    return this.#retrying(method, options, (link, credentials, attempt) => {
+    return this.#withRetries(method, options, (link, credentials, attempt) => {
       this.waits.throwIfEnded(options.signal);
-      let isOver = false;
+      let isFinished = false;
       const cancel = (): void => {
-        if (isOver) return;
-        isOver = true;
+        if (isFinished) return;
+        isFinished = true;
         stream.cancel();
         stopListening();
         untrack();
       };
       const end = (error: unknown): void => {
-        if (isOver) return;
+        if (isFinished) return;
         cancel();
         handler.end(error);
       };
       const untrack = link.track((error) => {
-        if (options.endpoint === undefined && handler.canMove()) end(named(error, method));
+        if (options.endpoint === undefined && handler.canMove()) end(withMethodName(error, method));
       });
       const metadata = options.needsLeader ? { ...credentials, hasleader: 'true' } : credentials;
       const stream = link.channel.stream(method.path, headersOf(metadata, attempt), {
         message(bytes) {
           try {
-            if (!isOver) handler.message(method.decode(bytes));
+            if (!isFinished) handler.message(method.decode(bytes));
           } catch (error) {
             end(error);
           }
         },
         end: (error) => {
-          if (isOver) return;
+          if (isFinished) return;
           if (error !== null) this.#noteFailure(link, credentials, error);
-          end(error === null ? null : named(error, method));
+          end(error === null ? null : withMethodName(error, method));
         },
       });
       const stopListening = this.waits.onEnd(options.signal, end);
@@ -149,12 +149,12 @@ export class Connection implements Streamer {
         endpoint: link.url,
         credentials,
         send: (request, onSent, isBackground = false) => {
-          if (isOver) return;
+          if (isFinished) return;
           const bytes = method.encode(request);
           stream.send(isBackground ? markedAsBackground(bytes) : bytes, onSent);
         },
         halfClose: () => {
-          if (!isOver) stream.halfClose();
+          if (!isFinished) stream.halfClose();
         },
         pause: () => stream.pause(),
         resume: () => stream.resume(),
@@ -189,7 +189,7 @@ export class Connection implements Streamer {
     this.endpoints.close();
   }
 
-  async #retrying<T>(
+  async #withRetries<T>(
     method: Method<never, unknown>,
     options: SendOptions,
     send: (link: Link, metadata: Metadata, attempt: Attempt) => T | Promise<T>,
@@ -226,14 +226,14 @@ export class Connection implements Streamer {
         isOutcomeUnknown ||= !method.isRepeatable && !isUnsent && isInconclusive(thrown);
         // Keep the previous error if this attempt only timed out before it was sent.
         if (last === undefined || !isUnsent || thrown.code !== 'DEADLINE_EXCEEDED') {
-          last = amended(named(thrown, method), { isUnsent });
+          last = amended(withMethodName(thrown, method), { isUnsent });
         }
         this.#noteFailure(link, metadata, thrown);
         if (this.login.isStale(thrown) && loginsLeft-- > 0) continue;
         const mayRetry =
           isUnsent ||
           (isRepeatable && isTransient(thrown)) ||
-          (thrown.is(errors.notSupportedForLearner) && this.#hasChoice(attempt));
+          (thrown.is(errors.notSupportedForLearner) && this.#canFailOver(attempt));
         const waitMs = mayRetry ? backoffMs(failures, this.runtime.random) : 0;
         if (!mayRetry || this.waits.now() + waitMs >= deadline) {
           throw isOutcomeUnknown ? amended(last, { isOutcomeUnknown, isUnsent: false }) : last;
@@ -249,7 +249,10 @@ export class Connection implements Streamer {
     const { requestBytesMax = bytes.length } = this.#options;
     if (bytes.length <= requestBytesMax) return bytes;
     const text = `trying to send message larger than max (${bytes.length} vs. ${requestBytesMax})`;
-    throw named(new ClientError({ code: 'RESOURCE_EXHAUSTED', text, isUnsent: true }), method);
+    throw withMethodName(
+      new ClientError({ code: 'RESOURCE_EXHAUSTED', text, isUnsent: true }),
+      method,
+    );
   }
 
   #connect(attempt: Attempt): Promise<Link> {
@@ -257,7 +260,7 @@ export class Connection implements Streamer {
   }
 
   async #logInFirst(timeoutMs: number, signal: AbortSignal | undefined): Promise<void> {
-    await this.#retrying(
+    await this.#withRetries(
       unaryMethods.authenticate,
       { signal, timeoutMs },
       (_link, _none, attempt) => this.#logIn(attempt),
@@ -283,19 +286,20 @@ export class Connection implements Streamer {
         const link = await this.#connect(own);
         const request = authenticate.encode({ name, password });
         try {
-          return authenticate.decode(await this.#ask(link, authenticate, request, {}, own)).token;
+          return authenticate.decode(await this.#sendUnary(link, authenticate, request, {}, own))
+            .token;
         } catch (error) {
           if (!(error instanceof ClientError)) throw error;
           this.#noteFailure(link, null, error);
-          throw named(error, authenticate);
+          throw withMethodName(error, authenticate);
         }
       });
     } catch (error) {
-      throw error instanceof ClientError ? named(error, authenticate) : error;
+      throw error instanceof ClientError ? withMethodName(error, authenticate) : error;
     }
   }
 
-  async #ask(
+  async #sendUnary(
     link: Link,
     method: Method<never, unknown>,
     request: Uint8Array,
@@ -313,7 +317,13 @@ export class Connection implements Streamer {
           reject(error);
           cancel();
         });
-        const cancel = link.ask(method, request, headersOf(metadata, attempt), resolve, reject);
+        const cancel = link.sendUnary(
+          method,
+          request,
+          headersOf(metadata, attempt),
+          resolve,
+          reject,
+        );
         return cancel;
       });
     } catch (error) {
@@ -326,12 +336,12 @@ export class Connection implements Streamer {
   }
 
   #monitor(link: Link, metadata: Metadata, attempt: Attempt): Stop {
-    if (!this.#hasChoice(attempt)) return () => undefined;
+    if (!this.#canFailOver(attempt)) return () => undefined;
     const ms = Math.max(1, Math.min(SLOW_MS, Math.ceil(attempt.timeoutMs / 4)));
     return this.runtime.clock.every(ms, () => void this.endpoints.check(link, ms, metadata));
   }
 
-  #hasChoice({ endpoint }: Attempt): boolean {
+  #canFailOver({ endpoint }: Attempt): boolean {
     return endpoint === undefined && this.endpoints.urls.length > 1;
   }
 
@@ -350,7 +360,7 @@ function isUnanswered(error: unknown, signal: AbortSignal | undefined): boolean 
   return !error.isUnsent && isInconclusive(error);
 }
 
-function named(error: ClientError, { path }: { readonly path: string }): ClientError {
+function withMethodName(error: ClientError, { path }: { readonly path: string }): ClientError {
   if (error.method !== '') return error;
   return amended(error, { method: path.slice(path.indexOf('.') + 1) });
 }

@@ -37,9 +37,9 @@ export async function* observe(
   name: Text,
   options: CallOptions,
 ): AsyncGenerator<KeyValue, void, undefined> {
-  const patient = { ...options, timeoutMs: NEVER };
+  const withoutTimeout = { ...options, timeoutMs: NEVER };
   let reported: KeyValue | null = null;
-  for (let next = options; ; next = patient) {
+  for (let next = options; ; next = withoutTimeout) {
     const { leader, revision } = await leaderOf(requester, name, next);
     // Compare pairs, not revisions: a new leader's key can be older than the last one reported.
     if (leader !== null && !isSamePair(leader, reported)) {
@@ -48,13 +48,13 @@ export async function* observe(
     }
     const target = leader === null ? { prefix: queuePrefix(name) } : leader.keyBytes;
     const request = { ...rangeOf(target), startRevision: revision + 1, progressNotify: true };
-    const queue = new WatchQueue(requester, request, { ...patient, reportsResume: true });
+    const queue = new WatchQueue(requester, request, { ...withoutTimeout, reportsResume: true });
     try {
       following: for await (const response of queue) {
         const cancellation = cancellationOf(response);
         if (cancellation !== null) throw cancellation;
         if (response.resumedAfter !== undefined) {
-          const then = { ...patient, revision: response.resumedAfter, isBackground: true };
+          const then = { ...withoutTimeout, revision: response.resumedAfter, isBackground: true };
           const expected = leader === null ? null : reported;
           if (!isSamePair((await leaderOf(requester, name, then)).leader, expected)) break;
         }

@@ -180,7 +180,7 @@ export class Endpoints {
     const untrack = link.track();
     try {
       await this.#waits.wait({ deadline: this.#waits.now() + PROBE_MS_MAX }, (resolve, reject) =>
-        link.ask(range, request, headers, resolve, reject),
+        link.sendUnary(range, request, headers, resolve, reject),
       );
     } catch (error) {
       if (!(error instanceof ClientError) || isEndpointFault(error)) throw error;

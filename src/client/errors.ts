@@ -134,7 +134,7 @@ function adviceFor(text: string): string | undefined {
 }
 
 /** Builds an error from a watch's cancel reason. That has no code, so it is looked up by text. */
-export function refusal(reason: string, method: string): ClientError {
+export function errorFromCancelReason(reason: string, method: string): ClientError {
   const known = Object.values(errors).find(({ message }) => reason.endsWith(message));
   const code = reason.includes('code = Unavailable') ? 'UNAVAILABLE' : codeName(known?.code);
   return new ClientError({ code, text: known?.message ?? reason, method });

@@ -5,7 +5,7 @@ import type { WatchCreateRequest, WatchResponse } from '../codec/gen/etcdserverp
 import { EventType } from '../codec/gen/mvccpb.ts';
 import { modRevisionOf } from '../codec/key-value.ts';
 import { decode, encode, type Reader } from '../codec/wire.ts';
-import { type ClientError, CompactedError, refusal } from './errors.ts';
+import { type ClientError, CompactedError, errorFromCancelReason } from './errors.ts';
 import { type KeyValue, pairOf } from './pairs.ts';
 
 export const WATCH_DEFAULTS: WatchCreateRequest = {
@@ -48,7 +48,7 @@ export function eventRevision(encoded: Uint8Array): number {
 /** Returns the error with which the server cancelled the watch, or null if it did not. */
 export function cancellationOf(response: WatchResponse): ClientError | null {
   if (response.compactRevision > 0) return new CompactedError(response.compactRevision);
-  return response.canceled ? refusal(response.cancelReason, 'Watch/Watch') : null;
+  return response.canceled ? errorFromCancelReason(response.cancelReason, 'Watch/Watch') : null;
 }
 
 const TAG_TYPE = 0x08;

@@ -7,7 +7,7 @@ import { handshakeError } from '../tls/go-errors.ts';
 import { HANDSHAKE } from './address.ts';
 import type { TlsOptions } from './runtime.ts';
 
-export function secured(plain: Socket, host: string, tls: TlsOptions): Promise<TLSSocket> {
+export function tlsHandshake(plain: Socket, host: string, tls: TlsOptions): Promise<TLSSocket> {
   return new Promise((resolve, reject) => {
     const fail = (problem: string): void => {
       socket.destroy();

@@ -8,7 +8,7 @@ import { type RangeOptions, readRange, revisionOf } from './range.ts';
 import type { Requester } from './requester.ts';
 import { WatchQueue } from './watch-queue.ts';
 
-const ASK_MS = 5;
+const PROGRESS_INTERVAL_MS = 5;
 
 /** Collects a key's events by watching from the oldest available revision until caught up. */
 export async function historyOf(
@@ -28,7 +28,7 @@ export async function historyOf(
     const queue = new WatchQueue(requester, request, { ...options, isAlone: true });
     // For a missing key, only a progress response shows that the watch has caught up. Keep
     // requesting one, because etcd ignores progress requests while the watch is unsynced.
-    const stopAsking = runtime.clock.every(ASK_MS, () => {
+    const stopProgressRequests = runtime.clock.every(PROGRESS_INTERVAL_MS, () => {
       if (waits.now() >= deadline) queue.fail(deadlineError());
       else if (latest === undefined) queue.requestProgress();
     });
@@ -51,7 +51,7 @@ export async function historyOf(
           return events;
       }
     } finally {
-      stopAsking();
+      stopProgressRequests();
     }
   }
   return events;

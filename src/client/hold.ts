@@ -122,7 +122,7 @@ export class Hold implements AsyncDisposable {
         await hold.#leave(CLEANUP_MS);
         return null;
       }
-      void hold.#guard(revision);
+      void hold.#watchOwnKey(revision);
       return hold;
     } catch (error) {
       hold.#end(error);
@@ -185,17 +185,17 @@ export class Hold implements AsyncDisposable {
       const [before] = outcome.results[0];
       if (before === undefined) return outcome.revision;
       if (!mayWait) return null;
-      const patient = { signal, timeoutMs: NEVER };
-      await awaitEvent(this.#requester, before.key, 'delete', outcome.revision, patient);
+      const withoutTimeout = { signal, timeoutMs: NEVER };
+      await awaitEvent(this.#requester, before.key, 'delete', outcome.revision, withoutTimeout);
     }
   }
 
   /** Aborts the hold if its key is deleted, which can happen while the lease is still alive. */
-  async #guard(heldAt: number): Promise<void> {
+  async #watchOwnKey(heldAt: number): Promise<void> {
     const options = { signal: this.signal, timeoutMs: NEVER, isBackground: true };
     let revision = heldAt;
     try {
-      while (!(await this.#seesDeletion(revision, options))) {
+      while (!(await this.#waitForDeletion(revision, options))) {
         const outcome = await this.#ifHeld().commit(options);
         if (!outcome.succeeded) break;
         revision = outcome.revision;
@@ -209,7 +209,7 @@ export class Hold implements AsyncDisposable {
   }
 
   /** Waits for the key's deletion. Returns false if the watch was compacted, resumed or failed. */
-  async #seesDeletion(after: number, options: SubscribeOptions): Promise<boolean> {
+  async #waitForDeletion(after: number, options: SubscribeOptions): Promise<boolean> {
     try {
       return await awaitEvent(this.#requester, this.key, 'delete', after, options);
     } catch (error) {

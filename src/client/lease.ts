@@ -37,7 +37,7 @@ export class Lease implements AsyncDisposable {
   #stopExpiry: Stop | undefined;
   #stopRenewal: Stop | undefined;
   /** Cancels the automatic renewals in flight. */
-  #round: AbortController | undefined;
+  #renewalAbort: AbortController | undefined;
 
   private constructor(requester: Requester, id: bigint, ttl: number, keepsAlive: boolean) {
     this.#requester = requester;
@@ -126,9 +126,9 @@ export class Lease implements AsyncDisposable {
     this.#stopRenewal = this.#requester.waits.after(ms, () => {
       const retryMs = Math.min((this.ttl * 1000) / RETRIES_PER_TTL, RETRY_MS_MAX);
       this.#renewAfter(retryMs);
-      this.#round ??= new AbortController();
+      this.#renewalAbort ??= new AbortController();
       const timeoutMs = (retryMs * RETRIES_PER_TTL) / 2;
-      const options = { signal: this.#round.signal, timeoutMs, isBackground: true };
+      const options = { signal: this.#renewalAbort.signal, timeoutMs, isBackground: true };
       // If no attempt succeeds, the expiry timer reports it.
       this.renew(options).catch(() => undefined);
     });
@@ -137,8 +137,8 @@ export class Lease implements AsyncDisposable {
   #stopTimers(): void {
     this.#stopExpiry?.();
     this.#stopRenewal?.();
-    this.#round?.abort(null);
-    this.#round = undefined;
+    this.#renewalAbort?.abort(null);
+    this.#renewalAbort = undefined;
   }
 
   #end(reason: unknown): void {

@@ -45,7 +45,7 @@ export class Link {
   }
 
   /** Sends one request and receives one response. Returns a function that cancels the call. */
-  ask(
+  sendUnary(
     { path, isBidi }: { readonly path: string; readonly isBidi: boolean },
     request: Uint8Array,
     metadata: Metadata,
@@ -54,16 +54,16 @@ export class Link {
   ): Stop {
     if (!isBidi) return this.channel.unary(path, request, metadata, resolve, reject);
     // etcd's grpc-proxy drops a stream that is half-closed before the response.
-    let isAnswered = false;
+    let hasResponse = false;
     const headers = { ...metadata, [SINGLE_REQUEST_HEADER]: 'true' };
     const stream = this.channel.stream(path, headers, {
       message(response) {
-        if (!isAnswered) stream.halfClose();
-        isAnswered = true;
+        if (!hasResponse) stream.halfClose();
+        hasResponse = true;
         resolve(response);
       },
       end(error) {
-        if (!isAnswered) reject(error ?? new ClientError({ code: 'UNAVAILABLE', text: 'EOF' }));
+        if (!hasResponse) reject(error ?? new ClientError({ code: 'UNAVAILABLE', text: 'EOF' }));
       },
     });
     stream.send(request);

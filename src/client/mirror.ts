@@ -50,7 +50,7 @@ export class Mirror implements AsyncDisposable {
   #pairs = new Map<string, KeyValue>();
   #revision = 0;
   /** An outage interrupted the list, so its pages may be from different stores. */
-  #isListInDoubt = false;
+  #wasListInterrupted = false;
 
   private constructor(requester: Requester, target: Target, options: MirrorOptions) {
     this.#requester = requester;
@@ -117,13 +117,13 @@ export class Mirror implements AsyncDisposable {
   async #list(options: RangeOptions): Promise<void> {
     const pairs = new Map<string, KeyValue>();
     let revision = 0;
-    this.#isListInDoubt = false;
+    this.#wasListInterrupted = false;
     const onRetry = (): void => {
-      this.#isListInDoubt ||= revision > 0;
+      this.#wasListInterrupted ||= revision > 0;
     };
-    const watchful = { ...options, onRetry };
+    const listOptions = { ...options, onRetry };
     try {
-      for await (const page of pagesOf(this.#requester, this.#target, watchful)) {
+      for await (const page of pagesOf(this.#requester, this.#target, listOptions)) {
         revision = page.revision;
         for (const pair of page.kvs.map(copyOf).map(pairOf)) pairs.set(pair.key, pair);
       }
@@ -148,8 +148,8 @@ export class Mirror implements AsyncDisposable {
       try {
         for await (const response of queue) {
           if (response.canceled) throw cancellationOf(response);
-          const isDoubted = response.created && this.#isListInDoubt;
-          const revision = isDoubted ? this.#revision : response.resumedAfter;
+          const needsVerification = response.created && this.#wasListInterrupted;
+          const revision = needsVerification ? this.#revision : response.resumedAfter;
           if (revision !== undefined && !(await this.#matches({ ...options, revision }))) break;
           this.#report(response.events.map((event) => this.#apply(eventOf(copyOf(event)))));
         }

@@ -41,7 +41,7 @@ export interface KeyRange {
 export const NO_END = '\0' as Key;
 
 export function keyOf(text: Text): Key {
-  if (typeof text !== 'string') return keyFromBytes(onlyBytes(text));
+  if (typeof text !== 'string') return keyFromBytes(checkBytes(text));
   if (!ESCAPED_BYTE.test(text)) return keyFromText(text);
   const parts = text
     .split(ESCAPED_BYTE)
@@ -68,11 +68,11 @@ export function keyTextOf(key: Key): string {
 }
 
 export function bytesOf(text: Text): Uint8Array {
-  return typeof text === 'string' ? Buffer.from(text, 'utf8') : onlyBytes(text);
+  return typeof text === 'string' ? Buffer.from(text, 'utf8') : checkBytes(text);
 }
 
 /** Checks the type for plain JavaScript. Otherwise a number would be stored as an empty value. */
-function onlyBytes(bytes: Uint8Array): Uint8Array {
+function checkBytes(bytes: Uint8Array): Uint8Array {
   if (types.isUint8Array(bytes)) return bytes;
   const given = bytes === null ? 'null' : typeof bytes;
   throw new TypeError(`keys and values must be text or bytes, not ${given}`);

@@ -24,7 +24,7 @@ import { WatchQueue } from './watch-queue.ts';
 const SWEEP_RETRY_MS = 1000;
 
 /** State shared by all contenders that use the same key. */
-class Shared {
+class SharedKeyState {
   readonly users = new Set<QueueKey>();
   /** 0 if the key is not known to exist. */
   createRevision = 0;
@@ -40,7 +40,7 @@ class Shared {
 }
 
 /** Indexed by lease, then by the full key including its namespace prefix. */
-const sharedByLease = new WeakMap<Lease, Map<string, Shared>>();
+const sharedByLease = new WeakMap<Lease, Map<string, SharedKeyState>>();
 
 export class QueueKey {
   readonly key: string;
@@ -50,7 +50,7 @@ export class QueueKey {
   readonly #prefix: string;
   readonly #lease: Lease;
   readonly #onRelease: () => void;
-  readonly #shared: Shared;
+  readonly #shared: SharedKeyState;
 
   /** `onRelease` is called when this or another contender releases the key. */
   constructor(requester: Requester, prefix: string, lease: Lease, onRelease: () => void) {
@@ -59,27 +59,27 @@ export class QueueKey {
     this.#prefix = prefix;
     this.#lease = lease;
     this.#onRelease = onRelease;
-    const all = sharedByLease.get(lease) ?? new Map<string, Shared>();
-    this.#shared = all.get(this.#fullKey) ?? new Shared();
+    const all = sharedByLease.get(lease) ?? new Map<string, SharedKeyState>();
+    this.#shared = all.get(this.#fullKey) ?? new SharedKeyState();
     sharedByLease.set(lease, all.set(this.#fullKey, this.#shared));
     this.#shared.users.add(this);
     this.#stopSweep();
   }
 
-  /** Creates the key or adopts an existing one. `isAlone` creates it only if the queue is empty. */
+  /** Creates the key or adopts an existing one. `onlyIfEmpty` creates it only if the queue is empty. */
   enter(
     value: Text,
-    isAlone: boolean,
+    onlyIfEmpty: boolean,
     signal: AbortSignal,
   ): Promise<'created' | 'found' | 'refused'> {
     const shared = this.#shared;
     const isEmpty = { ...keyIs(this.key).isMissing(), ...rangeOf({ prefix: this.#prefix }) };
     const txn = Txn.on(this.#requester)
-      .if(isAlone ? isEmpty : keyIs(this.key).isMissing())
+      .if(onlyIfEmpty ? isEmpty : keyIs(this.key).isMissing())
       .do(op.put(this.key, value, { lease: this.#lease }))
       .else(op.get(this.key));
     const options = { signal, repeatable: true, onUnanswered: () => void shared.unanswered++ };
-    return this.#inTurn({ signal }, async () => {
+    return this.#enqueueWrite({ signal }, async () => {
       shared.entering++;
       try {
         for (;;) {
@@ -111,7 +111,7 @@ export class QueueKey {
     const deadline = waits.now() + timeoutMs;
     const bytes = bytesOf(value);
     const is = keyIs(this.key);
-    return this.#inTurn({ signal, deadline }, async () => {
+    return this.#enqueueWrite({ signal, deadline }, async () => {
       for (;;) {
         const outcome = await Txn.on(this.#requester)
           .if(is.createRevision('=', this.revision), is.modRevision('=', shared.modRevision))
@@ -226,7 +226,7 @@ export class QueueKey {
     shared.modRevision = modRevision;
   }
 
-  #inTurn<T>(bounds: Bounds, write: () => Promise<T>): Promise<T> {
+  #enqueueWrite<T>(bounds: Bounds, write: () => Promise<T>): Promise<T> {
     const shared = this.#shared;
     const before = shared.lastWrite;
     const done = before === null ? write() : this.#requester.waits.join(bounds, before).then(write);

@@ -24,7 +24,7 @@ export function backoffMs(failures: number, random: Random): number {
 export class LateRequests {
   #choosesLeaseIds = false;
 
-  areHarmful(path: string, request: Uint8Array): boolean {
+  isUnsafeToRetry(path: string, request: Uint8Array): boolean {
     switch (path) {
       case unaryMethods.alarm.path:
         return decode(decodeAlarmRequest, request).action !== AlarmAction.GET;

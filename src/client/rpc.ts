@@ -53,8 +53,8 @@ type ResponseOf<R> = R extends { readonly response: { readonly decode: (r: Reade
 
 type MethodOf<R> = Method<RequestOf<R>, ResponseOf<R>>;
 
-export function methodOf<R extends MethodSchema>(row: R): MethodOf<R> {
-  const { request, response } = row;
+export function methodOf<R extends MethodSchema>(schema: R): MethodOf<R> {
+  const { request, response } = schema;
   // Computed lazily, because a program uses few methods and a CLI command usually only one.
   let empty: object | undefined;
   const defaults = (): object => {
@@ -62,29 +62,32 @@ export function methodOf<R extends MethodSchema>(row: R): MethodOf<R> {
     return empty;
   };
   return {
-    path: row.path.slice(1),
-    isRepeatable: row.repeatable,
-    isBidi: row.kind === 'bidi',
+    path: schema.path.slice(1),
+    isRepeatable: schema.repeatable,
+    isBidi: schema.kind === 'bidi',
     defaults,
     encode: (given) => encode(request.encode, { ...defaults(), ...given } as never),
     decode: (bytes) => decode(response.decode, bytes) as ResponseOf<R>,
   };
 }
 
-const rows = { ...KV, ...Lease, ...Cluster, ...Maintenance, ...Auth, ...Lock, ...Election };
-type Rows = typeof rows;
+const schemas = { ...KV, ...Lease, ...Cluster, ...Maintenance, ...Auth, ...Lock, ...Election };
+type Schemas = typeof schemas;
 type UnaryMethods = {
-  readonly [N in keyof Rows as Rows[N]['kind'] extends 'unary' ? Uncapitalize<N> : never]: MethodOf<
-    Rows[N]
-  >;
+  readonly [N in keyof Schemas as Schemas[N]['kind'] extends 'unary'
+    ? Uncapitalize<N>
+    : never]: MethodOf<Schemas[N]>;
 };
 
 /** The unary methods by camelCase name: `MemberAdd` is `memberAdd`. */
 export const unaryMethods = {
   ...(Object.fromEntries(
-    Object.values(rows)
+    Object.values(schemas)
       .filter(({ kind }) => kind === 'unary')
-      .map((row) => [row.name.slice(0, 1).toLowerCase() + row.name.slice(1), methodOf(row)]),
+      .map((schema) => [
+        schema.name.slice(0, 1).toLowerCase() + schema.name.slice(1),
+        methodOf(schema),
+      ]),
   ) as unknown as UnaryMethods),
   // A streaming RPC, used here for a single request and response.
   leaseKeepAlive: methodOf(Lease.LeaseKeepAlive),

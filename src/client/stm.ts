@@ -49,7 +49,7 @@ class Attempt implements Stm {
   readonly #writes = new Map<string, { bytes: Uint8Array | null; operation: Operation<unknown> }>();
   /** The revision that all reads use. 0 until the first read completes. */
   #revision = 0;
-  #isOver = false;
+  #isFinished = false;
 
   constructor(requester: Requester, options: () => CallOptions) {
     this.#requester = requester;
@@ -81,7 +81,7 @@ class Attempt implements Stm {
 
   /** Commits the buffered writes. Returns false on a conflict. */
   async commit(): Promise<boolean> {
-    this.#isOver = true;
+    this.#isFinished = true;
     if (this.#writes.size === 0) return true;
     let txn = Txn.on(this.#requester);
     for (const [name, read] of this.#reads) {
@@ -107,7 +107,8 @@ class Attempt implements Stm {
   }
 
   #nameOf(key: Text): string {
-    if (this.#isOver) throw new Error('the transaction has finished: await all work inside stm()');
+    if (this.#isFinished)
+      throw new Error('the transaction has finished: await all work inside stm()');
     return keyTextOf(keyOf(key));
   }
 }

@@ -211,15 +211,15 @@ export class Txn<
     const isRead = [...done, ...otherwise].every(
       (one) => one.request.request?.case === 'requestRange',
     );
-    const answer = await this.#connection.call(
+    const response = await this.#connection.call(
       isRead ? READ_ONLY_TXN : unaryMethods.txn,
       request,
       options,
     );
-    const { revision } = must(answer.header, 'an answer has a header');
+    const { revision } = must(response.header, 'an answer has a header');
     const results = (operations: readonly Operation<unknown>[]): unknown =>
-      operations.map(({ read }, i) => read(answer.responses[i]?.response ?? null));
-    return answer.succeeded
+      operations.map(({ read }, i) => read(response.responses[i]?.response ?? null));
+    return response.succeeded
       ? { succeeded: true, revision, results: results(done) as Done }
       : { succeeded: false, revision, results: results(otherwise) as Otherwise };
   }

@@ -194,7 +194,7 @@ export class WatchMux {
       creating: null,
     };
     this.#streams.add(stream);
-    this.#connect(stream).catch((error: unknown) => this.#broken(stream, error));
+    this.#connect(stream).catch((error: unknown) => this.#onStreamError(stream, error));
     return stream;
   }
 
@@ -205,7 +205,7 @@ export class WatchMux {
       await waits.pause(backoffMs(this.#failures - 1, runtime.random), signal);
     const handler = {
       message: (response: WatchResponse) => this.#receive(stream, response),
-      end: (error: unknown) => this.#broken(stream, error),
+      end: (error: unknown) => this.#onStreamError(stream, error),
       canMove: () => true,
     };
     const onRetry = (error: ClientError): void => {
@@ -235,7 +235,7 @@ export class WatchMux {
     }
   }
 
-  #broken(stream: Stream, error: unknown): void {
+  #onStreamError(stream: Stream, error: unknown): void {
     if (!this.#streams.has(stream)) return;
     const affected = [
       ...stream.watches.values(),
@@ -265,7 +265,8 @@ export class WatchMux {
     const watch = isRefusal ? undefined : stream.watches.get(watchId);
     if (watch !== undefined) {
       // etcd's grpc-proxy cancels without a reason when it loses its upstream watch.
-      if (canceled && cancelReason === '' && compactRevision === 0) this.#broken(stream, null);
+      if (canceled && cancelReason === '' && compactRevision === 0)
+        this.#onStreamError(stream, null);
       else if (!created || canceled) this.#deliver(watch, response);
     } else if (created) {
       this.#created(stream, response);
@@ -285,7 +286,7 @@ export class WatchMux {
       if (refusal === null) cancelAtServer(stream, response.watchId);
       return;
     }
-    if (refusal !== null) return this.#refused(stream, watch, refusal, response);
+    if (refusal !== null) return this.#onCreateRejected(stream, watch, refusal, response);
     this.#failures = 0;
     this.#lastError = null;
     this.#creations++;
@@ -305,7 +306,7 @@ export class WatchMux {
     if (isBehind)
       this.#checkRollback(stream, watch)
         .then(report)
-        .catch((error: unknown) => this.#broken(stream, error));
+        .catch((error: unknown) => this.#onStreamError(stream, error));
     watch.next ||= revision + 1;
     if (watch.next <= revision) stream.progress?.created(watch);
     watch.seen = Math.max(watch.seen, Math.min(revision, watch.next - 1));
@@ -317,10 +318,15 @@ export class WatchMux {
     if (!isBehind) report();
   }
 
-  #refused(stream: Stream, watch: Watch, error: ClientError, response: WatchResponse): void {
+  #onCreateRejected(
+    stream: Stream,
+    watch: Watch,
+    error: ClientError,
+    response: WatchResponse,
+  ): void {
     const { login } = this.#connection;
     // etcd's grpc-proxy reports an outage by rejecting the create request.
-    if (isInconclusive(error)) return this.#broken(stream, error);
+    if (isInconclusive(error)) return this.#onStreamError(stream, error);
     // etcd 3.4 says "permission denied" for an expired token too.
     const mayBeStale = watch.logins === 0 && error.is(errors.permissionDenied);
     if (

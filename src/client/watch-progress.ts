@@ -36,7 +36,7 @@ export class WatchProgress<W extends Watch> {
   readonly #connection: Streamer;
   readonly #stream: WatchedStream<W>;
   /** For each watch, how many upcoming progress responses may predate its creation. */
-  readonly #doubts = new WeakMap<W, number>();
+  readonly #staleResponses = new WeakMap<W, number>();
   #unanswered = 0;
   #respondsEarly: boolean | undefined;
   #isBusy = false;
@@ -49,7 +49,7 @@ export class WatchProgress<W extends Watch> {
 
   request(): void {
     if (this.#isBusy) this.#isDue = true;
-    else if (this.#respondsEarly === undefined) this.#run(() => this.#identify());
+    else if (this.#respondsEarly === undefined) this.#run(() => this.#detectEarlyResponses());
     else {
       this.#unanswered = Math.min(this.#unanswered + 1, UNANSWERED_MAX);
       this.#stream.call.send(PROGRESS);
@@ -58,32 +58,32 @@ export class WatchProgress<W extends Watch> {
 
   /** etcd: in every release, `created` can overtake the response to an earlier progress request. */
   created(watch: W): void {
-    if (this.#unanswered > 0) this.#doubts.set(watch, this.#unanswered);
+    if (this.#unanswered > 0) this.#staleResponses.set(watch, this.#unanswered);
   }
 
   receive(response: WatchResponse): void {
     this.#unanswered = Math.max(0, this.#unanswered - 1);
     const all = [...this.#stream.watches];
-    const covered = all.filter(([, watch]) => !this.#spendDoubt(watch));
+    const covered = all.filter(([, watch]) => !this.#consumeStaleResponse(watch));
     if (covered.length < all.length) this.request();
     if (this.#respondsEarly !== true) this.#deliver(covered, response);
     else if (this.#isBusy) this.#isDue = true;
     else this.#run(() => this.#deliverWhenQuiet(covered, response));
   }
 
-  #spendDoubt(watch: W): boolean {
-    const doubts = this.#doubts.get(watch) ?? 0;
-    if (doubts > 0) this.#doubts.set(watch, doubts - 1);
-    return doubts > 0;
+  #consumeStaleResponse(watch: W): boolean {
+    const remaining = this.#staleResponses.get(watch) ?? 0;
+    if (remaining > 0) this.#staleResponses.set(watch, remaining - 1);
+    return remaining > 0;
   }
 
   /** If `work` fails, the progress request gets no response, which etcd's API allows. */
   #run(work: () => Promise<void>): void {
     this.#isBusy = true;
-    const finish = (asksAgain: boolean): void => {
+    const finish = (requestsAgain: boolean): void => {
       this.#isBusy = false;
       this.#isDue = false;
-      if (asksAgain) this.request();
+      if (requestsAgain) this.request();
     };
     work().then(
       () => finish(this.#isDue),
@@ -91,7 +91,7 @@ export class WatchProgress<W extends Watch> {
     );
   }
 
-  async #identify(): Promise<void> {
+  async #detectEarlyResponses(): Promise<void> {
     const [watch] = this.#stream.watches.values();
     if (watch === undefined) return;
     this.#respondsEarly = await this.#probe(watch);

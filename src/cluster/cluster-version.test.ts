@@ -10,15 +10,15 @@ import { commandOf } from '../replica/entry.ts';
 import type { Member } from '../replica/members.ts';
 import { NO_DOWNGRADE } from '../replica/position.ts';
 import {
-  type Census,
   ClusterVersion,
   downgradedVersionFor,
   formFor,
+  type ReportedVersions,
   versionFor,
 } from './cluster-version.ts';
 
 const version = (text: string | null) => (text === null ? null : parseVersion(text));
-const census = (cluster: string | null, ...servers: (string | null)[]): Census => ({
+const census = (cluster: string | null, ...servers: (string | null)[]): ReportedVersions => ({
   cluster: version(cluster),
   servers: ['3.7.5', ...servers].map(version),
 });

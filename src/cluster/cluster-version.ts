@@ -54,8 +54,8 @@ const MONITOR_MS = 4000;
 /** The delay before the leader polls again when it could not choose a request form. */
 const RETRY_MS = 200;
 /** How long to wait for an unresponsive member that might run etcd 3.4. */
-const PATIENCE_MS = 1000;
-const OWN = must(parseVersion(SERVER_VERSION), 'the own version is one');
+const VERSION_WAIT_MS = 1000;
+const LOCAL_VERSION = must(parseVersion(SERVER_VERSION), 'the own version is one');
 /** The first version that understands the v3 request form. */
 const V3_SINCE: Version = { major: 3, minor: 5, patch: 0 };
 
@@ -63,7 +63,7 @@ const V3_SINCE: Version = { major: 3, minor: 5, patch: 0 };
 const STORAGE_SINCE: Version = { major: 3, minor: 6, patch: 0 };
 
 /** The versions that the members reported, including this one. */
-export interface Census {
+export interface ReportedVersions {
   /** Each member's server version; `null` if its response was missing or malformed. */
   readonly servers: readonly (Version | null)[];
   /** The local cluster version, else the highest that a peer reports; `null` if undecided. */
@@ -71,7 +71,7 @@ export interface Census {
 }
 
 /** Returns the request form, or `null` if it depends on members that did not respond. */
-export function formFor({ servers, cluster }: Census): RequestForm | null {
+export function formFor({ servers, cluster }: ReportedVersions): RequestForm | null {
   if (cluster !== null && compareMinor(cluster, V3_SINCE) >= 0) return 'v3';
   if (servers.some((server) => server !== null && compareMinor(server, V3_SINCE) < 0)) return 'v2';
   if (!servers.includes(null)) return 'v3';
@@ -80,7 +80,7 @@ export function formFor({ servers, cluster }: Census): RequestForm | null {
 }
 
 /** Returns the cluster version to set, or `null` to keep the current one. */
-export function versionFor({ servers, cluster }: Census): Version | null {
+export function versionFor({ servers, cluster }: ReportedVersions): Version | null {
   const lowest = lowestOf(servers);
   if (cluster === null) return lowest ?? parseVersion(MIN_CLUSTER_VERSION);
   if (lowest === null || lowest.major !== cluster.major) return null;
@@ -88,7 +88,10 @@ export function versionFor({ servers, cluster }: Census): Version | null {
 }
 
 /** `versionFor` during a downgrade. For an invalid target, returns the conflicting version. */
-export function downgradedVersionFor({ servers, cluster }: Census, target: string): Downgraded {
+export function downgradedVersionFor(
+  { servers, cluster }: ReportedVersions,
+  target: string,
+): Downgraded {
   const lowest = lowestOf(servers);
   if (cluster === null || lowest === null) return { version: null };
   if (target === clusterVersionText(cluster)) return { version: null };
@@ -107,7 +110,7 @@ type Downgraded =
 
 /** Returns the lowest server version, or `null` if any is unknown. */
 function lowestOf(servers: readonly (Version | null)[]): Version | null {
-  let lowest = OWN;
+  let lowest = LOCAL_VERSION;
   for (const server of servers) {
     if (server === null) return null;
     if (compareMinor(server, lowest) < 0) lowest = server;
@@ -125,9 +128,9 @@ function highestOf(versions: readonly (Version | null)[]): Version | null {
 export class ClusterVersion {
   readonly #deps: ClusterVersionDeps;
   readonly #startedMs: number;
-  /** The term of the last poll. `#askedMs` is its time. */
-  #askedTerm = -1;
-  #askedMs = 0;
+  /** The term of the last poll. `#polledMs` is its time. */
+  #polledTerm = -1;
+  #polledMs = 0;
   #deciding: Promise<void> | null = null;
   /** The cluster version that `#logChange` last saw. */
   #applied = '';
@@ -146,9 +149,9 @@ export class ClusterVersion {
     this.#logChange();
     const { term } = replica;
     if (this.#deciding !== null || !replica.isLeader || replica.view().appliedTerm !== term) return;
-    if (term === this.#askedTerm && now - this.#askedMs < MONITOR_MS) return;
-    this.#askedTerm = term;
-    this.#askedMs = now;
+    if (term === this.#polledTerm && now - this.#polledMs < MONITOR_MS) return;
+    this.#polledTerm = term;
+    this.#polledMs = now;
     try {
       await this.decide();
     } catch (error) {
@@ -217,22 +220,22 @@ export class ClusterVersion {
   async #decide(): Promise<void> {
     const { replica, log } = this.#deps;
     const isUndecided = replica.view().clusterVersion === '';
-    const timeoutMs = isUndecided ? PATIENCE_MS : this.#deps.requestTimeoutMs;
-    const census = await this.#census(timeoutMs);
-    const version = this.#due(census);
+    const timeoutMs = isUndecided ? VERSION_WAIT_MS : this.#deps.requestTimeoutMs;
+    const reported = await this.#pollVersions(timeoutMs);
+    const version = this.#nextVersion(reported);
     if (version === null || !replica.isLeader) return;
-    const form = this.#formNow(census);
+    const form = this.#formNow(reported);
     if (form === null) {
-      this.#askedMs -= MONITOR_MS - RETRY_MS;
+      this.#polledMs -= MONITOR_MS - RETRY_MS;
       return;
     }
     const ver = clusterVersionText(version);
     const to = minorText(version);
     const api = `using ${form} API`;
-    if (census.cluster === null) {
+    if (reported.cluster === null) {
       log.info(`setting up initial cluster version ${api}`, { 'cluster-version': to });
     } else {
-      const from = minorText(census.cluster);
+      const from = minorText(reported.cluster);
       log.info(`updating cluster version ${api}`, { from, to });
     }
     if (form === 'v3') await replica.propose('clusterVersionSet', { ver });
@@ -240,11 +243,11 @@ export class ClusterVersion {
     log.info('cluster version is updated', { 'cluster-version': to });
   }
 
-  #due(census: Census): Version | null {
+  #nextVersion(reported: ReportedVersions): Version | null {
     const { replica, log } = this.#deps;
     const { enabled, targetVersion } = replica.view().downgradeInfo;
-    if (!enabled || census.cluster === null) return versionFor(census);
-    const due = downgradedVersionFor(census, targetVersion);
+    if (!enabled || reported.cluster === null) return versionFor(reported);
+    const due = downgradedVersionFor(reported, targetVersion);
     if ('version' in due) return due.version;
     log.error(`Cannot downgrade from ${due.name} to downgrade-target`, {
       'downgrade-target': targetVersion,
@@ -265,7 +268,7 @@ export class ClusterVersion {
     const isKnown = known.cluster !== null && compareMinor(known.cluster, V3_SINCE) >= 0;
     // Until the WAL is replayed, the member table may be empty and so hide a 3.4 member.
     if (!isKnown) await replica.whenApplied(replica.commit);
-    return this.#formNow(isKnown ? known : await this.#census(PATIENCE_MS));
+    return this.#formNow(isKnown ? known : await this.#pollVersions(VERSION_WAIT_MS));
   }
 
   /** Proposes this member's name and client URLs. Rejects as `propose` does. */
@@ -279,45 +282,52 @@ export class ClusterVersion {
     else await replica.proposeEncoded('normal', (id) => encodeV2Attributes(id, value));
   }
 
-  #formNow(census: Census): RequestForm | null {
-    const isPatient = this.#deps.monotonic() - this.#startedMs < PATIENCE_MS;
-    return formFor(census) ?? (isPatient ? null : 'v3');
+  #formNow(reported: ReportedVersions): RequestForm | null {
+    const keepsWaiting = this.#deps.monotonic() - this.#startedMs < VERSION_WAIT_MS;
+    return formFor(reported) ?? (keepsWaiting ? null : 'v3');
   }
 
   /** Returns the server version of every member, including this one. */
   async memberVersions(): Promise<readonly MemberVersion[]> {
     const { replica, requestTimeoutMs } = this.#deps;
-    const ask = async (member: PeerAddress): Promise<MemberVersion> => {
-      const answer = await this.#ask(member, requestTimeoutMs);
-      return { id: member.id, server: answer?.server ?? null };
+    const fetchVersion = async (member: PeerAddress): Promise<MemberVersion> => {
+      const response = await this.#fetchVersions(member, requestTimeoutMs);
+      return { id: member.id, server: response?.server ?? null };
     };
-    const others = await Promise.all(this.#others().map(ask));
+    const others = await Promise.all(this.#others().map(fetchVersion));
     return [{ id: replica.memberId, server: SERVER_VERSION }, ...others];
   }
 
-  async #census(timeoutMs: number): Promise<Census> {
+  async #pollVersions(timeoutMs: number): Promise<ReportedVersions> {
     const { replica, log } = this.#deps;
     const own = parseVersion(replica.view().clusterVersion);
-    const answers = await Promise.all(this.#others().map((member) => this.#ask(member, timeoutMs)));
-    const servers = answers.map((answer) => (answer === null ? null : parseVersion(answer.server)));
+    const responses = await Promise.all(
+      this.#others().map((member) => this.#fetchVersions(member, timeoutMs)),
+    );
+    const servers = responses.map((response) =>
+      response === null ? null : parseVersion(response.server),
+    );
     // A joining member has not applied the cluster version yet, so it uses its peers'.
-    const cluster = own ?? highestOf(answers.map((answer) => parseVersion(answer?.cluster ?? '')));
-    const higher = servers.find((server) => server !== null && compareMinor(OWN, server) < 0);
+    const cluster =
+      own ?? highestOf(responses.map((response) => parseVersion(response?.cluster ?? '')));
+    const higher = servers.find(
+      (server) => server !== null && compareMinor(LOCAL_VERSION, server) < 0,
+    );
     if (higher !== undefined && replica.isLeader) {
       log.warn('leader found higher-versioned member', { 'local-member-version': SERVER_VERSION });
     }
-    if (cluster !== null && this.#isHeldAt(cluster, answers)) servers.push(cluster);
-    return { servers: [OWN, ...servers], cluster };
+    if (cluster !== null && this.#isPinnedByV2Data(cluster, responses)) servers.push(cluster);
+    return { servers: [LOCAL_VERSION, ...servers], cluster };
   }
 
   /**
    * Whether v2 data pins the cluster version at 3.4 or 3.5, as a member of that release would.
    * Those releases refuse a higher cluster version, and no later etcd can read the data.
    */
-  #isHeldAt(cluster: Version, answers: readonly (PeerVersions | null)[]): boolean {
+  #isPinnedByV2Data(cluster: Version, responses: readonly (PeerVersions | null)[]): boolean {
     const { replica } = this.#deps;
     const servesV2 = (version: string): boolean => /^3\.[45]\./.test(version);
-    const known = answers.filter((answer) => answer !== null);
+    const known = responses.filter((response) => response !== null);
     const hasNewerGo = known.some((one) => one.jointChanges !== true && !servesV2(one.server));
     if (!servesV2(clusterVersionText(cluster)) || hasNewerGo) return false;
     if (replica.view().v2?.hasData === true) return true;
@@ -334,7 +344,10 @@ export class ClusterVersion {
     return [...known, ...unknown].filter(({ id }) => id !== replica.memberId);
   }
 
-  async #ask({ id, peerUrls }: PeerAddress, timeoutMs: number): Promise<PeerVersions | null> {
+  async #fetchVersions(
+    { id, peerUrls }: PeerAddress,
+    timeoutMs: number,
+  ): Promise<PeerVersions | null> {
     const { peers, log } = this.#deps;
     let reason = 'no peer URL';
     for (const url of peerUrls) {
@@ -367,7 +380,7 @@ interface MemberVersion {
  * Finishes a downgrade once `versions` shows that all members run the target version. Does nothing
  * unless this member is the leader and a downgrade is enabled.
  */
-export async function endDowngrade(
+export async function finishDowngrade(
   replica: Pick<Replica, 'isLeader' | 'propose' | 'view'>,
   versions: () => Promise<readonly MemberVersion[]>,
   log: Log,

@@ -39,14 +39,14 @@ function start() {
     others: () => answers.map((_, i) => ({ id: memberId(i + 2), peerUrls: [`http://m${i + 2}`] })),
     hash: async () => (own.length > 1 ? own.shift() : own[0]) ?? hash(0, 0),
     compactionHashes: () => compactions,
-    async ask(url, revision) {
+    async fetchHash(url, revision) {
       asked.push(`${url} ${revision}`);
       const answer = answers[Number(url.slice(-1)) - 2]?.(revision) ?? new Error('nobody');
       if (answer instanceof Error) throw answer;
       return answer;
     },
     readBarrier: () => barrier(),
-    raise: (id) => raised.push(id),
+    raiseAlarm: (id) => raised.push(id),
     requestTimeout: '7s',
     log,
   });
@@ -105,14 +105,14 @@ describe('the initial corruption check', () => {
       memberId: memberId(1),
       others: () => [{ id: memberId(2), peerUrls: ['http://down', 'http://up'] }],
       hash: async () => hash(100, 7),
-      async ask(url) {
+      async fetchHash(url) {
         urls.push(url);
         if (url === 'http://down') throw new Error('refused');
         return told(100, 8);
       },
       compactionHashes: () => [],
       readBarrier: () => Promise.resolve(),
-      raise: () => undefined,
+      raiseAlarm: () => undefined,
       requestTimeout: '7s',
       log,
     });

@@ -3,7 +3,7 @@ import { recordedLog } from '../../test/support/fake-cluster.ts';
 import { errors } from '../base/errors.ts';
 import type { MemberId } from '../base/types.ts';
 import { NO_DOWNGRADE } from '../replica/position.ts';
-import { endDowngrade } from './cluster-version.ts';
+import { finishDowngrade } from './cluster-version.ts';
 import { Periodic } from './periodic.ts';
 
 const settle = () => new Promise((resolve) => setImmediate(resolve));
@@ -39,7 +39,7 @@ function start(intervalMs = 5000) {
     looks++;
     return answers.map((server, i) => ({ id: BigInt(i + 10) as MemberId, server }));
   };
-  const run = () => endDowngrade(replica as never, versions, log);
+  const run = () => finishDowngrade(replica as never, versions, log);
   const periodic = new Periodic({ intervalMs, run });
   let now = 0;
   const pass = async (ms: number): Promise<void> => {

@@ -31,9 +31,9 @@ import type { Log } from '../log/log.ts';
 import type { PeerMembers, PeerRequests } from '../peer/client.ts';
 import {
   BootstrapError,
-  type Founding,
-  foundingMembers,
+  bootstrapMembers,
   type NamedMember,
+  type NewCluster,
   type Start,
 } from '../replica/bootstrap.ts';
 import type { Member } from '../replica/members.ts';
@@ -47,7 +47,7 @@ interface JoinDeps {
   readonly clock: Pick<Clock, 'every'>;
   readonly log: Log;
   /** All initial members start together, so the "already bootstrapped" check is skipped. */
-  readonly foundsTogether?: boolean;
+  readonly bootstrapsTogether?: boolean;
   /** Cancels discovery. */
   readonly signal: AbortSignal;
 }
@@ -68,26 +68,26 @@ export function chooseStart(deps: JoinDeps): Promise<Start> {
   const urls = new PeerUrls(deps.resolve, deps.clock);
   return deps.config.initialClusterState === 'existing'
     ? joinExisting(deps, urls)
-    : foundNew(deps, urls);
+    : bootstrapNew(deps, urls);
 }
 
-async function foundNew(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
+async function bootstrapNew(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   const { config } = deps;
-  const problem = await founderProblem(config, urls);
+  const problem = await initialClusterProblem(config, urls);
   if (problem !== null) throw new BootstrapError(problem);
-  const founding = foundingOf(config);
-  const founders = foundingMembers(founding);
-  const self = localMember(founders, config);
-  if (deps.foundsTogether !== true && (await isBootstrapped(deps, self, founders))) {
+  const bootstrap = bootstrapOf(config);
+  const initialMembers = bootstrapMembers(bootstrap);
+  const self = localMember(initialMembers, config);
+  if (deps.bootstrapsTogether !== true && (await isBootstrapped(deps, self, initialMembers))) {
     throw new BootstrapError(`member ${hexId(self.id)} has already been bootstrapped`);
   }
   checkLearners(config, []);
-  if (config.discoveryEndpoints.length === 0) return { kind: 'new', ...founding };
+  if (config.discoveryEndpoints.length === 0) return { kind: 'new', ...bootstrap };
   deps.log.info('Bootstrapping cluster using v3 discovery.');
   const initialCluster = await discovered(deps, self.id);
   const duplicate = duplicateProblem(initialClusterUrls(initialCluster), 'discovery');
   if (duplicate !== null) throw new BootstrapError(duplicate);
-  return { kind: 'new', ...foundingOf({ ...config, initialCluster }) };
+  return { kind: 'new', ...bootstrapOf({ ...config, initialCluster }) };
 }
 
 /** Gets the initial members from the discovery service, formatted as `--initial-cluster`. */
@@ -102,14 +102,14 @@ async function discovered(deps: JoinDeps, self: MemberId): Promise<string> {
 }
 
 /** The settings needed to bootstrap a new cluster. */
-export type FounderSettings = Pick<
+export type InitialClusterSettings = Pick<
   Settings,
   'name' | 'initialCluster' | 'initialClusterToken' | 'initialAdvertisePeerUrls'
 >;
 
 /** Like `bootstrapProblem`, but accepts advertised URLs that resolve to the listed addresses. */
-export async function founderProblem(
-  config: FounderSettings,
+export async function initialClusterProblem(
+  config: InitialClusterSettings,
   urls: PeerUrls,
 ): Promise<string | null> {
   const problem = bootstrapProblem(config);
@@ -121,7 +121,7 @@ export async function founderProblem(
     : problem;
 }
 
-export function foundingOf(config: FounderSettings): Founding {
+export function bootstrapOf(config: InitialClusterSettings): NewCluster {
   const members = initialClusterUrls(config.initialCluster);
   return {
     name: config.name,
@@ -148,14 +148,14 @@ function otherUrls(members: readonly NamedMember[], self: NamedMember): readonly
 async function isBootstrapped(
   { peers }: JoinDeps,
   self: NamedMember,
-  founders: readonly NamedMember[],
+  initialMembers: readonly NamedMember[],
 ): Promise<boolean> {
-  const asked = otherUrls(founders, self).map(async (url) => {
+  const requests = otherUrls(initialMembers, self).map(async (url) => {
     const { members } = await peers.members(url, BOOTSTRAPPED_TIMEOUT_MS);
     if (members.length === 0) throw new Error('no members');
     return members;
   });
-  const members = await Promise.any(asked).catch(() => []);
+  const members = await Promise.any(requests).catch(() => []);
   return members.some(({ id, clientUrls }) => id === self.id && clientUrls.length > 0);
 }
 
@@ -163,7 +163,7 @@ async function joinExisting(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   const { config } = deps;
   const problem = joinProblem(config);
   if (problem !== null) throw new BootstrapError(problem);
-  const local = foundingMembers(foundingOf(config));
+  const local = bootstrapMembers(bootstrapOf(config));
   const self = localMember(local, config);
   const existing = await fetchMembers(deps, otherUrls(local, self));
   const memberId = await assignedId(existing, local, self, urls);
@@ -196,8 +196,8 @@ async function fetchMembers(
   const cannot = 'cannot fetch cluster info from peer urls';
   for (const url of urls) {
     try {
-      const answer = await peers.members(url, MEMBERS_TIMEOUT_MS);
-      if (answer.members.length > 0) return { ...answer, members: byId(answer.members) };
+      const response = await peers.members(url, MEMBERS_TIMEOUT_MS);
+      if (response.members.length > 0) return { ...response, members: byId(response.members) };
     } catch (error) {
       log.warn('failed to get cluster response', {
         address: `${url}/members`,
@@ -258,7 +258,7 @@ async function isCompatible(
   const others = members.filter(({ id }) => id !== self);
   const versions = await Promise.all(
     others.map((member) =>
-      firstAnswer(deps, member, (url) => peers.version(url, requestTimeoutMs)),
+      firstResponse(deps, member, (url) => peers.version(url, requestTimeoutMs)),
     ),
   );
   const own = must(parseVersion(SERVER_VERSION), 'the own version is one');
@@ -305,7 +305,7 @@ function sideOf(version: Version, low: Version, high: Version): 'low' | 'high' |
 async function isDowngrading(deps: JoinDeps, others: readonly Member[]): Promise<boolean> {
   const { peers, log, requestTimeoutMs } = deps;
   for (const member of others) {
-    const enabled = await firstAnswer(deps, member, (url) =>
+    const enabled = await firstResponse(deps, member, (url) =>
       peers.downgradeEnabled(url, requestTimeoutMs),
     );
     if (enabled !== null) return enabled;
@@ -315,14 +315,14 @@ async function isDowngrading(deps: JoinDeps, others: readonly Member[]): Promise
 }
 
 /** Tries a member's peer URLs in order. Returns the first response, or `null` if all fail. */
-async function firstAnswer<T>(
+async function firstResponse<T>(
   { log }: Pick<JoinDeps, 'log'>,
   member: Pick<Member, 'id' | 'peerUrls'>,
-  ask: (url: string) => Promise<T>,
+  send: (url: string) => Promise<T>,
 ): Promise<T | null> {
   for (const url of member.peerUrls) {
     try {
-      return await ask(url);
+      return await send(url);
     } catch (error) {
       log.warn('failed to reach the peer URL', {
         address: url,
@@ -378,7 +378,10 @@ export class PeerUrls {
     const [left, right] = [[...a].sort(), [...b].sort()];
     if (left.every((url, at) => url === right[at])) return null;
     try {
-      const [resolvedLeft, resolvedRight] = [await this.#all(left), await this.#all(right)];
+      const [resolvedLeft, resolvedRight] = [
+        await this.#resolveAll(left),
+        await this.#resolveAll(right),
+      ];
       const at = resolvedLeft.findIndex((url, position) => url !== resolvedRight[position]);
       if (at < 0) return null;
       const texts = [resolvedLeft[at] ?? '', resolvedRight[at] ?? ''].map(goQuote);
@@ -388,13 +391,13 @@ export class PeerUrls {
     }
   }
 
-  async #all(urls: readonly string[]): Promise<readonly string[]> {
+  async #resolveAll(urls: readonly string[]): Promise<readonly string[]> {
     const resolved: string[] = [];
-    for (const url of urls) resolved.push(await this.#one(url));
+    for (const url of urls) resolved.push(await this.#resolveUrl(url));
     return resolved.sort();
   }
 
-  async #one(text: string): Promise<string> {
+  async #resolveUrl(text: string): Promise<string> {
     const { scheme, host, port } = splitUrl(checkUrl(text));
     if (scheme === 'unix' || scheme === 'unixs' || host === 'localhost') return text;
     const address = await this.#address(text, host);

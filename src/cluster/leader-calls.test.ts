@@ -3,13 +3,13 @@ import { FakeCluster, memberId } from '../../test/support/fake-cluster.ts';
 import { HandClock } from '../../test/support/hand-clock.ts';
 import { AssertionError } from '../base/assert.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
-import { type AskLeader, createLeaderCalls } from './leader-calls.ts';
+import { type CallLeader, createLeaderCalls } from './leader-calls.ts';
 
 const TIMEOUT_MS = 7000;
 
 let cluster: FakeCluster;
 let clock: HandClock;
-let ask: AskLeader;
+let ask: CallLeader;
 /** The URLs asked, in order. */
 let asked: string[];
 let here: () => Promise<string>;
@@ -39,19 +39,19 @@ beforeEach(async () => {
   });
 });
 
-function call(answers: readonly EtcdError[] = []): {
+function call(finalErrors: readonly EtcdError[] = []): {
   ended: () => unknown;
   promise: Promise<string>;
 } {
   let ended: unknown = 'pending';
   const promise = ask({
-    here: () => here(),
-    notHere: errors.notLeader,
-    there: (url, signal) => {
+    runLocal: () => here(),
+    notLeaderError: errors.notLeader,
+    forward: (url, signal) => {
       asked.push(url);
       return there(url, signal);
     },
-    answers,
+    finalErrors,
   });
   promise.then(
     (value) => {

@@ -71,25 +71,25 @@ describe('leadership transfer at shutdown', () => {
     cluster.active.set(memberId(2), 500);
     cluster.active.set(memberId(3), 400);
     cluster.active.set(memberId(4), 100);
-    await transfer().handOver();
+    await transfer().transferBeforeStop();
     expect(cluster.transferred).toEqual([3n]);
   });
 
   it('skips disconnected voters', async () => {
     cluster.active.delete(memberId(2));
-    await transfer().handOver();
+    await transfer().transferBeforeStop();
     expect(cluster.transferred).toEqual([3n]);
     cluster.lead = memberId(1);
     cluster.active.delete(memberId(3));
-    await expect(transfer().handOver()).rejects.toBe(errors.unhealthy);
+    await expect(transfer().transferBeforeStop()).rejects.toBe(errors.unhealthy);
   });
 
   it('is skipped on a follower', async () => {
     cluster.lead = memberId(3);
-    await transfer().handOver();
+    await transfer().transferBeforeStop();
     cluster.lead = null;
     const first = lines;
-    await transfer().handOver();
+    await transfer().transferBeforeStop();
     expect([...first, ...lines]).toEqual([
       {
         level: 'info',
@@ -104,7 +104,7 @@ describe('leadership transfer at shutdown', () => {
 
   it('is skipped for a single voter', async () => {
     cluster = await FakeCluster.of(1, 1);
-    await transfer().handOver();
+    await transfer().transferBeforeStop();
     expect(lines).toMatchObject([
       { msg: 'skipped leadership transfer for single voting member cluster' },
     ]);

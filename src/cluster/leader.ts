@@ -34,7 +34,7 @@ export interface LeaderTransfer {
    * Transfers leadership to the longest-connected voter. Does nothing on a follower or a sole
    * voter. Rejects with `unhealthy` if no other voter is connected, or as `moveLeader` does.
    */
-  handOver(): Promise<void>;
+  transferBeforeStop(): Promise<void>;
 }
 
 export function createLeaderTransfer({
@@ -86,7 +86,7 @@ export function createLeaderTransfer({
       await transfer(to);
     },
 
-    async handOver() {
+    async transferBeforeStop() {
       if (replica.lead !== replica.memberId) return skip('; local server is not leader');
       const voters = replica
         .view()

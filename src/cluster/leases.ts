@@ -55,7 +55,7 @@ export function createPrimaryLeases({
       // Read this first: the renewal clears the checkpoint, but only on this member.
       const isCheckpointed = checkpoints && lease !== null && lease.remainingTtl > 0;
       const ttl = await lessor.renewed(id, clock.monotonic());
-      if (isCheckpointed && ttl > 0) await forgetCheckpoint(replica, id);
+      if (isCheckpointed && ttl > 0) await clearCheckpoint(replica, id);
       return ttl;
     },
 
@@ -88,7 +88,7 @@ export function createPrimaryLeases({
 }
 
 /** Clears the checkpoint. As in etcd, failure is ignored: the next leader uses a shorter TTL. */
-async function forgetCheckpoint(replica: Pick<Replica, 'propose'>, id: LeaseId): Promise<void> {
+async function clearCheckpoint(replica: Pick<Replica, 'propose'>, id: LeaseId): Promise<void> {
   try {
     await replica.propose('leaseCheckpoint', { checkpoints: [{ id, remainingTtl: 0 }] });
   } catch (error) {
@@ -121,7 +121,7 @@ export class LeaseCheckpoints {
   readonly #deps: LeaseCheckpointsDeps;
   /** When the next checkpoint is due; `null` while this member is not the primary lessor. */
   #nextMs: number | null = null;
-  #telling = false;
+  #isProposing = false;
 
   constructor(deps: LeaseCheckpointsDeps) {
     this.#deps = deps;
@@ -135,22 +135,22 @@ export class LeaseCheckpoints {
       return;
     }
     this.#nextMs ??= nowMs + INTERVAL_MS;
-    if (this.#telling || nowMs < this.#nextMs) return;
+    if (this.#isProposing || nowMs < this.#nextMs) return;
     this.#nextMs = nowMs + INTERVAL_MS;
-    this.#telling = true;
+    this.#isProposing = true;
     try {
       // A proposal can fail, for example on a leader change. The next checkpoint makes up for it.
-      await this.#tell(nowMs).catch(expectEtcdError);
+      await this.#proposeCheckpoints(nowMs).catch(expectEtcdError);
     } finally {
-      this.#telling = false;
+      this.#isProposing = false;
     }
   }
 
-  async #tell(nowMs: number): Promise<void> {
+  async #proposeCheckpoints(nowMs: number): Promise<void> {
     const due = this.#due(nowMs);
-    const most = limits.leaseCheckpointsPerEntryMax;
-    for (let from = 0; from < due.length; from += most) {
-      const checkpoints = due.slice(from, from + most);
+    const batchSize = limits.leaseCheckpointsPerEntryMax;
+    for (let from = 0; from < due.length; from += batchSize) {
+      const checkpoints = due.slice(from, from + batchSize);
       await this.#deps.replica.propose('leaseCheckpoint', { checkpoints });
     }
   }

@@ -45,12 +45,12 @@ interface MemberChangesDeps {
 export type ProposedChange = Omit<ConfChange, 'id'>;
 
 /** The member fields that appear in log lines, formatted like Go's `%+v`. */
-type Described = Pick<Member, 'id' | 'peerUrls' | 'isLearner'>;
+type LoggedMember = Pick<Member, 'id' | 'peerUrls' | 'isLearner'>;
 
 /** How long a connection must have lasted to count as healthy, as in etcd. */
 export const HEALTHY_MS = 5000;
 /** The fraction of the leader's match index that a learner needs for promotion, as in etcd. */
-const READY_PART = 0.9;
+const READY_FRACTION = 0.9;
 
 const BREAKS_QUORUM = 'reconfigure breaks active quorum';
 
@@ -108,20 +108,20 @@ export class MemberChanges {
     return { id, name: '', peerUrls: urls, clientUrls: [], isLearner };
   }
 
-  checkAdd(member: Described): void {
+  checkAdd(member: LoggedMember): void {
     if (!this.#deps.strict) return;
     const voters = this.#voters();
     if (!member.isLearner && !this.#mayAddVoter(voters)) {
-      throw this.#refused('add', errors.memberNotEnoughStarted, {
+      throw this.#logRejection('add', errors.memberNotEnoughStarted, {
         why: 'not enough healthy members',
-        'requested-member-add': described(member),
+        'requested-member-add': formatMember(member),
       });
     }
     // The new member counts as down, because it has not started yet.
     if (voters.length === 1 || this.#healthy(voters) >= quorum(voters.length + 1)) return;
-    throw this.#refused('add', errors.unhealthy, {
+    throw this.#logRejection('add', errors.unhealthy, {
       why: `local member has not been connected to majority peers, ${BREAKS_QUORUM}`,
-      'requested-member-add': described(member),
+      'requested-member-add': formatMember(member),
     });
   }
 
@@ -131,7 +131,7 @@ export class MemberChanges {
     const voters = this.#voters();
     const rest = voters.filter((voter) => voter.id !== id);
     if (!this.#hasQuorum('remove', started(rest), rest.length)) {
-      throw this.#refused('remove', errors.memberNotEnoughStarted, {
+      throw this.#logRejection('remove', errors.memberNotEnoughStarted, {
         why: 'not enough healthy members',
         'requested-member-remove-id': hexId(id),
       });
@@ -140,7 +140,7 @@ export class MemberChanges {
     if (id !== replica.memberId && activeSince(replica, id) === null) return;
     const active = this.#healthy(voters);
     if (active - 1 >= 1 + Math.floor((voters.length - 1) / 2)) return;
-    throw this.#refused('remove', errors.unhealthy, {
+    throw this.#logRejection('remove', errors.unhealthy, {
       why: `local member has not been connected to all peers, ${BREAKS_QUORUM}`,
       'requested-member-remove': hexId(id),
       'active-peers': active,
@@ -157,17 +157,17 @@ export class MemberChanges {
     const learner = match(id);
     if (learner === null) throw errors.memberNotFound;
     const part = learner / (match(replica.memberId) ?? 0);
-    if (part < READY_PART) {
+    if (part < READY_FRACTION) {
       log.error('rejecting promote learner: learner is not ready', {
         'learner-ready-percent': part,
-        'ready-percent-threshold': READY_PART,
+        'ready-percent-threshold': READY_FRACTION,
       });
       throw errors.learnerNotReady;
     }
     if (!strict) return;
     const voters = this.#voters();
     if (this.#hasQuorum('promote', started(voters) + 1, voters.length + 1)) return;
-    throw this.#refused('promote', errors.memberNotEnoughStarted, {
+    throw this.#logRejection('promote', errors.memberNotEnoughStarted, {
       why: 'not enough healthy members',
       'requested-member-remove-id': hexId(id),
     });
@@ -190,7 +190,7 @@ export class MemberChanges {
       throw errors.memberNotEnoughStarted;
     }
     if (this.#healthy(stay) + promoted >= quorum(total)) return;
-    throw this.#refused('change', errors.unhealthy, {
+    throw this.#logRejection('change', errors.unhealthy, {
       why: `local member has not been connected to majority peers, ${BREAKS_QUORUM}`,
     });
   }
@@ -245,7 +245,7 @@ export class MemberChanges {
     }).length;
   }
 
-  #refused(
+  #logRejection(
     change: string,
     error: EtcdError,
     { why, ...fields }: { readonly why: string } & Readonly<Record<string, string | number>>,
@@ -304,7 +304,7 @@ function activeSince({ peers }: ChangingReplica, id: MemberId): number | null {
   return peers === null ? null : peers.activeSinceMs(id);
 }
 
-function described({ id, peerUrls, isLearner }: Described): string {
+function formatMember({ id, peerUrls, isLearner }: LoggedMember): string {
   const raft = `RaftAttributes:{PeerURLs:[${peerUrls.join(' ')}] IsLearner:${isLearner}}`;
   return `{ID:${hexId(id)} ${raft} Attributes:{Name: ClientURLs:[]}}`;
 }
@@ -358,7 +358,7 @@ export function createJointChanges(deps: JointChangesDeps): ChangeMembers {
     return { type: 'add-node', nodeId: member.id, member, promote: true };
   }
 
-  async function knowsJointChanges({ id, peerUrls }: Member): Promise<boolean> {
+  async function supportsJointChanges({ id, peerUrls }: Member): Promise<boolean> {
     if (id === replica.memberId) return true;
     for (const url of peerUrls) {
       try {
@@ -379,8 +379,8 @@ export function createJointChanges(deps: JointChangesDeps): ChangeMembers {
     for (const step of steps) proposed.push(await changeOf(step));
     if (proposed.length === 0) return replica.view().members.list();
     changes.checkVoters(proposed);
-    const answers = await Promise.all(replica.view().members.list().map(knowsJointChanges));
-    if (answers.includes(false)) throw errors.notCapable;
+    const responses = await Promise.all(replica.view().members.list().map(supportsJointChanges));
+    if (responses.includes(false)) throw errors.notCapable;
     await replica.proposeEncoded('conf-change-v2', (id) => encodeJointChange(id, proposed));
     log.info('applied a joint configuration change through raft', {
       'local-member-id': hexId(replica.memberId),

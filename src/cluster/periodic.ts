@@ -18,8 +18,8 @@ interface PeriodicWork {
 export class Periodic {
   readonly #work: PeriodicWork;
   readonly #stop = new AbortController();
-  #begunMs: number | null = null;
-  #underWay: Promise<void> | null = null;
+  #startedMs: number | null = null;
+  #inFlight: Promise<void> | null = null;
 
   constructor(work: PeriodicWork) {
     this.#work = work;
@@ -28,10 +28,10 @@ export class Periodic {
   /** Starts a run if one is due, and returns its promise. Errors after `close` are ignored. */
   tick(now: number): Promise<void> | undefined {
     const { intervalMs } = this.#work;
-    this.#begunMs ??= now;
+    this.#startedMs ??= now;
     if (intervalMs === 0) return;
-    if (this.#underWay !== null || now - this.#begunMs < intervalMs) return;
-    this.#begunMs = now;
+    if (this.#inFlight !== null || now - this.#startedMs < intervalMs) return;
+    this.#startedMs = now;
     return this.#run();
   }
 
@@ -39,19 +39,19 @@ export class Periodic {
     const { signal } = this.#stop;
     if (signal.aborted) return;
     const running = this.#work.run(signal);
-    this.#underWay = running;
+    this.#inFlight = running;
     try {
       await running;
     } catch (error) {
       if (!signal.aborted) throw error;
     } finally {
-      this.#underWay = null;
+      this.#inFlight = null;
     }
   }
 
   /** Aborts the current run, waits for it, and prevents further runs. */
   async close(): Promise<void> {
     this.#stop.abort(errors.stopped);
-    await this.#underWay?.catch(() => {});
+    await this.#inFlight?.catch(() => {});
   }
 }

@@ -30,7 +30,7 @@ export async function clusterFromSrv(
   log: Log,
 ): Promise<string> {
   const suffix = config.discoverySrvName === '' ? '' : `-${config.discoverySrvName}`;
-  const say = (name: string, scheme: string, { entries, error }: Found): void =>
+  const logLookup = (name: string, scheme: string, { entries, error }: LookupResult): void =>
     log.info(`get cluster for ${name} SRV`, {
       'service-scheme': scheme,
       'service-name': `${name}${suffix}`,
@@ -41,11 +41,11 @@ export async function clusterFromSrv(
       ...(error === null ? {} : { error }),
     });
   const secure = await entriesOf(`etcd-server-ssl${suffix}`, 'https', config, resolver);
-  say('etcd-server-ssl', 'https', secure);
+  logLookup('etcd-server-ssl', 'https', secure);
   const plain = await entriesOf(`etcd-server${suffix}`, 'http', config, resolver);
   const entries = [...secure.entries, ...plain.entries];
   // As in etcd, this log line lists the results of both lookups.
-  say('etcd-server', 'http', { entries, error: plain.error });
+  logLookup('etcd-server', 'http', { entries, error: plain.error });
   const problems = [secure.error, plain.error].filter((error) => error !== null);
   if (problems.length > 0) {
     log.warn('failed to resolve during SRV discovery', { error: problems.join('\n') });
@@ -58,7 +58,7 @@ export async function clusterFromSrv(
   return entries.join(',');
 }
 
-interface Found {
+interface LookupResult {
   readonly entries: readonly string[];
   readonly error: string | null;
 }
@@ -72,7 +72,7 @@ async function entriesOf(
   scheme: 'https' | 'http',
   config: Settings,
   resolver: SrvResolver,
-): Promise<Found> {
+): Promise<LookupResult> {
   const own = new Map<string, string>();
   try {
     for (const url of config.initialAdvertisePeerUrls) {
@@ -82,7 +82,7 @@ async function entriesOf(
   } catch (error) {
     return { entries: [], error: textOf(error) };
   }
-  const asked = `error querying DNS SRV records for _${service}`;
+  const errorPrefix = `error querying DNS SRV records for _${service}`;
   try {
     const records = await resolver.srv(service, config.discoverySrv);
     const { entries, problem } = await namedEntries(records, {
@@ -92,10 +92,10 @@ async function entriesOf(
       config,
       resolver,
     });
-    const error = entries.length > 0 || problem === null ? null : `${asked} ${problem}`;
+    const error = entries.length > 0 || problem === null ? null : `${errorPrefix} ${problem}`;
     return { entries, error };
   } catch (error) {
-    return { entries: [], error: `${asked} ${textOf(error)}` };
+    return { entries: [], error: `${errorPrefix} ${textOf(error)}` };
   }
 }
 

@@ -4,8 +4,8 @@ import { describe, expect, it, test } from 'vitest';
 import { Prng } from '../../test/compat/random.ts';
 import { cpuMs } from '../../test/support/cpu-time.ts';
 import { loadProtos } from '../../test/support/protos.ts';
-import { Assembly, requestMemory } from '../base/memory-budget.ts';
-import { jsonFromWire, jsonPieces, wireFromJson } from './json.ts';
+import { ReassemblyBuffer, requestMemory } from '../base/memory-budget.ts';
+import { jsonChunks, jsonFromWire, wireFromJson } from './json.ts';
 import { JsonSplitter } from './json-splitter.ts';
 import { DecodeError } from './wire.ts';
 
@@ -372,7 +372,7 @@ describe('a response', () => {
     for (const [name, message] of messages) {
       const found = type(name);
       const bytes = found.encode(found.fromObject(message)).finish();
-      const pieces = [...jsonPieces(`etcdserverpb.${name}`, bytes)];
+      const pieces = [...jsonChunks(`etcdserverpb.${name}`, bytes)];
       expect(pieces.join('') === print(name, message), name).toBe(true);
       expect(pieces.length > 1, name).toBe(bytes.length > 300_000);
     }
@@ -387,7 +387,8 @@ describe('a response', () => {
 });
 
 describe('a stream of values', () => {
-  const splitterOf = (bytesMax: number) => new JsonSplitter(bytesMax, new Assembly(requestMemory));
+  const splitterOf = (bytesMax: number) =>
+    new JsonSplitter(bytesMax, new ReassemblyBuffer(requestMemory));
   const text = ' {"a":"}\\"]"}\n[1,{"b":[]}]{} 5 true\t"x" {"c":"\\\\"}';
   const values = ['{"a":"}\\"]"}', '[1,{"b":[]}]', '{}', '5', 'true', '"x"', '{"c":"\\\\"}'];
 

@@ -85,17 +85,17 @@ export function jsonFromWire(message: string, bytes: Uint8Array): string {
 }
 
 /** The target length of one chunk of JSON output. */
-const PIECE_LENGTH = 128 * 1024;
+const CHUNK_LENGTH = 128 * 1024;
 
 /**
  * Like `jsonFromWire`, but yields the text in chunks. The message must be canonically encoded,
  * because fields are printed in wire order.
  */
-export function* jsonPieces(message: string, bytes: Uint8Array): Generator<string, void, void> {
+export function* jsonChunks(message: string, bytes: Uint8Array): Generator<string, void, void> {
   let text = '';
   for (const part of printParts(planOf(message), new Reader(bytes))) {
     text += part;
-    if (text.length < PIECE_LENGTH) continue;
+    if (text.length < CHUNK_LENGTH) continue;
     yield text;
     text = '';
   }
@@ -118,7 +118,7 @@ function* printParts(plan: MessagePlan, r: Reader): Generator<string, void, void
       yield field.repeated ? `${field.quoted}[` : field.quoted;
     }
     last = field;
-    if (field.kind === 'message' && r.nextLength > PIECE_LENGTH) {
+    if (field.kind === 'message' && r.nextLength > CHUNK_LENGTH) {
       const outer = r.enter();
       yield* printParts(planOfField(field), r);
       r.leave(outer);

@@ -393,13 +393,13 @@ interface Fields {
   context: Uint8Array;
 }
 
-const NOBODY = 0n as MemberId;
+const NO_MEMBER = 0n as MemberId;
 
 function blankFields(): Fields {
   return {
     type: 0,
-    to: NOBODY,
-    from: NOBODY,
+    to: NO_MEMBER,
+    from: NO_MEMBER,
     term: 0,
     logTerm: 0,
     index: 0,

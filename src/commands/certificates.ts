@@ -5,10 +5,10 @@ import { TlsError } from '../tls/material.ts';
 import { CommandError, Exit } from './command.ts';
 import type { ShortLog } from './log.ts';
 
-export type Secrets = ClientFiles;
+export type TlsFiles = ClientFiles;
 
 /** Throws a `CommandError` with Go's message if a file is unreadable or invalid. */
-export function contextOf(files: Secrets, log: ShortLog) {
+export function contextOf(files: TlsFiles, log: ShortLog) {
   try {
     return clientContext(files, log);
   } catch (error) {

@@ -4,7 +4,7 @@
  */
 
 import {
-  durationFault,
+  durationErrorText,
   goQuote,
   type IntegerResult,
   parseBool,
@@ -34,13 +34,13 @@ import { suggestions } from './suggestions.ts';
 import { helpOf, usageOf } from './usage.ts';
 
 /** A successfully parsed command line. */
-export interface Asked {
+export interface ParsedCommand {
   readonly path: Path;
   readonly call: Omit<Call, keyof Output>;
 }
 
 /** A usage error, and the usage text to print after it. */
-export interface Misuse {
+export interface UsageError {
   readonly problem: string;
   readonly usage: string;
 }
@@ -52,22 +52,22 @@ export async function execute(
   output: Output,
 ): Promise<number> {
   const program = withHelp(tree);
-  const proposals = await completionOf(program, args, (words) => {
-    const asked = readCommand(program, words);
-    return 'problem' in asked ? null : asked.call;
+  const completions = await completionOf(program, args, (words) => {
+    const invocation = readCommand(program, words);
+    return 'problem' in invocation ? null : invocation.call;
   });
-  if (proposals !== null) {
-    output.out(proposals);
+  if (completions !== null) {
+    output.out(completions);
     return 0;
   }
-  const asked = readCommand(program, args);
-  if ('problem' in asked) {
-    const { problem, usage } = asked;
+  const invocation = readCommand(program, args);
+  if ('problem' in invocation) {
+    const { problem, usage } = invocation;
     const again = program.isTerse === true ? `Error: ${problem}\n` : '';
     output.err(`Error: ${problem}\n${usage}${again}`);
-    return last(find([program], args).path).misuseCode ?? Exit.ERROR;
+    return last(find([program], args).path).usageExitCode ?? Exit.ERROR;
   }
-  const { path, call } = asked;
+  const { path, call } = invocation;
   const { run } = last(path);
   if (call.isSet('help') || run === undefined) {
     output.out(helpOf(path));
@@ -83,13 +83,13 @@ export async function execute(
   }
 }
 
-export function readCommand(program: Program, args: readonly string[]): Asked | Misuse {
+export function readCommand(program: Program, args: readonly string[]): ParsedCommand | UsageError {
   const { path, rest } = find([program], args);
   const [unknown] = withoutFlags(rest, path);
   if (unknown !== undefined && hasCommands(path)) return unknownCommand(path, unknown);
-  const misuse = (problem: string): Misuse => ({ problem, usage: `${usageOf(path)}\n` });
+  const usageError = (problem: string): UsageError => ({ problem, usage: `${usageOf(path)}\n` });
   const parsed = parse(path, rest);
-  if (typeof parsed === 'string') return misuse(parsed);
+  if (typeof parsed === 'string') return usageError(parsed);
   const { values, positional } = parsed;
   // The check above misses an empty argument and arguments after `--`.
   const [stray] = positional;
@@ -97,20 +97,20 @@ export function readCommand(program: Program, args: readonly string[]): Asked | 
   const call = callOf(path, parsed);
   if (call.isSet('help') || last(path).run === undefined) return { path, call };
   const problem = argsProblem(path, positional) ?? requiredProblem(path, values);
-  return problem === null ? { path, call } : misuse(problem);
+  return problem === null ? { path, call } : usageError(problem);
 }
 
 function hasCommands(path: Path): boolean {
   return last(path).commands !== undefined;
 }
 
-function unknownCommand(path: Path, word: string): Misuse {
+function unknownCommand(path: Path, word: string): UsageError {
   const name = commandPath(path);
   const problem = `unknown command ${goQuote(word)} for "${name}"${suggestions(word, last(path))}`;
   return { problem, usage: `Run '${name} --help' for usage.\n` };
 }
 
-function callOf(path: Path, { values, positional: args, dashAt }: Parsed): Asked['call'] {
+function callOf(path: Path, { values, positional: args, dashAt }: Parsed): ParsedCommand['call'] {
   const flag = (name: string): string => values.get(name) ?? defaultOf(longFlag(path, name));
   return {
     args,
@@ -237,13 +237,13 @@ function set(flag: Flag, text: string, values: Map<string, string>): string | nu
   return null;
 }
 
-type Read = { readonly value: string } | { readonly problem: string };
+type ParsedValue = { readonly value: string } | { readonly problem: string };
 
 const INT64_MAX = (1n << 63n) - 1n;
 const UINT64_MAX = (1n << 64n) - 1n;
 
 /** Validates and normalizes a flag value: integers to decimal, durations to milliseconds. */
-export function readValue({ kind }: Flag, text: string): Read {
+export function readValue({ kind }: Flag, text: string): ParsedValue {
   switch (kind) {
     case 'string':
     case 'strings':
@@ -255,16 +255,16 @@ export function readValue({ kind }: Flag, text: string): Read {
     }
     case 'duration': {
       const value = parseDuration(text);
-      return value === null ? { problem: durationFault(text) } : { value: String(value) };
+      return value === null ? { problem: durationErrorText(text) } : { value: String(value) };
     }
     case 'int':
-      return whole('ParseInt', text, parseInteger(text, -INT64_MAX - 1n, INT64_MAX));
+      return integerValue('ParseInt', text, parseInteger(text, -INT64_MAX - 1n, INT64_MAX));
     case 'uint':
-      return whole('ParseUint', text, parseInteger(text, 0n, UINT64_MAX));
+      return integerValue('ParseUint', text, parseInteger(text, 0n, UINT64_MAX));
   }
 }
 
-function whole(parser: string, text: string, result: IntegerResult): Read {
+function integerValue(parser: string, text: string, result: IntegerResult): ParsedValue {
   if (result.kind === 'value') return { value: String(result.value) };
   const what = result.kind === 'range' ? 'value out of range' : 'invalid syntax';
   return { problem: `strconv.${parser}: parsing ${goQuote(text)}: ${what}` };
@@ -280,7 +280,8 @@ function argsProblem(path: Path, args: readonly string[]): string | null {
 
 function requiredProblem(path: Path, values: ReadonlyMap<string, string>): string | null {
   const flags = allFlags(path);
-  if (flags.some(({ name, standsAlone }) => standsAlone === true && values.has(name))) return null;
+  if (flags.some(({ name, waivesRequired }) => waivesRequired === true && values.has(name)))
+    return null;
   const missing = flags
     .filter(({ name, required }) => required === true && !values.has(name))
     .map(({ name }) => goQuote(name));

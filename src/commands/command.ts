@@ -8,7 +8,7 @@ export interface Flag {
   readonly usage: string;
   readonly required?: boolean;
   /** If this flag is given, the command's required flags may be omitted. */
-  readonly standsAlone?: boolean;
+  readonly waivesRequired?: boolean;
   /** The values that shell completion offers. */
   readonly values?: readonly string[];
   readonly isDirectory?: boolean;
@@ -26,7 +26,7 @@ export interface Command {
   /** The command is listed but cannot be abbreviated, so existing abbreviations stay unique. */
   readonly needsFullName?: boolean;
   /** The exit code for a usage error, for commands in which 1 has another meaning. */
-  readonly misuseCode?: number;
+  readonly usageExitCode?: number;
   /** The heading under which the program's help lists the command. */
   readonly group?: string;
   readonly flags?: readonly Flag[];
@@ -38,7 +38,7 @@ export interface Command {
   /** Absent if the command only groups subcommands. */
   readonly run?: (call: Call) => Promise<void> | void;
   /** Returns shell completions for the last argument of `call`. */
-  readonly propose?: (call: Call) => Promise<readonly string[]>;
+  readonly complete?: (call: Call) => Promise<readonly string[]>;
 }
 
 /** The root of a command tree. */
@@ -46,7 +46,7 @@ export interface Program extends Command {
   /** The help headings, in order. The `help` command is listed under the last one. */
   readonly groups?: readonly string[];
   /** A footer for every help text. If set, help omits the global flags; a command lists them. */
-  readonly helpEnd?: string;
+  readonly helpFooter?: string;
   /** etcdutl's style: help has no description, and a usage error is repeated after the usage. */
   readonly isTerse?: boolean;
 }

@@ -21,7 +21,7 @@ import {
 } from './command.ts';
 import { find, withoutFlags } from './find.ts';
 
-const Directive = { FILES: 0, NOTHING_ELSE: 4, MAY_GO_ON: 6, DIRECTORIES: 16 } as const;
+const Directive = { FILES: 0, NO_FILES: 4, NO_SPACE: 6, DIRECTORIES: 16 } as const;
 
 /** Parses the words before the one being completed. Returns null on a usage error. */
 export type ReadWords = (words: readonly string[]) => Omit<Call, keyof Output> | null;
@@ -34,67 +34,68 @@ export async function completionOf(
 ): Promise<string | null> {
   const [name, ...words] = args;
   if (words.length === 0 || (name !== '__complete' && name !== '__completeNoDesc')) return null;
-  const [before, begun] = [words.slice(0, -1), words.at(-1) ?? ''];
-  const { proposals, directive } =
-    (await proposeValues(program, before, begun, read)) ?? propose([program], before, begun);
-  const lines = proposals.map(([word, description]) =>
+  const [before, toComplete] = [words.slice(0, -1), words.at(-1) ?? ''];
+  const { candidates, directive } =
+    (await completeArgument(program, before, toComplete, read)) ??
+    propose([program], before, toComplete);
+  const lines = candidates.map(([word, description]) =>
     description === '' || name === '__completeNoDesc' ? word : `${word}\t${description}`,
   );
   return [...lines, `:${directive}`].map((line) => `${line}\n`).join('');
 }
 
-interface Proposals {
-  readonly proposals: readonly (readonly [string, string])[];
+interface Completions {
+  readonly candidates: readonly (readonly [string, string])[];
   readonly directive: number;
 }
 
-/** Returns candidates from the command's `propose` hook, or null if no hook applies. */
-async function proposeValues(
+/** Returns candidates from the command's `complete` hook, or null if no hook applies. */
+async function completeArgument(
   program: Program,
   words: readonly string[],
-  begun: string,
+  toComplete: string,
   read: ReadWords,
-): Promise<Proposals | null> {
+): Promise<Completions | null> {
   const { path } = find([program], words);
-  const { propose: ask } = last(path);
-  if (ask === undefined || begun.startsWith('-')) return null;
-  if (valueWanted(path, words.at(-1) ?? '', begun) !== null) return null;
+  const { complete: ask } = last(path);
+  if (ask === undefined || toComplete.startsWith('-')) return null;
+  if (flagAwaitingValue(path, words.at(-1) ?? '', toComplete) !== null) return null;
   const call = read(words);
   if (call === null) return null;
-  const found = await ask({ ...call, args: [...call.args, begun], out() {}, err() {} });
-  const proposals = found.map((word): readonly [string, string] => [word, '']);
-  return { proposals, directive: Directive.MAY_GO_ON };
+  const found = await ask({ ...call, args: [...call.args, toComplete], out() {}, err() {} });
+  const candidates = found.map((word): readonly [string, string] => [word, '']);
+  return { candidates, directive: Directive.NO_SPACE };
 }
 
-function propose(root: Path, words: readonly string[], begun: string): Proposals {
+function propose(root: Path, words: readonly string[], toComplete: string): Completions {
   const { path, rest } = find(root, words);
   const command = last(path);
   const isUnknown = path.length === 1 && withoutFlags(rest, path).length > 0;
-  if (isUnknown) return { proposals: [], directive: Directive.FILES };
-  const flag = valueWanted(path, words.at(-1) ?? '', begun);
+  if (isUnknown) return { candidates: [], directive: Directive.FILES };
+  const flag = flagAwaitingValue(path, words.at(-1) ?? '', toComplete);
   if (flag !== null) return valuesOf(flag);
   const starting = (list: readonly (readonly [string, string])[]) =>
-    list.filter(([word]) => word.startsWith(begun));
-  if (begun.startsWith('-')) {
+    list.filter(([word]) => word.startsWith(toComplete));
+  if (toComplete.startsWith('-')) {
     const flags = [...namesOf(inheritedFlags(path)), ...namesOf(ownFlags(path))];
-    return { proposals: starting(flags), directive: Directive.NOTHING_ELSE };
+    return { candidates: starting(flags), directive: Directive.NO_FILES };
   }
   const { commands = [] } = command;
   const isNone = commands.length === 0 && !Array.isArray(command.args);
-  if (isNone) return { proposals: [], directive: Directive.FILES };
+  if (isNone) return { candidates: [], directive: Directive.FILES };
   const names = commands
     .map((one): readonly [string, string] => [nameOf(one), one.short])
     .sort(([a], [b]) => (a < b ? -1 : 1));
   const allowed: readonly string[] = Array.isArray(command.args) ? command.args : [];
   const args = allowed.map((word): readonly [string, string] => [word, '']);
-  return { proposals: starting([...names, ...args]), directive: Directive.NOTHING_ELSE };
+  return { candidates: starting([...names, ...args]), directive: Directive.NO_FILES };
 }
 
 /** Returns the flag whose value is being completed, if any. */
-function valueWanted(path: Path, before: string, begun: string): Flag | null {
-  const inOne = /^--([^=]+)=/.exec(begun)?.[1];
+function flagAwaitingValue(path: Path, before: string, toComplete: string): Flag | null {
+  const inOne = /^--([^=]+)=/.exec(toComplete)?.[1];
   if (inOne !== undefined) return longFlag(path, inOne) ?? null;
-  if (begun.startsWith('-') || before.includes('=')) return null;
+  if (toComplete.startsWith('-') || before.includes('=')) return null;
   const flag = allFlags(path).find(
     ({ name, shorthand }) =>
       before === `--${name}` || (shorthand !== undefined && before === `-${shorthand}`),
@@ -102,9 +103,9 @@ function valueWanted(path: Path, before: string, begun: string): Flag | null {
   return flag === undefined || flag.kind === 'bool' ? null : flag;
 }
 
-function valuesOf({ values = [], isDirectory = false }: Flag): Proposals {
+function valuesOf({ values = [], isDirectory = false }: Flag): Completions {
   return {
-    proposals: values.map((value): readonly [string, string] => [value, '']),
+    candidates: values.map((value): readonly [string, string] => [value, '']),
     directive: isDirectory ? Directive.DIRECTORIES : Directive.FILES,
   };
 }

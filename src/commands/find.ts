@@ -20,10 +20,10 @@ function child(command: Command, name: string): Command | null {
   const { commands = [] } = command;
   const exact = commands.find((one) => nameOf(one) === name);
   if (exact !== undefined) return exact;
-  const begun = commands.filter(
+  const prefixMatches = commands.filter(
     (one) => one.isExtra !== true && one.needsFullName !== true && nameOf(one).startsWith(name),
   );
-  return begun.length === 1 ? (begun[0] ?? null) : null;
+  return prefixMatches.length === 1 ? (prefixMatches[0] ?? null) : null;
 }
 
 function positionOf(args: readonly string[], path: Path, name: string): number {

@@ -28,7 +28,7 @@ export function manualOf(program: Program): string {
   return [
     `.TH ${name.toUpperCase()} 1 "" "etcd ${SERVER_VERSION}" "User Commands"`,
     '.SH NAME',
-    `${name} \\- ${plain(short.replace(/\.$/, ''))}`,
+    `${name} \\- ${escapeTroff(short.replace(/\.$/, ''))}`,
     '.SH SYNOPSIS',
     `.B ${name}`,
     '.RI [ options ] " command " [ arguments ]',
@@ -54,9 +54,9 @@ function commandLines(path: Path): readonly string[] {
   const { short, long = short, examples, flags = [] } = last(path);
   const shared = path.slice(1).flatMap(({ sharedFlags = [] }) => sharedFlags);
   return [
-    `.SS "${plain(commandPath(path).split(' ').slice(1).join(' '))}"`,
+    `.SS "${escapeTroff(commandPath(path).split(' ').slice(1).join(' '))}"`,
     '.nf',
-    `.B ${plain(useLine(path))}`,
+    `.B ${escapeTroff(useLine(path))}`,
     '.fi',
     '.PP',
     ...textLines(long),
@@ -69,17 +69,17 @@ function flagLines(flag: Flag): readonly string[] {
   const { name, shorthand, kind, usage } = flag;
   const short = shorthand === undefined ? '' : `-${shorthand}, `;
   const value = kind === 'bool' ? '' : ` \\fI${kind}\\fR`;
-  const head = `\\fB${plain(`${short}--${name}`)}\\fR${value}`;
-  return ['.TP', head, plain(`${usage}${defaultOf(flag)}`)];
+  const head = `\\fB${escapeTroff(`${short}--${name}`)}\\fR${value}`;
+  return ['.TP', head, escapeTroff(`${usage}${defaultOf(flag)}`)];
 }
 
 /** Renders `text` with its line breaks preserved. */
 function textLines(text: string): readonly string[] {
-  return ['.nf', ...text.trim().split('\n').map(plain), '.fi'];
+  return ['.nf', ...text.trim().split('\n').map(escapeTroff), '.fi'];
 }
 
 /** Escapes `text` so that troff reads no part of it as a request or an escape sequence. */
-function plain(text: string): string {
+function escapeTroff(text: string): string {
   const escaped = text.replaceAll('\\', '\\e').replaceAll('-', '\\-');
   return /^[.']/.test(escaped) ? `\\&${escaped}` : escaped;
 }

@@ -18,7 +18,7 @@ export interface Terminal {
 const BAR_COLUMNS = 30;
 const REDRAW_MS = 100;
 /** The delay before the first draw, so that short operations show no bar. */
-const PATIENCE_MS = 300;
+const FIRST_DRAW_DELAY_MS = 300;
 const CLEAR_LINE = '\r\x1b[K';
 
 /** `show` formats the total, by default as a size in bytes. */
@@ -32,7 +32,7 @@ export function progressOf(
   if (terminal.isTTY !== true) return { advance() {}, end() {} };
   let done = 0;
   let isDrawn = false;
-  let nextDraw = now() + PATIENCE_MS;
+  let nextDraw = now() + FIRST_DRAW_DELAY_MS;
   return {
     advance(amount) {
       done += amount;

@@ -17,27 +17,27 @@ const FLAG_GAP = 3;
 
 /** Returns the output of --help and of the `help` command. */
 export function helpOf(path: Path): string {
-  const [{ isTerse = false, helpEnd = '' }] = path;
+  const [{ isTerse = false, helpFooter = '' }] = path;
   const { long, short } = last(path);
   const text = isTerse ? '' : `${(long ?? short).trimEnd()}\n\n`;
-  return `${text}${usageOf(path)}${helpEnd}`;
+  return `${text}${usageOf(path)}${helpFooter}`;
 }
 
 /** `flags` overrides what is listed under "Flags:". */
 export function usageOf(path: Path, flags: readonly Flag[] = ownFlags(path)): string {
   const { run, examples, commands: all = [] } = last(path);
   const commands = all.filter(({ isExtra }) => isExtra !== true);
-  const [{ helpEnd }] = path;
+  const [{ helpFooter }] = path;
   const name = commandPath(path);
   let text = 'Usage:\n';
   if (run !== undefined) text += `  ${useLine(path)}\n`;
   if (commands.length > 0) text += `  ${name} [command]\n`;
   if (examples !== undefined) text += `\nExamples:\n${examples}\n`;
   if (commands.length > 0) text += commandLists(path, commands);
-  const isHidden = path.length === 1 && helpEnd !== undefined;
+  const isHidden = path.length === 1 && helpFooter !== undefined;
   if (!isHidden) text += `\nFlags:\n${flagLines(flags)}`;
   const inherited = inheritedFlags(path);
-  const shown = inherited.filter((flag) => helpEnd === undefined || !isOf(path[0], flag));
+  const shown = inherited.filter((flag) => helpFooter === undefined || !isOf(path[0], flag));
   if (shown.length > 0) text += `\nGlobal Flags:\n${flagLines(shown)}`;
   if (commands.length > 0) {
     text += `\nUse "${name} [command] --help" for more information about a command.\n`;

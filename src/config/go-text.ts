@@ -128,7 +128,7 @@ export function saturate(value: bigint): number {
 }
 
 /** Returns the error message of Go's time.ParseDuration for text that `parseDuration` rejects. */
-export function durationFault(text: string): string {
+export function durationErrorText(text: string): string {
   const unit = /^[+-]?[\d.]+([^\d.]+)/.exec(text)?.[1];
   if (unit !== undefined && !/^(ns|us|µs|μs|ms|s|m|h)$/.test(unit)) {
     return `time: unknown unit ${goQuote(unit)} in duration ${goQuote(text)}`;

@@ -39,40 +39,40 @@ export function writeNotes(
 const HIDDEN = '***';
 
 /** Returns a setting's value with any password redacted. */
-function shownValue(name: string, value: string): string {
+function redactedValue(name: string, value: string): string {
   if (name === 'discovery-password' && value !== '') return HIDDEN;
   // The value may have the form `name:password`.
   if (name === 'discovery-user') return value.replace(/:.*/s, `:${HIDDEN}`);
   return value;
 }
 
-export function shownUser(discoveryUser: string): string {
-  return shownValue('discovery-user', discoveryUser);
+export function redactedUser(discoveryUser: string): string {
+  return redactedValue('discovery-user', discoveryUser);
 }
 
 /** Redacts the passwords in a command line, which may include the program name. */
-export function shownArguments(argv: readonly string[]): readonly string[] {
+export function redactedArguments(argv: readonly string[]): readonly string[] {
   let name = '';
   return argv.map((argument) => {
     if (name !== '') {
-      const value = shownValue(name, argument);
+      const value = redactedValue(name, argument);
       name = '';
       return value;
     }
     const [, flag = '', equals, value = ''] = /^(--?[^=]+)(=)?(.*)$/s.exec(argument) ?? [];
     const called = flag.replace(/^--?/, '');
-    if (equals !== undefined) return `${flag}=${shownValue(called, value)}`;
+    if (equals !== undefined) return `${flag}=${redactedValue(called, value)}`;
     if (called === 'discovery-password' || called === 'discovery-user') name = called;
     return argument;
   });
 }
 
 /** Redacts a variable's value, including the password variables that container images define. */
-export function shownVariable(key: string, value: string): string {
+export function redactedVariable(key: string, value: string): string {
   const name = key
     .replace(/^ETCD_/, '')
     .toLowerCase()
     .replaceAll('_', '-');
-  if (isFlagName(name)) return shownValue(name, value);
+  if (isFlagName(name)) return redactedValue(name, value);
   return /PASSWORD|SECRET/.test(key) ? HIDDEN : value;
 }

@@ -51,11 +51,11 @@ export function configFromOptions(options: Options): {
       ? ''
       : initialClusterFromName(draft.name, draft.initialAdvertisePeerUrls);
   }
-  const verdict = validate(draft);
-  const problem = verdict.panic ?? verdict.error;
+  const validation = validate(draft);
+  const problem = validation.panic ?? validation.error;
   if (problem !== null) throw new ValueError(problem);
   const resolved = resolveDefaults(draft, null);
-  return { config: freeze(resolved.config), notes: verdict.notes };
+  return { config: freeze(resolved.config), notes: validation.notes };
 }
 
 /** Drops options that are undefined, so that their defaults apply. */

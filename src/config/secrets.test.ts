@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { parseCommandLine } from './command-line.ts';
-import { shownArguments } from './note.ts';
+import { redactedArguments } from './note.ts';
 
 describe('secrets in settings', () => {
   it.each([
@@ -42,6 +42,6 @@ describe('secrets in settings', () => {
       '-',
       '--pre-vote',
     ];
-    expect(shownArguments(argv)).toEqual(shown);
+    expect(redactedArguments(argv)).toEqual(shown);
   });
 });

@@ -8,9 +8,9 @@ import { GIT_SHA, goArch, SERVER_VERSION } from '../base/version.ts';
 import { goDuration, parseDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
 import type { Settings } from './flags.ts';
-import { durationFault, goQuote, parseInteger, ValueError } from './go-text.ts';
+import { durationErrorText, goQuote, parseInteger, ValueError } from './go-text.ts';
 import { gateEnabled } from './kinds.ts';
-import { shownUser } from './note.ts';
+import { redactedUser } from './note.ts';
 import { checkUrl, parseUrls, splitUrl } from './url.ts';
 
 const HOUR_MS = 3_600_000;
@@ -81,7 +81,7 @@ function retentionNanoseconds(config: Settings): number {
   }
   const period = parseDuration(text);
   if (period !== null) return period * 1_000_000;
-  throw new ValueError(`error parsing CompactionRetention: ${durationFault(text)}`);
+  throw new ValueError(`error parsing CompactionRetention: ${durationErrorText(text)}`);
 }
 
 /** Peer URLs by member name; a name may repeat. Throws `ValueError`. */
@@ -113,13 +113,13 @@ function clusterText(members: ReadonlyMap<string, readonly string[]>): string {
   return pairs.sort().join(',');
 }
 
-type Founder = Pick<Settings, 'name' | 'initialCluster' | 'initialAdvertisePeerUrls'>;
+type BootstrapSettings = Pick<Settings, 'name' | 'initialCluster' | 'initialAdvertisePeerUrls'>;
 
 /**
  * Validates a first start with cluster state `new`. URLs are compared as text, so if they differ
  * only in the host, the caller resolves both sides and retries.
  */
-export function bootstrapProblem(config: Founder): string | null {
+export function bootstrapProblem(config: BootstrapSettings): string | null {
   const members = initialClusterUrls(config.initialCluster);
   return (
     localMemberProblem(config, members) ??
@@ -155,7 +155,7 @@ export function duplicateProblem(
   return `${origin} cluster ${clusterText(members)} has duplicate url`;
 }
 
-function advertiseProblem(config: Founder, listed: readonly string[]): string | null {
+function advertiseProblem(config: BootstrapSettings, listed: readonly string[]): string | null {
   const advertised = config.initialAdvertisePeerUrls;
   const name = config.name;
   const onlyListed = listed.filter((url) => !advertised.includes(url));
@@ -322,7 +322,7 @@ function discoveryFields(config: Settings): Readonly<Record<string, string | boo
     'discovery-cert': config.discoveryCert,
     'discovery-key': config.discoveryKey,
     'discovery-cacert': config.discoveryCacert,
-    'discovery-user': shownUser(config.discoveryUser),
+    'discovery-user': redactedUser(config.discoveryUser),
   };
 }
 

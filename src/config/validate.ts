@@ -12,7 +12,7 @@ import { gateEnabled } from './kinds.ts';
 import { type LogNote, note } from './note.ts';
 import { bindError, hostError, splitUrl } from './url.ts';
 
-export interface Verdict {
+export interface ValidationResult {
   readonly error: string | null;
   /** Whether the log settings are valid, so that later notes can go to the configured log. */
   readonly logReady: boolean;
@@ -45,7 +45,7 @@ const logLevels: ReadonlySet<string> = new Set([
   'fatal',
 ]);
 
-export function validate(config: Settings): Verdict {
+export function validate(config: Settings): ValidationResult {
   const notes: LogNote[] = [];
   const panic = logLevels.has(config.logLevel.toLowerCase())
     ? null
@@ -239,7 +239,7 @@ const FIELDS = {
 export function parseRotation(json: string): LogRotation {
   const value = decode(json);
   if (typeof value !== 'object' || Array.isArray(value)) {
-    throw misfit(value, 'value of type embed.logRotationConfig');
+    throw typeMismatch(value, 'value of type embed.logRotationConfig');
   }
   const given = new Map(
     Object.entries(value ?? {}).map(([key, each]) => [key.toLowerCase(), each]),
@@ -248,7 +248,7 @@ export function parseRotation(json: string): LogRotation {
     const field: unknown = given.get(name) ?? null;
     const fits = type === 'int' ? Number.isSafeInteger(field) : typeof field === 'boolean';
     if (field === null || fits) continue;
-    throw misfit(field, `struct field logRotationConfig.Logger.${name} of type ${type}`);
+    throw typeMismatch(field, `struct field logRotationConfig.Logger.${name} of type ${type}`);
   }
   return {
     maxSize: Number(given.get('maxsize') ?? 0),
@@ -272,7 +272,7 @@ function decode(json: string): unknown {
   throw new ValueError(`improperly formatted log rotation config: ${reason}`);
 }
 
-function misfit(value: unknown, target: string): ValueError {
+function typeMismatch(value: unknown, target: string): ValueError {
   const kind = Array.isArray(value)
     ? 'array'
     : typeof value === 'boolean'

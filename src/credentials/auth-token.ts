@@ -9,10 +9,10 @@ import { SimpleTokens } from '../auth/simple-tokens.ts';
 import type { TokenProvider } from '../auth/token-provider.ts';
 import { errors } from '../base/errors.ts';
 import type { Clock, Random } from '../base/ports.ts';
-import { durationFault, ValueError } from '../config/go-text.ts';
+import { durationErrorText, ValueError } from '../config/go-text.ts';
 import { parseDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
-import { isSigningMethod, openSigningKey, SignedTokens, SigningKeyError } from './signed-tokens.ts';
+import { isSigningMethod, JwtTokens, openSigningKey, SigningKeyError } from './signed-tokens.ts';
 
 interface AuthTokenOptions {
   /** The text of `--auth-token`. */
@@ -47,7 +47,7 @@ function open(options: AuthTokenOptions): TokenProvider {
     log.warn('simple token is not cryptographically signed');
     return new SimpleTokens({ random, ttlSeconds: authTokenTtl, nowMs: clock.monotonic() });
   }
-  if (type === 'jwt') return openSigned(given, options);
+  if (type === 'jwt') return openJwt(given, options);
   if (type === '') return NO_TOKENS;
   log.warn('unknown token type', { type, error: INVALID_OPTIONS });
   throw new ValueError(INVALID_OPTIONS);
@@ -74,10 +74,7 @@ function readPairs(
   return given;
 }
 
-function openSigned(
-  given: ReadonlyMap<string, string>,
-  { clock, log }: AuthTokenOptions,
-): SignedTokens {
+function openJwt(given: ReadonlyMap<string, string>, { clock, log }: AuthTokenOptions): JwtTokens {
   const method = given.get('sign-method') ?? '';
   let ttlMs: number;
   let publicPem: Buffer;
@@ -95,18 +92,18 @@ function openSigned(
   const keys = [...given.keys()].filter((name) => !JWT_OPTIONS.includes(name));
   if (keys.length > 0) log.warn('unknown JWT options', { keys });
   const key = openSigningKey(method, publicPem, privatePem);
-  return new SignedTokens({ key, ttlMs, now: () => clock.now(), log });
+  return new JwtTokens({ key, ttlMs, now: () => clock.now(), log });
 }
 
 function readTtl(text: string): number {
   if (text === '') return DEFAULT_TTL_MS;
   const ttlMs = parseDuration(text);
-  if (ttlMs === null) throw new ValueError(durationFault(text));
+  if (ttlMs === null) throw new ValueError(durationErrorText(text));
   return ttlMs;
 }
 
 /** Go's messages for common file system errors. */
-const FILE_FAULTS: Readonly<Record<string, string>> = {
+const FILE_ERRORS: Readonly<Record<string, string>> = {
   EACCES: 'permission denied',
   EISDIR: 'is a directory',
   ENOENT: 'no such file or directory',
@@ -119,7 +116,7 @@ function readKeyFile(path: string): Buffer {
     return readFileSync(path);
   } catch (error) {
     const { code = '', syscall = 'open', message } = error as NodeJS.ErrnoException;
-    throw new ValueError(`${syscall} ${path}: ${FILE_FAULTS[code] ?? message}`, { cause: error });
+    throw new ValueError(`${syscall} ${path}: ${FILE_ERRORS[code] ?? message}`, { cause: error });
   }
 }
 

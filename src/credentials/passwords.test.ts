@@ -75,7 +75,7 @@ describe('bcrypt', () => {
 
 describe('the queue', () => {
   it('rejects work when full, and runs the rest in order', async () => {
-    const passwords = quick({ atOnce: 1, queuedMax: 2 });
+    const passwords = quick({ concurrency: 1, queuedMax: 2 });
     const done: string[] = [];
     const work = (name: string): Promise<unknown> =>
       passwords.hash(name).then(
@@ -88,7 +88,7 @@ describe('the queue', () => {
   });
 
   it('rejects queued work on close', async () => {
-    const passwords = quick({ atOnce: 1 });
+    const passwords = quick({ concurrency: 1 });
     const [running, waiting] = [passwords.hash('a'), passwords.hash('b')];
     const refused = expect(waiting).rejects.toBe(errors.stopped);
     await passwords.close();

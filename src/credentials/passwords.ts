@@ -34,7 +34,7 @@ function bcrypt(): typeof Bcrypt {
 interface BcryptOptions {
   readonly cost: number;
   readonly log: Log;
-  readonly atOnce?: number;
+  readonly concurrency?: number;
   readonly queuedMax?: number;
 }
 
@@ -45,13 +45,13 @@ interface Waiting {
 
 export class BcryptPasswords implements Passwords {
   readonly #cost: number;
-  readonly #atOnce: number;
+  readonly #concurrency: number;
   readonly #queuedMax: number;
   readonly #queue: Waiting[] = [];
   #running = 0;
   #closed = false;
 
-  constructor({ cost, log, atOnce = threads(), queuedMax }: BcryptOptions) {
+  constructor({ cost, log, concurrency = threads(), queuedMax }: BcryptOptions) {
     this.#cost = cost >= COST_MIN && cost <= COST_MAX ? cost : COST_DEFAULT;
     if (this.#cost !== cost) {
       log.warn('use default bcrypt cost instead of the invalid given cost', {
@@ -61,14 +61,14 @@ export class BcryptPasswords implements Passwords {
         'given-cost': cost,
       });
     }
-    this.#atOnce = atOnce;
+    this.#concurrency = concurrency;
     this.#queuedMax = queuedMax ?? limits.passwordsQueuedMax;
   }
 
   async hash(password: string): Promise<string> {
     const bytes = Buffer.from(password);
     if (bytes.length > PASSWORD_BYTES_MAX) throw errors.passwordTooLong;
-    return await this.#inTurn(() => bcrypt().hash(bytes, this.#newSalt()));
+    return await this.#withSlot(() => bcrypt().hash(bytes, this.#newSalt()));
   }
 
   hashNow(password: string): string | null {
@@ -84,7 +84,7 @@ export class BcryptPasswords implements Passwords {
     if (cost < COST_MIN || cost > COST_MAX) return false;
     // Truncate as Go does. This library would wrap a long password's length at 256.
     const bytes = Buffer.from(password).subarray(0, PASSWORD_BYTES_MAX);
-    const made = await this.#inTurn(() => bcrypt().hash(bytes, saltText(cost, salt)));
+    const made = await this.#withSlot(() => bcrypt().hash(bytes, saltText(cost, salt)));
     return timingSafeEqual(Buffer.from(made.slice(-NO_DIGEST.length)), Buffer.from(digest));
   }
 
@@ -94,9 +94,9 @@ export class BcryptPasswords implements Passwords {
     return Promise.resolve();
   }
 
-  async #inTurn(work: () => Promise<string>): Promise<string> {
+  async #withSlot(work: () => Promise<string>): Promise<string> {
     if (this.#closed) throw errors.stopped;
-    if (this.#running >= this.#atOnce) {
+    if (this.#running >= this.#concurrency) {
       if (this.#queue.length >= this.#queuedMax) throw errors.tooManyRequests;
       // The operation that finishes hands over its slot, so `#running` stays the same.
       await new Promise<void>((start, reject) => {
@@ -121,7 +121,7 @@ export class BcryptPasswords implements Passwords {
 
 /** The number of concurrent hashes. It leaves a core for the event loop where possible. */
 function threads(): number {
-  return availableParallelism() > 2 ? limits.passwordsAtOnce : 1;
+  return availableParallelism() > 2 ? limits.passwordConcurrency : 1;
 }
 
 function saltText(cost: number, salt: string): string {

@@ -2,7 +2,7 @@ import { createHmac, generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
 import { Code, EtcdError, errors } from '../base/errors.ts';
 import { silentLog } from '../log/log.ts';
-import { openSigningKey, SignedTokens, type SigningKey } from './signed-tokens.ts';
+import { JwtTokens, openSigningKey, type SigningKey } from './signed-tokens.ts';
 
 const NONE = Buffer.alloc(0);
 const NOW_MS = 1_800_000_000_500;
@@ -27,7 +27,7 @@ function privatePem({ privateKey }: Pair): Buffer {
 
 const secret = openSigningKey('HS256', NONE, Buffer.from('secret'));
 
-function tokens(key: SigningKey): { signed: SignedTokens; warned: string[]; setNow: SetNow } {
+function tokens(key: SigningKey): { signed: JwtTokens; warned: string[]; setNow: SetNow } {
   const warned: string[] = [];
   let nowMs = NOW_MS;
   const log = {
@@ -36,7 +36,7 @@ function tokens(key: SigningKey): { signed: SignedTokens; warned: string[]; setN
       warned.push(fields.error === undefined ? msg : String(fields.error));
     },
   };
-  const signed = new SignedTokens({ key, ttlMs: 300_000, now: () => nowMs, log });
+  const signed = new JwtTokens({ key, ttlMs: 300_000, now: () => nowMs, log });
   return { signed, warned, setNow: (ms) => (nowMs = ms) };
 }
 type SetNow = (ms: number) => void;

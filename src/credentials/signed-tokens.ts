@@ -26,7 +26,7 @@ import { normalizePem } from '../config/pem.ts';
 import { jsonSyntaxError } from '../go-forms/json-syntax.ts';
 import type { Log } from '../log/log.ts';
 
-interface SignedTokensOptions {
+interface JwtTokensOptions {
   readonly key: SigningKey;
   readonly ttlMs: number;
   /** Milliseconds since the epoch. */
@@ -41,13 +41,13 @@ class TokenFault extends Error {
   override readonly name = 'TokenFault';
 }
 
-export class SignedTokens implements TokenProvider {
-  readonly #options: SignedTokensOptions;
+export class JwtTokens implements TokenProvider {
+  readonly #options: JwtTokensOptions;
   readonly #header: string;
   /** The claims of tokens with a verified signature, oldest first. */
   readonly #verified = new Map<string, Claims>();
 
-  constructor(options: SignedTokensOptions) {
+  constructor(options: JwtTokensOptions) {
     this.#options = options;
     this.#header = encode(JSON.stringify({ alg: options.key.method, typ: 'JWT' }));
   }
@@ -131,12 +131,12 @@ export class SignedTokens implements TokenProvider {
     }
     const fault = key.verify(`${header}.${claims}`, bytes);
     if (fault !== null) throw new TokenFault(`token signature is invalid: ${fault}`);
-    this.#remember(token, read);
+    this.#cache(token, read);
     return read;
   }
 
-  #remember(token: string, claims: Claims): void {
-    if (this.#verified.size >= limits.signedTokensKnownMax) {
+  #cache(token: string, claims: Claims): void {
+    if (this.#verified.size >= limits.jwtCacheEntriesMax) {
       for (const oldest of this.#verified.keys()) {
         this.#verified.delete(oldest);
         break;
@@ -393,13 +393,13 @@ function readPrivate(kind: KeyKind, pem: Buffer): KeyObject {
   const own = ownForm === null ? null : parsed(der, ownForm);
   // Check the key type: newer Node versions accept PKCS #1 and SEC 1 interchangeably.
   const key = own?.asymmetricKeyType === type ? own : parsed(der, 'pkcs8');
-  if (key === null) throw new SigningKeyError(privateFault(der));
+  if (key === null) throw new SigningKeyError(privateKeyErrorText(der));
   if (!isOf(kind, key)) throw new SigningKeyError(`key is not a valid ${kind.name} private key`);
   return key;
 }
 
 /** Returns Go's parse error, which has a hint if the key is in another algorithm's format. */
-function privateFault(der: Buffer): string {
+function privateKeyErrorText(der: Buffer): string {
   for (const [form, type, reader] of [
     ['sec1', 'ec', 'ParseECPrivateKey'],
     ['pkcs1', 'rsa', 'ParsePKCS1PrivateKey'],

@@ -9,9 +9,9 @@ import type { AuthRoleGetResponse, ResponseHeader } from '../codec/gen/etcdserve
 import { type Call, type Command, CommandError, Exit } from '../commands/command.ts';
 import { isSet, text } from '../commands/flags.ts';
 import { goQuote, goQuoteBytes } from '../config/go-text.ts';
-import { askSecret, type Cluster, readLine, withCluster } from './cluster.ts';
+import { type Cluster, promptPassword, readLine, withCluster } from './cluster.ts';
 import { AUTHENTICATION } from './groups.ts';
-import { headerFields, isHex, message, type Shown, show, textOfKey } from './output.ts';
+import { type Formatters, headerFields, isHex, message, show, textOfKey } from './output.ts';
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
 
@@ -52,10 +52,10 @@ const authCommands: readonly Command[] = [
     run(given) {
       argsOf(given, 0, `auth status command ${noArgs}`);
       return withCluster(given, async (cluster) => {
-        const answer = await cluster.client().rpc.authStatus();
-        const { enabled, authRevision } = answer;
+        const response = await cluster.client().rpc.authStatus();
+        const { enabled, authRevision } = response;
         show(cluster.call, {
-          ...message('AuthStatus', answer),
+          ...message('AuthStatus', response),
           simple: () => [`Authentication Status: ${enabled}\nAuthRevision: ${authRevision}\n`],
         });
       });
@@ -72,7 +72,7 @@ async function enable(cluster: Cluster): Promise<void> {
       return;
     } catch (error) {
       if (!(error instanceof ClientError) || !error.is(errors.rootRoleNotExist)) throw error;
-      cluster.tell(error);
+      cluster.logFailure(error);
     }
     await rpc.roleAdd({ name: 'root' });
     await rpc.userGrantRole({ user: 'root', role: 'root' });
@@ -88,16 +88,16 @@ export const authCommand: Command = {
 };
 
 /** Returns the `simple` and `fields` output for a response that has only a header. */
-function done(call: Call, header: ResponseHeader | null, said: string): Omit<Shown, 'json'> {
+function done(call: Call, header: ResponseHeader | null, said: string): Omit<Formatters, 'json'> {
   return { simple: () => [`${said}\n`], fields: () => [headerFields(header, isHex(call))] };
 }
 
 function newPassword(call: Call, user: string): string {
   // As in etcd, the password is the first word of the line.
   if (!call.isSet('interactive')) return readLine().trim().split(/\s/)[0] ?? '';
-  const password = askSecret(`Password of ${user}: `, call.out);
+  const password = promptPassword(`Password of ${user}: `, call.out);
   if (password === '') throw badArgs('empty password');
-  const again = askSecret(`Type password of ${user} again for confirmation: `, call.out);
+  const again = promptPassword(`Type password of ${user} again for confirmation: `, call.out);
   if (password !== again) throw badArgs('given passwords are different');
   return password;
 }
@@ -118,10 +118,10 @@ const userCommands: readonly Command[] = [
       return withCluster(given, async (cluster) => {
         const { call } = cluster;
         const request = { name, password, options: { noPassword } };
-        const answer = await cluster.client().rpc.userAdd(request);
+        const response = await cluster.client().rpc.userAdd(request);
         show(call, {
-          ...message('AuthUserAdd', answer),
-          ...done(call, answer.header, `User ${name} created`),
+          ...message('AuthUserAdd', response),
+          ...done(call, response.header, `User ${name} created`),
         });
       });
     },
@@ -137,10 +137,10 @@ const userCommands: readonly Command[] = [
       );
       return withCluster(given, async (cluster) => {
         const { call } = cluster;
-        const answer = await cluster.client().rpc.userDelete({ name });
+        const response = await cluster.client().rpc.userDelete({ name });
         show(call, {
-          ...message('AuthUserDelete', answer),
-          ...done(call, answer.header, `User ${name} deleted`),
+          ...message('AuthUserDelete', response),
+          ...done(call, response.header, `User ${name} deleted`),
         });
       });
     },
@@ -154,18 +154,18 @@ const userCommands: readonly Command[] = [
       return withCluster(given, async (cluster) => {
         const { call } = cluster;
         const { rpc } = cluster.client();
-        const answer = await rpc.userGet({ name });
+        const response = await rpc.userGet({ name });
         if (call.isSet('detail')) {
           call.out(`User: ${name}\n`);
-          for (const role of answer.roles) {
+          for (const role of response.roles) {
             call.out('\n');
             showRole(call, role, await rpc.roleGet({ role }));
           }
           return;
         }
-        const roles = answer.roles.map((role) => ` ${role}`).join('');
+        const roles = response.roles.map((role) => ` ${role}`).join('');
         show(call, {
-          ...message('AuthUserGet', answer),
+          ...message('AuthUserGet', response),
           simple: () => [`User: ${name}\nRoles:${roles}\n`],
         });
       });
@@ -177,10 +177,10 @@ const userCommands: readonly Command[] = [
     run(given) {
       argsOf(given, 0, 'user list command requires no arguments');
       return withCluster(given, async (cluster) => {
-        const answer = await cluster.client().rpc.userList();
+        const response = await cluster.client().rpc.userList();
         show(cluster.call, {
-          ...message('AuthUserList', answer),
-          simple: () => answer.users.map((user) => `${user}\n`),
+          ...message('AuthUserList', response),
+          simple: () => response.users.map((user) => `${user}\n`),
         });
       });
     },
@@ -204,10 +204,10 @@ const userCommands: readonly Command[] = [
       const password = newPassword(given, name);
       return withCluster(given, async (cluster) => {
         const { call } = cluster;
-        const answer = await cluster.client().rpc.userChangePassword({ name, password });
+        const response = await cluster.client().rpc.userChangePassword({ name, password });
         show(call, {
-          ...message('AuthUserChangePassword', answer),
-          ...done(call, answer.header, 'Password updated'),
+          ...message('AuthUserChangePassword', response),
+          ...done(call, response.header, 'Password updated'),
         });
       });
     },
@@ -220,10 +220,10 @@ const userCommands: readonly Command[] = [
       const [user = '', role = ''] = argsOf(given, 2, problem);
       return withCluster(given, async (cluster) => {
         const { call } = cluster;
-        const answer = await cluster.client().rpc.userGrantRole({ user, role });
+        const response = await cluster.client().rpc.userGrantRole({ user, role });
         show(call, {
-          ...message('AuthUserGrantRole', answer),
-          ...done(call, answer.header, `Role ${role} is granted to user ${user}`),
+          ...message('AuthUserGrantRole', response),
+          ...done(call, response.header, `Role ${role} is granted to user ${user}`),
         });
       });
     },
@@ -236,10 +236,10 @@ const userCommands: readonly Command[] = [
       const [name = '', role = ''] = argsOf(given, 2, problem);
       return withCluster(given, async (cluster) => {
         const { call } = cluster;
-        const answer = await cluster.client().rpc.userRevokeRole({ name, role });
+        const response = await cluster.client().rpc.userRevokeRole({ name, role });
         show(call, {
-          ...message('AuthUserRevokeRole', answer),
-          ...done(call, answer.header, `Role ${role} is revoked from user ${name}`),
+          ...message('AuthUserRevokeRole', response),
+          ...done(call, response.header, `Role ${role} is revoked from user ${name}`),
         });
       });
     },
@@ -300,10 +300,10 @@ const roleCommands: readonly Command[] = [
       const [name = ''] = argsOf(given, 1, 'role add command requires role name as its argument');
       return withCluster(given, async (cluster) => {
         const { call } = cluster;
-        const answer = await cluster.client().rpc.roleAdd({ name });
+        const response = await cluster.client().rpc.roleAdd({ name });
         show(call, {
-          ...message('AuthRoleAdd', answer),
-          ...done(call, answer.header, `Role ${name} created`),
+          ...message('AuthRoleAdd', response),
+          ...done(call, response.header, `Role ${name} created`),
         });
       });
     },
@@ -319,10 +319,10 @@ const roleCommands: readonly Command[] = [
       );
       return withCluster(given, async (cluster) => {
         const { call } = cluster;
-        const answer = await cluster.client().rpc.roleDelete({ role });
+        const response = await cluster.client().rpc.roleDelete({ role });
         show(call, {
-          ...message('AuthRoleDelete', answer),
-          ...done(call, answer.header, `Role ${role} deleted`),
+          ...message('AuthRoleDelete', response),
+          ...done(call, response.header, `Role ${role} deleted`),
         });
       });
     },
@@ -344,10 +344,10 @@ const roleCommands: readonly Command[] = [
       argsOf(given, 0, 'role list command requires no arguments');
       return withCluster(given, async (cluster) => {
         const { call } = cluster;
-        const answer = await cluster.client().rpc.roleList();
-        const { header, roles } = answer;
+        const response = await cluster.client().rpc.roleList();
+        const { header, roles } = response;
         show(call, {
-          ...message('AuthRoleList', answer),
+          ...message('AuthRoleList', response),
           simple: () => roles.map((role) => `${role}\n`),
           fields: () => [
             headerFields(header, isHex(call)),
@@ -377,10 +377,10 @@ const roleCommands: readonly Command[] = [
       const perm = { permType, ...rangeFrom(given, words) };
       return withCluster(given, async (cluster) => {
         const { call } = cluster;
-        const answer = await cluster.client().rpc.roleGrantPermission({ name, perm });
+        const response = await cluster.client().rpc.roleGrantPermission({ name, perm });
         show(call, {
-          ...message('AuthRoleGrantPermission', answer),
-          ...done(call, answer.header, `Role ${name} updated`),
+          ...message('AuthRoleGrantPermission', response),
+          ...done(call, response.header, `Role ${name} updated`),
         });
       });
     },
@@ -402,11 +402,11 @@ const roleCommands: readonly Command[] = [
       const range = rangeFrom(given, words);
       return withCluster(given, async (cluster) => {
         const { call } = cluster;
-        const answer = await cluster.client().rpc.roleRevokePermission({ role, ...range });
+        const response = await cluster.client().rpc.roleRevokePermission({ role, ...range });
         const said = `${revoked(words[0] ?? '', range.rangeEnd)} is revoked from role ${role}`;
         show(call, {
-          ...message('AuthRoleRevokePermission', answer),
-          ...done(call, answer.header, said),
+          ...message('AuthRoleRevokePermission', response),
+          ...done(call, response.header, said),
         });
       });
     },
@@ -423,8 +423,8 @@ function rangeText(key: string, end: Key): string {
   return end === OPEN_END ? `[${key}, <open ended>` : `[${key}, ${textOfKey(end)})`;
 }
 
-function showRole(call: Call, role: string, answer: AuthRoleGetResponse): void {
-  const { header, perm } = answer;
+function showRole(call: Call, role: string, response: AuthRoleGetResponse): void {
+  const { header, perm } = response;
   const lines = (type: number): readonly string[] => {
     if (role === 'root' && perm.length === 0) return ['\t[, <open ended>\n'];
     return perm
@@ -434,7 +434,7 @@ function showRole(call: Call, role: string, answer: AuthRoleGetResponse): void {
   const typeName = (type: number): string =>
     Object.entries(TYPES).find(([, value]) => value === type)?.[0] ?? String(type);
   show(call, {
-    ...message('AuthRoleGet', answer),
+    ...message('AuthRoleGet', response),
     simple: () => [
       `Role ${role}\nKV Read:\n`,
       ...lines(Type.READ),

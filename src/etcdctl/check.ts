@@ -53,7 +53,7 @@ function loadOf(call: Call, loads: Readonly<Record<Size, Load>>): Load {
   throw new CommandError(Exit.BAD_FEATURE, `unknown load option ${call.flag('load')}`);
 }
 
-const upkeepFlags = [
+const cleanupFlags = [
   isSet('auto-compact', 'Compact storage with last revision after test is finished.'),
   isSet('auto-defrag', 'Defragment storage after test is finished.'),
 ];
@@ -73,7 +73,7 @@ const perfCommand: Command = {
       values: ['small', 'medium', 'large', 'xLarge'],
     },
     text('prefix', '/etcdctl-check-perf/', "The prefix for writing the performance check's keys."),
-    ...upkeepFlags,
+    ...cleanupFlags,
   ],
   run(given) {
     const { writes, clients } = loadOf(given, PERF);
@@ -81,7 +81,7 @@ const perfCommand: Command = {
       const { call } = cluster;
       const { out } = call;
       const first = cluster.client();
-      await refuseKeys(first, call.flag('prefix'), "'etcdctl del --prefix ", "'");
+      await requireEmptyPrefix(first, call.flag('prefix'), "'etcdctl del --prefix ", "'");
       const seconds = (count: number): string => `${count} s`;
       const now = systemClock.monotonic;
       const bar = progressOf('Writing', PERF_SECONDS, process.stderr, now, seconds);
@@ -103,7 +103,7 @@ const perfCommand: Command = {
         }
       });
       if (call.isSet('auto-defrag')) await defragment(cluster, first);
-      const isGood = judge(measured, writes, out);
+      const isGood = reportPerf(measured, writes, out);
       out(isGood ? 'PASS\n' : 'FAIL\n');
       if (!isGood) throw new CommandError(Exit.ERROR, '');
     });
@@ -111,13 +111,18 @@ const perfCommand: Command = {
 };
 
 /** Fails if `prefix` already has keys, because the cleanup would delete them. */
-async function refuseKeys(client: EtcdClient, prefix: string, before: string, after: string) {
+async function requireEmptyPrefix(
+  client: EtcdClient,
+  prefix: string,
+  before: string,
+  after: string,
+) {
   if ((await client.count({ prefix })) === 0) return;
   const advice = `Delete with ${before}${prefix}${after} first`;
   throw new CommandError(Exit.INVALID_INPUT, `prefix ${goQuote(prefix)} has keys. ${advice}`);
 }
 
-interface Writing {
+interface WriteOptions {
   readonly clients: number;
   readonly perSecond: number;
   readonly until: number;
@@ -142,7 +147,7 @@ async function write(
   cluster: Cluster,
   prefix: string,
   keyBytes: number,
-  { clients, perSecond, until, count, signal, written }: Writing,
+  { clients, perSecond, until, count, signal, written }: WriteOptions,
 ): Promise<Measured> {
   const value = Buffer.alloc(
     keyBytes === KEY_BYTES.perf ? VALUE_BYTES.perf : VALUE_BYTES.datascale,
@@ -180,7 +185,7 @@ async function write(
   return { seconds: (systemClock.monotonic() - since) / 1000, latencies, errors };
 }
 
-function judge({ seconds, latencies, errors }: Measured, wanted: number, out: Call['out']) {
+function reportPerf({ seconds, latencies, errors }: Measured, wanted: number, out: Call['out']) {
   const perSecond = latencies.length / seconds;
   const slowest = latencies.reduce((most, one) => Math.max(most, one), 0);
   const mean = latencies.reduce((sum, one) => sum + one, 0) / latencies.length;
@@ -190,7 +195,7 @@ function judge({ seconds, latencies, errors }: Measured, wanted: number, out: Ca
   const isPrompt = slowest <= PASS.slowestSeconds;
   const isEven = deviation <= PASS.deviationSeconds;
   const writes = `${Math.floor(perSecond) + 1} writes/s`;
-  tellErrors(errors, out);
+  printErrors(errors, out);
   out(isFast ? `PASS: Throughput is ${writes}\n` : `FAIL: Throughput too low: ${writes}\n`);
   const took = isPrompt ? 'PASS: Slowest request took' : 'Slowest request took too long:';
   out(`${took} ${slowest.toFixed(6)}s\n`);
@@ -198,7 +203,7 @@ function judge({ seconds, latencies, errors }: Measured, wanted: number, out: Ca
   return errors.size === 0 && isFast && isPrompt && isEven;
 }
 
-function tellErrors(errors: Measured['errors'], out: Call['out']): void {
+function printErrors(errors: Measured['errors'], out: Call['out']): void {
   if (errors.size > 0) out('FAIL: too many errors\n');
   for (const [error, count] of errors) out(`FAIL: ERROR(${error}) -> ${count}\n`);
 }
@@ -248,7 +253,7 @@ const datascaleCommand: Command = {
       '/etcdctl-check-datascale/',
       "The prefix for writing the datascale check's keys.",
     ),
-    ...upkeepFlags,
+    ...cleanupFlags,
   ],
   run(given) {
     const { writes, clients } = loadOf(given, DATASCALE);
@@ -256,7 +261,7 @@ const datascaleCommand: Command = {
       const { call } = cluster;
       const { out } = call;
       const first = cluster.client();
-      await refuseKeys(first, call.flag('prefix'), 'etcdctl del --prefix ', '');
+      await requireEmptyPrefix(first, call.flag('prefix'), 'etcdctl del --prefix ', '');
       const before = await memoryOf(cluster, 'before');
       out(
         `Start data scale check for work load [${writes} key-value pairs, 1024 bytes per ` +
@@ -283,7 +288,7 @@ const datascaleCommand: Command = {
         }
       });
       if (call.isSet('auto-defrag')) await defragment(cluster, first);
-      tellErrors(errors, out);
+      printErrors(errors, out);
       if (errors.size > 0) throw new CommandError(Exit.ERROR, '');
       const megabytes = ((after - before) / 1024 ** 2).toFixed(2);
       out(`PASS: Approximate system memory used : ${megabytes} MB.\n`);
@@ -306,8 +311,8 @@ async function memoryOf({ call, endpoints, tls }: Cluster, when: string): Promis
     const route = await routeTo(process.env, `${url}/metrics`);
     return new Promise((resolve, reject) => {
       const options = { ...tls, ...route, agent, timeout: CLEANUP_MS };
-      const request = get(`${url}/metrics`, options, (answer) => {
-        textOf(answer).then(resolve, reject);
+      const request = get(`${url}/metrics`, options, (response) => {
+        textOf(response).then(resolve, reject);
       });
       request.on('error', reject).on('timeout', () => request.destroy(new Error('i/o timeout')));
     });

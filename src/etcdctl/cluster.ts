@@ -10,7 +10,7 @@ import { Connection, type ConnectionOptions, type ConnectOptions } from '../clie
 import { ClientError, type Peer } from '../client/errors.ts';
 import { unaryMethods } from '../client/rpc.ts';
 import { NEVER } from '../client/waits.ts';
-import type { Secrets } from '../commands/certificates.ts';
+import type { TlsFiles } from '../commands/certificates.ts';
 import { type Call, CommandError, Exit } from '../commands/command.ts';
 import { variableOf, withEnvironment } from '../commands/environment.ts';
 import { logTo, type ShortLog } from '../commands/log.ts';
@@ -24,24 +24,28 @@ const PREFIX = 'ETCDCTL';
 const OTHER_VARIABLES = ['ETCDCTL_API', 'ETCDCTL_WATCH_KEY', 'ETCDCTL_WATCH_RANGE_END'];
 /** The Go client's default message size limits, and grpc-go's minimum ping interval. */
 const REQUEST_BYTES_MAX = 2 * 1024 * 1024;
-const ANSWER_BYTES_MAX = 2 ** 31 - 1;
+const RESPONSE_BYTES_MAX = 2 ** 31 - 1;
 const KEEP_ALIVE_MS_MIN = 10_000;
 
 export type Use = (cluster: Cluster) => Promise<void>;
 
 /** Overrides the exit code and the message for a failed RPC. */
-export interface Failing {
+export interface FailureOptions {
   readonly exitCode?: number;
-  readonly say?: (text: string) => string;
+  readonly formatMessage?: (text: string) => string;
 }
 
 /** Runs `use` with a `Cluster`, translates its errors, and closes the connections. */
-export async function withCluster(call: Call, use: Use, failing: Failing = {}): Promise<void> {
+export async function withCluster(
+  call: Call,
+  use: Use,
+  failureOptions: FailureOptions = {},
+): Promise<void> {
   const cluster = await Cluster.open(call);
   try {
     await use(cluster);
   } catch (error) {
-    throw cluster.failed(error, failing);
+    throw cluster.toCommandError(error, failureOptions);
   } finally {
     await cluster.close();
   }
@@ -71,14 +75,14 @@ export class Cluster {
   static async open(given: Call): Promise<Cluster> {
     const log = logTo(given.err);
     const call = withEnvironment(given, PREFIX, process.env, log, OTHER_VARIABLES);
-    if (call.isSet('debug')) tellSettings(call);
+    if (call.isSet('debug')) printSettings(call);
     const endpoints = await endpointsOf(call);
-    const secrets = secretsOf(call);
+    const tlsFiles = tlsFilesOf(call);
     const user = userOf(call);
     if (!FORMATS.includes(call.flag('write-out'))) {
       throw new CommandError(Exit.BAD_FEATURE, 'unsupported output format');
     }
-    const tls = await tlsOf(secrets, call, log);
+    const tls = await tlsOf(tlsFiles, call, log);
     if (endpoints.length === 0) {
       throw new CommandError(Exit.BAD_CONNECTION, 'etcdclient: no available endpoints');
     }
@@ -86,14 +90,14 @@ export class Cluster {
   }
 
   /** Connects to another cluster with the same timeouts and size limits. */
-  elsewhere(endpoint: string, options: Pick<ConnectOptions, 'tls' | 'username' | 'password'>) {
-    return this.#opened([endpoint], { ...commonOptions(this.call), ...options });
+  connectTo(endpoint: string, options: Pick<ConnectOptions, 'tls' | 'username' | 'password'>) {
+    return this.#connect([endpoint], { ...commonOptions(this.call), ...options });
   }
 
   connection(endpoints = this.endpoints): Connection {
     // If authentication is disabled, etcd's client logs the rejected login and continues.
-    const onNeedlessLogin = (refusal: ClientError): void => void this.tell(refusal);
-    return this.#opened(endpoints, { ...this.#options, onNeedlessLogin });
+    const onNeedlessLogin = (refusal: ClientError): void => void this.logFailure(refusal);
+    return this.#connect(endpoints, { ...this.#options, onNeedlessLogin });
   }
 
   client(endpoints = this.endpoints): EtcdClient {
@@ -117,16 +121,19 @@ export class Cluster {
   }
 
   /** Logs a `ClientError` and converts it to a `CommandError`. Returns other errors unchanged. */
-  failed(error: unknown, { exitCode = Exit.ERROR, say = (text) => text }: Failing = {}): unknown {
+  toCommandError(
+    error: unknown,
+    { exitCode = Exit.ERROR, formatMessage = (text) => text }: FailureOptions = {},
+  ): unknown {
     if (!(error instanceof ClientError)) return error;
-    const text = this.tell(error);
+    const text = this.logFailure(error);
     // etcd's client authenticates while connecting, so a failed login is a connection error.
     if (error.method === AUTHENTICATE) return new CommandError(Exit.BAD_CONNECTION, text);
-    return new CommandError(exitCode, say(text));
+    return new CommandError(exitCode, formatMessage(text));
   }
 
   /** Logs a failed RPC as etcd's client does, and returns the message for the user. */
-  tell(error: ClientError, logger = 'etcd-client'): string {
+  logFailure(error: ClientError, logger = 'etcd-client'): string {
     const status = statusText(error);
     if (isLogged(error)) {
       logTo(this.call.err, logger).warn('retrying of unary invoker failed', {
@@ -140,7 +147,7 @@ export class Cluster {
     return textOf(error);
   }
 
-  #opened(endpoints: readonly string[], options: ConnectOptions): Connection {
+  #connect(endpoints: readonly string[], options: ConnectOptions): Connection {
     // Like etcd's etcdctl, spread invocations over the endpoints.
     const first = Math.floor(Math.random() * endpoints.length);
     const connection = new Connection(
@@ -160,7 +167,7 @@ const ADDRESS = `0x${(BigInt(process.pid) << 24n).toString(16)}`;
 function commonOptions(call: Call): ConnectionOptions {
   const number = (name: string): number => Number(call.flag(name));
   const requestBytesMax = number('max-request-bytes') || REQUEST_BYTES_MAX;
-  const answerBytesMax = number('max-recv-bytes') || ANSWER_BYTES_MAX;
+  const answerBytesMax = number('max-recv-bytes') || RESPONSE_BYTES_MAX;
   if (number('max-recv-bytes') > 0 && number('max-request-bytes') > answerBytesMax) {
     const [receive, send] = [`${answerBytesMax} bytes`, `${requestBytesMax} bytes`];
     const text = `gRPC message recv limit (${receive}) must be greater than send limit (${send})`;
@@ -200,7 +207,7 @@ async function endpointsOf(call: Call): Promise<readonly string[]> {
   return given === '' ? [] : given.split(',').map((endpoint) => endpoint.trim());
 }
 
-function secretsOf(call: Call): Secrets {
+function tlsFilesOf(call: Call): TlsFiles {
   const file = (name: string): string => {
     const path = call.flag(name);
     if (path !== '' || !call.isGiven(name)) return path;
@@ -209,17 +216,21 @@ function secretsOf(call: Call): Secrets {
   return { cert: file('cert'), key: file('key'), cacert: file('cacert') };
 }
 
-async function tlsOf(secrets: Secrets, call: Call, log: ShortLog): Promise<ConnectOptions['tls']> {
+async function tlsOf(
+  tlsFiles: TlsFiles,
+  call: Call,
+  log: ShortLog,
+): Promise<ConnectOptions['tls']> {
   const name = call.isSet('insecure-discovery') ? '' : call.flag('discovery-srv');
   const options = {
     ...(name === '' ? {} : { servername: name }),
     ...(call.isSet('insecure-skip-tls-verify') ? { rejectUnauthorized: false } : {}),
   };
   const isPlain = call.isSet('insecure-transport') && Object.keys(options).length === 0;
-  if (Object.values(secrets).every((path) => path === '')) return isPlain ? undefined : options;
+  if (Object.values(tlsFiles).every((path) => path === '')) return isPlain ? undefined : options;
   // Imported lazily: the TLS code is slow to load, and most invocations use no certificates.
   const { contextOf } = await import('../commands/certificates.ts');
-  return { ...options, secureContext: contextOf(secrets, log) };
+  return { ...options, secureContext: contextOf(tlsFiles, log) };
 }
 
 type User = Pick<ConnectOptions, 'username' | 'password' | 'token'>;
@@ -236,12 +247,12 @@ export function loginOf(user: string, given: string, prompt: string, { out }: Ca
   const colon = user.indexOf(':');
   const isInName = given === '' && colon >= 0;
   const username = isInName ? user.slice(0, colon) : user;
-  const password = isInName ? user.slice(colon + 1) : given || askSecret(prompt, out);
+  const password = isInName ? user.slice(colon + 1) : given || promptPassword(prompt, out);
   return username === '' || password === '' ? {} : { username, password };
 }
 
 /** Prompts for a line with terminal echo turned off. */
-export function askSecret(prompt: string, out: Call['out']): string {
+export function promptPassword(prompt: string, out: Call['out']): string {
   out(prompt);
   const terminal = (mode: string): void => {
     if (!process.stdin.isTTY) return;
@@ -264,7 +275,7 @@ export function readLine(): string {
   return Buffer.from(bytes).toString('utf8');
 }
 
-function tellSettings(call: Call): void {
+function printSettings(call: Call): void {
   const shown = call.inherited.map(({ name, kind }) => {
     const value = call.flag(name);
     const text = kind === 'duration' ? goDuration(Number(value)) : value;

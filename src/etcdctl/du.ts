@@ -13,7 +13,7 @@ import { tableText } from '../commands/table.ts';
 import { goQuoteBytes } from '../config/go-text.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
 import { withCluster } from './cluster.ts';
-import { proposeKeys } from './folders.ts';
+import { completeKeys } from './folders.ts';
 import { RESPONSE_BYTES_MAX, type SizesPage, sizesOf } from './key-sizes.ts';
 
 interface Row {
@@ -47,7 +47,7 @@ values and deleted keys. Only etcd-node reports it. Needs read permission for th
     int('depth', 'Levels below the prefix to list; 0 shows only the total', 1),
     text('separator', '/', 'Separator between levels of a key'),
   ],
-  propose: proposeKeys,
+  complete: completeKeys,
   run: (given) =>
     withCluster(withResponseLimit(given), async (cluster) => {
       const { call } = cluster;

@@ -14,8 +14,8 @@ import { goJsonArray, goJsonString } from './go-json.ts';
 import { show, textOfKey } from './output.ts';
 
 const PAGE_KEYS = 200;
-const PROPOSALS_MAX = 500;
-const PROPOSE_MS = 1000;
+const COMPLETIONS_MAX = 500;
+const COMPLETION_TIMEOUT_MS = 1000;
 
 /** Yields the distinct keys with `prefix`, cut after the next separator, at one revision. */
 export async function* entriesOf(
@@ -24,8 +24,8 @@ export async function* entriesOf(
   separator = '/',
 ): AsyncGenerator<Key, void, undefined> {
   const { key, rangeEnd } = rangeOf({ prefix });
-  const begun = Buffer.byteLength(prefix);
-  const mark = Buffer.from(separator).toString('latin1');
+  const prefixLength = Buffer.byteLength(prefix);
+  const separatorBytes = Buffer.from(separator).toString('latin1');
   const more = { rangeEnd, limit: PAGE_KEYS, keysOnly: true };
   let from = key;
   let revision = 0;
@@ -36,8 +36,8 @@ export async function* entriesOf(
     for (const pair of page.kvs) {
       const { key: name } = decodeKeyValue(pair);
       if (folder !== null && name.startsWith(folder)) continue;
-      const at = name.indexOf(mark, begun);
-      folder = at < 0 ? null : (name.slice(0, at + mark.length) as Key);
+      const at = name.indexOf(separatorBytes, prefixLength);
+      folder = at < 0 ? null : (name.slice(0, at + separatorBytes.length) as Key);
       from = `${name}\0` as Key;
       yield folder ?? name;
     }
@@ -49,19 +49,19 @@ export async function* entriesOf(
 }
 
 /** Returns shell completions for a key. If a request fails, returns those found so far. */
-export async function proposeKeys(call: Call): Promise<readonly string[]> {
+export async function completeKeys(call: Call): Promise<readonly string[]> {
   const options = {
     ...call,
     flag: (name: string) => (name === 'debug' ? 'false' : call.flag(name)),
   };
   const cluster = await Cluster.open(options);
-  const timeout = AbortSignal.timeout(PROPOSE_MS);
+  const timeout = AbortSignal.timeout(COMPLETION_TIMEOUT_MS);
   timeout.addEventListener('abort', () => cluster.close());
   const found: string[] = [];
   try {
     for await (const entry of entriesOf(cluster.client(), call.args.at(-1) ?? '')) {
       found.push(textOfKey(entry));
-      if (found.length === PROPOSALS_MAX) break;
+      if (found.length === COMPLETIONS_MAX) break;
     }
   } catch {
     return found;
@@ -76,7 +76,7 @@ export const lsCommand: Command = {
   short: 'Lists one level of keys, like a directory',
   isExtra: true,
   flags: [text('separator', '/', 'Separator between levels of a key')],
-  propose: proposeKeys,
+  complete: completeKeys,
   run: (given) =>
     withCluster(given, async (cluster) => {
       const { call } = cluster;

@@ -15,34 +15,34 @@ const IDS = ['cluster_id', 'member_id', 'ID'];
 const JOINED_LENGTH_MAX = 128 << 20;
 
 /** JSON text in consecutive chunks. */
-export type JsonPieces = readonly string[];
+export type JsonChunks = readonly string[];
 
 /** Converts protobuf `bytes` to JSON. `message` is the fully qualified name of their type. */
-export function goJsonPieces(message: string, bytes: Uint8Array, hexIds = false): JsonPieces {
+export function goJsonChunks(message: string, bytes: Uint8Array, hexIds = false): JsonChunks {
   return printed(message, new Reader(bytes), hexIds);
 }
 
 /** Returns the JSON as one string. Use it only for messages that are known to be small. */
 export function goJson(message: string, bytes: Uint8Array): string {
-  return goJsonPieces(message, bytes).join('');
+  return goJsonChunks(message, bytes).join('');
 }
 
-export function goJsonArray(items: readonly (string | JsonPieces)[]): JsonPieces {
+export function goJsonArray(items: readonly (string | JsonChunks)[]): JsonChunks {
   return enclosed('[', items, ']');
 }
 
-function enclosed(open: string, items: readonly (string | JsonPieces)[], end: string): JsonPieces {
-  const pieces = [open];
+function enclosed(open: string, items: readonly (string | JsonChunks)[], end: string): JsonChunks {
+  const chunks = [open];
   let length = 0;
   for (const item of items) {
-    if (pieces.length > 1) pieces.push(',');
-    for (const piece of typeof item === 'string' ? [item] : item) {
-      pieces.push(piece);
-      length += piece.length;
+    if (chunks.length > 1) chunks.push(',');
+    for (const chunk of typeof item === 'string' ? [item] : item) {
+      chunks.push(chunk);
+      length += chunk.length;
     }
   }
-  pieces.push(end);
-  return length <= JOINED_LENGTH_MAX ? [pieces.join('')] : pieces;
+  chunks.push(end);
+  return length <= JOINED_LENGTH_MAX ? [chunks.join('')] : chunks;
 }
 
 export function goJsonString(text: string): string {
@@ -58,9 +58,9 @@ export function goJsonObject(fields: Readonly<Record<string, string | undefined>
   return `{${present.map(([name, value]) => `"${name}":${value}`).join(',')}}`;
 }
 
-function printed(message: string, reader: Reader, hexIds: boolean): JsonPieces {
+function printed(message: string, reader: Reader, hexIds: boolean): JsonChunks {
   const schema = must(messageSchemas[message], 'the message has a schema');
-  const values = new Map<FieldSchema, (string | JsonPieces)[]>();
+  const values = new Map<FieldSchema, (string | JsonChunks)[]>();
   while (!reader.done) {
     const tag = reader.tag();
     const field = schema.find(({ number }) => number === tag >>> 3);
@@ -89,7 +89,7 @@ function valueText(
   { name, kind, type }: FieldSchema,
   reader: Reader,
   hexIds: boolean,
-): string | JsonPieces {
+): string | JsonChunks {
   switch (kind) {
     case 'int64':
       return reader.int64Text();

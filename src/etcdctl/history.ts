@@ -6,7 +6,7 @@ import type { WatchEvent } from '../client/watch.ts';
 import { type Command, CommandError, Exit } from '../commands/command.ts';
 import { timeoutSignal } from '../platform/clock.ts';
 import { type Cluster, withCluster } from './cluster.ts';
-import { proposeKeys } from './folders.ts';
+import { completeKeys } from './folders.ts';
 import { goJsonArray, goJsonObject } from './go-json.ts';
 import { decimalOf, revisionOf } from './numbers.ts';
 import { type Part, show } from './output.ts';
@@ -17,7 +17,7 @@ export const historyCommand: Command = {
   use: 'history <key>',
   short: 'Shows every change of a key that has not been compacted',
   isExtra: true,
-  propose: proposeKeys,
+  complete: completeKeys,
   run(given) {
     const [key, ...more] = given.args;
     if (key === undefined || more.length > 0) throw badArgs('history takes one key');

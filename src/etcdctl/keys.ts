@@ -19,7 +19,7 @@ import { type Call, type Command, CommandError, Exit, type Output } from '../com
 import { int, isSet, text } from '../commands/flags.ts';
 import { systemClock, timeoutSignal } from '../platform/clock.ts';
 import { type Cluster, withCluster } from './cluster.ts';
-import { proposeKeys } from './folders.ts';
+import { completeKeys } from './folders.ts';
 import { KEYS } from './groups.ts';
 import { inputBytes } from './lines.ts';
 import { decimalOf, revisionOf, signedHexOf } from './numbers.ts';
@@ -27,7 +27,7 @@ import { headerFields, isHex, message, type Part, pairFields, pairLines, show } 
 
 /** How arguments are converted to bytes: as UTF-8, or one byte per character. */
 export type Encoding = 'utf8' | 'latin1';
-type Words = Omit<Call, keyof Output>;
+type ParsedArgs = Omit<Call, keyof Output>;
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
 const badFeature = (problem: string): CommandError => new CommandError(Exit.BAD_FEATURE, problem);
@@ -37,7 +37,7 @@ const TOO_MANY =
   'too many arguments, only accept one argument when `--prefix` or `--from-key` is set';
 
 /** Builds the key range from the arguments and `--prefix` or `--from-key`. */
-function rangeFrom(call: Words, encoding: Encoding): Pick<RangeRequest, 'key' | 'rangeEnd'> {
+function rangeFrom(call: ParsedArgs, encoding: Encoding): Pick<RangeRequest, 'key' | 'rangeEnd'> {
   const [first = '', end] = call.args.map((word) => Buffer.from(word, encoding));
   const key = Buffer.from(first);
   if (call.isSet('prefix')) return rangeOf({ prefix: key });
@@ -86,7 +86,7 @@ export function isSerializable(consistency: string): boolean {
   throw badFeature(`unknown consistency flag ${JSON.stringify(consistency)}`);
 }
 
-export function getRequest(call: Words, encoding: Encoding = 'utf8'): RangeRequest {
+export function getRequest(call: ParsedArgs, encoding: Encoding = 'utf8'): RangeRequest {
   const { args, flag, isSet: has } = call;
   if (args.length === 0) {
     throw badArgs('get command needs one argument as key and an optional argument as range_end');
@@ -132,13 +132,13 @@ export const getCommand: Command = {
   short: 'Gets the key or a range of keys',
   group: KEYS,
   flags: getFlags,
-  propose: proposeKeys,
+  complete: completeKeys,
   run(given) {
     const request = getRequest(given);
     return withCluster(given, async (cluster) => {
       const { call } = cluster;
       const { rpc } = cluster.client();
-      const answer = call.isSet('stream')
+      const response = call.isSet('stream')
         ? await streamed(cluster, request)
         : await rpc.range(request);
       const format = call.flag('write-out');
@@ -149,7 +149,7 @@ export const getCommand: Command = {
       if (valueOnly && format !== 'simple') {
         throw badArgs('print-value-only is only for `--write-out=simple`');
       }
-      showPairs(call, answer, valueOnly);
+      showPairs(call, response, valueOnly);
     });
   },
 };
@@ -174,16 +174,16 @@ async function streamed(cluster: Cluster, request: RangeRequest): Promise<RangeR
   return whole;
 }
 
-export function showPairs(call: Call, answer: RangeResponse, valueOnly = false): void {
+export function showPairs(call: Call, response: RangeResponse, valueOnly = false): void {
   show(call, {
-    ...message('Range', answer),
-    simple: () => rangeLines(answer, isHex(call), valueOnly),
-    fields: () => rangeFields(answer, isHex(call)),
+    ...message('Range', response),
+    simple: () => rangeLines(response, isHex(call), valueOnly),
+    fields: () => rangeFields(response, isHex(call)),
   });
 }
 
-export function rangeLines(answer: RangeResponse, hex: boolean, valueOnly = false): Part[] {
-  return answer.kvs.flatMap((pair) => pairLines(pair, hex, valueOnly));
+export function rangeLines(response: RangeResponse, hex: boolean, valueOnly = false): Part[] {
+  return response.kvs.flatMap((pair) => pairLines(pair, hex, valueOnly));
 }
 
 export function rangeFields({ header, kvs, more, count }: RangeResponse, hex: boolean): Part[] {
@@ -193,7 +193,7 @@ export function rangeFields({ header, kvs, more, count }: RangeResponse, hex: bo
 
 const PUT_ARGS = 'put command needs 1 argument and input from stdin or 2 arguments';
 
-export function putRequest(call: Words, encoding: Encoding = 'utf8'): PutRequest {
+export function putRequest(call: ParsedArgs, encoding: Encoding = 'utf8'): PutRequest {
   const { args, flag, isSet: has } = call;
   const [key, value] = args.map((word) => Buffer.from(word, encoding));
   if (key === undefined) throw badArgs(PUT_ARGS);
@@ -217,7 +217,7 @@ export function putRequest(call: Words, encoding: Encoding = 'utf8'): PutRequest
 export const putCommand: Command = {
   use: 'put [options] <key> <value> (<value> can also be given from stdin)',
   short: 'Puts the given key into the store',
-  propose: proposeKeys,
+  complete: completeKeys,
   long: `
 Puts the given key into the store.
 
@@ -248,11 +248,11 @@ will store the content of the file to <key>.
     const request = putRequest(given);
     return withCluster(given, async (cluster) => {
       const { call } = cluster;
-      const answer = await cluster.client().rpc.put(request);
+      const response = await cluster.client().rpc.put(request);
       show(call, {
-        ...message('Put', answer),
-        simple: () => putLines(answer, isHex(call)),
-        fields: () => putFields(answer, isHex(call)),
+        ...message('Put', response),
+        simple: () => putLines(response, isHex(call)),
+        fields: () => putFields(response, isHex(call)),
       });
     });
   },
@@ -266,7 +266,7 @@ export function putFields({ header, prevKv }: PutResponse, hex: boolean): readon
   return [headerFields(header, hex), ...(prevKv === null ? [] : [pairFields('Prev', prevKv, hex)])];
 }
 
-export function deleteRequest(call: Words, encoding: Encoding = 'utf8'): DeleteRangeRequest {
+export function deleteRequest(call: ParsedArgs, encoding: Encoding = 'utf8'): DeleteRangeRequest {
   const { args, isSet: has } = call;
   if (args.length === 0 || args.length > 2) {
     throw badArgs('del command needs one argument as key and an optional argument as range_end');
@@ -276,12 +276,12 @@ export function deleteRequest(call: Words, encoding: Encoding = 'utf8'): DeleteR
   return { ...rangeFrom(call, encoding), prevKv: has('prev-kv') };
 }
 
-const REGRET_MS = 2000;
+const RANGE_DELETE_DELAY_MS = 2000;
 
 export const deleteCommand: Command = {
   use: 'del [options] <key> [range_end]',
   short: 'Removes the specified key or range of keys [key, range_end)',
-  propose: proposeKeys,
+  complete: completeKeys,
   group: KEYS,
   flags: [
     isSet('prefix', 'delete keys with matching prefix'),
@@ -294,21 +294,25 @@ export const deleteCommand: Command = {
   ],
   async run(given) {
     const request = deleteRequest(given);
-    await regretTime(given);
+    await warnBeforeRangeDelete(given);
     await withCluster(given, async (cluster) => {
       const { call } = cluster;
-      const answer = await cluster.client().rpc.deleteRange(request);
+      const response = await cluster.client().rpc.deleteRange(request);
       show(call, {
-        ...message('DeleteRange', answer),
-        simple: () => deleteLines(answer, isHex(call)),
-        fields: () => deleteFields(answer, isHex(call)),
+        ...message('DeleteRange', response),
+        simple: () => deleteLines(response, isHex(call)),
+        fields: () => deleteFields(response, isHex(call)),
       });
     });
   },
 };
 
 /** Warns and waits before a two-argument `del` without --range: the user may mean two keys. */
-export async function regretTime({ args, isSet: has, err }: Words & Output): Promise<void> {
+export async function warnBeforeRangeDelete({
+  args,
+  isSet: has,
+  err,
+}: ParsedArgs & Output): Promise<void> {
   const [from, to] = args.map((word) => JSON.stringify(word));
   if (to === undefined || has('range')) return;
   err(
@@ -316,7 +320,7 @@ export async function regretTime({ args, isSet: has, err }: Words & Output): Pro
       'within next 2 seconds to cancel. You can provide `--range` flag to avoid the delay.\n',
   );
   await new Promise<void>((resolve) => {
-    const stop = systemClock.every(REGRET_MS, () => {
+    const stop = systemClock.every(RANGE_DELETE_DELAY_MS, () => {
       stop();
       resolve();
     });
@@ -327,8 +331,8 @@ export function deleteLines({ deleted, prevKvs }: DeleteRangeResponse, hex: bool
   return [`${deleted}\n`, ...prevKvs.flatMap((pair) => pairLines(pair, hex))];
 }
 
-export function deleteFields(answer: DeleteRangeResponse, hex: boolean): readonly Part[] {
-  const { header, deleted, prevKvs } = answer;
+export function deleteFields(response: DeleteRangeResponse, hex: boolean): readonly Part[] {
+  const { header, deleted, prevKvs } = response;
   const pairs = prevKvs.map((pair) => pairFields('Prev', pair, hex));
   return [headerFields(header, hex), `"Deleted" : ${deleted}\n`, ...pairs];
 }

@@ -7,25 +7,25 @@ import { type Call, type Command, CommandError, Exit } from '../commands/command
 import { isSet } from '../commands/flags.ts';
 import { goQuoteBytes } from '../config/go-text.ts';
 import { systemClock } from '../platform/clock.ts';
-import { type Cluster, type Failing, withCluster } from './cluster.ts';
+import { type Cluster, type FailureOptions, withCluster } from './cluster.ts';
 import { goJsonObject, goJsonString } from './go-json.ts';
 import { KEYS } from './groups.ts';
 import { decimalOf, revisionOf, signedHexOf } from './numbers.ts';
 import {
+  type Formatters,
   headerFields,
   headerJson,
   headerWire,
   isHex,
   message,
   paddedHex,
-  type Shown,
   show,
   textOfKey,
 } from './output.ts';
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
 /** Some of etcdctl's lease commands exit with the "bad connection" code for any failed RPC. */
-const UNREACHED: Failing = { exitCode: Exit.BAD_CONNECTION };
+const AS_BAD_CONNECTION: FailureOptions = { exitCode: Exit.BAD_CONNECTION };
 
 function leaseOf({ args }: Call, problem: string): LeaseId {
   const [word] = args;
@@ -39,10 +39,10 @@ function leaseOf({ args }: Call, problem: string): LeaseId {
  * The Go client's lease responses embed the header struct. Their JSON therefore has the header's
  * fields at the top level, and their protobuf output is only the header.
  */
-function leaseForms(
+function leaseFormats(
   header: ResponseHeader | null,
   more: Readonly<Record<string, string | undefined>>,
-): Pick<Shown, 'json' | 'protobuf'> {
+): Pick<Formatters, 'json' | 'protobuf'> {
   return {
     json: () => {
       const own = goJsonObject(more).slice(1);
@@ -67,16 +67,16 @@ const grantCommand: Command = {
     }
     const ttl = decimalOf(word);
     if (typeof ttl === 'string') throw badArgs(`bad TTL (${ttl})`);
-    const failing = { say: (text: string) => `failed to grant lease (${text})` };
+    const failing = { formatMessage: (text: string) => `failed to grant lease (${text})` };
     return withCluster(
       given,
       async (cluster) => {
         const { call } = cluster;
         const request = { ttl: revisionOf(String(ttl)) };
-        const answer = await cluster.client().rpc.leaseGrant(request);
-        const { header, id, ttl: granted, error } = answer;
+        const response = await cluster.client().rpc.leaseGrant(request);
+        const { header, id, ttl: granted, error } = response;
         show(call, {
-          ...leaseForms(header, {
+          ...leaseFormats(header, {
             ID: String(id),
             TTL: String(granted),
             Error: goJsonString(error),
@@ -99,17 +99,17 @@ const revokeCommand: Command = {
   short: 'Revokes leases',
   run(given) {
     const id = leaseOf(given, 'lease revoke command needs 1 argument');
-    const failing = { say: (text: string) => `failed to revoke lease (${text})` };
+    const failing = { formatMessage: (text: string) => `failed to revoke lease (${text})` };
     return withCluster(
       given,
       async (cluster) => {
         const { call } = cluster;
-        const answer = await cluster.client().rpc.leaseRevoke({ id });
-        const { json } = message('LeaseRevoke', answer);
+        const response = await cluster.client().rpc.leaseRevoke({ id });
+        const { json } = message('LeaseRevoke', response);
         show(call, {
           ...(json === undefined ? {} : { json }),
           simple: () => [`lease ${paddedHex(id)} revoked\n`],
-          fields: () => [headerFields(answer.header, isHex(call))],
+          fields: () => [headerFields(response.header, isHex(call))],
         });
       },
       failing,
@@ -128,33 +128,33 @@ const timeToLiveCommand: Command = {
       async (cluster) => {
         const { call } = cluster;
         const withKeys = call.isSet('keys');
-        const answer = await cluster.client().rpc.leaseTimeToLive({ id, keys: withKeys });
-        const { header, ttl, grantedTtl, keys } = answer;
+        const response = await cluster.client().rpc.leaseTimeToLive({ id, keys: withKeys });
+        const { header, ttl, grantedTtl, keys } = response;
         const encoded = keys.map((key) => `"${Buffer.from(key, 'latin1').toString('base64')}"`);
         const attached = `, attached keys([${keys.map(textOfKey).join(' ')}])`;
         const left = `granted with TTL(${grantedTtl}s), remaining(${ttl}s)`;
-        const isOver = grantedTtl === 0 && ttl === -1;
+        const isExpired = grantedTtl === 0 && ttl === -1;
         show(call, {
-          ...leaseForms(header, {
-            id: String(answer.id),
+          ...leaseFormats(header, {
+            id: String(response.id),
             ttl: String(ttl),
             'granted-ttl': String(grantedTtl),
             keys: keys.length === 0 ? 'null' : `[${encoded.join(',')}]`,
           }),
           simple: () => [
-            isOver
-              ? `lease ${paddedHex(answer.id)} already expired\n`
-              : `lease ${paddedHex(answer.id)} ${left}${withKeys ? attached : ''}\n`,
+            isExpired
+              ? `lease ${paddedHex(response.id)} already expired\n`
+              : `lease ${paddedHex(response.id)} ${left}${withKeys ? attached : ''}\n`,
           ],
           fields: () => [
             headerFields(header, isHex(call)),
-            idField(answer.id, call),
+            idField(response.id, call),
             `"TTL" : ${ttl}\n"GrantedTTL" : ${grantedTtl}\n`,
             ...keys.map((key) => `"Key" : ${goQuoteBytes(key)}\n`),
           ],
         });
       },
-      UNREACHED,
+      AS_BAD_CONNECTION,
     );
   },
 };
@@ -170,7 +170,7 @@ const listCommand: Command = {
         const { header, leases } = await cluster.client().rpc.leaseLeases();
         const objects = leases.map(({ id }) => `{"id":${id}}`);
         show(call, {
-          ...leaseForms(header, { leases: `[${objects.join(',')}]` }),
+          ...leaseFormats(header, { leases: `[${objects.join(',')}]` }),
           simple: () => [
             `found ${leases.length} leases\n`,
             ...leases.map(({ id }) => `${paddedHex(id)}\n`),
@@ -181,7 +181,7 @@ const listCommand: Command = {
           ],
         });
       },
-      UNREACHED,
+      AS_BAD_CONNECTION,
     ),
 };
 
@@ -199,7 +199,7 @@ const keepAliveCommand: Command = {
   ],
   run(given) {
     const id = leaseOf(given, 'lease keep-alive command needs lease ID as argument');
-    return withCluster(given, (cluster) => keepAlive(cluster, id), UNREACHED);
+    return withCluster(given, (cluster) => keepAlive(cluster, id), AS_BAD_CONNECTION);
   },
 };
 
@@ -207,14 +207,14 @@ async function keepAlive(cluster: Cluster, id: LeaseId): Promise<void> {
   const { call } = cluster;
   const connection = cluster.connection();
   const { rpc } = cluster.client();
-  const tell = (answer: LeaseKeepAliveResponse): void => {
-    const { header, ttl } = answer;
+  const printRenewal = (response: LeaseKeepAliveResponse): void => {
+    const { header, ttl } = response;
     show(call, {
-      ...leaseForms(header, { ID: String(answer.id), TTL: String(ttl) }),
-      simple: () => [`lease ${paddedHex(answer.id)} keepalived with TTL(${ttl})\n`],
+      ...leaseFormats(header, { ID: String(response.id), TTL: String(ttl) }),
+      simple: () => [`lease ${paddedHex(response.id)} keepalived with TTL(${ttl})\n`],
       fields: () => [
         headerFields(header, isHex(call)),
-        idField(answer.id, call),
+        idField(response.id, call),
         `"TTL" : ${ttl}\n`,
       ],
     });
@@ -222,24 +222,24 @@ async function keepAlive(cluster: Cluster, id: LeaseId): Promise<void> {
   // etcd: the first renewal may take a second more than --dial-timeout.
   const firstMs = Math.max(cluster.timeoutMs, Number(call.flag('dial-timeout')) + 1000);
   /** When the lease expires; 0 before the first renewal. Failed renewals are retried until then. */
-  let endsAt = 0;
+  let expiresAt = 0;
   for (;;) {
-    const askedAt = systemClock.monotonic();
+    const sentAt = systemClock.monotonic();
     // One attempt must leave time for another before the lease expires.
-    const halfLeftMs = Math.max(RETRY_MS, (endsAt - askedAt) / 2);
-    const timeoutMs = endsAt === 0 ? firstMs : Math.min(halfLeftMs, cluster.timeoutMs);
-    let answer: LeaseKeepAliveResponse;
+    const halfLeftMs = Math.max(RETRY_MS, (expiresAt - sentAt) / 2);
+    const timeoutMs = expiresAt === 0 ? firstMs : Math.min(halfLeftMs, cluster.timeoutMs);
+    let response: LeaseKeepAliveResponse;
     try {
-      answer = await rpc.leaseKeepAlive({ id }, { timeoutMs });
+      response = await rpc.leaseKeepAlive({ id }, { timeoutMs });
     } catch (error) {
-      if (!(error instanceof ClientError) || endsAt === 0) throw error;
-      if (systemClock.monotonic() > endsAt) break;
+      if (!(error instanceof ClientError) || expiresAt === 0) throw error;
+      if (systemClock.monotonic() > expiresAt) break;
       await connection.pause(RETRY_MS);
       continue;
     }
-    const { ttl } = answer;
-    endsAt = askedAt + ttl * 1000;
-    if (ttl > 0) tell(answer);
+    const { ttl } = response;
+    expiresAt = sentAt + ttl * 1000;
+    if (ttl > 0) printRenewal(response);
     if (call.isSet('once')) {
       if (ttl > 0) return;
       throw new CommandError(Exit.BAD_CONNECTION, 'etcdserver: requested lease not found');

@@ -18,14 +18,14 @@ export function inputBytes(): Buffer {
 
 /** Yields stdin's lines as latin1, without newlines. Like etcd, drops an unterminated last line. */
 export async function* inputLines(): AsyncGenerator<string, void, undefined> {
-  let begun = '';
+  let partialLine = '';
   for await (const chunk of process.stdin.setEncoding('latin1')) {
     const [rest, ...next]: string[] = chunk.split('\n');
-    begun += rest;
-    if (begun.length > INPUT_BYTES_MAX) tooLong();
+    partialLine += rest;
+    if (partialLine.length > INPUT_BYTES_MAX) tooLong();
     for (const line of next) {
-      yield begun;
-      begun = line;
+      yield partialLine;
+      partialLine = line;
     }
   }
 }

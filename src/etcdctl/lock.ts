@@ -27,7 +27,7 @@ export const lockCommand: Command = {
       untilSignal(async (signal) => {
         const ttl = sessionTtl(cluster);
         const lock = await cluster.client().lock(name, { signal, ttl });
-        if (program.length === 0) return showAndKeep(cluster, lock, signal, 'session expired');
+        if (program.length === 0) return printAndHold(cluster, lock, signal, 'session expired');
         try {
           await runHolding(lock, program);
         } finally {
@@ -63,7 +63,7 @@ async function runHolding(lock: Hold, program: readonly string[]): Promise<void>
 }
 
 /** Prints the lock or leader key, and holds it until `signal` aborts or the session expires. */
-async function showAndKeep(
+async function printAndHold(
   cluster: Cluster,
   hold: Hold,
   signal: AbortSignal,
@@ -95,8 +95,10 @@ export const electCommand: Command = {
     return withCluster(given, (cluster) =>
       untilSignal(async (signal) => {
         if (proposal === undefined) return listen(cluster, name, signal);
-        const seat = await cluster.client().campaign(name, proposal, { signal, ttl: SESSION_TTL });
-        await showAndKeep(cluster, seat, signal, 'elect: session expired');
+        const leadership = await cluster
+          .client()
+          .campaign(name, proposal, { signal, ttl: SESSION_TTL });
+        await printAndHold(cluster, leadership, signal, 'elect: session expired');
       }),
     );
   },

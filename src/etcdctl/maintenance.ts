@@ -35,30 +35,30 @@ async function endpointsOf(cluster: Cluster): Promise<readonly string[]> {
     const { members } = await cluster.client().rpc.memberList({ linearizable: true });
     return members.flatMap(({ clientUrls }) => clientUrls);
   } catch (error) {
-    throw cluster.failed(error, {
-      say: (text) => `failed to fetch endpoints from etcd cluster member list: ${text}`,
+    throw cluster.toCommandError(error, {
+      formatMessage: (text) => `failed to fetch endpoints from etcd cluster member list: ${text}`,
     });
   }
 }
 
 /** Queries the endpoints in sequence, and prints each failure as it occurs. */
-async function askEach<T>(
+async function queryEndpoints<T>(
   cluster: Cluster,
   what: string,
   ask: (endpoint: string) => Promise<T>,
-): Promise<{ readonly answers: readonly (readonly [string, T])[]; readonly lastError: string }> {
-  const answers: (readonly [string, T])[] = [];
+): Promise<{ readonly responses: readonly (readonly [string, T])[]; readonly lastError: string }> {
+  const responses: (readonly [string, T])[] = [];
   let lastError = '';
   for (const endpoint of await endpointsOf(cluster)) {
     try {
-      answers.push([endpoint, await ask(endpoint)]);
+      responses.push([endpoint, await ask(endpoint)]);
     } catch (error) {
       if (!(error instanceof ClientError)) throw error;
-      lastError = cluster.tell(error);
+      lastError = cluster.logFailure(error);
       cluster.call.err(`Failed to get the ${what} of endpoint ${endpoint} (${lastError})\n`);
     }
   }
-  return { answers, lastError };
+  return { responses, lastError };
 }
 
 interface Health {
@@ -135,7 +135,7 @@ async function healthOf(cluster: Cluster, endpoint: string): Promise<Health> {
   } catch (thrown) {
     if (!(thrown instanceof ClientError)) throw thrown;
     // "Permission denied" still counts as healthy, since the member processed the read.
-    const text = cluster.tell(thrown, 'client');
+    const text = cluster.logFailure(thrown, 'client');
     if (!thrown.is(errors.permissionDenied)) error = text;
     if (thrown.method === 'Auth/Authenticate') return { endpoint, health: false, took: '', error };
   }
@@ -151,7 +151,7 @@ async function alarmsOf(cluster: Cluster, rpc: ReturnType<Cluster['client']>['rp
     return `Active Alarm(s): ${alarms.map(({ alarm }) => `${alarmName(alarm)} `).join('')}`;
   } catch (error) {
     if (!(error instanceof ClientError)) throw error;
-    cluster.tell(error, 'client');
+    cluster.logFailure(error, 'client');
     return 'Unable to fetch the alarm list';
   }
 }
@@ -176,18 +176,18 @@ const statusCommand: Command = {
   run: (given) =>
     withCluster(given, async (cluster) => {
       const { call } = cluster;
-      const { answers, lastError } = await askEach(cluster, 'status', (endpoint) =>
+      const { responses, lastError } = await queryEndpoints(cluster, 'status', (endpoint) =>
         cluster.client([endpoint]).rpc.status(),
       );
-      const rows = answers.map(([endpoint, status]) => statusRow(endpoint, status));
+      const rows = responses.map(([endpoint, status]) => statusRow(endpoint, status));
       show(call, {
         simple: () => rows.map((row) => `${row.join(', ')}\n`),
         fields: () =>
-          answers.map(([endpoint, status]) => statusFields(endpoint, status, isHex(call))),
+          responses.map(([endpoint, status]) => statusFields(endpoint, status, isHex(call))),
         table: () => ({ columns: STATUS_COLUMNS, rows }),
         json: () =>
           listOf(
-            answers.map(([endpoint, status]) =>
+            responses.map(([endpoint, status]) =>
               goJsonObject({
                 Endpoint: goJsonString(endpoint),
                 Status: goJson('etcdserverpb.StatusResponse', wireOf('Status', status)),
@@ -271,27 +271,27 @@ const hashKvCommand: Command = {
     withCluster(given, async (cluster) => {
       const { call } = cluster;
       const revision = revisionOf(call.flag('rev'));
-      const { answers, lastError } = await askEach(cluster, 'hash', (endpoint) =>
+      const { responses, lastError } = await queryEndpoints(cluster, 'hash', (endpoint) =>
         cluster.client([endpoint]).rpc.hashKV({ revision }),
       );
-      const rows = answers.map(([endpoint, { hash, hashRevision }]) => [
+      const rows = responses.map(([endpoint, { hash, hashRevision }]) => [
         endpoint,
         String(hash),
         String(hashRevision),
       ]);
-      const fields = ([endpoint, answer]: readonly [string, HashKVResponse]): string =>
-        `${headerFields(answer.header, isHex(call))}"Endpoint" : ${goQuote(endpoint)}\n` +
-        `"Hash" : ${answer.hash}\n"HashRevision" : ${answer.hashRevision}\n\n`;
+      const fields = ([endpoint, response]: readonly [string, HashKVResponse]): string =>
+        `${headerFields(response.header, isHex(call))}"Endpoint" : ${goQuote(endpoint)}\n` +
+        `"Hash" : ${response.hash}\n"HashRevision" : ${response.hashRevision}\n\n`;
       show(call, {
         simple: () => rows.map((row) => `${row.join(', ')}\n`),
-        fields: () => answers.map(fields),
+        fields: () => responses.map(fields),
         table: () => ({ columns: ['endpoint', 'hash', 'hash_revision'], rows }),
         json: () =>
           listOf(
-            answers.map(([endpoint, answer]) =>
+            responses.map(([endpoint, response]) =>
               goJsonObject({
                 Endpoint: goJsonString(endpoint),
-                HashKV: goJson('etcdserverpb.HashKVResponse', wireOf('HashKV', answer)),
+                HashKV: goJson('etcdserverpb.HashKVResponse', wireOf('HashKV', response)),
               }),
             ),
           ),
@@ -328,7 +328,7 @@ export const defragCommand: Command = {
           if (!(error instanceof ClientError)) throw error;
           failures++;
           const time = took();
-          const text = cluster.tell(error);
+          const text = cluster.logFailure(error);
           err(`Failed to defragment etcd member[${endpoint}]. ${time}. (${text})\n`);
         }
       }
@@ -336,10 +336,10 @@ export const defragCommand: Command = {
     }),
 };
 
-function showAlarms(call: Call, answer: AlarmResponse): void {
-  const { header, alarms } = answer;
+function showAlarms(call: Call, response: AlarmResponse): void {
+  const { header, alarms } = response;
   show(call, {
-    ...message('Alarm', answer),
+    ...message('Alarm', response),
     simple: () => alarms.map((alarm) => `${alarmText(alarm)}\n`),
     fields: () => [
       headerFields(header, isHex(call)),
@@ -409,9 +409,9 @@ function downgrade(name: 'validate' | 'enable' | 'cancel', short: string): Comma
       if (more.length > 0) throw badArgs('too many arguments');
       if (name !== 'cancel' && version === '') throw badArgs('target version not provided');
       return withCluster(given, async (cluster) => {
-        const answer = await cluster.client().rpc.downgrade({ action, version });
-        const text = `Downgrade ${name} success, cluster version ${answer.version}\n`;
-        show(cluster.call, { ...message('Downgrade', answer), simple: () => [text] });
+        const response = await cluster.client().rpc.downgrade({ action, version });
+        const text = `Downgrade ${name} success, cluster version ${response.version}\n`;
+        show(cluster.call, { ...message('Downgrade', response), simple: () => [text] });
       });
     },
   };

@@ -63,19 +63,19 @@ const addCommand: Command = {
       const { call } = cluster;
       checkUrls(peerUrls);
       const isLearner = call.isSet('learner');
-      const answer = await cluster.client().rpc.memberAdd({ peerUrls, isLearner });
-      const { header, member, members } = answer;
+      const response = await cluster.client().rpc.memberAdd({ peerUrls, isLearner });
+      const { header, member, members } = response;
       const id = member?.id ?? (0n as MemberId);
       const role = member?.isLearner === true ? ' as learner ' : ' ';
-      const founders = members.flatMap((one) =>
+      const initialCluster = members.flatMap((one) =>
         one.peerUrls.map((url) => `${one.id === id ? name : one.name}=${url}`),
       );
       show(call, {
-        ...message('MemberAdd', answer, isHex(call)),
+        ...message('MemberAdd', response, isHex(call)),
         simple: () => [
           `Member ${spacedHex(id)} added${role}to cluster ${clusterOf(header)}\n`,
           `\nETCD_NAME=${goQuote(name)}\n`,
-          `ETCD_INITIAL_CLUSTER=${goQuote(founders.join(','))}\n`,
+          `ETCD_INITIAL_CLUSTER=${goQuote(initialCluster.join(','))}\n`,
           `ETCD_INITIAL_ADVERTISE_PEER_URLS=${goQuote(call.flag('peer-urls'))}\n`,
           'ETCD_INITIAL_CLUSTER_STATE="existing"\n',
         ],
@@ -91,11 +91,11 @@ const removeCommand: Command = {
     const id = memberOf(given);
     return withCluster(given, async (cluster) => {
       const { call } = cluster;
-      const answer = await cluster.client().rpc.memberRemove({ id });
+      const response = await cluster.client().rpc.memberRemove({ id });
       show(call, {
-        ...message('MemberRemove', answer, isHex(call)),
+        ...message('MemberRemove', response, isHex(call)),
         simple: () => [
-          `Member ${spacedHex(id)} removed from cluster ${clusterOf(answer.header)}\n`,
+          `Member ${spacedHex(id)} removed from cluster ${clusterOf(response.header)}\n`,
         ],
       });
     });
@@ -112,10 +112,12 @@ const updateCommand: Command = {
     return withCluster(given, async (cluster) => {
       const { call } = cluster;
       checkUrls(peerUrls);
-      const answer = await cluster.client().rpc.memberUpdate({ id, peerUrls });
+      const response = await cluster.client().rpc.memberUpdate({ id, peerUrls });
       show(call, {
-        ...message('MemberUpdate', answer, isHex(call)),
-        simple: () => [`Member ${spacedHex(id)} updated in cluster ${clusterOf(answer.header)}\n`],
+        ...message('MemberUpdate', response, isHex(call)),
+        simple: () => [
+          `Member ${spacedHex(id)} updated in cluster ${clusterOf(response.header)}\n`,
+        ],
       });
     });
   },
@@ -129,10 +131,12 @@ const promoteCommand: Command = {
     const id = memberOf(given);
     return withCluster(given, async (cluster) => {
       const { call } = cluster;
-      const answer = await cluster.client().rpc.memberPromote({ id });
+      const response = await cluster.client().rpc.memberPromote({ id });
       show(call, {
-        ...message('MemberPromote', answer, isHex(call)),
-        simple: () => [`Member ${spacedHex(id)} promoted in cluster ${clusterOf(answer.header)}\n`],
+        ...message('MemberPromote', response, isHex(call)),
+        simple: () => [
+          `Member ${spacedHex(id)} promoted in cluster ${clusterOf(response.header)}\n`,
+        ],
       });
     });
   },
@@ -150,14 +154,14 @@ const listCommand: Command = {
     const linearizable = !isSerializable(given.flag('consistency'));
     return withCluster(given, async (cluster) => {
       const { call } = cluster;
-      const answer = await cluster.client().rpc.memberList({ linearizable });
-      const table = memberTable(answer);
+      const response = await cluster.client().rpc.memberList({ linearizable });
+      const table = memberTable(response);
       show(call, {
-        ...message('MemberList', answer, isHex(call)),
+        ...message('MemberList', response, isHex(call)),
         simple: () => table.rows.map((row) => `${row.join(', ')}\n`),
         fields: () => [
-          headerFields(answer.header, isHex(call)),
-          ...answer.members.map((member) => memberFields(member, isHex(call))),
+          headerFields(response.header, isHex(call)),
+          ...response.members.map((member) => memberFields(member, isHex(call))),
         ],
         table: () => table,
       });
@@ -214,10 +218,10 @@ export const moveLeaderCommand: Command = {
         const { rpc } = cluster.client([endpoint]);
         const { header, leader } = await rpc.status();
         if (header?.memberId !== leader) continue;
-        const answer = await rpc.moveLeader({ targetId: target });
+        const response = await rpc.moveLeader({ targetId: target });
         const ids = `${hexId(leader)} to ${hexId(target)}`;
         show(call, {
-          ...message('MoveLeader', answer),
+          ...message('MoveLeader', response),
           simple: () => [`Leadership transferred from ${ids}\n`],
         });
         return;

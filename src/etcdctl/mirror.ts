@@ -15,7 +15,7 @@ import { revisionOf } from './numbers.ts';
 
 const badArgs = (problem: string): CommandError => new CommandError(Exit.BAD_ARGS, problem);
 
-const TELL_MS = 30_000;
+const REPORT_INTERVAL_MS = 30_000;
 
 export const makeMirrorCommand: Command = {
   use: 'make-mirror [options] <destination>',
@@ -74,7 +74,7 @@ export const makeMirrorCommand: Command = {
         );
       }
       const mirror = new Mirror(call, destination);
-      const stop = systemClock.every(TELL_MS, () => call.out(`${mirror.written}\n`));
+      const stop = systemClock.every(REPORT_INTERVAL_MS, () => call.out(`${mirror.written}\n`));
       try {
         await copy(cluster, mirror);
       } finally {
@@ -98,7 +98,7 @@ async function destinationOf(cluster: Cluster, endpoint: string): Promise<EtcdCl
   const secure = call.isSet('dest-insecure-transport') ? undefined : {};
   const { contextOf } = await import('../commands/certificates.ts');
   const tls = hasFiles ? { secureContext: contextOf(files, log) } : secure;
-  return cluster.clientOf(cluster.elsewhere(endpoint, { ...login, tls }));
+  return cluster.clientOf(cluster.connectTo(endpoint, { ...login, tls }));
 }
 
 /** Rewrites keys to the destination prefix and writes them in batches of up to --max-txn-ops. */
@@ -152,11 +152,11 @@ async function copy(cluster: Cluster, mirror: Mirror): Promise<void> {
     await mirror.flush();
   }
   const request = { ...rangeOf(target), startRevision: revision + 1 };
-  for await (const answer of new WatchQueue(cluster.connection(), request, {})) {
-    if (answer.compactRevision > 0) throw new CommandError(Exit.ERROR, errors.compacted.message);
-    if (answer.canceled) throw cancellationOf(answer);
+  for await (const response of new WatchQueue(cluster.connection(), request, {})) {
+    if (response.compactRevision > 0) throw new CommandError(Exit.ERROR, errors.compacted.message);
+    if (response.canceled) throw cancellationOf(response);
     let last = 0;
-    for (const { type, keyBytes, bytes, modRevision } of answer.events.map(eventOf)) {
+    for (const { type, keyBytes, bytes, modRevision } of response.events.map(eventOf)) {
       // Flush between revisions, because a transaction must not write a key twice.
       if (modRevision !== last) await mirror.flush();
       last = modRevision;

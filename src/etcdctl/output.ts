@@ -10,7 +10,7 @@ import { encode, type Writer } from '../codec/wire.ts';
 import { type Call, CommandError, Exit } from '../commands/command.ts';
 import { type Table, tableText } from '../commands/table.ts';
 import { goQuoteBytes } from '../config/go-text.ts';
-import { goJson, goJsonPieces, type JsonPieces } from './go-json.ts';
+import { goJson, goJsonChunks, type JsonChunks } from './go-json.ts';
 
 /** A chunk of output: text, or raw bytes that need not be valid UTF-8. */
 export type Part = string | Uint8Array;
@@ -22,16 +22,16 @@ type Responses = {
 };
 type Name = keyof Responses;
 
-export interface Shown {
+export interface Formatters {
   readonly simple: () => readonly Part[];
   /** The remaining formats are optional. As in etcdctl, a missing one fails only after the RPC. */
   readonly fields?: () => readonly Part[];
   readonly table?: () => Table;
-  readonly json?: () => string | JsonPieces;
+  readonly json?: () => string | JsonChunks;
   readonly protobuf?: () => Uint8Array;
 }
 
-export function show({ flag, out }: Call, shown: Shown): void {
+export function show({ flag, out }: Call, shown: Formatters): void {
   const format = flag('write-out');
   const unsupported = (): CommandError =>
     new CommandError(Exit.BAD_FEATURE, `${format} not supported as output format`);
@@ -50,20 +50,20 @@ export function show({ flag, out }: Call, shown: Shown): void {
 /** Returns the JSON and protobuf formats of a response. Usage: `...message('Put', response)`. */
 export function message<N extends Name>(
   name: N,
-  answer: Responses[N],
+  response: Responses[N],
   hexIds = false,
-): Pick<Shown, 'json' | 'protobuf'> {
-  const bytes = (): Uint8Array => wireOf(name, answer);
+): Pick<Formatters, 'json' | 'protobuf'> {
+  const bytes = (): Uint8Array => wireOf(name, response);
   return {
-    json: () => goJsonPieces(`etcdserverpb.${name}Response`, bytes(), hexIds),
+    json: () => goJsonChunks(`etcdserverpb.${name}Response`, bytes(), hexIds),
     protobuf: bytes,
   };
 }
 
-export function wireOf<N extends Name>(name: N, answer: Responses[N]): Uint8Array {
+export function wireOf<N extends Name>(name: N, response: Responses[N]): Uint8Array {
   // `Name` guarantees that the encoder exists, but the compiler cannot type the computed lookup.
   const encoders = messages as unknown as Readonly<Record<string, (w: Writer, m: unknown) => void>>;
-  return encode(encoders[`encode${name}Response`] ?? (() => undefined), answer);
+  return encode(encoders[`encode${name}Response`] ?? (() => undefined), response);
 }
 
 export function headerWire(header: Header): Uint8Array {

@@ -14,7 +14,7 @@ export const root: Program = {
   short: 'A simple command line client for etcd3.',
   sharedFlags: globalFlags,
   groups: [KEYS, MAINTENANCE, CONCURRENCY, AUTHENTICATION, UTILITY],
-  helpEnd:
+  helpFooter:
     'Use "etcdctl options" for a list of global command-line options ' +
     '(applies to all commands).\n',
   commands: COMMON,

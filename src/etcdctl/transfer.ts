@@ -15,7 +15,7 @@ import {
 } from '../config/key-file.ts';
 import { MIB, STDIN } from '../config/text-file.ts';
 import { withCluster } from './cluster.ts';
-import { proposeKeys } from './folders.ts';
+import { completeKeys } from './folders.ts';
 
 /** Limit: a page of the largest values must arrive within --command-timeout. */
 const PAGE_SIZE = 256;
@@ -33,7 +33,7 @@ export const exportCommand: Command = {
   short: 'Writes keys and their values as JSON or YAML',
   isExtra: true,
   flags: [formatFlag],
-  propose: proposeKeys,
+  complete: completeKeys,
   run(given) {
     const format = given.flag('format');
     if (format !== 'json' && format !== 'yaml') {

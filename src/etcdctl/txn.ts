@@ -28,7 +28,7 @@ import {
   putRequest,
   rangeFields,
   rangeLines,
-  regretTime,
+  warnBeforeRangeDelete,
 } from './keys.ts';
 import { inputLines, readable, wordsOf } from './lines.ts';
 import { decimalOf, signedHexOf } from './numbers.ts';
@@ -87,11 +87,11 @@ Refer to https://github.com/etcd-io/etcd/blob/main/etcdctl/README.md#txn-options
       const compare = await section('compares', compareOf);
       const success = await section('success requests (get, put, del)', request);
       const failure = await section('failure requests (get, put, del)', request);
-      const answer = await cluster.client().rpc.txn({ compare, success, failure });
+      const txnResponse = await cluster.client().rpc.txn({ compare, success, failure });
       show(call, {
-        ...message('Txn', answer),
-        simple: () => txnLines(answer, isHex(call)),
-        fields: () => txnFields(answer, isHex(call)),
+        ...message('Txn', txnResponse),
+        simple: () => txnLines(txnResponse, isHex(call)),
+        fields: () => txnFields(txnResponse, isHex(call)),
       });
     });
   },
@@ -107,12 +107,12 @@ const requests: Program = {
 async function requestOf(line: string, err: (text: string) => void): Promise<RequestOp> {
   const words = wordsOf(line);
   if (words.length < 2) throw invalid(`invalid txn compare request: ${readable(line)}`);
-  const asked = readCommand(requests, words);
-  if ('problem' in asked) {
-    if (asked.usage.startsWith('Usage')) err(asked.usage);
+  const parsed = readCommand(requests, words);
+  if ('problem' in parsed) {
+    if (parsed.usage.startsWith('Usage')) err(parsed.usage);
     throw invalid(`invalid txn request: ${readable(line)}`);
   }
-  const { path, call } = asked;
+  const { path, call } = parsed;
   switch (nameOf(path[1] ?? path[0])) {
     case 'put':
       return { request: { case: 'requestPut', value: putRequest(call, 'latin1') } };
@@ -120,7 +120,7 @@ async function requestOf(line: string, err: (text: string) => void): Promise<Req
       return { request: { case: 'requestRange', value: getRequest(call, 'latin1') } };
     default: {
       const value = deleteRequest(call, 'latin1');
-      await regretTime({ ...call, err, out: () => undefined });
+      await warnBeforeRangeDelete({ ...call, err, out: () => undefined });
       return { request: { case: 'requestDeleteRange', value } };
     }
   }

@@ -14,13 +14,13 @@ import { int, isSet } from '../commands/flags.ts';
 import { goQuote, goQuoteBytes } from '../config/go-text.ts';
 import { drainStdio } from '../platform/stdio.ts';
 import { type Cluster, textOf, withCluster } from './cluster.ts';
-import { proposeKeys } from './folders.ts';
+import { completeKeys } from './folders.ts';
 import {
   goJsonArray,
+  goJsonChunks,
   goJsonObject,
-  goJsonPieces,
   goJsonString,
-  type JsonPieces,
+  type JsonChunks,
 } from './go-json.ts';
 import { KEYS } from './groups.ts';
 import type { Encoding } from './keys.ts';
@@ -43,9 +43,9 @@ const BAD_NUMBER = 'bad number of arguments';
 const NO_COMMANDS = `${BAD_NUMBER} (found separator --, but no commands)`;
 const CONFLICT = `${BAD_NUMBER} (found conflicting environment key)`;
 
-type Words = Omit<Call, keyof Output>;
+type ParsedArgs = Omit<Call, keyof Output>;
 
-interface Asked {
+interface WatchSpec {
   readonly request: Partial<WatchCreateRequest>;
   /** The program and arguments to run for each event; empty for none. */
   readonly program: readonly string[];
@@ -66,7 +66,7 @@ function environment(): FromEnvironment {
   return { key, rangeEnd };
 }
 
-function askedBy(call: Words, preset: FromEnvironment, encoding: Encoding): Asked {
+function parseWatch(call: ParsedArgs, preset: FromEnvironment, encoding: Encoding): WatchSpec {
   const { args, dashAt } = call;
   const words = dashAt === null ? args : args.slice(0, dashAt);
   const program = dashAt === null ? [] : args.slice(dashAt);
@@ -100,7 +100,7 @@ function askedBy(call: Words, preset: FromEnvironment, encoding: Encoding): Aske
 export const watchCommand: Command = {
   use: 'watch [options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]',
   short: 'Watches events stream on keys or prefixes',
-  propose: proposeKeys,
+  complete: completeKeys,
   group: KEYS,
   flags: [
     { ...isSet('interactive', 'Interactive mode'), shorthand: 'i' },
@@ -112,21 +112,21 @@ export const watchCommand: Command = {
   run(given) {
     const preset = environment();
     if (given.isSet('interactive')) {
-      return withCluster(given, (cluster) => watchByLines(cluster, preset));
+      return withCluster(given, (cluster) => watchInteractive(cluster, preset));
     }
-    const asked = askedBy(given, preset, 'utf8');
+    const spec = parseWatch(given, preset, 'utf8');
     return withCluster(given, async (cluster) => {
-      await follow(cluster, asked, { signal: new AbortController().signal });
+      await follow(cluster, spec, { signal: new AbortController().signal });
       throw new CommandError(Exit.INTERRUPTED, 'watch is canceled by the server');
     });
   },
 };
 
-async function watchByLines(cluster: Cluster, preset: FromEnvironment): Promise<void> {
+async function watchInteractive(cluster: Cluster, preset: FromEnvironment): Promise<void> {
   const { err } = cluster.call;
-  const questions = new EventEmitter().setMaxListeners(0);
+  const progressRequests = new EventEmitter().setMaxListeners(0);
   const ending = new AbortController();
-  const options = { questions, signal: ending.signal };
+  const options = { progressRequests, signal: ending.signal };
   const failed = new Promise<never>((_, reject) => {
     const read = async (): Promise<void> => {
       for await (const line of inputLines()) {
@@ -135,7 +135,7 @@ async function watchByLines(cluster: Cluster, preset: FromEnvironment): Promise<
         if (name === undefined) {
           err(`Invalid command: ${shown} (watch and progress supported)\n`);
         } else if (name === 'progress') {
-          questions.emit('progress');
+          progressRequests.emit('progress');
         } else if (name !== 'watch') {
           err(`Invalid command ${shown} (only support watch)\n`);
         } else if (words.length === 0 && preset.key === '') {
@@ -143,8 +143,8 @@ async function watchByLines(cluster: Cluster, preset: FromEnvironment): Promise<
         } else {
           const read = readCommand(watchCommand, words);
           if ('problem' in read) throw badArgs(read.problem);
-          const asked = askedBy(read.call, preset, 'latin1');
-          follow(cluster, asked, options).catch(reject);
+          const spec = parseWatch(read.call, preset, 'latin1');
+          follow(cluster, spec, options).catch(reject);
         }
       }
       throw new CommandError(Exit.INVALID_INPUT, 'error reading watch request line: EOF');
@@ -157,17 +157,17 @@ async function watchByLines(cluster: Cluster, preset: FromEnvironment): Promise<
 /** Prints a watch's responses until it is cancelled or fails, or `signal` aborts. */
 async function follow(
   cluster: Cluster,
-  { request, program }: Asked,
-  options: { readonly signal: AbortSignal; readonly questions?: EventEmitter },
+  { request, program }: WatchSpec,
+  options: { readonly signal: AbortSignal; readonly progressRequests?: EventEmitter },
 ): Promise<void> {
   const { call } = cluster;
   try {
-    const answers = new WatchQueue(cluster.connection(), request, options);
-    options.questions?.on('progress', () => answers.requestProgress());
-    for await (const answer of answers) {
-      if (answer.created && !answer.canceled) continue;
-      tell(call, answer);
-      for (const event of answer.events) runFor(call, program, answer, eventParts(event));
+    const responses = new WatchQueue(cluster.connection(), request, options);
+    options.progressRequests?.on('progress', () => responses.requestProgress());
+    for await (const response of responses) {
+      if (response.created && !response.canceled) continue;
+      printResponse(call, response);
+      for (const event of response.events) runFor(call, program, response, eventParts(event));
     }
   } catch (error) {
     if (options.signal.aborted) return;
@@ -176,9 +176,9 @@ async function follow(
   }
 }
 
-function tell(call: Call, answer: WatchResponse): void {
-  const { header, events, canceled, created, compactRevision, cancelReason } = answer;
-  if (canceled) call.err(`watch was canceled (${reasonOf(answer)})\n`);
+function printResponse(call: Call, response: WatchResponse): void {
+  const { header, events, canceled, created, compactRevision, cancelReason } = response;
+  if (canceled) call.err(`watch was canceled (${reasonOf(response)})\n`);
   const isProgress = events.length === 0 && !canceled && !created && compactRevision === 0;
   if (isProgress) call.out(`progress notify: ${header?.revision ?? 0}\n`);
   const hex = isHex(call);
@@ -187,7 +187,7 @@ function tell(call: Call, answer: WatchResponse): void {
   const wire = { ...known, watchId: 0, cancelReason: '', fragment: false };
   show(call, {
     ...message('Watch', wire),
-    json: () => watchJson(answer, cancelReason),
+    json: () => watchJson(response, cancelReason),
     simple: () =>
       parts.flatMap(({ type, pair, previous }): readonly Part[] => [
         `${type}\n`,
@@ -211,13 +211,13 @@ function reasonOf({ compactRevision, cancelReason }: WatchResponse): string {
   return cancelReason;
 }
 
-function watchJson(answer: WatchResponse, reason: string): JsonPieces {
-  const { header, events } = answer;
-  const list = events.map((event) => goJsonPieces('mvccpb.Event', event));
+function watchJson(response: WatchResponse, reason: string): JsonChunks {
+  const { header, events } = response;
+  const list = events.map((event) => goJsonChunks('mvccpb.Event', event));
   const rest = goJsonObject({
-    CompactRevision: String(answer.compactRevision),
-    Canceled: String(answer.canceled),
-    Created: String(answer.created),
+    CompactRevision: String(response.compactRevision),
+    Canceled: String(response.canceled),
+    Created: String(response.created),
     CancelReason: goJsonString(reason),
   });
   return [
@@ -253,14 +253,14 @@ function runFor(
   throw new CommandError(Exit.ERROR, '');
 }
 
-interface Ended {
+interface ChildExit {
   readonly error?: Error | undefined;
   readonly status: number | null;
   readonly signal: NodeJS.Signals | null;
 }
 
 /** Returns Go's error message for a failed child process, or null if it succeeded. */
-export function problemOf(name: string, { error, status, signal }: Ended): string | null {
+export function problemOf(name: string, { error, status, signal }: ChildExit): string | null {
   if (error !== undefined) {
     const isMissing = 'code' in error && error.code === 'ENOENT' && !name.includes('/');
     if (isMissing) return `exec: ${goQuote(name)}: executable file not found in $PATH`;

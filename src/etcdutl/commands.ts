@@ -15,7 +15,7 @@ import { text } from '../commands/flags.ts';
 import { interruptible } from '../commands/interruptible.ts';
 import { manualCommand } from '../commands/manual.ts';
 import { progressOf } from '../commands/progress.ts';
-import { breathe } from '../platform/clock.ts';
+import { yieldToLoop } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { dataDirFlag, onlyArg } from './arguments.ts';
 import { consoleLog } from './console-log.ts';
@@ -72,7 +72,7 @@ const hashKvCommand: Command = {
       const hashing = {
         revision: Number(call.flag('rev')),
         advance: progress.advance,
-        breathe: () => breathe().then(() => signal.throwIfAborted()),
+        yieldToLoop: () => yieldToLoop().then(() => signal.throwIfAborted()),
       };
       return database === null
         ? hashOfFile(path, hashing)
@@ -102,7 +102,7 @@ const walDirFlag: Flag = {
 
 /** Exit code for a check that could not be completed. Finding damage exits with 1. */
 const NOT_CHECKED = 2;
-const VERDICTS = { ok: 'ok', damaged: 'FAILED', unchecked: 'NOT CHECKED' } as const;
+const RESULT_LABELS = { ok: 'ok', damaged: 'FAILED', unchecked: 'NOT CHECKED' } as const;
 
 const verifyCommand: Command = {
   use: 'verify <data-dir>',
@@ -119,7 +119,7 @@ const verifyCommand: Command = {
       },
     );
     const lines = findings.map(
-      ({ part, result, detail }) => `${part}: ${VERDICTS[result]}: ${detail}`,
+      ({ part, result, detail }) => `${part}: ${RESULT_LABELS[result]}: ${detail}`,
     );
     out(`${isJson ? JSON.stringify(findings) : lines.join('\n')}\n`);
     if (findings.some(({ result }) => result === 'damaged')) {
@@ -221,7 +221,7 @@ const migrateCommand: Command = {
     {
       ...text('to-etcd', '', "Path to a data directory to convert to Go etcd's format"),
       isDirectory: true,
-      standsAlone: true,
+      waivesRequired: true,
     },
     {
       ...text('wal-dir', '', 'With --to-etcd: path to the WAL directory, if it is separate'),

@@ -14,7 +14,7 @@ export interface Hashing {
   readonly revision: number;
   readonly advance: (bytes: number) => void;
   /** Yields to the event loop. */
-  readonly breathe: () => Promise<void>;
+  readonly yieldToLoop: () => Promise<void>;
 }
 
 export function hashOfFile(path: string, hashing: Hashing): Promise<HashResult> {
@@ -28,8 +28,8 @@ export function hashOfDatabase(source: ReadOnly, hashing: Hashing): Promise<Hash
   return readDatabase(source, async (engine) => hashOf(await RowTable.open(engine), hashing));
 }
 
-async function hashOf(rows: Rows, { revision, breathe }: Hashing): Promise<HashResult> {
-  const store = await KvStore.open(rows, { breathe });
+async function hashOf(rows: Rows, { revision, yieldToLoop }: Hashing): Promise<HashResult> {
+  const store = await KvStore.open(rows, { yieldToLoop });
   const result = await store.hashKv(revision);
   // etcd: prints the store's error without the server's prefix.
   if (result instanceof EtcdError) throw new Error(result.message.replace('etcdserver: ', ''));

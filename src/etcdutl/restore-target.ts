@@ -5,17 +5,17 @@ import { dirname, join, resolve, sep } from 'node:path';
 import { exists } from '../commands/files.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { RESTORING_DIR } from '../replica/bootstrap.ts';
-import { isDraft, parseSegmentFile } from '../wal/segment.ts';
+import { isTempSegment, parseSegmentFile } from '../wal/segment.ts';
 import { namesIn } from './stopped-member.ts';
 
 /** The staging directory, renamed to `member` when the restore is complete. */
-export function buildingOf(dataDir: string): string {
+export function stagingDirOf(dataDir: string): string {
   return join(dataDir, RESTORING_DIR);
 }
 
-export function walWhileBuilding(dataDir: string, walDir: string): string {
+export function stagingWalDir(dataDir: string, walDir: string): string {
   const [member, wal] = [resolve(dataDir, 'member'), resolve(walDir)];
-  return wal.startsWith(member + sep) ? join(buildingOf(dataDir), wal.slice(member.length)) : wal;
+  return wal.startsWith(member + sep) ? join(stagingDirOf(dataDir), wal.slice(member.length)) : wal;
 }
 
 export function checkTargets(dataDir: string, walDir: string): void {
@@ -45,9 +45,10 @@ export async function removingOnError(
   try {
     await restore();
   } catch (error) {
-    await systemDisk.remove(buildingOf(dataDir));
+    await systemDisk.remove(stagingDirOf(dataDir));
     for (const name of namesIn(walDir)) {
-      if (isDraft(name) || parseSegmentFile(name)) await systemDisk.remove(join(walDir, name));
+      if (isTempSegment(name) || parseSegmentFile(name))
+        await systemDisk.remove(join(walDir, name));
     }
     for (const path of created) if (exists(path) && namesIn(path).length === 0) rmdirSync(path);
     throw error;

@@ -14,22 +14,27 @@ import type { Engine, StagedRows } from '../base/ports.ts';
 import { EMPTY_BYTES, hexId } from '../base/types.ts';
 import { readInOrder } from '../bbolt/in-order.ts';
 import type { BucketItems } from '../bbolt/reader.ts';
-import { type FounderSettings, founderProblem, foundingOf, PeerUrls } from '../cluster/join.ts';
+import {
+  bootstrapOf,
+  type InitialClusterSettings,
+  initialClusterProblem,
+  PeerUrls,
+} from '../cluster/join.ts';
 import { EMPTY_CONF_STATE } from '../codec/raftpb.ts';
 import { join } from '../commands/files.ts';
 import { ValueError } from '../config/go-text.ts';
 import { initialClusterUrls } from '../config/start.ts';
 import { parseUrls } from '../config/url.ts';
 import type { Log } from '../log/log.ts';
-import { encodeRevisionMark, recordRowKey } from '../mvcc/record.ts';
+import { encodeCompactRevision, recordRowKey } from '../mvcc/record.ts';
 import { systemClock } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { resolveHost } from '../platform/hosts.ts';
 import type { SnapshotMetadata } from '../raft/messages.ts';
 import {
-  type FoundingLog,
-  foundingLog,
-  foundingMembers,
+  type BootstrapLog,
+  bootstrapLog,
+  bootstrapMembers,
   type NamedMember,
 } from '../replica/founding.ts';
 import { Members } from '../replica/members.ts';
@@ -40,7 +45,7 @@ import { LevelEngine } from '../storage/level-engine.ts';
 import { RowTable } from '../storage/rows.ts';
 import { Wal } from '../wal/wal.ts';
 import { whileStopped, withVerifiedCopy } from './read-only.ts';
-import { buildingOf, checkTargets, removingOnError, walWhileBuilding } from './restore-target.ts';
+import { checkTargets, removingOnError, stagingDirOf, stagingWalDir } from './restore-target.ts';
 import { Rewind } from './rewind.ts';
 import { checkHash, HASH_BYTES, openSnapshot, withFile } from './snapshot-file.ts';
 import { findDatabase } from './stopped-member.ts';
@@ -65,7 +70,7 @@ export interface RestoreOptions {
   /** Reports bytes read. The file is read twice: for its hash, and for its rows. */
   readonly advance: (bytes: number) => void;
   /** Yields to the event loop. */
-  readonly breathe: () => Promise<void>;
+  readonly yieldToLoop: () => Promise<void>;
   readonly signal: AbortSignal;
 }
 
@@ -85,7 +90,7 @@ export async function restoreSnapshot(options: RestoreOptions): Promise<void> {
   };
   log.info('restoring snapshot', fields);
   await removingOnError(dataDir, walDir, () =>
-    withSource(options, (items) => makeFolder(items, cluster, options)),
+    withSource(options, (items) => createDataDir(items, cluster, options)),
   );
   log.info('restored snapshot', fields);
 }
@@ -94,7 +99,7 @@ type Items = AsyncIterable<BucketItems>;
 
 /** The source is a snapshot file, or a backend directory, which has checksums instead of a hash. */
 async function withSource(options: RestoreOptions, use: (items: Items) => Promise<void>) {
-  const { path, log, breathe, signal } = options;
+  const { path, log, yieldToLoop, signal } = options;
   const database = findDatabase(path);
   if (database === null) {
     return withFile(path, async (file) => {
@@ -118,7 +123,7 @@ async function withSource(options: RestoreOptions, use: (items: Items) => Promis
       database,
       { scratch, signal, onNotice: (level, message, fields) => log[level](message, fields) },
       async (engine) => {
-        const image = await openImage(engine, breathe);
+        const image = await openImage(engine, yieldToLoop);
         await use(readInOrder(image.read())).finally(() => image.close());
       },
     ),
@@ -128,13 +133,13 @@ async function withSource(options: RestoreOptions, use: (items: Items) => Promis
 /** The members of the new cluster, and the initial WAL contents. */
 interface NewCluster {
   readonly members: readonly NamedMember[];
-  readonly log: FoundingLog;
+  readonly log: BootstrapLog;
 }
 
 /** Rejects if the cluster flags are invalid. */
 async function newCluster(options: RestoreOptions): Promise<NewCluster> {
   const { name, initialCluster, initialClusterToken } = options;
-  const settings: FounderSettings = {
+  const settings: InitialClusterSettings = {
     name,
     initialCluster,
     initialClusterToken,
@@ -146,24 +151,24 @@ async function newCluster(options: RestoreOptions): Promise<NewCluster> {
     // Unwrap the cause: the outer error is the server's, and says where the URLs came from.
     throw error instanceof ValueError && error.cause instanceof Error ? error.cause : error;
   }
-  const problem = await founderProblem(settings, new PeerUrls(resolveHost, systemClock));
+  const problem = await initialClusterProblem(settings, new PeerUrls(resolveHost, systemClock));
   if (problem !== null) throw new Error(problem);
-  const founding = foundingOf(settings);
-  const members = foundingMembers(founding);
-  const { hardState, ...rest } = foundingLog(founding);
+  const bootstrap = bootstrapOf(settings);
+  const members = bootstrapMembers(bootstrap);
+  const { hardState, ...rest } = bootstrapLog(bootstrap);
   const vote = must(members[0], 'a cluster has members').id;
   return { members, log: { ...rest, hardState: { ...hardState, vote } } };
 }
 
-async function makeFolder(
+async function createDataDir(
   items: Items,
   cluster: NewCluster,
   options: RestoreOptions,
 ): Promise<void> {
   const { dataDir, walDir } = options;
   const member = join(dataDir, 'member');
-  const building = buildingOf(dataDir);
-  const snapDir = join(building, 'snap');
+  const stagingDir = stagingDirOf(dataDir);
+  const snapDir = join(stagingDir, 'snap');
   await systemDisk.makeDir(snapDir);
   const engine = await LevelEngine.open(join(snapDir, 'db'));
   try {
@@ -171,11 +176,11 @@ async function makeFolder(
   } finally {
     await engine.close();
   }
-  await makeLog(walWhileBuilding(dataDir, walDir), cluster);
+  await createWal(stagingWalDir(dataDir, walDir), cluster);
   options.signal.throwIfAborted();
   await systemDisk.syncDir(snapDir);
-  await systemDisk.syncDir(building);
-  await systemDisk.rename(building, member);
+  await systemDisk.syncDir(stagingDir);
+  await systemDisk.rename(stagingDir, member);
   await systemDisk.syncDir(dataDir);
 }
 
@@ -191,9 +196,9 @@ async function fillRows(
   const loaded = await replaceRows(engine, {
     items: rewind.filter(v2.filter(items)),
     without: [buckets.members, buckets.membersRemoved],
-    async breathe(bytes) {
+    async yieldToLoop(bytes) {
       options.advance(bytes);
-      await options.breathe();
+      await options.yieldToLoop();
       signal.throwIfAborted();
     },
   });
@@ -245,7 +250,7 @@ function bump(rows: StagedRows, latest: number, by: bigint, log: Log): void {
   // etcd: writes an empty record, without a key, to hold the new revision.
   rows.put(recordRowKey(revision, 0), EMPTY_BYTES);
   log.info('marking revision compacted', { revision });
-  rows.put(metaRows.scheduledCompactRev, encodeRevisionMark(revision));
+  rows.put(metaRows.scheduledCompactRev, encodeCompactRevision(revision));
 }
 
 /** The applied position after the entries that add the initial members. */
@@ -259,7 +264,7 @@ function positionOf({ members, log }: NewCluster): SnapshotMetadata {
 }
 
 /** Creates the WAL. Its snapshot record makes later members get a snapshot, not just entries. */
-async function makeLog(dir: string, cluster: NewCluster): Promise<void> {
+async function createWal(dir: string, cluster: NewCluster): Promise<void> {
   const { metadata, entries, hardState } = cluster.log;
   const options = { clock: systemClock };
   const wal = await Wal.create(systemDisk, dir, metadata, options, { entries, hardState });

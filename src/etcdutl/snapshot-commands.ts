@@ -9,7 +9,7 @@ import { text } from '../commands/flags.ts';
 import { interruptible } from '../commands/interruptible.ts';
 import { progressOf } from '../commands/progress.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
-import { breathe } from '../platform/clock.ts';
+import { yieldToLoop } from '../platform/clock.ts';
 import { dataDirFlag, onlyArg } from './arguments.ts';
 import { printerOf } from './printer.ts';
 
@@ -158,7 +158,7 @@ export const restoreCommand = {
         memoryMapBytes: Number(flag('initial-memory-map-size')),
         log: consoleLog(call),
         advance: progress.advance,
-        breathe,
+        yieldToLoop,
         signal,
       }),
     ).finally(progress.end);

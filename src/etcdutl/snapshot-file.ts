@@ -64,11 +64,11 @@ export async function checkHash(
   const hash = createHash('sha256');
   const end = bytes - HASH_BYTES;
   for (let at = 0; at < end; ) {
-    const piece = await file.read(at, Math.min(READ_BYTES, end - at));
-    if (piece.length === 0) throw new Error('the snapshot was truncated while it was read');
-    hash.update(piece);
-    at += piece.length;
-    advance(piece.length);
+    const chunk = await file.read(at, Math.min(READ_BYTES, end - at));
+    if (chunk.length === 0) throw new Error('the snapshot was truncated while it was read');
+    hash.update(chunk);
+    at += chunk.length;
+    advance(chunk.length);
   }
   const expected = await file.read(end, HASH_BYTES);
   const got = hash.digest();

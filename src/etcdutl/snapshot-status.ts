@@ -84,7 +84,7 @@ async function requireBuckets(found: readonly BboltBucket[]): Promise<void> {
   async function* items(): AsyncGenerator<BucketItems> {
     for (const { name } of found) yield { name, items: NO_ITEMS };
   }
-  for await (const _ of rowsIn({ items: items(), breathe: async () => {} }));
+  for await (const _ of rowsIn({ items: items(), yieldToLoop: async () => {} }));
 }
 
 async function walkBucket(

@@ -11,13 +11,13 @@ import type { Disk, DiskFile, Engine } from '../base/ports.ts';
 import { encodeSnapFile, snapFile } from '../codec/snappb.ts';
 import { statOf } from '../commands/files.ts';
 import type { Log } from '../log/log.ts';
-import { endExchange, exchangeDatabase, nextDatabase } from '../member/take-over.ts';
-import { breathe, systemClock } from '../platform/clock.ts';
+import { finishReplacement, nextDatabase, replaceDatabase } from '../member/take-over.ts';
+import { systemClock, yieldToLoop } from '../platform/clock.ts';
 import { isJoint } from '../raft/membership.ts';
 import type { Entry, SnapshotMetadata } from '../raft/messages.ts';
-import { markPosition } from '../replica/bootstrap.ts';
+import { writeSnapshotRecord } from '../replica/bootstrap.ts';
 import { type GetRow, storedPosition } from '../replica/position.ts';
-import { openStateImage } from '../replica/snapshot-file.ts';
+import { openPeerSnapshot } from '../replica/snapshot-file.ts';
 import { v2Backend } from '../v2/backend.ts';
 import { Wal } from '../wal/wal.ts';
 import { backendPosition, checkConsistency, readWal } from './consistency.ts';
@@ -44,7 +44,7 @@ export async function toEtcd(options: ToEtcdOptions): Promise<void> {
   const { disk, dataDir, log } = options;
   const path = databaseOf(dataDir);
   const snapDir = path.slice(0, path.lastIndexOf('/'));
-  await endExchange(disk, snapDir);
+  await finishReplacement(disk, snapDir);
   statOf(path);
   if (findDatabase(path) !== path) {
     log.info("the data directory is already in etcd's format", { 'data-dir': dataDir });
@@ -68,8 +68,8 @@ async function convert(options: ToEtcdOptions, path: string, snapDir: string): P
     if (problem !== null && !force) throw new Error(`${problem}. ${V2_REMEDY}`);
     if (problem !== null) log.warn('converting without the v2 data', { reason: problem });
     const position = await writeState(disk, engine, snapDir);
-    await markPosition(await Wal.open(disk, walDir, { clock: systemClock }), position);
-    const kept = await exchangeDatabase(disk, snapDir);
+    await writeSnapshotRecord(await Wal.open(disk, walDir, { clock: systemClock }), position);
+    const kept = await replaceDatabase(disk, snapDir);
     log.info("Go's etcd can start on it; the old database is kept until you delete it", {
       'data-dir': dataDir,
       'applied-index': position.index,
@@ -81,14 +81,14 @@ async function convert(options: ToEtcdOptions, path: string, snapDir: string): P
 }
 
 async function writeState(disk: Disk, engine: Engine, snapDir: string): Promise<SnapshotMetadata> {
-  const { metadata, membership, image } = await openStateImage(engine, breathe, v2Backend);
+  const { metadata, membership, image } = await openPeerSnapshot(engine, yieldToLoop, v2Backend);
   try {
     if (metadata.index === 0) throw new Error('the member has not applied any entries yet');
     await writeFile(disk, nextDatabase(snapDir), async (file) => {
       let at = 0;
-      for await (const piece of image.read()) {
-        file.write(at, piece);
-        at += piece.length;
+      for await (const chunk of image.read()) {
+        file.write(at, chunk);
+        at += chunk.length;
       }
       assert(at === image.bytes, 'a state is as long as it was said to be');
     });

@@ -2,7 +2,7 @@
 
 import { clusterVersionRow } from '../base/buckets.ts';
 import type { Engine } from '../base/ports.ts';
-import { breathe, systemClock } from '../platform/clock.ts';
+import { systemClock, yieldToLoop } from '../platform/clock.ts';
 import type { Entry } from '../raft/messages.ts';
 import { decodeCommand, storesV2Data } from '../replica/entry.ts';
 import { storedPosition, storedText } from '../replica/position.ts';
@@ -15,7 +15,7 @@ export async function v2Problem(engine: Engine, entries: readonly Entry[]): Prom
   const rows = await RowTable.open(engine);
   const get = rows.get.bind(rows);
   const applied = storedPosition(get).index;
-  let { hasData } = await v2Backend.open(rows, applied, { clock: systemClock, breathe });
+  let { hasData } = await v2Backend.open(rows, applied, { clock: systemClock, yieldToLoop });
   let version = storedText(get, clusterVersionRow);
   for (const { type, index, data } of entries) {
     if (type !== 'normal' || index <= applied) continue;

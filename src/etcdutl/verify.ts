@@ -5,7 +5,7 @@ import { EtcdError } from '../base/errors.ts';
 import { DecodeError } from '../codec/wire.ts';
 import { exists, join, statOf } from '../commands/files.ts';
 import { KvStore } from '../mvcc/store.ts';
-import { breathe } from '../platform/clock.ts';
+import { yieldToLoop } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { BootstrapError } from '../replica/bootstrap-error.ts';
 import { isCorrupt } from '../storage/errors.ts';
@@ -112,7 +112,7 @@ async function verifyBackend(path: string, scratch: string, signal: AbortSignal)
     if (damage.length > 0) throw new DamageError(damage.join('; '));
     const rows = await RowTable.open(engine);
     const position = backendPosition((key) => rows.get(key));
-    const store = await KvStore.open(rows, { breathe });
+    const store = await KvStore.open(rows, { yieldToLoop });
     const hashed = await store.hashKv(0, signal);
     if (hashed instanceof EtcdError) throw hashed;
     const { applied } = position;

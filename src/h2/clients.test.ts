@@ -12,7 +12,7 @@ import {
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { quietBoundary } from '../../test/support/unexpected.ts';
 import { Code } from '../base/errors.ts';
-import type { Hearing } from '../base/receiving.ts';
+import type { Flow } from '../base/receiving.ts';
 import { type Http2Connection, serveHttp2 } from './connection.ts';
 import { CLIENT_PREFACE } from './frames.ts';
 import type { GrpcCall } from './grpc-call.ts';
@@ -67,16 +67,16 @@ beforeAll(async () => {
   let asked = 0;
   const options = {
     // The time budget is usually spent. Clients must not notice that their input is queued.
-    receiving: {
+    fairQueue: {
       waiting: 1,
-      newcomer: () => ({ doneMs: 0, tookMs: 0, asked: null }),
-      take: (_hearing: Hearing, work: () => void) => {
+      createFlow: () => ({ virtualFinishMs: 0, lastSliceMs: 0, asked: null }),
+      take: (_flow: Flow, work: () => void) => {
         const hasTime = ++asked % 3 === 0;
         if (hasTime) work();
         else setImmediate(work);
         return hasTime;
       },
-      wait: (_hearing: Hearing, work: () => void) => setImmediate(work),
+      wait: (_flow: Flow, work: () => void) => setImmediate(work),
     },
     onCall: (call: GrpcCall) => {
       call.onCancel = () => cancelledPaths.push(call.path);

@@ -12,7 +12,7 @@ import {
 } from '../../test/support/http2-peer.ts';
 import { Code } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { Receiving } from '../base/receiving.ts';
+import { FairQueue } from '../base/receiving.ts';
 import { CLIENT_PREFACE, ErrorCode, Flag, FrameType, Setting } from './frames.ts';
 import type { GrpcCall } from './grpc-call.ts';
 
@@ -56,18 +56,18 @@ describe('connection setup', () => {
   it('defers input, in order, once the time budget is spent', async () => {
     let nowMs = 0;
     let endTurn: () => void = () => undefined;
-    const receiving = new Receiving({
+    const fairQueue = new FairQueue({
       monotonic: () => nowMs,
       defer: (fn) => {
         endTurn = fn;
       },
     });
-    receiving.take(receiving.newcomer(), () => {
+    fairQueue.take(fairQueue.createFlow(), () => {
       nowMs += limits.receiveMsPerTurn;
     });
-    const peer = new Http2Peer(echo, { receiving });
+    const peer = new Http2Peer(echo, { fairQueue });
     peer.send(CLIENT_PREFACE, settings(), request(1));
-    await expect.poll(() => receiving.waiting).toBe(1);
+    await expect.poll(() => fairQueue.waiting).toBe(1);
     peer.send(data(1, grpcMessage(HELLO)), data(1, zeros(0), Flag.END_STREAM));
     expect(peer.calls).toEqual([]);
     endTurn();
@@ -77,10 +77,10 @@ describe('connection setup', () => {
 
   it('parses only part of a burst of calls while other connections wait', async () => {
     const deferred: (() => void)[] = [];
-    const receiving = new Receiving({ monotonic: () => 0, defer: (fn) => deferred.push(fn) });
+    const fairQueue = new FairQueue({ monotonic: () => 0, defer: (fn) => deferred.push(fn) });
     const heard: number[] = [];
-    const peer = new Http2Peer(() => undefined, { receiving, maxConcurrentStreams: 10_000 });
-    receiving.wait(receiving.newcomer(), () => heard.push(peer.calls.length));
+    const peer = new Http2Peer(() => undefined, { fairQueue, maxConcurrentStreams: 10_000 });
+    fairQueue.wait(fairQueue.createFlow(), () => heard.push(peer.calls.length));
     const calls = Array.from({ length: 1000 }, (_, i) => request(2 * i + 1));
     peer.send(CLIENT_PREFACE, settings(), ...calls);
     await peer.until(() => peer.calls.length === 1000);

@@ -11,7 +11,7 @@
 
 import { afterPromises } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
-import type { Hearing } from '../base/receiving.ts';
+import type { Flow } from '../base/receiving.ts';
 import { BandwidthPings } from './bandwidth-pings.ts';
 import { FrameReader, type FrameSink } from './frame-reader.ts';
 import {
@@ -31,11 +31,11 @@ import {
 import { HeadDecoder } from './head-decoder.ts';
 import { HeaderBlock } from './header-block.ts';
 import { ResponseEncoder } from './hpack-encoder.ts';
-import { IdleWatch, PingPolicy } from './keepalive.ts';
+import { IdleMonitor, PingPolicy } from './keepalive.ts';
 import type { Http2Connection, Http2Options, Http2Socket } from './options.ts';
 import { Output } from './output.ts';
 import { peerName } from './peer-name.ts';
-import { RateBudget } from './rate-budget.ts';
+import { TokenBucket } from './rate-budget.ts';
 import type { CallHead, PlainHead, RefusedHead } from './request-head.ts';
 import { parseSettings } from './settings.ts';
 import { percentEncode } from './status-text.ts';
@@ -62,7 +62,7 @@ const ALIVE_PING = Buffer.from('alive???', 'latin1');
 /** Frames parsed in one time slice. A single chunk from the socket may hold 2 000 calls. */
 const FRAMES_PER_TURN = 1000;
 /** Frames parsed in one time slice while other connections are waiting. */
-const FRAMES_AMONG_OTHERS = 64;
+const FRAMES_WHEN_CONTENDED = 64;
 /** A time slice ends after decompressing this much, since gzip can expand 1 KiB to 1 MiB. */
 const DECOMPRESSED_BYTES_PER_TURN = 1024 * 1024;
 /** Number of reset stream IDs remembered. DATA on a forgotten one gets another RST_STREAM. */
@@ -90,17 +90,17 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   readonly #heads: HeadDecoder;
   readonly #pings: PingPolicy;
   readonly #bandwidthPings: BandwidthPings;
-  readonly #idle: IdleWatch;
-  readonly #hearing: Hearing;
-  readonly #faults: RateBudget;
+  readonly #idle: IdleMonitor;
+  readonly #flow: Flow;
+  readonly #resetBudget: TokenBucket;
   readonly #streamsMax: number;
   readonly #streams = new Map<number, Stream>();
   /** Streams blocked on the connection's window, send buffer or byte budget, in FIFO order. */
-  readonly #waiting = new Set<Stream>();
+  readonly #connectionBlocked = new Set<Stream>();
   /** Streams blocked on their own flow-control window. */
-  readonly #poor = new Set<Stream>();
+  readonly #windowBlocked = new Set<Stream>();
   /** Streams whose response finished before the request did. The next flush closes them. */
-  #answeredEarly: Stream[] = [];
+  #finishedEarly: Stream[] = [];
   /** Bytes of the client preface received so far. `#established` is set by the first SETTINGS. */
   #prefaceBytes = 0;
   #established = false;
@@ -115,7 +115,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #phaseEndsMs: number;
   #readingPaused = false;
   /** True while received data waits for a time slice. */
-  #isLate = false;
+  #hasQueuedInput = false;
   #awaitsTurn = false;
 
   constructor(socket: Http2Socket, options: Http2Options, head: Uint8Array, commonName: string) {
@@ -130,13 +130,17 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.output = new Output(socket, () => afterPromises(this.#flush));
     this.#pings = new PingPolicy(options.keepalive.minTimeMs);
     this.#bandwidthPings = new BandwidthPings(this.output);
-    this.#idle = new IdleWatch(options.keepalive, nowMs);
+    this.#idle = new IdleMonitor(options.keepalive, nowMs);
     this.#streamsMax = Math.min(options.maxConcurrentStreams, limits.h2StreamsMax);
     this.#heads = new HeadDecoder(options.headerBytesMax);
-    this.#faults = new RateBudget(limits.h2ResetsBurstMax, limits.h2ResetsPerSecondMax, nowMs);
+    this.#resetBudget = new TokenBucket(
+      limits.h2ResetsBurstMax,
+      limits.h2ResetsPerSecondMax,
+      nowMs,
+    );
     this.#phaseEndsMs = nowMs + limits.h2EstablishTimeoutMs;
-    this.#hearing = options.receiving.newcomer();
-    this.#greet();
+    this.#flow = options.fairQueue.createFlow();
+    this.#sendServerPreface();
     socket.on('data', (chunk: Buffer) => this.#onData(chunk));
     socket.on('drain', () => this.#onDrain());
     // Thousands of peers may disconnect at once, so close their sockets through the fair queue.
@@ -176,10 +180,10 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     if (this.#phase === 'closed') return;
     this.#bandwidthPings.release();
     if (this.#deadlines > 0) this.#expire(nowMs);
-    if (this.#phase === 'draining' && nowMs >= this.#phaseEndsMs) this.#refuseMore();
-    const verdict = this.#idle.tick(nowMs);
-    if (verdict === 'ping') this.output.ping(0, ALIVE_PING);
-    else if (verdict === 'dead') this.destroy();
+    if (this.#phase === 'draining' && nowMs >= this.#phaseEndsMs) this.#sendFinalGoaway();
+    const action = this.#idle.tick(nowMs);
+    if (action === 'ping') this.output.ping(0, ALIVE_PING);
+    else if (action === 'dead') this.destroy();
   }
 
   // --- StreamHost ---
@@ -188,28 +192,28 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     return this.output.pendingBytes > limits.h2SendBufferBytesMax;
   }
 
-  onAnswer(): void {
-    this.#pings.answered();
+  onResponseFrame(): void {
+    this.#pings.noteResponse();
   }
 
-  awaitRoom(stream: Stream): void {
-    this.#waiting.add(stream);
+  awaitConnection(stream: Stream): void {
+    this.#connectionBlocked.add(stream);
     this.#awaitTurn();
   }
 
-  awaitCredit(stream: Stream): void {
-    this.#poor.add(stream);
+  awaitStreamWindow(stream: Stream): void {
+    this.#windowBlocked.add(stream);
   }
 
   onFinished(stream: Stream): void {
     if (stream.remoteClosed) this.#remove(stream);
-    else this.#answeredEarly.push(stream);
+    else this.#finishedEarly.push(stream);
   }
 
   onReset(stream: Stream, code: ErrorCode): void {
     this.#sendReset(stream.id, code);
     this.#abandon(stream);
-    this.#countFault();
+    this.#chargeResetBudget();
   }
 
   // --- frames ---
@@ -272,7 +276,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
     // Replenish the connection window on receipt, so that a slow call cannot block the others.
     this.#uncredited += bytes;
-    if (this.#uncredited >= limits.h2ConnectionWindowBytes / 2) this.#credit();
+    if (this.#uncredited >= limits.h2ConnectionWindowBytes / 2) this.#replenishWindow();
     const padding = (flags & Flag.PADDED) === 0 ? -1 : paddingBytes(chunk, start, end);
     const stream = this.#streams.get(streamId);
     if (stream === undefined) {
@@ -294,7 +298,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.#resetIds.delete(oldest);
   }
 
-  #credit(): void {
+  #replenishWindow(): void {
     this.output.windowUpdate(0, this.#uncredited);
     this.#receiveWindow += this.#uncredited;
     this.#uncredited = 0;
@@ -310,7 +314,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
     if ((flags & Flag.PRIORITY) !== 0) {
       from += 5;
-      if (from <= to) judgeDependency(streamId, chunk, from - 5);
+      if (from <= to) checkDependency(streamId, chunk, from - 5);
     }
     if (from > to) throw protocolError('malformed HEADERS');
     const endStream = (flags & Flag.END_STREAM) !== 0;
@@ -366,7 +370,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   /** Resets a stream that is not in `#streams`. */
   #refuseStream(streamId: number, code: ErrorCode): void {
     this.#sendReset(streamId, code);
-    this.#countFault();
+    this.#chargeResetBudget();
   }
 
   #open(streamId: number, head: CallHead | PlainHead, endStream: boolean): void {
@@ -388,7 +392,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
       ['grpc-status', String(head.code)],
       ['grpc-message', percentEncode(head.message)],
     ]);
-    this.onAnswer();
+    this.onResponseFrame();
     this.output.headers(streamId, block, true);
     if (!endStream) this.#sendReset(streamId, ErrorCode.NO_ERROR);
   }
@@ -396,7 +400,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #onPriority(streamId: number, chunk: Buffer, start: number, end: number): void {
     if (streamId === 0) throw protocolError('PRIORITY without a stream');
     if (end - start !== 5) throw frameSizeError('PRIORITY');
-    judgeDependency(streamId, chunk, start);
+    checkDependency(streamId, chunk, start);
   }
 
   #onResetFrame(streamId: number, bytes: number): void {
@@ -405,7 +409,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     const stream = this.#streams.get(streamId);
     if (stream === undefined) return;
     this.#abandon(stream);
-    this.#countFault();
+    this.#chargeResetBudget();
   }
 
   #onSettings(flags: number, streamId: number, chunk: Buffer, start: number, end: number): void {
@@ -417,7 +421,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
     const settings = parseSettings(chunk, start, end);
     this.#established = true;
-    this.#countFault();
+    this.#chargeResetBudget();
     if (settings.headerTableBytes !== null) {
       this.encoder.setTableBytesMax(settings.headerTableBytes);
     }
@@ -439,9 +443,9 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #setStreamWindow(bytes: number): void {
     const hasGrown = bytes > this.streamWindow;
     this.streamWindow = bytes;
-    if (!hasGrown || this.#poor.size === 0) return;
-    for (const stream of this.#poor) this.#waiting.add(stream);
-    this.#poor.clear();
+    if (!hasGrown || this.#windowBlocked.size === 0) return;
+    for (const stream of this.#windowBlocked) this.#connectionBlocked.add(stream);
+    this.#windowBlocked.clear();
     this.#pumpNextTurn();
   }
 
@@ -450,7 +454,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     if (end - start !== 8) throw frameSizeError('PING');
     const data = chunk.subarray(start, end);
     if ((flags & Flag.ACK) !== 0) {
-      if (this.#phase === 'draining' && DRAIN_PING.equals(data)) this.#refuseMore();
+      if (this.#phase === 'draining' && DRAIN_PING.equals(data)) this.#sendFinalGoaway();
       return;
     }
     this.#bandwidthPings.acknowledge(data);
@@ -491,8 +495,8 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   #remove(stream: Stream): void {
     if (!this.#streams.delete(stream.id)) return;
-    this.#waiting.delete(stream);
-    this.#poor.delete(stream);
+    this.#connectionBlocked.delete(stream);
+    this.#windowBlocked.delete(stream);
     if (stream.timeoutMs !== null) this.#deadlines--;
     if (this.#phase === 'refusing' && this.#streams.size === 0) this.#close();
   }
@@ -512,9 +516,9 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   /** Lets the blocked streams send, in order, until the connection is blocked again. */
   #pumpWaiting(): void {
-    for (const stream of this.#waiting) {
+    for (const stream of this.#connectionBlocked) {
       if (this.sendWindow <= 0 || this.congested || this.#awaitTurn()) return;
-      this.#waiting.delete(stream);
+      this.#connectionBlocked.delete(stream);
       stream.pump();
     }
   }
@@ -540,14 +544,14 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   }
 
   /** Rate-limits resets and SETTINGS, which are cheap to send but costly to handle. */
-  #countFault(): void {
-    if (this.closed || this.#faults.take(this.#options.monotonic())) return;
+  #chargeResetBudget(): void {
+    if (this.closed || this.#resetBudget.take(this.#options.monotonic())) return;
     this.#fail(ErrorCode.ENHANCE_YOUR_CALM, 'too many resets');
   }
 
   // --- socket ---
 
-  #greet(): void {
+  #sendServerPreface(): void {
     const { maxConcurrentStreams, headerBytesMax } = this.#options;
     const settings: [number, number][] = [
       [Setting.INITIAL_WINDOW_SIZE, limits.h2StreamWindowBytes],
@@ -562,41 +566,41 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   #onData(chunk: Buffer): void {
     if (this.closed) return;
-    const { receiving } = this.#options;
-    if (!receiving.take(this.#hearing, () => this.#hear(chunk))) this.#hold();
+    const { fairQueue } = this.#options;
+    if (!fairQueue.take(this.#flow, () => this.#processChunk(chunk))) this.#pauseForQueue();
   }
 
-  #hear(chunk: Buffer): void {
+  #processChunk(chunk: Buffer): void {
     const rest = this.closed ? null : this.#read(chunk);
     if (rest !== null) {
-      this.#hold();
-      this.#options.receiving.wait(this.#hearing, () => this.#hear(rest));
-    } else if (this.#isLate) {
-      this.#isLate = false;
+      this.#pauseForQueue();
+      this.#options.fairQueue.wait(this.#flow, () => this.#processChunk(rest));
+    } else if (this.#hasQueuedInput) {
+      this.#hasQueuedInput = false;
       if (!this.#readingPaused) this.#socket.resume();
     }
   }
 
   /** Pauses the socket, so that later data and EOF wait until the current chunk is parsed. */
-  #hold(): void {
-    this.#isLate = true;
+  #pauseForQueue(): void {
+    this.#hasQueuedInput = true;
     this.#socket.pause();
   }
 
   /** Parses frames for one time slice. Returns the rest of the chunk, or `null` if it is done. */
   #read(chunk: Buffer): Buffer | null {
-    this.#idle.heard();
+    this.#idle.noteActivity();
     this.decompressedBytes = 0;
     let left: Buffer | null = null;
     try {
       const rest = this.#prefaceBytes < CLIENT_PREFACE.length ? this.#readPreface(chunk) : chunk;
-      const isAlone = this.#options.receiving.waiting === 0;
-      const framesMax = isAlone ? FRAMES_PER_TURN : FRAMES_AMONG_OTHERS;
+      const isAlone = this.#options.fairQueue.waiting === 0;
+      const framesMax = isAlone ? FRAMES_PER_TURN : FRAMES_WHEN_CONTENDED;
       if (rest.length > 0) left = this.#reader.read(rest, framesMax);
     } catch (error) {
       if (error instanceof ConnectionError) this.#fail(error.code, error.message);
       else {
-        this.#options.boundary.met('http2', error);
+        this.#options.boundary.report('http2', error);
         this.#fail(ErrorCode.INTERNAL_ERROR, 'internal error');
       }
     }
@@ -605,7 +609,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   }
 
   #onEnd(): void {
-    this.#options.receiving.take(this.#hearing, () => this.destroy());
+    this.#options.fairQueue.take(this.#flow, () => this.destroy());
   }
 
   /** Checks and strips the client preface, and returns the rest of the chunk. */
@@ -631,21 +635,21 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.output.drained();
     if (this.#readingPaused) {
       this.#readingPaused = false;
-      if (!this.#isLate) this.#socket.resume();
+      if (!this.#hasQueuedInput) this.#socket.resume();
     }
     this.#pumpWaiting();
   }
 
   readonly #flush = (): void => {
-    if (this.#answeredEarly.length > 0) this.#resetAnswered();
+    if (this.#finishedEarly.length > 0) this.#resetFinished();
     this.#bandwidthPings.releaseIfBusy();
     this.output.flush();
   };
 
   /** As in etcd, sends RST_STREAM(NO_ERROR) on finished calls whose client is still sending. */
-  #resetAnswered(): void {
-    const streams = this.#answeredEarly;
-    this.#answeredEarly = [];
+  #resetFinished(): void {
+    const streams = this.#finishedEarly;
+    this.#finishedEarly = [];
     for (const stream of streams) {
       if (this.#streams.get(stream.id) !== stream) continue;
       if (!stream.remoteClosed) this.#sendReset(stream.id, ErrorCode.NO_ERROR);
@@ -655,7 +659,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   // --- shutdown ---
 
-  #refuseMore(): void {
+  #sendFinalGoaway(): void {
     this.#phase = 'refusing';
     this.output.goaway(this.#lastStreamId, ErrorCode.NO_ERROR, 'server_stop');
     if (this.#streams.size === 0) this.#close();
@@ -679,9 +683,9 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #abandonAll(): void {
     const streams = [...this.#streams.values()];
     this.#streams.clear();
-    this.#waiting.clear();
-    this.#poor.clear();
-    this.#answeredEarly = [];
+    this.#connectionBlocked.clear();
+    this.#windowBlocked.clear();
+    this.#finishedEarly = [];
     this.#deadlines = 0;
     for (const stream of streams) stream.abandon();
   }
@@ -705,7 +709,7 @@ function isIdle(streamId: number, lastStreamId: number): boolean {
 }
 
 /** Priorities are ignored, but a stream that depends on itself is still a protocol error. */
-function judgeDependency(streamId: number, chunk: Buffer, start: number): void {
+function checkDependency(streamId: number, chunk: Buffer, start: number): void {
   const dependsOn = chunk.readUInt32BE(start) & STREAM_ID_MAX;
   if (dependsOn === streamId) throw protocolError('a stream that depends on itself');
 }

@@ -30,8 +30,8 @@ const NOTHING = Buffer.from(EMPTY_BYTES);
 export class FrameReader {
   readonly #sink: FrameSink;
   /** Buffers a partial frame. It is sized for the whole frame once the header is complete. */
-  #kept: Buffer = NOTHING;
-  #keptBytes = 0;
+  #partial: Buffer = NOTHING;
+  #partialBytes = 0;
 
   constructor(sink: FrameSink) {
     this.#sink = sink;
@@ -43,7 +43,7 @@ export class FrameReader {
    */
   read(chunk: Buffer, framesMax: number): Buffer | null {
     const sink = this.#sink;
-    let pos = this.#keptBytes === 0 ? 0 : this.#complete(chunk);
+    let pos = this.#partialBytes === 0 ? 0 : this.#complete(chunk);
     for (let frames = 0; chunk.length - pos >= FRAME_HEADER_BYTES && !sink.closed; frames++) {
       const end = pos + frameBytes(chunk, pos);
       if (end > chunk.length) break;
@@ -57,34 +57,34 @@ export class FrameReader {
 
   #keep(chunk: Buffer, pos: number): void {
     const rest = chunk.length - pos;
-    this.#kept = Buffer.alloc(
+    this.#partial = Buffer.alloc(
       rest < FRAME_HEADER_BYTES ? FRAME_HEADER_BYTES : frameBytes(chunk, pos),
     );
-    this.#keptBytes = chunk.copy(this.#kept, 0, pos);
+    this.#partialBytes = chunk.copy(this.#partial, 0, pos);
   }
 
   /** Continues the partial frame from `chunk`, and returns the number of bytes consumed. */
   #complete(chunk: Buffer): number {
     let pos = this.#take(chunk, 0);
-    if (this.#keptBytes < this.#kept.length) return pos;
-    if (this.#kept.length === FRAME_HEADER_BYTES) {
-      const header = this.#kept;
-      this.#kept = Buffer.alloc(frameBytes(header, 0));
-      this.#keptBytes = header.copy(this.#kept);
+    if (this.#partialBytes < this.#partial.length) return pos;
+    if (this.#partial.length === FRAME_HEADER_BYTES) {
+      const header = this.#partial;
+      this.#partial = Buffer.alloc(frameBytes(header, 0));
+      this.#partialBytes = header.copy(this.#partial);
       pos = this.#take(chunk, pos);
-      if (this.#keptBytes < this.#kept.length) return pos;
+      if (this.#partialBytes < this.#partial.length) return pos;
     }
-    const frame = this.#kept;
-    this.#kept = NOTHING;
-    this.#keptBytes = 0;
+    const frame = this.#partial;
+    this.#partial = NOTHING;
+    this.#partialBytes = 0;
     emit(this.#sink, frame, 0, frame.length);
     return pos;
   }
 
   #take(chunk: Buffer, pos: number): number {
-    const wanted = this.#kept.length - this.#keptBytes;
-    const taken = chunk.copy(this.#kept, this.#keptBytes, pos, pos + wanted);
-    this.#keptBytes += taken;
+    const wanted = this.#partial.length - this.#partialBytes;
+    const taken = chunk.copy(this.#partial, this.#partialBytes, pos, pos + wanted);
+    this.#partialBytes += taken;
     return pos + taken;
   }
 }

@@ -42,14 +42,14 @@ export class ResponseEncoder {
   headers(): Uint8Array {
     const block = this.#headers;
     if (block === INDEXING_HEADERS) this.#insertHeaders();
-    return this.#emptyTable ? this.#emptied(block) : block;
+    return this.#emptyTable ? this.#withSizeUpdate(block) : block;
   }
 
   /** The trailers for status OK. Every returned block must be sent, in order. */
   success(): Uint8Array {
     const block = this.#success;
     if (block === INDEXING_SUCCESS) this.#insertSuccess();
-    return this.#emptyTable ? this.#emptied(block) : block;
+    return this.#emptyTable ? this.#withSizeUpdate(block) : block;
   }
 
   /** Encodes arbitrary fields without adding them to the dynamic table. */
@@ -58,7 +58,7 @@ export class ResponseEncoder {
       name === ':status' && value === '200' ? STATUS_200 : literal({ name, value }),
     );
     const block = Buffer.concat(parts);
-    return this.#emptyTable ? this.#emptied(block) : block;
+    return this.#emptyTable ? this.#withSizeUpdate(block) : block;
   }
 
   /** Applies the peer's SETTINGS_HEADER_TABLE_SIZE. */
@@ -88,7 +88,7 @@ export class ResponseEncoder {
   }
 
   /** Prepends a table size update of 0, which must follow a reduced limit (RFC 7541, 4.2). */
-  #emptied(block: Uint8Array): Uint8Array {
+  #withSizeUpdate(block: Uint8Array): Uint8Array {
     this.#emptyTable = false;
     return Buffer.concat([Buffer.from([EMPTY_TABLE]), block]);
   }

@@ -54,7 +54,7 @@ export function decodeHuffman(block: Uint8Array, start: number, end: number): st
 }
 
 function step(at: number): number {
-  return transitions[at] || learn(at);
+  return transitions[at] || computeTransition(at);
 }
 
 /** Inner nodes are numbered from 0, the root; a leaf is `-1 - symbol`. */
@@ -92,7 +92,7 @@ function acceptingStates(): Uint8Array {
   return accepting;
 }
 
-function learn(at: number): number {
+function computeTransition(at: number): number {
   const nibble = at & 15;
   let node = at >>> 4;
   let result = 0;

@@ -25,23 +25,23 @@ export class PingPolicy {
   readonly #minTimeMs: number;
   #lastPingMs = Number.NEGATIVE_INFINITY;
   #strikes = 0;
-  #answered = false;
+  #hasResponded = false;
 
   constructor(minTimeMs: number) {
     this.#minTimeMs = minTimeMs > 0 ? minTimeMs : MIN_TIME_DEFAULT_MS;
   }
 
   /** Records that HEADERS or DATA was sent, which makes the next ping acceptable. */
-  answered(): void {
-    this.#answered = true;
+  noteResponse(): void {
+    this.#hasResponded = true;
   }
 
   /** False when the client has pinged too often. */
   admit(nowMs: number, openCalls: number): boolean {
     const passedMs = nowMs - this.#lastPingMs;
     this.#lastPingMs = nowMs;
-    if (this.#answered) {
-      this.#answered = false;
+    if (this.#hasResponded) {
+      this.#hasResponded = false;
       this.#strikes = 0;
       return true;
     }
@@ -51,32 +51,32 @@ export class PingPolicy {
 }
 
 /** Decides when to ping an idle client, and when to consider it dead. */
-export class IdleWatch {
+export class IdleMonitor {
   readonly #intervalMs: number;
   readonly #timeoutMs: number;
-  #heard = false;
-  #silentSinceMs: number;
+  #hasActivity = false;
+  #idleSinceMs: number;
   #pinged = false;
 
   constructor({ intervalMs, timeoutMs }: KeepaliveOptions, nowMs: number) {
     const given = intervalMs > 0 && timeoutMs > 0;
     this.#intervalMs = given ? intervalMs : INTERVAL_DEFAULT_MS;
     this.#timeoutMs = given ? timeoutMs : TIMEOUT_DEFAULT_MS;
-    this.#silentSinceMs = nowMs;
+    this.#idleSinceMs = nowMs;
   }
 
-  heard(): void {
-    this.#heard = true;
+  noteActivity(): void {
+    this.#hasActivity = true;
   }
 
   tick(nowMs: number): 'wait' | 'ping' | 'dead' {
-    if (this.#heard) {
-      this.#heard = false;
+    if (this.#hasActivity) {
+      this.#hasActivity = false;
       this.#pinged = false;
-      this.#silentSinceMs = nowMs;
+      this.#idleSinceMs = nowMs;
       return 'wait';
     }
-    const silentMs = nowMs - this.#silentSinceMs;
+    const silentMs = nowMs - this.#idleSinceMs;
     if (silentMs >= this.#intervalMs + this.#timeoutMs && this.#pinged) return 'dead';
     if (silentMs < this.#intervalMs || this.#pinged) return 'wait';
     this.#pinged = true;

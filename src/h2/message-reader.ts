@@ -8,7 +8,7 @@
 
 import { gunzipSync } from 'node:zlib';
 import { Code } from '../base/errors.ts';
-import { Assembly, requestMemory } from '../base/memory-budget.ts';
+import { ReassemblyBuffer, requestMemory } from '../base/memory-budget.ts';
 import { EMPTY_BYTES } from '../base/types.ts';
 
 export interface MessageSink {
@@ -25,31 +25,31 @@ const GZIP_HEADER_BYTES = 10;
 export class MessageReader {
   readonly #bytesMax: number;
   readonly #encoding: string;
-  readonly #onLost: () => void;
+  readonly #onEvicted: () => void;
   /** The partial message, with its prefix. `null` until a message first spans frames. */
-  #kept: Assembly | null = null;
+  #partial: ReassemblyBuffer | null = null;
 
-  /** `onLost` is called if the memory budget evicts a partially received message. */
-  constructor(bytesMax: number, encoding: string, onLost: () => void) {
+  /** `onEvicted` is called if the memory budget evicts a partially received message. */
+  constructor(bytesMax: number, encoding: string, onEvicted: () => void) {
     this.#bytesMax = bytesMax;
     this.#encoding = encoding;
-    this.#onLost = onLost;
+    this.#onEvicted = onEvicted;
   }
 
   /** Whether a message is partially received. As in etcd, a partial prefix does not count. */
   get insideMessage(): boolean {
-    return this.#kept !== null && this.#kept.length >= PREFIX_BYTES;
+    return this.#partial !== null && this.#partial.length >= PREFIX_BYTES;
   }
 
   clear(): void {
-    this.#kept?.clear();
+    this.#partial?.clear();
   }
 
   read(chunk: Buffer, start: number, end: number, sink: MessageSink): void {
     let pos = start;
-    if (this.#kept !== null && this.#kept.length > 0) {
-      pos = this.#complete(this.#kept, chunk, start, end, sink);
-      if (this.#kept.length > 0) return;
+    if (this.#partial !== null && this.#partial.length > 0) {
+      pos = this.#complete(this.#partial, chunk, start, end, sink);
+      if (this.#partial.length > 0) return;
     }
     while (end - pos >= PREFIX_BYTES && !sink.closed) {
       const length = chunk.readUInt32BE(pos + 1);
@@ -60,8 +60,8 @@ export class MessageReader {
       pos = next;
     }
     if (pos >= end || sink.closed) return;
-    this.#kept ??= new Assembly(requestMemory, this.#onLost);
-    this.#kept.add(chunk.subarray(pos, end));
+    this.#partial ??= new ReassemblyBuffer(requestMemory, this.#onEvicted);
+    this.#partial.add(chunk.subarray(pos, end));
   }
 
   #admit(length: number, sink: MessageSink): boolean {
@@ -74,24 +74,30 @@ export class MessageReader {
   }
 
   /** Continues the partial message, and returns the offset of the first unconsumed byte. */
-  #complete(kept: Assembly, chunk: Buffer, start: number, end: number, sink: MessageSink): number {
+  #complete(
+    partial: ReassemblyBuffer,
+    chunk: Buffer,
+    start: number,
+    end: number,
+    sink: MessageSink,
+  ): number {
     let pos = start;
     const take = (total: number): boolean => {
-      const next = Math.min(end, pos + total - kept.length);
-      kept.add(chunk.subarray(pos, next), total);
+      const next = Math.min(end, pos + total - partial.length);
+      partial.add(chunk.subarray(pos, next), total);
       pos = next;
-      return kept.length === total;
+      return partial.length === total;
     };
-    if (kept.length < PREFIX_BYTES) {
+    if (partial.length < PREFIX_BYTES) {
       if (!take(PREFIX_BYTES)) return end;
-      if (!this.#admit(kept.bytes.readUInt32BE(1), sink)) {
-        kept.clear();
+      if (!this.#admit(partial.bytes.readUInt32BE(1), sink)) {
+        partial.clear();
         return end;
       }
     }
-    const total = PREFIX_BYTES + kept.bytes.readUInt32BE(1);
-    if (kept.length < total && !take(total)) return end;
-    const message = kept.take();
+    const total = PREFIX_BYTES + partial.bytes.readUInt32BE(1);
+    if (partial.length < total && !take(total)) return end;
+    const message = partial.take();
     this.#emit(message[0] ?? 0, message, PREFIX_BYTES, total, sink);
     return pos;
   }

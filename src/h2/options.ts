@@ -2,7 +2,7 @@
 
 import type { Duplex } from 'node:stream';
 import type { Boundary } from '../base/boundary.ts';
-import type { Receiving } from '../base/receiving.ts';
+import type { FairQueue } from '../base/receiving.ts';
 import type { GrpcCall } from './grpc-call.ts';
 import type { KeepaliveOptions } from './keepalive.ts';
 import type { Address } from './peer-name.ts';
@@ -21,7 +21,7 @@ export interface Http2Options {
   /** Calls `fn` after yielding to the event loop. */
   readonly defer: (fn: () => void) => void;
   /** Schedules the parsing of input fairly across connections. */
-  readonly receiving: Pick<Receiving, 'newcomer' | 'take' | 'wait' | 'waiting'>;
+  readonly fairQueue: Pick<FairQueue, 'createFlow' | 'take' | 'wait' | 'waiting'>;
   readonly boundary: Boundary;
   readonly messageBytesMax: number;
   readonly maxConcurrentStreams: number;

@@ -13,7 +13,7 @@ type Shared = 'peer' | 'commonName' | 'cancelled' | 'onHalfClose' | 'onCancel' |
 export interface PlainExchange extends Pick<GrpcCall, Shared | 'send' | 'pause' | 'resume'> {
   readonly head: PlainHead;
   /** Called with each chunk of the request body. */
-  onMessage: (piece: Uint8Array) => void;
+  onMessage: (data: Uint8Array) => void;
   /** Sends the response headers. Call it once, before `send`. */
   respond(status: number, fields: readonly (readonly [name: string, value: string])[]): void;
   /** Ends the response. */

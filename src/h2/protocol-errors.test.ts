@@ -13,7 +13,7 @@ import {
 } from '../../test/support/http2-peer.ts';
 import { Code } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { Receiving } from '../base/receiving.ts';
+import { FairQueue } from '../base/receiving.ts';
 import { CLIENT_PREFACE, ErrorCode, Flag, FrameType, Setting } from './frames.ts';
 
 const END_BOTH = Flag.END_HEADERS | Flag.END_STREAM;
@@ -414,11 +414,11 @@ describe('a request is rejected with the message of grpc-go', () => {
       work();
       callsPerRead.push(peer.calls.length - before);
     };
-    const receiving = new Receiving({ monotonic: () => 0, defer: setImmediate });
-    const { take, wait } = Receiving.prototype;
-    receiving.take = (hearing, work) => take.call(receiving, hearing, () => measured(work));
-    receiving.wait = (hearing, work) => wait.call(receiving, hearing, () => measured(work));
-    const peer = new Http2Peer(undefined, { receiving });
+    const fairQueue = new FairQueue({ monotonic: () => 0, defer: setImmediate });
+    const { take, wait } = FairQueue.prototype;
+    fairQueue.take = (hearing, work) => take.call(fairQueue, hearing, () => measured(work));
+    fairQueue.wait = (hearing, work) => wait.call(fairQueue, hearing, () => measured(work));
+    const peer = new Http2Peer(undefined, { fairQueue });
     const message = packed(bytes);
     const call = (id: number) => [request(id, [['grpc-encoding', 'gzip']]), data(id, message)];
     peer.send(CLIENT_PREFACE, settings(), ...[1, 3, 5, 7].flatMap(call));

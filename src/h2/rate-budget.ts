@@ -1,6 +1,6 @@
 /** A token bucket with a burst size and a refill rate per second. */
 
-export class RateBudget {
+export class TokenBucket {
   readonly #burst: number;
   readonly #perMs: number;
   #left: number;

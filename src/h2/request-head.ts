@@ -101,7 +101,7 @@ export function parseHead(fields: readonly HeaderField[]): RequestHead {
       takeRegular(draft, field);
     }
   }
-  const head = judge(draft);
+  const head = classify(draft);
   // As in etcd, a content type that contains application/grpc means gRPC, even if it is invalid.
   if (head.kind !== 'refused' || draft.contentType.includes(CONTENT_TYPE)) return head;
   return plainHead(draft, fields, head);
@@ -161,7 +161,7 @@ function takeRegular(draft: Draft, field: HeaderField): void {
   draft.metadata.push(field);
 }
 
-function judge(draft: Draft): RequestHead {
+function classify(draft: Draft): RequestHead {
   const { pseudo, hosts, subtype, encoding } = draft;
   const method = pseudo.get(':method');
   const path = pseudo.get(':path');

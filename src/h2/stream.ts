@@ -10,7 +10,7 @@
 import { assert, must } from '../base/assert.ts';
 import { Code, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { answerMemory } from '../base/memory-budget.ts';
+import { responseMemory } from '../base/memory-budget.ts';
 import { ErrorCode } from './frames.ts';
 import type { GrpcCall, Metadata } from './grpc-call.ts';
 import type { ResponseEncoder } from './hpack-encoder.ts';
@@ -36,15 +36,15 @@ export interface StreamHost {
   /** True while the connection's send buffer is full. */
   readonly congested: boolean;
   /** Called whenever the stream sends HEADERS or DATA. */
-  onAnswer(): void;
+  onResponseFrame(): void;
   /** Bytes of queued responses that may still be sent before yielding to the event loop. */
   turnBytes: number;
   /** Request bytes decompressed in the current read; streams add to it. */
   decompressedBytes: number;
   /** Calls the stream's `pump` when the connection can send again. */
-  awaitRoom(stream: Stream): void;
+  awaitConnection(stream: Stream): void;
   /** Calls `pump` when `streamWindow` has grown. */
-  awaitCredit(stream: Stream): void;
+  awaitStreamWindow(stream: Stream): void;
   /** Called when the last frame of the response has been written. */
   onFinished(stream: Stream): void;
   /** Sends RST_STREAM and abandons the stream. */
@@ -80,7 +80,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
   /** The headers of a plain HTTP request, or `null` for a gRPC call. */
   readonly #plain: PlainHead | null;
   /** The offset at which sending a message starts. Plain responses skip the gRPC prefix. */
-  readonly #first: number;
+  readonly #startOffset: number;
   #receiveWindow: number = limits.h2StreamWindowBytes;
   /** Bytes received and not yet returned to the peer in a WINDOW_UPDATE. */
   #uncredited = 0;
@@ -94,8 +94,8 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
   #queue: Uint8Array[] = [];
   #sent: number;
   #bufferedBytes = 0;
-  /** Reports the queued bytes to `answerMemory`. Created on first use. */
-  #holdAnswers: ((bytes: number) => void) | null = null;
+  /** Reports the queued bytes to `responseMemory`. Created on first use. */
+  #chargeMemory: ((bytes: number) => void) | null = null;
 
   constructor(host: StreamHost, id: number, head: CallHead | PlainHead, remoteClosed: boolean) {
     this.#host = host;
@@ -106,8 +106,8 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     this.timeoutMs = isCall ? head.timeoutMs : null;
     this.#responseType = isCall ? head.responseType : '';
     this.#plain = isCall ? null : head;
-    this.#first = isCall ? 0 : GRPC_PREFIX_BYTES;
-    this.#sent = this.#first;
+    this.#startOffset = isCall ? 0 : GRPC_PREFIX_BYTES;
+    this.#sent = this.#startOffset;
     this.#reader = isCall
       ? new MessageReader(host.messageBytesMax, head.encoding, () =>
           this.onBadMessage(errors.overloaded.code, errors.overloaded.message),
@@ -164,7 +164,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     if (last) this.remoteClosed = true;
     if (!this.closed) this.#reader.read(chunk, start, end, this);
     if (last) this.halfClose();
-    else this.#credit();
+    else this.#replenishWindow();
   }
 
   halfClose(): void {
@@ -197,10 +197,10 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
 
   resume(): void {
     this.#paused = false;
-    this.#credit();
+    this.#replenishWindow();
   }
 
-  #credit(): void {
+  #replenishWindow(): void {
     if (this.#paused || this.remoteClosed || this.closed) return;
     if (this.#uncredited < limits.h2StreamWindowBytes / 2) return;
     this.#host.output.windowUpdate(this.id, this.#uncredited);
@@ -214,7 +214,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     if (this.#cancelled) return;
     const { encoder, output } = this.#host;
     this.#headersSent = true;
-    this.#host.onAnswer();
+    this.#host.onResponseFrame();
     output.headers(this.id, encoder.fields([[':status', String(status)], ...fields]), false);
   }
 
@@ -230,7 +230,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     if (this.#cancelled) return false;
     assert(this.#status === null, 'nothing is sent after the end of a call');
     this.#sendHeaders();
-    const bytes = message.length + GRPC_PREFIX_BYTES - this.#first;
+    const bytes = message.length + GRPC_PREFIX_BYTES - this.#startOffset;
     if (this.#queue.length === 0 && this.#fits(bytes)) {
       this.#sendWhole(message);
       return true;
@@ -290,12 +290,12 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
   #sendWhole(message: Uint8Array): void {
     const total = message.length + GRPC_PREFIX_BYTES;
     const host = this.#host;
-    for (let offset = this.#first; offset < total; offset += host.peerFrameBytesMax) {
+    for (let offset = this.#startOffset; offset < total; offset += host.peerFrameBytesMax) {
       const bytes = Math.min(total - offset, host.peerFrameBytesMax);
       host.output.data(this.id, message, offset, bytes);
     }
-    this.credit -= total - this.#first;
-    host.sendWindow -= total - this.#first;
+    this.credit -= total - this.#startOffset;
+    host.sendWindow -= total - this.#startOffset;
   }
 
   #sendQueued(): void {
@@ -305,24 +305,24 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
       const message = this.#queue[done];
       if (message === undefined) break;
       if (this.sendWindow <= 0) {
-        host.awaitCredit(this);
+        host.awaitStreamWindow(this);
         break;
       }
       if (host.sendWindow <= 0 || host.congested || host.turnBytes <= 0) {
-        host.awaitRoom(this);
+        host.awaitConnection(this);
         break;
       }
       const left = message.length + GRPC_PREFIX_BYTES - this.#sent;
       const bytes = Math.min(left, this.sendWindow, host.sendWindow, host.peerFrameBytesMax);
       host.output.data(this.id, message, this.#sent, bytes);
-      host.onAnswer();
+      host.onResponseFrame();
       this.credit -= bytes;
       host.sendWindow -= bytes;
       host.turnBytes -= Math.max(bytes, FRAME_COST_BYTES);
       this.#buffered(-bytes);
       this.#sent += bytes;
       if (bytes === left) {
-        this.#sent = this.#first;
+        this.#sent = this.#startOffset;
         done++;
       }
     }
@@ -331,14 +331,14 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
 
   #buffered(bytes: number): void {
     this.#bufferedBytes += bytes;
-    this.#holdAnswers ??= answerMemory.share(() =>
+    this.#chargeMemory ??= responseMemory.share(() =>
       this.#host.onReset(this, ErrorCode.ENHANCE_YOUR_CALM),
     );
-    this.#holdAnswers(this.#bufferedBytes);
+    this.#chargeMemory(this.#bufferedBytes);
   }
 
   #sendHeaders(): void {
-    this.#host.onAnswer();
+    this.#host.onResponseFrame();
     if (this.#headersSent) return;
     this.#headersSent = true;
     const { encoder, output } = this.#host;
@@ -351,7 +351,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
 
   #finish({ code, message }: { readonly code: Code; readonly message: string }): void {
     const { encoder, output } = this.#host;
-    this.#host.onAnswer();
+    this.#host.onResponseFrame();
     if (this.#plain !== null) {
       output.endOfData(this.id);
     } else if (this.#headersSent && code === Code.OK && message === '') {

@@ -22,7 +22,7 @@ type LogValue =
 export type LogFields = Readonly<Record<string, LogValue>>;
 
 type Write = (msg: string, fields?: LogFields) => void;
-type WriteAndEnd = (msg: string, fields?: LogFields) => never;
+type WriteAndAbort = (msg: string, fields?: LogFields) => never;
 
 export interface Log {
   readonly debug: Write;
@@ -30,9 +30,9 @@ export interface Log {
   readonly warn: Write;
   readonly error: Write;
   /** Writes the line and throws an `AssertionError`. */
-  readonly panic: WriteAndEnd;
+  readonly panic: WriteAndAbort;
   /** Writes the line and exits the process with code 1. */
-  readonly fatal: WriteAndEnd;
+  readonly fatal: WriteAndAbort;
   /** Whether a level is enabled. Check it before building expensive fields. */
   readonly enabled: (level: LogLevel) => boolean;
   /** Returns a child log whose lines have a `logger` key, like etcd's "raft" logger. */
@@ -52,19 +52,19 @@ export interface Logger {
 
 /** A log that discards all lines. `panic` still throws, and `fatal` still exits. */
 export function silentLog(): Log {
-  return logOn(NOBODY);
+  return logOn(NULL_LOGGER);
 }
 
-const NOBODY: Logger = {
-  debug: goOn,
-  info: goOn,
-  warn: goOn,
-  error: goOn,
-  fatal: goOn,
+const NULL_LOGGER: Logger = {
+  debug: noop,
+  info: noop,
+  warn: noop,
+  error: noop,
+  fatal: noop,
   isLevelEnabled: () => false,
 };
 
-interface Manner {
+interface LogOnOptions {
   readonly now?: () => number;
   readonly exit?: (code: number) => never;
   /** Disables sampling and stack traces, as etcd does for the systemd journal. */
@@ -72,8 +72,8 @@ interface Manner {
 }
 
 /** Creates a `Log` that writes to `logger`, at the logger's level. */
-export function logOn(logger: Logger, manner: Manner = {}): Log {
-  const { now = Date.now, exit = process.exit, isPlain = false } = manner;
+export function logOn(logger: Logger, options: LogOnOptions = {}): Log {
+  const { now = Date.now, exit = process.exit, isPlain = false } = options;
   const isSampled = isPlain ? () => true : sampler(now);
   const admit = throttle(now);
   const known = (level: LogLevel) =>
@@ -82,19 +82,19 @@ export function logOn(logger: Logger, manner: Manner = {}): Log {
 
   const logOf = (name: string | undefined): Log => {
     const at = <T>(level: LogLevel, end: (msg: string) => T) => {
-      const isFault = !isPlain && ['error', 'panic', 'fatal'].includes(level);
+      const hasStack = !isPlain && ['error', 'panic', 'fatal'].includes(level);
       const write = (msg: string, fields?: LogFields): T => {
         if (!enabled(level)) return end(msg);
         const isThrottled = (level === 'warn' || level === 'error') && !enabled('debug');
         const suppressed = isThrottled ? admit(msg) : 0;
         if (suppressed === null || !(isThrottled || isSampled(level, msg))) return end(msg);
-        const frames = callFrames(write, isFault ? STACK_FRAMES_MAX : 1);
+        const frames = callFrames(write, hasStack ? STACK_FRAMES_MAX : 1);
         const record = {
           logger: name,
           caller: shortCaller(frames[0] ?? ''),
           ...fields,
           ...(suppressed > 0 ? { suppressed } : {}),
-          stacktrace: isFault ? goStack(frames) : undefined,
+          stacktrace: hasStack ? goStack(frames) : undefined,
         };
         attempt(() => logger[known(level)]?.(record, msg));
         return end(msg);
@@ -102,10 +102,10 @@ export function logOn(logger: Logger, manner: Manner = {}): Log {
       return write;
     };
     return {
-      debug: at('debug', goOn),
-      info: at('info', goOn),
-      warn: at('warn', goOn),
-      error: at('error', goOn),
+      debug: at('debug', noop),
+      info: at('info', noop),
+      warn: at('warn', noop),
+      error: at('error', noop),
       panic: at('panic', (msg) => {
         throw new AssertionError(msg);
       }),
@@ -117,7 +117,7 @@ export function logOn(logger: Logger, manner: Manner = {}): Log {
   return logOf(undefined);
 }
 
-function goOn(): void {}
+function noop(): void {}
 
 /** Go's 2006-01-02T15:04:05.000000Z0700: Z in UTC, otherwise the offset as ±hhmm. */
 export function timestamp(milliseconds: number): string {

@@ -22,7 +22,7 @@ import { WriteQueue } from './write-queue.ts';
 /** Writes a line, or throws. `record` is its JSON form, if `line` is in another format. */
 type Output = (line: string, record?: string) => void;
 
-interface Opening {
+interface OutputOptions {
   readonly outputs: readonly string[];
   /** `null` disables rotation. */
   readonly rotation: LogRotation | null;
@@ -49,8 +49,8 @@ const JOURNAL = 'systemd/journal';
 const FILE_MODE = 0o666;
 
 /** Opens all outputs, or throws `LogOutputError`. The returned writer never throws. */
-export function openOutputs(opening: Opening): Output {
-  const outputs = openEach(opening);
+export function openOutputs(options: OutputOptions): Output {
+  const outputs = openEach(options);
   return (line, record) => {
     for (const output of outputs) attempt(() => output(line, record));
   };
@@ -80,22 +80,22 @@ function reportFailure(error: Error | null): void {
 }
 
 /** As in etcd, duplicate outputs are opened once, and /dev/null disables all outputs. */
-function openEach(opening: Opening): readonly Output[] {
-  const { outputs, journal } = opening;
+function openEach(options: OutputOptions): readonly Output[] {
+  const { outputs, journal } = options;
   const isJournal = outputs.includes(JOURNAL) && !outputs.includes('/dev/null');
   if (journal !== null && !isJournal) closeSync(journal);
   if (outputs.includes('/dev/null')) return [];
   if (isJournal) {
     requireJournal();
-    const stderr = openOutput('stderr', opening);
-    return [journal === null ? stderr : journalOutput(journal, opening, stderr)];
+    const stderr = openOutput('stderr', options);
+    return [journal === null ? stderr : journalOutput(journal, options, stderr)];
   }
   const targets = new Set(outputs.map((output) => (output === 'default' ? 'stderr' : output)));
   const opened: Output[] = [];
   const problems: string[] = [];
   for (const target of [...targets].sort()) {
     try {
-      opened.push(openOutput(target, opening));
+      opened.push(openOutput(target, options));
     } catch (error) {
       problems.push(`open sink ${JSON.stringify(target)}: ${reasonOf(target, error)}`);
     }
@@ -104,8 +104,8 @@ function openEach(opening: Opening): readonly Output[] {
   return opened;
 }
 
-function openOutput(target: string, opening: Opening): Output {
-  const { rotation, onProblem, onDropped, onOpened } = opening;
+function openOutput(target: string, options: OutputOptions): Output {
+  const { rotation, onProblem, onDropped, onOpened } = options;
   const queued = (queue: WriteQueue) => queuedOutput(queue, (lines) => onDropped(target, lines));
   if (target === 'stderr') return queued(standardQueue(STDERR));
   if (target === 'stdout') return queued(standardQueue(STDOUT));
@@ -177,7 +177,7 @@ function queuedOutput(
 }
 
 /** As in etcd, entries that the journal rejects, such as oversized ones, go to stderr. */
-function journalOutput(descriptor: number, { onDropped }: Opening, stderr: Output): Output {
+function journalOutput(descriptor: number, { onDropped }: OutputOptions, stderr: Output): Output {
   const queue = new WriteQueue(descriptor);
   const report = (lines: number): void => onDropped(JOURNAL, lines);
   return queuedOutput(queue, report, (line, record = line) => {

@@ -110,7 +110,7 @@ it('keeps the newest files, and counts a file and its compressed form as one', a
   }
   const file = opened({ maxBackups: 2 });
   file.write(line(1));
-  await file.tidied();
+  await file.cleanupDone();
   file.close();
   expect(Object.keys(sizes())).toEqual([
     name(3),
@@ -127,7 +127,7 @@ it('removes old files by the timestamp in their names', async () => {
   writeFileSync(join(folder, 'etcd-2026-03-02T05-06-07.089.log'), 'not older');
   const file = opened({ maxAge: 2 });
   file.write(line(1));
-  await file.tidied();
+  await file.cleanupDone();
   file.close();
   expect(Object.keys(sizes())).toEqual(['etcd-2026-03-02T05-06-07.089.log', 'etcd.log']);
 });
@@ -139,7 +139,7 @@ it('compresses rotated files in the background', async () => {
     file.write(line(MEGABYTE, letter));
     now += 1000;
   }
-  await file.tidied();
+  await file.cleanupDone();
   file.close();
   const names = ['etcd-2026-03-04T05-06-08.089.log.gz', 'etcd-2026-03-04T05-06-09.089.log.gz'];
   expect(Object.keys(sizes())).toEqual([...names, 'etcd.log']);
@@ -155,7 +155,7 @@ it('reports a file that cannot be compressed, and keeps it', async () => {
   const file = opened({ compress: true });
   file.write(line(MEGABYTE));
   file.write(line(1));
-  await file.tidied();
+  await file.cleanupDone();
   file.close();
   // It is tried again with every rotation.
   const told = problems.splice(0).map(String);

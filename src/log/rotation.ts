@@ -62,8 +62,8 @@ export class RotatedFile {
   /** The rest of a line whose beginning could not be removed from the file. */
   #unfinished: Uint8Array = new Uint8Array(0);
   #closed = false;
-  #tidying: Promise<void> | null = null;
-  #tidyAgain = false;
+  #cleanup: Promise<void> | null = null;
+  #cleanupAgain = false;
 
   constructor(
     path: string,
@@ -90,7 +90,7 @@ export class RotatedFile {
     try {
       this.#finishLine(descriptor);
     } catch (error) {
-      this.#takeBack(descriptor, line.length - this.#unfinished.length);
+      this.#truncatePartialLine(descriptor, line.length - this.#unfinished.length);
       throw error;
     }
   }
@@ -104,7 +104,7 @@ export class RotatedFile {
   }
 
   /** Truncates a partial line, as left by a full disk, so that it cannot corrupt the next one. */
-  #takeBack(descriptor: number, bytes: number): void {
+  #truncatePartialLine(descriptor: number, bytes: number): void {
     try {
       if (bytes > 0) ftruncateSync(descriptor, fstatSync(descriptor).size - bytes);
       this.#bytes -= bytes;
@@ -120,8 +120,8 @@ export class RotatedFile {
   }
 
   /** Resolves when the background compression and removal of rotated files has finished. */
-  async tidied(): Promise<void> {
-    while (this.#tidying !== null) await this.#tidying;
+  async cleanupDone(): Promise<void> {
+    while (this.#cleanup !== null) await this.#cleanup;
   }
 
   #fileFor(bytes: number): number {
@@ -136,7 +136,7 @@ export class RotatedFile {
     const descriptor = before === null ? this.#open(null) : openSync(this.#path, 'a');
     this.#descriptor = descriptor;
     this.#bytes = before?.size ?? 0;
-    this.#tidy();
+    this.#startCleanup();
     return descriptor;
   }
 
@@ -145,7 +145,7 @@ export class RotatedFile {
     const before = statOf(this.#path);
     if (before !== null) renameSync(this.#path, this.#backupPath());
     const descriptor = this.#open(before);
-    this.#tidy();
+    this.#startCleanup();
     return descriptor;
   }
 
@@ -178,26 +178,26 @@ export class RotatedFile {
   }
 
   /** Starts a background cleanup. Calls during a cleanup are coalesced into one further run. */
-  #tidy(): void {
+  #startCleanup(): void {
     const { maxAge, maxBackups, compress } = this.#rotation;
     if (maxAge === 0 && maxBackups === 0 && !compress) return;
-    if (this.#tidying !== null) {
-      this.#tidyAgain = true;
+    if (this.#cleanup !== null) {
+      this.#cleanupAgain = true;
       return;
     }
-    this.#tidying = this.#tidyBackups()
+    this.#cleanup = this.#cleanBackups()
       .catch(this.#onProblem)
       .then(() => {
-        this.#tidying = null;
-        if (!this.#tidyAgain) return;
-        this.#tidyAgain = false;
-        this.#tidy();
+        this.#cleanup = null;
+        if (!this.#cleanupAgain) return;
+        this.#cleanupAgain = false;
+        this.#startCleanup();
       });
   }
 
-  async #tidyBackups(): Promise<void> {
+  async #cleanBackups(): Promise<void> {
     const { maxAge, maxBackups, compress } = this.#rotation;
-    const folder = dirname(this.#path);
+    const directory = dirname(this.#path);
     const counted = new Set<string>();
     for (const { name, timeMs } of await this.#backups()) {
       const plain = name.endsWith(COMPRESSED) ? name.slice(0, -COMPRESSED.length) : name;
@@ -205,8 +205,8 @@ export class RotatedFile {
       counted.add(plain);
       const tooMany = maxBackups > 0 && counted.size > maxBackups;
       const tooOld = maxAge > 0 && timeMs < this.#now() - maxAge * DAY_MS;
-      if (tooMany || tooOld) await rm(join(folder, name), { force: true });
-      else if (compress && plain === name) await compressFile(join(folder, name));
+      if (tooMany || tooOld) await rm(join(directory, name), { force: true });
+      else if (compress && plain === name) await compressFile(join(directory, name));
     }
   }
 

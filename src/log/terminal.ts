@@ -22,7 +22,7 @@ export interface Screen {
 
 /** Converts a JSON log line to the terminal format. */
 export function terminalLine(line: string, screen: Screen = process.stderr): string {
-  const { level, ts, msg, ...others } = JSON.parse(exact(line));
+  const { level, ts, msg, ...others } = JSON.parse(quoteLargeIntegers(line));
   const { caller: _caller, stacktrace: _stack, ...fields } = others;
   const hasColours = screen.hasColors?.() ?? false;
   const painted = (text: string, colour: number | undefined): string =>
@@ -31,23 +31,23 @@ export function terminalLine(line: string, screen: Screen = process.stderr): str
   const time = ts.slice(11, 19);
   const message = isBad ? `${level}: ${msg}` : msg;
   const details = Object.entries(fields)
-    .map(([name, value]) => ` ${name}=${shown(value)}`)
+    .map(([name, value]) => ` ${name}=${formatValue(value)}`)
     .join('');
   // A terminal of unknown size reports 0 columns.
-  const room = Math.max(1, (screen.columns || COLUMNS) - `${time} ${message}`.length);
-  const part = isBad || details.length <= room ? details : `${details.slice(0, room - 1)}…`;
+  const width = Math.max(1, (screen.columns || COLUMNS) - `${time} ${message}`.length);
+  const part = isBad || details.length <= width ? details : `${details.slice(0, width - 1)}…`;
   return `${painted(time, DIM)} ${painted(message, COLOURS[level])}${painted(part, DIM)}\n`;
 }
 
 /** Quotes integers of 16 or more digits, so that `JSON.parse` does not round 64-bit IDs. */
-function exact(json: string): string {
+function quoteLargeIntegers(json: string): string {
   return json.replace(/"(?:[^"\\]|\\.)*"|-?\d{16,}/g, (token) =>
     token.startsWith('"') ? token : `"${token}"`,
   );
 }
 
 /** Formats a value with control characters escaped, so client input cannot control the terminal. */
-function shown(value: unknown): string {
+function formatValue(value: unknown): string {
   const isPlain = typeof value === 'string' && /^[\w./:@%+-]+$/.test(value);
   if (isPlain) return value;
   const escaped = (found: string) => `\\u${found.charCodeAt(0).toString(16).padStart(4, '0')}`;

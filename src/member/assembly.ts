@@ -19,12 +19,12 @@ import { type RebuildOptions, rebuildBackend } from './rebuild.ts';
 import { openRun, type Parts } from './run.ts';
 import type { Served } from './services.ts';
 import type { AuthParts } from './storage.ts';
-import { type Ending, Supervisor } from './supervisor.ts';
+import { type StopMode, Supervisor } from './supervisor.ts';
 
 export interface AssemblyOptions extends MemberPorts {
   readonly config: Settings;
   /** All initial members start together, so the "already bootstrapped" check is skipped. */
-  readonly foundsTogether: boolean;
+  readonly bootstrapsTogether: boolean;
   /** Aborting it cancels startup. Closing the member aborts it. */
   readonly stopping: AbortController;
   /** Called when the member serves its peers and begins to wait for a quorum. */
@@ -44,7 +44,7 @@ export interface AssembledMember {
   readonly served: Pick<Served, 'services' | 'methods'>;
   readonly changeMembers: ChangeMembers;
   readonly metricsRegistry: () => Promise<Registry>;
-  close(ending?: Ending): Promise<void>;
+  close(stopMode?: StopMode): Promise<void>;
 }
 
 /**
@@ -69,10 +69,10 @@ export async function assembleMember(options: AssemblyOptions): Promise<Assemble
     },
     rebuild: backends && ((damage, keyIndex) => rebuild(options, backends, damage, keyIndex)),
   });
-  const close = (ending: Ending = 'alone'): Promise<void> => {
-    closed ??= closing(options, async () => {
+  const close = (stopMode: StopMode = 'alone'): Promise<void> => {
+    closed ??= closeWithLog(options, async () => {
       try {
-        await supervisor.close(ending);
+        await supervisor.close(stopMode);
       } finally {
         await observation.close();
         await network.close();
@@ -128,7 +128,8 @@ async function rebuild(
   damage: Error,
   keyIndex: KeyIndex,
 ) {
-  const { config, clock, random, breathe, log, openAuth, directory, network, stopping } = options;
+  const { config, clock, random, yieldToLoop, log, openAuth, directory, network, stopping } =
+    options;
   network.suspendClients();
   const peerClient = network.openPeerClient();
   const connect: RebuildOptions['connect'] = (ids, onRemote) => {
@@ -137,7 +138,7 @@ async function rebuild(
     transport.serve(null);
     return transport.peers;
   };
-  const ports = { clock, random, breathe, log, openAuth, disk: directory.disk, backends };
+  const ports = { clock, random, yieldToLoop, log, openAuth, disk: directory.disk, backends };
   const { signal } = stopping;
   try {
     return await rebuildBackend(
@@ -151,7 +152,7 @@ async function rebuild(
 }
 
 /** Runs `close` between etcd's two shutdown log lines, which a failed startup also logs. */
-export async function closing(
+export async function closeWithLog(
   { config, log }: { readonly config: Settings; readonly log: Log },
   close: () => Promise<void>,
 ): Promise<void> {

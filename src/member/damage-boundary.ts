@@ -5,7 +5,7 @@ import { type EtcdError, errors } from '../base/errors.ts';
 import { isCorrupt } from '../storage/errors.ts';
 
 export class DamageBoundary extends Boundary {
-  override answerTo(where: string, error: unknown): EtcdError {
-    return isCorrupt(error) ? errors.storageDamaged : super.answerTo(where, error);
+  override toClientError(where: string, error: unknown): EtcdError {
+    return isCorrupt(error) ? errors.storageDamaged : super.toClientError(where, error);
   }
 }

@@ -12,7 +12,7 @@ import { serveHttp2 } from '../h2/connection.ts';
 import type { Http2Connection, Http2Options } from '../h2/options.ts';
 import type { Log } from '../log/log.ts';
 import { openFilesLimit } from '../metrics/process-families.ts';
-import { receiving, systemClock } from '../platform/clock.ts';
+import { fairQueue, systemClock } from '../platform/clock.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { Caller } from '../server/calls/access.ts';
 import { audited } from '../server/calls/audit.ts';
@@ -35,7 +35,7 @@ import {
 import { createGateway, type Gateway } from '../server/http/gateway.ts';
 import { createHealth } from '../server/http/health.ts';
 import { createHttp, type HttpDeps, plainHandler, type V2Api } from '../server/http/http.ts';
-import { BUILT_PAGE, readPage } from '../server/http/page.ts';
+import { readWebUi, WEB_UI_DIRECTORY } from '../server/http/page.ts';
 import { logServingStatus } from '../server/services/grpc-health.ts';
 import type { Kv } from '../server/services/kv.ts';
 import type { ServerTls } from '../tls/server-tls.ts';
@@ -116,11 +116,11 @@ export async function openFrontend(
   };
   try {
     log.info('configuring peer listeners', { 'listen-peer-urls': config.listenPeerUrls });
-    security.announcePeers();
+    security.logPeerSettings();
     peers = await open(config.listenPeerUrls, security.forPeers, peerLimit);
-    turnAway(peers);
+    rejectPeers(peers);
     log.info('configuring client listeners', { 'listen-client-urls': config.listenClientUrls });
-    security.announceClients();
+    security.logClientSettings();
     const problem = listenerProblem(config);
     if (problem !== null) throw new ListenError(problem);
     const clients = await open(config.listenClientUrls, security.forClients);
@@ -134,14 +134,14 @@ export async function openFrontend(
   }
 }
 
-interface Given {
+interface PartlyOpened {
   readonly log: Log;
   readonly opened: readonly Listener[];
   /** The peer listeners, or `null` if opening one of them failed. */
   readonly peers: readonly Listener[] | null;
 }
 
-async function giveUp({ log, opened, peers }: Given, error: unknown): Promise<void> {
+async function giveUp({ log, opened, peers }: PartlyOpened, error: unknown): Promise<void> {
   const reason = { error: error instanceof Error ? error.message : String(error) };
   if (peers === null) log.error('creating peer listener failed', reason);
   for (const listener of [...opened].reverse()) {
@@ -157,7 +157,7 @@ async function giveUp({ log, opened, peers }: Given, error: unknown): Promise<vo
  */
 let notReady: HttpServer | null = null;
 
-function turnAway(peers: readonly Listener[]): void {
+function rejectPeers(peers: readonly Listener[]): void {
   notReady ??= createNotReady();
   const onHttp1 = servedBy(notReady);
   for (const listener of peers) listener.serve({ onHttp2: null, onHttp1 });
@@ -192,7 +192,7 @@ function frontendOf(given: Opened): Frontend {
   let gateway: Gateway | null = null;
   let gate: RpcGate | null = null;
   let v2: V2Api | null = null;
-  let end: Ending | null = null;
+  let end: DrainDeadline | null = null;
   let areClientsSevered = false;
   const forClients = opened.filter((listener) => !peers.includes(listener));
   return {
@@ -274,7 +274,7 @@ function frontendOf(given: Opened): Frontend {
       gate = null;
     },
     suspendPeers() {
-      turnAway(peers);
+      rejectPeers(peers);
       peerServer?.close();
       for (const listener of peers) {
         listener.sever(true);
@@ -304,16 +304,16 @@ function frontendOf(given: Opened): Frontend {
       });
     },
     async close() {
-      const tell = (msg: string): void => {
+      const logPerListener = (msg: string): void => {
         if (peerServer === null) return;
         for (const listener of peers) log.info(msg, { address: addressOf(listener) });
       };
-      tell('stopping serving peer traffic');
+      logPerListener('stopping serving peer traffic');
       peerServer?.close();
       for (const http of https) http.close();
       await Promise.all(opened.map((listener) => listener.close()));
       given.audit?.close();
-      tell('stopped serving peer traffic');
+      logPerListener('stopped serving peer traffic');
       peerServer = null;
     },
   };
@@ -340,7 +340,7 @@ function addressOf({ url }: Listener): string {
 }
 
 /** The grace period for requests in flight at shutdown. The next tick sets the deadline. */
-interface Ending {
+interface DrainDeadline {
   deadlineMs: number | null;
   readonly giveUp: () => void;
 }
@@ -380,7 +380,7 @@ function http2Handler(config: Settings, { served, calls, connections, onPlain }:
     callBufferedBytesMax: limits.streamBufferedBytesMax,
     defer: (fn: () => void) => systemClock.defer(fn),
     monotonic: calls.monotonic,
-    receiving,
+    fairQueue,
     boundary: calls.boundary,
     onClose: (connection: Http2Connection) => connections.delete(connection),
     keepalive: {
@@ -406,7 +406,7 @@ function httpDeps(config: Settings, served: Served, calls: Calls): HttpDeps {
   return {
     gateway: config.enableGrpcGateway ? gateway : null,
     health: createHealth(replica, served.kv, observation.health, served.isDamaged),
-    page: config.extUi ? readPage(BUILT_PAGE) : new Map(),
+    page: config.extUi ? readWebUi(WEB_UI_DIRECTORY) : new Map(),
     cors: config.cors,
     hostWhitelist: config.hostWhitelist,
     isAuthEnabled: () => replica.view().auth.enabled,

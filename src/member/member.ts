@@ -10,12 +10,12 @@ import { inertSettings } from '../config/flags.ts';
 import { effective, logLocalAddress, startFields } from '../config/start.ts';
 import { freeze, initialClusterFromName } from '../config/validate.ts';
 import type { Log } from '../log/log.ts';
-import { breathe } from '../platform/clock.ts';
+import { yieldToLoop } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { serviceResolver } from '../platform/hosts.ts';
 import { systemRandom } from '../platform/random.ts';
 import { Wal } from '../wal/wal.ts';
-import { type AssembledMember, assembleMember, closing } from './assembly.ts';
+import { type AssembledMember, assembleMember, closeWithLog } from './assembly.ts';
 import { DamageBoundary } from './damage-boundary.ts';
 import { diskDirectory, memoryDirectory } from './directory.ts';
 import { type Frontend, openFrontend } from './frontend.ts';
@@ -23,20 +23,20 @@ import { type NetworkOptions, systemNetwork } from './network.ts';
 import { Observation } from './observation.ts';
 import type { DataDirectory } from './ports.ts';
 import { openSecurity, type Security } from './security.ts';
-import { type MemoryFolder, openAuth } from './storage.ts';
-import type { Ending } from './supervisor.ts';
+import { type MemoryDataDir, openAuth } from './storage.ts';
+import type { StopMode } from './supervisor.ts';
 
 export interface MemberOptions extends NetworkOptions {
   /** The storage of an in-memory member; `null` to use the data directory. */
-  readonly memory: MemoryFolder | null;
+  readonly memory: MemoryDataDir | null;
   /** Wraps the replica's disk, so that tests can inject faults. */
-  readonly over?: (disk: Disk) => Disk;
+  readonly wrapDisk?: (disk: Disk) => Disk;
   /** Called during `start`, when the member serves its peers and begins to wait for a quorum. */
   readonly onRunning?: (member: Member) => void;
   /** Enables `WatchPacer`. Must be off if the clock can be paused. */
   readonly pacesWatches?: boolean;
   /** All initial members start together, so the "already bootstrapped" check is skipped. */
-  readonly foundsTogether?: boolean;
+  readonly bootstrapsTogether?: boolean;
   /** Called when a disk failure or a bug has stopped the replica. The member should be closed. */
   readonly onFatal: (error: unknown) => void;
   /** Called when this member was removed from the cluster. The member should be closed. */
@@ -66,7 +66,7 @@ export interface Member extends AssembledMember {
   severClients(isSevered: boolean): void;
 }
 
-export type { Ending };
+export type { StopMode };
 
 export async function openMember(options: MemberOptions): Promise<OpenedMember> {
   const { clock, log } = options;
@@ -79,28 +79,30 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
     clientUrls: frontend.clientUrls,
     peerUrls: frontend.peerUrls,
     async start(config) {
-      const found = await foundSettings(options, config, stopping).catch(async (error: unknown) => {
-        await closing({ config, log }, () => frontend.close());
-        throw error;
-      });
-      const observation = new Observation(found, log, boundary);
-      const given = { ...options, config: found };
+      const resolved = await resolveSettings(options, config, stopping).catch(
+        async (error: unknown) => {
+          await closeWithLog({ config, log }, () => frontend.close());
+          throw error;
+        },
+      );
+      const observation = new Observation(resolved, log, boundary);
+      const given = { ...options, config: resolved };
       const { clientUrls, peerUrls, unref, severClients } = frontend;
       const listening = (member: AssembledMember): Member =>
         Object.assign(member, { clientUrls, peerUrls, unref, severClients });
       const member = await assembleMember({
-        config: found,
+        config: resolved,
         clock,
         random: systemRandom,
-        breathe,
+        yieldToLoop,
         directory: directoryOf(given),
         network: systemNetwork(given, { frontend, security, boundary, observation }),
-        openAuth: () => openAuth(found, clock, log),
+        openAuth: () => openAuth(resolved, clock, log),
         heapBytes: getHeapStatistics().heap_size_limit,
         log,
         boundary,
         observation,
-        foundsTogether: options.foundsTogether ?? false,
+        bootstrapsTogether: options.bootstrapsTogether ?? false,
         pacesWatches: options.pacesWatches ?? false,
         stopping,
         onRunning: (running) => options.onRunning?.(listening(running)),
@@ -131,7 +133,7 @@ async function openListeners(
   try {
     return await openFrontend(config, log, security, boundary);
   } catch (error) {
-    await closing({ config, log }, async () => {});
+    await closeWithLog({ config, log }, async () => {});
     throw error;
   }
 }
@@ -141,19 +143,24 @@ export async function startMember(options: MemberOptions): Promise<Member> {
   return opened.start(options.config);
 }
 
-function directoryOf({ config, log, memory, over = (disk) => disk }: MemberOptions): DataDirectory {
+function directoryOf({
+  config,
+  log,
+  memory,
+  wrapDisk = (disk) => disk,
+}: MemberOptions): DataDirectory {
   const directory = memory === null ? diskDirectory(config, log) : memoryDirectory(config, memory);
   return {
     ...directory,
     async open(onDamage) {
-      const folder = await directory.open(onDamage);
-      return { ...folder, disk: over(folder.disk) };
+      const dataDir = await directory.open(onDamage);
+      return { ...dataDir, disk: wrapDisk(dataDir.disk) };
     },
   };
 }
 
 /** Resolves and logs the settings that the member starts with. */
-async function foundSettings(
+async function resolveSettings(
   { log, memory }: MemberOptions,
   given: Settings,
   { signal }: AbortController,

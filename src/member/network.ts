@@ -26,7 +26,7 @@ export interface NetworkOptions {
   /** The member's clock. Client connections use the system clock instead. */
   readonly clock: Clock;
   /** Wraps the Raft transport, so that tests can inject faults. */
-  readonly between: (peers: Peers) => Peers;
+  readonly wrapPeers: (peers: Peers) => Peers;
   /** Wraps the gate that client calls pass through, so that tests can inject faults. */
   readonly before?: (gate: RpcGate) => RpcGate;
   /** Wraps non-Raft requests to peers, so that tests can inject faults. */
@@ -76,7 +76,7 @@ export function systemNetwork(options: NetworkOptions, listening: Listening): Me
         onRemote,
       });
       return {
-        peers: options.between(transport),
+        peers: options.wrapPeers(transport),
         serve: (api) => frontend.servePeers(createPeerServer(transport, api)),
       };
     },

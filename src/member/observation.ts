@@ -11,7 +11,7 @@ import { AlarmType } from '../codec/gen/etcdserverpb.ts';
 import { methodSchemas } from '../codec/gen/methods.ts';
 import type { Settings } from '../config/flags.ts';
 import { featureGateNames, featureGateSpecs, gateEnabled } from '../config/kinds.ts';
-import { shownArguments } from '../config/note.ts';
+import { redactedArguments } from '../config/note.ts';
 import { DEFAULT_QUOTA_BYTES, effective, shownQuota } from '../config/start.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
@@ -124,7 +124,7 @@ export class Observation {
         reason: repaired.reason,
       });
     }
-    this.#logBeginning(started, ids);
+    this.#logStart(started, ids);
     logQuota(this.#config, this.#log);
     this.#metrics.server.id.with({ server_id: hexId(memberId) }).set(1);
   }
@@ -133,7 +133,7 @@ export class Observation {
     return this.#boundary.observer('observation', peerObserver(this.#metrics, memberId));
   }
 
-  #logBeginning({ forced, restarted, raft }: Bootstrapped, ids: LogFields): void {
+  #logStart({ forced, restarted, raft }: Bootstrapped, ids: LogFields): void {
     const commit = { 'commit-index': raft.commit };
     if (forced === null) {
       if (restarted) this.#log.info('restarting local member', { ...ids, ...commit });
@@ -272,7 +272,7 @@ function kvObserver({ server }: Metrics, slow: SlowRequests): KvObserver {
   );
   return {
     rangeRead: (seconds, ok) => (ok ? read : failed()).observe(seconds),
-    readAnswered: (kind, seconds, ok) => answered(kind, ok).observe(seconds),
+    readServed: (kind, seconds, ok) => answered(kind, ok).observe(seconds),
     rangeDone: (request, found, ms) => slow.rangeRead(request, found, ms),
     txnDone: (request, outcome, ms) => slow.txnRead(request, outcome, ms),
   };
@@ -332,7 +332,7 @@ function replicaObserver(
     readIndexFailed() {
       server.readIndexesFailedTotal.inc();
     },
-    requestAnswered(kind, seconds) {
+    requestCompleted(kind, seconds) {
       // As in etcd, a request that was applied with an error counts as a success here.
       if (isRequest(kind)) answered(kind, true).observe(seconds);
     },
@@ -709,7 +709,7 @@ function sized(name: string, bytes: number): LogFields {
 export function debugVars(replica: Replica): string {
   const status = replica.raftStatus();
   const entries: Record<string, unknown> = {
-    cmdline: shownArguments(process.argv),
+    cmdline: redactedArguments(process.argv),
     // As in etcd, 0 means that the limit is unknown.
     file_descriptor_limit: openFilesLimit() ?? 0,
     'raft.status': {

@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import { putRequest } from '../../test/support/put-request.ts';
 import { type Services, startServices } from '../../test/support/services.ts';
-import { NOBODY } from '../auth/identity.ts';
+import { ANONYMOUS_IDENTITY } from '../auth/identity.ts';
 import { errors } from '../base/errors.ts';
 import type { LeaseId, MemberId } from '../base/types.ts';
 import { createPrimaryLeases } from '../cluster/leases.ts';
@@ -28,7 +28,7 @@ beforeEach(async () => {
   const { replica, store, clock } = services;
   api = createPeerApi({
     replica,
-    access: { admin: async () => NOBODY },
+    access: { admin: async () => ANONYMOUS_IDENTITY },
     cluster: {
       async memberPromote({ id }, caller) {
         promoted.push([id, caller?.metadata('token') ?? null]);

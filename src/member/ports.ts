@@ -1,14 +1,14 @@
 /** A member's interfaces to the outside world. `assembly.ts` builds a member from these. */
 
 import type { Boundary } from '../base/boundary.ts';
-import type { Disk, Engine, World } from '../base/ports.ts';
+import type { Disk, Engine, RuntimePorts } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import type { WalMetadata } from '../codec/walpb.ts';
 import type { Log } from '../log/log.ts';
 import type { PeerClient } from '../peer/client.ts';
 import type { PeerApi } from '../peer/server.ts';
 import type { Peers } from '../raft/peers.ts';
-import type { KnownState } from '../replica/bootstrap.ts';
+import type { PreloadedState } from '../replica/bootstrap.ts';
 import type { Replica, ReplicaObserver, ReplicaOptions } from '../replica/replica.ts';
 import type { StateDigest } from '../replica/state-digest.ts';
 import type { DamagedBackend } from '../storage/damaged-backend.ts';
@@ -16,9 +16,9 @@ import type { Unlock } from '../storage/lock.ts';
 import type { Served as ForClients, Frontend } from './frontend.ts';
 import type { Observation } from './observation.ts';
 import type { Served } from './services.ts';
-import type { AuthParts, DataFolder } from './storage.ts';
+import type { AuthParts, OpenDataDir } from './storage.ts';
 
-export interface MemberPorts extends World {
+export interface MemberPorts extends RuntimePorts {
   readonly directory: DataDirectory;
   readonly network: MemberNetwork;
   /** Creates the token provider and password hasher for one run or one rebuild. */
@@ -40,7 +40,7 @@ export interface DataDirectory {
   /** Creates the directory if needed, and locks it. Returns `null` if it needs no lock. */
   lock(): Promise<Unlock | null>;
   /** Opens the backend for one run. */
-  open(onDamage: (error: Error) => void): Promise<DataFolder>;
+  open(onDamage: (error: Error) => void): Promise<OpenDataDir>;
 }
 
 /** Operations on backends. Each backend is a directory that `Disk` can rename and remove. */
@@ -50,7 +50,7 @@ export interface Backends {
   /** Whether there is neither a backend nor a replacement waiting to be renamed into place. */
   isMissing(): Promise<boolean>;
   /** Finishes an interrupted backend replacement, or converts the database of Go's etcd. */
-  takeOver(): Promise<KnownState>;
+  takeOver(): Promise<PreloadedState>;
   /** Opens a damaged backend for reading. Returns `null` if none of it is readable. */
   openDamaged(path: string): Promise<DamagedBackend | null>;
   /** Copies an older, intact state out of a damaged backend. Rejects if there is none. */

@@ -12,7 +12,7 @@ const RETRY_MS = 100;
  * How long to wait before proposing again. A lagging member may never see its proposal applied,
  * because the entry can reach it inside a snapshot. Publishing is idempotent.
  */
-const ANSWER_MS_MAX = 1000;
+const RESPONSE_MS_MAX = 1000;
 
 interface Publisher {
   readonly replica: Pick<Replica, 'stopping' | 'view'>;
@@ -40,7 +40,7 @@ export async function publish(
     failure = error;
     isSettled = true;
   };
-  await persistently(member, async () => {
+  await retryUntilDone(member, async () => {
     // This runs before the retry timer starts, since an unresponsive member would use it all up.
     const form = isSettled ? null : await clusterVersion.publishForm();
     if (form !== null && !isSettled) {
@@ -51,7 +51,7 @@ export async function publish(
           isSettled = true;
         }, onError)
         .finally(() => ended.abort());
-      await pause(clock, ANSWER_MS_MAX, ended.signal);
+      await pause(clock, RESPONSE_MS_MAX, ended.signal);
     }
     return isSettled;
   });
@@ -64,7 +64,7 @@ export async function publish(
   if (failure !== null) throw failure;
   const isAlone = replica.view().members.list().length === 1;
   if (!isAlone || replica.view().clusterVersion !== '') return;
-  await persistently(member, async () => {
+  await retryUntilDone(member, async () => {
     await clusterVersion.decide();
     return true;
   });
@@ -76,14 +76,14 @@ export async function publish(
  */
 export function whenPeersKnown(replica: Replica, clock: Clock): Promise<void> {
   const { commit } = replica;
-  return persistently({ replica, clock }, async () => {
+  return retryUntilDone({ replica, clock }, async () => {
     await replica.whenApplied(commit);
     return replica.remotes.length > 0 || replica.view().members.list().length > 0;
   });
 }
 
 /** Retries until `attempt` returns true. Rejects on a permanent error or if the member stops. */
-async function persistently(
+async function retryUntilDone(
   { replica: { stopping }, clock }: Publisher,
   attempt: () => Promise<boolean>,
 ): Promise<void> {

@@ -1,10 +1,10 @@
 /** The staging directory of a rebuild, where a base state is loaded, caught up and checked. */
 
-import type { Disk, World } from '../base/ports.ts';
+import type { Disk, RuntimePorts } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
-import { Mismatch, type Proof, ReplayCheck, type Witnesses } from '../repair/evidence.ts';
+import { type EvidenceSources, Mismatch, type Proof, ReplayCheck } from '../repair/evidence.ts';
 import type { Merge } from '../repair/merge.ts';
 import { openState } from '../replica/open-state.ts';
 import { receivedIndex } from '../replica/position.ts';
@@ -14,7 +14,7 @@ import { v2Backend } from '../v2/backend.ts';
 import { type Recovered, Wal } from '../wal/wal.ts';
 import type { Backends, MemberPorts } from './ports.ts';
 
-export interface SiteOptions extends World, Pick<MemberPorts, 'openAuth'> {
+export interface StagingOptions extends RuntimePorts, Pick<MemberPorts, 'openAuth'> {
   readonly config: Settings;
   readonly disk: Disk;
   readonly backends: Backends;
@@ -22,14 +22,14 @@ export interface SiteOptions extends World, Pick<MemberPorts, 'openAuth'> {
   readonly signal: AbortSignal;
 }
 
-export class Site {
-  readonly options: SiteOptions;
-  readonly witnesses: Witnesses;
+export class Staging {
+  readonly options: StagingOptions;
+  readonly witnesses: EvidenceSources;
   readonly path: string;
   /** Why the last rebuilt backend was discarded. */
   mismatch: string | null = null;
 
-  constructor(options: SiteOptions, witnesses: Witnesses) {
+  constructor(options: StagingOptions, witnesses: EvidenceSources) {
     this.options = options;
     this.witnesses = witnesses;
     this.path = `${effective(options.config).snapDir}/db.rebuilding`;
@@ -42,7 +42,7 @@ export class Site {
   async build(source: string, begin: () => Promise<readonly string[]>): Promise<Proof | null> {
     await this.options.disk.remove(this.path);
     const first = await begin();
-    const proof = await this.unlessWrong(source, () =>
+    const proof = await this.nullOnMismatch(source, () =>
       this.withWal((wal) => this.withState((target) => catchUp(target, wal, this.witnesses))),
     );
     return proof && { ...proof, evidence: [...first, ...proof.evidence] };
@@ -58,7 +58,7 @@ export class Site {
         await engine.close();
       }
       return [
-        `the digests and checksums of the damaged backend (${merge.gathered} rows from peers)`,
+        `the digests and checksums of the damaged backend (${merge.fetchedCount} rows from peers)`,
       ];
     });
     if (proof === null || merge.unchecked === 0) return proof;
@@ -66,7 +66,7 @@ export class Site {
     return { evidence: [...proof.evidence, gap], isVerified: false };
   }
 
-  async unlessWrong<T>(source: string, make: () => Promise<T>): Promise<T | null> {
+  async nullOnMismatch<T>(source: string, make: () => Promise<T>): Promise<T | null> {
     try {
       return await make();
     } catch (error) {
@@ -105,7 +105,7 @@ export class Site {
 export async function catchUp(
   given: Rebuilding,
   { snapshot, entries }: Recovered,
-  witnesses: Witnesses,
+  witnesses: EvidenceSources,
 ): Promise<Proof | null> {
   const { state } = given;
   const start = state.appliedIndex;

@@ -5,7 +5,7 @@ import type { Settings } from '../config/flags.ts';
 import { goQuote } from '../config/go-text.ts';
 import { splitUrl } from '../config/url.ts';
 import type { Log } from '../log/log.ts';
-import { receiving } from '../platform/clock.ts';
+import { fairQueue } from '../platform/clock.ts';
 import { nameLookup } from '../platform/name-lookup.ts';
 import { ListenError } from '../server/front/listener.ts';
 import { realTimeMs } from '../tls/certificate.ts';
@@ -23,8 +23,8 @@ export interface Security {
   /** The TLS configuration for dialing peers. */
   readonly toPeers: () => ClientTls;
   /** These log the TLS settings at startup, just before the respective listeners open. */
-  readonly announcePeers: () => void;
-  readonly announceClients: () => void;
+  readonly logPeerSettings: () => void;
+  readonly logClientSettings: () => void;
 }
 
 export interface SecurityOptions {
@@ -48,7 +48,7 @@ export function openSecurity(config: Settings, given: SecurityOptions): Security
       checksSource,
       log,
       boundary,
-      receiving,
+      fairQueue,
       now,
       resolver: nameLookup,
     });
@@ -60,12 +60,12 @@ export function openSecurity(config: Settings, given: SecurityOptions): Security
       return serverTls(peer(), 'peer', !peer().skipClientSanVerify);
     }),
     toPeers: once(() => new ClientTls(peer(), { log, now })),
-    announcePeers() {
+    logPeerSettings() {
       const unknown = unknownSuite(config.cipherSuites);
       if (unknown !== null) throw new TlsError(`unexpected TLS cipher suite ${goQuote(unknown)}`);
       logPeerTls(config, log, peer());
     },
-    announceClients: () => logClientTls(config, log, client()),
+    logClientSettings: () => logClientTls(config, log, client()),
   };
 }
 

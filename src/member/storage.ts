@@ -4,7 +4,7 @@
  */
 
 import type { Passwords, TokenProvider } from '../auth/token-provider.ts';
-import type { Clock, Disk, Engine, World } from '../base/ports.ts';
+import type { Clock, Disk, Engine, RuntimePorts } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import { openTokenProvider } from '../credentials/auth-token.ts';
@@ -14,7 +14,7 @@ import { copyIndex, type Index as KeyIndex } from '../mvcc/build-index.ts';
 import { systemClock } from '../platform/clock.ts';
 import { MemoryDisk } from '../platform/memory-disk.ts';
 import { systemRandom } from '../platform/random.ts';
-import { type KnownState, makeFolders, markPosition } from '../replica/bootstrap.ts';
+import { makeMemberDirs, type PreloadedState, writeSnapshotRecord } from '../replica/bootstrap.ts';
 import { storedPosition } from '../replica/position.ts';
 import { Replica, type ReplicaOptions } from '../replica/replica.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
@@ -25,12 +25,12 @@ import { Wal } from '../wal/wal.ts';
 import type { Observation } from './observation.ts';
 
 export interface StorageOptions
-  extends World,
+  extends RuntimePorts,
     Pick<
       ReplicaOptions,
       'config' | 'start' | 'connect' | 'auth' | 'v2' | 'checkpointSizes' | 'onFatal' | 'onRemoved'
     > {
-  readonly folder: DataFolder;
+  readonly dataDir: OpenDataDir;
   /** V8's heap size limit. */
   readonly heapBytes: number;
   readonly log: Log;
@@ -50,15 +50,15 @@ export async function openStorage(options: StorageOptions): Promise<Storage> {
   try {
     return await openReplica(options);
   } catch (error) {
-    await options.folder.engine.close();
+    await options.dataDir.engine.close();
     throw error;
   }
 }
 
 async function openReplica(options: StorageOptions): Promise<Storage> {
-  const { folder, ...given } = options;
+  const { dataDir, ...given } = options;
   const { config, clock, heapBytes, log, observation } = given;
-  const { disk, engine, recordDigest } = folder;
+  const { disk, engine, recordDigest } = dataDir;
   // An in-memory backend needs no row cache.
   const rows = await RowTable.open(
     engine,
@@ -84,13 +84,13 @@ async function openReplica(options: StorageOptions): Promise<Storage> {
     space: (cost: number) => space.fits(cost),
     observer: { ...observation.replica, compactions: observation.compactions(size) },
   };
-  replica = await Replica.open(parts, folder);
+  replica = await Replica.open(parts, dataDir);
   space.watch(replica);
   return { engine, size, space, defragmentation, replica };
 }
 
 /** A member's opened storage, on disk or in memory. */
-export interface DataFolder extends KnownState {
+export interface OpenDataDir extends PreloadedState {
   readonly disk: Disk;
   readonly engine: Engine;
   /** Omitted for an in-memory member, whose backend is never rebuilt. */
@@ -98,7 +98,7 @@ export interface DataFolder extends KnownState {
 }
 
 /** An in-memory data directory. It survives member restarts, but not the process. */
-export class MemoryFolder {
+export class MemoryDataDir {
   readonly disk: MemoryDisk;
   #engine: MemoryEngine;
   /** The key index for `#engine`; `null` if the next startup must build it. */
@@ -114,7 +114,7 @@ export class MemoryFolder {
    * Creates an independent data directory with the replica's current state. Its WAL begins after
    * that state, so a member that starts on it has nothing to replay.
    */
-  async fork(config: Settings, replica: Replica): Promise<MemoryFolder> {
+  async fork(config: Settings, replica: Replica): Promise<MemoryDataDir> {
     await replica.flush();
     const engine = this.#engine.copy();
     const position = storedPosition((key) => engine.get(key));
@@ -122,29 +122,29 @@ export class MemoryFolder {
     // The key index is reusable only if nothing was applied, even partly, since the flush.
     const index = appliedIndex === position.index ? store.copyIndex() : null;
     const disk = new MemoryDisk();
-    await makeFolders(disk, config);
+    await makeMemberDirs(disk, config);
     const { memberId, clusterId } = replica;
     const { walDir } = effective(config);
     const wal = await Wal.create(disk, walDir, { memberId, clusterId }, { clock: systemClock });
-    await markPosition({ wal, hardState: { term: 0, vote: null, commit: 0 } }, position);
-    return new MemoryFolder(disk, engine, index);
+    await writeSnapshotRecord({ wal, hardState: { term: 0, vote: null, commit: 0 } }, position);
+    return new MemoryDataDir(disk, engine, index);
   }
 
   /** Returns an independent copy. */
-  copy(): MemoryFolder {
+  copy(): MemoryDataDir {
     const index = this.#index === null ? null : copyIndex(this.#index);
-    return new MemoryFolder(this.disk.copy(), this.#engine.copy(), index);
+    return new MemoryDataDir(this.disk.copy(), this.#engine.copy(), index);
   }
 
   /** Returns a copy as a power loss would leave it. The member can keep using the original. */
-  afterPowerLoss(): MemoryFolder {
+  afterPowerLoss(): MemoryDataDir {
     const left = this.copy();
     left.disk.crash(() => false);
     return left;
   }
 
   /** Opens the directory in the state in which the previous member left it. */
-  reopen(): DataFolder {
+  reopen(): OpenDataDir {
     const index = this.#index;
     this.#index = null;
     this.#engine = this.#engine.restart();

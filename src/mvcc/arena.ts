@@ -21,8 +21,8 @@ export interface Block {
 }
 
 /** The owner of an allocation. The arena calls `move` to make it reallocate. */
-export interface Tenant {
-  readonly next: Tenant | null;
+export interface Relocatable {
+  readonly next: Relocatable | null;
   readonly block: Block;
   readonly size: number;
   move(): void;
@@ -39,13 +39,13 @@ const SIZES: ArenaSizes = { blockBytesMax: 1024 * 1024, slackBytes: 2 * 1024 * 1
 /** The first block is small, because the tree may stay small. */
 const FIRST_BLOCK_BYTES = 8 * 1024;
 /** An allocation larger than this fraction of a full block gets a dedicated block. */
-const OWN_BLOCK_PART = 1 / 8;
+const DEDICATED_BLOCK_FRACTION = 1 / 8;
 /** Leaves are moved out of a block if less than this fraction of it is live. */
-const SPARSE_PART = 3 / 4;
+const SPARSE_FRACTION = 3 / 4;
 /** Bytes moved per byte allocated, enough for defragmentation to keep up. */
 const MOVED_PER_BYTE = 4;
 /** The cost of visiting a leaf, expressed in bytes moved. */
-const LOOK_BYTES = 64;
+const VISIT_COST_BYTES = 64;
 
 const NO_BYTES = Buffer.alloc(0);
 export const NO_BLOCK: Block = {
@@ -57,14 +57,14 @@ export const NO_BLOCK: Block = {
 
 export class Arena {
   /** The head of the linked list of leaves; null until they belong to a tree. */
-  first: Tenant | null = null;
+  first: Relocatable | null = null;
   readonly #sizes: ArenaSizes;
   #current = NO_BLOCK;
   #free: Block[] = [];
   /** Total size of all blocks except dedicated ones. */
   #bytes = 0;
   #live = 0;
-  #next: Tenant | null = null;
+  #next: Relocatable | null = null;
   #isMoving = false;
 
   constructor(sizes = SIZES) {
@@ -77,9 +77,9 @@ export class Arena {
   }
 
   /** Allocates `size` bytes. They begin at `end - size` in the returned block. */
-  take(size: number): Block {
+  allocate(size: number): Block {
     const { blockBytesMax } = this.#sizes;
-    if (size > blockBytesMax * OWN_BLOCK_PART) {
+    if (size > blockBytesMax * DEDICATED_BLOCK_FRACTION) {
       const bytes = Buffer.allocUnsafeSlow(size);
       return { bytes, view: new DataView(bytes.buffer), end: size, live: 0 };
     }
@@ -117,7 +117,7 @@ export class Arena {
     return { bytes: Buffer.from(memory), view: new DataView(memory), end: 0, live: 0 };
   }
 
-  give(block: Block, size: number): void {
+  deallocate(block: Block, size: number): void {
     if (block.live === 0) return;
     block.live -= size;
     this.#live -= size;
@@ -134,18 +134,18 @@ export class Arena {
   }
 
   /** Defragments incrementally. Call it after allocating `size` bytes, with all leaves valid. */
-  tidy(size: number): void {
+  defragment(size: number): void {
     if (this.#isMoving || this.first === null) return;
     if (this.#bytes - this.#live <= this.#live / 2 + this.#sizes.slackBytes) return;
     this.#isMoving = true;
-    for (let left = size * MOVED_PER_BYTE; left > 0; left -= LOOK_BYTES) {
-      const tenant: Tenant = this.#next ?? this.first;
-      this.#next = tenant.next;
-      const { block } = tenant;
-      const isSparse = block.live > 0 && block.live < block.bytes.length * SPARSE_PART;
+    for (let left = size * MOVED_PER_BYTE; left > 0; left -= VISIT_COST_BYTES) {
+      const owner: Relocatable = this.#next ?? this.first;
+      this.#next = owner.next;
+      const { block } = owner;
+      const isSparse = block.live > 0 && block.live < block.bytes.length * SPARSE_FRACTION;
       if (!isSparse || block === this.#current) continue;
-      left -= tenant.size;
-      tenant.move();
+      left -= owner.size;
+      owner.move();
     }
     this.#isMoving = false;
   }

@@ -9,7 +9,7 @@ import type { PackedRows } from '../base/packed-rows.ts';
 import type { Row, Rows } from '../base/ports.ts';
 import type { Revision } from '../base/types.ts';
 import { decodeKeyState, type EncodedKeyValue } from '../codec/key-value.ts';
-import { type Piece, readCheckpoint, type Standing } from './index-checkpoint.ts';
+import { type CheckpointChunk, readCheckpoint, type StoreRevisions } from './index-checkpoint.ts';
 import { isLive, newEntry, recordPut } from './key-index.ts';
 import { visitPages } from './pages.ts';
 import {
@@ -28,12 +28,12 @@ export interface Index {
   /** How many rows were read to build the index. */
   readonly rowsRead: number;
   /** The chunks of the checkpoint from which the index was loaded, if any. */
-  readonly pieces: readonly Piece[];
+  readonly chunks: readonly CheckpointChunk[];
 }
 
 /** Returns an independent copy, for a store forked from the same rows. */
 export function copyIndex(index: Index): Index {
-  return { ...index, tree: index.tree.copy(), pieces: [] };
+  return { ...index, tree: index.tree.copy(), chunks: [] };
 }
 
 export const keyRecords = { ...bucketRange(buckets.key), rowsMax: limits.scanPageRowsMax };
@@ -41,28 +41,28 @@ export const keyRecords = { ...bucketRange(buckets.key), rowsMax: limits.scanPag
 /** Loads the index from its checkpoint and the newer rows, or else builds it from all rows. */
 export async function buildIndex(
   rows: Rows,
-  compaction: Omit<Standing, 'revision'>,
-  breathe: () => Promise<void>,
+  compaction: Omit<StoreRevisions, 'revision'>,
+  yieldToLoop: () => Promise<void>,
 ): Promise<Index> {
-  const copy = await readCheckpoint(rows, compaction, breathe);
+  const copy = await readCheckpoint(rows, compaction, yieldToLoop);
   const index = copy === null ? new IndexBuilder() : new IndexBuilder(copy);
   const from = copy === null ? keyRecords.from : firstRowOf(copy.revision + 1);
   await visitPages(rows, { ...keyRecords, from, outlines: true }, (page) => {
     index.addAll(page);
-    return breathe();
+    return yieldToLoop();
   });
   return index;
 }
 
 export class IndexBuilder implements Index {
   readonly tree: Tree;
-  readonly pieces: readonly Piece[];
+  readonly chunks: readonly CheckpointChunk[];
   revision: Revision;
   rowsRead = 0;
 
-  constructor(begun: Omit<Index, 'rowsRead'> = { tree: new Tree(), revision: 0, pieces: [] }) {
+  constructor(begun: Omit<Index, 'rowsRead'> = { tree: new Tree(), revision: 0, chunks: [] }) {
     this.tree = begun.tree;
-    this.pieces = begun.pieces;
+    this.chunks = begun.chunks;
     this.revision = begun.revision;
   }
 

@@ -3,7 +3,7 @@ import { MemoryRows } from '../../test/support/memory-rows.ts';
 import { bucketRange, buckets, metaRows } from '../base/buckets.ts';
 import { errors } from '../base/errors.ts';
 import { keyFromText, NO_LEASE } from '../base/types.ts';
-import { decodeRevisionMark, parseRecordKey } from './record.ts';
+import { decodeCompactRevision, parseRecordKey } from './record.ts';
 import { KvStore } from './store.ts';
 
 const k = keyFromText;
@@ -37,7 +37,7 @@ async function entries(): Promise<string[]> {
     .map(({ main, tombstone }) => `${main}${tombstone ? 't' : ''}`);
 }
 
-const mark = (key: keyof typeof metaRows) => decodeRevisionMark(rows.get(metaRows[key]));
+const mark = (key: keyof typeof metaRows) => decodeCompactRevision(rows.get(metaRows[key]));
 
 describe('compact revision validation', () => {
   it('accepts revision 0 once on a store that was never compacted', () => {
@@ -166,7 +166,7 @@ describe('physical compaction', () => {
     let compacting: Promise<void> | null = null;
     let hashing: Promise<unknown> | null = null;
     store = await KvStore.open(rows, {
-      breathe: () => {
+      yieldToLoop: () => {
         if (hashing !== null && store.compactRevision < 200) {
           expect(store.compact(200)).toBeNull();
           compacting = store.runCompaction(noPause, never);

@@ -14,8 +14,8 @@ import { limits } from '../base/limits.ts';
 import { EMPTY_KEY, type Key, type Revision } from '../base/types.ts';
 import { type CompactionHashes, Hasher } from './hash.ts';
 import { KeptRecords } from './kept-records.ts';
-import { compactEntry, knows, mainAt, subAt } from './key-index.ts';
-import { encodeRevisionMark } from './record.ts';
+import { compactEntry, hasRevision, mainAt, subAt } from './key-index.ts';
+import { encodeCompactRevision } from './record.ts';
 import { Sweep, type SweepDeps } from './sweep.ts';
 import type { Tree } from './tree.ts';
 
@@ -75,7 +75,7 @@ export class Compactor {
   readonly #waiters = new Set<Waiter>();
   /** The revisions pinned by running reads; see `hold`. */
   readonly #held = new Set<{ readonly revision: Revision }>();
-  #onLetGo: (() => void) | null = null;
+  #onRelease: (() => void) | null = null;
   #finished: Revision;
   #begun: Revision;
   #running: Promise<void> | null = null;
@@ -101,9 +101,9 @@ export class Compactor {
   }
 
   schedule(job: CompactionJob): void {
-    const superfluous = this.#jobs.length > 1 ? this.#jobs.pop() : undefined;
+    const superseded = this.#jobs.length > 1 ? this.#jobs.pop() : undefined;
     const keepHash = !job.isResumed && this.#finished === job.previous;
-    const sweep = superfluous?.sweep ?? new Sweep(this.#deps, this.#deps.tree.size);
+    const sweep = superseded?.sweep ?? new Sweep(this.#deps, this.#deps.tree.size);
     this.#jobs.push({ ...job, keepHash, sweep });
   }
 
@@ -153,22 +153,22 @@ export class Compactor {
     this.#held.add(held);
     return () => {
       this.#held.delete(held);
-      this.#onLetGo?.();
+      this.#onRelease?.();
     };
   }
 
   /** Resolves when nothing below `revision` is held, or the signal is aborted. */
   #whenFree(revision: Revision, signal: AbortSignal): Promise<void> {
     return new Promise((resolve) => {
-      const look = (): void => {
+      const check = (): void => {
         if (!signal.aborted && this.#isHeldBelow(revision)) return;
-        this.#onLetGo = null;
-        signal.removeEventListener('abort', look);
+        this.#onRelease = null;
+        signal.removeEventListener('abort', check);
         resolve();
       };
-      this.#onLetGo = look;
-      signal.addEventListener('abort', look);
-      look();
+      this.#onRelease = check;
+      signal.addEventListener('abort', check);
+      check();
     });
   }
 
@@ -187,7 +187,7 @@ export class Compactor {
       // If the job is interrupted, the next run must treat it as resumed.
       this.#jobs[0] = { ...job, isResumed: true, keepHash: false };
       progress?.began(revision);
-      const hash = await this.#carryOut(job, run).catch((error: unknown) => {
+      const hash = await this.#execute(job, run).catch((error: unknown) => {
         if (signal.aborted && error === signal.reason) return undefined;
         throw error;
       });
@@ -198,15 +198,15 @@ export class Compactor {
   }
 
   /** Resolves with the hash, if there is one. */
-  async #carryOut(job: Scheduled, run: CompactionRun): Promise<number | null> {
-    const { tree, breathe } = this.#deps;
+  async #execute(job: Scheduled, run: CompactionRun): Promise<number | null> {
+    const { tree, yieldToLoop } = this.#deps;
     const { revision, sweep } = job;
     const kept = new KeptRecords(tree.size, revision, (main, sub, key) => {
       const entry = tree.get(key);
-      return entry !== null && knows(entry, main, sub);
+      return entry !== null && hasRevision(entry, main, sub);
     });
     const dropped: Float64Array[] = [];
-    const isAnyKept = await trimIndex(tree, revision, breathe, {
+    const isAnyKept = await trimIndex(tree, revision, yieldToLoop, {
       kept,
       dropped,
       signal: run.signal,
@@ -225,7 +225,7 @@ export class Compactor {
 
   #finish({ revision, previous }: CompactionJob, hash: number | null): void {
     const { rows, hashes } = this.#deps;
-    rows.put(metaRows.finishedCompactRev, encodeRevisionMark(revision));
+    rows.put(metaRows.finishedCompactRev, encodeCompactRevision(revision));
     if (hash !== null) hashes.add({ hash, revision, compactRevision: previous });
     this.#jobs.shift();
     this.#finishedAt(revision);
@@ -241,7 +241,7 @@ export class Compactor {
   }
 }
 
-interface TrimNotes {
+interface TrimOptions {
   /** Receives the records at or below the compact revision that survive. */
   readonly kept: Pick<KeptRecords, 'add'>;
   /** Receives the removed revisions, encoded as in `KeyEntry.history`. */
@@ -253,8 +253,8 @@ interface TrimNotes {
 export async function trimIndex(
   tree: Tree,
   revision: Revision,
-  breathe: () => Promise<void>,
-  notes?: TrimNotes,
+  yieldToLoop: () => Promise<void>,
+  notes?: TrimOptions,
 ): Promise<boolean> {
   let from: Key | null = EMPTY_KEY;
   let kept = false;
@@ -279,7 +279,7 @@ export async function trimIndex(
     for (const key of empty) tree.delete(key);
     if (dropped.length > 0) notes?.dropped.push(Float64Array.from(dropped));
     from = next;
-    await breathe();
+    await yieldToLoop();
   }
   return kept;
 }

@@ -126,8 +126,8 @@ describe('HashKV matches values recorded from etcd', () => {
 
 it('HashKV is unaffected by a concurrent compaction past its revision', async () => {
   let meanwhile = () => {};
-  const breathe = async () => meanwhile();
-  const store = await KvStore.open(new MemoryRows(), { breathe });
+  const yieldToLoop = async () => meanwhile();
+  const store = await KvStore.open(new MemoryRows(), { yieldToLoop });
   const txn = store.write();
   for (const key of ['a', 'b', 'c']) txn.put(k(key), text('1'), NO_LEASE);
   txn.end();

@@ -25,7 +25,7 @@ export interface HashResult {
 }
 
 /** etcd: the hash at a negative revision covers nothing, and is no error. */
-export const HASH_OF_NOTHING: number = SEED;
+export const EMPTY_HASH: number = SEED;
 
 export interface HasherOptions {
   readonly compactRevision: Revision;
@@ -50,14 +50,14 @@ export class Hasher {
     const { compactRevision } = this.#options;
     let from = 0;
     for (let at = 0; at < length && mainRevisionAt(rows, at) <= compactRevision; at++) {
-      if (this.#isPart(rows, at)) continue;
+      if (this.#isHashed(rows, at)) continue;
       this.#sum = crc32c(bytes, this.#sum, bounds[2 * from], bounds[2 * at]);
       from = at + 1;
     }
     this.#sum = crc32c(bytes, this.#sum, bounds[2 * from], bounds[2 * length]);
   }
 
-  #isPart(rows: PackedRows, at: number): boolean {
+  #isHashed(rows: PackedRows, at: number): boolean {
     const { compactRevision, kept } = this.#options;
     if (kept?.has(rows, at) === false) return false;
     // etcd: older versions delete the tombstone at the compacted revision, newer ones keep it;

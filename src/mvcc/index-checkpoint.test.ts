@@ -9,10 +9,10 @@ import { type Key, type LeaseId, NO_LEASE, type RowKey } from '../base/types.ts'
 import { seededRandom } from '../platform/random.ts';
 import { buildIndex, type Index } from './build-index.ts';
 import { trimIndex } from './compaction.ts';
-import { decodeRevisionMark } from './record.ts';
+import { decodeCompactRevision } from './record.ts';
 import { KvStore } from './store.ts';
 
-const SIZES = { rowsMin: 100, pieceBytes: 1000 };
+const SIZES = { rowsMin: 100, chunkBytes: 1000 };
 const KEYS = 800;
 const noPause = () => Promise.resolve();
 const never = new AbortController().signal;
@@ -63,7 +63,7 @@ function contentOf({ tree, revision }: Index, compactRevision: number) {
 
 /** Checks that the checkpoint gives the same index as the rows. Returns whether it was used. */
 async function isUsed(rows: MemoryRows): Promise<boolean> {
-  const mark = (row: RowKey): number => decodeRevisionMark(rows.get(row)) ?? -1;
+  const mark = (row: RowKey): number => decodeCompactRevision(rows.get(row)) ?? -1;
   const finished = mark(metaRows.finishedCompactRev);
   const compactRevision = Math.max(finished, mark(metaRows.scheduledCompactRev));
   const compaction = { finished, compactRevision };
@@ -211,7 +211,7 @@ it('checkpoint rows in the obsolete layout are deleted', async () => {
 
 it('a checkpoint completes however fast keys are added', async () => {
   const rows = new MemoryRows();
-  const checkpointSizes = { ...SIZES, pieceBytes: 5000 };
+  const checkpointSizes = { ...SIZES, chunkBytes: 5000 };
   const store = await KvStore.open(rows, { checkpointSizes });
   const added = 200;
   for (let flush = 0; flush < 60; flush++) {

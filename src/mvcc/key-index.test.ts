@@ -3,9 +3,9 @@ import { keyFromText, NO_LEASE } from '../base/types.ts';
 import {
   ABSENT,
   compactEntry,
+  hasRevision,
   isNewest,
   type KeyEntry,
-  knows,
   mainAt,
   newEntry,
   recordDelete,
@@ -55,10 +55,10 @@ it('the newest revision is described by the fields', () => {
 it('sub revisions are kept', () => {
   const entry = example();
   expect(subAt(entry, visibleAt(entry, 8))).toBe(4);
-  expect(knows(entry, 8, 4)).toBe(true);
-  expect(knows(entry, 8, 0)).toBe(false);
-  expect(knows(entry, 5, 0)).toBe(true);
-  expect(knows(entry, 4, 0)).toBe(false);
+  expect(hasRevision(entry, 8, 4)).toBe(true);
+  expect(hasRevision(entry, 8, 0)).toBe(false);
+  expect(hasRevision(entry, 5, 0)).toBe(true);
+  expect(hasRevision(entry, 4, 0)).toBe(false);
 });
 
 describe('compaction of the example', () => {
@@ -105,15 +105,15 @@ describe('a key put and deleted under one revision', () => {
     const entry = putAndDeleted();
     expect(visibleAt(entry, 3)).toBe(ABSENT);
     expect(visibleAt(entry, 4)).toBe(ABSENT);
-    expect(knows(entry, 4, 0)).toBe(true);
-    expect(knows(entry, 4, 1)).toBe(true);
+    expect(hasRevision(entry, 4, 0)).toBe(true);
+    expect(hasRevision(entry, 4, 1)).toBe(true);
   });
 
   it('keeps only its tombstone when compacted at that revision', () => {
     const entry = putAndDeleted();
     expect(compactEntry(entry, 4)).toBe('kept');
-    expect(knows(entry, 4, 0)).toBe(false);
-    expect(knows(entry, 4, 1)).toBe(true);
+    expect(hasRevision(entry, 4, 0)).toBe(false);
+    expect(hasRevision(entry, 4, 1)).toBe(true);
   });
 
   it('and put again is seen with the last value', () => {

@@ -166,7 +166,7 @@ export function isTombstoneAt(entry: KeyEntry, at: Position): boolean {
 }
 
 /** Whether the entry has this revision. After a compaction it has only the survivors. */
-export function knows(entry: KeyEntry, main: Revision, sub: number): boolean {
+export function hasRevision(entry: KeyEntry, main: Revision, sub: number): boolean {
   let at = floor(entry, main);
   for (; at >= 0 && mainAt(entry, at) === main; at--) if (subAt(entry, at) === sub) return true;
   return false;

@@ -10,7 +10,7 @@
 
 import { writeLatin1 } from '../base/bytes.ts';
 import type { Key, LeaseId, Revision } from '../base/types.ts';
-import { Arena, type Block, NO_BLOCK, type Tenant } from './arena.ts';
+import { Arena, type Block, NO_BLOCK, type Relocatable } from './arena.ts';
 import type { KeyEntry } from './key-index.ts';
 
 /** Limit: keys per leaf. */
@@ -50,12 +50,12 @@ export interface Part {
   readonly to: number;
 }
 
-export class Leaf implements Tenant {
+export class Leaf implements Relocatable {
   readonly leaf = true;
   readonly arena: Arena;
   next: Leaf | null = null;
   /** Set when the leaf is checkpointed, and cleared when it changes. */
-  isCopied = false;
+  isCheckpointed = false;
   #length = 0;
   /** The leaf occupies `size` bytes of `block` from `begin`. Offsets below are into `block`. */
   block = NO_BLOCK;
@@ -71,7 +71,7 @@ export class Leaf implements Tenant {
   /** The histories kept in arrays, by position. Null until one is needed. */
   #longHistories: (number[] | null)[] | null = null;
   /** Length of a prefix shared by all keys, not always the longest. Hints start after it. */
-  #common = 0;
+  #prefixLength = 0;
 
   constructor(arena = new Arena()) {
     this.arena = arena;
@@ -83,7 +83,7 @@ export class Leaf implements Tenant {
 
   /** Returns a view of an entry, valid until a key is inserted into or removed from the leaf. */
   entry(at: number): KeyEntry {
-    return new Packed(this, at);
+    return new PackedEntry(this, at);
   }
 
   keyAt(at: number): Key {
@@ -114,7 +114,7 @@ export class Leaf implements Tenant {
 
   setHistory(at: number, history: number[] | null): void {
     if (history === null && this.historyLengthAt(at) === 0) return;
-    this.isCopied = false;
+    this.isCheckpointed = false;
     const isLong = history !== null && history.length >= LONG_HISTORY;
     if (this.#longHistories !== null) this.#longHistories[at] = isLong ? history : null;
     else if (isLong) {
@@ -124,7 +124,7 @@ export class Leaf implements Tenant {
     const length = history === null || isLong ? 0 : history.length;
     let record = this.#recordAt(at);
     const former = this.block.view.getUint32(record + HISTORY_LENGTH, true);
-    if (length > roomFor(former)) {
+    if (length > historyCapacity(former)) {
       this.#moveText(at, length);
       record = this.#recordAt(at);
     }
@@ -134,13 +134,13 @@ export class Leaf implements Tenant {
     for (let i = 0; i < length; i++) {
       this.block.view.setFloat64(first + i * NUMBER_BYTES, history?.[i] as number, true);
     }
-    const spared = roomFor(former) - roomFor(length);
-    if (spared > 0) this.#giveUp(spared * NUMBER_BYTES);
+    const spared = historyCapacity(former) - historyCapacity(length);
+    if (spared > 0) this.#freeText(spared * NUMBER_BYTES);
   }
 
   /** Appends a revision to a key's history, usually in place. */
   archive(at: number, main: Revision, kind: number): void {
-    this.isCopied = false;
+    this.isCheckpointed = false;
     const length = this.historyLengthAt(at);
     if (length + 2 >= LONG_HISTORY) {
       const history = this.historyAt(at) ?? [];
@@ -148,7 +148,7 @@ export class Leaf implements Tenant {
       if (length < LONG_HISTORY) this.setHistory(at, history);
       return;
     }
-    if (length + 2 > roomFor(length)) this.#moveText(at, length + 2);
+    if (length + 2 > historyCapacity(length)) this.#moveText(at, length + 2);
     const { view } = this.block;
     const record = this.#recordAt(at);
     const start = this.#textStart + view.getUint32(record + KEY_START, true);
@@ -162,7 +162,7 @@ export class Leaf implements Tenant {
   #moveText(at: number, historyLength: number): void {
     const moved = this.#textBytes(at);
     const keyLength = this.block.view.getUint32(this.#recordAt(at) + KEY_LENGTH, true);
-    const needed = keyLength + roomFor(historyLength) * NUMBER_BYTES;
+    const needed = keyLength + historyCapacity(historyLength) * NUMBER_BYTES;
     if (this.#textEnd + needed > this.begin + this.size) {
       this.fill([{ leaf: this, from: 0, to: this.#length }], needed);
     }
@@ -196,7 +196,7 @@ export class Leaf implements Tenant {
   find(key: string): number {
     if (this.#length === 0) return ~0;
     const view = this.block.view;
-    const hint = hintOf(key, this.#common);
+    const hint = hintOf(key, this.#prefixLength);
     let low = 0;
     let high = this.#length;
     while (low < high) {
@@ -210,7 +210,7 @@ export class Leaf implements Tenant {
       else high = middle;
     }
     // Hints are meaningless for a key without the common prefix: it sorts before or after all keys.
-    const order = this.#compare(Math.min(low, this.#length - 1), key, this.#common);
+    const order = this.#compare(Math.min(low, this.#length - 1), key, this.#prefixLength);
     return order === 0 ? ~low : order < 0 ? ~this.#length : ~0;
   }
 
@@ -235,17 +235,17 @@ export class Leaf implements Tenant {
 
   /** Sets the hint of a new key. Recomputes all hints if the key shortens the common prefix. */
   #hintAt(at: number, key: Key): void {
-    if (this.#length === 1) this.#common = key.length;
+    if (this.#length === 1) this.#prefixLength = key.length;
     else if (at === 0 || at === this.#length - 1) {
       const common = this.#sharedWith(at === 0 ? 1 : 0, key);
-      if (common < this.#common) {
-        this.#common = common;
+      if (common < this.#prefixLength) {
+        this.#prefixLength = common;
         this.#hintAll();
         return;
       }
     }
     const place = this.#hintStart + at * HINT_BYTES;
-    this.block.view.setUint32(place, hintOf(key, this.#common), true);
+    this.block.view.setUint32(place, hintOf(key, this.#prefixLength), true);
   }
 
   #sharedWith(at: number, key: Key): number {
@@ -259,7 +259,7 @@ export class Leaf implements Tenant {
 
   #hintAll(): void {
     const { bytes, view } = this.block;
-    const common = this.#common;
+    const common = this.#prefixLength;
     for (let at = 0; at < this.#length; at++) {
       const record = this.#recordAt(at);
       const start = this.#textStart + view.getUint32(record + KEY_START, true);
@@ -279,9 +279,9 @@ export class Leaf implements Tenant {
   }
 
   insert(at: number, entry: KeyEntry): void {
-    this.isCopied = false;
+    this.isCheckpointed = false;
     const { key } = entry;
-    const isFull = this.#length === this.#room();
+    const isFull = this.#length === this.#capacity();
     if (isFull || this.#textEnd + key.length > this.begin + this.size) {
       this.fill([{ leaf: this, from: 0, to: this.#length }], key.length);
     }
@@ -307,7 +307,7 @@ export class Leaf implements Tenant {
   }
 
   remove(at: number): void {
-    this.isCopied = false;
+    this.isCheckpointed = false;
     const record = this.#recordAt(at);
     const textBytes = this.#textBytes(at);
     const end = this.#recordAt(this.#length);
@@ -317,11 +317,11 @@ export class Leaf implements Tenant {
     this.block.bytes.copyWithin(hint, hint + HINT_BYTES, hintEnd);
     this.#length--;
     this.#longHistories?.splice(at, 1);
-    this.#giveUp(textBytes);
+    this.#freeText(textBytes);
   }
 
   /** Frees bytes of the text area, and repacks the leaf once more than half of it is unused. */
-  #giveUp(textBytes: number): void {
+  #freeText(textBytes: number): void {
     this.#unused += textBytes;
     if (this.#unused * 2 <= this.#textEnd - this.#textStart) return;
     this.fill([{ leaf: this, from: 0, to: this.#length }]);
@@ -332,21 +332,21 @@ export class Leaf implements Tenant {
    * for some more records, and for `more` bytes of keys and history.
    */
   fill(parts: readonly Part[], more = 0): void {
-    this.isCopied = false;
+    this.isCheckpointed = false;
     let length = 0;
     let text = 0;
     for (const { leaf, from, to } of parts) {
       length += to - from;
       for (let at = from; at < to; at++) text += leaf.#textBytes(at);
     }
-    const room = Math.min(LEAF_KEYS_MAX, length + SPARE_RECORDS);
-    const textRoom = Math.ceil((text / Math.max(1, length)) * room);
+    const capacity = Math.min(LEAF_KEYS_MAX, length + SPARE_RECORDS);
+    const textCapacity = Math.ceil((text / Math.max(1, length)) * capacity);
     // Add a quarter: if one history has grown, others probably will.
     const needed = more === 0 ? text : text + (text >>> 2) + more;
-    const size = room * KEY_BYTES + Math.max(textRoom, needed);
-    const block = this.arena.take(size);
+    const size = capacity * KEY_BYTES + Math.max(textCapacity, needed);
+    const block = this.arena.allocate(size);
     const begin = block.end - size;
-    const textStart = begin + room * KEY_BYTES;
+    const textStart = begin + capacity * KEY_BYTES;
     const { bytes, view } = block;
     const hasLong = parts.some(({ leaf }) => leaf.#longHistories !== null);
     const longHistories: (number[] | null)[] | null = hasLong ? [] : null;
@@ -365,50 +365,62 @@ export class Leaf implements Tenant {
         longHistories?.push(leaf.#longHistories?.[at] ?? null);
       }
     }
-    this.arena.give(this.block, this.size);
+    this.arena.deallocate(this.block, this.size);
     this.#length = length;
-    this.#lieAt(block, begin, size, room, textEnd - textStart);
+    this.#setAllocation(block, begin, size, capacity, textEnd - textStart);
     this.#unused = 0;
     this.#longHistories = longHistories;
-    this.#common = length === 0 ? 0 : this.#sharedWith(0, this.keyAt(length - 1));
+    this.#prefixLength = length === 0 ? 0 : this.#sharedWith(0, this.keyAt(length - 1));
     this.#hintAll();
-    this.arena.tidy(size);
+    this.arena.defragment(size);
   }
 
   /** Allocates an empty leaf at full capacity, with as many key bytes as the given leaf has. */
   reserveFor({ keyLength }: Leaf): void {
     const size = LEAF_KEYS_MAX * KEY_BYTES + keyLength;
-    const block = this.arena.take(size);
-    this.#lieAt(block, block.end - size, size, LEAF_KEYS_MAX, 0);
+    const block = this.arena.allocate(size);
+    this.#setAllocation(block, block.end - size, size, LEAF_KEYS_MAX, 0);
   }
 
   /** Frees the leaf's memory. The leaf must not be used afterwards. */
   release(): void {
-    this.arena.give(this.block, this.size);
+    this.arena.deallocate(this.block, this.size);
     this.#length = 0;
     this.#longHistories = null;
-    this.#lieAt(NO_BLOCK, 0, 0, 0, 0);
+    this.#setAllocation(NO_BLOCK, 0, 0, 0, 0);
   }
 
   move(): void {
     const { block, begin, size } = this;
-    const taken = this.arena.take(size);
+    const taken = this.arena.allocate(size);
     block.bytes.copy(taken.bytes, taken.end - size, begin, begin + size);
-    this.#lieAt(taken, taken.end - size, size, this.#room(), this.#textEnd - this.#textStart);
-    this.arena.give(block, size);
+    this.#setAllocation(
+      taken,
+      taken.end - size,
+      size,
+      this.#capacity(),
+      this.#textEnd - this.#textStart,
+    );
+    this.arena.deallocate(block, size);
   }
 
-  /** Points the leaf at an allocation with `room` record slots. */
-  #lieAt(block: Block, begin: number, size: number, room: number, textBytes: number): void {
+  /** Points the leaf at an allocation with `capacity` record slots. */
+  #setAllocation(
+    block: Block,
+    begin: number,
+    size: number,
+    capacity: number,
+    textBytes: number,
+  ): void {
     this.block = block;
     this.begin = begin;
     this.size = size;
-    this.#hintStart = begin + room * RECORD_BYTES;
-    this.#textStart = begin + room * KEY_BYTES;
+    this.#hintStart = begin + capacity * RECORD_BYTES;
+    this.#textStart = begin + capacity * KEY_BYTES;
     this.#textEnd = this.#textStart + textBytes;
   }
 
-  #room(): number {
+  #capacity(): number {
     return (this.#textStart - this.begin) / KEY_BYTES;
   }
 
@@ -416,11 +428,17 @@ export class Leaf implements Tenant {
   copy(arena: Arena): Leaf {
     const copy = new Leaf(arena);
     const { block, begin, size } = this;
-    const taken = arena.take(size);
+    const taken = arena.allocate(size);
     block.bytes.copy(taken.bytes, taken.end - size, begin, begin + size);
-    copy.#lieAt(taken, taken.end - size, size, this.#room(), this.#textEnd - this.#textStart);
+    copy.#setAllocation(
+      taken,
+      taken.end - size,
+      size,
+      this.#capacity(),
+      this.#textEnd - this.#textStart,
+    );
     copy.#length = this.#length;
-    copy.#common = this.#common;
+    copy.#prefixLength = this.#prefixLength;
     copy.#unused = this.#unused;
     // Long histories are mutated in place, so they cannot be shared.
     copy.#longHistories = this.#longHistories?.map((history) => history?.slice() ?? null) ?? null;
@@ -453,7 +471,7 @@ export class Leaf implements Tenant {
       for (const number of history) at = target.writeDoubleLE(number, at);
     });
     let headAt = from;
-    for (const number of [length, textBytes, this.#unused, this.#common, at - longFrom]) {
+    for (const number of [length, textBytes, this.#unused, this.#prefixLength, at - longFrom]) {
       headAt = target.writeDoubleLE(number, headAt);
     }
     return at;
@@ -470,14 +488,14 @@ export class Leaf implements Tenant {
     const textBytes = packed.readDoubleLE(from + NUMBER_BYTES);
     const longBytes = packed.readDoubleLE(from + 4 * NUMBER_BYTES);
     const leaf = new Leaf(arena);
-    leaf.isCopied = true;
+    leaf.isCheckpointed = true;
     const begin = from + HEAD_NUMBERS * NUMBER_BYTES;
     const size = length * KEY_BYTES + textBytes;
     arena.occupy(block, size);
     leaf.#length = length;
-    leaf.#lieAt(block, begin, size, length, textBytes);
+    leaf.#setAllocation(block, begin, size, length, textBytes);
     leaf.#unused = packed.readDoubleLE(from + 2 * NUMBER_BYTES);
-    leaf.#common = packed.readDoubleLE(from + 3 * NUMBER_BYTES);
+    leaf.#prefixLength = packed.readDoubleLE(from + 3 * NUMBER_BYTES);
     let at = begin + size;
     const end = at + longBytes;
     while (at < end) {
@@ -500,12 +518,12 @@ export class Leaf implements Tenant {
     const record = this.#recordAt(at);
     const historyLength = this.block.view.getUint32(record + HISTORY_LENGTH, true);
     const keyLength = this.block.view.getUint32(record + KEY_LENGTH, true);
-    return keyLength + roomFor(historyLength) * NUMBER_BYTES;
+    return keyLength + historyCapacity(historyLength) * NUMBER_BYTES;
   }
 }
 
 /** Capacity of a history: its length rounded up to a power of two, so that it rarely moves. */
-function roomFor(historyLength: number): number {
+function historyCapacity(historyLength: number): number {
   return historyLength <= 2 ? historyLength : 1 << (32 - Math.clz32(historyLength - 1));
 }
 
@@ -518,7 +536,7 @@ function hintOf(key: string, from: number): number {
 }
 
 /** A view of an entry in a leaf. Its setters write through to the leaf's bytes. */
-class Packed implements KeyEntry {
+class PackedEntry implements KeyEntry {
   readonly #leaf: Leaf;
   readonly #at: number;
 

@@ -92,7 +92,7 @@ class Model {
 const KEYS = ['a', 'a\x00', 'ab', 'abc', 'b', 'ba', 'c', 'c\xff', '\xff'] as Key[];
 const ENDS = [NONE, NONE, FROM_KEY, ...KEYS];
 
-const OPTIONS = { compactionBatchLimit: 7, checkpointSizes: { rowsMin: 3, pieceBytes: 1 } };
+const OPTIONS = { compactionBatchLimit: 7, checkpointSizes: { rowsMin: 3, chunkBytes: 1 } };
 
 interface Bench {
   readonly random: Random;

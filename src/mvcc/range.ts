@@ -9,7 +9,7 @@
 import { must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import type { Rows } from '../base/ports.ts';
-import { Sorting, type Steps } from '../base/steps.ts';
+import { BatchSorter, type Steps } from '../base/steps.ts';
 import {
   EMPTY_BYTES,
   EMPTY_KEY,
@@ -167,7 +167,7 @@ export function* readRange(
       }
     }
     // If the tree's weights gave no total, scan on to count the remaining keys.
-    return total === null || (fetched < max && counted < total) ? bytes : ENOUGH;
+    return total === null || (fetched < max && counted < total) ? bytes : STOP_SCAN;
   };
   const sortHits = (): void => {
     if (sorting === null) return;
@@ -184,10 +184,10 @@ export function* readRange(
   const count = total ?? counted;
   if (countOnly) return { kvs, count, more: false, revision: current };
   if (plain) return { kvs, count, more: limit > 0 && count > limit, revision: current };
-  const answered = sorting === null ? byKey(hits, options) : yield* sorting.end();
+  const selected = sorting === null ? byKey(hits, options) : yield* sorting.end();
   const more = limit > 0 && passed > limit;
   let bytes = 0;
-  for (const hit of answered) {
+  for (const hit of selected) {
     const kv = pairOf(pairs, options, hit);
     kvs.push(kv);
     bytes += kv.length;
@@ -199,7 +199,7 @@ export function* readRange(
 }
 
 /** A visitor of `scanSteps` returns this to stop the scan. */
-export const ENOUGH = -1;
+export const STOP_SCAN = -1;
 
 /**
  * Visits the index entries of a range in order, including deleted keys. `visit` returns how many
@@ -225,7 +225,7 @@ export function* scanSteps(
       keys++;
       const read = visit(entry);
       bytes += read;
-      return read !== ENOUGH;
+      return read !== STOP_SCAN;
     });
     if (next !== null) yield;
   }
@@ -381,11 +381,11 @@ function passes(options: ReadOptions, hit: Hit): boolean {
 }
 
 /** Returns `null` for sorting by key, which the scan already does. Ties stay in key order. */
-function sortingOf(options: ReadOptions): Sorting<Hit> | null {
+function sortingOf(options: ReadOptions): BatchSorter<Hit> | null {
   const sign = isDescending(options) ? -1 : 1;
   const max = options.limit > 0 ? options.limit : Number.POSITIVE_INFINITY;
-  const by = (compare: (a: Hit, b: Hit) => number): Sorting<Hit> =>
-    new Sorting((a, b) => sign * compare(a, b), max);
+  const by = (compare: (a: Hit, b: Hit) => number): BatchSorter<Hit> =>
+    new BatchSorter((a, b) => sign * compare(a, b), max);
   switch (options.sortTarget) {
     case SortTarget.VERSION:
       return by((a, b) => a.version - b.version);

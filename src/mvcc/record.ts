@@ -108,11 +108,11 @@ export function firstRowOf(main: Revision): RowKey {
 }
 
 /** Encodes a compact revision for bucket `meta`: a revision key with sub revision 0. */
-export function encodeRevisionMark(main: Revision): Uint8Array {
+export function encodeCompactRevision(main: Revision): Uint8Array {
   return Buffer.from(recordRowKey(main, 0).slice(1), 'latin1');
 }
 
-export function decodeRevisionMark(bytes: Uint8Array | null): Revision | null {
+export function decodeCompactRevision(bytes: Uint8Array | null): Revision | null {
   if (bytes === null) return null;
   assert(bytes.length === LENGTH - 1, 'a compaction mark is a revision key');
   return readU64BE(Buffer.from(bytes).toString('latin1'), 0);

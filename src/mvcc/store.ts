@@ -25,19 +25,19 @@ import { type CompactionProgress, Compactor } from './compaction.ts';
 import {
   type CompactionHash,
   CompactionHashes,
-  HASH_OF_NOTHING,
+  EMPTY_HASH,
   Hasher,
   type HashResult,
 } from './hash.ts';
 import { type History, readHistory } from './history.ts';
-import { type CheckpointSizes, IndexCheckpoints, type Standing } from './index-checkpoint.ts';
+import { type CheckpointSizes, IndexCheckpoints, type StoreRevisions } from './index-checkpoint.ts';
 import { KeptRecords } from './kept-records.ts';
 import {
   ABSENT,
+  hasRevision,
   isLive,
   type KeyEntry,
   type KeyState,
-  knows,
   mainAt,
   subAt,
   visibleAt,
@@ -46,7 +46,6 @@ import { keyBounds } from './key-range.ts';
 import { type KeySizesStep, readKeySizes } from './key-sizes.ts';
 import { visitPages } from './pages.ts';
 import {
-  ENOUGH,
   isPointRead,
   type RangeChunk,
   type RangeResult,
@@ -55,9 +54,15 @@ import {
   readPoint,
   readRange,
   rowAt,
+  STOP_SCAN,
   scanSteps,
 } from './range.ts';
-import { decodeRevisionMark, encodeRevisionMark, firstRowOf, parseRecordKey } from './record.ts';
+import {
+  decodeCompactRevision,
+  encodeCompactRevision,
+  firstRowOf,
+  parseRecordKey,
+} from './record.ts';
 import type { Tree } from './tree.ts';
 import { WriteTxn } from './write-txn.ts';
 
@@ -65,7 +70,7 @@ export interface StoreOptions {
   /** etcd: --compaction-batch-limit. */
   readonly compactionBatchLimit?: number;
   /** Yields to the event loop. Awaited between the steps of long scans. */
-  readonly breathe?: () => Promise<void>;
+  readonly yieldToLoop?: () => Promise<void>;
   /** An index that was built while the rows were written. If absent, `open` builds one. */
   readonly index?: Index | null;
   readonly checkpointSizes?: CheckpointSizes | undefined;
@@ -74,7 +79,7 @@ export interface StoreOptions {
 }
 
 /** The compact revisions stored in bucket `meta`. */
-interface CompactionMarks {
+interface CompactRevisions {
   readonly finished: Revision;
   readonly scheduled: Revision;
 }
@@ -85,7 +90,7 @@ const NEVER = -1;
 export class KvStore {
   readonly #rows: Rows;
   readonly #source: { readonly tree: Tree; newest: Revision; readonly rows: Rows };
-  readonly #breathe: () => Promise<void>;
+  readonly #yieldToLoop: () => Promise<void>;
   readonly #exclusive = new Exclusive();
   readonly #hashes: CompactionHashes;
   readonly #compactor: Compactor;
@@ -97,12 +102,12 @@ export class KvStore {
   private constructor(
     rows: Rows,
     index: Index,
-    { scheduled, finished }: CompactionMarks,
+    { scheduled, finished }: CompactRevisions,
     options: Required<Omit<StoreOptions, 'index'>>,
   ) {
     this.#hashes = options.former === null ? new CompactionHashes() : options.former.#hashes;
     this.#rows = rows;
-    this.#breathe = options.breathe;
+    this.#yieldToLoop = options.yieldToLoop;
     this.#revision = index.revision;
     this.#compactRevision = Math.max(finished, scheduled);
     // etcd: after a restore that bumps the revision, the compact revision may exceed all rows.
@@ -115,7 +120,7 @@ export class KvStore {
         exclusive: this.#exclusive,
         hashes: this.#hashes,
         batchRowsMax: options.compactionBatchLimit,
-        breathe: options.breathe,
+        yieldToLoop: options.yieldToLoop,
       },
       finished,
     );
@@ -129,16 +134,16 @@ export class KvStore {
   static async open(rows: Rows, options: StoreOptions = {}): Promise<KvStore> {
     const {
       compactionBatchLimit = 1000,
-      breathe = () => Promise.resolve(),
+      yieldToLoop = () => Promise.resolve(),
       former = null,
       checkpointSizes,
     } = options;
-    const finished = decodeRevisionMark(rows.get(metaRows.finishedCompactRev)) ?? NEVER;
-    const scheduled = decodeRevisionMark(rows.get(metaRows.scheduledCompactRev)) ?? NEVER;
+    const finished = decodeCompactRevision(rows.get(metaRows.finishedCompactRev)) ?? NEVER;
+    const scheduled = decodeCompactRevision(rows.get(metaRows.scheduledCompactRev)) ?? NEVER;
     const marks = { finished, scheduled };
     const compaction = { finished, compactRevision: Math.max(finished, scheduled) };
-    const index = options.index ?? (await buildIndex(rows, compaction, breathe));
-    const given = { compactionBatchLimit, breathe, former, checkpointSizes };
+    const index = options.index ?? (await buildIndex(rows, compaction, yieldToLoop));
+    const given = { compactionBatchLimit, yieldToLoop, former, checkpointSizes };
     return new KvStore(rows, index, marks, given);
   }
 
@@ -169,13 +174,13 @@ export class KvStore {
   isIndexed({ key, value }: Row): boolean {
     const { main, sub } = parseRecordKey(key);
     const entry = this.#tree().get(decodeKeyState(value).key);
-    return entry !== null && knows(entry, main, sub);
+    return entry !== null && hasRevision(entry, main, sub);
   }
 
   /** Copies the index for another store. Returns `null` during a write or a compaction. */
   copyIndex(): Index | null {
     if (this.#writing || this.#compactor.pending) return null;
-    return copyIndex({ tree: this.#tree(), revision: this.#revision, rowsRead: 0, pieces: [] });
+    return copyIndex({ tree: this.#tree(), revision: this.#revision, rowsRead: 0, chunks: [] });
   }
 
   range(options: ReadOptions): RangeResult | EtcdError {
@@ -257,7 +262,7 @@ export class KvStore {
   ): Steps<void> {
     return scanSteps(this.#source, keyBounds(key, rangeEnd), (entry) => {
       const state = this.#stateAt(entry, revision);
-      return state === null || visit(state) ? 0 : ENOUGH;
+      return state === null || visit(state) ? 0 : STOP_SCAN;
     });
   }
 
@@ -305,7 +310,7 @@ export class KvStore {
     if (revision <= this.#compactRevision) return errors.compacted;
     if (revision > this.#revision) return errors.futureRev;
     const previous = this.#compactRevision;
-    this.#rows.put(metaRows.scheduledCompactRev, encodeRevisionMark(revision));
+    this.#rows.put(metaRows.scheduledCompactRev, encodeCompactRevision(revision));
     this.#compactRevision = revision;
     this.#compactor.schedule({ revision, previous, isResumed: false });
     return null;
@@ -313,7 +318,7 @@ export class KvStore {
 
   /** Whether `checkpointRows` has rows to write. */
   get isCheckpointDue(): boolean {
-    return this.#checkpoints.isDue(this.#standing());
+    return this.#checkpoints.isDue(this.#revisions());
   }
 
   /**
@@ -322,10 +327,10 @@ export class KvStore {
    */
   checkpointRows(): readonly RowWrite[] {
     assert(!this.#writing, 'a transaction has not ended');
-    return this.#checkpoints.next(this.#standing());
+    return this.#checkpoints.next(this.#revisions());
   }
 
-  #standing(): Standing {
+  #revisions(): StoreRevisions {
     const { finished } = this.#compactor;
     return { revision: this.#revision, compactRevision: this.#compactRevision, finished };
   }
@@ -395,10 +400,10 @@ export class KvStore {
     if (revision > currentRevision) return errors.futureRev;
     const hashRevision = revision === 0 ? currentRevision : revision;
     if (hashRevision < 0) {
-      return { hash: HASH_OF_NOTHING, hashRevision, compactRevision, currentRevision };
+      return { hash: EMPTY_HASH, hashRevision, compactRevision, currentRevision };
     }
     // etcd: the hash succeeds even if its revision is compacted meanwhile.
-    const letGo = this.#compactor.hold(hashRevision);
+    const release = this.#compactor.hold(hashRevision);
     try {
       const kept = await this.#keptAt(hashRevision, compactRevision);
       const hasher = new Hasher({ compactRevision, kept });
@@ -407,11 +412,11 @@ export class KvStore {
       await visitPages(this.#rows, range, (rows) => {
         signal?.throwIfAborted();
         hasher.add(rows);
-        return this.#breathe();
+        return this.#yieldToLoop();
       });
       return { hash: hasher.sum(), hashRevision, compactRevision, currentRevision };
     } finally {
-      letGo();
+      release();
     }
   }
 
@@ -431,7 +436,7 @@ export class KvStore {
       if (main <= compactRevision) kept.add(main, subAt(entry, at));
       return 0;
     });
-    while (steps.next().done !== true) await this.#breathe();
+    while (steps.next().done !== true) await this.#yieldToLoop();
     return isAnyVisible ? kept : null;
   }
 

@@ -24,7 +24,7 @@ export interface SweepDeps {
   readonly exclusive: Exclusive;
   readonly batchRowsMax: number;
   /** Yields to the event loop between steps. */
-  readonly breathe: () => Promise<void>;
+  readonly yieldToLoop: () => Promise<void>;
 }
 
 /** Controls a sweep. Every sweep method rejects with the signal's reason once it aborts. */
@@ -105,9 +105,9 @@ export class Sweep {
 
   /** Deletes the rows of the `dropped` revisions, encoded as in `KeyEntry.history`. */
   async byIndex(dropped: readonly Float64Array[], run: Run): Promise<void> {
-    const { rows, breathe } = this.#deps;
+    const { rows, yieldToLoop } = this.#deps;
     for (const revisions of dropped) {
-      await this.#inBatches(revisions.length / 2, run, breathe, (from, to) => {
+      await this.#inBatches(revisions.length / 2, run, yieldToLoop, (from, to) => {
         for (let at = from; at < to; at++) {
           const [main, sub] = [revisions[2 * at] as number, revisions[2 * at + 1] as number];
           const key = (sub % 2 === 1 ? tombstoneRowKey : recordRowKey)(main, Math.floor(sub / 2));
@@ -122,8 +122,8 @@ export class Sweep {
 
   /** Only a compaction changes rows at or below its revision, so `step` is up to date. */
   async #sweep(step: PackedRows, kept: KeptRecords, hasher: Hasher | null, run: Run) {
-    const { rows, breathe } = this.#deps;
-    await this.#inBatches(step.length, run, hasher === null ? breathe : null, (from, to) => {
+    const { rows, yieldToLoop } = this.#deps;
+    await this.#inBatches(step.length, run, hasher === null ? yieldToLoop : null, (from, to) => {
       const part = step.part(from, to);
       hasher?.add(part);
       for (let at = 0; at < part.length; at++) {
@@ -137,15 +137,15 @@ export class Sweep {
     });
   }
 
-  /** Runs `work` in batches. Work that looks up rows passes `breathe` to yield more often. */
+  /** Runs `work` in batches. Work that looks up rows passes `yieldToLoop` to yield more often. */
   async #inBatches(
     length: number,
     run: Run,
-    breathe: (() => Promise<void>) | null,
+    yieldToLoop: (() => Promise<void>) | null,
     work: (from: number, to: number) => void,
   ): Promise<void> {
     const { exclusive, batchRowsMax } = this.#deps;
-    const stepRowsMax = breathe === null ? batchRowsMax : limits.stepKeysMax;
+    const stepRowsMax = yieldToLoop === null ? batchRowsMax : limits.stepKeysMax;
     for (let at = 0; at < length; ) {
       run.signal.throwIfAborted();
       const count = Math.min(length - at, batchRowsMax - this.#batchRows, stepRowsMax);
@@ -153,7 +153,7 @@ export class Sweep {
       at += count;
       this.#seen.rows += count;
       this.#batchRows += count;
-      if (breathe !== null) await breathe();
+      if (yieldToLoop !== null) await yieldToLoop();
       // etcd: pauses only after a full batch, so a small compaction finishes, and has its hash,
       // right after it is requested.
       if (this.#batchRows < batchRowsMax) continue;
@@ -161,7 +161,7 @@ export class Sweep {
       run.progress?.rowsSeen();
       const { rows, bytes } = this.#written;
       const isBehind = bytes > HEAD_START_BYTES && this.#seen.rows < LEAD * rows;
-      await (isBehind ? this.#deps.breathe() : run.pause());
+      await (isBehind ? this.#deps.yieldToLoop() : run.pause());
     }
   }
 }

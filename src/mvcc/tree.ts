@@ -221,12 +221,12 @@ export class Tree {
   assertInvariants(): void {
     assert(this.#sum(this.#root) === this.#weight, 'the weight of the tree is the sum');
     let size = 0;
-    let pieces = 0;
+    let chunks = 0;
     let previous: string | null = null;
     let leaf: Leaf | null = this.#leafFor('');
     const { arena } = leaf;
     for (; leaf !== null; leaf = leaf.next) {
-      if (leaf.block.live > 0) pieces += leaf.size;
+      if (leaf.block.live > 0) chunks += leaf.size;
       for (const key of keysOf(leaf)) {
         assert(previous === null || previous < key, 'keys ascend strictly');
         previous = key;
@@ -234,7 +234,7 @@ export class Tree {
       }
     }
     assert(size === this.#size, 'the chain of leaves holds every key');
-    assert(pieces === arena.usage.live, 'what no leaf holds is given up');
+    assert(chunks === arena.usage.live, 'what no leaf holds is given up');
     this.#assertNode(this.#root, '', null);
   }
 
@@ -321,20 +321,20 @@ export class Tree {
     this.#delete(child, key, weight);
     node.weights[at] = (node.weights[at] as number) - weight;
     if (lengthOf(child) < NODE_MIN && node.children.length > 1) {
-      this.#level(node, at === 0 ? 0 : at - 1);
+      this.#rebalance(node, at === 0 ? 0 : at - 1);
     }
   }
 
   /** Merges the children `at` and `at + 1`, or shares their entries evenly if they are too many. */
-  #level(parent: Inner, at: number): void {
+  #rebalance(parent: Inner, at: number): void {
     const left = parent.children[at] as Node;
     const right = parent.children[at + 1] as Node;
     const separator = parent.keys[at] as string;
     const merge = lengthOf(left) + lengthOf(right) <= NODE_MAX;
     if (left.leaf && right.leaf) {
-      parent.keys[at] = levelLeaves(left, right, merge);
+      parent.keys[at] = rebalanceLeaves(left, right, merge);
     } else if (!left.leaf && !right.leaf) {
-      parent.keys[at] = levelInners(left, right, separator, merge);
+      parent.keys[at] = rebalanceInners(left, right, separator, merge);
     }
     if (merge) {
       removeAt(parent.keys, at);
@@ -384,7 +384,7 @@ function splitInner(node: Inner, atEnd: boolean): Split {
 }
 
 /** Returns the new separator. */
-function levelLeaves(left: Leaf, right: Leaf, merge: boolean): string {
+function rebalanceLeaves(left: Leaf, right: Leaf, merge: boolean): string {
   if (merge) {
     left.fill([wholeOf(left), wholeOf(right)]);
     left.next = right.next;
@@ -408,7 +408,7 @@ function wholeOf(leaf: Leaf): Part {
 }
 
 /** Returns the new separator. */
-function levelInners(left: Inner, right: Inner, separator: string, merge: boolean): string {
+function rebalanceInners(left: Inner, right: Inner, separator: string, merge: boolean): string {
   const keys = [...left.keys, separator, ...right.keys];
   const children = left.children.concat(right.children);
   const weights = left.weights.concat(right.weights);

@@ -43,7 +43,7 @@ class Side {
       return scan(range);
     };
     side.store = await KvStore.open(side.rows);
-    side.hub = new WatchHub(side.store, { breathe: noPause, monotonic: () => 0 });
+    side.hub = new WatchHub(side.store, { yieldToLoop: noPause, monotonic: () => 0 });
     return side;
   }
 
@@ -162,7 +162,7 @@ describe('watchers when a snapshot replaces the store', () => {
   it('continue a catch-up that was in progress', async () => {
     const all = new Sink();
     // Nothing recent in memory, so that history is read from rows.
-    behind.hub = new WatchHub(behind.store, { breathe: noPause, monotonic: () => 0 });
+    behind.hub = new WatchHub(behind.store, { yieldToLoop: noPause, monotonic: () => 0 });
     behind.interrupt = () => behind.become(ahead);
     behind.hub.watch(k('key'), FROM_KEY, 2, all);
     await quiet();

@@ -100,7 +100,7 @@ class Bench {
 
   newHub(): WatchHub {
     return new WatchHub(this.store, {
-      breathe: this.breath.pass,
+      yieldToLoop: this.breath.pass,
       // Sometimes the time slice ends before all watchers are served.
       monotonic: () => {
         this.nowMs += this.random.below(4);

@@ -62,7 +62,7 @@ beforeEach(async () => {
 
 function newHub(): WatchHub {
   return new WatchHub(store, {
-    breathe: breath.pass,
+    yieldToLoop: breath.pass,
     monotonic: () => {
       nowMs += msPerLook;
       return nowMs;
@@ -140,7 +140,7 @@ describe('a live watcher', () => {
 
   it('receives a large batch in several deliveries', () => {
     hub.watch(k('a'), FROM_KEY, 0, sink);
-    const key = 'a'.repeat(limits.watchGatheredBytesMax / 2);
+    const key = 'a'.repeat(limits.watchBatchBytesMax / 2);
     hub.gather();
     for (let i = 0; i < 5; i++) write(`+${key}`);
     hub.release();

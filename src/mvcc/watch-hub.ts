@@ -52,12 +52,12 @@ export interface Watcher {
 
 export interface WatchHubOptions {
   /** Yields to the event loop during a long catch-up. */
-  readonly breathe: () => Promise<void>;
+  readonly yieldToLoop: () => Promise<void>;
   readonly monotonic: () => number;
 }
 
 /** Watchers served between two reads of the clock. */
-const WATCHERS_PER_LOOK = 32;
+const WATCHERS_PER_CLOCK_READ = 32;
 /** Limits on the size of the cached backend read: while a watcher lags, and while none does. */
 const LAST_READ_BYTES_MAX = 2 * limits.watchCatchUpBytesMax;
 const IDLE_READ_BYTES_MAX = 1024 * 1024;
@@ -71,7 +71,7 @@ export class WatchHub {
    * Lagging watchers, grouped by the span of revisions that they need next. The first group is
    * served next. Cancelled watchers are dropped when their group is served.
    */
-  readonly #behind = new Map<number, Set<Watcher>>();
+  readonly #lagging = new Map<number, Set<Watcher>>();
   readonly #recent = new RecentEvents(limits.watchRecentBytesMax);
   /** The last backend read, cached for blocked watchers and others that resume within it. */
   #lastRead: {
@@ -81,8 +81,8 @@ export class WatchHub {
   } | null = null;
   #catchUp: Promise<void> | null = null;
   /** The events buffered between `gather` and `release`; otherwise null. */
-  #gathered: Event[] | null = null;
-  #gatheredBytes = 0;
+  #batch: Event[] | null = null;
+  #batchBytes = 0;
   #closed = false;
   #count = 0;
   #liveCount = 0;
@@ -144,13 +144,13 @@ export class WatchHub {
       this.deliverGathered();
       return this.#allFallBehind(revision);
     }
-    const gathered = this.#gathered;
+    const gathered = this.#batch;
     if (gathered === null) return this.#deliver(events);
     for (const event of events) {
       gathered.push(event);
-      this.#gatheredBytes += event.kv.length;
+      this.#batchBytes += event.kv.length;
     }
-    if (this.#gatheredBytes >= limits.watchGatheredBytesMax) this.deliverGathered();
+    if (this.#batchBytes >= limits.watchBatchBytesMax) this.deliverGathered();
   }
 
   /**
@@ -158,20 +158,20 @@ export class WatchHub {
    * or query a watcher's progress.
    */
   gather(): void {
-    this.#gathered = [];
+    this.#batch = [];
   }
 
   release(): void {
     this.deliverGathered();
-    this.#gathered = null;
+    this.#batch = null;
   }
 
   /** Delivers the batch so far, for example before a compaction removes history it needs. */
   deliverGathered(): void {
-    const events = this.#gathered ?? [];
+    const events = this.#batch ?? [];
     if (events.length === 0) return;
-    this.#gathered = [];
-    this.#gatheredBytes = 0;
+    this.#batch = [];
+    this.#batchBytes = 0;
     this.#deliver(events);
   }
 
@@ -183,14 +183,14 @@ export class WatchHub {
     const endsMs = this.#options.monotonic() + limits.watchTurnMs;
     let reached = 0;
     let isOver = false;
-    for (const [watchers, own] of this.#concerned(events)) {
+    for (const [watchers, own] of this.#affectedWatchers(events)) {
       const first = must(own[0], 'who is concerned has events').revision;
       const revision = must(own.at(-1), 'and so a last one').revision;
       for (const watcher of watchers) {
         // The watcher starts at a future revision.
         if (watcher.nextRevision > revision) continue;
         // Read the clock rarely: it costs a good part of a delivery.
-        isOver ||= ++reached % WATCHERS_PER_LOOK === 0 && this.#options.monotonic() >= endsMs;
+        isOver ||= ++reached % WATCHERS_PER_CLOCK_READ === 0 && this.#options.monotonic() >= endsMs;
         // A watcher that starts inside the batch also catches up, which skips the earlier events.
         if (isOver || watcher.nextRevision > first) {
           this.#fallBehind(watcher, Math.max(watcher.nextRevision, first));
@@ -226,7 +226,7 @@ export class WatchHub {
   }
 
   /** Pairs each affected group of live watchers with the events in its range. */
-  #concerned(events: readonly Event[]): Iterable<[Set<Watcher>, readonly Event[]]> {
+  #affectedWatchers(events: readonly Event[]): Iterable<[Set<Watcher>, readonly Event[]]> {
     const [first] = events;
     if (events.length === 1 && first !== undefined) {
       return this.#live.at(first.key).map((watchers) => [watchers, events]);
@@ -247,7 +247,7 @@ export class WatchHub {
     events: readonly Event[],
     { first, revision }: { readonly first: Revision; readonly revision: Revision },
   ): void {
-    if (this.#give(watcher, events, revision)) {
+    if (this.#tryDeliver(watcher, events, revision)) {
       this.#eventsSent += events.length;
     } else if (!hasEnded(watcher)) {
       this.#leaveLive(watcher);
@@ -256,7 +256,7 @@ export class WatchHub {
     }
   }
 
-  #give(watcher: Watcher, events: readonly Event[], revision: Revision): boolean {
+  #tryDeliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean {
     try {
       return watcher.sink.deliver(watcher, events, revision);
     } catch (error) {
@@ -274,9 +274,9 @@ export class WatchHub {
   #place(watcher: Watcher): void {
     if (watcher.nextRevision > this.#store.revision) return this.#goLive(watcher);
     watcher.state = 'catching-up';
-    const stretch = Math.floor(watcher.nextRevision / limits.watchCatchUpRevisionsMax);
-    const group = this.#behind.get(stretch);
-    if (group === undefined) this.#behind.set(stretch, new Set([watcher]));
+    const span = Math.floor(watcher.nextRevision / limits.watchCatchUpRevisionsMax);
+    const group = this.#lagging.get(span);
+    if (group === undefined) this.#lagging.set(span, new Set([watcher]));
     else group.add(watcher);
     this.#startCatchUp();
   }
@@ -322,10 +322,10 @@ export class WatchHub {
   /** Serves the lagging groups in turn, until every watcher is live or blocked. */
   async #catchUpAll(): Promise<void> {
     // Yield first, so that the response to the create request precedes any event.
-    await this.#options.breathe();
-    for (const [stretch, group] of this.#behind) {
+    await this.#options.yieldToLoop();
+    for (const [span, group] of this.#lagging) {
       if (this.#closed) break;
-      this.#behind.delete(stretch);
+      this.#lagging.delete(span);
       try {
         await this.#advance(group);
       } catch (error) {
@@ -333,7 +333,7 @@ export class WatchHub {
           if (watcher.state === 'catching-up') this.#fail(watcher, error);
         }
       }
-      await this.#options.breathe();
+      await this.#options.yieldToLoop();
     }
     const isLarge = (this.#lastRead?.bytes ?? 0) > IDLE_READ_BYTES_MAX;
     if (isLarge && this.laggingCount === 0) this.#lastRead = null;
@@ -349,7 +349,7 @@ export class WatchHub {
     let endsMs = this.#options.monotonic() + limits.watchTurnMs;
     for (const watcher of group) {
       if (this.#options.monotonic() >= endsMs) {
-        await this.#options.breathe();
+        await this.#options.yieldToLoop();
         endsMs = this.#options.monotonic() + limits.watchTurnMs;
       }
       if (this.#closed) return;
@@ -399,7 +399,7 @@ export class WatchHub {
     const own = events.within(watcher.range, watcher.nextRevision);
     const [first] = own;
     if (first !== undefined) {
-      const isTaken = this.#give(watcher, own, this.#store.revision);
+      const isTaken = this.#tryDeliver(watcher, own, this.#store.revision);
       // The sink may have cancelled the watcher during `deliver`.
       if (hasEnded(watcher)) return false;
       if (!isTaken) {

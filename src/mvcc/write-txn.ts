@@ -73,7 +73,7 @@ export class WriteTxn {
     try {
       return yield* this.#owner.read(options, this.revision);
     } catch (error) {
-      this.#goWithout(error);
+      this.#tolerateDamage(error);
       return { kvs: [], count: 0, more: false, revision: this.revision };
     }
   }
@@ -109,7 +109,15 @@ export class WriteTxn {
       if (!live) tree.reweigh(key, 1);
     }
     const revision = main;
-    this.#tell({ type: 'put', key, revision, createRevision, version, lease: heldLease, kv });
+    this.#recordEvent({
+      type: 'put',
+      key,
+      revision,
+      createRevision,
+      version,
+      lease: heldLease,
+      kv,
+    });
     return { prev, prevLease };
   }
 
@@ -162,7 +170,7 @@ export class WriteTxn {
   }
 
   /** Records an event. Beyond `limits.txnEventsMax` changes, all events are discarded. */
-  #tell(event: Event): void {
+  #recordEvent(event: Event): void {
     if (this.#changes > limits.txnEventsMax) this.#events = [];
     // `push` would allocate 16 spare slots, which stay allocated as long as the array does.
     else if (this.#changes === 1) this.#events = [event];
@@ -178,7 +186,7 @@ export class WriteTxn {
     const { key } = entry;
     this.#source.rows.put(tombstoneRowKey(main, sub), encodeTombstone(key));
     recordDelete(entry, main, sub);
-    this.#tell(deleteEvent(key, main));
+    this.#recordEvent(deleteEvent(key, main));
     return key;
   }
 
@@ -186,12 +194,12 @@ export class WriteTxn {
     try {
       return this.#row(entry);
     } catch (error) {
-      this.#goWithout(error);
+      this.#tolerateDamage(error);
       return null;
     }
   }
 
-  #goWithout(error: unknown): void {
+  #tolerateDamage(error: unknown): void {
     if (!isDamage(error)) throw error;
     this.lacksPair = true;
   }

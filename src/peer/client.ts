@@ -25,7 +25,7 @@ import { JsonScanner } from '../codec/json-scanner.ts';
 import { DecodeError, decode, encode } from '../codec/wire.ts';
 import type { Member } from '../replica/members.ts';
 import { Dialer, type DialOptions } from './dialer.ts';
-import { type Answer, exchange } from './exchange.ts';
+import { exchange, type PeerResponse } from './exchange.ts';
 import {
   CLUSTER_ID_MISMATCH,
   headerOf,
@@ -68,7 +68,7 @@ export type PeerRequests = Pick<PeerClient, 'members' | 'version' | 'downgradeEn
 /** The timeout of requests that specify none and rely on an abort signal. */
 const TIMEOUT_MS_MAX = 60_000;
 
-interface Question {
+interface PeerRequestOptions {
   readonly method?: 'GET' | 'POST';
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: Uint8Array;
@@ -98,14 +98,14 @@ export class PeerClient {
   }
 
   async members(url: string, timeoutMs: number): Promise<PeerMembers> {
-    const { headers, body } = await this.#askOk(url, '/members', { timeoutMs });
+    const { headers, body } = await this.#requestOk(url, '/members', { timeoutMs });
     const clusterId = parseClusterId(headerOf(headers, 'x-etcd-cluster-id'));
     if (clusterId === null) throw new Error('response has no cluster ID');
     return { clusterId, members: parseMembers(body.toString()) };
   }
 
   async version(url: string, timeoutMs: number): Promise<PeerVersions> {
-    const { headers, body } = await this.#askOk(url, '/version', { timeoutMs });
+    const { headers, body } = await this.#requestOk(url, '/version', { timeoutMs });
     const { etcdserver, etcdcluster } = fieldsOf(body);
     if (typeof etcdserver !== 'string' || typeof etcdcluster !== 'string') {
       throw new Error('response has no version fields');
@@ -117,7 +117,7 @@ export class PeerClient {
 
   /** Rejects for members older than etcd 3.5, which do not have this endpoint. */
   async downgradeEnabled(url: string, timeoutMs: number): Promise<boolean> {
-    const { body } = await this.#askOk(url, '/downgrade/enabled', { timeoutMs });
+    const { body } = await this.#requestOk(url, '/downgrade/enabled', { timeoutMs });
     const text = body.toString();
     if (/^(1|t|T|true|TRUE|True)$/.test(text)) return true;
     if (/^(0|f|F|false|FALSE|False)$/.test(text)) return false;
@@ -134,31 +134,31 @@ export class PeerClient {
     token: string | null,
     signal: AbortSignal,
   ): Promise<readonly Member[]> {
-    const answer = await this.#ask(url, `/members/promote/${id}`, {
+    const response = await this.#request(url, `/members/promote/${id}`, {
       method: 'POST',
       headers: token === null ? {} : { Authorization: token },
       // Promotion is not idempotent, and `exchange` never retries on a dedicated connection.
       connection: 'own',
       signal,
     });
-    const text = answer.body.toString();
-    if (answer.status === 408) throw errors.timeout;
-    if (answer.status === 404) throw errors.memberNotFound;
-    if (answer.status === 412) {
+    const text = response.body.toString();
+    if (response.status === 408) throw errors.timeout;
+    if (response.status === 404) throw errors.memberNotFound;
+    if (response.status === 412) {
       if (text.includes(errors.learnerNotReady.message)) throw errors.learnerNotReady;
       if (text.includes('can only promote a learner member')) throw errors.memberNotLearner;
     }
-    if (answer.status !== 200) throw new Error(`member promote: unknown error(${text})`);
+    if (response.status !== 200) throw new Error(`member promote: unknown error(${text})`);
     return parseMembers(text);
   }
 
   /** Returns the granted TTL. Rejects with `leaseNotFound` or `timeoutWaitAppliedIndex`. */
   async leaseKeepAlive(url: string, id: LeaseId, signal: AbortSignal): Promise<number> {
-    const asked = encode(encodeLeaseKeepAliveRequest, { id });
-    const body = await this.#askLease(url, '/leases', asked, signal);
-    const answer = decode(decodeLeaseKeepAliveResponse, body);
-    if (answer.id !== id) throw new Error('lease: renew id mismatch');
-    return answer.ttl;
+    const request = encode(encodeLeaseKeepAliveRequest, { id });
+    const body = await this.#requestLease(url, '/leases', request, signal);
+    const response = decode(decodeLeaseKeepAliveResponse, body);
+    if (response.id !== id) throw new Error('lease: renew id mismatch');
+    return response.ttl;
   }
 
   /** Rejects with `leaseNotFound` or `timeoutWaitAppliedIndex`. */
@@ -168,11 +168,11 @@ export class PeerClient {
     keys: boolean,
     signal: AbortSignal,
   ): Promise<LeaseTimes> {
-    const asked = encode(encodeLeaseInternalRequest, { leaseTimeToLiveRequest: { id, keys } });
-    const body = await this.#askLease(url, '/leases/internal', asked, signal);
-    const answer = decode(decodeLeaseInternalResponse, body).leaseTimeToLiveResponse;
-    if (answer?.id !== id) throw new Error('lease: TTL id mismatch');
-    return { ttl: answer.ttl, grantedTtl: answer.grantedTtl, keys: answer.keys };
+    const request = encode(encodeLeaseInternalRequest, { leaseTimeToLiveRequest: { id, keys } });
+    const body = await this.#requestLease(url, '/leases/internal', request, signal);
+    const response = decode(decodeLeaseInternalResponse, body).leaseTimeToLiveResponse;
+    if (response?.id !== id) throw new Error('lease: TTL id mismatch');
+    return { ttl: response.ttl, grantedTtl: response.grantedTtl, keys: response.keys };
   }
 
   /** Rejects with `compacted`, `futureRev` or `clusterIdMismatch`. */
@@ -183,7 +183,7 @@ export class PeerClient {
     timeoutMs: number,
     signal: AbortSignal | null = null,
   ): Promise<PeerHash> {
-    const { status, body } = await this.#ask(url, '/members/hashkv', {
+    const { status, body } = await this.#request(url, '/members/hashkv', {
       headers: { 'Content-Type': 'application/json', 'X-Etcd-Cluster-ID': hexId(clusterId) },
       body: Buffer.from(revision === 0 ? '{}' : `{"revision":${revision}}`),
       timeoutMs,
@@ -201,10 +201,10 @@ export class PeerClient {
     const fields = fieldsOf(body);
     const header = objectOf(fields['header']);
     return {
-      revision: countOf(header['revision']),
-      hash: countOf(fields['hash']),
-      compactRevision: countOf(fields['compact_revision']),
-      hashRevision: countOf(fields['hash_revision']),
+      revision: numberOrZero(header['revision']),
+      hash: numberOrZero(fields['hash']),
+      compactRevision: numberOrZero(fields['compact_revision']),
+      hashRevision: numberOrZero(fields['hash_revision']),
     };
   }
 
@@ -214,43 +214,44 @@ export class PeerClient {
     this.#dialer.close();
   }
 
-  async #askLease(
+  async #requestLease(
     url: string,
     path: string,
     body: Uint8Array,
     signal: AbortSignal,
   ): Promise<Buffer> {
     const headers = { 'Content-Type': 'application/protobuf' };
-    const answer = await this.#ask(url, path, { method: 'POST', headers, body, signal });
-    if (answer.status === 408) throw errors.timeoutWaitAppliedIndex;
-    if (answer.status === 404) throw errors.leaseNotFound;
-    if (answer.status !== 200) throw new Error(`lease: unknown error(${answer.body.toString()})`);
-    return answer.body;
+    const response = await this.#request(url, path, { method: 'POST', headers, body, signal });
+    if (response.status === 408) throw errors.timeoutWaitAppliedIndex;
+    if (response.status === 404) throw errors.leaseNotFound;
+    if (response.status !== 200)
+      throw new Error(`lease: unknown error(${response.body.toString()})`);
+    return response.body;
   }
 
-  async #askOk(url: string, path: string, question: Question): Promise<Answer> {
-    const answer = await this.#ask(url, path, question);
-    if (answer.status === 200) return answer;
-    throw new Error(`unexpected status ${answer.status} from ${url}${path}`);
+  async #requestOk(url: string, path: string, options: PeerRequestOptions): Promise<PeerResponse> {
+    const response = await this.#request(url, path, options);
+    if (response.status === 200) return response;
+    throw new Error(`unexpected status ${response.status} from ${url}${path}`);
   }
 
-  #ask(url: string, path: string, question: Question): Promise<Answer> {
-    return this.#around(url, () => this.#send(url, path, question));
+  #request(url: string, path: string, options: PeerRequestOptions): Promise<PeerResponse> {
+    return this.#around(url, () => this.#send(url, path, options));
   }
 
-  #send(url: string, path: string, question: Question): Promise<Answer> {
+  #send(url: string, path: string, options: PeerRequestOptions): Promise<PeerResponse> {
     return exchange(
       { dialer: this.#dialer, clock: this.#clock },
       {
         url,
         path,
-        method: question.method ?? 'GET',
-        headers: question.headers ?? {},
-        body: question.body ?? EMPTY_BYTES,
-        connection: question.connection ?? 'kept',
-        timeoutMs: question.timeoutMs ?? TIMEOUT_MS_MAX,
-        answerBytesMax: limits.peerAnswerBytesMax,
-        signal: question.signal ?? this.#closing.signal,
+        method: options.method ?? 'GET',
+        headers: options.headers ?? {},
+        body: options.body ?? EMPTY_BYTES,
+        connection: options.connection ?? 'kept',
+        timeoutMs: options.timeoutMs ?? TIMEOUT_MS_MAX,
+        responseBytesMax: limits.peerResponseBytesMax,
+        signal: options.signal ?? this.#closing.signal,
       },
     );
   }
@@ -266,7 +267,7 @@ function objectOf(value: unknown): Readonly<Record<string, unknown>> {
 }
 
 /** Reads a numeric JSON field. A missing field is 0, because Go omits zero values. */
-function countOf(value: unknown): number {
+function numberOrZero(value: unknown): number {
   if (value === undefined) return 0;
   if (typeof value !== 'number') throw new Error('not a number');
   return value;

@@ -17,9 +17,13 @@ import type { ClientTls, Target } from '../tls/client-tls.ts';
 /** etcd's dial timeout when the election timeout has its default value. */
 const CONNECT_TIMEOUT_MS = 2000;
 const TCP_KEEP_ALIVE_MS = 5000;
-const KEPT_IDLE_MS = 4000;
-const KEPT_MAX = 16;
-const KEPT = { keepAlive: true, maxFreeSockets: KEPT_MAX, timeout: KEPT_IDLE_MS };
+const POOL_IDLE_MS = 4000;
+const POOL_IDLE_SOCKETS_MAX = 16;
+const POOL_OPTIONS = {
+  keepAlive: true,
+  maxFreeSockets: POOL_IDLE_SOCKETS_MAX,
+  timeout: POOL_IDLE_MS,
+};
 
 export interface DialOptions {
   readonly url: string;
@@ -40,12 +44,12 @@ interface DialerOptions {
 
 export class Dialer {
   readonly #tls: ClientTls | null;
-  readonly #from: Pick<Target, 'localAddress' | 'family' | 'lookup'>;
+  readonly #socketOptions: Pick<Target, 'localAddress' | 'family' | 'lookup'>;
   readonly #connectTimeoutMs: number;
   /** Sockets with an unfinished TLS handshake. No request owns them; `close` destroys them. */
   readonly #opening = new Set<Socket>();
-  readonly #kept = new Agent(KEPT);
-  readonly #keptSecure = new Agent(KEPT);
+  readonly #agent = new Agent(POOL_OPTIONS);
+  readonly #tlsAgent = new Agent(POOL_OPTIONS);
 
   constructor({
     tls = null,
@@ -55,16 +59,18 @@ export class Dialer {
     this.#connectTimeoutMs = connectTimeoutMs;
     this.#tls = tls;
     const local = localAddress === '' ? {} : { localAddress, family: isIP(localAddress) };
-    this.#from = { ...local, lookup: socketLookup };
+    this.#socketOptions = { ...local, lookup: socketLookup };
     // An `Agent` opens its sockets with `createConnection`, which Node allows overriding.
-    Object.assign(this.#keptSecure, { createConnection: this.#connect });
+    Object.assign(this.#tlsAgent, { createConnection: this.#connect });
   }
 
   /** Creates a request, which is sent on `write` or `end`. Throws for an invalid URL. */
   open({ url, method, path, headers, connection }: DialOptions): ClientRequest {
     const { secure, address, host, port, scheme } = splitUrl(url);
     const isUnix = scheme === 'unix' || scheme === 'unixs';
-    const target = isUnix ? { socketPath: address } : { hostname: host, port, ...this.#from };
+    const target = isUnix
+      ? { socketPath: address }
+      : { hostname: host, port, ...this.#socketOptions };
     const proxy = scheme === 'http' ? proxyFor(memberProxies.env, 'http', { host, port }) : null;
     // Node would send `Connection: close` on a dedicated connection. etcd does not.
     const all = connection === 'kept' ? headers : { ...headers, Connection: 'keep-alive' };
@@ -74,26 +80,26 @@ export class Dialer {
       ...(proxy === null ? { path, headers: all } : forwardedBy(proxy, address, path, all)),
       ...(secure ? { defaultPort: 443 } : {}),
       ...(connection === 'kept'
-        ? { agent: secure ? this.#keptSecure : this.#kept }
-        : this.#ownConnection(secure)),
+        ? { agent: secure ? this.#tlsAgent : this.#agent }
+        : this.#dedicatedConnection(secure)),
     });
     opened.setNoDelay(true);
     // A snapshot may wait minutes for its response. TCP keepalive detects a crashed host sooner.
     if (connection === 'own') opened.setSocketKeepAlive(true, TCP_KEEP_ALIVE_MS);
     if (secure) opened.once('error', (error) => explainClose(opened, error));
     // Only the listeners keep the process alive, not outgoing connections.
-    opened.once('socket', (socket) => this.#limitConnect(socket).unref());
+    opened.once('socket', (socket) => this.#setConnectTimeout(socket).unref());
     return opened;
   }
 
   /** Destroys pooled connections, and TLS connections that are still being established. */
   close(): void {
     for (const socket of this.#opening) socket.destroy(new Error('dial was cancelled'));
-    this.#kept.destroy();
-    this.#keptSecure.destroy();
+    this.#agent.destroy();
+    this.#tlsAgent.destroy();
   }
 
-  #ownConnection(secure: boolean): RequestOptions {
+  #dedicatedConnection(secure: boolean): RequestOptions {
     // The cast is needed because Node's types allow only a synchronous `createConnection`.
     return secure
       ? { createConnection: this.#connect as RequestOptions['createConnection'] }
@@ -107,11 +113,14 @@ export class Dialer {
 
   /** Opens a connection without TLS. The caller must enforce the connect timeout. */
   connectPlain({ host, port, path }: Address, onread: OnReadOpts): Socket {
-    return connect({ ...(path === null ? { host, port, ...this.#from } : { path }), onread });
+    return connect({
+      ...(path === null ? { host, port, ...this.#socketOptions } : { path }),
+      onread,
+    });
   }
 
   /** Sets the connect timeout. Without it, dialing a dead or firewalled host takes minutes. */
-  #limitConnect(socket: Socket): Socket {
+  #setConnectTimeout(socket: Socket): Socket {
     if (!socket.connecting) return socket;
     const stop = after(memberClock, this.#connectTimeoutMs, () =>
       socket.destroy(new Error('dial tcp: i/o timeout')),
@@ -139,15 +148,15 @@ export class Dialer {
     const proxy = proxyFor(memberProxies.env, 'https', { host, port });
     const socket =
       proxy === null
-        ? connect({ host, port, noDelay: true, ...this.#from })
+        ? connect({ host, port, noDelay: true, ...this.#socketOptions })
         : await openTunnel(proxy, joinHostPort(host, port), {
-            ...this.#from,
+            ...this.#socketOptions,
             timeout: this.#connectTimeoutMs,
           });
     this.#opening.add(socket);
     return new Promise((resolve, reject) => {
       socket.on('error', reject).once('close', () => this.#opening.delete(socket));
-      if (socket.connecting) this.#limitConnect(socket).once('connect', () => resolve(socket));
+      if (socket.connecting) this.#setConnectTimeout(socket).once('connect', () => resolve(socket));
       else resolve(socket);
     });
   }

@@ -11,12 +11,12 @@ import type { Dialer, DialOptions } from './dialer.ts';
 interface ExchangeOptions extends DialOptions {
   readonly body: Uint8Array;
   readonly timeoutMs: number;
-  readonly answerBytesMax: number;
+  readonly responseBytesMax: number;
   /** Cancels the request. */
   readonly signal: AbortSignal | null;
 }
 
-export interface Answer {
+export interface PeerResponse {
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
   readonly body: Buffer;
@@ -28,7 +28,7 @@ interface ExchangePorts {
 }
 
 /** Resolves with a response of any status. Rejects if no complete response arrives. */
-export function exchange(ports: ExchangePorts, options: ExchangeOptions): Promise<Answer> {
+export function exchange(ports: ExchangePorts, options: ExchangeOptions): Promise<PeerResponse> {
   return attempt(ports, options, options.connection === 'own');
 }
 
@@ -36,21 +36,25 @@ export function exchange(ports: ExchangePorts, options: ExchangeOptions): Promis
  * The peer may close a pooled connection just as a request is sent on it. That reset says nothing
  * about the peer's health, so the request is retried once.
  */
-function attempt(ports: ExchangePorts, options: ExchangeOptions, isLast: boolean): Promise<Answer> {
+function attempt(
+  ports: ExchangePorts,
+  options: ExchangeOptions,
+  isLast: boolean,
+): Promise<PeerResponse> {
   const { method, headers, body, timeoutMs, signal } = options;
   if (signal?.aborted === true) return Promise.reject(new Error(ABORTED));
   const length =
     method === 'GET' && body.length === 0 ? {} : { 'Content-Length': String(body.length) };
   return new Promise((resolve, reject) => {
     const request = ports.dialer.open({ ...options, headers: { ...headers, ...length } });
-    const stopClock = ports.clock.every(timeoutMs, () => fail(new Error(TIMEOUT)));
+    const stopTimer = ports.clock.every(timeoutMs, () => fail(new Error(TIMEOUT)));
     const abort = (): void => fail(new Error(ABORTED));
     let isSettled = false;
     /** Returns false if already settled: destroying a request makes it emit another error. */
     const settle = (): boolean => {
       if (isSettled) return false;
       isSettled = true;
-      stopClock();
+      stopTimer();
       signal?.removeEventListener('abort', abort);
       return true;
     };
@@ -65,18 +69,18 @@ function attempt(ports: ExchangePorts, options: ExchangeOptions, isLast: boolean
       if (settle()) attempt(ports, options, true).then(resolve, reject);
     });
     request.on('response', (response) => {
-      const pieces: Buffer[] = [];
+      const chunks: Buffer[] = [];
       let bytes = 0;
       response.on('error', fail);
-      response.on('data', (piece: Buffer) => {
-        bytes += piece.length;
-        if (bytes > options.answerBytesMax) fail(new Error(TOO_LONG));
-        else pieces.push(piece);
+      response.on('data', (chunk: Buffer) => {
+        bytes += chunk.length;
+        if (bytes > options.responseBytesMax) fail(new Error(TOO_LONG));
+        else chunks.push(chunk);
       });
       response.on('end', () => {
         if (!settle()) return;
-        const { statusCode = 0, headers: answered } = response;
-        resolve({ status: statusCode, headers: answered, body: Buffer.concat(pieces) });
+        const { statusCode = 0, headers: responseHeaders } = response;
+        resolve({ status: statusCode, headers: responseHeaders, body: Buffer.concat(chunks) });
       });
     });
     request.end(body);

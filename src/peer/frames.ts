@@ -128,43 +128,43 @@ export class FrameWriter {
 // sender announces. Small chunks are coalesced, so they do not each cost an object.
 
 /** Once more than this many chunks are queued, further small chunks are coalesced. */
-const PIECES_APART = 16;
-const JOINED_BYTES = 16_384;
+const COALESCE_AFTER_CHUNKS = 16;
+const COALESCED_BYTES = 16_384;
 
 export class ByteQueue {
-  readonly #pieces: Buffer[] = [];
+  readonly #chunks: Buffer[] = [];
   /** The read offset in the first chunk. */
   #at = 0;
   #available = 0;
-  /** The buffer that small chunks are copied into. The last of `#pieces` is a prefix of it. */
-  #joined: Buffer | null = null;
+  /** The buffer that small chunks are copied into. The last of `#chunks` is a prefix of it. */
+  #coalesced: Buffer | null = null;
 
   get available(): number {
     return this.#available;
   }
 
-  push(piece: Buffer): void {
-    if (piece.length === 0) return;
-    this.#available += piece.length;
-    if (this.#pieces.length <= PIECES_APART || piece.length > JOINED_BYTES / 2) {
-      this.#pieces.push(piece);
-      this.#joined = null;
+  push(chunk: Buffer): void {
+    if (chunk.length === 0) return;
+    this.#available += chunk.length;
+    if (this.#chunks.length <= COALESCE_AFTER_CHUNKS || chunk.length > COALESCED_BYTES / 2) {
+      this.#chunks.push(chunk);
+      this.#coalesced = null;
       return;
     }
-    let length = this.#joined === null ? 0 : (this.#pieces.pop()?.length ?? 0);
-    if (this.#joined === null || length + piece.length > JOINED_BYTES) {
-      if (this.#joined !== null) this.#pieces.push(this.#joined.subarray(0, length));
-      this.#joined = Buffer.allocUnsafe(JOINED_BYTES);
+    let length = this.#coalesced === null ? 0 : (this.#chunks.pop()?.length ?? 0);
+    if (this.#coalesced === null || length + chunk.length > COALESCED_BYTES) {
+      if (this.#coalesced !== null) this.#chunks.push(this.#coalesced.subarray(0, length));
+      this.#coalesced = Buffer.allocUnsafe(COALESCED_BYTES);
       length = 0;
     }
-    this.#joined.set(piece, length);
-    this.#pieces.push(this.#joined.subarray(0, length + piece.length));
+    this.#coalesced.set(chunk, length);
+    this.#chunks.push(this.#coalesced.subarray(0, length + chunk.length));
   }
 
   /** Consumes `count` bytes, which must be available. Copies only if they span chunks. */
   take(count: number): Buffer {
     assert(count <= this.#available, 'what is taken has arrived');
-    const first = this.#pieces[0];
+    const first = this.#chunks[0];
     if (first !== undefined && first.length - this.#at >= count) {
       const bytes = first.subarray(this.#at, this.#at + count);
       this.#skip(count);
@@ -172,8 +172,8 @@ export class ByteQueue {
     }
     const bytes = Buffer.allocUnsafe(count);
     for (let filled = 0; filled < count; ) {
-      const piece = must(this.#pieces[0], 'bytes that are available are in a piece');
-      const copied = piece.copy(bytes, filled, this.#at, this.#at + count - filled);
+      const chunk = must(this.#chunks[0], 'bytes that are available are in a piece');
+      const copied = chunk.copy(bytes, filled, this.#at, this.#at + count - filled);
       filled += copied;
       this.#skip(copied);
     }
@@ -181,14 +181,14 @@ export class ByteQueue {
   }
 
   u8(): number {
-    const value = must(this.#pieces[0]?.[this.#at], 'what is taken has arrived');
+    const value = must(this.#chunks[0]?.[this.#at], 'what is taken has arrived');
     this.#skip(1);
     return value;
   }
 
   /** Reads a big-endian integer. Values above 2^53 are rounded, but still exceed any limit. */
   u64(): number {
-    const first = this.#pieces[0];
+    const first = this.#chunks[0];
     if (first === undefined || first.length - this.#at < 8) return u64At(this.take(8), 0);
     const value = u64At(first, this.#at);
     this.#skip(8);
@@ -197,19 +197,19 @@ export class ByteQueue {
 
   /** Consumes all buffered chunks. */
   takeAll(): Buffer[] {
-    const pieces = this.#pieces.splice(0);
-    const [first] = pieces;
-    if (first !== undefined) pieces[0] = first.subarray(this.#at);
+    const chunks = this.#chunks.splice(0);
+    const [first] = chunks;
+    if (first !== undefined) chunks[0] = first.subarray(this.#at);
     this.#at = 0;
     this.#available = 0;
-    return pieces;
+    return chunks;
   }
 
   #skip(count: number): void {
     this.#available -= count;
     this.#at += count;
-    if (this.#pieces[0] !== undefined && this.#at >= this.#pieces[0].length) {
-      this.#pieces.shift();
+    if (this.#chunks[0] !== undefined && this.#at >= this.#chunks[0].length) {
+      this.#chunks.shift();
       this.#at = 0;
     }
   }
@@ -269,7 +269,7 @@ const TOO_LONG = 'rafthttp: error limit exceeded';
 // Invariant: after the same frames, a connection's encoder and decoder hold the same index and
 // term. Only a frame with a full message changes the term.
 
-const SIGN_OF_LIFE = 0;
+const HEARTBEAT_FRAME = 0;
 const ENTRIES = 1;
 const MESSAGE = 2;
 const U64_BYTES = 8;
@@ -282,7 +282,7 @@ interface Position {
   index: number;
 }
 
-function follow(position: Position, { term, index, entries }: Append): void {
+function advancePosition(position: Position, { term, index, entries }: Append): void {
   position.term = term;
   position.index = entries.at(-1)?.index ?? index;
 }
@@ -301,11 +301,11 @@ export class AppendEncoder implements FrameEncoder {
     frames.u8(MESSAGE);
     frames.u64(bytes.length);
     frames.raw(bytes);
-    follow(this.#position, message);
+    advancePosition(this.#position, message);
   }
 
   heartbeat(frames: FrameWriter): void {
-    frames.u8(SIGN_OF_LIFE);
+    frames.u8(HEARTBEAT_FRAME);
   }
 
   #entries({ entries, commit }: Append, frames: FrameWriter): void {
@@ -392,7 +392,7 @@ export class AppendDecoder implements FrameDecoder {
   #begin(kind: number): void {
     if (kind === ENTRIES) this.#expectFixed('count');
     else if (kind === MESSAGE) this.#expectFixed('message-length');
-    else if (kind === SIGN_OF_LIFE) this.#finish(LINK_HEARTBEAT);
+    else if (kind === HEARTBEAT_FRAME) this.#finish(LINK_HEARTBEAT);
     else throw new FrameError(`failed to parse type ${kind} in msgappv2 stream`);
   }
 
@@ -415,7 +415,7 @@ export class AppendDecoder implements FrameDecoder {
 
   #message(message: Message | null): void {
     if (message?.type !== 'app') throw new FrameError('not an append in msgappv2 stream');
-    follow(this.#position, message);
+    advancePosition(this.#position, message);
     this.#finish(message);
   }
 
@@ -427,11 +427,11 @@ export class AppendDecoder implements FrameDecoder {
   }
 }
 
-const NOBODY = 0n as MemberId;
+const NO_MEMBER = 0n as MemberId;
 const LINK_HEARTBEAT: Message = {
   type: 'heartbeat',
-  from: NOBODY,
-  to: NOBODY,
+  from: NO_MEMBER,
+  to: NO_MEMBER,
   term: 0,
   commit: 0,
   context: new Uint8Array(0),

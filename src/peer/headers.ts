@@ -22,7 +22,7 @@ export function requestHeaders(self: Identity): Record<string, string> {
 }
 
 /** The version that etcd assumes for a peer that sends no version header. */
-const UNSAID = '2.0.0';
+const DEFAULT_VERSION = '2.0.0';
 
 export const INCOMPATIBLE_VERSION = 'incompatible version';
 export const CLUSTER_ID_MISMATCH = 'cluster ID mismatch';
@@ -48,8 +48,8 @@ interface RemoteVersions {
 
 /** Returns `null` if either version is malformed. etcd closes the connection in that case. */
 export function remoteVersions(headers: IncomingHttpHeaders): RemoteVersions | null {
-  const server = parseVersion(headerOf(headers, 'x-server-version') || UNSAID);
-  const minCluster = parseVersion(headerOf(headers, 'x-min-cluster-version') || UNSAID);
+  const server = parseVersion(headerOf(headers, 'x-server-version') || DEFAULT_VERSION);
+  const minCluster = parseVersion(headerOf(headers, 'x-min-cluster-version') || DEFAULT_VERSION);
   return server === null || minCluster === null ? null : { server, minCluster };
 }
 
@@ -70,7 +70,7 @@ const STREAMS_SINCE: Version = { major: 2, minor: 1, patch: 0 };
 
 /** Whether the member that sent these response headers supports both stream types. */
 export function hasStreams(headers: IncomingHttpHeaders): boolean {
-  const version = parseVersion(headerOf(headers, 'x-server-version') || UNSAID);
+  const version = parseVersion(headerOf(headers, 'x-server-version') || DEFAULT_VERSION);
   return version !== null && compareMinor(version, STREAMS_SINCE) >= 0;
 }
 

@@ -3,11 +3,11 @@ import type { IncomingMessage } from 'node:http';
 import { PassThrough } from 'node:stream';
 import { afterEach, describe, expect, it } from 'vitest';
 import { limits } from '../base/limits.ts';
-import { postMemory } from '../base/memory-budget.ts';
+import { peerRequestMemory } from '../base/memory-budget.ts';
 import { IncomingBody, TooLongError } from './incoming.ts';
 
 const ticks = { everyTick: () => () => undefined };
-const others = postMemory.share(() => {});
+const others = peerRequestMemory.share(() => {});
 
 afterEach(() => others(0));
 
@@ -21,16 +21,16 @@ describe('a peer request body', () => {
     const { stream, body } = bodyOf();
     stream.write('0123456789');
     expect(String(await body.take(4))).toBe('0123');
-    expect(postMemory.bytes).toBe(10);
+    expect(peerRequestMemory.bytes).toBe(10);
     stream.destroy();
-    await expect.poll(() => postMemory.bytes).toBe(0);
+    await expect.poll(() => peerRequestMemory.bytes).toBe(0);
   });
 
   it('is dropped when it stalls and others need the memory', async () => {
     const { stream, body } = bodyOf();
     stream.write('a beginning');
     const whole = body.all(1000);
-    await expect.poll(() => postMemory.bytes).toBe(11);
+    await expect.poll(() => peerRequestMemory.bytes).toBe(11);
     others(limits.peerPostsBytesMax + 1);
     const newcomer = bodyOf();
     newcomer.stream.end('in one piece');
@@ -43,6 +43,6 @@ describe('a peer request body', () => {
     stream.end('x'.repeat(1001));
     await expect(body.all(1000)).rejects.toThrow(TooLongError);
     stream.destroy();
-    await expect.poll(() => postMemory.bytes).toBe(0);
+    await expect.poll(() => peerRequestMemory.bytes).toBe(0);
   });
 });

@@ -5,7 +5,7 @@ import { bytesFromU64 } from '../base/bytes.ts';
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
 import type { Message } from '../raft/messages.ts';
 import { HELD_BYTES_MAX } from './held-messages.ts';
-import { HOLD_MS, Pacer, PROMPT_MS, RUN_MIN, SPARE_HOLD_MS } from './pacer.ts';
+import { HOLD_MS, Pacer, PROMPT_MS, SPARE_HOLD_MS, STREAK_MIN } from './pacer.ts';
 
 const [SELF, A, B, C, D] = [1n, 2n, 3n, 4n, 5n] as [
   MemberId,
@@ -14,7 +14,7 @@ const [SELF, A, B, C, D] = [1n, 2n, 3n, 4n, 5n] as [
   MemberId,
   MemberId,
 ];
-const RUN = 3 * RUN_MIN;
+const RUN = 3 * STREAK_MIN;
 const SHORT_MS = PROMPT_MS / 16;
 
 /** A leader whose followers respond to what reaches them, in the order of `followers`. */
@@ -100,9 +100,9 @@ describe('a commit index', () => {
   it('is merged into the next append in a burst of puts, and flushed after it', async () => {
     const { clock, told, put } = leader();
     await put(RUN);
-    expect(told(A)).toHaveLength(RUN_MIN);
+    expect(told(A)).toHaveLength(STREAK_MIN);
     await clock.advance(HOLD_MS);
-    expect(told(A).slice(RUN_MIN)).toEqual([RUN]);
+    expect(told(A).slice(STREAK_MIN)).toEqual([RUN]);
     await clock.advance(SPARE_HOLD_MS);
     expect(clock.timerCount).toBe(0);
     await put(1);

@@ -27,11 +27,11 @@ export const SPARE_HOLD_MS = 5;
  */
 export const PROMPT_MS = 2;
 /** The number of qualifying rounds after which the pacer starts to hold appends. */
-export const RUN_MIN = 8;
+export const STREAK_MIN = 8;
 /** Caps the streak of qualifying rounds. A slow round, as in a GC pause, only subtracts one. */
-const RUN_MAX = 4 * RUN_MIN;
+const STREAK_MAX = 4 * STREAK_MIN;
 /** A gap of this length between two rounds resets the streak. */
-const RUN_GAP_MS = 10 * HOLD_MS;
+const STREAK_GAP_MS = 10 * HOLD_MS;
 
 type Context = Pick<PeerContext, 'clock' | 'boundary' | 'holdsCommits'>;
 type Append = Extract<Message, { readonly type: 'app' }>;
@@ -50,7 +50,7 @@ class Lane {
   /** When the first commit-only append since the last entries reached the pacer. */
   commitSinceMs: number | null = null;
   /** How many times in a row entries followed a commit-only append within `HOLD_MS`. */
-  writeRun = 0;
+  writeStreak = 0;
   /** The follower has forwarded a proposal, which the next entries should contain. */
   hasProposed = false;
   /** A client of the follower is blocked until the follower learns this index is committed. */
@@ -78,7 +78,7 @@ export class Pacer {
   readonly #context: Context;
   readonly #lanes = new Map<MemberId, Lane>();
   #roundMs = Number.NEGATIVE_INFINITY;
-  #roundRun = 0;
+  #roundStreak = 0;
 
   constructor(context: Context) {
     this.#context = context;
@@ -133,25 +133,26 @@ export class Pacer {
     const gapMs = nowMs - this.#roundMs;
     const qualifies = gapMs < PROMPT_MS && prompt.length >= needed;
     this.#roundMs = nowMs;
-    if (qualifies) this.#roundRun = Math.min(this.#roundRun + 1, RUN_MAX);
-    else this.#roundRun = gapMs < RUN_GAP_MS ? Math.max(0, this.#roundRun - 1) : 0;
+    if (qualifies) this.#roundStreak = Math.min(this.#roundStreak + 1, STREAK_MAX);
+    else this.#roundStreak = gapMs < STREAK_GAP_MS ? Math.max(0, this.#roundStreak - 1) : 0;
     if (prompt.length > needed) prompt.sort(byPreference).length = needed;
     for (const lane of this.#lanes.values()) {
-      lane.isSpare = qualifies && this.#roundRun >= RUN_MIN && !prompt.includes(lane);
+      lane.isSpare = qualifies && this.#roundStreak >= STREAK_MIN && !prompt.includes(lane);
     }
   }
 
   #route(lane: Lane, message: Message, nowMs: number): void {
-    if (isRound(message)) time(lane, message, nowMs);
+    if (isRound(message)) startTiming(lane, message, nowMs);
     if (message.type === 'read-index-resp')
       lane.awaitedIndex = Math.max(lane.awaitedIndex, message.index);
     if (message.type === 'app') this.#routeAppend(lane, message, nowMs);
     else if (message.type === 'app-resp' && !message.reject) {
       const { acknowledged } = lane;
-      const isRepeat = acknowledged?.index === message.index && acknowledged.term === message.term;
+      const isDuplicate =
+        acknowledged?.index === message.index && acknowledged.term === message.term;
       lane.acknowledged = message;
       lane.held.add(message);
-      if (!isRepeat || !this.#context.holdsCommits) lane.held.release();
+      if (!isDuplicate || !this.#context.holdsCommits) lane.held.release();
     } else if (isRound(message) && lane.isSpare && !lane.isAwaited) lane.held.add(message);
     else {
       lane.held.release();
@@ -171,12 +172,16 @@ export class Pacer {
       if (lane.hasProposed) lane.awaitedIndex = last.index;
       lane.hasProposed = false;
       if (lane.commitSinceMs !== null) {
-        lane.writeRun = nowMs - lane.commitSinceMs < HOLD_MS ? lane.writeRun + 1 : 0;
+        lane.writeStreak = nowMs - lane.commitSinceMs < HOLD_MS ? lane.writeStreak + 1 : 0;
       }
       lane.commitSinceMs = null;
     }
     if (isAwaited || (last !== undefined && !lane.isSpare)) lane.held.release();
-    else if (last === undefined && !lane.isSpare && !(holdsCommits && lane.writeRun >= RUN_MIN)) {
+    else if (
+      last === undefined &&
+      !lane.isSpare &&
+      !(holdsCommits && lane.writeStreak >= STREAK_MIN)
+    ) {
       // Defer the flush, so that the writing client gets its response first.
       clock.defer(() => boundary.run('peers', () => lane.held.flush()));
     }
@@ -189,7 +194,7 @@ function isRound(message: Message): message is Round {
 }
 
 /** Starts timing a round. Gives up on an overdue one, which may have been lost or merged. */
-function time(lane: Lane, round: Round, nowMs: number): void {
+function startTiming(lane: Lane, round: Round, nowMs: number): void {
   if (lane.timed !== null) {
     if (nowMs - lane.timedSinceMs < PROMPT_MS) return;
     lane.latencyMs = Number.POSITIVE_INFINITY;

@@ -17,7 +17,7 @@ import {
   SOCKET_TIMEOUT_MS,
   UrlPicker,
 } from './context.ts';
-import { type Answer, exchange, reasonOf } from './exchange.ts';
+import { exchange, type PeerResponse, reasonOf } from './exchange.ts';
 import { messageBytesMax, type StreamKind } from './frames.ts';
 import {
   CLUSTER_ID_MISMATCH,
@@ -27,7 +27,7 @@ import {
   requestHeaders,
 } from './headers.ts';
 import { Prober } from './prober.ts';
-import { postSnapshot, type Sending } from './snapshot-sender.ts';
+import { postSnapshot, type SnapshotSendOptions } from './snapshot-sender.ts';
 import { StreamReader } from './stream-reader.ts';
 import { StreamWriter } from './stream-writer.ts';
 
@@ -112,7 +112,7 @@ export class Peer {
   /** Resolves with true if the peer accepted the snapshot. Rejects only on a bug. */
   async sendSnapshot(
     message: SnapMessage,
-    sending: Pick<Sending, 'image' | 'ticks' | 'signal'>,
+    sending: Pick<SnapshotSendOptions, 'image' | 'ticks' | 'signal'>,
   ): Promise<boolean> {
     const { clock, log, observer, unreachable } = this.#context;
     const { bytes } = sending.image;
@@ -127,8 +127,8 @@ export class Peer {
     observer.snapshotSendStarted(this.id);
     let reason: string | null;
     try {
-      const answer = await postSnapshot({ ...sending, context: this.#context, url, message });
-      reason = postProblem(this.#context, { to: this.id, url: `${url}/raft/snapshot`, answer });
+      const response = await postSnapshot({ ...sending, context: this.#context, url, message });
+      reason = postProblem(this.#context, { to: this.id, url: `${url}/raft/snapshot`, response });
     } catch (error) {
       reason = reasonOf(error);
     }
@@ -167,14 +167,14 @@ export class Peer {
   }
 
   /** Stops reading from and probing a removed member. Sending works until `close`. */
-  ignore(): void {
+  stopReceiving(): void {
     for (const reader of this.#readers) reader.close();
     this.#prober.close();
   }
 
   close(): void {
     this.#closing.abort();
-    this.ignore();
+    this.stopReceiving();
     this.#writers.message.close();
     this.#writers.msgapp.close();
     this.#pipeline.close();
@@ -243,7 +243,7 @@ export class Pipeline {
     if (this.#queuedBytes >= limits.peerPipelineQueueBytesMax) return false;
     this.#queue.push(message);
     this.#queuedBytes += messageBytesMax(message);
-    this.#work();
+    this.#drainQueue();
     return true;
   }
 
@@ -253,7 +253,7 @@ export class Pipeline {
     this.#closing.abort();
   }
 
-  #work(): void {
+  #drainQueue(): void {
     while (this.#posts < limits.peerPipelinePostsMax && !this.#closing.signal.aborted) {
       const message = this.#queue.shift();
       if (message === undefined) return;
@@ -261,7 +261,7 @@ export class Pipeline {
       this.#posts++;
       const done = (): void => {
         this.#posts--;
-        this.#work();
+        this.#drainQueue();
       };
       this.#context.boundary.run('peers', () => this.#post(message).finally(done));
     }
@@ -273,7 +273,7 @@ export class Pipeline {
     const body = encodeMessage(message);
     let reason: string | null;
     try {
-      const answer = await exchange(this.#context, {
+      const response = await exchange(this.#context, {
         url,
         method: 'POST',
         path: '/raft',
@@ -281,10 +281,10 @@ export class Pipeline {
         connection: 'kept',
         body,
         timeoutMs: dialTimeoutMs + SOCKET_TIMEOUT_MS,
-        answerBytesMax: limits.peerRefusalBytesMax,
+        responseBytesMax: limits.peerErrorBodyBytesMax,
         signal: this.#closing.signal,
       });
-      reason = postProblem(this.#context, { to: this.#peer, url: `${url}/raft`, answer });
+      reason = postProblem(this.#context, { to: this.#peer, url: `${url}/raft`, response });
     } catch (error) {
       reason = reasonOf(error);
     }
@@ -306,12 +306,16 @@ export class Pipeline {
 /** Returns why the peer rejected the request, or `null`. Calls `removed` on status 403. */
 function postProblem(
   context: Pick<PeerContext, 'log' | 'clusterId' | 'removed'>,
-  { to, url, answer }: { readonly to: MemberId; readonly url: string; readonly answer: Answer },
+  {
+    to,
+    url,
+    response,
+  }: { readonly to: MemberId; readonly url: string; readonly response: PeerResponse },
 ): string | null {
   const { log, clusterId, removed } = context;
-  const body = answer.body.toString();
+  const body = response.body.toString();
   const remote = hexId(to);
-  switch (answer.status) {
+  switch (response.status) {
     case 204:
       return null;
     case 403:
@@ -325,7 +329,7 @@ function postProblem(
         case CLUSTER_ID_MISMATCH:
           log.error('request sent was ignored due to cluster ID mismatch', {
             'remote-peer-id': remote,
-            'remote-peer-cluster-id': headerOf(answer.headers, 'x-etcd-cluster-id'),
+            'remote-peer-cluster-id': headerOf(response.headers, 'x-etcd-cluster-id'),
             'local-member-cluster-id': hexId(clusterId),
           });
           return CLUSTER_ID_MISMATCH;
@@ -333,6 +337,6 @@ function postProblem(
           return `unhandled error ${JSON.stringify(body)} when precondition failed`;
       }
     default:
-      return `unexpected http status ${answer.status} while posting to "${url}"`;
+      return `unexpected http status ${response.status} while posting to "${url}"`;
   }
 }

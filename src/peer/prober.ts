@@ -16,7 +16,7 @@ import { exchange, reasonOf } from './exchange.ts';
 const PROBE_MS = 3000;
 const NEW_CONNECTION_MS = 300_000;
 const REPORT_MS = 30_000;
-const REPORT_TROUBLE_MS = 5000;
+const REPORT_UNHEALTHY_MS = 5000;
 const CLOCK_DRIFT_MS_MAX = 1000;
 /** The weight of a new sample in the smoothed round-trip time. */
 const ALPHA = 0.125;
@@ -33,7 +33,7 @@ export class Prober {
   /** From this time on, each probe opens a new connection until one succeeds. */
   #connectDueMs: number;
   #reportDueMs: number;
-  #isAsking = false;
+  #isProbing = false;
   #isHealthy = false;
   #error: string | undefined;
   /** The smoothed round-trip time; 0 before the first response. */
@@ -46,16 +46,16 @@ export class Prober {
     this.#picker = new UrlPicker(urls);
     this.#probedMs = context.clock.monotonic();
     this.#connectDueMs = this.#probedMs + NEW_CONNECTION_MS;
-    this.#reportDueMs = this.#probedMs + REPORT_TROUBLE_MS;
+    this.#reportDueMs = this.#probedMs + REPORT_UNHEALTHY_MS;
   }
 
   tick(nowMs: number): void {
     if (nowMs >= this.#reportDueMs) for (const name of ROUND_TRIPPERS) this.#report(name, nowMs);
-    if (this.#isAsking || nowMs - this.#probedMs < PROBE_MS) return;
+    if (this.#isProbing || nowMs - this.#probedMs < PROBE_MS) return;
     this.#probedMs = nowMs;
-    this.#isAsking = true;
+    this.#isProbing = true;
     const done = (): void => {
-      this.#isAsking = false;
+      this.#isProbing = false;
     };
     this.#context.boundary.run('peers', () => this.#probe().finally(done));
   }
@@ -78,7 +78,7 @@ export class Prober {
         connection,
         body: NO_BODY,
         timeoutMs: dialTimeoutMs + SOCKET_TIMEOUT_MS,
-        answerBytesMax: limits.peerRefusalBytesMax,
+        responseBytesMax: limits.peerErrorBodyBytesMax,
         signal: this.#closing.signal,
       });
       if (status !== 200) throw new Error(`got unexpected HTTP status code ${status} from ${url}`);
@@ -112,7 +112,7 @@ export class Prober {
       log.warn('prober found high clock drift', { ...names, ...drift, ...trip });
     }
     observer.roundTrip(this.#peer, this.#roundTripMs / 1000);
-    this.#reportDueMs = nowMs + (this.#isHealthy ? REPORT_MS : REPORT_TROUBLE_MS);
+    this.#reportDueMs = nowMs + (this.#isHealthy ? REPORT_MS : REPORT_UNHEALTHY_MS);
   }
 }
 

@@ -23,11 +23,11 @@ import {
 } from './headers.ts';
 import {
   allowMethod,
-  answerError,
-  answerLast,
-  answerText,
   IncomingBody,
   notFound,
+  respondAndClose,
+  respondError,
+  respondText,
 } from './incoming.ts';
 import type { Transport } from './transport.ts';
 
@@ -48,7 +48,7 @@ export async function serveRaft(
   if (path === '/raft/snapshot') return serveSnapshot(transport, request, response);
   if (path === '/raft/probing') {
     const now = new Date(transport.context.clock.now()).toISOString();
-    return answerText(response, `{"OK":true,"Now":"${now}"}\n`);
+    return respondText(response, `{"OK":true,"Now":"${now}"}\n`);
   }
   notFound(response);
 }
@@ -66,30 +66,30 @@ function serveStream(
   if (!isCompatible(transport, request, response)) return;
   const slash = path.lastIndexOf('/');
   const kind = STREAM_PATHS.get(path.slice(0, slash));
-  if (kind === undefined) return answerError(response, 404, 'invalid path');
+  if (kind === undefined) return respondError(response, 404, 'invalid path');
   const from = parseHexId(path.slice(slash + 1));
-  if (from === null) return answerError(response, 404, 'invalid from');
+  if (from === null) return respondError(response, 404, 'invalid from');
   const fields = { 'local-member-id': hexId(memberId), 'remote-peer-id-from': hexId(from) };
   if (transport.isRemoved(from)) {
     log.warn('rejected stream from remote peer because it was removed', fields);
-    return answerError(response, 410, 'removed member');
+    return respondError(response, 410, 'removed member');
   }
   if (!transport.isPeer(from)) {
     const urls = headerOf(request.headers, 'x-peerurls');
-    if (urls !== '' && !addRemote(transport, hexId(from), urls)) return cut(request);
+    if (urls !== '' && !addRemote(transport, hexId(from), urls)) return disconnect(request);
     log.warn('failed to find remote peer in cluster', {
       ...fields,
       'cluster-id': hexId(clusterId),
     });
-    return answerError(response, 404, 'error sender not found');
+    return respondError(response, 404, 'error sender not found');
   }
   const to = headerOf(request.headers, 'x-raft-to');
   if (to !== hexId(memberId)) {
     log.warn('ignored streaming request; ID mismatch', { ...fields, 'remote-peer-id-header': to });
-    return answerError(response, 412, 'to field mismatch');
+    return respondError(response, 412, 'to field mismatch');
   }
   // A pipelined HTTP request has no socket yet. Members never pipeline HTTP requests.
-  if (response.socket === null) return cut(request);
+  if (response.socket === null) return disconnect(request);
   response.writeHead(200);
   response.flushHeaders();
   transport.attach(from, kind, response, response.socket);
@@ -104,13 +104,13 @@ async function servePost(
   if (!allowMethod(response, 'POST')) return;
   response.setHeader('X-Etcd-Cluster-ID', hexId(clusterId));
   if (!isCompatible(transport, request, response)) return;
-  if (!addRemoteFrom(transport, request)) return cut(request);
+  if (!addRemoteFrom(transport, request)) return disconnect(request);
   const address = sourceAddress(request);
   const local = { 'local-member-id': hexId(memberId) };
   const refuse = (msg: string, error: string, text: string): void => {
     log.warn(msg, { ...local, error });
     observer.receiveFailed(address);
-    answerLast(response, 400, text);
+    respondAndClose(response, 400, text);
   };
   let bytes: Buffer;
   try {
@@ -122,11 +122,11 @@ async function servePost(
     const message = decodeMessage(bytes);
     if (message !== null) {
       observer.received(message.from, bytes.length);
-      const problem = transport.problemOf(message);
+      const problem = transport.rejectionReason(message);
       if (problem !== null) {
         log.warn('failed to process Raft message', { ...local, error: problem });
         // etcd also closes the connection.
-        return answerLast(response, 500, 'error processing raft message');
+        return respondAndClose(response, 500, 'error processing raft message');
       }
       deliver(message);
     }
@@ -149,10 +149,10 @@ async function serveSnapshot(
   if (!allowMethod(response, 'POST')) return refused();
   response.setHeader('X-Etcd-Cluster-ID', hexId(clusterId));
   if (!isCompatible(transport, request, response)) return refused();
-  if (!addRemoteFrom(transport, request)) return cut(request);
+  if (!addRemoteFrom(transport, request)) return disconnect(request);
   const problem = await receiveSnapshot(transport, request);
   if (problem === null) response.writeHead(204).end();
-  else answerLast(response, problem.status, problem.text);
+  else respondAndClose(response, problem.status, problem.text);
 }
 
 /** Checks the sender's versions and cluster ID. Rejects the request if it returns false. */
@@ -165,7 +165,7 @@ function isCompatible(
   const remote = remoteVersions(request.headers);
   if (remote === null) {
     // etcd's handler panics on a malformed version, which closes the connection.
-    cut(request);
+    disconnect(request);
     return false;
   }
   const fields = {
@@ -183,13 +183,13 @@ function isCompatible(
   const problem = versionProblem(context, remote);
   if (problem !== null) {
     log.warn('failed version compatibility check', { ...fields, error: problem });
-    answerError(response, 412, INCOMPATIBLE_VERSION);
+    respondError(response, 412, INCOMPATIBLE_VERSION);
     return false;
   }
   const cluster = headerOf(request.headers, 'x-etcd-cluster-id');
   if (cluster === hexId(clusterId)) return true;
   log.warn('request cluster ID mismatch', { ...fields, 'remote-peer-cluster-id': cluster });
-  answerError(response, 412, CLUSTER_ID_MISMATCH);
+  respondError(response, 412, CLUSTER_ID_MISMATCH);
   return false;
 }
 
@@ -209,7 +209,7 @@ function addRemote(transport: Transport, from: string, text: string): boolean {
   return true;
 }
 
-function cut(request: IncomingMessage): void {
+function disconnect(request: IncomingMessage): void {
   request.socket.destroy();
 }
 
@@ -252,7 +252,7 @@ async function receiveSnapshot(
     return { status: 400, text: 'wrong raft message type' };
   }
   observer.received(message.from, bytes);
-  const done = transport.snapshotBegins(message.term, () => cut(request));
+  const done = transport.registerIncomingSnapshot(message.term, () => disconnect(request));
   return receiveDatabase(transport, message, { body, bytes }).finally(done);
 }
 
@@ -276,16 +276,16 @@ async function receiveDatabase(
   });
   let received = 0;
   async function* counted(): AsyncGenerator<Uint8Array, void, void> {
-    for await (const piece of body.rest()) {
-      received += piece.length;
-      observer.received(from, piece.length);
-      yield piece;
+    for await (const chunk of body.rest()) {
+      received += chunk.length;
+      observer.received(from, chunk.length);
+      yield chunk;
     }
   }
   const seconds = (): number => (clock.monotonic() - startMs) / 1000;
   try {
     const { events } = transport;
-    const refusal = transport.problemOf(message);
+    const refusal = transport.rejectionReason(message);
     if (events === null) throw new Error('the member is not ready');
     if (refusal !== null) throw new Error(refusal);
     await events.snapshot(message, counted());

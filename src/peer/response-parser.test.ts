@@ -5,7 +5,7 @@ import { type ResponseHead, ResponseParser } from './response-parser.ts';
 
 const CHUNKED = 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n';
 
-function parse(text: string, pieceBytes = text.length, closes = false) {
+function parse(text: string, chunkBytes = text.length, closes = false) {
   const seen = { heads: [] as ResponseHead[], body: '', ends: 0 };
   const parser = new ResponseParser({
     head: (head) => seen.heads.push(head),
@@ -15,8 +15,8 @@ function parse(text: string, pieceBytes = text.length, closes = false) {
     end: () => seen.ends++,
   });
   const bytes = Buffer.from(text, 'latin1');
-  for (let at = 0; at < bytes.length; at += pieceBytes) {
-    parser.push(bytes.subarray(at, at + pieceBytes));
+  for (let at = 0; at < bytes.length; at += chunkBytes) {
+    parser.push(bytes.subarray(at, at + chunkBytes));
   }
   if (closes) parser.close();
   return seen;

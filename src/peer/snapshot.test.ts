@@ -12,7 +12,7 @@ import {
   start,
   type TransportNode,
 } from '../../test/support/transports.ts';
-import type { StateImage } from '../base/ports.ts';
+import type { SnapshotImage } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import type { SnapMessage } from '../raft/peers.ts';
 
@@ -21,7 +21,7 @@ afterEach(closeAll);
 describe('a snapshot transfer', () => {
   const MIB = 1024 * 1024;
 
-  function image(pieces: number, failAt = -1): StateImage & { closed: number } {
+  function image(pieces: number, failAt = -1): SnapshotImage & { closed: number } {
     return {
       bytes: pieces * MIB,
       closed: 0,
@@ -129,7 +129,7 @@ describe('a snapshot transfer', () => {
       },
     });
     a.knows(b);
-    const send = (term: number, state: StateImage) =>
+    const send = (term: number, state: SnapshotImage) =>
       a.transport.sendSnapshot({ ...snap(a, b), term }, state, never);
     async function* read() {
       yield Buffer.alloc(MIB);

@@ -106,7 +106,7 @@ export class StreamReader {
       end: () => body?.end(),
     });
     // An unexpected exception closes the connection.
-    const giveUp = ({ message }: Error): void => this.#fail(attempt, message);
+    const onError = ({ message }: Error): void => this.#fail(attempt, message);
     const path = `/raft/stream/${this.kind}/${hexId(memberId)}`;
     const headers = {
       ...requestHeaders(this.#context),
@@ -122,8 +122,8 @@ export class StreamReader {
             attempt.deadlineMs = clock.monotonic() + SOCKET_TIMEOUT_MS;
           },
           data: (bytes) =>
-            boundary.call('peers', () => this.#onBytes(attempt, parser, bytes), giveUp),
-          end: () => boundary.call('peers', () => parser.close(), giveUp),
+            boundary.call('peers', () => this.#onBytes(attempt, parser, bytes), onError),
+          end: () => boundary.call('peers', () => parser.close(), onError),
           failed: (reason) => this.#fail(attempt, reason),
         },
       );
@@ -147,7 +147,7 @@ export class StreamReader {
   #onHead(attempt: Attempt, head: ResponseHead): Body | null {
     attempt.deadlineMs = this.#context.clock.monotonic() + SOCKET_TIMEOUT_MS;
     if (hasStreams(head.headers)) {
-      return head.status === 200 ? this.#read(attempt) : this.#readRefusal(attempt, head);
+      return head.status === 200 ? this.#read(attempt) : this.#readErrorResponse(attempt, head);
     }
     this.#end(attempt);
     this.#picker.unreachable(attempt.url);
@@ -186,21 +186,21 @@ export class StreamReader {
       : new MessageDecoder(onFrame);
   }
 
-  /** Reads the body of an error response, up to `limits.peerRefusalBytesMax`. */
-  #readRefusal(attempt: Attempt, head: ResponseHead): Body {
-    const pieces: Buffer[] = [];
+  /** Reads the body of an error response, up to `limits.peerErrorBodyBytesMax`. */
+  #readErrorResponse(attempt: Attempt, head: ResponseHead): Body {
+    const chunks: Buffer[] = [];
     let bytes = 0;
     return {
-      body: (piece) => {
-        bytes += piece.length;
-        if (bytes <= limits.peerRefusalBytesMax) pieces.push(piece);
-        else this.#refused(attempt, head, '');
+      body: (chunk) => {
+        bytes += chunk.length;
+        if (bytes <= limits.peerErrorBodyBytesMax) chunks.push(chunk);
+        else this.#onErrorResponse(attempt, head, '');
       },
-      end: () => this.#refused(attempt, head, Buffer.concat(pieces).toString()),
+      end: () => this.#onErrorResponse(attempt, head, Buffer.concat(chunks).toString()),
     };
   }
 
-  #refused(attempt: Attempt, response: ResponseHead, body: string): void {
+  #onErrorResponse(attempt: Attempt, response: ResponseHead, body: string): void {
     if (attempt !== this.#attempt) return;
     const { log, removed, memberId, clusterId } = this.#context;
     const reason = body.replace(/\n$/, '');

@@ -87,7 +87,7 @@ export class StreamWriter {
     const isReplaced = this.#close();
     socket.setNoDelay(true);
     response.on('close', () => {
-      if (connection === this.#connection) this.#lose('write', 'connection closed by the remote');
+      if (connection === this.#connection) this.#fail('write', 'connection closed by the remote');
     });
     this.#connection = connection;
     this.#heartbeatMs = now;
@@ -114,7 +114,7 @@ export class StreamWriter {
     const connection = this.#connection;
     if (connection === null) return;
     if (connection.writes > 0 && nowMs - connection.progressMs >= SOCKET_TIMEOUT_MS) {
-      this.#lose('write', 'i/o timeout');
+      this.#fail('write', 'i/o timeout');
       return;
     }
     if (nowMs - this.#heartbeatMs < HEARTBEAT_MS) return;
@@ -134,8 +134,8 @@ export class StreamWriter {
   /** Writes queued messages. It catches exceptions, because socket callbacks also call it. */
   flush(): void {
     if (this.#queue.length === 0) return;
-    const giveUp = ({ message }: Error): void => this.#lose('write', message);
-    this.#context.boundary.call('peers', () => this.#send(), giveUp);
+    const onError = ({ message }: Error): void => this.#fail('write', message);
+    this.#context.boundary.call('peers', () => this.#send(), onError);
   }
 
   #send(): void {
@@ -181,7 +181,7 @@ export class StreamWriter {
     });
   }
 
-  #lose(action: string, reason: string): void {
+  #fail(action: string, reason: string): void {
     const { log, observer } = this.#context;
     const source = STREAM_NAMES[this.kind];
     this.#status.deactivate({ action, source, reason });

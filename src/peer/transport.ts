@@ -12,7 +12,7 @@ import { assert } from '../base/assert.ts';
 import type { Boundary } from '../base/boundary.ts';
 import { microtask } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
-import type { Clock, StateImage, Stop } from '../base/ports.ts';
+import type { Clock, SnapshotImage, Stop } from '../base/ports.ts';
 import { type ClusterId, hexId, type MemberId, type Term } from '../base/types.ts';
 import { MIN_CLUSTER_VERSION, SERVER_VERSION } from '../base/version.ts';
 import { goDuration } from '../go-forms/duration.ts';
@@ -50,18 +50,18 @@ const TICK_MS = 50;
 /** Used while all streams are open, to save CPU time. Every interval is then over a second. */
 const IDLE_TICK_MS = 500;
 /** How long the outbound streams to a removed member stay open for its last messages. */
-const FAREWELL_MS = 200;
+const REMOVED_PEER_LINGER_MS = 200;
 
 export class Transport implements Peers {
   readonly context: PeerContext;
   readonly #peers = new Map<MemberId, Peer>();
   readonly #remotes = new Map<MemberId, Remote>();
-  readonly #deadlines = new Set<(nowMs: number) => void>();
+  readonly #tickListeners = new Set<(nowMs: number) => void>();
   readonly #incomingSnapshots = new Map<() => void, Term>();
   /** Removed members whose queued messages are still sent, so they learn of their removal. */
   #leaving: { readonly peer: Peer; readonly untilMs: number }[] = [];
   #removed: ReadonlySet<MemberId> = new Set();
-  #lost = new Set<MemberId>();
+  #unreachableIds = new Set<MemberId>();
   #events: PeerEvents | null = null;
   #stopTicking: Stop | null = null;
   #tickMs = 0;
@@ -83,7 +83,7 @@ export class Transport implements Peers {
       observer,
       dialer,
       deliver: (message) => this.#deliver(message),
-      unreachable: (id) => this.#report(id),
+      unreachable: (id) => this.#reportUnreachable(id),
       streamEnded: () => this.#tickEvery(TICK_MS),
       removed: () => this.#events?.removed(),
     };
@@ -106,12 +106,12 @@ export class Transport implements Peers {
   #tick(): void {
     const { clock, boundary } = this.context;
     const nowMs = clock.monotonic();
-    let isIdle = this.#deadlines.size === 0 && this.#leaving.length === 0;
+    let isIdle = this.#tickListeners.size === 0 && this.#leaving.length === 0;
     for (const peer of this.#peers.values()) {
       boundary.run('peers', () => peer.tick(nowMs));
       isIdle &&= !peer.isDialing;
     }
-    for (const check of this.#deadlines) boundary.run('peers', () => check(nowMs));
+    for (const check of this.#tickListeners) boundary.run('peers', () => check(nowMs));
     boundary.run('peers', () => this.#closeLeaving(nowMs));
     this.#tickEvery(isIdle ? IDLE_TICK_MS : TICK_MS);
   }
@@ -124,14 +124,14 @@ export class Transport implements Peers {
   send(messages: readonly Message[]): void {
     for (const message of messages) {
       assert(message.type !== 'snap', 'a state has its own way');
-      if (message.type === 'heartbeat') this.#watch(message);
+      if (message.type === 'heartbeat') this.#checkHeartbeat(message);
       this.#remotes.get(message.to)?.send(message);
     }
     // Send now, so followers work during the leader's WAL fsync, which may block this thread.
     this.#pacer.send(messages);
   }
 
-  #watch(heartbeat: Extract<Message, { readonly type: 'heartbeat' }>): void {
+  #checkHeartbeat(heartbeat: Extract<Message, { readonly type: 'heartbeat' }>): void {
     const { clock, log, observer } = this.context;
     const lateMs = this.#heartbeats.sent(heartbeat, clock.monotonic());
     if (lateMs === 0) return;
@@ -150,7 +150,7 @@ export class Transport implements Peers {
 
   async sendSnapshot(
     message: SnapMessage,
-    image: StateImage,
+    image: SnapshotImage,
     signal: AbortSignal,
   ): Promise<boolean> {
     try {
@@ -202,7 +202,7 @@ export class Transport implements Peers {
   }
 
   /** Logs and returns the reason to reject a message, or returns `null` to accept it. */
-  problemOf({ from, to }: Message): string | null {
+  rejectionReason({ from, to }: Message): string | null {
     const { log, memberId } = this.context;
     const local = hexId(memberId);
     if (this.#removed.has(from)) {
@@ -231,7 +231,7 @@ export class Transport implements Peers {
    * Registers an incoming snapshot, and cancels those of earlier leaders. Only one is received at a
    * time, so a leader that went silent halfway would block its successor's until the timeout.
    */
-  snapshotBegins(term: Term, cancel: () => void): Stop {
+  registerIncomingSnapshot(term: Term, cancel: () => void): Stop {
     for (const [cancelOther, other] of this.#incomingSnapshots) if (other < term) cancelOther();
     if (term !== REQUEST_TERM) this.#incomingSnapshots.set(cancel, term);
     return () => this.#incomingSnapshots.delete(cancel);
@@ -239,9 +239,9 @@ export class Transport implements Peers {
 
   /** Calls `check` on every tick, until the returned function is called. */
   everyTick(check: (nowMs: number) => void): Stop {
-    this.#deadlines.add(check);
+    this.#tickListeners.add(check);
     this.#tickEvery(TICK_MS);
-    return () => this.#deadlines.delete(check);
+    return () => this.#tickListeners.delete(check);
   }
 
   async close(): Promise<void> {
@@ -293,8 +293,8 @@ export class Transport implements Peers {
     this.#remotes.delete(id);
     if (peer === undefined) return;
     this.#pacer.remove(id);
-    peer.ignore();
-    const untilMs = this.context.clock.monotonic() + FAREWELL_MS;
+    peer.stopReceiving();
+    const untilMs = this.context.clock.monotonic() + REMOVED_PEER_LINGER_MS;
     this.#leaving.push({ peer, untilMs });
     this.#peers.delete(id);
     this.context.log.info('removed remote peer', {
@@ -309,21 +309,21 @@ export class Transport implements Peers {
       this.context.log.warn('rejected Raft message; snapshot has no database', {
         'local-member-id': hexId(this.context.memberId),
       });
-    } else if (this.problemOf(message) === null) {
+    } else if (this.rejectionReason(message) === null) {
       this.#events?.message(message);
     }
   }
 
   /** Reports an unreachable peer in a microtask, once for all failures until then. */
-  #report(id: MemberId): void {
-    if (this.#lost.size === 0) {
+  #reportUnreachable(id: MemberId): void {
+    if (this.#unreachableIds.size === 0) {
       microtask(() => {
-        const lost = this.#lost;
-        this.#lost = new Set();
+        const lost = this.#unreachableIds;
+        this.#unreachableIds = new Set();
         for (const one of lost) this.#events?.unreachable(one);
       });
     }
-    this.#lost.add(id);
+    this.#unreachableIds.add(id);
   }
 
   #fields(id: MemberId, urls: readonly string[]) {

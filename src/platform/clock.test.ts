@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { limits } from '../base/limits.ts';
-import { after, breathe, systemClock, timeoutSignal } from './clock.ts';
+import { after, systemClock, timeoutSignal, yieldToLoop } from './clock.ts';
 
 /** Counts iterations of the event loop. */
 function countTurns(): { readonly count: () => number; readonly stop: () => void } {
@@ -22,7 +22,7 @@ it('resumes long-running tasks round-robin, yielding to the event loop', async (
   const taken: string[] = [];
   const worker = async (name: string): Promise<void> => {
     for (let step = 0; step < 5; step++) {
-      await breathe();
+      await yieldToLoop();
       work(limits.longWorkMsPerTurn);
       taken.push(`${name} ${turns.count()}`);
     }
@@ -41,7 +41,7 @@ it('charges work in later microtasks to the time budget of the step', async () =
     if (hops > 0) await settled(hops - 1);
   };
   const worker = async (): Promise<void> => {
-    await breathe();
+    await yieldToLoop();
     await settled(5);
     work(limits.longWorkMsPerTurn);
     taken.push(turns.count());
@@ -53,7 +53,7 @@ it('charges work in later microtasks to the time budget of the step', async () =
 
 it('does not yield to the event loop after every short step', async () => {
   const turns = countTurns();
-  for (let step = 0; step < 1000; step++) await breathe();
+  for (let step = 0; step < 1000; step++) await yieldToLoop();
   turns.stop();
   expect(turns.count()).toBeLessThan(500);
 });

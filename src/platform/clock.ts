@@ -9,7 +9,7 @@ import timers from 'node:timers';
 import { afterPromises, monotonicMs, wallMs } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
 import type { Clock, Stop } from '../base/ports.ts';
-import { Receiving } from '../base/receiving.ts';
+import { FairQueue } from '../base/receiving.ts';
 import type { Steps } from '../base/steps.ts';
 
 // Captured at load, and not from the globals: fake timers and DOM environments replace those.
@@ -70,7 +70,7 @@ export function after(clock: Pick<Clock, 'every'>, ms: number, fn: () => void): 
 }
 
 /** Keeps Node alive until `work` has settled. */
-export async function awake<T>(work: Promise<T>): Promise<T> {
+export async function keepingAlive<T>(work: Promise<T>): Promise<T> {
   const stop = systemClock.every(LONG_MS, () => undefined);
   try {
     return await work;
@@ -82,25 +82,25 @@ export async function awake<T>(work: Promise<T>): Promise<T> {
 const LONG_MS = 1_000_000_000;
 
 /** FIFO queue of long-running tasks that wait to resume. */
-const breathless: (() => void)[] = [];
-let isBreathDue = false;
-let breathsBeganMs = Number.NEGATIVE_INFINITY;
+const yieldQueue: (() => void)[] = [];
+let isResumeScheduled = false;
+let sliceStartMs = Number.NEGATIVE_INFINITY;
 
 /**
  * Await this between the steps of long reads, scans and hashes. It resolves immediately while their
  * shared time budget for this event loop iteration lasts. Otherwise it yields to sockets and
  * timers, and tasks resume in FIFO order.
  */
-export function breathe(): Promise<void> {
-  if (monotonicMs() - breathsBeganMs < limits.longWorkMsPerTurn) return Promise.resolve();
+export function yieldToLoop(): Promise<void> {
+  if (monotonicMs() - sliceStartMs < limits.longWorkMsPerTurn) return Promise.resolve();
   return new Promise((resolve) => {
-    breathless.push(resolve);
-    breatheNextTurn();
+    yieldQueue.push(resolve);
+    scheduleResume();
   });
 }
 
 /** Runs `steps` to completion, awaiting `pause` before each step. */
-export async function inTurns<T>(steps: Steps<T>, pause = breathe): Promise<T> {
+export async function inTurns<T>(steps: Steps<T>, pause = yieldToLoop): Promise<T> {
   for (;;) {
     await pause();
     const step = steps.next();
@@ -108,27 +108,27 @@ export async function inTurns<T>(steps: Steps<T>, pause = breathe): Promise<T> {
   }
 }
 
-function breatheNextTurn(): void {
-  if (isBreathDue) return;
-  isBreathDue = true;
+function scheduleResume(): void {
+  if (isResumeScheduled) return;
+  isResumeScheduled = true;
   setImmediate(() => {
-    isBreathDue = false;
-    breathsBeganMs = monotonicMs();
-    letBreathe();
+    isResumeScheduled = false;
+    sliceStartMs = monotonicMs();
+    resumeFirst();
   });
 }
 
-function letBreathe(): void {
-  breathless.shift()?.();
+function resumeFirst(): void {
+  yieldQueue.shift()?.();
   // Wait for this step and its microtasks, which may build the response and so use up time.
-  afterPromises(letNextBreathe);
+  afterPromises(resumeNext);
 }
 
-function letNextBreathe(): void {
-  if (breathless.length === 0) return;
-  if (monotonicMs() - breathsBeganMs < limits.longWorkMsPerTurn) letBreathe();
-  else breatheNextTurn();
+function resumeNext(): void {
+  if (yieldQueue.length === 0) return;
+  if (monotonicMs() - sliceStartMs < limits.longWorkMsPerTurn) resumeFirst();
+  else scheduleResume();
 }
 
 /** The fair queue for parse time, shared by all client and peer connections. */
-export const receiving = new Receiving(systemClock);
+export const fairQueue = new FairQueue(systemClock);

@@ -207,13 +207,13 @@ const KINDS = [
 export function touchDir(dir: string, log: Log): void {
   const mode = modeOf(dir);
   if (mode === null) {
-    inGoWords('mkdir', dir, () => makeDirs(dir));
+    withGoError('mkdir', dir, () => makeDirs(dir));
   } else if (process.platform !== 'win32' && (mode & PERMISSIONS) !== PRIVATE) {
     log.warn('check file permission', { error: advice(dir, mode) });
   }
   const file = resolve(dir, '.touch');
-  inGoWords('open', file, () => fs.writeFileSync(file, '', { mode: PRIVATE_FILE }));
-  inGoWords('remove', file, () => fs.unlinkSync(file));
+  withGoError('open', file, () => fs.writeFileSync(file, '', { mode: PRIVATE_FILE }));
+  withGoError('remove', file, () => fs.unlinkSync(file));
 }
 
 function modeOf(dir: string): number | null {
@@ -250,7 +250,7 @@ const REASONS: Readonly<Record<string, string>> = {
   ENOSPC: 'no space left on device',
 };
 
-function inGoWords(call: string, path: string, act: () => unknown): void {
+function withGoError(call: string, path: string, act: () => unknown): void {
   try {
     act();
   } catch (cause) {

@@ -54,7 +54,7 @@ class FileNode {
   /** The durable content of each block that has changed since its last sync. */
   readonly undo: Map<number, Buffer> = new Map();
   /** Dirty blocks of a failed sync. As on Linux, later syncs skip them unless rewritten. */
-  readonly #forgotten = new Set<number>();
+  readonly #failedBlocks = new Set<number>();
 
   copy(): FileNode {
     const copy = new FileNode();
@@ -62,14 +62,14 @@ class FileNode {
     copy.size = this.size;
     copy.durableSize = this.durableSize;
     for (const [block, before] of this.undo) copy.undo.set(block, before);
-    for (const block of this.#forgotten) copy.#forgotten.add(block);
+    for (const block of this.#failedBlocks) copy.#failedBlocks.add(block);
     return copy;
   }
 
   /** Saves the blocks of [start, end) in `undo` before they change. */
   remember(start: number, end: number): void {
     for (let b = Math.floor(start / BLOCK_BYTES); b * BLOCK_BYTES < end; b++) {
-      this.#forgotten.delete(b);
+      this.#failedBlocks.delete(b);
       if (this.undo.has(b)) continue;
       const held = this.bytes.subarray(b * BLOCK_BYTES, Math.min((b + 1) * BLOCK_BYTES, this.size));
       if (held.length === 0) {
@@ -107,12 +107,13 @@ class FileNode {
   }
 
   sync(): void {
-    for (const block of this.undo.keys()) if (!this.#forgotten.has(block)) this.undo.delete(block);
+    for (const block of this.undo.keys())
+      if (!this.#failedBlocks.has(block)) this.undo.delete(block);
     this.durableSize = this.size;
   }
 
   failSync(): void {
-    for (const block of this.undo.keys()) this.#forgotten.add(block);
+    for (const block of this.undo.keys()) this.#failedBlocks.add(block);
   }
 
   crash(survives: (block: number) => boolean): void {
@@ -130,7 +131,7 @@ class FileNode {
       }
     }
     this.size = size;
-    this.#forgotten.clear();
+    this.#failedBlocks.clear();
     this.sync();
   }
 }
@@ -147,7 +148,7 @@ export class MemoryDisk implements Disk {
   readonly #root: DirNode;
   #fault: DiskFault | null = null;
   /** Incremented by `crash` and `abandon`, which invalidates all open handles. */
-  #life = 0;
+  #epoch = 0;
 
   constructor(root = new DirNode()) {
     this.#root = root;
@@ -176,13 +177,13 @@ export class MemoryDisk implements Disk {
 
   /** Simulates a power loss. `survives` decides for each unsynced block and directory. */
   crash(survives: (what: Unsynced) => boolean): void {
-    this.#life++;
+    this.#epoch++;
     crashDir(this.#root, '', survives);
   }
 
   /** Simulates a process exit: open handles become invalid, but unsynced writes remain. */
   abandon(): void {
-    this.#life++;
+    this.#epoch++;
   }
 
   async makeDir(path: string): Promise<void> {
@@ -215,9 +216,9 @@ export class MemoryDisk implements Disk {
     }
     if (node === undefined) throw failure('ENOENT', path);
     if (node.kind !== 'file') throw failure('EISDIR', path);
-    const life = this.#life;
+    const epoch = this.#epoch;
     return memoryFile(node, mode !== 'read', (operation) => {
-      if (life !== this.#life) throw failure('EBADF', path);
+      if (epoch !== this.#epoch) throw failure('EBADF', path);
       this.#check(operation, path);
     });
   }

@@ -42,12 +42,12 @@ export function stopOnSignals(stop: (name: string) => Promise<void>): void {
     process.on(signal, () => {
       if (isStopping) return;
       isStopping = true;
-      void stop(STOPPING[signal]).then(() => endBy(signal));
+      void stop(STOPPING[signal]).then(() => exitBySignal(signal));
     });
   }
 }
 
-function endBy(signal: StopSignal): void {
+function exitBySignal(signal: StopSignal): void {
   if (process.pid === 1) process.exit(0);
   for (const each of Object.keys(STOPPING)) process.removeAllListeners(each);
   drainQueues();

@@ -6,14 +6,14 @@
 
 import { Heap } from '../base/heap.ts';
 
-interface Due {
+interface ScheduledEvent {
   readonly atMs: number;
   readonly order: number;
   readonly run: () => void;
 }
 
 /** Limit: consecutive events at the same time, beyond which an endless loop is assumed. */
-const STILL_MAX = 100_000;
+const SAME_TIME_EVENTS_MAX = 100_000;
 
 export class Timeline {
   readonly #settled: () => Promise<void>;
@@ -21,7 +21,7 @@ export class Timeline {
   #order = 0;
   #nowMs = 0;
   #step = 0;
-  #still = 0;
+  #sameTimeEvents = 0;
 
   /** `settled` resolves once an event's work is done; by default, after pending microtasks. */
   constructor(settled: () => Promise<void> = nextTurn) {
@@ -72,8 +72,9 @@ export class Timeline {
       this.#nowMs = Math.max(this.#nowMs, untilMs);
       return false;
     }
-    this.#still = next.atMs > this.#nowMs ? 0 : this.#still + 1;
-    if (this.#still > STILL_MAX) throw new Error('endless loop: simulated time is not advancing');
+    this.#sameTimeEvents = next.atMs > this.#nowMs ? 0 : this.#sameTimeEvents + 1;
+    if (this.#sameTimeEvents > SAME_TIME_EVENTS_MAX)
+      throw new Error('endless loop: simulated time is not advancing');
     this.#nowMs = Math.max(next.atMs, Math.min(this.#nowMs + leapMs, untilMs));
     do {
       this.#heap.pop();
@@ -85,7 +86,7 @@ export class Timeline {
   }
 }
 
-function isBefore(a: Due, b: Due): boolean {
+function isBefore(a: ScheduledEvent, b: ScheduledEvent): boolean {
   return a.atMs < b.atMs || (a.atMs === b.atMs && a.order < b.order);
 }
 

@@ -15,7 +15,7 @@ import { serveHttp2 } from '../h2/connection.ts';
 import type { Http2Connection, Http2Options } from '../h2/options.ts';
 import type { Log } from '../log/log.ts';
 import { openFilesLimit } from '../metrics/process-families.ts';
-import { receiving, systemClock } from '../platform/clock.ts';
+import { fairQueue, systemClock } from '../platform/clock.ts';
 import { ConnectionLimit, clientConnectionsMax } from '../server/front/connection-limit.ts';
 import { listen, servedBy } from '../server/front/listener.ts';
 import { endpointsOf, parseAddress, type RunningProxy } from './addresses.ts';
@@ -184,7 +184,7 @@ function http2Options(
     onClose,
     monotonic: systemClock.monotonic,
     defer: systemClock.defer,
-    receiving,
+    fairQueue,
     boundary,
     messageBytesMax: Math.max(MESSAGE_BYTES_MAX, Number(flag('max-send-bytes'))),
     maxConcurrentStreams: Math.min(Number(flag('max-concurrent-streams')) || 2 ** 32, 2 ** 32 - 1),

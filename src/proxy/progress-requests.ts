@@ -6,13 +6,13 @@ import type { WatchResponse } from '../codec/gen/etcdserverpb.ts';
 import type { Watcher } from './watch-groups.ts';
 
 /** The retry interval. A member ignores progress requests while a stream has an unsynced watch. */
-const ASK_MS = 100;
-const ASKS_MAX = 50;
+const RETRY_MS = 100;
+const ATTEMPTS_MAX = 50;
 
 interface Client {
   readonly watchers: ReadonlyMap<number, Watcher>;
   /** Sends a progress request upstream. */
-  ask(): void;
+  requestProgress(): void;
   send(response: WatchResponse): void;
 }
 
@@ -22,7 +22,7 @@ export class ProgressRequests {
   #unreported = new Set<Watcher>();
   /** The report with the lowest revision. */
   #lowest: WatchResponse | null = null;
-  #stopAsking: Stop | undefined;
+  #stopRetrying: Stop | undefined;
 
   constructor(waits: Waits, client: Client) {
     this.#waits = waits;
@@ -32,8 +32,8 @@ export class ProgressRequests {
   request(): void {
     // Starting over would starve a client that asks faster than its watchers report.
     if (this.#unreported.size === 0) this.#unreported = new Set(this.#client.watchers.values());
-    this.#stopAsking?.();
-    if (this.#unreported.size > 0) this.#ask(ASKS_MAX);
+    this.#stopRetrying?.();
+    if (this.#unreported.size > 0) this.#requestWithRetries(ATTEMPTS_MAX);
   }
 
   add(watcher: Watcher): void {
@@ -50,14 +50,15 @@ export class ProgressRequests {
 
   remove(watcher: Watcher): void {
     if (!this.#unreported.delete(watcher) || this.#unreported.size > 0) return;
-    this.#stopAsking?.();
+    this.#stopRetrying?.();
     if (this.#lowest !== null) this.#respond(this.#lowest);
     this.#lowest = null;
   }
 
-  #ask(times: number): void {
-    if (times > 1) this.#stopAsking = this.#waits.after(ASK_MS, () => this.#ask(times - 1));
-    this.#client.ask();
+  #requestWithRetries(times: number): void {
+    if (times > 1)
+      this.#stopRetrying = this.#waits.after(RETRY_MS, () => this.#requestWithRetries(times - 1));
+    this.#client.requestProgress();
   }
 
   /** Skips watchers that have seen a later revision, since clients resume from the reported one. */

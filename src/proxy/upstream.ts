@@ -84,7 +84,7 @@ export class Upstream {
     if (error instanceof DecodeError) {
       return new EtcdError(Code.INTERNAL, `grpc: error unmarshalling request: ${error.message}`);
     }
-    if (!(error instanceof ClientError)) return this.#boundary.answerTo('grpc-proxy', error);
+    if (!(error instanceof ClientError)) return this.#boundary.toClientError('grpc-proxy', error);
     if (error.isUnsent && isInconclusive(error)) {
       return new EtcdError(
         Code.UNAVAILABLE,

@@ -107,7 +107,7 @@ export class WatchGroups {
       message: (response: WatchResponse) => this.#receive(group, response),
       fail: (error: unknown) => this.#fail(group, this.#upstream.statusOf(error).message),
     };
-    const subscription = (prefix?.watching(watch) ?? watch)(
+    const subscription = (prefix?.wrapWatch(watch) ?? watch)(
       { ...request, startRevision: next },
       sink,
       { timeoutMs: NEVER },

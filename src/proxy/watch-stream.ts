@@ -17,7 +17,7 @@ import {
 } from '../codec/gen/etcdserverpb.ts';
 import { decode, encode } from '../codec/wire.ts';
 import { statusText } from '../commands/status-text.ts';
-import { breathe } from '../platform/clock.ts';
+import { yieldToLoop } from '../platform/clock.ts';
 import type { Downstream } from './downstream.ts';
 import { ProgressRequests } from './progress-requests.ts';
 import type { Upstream } from './upstream.ts';
@@ -43,7 +43,7 @@ export class WatchStream {
     this.#groups = groups;
     this.#progress = new ProgressRequests(upstream.connection.waits, {
       watchers: this.#watchers,
-      ask: () => groups.requestProgress(client.metadata['token']),
+      requestProgress: () => groups.requestProgress(client.metadata['token']),
       send: (response) => this.#send(response),
     });
     client.signal.addEventListener('abort', () => {
@@ -58,7 +58,7 @@ export class WatchStream {
   /** Resolves after the last request. As on a member, the watches outlive a half-close. */
   async serve(): Promise<void> {
     for (;;) {
-      await breathe();
+      await yieldToLoop();
       const [bytes] = await this.#client.read(1);
       if (bytes === undefined) return;
       const request = decode(decodeWatchRequest, bytes).requestUnion;

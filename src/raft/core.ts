@@ -63,7 +63,7 @@ export interface Outbox {
 }
 
 /** The durable hard state and the one being written. At most one `Persist` is in flight. */
-export interface Durability {
+export interface PersistState {
   inFlight: HardState | null;
   inFlightTicks: number;
   durable: HardState;
@@ -74,7 +74,7 @@ export interface Core {
   readonly settings: Settings;
   readonly log: RaftLog;
   readonly outbox: Outbox;
-  readonly durability: Durability;
+  readonly durability: PersistState;
   term: Term;
   vote: MemberId | null;
   /** The log may lack entries that this member acknowledged: it neither votes nor campaigns. */
@@ -136,9 +136,9 @@ export function diskStalled(core: Core): boolean {
 /** Updates the progress map to match the configuration. Remaining members keep their progress. */
 export function syncProgress(core: Core): void {
   core.members = memberIds(core.config);
-  const staying = new Set(core.members);
+  const remaining = new Set(core.members);
   for (const id of [...core.progress.keys()]) {
-    if (!staying.has(id)) core.progress.delete(id);
+    if (!remaining.has(id)) core.progress.delete(id);
   }
   for (const id of core.members) {
     const learner = core.config.learners.includes(id);
@@ -163,7 +163,7 @@ export function resetForTerm(core: Core, term: Term): void {
   core.lead = null;
   core.electionElapsed = 0;
   core.heartbeatElapsed = 0;
-  redrawElectionTimeout(core);
+  resetRandomizedElectionTimeout(core);
   core.transferee = null;
   core.votes.clear();
   for (const [id, progress] of core.progress) {
@@ -180,12 +180,12 @@ export function resetForTerm(core: Core, term: Term): void {
   }
   core.pendingConfIndex = 0;
   core.uncommittedBytes = 0;
-  core.reads = core.reads.successor();
+  core.reads = core.reads.cleared();
   core.outbox.appendsDue = false;
   core.outbox.readsDue = false;
 }
 
-export function redrawElectionTimeout(core: Core): void {
+export function resetRandomizedElectionTimeout(core: Core): void {
   const { electionTicks, random } = core.settings;
   core.electionTimeout = electionTicks + random.below(electionTicks);
 }

@@ -23,7 +23,7 @@ import {
 import type { Message } from './messages.ts';
 import { becomeReplicate } from './progress.ts';
 import { jointVote } from './quorum.ts';
-import { appendOwn, broadcastHeartbeat } from './replication.ts';
+import { appendAsLeader, broadcastHeartbeat } from './replication.ts';
 
 export type CampaignKind = 'pre-election' | 'election' | 'transfer';
 type VoteRequest = Extract<Message, { type: 'vote' | 'pre-vote' }>;
@@ -114,7 +114,7 @@ function becomeLeader(core: Core): void {
   }
   // The tail of the log may hold a conf change; waiting for all of it is cheaper than a scan.
   core.pendingConfIndex = core.log.last;
-  appendOwn(core, 'normal', EMPTY_BYTES);
+  appendAsLeader(core, 'normal', EMPTY_BYTES);
 }
 
 /**
@@ -123,11 +123,11 @@ function becomeLeader(core: Core): void {
  */
 export function handleVoteRequest(core: Core, message: VoteRequest): void {
   const pre = message.type === 'pre-vote';
-  const free =
+  const canVote =
     core.vote === message.from ||
     (core.vote === null && core.lead === null) ||
     (pre && message.term > core.term);
-  const granted = free && !core.abstains && core.log.isUpToDate(message.index, message.logTerm);
+  const granted = canVote && !core.abstains && core.log.isUpToDate(message.index, message.logTerm);
   sendAfterPersist(core, {
     type: pre ? 'pre-vote-resp' : 'vote-resp',
     from: core.id,
@@ -143,7 +143,7 @@ export function handleVoteRequest(core: Core, message: VoteRequest): void {
 }
 
 /** Whether to ignore a vote request because a leader was heard within the election timeout. */
-export function leaseHolds(core: Core, message: VoteRequest): boolean {
+export function inLeaderLease(core: Core, message: VoteRequest): boolean {
   return (
     core.settings.checkQuorum &&
     core.lead !== null &&

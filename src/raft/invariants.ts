@@ -37,7 +37,7 @@ interface Committed {
   readonly inTerm: Term;
 }
 
-interface Seen {
+interface MemberHistory {
   term: Term;
   commit: Index;
   last: Index;
@@ -50,7 +50,7 @@ export class InvariantChecker {
   readonly #entries = new Map<Index, Map<Term, { entry: Entry; before: Term | null }>>();
   readonly #committed = new Map<Index, Committed>();
   #committedLast: Index = 0;
-  readonly #members = new Map<MemberId, Seen>();
+  readonly #members = new Map<MemberId, MemberHistory>();
 
   /** The highest index that any member has known to be committed. */
   get committedLast(): Index {
@@ -67,7 +67,7 @@ export class InvariantChecker {
   }
 
   #checkMember(member: MemberView): void {
-    const seen = this.#seenOf(member.id);
+    const seen = this.#historyOf(member.id);
     assert(member.term >= seen.term, 'the term of a member does not fall');
     assert(member.commit >= seen.commit, 'the commit index of a member does not fall');
     assert(member.appliedIndex <= member.commit, 'what is applied is committed');
@@ -83,15 +83,15 @@ export class InvariantChecker {
     seen.last = member.lastIndex;
   }
 
-  #seenOf(id: MemberId): Seen {
+  #historyOf(id: MemberId): MemberHistory {
     const known = this.#members.get(id);
     if (known !== undefined) return known;
-    const seen: Seen = { term: 0, commit: 0, last: 0, entries: new Map() };
+    const seen: MemberHistory = { term: 0, commit: 0, last: 0, entries: new Map() };
     this.#members.set(id, seen);
     return seen;
   }
 
-  #checkLog(member: MemberView, seen: Seen): void {
+  #checkLog(member: MemberView, seen: MemberHistory): void {
     for (let index = seen.last; index > member.lastIndex; index--) seen.entries.delete(index);
     for (let index = member.lastIndex; index >= member.firstIndex; index--) {
       const entry = member.entryAt(index);
@@ -135,7 +135,7 @@ export class InvariantChecker {
     }
   }
 
-  #checkCommitted(member: MemberView, seen: Seen): void {
+  #checkCommitted(member: MemberView, seen: MemberHistory): void {
     const base = member.firstIndex - 1;
     const atBase = this.#committed.get(base);
     if (atBase !== undefined) {

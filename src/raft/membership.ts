@@ -64,7 +64,7 @@ export function isConsistent(config: ConfState): boolean {
 }
 
 /** Whether the change is an empty `ConfChangeV2`, which requests leaving a joint configuration. */
-export function asksToLeave(change: ConfChange | ConfChangeV2): boolean {
+export function wantsLeaveJoint(change: ConfChange | ConfChangeV2): boolean {
   return 'changes' in change && change.changes.length === 0;
 }
 
@@ -81,10 +81,10 @@ export function changeMembership(
 
 export function simpleChange(config: ConfState, changes: readonly MemberChange[]): ChangeResult {
   if (isJoint(config)) return refused("can't apply simple config change in joint config");
-  const draft = draftOf(config);
+  const draft = mutableCopy(config);
   applyChanges(draft, changes);
   if (draft.voters.size === 0) return refused('removed all voters');
-  if (differing(config.voters, draft.voters) > 1) {
+  if (symmetricDifferenceSize(config.voters, draft.voters) > 1) {
     return refused('more than one voter changed without entering joint config');
   }
   return accepted(draft, false);
@@ -98,7 +98,7 @@ export function enterJoint(
   if (isJoint(config)) return refused('config is already joint');
   // A configuration without outgoing voters is not joint, so the first voter needs a simple change.
   if (config.voters.length === 0) return refused("can't make a zero-voter config joint");
-  const draft = draftOf(config);
+  const draft = mutableCopy(config);
   draft.outgoing = new Set(config.voters);
   applyChanges(draft, changes);
   if (draft.voters.size === 0) return refused('removed all voters');
@@ -107,21 +107,21 @@ export function enterJoint(
 
 export function leaveJoint(config: ConfState): ChangeResult {
   if (!isJoint(config)) return refused("can't leave a non-joint config");
-  const draft = draftOf(config);
+  const draft = mutableCopy(config);
   for (const id of draft.learnersNext) draft.learners.add(id);
   draft.learnersNext.clear();
   draft.outgoing.clear();
   return accepted(draft, false);
 }
 
-interface Draft {
+interface MutableConfig {
   readonly voters: Set<MemberId>;
   outgoing: Set<MemberId>;
   readonly learners: Set<MemberId>;
   readonly learnersNext: Set<MemberId>;
 }
 
-function draftOf(config: ConfState): Draft {
+function mutableCopy(config: ConfState): MutableConfig {
   return {
     voters: new Set(config.voters),
     outgoing: new Set(config.votersOutgoing),
@@ -130,20 +130,20 @@ function draftOf(config: ConfState): Draft {
   };
 }
 
-function applyChanges(draft: Draft, changes: readonly MemberChange[]): void {
+function applyChanges(draft: MutableConfig, changes: readonly MemberChange[]): void {
   for (const { type, nodeId } of changes) {
     // etcd cancels a change that fails validation at apply by setting its node ID to 0.
     if (nodeId === null) continue;
     switch (type) {
       case 'add-node':
-        forget(draft, nodeId);
+        removeId(draft, nodeId);
         draft.voters.add(nodeId);
         break;
       case 'add-learner-node':
         addLearner(draft, nodeId);
         break;
       case 'remove-node':
-        forget(draft, nodeId);
+        removeId(draft, nodeId);
         break;
       case 'update-node':
         break;
@@ -151,7 +151,7 @@ function applyChanges(draft: Draft, changes: readonly MemberChange[]): void {
   }
 }
 
-function forget(draft: Draft, id: MemberId): void {
+function removeId(draft: MutableConfig, id: MemberId): void {
   draft.voters.delete(id);
   draft.learners.delete(id);
   draft.learnersNext.delete(id);
@@ -161,14 +161,14 @@ function forget(draft: Draft, id: MemberId): void {
  * An outgoing voter cannot also be a learner, so it is staged in `learnersNext` and becomes a
  * learner when the joint configuration is left.
  */
-function addLearner(draft: Draft, id: MemberId): void {
+function addLearner(draft: MutableConfig, id: MemberId): void {
   if (draft.learners.has(id)) return;
-  forget(draft, id);
+  removeId(draft, id);
   if (draft.outgoing.has(id)) draft.learnersNext.add(id);
   else draft.learners.add(id);
 }
 
-function accepted(draft: Draft, autoLeave: boolean): ChangeResult {
+function accepted(draft: MutableConfig, autoLeave: boolean): ChangeResult {
   const config = normalize({
     voters: [...draft.voters],
     learners: [...draft.learners],
@@ -183,7 +183,10 @@ function refused(reason: string): ChangeResult {
   return { ok: false, reason };
 }
 
-function differing(before: readonly MemberId[], after: ReadonlySet<MemberId>): number {
+function symmetricDifferenceSize(
+  before: readonly MemberId[],
+  after: ReadonlySet<MemberId>,
+): number {
   const kept = before.filter((id) => after.has(id)).length;
   return before.length - kept + (after.size - kept);
 }

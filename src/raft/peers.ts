@@ -1,6 +1,6 @@
 /** The port through which a member exchanges Raft messages and snapshots with the others. */
 
-import type { StateImage } from '../base/ports.ts';
+import type { SnapshotImage } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import type { Message } from './messages.ts';
 
@@ -36,7 +36,7 @@ export interface Peers {
   /** Sends messages of any type except `snap`. Messages to unknown members are dropped. */
   send(messages: readonly Message[]): void;
   /** Resolves to true if the peer accepted the snapshot. Closes `image`. */
-  sendSnapshot(message: SnapMessage, image: StateImage, signal: AbortSignal): Promise<boolean>;
+  sendSnapshot(message: SnapMessage, image: SnapshotImage, signal: AbortSignal): Promise<boolean>;
   /**
    * Adds or updates `members`, and drops `removed`. Peers in neither list are kept, because a
    * joining member learns their addresses before it applies the entries that added them.

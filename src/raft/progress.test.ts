@@ -1,12 +1,12 @@
 import { describe, expect, test } from 'vitest';
 import { Inflights } from './inflights.ts';
 import {
-  acknowledged,
   becomeProbe,
   becomeReplicate,
   becomeSnapshot,
   canBumpCommit,
-  hasRoom,
+  canSendEntries,
+  freeInflights,
   isPaused,
   maybeAdvance,
   maybeDecrease,
@@ -71,7 +71,7 @@ describe('replicate', () => {
     expect(isPaused(progress)).toBe(true);
     resume(progress);
     expect(isPaused(progress)).toBe(false);
-    expect(hasRoom(progress)).toBe(false);
+    expect(canSendEntries(progress)).toBe(false);
     sent(progress, 0);
     expect(isPaused(progress)).toBe(true);
   });
@@ -81,8 +81,8 @@ describe('replicate', () => {
     sent(progress, 2);
     sent(progress, 1);
     expect(maybeAdvance(progress, 5)).toBe(true);
-    acknowledged(progress, 5);
-    expect(hasRoom(progress)).toBe(true);
+    freeInflights(progress, 5);
+    expect(canSendEntries(progress)).toBe(true);
     expect(isPaused(progress)).toBe(false);
     expect(progress.next).toBe(7);
     expect(maybeAdvance(progress, 5)).toBe(false);
@@ -91,7 +91,7 @@ describe('replicate', () => {
   test('the inflight window has a soft byte limit', () => {
     const progress = replicating(3);
     sent(progress, 1, 500);
-    expect(hasRoom(progress)).toBe(false);
+    expect(canSendEntries(progress)).toBe(false);
   });
 
   test('a rejection resets next to match + 1, unless it is stale', () => {

@@ -107,7 +107,7 @@ export function maybeAdvance(progress: Progress, index: Index): boolean {
 }
 
 /** Frees the part of the window that the follower has acknowledged. */
-export function acknowledged(progress: Progress, index: Index): void {
+export function freeInflights(progress: Progress, index: Index): void {
   if (progress.flow.kind === 'replicate') progress.flow.inflights.freeThrough(index);
 }
 
@@ -139,7 +139,7 @@ export function isPaused(progress: Progress): boolean {
 }
 
 /** False if the inflight window is full, in which case only empty appends may be sent. */
-export function hasRoom(progress: Progress): boolean {
+export function canSendEntries(progress: Progress): boolean {
   return progress.flow.kind !== 'replicate' || !progress.flow.inflights.full;
 }
 

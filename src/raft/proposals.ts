@@ -11,10 +11,10 @@
 
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
 import { type Core, ownProgress, sendNow } from './core.ts';
-import { asksToLeave, changeMembership, isJoint } from './membership.ts';
+import { changeMembership, isJoint, wantsLeaveJoint } from './membership.ts';
 import type { Entry, EntryType } from './messages.ts';
 import { entryBytes } from './raft-log.ts';
-import { appendOwn } from './replication.ts';
+import { appendAsLeader } from './replication.ts';
 
 /** Returns false if the proposal was dropped. */
 export function propose(core: Core, type: EntryType, data: Uint8Array, isBound = false): boolean {
@@ -28,7 +28,7 @@ function proposeAsLeader(core: Core, type: EntryType, data: Uint8Array): boolean
   // A leader that is transferring leadership, or has been removed, accepts no proposals.
   if (core.transferee !== null || ownProgress(core) === null) return false;
   if (exceedsUncommitted(core, data.length)) return false;
-  if (type === 'normal') appendOwn(core, type, data);
+  if (type === 'normal') appendAsLeader(core, type, data);
   else appendConfChange(core, type, data);
   return true;
 }
@@ -43,11 +43,11 @@ function exceedsUncommitted(core: Core, bytes: number): boolean {
 }
 
 function appendConfChange(core: Core, type: EntryType, data: Uint8Array): void {
-  if (mayChange(core, { type, term: 0, index: 0, data })) {
+  if (canAppendConfChange(core, { type, term: 0, index: 0, data })) {
     core.pendingConfIndex = core.log.last + 1;
-    appendOwn(core, type, data);
+    appendAsLeader(core, type, data);
   } else {
-    appendOwn(core, 'normal', EMPTY_BYTES);
+    appendAsLeader(core, 'normal', EMPTY_BYTES);
   }
 }
 
@@ -55,10 +55,10 @@ function appendConfChange(core: Core, type: EntryType, data: Uint8Array): void {
  * Whether a conf change may be appended. If none is pending, the active configuration is the latest
  * in the log, so a change that is valid now is still valid when it is applied.
  */
-function mayChange(core: Core, entry: Entry): boolean {
+function canAppendConfChange(core: Core, entry: Entry): boolean {
   if (core.pendingConfIndex > core.log.applied) return false;
   const change = core.settings.decodeConfChange(entry);
-  if (change === null || isJoint(core.config) !== asksToLeave(change)) return false;
+  if (change === null || isJoint(core.config) !== wantsLeaveJoint(change)) return false;
   return changeMembership(core.config, change).ok;
 }
 
@@ -79,18 +79,18 @@ function isCurrent(core: Core, { term }: Entry): boolean {
 /** Sends the queued proposals to the leader, or appends them if this member now leads. */
 export function flushForwarded(core: Core): void {
   if (core.outbox.forward.length === 0) return;
-  const gathered = core.outbox.forward.filter((entry) => isCurrent(core, entry));
+  const queued = core.outbox.forward.filter((entry) => isCurrent(core, entry));
   core.outbox.forward = [];
-  if (gathered.length === 0) return;
+  if (queued.length === 0) return;
   if (core.state === 'leader') {
-    for (const { type, data } of gathered) proposeAsLeader(core, type, data);
+    for (const { type, data } of queued) proposeAsLeader(core, type, data);
     return;
   }
   // Without a leader the proposals are dropped, and their proposers retry or time out.
   if (core.state !== 'follower' || core.lead === null) return;
   let batch: Entry[] = [];
   let bytes = 0;
-  for (const entry of gathered) {
+  for (const entry of queued) {
     const size = entryBytes(entry);
     if (batch.length > 0 && bytes + size > core.settings.appendBytesMax) {
       sendNow(core, { type: 'prop', from: core.id, to: core.lead, entries: batch });

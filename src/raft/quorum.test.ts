@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import type { Index, MemberId } from '../base/types.ts';
-import { EVERYTHING, jointIndex, jointVote, majorityIndex } from './quorum.ts';
+import { jointIndex, jointVote, MAX_INDEX, majorityIndex } from './quorum.ts';
 
 /** Voters 1, 2, ... with what each has acknowledged. */
 function acknowledging(indexes: readonly Index[]): {
@@ -17,7 +17,7 @@ function ids(...numbers: readonly number[]): readonly MemberId[] {
 
 describe('majorityIndex', () => {
   test.each([
-    [[], EVERYTHING],
+    [[], MAX_INDEX],
     [[7], 7],
     [[0, 9], 0],
     [[5, 9], 5],
@@ -53,7 +53,7 @@ describe('jointIndex', () => {
     [[4, 5, 6], [1, 2, 3], 20],
     [[1], [6], 10],
     [[1, 2, 3], [3, 4, 5], 20],
-    [[], [], EVERYTHING],
+    [[], [], MAX_INDEX],
   ])('of %j and %j is %i', (incoming, outgoing, expected) => {
     const index = jointIndex(ids(...incoming), ids(...outgoing), (id) => Number(id) * 10);
     expect(index).toBe(expected);

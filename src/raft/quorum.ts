@@ -11,7 +11,7 @@ import type { Index, MemberId } from '../base/types.ts';
 export type VoteResult = 'won' | 'lost' | 'pending';
 
 /** The quorum index of an empty set of voters. It exceeds every real index. */
-export const EVERYTHING: Index = Number.MAX_SAFE_INTEGER;
+export const MAX_INDEX: Index = Number.MAX_SAFE_INTEGER;
 
 /** The largest index that more than half of the voters have acknowledged. */
 export function majorityIndex(
@@ -19,7 +19,7 @@ export function majorityIndex(
   acknowledged: (id: MemberId) => Index,
 ): Index {
   const size = voters.length;
-  if (size === 0) return EVERYTHING;
+  if (size === 0) return MAX_INDEX;
   const sorted: Index[] = [];
   for (const id of voters) {
     const index = acknowledged(id);

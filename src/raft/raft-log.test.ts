@@ -92,7 +92,7 @@ describe('commit, durable and applied indexes', () => {
     const log = logOf([1, 1, 1]);
     log.maybeAppend(1, 1, entries(2, [2]));
     expect(log.durable).toBe(1);
-    expect(log.handOut().entries.map((e) => e.index)).toEqual([2]);
+    expect(log.takeUnstable().entries.map((e) => e.index)).toEqual([2]);
     log.persisted();
     expect(log.durable).toBe(2);
   });
@@ -101,12 +101,12 @@ describe('commit, durable and applied indexes', () => {
     const log = logOf([1]);
     for (const entry of entries(2, [1, 1])) log.append(entry);
     log.commitTo(3);
-    expect(log.handOutApplicable(1).map((e) => e.index)).toEqual([1]);
+    expect(log.takeCommitted(1).map((e) => e.index)).toEqual([1]);
     log.appliedTo(1);
     expect(log.hasApplicable).toBe(false);
-    log.handOut();
+    log.takeUnstable();
     log.persisted();
-    expect(log.handOutApplicable(1000).map((e) => e.index)).toEqual([2, 3]);
+    expect(log.takeCommitted(1000).map((e) => e.index)).toEqual([2, 3]);
     expect(log.hasApplicable).toBe(false);
   });
 
@@ -117,16 +117,16 @@ describe('commit, durable and applied indexes', () => {
     log.maybeAppend(8, 3, entries(9, [3]));
     log.commitTo(9);
     expect(log.hasApplicable).toBe(false);
-    expect(log.handOut().snapshot?.metadata).toBe(metadata);
+    expect(log.takeUnstable().snapshot?.metadata).toBe(metadata);
     log.persisted();
     expect(log.applied).toBe(8);
-    expect(log.handOutApplicable(1000).map((e) => e.index)).toEqual([9]);
+    expect(log.takeCommitted(1000).map((e) => e.index)).toEqual([9]);
   });
 
   test('a snapshot received during a write stays pending after that write', () => {
     const log = logOf([]);
     log.append({ type: 'normal', term: 1, index: 1, data: new Uint8Array(0) });
-    log.handOut();
+    log.takeUnstable();
     const metadata = { index: 8, term: 3, confState: EMPTY_CONF_STATE };
     log.restore({ metadata, data: new Uint8Array(0) });
     log.persisted();
@@ -137,7 +137,7 @@ describe('commit, durable and applied indexes', () => {
   test('compaction keeps the base term and all unapplied entries', () => {
     const log = logOf([1, 2, 3], 2);
     expect(() => log.compact(1)).toThrow('applied');
-    log.handOutApplicable(1000);
+    log.takeCommitted(1000);
     log.appliedTo(2);
     log.compact(2);
     expect([log.first, log.last, log.termAt(2), log.termAt(1)]).toEqual([3, 3, 2, null]);
@@ -148,7 +148,7 @@ describe('commit, durable and applied indexes', () => {
   test('trimming bounds entries and bytes, and keeps unapplied entries', () => {
     const log = logOf([1, 1, 1, 1, 1, 1], 4);
     const one = log.bytes / 6;
-    log.handOutApplicable(1000);
+    log.takeCommitted(1000);
     log.appliedTo(4);
     log.trim(3, 1000);
     expect([log.first, log.bytes]).toEqual([2, 5 * one]);

@@ -38,10 +38,10 @@ export class RaftLog {
   #applied: Index;
   #durable: Index;
   /** The last index of the `Persist` in flight, lowered if its entries are overwritten. */
-  #handedTo: Index;
+  #persistingTo: Index;
   /** A snapshot that replaced the log and is not durable yet. */
   #snapshot: Snapshot | null = null;
-  #handedSnapshot: Snapshot | null = null;
+  #persistingSnapshot: Snapshot | null = null;
 
   constructor(restored: {
     readonly base: Position;
@@ -52,7 +52,7 @@ export class RaftLog {
     this.#baseIndex = restored.base.index;
     this.#baseTerm = restored.base.term;
     this.#entries = [...restored.entries];
-    assertDense(this.#entries, this.#baseIndex);
+    assertConsecutive(this.#entries, this.#baseIndex);
     this.#bytes = bytesOf(this.#entries);
     assert(restored.applied >= this.#baseIndex, 'what is compacted has been applied');
     assert(restored.applied <= this.last, 'what is applied is in the log');
@@ -62,7 +62,7 @@ export class RaftLog {
     this.#applied = restored.applied;
     this.#applying = restored.applied;
     this.#durable = this.last;
-    this.#handedTo = this.last;
+    this.#persistingTo = this.last;
   }
 
   get first(): Index {
@@ -132,7 +132,7 @@ export class RaftLog {
    */
   maybeAppend(prevIndex: Index, prevTerm: Term, entries: readonly Entry[]): Index | null {
     if (!this.matches(prevIndex, prevTerm)) return null;
-    assertDense(entries, prevIndex);
+    assertConsecutive(entries, prevIndex);
     let known = 0;
     for (const entry of entries) {
       if (!this.matches(entry.index, entry.term)) break;
@@ -150,7 +150,7 @@ export class RaftLog {
       this.#bytes += entryBytes(entry);
     }
     this.#durable = Math.min(this.#durable, from - 1);
-    this.#handedTo = Math.min(this.#handedTo, from - 1);
+    this.#persistingTo = Math.min(this.#persistingTo, from - 1);
   }
 
   /**
@@ -208,7 +208,7 @@ export class RaftLog {
     this.#bytes = 0;
     this.#commit = index;
     this.#durable = index;
-    this.#handedTo = index;
+    this.#persistingTo = index;
     this.#snapshot = snapshot;
   }
 
@@ -217,18 +217,18 @@ export class RaftLog {
   }
 
   /** Returns what is not durable yet. Must not be called while a `Persist` is in flight. */
-  handOut(): { readonly snapshot: Snapshot | null; readonly entries: readonly Entry[] } {
+  takeUnstable(): { readonly snapshot: Snapshot | null; readonly entries: readonly Entry[] } {
     const entries = this.#entries.slice(this.#durable - this.#baseIndex);
-    this.#handedTo = this.last;
-    this.#handedSnapshot = this.#snapshot;
+    this.#persistingTo = this.last;
+    this.#persistingSnapshot = this.#snapshot;
     return { snapshot: this.#snapshot, entries };
   }
 
   /** Marks the `Persist` in flight as durable, and its snapshot, if any, as applied. */
   persisted(): void {
-    this.#durable = Math.max(this.#durable, this.#handedTo);
-    const snapshot = this.#handedSnapshot;
-    this.#handedSnapshot = null;
+    this.#durable = Math.max(this.#durable, this.#persistingTo);
+    const snapshot = this.#persistingSnapshot;
+    this.#persistingSnapshot = null;
     if (snapshot === null) return;
     if (this.#snapshot === snapshot) this.#snapshot = null;
     this.#applied = Math.max(this.#applied, snapshot.metadata.index);
@@ -244,7 +244,7 @@ export class RaftLog {
     );
   }
 
-  handOutApplicable(bytesMax: number): readonly Entry[] {
+  takeCommitted(bytesMax: number): readonly Entry[] {
     if (!this.hasApplicable) return [];
     const through = Math.min(this.#commit, this.#durable);
     const entries = this.#slice(this.#applying + 1, through, bytesMax);
@@ -298,7 +298,7 @@ function bytesOf(entries: readonly Entry[]): number {
   return bytes;
 }
 
-function assertDense(entries: readonly Entry[], before: Index): void {
+function assertConsecutive(entries: readonly Entry[], before: Index): void {
   let index = before;
   for (const entry of entries) {
     index++;

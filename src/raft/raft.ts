@@ -31,10 +31,10 @@ import type {
 import { becomeProbe, snapshotReported } from './progress.ts';
 import { maybeLeaveJoint, propose } from './proposals.ts';
 import { RaftLog } from './raft-log.ts';
-import { answerConfirmedReads, requestRead } from './read-index.ts';
+import { requestRead, respondToConfirmedReads } from './read-index.ts';
 import { ReadQueue } from './reads.ts';
 import { hasReady, persisted, type Ready, takeReady } from './ready.ts';
-import { refusalOf } from './refusal.ts';
+import { validateMessage } from './refusal.ts';
 import { maybeCommit } from './replication.ts';
 import { type RaftStatus, statusOf } from './status.ts';
 import { step } from './step.ts';
@@ -87,7 +87,7 @@ export class Raft {
   #reported: Role | null = null;
 
   constructor(options: RaftOptions) {
-    this.#core = coreOf(options);
+    this.#core = createCore(options);
     syncProgress(this.#core);
     becomeFollower(this.#core, options.restored.hardState.term, null);
   }
@@ -158,14 +158,14 @@ export class Raft {
   }
 
   /** Whether this member alone is a quorum. */
-  get isLoneVoter(): boolean {
+  get isSingleVoter(): boolean {
     const { voters, votersOutgoing } = this.#core.config;
     return voters.length === 1 && voters[0] === this.id && votersOutgoing.length === 0;
   }
 
   /** Whether this member is the only voter and there are no learners. */
-  get isAlone(): boolean {
-    return this.isLoneVoter && this.#core.config.learners.length === 0;
+  get isSingleMember(): boolean {
+    return this.isSingleVoter && this.#core.config.learners.length === 0;
   }
 
   /** Whether a received snapshot has replaced the log and is not durable yet. */
@@ -204,7 +204,7 @@ export class Raft {
 
   /** Processes a message from a peer. Returns the reason if it is invalid, otherwise `null`. */
   step(message: Message): string | null {
-    const refusal = refusalOf(this.#core, message);
+    const refusal = validateMessage(this.#core, message);
     if (refusal === null) step(this.#core, message);
     return refusal;
   }
@@ -284,7 +284,7 @@ export class Raft {
     if (core.state !== 'leader') return core.config;
     // The new quorum may already commit entries or confirm reads, and new members need appends.
     maybeCommit(core);
-    answerConfirmedReads(core);
+    respondToConfirmedReads(core);
     core.outbox.appendsDue = true;
     abortTransferToNonVoter(core);
     return core.config;
@@ -329,7 +329,7 @@ export class Raft {
   }
 }
 
-function coreOf(options: RaftOptions): Core {
+function createCore(options: RaftOptions): Core {
   const { id, restored, electionTicks, heartbeatTicks } = options;
   assert(heartbeatTicks > 0, 'heartbeats take at least a tick');
   assert(electionTicks > heartbeatTicks, 'an election takes longer than a heartbeat');

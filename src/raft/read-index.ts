@@ -21,7 +21,7 @@ export function requestRead(core: Core, from: MemberId, context: Uint8Array): bo
   }
   if (core.reads.full) return false;
   if (core.log.termAt(core.log.commit) === core.term) addRead(core, { from, context });
-  else core.reads.addEarly({ from, context });
+  else core.reads.postpone({ from, context });
   return true;
 }
 
@@ -49,13 +49,13 @@ function isQuorumWith(core: Core, from: MemberId): boolean {
 }
 
 /** Starts the postponed reads once this leader has committed an entry in its term. */
-export function releaseEarlyReads(core: Core): void {
+export function releasePostponedReads(core: Core): void {
   if (core.reads.pending === 0 || core.log.termAt(core.log.commit) !== core.term) return;
-  for (const read of core.reads.takeEarly()) addRead(core, read);
+  for (const read of core.reads.takePostponed()) addRead(core, read);
 }
 
 /** Responds to every read that a quorum has confirmed. */
-export function answerConfirmedReads(core: Core): void {
+export function respondToConfirmedReads(core: Core): void {
   const { voters, votersOutgoing } = core.config;
   for (const read of core.reads.takeConfirmed(core.id, voters, votersOutgoing)) respond(core, read);
 }

@@ -25,36 +25,36 @@ export interface ConfirmedRead extends PendingRead {
 export class ReadQueue {
   readonly #pendingMax: number;
   /** Reads postponed until this leader has committed an entry in its term. */
-  #early: PendingRead[] = [];
+  #postponed: PendingRead[] = [];
   #unconfirmed: ConfirmedRead[] = [];
   /** How many reads of this term are confirmed. */
   #confirmed = 0;
-  readonly #echoes = new Map<MemberId, number>();
+  readonly #acks = new Map<MemberId, number>();
 
   constructor(pendingMax: number) {
     this.#pendingMax = pendingMax;
   }
 
   /** Returns an empty queue with the same limit, for use after a change of term or role. */
-  successor(): ReadQueue {
+  cleared(): ReadQueue {
     return this.pending === 0 && this.#confirmed === 0 ? this : new ReadQueue(this.#pendingMax);
   }
 
   get pending(): number {
-    return this.#early.length + this.#unconfirmed.length;
+    return this.#postponed.length + this.#unconfirmed.length;
   }
 
   get full(): boolean {
     return this.pending >= this.#pendingMax;
   }
 
-  addEarly(read: PendingRead): void {
-    this.#early.push(read);
+  postpone(read: PendingRead): void {
+    this.#postponed.push(read);
   }
 
-  takeEarly(): readonly PendingRead[] {
-    const early = this.#early;
-    this.#early = [];
+  takePostponed(): readonly PendingRead[] {
+    const early = this.#postponed;
+    this.#postponed = [];
     return early;
   }
 
@@ -68,9 +68,9 @@ export class ReadQueue {
     return encodeCount(this.#confirmed + this.#unconfirmed.length);
   }
 
-  echoed(from: MemberId, context: Uint8Array): void {
+  recordAck(from: MemberId, context: Uint8Array): void {
     const count = decodeCount(context);
-    if (count > (this.#echoes.get(from) ?? 0)) this.#echoes.set(from, count);
+    if (count > (this.#acks.get(from) ?? 0)) this.#acks.set(from, count);
   }
 
   /** Removes and returns the reads that a quorum has confirmed. `self` acknowledges all reads. */
@@ -79,12 +79,12 @@ export class ReadQueue {
     voters: readonly MemberId[],
     outgoing: readonly MemberId[],
   ): readonly ConfirmedRead[] {
-    const asked = this.#confirmed + this.#unconfirmed.length;
+    const requested = this.#confirmed + this.#unconfirmed.length;
     const quorum = jointIndex(voters, outgoing, (id) =>
-      id === self ? asked : (this.#echoes.get(id) ?? 0),
+      id === self ? requested : (this.#acks.get(id) ?? 0),
     );
     // Clamp the count, because a malformed response could exceed the number of reads.
-    const confirmed = Math.min(quorum, asked);
+    const confirmed = Math.min(quorum, requested);
     if (confirmed <= this.#confirmed) return [];
     const reads = this.#unconfirmed.slice(0, confirmed - this.#confirmed);
     this.#unconfirmed = this.#unconfirmed.slice(reads.length);

@@ -14,8 +14,8 @@ import type { Core, ReadState, Role } from './core.ts';
 import { countOwnVote } from './election.ts';
 import type { Entry, HardState, Message, Snapshot } from './messages.ts';
 import { flushForwarded } from './proposals.ts';
-import { answerConfirmedReads } from './read-index.ts';
-import { acknowledgeOwn, broadcastAppends, broadcastHeartbeat } from './replication.ts';
+import { respondToConfirmedReads } from './read-index.ts';
+import { acknowledgeSelf, broadcastAppends, broadcastHeartbeat } from './replication.ts';
 
 export interface Persist {
   /** `null` if unchanged since the last `Persist`. */
@@ -64,7 +64,7 @@ export function takeReady(core: Core, reported: Role | null): Ready {
   return {
     send,
     persist,
-    apply: core.log.handOutApplicable(core.settings.applyBytesMax),
+    apply: core.log.takeCommitted(core.settings.applyBytesMax),
     reads: reads.length > 0 ? reads : NOTHING,
     role: changedRole(core, reported),
   };
@@ -74,7 +74,7 @@ function flushLeader(core: Core): void {
   const { outbox } = core;
   if (outbox.readsDue) {
     outbox.readsDue = false;
-    answerConfirmedReads(core);
+    respondToConfirmedReads(core);
     if (core.reads.heartbeatContext().length > 0) broadcastHeartbeat(core);
   }
   if (outbox.appendsDue) {
@@ -87,11 +87,11 @@ function nextPersist(core: Core): Persist | null {
   const { durability, outbox, log } = core;
   if (durability.inFlight !== null) return null;
   const { durable } = durability;
-  const voteMoved = durable.term !== core.term || durable.vote !== core.vote;
-  const commitMoved = durable.commit !== log.commit;
-  const mustSync = voteMoved || log.hasUnpersisted;
-  if (!mustSync && !(commitMoved && outbox.commitDue)) return null;
-  const { snapshot, entries } = log.handOut();
+  const termOrVoteChanged = durable.term !== core.term || durable.vote !== core.vote;
+  const commitChanged = durable.commit !== log.commit;
+  const mustSync = termOrVoteChanged || log.hasUnpersisted;
+  if (!mustSync && !(commitChanged && outbox.commitDue)) return null;
+  const { snapshot, entries } = log.takeUnstable();
   const hardState: HardState = { term: core.term, vote: core.vote, commit: log.commit };
   const thenSend = outbox.afterPersist;
   outbox.afterPersist = [];
@@ -99,7 +99,7 @@ function nextPersist(core: Core): Persist | null {
   durability.inFlight = hardState;
   durability.inFlightTicks = 0;
   return {
-    hardState: voteMoved || commitMoved ? hardState : null,
+    hardState: termOrVoteChanged || commitChanged ? hardState : null,
     entries,
     snapshot,
     mustSync,
@@ -110,14 +110,14 @@ function nextPersist(core: Core): Persist | null {
 /** Marks the `Persist` in flight as durable, and counts this member's own vote or entries. */
 export function persisted(core: Core): void {
   const { durability } = core;
-  const handed = durability.inFlight;
-  assert(handed !== null, 'a hand-out is in flight');
-  durability.durable = handed;
+  const written = durability.inFlight;
+  assert(written !== null, 'a hand-out is in flight');
+  durability.durable = written;
   durability.inFlight = null;
   durability.inFlightTicks = 0;
   core.log.persisted();
   countOwnVote(core);
-  if (core.state === 'leader') acknowledgeOwn(core);
+  if (core.state === 'leader') acknowledgeSelf(core);
 }
 
 export function hasReady(core: Core, reported: Role | null): boolean {

@@ -16,20 +16,22 @@ import type { Entry, Message } from './messages.ts';
 export const LOST_LOG = 'commit index is beyond the log, which may be truncated, damaged or lost';
 
 /** Returns the reason to drop `message`, or `null` if it is valid. */
-export function refusalOf(core: Core, message: Message): string | null {
+export function validateMessage(core: Core, message: Message): string | null {
   if (message.from === core.id && !isForwarded(message)) return 'sender ID is the local member ID';
   if (message.from === 0n) return 'sender ID is 0';
-  if ('term' in message && isBeyond(message.term)) return 'term is out of range';
+  if ('term' in message && isOutOfRange(message.term)) return 'term is out of range';
   switch (message.type) {
     case 'app':
-      return entriesProblem(message.index, message.logTerm, message) ?? unknownEntry(core, message);
+      return (
+        entriesProblem(message.index, message.logTerm, message) ?? payloadProblem(core, message)
+      );
     case 'prop':
-      return unknownEntry(core, message);
+      return payloadProblem(core, message);
     case 'heartbeat':
       return heartbeatProblem(core, message);
     case 'snap': {
       const { index, term, confState } = message.snapshot.metadata;
-      if (isBeyond(index)) return 'index is out of range';
+      if (isOutOfRange(index)) return 'index is out of range';
       if (term > message.term) return 'snapshot term exceeds the message term';
       return isConsistent(confState) ? null : 'snapshot configuration is invalid';
     }
@@ -48,7 +50,7 @@ function isForwarded({ type }: Message): boolean {
 }
 
 /** Whether a term or index is so large that later increments could lose integer precision. */
-function isBeyond(value: number): boolean {
+function isOutOfRange(value: number): boolean {
   return value > limits.raftNumberMax;
 }
 
@@ -58,7 +60,7 @@ function entriesProblem(
   logTerm: Term,
   { entries, term }: { readonly entries: readonly Entry[]; readonly term: Term },
 ): string | null {
-  if (isBeyond(index)) return 'index is out of range';
+  if (isOutOfRange(index)) return 'index is out of range';
   let before = { index, term: logTerm };
   for (const entry of entries) {
     if (entry.index !== before.index + 1) return 'entries are not consecutive';
@@ -68,7 +70,7 @@ function entriesProblem(
   return before.term > term ? 'entry term exceeds the message term' : null;
 }
 
-function unknownEntry(
+function payloadProblem(
   core: Core,
   { entries }: { readonly entries: readonly Entry[] },
 ): string | null {

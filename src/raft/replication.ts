@@ -10,12 +10,12 @@ import { EMPTY_BYTES } from '../base/types.ts';
 import { type Core, ownProgress, progressOf, sendNow } from './core.ts';
 import type { EntryType, Message, SnapshotMetadata } from './messages.ts';
 import {
-  acknowledged,
   becomeProbe,
   becomeReplicate,
   becomeSnapshot,
   canBumpCommit,
-  hasRoom,
+  canSendEntries,
+  freeInflights,
   isPaused,
   maybeAdvance,
   maybeDecrease,
@@ -26,20 +26,20 @@ import {
 } from './progress.ts';
 import { jointIndex } from './quorum.ts';
 import { entryBytes } from './raft-log.ts';
-import { answerConfirmedReads, releaseEarlyReads } from './read-index.ts';
+import { releasePostponedReads, respondToConfirmedReads } from './read-index.ts';
 
 type AppResp = Extract<Message, { type: 'app-resp' }>;
 type HeartbeatResp = Extract<Message, { type: 'heartbeat-resp' }>;
 
 /** Adds an entry of the current term to the leader's log. */
-export function appendOwn(core: Core, type: EntryType, data: Uint8Array): void {
+export function appendAsLeader(core: Core, type: EntryType, data: Uint8Array): void {
   core.log.append({ type, term: core.term, index: core.log.last + 1, data });
   core.uncommittedBytes += data.length;
   core.outbox.appendsDue = true;
 }
 
 /** Counts the leader's own durable entries towards the commit quorum. */
-export function acknowledgeOwn(core: Core): void {
+export function acknowledgeSelf(core: Core): void {
   const own = ownProgress(core);
   if (own === null) return;
   if (maybeAdvance(own, core.log.durable)) maybeCommit(core);
@@ -51,7 +51,7 @@ export function maybeCommit(core: Core): boolean {
   const index = jointIndex(voters, votersOutgoing, (id) => core.progress.get(id)?.match ?? 0);
   if (!core.log.maybeCommit(index, core.term)) return false;
   core.outbox.appendsDue = true;
-  releaseEarlyReads(core);
+  releasePostponedReads(core);
   return true;
 }
 
@@ -81,9 +81,11 @@ function maybeSendAppend(
   const index = progress.next - 1;
   const logTerm = core.log.termAt(index);
   if (logTerm === null) return maybeSendSnapshot(core, id, progress);
-  const lacks = progress.next <= core.log.last && hasRoom(progress);
-  if (!lacks && !sendIfEmpty) return false;
-  const entries = lacks ? core.log.entriesFrom(progress.next, core.settings.appendBytesMax) : [];
+  const hasEntriesToSend = progress.next <= core.log.last && canSendEntries(progress);
+  if (!hasEntriesToSend && !sendIfEmpty) return false;
+  const entries = hasEntriesToSend
+    ? core.log.entriesFrom(progress.next, core.settings.appendBytesMax)
+    : [];
   let bytes = 0;
   for (const entry of entries) bytes += entryBytes(entry);
   const commit = core.log.commit;
@@ -179,7 +181,7 @@ function handleAcknowledgement(core: Core, from: MemberId, index: Index, progres
       }
       break;
     case 'replicate':
-      acknowledged(progress, index);
+      freeInflights(progress, index);
       break;
   }
   maybeCommit(core);
@@ -197,8 +199,8 @@ export function handleHeartbeatResp(core: Core, message: HeartbeatResp): void {
     sendAppend(core, message.from, progress);
   }
   if (message.context.length === 0) return;
-  core.reads.echoed(message.from, message.context);
-  answerConfirmedReads(core);
+  core.reads.recordAck(message.from, message.context);
+  respondToConfirmedReads(core);
 }
 
 export function sendTimeoutNow(core: Core, to: MemberId): void {

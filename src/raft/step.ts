@@ -8,7 +8,7 @@
 
 import type { Term } from '../base/types.ts';
 import { becomeFollower, type Core, sendAfterPersist } from './core.ts';
-import { handleVoteRequest, leaseHolds, maybeCampaign, recordVote } from './election.ts';
+import { handleVoteRequest, inLeaderLease, maybeCampaign, recordVote } from './election.ts';
 import {
   acknowledge,
   followLeader,
@@ -23,8 +23,8 @@ import { handleAppResp, handleHeartbeatResp } from './replication.ts';
 import { transferLeadership } from './transfer.ts';
 
 export function step(core: Core, message: Message): void {
-  if (message.to !== core.id || isFromStranger(core, message)) return;
-  if (!passesTerm(core, message)) return;
+  if (message.to !== core.id || isResponseFromNonMember(core, message)) return;
+  if (!checkTerm(core, message)) return;
   if (message.type === 'vote' || message.type === 'pre-vote') {
     handleVoteRequest(core, message);
     return;
@@ -44,7 +44,7 @@ export function step(core: Core, message: Message): void {
 }
 
 /** As in etcd, responses are accepted only from known members, and requests from any sender. */
-function isFromStranger(core: Core, message: Message): boolean {
+function isResponseFromNonMember(core: Core, message: Message): boolean {
   switch (message.type) {
     case 'app-resp':
     case 'vote-resp':
@@ -58,26 +58,26 @@ function isFromStranger(core: Core, message: Message): boolean {
 }
 
 /** Compares the message's term with ours, and may step down. Returns false to drop the message. */
-function passesTerm(core: Core, message: Message): boolean {
+function checkTerm(core: Core, message: Message): boolean {
   // Forwarded requests carry no term, and are treated like local ones.
   if (message.type === 'prop' || message.type === 'read-index') return true;
   const { term } = message;
   if (term === core.term) return true;
   if (message.type === 'transfer-leader' && term === 0) return true;
-  return term > core.term ? passesLaterTerm(core, message, term) : passesEarlierTerm(core, message);
+  return term > core.term ? handleHigherTerm(core, message, term) : handleLowerTerm(core, message);
 }
 
-function passesLaterTerm(core: Core, message: Message, term: Term): boolean {
+function handleHigherTerm(core: Core, message: Message, term: Term): boolean {
   switch (message.type) {
     case 'pre-vote':
       // A pre-vote request carries a future term, and does not change ours.
-      return !leaseHolds(core, message);
+      return !inLeaderLease(core, message);
     case 'pre-vote-resp':
       // A grant echoes the future term that we requested. A rejection carries the sender's term.
       if (message.reject) becomeFollower(core, term, null);
       return true;
     case 'vote':
-      if (leaseHolds(core, message)) return false;
+      if (inLeaderLease(core, message)) return false;
       becomeFollower(core, term, null);
       return true;
     case 'app':
@@ -91,7 +91,7 @@ function passesLaterTerm(core: Core, message: Message, term: Term): boolean {
   }
 }
 
-function passesEarlierTerm(core: Core, message: Message): false {
+function handleLowerTerm(core: Core, message: Message): false {
   const { checkQuorum, preVote } = core.settings;
   if (message.type === 'app' || message.type === 'heartbeat') {
     // With leader leases or pre-vote, our vote requests cannot raise the stale leader's term. This

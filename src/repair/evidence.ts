@@ -7,11 +7,11 @@ import { bucketRange, buckets, metaRows } from '../base/buckets.ts';
 import type { Rows } from '../base/ports.ts';
 import type { Index, RowKey } from '../base/types.ts';
 import { type Part, partOf } from '../base/write-sums.ts';
-import { decodeRevisionMark, parseRecordKey } from '../mvcc/record.ts';
+import { decodeCompactRevision, parseRecordKey } from '../mvcc/record.ts';
 import { type GetRow, storedNumber } from '../replica/position.ts';
 import type { Rebuilding } from '../replica/replay.ts';
 import { digestOf, type StateDigest } from '../replica/state-digest.ts';
-import type { DamagedBackend, Remnant, Stretch } from '../storage/damaged-backend.ts';
+import type { DamagedBackend, DigestRange, IntactRow } from '../storage/damaged-backend.ts';
 import { compareWith, type Share, shareOfRow } from '../storage/digests.ts';
 import { payloadOf } from '../storage/record.ts';
 import { isValueOf } from '../storage/value-reader.ts';
@@ -30,7 +30,7 @@ export interface Proof {
 }
 
 /** The surviving data that a rebuilt state can be checked against. */
-export interface Witnesses {
+export interface EvidenceSources {
   readonly digest: StateDigest | null;
   readonly backend: DamagedBackend | null;
   /** The damaged backend's applied index and compaction status; `null` if unreadable. */
@@ -45,13 +45,13 @@ interface Position {
 }
 
 export async function positionOf(backend: DamagedBackend | null): Promise<Position | null> {
-  for await (const { rows, isComplete } of backend?.stretches(bucketRange(buckets.meta)) ?? []) {
+  for await (const { rows, isComplete } of backend?.digestRanges(bucketRange(buckets.meta)) ?? []) {
     if (!isComplete) return null;
     const values = new Map(rows.map(({ key, record }) => [key, payloadOf(record)]));
     const get: GetRow = (key) => values.get(key) ?? null;
     const isCompacted =
-      decodeRevisionMark(get(metaRows.scheduledCompactRev)) ===
-      decodeRevisionMark(get(metaRows.finishedCompactRev));
+      decodeCompactRevision(get(metaRows.scheduledCompactRev)) ===
+      decodeCompactRevision(get(metaRows.finishedCompactRev));
     return { index: storedNumber(get, metaRows.consistentIndex), isCompacted };
   }
   return null;
@@ -59,13 +59,13 @@ export async function positionOf(backend: DamagedBackend | null): Promise<Positi
 
 /** Checks a WAL replay as it reaches the digest's index and the damaged backend's index. */
 export class ReplayCheck {
-  readonly #witnesses: Witnesses;
+  readonly #witnesses: EvidenceSources;
   readonly #evidence: string[] = [];
   /** The index up to which the replayed entries are verified. */
   #confirmed: Index;
 
   /** The state at index `start` is trusted: it is empty, or was checked elsewhere. */
-  constructor(witnesses: Witnesses, start: Index) {
+  constructor(witnesses: EvidenceSources, start: Index) {
     this.#witnesses = witnesses;
     this.#confirmed = start;
   }
@@ -134,13 +134,13 @@ async function compareStates(
   };
   let count = 0;
   try {
-    for await (const stretch of backend.stretches()) {
+    for await (const stretch of backend.digestRanges()) {
       const part = partIn(stretch);
       if (part !== null && !stretch.isComplete) gaps.add(part);
-      for (const key of await others.passTo(stretch.from)) surplus(key);
+      for (const key of await others.skipTo(stretch.from)) surplus(key);
       for (const row of stretch.rows) {
         if (partOf(row.key) === null || (!stretch.isComplete && part !== 'keys')) continue;
-        for (const key of await others.passTo(row.key)) if (stretch.isComplete) surplus(key);
+        for (const key of await others.skipTo(row.key)) if (stretch.isComplete) surplus(key);
         const value = await others.take(row.key);
         const mayBeGone =
           part === 'keys' &&
@@ -150,17 +150,17 @@ async function compareStates(
         compareRow(row, value);
         count++;
       }
-      for (const key of await others.passTo(stretch.to)) if (stretch.isComplete) surplus(key);
+      for (const key of await others.skipTo(stretch.to)) if (stretch.isComplete) surplus(key);
       await pace();
     }
-    for (const key of await others.passTo('\xff')) surplus(key);
+    for (const key of await others.skipTo('\xff')) surplus(key);
   } finally {
     await others.close();
   }
   return { rows: count, gaps };
 }
 
-function partIn({ from }: Stretch): Part | null {
+function partIn({ from }: DigestRange): Part | null {
   return partOf((from.startsWith('v') ? 'vn' : from) as RowKey);
 }
 
@@ -170,7 +170,7 @@ function partIn({ from }: Stretch): Part | null {
  * everywhere.
  */
 export async function compareRevisions(
-  { backend, pace }: Witnesses,
+  { backend, pace }: EvidenceSources,
   rebuilt: Pick<Rows, 'walk'>,
   { revision, compactRevision }: { readonly revision: number; readonly compactRevision: number },
 ): Promise<number> {
@@ -180,7 +180,7 @@ export async function compareRevisions(
     for await (const row of backend?.rows(bucketRange(buckets.key)) ?? []) {
       const { main } = parseRecordKey(row.key);
       if (main > revision) break;
-      await others.passTo(row.key);
+      await others.skipTo(row.key);
       const value = await others.take(row.key);
       if (value === null && main <= compactRevision) continue;
       compareRow(row, value);
@@ -197,11 +197,11 @@ export async function compareRevisions(
  * revisions. Returns false if some could not be compared, for example after a later compaction.
  */
 export async function compareLostRevisions(
-  { backend, pace }: Witnesses,
+  { backend, pace }: EvidenceSources,
   rebuilt: Pick<Rows, 'walk'>,
 ): Promise<boolean> {
   let isAll = backend?.hasDigests === true;
-  for await (const stretch of backend?.stretches(bucketRange(buckets.key)) ?? []) {
+  for await (const stretch of backend?.digestRanges(bucketRange(buckets.key)) ?? []) {
     await pace();
     if (stretch.isComplete) continue;
     const shares: Share[] = [];
@@ -223,7 +223,7 @@ export async function compareLostRevisions(
 }
 
 /** A large value is compared by its checksum, so it need not be readable. */
-function compareRow({ key, record, pointer }: Remnant, value: Uint8Array | null): void {
+function compareRow({ key, record, pointer }: IntactRow, value: Uint8Array | null): void {
   if (value === null) throw new Mismatch(`it lacks ${nameOf(key)}, which the damaged backend has`);
   if (pointer === null ? payloadOf(record).equals(value) : isValueOf(pointer, value)) return;
   throw new Mismatch(`${nameOf(key)} differs from the damaged backend's`);
@@ -245,7 +245,7 @@ class RowCursor {
   }
 
   /** Advances to the first row at or after `key`. Returns the keys of the skipped rows. */
-  async passTo(key: string): Promise<readonly RowKey[]> {
+  async skipTo(key: string): Promise<readonly RowKey[]> {
     const passed: RowKey[] = [];
     for (
       let row = await this.#peek();

@@ -9,7 +9,7 @@ import { withinMemory } from '../base/memory-limit.ts';
 import type { Row } from '../base/ports.ts';
 import type { Index, MemberId, RowKey } from '../base/types.ts';
 import { storedNumber } from '../replica/position.ts';
-import type { Stretch } from '../storage/damaged-backend.ts';
+import type { DigestRange } from '../storage/damaged-backend.ts';
 import { isWriteOnce, type KeyRange } from '../storage/digests.ts';
 import { isValueOf } from '../storage/value-reader.ts';
 import type { LostValue } from '../storage/view.ts';
@@ -17,7 +17,7 @@ import { type KeyIndex, type Picked, pickLostRows } from './lost-rows.ts';
 import type { Donors, Page } from './row-exchange.ts';
 
 /** Limit: fetched rows are held in memory. A member that has lost more needs a snapshot. */
-export const GATHERED_BYTES_MAX: number = withinMemory(256 * 1024 * 1024, 1 / 8);
+export const FETCHED_BYTES_MAX: number = withinMemory(256 * 1024 * 1024, 1 / 8);
 
 const POSITION: KeyRange = { from: metaRows.consistentIndex, to: `${metaRows.consistentIndex}\0` };
 
@@ -25,7 +25,7 @@ const POSITION: KeyRange = { from: metaRows.consistentIndex, to: `${metaRows.con
  * One attempt to fetch rows. It asks all donors for their applied index in parallel, then for rows
  * in the order they responded, so an unresponsive donor delays no other and is not asked again.
  */
-export class Gathering {
+export class RowFetcher {
   /** Connected donors that did not respond: Go's etcd, an earlier release, or too slow. */
   readonly silent = new Set<MemberId>();
   readonly responsive = new Set<MemberId>();
@@ -56,7 +56,7 @@ export class Gathering {
       for (const wanted of missing) {
         if (seen !== null && wanted.key >= seen) {
           const to = `${missing.at(-1)?.key}\0`;
-          const response = await this.#ask(donor, { from: wanted.key, to });
+          const response = await this.#fetchPage(donor, { from: wanted.key, to });
           page = new Map(response?.rows.map(({ key, value }) => [key, value]));
           seen = response?.next ?? null;
         }
@@ -75,16 +75,17 @@ export class Gathering {
   }
 
   /** Returns the rows missing from a range, or `null` if the donors cannot supply them all. */
-  async missingRows(stretch: Stretch, index: KeyIndex): Promise<Picked | null> {
+  async missingRows(stretch: DigestRange, index: KeyIndex): Promise<Picked | null> {
     const own = new Set(stretch.rows.map(({ key }) => key));
-    const ofAll = new Map<RowKey, Row>();
+    const combined = new Map<RowKey, Row>();
     for await (const [donor] of this.#responders()) {
-      const rows = await this.#rowsBut(donor, stretch, own);
+      const rows = await this.#fetchRowsExcept(donor, stretch, own);
       let picked = pickLostRows(stretch, rows, index);
       if (picked.match === 'other values') this.diverged.add(donor);
       if (picked.match === 'other rows') {
-        for (const row of rows) ofAll.set(row.key, row);
-        if (ofAll.size > rows.length) picked = pickLostRows(stretch, [...ofAll.values()], index);
+        for (const row of rows) combined.set(row.key, row);
+        if (combined.size > rows.length)
+          picked = pickLostRows(stretch, [...combined.values()], index);
       }
       if (picked.match === 'same' || picked.match === 'same keys') return picked;
     }
@@ -116,7 +117,7 @@ export class Gathering {
   }
 
   #probe(donor: MemberId): Promise<void> {
-    const probe: Promise<void> = this.#ask(donor, POSITION).then((page) => {
+    const probe: Promise<void> = this.#fetchPage(donor, POSITION).then((page) => {
       const get = (key: RowKey) => page?.rows.find((row) => row.key === key)?.value ?? null;
       if (page !== null) this.#positions.push([donor, storedNumber(get, metaRows.consistentIndex)]);
       this.#probes?.delete(probe);
@@ -124,11 +125,15 @@ export class Gathering {
     return probe;
   }
 
-  async #rowsBut(donor: MemberId, range: KeyRange, own: ReadonlySet<RowKey>): Promise<Row[]> {
+  async #fetchRowsExcept(
+    donor: MemberId,
+    range: KeyRange,
+    own: ReadonlySet<RowKey>,
+  ): Promise<Row[]> {
     const rows: Row[] = [];
     let bytes = 0;
-    for (let from: string | null = range.from; from !== null && bytes < GATHERED_BYTES_MAX; ) {
-      const page: Page | null = await this.#ask(donor, { from, to: range.to });
+    for (let from: string | null = range.from; from !== null && bytes < FETCHED_BYTES_MAX; ) {
+      const page: Page | null = await this.#fetchPage(donor, { from, to: range.to });
       for (const { key, value } of page?.rows ?? []) {
         if (own.has(key)) continue;
         rows.push({ key, value: Buffer.from(value) });
@@ -139,9 +144,9 @@ export class Gathering {
     return rows;
   }
 
-  async #ask(donor: MemberId, range: KeyRange): Promise<Page | null> {
+  async #fetchPage(donor: MemberId, range: KeyRange): Promise<Page | null> {
     if (this.silent.has(donor) || range.from >= range.to) return null;
-    const page = await this.#donors.ask(donor, range, this.#signal);
+    const page = await this.#donors.fetchPage(donor, range, this.#signal);
     (page === null ? this.silent : this.responsive).add(donor);
     if (page?.isDamaged === true) this.#damaged.add(donor);
     return page;

@@ -5,7 +5,7 @@
 
 import type { Row } from '../base/ports.ts';
 import type { StoreView } from '../replica/state-machine.ts';
-import type { Stretch } from '../storage/damaged-backend.ts';
+import type { DigestRange } from '../storage/damaged-backend.ts';
 import {
   compareWith,
   isWriteOnce,
@@ -28,7 +28,11 @@ const SEARCH_STEPS_MAX = 200_000;
 const SEARCH_DEPTH_MAX = 16;
 
 /** `offered` must exclude the rows that are still intact in `stretch`. */
-export function pickLostRows(stretch: Stretch, offered: readonly Row[], index: KeyIndex): Picked {
+export function pickLostRows(
+  stretch: DigestRange,
+  offered: readonly Row[],
+  index: KeyIndex,
+): Picked {
   const { digest } = stretch;
   const own = stretch.rows.map(shareOfRecord);
   const picked = (rows: readonly Row[]): Picked => ({

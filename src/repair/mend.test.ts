@@ -5,7 +5,7 @@ import type { MemberId } from '../base/types.ts';
 import { corrupt } from '../storage/errors.ts';
 import type { RepairableEngine } from '../storage/repairable.ts';
 import type { LostValue, OnLost } from '../storage/view.ts';
-import { Mending } from './mend.ts';
+import { OnlineRepair } from './mend.ts';
 import { Merge } from './merge.ts';
 import type { Donors } from './row-exchange.ts';
 
@@ -13,10 +13,10 @@ const PEER = 2n as MemberId;
 const LOST = { key: 'k', pointer: { length: 4000 } } as LostValue;
 
 /** The WAL continues from index 10. */
-function mendingOf(engine: RepairableEngine, donors: Donors, path: string): Mending {
+function mendingOf(engine: RepairableEngine, donors: Donors, path: string): OnlineRepair {
   const walReaches = async (index: number) => index >= 10;
-  const options = { engine, donors, index: null, walReaches, breathe: async () => {} };
-  return new Mending(options, corrupt(path, 'checksum mismatch'));
+  const options = { engine, donors, index: null, walReaches, yieldToLoop: async () => {} };
+  return new OnlineRepair(options, corrupt(path, 'checksum mismatch'));
 }
 
 function healthyAt(index: number) {
@@ -34,7 +34,7 @@ async function outcomesOf(steps: readonly string[]): Promise<string[]> {
   } as unknown as RepairableEngine;
   const donors = {
     active: () => (step === 'gone' ? [] : [PEER]),
-    ask: async () =>
+    fetchPage: async () =>
       ({
         responds: { rows: [], next: null, isDamaged: true },
         behind: healthyAt(10),
@@ -77,7 +77,7 @@ it('replans with exponential backoff if files change during planning', async () 
   });
   const donors = {
     active: () => [PEER],
-    ask: async () => ({ rows: [], next: null, isDamaged: true }),
+    fetchPage: async () => ({ rows: [], next: null, isDamaged: true }),
   };
   const engine = { findings: [], remains: async () => ({}) } as unknown as RepairableEngine;
   const mending = mendingOf(engine, donors, 'db/000005.ldb');

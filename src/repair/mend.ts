@@ -9,7 +9,7 @@ import { isCorrupt } from '../storage/errors.ts';
 import type { RepairableEngine } from '../storage/repairable.ts';
 import { isValueFile } from '../storage/value-reader.ts';
 import type { LostValue } from '../storage/view.ts';
-import { GATHERED_BYTES_MAX, Gathering } from './gather.ts';
+import { FETCHED_BYTES_MAX, RowFetcher } from './gather.ts';
 import type { KeyIndex } from './lost-rows.ts';
 import { Merge } from './merge.ts';
 import type { Donors } from './row-exchange.ts';
@@ -19,14 +19,14 @@ import type { WalReach } from './wal-reach.ts';
  * `mended`: no damage is left. `waiting`: no peer can help now. `soon`: a peer can send a snapshot,
  * but may have the lost values once it catches up. `rebuild`: the member should stop and rebuild.
  */
-export type MendOutcome = 'mended' | 'waiting' | 'soon' | 'rebuild';
+export type RepairOutcome = 'mended' | 'waiting' | 'soon' | 'rebuild';
 
-interface MendingOptions {
+interface OnlineRepairOptions {
   readonly engine: RepairableEngine;
   readonly donors: Donors;
   readonly index: KeyIndex;
   readonly walReaches: WalReach;
-  readonly breathe: () => Promise<void>;
+  readonly yieldToLoop: () => Promise<void>;
 }
 
 /** Attempts before falling back to a snapshot. A healthy peer flushes a value sooner. */
@@ -44,12 +44,12 @@ export function isInValues(damage: Error): boolean {
 }
 
 /** One online repair, from the first report of damage until no damage is left. */
-export class Mending {
+export class OnlineRepair {
   /** The number of values replaced so far. Compacted or overwritten values need no repair. */
   replaced = 0;
   /** Peers that have offered a different value for a lost revision. */
   readonly diverged = new Set<MemberId>();
-  readonly #options: MendingOptions;
+  readonly #options: OnlineRepairOptions;
   readonly #engine: RepairableEngine;
   readonly #donors: Donors;
   readonly #damage: Error;
@@ -64,30 +64,30 @@ export class Mending {
   /** Consecutive attempts that each connected peer ignored; -Infinity once it has responded. */
   readonly #ignored = new Map<MemberId, number>();
 
-  constructor(options: MendingOptions, damage: Error) {
+  constructor(options: OnlineRepairOptions, damage: Error) {
     this.#options = options;
     this.#engine = options.engine;
     this.#donors = options.donors;
     this.#damage = damage;
   }
 
-  async attempt(signal: AbortSignal): Promise<MendOutcome> {
-    const { breathe, walReaches } = this.#options;
-    const gathering = new Gathering(this.#donors, signal);
-    const pace = (): Promise<void> => breathe().then(() => signal.throwIfAborted());
+  async attempt(signal: AbortSignal): Promise<RepairOutcome> {
+    const { yieldToLoop, walReaches } = this.#options;
+    const fetcher = new RowFetcher(this.#donors, signal);
+    const pace = (): Promise<void> => yieldToLoop().then(() => signal.throwIfAborted());
     try {
-      if (!this.#needsRebuild && (await this.#replaceValues(gathering, pace))) return 'mended';
+      if (!this.#needsRebuild && (await this.#replaceValues(fetcher, pace))) return 'mended';
     } catch (error) {
       if (!isCorrupt(error)) throw error;
       this.#needsRebuild = true;
     }
-    if (this.#needsRebuild && (await this.#couldMerge(gathering, pace))) return 'rebuild';
-    for (const id of gathering.diverged) this.diverged.add(id);
-    if ((await gathering.snapshotIndex((index) => walReaches(index, signal))) !== null) {
+    if (this.#needsRebuild && (await this.#couldMerge(fetcher, pace))) return 'rebuild';
+    for (const id of fetcher.diverged) this.diverged.add(id);
+    if ((await fetcher.snapshotIndex((index) => walReaches(index, signal))) !== null) {
       return this.#needsRebuild || ++this.#laggingAttempts >= LAGGING_ATTEMPTS ? 'rebuild' : 'soon';
     }
     this.#laggingAttempts = 0;
-    return this.#hasSnapshotOnlyPeer(gathering) ? 'rebuild' : 'waiting';
+    return this.#hasSnapshotOnlyPeer(fetcher) ? 'rebuild' : 'waiting';
   }
 
   /** Called after the outcome `mended`, so that the engine reports new damage again. */
@@ -96,12 +96,12 @@ export class Mending {
   }
 
   /** Returns true if no damage is left. Rejects if it is outside value files or too large. */
-  async #replaceValues(gathering: Gathering, pace: () => Promise<void>): Promise<boolean> {
+  async #replaceValues(fetcher: RowFetcher, pace: () => Promise<void>): Promise<boolean> {
     const engine = this.#engine;
     do {
       if (this.#findings !== engine.findings.length) await this.#findLost(pace);
       const lost = await engine.stillLost(this.#lost);
-      const found = await gathering.values(lost);
+      const found = await fetcher.values(lost);
       if (found.length > 0) await engine.replaceValues(found);
       this.replaced += found.length;
       const keys = new Set(found.map(({ key }) => key));
@@ -120,14 +120,14 @@ export class Mending {
     let bytes = 0;
     await this.#engine.scrub(pace, (value) => {
       bytes += value.pointer.length;
-      if (bytes > GATHERED_BYTES_MAX) throw this.#damage;
+      if (bytes > FETCHED_BYTES_MAX) throw this.#damage;
       lost.push(value);
     });
     this.#lost = lost;
   }
 
   /** Whether peers can supply all lost rows. Asking also makes them detect their own damage. */
-  async #couldMerge(gathering: Gathering, pace: () => Promise<void>): Promise<boolean> {
+  async #couldMerge(fetcher: RowFetcher, pace: () => Promise<void>): Promise<boolean> {
     const isFirst = this.#planAttempts === 0;
     if (!isFirst && this.#donors.active().length === 0) return false;
     if (this.#planAttempts++ === this.#nextPlanAttempt) {
@@ -135,12 +135,12 @@ export class Mending {
       const backend = await this.#engine.remains().catch(() => null);
       this.#plan = backend && (await Merge.plan(backend, pace).catch(() => null));
     }
-    await this.#plan?.gather(gathering, this.#options.index);
+    await this.#plan?.fetchMissing(fetcher, this.#options.index);
     return this.#plan?.isComplete === true;
   }
 
   /** Whether a peer keeps ignoring row requests, as Go's etcd and earlier releases do. */
-  #hasSnapshotOnlyPeer({ silent, responsive }: Gathering): boolean {
+  #hasSnapshotOnlyPeer({ silent, responsive }: RowFetcher): boolean {
     const ignored = this.#ignored;
     for (const id of responsive) ignored.set(id, Number.NEGATIVE_INFINITY);
     for (const [id, count] of ignored) if (!silent.has(id)) ignored.set(id, Math.min(0, count));

@@ -17,11 +17,11 @@ export async function pageOfEngine(engine: Engine, range: KeyRange): Promise<Pag
     return { rows, next: last === undefined ? null : `${last.key}\0`, isDamaged };
   } catch (error) {
     if (!isDamage(error) || !isRepairable(engine)) throw error;
-    return pageOfRemains(await engine.remains(), range);
+    return pageOfDamagedBackend(await engine.remains(), range);
   }
 }
 
-export async function pageOfRemains(
+export async function pageOfDamagedBackend(
   backend: DamagedBackend | null,
   range: KeyRange,
 ): Promise<Page> {

@@ -27,7 +27,7 @@ export interface Donors {
   /** Returns the connected members. */
   active(): readonly MemberId[];
   /** Requests one page. Returns `null` on a timeout or if the connection is lost. */
-  ask(donor: MemberId, range: KeyRange, signal: AbortSignal): Promise<Page | null>;
+  fetchPage(donor: MemberId, range: KeyRange, signal: AbortSignal): Promise<Page | null>;
 }
 
 interface RowExchangeOptions {
@@ -67,7 +67,7 @@ export class RowExchange implements Donors {
         peers.start({
           ...events,
           message: (message) => {
-            if (!this.#take(message)) events.message(message);
+            if (!this.#handle(message)) events.message(message);
           },
         }),
       send: (messages) => peers.send(messages),
@@ -83,21 +83,25 @@ export class RowExchange implements Donors {
     return this.#options.members().filter((id) => this.peers.activeSinceMs(id) !== null);
   }
 
-  async ask(donor: MemberId, { from, to }: KeyRange, signal: AbortSignal): Promise<Page | null> {
+  async fetchPage(
+    donor: MemberId,
+    { from, to }: KeyRange,
+    signal: AbortSignal,
+  ): Promise<Page | null> {
     const name = JSON.stringify([String(donor), from, to]);
-    const answered = new AbortController();
+    const settled = new AbortController();
     let page: Page | null = null;
     const take = (received: Page): void => {
       page = received;
-      answered.abort();
+      settled.abort();
     };
     const { clock } = this.#options;
     this.#waiting.set(name, take);
     this.#send(donor, [REQUEST, from, to]);
     const stopChecking = clock.every(CONNECTION_CHECK_MS, () => {
-      if (this.peers.activeSinceMs(donor) === null) answered.abort();
+      if (this.peers.activeSinceMs(donor) === null) settled.abort();
     });
-    await pause(clock, this.#timeoutMs(donor), AbortSignal.any([signal, answered.signal]));
+    await pause(clock, this.#timeoutMs(donor), AbortSignal.any([signal, settled.signal]));
     stopChecking();
     // A later attempt may have registered a request for the same range.
     if (this.#waiting.get(name) === take) this.#waiting.delete(name);
@@ -110,7 +114,7 @@ export class RowExchange implements Donors {
   }
 
   /** Handles a row request or response. Returns false for an ordinary Raft message. */
-  #take(message: Message): boolean {
+  #handle(message: Message): boolean {
     if (message.type !== 'heartbeat-resp' || message.term !== REQUEST_TERM) return false;
     const fields = decodeFields(Buffer.from(message.context));
     if (fields === null) return false;
@@ -130,13 +134,13 @@ export class RowExchange implements Donors {
     return true;
   }
 
-  async #serve(asker: MemberId, range: KeyRange): Promise<void> {
-    if (this.#serving.has(asker)) return;
-    this.#serving.add(asker);
+  async #serve(requester: MemberId, range: KeyRange): Promise<void> {
+    if (this.#serving.has(requester)) return;
+    this.#serving.add(requester);
     try {
       const { rows, next, isDamaged } = await this.#options.read(range);
       const pairs = rows.flatMap(({ key, value }) => [key, value]);
-      this.#send(asker, [
+      this.#send(requester, [
         RESPONSE,
         range.from,
         range.to,
@@ -147,7 +151,7 @@ export class RowExchange implements Donors {
     } catch (error) {
       this.#options.log.warn('failed to read rows for a peer', { error: String(error) });
     } finally {
-      this.#serving.delete(asker);
+      this.#serving.delete(requester);
     }
   }
 

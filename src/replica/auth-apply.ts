@@ -177,18 +177,18 @@ export function applyAuth(command: AuthCommand, auth: AuthStore, previous: Index
       return auth.revokePermission(command.value);
     case 'authRoleGet': {
       const role = auth.role(command.value.role);
-      return role === null ? errors.roleNotFound : { permissions: permissionsShown(role) };
+      return role === null ? errors.roleNotFound : { permissions: reportedPermissions(role) };
     }
     case 'authRoleList':
       return { names: auth.roleNames() };
   }
 }
 
-const EVERYTHING: readonly Permission[] = [
+const FULL_ACCESS: readonly Permission[] = [
   { permType: Type.READWRITE, key: EMPTY_KEY, rangeEnd: '\x00' as Key },
 ];
 
 /** As in etcd, the root role is reported with full access, regardless of its grants. */
-function permissionsShown({ name, keyPermission }: Role): readonly Permission[] {
-  return keyFromBytes(name) === ROOT ? EVERYTHING : keyPermission;
+function reportedPermissions({ name, keyPermission }: Role): readonly Permission[] {
+  return keyFromBytes(name) === ROOT ? FULL_ACCESS : keyPermission;
 }

@@ -8,8 +8,8 @@ import type { ConfState, Entry } from '../raft/messages.ts';
 import type { Peers } from '../raft/peers.ts';
 import { BootstrapError } from './bootstrap-error.ts';
 import { encodeJointChange } from './entry.ts';
-import { forceAlone } from './force-new-cluster.ts';
-import { foundingLog } from './founding.ts';
+import { forcedLogOf } from './force-new-cluster.ts';
+import { bootstrapLog } from './founding.ts';
 
 /** One URL each; ids as etcd gives them for the token `etcd-cluster`. */
 const three = {
@@ -24,7 +24,7 @@ const three = {
 
 describe('the initial log of a new cluster', () => {
   it('begins with one committed entry per member, in order of ids', () => {
-    const { metadata, entries, hardState } = foundingLog(three);
+    const { metadata, entries, hardState } = bootstrapLog(three);
     expect(hexId(metadata.clusterId)).toBe('cd11e86392339c47');
     expect(hexId(metadata.memberId)).toBe('ee274cacce804b21');
     expect(hardState).toEqual({ term: 1, vote: null, commit: 3 });
@@ -46,8 +46,8 @@ describe('the initial log of a new cluster', () => {
 
   it('is identical on every member, regardless of the order in --initial-cluster', () => {
     const other = { ...three, name: 'm1', initialCluster: [...three.initialCluster].reverse() };
-    expect(foundingLog(other).entries).toEqual(foundingLog(three).entries);
-    expect(foundingLog(other).metadata.clusterId).toBe(foundingLog(three).metadata.clusterId);
+    expect(bootstrapLog(other).entries).toEqual(bootstrapLog(three).entries);
+    expect(bootstrapLog(other).metadata.clusterId).toBe(bootstrapLog(three).metadata.clusterId);
   });
 
   it.each([
@@ -55,21 +55,21 @@ describe('the initial log of a new cluster', () => {
     ['etcd', 'https://127.0.0.1:45280', '79ee2c53d8a9fdc2', 'ae00a80b8eb48387'],
   ])('has the ids of etcd for token %s and %s', (clusterToken, url, memberId, clusterId) => {
     const initialCluster = [{ name: 'one', peerUrls: [url] }];
-    const { metadata } = foundingLog({ name: 'one', clusterToken, initialCluster });
+    const { metadata } = bootstrapLog({ name: 'one', clusterToken, initialCluster });
     expect(hexId(metadata.memberId)).toBe(memberId);
     expect(hexId(metadata.clusterId)).toBe(clusterId);
   });
 
   it('rejects a local name that is not in the initial cluster', () => {
     const nameless = { ...three, name: 'm4' };
-    expect(() => foundingLog(nameless)).toThrow(
+    expect(() => bootstrapLog(nameless)).toThrow(
       'couldn\'t find local name "m4" in the initial cluster configuration',
     );
   });
 
   it('rejects duplicate member IDs', () => {
     const twice = [...three.initialCluster, { name: 'm4', peerUrls: ['http://10.0.0.1:2380'] }];
-    expect(() => foundingLog({ ...three, initialCluster: twice })).toThrow('identical ID');
+    expect(() => bootstrapLog({ ...three, initialCluster: twice })).toThrow('identical ID');
   });
 });
 
@@ -78,7 +78,7 @@ describe('the WAL of etcd 3.7.1', () => {
     const segment = readFileSync(
       'test/fixtures/wal/founding/0000000000000000-0000000000000000.wal',
     );
-    const { entries, metadata } = foundingLog({
+    const { entries, metadata } = bootstrapLog({
       name: 'a&b',
       clusterToken: 'tok',
       initialCluster: [
@@ -104,7 +104,7 @@ const metadata = { memberId: A, clusterId: 1n as never };
 const config = (more: Partial<ConfState>): ConfState => ({ ...EMPTY_CONF_STATE, ...more });
 const normal = (index: number): Entry => ({ type: 'normal', term: 2, index, data: EMPTY_BYTES });
 const force = (entries: Entry[], commit: number, applied: number, confState: ConfState) =>
-  forceAlone({ metadata, entries, hardState: { term: 4, vote: B, commit } }, applied, confState);
+  forcedLogOf({ metadata, entries, hardState: { term: 4, vote: B, commit } }, applied, confState);
 const told = (entries: readonly Entry[]): string[] =>
   entries.map(({ type, term, index, data }) => {
     if (type !== 'conf-change') return `${index}: ${type} of term ${term}`;

@@ -25,8 +25,8 @@ import type { RecoveredLog } from '../wal/recover.ts';
 import { type Recovered, Wal, type WalObserver, type WalOptions } from '../wal/wal.ts';
 import { BootstrapError, StaleBackendError } from './bootstrap-error.ts';
 import { entryProblem } from './entry.ts';
-import { type ForcedLog, goAlone } from './force-new-cluster.ts';
-import { type Founding, foundingLog } from './founding.ts';
+import { type ForcedLog, forceSingleMember } from './force-new-cluster.ts';
+import { bootstrapLog, type NewCluster } from './founding.ts';
 import { clearLostWal, hasLostWal, lostWalError, markLostWal } from './lost-wal.ts';
 import { openState, type StateOptions } from './open-state.ts';
 import { receivedIndex, storedPosition } from './position.ts';
@@ -34,15 +34,15 @@ import type { StateMachine } from './state-machine.ts';
 
 export { BootstrapError } from './bootstrap-error.ts';
 export {
-  type Founding,
-  type FoundingMember,
-  foundingMembers,
+  type BootstrapMember,
+  bootstrapMembers,
   type NamedMember,
+  type NewCluster,
 } from './founding.ts';
 
 /** How a member without a WAL starts. Not used if the data directory has one. */
 export type Start =
-  | ({ readonly kind: 'new' } & Founding)
+  | ({ readonly kind: 'new' } & NewCluster)
   | {
       /** Join a running cluster that has already added this member. The leader sends the data. */
       readonly kind: 'existing';
@@ -84,7 +84,7 @@ export interface Bootstrapped {
 export const RESTORING_DIR = 'member.restoring';
 
 /** Creates the member's directories if they are missing. */
-export async function makeFolders(disk: Disk, config: Settings): Promise<void> {
+export async function makeMemberDirs(disk: Disk, config: Settings): Promise<void> {
   const { memberDir, snapDir } = effective(config);
   const isRestoring = (await disk.list(config.dataDir)).includes(RESTORING_DIR);
   // Safety: after an unfinished restore, the member would otherwise start as a new, empty one.
@@ -99,18 +99,18 @@ export async function makeFolders(disk: Disk, config: Settings): Promise<void> {
 }
 
 /** Data that the caller loaded while creating or converting the directory, to avoid rereading. */
-export interface KnownState {
+export interface PreloadedState {
   readonly index?: KeyIndex | null;
   readonly log?: RecoveredLog | null;
 }
 
 export async function bootstrap(
   options: BootstrapOptions,
-  { index = null, log: read = null }: KnownState = {},
+  { index = null, log: read = null }: PreloadedState = {},
 ): Promise<Bootstrapped> {
   const recovered = await recover(options, read);
   const start = recovered === null ? await options.start() : null;
-  const log = recovered ?? (await begin(options, must(start, 'a log or a way to start')));
+  const log = recovered ?? (await createWal(options, must(start, 'a log or a way to start')));
   try {
     return await assemble(options, log, start, index);
   } catch (error) {
@@ -133,7 +133,9 @@ async function assemble(
   if (problem !== null) throw new BootstrapError(problem);
   const { memberId, clusterId } = recovered.metadata;
   const forced =
-    start === null && config.forceNewCluster ? await goAlone(state, recovered, confState) : null;
+    start === null && config.forceNewCluster
+      ? await forceSingleMember(state, recovered, confState)
+      : null;
   if (forced !== null) await clearLostWal(options);
   const log = { ...recovered, ...forced };
   const raft = await restoreRaft(options, memberId, { ...log, confState, applied });
@@ -216,7 +218,7 @@ async function recover(
   const log = await Wal.open(disk, walDir, walOptions(options), read);
   const received = receivedIndex((key) => options.rows.get(key));
   if (received !== position.index || received <= log.snapshot.index) return log;
-  await markPosition(log, position);
+  await writeSnapshotRecord(log, position);
   return { ...(await Wal.open(disk, walDir, walOptions(options))), repaired: log.repaired };
 }
 
@@ -226,7 +228,7 @@ async function recover(
  * may hold conflicting entries. Raising the term and clearing the vote is safe, because a vote in
  * the higher term would be in the WAL.
  */
-export async function markPosition(
+export async function writeSnapshotRecord(
   { wal, hardState }: Pick<Recovered, 'wal' | 'hardState'>,
   position: SnapshotMetadata,
 ): Promise<void> {
@@ -250,9 +252,9 @@ function walOptions(options: BootstrapOptions): WalOptions {
 }
 
 /** Creates the WAL atomically, so a WAL without entries always belongs to a joining member. */
-async function begin(options: BootstrapOptions, start: Start): Promise<Recovered> {
+async function createWal(options: BootstrapOptions, start: Start): Promise<Recovered> {
   const { metadata, entries, hardState } =
-    start.kind === 'new' ? foundingLog(start) : joining(start);
+    start.kind === 'new' ? bootstrapLog(start) : joiningLog(start);
   const { disk, config } = options;
   if (start.kind === 'existing' && start.hasLostWal === true) await markLostWal(options);
   const first = { entries, hardState };
@@ -267,7 +269,7 @@ async function begin(options: BootstrapOptions, start: Start): Promise<Recovered
   return { metadata, snapshot, wal, repaired: null, entries, hardState };
 }
 
-function joining({ memberId, clusterId }: Extract<Start, { readonly kind: 'existing' }>) {
+function joiningLog({ memberId, clusterId }: Extract<Start, { readonly kind: 'existing' }>) {
   const hardState: HardState = { term: 0, vote: null, commit: 0 };
   const metadata: WalMetadata = { memberId, clusterId };
   return { metadata, entries: [] as Entry[], hardState };

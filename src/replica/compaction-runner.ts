@@ -29,7 +29,7 @@ const DAMAGE_RETRY_MS = 10_000;
 
 export class CompactionRunner {
   readonly #options: CompactionRunnerOptions;
-  #underWay: Promise<void> | null = null;
+  #running: Promise<void> | null = null;
   #stop = new AbortController();
 
   constructor(options: CompactionRunnerOptions) {
@@ -42,7 +42,7 @@ export class CompactionRunner {
   /** Starts the pending compaction, if there is one and none is running. */
   start(store: KvStore): void {
     const { clock, pauseMs, stopping, failed } = this.#options;
-    if (this.#underWay !== null || stopping.aborted || !store.compactionPending) return;
+    if (this.#running !== null || stopping.aborted || !store.compactionPending) return;
     this.#stop = new AbortController();
     const { signal } = this.#stop;
     const stopwatch = new Stopwatch(this.#options);
@@ -54,14 +54,14 @@ export class CompactionRunner {
     const postpone = (error: unknown): Promise<void> =>
       isDamage(error) ? pause(clock, DAMAGE_RETRY_MS, signal) : Promise.reject(error);
     const running = store.runCompaction(between, signal, stopwatch).catch(postpone);
-    this.#underWay = running.then(
+    this.#running = running.then(
       () => {
-        this.#underWay = null;
+        this.#running = null;
         // Another compaction may have been scheduled while this one was finishing.
         if (!signal.aborted) this.start(store);
       },
       (error: unknown) => {
-        this.#underWay = null;
+        this.#running = null;
         failed(error);
       },
     );
@@ -70,7 +70,7 @@ export class CompactionRunner {
   /** Interrupts the running compaction. The next `start` resumes it. */
   async stop(): Promise<void> {
     this.#stop.abort();
-    await this.#underWay;
+    await this.#running;
   }
 }
 

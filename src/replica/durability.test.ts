@@ -10,7 +10,7 @@ import { storedPosition } from './position.ts';
 
 const SMALL = {
   ...{ raftLogBytesMax: 1_000_000, raftLogBytesAloneMax: 500_000 },
-  ...{ walUnmarkedBytesMax: 2_000_000, walUnmarkedBytesAloneMax: 1_000_000 },
+  ...{ walBytesPerSnapshotMax: 2_000_000, walBytesPerSnapshotAloneMax: 1_000_000 },
   stepKeysMax: 20,
 };
 Object.assign(limits, SMALL);
@@ -73,7 +73,7 @@ it('installs a snapshot received during a flush, and recovers it after a restart
   await leader.close();
 });
 
-it('does not answer a request for a flush with one that began before it', async () => {
+it('does not resolve flush() with a flush that was already running', async () => {
   const lone = await LoneReplica.start();
   const gate = new Gate();
   const write = lone.engine.write.bind(lone.engine);
@@ -133,7 +133,7 @@ it('flushes between two long entries in the middle of a turn', async () => {
 
 it('paces the writes of a key index checkpoint', async () => {
   const flushed: number[] = [];
-  const checkpointSizes = { rowsMin: 100, pieceBytes: 200 };
+  const checkpointSizes = { rowsMin: 100, chunkBytes: 200 };
   const observer = { rowsFlushed: () => flushed.push(lone.clock.monotonic()) };
   const lone: LoneReplica = await LoneReplica.start({ observer, checkpointSizes });
   const puts = Array.from({ length: 500 }, (_, i) => lone.put(`key${i}`));

@@ -33,7 +33,7 @@ export interface DurabilityObserver {
 }
 
 /** A snapshot that is received, validated and loaded, but not installed yet. */
-export interface IncomingState {
+export interface ReceivedSnapshot {
   readonly state: StateMachine;
   /** The snapshot's rows, which replace the backend's on `commit`. */
   readonly replacement: Replacement;
@@ -41,7 +41,7 @@ export interface IncomingState {
 
 export interface DurabilityOptions {
   readonly clock: Pick<Clock, 'monotonic' | 'defer'>;
-  readonly raft: Pick<Raft, 'durableIndex' | 'isAlone'>;
+  readonly raft: Pick<Raft, 'durableIndex' | 'isSingleMember'>;
   readonly wal: Wal;
   readonly state: StateMachine;
   /** Index of the latest snapshot record in the WAL. */
@@ -56,7 +56,7 @@ export interface DurabilityOptions {
 
 interface Install {
   readonly persist: Persist;
-  readonly incoming: IncomingState;
+  readonly incoming: ReceivedSnapshot;
   readonly resolve: () => void;
 }
 
@@ -70,8 +70,8 @@ export class Durability {
   /** The last queued WAL write, or `null` if none is pending. */
   #write: Promise<void> | null = null;
   /** Callers waiting for a flush. A running flush serves only those queued before it began. */
-  #asked: {
-    readonly marks: boolean;
+  #flushWaiters: {
+    readonly withSnapshotRecord: boolean;
     readonly resolve: () => void;
     readonly reject: (error: unknown) => void;
   }[] = [];
@@ -79,7 +79,7 @@ export class Durability {
   #install: Install | null = null;
   #flushedIndex: Index;
   #flushedMs: number;
-  #markedIndex: Index;
+  #snapshotRecordIndex: Index;
   #isAbandoned = false;
   #isStagingDue = false;
 
@@ -89,7 +89,7 @@ export class Durability {
     this.#state.v2?.backlog.allow();
     this.#flushedIndex = options.state.appliedIndex;
     this.#flushedMs = options.clock.monotonic();
-    this.#markedIndex = options.snapshotIndex;
+    this.#snapshotRecordIndex = options.snapshotIndex;
     // Record the digest now, because a backend that another program wrote has none yet.
     const digest = digestRow(options.state);
     if (digest !== null) options.recordDigest?.(digest.value);
@@ -109,11 +109,11 @@ export class Durability {
   append(persist: Persist): Promise<void> | null {
     assert(persist.snapshot === null, 'a state is not appended but installed');
     assert(this.#install === null, 'nothing is appended during an install');
-    return this.#inLog(() => this.#options.wal.append(persist));
+    return this.#enqueueWalWrite(() => this.#options.wal.append(persist));
   }
 
   /** Replaces the state machine with a received snapshot, then writes `persist` to the WAL. */
-  install(persist: Persist, incoming: IncomingState): Promise<void> {
+  install(persist: Persist, incoming: ReceivedSnapshot): Promise<void> {
     assert(this.#install === null, 'one state is installed at a time');
     return new Promise((resolve) => {
       this.#install = { persist, incoming, resolve };
@@ -122,13 +122,13 @@ export class Durability {
   }
 
   /**
-   * Makes everything applied so far durable in the engine, and with `marks` writes a snapshot
+   * Makes everything applied so far durable in the engine, and with `withSnapshotRecord` writes a snapshot
    * record to the WAL. Rejects when the member fails.
    */
-  flush(marks = false): Promise<void> {
+  flush(withSnapshotRecord = false): Promise<void> {
     if (this.#isAbandoned) return Promise.reject(errors.stopped);
     return new Promise((resolve, reject) => {
-      this.#asked.push({ marks, resolve, reject });
+      this.#flushWaiters.push({ withSnapshotRecord, resolve, reject });
       this.advance();
     });
   }
@@ -144,14 +144,14 @@ export class Durability {
     if (this.#state.v2?.backlog.isEmpty === false) return this.#stageSoon(this.#state.v2.backlog);
     if (this.#stage !== 'idle' || this.#isAbandoned) return;
     if (this.#state.isApplying) return;
-    if (this.#install !== null) this.#begin(this.#replace(this.#install));
+    if (this.#install !== null) this.#begin(this.#installSnapshot(this.#install));
     else if (this.#isFlushDue()) this.#begin(this.#checkpoint());
   }
 
   /** Prevents further flushes and installs, and rejects the callers waiting for a flush. */
   abandon(): void {
     this.#isAbandoned = true;
-    for (const { reject } of this.#asked.splice(0)) reject(errors.stopped);
+    for (const { reject } of this.#flushWaiters.splice(0)) reject(errors.stopped);
   }
 
   /** Flushes the applied state unless the member has failed, and waits for writes in flight. */
@@ -194,12 +194,12 @@ export class Durability {
 
   #isFlushDue(): boolean {
     const { rows, appliedIndex, store } = this.#state;
-    if (this.#asked.length > 0) return true;
+    if (this.#flushWaiters.length > 0) return true;
     const pastMs = this.#options.clock.monotonic() - this.#flushedMs;
     if (store.isCheckpointDue && pastMs >= limits.checkpointIntervalMs) return true;
     if (rows.stagedRows === 0 && appliedIndex === this.#flushedIndex) return false;
     return (
-      this.#isMarkDue(appliedIndex) ||
+      this.#isSnapshotRecordDue(appliedIndex) ||
       rows.stagedRows >= limits.stagedRowsFlush ||
       rows.stagedBytes >= limits.stagedBytesFlush ||
       pastMs >= limits.flushIntervalMs
@@ -207,10 +207,12 @@ export class Durability {
   }
 
   /** Whether enough entries or bytes follow the last WAL snapshot record to write a new one. */
-  #isMarkDue(index: Index): boolean {
+  #isSnapshotRecordDue(index: Index): boolean {
     const { raft, wal, snapshotEntries } = this.#options;
-    const bytesMax = raft.isAlone ? limits.walUnmarkedBytesAloneMax : limits.walUnmarkedBytesMax;
-    return index - this.#markedIndex > snapshotEntries || wal.unmarkedBytes > bytesMax;
+    const bytesMax = raft.isSingleMember
+      ? limits.walBytesPerSnapshotAloneMax
+      : limits.walBytesPerSnapshotMax;
+    return index - this.#snapshotRecordIndex > snapshotEntries || wal.bytesSinceSnapshot > bytesMax;
   }
 
   async #checkpoint(): Promise<void> {
@@ -218,31 +220,33 @@ export class Durability {
     this.#stage = 'flush';
     const { position, rows, store } = this.#state;
     assert(position.index <= raft.durableIndex, 'what is applied is durable in the log');
-    const asked = this.#asked.length;
+    const waiterCount = this.#flushWaiters.length;
     this.#flushedMs = clock.monotonic();
     const digest = digestRow(this.#state);
     await rows.flush(positionRows(position), store.checkpointRows().concat(digest ?? []));
     if (digest !== null) this.#options.recordDigest?.(digest.value);
     this.#flushedIndex = position.index;
     observer.rowsFlushed((clock.monotonic() - this.#flushedMs) / 1000);
-    const mustMark = this.#asked.slice(0, asked).some(({ marks }) => marks);
-    const answer = (): void => {
-      for (const { resolve } of this.#asked.splice(0, asked)) resolve();
+    const needsSnapshotRecord = this.#flushWaiters
+      .slice(0, waiterCount)
+      .some(({ withSnapshotRecord }) => withSnapshotRecord);
+    const resolveWaiters = (): void => {
+      for (const { resolve } of this.#flushWaiters.splice(0, waiterCount)) resolve();
     };
-    if (!mustMark) answer();
-    if (!mustMark && !this.#isMarkDue(position.index)) return;
+    if (!needsSnapshotRecord) resolveWaiters();
+    if (!needsSnapshotRecord && !this.#isSnapshotRecordDue(position.index)) return;
 
     this.#stage = 'mark';
-    await this.#inLog(() => wal.saveSnapshot(position));
-    this.#markedIndex = position.index;
-    if (mustMark) answer();
+    await this.#enqueueWalWrite(() => wal.saveSnapshot(position));
+    this.#snapshotRecordIndex = position.index;
+    if (needsSnapshotRecord) resolveWaiters();
 
     this.#stage = 'release';
     await wal.release(position.index);
     observer.snapshotSaved(position.index);
   }
 
-  async #replace({ persist, incoming, resolve }: Install): Promise<void> {
+  async #installSnapshot({ persist, incoming, resolve }: Install): Promise<void> {
     const { wal, compaction } = this.#options;
     const { state, replacement } = incoming;
     const { position } = state;
@@ -264,13 +268,13 @@ export class Durability {
     // Wait for hashes of the old store, which the install has already cancelled.
     await former.store.whenHashed();
     this.#flushedIndex = position.index;
-    this.#markedIndex = position.index;
+    this.#snapshotRecordIndex = position.index;
     this.#install = null;
     resolve();
   }
 
   /** Serializes WAL writes in call order. */
-  #inLog(write: () => Promise<void> | null): Promise<void> | null {
+  #enqueueWalWrite(write: () => Promise<void> | null): Promise<void> | null {
     const pending = this.#write === null ? write() : this.#write.then(() => write() ?? undefined);
     this.#write = pending;
     const done = (): void => {

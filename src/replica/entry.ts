@@ -5,7 +5,7 @@
  * Nothing here depends on the state. `state-machine.ts` applies the entries.
  */
 
-import { type Identity, NOBODY } from '../auth/identity.ts';
+import { ANONYMOUS_IDENTITY, type Identity } from '../auth/identity.ts';
 import { must } from '../base/assert.ts';
 import type { EtcdError } from '../base/errors.ts';
 import { EMPTY_BYTES, hexId, type LeaseId, type MemberId, type Revision } from '../base/types.ts';
@@ -188,10 +188,11 @@ export function decodeCommand(data: Uint8Array): {
   if (isV2Request(data)) {
     const request = decodeV2Request(data);
     const command = commandOf(request);
-    return { command, who: NOBODY, v2: command === null ? request : null };
+    return { command, who: ANONYMOUS_IDENTITY, v2: command === null ? request : null };
   }
   const { header, request: command } = decode(decodeInternalRaftRequest, data);
-  const who = header === null ? NOBODY : { user: header.username, revision: header.authRevision };
+  const who =
+    header === null ? ANONYMOUS_IDENTITY : { user: header.username, revision: header.authRevision };
   return { command, who, v2: null };
 }
 

@@ -9,25 +9,25 @@ import type { Raft } from '../raft/raft.ts';
 
 export class FirstElection {
   readonly #electionTicks: number;
-  #isOver = false;
+  #isDone = false;
 
   constructor(electionTicks: number) {
     this.#electionTicks = electionTicks;
   }
 
-  maybeHurry(raft: Raft, peers: Peers, voters: readonly MemberId[]): void {
-    if (this.#isOver || voters.length < 2) return;
+  maybeAdvanceTicks(raft: Raft, peers: Peers, voters: readonly MemberId[]): void {
+    if (this.#isDone || voters.length < 2) return;
     if (raft.lead !== null) {
-      this.#isOver = true;
+      this.#isDone = true;
       return;
     }
     const reached = voters.filter((id) => id === raft.id || peers.activeSinceMs(id) !== null);
     if (2 * reached.length <= voters.length) return;
-    this.#isOver = true;
+    this.#isDone = true;
     for (let i = 2; i < this.#electionTicks; i++) raft.tick();
     // A new cluster, whose log has only the bootstrap entries, has no previous leader to wait for.
     // The member with the lowest ID campaigns immediately.
-    const isFounding = raft.term === 1 && raft.lastIndex === voters.length;
-    if (isFounding && voters.every((id) => id >= raft.id)) raft.campaign();
+    const isNewCluster = raft.term === 1 && raft.lastIndex === voters.length;
+    if (isNewCluster && voters.every((id) => id >= raft.id)) raft.campaign();
   }
 }

@@ -33,7 +33,7 @@ export interface ForcedLog {
  * are removed, because a configuration needs a voter. Every entry is kept that the local WAL
  * records as committed or the backend has applied.
  */
-export function forceAlone(
+export function forcedLogOf(
   log: Pick<Recovered, 'metadata' | 'entries' | 'hardState'>,
   applied: Index,
   confState: ConfState,
@@ -42,8 +42,8 @@ export function forceAlone(
   // As in etcd, the commit index is written lazily, so the applied index may be ahead of it.
   const commit = Math.max(hardState.commit, applied);
   const kept = log.entries.filter(({ index }) => index <= commit);
-  const config = kept.filter(({ index }) => index > applied).reduce(changed, confState);
-  const added = aloneFrom(config, log.metadata.memberId).map(
+  const config = kept.filter(({ index }) => index > applied).reduce(confStateAfter, confState);
+  const added = singleMemberChanges(config, log.metadata.memberId).map(
     ({ type, data }, position): Entry => ({
       type,
       term: hardState.term,
@@ -64,7 +64,7 @@ export function forceAlone(
  * Returns the configuration after `entry`, even if the member table will reject the change at
  * apply. A rejected addition is harmless, because the removal of that member is rejected too.
  */
-export function changed(config: ConfState, entry: Entry): ConfState {
+export function confStateAfter(config: ConfState, entry: Entry): ConfState {
   if (entry.type === 'normal') return config;
   const change =
     entry.type === 'conf-change' ? decodeConfChange(entry.data) : decodeConfChangeV2(entry.data);
@@ -72,7 +72,7 @@ export function changed(config: ConfState, entry: Entry): ConfState {
   return result.ok ? result.config : config;
 }
 
-function aloneFrom(joint: ConfState, self: MemberId): Pick<Entry, 'type' | 'data'>[] {
+function singleMemberChanges(joint: ConfState, self: MemberId): Pick<Entry, 'type' | 'data'>[] {
   const steps: Pick<Entry, 'type' | 'data'>[] = [];
   let config = joint;
   if (isJoint(config)) {
@@ -101,7 +101,7 @@ function entryOf(change: Omit<ConfChange, 'id'>): Pick<Entry, 'type' | 'data'> {
   return { type: 'conf-change', data: encodeConfChange({ id: 0n, ...change }) };
 }
 
-export async function goAlone(
+export async function forceSingleMember(
   { members, appliedIndex }: StateMachine,
   recovered: Recovered,
   confState: ConfState,
@@ -112,7 +112,7 @@ export async function goAlone(
   if (recovered.hardState.term === 0) {
     throw new BootstrapError('the member has not received anything from its cluster yet');
   }
-  const forced = forceAlone(recovered, appliedIndex, confState);
+  const forced = forcedLogOf(recovered, appliedIndex, confState);
   const { added, hardState } = forced;
   await recovered.wal.append({ entries: added, hardState, mustSync: true });
   return forced;

@@ -8,32 +8,32 @@ import { BootstrapError } from './bootstrap-error.ts';
 import { clusterIdOf, compareIds, type Member, memberIdOf, memberJson } from './members.ts';
 
 /** A member of a new cluster, as listed in `--initial-cluster`. */
-export interface FoundingMember {
+export interface BootstrapMember {
   readonly name: string;
   readonly peerUrls: readonly string[];
 }
 
-export interface Founding {
+export interface NewCluster {
   /** The local member's name. */
   readonly name: string;
   readonly clusterToken: string;
   /** All initial members, including the local one, in any order. */
-  readonly initialCluster: readonly FoundingMember[];
+  readonly initialCluster: readonly BootstrapMember[];
 }
 
-export interface FoundingLog {
+export interface BootstrapLog {
   readonly metadata: WalMetadata;
   readonly entries: Entry[];
   readonly hardState: HardState;
 }
 
-export type NamedMember = FoundingMember & Pick<Member, 'id'>;
+export type NamedMember = BootstrapMember & Pick<Member, 'id'>;
 
 /** Returns the initial members, sorted by ID. Throws `BootstrapError` on a zero or duplicate ID. */
-export function foundingMembers(founding: Founding): readonly NamedMember[] {
-  const members = founding.initialCluster
+export function bootstrapMembers(newCluster: NewCluster): readonly NamedMember[] {
+  const members = newCluster.initialCluster
     .map(({ name, peerUrls }) => ({
-      id: memberIdOf(peerUrls, founding.clusterToken, null),
+      id: memberIdOf(peerUrls, newCluster.clusterToken, null),
       name,
       peerUrls,
     }))
@@ -52,22 +52,22 @@ export function foundingMembers(founding: Founding): readonly NamedMember[] {
  * Each member derives it independently from the same flags, so the bytes must be identical on all
  * of them, including Go members.
  */
-export function foundingLog(founding: Founding): FoundingLog {
-  const members = foundingMembers(founding);
-  const self = members.find(({ name }) => name === founding.name);
+export function bootstrapLog(newCluster: NewCluster): BootstrapLog {
+  const members = bootstrapMembers(newCluster);
+  const self = members.find(({ name }) => name === newCluster.name);
   if (self === undefined) {
     throw new BootstrapError(
-      `couldn't find local name "${founding.name}" in the initial cluster configuration`,
+      `couldn't find local name "${newCluster.name}" in the initial cluster configuration`,
     );
   }
   return {
     metadata: { memberId: self.id, clusterId: clusterIdOf(members.map(({ id }) => id)) },
-    entries: members.map(foundingEntry),
+    entries: members.map(bootstrapEntry),
     hardState: { term: 1, vote: null, commit: members.length },
   };
 }
 
-function foundingEntry({ id, name, peerUrls }: NamedMember, position: number): Entry {
+function bootstrapEntry({ id, name, peerUrls }: NamedMember, position: number): Entry {
   const context = memberJson({ id, name, peerUrls, clientUrls: [], isLearner: false });
   const data = encodeConfChange({
     id: 0n,

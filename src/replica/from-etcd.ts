@@ -4,7 +4,7 @@
  */
 
 import { clusterVersionRow, metaRows } from '../base/buckets.ts';
-import type { Disk, StagedRows, World } from '../base/ports.ts';
+import type { Disk, RuntimePorts, StagedRows } from '../base/ports.ts';
 import { finish } from '../base/steps.ts';
 import type { Index } from '../base/types.ts';
 import { clusterVersionProblem } from '../base/version.ts';
@@ -21,20 +21,20 @@ import { positionRows, storedNumber, storedText } from './position.ts';
 import type { V2Backend, V2State } from './v2-port.ts';
 
 /** Completes the imported `rows` and returns their applied index. Rejects if they are unusable. */
-export async function settle(
+export async function completeImport(
   rows: StagedRows,
   log: RecoveredLog,
   disk: Disk,
   config: Settings,
-  v2: { readonly backend: V2Backend } & Pick<World, 'clock' | 'breathe'>,
+  v2: { readonly backend: V2Backend } & Pick<RuntimePorts, 'clock' | 'yieldToLoop'>,
 ): Promise<Index> {
   const { index, term } = positionIn(rows, log);
   const snapshot = log.snapshot.index === 0 ? null : await readSnapshot(disk, config, log.snapshot);
-  const told = snapshot === null ? null : parseMembershipStore(snapshot.data);
-  if (snapshot !== null) await v2.backend.restore(rows, snapshot, v2.breathe);
+  const snapshotMembers = snapshot === null ? null : parseMembershipStore(snapshot.data);
+  if (snapshot !== null) await v2.backend.restore(rows, snapshot, v2.yieldToLoop);
   const store = await v2.backend.open(rows, log.snapshot.index, v2);
   const table = await Members.open(rows, { learnersMax: config.maxLearners });
-  const confState = membersAt(index, table, told, log, store);
+  const confState = membersAt(index, table, snapshotMembers, log, store);
   await rows.flush(positionRows({ index, term, confState }));
   const rest = log.entries.filter((entry) => entry.index > index);
   const ambiguous = await ambiguousEntry({ ...v2, config }, rows, rest);
@@ -61,9 +61,9 @@ function positionIn(rows: StagedRows, log: RecoveredLog): Pick<SnapshotMetadata,
 }
 
 /** Reads the `.snap` file that belongs to a snapshot record of the WAL. */
-async function readSnapshot(disk: Disk, config: Settings, mark: SnapshotMetadata) {
+async function readSnapshot(disk: Disk, config: Settings, snapshotRecord: SnapshotMetadata) {
   const { snapDir } = effective(config);
-  const file = await disk.open(`${snapDir}/${snapFile(mark)}`, 'read');
+  const file = await disk.open(`${snapDir}/${snapFile(snapshotRecord)}`, 'read');
   try {
     return decodeSnapFile(await file.read(0, await file.size()));
   } finally {
@@ -82,12 +82,12 @@ async function readSnapshot(disk: Disk, config: Settings, mark: SnapshotMetadata
 function membersAt(
   applied: Index,
   table: Members,
-  told: Pick<Membership, 'members' | 'removed'> | null,
+  snapshotMembers: Pick<Membership, 'members' | 'removed'> | null,
   { entries }: RecoveredLog,
   v2: V2State | undefined,
 ): ConfState {
   const stored = table.list();
-  table.replace(told?.members ?? [], told?.removed ?? new Set());
+  table.replace(snapshotMembers?.members ?? [], snapshotMembers?.removed ?? new Set());
   for (const entry of entries) {
     if (entry.index > applied) break;
     if (entry.type === 'normal' && v2 !== undefined) replayV2(entry, v2, table);

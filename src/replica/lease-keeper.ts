@@ -39,13 +39,13 @@ export class LeaseKeeper {
   }
 
   /** Promotes the lessor, once per term. Called when the leader applies an entry of its term. */
-  lead(lessor: Lessor, term: Term): void {
+  promote(lessor: Lessor, term: Term): void {
     if (this.#primary?.term === term) return;
     this.#primary = { lessor, term };
     lessor.promote(this.#clock.monotonic(), this.#electionTimeoutMs);
   }
 
-  follow(): void {
+  demote(): void {
     this.#primary?.lessor.demote();
     this.#primary = null;
   }
@@ -54,9 +54,9 @@ export class LeaseKeeper {
   revokeExpired(): void {
     if (this.#primary === null) return;
     const { lessor } = this.#primary;
-    const overSinceMs = this.#clock.monotonic() - GRACE_MS;
+    const expiredBeforeMs = this.#clock.monotonic() - GRACE_MS;
     while (this.#revokes < limits.leaseRevokesInflightMax) {
-      const id = lessor.nextExpired(overSinceMs);
+      const id = lessor.nextExpired(expiredBeforeMs);
       if (id === null) return;
       this.#revokes++;
       this.#revoke(id).then(

@@ -123,7 +123,7 @@ export function memberOf(text: string, id: MemberId): Member {
 }
 
 /** Discards writes, for scratch and read-only tables. */
-const UNWRITTEN: Pick<Rows, 'put' | 'delete'> = { put() {}, delete() {} };
+const DISCARD_WRITES: Pick<Rows, 'put' | 'delete'> = { put() {}, delete() {} };
 
 export class Members {
   readonly #rows: Pick<Rows, 'put' | 'delete'>;
@@ -143,7 +143,7 @@ export class Members {
 
   /** Loads the table from a backend view. Changes to it are not stored. */
   static view(rows: Pick<Rows, 'scan'>): Promise<Members> {
-    return Members.#read(rows, new Members(UNWRITTEN, 0));
+    return Members.#read(rows, new Members(DISCARD_WRITES, 0));
   }
 
   static async #read(rows: Pick<Rows, 'scan'>, members: Members): Promise<Members> {
@@ -167,11 +167,11 @@ export class Members {
   replace(members: readonly Member[], removed: ReadonlySet<MemberId>): void {
     for (const id of this.#members.keys()) this.#rows.delete(rowKey(buckets.members, hexId(id)));
     for (const id of this.#removed) this.#rows.delete(rowKey(buckets.membersRemoved, hexId(id)));
-    const stays = [...removed];
+    const removedIds = [...removed];
     this.#members.clear();
     this.#removed.clear();
     for (const member of members) this.#store(member);
-    for (const id of stays) this.#forget(id);
+    for (const id of removedIds) this.#markRemoved(id);
   }
 
   get(id: MemberId): Member | null {
@@ -219,7 +219,7 @@ export class Members {
 
   /** Validates a joint change, checking each part as if the previous ones had been applied. */
   validateAll(changes: readonly ConfChange[]): EtcdError | null {
-    const draft = new Members(UNWRITTEN, this.learnersMax);
+    const draft = new Members(DISCARD_WRITES, this.learnersMax);
     for (const [id, member] of this.#members) draft.#members.set(id, member);
     for (const id of this.#removed) draft.#removed.add(id);
     for (const change of changes) {
@@ -237,7 +237,7 @@ export class Members {
     if (change.type === 'remove-node') {
       this.#members.delete(id);
       this.#rows.delete(rowKey(buckets.members, hexId(id)));
-      this.#forget(id);
+      this.#markRemoved(id);
       return;
     }
     const context = parseMember(Buffer.from(change.context).toString('utf8'), id);
@@ -263,7 +263,7 @@ export class Members {
     this.#rows.put(rowKey(buckets.members, hexId(member.id)), Buffer.from(memberJson(member)));
   }
 
-  #forget(id: MemberId): void {
+  #markRemoved(id: MemberId): void {
     this.#removed.add(id);
     this.#rows.put(rowKey(buckets.membersRemoved, hexId(id)), Buffer.from('removed'));
   }
@@ -317,8 +317,8 @@ export function parseMembershipStore(json: Uint8Array): Omit<Membership, 'cluste
   const members: Member[] = [];
   for (const [name, node] of childrenOf(cluster.get('members'))) {
     const parts = childrenOf(node);
-    const say = (part: string): object => JSON.parse(parts.get(part)?.Value ?? '{}');
-    const both = { ...say('raftAttributes'), ...say('attributes') };
+    const parsePart = (part: string): object => JSON.parse(parts.get(part)?.Value ?? '{}');
+    const both = { ...parsePart('raftAttributes'), ...parsePart('attributes') };
     members.push(memberOf(JSON.stringify(both), idOf(name)));
   }
   const removed = [...childrenOf(cluster.get('removed_members')).keys()].map(idOf);

@@ -24,38 +24,39 @@ const NO_SECRETS: StateOptions['auth'] = {
  * not, or `null`. It applies entries to `rows`, which must not be flushed afterwards.
  */
 export async function ambiguousEntry(
-  options: Pick<StateOptions, 'config' | 'clock' | 'breathe'>,
+  options: Pick<StateOptions, 'config' | 'clock' | 'yieldToLoop'>,
   rows: StagedRows,
   entries: readonly Entry[],
 ): Promise<Index | null> {
-  const last = entries.findLastIndex((entry) => doubtfulTxn(entry) !== null);
+  const last = entries.findLastIndex((entry) => versionDependentTxn(entry) !== null);
   if (last < 0) return null;
   const state = await openState({ ...options, auth: NO_SECRETS, space: () => true }, rows);
   if (!BEFORE_3_7.test(state.clusterVersion)) return null;
   for (const entry of entries.slice(0, last + 1)) {
-    const doubtful = doubtfulTxn(entry);
+    const candidate = versionDependentTxn(entry);
     const allows = (txn: TxnRequest) =>
-      doubtful && checkTxnAccess(txn, doubtful.who, state) === null;
-    if (doubtful && !allows(doubtful.txn) && allows(asOlderSee(doubtful.txn))) return entry.index;
+      candidate && checkTxnAccess(txn, candidate.who, state) === null;
+    if (candidate && !allows(candidate.txn) && allows(asCheckedByOlderEtcd(candidate.txn)))
+      return entry.index;
     finish(state.apply(entry));
-    await options.breathe();
+    await options.yieldToLoop();
   }
   return null;
 }
 
-function doubtfulTxn({ type, data }: Entry) {
+function versionDependentTxn({ type, data }: Entry) {
   if (type !== 'normal' || data.length === 0) return null;
   const { command, who } = decodeCommand(data);
   if (who.user === '' || command?.case !== 'txn') return null;
   const txn = command.value;
-  const isDoubtful = ({ request: op }: RequestOp): boolean =>
+  const isVersionDependent = ({ request: op }: RequestOp): boolean =>
     op?.case === 'requestTxn' ||
     (op?.case === 'requestPut' && (op.value.prevKv || op.value.lease !== NO_LEASE));
-  if (![...txn.success, ...txn.failure].some(isDoubtful)) return null;
+  if (![...txn.success, ...txn.failure].some(isVersionDependent)) return null;
   return { txn, who };
 }
 
-function asOlderSee(txn: TxnRequest): TxnRequest {
+function asCheckedByOlderEtcd(txn: TxnRequest): TxnRequest {
   const checked = (ops: readonly RequestOp[]): RequestOp[] =>
     ops.flatMap(({ request: op }): RequestOp[] => {
       if (op?.case === 'requestTxn') return [];

@@ -3,7 +3,7 @@
 import { AuthStore, type AuthStoreOptions } from '../auth/auth-store.ts';
 import { type Bucket, bucketRange, buckets, clusterVersionRow } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
-import type { Row, StagedRows, World } from '../base/ports.ts';
+import type { Row, RuntimePorts, StagedRows } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
@@ -18,7 +18,7 @@ import { resumeSums } from './state-digest.ts';
 import { StateMachine } from './state-machine.ts';
 import type { V2Backend } from './v2-port.ts';
 
-export interface StateOptions extends World {
+export interface StateOptions extends RuntimePorts {
   readonly config: Settings;
   readonly v2?: V2Backend;
   readonly auth: Omit<AuthStoreOptions, 'rows'>;
@@ -37,12 +37,12 @@ export async function openState(
   index: KeyIndex | null = null,
   former: StateMachine | null = null,
 ): Promise<StateMachine> {
-  const { config, clock, breathe, checkpointSizes } = options;
+  const { config, clock, yieldToLoop, checkpointSizes } = options;
   const { compactionBatchLimit, electionTicks } = effective(config);
   resumeSums(rows);
   const store = await KvStore.open(rows, {
     compactionBatchLimit,
-    breathe,
+    yieldToLoop,
     index,
     checkpointSizes,
     former: former?.store ?? null,
@@ -65,7 +65,7 @@ export async function openState(
       rows,
       store,
       lessor,
-      hub: former?.hub ?? new WatchHub(store, { breathe, monotonic: clock.monotonic }),
+      hub: former?.hub ?? new WatchHub(store, { yieldToLoop, monotonic: clock.monotonic }),
       counts: former?.counts ?? { puts: 0, deletes: 0, txns: 0, ranges: 0, putBytes: 0 },
       alarms: await Alarms.open(rows),
       auth,

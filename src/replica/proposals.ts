@@ -17,7 +17,7 @@ import type { Raft } from '../raft/raft.ts';
 import { Waiters } from './waiting.ts';
 
 /** An encoded proposal that Raft has not accepted yet. */
-export interface Offer {
+export interface QueuedProposal {
   readonly kind: 'normal' | 'conf-change' | 'conf-change-v2';
   readonly data: Uint8Array;
   /** If set, the proposal is never forwarded, and fails unless this member leads in this term. */
@@ -28,7 +28,7 @@ export interface Offer {
 interface InFlight {
   readonly term: Term;
   /** The proposal to retry if it does not commit in `term`, or `null` if a retry is unsafe. */
-  retry: Offer | null;
+  retry: QueuedProposal | null;
 }
 
 type Proposer = Pick<Raft, 'propose' | 'proposeMembership' | 'state' | 'term'>;
@@ -37,7 +37,7 @@ export class Proposals {
   /** Waiters by request ID. A proposal may be applied after its timeout; its result is dropped. */
   readonly outcomes = new Waiters<bigint, unknown>();
   readonly #graceMs: number;
-  #unaccepted = new Map<bigint, Offer>();
+  #unaccepted = new Map<bigint, QueuedProposal>();
   readonly #inFlight = new Map<bigint, InFlight>();
   #appliedTerm: Term;
   /** The latest term that a proposal was bound to. `null` once a later term's entry is applied. */
@@ -54,7 +54,7 @@ export class Proposals {
     return this.#unaccepted.size;
   }
 
-  add<T>(id: bigint, offer: Offer, sinceMs: number, timeoutMs: number): Promise<T> {
+  add<T>(id: bigint, offer: QueuedProposal, sinceMs: number, timeoutMs: number): Promise<T> {
     this.#unaccepted.set(id, offer);
     return this.outcomes.add(id, sinceMs, timeoutMs) as Promise<T>;
   }
@@ -63,7 +63,7 @@ export class Proposals {
    * Submits the queued proposals to Raft in order, until it drops one. `isBound` is true if this
    * member is a follower whose leader checks proposal terms.
    */
-  offerTo(raft: Proposer, isBound: boolean): void {
+  submitTo(raft: Proposer, isBound: boolean): void {
     const { term } = raft;
     // A later request must not overtake one that is about to be proposed again.
     if (this.#inFlight.size > 0 && (this.#boundTerm ?? term) < term) return;
@@ -76,11 +76,11 @@ export class Proposals {
       }
       // A new leader discards membership changes until it has applied the log that it inherited.
       if (kind !== 'normal' && this.#appliedTerm < term) return;
-      const isTaken =
+      const isAccepted =
         kind === 'normal'
           ? raft.propose(data, isBound)
           : raft.proposeMembership(kind, data, isBound);
-      if (!isTaken) return;
+      if (!isAccepted) return;
       this.#unaccepted.delete(id);
       this.#inFlight.set(id, { term, retry: isBound ? offer : null });
       if (isBound) this.#boundTerm = term;
@@ -102,7 +102,7 @@ export class Proposals {
     if (term <= this.#appliedTerm) return false;
     this.#appliedTerm = term;
     if ((this.#boundTerm ?? term) < term) this.#boundTerm = null;
-    const retries: [bigint, Offer][] = [];
+    const retries: [bigint, QueuedProposal][] = [];
     for (const [id, proposal] of this.#inFlight) {
       if (proposal.term >= term) continue;
       if (proposal.retry === null) this.outcomes.shorten(id, nowMs + this.#graceMs);

@@ -65,7 +65,7 @@ describe.each(Array.from({ length: 30 }, (_, i) => i + 1))('seed %d', (seed) => 
     const lone = new LoneReplica();
     const options = {
       settings: { snapshotCount: 20, snapshotCatchupEntries: 5 },
-      checkpointSizes: { rowsMin: 5, pieceBytes: 1 },
+      checkpointSizes: { rowsMin: 5, chunkBytes: 1 },
     };
     const expected: Expected = { acknowledged: new Map(), asked: 0 };
     for (let life = 0; life < 12; life++) {

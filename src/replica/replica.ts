@@ -16,7 +16,7 @@
  * after that, and pending requests fail with `stopped`, which leaves their outcome unknown.
  */
 
-import { type Identity, NOBODY } from '../auth/identity.ts';
+import { ANONYMOUS_IDENTITY, type Identity } from '../auth/identity.ts';
 import { CopyPool } from '../base/copy-pool.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import { allowManyListeners } from '../base/host.ts';
@@ -46,7 +46,7 @@ import {
   type BootstrapOptions,
   type Bootstrapped,
   bootstrap,
-  type KnownState,
+  type PreloadedState,
 } from './bootstrap.ts';
 import { type CompactionObserver, CompactionRunner } from './compaction-runner.ts';
 import { Durability, type DurabilityObserver } from './durability.ts';
@@ -54,7 +54,7 @@ import type { CommandOf, Outcomes, ProposalKind, Result } from './entry.ts';
 import { FirstElection } from './first-election.ts';
 import { LeaseKeeper } from './lease-keeper.ts';
 import { clearLostWal, lostWalError, markLostWal } from './lost-wal.ts';
-import { lostProposalError, type Offer, Proposals } from './proposals.ts';
+import { lostProposalError, Proposals, type QueuedProposal } from './proposals.ts';
 import { ReadBarriers, type ReadObserver } from './read-barriers.ts';
 import { removeReceived, Snapshots } from './snapshot.ts';
 import { REQUEST_TERM, requestedIndex } from './snapshot-request.ts';
@@ -69,7 +69,7 @@ export interface ReplicaObserver extends ReadObserver, DurabilityObserver {
   bootstrapped(started: Bootstrapped): void;
   entryApplied(applied: Applied, seconds: number, entry: Entry): void;
   /** A local proposal was applied, `seconds` after it was made. */
-  requestAnswered(kind: string, seconds: number): void;
+  requestCompleted(kind: string, seconds: number): void;
   proposalFailed(): void;
   /** Raft dropped an invalid message from a peer. */
   messageRefused(message: Message, reason: string): void;
@@ -133,7 +133,7 @@ export class Replica {
   /** The monotonic time up to which Raft has been ticked. */
   #tickedMs: number;
   /** When to call `onRemoved`, or `null` if this member has not been removed. */
-  #endMs: number | null = null;
+  #shutdownAtMs: number | null = null;
   #lead: MemberId | null = null;
   #leadElectedMs = Number.NEGATIVE_INFINITY;
   /** When the leader became unreachable. A message from it a heartbeat later clears this. */
@@ -153,7 +153,7 @@ export class Replica {
    * Creates a replica by recovering from disk, or by bootstrapping or joining a cluster. Call
    * `start` to run it. Call `close` even if it was never started.
    */
-  static async open(options: ReplicaOptions, known: KnownState = {}): Promise<Replica> {
+  static async open(options: ReplicaOptions, known: PreloadedState = {}): Promise<Replica> {
     await removeReceived(options);
     const started = await bootstrap(options, known);
     options.observer.bootstrapped(started);
@@ -273,8 +273,8 @@ export class Replica {
     const { clock, config } = this.#options;
     const turn = (): void => this.#guard(() => this.#turn());
     this.#stopTicking = clock.every(config.heartbeatInterval, turn);
-    this.#joinPeers();
-    this.#campaignAlone();
+    this.#startPeers();
+    this.#campaignIfSingleVoter();
     // Resume any compaction that the previous run left unfinished.
     this.#compaction.start(this.#durability.state.store);
     this.#schedule();
@@ -287,7 +287,7 @@ export class Replica {
   propose<C extends ProposalKind>(
     kind: C,
     value: CommandOf<C>,
-    { user: username, revision: authRevision }: Identity = NOBODY,
+    { user: username, revision: authRevision }: Identity = ANONYMOUS_IDENTITY,
     onlyInTerm?: Term,
   ): Promise<Outcomes[C]> {
     if (this.#phase !== 'running') return Promise.reject(errors.stopped);
@@ -306,7 +306,11 @@ export class Replica {
     });
     if (data.length > this.#options.config.maxRequestBytes)
       return Promise.reject(errors.requestTooLarge);
-    return this.#offer(id, { kind: 'normal', data: this.#entryPool.keep(data), onlyInTerm });
+    return this.#enqueueProposal(id, {
+      kind: 'normal',
+      data: this.#entryPool.keep(data),
+      onlyInTerm,
+    });
   }
 
   /**
@@ -314,12 +318,12 @@ export class Replica {
    * `encode` must embed the given request ID in the entry.
    */
   proposeEncoded<R extends Result>(
-    kind: Offer['kind'],
+    kind: QueuedProposal['kind'],
     encode: (requestId: bigint) => Uint8Array,
   ): Promise<R> {
     if (this.#phase !== 'running') return Promise.reject(errors.stopped);
     const id = this.requestIds.next();
-    return this.#offer(id, { kind, data: this.#entryPool.keep(encode(id)) });
+    return this.#enqueueProposal(id, { kind, data: this.#entryPool.keep(encode(id)) });
   }
 
   /**
@@ -330,7 +334,7 @@ export class Replica {
     await this.proposeEncoded('conf-change', (id) => encodeConfChange({ ...change, id }));
   }
 
-  #offer<T>(id: bigint, offer: Offer): Promise<T> {
+  #enqueueProposal<T>(id: bigint, offer: QueuedProposal): Promise<T> {
     this.#schedule();
     const nowMs = this.#options.clock.monotonic();
     return this.#proposals.add<T>(id, offer, nowMs, this.#times.requestTimeoutMs);
@@ -369,18 +373,18 @@ export class Replica {
 
   /** etcd's HashKV at a revision, 0 for the current one. Rejects when aborted. */
   hashKv(revision: Revision, signal = this.stopping): Promise<HashResult | EtcdError> {
-    return this.#onState(signal, ({ store }, isOver) => store.hashKv(revision, isOver));
+    return this.#withState(signal, ({ store }, cancelled) => store.hashKv(revision, cancelled));
   }
 
   /** Resolves when scheduled compactions have deleted their rows. Rejects if the member stops. */
   whenCompacted(): Promise<void> {
-    return this.#onState(this.stopping, ({ store }, isOver) => store.whenCompacted(isOver));
+    return this.#withState(this.stopping, ({ store }, cancelled) => store.whenCompacted(cancelled));
   }
 
   /** Runs `work` on the state machine, and restarts it if a snapshot replaces that meanwhile. */
-  async #onState<T>(
+  async #withState<T>(
     stopped: AbortSignal,
-    work: (state: StateMachine, isOver: AbortSignal) => Promise<T>,
+    work: (state: StateMachine, cancelled: AbortSignal) => Promise<T>,
   ): Promise<T> {
     for (;;) {
       const { state, replaced } = this.#durability;
@@ -468,7 +472,7 @@ export class Replica {
     this.#reads.rejectAll(errors.stopped);
     this.#appliedWaiters.rejectAll(errors.stopped);
     this.#transfers.rejectAll(errors.stopped);
-    this.#leases.follow();
+    this.#leases.demote();
   }
 
   /** Queues a message for the next turn. Drops it if the queue is full, which Raft tolerates. */
@@ -521,8 +525,8 @@ export class Replica {
     this.#messages = [];
     for (const message of messages) this.#step(message);
     if (this.stopping.aborted) return;
-    this.#passTime();
-    if (this.#heldProposals.length > 0 && !this.#isHandingOver) {
+    this.#tick();
+    if (this.#heldProposals.length > 0 && !this.#isTransferringLeadership) {
       for (const message of this.#heldProposals.splice(0)) this.#step(message);
     }
     this.#requestRead();
@@ -535,18 +539,18 @@ export class Replica {
     if (context !== null) this.#raft.requestRead(context);
   }
 
-  get #isHandingOver(): boolean {
+  get #isTransferringLeadership(): boolean {
     return this.#transfers.size > 0 && (this.#raft.isTransferring || this.lead === null);
   }
 
-  #passTime(): void {
+  #tick(): void {
     this.#durability.state.lessor.tick(this.#nowMs);
     const { heartbeatInterval: tickMs } = this.#options.config;
     const ticks = Math.floor((this.#nowMs - this.#tickedMs) / tickMs);
     if (ticks === 0) return;
     this.#tickedMs += ticks * tickMs;
     this.#raft.tick(ticks);
-    this.#firstElection?.maybeHurry(this.#raft, this.peers, this.confState.voters);
+    this.#firstElection?.maybeAdvanceTicks(this.#raft, this.peers, this.confState.voters);
   }
 
   /** Expires leases and timed-out requests, and stops a removed member after its grace period. */
@@ -557,13 +561,13 @@ export class Replica {
     this.#reads.expire(nowMs);
     this.#appliedWaiters.expire(nowMs, () => errors.timeoutWaitAppliedIndex);
     this.#transfers.expire(nowMs, () => errors.timeoutLeaderTransfer);
-    if (this.#endMs === null || nowMs < this.#endMs) return;
-    this.#endMs = Number.POSITIVE_INFINITY;
+    if (this.#shutdownAtMs === null || nowMs < this.#shutdownAtMs) return;
+    this.#shutdownAtMs = Number.POSITIVE_INFINITY;
     this.#options.onRemoved();
   }
 
   #step(message: Message): void {
-    if (message.type === 'prop' && this.#isHandingOver) {
+    if (message.type === 'prop' && this.#isTransferringLeadership) {
       if (this.#heldProposals.length < limits.messagesQueuedMax) this.#heldProposals.push(message);
       return;
     }
@@ -571,7 +575,7 @@ export class Replica {
     if (wanted !== null) this.#sendRequestedSnapshot(message.from, wanted);
     const refusal = wanted === null ? this.#raft.step(message) : null;
     if (refusal === null) {
-      if (message.type === 'heartbeat' && message.commit === 0) this.#tellCommit(message);
+      if (message.type === 'heartbeat' && message.commit === 0) this.#reportCommit(message);
       return;
     }
     this.#options.observer.messageRefused(message, refusal);
@@ -582,13 +586,13 @@ export class Replica {
    * Reports our commit index by stepping a stale append. After `state-fetch.ts`, the leader may
    * think our log is empty and offer only snapshots, which it may be too damaged to send.
    */
-  #tellCommit({ from, to, term }: Extract<Message, { type: 'heartbeat' }>): void {
+  #reportCommit({ from, to, term }: Extract<Message, { type: 'heartbeat' }>): void {
     if (term !== this.#raft.term || this.#raft.commit === 0) return;
     this.#raft.step({ type: 'app', from, to, term, index: 0, logTerm: 0, entries: [], commit: 0 });
   }
 
   #failWithLostWal(): void {
-    if (this.#phase === 'failed' || this.#raft.isAlone) return;
+    if (this.#phase === 'failed' || this.#raft.isSingleMember) return;
     this.#markerWrite = markLostWal(this.#options).catch(this.#options.onFatal);
     const evidence = `it ends at entry ${this.#raft.lastIndex}, but more was acknowledged`;
     this.#fail(lostWalError(this.#times.walDir, evidence));
@@ -613,7 +617,7 @@ export class Replica {
     const untilMs = this.#nowMs + limits.turnMsMax;
     for (;;) {
       // Try in every iteration, because the previous one may have completed an election.
-      if (this.#proposals.unaccepted > 0) this.#offerProposals();
+      if (this.#proposals.unaccepted > 0) this.#submitProposals();
       const ready = this.#raft.takeReady();
       if (ready.role !== null) this.#onRole(ready.role);
       if (ready.send.length > 0) this.#send(ready.send);
@@ -631,12 +635,12 @@ export class Replica {
     this.#durability.advance();
   }
 
-  #offerProposals(): void {
+  #submitProposals(): void {
     const { lead } = this;
     if (lead === null) return;
     const isBound = !this.isLeader && this.peers.checksProposalTerms(lead);
     // Withhold unbound proposals from an unreachable leader, because they cannot be retried.
-    if (isBound || this.#leadUnreachableMs === null) this.#proposals.offerTo(this.#raft, isBound);
+    if (isBound || this.#leadUnreachableMs === null) this.#proposals.submitTo(this.#raft, isBound);
     else this.#withheldMs = this.#nowMs;
   }
 
@@ -646,10 +650,10 @@ export class Replica {
   }
 
   #send(messages: readonly Message[]): void {
-    const states = messages.filter((message) => message.type === 'snap');
-    for (const message of states) this.#sendState(message);
+    const snapMessages = messages.filter((message) => message.type === 'snap');
+    for (const message of snapMessages) this.#sendSnapshot(message);
     const others = messages.filter(({ type }) => type !== 'snap');
-    this.peers.send(states.length === 0 ? messages : others);
+    this.peers.send(snapMessages.length === 0 ? messages : others);
   }
 
   /** Writes `persist`. Clients are waiting, so a turn runs as soon as an async write completes. */
@@ -689,7 +693,7 @@ export class Replica {
     this.#snapshots.installed();
     this.#proposals.snapshotInstalled();
     this.#options.observer.snapshotInstalled(this.applied);
-    this.#tellPeers();
+    this.#updatePeers();
     this.#reads.release(this.applied);
     this.#releaseApplied();
     this.#compaction.start(this.#durability.state.store);
@@ -723,7 +727,7 @@ export class Replica {
     this.#committed = entries.slice(done);
     this.#raft.applied(this.applied);
     this.#trimLog();
-    this.#campaignAlone();
+    this.#campaignIfSingleVoter();
     this.#compaction.start(this.#durability.state.store);
     this.#releaseApplied();
   }
@@ -743,17 +747,17 @@ export class Replica {
     observer.entryApplied(applied, (nowMs - this.#stepsBeganMs) / 1000, entry);
     // The set of leases is up to date only once the leader has applied an entry of its own term.
     if (this.isLeader && entry.term === this.term) {
-      this.#leases.lead(this.#durability.state.lessor, this.term);
+      this.#leases.promote(this.#durability.state.lessor, this.term);
     }
     if (applied.requestId === null) return;
-    const asked = this.#proposals.outcomes.sinceMs(applied.requestId);
-    if (asked !== null) {
+    const proposedMs = this.#proposals.outcomes.sinceMs(applied.requestId);
+    if (proposedMs !== null) {
       this.#proposals.applied(applied.requestId);
-      observer.requestAnswered(applied.kind, (nowMs - asked) / 1000);
+      observer.requestCompleted(applied.kind, (nowMs - proposedMs) / 1000);
       this.#isLogComplete = true;
       if (this.#raft.abstains) this.#raft.resumeVoting();
     }
-    this.#answer(applied.requestId, applied.result);
+    this.#settleProposal(applied.requestId, applied.result);
   }
 
   /** Finishes a partly applied entry at shutdown, because a flush cannot start mid-entry. */
@@ -765,7 +769,7 @@ export class Replica {
     }
   }
 
-  #answer(requestId: bigint, result: Result): void {
+  #settleProposal(requestId: bigint, result: Result): void {
     if (!(result instanceof EtcdError)) {
       this.#proposals.outcomes.resolve(requestId, result);
     } else if (result === errors.noSpace && !this.view().alarms.has(AlarmType.NOSPACE)) {
@@ -781,38 +785,38 @@ export class Replica {
   }
 
   /** A single voter campaigns without waiting for the election timeout. */
-  #campaignAlone(): void {
-    const { isLoneVoter, lead, state } = this.#raft;
-    if (isLoneVoter && lead === null && state === 'follower') this.#raft.campaign();
+  #campaignIfSingleVoter(): void {
+    const { isSingleVoter, lead, state } = this.#raft;
+    if (isSingleVoter && lead === null && state === 'follower') this.#raft.campaign();
   }
 
   #reconfigure(change: ConfChange | ConfChangeV2): void {
     this.#durability.state.confState = this.#raft.applyConfChange(change);
-    this.#tellPeers();
+    this.#updatePeers();
     if (this.view().members.isRemoved(this.memberId)) this.#removed();
   }
 
-  #joinPeers(): void {
+  #startPeers(): void {
     this.peers.start({
       message: (message) => this.#receive(message),
       unreachable: (id) => this.#guard(() => this.#unreachable(id)),
       snapshot: (message, body) =>
-        this.#snapshots.receive(message, body, () => this.#takeSnapshot(message)),
+        this.#snapshots.receive(message, body, () => this.#stepSnapshot(message)),
       removed: () => this.#removed(),
     });
     this.peers.setMembers(this.remotes, new Set());
-    this.#tellPeers();
+    this.#updatePeers();
     if (this.view().members.isRemoved(this.memberId)) this.#removed();
   }
 
-  #tellPeers(): void {
+  #updatePeers(): void {
     const { members } = this.view();
     this.peers.setMembers(members.list(), members.removed());
   }
 
   /** Schedules the shutdown of this removed member after `REMOVED_GRACE_MS`. */
   #removed(): void {
-    this.#endMs ??= this.#options.clock.monotonic() + REMOVED_GRACE_MS;
+    this.#shutdownAtMs ??= this.#options.clock.monotonic() + REMOVED_GRACE_MS;
   }
 
   #onRole(role: NonNullable<Ready['role']>): void {
@@ -826,7 +830,7 @@ export class Replica {
     }
     this.#lead = role.lead;
     this.#leadUnreachableMs = null;
-    if (role.state !== 'leader') this.#leases.follow();
+    if (role.state !== 'leader') this.#leases.demote();
     for (const wait of this.#transfers.all()) {
       if (wait.to === role.lead) this.#transfers.resolve(wait);
     }
@@ -851,9 +855,9 @@ export class Replica {
     });
   }
 
-  #sendState(message: SnapMessage): void {
+  #sendSnapshot(message: SnapMessage): void {
     this.#snapshots.send(message)?.then(
-      (isSent) => this.#guard(() => this.#stateSent(message.to, isSent)),
+      (isSent) => this.#guard(() => this.#snapshotSent(message.to, isSent)),
       (error: unknown) => this.#fail(error),
     );
   }
@@ -862,13 +866,13 @@ export class Replica {
    * Reports the result to Raft. A no-op follows a success, because Go's etcd advances its applied
    * index only on entries, and rejects even its own publish while that index lags by over 5000.
    */
-  #stateSent(to: MemberId, ok: boolean): void {
+  #snapshotSent(to: MemberId, ok: boolean): void {
     this.#raft.snapshotSent(to, ok);
     if (ok && this.isLeader) this.#raft.propose(EMPTY_BYTES);
     this.#schedule();
   }
 
-  #takeSnapshot(message: SnapMessage): boolean {
+  #stepSnapshot(message: SnapMessage): boolean {
     if (this.#phase !== 'running') return false;
     this.#guard(() => this.#step(message));
     this.#schedule();
@@ -882,7 +886,9 @@ export class Replica {
   #trimLog(): void {
     const { snapshotCatchupEntries: catchUpEntries, snapshotCount } = this.#options.config;
     const { raftLogBytesAwaitedMax, raftLogStepEntries } = limits;
-    const bytesMax = this.#raft.isAlone ? limits.raftLogBytesAloneMax : limits.raftLogBytesMax;
+    const bytesMax = this.#raft.isSingleMember
+      ? limits.raftLogBytesAloneMax
+      : limits.raftLogBytesMax;
     const kept = this.applied - this.#raft.firstIndex;
     // etcd also truncates at every snapshot, which matters with a small --snapshot-count.
     const step = Math.min(raftLogStepEntries, snapshotCount || raftLogStepEntries);

@@ -24,7 +24,7 @@ import {
 } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
 import { PackedRows } from '../base/packed-rows.ts';
-import type { Engine, EngineSnapshot, Replacement, Row, StateImage } from '../base/ports.ts';
+import type { Engine, EngineSnapshot, Replacement, Row, SnapshotImage } from '../base/ports.ts';
 import type { BucketItems } from '../bbolt/reader.ts';
 import {
   type BboltTotals,
@@ -41,26 +41,29 @@ import { hasV2Data, V2_BUCKET, writeV2Bucket } from './v2-bucket.ts';
 import { V2_ROWS, type V2Backend } from './v2-port.ts';
 
 /** etcd's chunk size for streaming a snapshot to a client. */
-export const IMAGE_PIECE_BYTES: number = 32 * 1024;
+export const CLIENT_CHUNK_BYTES: number = 32 * 1024;
 /** The chunk size for streaming a snapshot to a peer, which need not match etcd's. */
-const STATE_PIECE_BYTES = 256 * 1024;
+const PEER_CHUNK_BYTES = 256 * 1024;
 
-export interface OpenedState {
+export interface OpenedSnapshot {
   /** The applied index, term and configuration of the snapshot. */
   readonly metadata: SnapshotMetadata;
   /** The `data` of the Raft snapshot: the members as 3.4 and 3.5 read them, and the v2 store. */
   readonly membership: Uint8Array;
-  readonly image: StateImage;
+  readonly image: SnapshotImage;
 }
 
 /** Yields to the event loop and the consumer. Rejects if the transfer was cancelled. */
 export type Pace = () => Promise<void>;
 
 /** Opens a backup of the backend as of this call. All chunks but the last have the full size. */
-export async function openImage(engine: Pick<Engine, 'snapshot'>, pace: Pace): Promise<StateImage> {
+export async function openImage(
+  engine: Pick<Engine, 'snapshot'>,
+  pace: Pace,
+): Promise<SnapshotImage> {
   const view = engine.snapshot();
   return closingOnError(view, async () =>
-    imageOf(view, IMAGE_PIECE_BYTES, pace, await hasV2Data(view)),
+    imageOf(view, CLIENT_CHUNK_BYTES, pace, await hasV2Data(view)),
   );
 }
 
@@ -68,12 +71,12 @@ export async function openImage(engine: Pick<Engine, 'snapshot'>, pace: Pace): P
  * Opens a snapshot to send to a peer. Its metadata and data come from one view. `isHashed` adds a
  * hash of the backend, which costs a second pass.
  */
-export async function openStateImage(
+export async function openPeerSnapshot(
   engine: Pick<Engine, 'snapshot'>,
   pace: Pace,
   v2?: V2Backend,
   isHashed = false,
-): Promise<OpenedState> {
+): Promise<OpenedSnapshot> {
   const view = engine.snapshot();
   return closingOnError(view, async () => {
     const metadata = await positionOf(view);
@@ -85,7 +88,7 @@ export async function openStateImage(
     };
     const json = (await v2?.save(view, cluster, pace)) ?? membershipStoreJson(cluster);
     const membership = isHashed ? withHash(json, await hashView(view, pace)) : json;
-    return { metadata, membership, image: await imageOf(view, STATE_PIECE_BYTES, pace) };
+    return { metadata, membership, image: await imageOf(view, PEER_CHUNK_BYTES, pace) };
   });
 }
 
@@ -115,15 +118,15 @@ async function rowsOf(view: EngineSnapshot, bucket: Bucket): Promise<GetRow> {
 
 async function imageOf(
   view: EngineSnapshot,
-  pieceBytes: number,
+  chunkBytes: number,
   pace: Pace,
   withV2 = false,
-): Promise<StateImage> {
+): Promise<SnapshotImage> {
   const totals = await totalsOf(view, pace, withV2);
   let isOpen = true;
   return {
     bytes: totals.pages * PAGE_BYTES,
-    read: () => piecesOf(view, totals, pieceBytes, pace, withV2),
+    read: () => chunksOf(view, totals, chunkBytes, pace, withV2),
     async close() {
       if (!isOpen) return;
       isOpen = false;
@@ -188,54 +191,54 @@ function count(totals: Counted, rows: PackedRows): void {
 }
 
 /** Generates the bbolt file in chunks. Member-local rows, which are in no bucket, are omitted. */
-async function* piecesOf(
+async function* chunksOf(
   view: EngineSnapshot,
   totals: BboltTotals,
-  pieceBytes: number,
+  chunkBytes: number,
   pace: Pace,
   withV2: boolean,
 ): AsyncGenerator<Uint8Array> {
-  const pieces = new Pieces(pieceBytes);
-  const writer = new BboltWriter({ totals, write: (bytes) => pieces.add(bytes) });
+  const chunker = new Chunker(chunkBytes);
+  const writer = new BboltWriter({ totals, write: (bytes) => chunker.add(bytes) });
   for (const bucket of allBuckets) {
     writer.bucket(bucket.name);
     for await (const rows of view.walk(bucketRange(bucket))) {
       writer.putRows(rows);
-      yield* pieces.takeFull();
+      yield* chunker.takeFull();
       await pace();
     }
   }
   if (withV2) {
     for await (const _ of writeV2Bucket(writer, view, await positionOf(view))) {
-      yield* pieces.takeFull();
+      yield* chunker.takeFull();
       await pace();
     }
   }
   writer.finish();
-  yield* pieces.takeAll();
+  yield* chunker.takeAll();
 }
 
 /** Splits a byte stream into fixed-size chunks. */
-class Pieces {
-  readonly #pieceBytes: number;
+class Chunker {
+  readonly #chunkBytes: number;
   #full: Uint8Array[] = [];
-  #piece: Buffer;
+  #chunk: Buffer;
   #filled = 0;
 
-  constructor(pieceBytes: number) {
-    this.#pieceBytes = pieceBytes;
-    this.#piece = Buffer.allocUnsafe(pieceBytes);
+  constructor(chunkBytes: number) {
+    this.#chunkBytes = chunkBytes;
+    this.#chunk = Buffer.allocUnsafe(chunkBytes);
   }
 
   add(bytes: Uint8Array): void {
     for (let at = 0; at < bytes.length; ) {
-      const part = bytes.subarray(at, at + this.#pieceBytes - this.#filled);
-      this.#piece.set(part, this.#filled);
+      const part = bytes.subarray(at, at + this.#chunkBytes - this.#filled);
+      this.#chunk.set(part, this.#filled);
       this.#filled += part.length;
       at += part.length;
-      if (this.#filled < this.#pieceBytes) return;
-      this.#full.push(this.#piece);
-      this.#piece = Buffer.allocUnsafe(this.#pieceBytes);
+      if (this.#filled < this.#chunkBytes) return;
+      this.#full.push(this.#chunk);
+      this.#chunk = Buffer.allocUnsafe(this.#chunkBytes);
       this.#filled = 0;
     }
   }
@@ -247,7 +250,7 @@ class Pieces {
   }
 
   takeAll(): readonly Uint8Array[] {
-    const rest = this.#filled === 0 ? [] : [this.#piece.subarray(0, this.#filled)];
+    const rest = this.#filled === 0 ? [] : [this.#chunk.subarray(0, this.#filled)];
     return [...this.takeFull(), ...rest];
   }
 }
@@ -260,7 +263,7 @@ export interface RowLoad {
   /** Called for each row of the `key` bucket, in order. */
   readonly record?: (row: Row) => void;
   /** Called with the size of each loaded batch, to yield to the event loop. */
-  readonly breathe: (bytes: number) => Promise<void>;
+  readonly yieldToLoop: (bytes: number) => Promise<void>;
 }
 
 /** Buckets that a snapshot must have. Every etcd version creates them at startup. */
@@ -299,7 +302,7 @@ async function* countedRows(
 
 /** Yields the rows of a snapshot file in order. Throws if a required bucket is missing. */
 export async function* rowsIn(load: RowLoad): AsyncGenerator<PackedRows> {
-  const { items: all, without = [], breathe } = load;
+  const { items: all, without = [], yieldToLoop } = load;
   const found = new Set<string>();
   for await (const { name, items } of all) {
     found.add(name);
@@ -309,7 +312,7 @@ export async function* rowsIn(load: RowLoad): AsyncGenerator<PackedRows> {
     const rows = new PackedRows(bucket.letter, items.bytes, items.bounds);
     if (bucket === buckets.key) for (const row of rows) load.record?.(row);
     yield rows;
-    await breathe(rows.end - rows.start);
+    await yieldToLoop(rows.end - rows.start);
   }
   for (const { name } of REQUIRED) {
     if (!found.has(name)) throw new Error(`it has no bucket ${name}`);

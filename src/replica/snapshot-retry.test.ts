@@ -15,7 +15,7 @@ it('backs off to one snapshot retry every five seconds after five failures', asy
     return attemptsMs.push(clock.monotonic()) === 8;
   };
   const snapshots = new Snapshots(
-    { engine: leader.engine, clock, breathe: async () => {} } as never,
+    { engine: leader.engine, clock, yieldToLoop: async () => {} } as never,
     { sendSnapshot },
     { flush: async () => {} } as never,
     new AbortController().signal,

@@ -11,7 +11,7 @@ import { metaRows } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
 import { type Disk, isDamage, type Replacement, type Row, type StagedRows } from '../base/ports.ts';
 import { hexId, type MemberId } from '../base/types.ts';
-import { beginOf, isInOrder, readInOrder } from '../bbolt/in-order.ts';
+import { isInOrder, peekHead, readInOrder } from '../bbolt/in-order.ts';
 import { openBboltFile } from '../bbolt/source.ts';
 import { receivedFile } from '../codec/snappb.ts';
 import { effective } from '../config/start.ts';
@@ -19,21 +19,26 @@ import { IndexBuilder } from '../mvcc/build-index.ts';
 import type { Snapshot, SnapshotMetadata } from '../raft/messages.ts';
 import type { Peers, SnapMessage } from '../raft/peers.ts';
 import type { BootstrapOptions } from './bootstrap.ts';
-import type { Durability, IncomingState } from './durability.ts';
+import type { Durability, ReceivedSnapshot } from './durability.ts';
 import { type Member, Members, parseMembershipStore } from './members.ts';
 import { openState } from './open-state.ts';
 import { type GetRow, positionRows, receivedRow, storedNumber } from './position.ts';
-import { type OpenedState, openStateImage, type RowLoad, replaceRows } from './snapshot-file.ts';
+import {
+  type OpenedSnapshot,
+  openPeerSnapshot,
+  type RowLoad,
+  replaceRows,
+} from './snapshot-file.ts';
 import { REQUEST_TERM } from './snapshot-request.ts';
 import type { StateMachine } from './state-machine.ts';
 
 /** As in etcd, the entries after a snapshot are kept this long after it was sent. */
 const KEEP_LOG_MS = 30_000;
 /** After this many consecutive failures, a peer is sent a snapshot only once per `RETRY_MS`. */
-const PROMPT_ATTEMPTS = 5;
+const ATTEMPTS_BEFORE_BACKOFF = 5;
 const RETRY_MS = 5000;
 /** A peer's failure count is reset this long after its last failure. */
-const FORGET_MS = 60_000;
+const FAILURE_RESET_MS = 60_000;
 
 export class Snapshots {
   readonly #options: BootstrapOptions;
@@ -41,11 +46,11 @@ export class Snapshots {
   readonly #durability: Pick<Durability, 'state' | 'flush'>;
   readonly #stopping: AbortSignal;
   readonly #sending = new Set<MemberId>();
-  readonly #underWay = new Set<Promise<void>>();
+  readonly #transfers = new Set<Promise<void>>();
   readonly #failures = new Map<MemberId, { readonly count: number; readonly atMs: number }>();
   #keepLogUntilMs = 0;
   #receiving = false;
-  #incoming: IncomingState | null = null;
+  #incoming: ReceivedSnapshot | null = null;
 
   constructor(
     options: BootstrapOptions,
@@ -71,17 +76,17 @@ export class Snapshots {
   send(message: SnapMessage): Promise<boolean> | null {
     const { to } = message;
     if (this.#sending.has(to)) return null;
-    if (this.#sending.size >= limits.statesSentMax) return Promise.resolve(false);
+    if (this.#sending.size >= limits.snapshotsInflightMax) return Promise.resolve(false);
     const { clock } = this.#options;
     const nowMs = clock.monotonic();
     for (const [id, { atMs }] of this.#failures)
-      if (nowMs - atMs > FORGET_MS) this.#failures.delete(id);
+      if (nowMs - atMs > FAILURE_RESET_MS) this.#failures.delete(id);
     // Back off, as Raft retries with every heartbeat and each attempt may read the whole backend.
     const { count = 0, atMs = 0 } = this.#failures.get(to) ?? {};
-    if (count >= PROMPT_ATTEMPTS && nowMs - atMs < RETRY_MS) return Promise.resolve(false);
+    if (count >= ATTEMPTS_BEFORE_BACKOFF && nowMs - atMs < RETRY_MS) return Promise.resolve(false);
     this.#sending.add(to);
     const sent = this.#send(message).finally(() => this.#sending.delete(to));
-    this.#keep(
+    this.#track(
       sent.then((isSent) => {
         if (isSent) this.#failures.delete(to);
         else this.#failures.set(to, { count: count + 1, atMs: clock.monotonic() });
@@ -102,7 +107,7 @@ export class Snapshots {
     if (this.#receiving) return Promise.reject(new Error('another snapshot is being received'));
     this.#receiving = true;
     const received = this.#receive(message, body, offer);
-    this.#keep(received);
+    this.#track(received);
     return received;
   }
 
@@ -113,7 +118,13 @@ export class Snapshots {
   ): Promise<void> {
     const { state } = this.#durability;
     try {
-      const incoming = await receiveState(this.#options, state, message, body, this.#stopping);
+      const incoming = await loadReceivedSnapshot(
+        this.#options,
+        state,
+        message,
+        body,
+        this.#stopping,
+      );
       this.#incoming = incoming;
       if (!this.#stopping.aborted && offer()) return;
       this.#incoming = null;
@@ -124,7 +135,7 @@ export class Snapshots {
   }
 
   /** Returns the received snapshot for installation. It must be the one at `metadata`. */
-  take(metadata: SnapshotMetadata): IncomingState {
+  take(metadata: SnapshotMetadata): ReceivedSnapshot {
     const incoming = this.#incoming;
     assert(incoming !== null, 'Raft only takes a snapshot that was received');
     assert(
@@ -142,21 +153,26 @@ export class Snapshots {
 
   /** Waits for all transfers, and discards a received snapshot that was not installed. */
   async close(): Promise<void> {
-    while (this.#underWay.size > 0) await Promise.all(this.#underWay);
+    while (this.#transfers.size > 0) await Promise.all(this.#transfers);
     await this.#incoming?.replacement.discard();
   }
 
   async #send(message: SnapMessage): Promise<boolean> {
-    const { engine, clock, breathe } = this.#options;
+    const { engine, clock, yieldToLoop } = this.#options;
     const stopping = this.#stopping;
     const pace = async (): Promise<void> => {
-      await breathe();
+      await yieldToLoop();
       stopping.throwIfAborted();
     };
-    let opened: OpenedState;
+    let opened: OpenedSnapshot;
     try {
       await this.#durability.flush();
-      opened = await openStateImage(engine, pace, this.#options.v2, message.term === REQUEST_TERM);
+      opened = await openPeerSnapshot(
+        engine,
+        pace,
+        this.#options.v2,
+        message.term === REQUEST_TERM,
+      );
     } catch (error) {
       // Corruption is not fatal here: the backend has reported it, and may be able to keep serving.
       if (stopping.aborted || isDamage(error)) return false;
@@ -177,12 +193,12 @@ export class Snapshots {
   }
 
   /** Tracks `work` so that `close` can wait for it. Its errors are left to the caller. */
-  #keep(work: Promise<unknown>): void {
+  #track(work: Promise<unknown>): void {
     const over = work.then(
-      () => void this.#underWay.delete(over),
-      () => void this.#underWay.delete(over),
+      () => void this.#transfers.delete(over),
+      () => void this.#transfers.delete(over),
     );
-    this.#underWay.add(over);
+    this.#transfers.add(over);
   }
 }
 
@@ -202,13 +218,13 @@ const RECEIVED_FILE = /^[0-9a-f]{16}\.snap\.db$/;
  * Rejects with the reason if the snapshot is unusable, and the caller must then close `body`. Calls
  * must not overlap.
  */
-export async function receiveState(
+export async function loadReceivedSnapshot(
   options: ReceiveOptions,
   former: StateMachine,
   message: SnapMessage,
   body: AsyncIterable<Uint8Array>,
   signal: AbortSignal,
-): Promise<IncomingState> {
+): Promise<ReceivedSnapshot> {
   const { disk, engine } = options;
   const { metadata } = message.snapshot;
   await removeReceived(options);
@@ -216,27 +232,27 @@ export async function receiveState(
   let isReceived = false;
   try {
     // The state machine keeps this function, so it must ignore `signal` after the transfer.
-    const breathe = async (): Promise<void> => {
-      await options.breathe();
+    const yieldToLoop = async (): Promise<void> => {
+      await options.yieldToLoop();
       if (!isReceived) signal.throwIfAborted();
     };
     const index = new IndexBuilder();
-    const load = { record: (row: Row) => index.add(row), breathe };
-    const { head, all } = await beginOf(untilAborted(body, signal));
+    const load = { record: (row: Row) => index.add(row), yieldToLoop };
+    const { head, all } = await peekHead(untilAborted(body, signal));
     if (isInOrder(head))
       replacement = await replaceRows(engine, { ...load, items: readInOrder(all) });
     else {
-      const path = `${folderOf(options)}/${receivedFile(metadata)}`;
+      const path = `${snapDirOf(options)}/${receivedFile(metadata)}`;
       await store(disk, path, all);
       replacement = await loadFile(options, path, load);
     }
     checkPosition((key) => replacement?.get(key) ?? null, metadata);
     const rows = await former.rows.over(replacement);
     await reconcileMembers(rows, message.snapshot);
-    await options.v2?.restore(rows, message.snapshot, breathe);
+    await options.v2?.restore(rows, message.snapshot, yieldToLoop);
     await rows.flush(positionRows(metadata));
     await replacement.write([receivedRow(metadata.index)]);
-    const state = await openState({ ...options, breathe }, rows, index, former);
+    const state = await openState({ ...options, yieldToLoop }, rows, index, former);
     await removeReceived(options);
     isReceived = true;
     return { state, replacement };
@@ -252,7 +268,7 @@ export async function receiveState(
 /** Deletes the temporary files of received snapshots, including any left by a crash. */
 export async function removeReceived(options: ReceiveOptions): Promise<void> {
   const { disk } = options;
-  const dir = folderOf(options);
+  const dir = snapDirOf(options);
   for (const name of await disk.list(dir)) {
     if (RECEIVED_FILE.test(name)) await disk.remove(`${dir}/${name}`);
   }
@@ -267,10 +283,10 @@ async function store(disk: Disk, path: string, body: AsyncIterable<Uint8Array>):
   try {
     let bytes = 0;
     let synced = 0;
-    for await (const piece of body) {
-      file.write(bytes, piece);
-      bytes += piece.length;
-      if (bytes - synced < limits.stateUnsyncedBytesMax) continue;
+    for await (const chunk of body) {
+      file.write(bytes, chunk);
+      bytes += chunk.length;
+      if (bytes - synced < limits.snapshotUnsyncedBytesMax) continue;
       await file.sync();
       synced = bytes;
     }
@@ -284,11 +300,11 @@ async function* untilAborted(
   body: AsyncIterable<Uint8Array>,
   signal: AbortSignal,
 ): AsyncGenerator<Uint8Array> {
-  const pieces = body[Symbol.asyncIterator]();
+  const chunks = body[Symbol.asyncIterator]();
   for (;;) {
-    const piece = await orAborted(pieces.next(), signal);
-    if (piece.done === true) return;
-    yield piece.value;
+    const chunk = await orAborted(chunks.next(), signal);
+    if (chunk.done === true) return;
+    yield chunk.value;
   }
 }
 
@@ -301,7 +317,7 @@ function orAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
   });
 }
 
-function folderOf({ config }: ReceiveOptions): string {
+function snapDirOf({ config }: ReceiveOptions): string {
   return effective(config).snapDir;
 }
 
@@ -344,21 +360,21 @@ export async function reconcileMembers(
     ...member,
     isLearner: learners.has(member.id),
   });
-  if (agree(table.list(), ids)) {
+  if (hasExactly(table.list(), ids)) {
     const members = table.list();
     if (members.every(({ id, isLearner }) => isLearner === learners.has(id))) return;
     table.replace(members.map(asConfigured), table.removed());
     return;
   }
-  const told = data.length === 0 ? null : parseMembershipStore(data);
-  if (told === null || !agree(told.members, ids)) {
+  const v2Membership = data.length === 0 ? null : parseMembershipStore(data);
+  if (v2Membership === null || !hasExactly(v2Membership.members, ids)) {
     const found = namesOf(table.list());
     throw new Error(`its members are ${found}, but Raft expects ${namesIn(ids)}`);
   }
-  table.replace(told.members.map(asConfigured), told.removed);
+  table.replace(v2Membership.members.map(asConfigured), v2Membership.removed);
 }
 
-function agree(members: readonly Member[], ids: ReadonlySet<MemberId>): boolean {
+function hasExactly(members: readonly Member[], ids: ReadonlySet<MemberId>): boolean {
   return members.length === ids.size && members.every(({ id }) => ids.has(id));
 }
 

@@ -24,10 +24,10 @@ import { LOST_LOG } from '../raft/refusal.ts';
 import type { Recovered } from '../wal/wal.ts';
 import { restoreRaft } from './bootstrap.ts';
 import { BootstrapError } from './bootstrap-error.ts';
-import type { IncomingState } from './durability.ts';
+import type { ReceivedSnapshot } from './durability.ts';
 import { lostWalError, markLostWal } from './lost-wal.ts';
 import { flushState, type Rebuilding, replay } from './replay.ts';
-import { receiveState } from './snapshot.ts';
+import { loadReceivedSnapshot } from './snapshot.ts';
 import { snapshotRequest } from './snapshot-request.ts';
 import { hashIn } from './state-hash.ts';
 import type { StateMachine } from './state-machine.ts';
@@ -71,7 +71,7 @@ class StateFetch {
   readonly #stop = new AbortController();
   readonly #messages: Message[] = [];
   #receiving: Promise<void> | null = null;
-  #incoming: IncomingState | null = null;
+  #incoming: ReceivedSnapshot | null = null;
   /** The last term whose leader had a match index for us beyond the rebuilt state. */
   #stuckTerm: number | null = null;
   #fetched: Fetched | null = null;
@@ -126,7 +126,7 @@ class StateFetch {
     if (message.snapshot.metadata.index < index) {
       throw new Error(`the WAL needs a snapshot at index ${index} or later`);
     }
-    this.#receiving = receiveState(this.#options, state, message, body, signal).then(
+    this.#receiving = loadReceivedSnapshot(this.#options, state, message, body, signal).then(
       (incoming) => {
         this.#incoming = incoming;
         this.#fetched = {

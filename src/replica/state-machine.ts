@@ -8,8 +8,8 @@
  * member, because skipping it would make the state diverge.
  */
 
-import type { AuthNote, AuthStore } from '../auth/auth-store.ts';
-import { type Identity, NOBODY } from '../auth/identity.ts';
+import type { AuthLogEntry, AuthStore } from '../auth/auth-store.ts';
+import { ANONYMOUS_IDENTITY, type Identity } from '../auth/identity.ts';
 import { assert } from '../base/assert.ts';
 import { clusterVersionRow, metaRows } from '../base/buckets.ts';
 import { EtcdError, errors } from '../base/errors.ts';
@@ -60,7 +60,7 @@ export interface Applied {
   /** The conf change to pass to Raft. `null` for other entries and for rejected changes. */
   readonly confChange: ConfChange | ConfChangeV2 | null;
   /** Events that the auth store produced for this entry, to be logged. */
-  readonly notes?: readonly AuthNote[];
+  readonly notes?: readonly AuthLogEntry[];
 }
 
 /**
@@ -241,7 +241,8 @@ export class StateMachine implements View {
     const { header, request } = decode(decodeInternalRaftRequest, data);
     assert(header !== null && request !== null, 'an entry holds a header and a request');
     const { id: requestId, username: user, authRevision } = header;
-    const who = user === '' && authRevision === 0 ? NOBODY : { user, revision: authRevision };
+    const who =
+      user === '' && authRevision === 0 ? ANONYMOUS_IDENTITY : { user, revision: authRevision };
     const cost = costOf(request);
     const refused = this.refusal(request, who, cost);
     let result: Result = refused;
@@ -252,7 +253,7 @@ export class StateMachine implements View {
       // different backend sizes do not diverge. Its client gets `noSpace`.
       if (!fits && !(result instanceof EtcdError)) result = errors.noSpace;
     }
-    const notes = this.auth.takeNotes();
+    const notes = this.auth.takeLogEntries();
     return { requestId, kind: request.case, result, confChange: null, notes };
   }
 

@@ -23,7 +23,7 @@ beforeEach(async () => {
   const rows = new MemoryRows();
   const store = await KvStore.open(rows);
   const lessor = new Lessor({ rows, minTtlSeconds: 1 });
-  const hub = new WatchHub(store, { breathe: () => Promise.resolve(), monotonic: () => 0 });
+  const hub = new WatchHub(store, { yieldToLoop: () => Promise.resolve(), monotonic: () => 0 });
   const counts = { puts: 0, deletes: 0, txns: 0, ranges: 0, putBytes: 0 };
   state = { store, lessor, hub, counts };
 });

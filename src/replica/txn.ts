@@ -183,7 +183,7 @@ function* choosePath(request: TxnRequest, state: ReadState, revision: Revision):
   for (const [i, compare] of request.compare.entries()) {
     if (i % OPS_PER_STEP === OPS_PER_STEP - 1) yield;
     state.counts.ranges++;
-    succeeded = yield* holds(compare, state.store, revision);
+    succeeded = yield* evaluateCompare(compare, state.store, revision);
     if (!succeeded) break;
   }
   const ops = succeeded ? request.success : request.failure;
@@ -196,32 +196,38 @@ function* choosePath(request: TxnRequest, state: ReadState, revision: Revision):
   return { succeeded, ops, nested };
 }
 
-function* holds(compare: Compare, store: ReadState['store'], revision: Revision): Steps<boolean> {
+function* evaluateCompare(
+  compare: Compare,
+  store: ReadState['store'],
+  revision: Revision,
+): Steps<boolean> {
   if (compare.rangeEnd === EMPTY_KEY) {
     const state = store.get(compare.key, revision);
-    return state === null ? holdsForMissing(compare) : holdsFor(compare, state, store, revision);
+    return state === null
+      ? compareMissing(compare)
+      : compareExisting(compare, state, store, revision);
   }
   let found = false;
   let all = true;
   const visit = (state: KeyState): boolean => {
     found = true;
-    all = holdsFor(compare, state, store, revision);
+    all = compareExisting(compare, state, store, revision);
     return all;
   };
   yield* store.visitRange(compare.key, compare.rangeEnd, visit, revision);
-  return found ? all : holdsForMissing(compare);
+  return found ? all : compareMissing(compare);
 }
 
 // As in etcd, a missing key has version, revisions and lease 0, and every compare of its value
 // fails, even NOT_EQUAL.
-function holdsForMissing(compare: Compare): boolean {
+function compareMissing(compare: Compare): boolean {
   if (compare.target === CompareTarget.VALUE) return false;
   if (compare.target === CompareTarget.LEASE)
-    return judge(compare, order(NO_LEASE, lease(compare)));
-  return judge(compare, order(0, given(compare)));
+    return matchesOperator(compare, order(NO_LEASE, lease(compare)));
+  return matchesOperator(compare, order(0, numericOperand(compare)));
 }
 
-function holdsFor(
+function compareExisting(
   compare: Compare,
   state: KeyState,
   store: ReadState['store'],
@@ -232,24 +238,24 @@ function holdsFor(
       const union = compare.targetUnion;
       const wanted = union?.case === 'value' ? union.value : EMPTY_BYTES;
       const value = valueBytesOf(must(store.pair(state.key, revision), 'a live key has a pair'));
-      return judge(compare, Buffer.compare(value, wanted));
+      return matchesOperator(compare, Buffer.compare(value, wanted));
     }
     case CompareTarget.CREATE:
-      return judge(compare, order(state.createRevision, given(compare)));
+      return matchesOperator(compare, order(state.createRevision, numericOperand(compare)));
     case CompareTarget.MOD:
-      return judge(compare, order(state.modRevision, given(compare)));
+      return matchesOperator(compare, order(state.modRevision, numericOperand(compare)));
     case CompareTarget.LEASE:
-      return judge(compare, order(state.lease, lease(compare)));
+      return matchesOperator(compare, order(state.lease, lease(compare)));
     case CompareTarget.VERSION:
-      return judge(compare, order(state.version, given(compare)));
+      return matchesOperator(compare, order(state.version, numericOperand(compare)));
     default:
       // As in etcd, an unknown target compares as equal.
-      return judge(compare, 0);
+      return matchesOperator(compare, 0);
   }
 }
 
 /** Returns the compare's numeric operand, or 0 if `targetUnion` does not match `target`. */
-function given(compare: Compare): number {
+function numericOperand(compare: Compare): number {
   const union = compare.targetUnion;
   const wanted = ['version', 'createRevision', 'modRevision'][compare.target];
   if (union === null || union.case !== wanted) return 0;
@@ -264,7 +270,7 @@ function order<T extends number | bigint>(a: T, b: T): number {
   return a < b ? -1 : a > b ? 1 : 0;
 }
 
-function judge(compare: Compare, sign: number): boolean {
+function matchesOperator(compare: Compare, sign: number): boolean {
   switch (compare.result) {
     case CompareResult.EQUAL:
       return sign === 0;
@@ -323,14 +329,14 @@ function checkRange(
 /** Validates a put. etcd reads the previous value here, so that read is counted in the metrics. */
 function checkPut(request: PutRequest, { store, lessor, counts }: ReadState): EtcdError | null {
   if (request.lease !== NO_LEASE && !lessor.has(request.lease)) return errors.leaseNotFound;
-  if (readsBefore(request)) counts.ranges++;
+  if (readsPrevious(request)) counts.ranges++;
   if (keepsPrevious(request)) {
     if (store.get(request.key) === null) return errors.keyNotFound;
   }
   return null;
 }
 
-function readsBefore(request: PutRequest): boolean {
+function readsPrevious(request: PutRequest): boolean {
   return request.prevKv || keepsPrevious(request);
 }
 
@@ -349,7 +355,7 @@ function* runOps(path: Path, change: Change): Steps<ResponseOp[]> {
 }
 
 function runPut(request: PutRequest, change: Change): ResponseOp['response'] {
-  if (readsBefore(request)) change.state.counts.ranges++;
+  if (readsPrevious(request)) change.state.counts.ranges++;
   const prevKv = put(request, change);
   return { case: 'responsePut', value: { header: nestedHeader(change.write.revision), prevKv } };
 }

@@ -46,7 +46,7 @@ describe('a proposal with onlyInTerm', () => {
     const proposals = new Proposals(3, 100);
     const outcome = proposals.add(1n, { kind: 'normal', data, onlyInTerm: 3 }, 0, 10);
     const raft = fakeRaft('leader', 3);
-    proposals.offerTo(raft, false);
+    proposals.submitTo(raft, false);
     expect(raft.taken).toEqual([data]);
     proposals.outcomes.resolve(1n, 'done');
     await expect(outcome).resolves.toBe('done');
@@ -59,7 +59,7 @@ describe('a proposal with onlyInTerm', () => {
     const proposals = new Proposals(3, 100);
     const outcome = proposals.add(1n, { kind: 'normal', data, onlyInTerm: 3 }, 0, 10);
     const other = proposals.add(2n, { kind: 'normal', data }, 0, 10);
-    proposals.offerTo(raft, false);
+    proposals.submitTo(raft, false);
     expect(raft.taken).toHaveLength(1);
     expect(proposals.unaccepted).toBe(0);
     await expect(outcome).rejects.toBe(errors.leaderChanged);
@@ -72,7 +72,7 @@ describe('a forwarded proposal whose term has ended', () => {
   function forwarded(isBound: boolean) {
     const proposals = new Proposals(3, 100);
     const outcome = proposals.add(1n, { kind: 'normal', data }, 0, 7000);
-    proposals.offerTo(fakeRaft('follower', 3), isBound);
+    proposals.submitTo(fakeRaft('follower', 3), isBound);
     return { proposals, outcome, next: fakeRaft('follower', 4) };
   }
 
@@ -80,10 +80,10 @@ describe('a forwarded proposal whose term has ended', () => {
     const { proposals, next } = forwarded(true);
     const later = Buffer.from('later');
     void proposals.add(2n, { kind: 'normal', data: later }, 0, 7000);
-    proposals.offerTo(next, true);
+    proposals.submitTo(next, true);
     expect(next.taken).toEqual([]);
     proposals.reachedTerm(4, 1000);
-    proposals.offerTo(next, true);
+    proposals.submitTo(next, true);
     expect(next.taken).toEqual([data, later]);
   });
 
@@ -91,7 +91,7 @@ describe('a forwarded proposal whose term has ended', () => {
     const { proposals, next } = forwarded(true);
     proposals.applied(1n);
     proposals.reachedTerm(4, 1000);
-    proposals.offerTo(next, true);
+    proposals.submitTo(next, true);
     expect(next.taken).toEqual([]);
   });
 
@@ -102,7 +102,7 @@ describe('a forwarded proposal whose term has ended', () => {
     const { proposals, outcome, next } = forwarded(isBound);
     if (isBound) proposals.snapshotInstalled();
     proposals.reachedTerm(4, 1000);
-    proposals.offerTo(next, true);
+    proposals.submitTo(next, true);
     expect(next.taken).toEqual([]);
     proposals.outcomes.expire(1099, (id) => proposals.withdraw(id) ?? errors.timeout);
     expect(proposals.outcomes.size).toBe(1);
@@ -115,10 +115,10 @@ it('holds a conf change until an entry of the new term is applied', () => {
   const proposals = new Proposals(3, 100);
   const raft = fakeRaft('follower', 4);
   void proposals.add(1n, { kind: 'conf-change', data }, 0, 7000);
-  proposals.offerTo(raft, true);
+  proposals.submitTo(raft, true);
   expect(raft.taken).toEqual([]);
   proposals.reachedTerm(4, 0);
-  proposals.offerTo(raft, true);
+  proposals.submitTo(raft, true);
   expect(raft.taken).toEqual([data]);
 });
 

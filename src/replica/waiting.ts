@@ -9,16 +9,16 @@
 import type { EtcdError } from '../base/errors.ts';
 import type { LeaseId, MemberId } from '../base/types.ts';
 
-interface Waiter<Answer> {
-  readonly resolve: (answer: Answer) => void;
+interface Waiter<Value> {
+  readonly resolve: (value: Value) => void;
   readonly reject: (error: EtcdError) => void;
   readonly sinceMs: number;
   deadlineMs: number;
 }
 
 /** Pending promises, keyed by what they wait for. */
-export class Waiters<What, Answer = void> {
-  readonly #waiters = new Map<What, Waiter<Answer>>();
+export class Waiters<WaitKey, Value = void> {
+  readonly #waiters = new Map<WaitKey, Waiter<Value>>();
   /** A lower bound on all deadlines, which lets most `expire` calls return immediately. */
   #earliestMs = Number.POSITIVE_INFINITY;
 
@@ -26,53 +26,53 @@ export class Waiters<What, Answer = void> {
     return this.#waiters.size;
   }
 
-  all(): Iterable<What> {
+  all(): Iterable<WaitKey> {
     return this.#waiters.keys();
   }
 
-  add(what: What, sinceMs: number, timeoutMs: number): Promise<Answer> {
+  add(key: WaitKey, sinceMs: number, timeoutMs: number): Promise<Value> {
     const deadlineMs = sinceMs + timeoutMs;
     this.#earliestMs = Math.min(this.#earliestMs, deadlineMs);
     return new Promise((resolve, reject) => {
-      this.#waiters.set(what, { resolve, reject, sinceMs, deadlineMs });
+      this.#waiters.set(key, { resolve, reject, sinceMs, deadlineMs });
     });
   }
 
-  /** Returns when the wait for `what` began, or `null` if there is no such waiter. */
-  sinceMs(what: What): number | null {
-    return this.#waiters.get(what)?.sinceMs ?? null;
+  /** Returns when the wait for `key` began, or `null` if there is no such waiter. */
+  sinceMs(key: WaitKey): number | null {
+    return this.#waiters.get(key)?.sinceMs ?? null;
   }
 
   /** Makes the wait end by `deadlineMs` at the latest. */
-  shorten(what: What, deadlineMs: number): void {
-    const waiter = this.#waiters.get(what);
+  shorten(key: WaitKey, deadlineMs: number): void {
+    const waiter = this.#waiters.get(key);
     if (waiter === undefined) return;
     waiter.deadlineMs = Math.min(waiter.deadlineMs, deadlineMs);
     this.#earliestMs = Math.min(this.#earliestMs, deadlineMs);
   }
 
-  resolve(what: What, answer: Answer): void {
-    const waiter = this.#waiters.get(what);
-    this.#waiters.delete(what);
-    waiter?.resolve(answer);
+  resolve(key: WaitKey, value: Value): void {
+    const waiter = this.#waiters.get(key);
+    this.#waiters.delete(key);
+    waiter?.resolve(value);
   }
 
-  reject(what: What, error: EtcdError): void {
-    const waiter = this.#waiters.get(what);
-    this.#waiters.delete(what);
+  reject(key: WaitKey, error: EtcdError): void {
+    const waiter = this.#waiters.get(key);
+    this.#waiters.delete(key);
     waiter?.reject(error);
   }
 
   rejectAll(error: EtcdError): void {
-    for (const what of this.#waiters.keys()) this.reject(what, error);
+    for (const key of this.#waiters.keys()) this.reject(key, error);
   }
 
-  /** Rejects each waiter whose deadline has passed, with the error that `verdict` returns. */
-  expire(nowMs: number, verdict: (what: What, sinceMs: number) => EtcdError): void {
+  /** Rejects each waiter whose deadline has passed, with the error that `errorFor` returns. */
+  expire(nowMs: number, errorFor: (key: WaitKey, sinceMs: number) => EtcdError): void {
     if (nowMs < this.#earliestMs) return;
     this.#earliestMs = Number.POSITIVE_INFINITY;
-    for (const [what, { sinceMs, deadlineMs }] of this.#waiters) {
-      if (deadlineMs <= nowMs) this.reject(what, verdict(what, sinceMs));
+    for (const [key, { sinceMs, deadlineMs }] of this.#waiters) {
+      if (deadlineMs <= nowMs) this.reject(key, errorFor(key, sinceMs));
       else this.#earliestMs = Math.min(this.#earliestMs, deadlineMs);
     }
   }

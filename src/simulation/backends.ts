@@ -10,7 +10,7 @@ import type { RowKey } from '../base/types.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { Backends } from '../member/ports.ts';
-import { endExchange, isDatabaseMissing } from '../member/take-over.ts';
+import { finishReplacement, isDatabaseMissing } from '../member/take-over.ts';
 import type { MemoryDisk } from '../platform/memory-disk.ts';
 import { parseDigest } from '../replica/state-digest.ts';
 import { corrupt } from '../storage/errors.ts';
@@ -18,10 +18,10 @@ import { MemoryEngine } from '../storage/memory-engine.ts';
 import {
   DamageableEngine,
   type DamageableRows,
+  damagedBackendOf,
   type RowDamage,
-  remainsOf,
 } from './damageable-engine.ts';
-import type { Life } from './life.ts';
+import type { SimProcess } from './life.ts';
 
 interface Stored extends DamageableRows {
   engine: MemoryEngine;
@@ -32,9 +32,9 @@ interface Stored extends DamageableRows {
 
 /** One process's access to the disk. */
 interface Access {
-  readonly life: Life;
+  readonly proc: SimProcess;
   readonly disk: Disk;
-  readonly commit: (land: () => void) => Promise<void>;
+  readonly commit: (persist: () => void) => Promise<void>;
 }
 
 const WRITES_PER_COPY = 8;
@@ -98,10 +98,10 @@ export class SimulatedBackends {
         await disk.list(snapDir);
         return isDatabaseMissing(files, snapDir);
       },
-      takeOver: () => endExchange(disk, this.#snapDir).then(() => ({})),
+      takeOver: () => finishReplacement(disk, this.#snapDir).then(() => ({})),
       openDamaged: async (path) => {
         const stored = await this.#find(disk, path);
-        return stored === undefined || stored.isCorrupt ? null : remainsOf(stored);
+        return stored === undefined || stored.isCorrupt ? null : damagedBackendOf(stored);
       },
       copyIntactPrefix: async (from, to) => {
         const stored = await this.#find(disk, from);
@@ -119,20 +119,20 @@ export class SimulatedBackends {
     };
   }
 
-  async #open({ life, disk, commit }: Access, path: string, onDamage?: (error: Error) => void) {
+  async #open({ proc, disk, commit }: Access, path: string, onDamage?: (error: Error) => void) {
     const stored = (await this.#find(disk, path)) ?? (await this.#create(path, new MemoryEngine()));
     const damage = (): Error => corrupt(path, 'injected damage');
     if (stored.isCorrupt) throw damage();
     let writes = 0;
     stored.engine = stored.engine.restart({
-      commit(land) {
+      commit(persist) {
         if (++writes % WRITES_PER_COPY === 0) stored.older = stored.engine.copy();
-        return commit(land);
+        return commit(persist);
       },
     });
     if (onDamage === undefined) return stored.engine;
     if (this.#serving !== null && this.#serving.stored !== stored) this.replacements++;
-    this.#serving = { stored, reportDamage: () => life.run(() => onDamage(damage())) };
+    this.#serving = { stored, reportDamage: () => proc.run(() => onDamage(damage())) };
     if (this.#hasRowFaults) this.#engine = new DamageableEngine(stored, path, onDamage);
     return this.#engine ?? stored.engine;
   }

@@ -40,11 +40,11 @@ export class SimulatedChannel implements Channel {
   connect(): Promise<void> {
     if (this.isConnected) return Promise.resolve();
     if (this.#connecting !== null) return this.#connecting;
-    const unref = this.#origin.life.ref();
+    const unref = this.#origin.proc.ref();
     this.#connecting = new Promise<void>((resolve, reject) => {
       const frontend = this.#find();
       const refuse = (): void => reject(refused());
-      if (frontend === undefined) return this.#origin.life.after(REFUSAL_MS, refuse);
+      if (frontend === undefined) return this.#origin.proc.after(REFUSAL_MS, refuse);
       this.#memberName = frontend.machine.name;
       this.#connection = new Connection(this.#origin, frontend, this.#options, refuse);
       this.#connection.ping(resolve);
@@ -83,9 +83,9 @@ export class SimulatedChannel implements Channel {
     request: Uint8Array | null,
   ): ChannelStream {
     const origin = this.#origin;
-    const unref = origin.life.ref();
+    const unref = origin.proc.ref();
     if (this.#connection?.isOpen !== true) {
-      origin.life.after(REFUSAL_MS, () => {
+      origin.proc.after(REFUSAL_MS, () => {
         unref();
         listener.end(refused());
       });
@@ -93,10 +93,10 @@ export class SimulatedChannel implements Channel {
     }
     const rpc = rpcName(path);
     const call = `${rpc} at ${this.#memberName}`;
-    const asked = request === null ? undefined : requestText(rpc, request);
+    const requestDetail = request === null ? undefined : requestText(rpc, request);
     let result: Detail | undefined;
     let hasResponse = false;
-    origin.note(`calls ${call}`, true, asked);
+    origin.note(`calls ${call}`, true, requestDetail);
     const stream = this.#connection.call(path, metadata, {
       message(response) {
         hasResponse = true;
@@ -115,7 +115,7 @@ export class SimulatedChannel implements Channel {
           origin.note(
             `${call} failed: ${isCancelled ? 'no response' : error.text}`,
             isRoutine,
-            asked,
+            requestDetail,
           );
         }
         listener.end(error);

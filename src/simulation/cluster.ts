@@ -21,7 +21,7 @@ export interface ClusterPlan {
   readonly seed: number;
   readonly random: Random;
   /** The number of initial members. */
-  readonly founders: number;
+  readonly initialMembers: number;
   /** The number of machines, including spares that may join later. */
   readonly machines: number;
   readonly settings: Partial<Settings>;
@@ -50,7 +50,7 @@ export class SimulatedCluster implements Environment {
   readonly downtimes: Map<Machine, number> = new Map();
   monitor: Monitor | null = null;
   /** True until the fault injection phase is over. */
-  isBusy = true;
+  isInjectingFaults = true;
   isOver = false;
   onElected: (machine: Machine) => void = () => {};
   explains: Environment['explains'] = () => false;
@@ -70,9 +70,10 @@ export class SimulatedCluster implements Environment {
       { length: plan.machines },
       (_, i) => new Machine(i + 1, part(100 + i), plan.flushMs, this),
     );
-    const founders = this.machines.slice(0, plan.founders);
-    const initialCluster = initialClusterOf(founders);
-    for (const machine of founders) machine.begin = { initialClusterState: 'new', initialCluster };
+    const initialMembers = this.machines.slice(0, plan.initialMembers);
+    const initialCluster = initialClusterOf(initialMembers);
+    for (const machine of initialMembers)
+      machine.bootstrapFlags = { initialClusterState: 'new', initialCluster };
   }
 
   /** The first error of the run, or null. */
@@ -96,16 +97,16 @@ export class SimulatedCluster implements Environment {
   /** How late a timer fires. There is always jitter: coinciding timers cost two events each. */
   timerLateMs(): number {
     const { random, lateMsMax } = this.plan;
-    return random.below((this.isBusy ? lateMsMax * 1000 : 0) + 10) / 1000;
+    return random.below((this.isInjectingFaults ? lateMsMax * 1000 : 0) + 10) / 1000;
   }
 
   wentDown(machine: Machine): void {
-    if (machine.begin === null) return;
+    if (machine.bootstrapFlags === null) return;
     const { random, isStorm } = this.plan;
     const isPrompt = isStorm || random.below(2) === 0;
     const given = this.downtimes.get(machine);
     this.downtimes.delete(machine);
-    const ms = this.isBusy ? (given ?? 10 + random.below(isPrompt ? 300 : 6000)) : 50;
+    const ms = this.isInjectingFaults ? (given ?? 10 + random.below(isPrompt ? 300 : 6000)) : 50;
     this.timeline.after(ms, () => machine.boot());
   }
 
@@ -114,7 +115,7 @@ export class SimulatedCluster implements Environment {
     this.network.heal();
     for (const machine of this.machines) {
       machine.disk.heal();
-      machine.life?.resume();
+      machine.proc?.resume();
       this.timeline.after(10, () => machine.boot());
     }
   }

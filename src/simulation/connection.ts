@@ -12,7 +12,7 @@ import type { ChannelOptions, ChannelStream, Metadata, StreamListener } from '..
 import { type Caller, LOCAL_CALLER } from '../server/calls/access.ts';
 import { StreamCall, UnaryCall } from '../server/calls/calls.ts';
 import type { Method } from '../server/calls/rpc.ts';
-import type { Life } from './life.ts';
+import type { SimProcess } from './life.ts';
 import type { Frontend } from './member-network.ts';
 import type { Link, Network } from './network.ts';
 import { rpcName } from './schedule.ts';
@@ -25,7 +25,7 @@ export interface Origin {
   readonly network: Network;
   /** The worker's address in the simulated network. */
   readonly number: number;
-  readonly life: Life;
+  readonly proc: SimProcess;
   readonly connections: Set<Connection>;
   note(text: string, isRoutine?: boolean, detail?: Detail): void;
   /** Called for each unary request. Returns true if a fault has taken over its delivery. */
@@ -47,7 +47,7 @@ export interface SentRequest {
 /** One direction of a connection. It runs `packet` in the receiving process. */
 type Pipe = (packet: () => void) => void;
 
-function pipe(network: Network, link: Link, from: Life, to: Life): Pipe {
+function pipe(network: Network, link: Link, from: SimProcess, to: SimProcess): Pipe {
   const queue: (() => void)[] = [];
   // Each arrival delivers the oldest packet, so jitter cannot reorder them.
   const arrive = (): void => {
@@ -72,18 +72,18 @@ export class Connection {
   isOpen = true;
 
   constructor(origin: Origin, frontend: Frontend, options: ChannelOptions, onClose: () => void) {
-    const { network, number, life } = origin;
+    const { network, number, proc } = origin;
     const member = frontend.machine.number;
     this.#origin = origin;
     this.#frontend = frontend;
     this.#options = options;
-    this.#toMember = pipe(network, network.link(number, member), life, frontend.life);
-    this.#toWorker = pipe(network, network.link(member, number), frontend.life, life);
+    this.#toMember = pipe(network, network.link(number, member), proc, frontend.proc);
+    this.#toWorker = pipe(network, network.link(member, number), frontend.proc, proc);
     origin.connections.add(this);
     this.#cleanups = [
-      frontend.life.onEnd(() => this.#toWorker(() => this.reset())),
-      life.clock.every(options.keepAlive.intervalMs, () => this.#keepAlive()),
-      () => life.after(0, onClose),
+      frontend.proc.onExit(() => this.#toWorker(() => this.reset())),
+      proc.clock.every(options.keepAlive.intervalMs, () => this.#keepAlive()),
+      () => proc.after(0, onClose),
     ];
   }
 
@@ -102,14 +102,14 @@ export class Connection {
   }
 
   call(path: string, metadata: Metadata, listener: StreamListener): ChannelStream {
-    const { life, network } = this.#origin;
+    const { proc, network } = this.#origin;
     const { answerBytesMax = Number.POSITIVE_INFINITY } = this.#options;
     const method = must(this.#frontend.methods.get(path), 'members serve every client method');
     const caller = remoteCaller(metadata);
     const fail = (error: ClientError): void => {
       if (!this.#calls.delete(fail)) return;
       this.#toMember(caller.cancel);
-      life.after(0, () => listener.end(error));
+      proc.after(0, () => listener.end(error));
     };
     this.#calls.add(fail);
     const receiver: StreamListener = {
@@ -133,7 +133,7 @@ export class Connection {
         const sent = { url: this.#frontend.machine.clientUrl, path, metadata, bytes: copy, fail };
         const isTaken = method.kind === 'unary' && this.#origin.onRequest(rpcName(path), sent);
         if (!isTaken) this.#toMember(() => served.message(copy));
-        if (onSent !== undefined) life.after(0, onSent);
+        if (onSent !== undefined) proc.after(0, onSent);
       },
       halfClose: () => {
         if (method.kind !== 'unary') this.#toMember(() => served.halfClose());
@@ -149,9 +149,9 @@ export class Connection {
 
   /** Runs in the member's process. */
   #serve(method: Method, caller: Caller, receiver: StreamListener): UnaryCall | StreamCall {
-    const { life, calls } = this.#frontend;
+    const { proc, calls } = this.#frontend;
     const send = (response: Uint8Array): void => {
-      if (life.isOver || caller.cancelled) return;
+      if (proc.hasExited || caller.cancelled) return;
       const copy = Buffer.from(response);
       this.#origin.network.trace.mix(crc32c(copy));
       this.#toWorker(() => {
@@ -161,7 +161,7 @@ export class Connection {
       this.#origin.onResponse(rpcName(method.path));
     };
     const end = (error: EtcdError | null): void => {
-      if (life.isOver || caller.cancelled) return;
+      if (proc.hasExited || caller.cancelled) return;
       const status = error && new ClientError({ code: codeName(error.code), text: error.message });
       this.#toWorker(() => receiver.end(status));
     };
@@ -175,7 +175,7 @@ export class Connection {
 
   #keepAlive(): void {
     if (this.#calls.size === 0) return;
-    const stop = this.#origin.life.clock.every(this.#options.keepAlive.timeoutMs, () => {
+    const stop = this.#origin.proc.clock.every(this.#options.keepAlive.timeoutMs, () => {
       stop();
       this.reset();
     });

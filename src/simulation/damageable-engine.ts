@@ -75,7 +75,7 @@ export class DamageableEngine implements RepairableEngine {
   readonly compact = (): Promise<void> => this.#engine.compact();
   readonly sizeOnDisk = (): Promise<number> => this.#engine.sizeOnDisk();
   readonly close = (): Promise<void> => this.#engine.close();
-  readonly remains = (): Promise<DamagedBackend> => remainsOf(this.#stored);
+  readonly remains = (): Promise<DamagedBackend> => damagedBackendOf(this.#stored);
   readonly forgetDamage = (): void => this.#findings.clear();
 
   get findings(): readonly EngineError[] {
@@ -167,7 +167,7 @@ function checked(rows: DurableRows, damages: Damages, report: Report): CheckedRo
 }
 
 /** Builds what a repair could read from a real backend: all digests, and the undamaged data. */
-export async function remainsOf(stored: DamageableRows): Promise<DamagedBackend> {
+export async function damagedBackendOf(stored: DamageableRows): Promise<DamagedBackend> {
   const damages = new Map(stored.damages);
   const rows = await stored.engine.copy().scan(EVERYTHING);
   const digests = new Digests();

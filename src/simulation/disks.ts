@@ -8,9 +8,9 @@ import type { Settings } from '../config/flags.ts';
 import { openBackend } from '../member/directory.ts';
 import type { DataDirectory } from '../member/ports.ts';
 import { MemoryDisk, type MemoryFile } from '../platform/memory-disk.ts';
-import { makeFolders } from '../replica/bootstrap.ts';
+import { makeMemberDirs } from '../replica/bootstrap.ts';
 import { SimulatedBackends } from './backends.ts';
-import type { Life } from './life.ts';
+import type { SimProcess } from './life.ts';
 
 /** An error that the simulation injected on purpose. */
 export class InjectedFault extends Error {
@@ -38,7 +38,7 @@ export class MachineDisk {
   #nextSyncFails = false;
   /** The maximum latency of an operation, not counting stalls. */
   latencyMs = 2;
-  readonly #underWay = new Set<() => void>();
+  readonly #flushesInFlight = new Set<() => void>();
 
   constructor(random: Random, flushMs: number, config: Settings) {
     this.#config = config;
@@ -74,7 +74,7 @@ export class MachineDisk {
   replace(): void {
     this.#files = new MemoryDisk();
     this.backends = new SimulatedBackends(this.#files, this.#config);
-    this.#underWay.clear();
+    this.#flushesInFlight.clear();
     this.heal();
   }
 
@@ -89,15 +89,19 @@ export class MachineDisk {
     await this.#files.syncDir(path.slice(0, path.lastIndexOf('/')));
   }
 
-  open(life: Life): DataDirectory {
+  open(proc: SimProcess): DataDirectory {
     const config = this.#config;
-    const disk = this.#slowDisk(life);
-    const backends = this.backends.port({ life, disk, commit: (land) => this.#commit(life, land) });
+    const disk = this.#slowDisk(proc);
+    const backends = this.backends.port({
+      proc,
+      disk,
+      commit: (persist) => this.#commit(proc, persist),
+    });
     return {
       disk,
       backends,
       async lock() {
-        await makeFolders(disk, config);
+        await makeMemberDirs(disk, config);
         await disk.syncDir('');
         return null;
       },
@@ -106,43 +110,43 @@ export class MachineDisk {
   }
 
   /** Simulates a process exit. Completed writes survive, whether or not they were synced. */
-  processEnded(): void {
-    this.#landMaybe();
+  processExited(): void {
+    this.#persistSomeFlushes();
     this.#operationsLeft = null;
     this.#files.abandon();
   }
 
   /** Simulates a power loss. All, some or none of the unsynced writes survive. */
   powerLost(): void {
-    this.#landMaybe();
+    this.#persistSomeFlushes();
     this.#operationsLeft = null;
     const { below } = this.#random;
-    const mood = below(3);
-    if (mood === 2) this.backends.digest = null;
-    this.#files.crash(() => mood === 0 || (mood === 1 && below(2) === 0));
+    const lossMode = below(3);
+    if (lossMode === 2) this.backends.digest = null;
+    this.#files.crash(() => lossMode === 0 || (lossMode === 1 && below(2) === 0));
   }
 
-  #landMaybe(): void {
-    for (const land of this.#underWay) if (this.#random.below(2) === 0) land();
-    this.#underWay.clear();
+  #persistSomeFlushes(): void {
+    for (const persist of this.#flushesInFlight) if (this.#random.below(2) === 0) persist();
+    this.#flushesInFlight.clear();
   }
 
-  async #commit(life: Life, land: () => void): Promise<void> {
-    this.#underWay.add(land);
-    await life.sleep(this.#takesMs(life) + (this.#flushMs * this.#random.below(1000)) / 1000);
-    this.#underWay.delete(land);
-    const isLanding = this.#random.below(2) === 0;
+  async #commit(proc: SimProcess, persist: () => void): Promise<void> {
+    this.#flushesInFlight.add(persist);
+    await proc.sleep(this.#nextLatencyMs(proc) + (this.#flushMs * this.#random.below(1000)) / 1000);
+    this.#flushesInFlight.delete(persist);
+    const isPersisted = this.#random.below(2) === 0;
     try {
-      this.#mayFail(life);
+      this.#mayFail(proc);
     } catch (error) {
-      if (isLanding) land();
+      if (isPersisted) persist();
       throw error;
     }
-    land();
+    persist();
   }
 
-  #mayFail(life: Life): void {
-    if (life.isOver) throw new InjectedFault('the process has exited');
+  #mayFail(proc: SimProcess): void {
+    if (proc.hasExited) throw new InjectedFault('the process has exited');
     if (this.#operationsLeft !== null && --this.#operationsLeft < 0) {
       this.#operationsLeft = null;
       this.#onInterrupted?.();
@@ -153,48 +157,48 @@ export class MachineDisk {
     }
   }
 
-  #takesMs(life: Life): number {
-    const stalled = this.#stalledUntilMs - life.clock.monotonic();
+  #nextLatencyMs(proc: SimProcess): number {
+    const stalled = this.#stalledUntilMs - proc.clock.monotonic();
     return Math.max(stalled, 0) + (this.latencyMs * (1 + this.#random.below(1000))) / 1000;
   }
 
-  #slowDisk(life: Life): Disk {
+  #slowDisk(proc: SimProcess): Disk {
     const files = this.#files;
     const slowly = async <T>(operation: () => Promise<T>): Promise<T> => {
-      await life.sleep(this.#takesMs(life) / 4);
-      this.#mayFail(life);
+      await proc.sleep(this.#nextLatencyMs(proc) / 4);
+      this.#mayFail(proc);
       return operation();
     };
     return {
       makeDir: (path) => slowly(() => files.makeDir(path)),
       list: (path) => slowly(() => files.list(path)),
-      open: async (path, mode) => this.#slowFile(life, await slowly(() => files.open(path, mode))),
+      open: async (path, mode) => this.#slowFile(proc, await slowly(() => files.open(path, mode))),
       rename: (from, to) => slowly(() => files.rename(from, to)),
       remove: (path) => slowly(() => files.remove(path)),
       syncDir: (path) => slowly(() => files.syncDir(path)),
     };
   }
 
-  #slowFile(life: Life, file: MemoryFile): DiskFile {
+  #slowFile(proc: SimProcess, file: MemoryFile): DiskFile {
     const slowly = async <T>(part: number, operation: () => Promise<T>): Promise<T> => {
-      await life.sleep(this.#takesMs(life) * part);
-      this.#mayFail(life);
+      await proc.sleep(this.#nextLatencyMs(proc) * part);
+      this.#mayFail(proc);
       return operation();
     };
-    let untold: DeviceFault | null = null;
+    let unreportedError: DeviceFault | null = null;
     const mayLose = (): void => {
-      const told = untold;
-      untold = null;
+      const pendingError = unreportedError;
+      unreportedError = null;
       try {
-        if (told !== null) throw told;
-        this.#mayFail(life);
+        if (pendingError !== null) throw pendingError;
+        this.#mayFail(proc);
       } catch (error) {
         if (error instanceof DeviceFault) file.failSync();
         throw error;
       }
     };
     const maySyncFail = (): void => {
-      if (this.#nextSyncFails) untold = new DeviceFault('EIO');
+      if (this.#nextSyncFails) unreportedError = new DeviceFault('EIO');
       this.#nextSyncFails = false;
       mayLose();
     };
@@ -202,27 +206,27 @@ export class MachineDisk {
       size: () => slowly(0, () => file.size()),
       read: (offset, length) => slowly(0.5, () => file.read(offset, length)),
       write: (offset, bytes) => {
-        this.#mayFail(life);
+        this.#mayFail(proc);
         file.write(offset, bytes);
       },
       writeLarge: (offset, bytes) => slowly(0.5, () => file.writeLarge(offset, bytes)),
       sync: async () => {
-        await life.sleep(this.#takesMs(life));
+        await proc.sleep(this.#nextLatencyMs(proc));
         maySyncFail();
         await file.sync();
       },
       syncNow: () => {
-        life.hold(this.#takesMs(life));
+        proc.block(this.#nextLatencyMs(proc));
         maySyncFail();
         file.syncNow();
       },
       truncate: (size) => slowly(0.5, () => file.truncate(size)),
       allocate: async (size) => {
-        await life.sleep(this.#takesMs(life) * 0.5);
+        await proc.sleep(this.#nextLatencyMs(proc) * 0.5);
         try {
           mayLose();
         } catch (error) {
-          if (error instanceof DeviceFault) untold = error;
+          if (error instanceof DeviceFault) unreportedError = error;
           throw error;
         }
         await file.allocate(size);

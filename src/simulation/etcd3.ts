@@ -89,7 +89,7 @@ function adopt(library: Library, pool: Pool, globals: Globals): void {
   const connections = globals.openChannels([hosts].flat(), channelOptionsOf(grpcOptions));
   const indexOf = (address: string): number => pool.hosts.findIndex(({ host }) => host === address);
   const channelFactoryOverride = (address: string): object =>
-    grpcChannel(address, must(connections[indexOf(address)], address), globals.timers.life);
+    grpcChannel(address, must(connections[indexOf(address)], address), globals.timers.proc);
   pool.options = { ...pool.options, grpcOptions: { ...grpcOptions, channelFactoryOverride } };
   // The library logs in on a channel that ignores `grpcOptions`.
   pool.authenticator.getCredentialsFromHost = (address, name, password, options = {}) =>

@@ -22,7 +22,7 @@ import {
   sharedPatches,
 } from './escapes.ts';
 import { EPOCH_MS } from './life.ts';
-import { countReading, guarded } from './loops.ts';
+import { countClockRead, guarded } from './loops.ts';
 import { Timer, type TimerOptions, type Timers } from './timers.ts';
 
 /** The simulated globals of one worker process. */
@@ -120,8 +120,8 @@ function routeTimers(): void {
 
 function routeClocks(): void {
   const elapsedMs = ({ timers }: Globals): number => {
-    countReading();
-    return timers.life.clock.monotonic();
+    countClockRead();
+    return timers.proc.clock.monotonic();
   };
   const nanoseconds = (globals: Globals): number => Math.round(elapsedMs(globals) * 1e6);
   for (const owner of new Set([globalThis.performance, nodePerformance])) {

@@ -8,7 +8,7 @@ import type { Stop } from '../base/ports.ts';
 import type { ClientError } from '../client/errors.ts';
 import type { Channel, ChannelOptions, ChannelStream } from '../client/runtime.ts';
 import { after } from '../platform/clock.ts';
-import type { Life } from './life.ts';
+import type { SimProcess } from './life.ts';
 
 interface GrpcMetadata {
   getMap(): Record<string, string>;
@@ -43,7 +43,7 @@ export function channelOptionsOf(options: Readonly<Record<string, unknown>>): Ch
 }
 
 /** As in grpc-js, channels share a connection, and closing one does not cancel its open calls. */
-export function grpcChannel(target: string, connection: Channel, life: Life): object {
+export function grpcChannel(target: string, connection: Channel, proc: SimProcess): object {
   let isClosed = false;
   return {
     getTarget: () => target,
@@ -53,7 +53,7 @@ export function grpcChannel(target: string, connection: Channel, life: Life): ob
     },
     createCall(path: string, deadline: Date | number) {
       if (isClosed) throw new Error('Channel has been shut down');
-      return new Call({ target, connection, life, path: path.slice(1), deadline });
+      return new Call({ target, connection, proc, path: path.slice(1), deadline });
     },
     close() {
       isClosed = true;
@@ -64,7 +64,7 @@ export function grpcChannel(target: string, connection: Channel, life: Life): ob
 interface CallParts {
   readonly target: string;
   readonly connection: Channel;
-  readonly life: Life;
+  readonly proc: SimProcess;
   readonly path: string;
   readonly deadline: Date | number;
 }
@@ -85,14 +85,14 @@ class Call {
   }
 
   start(metadata: GrpcMetadata, listener: GrpcListener): void {
-    const { life, deadline } = this.#parts;
+    const { proc, deadline } = this.#parts;
     const empty = (): GrpcMetadata => Reflect.construct(metadata.constructor, []);
     this.#report = (code, details) =>
       listener.onReceiveStatus({ code, details, metadata: empty() });
-    const leftMs = Number(deadline) - life.clock.now();
+    const leftMs = Number(deadline) - proc.clock.now();
     const expire = (): void => this.cancelWithStatus(Code.DEADLINE_EXCEEDED, 'Deadline exceeded');
     if (leftMs <= 0) return expire();
-    if (leftMs < NEVER_MS) this.#cleanups.push(after(life.clock, leftMs, expire));
+    if (leftMs < NEVER_MS) this.#cleanups.push(after(proc.clock, leftMs, expire));
     let messages = 0;
     void this.#connect(metadata, (message) => {
       if (messages++ === 0) listener.onReceiveMetadata(empty());
@@ -113,10 +113,10 @@ class Call {
     if (this.#isOver) return;
     this.#isOver = true;
     for (const cleanup of this.#cleanups) cleanup();
-    const { life } = this.#parts;
-    const unref = life.ref();
+    const { proc } = this.#parts;
+    const unref = proc.ref();
     // A call that fails before it is sent still takes time, or a retry loop would stop the clock.
-    life.after(this.#sender === null ? 1 : 0, () => {
+    proc.after(this.#sender === null ? 1 : 0, () => {
       unref();
       this.#report?.(code, details);
     });
@@ -133,11 +133,11 @@ class Call {
   setCredentials(): void {}
 
   async #connect(metadata: GrpcMetadata, receive: (message: Uint8Array) => void): Promise<void> {
-    const { connection, life } = this.#parts;
-    this.#cleanups.push(life.ref());
+    const { connection, proc } = this.#parts;
+    this.#cleanups.push(proc.ref());
     while (!connection.isConnected && !this.#isOver) {
       await connection.connect().catch(async () => {
-        if (metadata.getOptions().waitForReady) await life.sleep(RECONNECT_MS);
+        if (metadata.getOptions().waitForReady) await proc.sleep(RECONNECT_MS);
         else this.cancelWithStatus(Code.UNAVAILABLE, 'No connection established');
       });
     }

@@ -49,7 +49,7 @@ export class Injector {
     for (const worker of workers) {
       worker.onResponse = (rpc) => {
         for (const fault of this.#due(worker, 'response', rpc)) {
-          cluster.timeline.after(0, () => this.strike(fault));
+          cluster.timeline.after(0, () => this.inject(fault));
         }
       };
       worker.onRequest = (rpc, request) => {
@@ -72,25 +72,25 @@ export class Injector {
   /** Calls `fn` at `atMs`, unless the fault injection phase is over by then. */
   at(atMs: number, fn: () => void): void {
     this.cluster.timeline.at(this.#startMs + atMs + OFFSET_MS, () => {
-      if (this.cluster.isBusy) fn();
+      if (this.cluster.isInjectingFaults) fn();
     });
   }
 
   add(fault: Fault): void {
     if (fault.on !== undefined || fault.kind === 'late-delivery') this.#waiting.add(fault);
-    else this.at(fault.at, () => this.strike(fault));
+    else this.at(fault.at, () => this.inject(fault));
   }
 
-  strike(fault: Fault): void {
-    if (!this.cluster.isBusy || this.#isEmpty(fault)) return;
+  inject(fault: Fault): void {
+    if (!this.cluster.isInjectingFaults || this.#isNoOp(fault)) return;
     if (fault.variant === undefined && fault.kind !== 'compaction') {
       const worker = this.workers.find(({ name }) => name === fault.target);
       if (!worker?.isActive) return;
-      worker.note(`fault: ${this.#strikeWorker(fault, worker)}`);
+      worker.note(`fault: ${this.#injectIntoWorker(fault, worker)}`);
       return this.#record(fault);
     }
     const machine = this.#machineOf(fault.target ?? 'leader');
-    if (machine === undefined) return this.at(this.nowMs + POLL_MS, () => this.strike(fault));
+    if (machine === undefined) return this.at(this.nowMs + POLL_MS, () => this.inject(fault));
     if (fault.variant === undefined) return this.#compact(fault, machine);
     // Seed each fault separately, so that its details do not depend on the rest of the schedule.
     const random = seededRandom((BigInt(this.cluster.plan.seed) << 32n) + BigInt(fault.at | 0));
@@ -101,12 +101,12 @@ export class Injector {
   }
 
   /** Whether a zero latency or duration makes the fault a no-op, which must not be recorded. */
-  #isEmpty(fault: Fault): boolean {
+  #isNoOp(fault: Fault): boolean {
     return fault.latency === 0 || (this.#msOf(fault) === 0 && !INSTANT_KINDS.includes(fault.kind));
   }
 
   #due(worker: Worker, moment: Moment, rpc: string): Fault[] {
-    if (!this.cluster.isBusy) return [];
+    if (!this.cluster.isInjectingFaults) return [];
     this.onMoment(worker, moment, rpc);
     const due: Fault[] = [];
     for (const fault of this.#waiting) {
@@ -139,14 +139,14 @@ export class Injector {
   }
 
   /** Injects a fault into a worker, and returns its description for the timeline. */
-  #strikeWorker(fault: Fault, worker: Worker): string {
+  #injectIntoWorker(fault: Fault, worker: Worker): string {
     const { machines, network, timeline } = this.cluster;
     const ms = this.#msOf(fault);
-    const { life } = worker;
+    const { proc } = worker;
     switch (fault.kind) {
       case 'worker-pause':
-        life.pause();
-        timeline.after(ms, () => life.resume());
+        proc.pause();
+        timeline.after(ms, () => proc.resume());
         return `paused for ${ms} ms`;
       case 'worker-partition': {
         const cut = machines.filter(({ name }) => name === (fault.from ?? name));
@@ -174,10 +174,10 @@ export class Injector {
   }
 
   #compact(fault: Fault, leader: Machine): void {
-    const { life, replica } = must(leader.running, 'the leader is running');
-    life.run(() => {
+    const { proc, replica } = must(leader.running, 'the leader is running');
+    proc.run(() => {
       const { revision } = replica.view().store;
-      if (revision <= this.#compacted || !this.cluster.isBusy) return;
+      if (revision <= this.#compacted || !this.cluster.isInjectingFaults) return;
       this.#compacted = revision;
       // Log it as routine, or compactions would crowd other faults out of the short timeline.
       leader.note(`fault: compaction up to revision ${revision}`, true);

@@ -34,19 +34,19 @@ export function deliverLate(
   const deliver = (): void => {
     const frontend = frontends.get(request.url) ?? [...frontends.values()][0];
     if (frontend === undefined) return timeline.after(POLL_MS, deliver);
-    const { life, calls, methods, machine } = frontend;
+    const { proc, calls, methods, machine } = frontend;
     const method = must(methods.get(path), 'members serve every client method');
     if (method.kind !== 'unary') throw new Error(`${rpc} is not a unary call`);
-    const forget = life.onEnd(onOutcome);
+    const forget = proc.onExit(onOutcome);
     const report = (outcome: Uint8Array | EtcdError): void => {
-      if (life.isOver) return;
+      if (proc.hasExited) return;
       forget();
       onOutcome();
       const late = `late ${rpc} at ${machine.name}`;
       if (outcome instanceof EtcdError) worker.note(`${late} failed: ${outcome.message}`);
       else worker.note(`${late} finished`, false, responseText(rpc, outcome));
     };
-    life.run(() => new UnaryCall(calls, method, remoteCaller(metadata), report).message(bytes));
+    proc.run(() => new UnaryCall(calls, method, remoteCaller(metadata), report).message(bytes));
   };
   timeline.after(ms, deliver);
 }

@@ -10,24 +10,24 @@ import type { Timeline } from '../platform/timeline.ts';
 /** The wall clock at the beginning of a run. */
 export const EPOCH_MS = 1_700_000_000_000;
 
-export class Life {
+export class SimProcess {
   readonly #timeline: Timeline;
-  readonly #ran: () => void;
+  readonly #afterEvent: () => void;
   readonly #lateMs: () => number;
-  readonly #onEnd = new Set<() => void>();
-  #isOver = false;
+  readonly #onExit = new Set<() => void>();
+  #hasExited = false;
   #isPaused = false;
   #backlog: (() => void)[] = [];
-  #heldUntilMs = 0;
+  #blockedUntilMs = 0;
   #refs = 0;
   readonly clock: Clock;
   /** Wraps each event of this process. Workers override it to set their async context. */
   enter: (event: () => void) => void = call;
 
-  /** `ran` is called after each event. `lateMs` returns how late the next timer fires. */
-  constructor(timeline: Timeline, ran: () => void, lateMs: () => number = () => 0) {
+  /** `afterEvent` is called after each event. `lateMs` returns how late the next timer fires. */
+  constructor(timeline: Timeline, afterEvent: () => void, lateMs: () => number = () => 0) {
     this.#timeline = timeline;
-    this.#ran = ran;
+    this.#afterEvent = afterEvent;
     this.#lateMs = lateMs;
     this.clock = {
       now: () => EPOCH_MS + this.#timeline.nowMs,
@@ -37,8 +37,8 @@ export class Life {
     };
   }
 
-  get isOver(): boolean {
-    return this.#isOver;
+  get hasExited(): boolean {
+    return this.#hasExited;
   }
 
   get isPaused(): boolean {
@@ -67,14 +67,14 @@ export class Life {
 
   /** Runs `fn` in this process as soon as it is neither paused nor blocked. */
   run(fn: () => void): void {
-    if (this.#isOver) return;
+    if (this.#hasExited) return;
     if (this.#isPaused) {
       this.#backlog.push(fn);
-    } else if (this.#heldUntilMs > this.#timeline.nowMs) {
-      this.#timeline.at(this.#heldUntilMs, () => this.run(fn));
+    } else if (this.#blockedUntilMs > this.#timeline.nowMs) {
+      this.#timeline.at(this.#blockedUntilMs, () => this.run(fn));
     } else {
       this.enter(fn);
-      this.#ran();
+      this.#afterEvent();
     }
   }
 
@@ -88,8 +88,8 @@ export class Life {
   }
 
   /** Blocks the process's event loop for `ms`, like a long computation or system call. */
-  hold(ms: number): void {
-    this.#heldUntilMs = this.#localMs() + ms;
+  block(ms: number): void {
+    this.#blockedUntilMs = this.#localMs() + ms;
   }
 
   pause(): void {
@@ -105,22 +105,22 @@ export class Life {
   }
 
   /** Calls `fn` when the process exits for any reason, or immediately if it already has. */
-  onEnd(fn: () => void): () => void {
-    if (this.#isOver) fn();
-    else this.#onEnd.add(fn);
-    return () => this.#onEnd.delete(fn);
+  onExit(fn: () => void): () => void {
+    if (this.#hasExited) fn();
+    else this.#onExit.add(fn);
+    return () => this.#onExit.delete(fn);
   }
 
-  end(): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
+  exit(): void {
+    if (this.#hasExited) return;
+    this.#hasExited = true;
     this.#backlog = [];
-    for (const fn of this.#onEnd) fn();
-    this.#onEnd.clear();
+    for (const fn of this.#onExit) fn();
+    this.#onExit.clear();
   }
 
   #localMs(): number {
-    return Math.max(this.#timeline.nowMs, this.#heldUntilMs);
+    return Math.max(this.#timeline.nowMs, this.#blockedUntilMs);
   }
 
   #every(ms: number, fn: () => void): () => void {

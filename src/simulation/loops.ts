@@ -18,14 +18,14 @@ import type { Timeline } from '../platform/timeline.ts';
 /** The maximum sequential calls in one event. Calls that start concurrently count as one. */
 const CALLS_MAX = 50_000;
 /** The maximum number of clock reads in one event. */
-const READINGS_MAX = 5_000_000;
+const CLOCK_READS_MAX = 5_000_000;
 
 interface Counter {
   readonly timeline: Timeline;
   readonly report: (error: Error) => void;
   step: number;
   calls: number;
-  readings: number;
+  clockReads: number;
 }
 
 /** The current slice's counter, or null outside a slice. */
@@ -35,7 +35,7 @@ let isClientGuarded = false;
 
 export function trapLoops(timeline: Timeline, report: Counter['report']): Stop {
   if (!isClientGuarded) guardClient();
-  active = { timeline, report, step: -1, calls: 0, readings: 0 };
+  active = { timeline, report, step: -1, calls: 0, clockReads: 0 };
   return () => {
     active = null;
   };
@@ -56,9 +56,9 @@ export function guarded<Fn extends (...args: never[]) => unknown>(fn: Fn): Fn {
 }
 
 /** Counts a clock read, and throws if a worker is busy-waiting on the clock. */
-export function countReading(): void {
+export function countClockRead(): void {
   const counter = counterOfEvent();
-  if (counter === null || ++counter.readings <= READINGS_MAX) return;
+  if (counter === null || ++counter.clockReads <= CLOCK_READS_MAX) return;
   const error = new Error('it polls the clock in a loop without letting time pass');
   counter.report(error);
   throw error;
@@ -85,7 +85,7 @@ function counterOfEvent(): Counter | null {
   if (active === null || active.step === active.timeline.step) return active;
   active.step = active.timeline.step;
   active.calls = 0;
-  active.readings = 0;
+  active.clockReads = 0;
   return active;
 }
 

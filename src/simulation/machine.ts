@@ -21,7 +21,7 @@ import type { Replica } from '../replica/replica.ts';
 import type { Applied, View } from '../replica/state-machine.ts';
 import { simulatedAuth } from './auth.ts';
 import { InjectedFault, MachineDisk } from './disks.ts';
-import { Life } from './life.ts';
+import { SimProcess } from './life.ts';
 import { memberNetwork, type Wiring } from './member-network.ts';
 import type { Trace } from './trace.ts';
 
@@ -54,7 +54,7 @@ export interface Environment extends Wiring {
 
 /** A member that has recovered its data and started its replica. A repair creates a new one. */
 export interface Running {
-  readonly life: Life;
+  readonly proc: SimProcess;
   readonly replica: Replica;
   readonly started: Bootstrapped;
   readonly served: Served;
@@ -64,24 +64,24 @@ export class Machine {
   readonly number: number;
   readonly name: string;
   readonly disk: MachineDisk;
-  readonly #around: Environment;
+  readonly #env: Environment;
   readonly #seed: bigint;
-  #lives = 0;
-  #life: Life | null = null;
+  #bootCount = 0;
+  #proc: SimProcess | null = null;
   #running: Running | null = null;
   #member: AssembledMember | null = null;
   #isStopping = false;
   /** The bootstrap flags, used on an empty disk. Null for a spare or removed machine. */
-  begin: Pick<Settings, 'initialCluster' | 'initialClusterState'> | null = null;
+  bootstrapFlags: Pick<Settings, 'initialCluster' | 'initialClusterState'> | null = null;
   /** The ID of this machine's member. Null until it has started once. */
   memberId: MemberId | null = null;
 
-  constructor(number: number, seed: bigint, flushMs: number, around: Environment) {
+  constructor(number: number, seed: bigint, flushMs: number, env: Environment) {
     this.number = number;
     this.name = `m${number}`;
     this.#seed = seed;
-    this.#around = around;
-    this.disk = new MachineDisk(seededRandom(seed ^ 0x5eedn), flushMs, around.config);
+    this.#env = env;
+    this.disk = new MachineDisk(seededRandom(seed ^ 0x5eedn), flushMs, env.config);
   }
 
   /** The running member, or null while it is down, starting or stopping. */
@@ -90,8 +90,8 @@ export class Machine {
   }
 
   /** The current process, even if it is still starting. Null while the machine is down. */
-  get life(): Life | null {
-    return this.#life;
+  get proc(): SimProcess | null {
+    return this.#proc;
   }
 
   get peerUrl(): string {
@@ -104,54 +104,54 @@ export class Machine {
 
   /** Adds a line to the trace and to the user's timeline. */
   note(text: string, isRoutine = false): void {
-    const { trace, network } = this.#around;
+    const { trace, network } = this.#env;
     trace.note(network.timeline.nowMs, `${this.name} ${text}`, isRoutine);
   }
 
   /** Adds a line to the trace. */
-  say(text: string): void {
-    const { trace, network } = this.#around;
+  traceLine(text: string): void {
+    const { trace, network } = this.#env;
     trace.add(network.timeline.nowMs, `${this.name} ${text}`);
   }
 
   boot(): void {
-    if (this.#life !== null || this.begin === null) return;
-    this.#lives++;
-    this.note('starts', this.#lives === 1);
-    const { network } = this.#around;
-    const timerLateMs = (): number => this.#around.timerLateMs();
-    const life = new Life(network.timeline, () => this.#ran(life), timerLateMs);
-    this.#life = life;
+    if (this.#proc !== null || this.bootstrapFlags === null) return;
+    this.#bootCount++;
+    this.note('starts', this.#bootCount === 1);
+    const { network } = this.#env;
+    const timerLateMs = (): number => this.#env.timerLateMs();
+    const proc = new SimProcess(network.timeline, () => this.#afterEvent(proc), timerLateMs);
+    this.#proc = proc;
     this.#isStopping = false;
-    life.run(() => {
-      this.#open(life).catch((error: unknown) => {
-        if (!this.#isStopping || error !== errors.stopped) this.#fatal(life, error);
+    proc.run(() => {
+      this.#open(proc).catch((error: unknown) => {
+        if (!this.#isStopping || error !== errors.stopped) this.#fatal(proc, error);
       });
     });
   }
 
   /** Kills the process, like SIGKILL. Its unsynced writes stay in the page cache. */
   kill(): void {
-    if (this.#life === null) return;
+    if (this.#proc === null) return;
     this.note('is killed');
-    this.#end(() => this.disk.processEnded());
+    this.#end(() => this.disk.processExited());
   }
 
   losePower(): void {
-    if (this.#life === null) return;
+    if (this.#proc === null) return;
     this.note('loses power');
     this.#end(() => this.disk.powerLost());
   }
 
   /** Kills the process or cuts the power during disk I/O, after `operations` more operations. */
   interruptAfter(operations: number, how: 'kill' | 'power loss'): void {
-    const life = this.#life;
+    const proc = this.#proc;
     this.disk.interruptAfter(operations, () => {
       this.note(`${how === 'kill' ? 'is killed' : 'loses power'} during disk I/O`);
-      life?.end();
-      this.#around.network.timeline.after(0, () => {
-        if (this.#life !== life) return;
-        this.#end(() => (how === 'kill' ? this.disk.processEnded() : this.disk.powerLost()));
+      proc?.exit();
+      this.#env.network.timeline.after(0, () => {
+        if (this.#proc !== proc) return;
+        this.#end(() => (how === 'kill' ? this.disk.processExited() : this.disk.powerLost()));
       });
     });
   }
@@ -162,75 +162,75 @@ export class Machine {
     if (running === null || member === null) return;
     this.note('is stopped');
     this.#isStopping = true;
-    const { life } = running;
-    life.run(() => {
+    const { proc } = running;
+    proc.run(() => {
       member.close().then(
-        () => this.#exit(life),
-        (error: unknown) => this.#fatal(life, error),
+        () => this.#exit(proc),
+        (error: unknown) => this.#fatal(proc, error),
       );
     });
   }
 
   #end(disk: () => void): void {
-    this.#life?.end();
-    this.#life = null;
+    this.#proc?.exit();
+    this.#proc = null;
     this.#running = null;
     this.#member = null;
     disk();
-    if (this.memberId !== null) this.#around.monitor?.ended(this.memberId);
-    this.#around.wentDown(this);
+    if (this.memberId !== null) this.#env.monitor?.ended(this.memberId);
+    this.#env.wentDown(this);
   }
 
-  #ran(life: Life): void {
+  #afterEvent(proc: SimProcess): void {
     const running = this.#running;
-    const { monitor } = this.#around;
-    if (monitor === null || running?.life !== life || running.replica.stopping.aborted) return;
+    const { monitor } = this.#env;
+    if (monitor === null || running?.proc !== proc || running.replica.stopping.aborted) return;
     monitor.check(running.started);
   }
 
-  #fatal(life: Life, error: unknown): void {
-    if (life.isOver) return;
+  #fatal(proc: SimProcess, error: unknown): void {
+    if (proc.hasExited) return;
     const isRefusal = error instanceof BootstrapError;
-    if (isRefusal && this.#isRemoved) this.#removed(life);
+    if (isRefusal && this.#isRemoved) this.#removed(proc);
     else if (
       error instanceof InjectedFault ||
-      (isRefusal && this.#around.explains(this, error.message))
+      (isRefusal && this.#env.explains(this, error.message))
     ) {
       this.note(`exits after ${error.message}`);
-      this.#exit(life);
+      this.#exit(proc);
     } else {
-      life.end();
-      this.#around.failed(new Error(`member ${this.name} crashed`, { cause: error }));
+      proc.exit();
+      this.#env.failed(new Error(`member ${this.name} crashed`, { cause: error }));
     }
   }
 
-  #exit(life: Life): void {
-    life.end();
+  #exit(proc: SimProcess): void {
+    proc.exit();
     // Clean up in a separate event, because the process's code may still be on the stack.
-    this.#around.network.timeline.after(0, () => {
-      if (this.#life === life) this.#end(() => this.disk.processEnded());
+    this.#env.network.timeline.after(0, () => {
+      if (this.#proc === proc) this.#end(() => this.disk.processExited());
     });
   }
 
-  async #open(life: Life): Promise<void> {
-    const { config, log, observation, monitor, trace } = this.#around;
-    const { clock } = life;
-    const seed = (this.#seed << 20n) + BigInt(this.#lives);
+  async #open(proc: SimProcess): Promise<void> {
+    const { config, log, observation, monitor, trace } = this.#env;
+    const { clock } = proc;
+    const seed = (this.#seed << 20n) + BigInt(this.#bootCount);
     const tokens = seededRandom(~seed);
-    const onFatal = (error: unknown): void => this.#fatal(life, error);
+    const onFatal = (error: unknown): void => this.#fatal(proc, error);
     const boundary = new StrictBoundary(log, onFatal);
     await assembleMember({
       config: {
         ...config,
-        ...this.begin,
+        ...this.bootstrapFlags,
         name: this.name,
         initialAdvertisePeerUrls: [this.peerUrl],
       },
       clock,
       random: seededRandom(seed),
-      breathe: () => new Promise((resolve) => clock.defer(resolve)),
-      directory: this.disk.open(life),
-      network: memberNetwork(this.#around, this, life, boundary),
+      yieldToLoop: () => new Promise((resolve) => clock.defer(resolve)),
+      directory: this.disk.open(proc),
+      network: memberNetwork(this.#env, this, proc, boundary),
       openAuth: () => simulatedAuth(tokens, config.authTokenTtl, clock.monotonic()),
       // The size of the real heap must not influence a run.
       heapBytes: Number.POSITIVE_INFINITY,
@@ -244,85 +244,85 @@ export class Machine {
           if (message === 'replaced damaged values') trace.count('values from peers');
         },
         error: (message, fields) => {
-          if (!life.isOver) monitor?.logged(this, `${message}: ${fields?.['error'] ?? ''}`);
+          if (!proc.hasExited) monitor?.logged(this, `${message}: ${fields?.['error'] ?? ''}`);
         },
       },
       boundary,
       observation,
-      probe: this.#probe(life),
-      foundsTogether: true,
+      probe: this.#probe(proc),
+      bootstrapsTogether: true,
       stopping: new AbortController(),
       onRunning: (member) => {
-        if (!life.isOver) this.#member = member;
+        if (!proc.hasExited) this.#member = member;
       },
       onFatal,
-      onRemoved: () => this.#removed(life),
+      onRemoved: () => this.#removed(proc),
     });
   }
 
-  #hasRead(started: Bootstrapped): void {
+  #onBootstrapped(started: Bootstrapped): void {
     this.memberId = started.memberId;
-    this.say(`has read its disk: ${started.raft.appliedIndex} of ${started.raft.lastIndex}`);
-    if (started.repaired !== null) this.#around.trace.count('torn logs repaired');
-    this.#around.monitor?.joined(started);
+    this.traceLine(`has read its disk: ${started.raft.appliedIndex} of ${started.raft.lastIndex}`);
+    if (started.repaired !== null) this.#env.trace.count('torn logs repaired');
+    this.#env.monitor?.joined(started);
   }
 
-  #probe(life: Life): Probe {
-    const { trace, monitor } = this.#around;
+  #probe(proc: SimProcess): Probe {
+    const { trace, monitor } = this.#env;
     let found: Bootstrapped | null = null;
     let running: Running | null = null;
     const observer: Probe['observer'] = {
       bootstrapped: (started) => {
         found = started;
-        this.#hasRead(started);
+        this.#onBootstrapped(started);
       },
       entryApplied: (applied, _seconds, entry) =>
         monitor?.applied(entry, applied, must(running, 'the replica has started').replica.view()),
       rowsFlushed: () => trace.count('flushes'),
       messageRefused: ({ type }, reason) => {
-        if (this.#around.explains(this, reason)) return;
+        if (this.#env.explains(this, reason)) return;
         throw new Error(`a member has refused ${type}: ${reason}`);
       },
       roleChanged: ({ lead, term }, self) => {
         if (lead !== self) return;
         trace.count('leaders');
         this.note(`is the leader of term ${term}`);
-        this.#around.onElected(this);
+        this.#env.onElected(this);
       },
       snapshotSaved: (index) => {
         trace.count('snapshots');
-        this.say(`saved a snapshot at ${index}`);
+        this.traceLine(`saved a snapshot at ${index}`);
       },
       snapshotInstalled: (index) => {
         trace.count('states installed');
-        this.say(`installed a snapshot at ${index}`);
+        this.traceLine(`installed a snapshot at ${index}`);
       },
     };
     return {
       observer,
       // Tiny sizes, so that a few keys with many revisions produce a multi-chunk index checkpoint.
-      checkpointSizes: { rowsMin: 50, pieceBytes: 1 },
+      checkpointSizes: { rowsMin: 50, chunkBytes: 1 },
       started: (run) => {
-        running = { ...run, life, started: must(found, 'the replica has read its disk') };
-        if (!life.isOver) this.#running = running;
+        running = { ...run, proc, started: must(found, 'the replica has read its disk') };
+        if (!proc.hasExited) this.#running = running;
       },
       // Fail the run here: the supervisor would repair after an assertion, or just log if closing.
       failed: (error) => {
         const isExpected = error instanceof InjectedFault || error instanceof BootstrapError;
         if (isDamage(error)) return;
-        if (!isExpected || this.#isStopping) this.#fatal(life, error);
+        if (!isExpected || this.#isStopping) this.#fatal(proc, error);
       },
     };
   }
 
   get #isRemoved(): boolean {
-    return this.memberId !== null && this.#around.monitor?.removed.has(this.memberId) === true;
+    return this.memberId !== null && this.#env.monitor?.removed.has(this.memberId) === true;
   }
 
-  #removed(life: Life): void {
+  #removed(proc: SimProcess): void {
     this.note('was removed from the cluster');
-    this.begin = null;
-    this.#exit(life);
+    this.bootstrapFlags = null;
+    this.#exit(proc);
   }
 }
 
@@ -335,7 +335,7 @@ class StrictBoundary extends DamageBoundary {
     this.#onBug = onBug;
   }
 
-  override met(where: string, cause: unknown): void {
+  override report(where: string, cause: unknown): void {
     if (cause instanceof InjectedFault) return;
     this.#onBug(new Error(`unexpected error in ${where}`, { cause }));
   }

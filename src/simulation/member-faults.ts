@@ -10,23 +10,23 @@ import type { Link } from './network.ts';
 type Variant = readonly [kind: SimulationFault, inject: (by: MemberFaults, at: Machine) => void];
 
 /** The chance per 1000 that a snapshot stream breaks at each chunk on a bad network. */
-const STREAMS_BREAK = 20;
+const STREAM_BREAKS_PER_1000 = 20;
 /** The variants that have no effect unless the target has a process. */
-const OF_PROCESS = ['power loss', 'kill', 'stop', 'pause', 'blocked event loop'];
+const PROCESS_VARIANTS = ['power loss', 'kill', 'stop', 'pause', 'blocked event loop'];
 
 export class MemberFaults {
   static readonly #variants: Readonly<Record<string, Variant>> = {
     'power loss': ['member-crash', (by, at) => by.#down(at).losePower()],
     'kill during disk I/O': ['member-crash', (by, at) => by.#duringIo(at, 'kill')],
     'power loss during disk I/O': ['member-crash', (by, at) => by.#duringIo(at, 'power loss')],
-    'kill, then power loss': ['member-crash', (by) => by.#killAndCut()],
+    'kill, then power loss': ['member-crash', (by) => by.#killThenLosePower()],
     kill: ['member-crash', (by, at) => by.#down(at).kill()],
     stop: ['member-crash', (by, at) => by.#down(at).stop()],
     pause: ['member-pause', (by, at) => by.#pause(at)],
-    'pause of all members': ['member-pause', (by) => by.#sleep()],
+    'pause of all members': ['member-pause', (by) => by.#pauseAll()],
     'blocked event loop': [
       'member-pause',
-      (by, at) => at.life?.hold(by.#ms ?? by.#random.below(3000)),
+      (by, at) => at.proc?.block(by.#ms ?? by.#random.below(3000)),
     ],
     isolation: ['member-partition', (by, at) => by.#isolate(at)],
     'leader cut off': ['member-partition', (by) => by.#cutLeaderOff()],
@@ -37,7 +37,7 @@ export class MemberFaults {
     'disk stall': ['disk', (by, at) => by.#stall(at)],
     'slow disk': ['disk', (by, at) => by.#slow(at)],
     'disk errors': ['disk', (by, at) => by.#fail(at)],
-    'failed fsync': ['disk', (by, at) => by.#loseWrite(at)],
+    'failed fsync': ['disk', (by, at) => by.#failOneSync(at)],
     'crash of all members': ['member-crash', (by) => by.#restartAll()],
   };
 
@@ -68,7 +68,7 @@ export class MemberFaults {
       const hasLeader = machines.some(({ running }) => running?.replica.isLeader);
       return machines.length > 1 && (variant !== 'leader cut off' || hasLeader);
     }
-    return machine.life !== null || !OF_PROCESS.includes(variant);
+    return machine.proc !== null || !PROCESS_VARIANTS.includes(variant);
   }
 
   inject(variant: string, machine: Machine): void {
@@ -77,9 +77,9 @@ export class MemberFaults {
     inject(this, machine);
     if (kind !== 'slow-network' || this.#ms === undefined) return;
     const { network, timeline } = this.#cluster;
-    network.streamsBreak = STREAMS_BREAK;
+    network.streamBreaksPer1000 = STREAM_BREAKS_PER_1000;
     timeline.after(this.#ms, () => {
-      network.streamsBreak = 0;
+      network.streamBreaksPer1000 = 0;
     });
   }
 
@@ -87,7 +87,7 @@ export class MemberFaults {
   typicalMs(kind: SimulationFault): number {
     const { below } = this.#random;
     if (kind === 'member-crash') return 10 + below(below(2) === 0 ? 300 : 6000);
-    return kind === 'disk' || kind === 'slow-network' ? this.#lastsMs() : this.#partedMs();
+    return kind === 'disk' || kind === 'slow-network' ? this.#durationMs() : this.#partitionMs();
   }
 
   /** Starts an election storm: new leaders fail early, and voters crash right after voting. */
@@ -101,7 +101,7 @@ export class MemberFaults {
     this.#cluster.onElected = (machine) => {
       // Isolate the leader before it replicates any entry, or fail it with entries in flight.
       if (below(2) === 0) timeline.after(0, () => this.#isolate(machine, 500 + below(3000)));
-      else timeline.after(below(1500), () => this.#topple(machine));
+      else timeline.after(below(1500), () => this.#failLeader(machine));
     };
     network.onVote = (number) => {
       const machine = must(machines[number - 1], 'a machine votes');
@@ -110,15 +110,15 @@ export class MemberFaults {
   }
 
   #interrupt(machine: Machine): void {
-    if (!this.#cluster.isBusy) return;
+    if (!this.#cluster.isInjectingFaults) return;
     this.#cluster.trace.count('fault: interrupted');
     if (this.#random.below(2) === 0) machine.losePower();
     else machine.kill();
     this.#cluster.timeline.after(1 + this.#random.below(60), () => machine.boot());
   }
 
-  #topple(machine: Machine): void {
-    if (!this.#cluster.isBusy) return;
+  #failLeader(machine: Machine): void {
+    if (!this.#cluster.isInjectingFaults) return;
     this.#cluster.trace.count('fault: toppled');
     const how = this.#random.below(6);
     if (how === 0) machine.losePower();
@@ -128,21 +128,21 @@ export class MemberFaults {
   }
 
   /** Returns a fault's duration: usually short, but sometimes several election timeouts. */
-  #lastsMs(): number {
+  #durationMs(): number {
     if (this.#ms !== undefined) return this.#ms;
     return this.#random.below(3) > 0 ? this.#random.below(1500) : this.#random.below(9000);
   }
 
   /** Returns a partition's or pause's duration: usually long enough to elect a new leader. */
-  #partedMs(): number {
+  #partitionMs(): number {
     if (this.#ms !== undefined) return this.#ms;
-    return this.#random.below(3) === 0 ? this.#lastsMs() : 1500 + this.#random.below(4000);
+    return this.#random.below(3) === 0 ? this.#durationMs() : 1500 + this.#random.below(4000);
   }
 
   /** Sets how long the machine stays down after the crash that follows. */
   #down(machine: Machine): Machine {
     const { downtimes } = this.#cluster;
-    if (this.#ms !== undefined && machine.life !== null) downtimes.set(machine, this.#ms);
+    if (this.#ms !== undefined && machine.proc !== null) downtimes.set(machine, this.#ms);
     return machine;
   }
 
@@ -151,18 +151,18 @@ export class MemberFaults {
   }
 
   #pause(machine: Machine): void {
-    const { life } = machine;
-    if (life === null) return;
-    life.pause();
-    this.#cluster.timeline.after(this.#partedMs(), () => life.resume());
+    const { proc } = machine;
+    if (proc === null) return;
+    proc.pause();
+    this.#cluster.timeline.after(this.#partitionMs(), () => proc.resume());
   }
 
   /** Pauses all members and resumes them together, as if their shared host were suspended. */
-  #sleep(): void {
-    const lives = this.#cluster.machines.flatMap(({ life }) => life ?? []);
-    for (const life of lives) life.pause();
-    this.#cluster.timeline.after(this.#partedMs(), () => {
-      for (const life of lives) life.resume();
+  #pauseAll(): void {
+    const procs = this.#cluster.machines.flatMap(({ proc }) => proc ?? []);
+    for (const proc of procs) proc.pause();
+    this.#cluster.timeline.after(this.#partitionMs(), () => {
+      for (const proc of procs) proc.resume();
     });
   }
 
@@ -171,8 +171,8 @@ export class MemberFaults {
     if (leader !== undefined) this.#isolate(leader, this.#ms ?? 2000 + this.#random.below(2000));
   }
 
-  #isolate(machine: Machine, ms: number = this.#partedMs()): void {
-    if (!this.#cluster.isBusy) return;
+  #isolate(machine: Machine, ms: number = this.#partitionMs()): void {
+    if (!this.#cluster.isInjectingFaults) return;
     machine.note(`is cut off from the other members for ${ms} ms`);
     for (const other of this.#cluster.machines) {
       if (other === machine) continue;
@@ -184,7 +184,7 @@ export class MemberFaults {
   #cut(machine: Machine): void {
     const inwards = this.#random.below(2) === 0;
     const all = this.#random.below(2) === 0;
-    const ms = this.#partedMs();
+    const ms = this.#partitionMs();
     const others = this.#cluster.machines.filter((other) => other !== machine);
     const chosen = others.filter(() => all || this.#random.below(2) !== 0);
     // A scheduled fault must have an effect, so cut all links if none was chosen.
@@ -197,7 +197,7 @@ export class MemberFaults {
   #split(machine: Machine): void {
     const { machines } = this.#cluster;
     const side = new Set(machines.filter(() => this.#random.below(2) === 0));
-    const ms = this.#partedMs();
+    const ms = this.#partitionMs();
     const isOneSided = side.size === 0 || side.size === machines.length;
     if (isOneSided && this.#ms !== undefined) return this.#isolate(machine);
     for (const one of machines) {
@@ -208,7 +208,7 @@ export class MemberFaults {
   }
 
   #degrade(machine: Machine): void {
-    const ms = this.#lastsMs();
+    const ms = this.#durationMs();
     for (const other of this.#cluster.machines) {
       if (other === machine) continue;
       this.#change(machine, other, this.#badLink(), ms);
@@ -218,7 +218,7 @@ export class MemberFaults {
 
   #degradeAll(): void {
     const bad = this.#badLink();
-    const ms = this.#lastsMs();
+    const ms = this.#durationMs();
     for (const one of this.#cluster.machines) {
       for (const other of this.#cluster.machines) {
         if (one !== other) this.#change(one, other, bad, ms);
@@ -241,43 +241,44 @@ export class MemberFaults {
     Object.assign(link, how);
     const isCut = how.isCut === true;
     this.#cluster.timeline.after(ms, () => {
-      if (!this.#cluster.isBusy) return;
+      if (!this.#cluster.isInjectingFaults) return;
       if (isCut) link.isCut = false;
       else Object.assign(link, { lost: 0, repeated: 0, delayMs: 0.3, jitterMs: 0.5 });
     });
   }
 
   #stall(machine: Machine): void {
-    machine.disk.stallUntil(this.#cluster.timeline.nowMs + this.#lastsMs());
+    machine.disk.stallUntil(this.#cluster.timeline.nowMs + this.#durationMs());
   }
 
   #slow(machine: Machine): void {
     machine.disk.latencyMs = 20 + this.#random.below(200);
-    this.#cluster.timeline.after(this.#lastsMs(), () => machine.disk.heal());
+    this.#cluster.timeline.after(this.#durationMs(), () => machine.disk.heal());
   }
 
   #fail(machine: Machine): void {
     machine.disk.failsOneIn = 2 + this.#random.below(40);
-    this.#cluster.timeline.after(this.#lastsMs(), () => {
+    this.#cluster.timeline.after(this.#durationMs(), () => {
       machine.disk.failsOneIn = 0;
     });
   }
 
   /** Fails a single fsync, and later cuts the power to expose any write that it lost. */
-  #loseWrite(machine: Machine): void {
+  #failOneSync(machine: Machine): void {
     machine.disk.failNextSync();
     this.#cluster.timeline.after(100 + this.#random.below(2000), () => {
-      if (this.#cluster.isBusy) this.#down(machine).losePower();
+      if (this.#cluster.isInjectingFaults) this.#down(machine).losePower();
     });
   }
 
   /** Kills, restarts and then powers off all members, to catch recovery trusting unsynced data. */
-  #killAndCut(): void {
+  #killThenLosePower(): void {
     const { machines, timeline } = this.#cluster;
     for (const machine of machines) machine.interruptAfter(this.#random.below(8), 'kill');
     for (let ms = 400; ms <= 2000; ms += 400) timeline.after(ms, () => this.#bootAll());
     timeline.after(2000 + this.#random.below(1500), () => {
-      if (this.#cluster.isBusy) for (const machine of machines) this.#down(machine).losePower();
+      if (this.#cluster.isInjectingFaults)
+        for (const machine of machines) this.#down(machine).losePower();
     });
   }
 

@@ -7,7 +7,7 @@ import type { MemberNetwork } from '../member/ports.ts';
 import type { Calls } from '../server/calls/calls.ts';
 import type { Method } from '../server/calls/rpc.ts';
 import { createRpcGate, type RpcGate } from '../server/calls/rpc-gate.ts';
-import type { Life } from './life.ts';
+import type { SimProcess } from './life.ts';
 import { type Network, SimPeers } from './network.ts';
 import { type PeerPort, peerCalls } from './peer-calls.ts';
 
@@ -29,53 +29,53 @@ interface Address {
 
 export interface Frontend {
   readonly machine: Address;
-  readonly life: Life;
+  readonly proc: SimProcess;
   /** The RPC methods by gRPC path, without the leading slash. */
   readonly methods: ReadonlyMap<string, Method>;
   readonly calls: Calls;
 }
 
 export function memberNetwork(
-  around: Wiring,
+  wiring: Wiring,
   machine: Address,
-  life: Life,
+  proc: SimProcess,
   boundary: Boundary,
 ): MemberNetwork {
-  const { network, config, frontends, peerPorts } = around;
+  const { network, config, frontends, peerPorts } = wiring;
   const { number, clientUrl, peerUrl } = machine;
-  const { monotonic } = life.clock;
+  const { monotonic } = proc.clock;
   let gate: RpcGate | null = null;
   // A process that has exited must not close the listeners of its successor.
   const refuseClients = (): void => {
-    if (frontends.get(clientUrl)?.life === life) frontends.delete(clientUrl);
+    if (frontends.get(clientUrl)?.proc === proc) frontends.delete(clientUrl);
   };
   const suspendPeers = (): void => {
-    if (peerPorts.get(peerUrl)?.life === life) peerPorts.delete(peerUrl);
+    if (peerPorts.get(peerUrl)?.proc === proc) peerPorts.delete(peerUrl);
   };
   const suspendClients = (): void => {
     refuseClients();
     gate?.close();
     gate = null;
   };
-  life.onEnd(refuseClients);
-  life.onEnd(suspendPeers);
+  proc.onExit(refuseClients);
+  proc.onExit(suspendPeers);
   return {
     clientUrls: [clientUrl],
     advertisedUrls: [clientUrl],
     connect: ({ memberId: id }, onRemote) => ({
-      peers: new SimPeers(network, { id, machine: number, peerUrl, life, boundary, onRemote }),
+      peers: new SimPeers(network, { id, machine: number, peerUrl, proc, boundary, onRemote }),
       serve(api) {
-        if (api !== null && !life.isOver) peerPorts.set(peerUrl, { machine: number, life, api });
+        if (api !== null && !proc.hasExited) peerPorts.set(peerUrl, { machine: number, proc, api });
       },
     }),
-    openPeerClient: () => peerCalls(around, number, life),
+    openPeerClient: () => peerCalls(wiring, number, proc),
     resolve: async (host) => host,
     serve({ replica, observation, methods: list }) {
-      if (life.isOver) return;
+      if (proc.hasExited) return;
       gate = createRpcGate(replica, effective(config).electionTimeoutMs);
       const methods = new Map(list.map((method) => [method.path.slice(1), method]));
       const calls = { gate, observer: observation.calls, boundary, monotonic };
-      frontends.set(clientUrl, { machine, life, methods, calls });
+      frontends.set(clientUrl, { machine, proc, methods, calls });
     },
     tick: () => gate?.tick(monotonic()),
     suspendClients,

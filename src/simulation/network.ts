@@ -5,7 +5,7 @@
 
 import { must } from '../base/assert.ts';
 import type { Boundary } from '../base/boundary.ts';
-import type { Random, StateImage, Stop } from '../base/ports.ts';
+import type { Random, SnapshotImage, Stop } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import { decodeMessage, encodeMessage } from '../codec/raftpb.ts';
 import type { OnRemote } from '../member/ports.ts';
@@ -13,7 +13,7 @@ import { Pacer } from '../peer/pacer.ts';
 import type { Timeline } from '../platform/timeline.ts';
 import type { Message } from '../raft/messages.ts';
 import type { PeerAddress, PeerEvents, Peers, SnapMessage } from '../raft/peers.ts';
-import type { Life } from './life.ts';
+import type { SimProcess } from './life.ts';
 import type { Trace } from './trace.ts';
 
 /** The network conditions in one direction between two machines. */
@@ -29,7 +29,7 @@ export interface Link {
 
 const HEALTHY: Link = { isCut: false, lost: 0, repeated: 0, delayMs: 0.3, jitterMs: 0.5 };
 /** The time until a sender learns that its peer is unreachable. */
-const NOTICE_MS = 20;
+const UNREACHABLE_AFTER_MS = 20;
 /** The interval at which a member dials its peers, even if it has no messages to send. */
 const DIAL_MS = 300;
 const ADDRESSES_MAX = 4096;
@@ -43,7 +43,7 @@ export class Network {
   /** Called when the member on `machine` grants a vote. */
   onVote: (machine: number) => void = () => {};
   /** The chance per 1000 that a snapshot stream breaks at each chunk. */
-  streamsBreak = 0;
+  streamBreaksPer1000 = 0;
   /** If false, the member gets proposals not bound to a term, and forwards them as etcd does. */
   checksProposalTerms: (id: MemberId) => boolean = () => true;
   /** The extra delay of the next forwarded proposal, as when its stream is stuck. */
@@ -81,7 +81,7 @@ export class Network {
 
   heal(): void {
     for (const link of this.#links.values()) Object.assign(link, HEALTHY);
-    this.streamsBreak = 0;
+    this.streamBreaksPer1000 = 0;
   }
 
   join(peers: SimPeers): void {
@@ -91,7 +91,7 @@ export class Network {
   /** Returns the transport of member `id`, or null if the member is not running. */
   listener(id: MemberId): SimPeers | null {
     const peers = this.#listeners.get(id);
-    return peers === undefined || peers.life.isOver || peers.isClosed ? null : peers;
+    return peers === undefined || peers.proc.hasExited || peers.isClosed ? null : peers;
   }
 
   travelMs({ delayMs, jitterMs }: Link): number {
@@ -107,7 +107,7 @@ interface SimPeersOptions {
   readonly id: MemberId;
   readonly machine: number;
   readonly peerUrl: string;
-  readonly life: Life;
+  readonly proc: SimProcess;
   readonly boundary: Boundary;
   readonly onRemote: OnRemote | undefined;
 }
@@ -115,7 +115,7 @@ interface SimPeersOptions {
 export class SimPeers implements Peers {
   readonly id: MemberId;
   readonly machine: number;
-  readonly life: Life;
+  readonly proc: SimProcess;
   isClosed = false;
   readonly #network: Network;
   readonly #options: SimPeersOptions;
@@ -132,8 +132,8 @@ export class SimPeers implements Peers {
     this.#network = network;
     this.id = options.id;
     this.machine = options.machine;
-    this.life = options.life;
-    const { clock } = this.life;
+    this.proc = options.proc;
+    const { clock } = this.proc;
     const every: typeof clock.every = (ms, fn) =>
       clock.every(ms, () => {
         network.trace.count(`messages held for ${ms} ms`);
@@ -150,7 +150,7 @@ export class SimPeers implements Peers {
   start(events: PeerEvents): void {
     this.#events = events;
     this.#network.join(this);
-    this.#stopDialing = this.life.clock.every(DIAL_MS, () => {
+    this.#stopDialing = this.proc.clock.every(DIAL_MS, () => {
       for (const id of this.#known) if (id !== this.id) this.#dial(id);
     });
   }
@@ -170,7 +170,7 @@ export class SimPeers implements Peers {
     // Skip the dial if the target already counts this member as active and not removed.
     if (target.#activeSince.has(this.id) && !target.#removed.has(this.id)) return;
     const travelMs = this.#network.travelMs(link);
-    this.life.after(travelMs, () => target.life.run(() => target.#refuses(this)));
+    this.proc.after(travelMs, () => target.proc.run(() => target.#refuses(this)));
   }
 
   setMembers(members: readonly PeerAddress[], removed: ReadonlySet<MemberId>): void {
@@ -203,7 +203,7 @@ export class SimPeers implements Peers {
   }
 
   #post(message: Message): void {
-    if (this.life.isOver || this.isClosed) return;
+    if (this.proc.hasExited || this.isClosed) return;
     const { timeline, trace } = this.#network;
     const bytes = encodeMessage(message);
     const target = this.#network.listener(message.to);
@@ -220,10 +220,10 @@ export class SimPeers implements Peers {
     }
     // Never duplicate a forwarded proposal. It would be applied twice, as in etcd, and neither
     // etcd's transport nor ours resends one.
-    const mayRepeat = message.type !== 'prop' && this.#network.chance(link.repeated);
-    const copies = mayRepeat ? 2 : 1;
+    const isDuplicated = message.type !== 'prop' && this.#network.chance(link.repeated);
+    const copies = isDuplicated ? 2 : 1;
     if (copies === 2) trace.count('messages repeated');
-    const lagMs = this.life.lagMs + (message.type === 'prop' ? this.#network.proposalDelayMs() : 0);
+    const lagMs = this.proc.lagMs + (message.type === 'prop' ? this.#network.proposalDelayMs() : 0);
     for (let copy = 0; copy < copies; copy++) {
       timeline.after(lagMs + this.#network.travelMs(link), () => {
         const listener = this.#network.listener(message.to);
@@ -231,7 +231,7 @@ export class SimPeers implements Peers {
         trace.count('messages');
         const line = (): string => `${this.machine}>${listener.machine} ${describe(message)}`;
         trace.addBytes(timeline.nowMs, bytes, line);
-        listener.life.run(() => listener.#receive(bytes, this));
+        listener.proc.run(() => listener.#receive(bytes, this));
       });
     }
   }
@@ -239,7 +239,7 @@ export class SimPeers implements Peers {
   #lost(to: MemberId): void {
     this.#activeSince.delete(to);
     if (this.#network.random.below(2) === 0) return;
-    this.life.after(NOTICE_MS, () => this.events.unreachable(to));
+    this.proc.after(UNREACHABLE_AFTER_MS, () => this.events.unreachable(to));
   }
 
   #receive(bytes: Uint8Array, from: SimPeers): void {
@@ -262,13 +262,13 @@ export class SimPeers implements Peers {
       return false;
     }
     const back = this.#network.link(this.machine, from.machine);
-    if (!back.isCut) from.life.after(this.#network.travelMs(back), () => from.events.removed());
+    if (!back.isCut) from.proc.after(this.#network.travelMs(back), () => from.events.removed());
     return true;
   }
 
   async sendSnapshot(
     message: SnapMessage,
-    image: StateImage,
+    image: SnapshotImage,
     signal: AbortSignal,
   ): Promise<boolean> {
     const { trace, timeline } = this.#network;
@@ -285,48 +285,48 @@ export class SimPeers implements Peers {
 
   #stream(
     message: SnapMessage,
-    image: StateImage,
+    image: SnapshotImage,
     target: SimPeers,
     signal: AbortSignal,
   ): Promise<boolean> {
     return new Promise((resolve) => {
       const link = this.#network.link(this.machine, target.machine);
-      const answer = (taken: boolean): void =>
-        this.life.after(this.#network.travelMs(link), () => resolve(taken));
+      const respond = (taken: boolean): void =>
+        this.proc.after(this.#network.travelMs(link), () => resolve(taken));
       signal.addEventListener('abort', () => resolve(false));
-      target.life.onEnd(() => answer(false));
+      target.proc.onExit(() => respond(false));
       const bytes = encodeMessage(message);
       const begin = (): void => {
         if (target.#refuses(this) || link.isCut) {
-          answer(false);
+          respond(false);
           return;
         }
         const received = must(decodeMessage(bytes), 'a message that was encoded can be decoded');
-        const body = this.#pieces(image, target, link);
+        const body = this.#chunks(image, target, link);
         target.events.snapshot(received as SnapMessage, body).then(
-          () => answer(true),
-          () => answer(false),
+          () => respond(true),
+          () => respond(false),
         );
       };
-      this.life.after(this.#network.travelMs(link), () => target.life.run(begin));
+      this.proc.after(this.#network.travelMs(link), () => target.proc.run(begin));
     });
   }
 
   /** Streams a snapshot's chunks. It runs in the receiver's process, except for reading `image`. */
-  async *#pieces(image: StateImage, target: SimPeers, link: Link): AsyncGenerator<Uint8Array> {
+  async *#chunks(image: SnapshotImage, target: SimPeers, link: Link): AsyncGenerator<Uint8Array> {
     const broken = new Promise<never>((_resolve, reject) => {
-      const breakOff = (): void => target.life.after(0, () => reject(new Error('broken off')));
-      this.life.onEnd(breakOff);
+      const breakOff = (): void => target.proc.after(0, () => reject(new Error('broken off')));
+      this.proc.onExit(breakOff);
     });
     // Avoid an unhandled rejection if the sender exits while nothing awaits `broken`.
     broken.catch(() => {});
-    const pieces = image.read()[Symbol.asyncIterator]();
+    const chunks = image.read()[Symbol.asyncIterator]();
     for (;;) {
-      await Promise.race([target.life.sleep(this.#network.travelMs(link)), broken]);
-      if (link.isCut || this.#network.chance(this.#network.streamsBreak)) {
+      await Promise.race([target.proc.sleep(this.#network.travelMs(link)), broken]);
+      if (link.isCut || this.#network.chance(this.#network.streamBreaksPer1000)) {
         throw new Error('broken off');
       }
-      const next = await Promise.race([pieces.next(), broken]);
+      const next = await Promise.race([chunks.next(), broken]);
       if (next.done === true) return;
       yield Uint8Array.prototype.slice.call(next.value);
     }

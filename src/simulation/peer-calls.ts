@@ -3,16 +3,16 @@
 import type { PeerRequester } from '../member/ports.ts';
 import { parseMembers } from '../peer/client.ts';
 import type { PeerApi } from '../peer/server.ts';
-import type { Life } from './life.ts';
+import type { SimProcess } from './life.ts';
 import type { Network } from './network.ts';
 
 /** Time until the sender learns that there will be no response. */
-const NOTICE_MS = 100;
+const UNREACHABLE_AFTER_MS = 100;
 
 /** The server that listens at a peer URL. */
 export interface PeerPort {
   readonly machine: number;
-  readonly life: Life;
+  readonly proc: SimProcess;
   readonly api: PeerApi;
 }
 
@@ -22,29 +22,30 @@ interface Routes {
 }
 
 /** Creates the peer client for a process on the machine numbered `from`. */
-export function peerCalls(routes: Routes, from: number, life: Life): PeerRequester {
+export function peerCalls(routes: Routes, from: number, proc: SimProcess): PeerRequester {
   const { network } = routes;
 
   function request<T>(url: string, signal: AbortSignal, handle: (api: PeerApi) => Promise<T>) {
     return new Promise<T>((resolve, reject) => {
       const lost = (): void => {
-        if (!network.isSilent) life.after(NOTICE_MS, () => reject(new Error('no response')));
+        if (!network.isSilent)
+          proc.after(UNREACHABLE_AFTER_MS, () => reject(new Error('no response')));
       };
       const abort = (): void => reject(signal.reason);
       signal.addEventListener('abort', abort);
       const target = routes.peerPorts.get(url);
       if (target === undefined || network.link(from, target.machine).isCut) return lost();
-      const forget = target.life.onEnd(lost);
+      const forget = target.proc.onExit(lost);
       const respond = (settle: () => void): void => {
         const link = network.link(target.machine, from);
         if (link.isCut) return lost();
-        target.life.after(network.travelMs(link), () => {
+        target.proc.after(network.travelMs(link), () => {
           forget();
-          life.run(settle);
+          proc.run(settle);
         });
       };
       network.timeline.after(network.travelMs(network.link(from, target.machine)), () =>
-        target.life.run(() => {
+        target.proc.run(() => {
           handle(target.api).then(
             (value) => respond(() => resolve(value)),
             (error: unknown) => respond(() => reject(error)),
@@ -56,7 +57,7 @@ export function peerCalls(routes: Routes, from: number, life: Life): PeerRequest
 
   function within<T>(url: string, ms: number, handle: (api: PeerApi) => Promise<T>) {
     const timeout = new AbortController();
-    life.after(ms, () => timeout.abort('timeout'));
+    proc.after(ms, () => timeout.abort('timeout'));
     return request(url, timeout.signal, handle);
   }
 

@@ -71,14 +71,14 @@ function startMemberFaults(injector: Injector, allowed: readonly string[], rando
     const any = oneOf(random, cluster.machines);
     const isLeader = leader !== undefined && (random.below(2) === 0 || any === leader);
     const duration = new MemberFaults(cluster, random).typicalMs(kind);
-    injector.strike({ at, kind, target: isLeader ? 'leader' : any.name, variant, duration });
+    injector.inject({ at, kind, target: isLeader ? 'leader' : any.name, variant, duration });
   });
 }
 
 /** Compactions must be frequent, because they only affect a worker that another fault delayed. */
 function startCompactions(injector: Injector, random: Random): void {
   repeat(injector, random, oneOf(random, [1000, 4000, 15_000]), (at) => {
-    if (injector.leader !== undefined) injector.strike({ at, kind: 'compaction' });
+    if (injector.leader !== undefined) injector.inject({ at, kind: 'compaction' });
   });
 }
 
@@ -121,7 +121,7 @@ function startWorkerFaults(
     injector.at(at, () => {
       if (armed !== pending) return;
       if (isLate) arm();
-      else injector.strike(choose(kind, at));
+      else injector.inject(choose(kind, at));
     });
   };
   arm();

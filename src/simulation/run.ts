@@ -60,7 +60,7 @@ export class Run<State> {
     this.#cluster = new SimulatedCluster({
       seed,
       random: this.#fork(),
-      founders: plan.members,
+      initialMembers: plan.members,
       machines: plan.members,
       // In some seeds a lagging member soon needs a snapshot.
       settings: oneOf(this.#random, [{}, { snapshotCount: 100, snapshotCatchupEntries: 20 }]),
@@ -102,7 +102,7 @@ export class Run<State> {
       await this.#join([this.#spawn('check', program)]);
     }
     // An assertion after a call that lacks its `await` must still run.
-    await this.#until(LINGER_MS, () => !this.#processes.some(({ life }) => life.hasRefs));
+    await this.#until(LINGER_MS, () => !this.#processes.some(({ proc }) => proc.hasRefs));
   }
 
   async #work(state: State): Promise<void> {
@@ -117,11 +117,11 @@ export class Run<State> {
     const isIdle = (): boolean =>
       injector.lateRequests === 0 && !workers.some(({ isActive }) => isActive);
     await this.#until(plan.durationMs, isIdle);
-    cluster.isBusy = false;
+    cluster.isInjectingFaults = false;
     cluster.trace.note(cluster.timeline.nowMs, 'all faults are healed');
     cluster.heal();
     for (const worker of workers) {
-      worker.life.resume();
+      worker.proc.resume();
       worker.stop();
     }
     // Programs that have returned may still listen to the signal.
@@ -164,11 +164,11 @@ export class Run<State> {
     const { machines, timeline, frontends } = this.#cluster;
     const endMs = timeline.nowMs + RECOVERY_MS_MAX;
     while (timeline.nowMs < endMs) {
-      const members = machines.filter(({ begin }) => begin !== null);
+      const members = machines.filter(({ bootstrapFlags }) => bootstrapFlags !== null);
       let confirmed = 0;
       for (const { running, clientUrl, disk } of members) {
         if (!frontends.has(clientUrl) || disk.blockedUntilMs > timeline.nowMs) continue;
-        running?.life.after(0, () => {
+        running?.proc.after(0, () => {
           // A failed read is retried in the next round.
           running.replica.readBarrier().then(
             () => confirmed++,

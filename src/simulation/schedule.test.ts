@@ -78,7 +78,13 @@ describe('a schedule written by hand', () => {
     for (let seed = 1; seed <= 20; seed++) {
       const random = seededRandom(seed);
       const quiet = { settings: {}, flushMs: 0, lateMsMax: 0, isStorm: false, isVerbose: false };
-      const cluster = new SimulatedCluster({ ...quiet, seed, random, founders: 2, machines: 2 });
+      const cluster = new SimulatedCluster({
+        ...quiet,
+        seed,
+        random,
+        initialMembers: 2,
+        machines: 2,
+      });
       new MemberFaults(cluster, random, 1000).inject(variant, oneOf(random, cluster.machines));
       expect([cluster.network.link(1, 2).isCut, cluster.network.link(2, 1).isCut]).toContain(true);
     }

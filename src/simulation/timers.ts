@@ -3,7 +3,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import { inspect } from 'node:util';
 import type { Stop } from '../base/ports.ts';
-import type { Life } from './life.ts';
+import type { SimProcess } from './life.ts';
 
 /** As in Node, a longer timer fires after 1 ms. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
@@ -20,13 +20,13 @@ export interface TimerOptions {
 }
 
 export class Timers {
-  readonly life: Life;
+  readonly proc: SimProcess;
   /** Pending timers that have been converted to a numeric ID. */
   readonly byId: Map<number, Timer> = new Map();
   nextId: number = FIRST_ID;
 
-  constructor(life: Life) {
-    this.life = life;
+  constructor(proc: SimProcess) {
+    this.proc = proc;
   }
 
   start(kind: TimerKind, callback: unknown, delay?: unknown, args: readonly unknown[] = []): Timer {
@@ -135,7 +135,7 @@ export class Timer {
       else this.#update(null);
       this.#run();
     };
-    this.#timers.life.after(this.#ms, fire);
+    this.#timers.proc.after(this.#ms, fire);
     return this.#update(fire);
   }
 
@@ -168,10 +168,10 @@ export class Timer {
   }
 
   #update(pending: (() => void) | null): this {
-    const { life, byId } = this.#timers;
+    const { proc, byId } = this.#timers;
     this.#pending = pending;
     this.#release?.();
-    this.#release = pending !== null && this.#hasRef ? life.ref() : undefined;
+    this.#release = pending !== null && this.#hasRef ? proc.ref() : undefined;
     if (pending === null) byId.delete(this.#id);
     else if (this.#id !== 0) byId.set(this.#id, this);
     return this;

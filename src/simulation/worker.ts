@@ -9,8 +9,8 @@ import { SimulatedChannel } from './channel.ts';
 import { oneOf, type SimulatedCluster } from './cluster.ts';
 import type { Connection, Origin } from './connection.ts';
 import { fractionOf, type Globals, withGlobals } from './globals.ts';
-import { Life } from './life.ts';
-import { countReading, guarded } from './loops.ts';
+import { SimProcess } from './life.ts';
+import { countClockRead, guarded } from './loops.ts';
 import type { Frontend } from './member-network.ts';
 import type { SimulationClock, SimulationContext } from './options.ts';
 import { Timers } from './timers.ts';
@@ -38,7 +38,7 @@ export class Worker {
   #stop = new AbortController();
   readonly name: string;
   readonly number: number;
-  life: Life;
+  proc: SimProcess;
   isDone = false;
   onRequest: Origin['onRequest'] = () => false;
   onResponse: Origin['onResponse'] = () => {};
@@ -47,12 +47,12 @@ export class Worker {
     this.#parts = parts;
     this.name = parts.name;
     this.number = parts.number;
-    this.life = this.#start(0);
+    this.proc = this.#start(0);
   }
 
   /** With simulated globals, pending timers and calls keep a returned worker active, as in Node. */
   get isActive(): boolean {
-    return !this.isDone || (this.#parts.simulatesGlobals && this.life.hasRefs);
+    return !this.isDone || (this.#parts.simulatesGlobals && this.proc.hasRefs);
   }
 
   /** Fails the run. `how` says where the error came from, if not from the program's function. */
@@ -68,7 +68,7 @@ export class Worker {
 
   /** Aborts the worker's `signal`, which asks its program to return. */
   stop(): void {
-    this.life.after(0, () => this.#stop.abort());
+    this.proc.after(0, () => this.#stop.abort());
   }
 
   resetConnections(): void {
@@ -77,18 +77,18 @@ export class Worker {
 
   /** Kills the worker, running no `finally` and revoking no lease. It restarts after `downMs`. */
   crash(downMs: number): void {
-    this.life.end();
+    this.proc.exit();
     this.resetConnections();
     this.#stop = new AbortController();
     this.isDone = false;
-    this.life = this.#start(downMs);
+    this.proc = this.#start(downMs);
   }
 
-  #start(delayMs: number): Life {
+  #start(delayMs: number): SimProcess {
     const { cluster, program } = this.#parts;
-    const life = new Life(cluster.timeline, () => {});
-    const globals = this.#parts.simulatesGlobals ? this.#globals(life) : null;
-    life.enter = (event) => {
+    const proc = new SimProcess(cluster.timeline, () => {});
+    const globals = this.#parts.simulatesGlobals ? this.#globals(proc) : null;
+    proc.enter = (event) => {
       this.#parts.onEvent(this);
       if (globals === null) event();
       else withGlobals(globals, event);
@@ -97,33 +97,33 @@ export class Worker {
     const run = async (): Promise<void> => {
       this.note('starts', delayMs === 0);
       try {
-        await program(this.#context(life, signal));
+        await program(this.#context(proc, signal));
       } catch (cause) {
         // A crashed worker can still be resumed by a promise that another worker resolves.
-        if (life.isOver) return this.fail(cause, 'an error after its crash');
+        if (proc.hasExited) return this.fail(cause, 'an error after its crash');
         if (!isAbortBy(signal, cause)) this.fail(cause);
       }
-      life.after(0, () => {
+      proc.after(0, () => {
         this.note('returns', true);
         this.isDone = true;
       });
     };
-    life.after(delayMs, () => void run());
-    return life;
+    proc.after(delayMs, () => void run());
+    return proc;
   }
 
-  #context(life: Life, signal: AbortSignal): Omit<SimulationContext, 'state'> {
+  #context(proc: SimProcess, signal: AbortSignal): Omit<SimulationContext, 'state'> {
     const { name, cluster, random } = this.#parts;
     const connect: SimulationContext['connect'] = (options = {}) => {
       const urls = cluster.machines.map(({ clientUrl }) => clientUrl);
       urls.push(...urls.splice(0, random.below(urls.length)));
-      return this.#connect(life, urls, options, (url) => cluster.frontends.get(url));
+      return this.#connect(proc, urls, options, (url) => cluster.frontends.get(url));
     };
     const context: Omit<SimulationContext, 'state'> = {
       name,
       client: connect(),
       connect,
-      clock: clockOf(life),
+      clock: clockOf(proc),
       random: () => fractionOf(random),
       signal,
       log: (text) => this.note(String(text).slice(0, LOG_CHARACTERS_MAX)),
@@ -138,23 +138,23 @@ export class Worker {
     return context;
   }
 
-  #globals(life: Life): Globals {
+  #globals(proc: SimProcess): Globals {
     const { cluster, random } = this.#parts;
     return {
-      timers: new Timers(life),
+      timers: new Timers(proc),
       random,
       report: (found) => cluster.failed(found),
       fail: (error) => this.fail(error),
       connect: (endpoints, options) => {
         const find = (url: string): Frontend | undefined => this.#frontendAt(url, urls);
-        const client = this.#connect(life, endpoints, options, find);
+        const client = this.#connect(proc, endpoints, options, find);
         const urls = [...client.endpoints];
         return client;
       },
       openChannels: (urls, options) =>
         urls.map((url) => {
           const find = (): Frontend | undefined => this.#frontendAt(url, [...urls]);
-          return new SimulatedChannel(this.#origin(life), find, options);
+          return new SimulatedChannel(this.#origin(proc), find, options);
         }),
     };
   }
@@ -169,27 +169,27 @@ export class Worker {
     return frontends.get((own ?? oneOf(random, machines)).clientUrl);
   }
 
-  #origin(life: Life): Origin {
+  #origin(proc: SimProcess): Origin {
     const { number, cluster } = this.#parts;
     return {
       network: cluster.network,
       number,
-      life,
+      proc,
       connections: this.#connections,
       note: (text, isRoutine, detail) => this.note(text, isRoutine, detail),
-      onRequest: (rpc, request) => !life.isOver && this.onRequest(rpc, request),
+      onRequest: (rpc, request) => !proc.hasExited && this.onRequest(rpc, request),
       onResponse: (rpc) => this.onResponse(rpc),
     };
   }
 
   #connect(
-    life: Life,
+    proc: SimProcess,
     endpoints: string | readonly string[],
     options: ConnectOptions,
     find: (url: string) => Frontend | undefined,
   ): EtcdClient {
     const { random } = this.#parts;
-    const origin = this.#origin(life);
+    const origin = this.#origin(proc);
     const onCallbackError = (error: unknown): void => this.fail(error, 'an error in a callback');
     // Report errors here: a background call, such as a lease renewal, would swallow them.
     const onNeedlessLogin: ConnectOptions['onNeedlessLogin'] = (refusal) => {
@@ -204,7 +204,7 @@ export class Worker {
       endpoints,
       { ...options, onNeedlessLogin },
       {
-        clock: clientClockOf(life),
+        clock: clientClockOf(proc),
         random,
         onCallbackError,
         checkCaller: undefined,
@@ -221,11 +221,11 @@ function isAbortBy(signal: AbortSignal, error: unknown): boolean {
   return error === signal.reason || (code === 'ABORT_ERR' && cause === signal.reason);
 }
 
-function clientClockOf(life: Life): ClientRuntime['clock'] {
+function clientClockOf(proc: SimProcess): ClientRuntime['clock'] {
   return {
-    monotonic: life.clock.monotonic,
+    monotonic: proc.clock.monotonic,
     every(ms, fn) {
-      const [unref, stop] = [life.ref(), life.clock.every(ms, fn)];
+      const [unref, stop] = [proc.ref(), proc.clock.every(ms, fn)];
       return () => {
         unref();
         stop();
@@ -234,10 +234,10 @@ function clientClockOf(life: Life): ClientRuntime['clock'] {
   };
 }
 
-function clockOf(life: Life): SimulationClock {
+function clockOf(proc: SimProcess): SimulationClock {
   // As with Node's timers, the minimum is 1 ms, so a polling loop lets time pass.
   const after = (duration: string | number, what: string, fn: () => void): void =>
-    life.after(Math.max(1, millisecondsOf(duration, what)), fn);
+    proc.after(Math.max(1, millisecondsOf(duration, what)), fn);
   const sleep: SimulationClock['sleep'] = (duration, { signal } = {}) =>
     new Promise((resolve, reject) => {
       signal?.throwIfAborted();
@@ -250,13 +250,13 @@ function clockOf(life: Life): SimulationClock {
         signal?.removeEventListener('abort', abort);
         resolve();
       });
-      const unref = life.ref();
+      const unref = proc.ref();
       signal?.addEventListener('abort', abort);
     });
   return {
     now() {
-      countReading();
-      return Math.floor(life.clock.now());
+      countClockRead();
+      return Math.floor(proc.clock.now());
     },
     sleep: guarded(sleep),
     timeout(duration) {

@@ -6,7 +6,7 @@
 import { crc32c } from '../base/bytes.ts';
 import { limits } from '../base/limits.ts';
 import type { RowWrite } from '../base/ports.ts';
-import { breathe } from '../platform/clock.ts';
+import { yieldToLoop } from '../platform/clock.ts';
 import { type EngineError, isCorrupt } from './errors.ts';
 import type { Level, LevelBatch } from './level.ts';
 import { type Metadata, metadataChanges } from './metadata.ts';
@@ -146,7 +146,7 @@ export class Batch {
 
   async #wait(): Promise<void> {
     const { values } = this.#metadata;
-    await (values.needsDrain ? values.drain() : breathe());
+    await (values.needsDrain ? values.drain() : yieldToLoop());
     // A busy member has long turns. A large batch takes larger steps, or it would fall behind.
     const step = Math.min(WORK_PER_TURN_MAX, Math.max(WORK_PER_TURN, this.#work >>> 2));
     this.#turnEnd = this.#work + step;

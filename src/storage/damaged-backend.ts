@@ -16,7 +16,7 @@ import { SequentialReader } from './value-reader.ts';
 import { ALL_ROWS } from './view.ts';
 
 /** A row whose record matches its checksum. */
-export interface Remnant {
+export interface IntactRow {
   readonly key: RowKey;
   readonly record: Buffer;
   /** Set if the value is in a value file, where it may be damaged. */
@@ -24,9 +24,9 @@ export interface Remnant {
 }
 
 /** The surviving rows in the key range of one digest. */
-export interface Stretch extends KeyRange {
+export interface DigestRange extends KeyRange {
   readonly digest: Digest;
-  readonly rows: readonly Remnant[];
+  readonly rows: readonly IntactRow[];
   /** No row is missing, outdated or resurrected. */
   readonly isComplete: boolean;
 }
@@ -77,20 +77,20 @@ export class DamagedBackend {
   }
 
   /** Yields intact rows in order. They may be outdated or, in bucket `key`, compacted. */
-  async *rows({ from, to }: KeyRange): AsyncGenerator<Remnant> {
+  async *rows({ from, to }: KeyRange): AsyncGenerator<IntactRow> {
     for await (const [key, record] of this.#source.records(storedKey(from), storedKey(to))) {
       yield { key: key.slice(1) as RowKey, record, pointer: pointerOf(record) };
     }
   }
 
   /** Yields the rows grouped by digest, if digests exist. `range` must span whole buckets. */
-  async *stretches(range: KeyRange = ALL_ROWS): AsyncGenerator<Stretch> {
+  async *digestRanges(range: KeyRange = ALL_ROWS): AsyncGenerator<DigestRange> {
     const all = this.rows(range);
     try {
       let next = await all.next();
       for (const digest of this.#source.digests?.within(range) ?? []) {
         const [from, to] = [digest.from, `${digest.last}\0`];
-        const rows: Remnant[] = [];
+        const rows: IntactRow[] = [];
         for (; next.done !== true && next.value.key < to; next = await all.next()) {
           if (next.value.key >= from) rows.push(next.value);
         }
@@ -103,7 +103,7 @@ export class DamagedBackend {
   }
 
   /** Returns a row's value; `null` if it is damaged. */
-  async valueOf({ record, pointer }: Remnant): Promise<Buffer | null> {
+  async valueOf({ record, pointer }: IntactRow): Promise<Buffer | null> {
     return pointer === null ? payloadOf(record) : this.#source.value(pointer);
   }
 }

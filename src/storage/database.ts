@@ -21,7 +21,7 @@ import type {
   WalkRange,
 } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
-import { breathe } from '../platform/clock.ts';
+import { yieldToLoop } from '../platform/clock.ts';
 import { Batch } from './batch.ts';
 import {
   DIGEST_ROWS,
@@ -71,7 +71,7 @@ export class Database implements DurableRows {
   readonly #metadata: Metadata;
   readonly #readAhead: ReadAhead;
   readonly #onDamage: DatabaseOptions['onDamage'];
-  readonly #turns = new Exclusive();
+  readonly #mutex = new Exclusive();
   #isWriting = false;
   #failure: Error | null = null;
   #checkingMiss: Promise<void> | null = null;
@@ -202,7 +202,7 @@ export class Database implements DurableRows {
   }
 
   #commit(fill: (batch: Batch) => void | Promise<void>): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#serialized(async () => {
       try {
         const batch = new Batch(this.#level, this.#metadata);
         await fill(batch);
@@ -215,8 +215,8 @@ export class Database implements DurableRows {
   }
 
   /** Serializes `work`. Rejects after a failed batch, which leaves the in-memory metadata wrong. */
-  #inTurn<T>(work: () => Promise<T>): Promise<T> {
-    return this.#turns.run(async () => {
+  #serialized<T>(work: () => Promise<T>): Promise<T> {
+    return this.#mutex.run(async () => {
       try {
         if (this.#failure !== null) throw this.#failure;
         return await work();
@@ -229,12 +229,12 @@ export class Database implements DurableRows {
   async scan(range: RowRange): Promise<readonly Row[]> {
     if (range.limit <= 0 || range.from >= range.to || this.#isRetired) return [];
     const endReading = this.#beginReading();
-    return this.#inTurn(() => this.#scan(range)).finally(endReading);
+    return this.#serialized(() => this.#scan(range)).finally(endReading);
   }
 
   async #scan(range: RowRange): Promise<readonly Row[]> {
     // Split a digest that out-of-order keys have inflated, or every page would read all of it.
-    await this.#renewDigest(range.from, ({ count }) => count > 2 * DIGEST_ROWS);
+    await this.#recomputeDigest(range.from, ({ count }) => count > 2 * DIGEST_ROWS);
     const { limit, bytesMax = Number.POSITIVE_INFINITY } = range;
     const rows: { readonly key: RowKey; value: Buffer }[] = [];
     let bytes = 0;
@@ -252,7 +252,7 @@ export class Database implements DurableRows {
   }
 
   /** Recomputes and splits the digest that covers `from`, if due. Returns the bytes read. */
-  async #renewDigest(from: string, isDue: (digest: Digest) => boolean): Promise<number> {
+  async #recomputeDigest(from: string, isDue: (digest: Digest) => boolean): Promise<number> {
     const { digests } = this.#metadata;
     const [digest] = digests.within({ from, to: `${from}\0` });
     if (digest === undefined || !isDue(digest)) return 0;
@@ -275,7 +275,7 @@ export class Database implements DurableRows {
     const endReading = this.#beginReading();
     try {
       for (const { from } of due)
-        await pace(await this.#inTurn(() => this.#renewDigest(from, isDue)));
+        await pace(await this.#serialized(() => this.#recomputeDigest(from, isDue)));
       await this.#commit(() => {});
     } finally {
       endReading();
@@ -327,7 +327,7 @@ export class Database implements DurableRows {
 
   #openView(): { readonly opening: Promise<View>; readonly close: () => Promise<void> } {
     const endReading = this.#beginReading();
-    const opening = this.#inTurn(() => View.open(this.#level, this.#metadata));
+    const opening = this.#serialized(() => View.open(this.#level, this.#metadata));
     // A failure reaches the readers of the view, if it has any.
     const opened = opening.catch(() => null);
     let closing: Promise<void> | undefined;
@@ -351,7 +351,7 @@ export class Database implements DurableRows {
 
   async scrub(pace: Pace, onLost?: OnLost): Promise<void> {
     // The damaged file may be the one that takes new values.
-    if (onLost !== undefined) await this.#inTurn(() => this.#metadata.values.endTail());
+    if (onLost !== undefined) await this.#serialized(() => this.#metadata.values.endTail());
     const { opening, close } = this.#openView();
     try {
       await (await opening).verify(pace, onLost);
@@ -370,7 +370,7 @@ export class Database implements DurableRows {
       const pointer = this.#pointerAt(value.key);
       const { file, offset } = value.pointer;
       if (pointer?.file === file && pointer.offset === offset) left.push(value);
-      await breathe();
+      await yieldToLoop();
     }
     return left;
   }
@@ -405,7 +405,7 @@ export class Database implements DurableRows {
     const { values } = this.#metadata;
     const endReading = this.#beginReading();
     try {
-      await this.#inTurn(() => values.endTail().then(() => values.removeUnused()));
+      await this.#serialized(() => values.endTail().then(() => values.removeUnused()));
       await this.#requireSpace(0);
       for (const file of values.sparse(GARBAGE_IN_DEFRAG)) {
         await this.#requireSpace(file.liveBytes + SPARE_BYTES);
@@ -437,7 +437,7 @@ export class Database implements DurableRows {
     this.#onIdle = () => {};
     if (this.#checkingMiss !== null) await this.#checkingMiss;
     await this.#level.close();
-    await this.#turns.run(() => this.#metadata.values.close());
+    await this.#mutex.run(() => this.#metadata.values.close());
   }
 
   /** Another database has replaced this one. `onIdle` is called once no view of it is open. */

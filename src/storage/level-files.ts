@@ -106,8 +106,8 @@ function replay(path: string, records: readonly LogRecord[], fileBytes: number):
   if (logNumber === undefined || lastSequence === undefined) {
     throw corrupt(path, 'a record is missing or does not match its checksum');
   }
-  const [young = [], ...older] = levels.map((level) => [...level.values()].sort(byFirstKey));
-  const runs = [...young.map((table) => [table]), ...older].filter((run) => run.length > 0);
+  const [levelZero = [], ...older] = levels.map((level) => [...level.values()].sort(byFirstKey));
+  const runs = [...levelZero.map((table) => [table]), ...older].filter((run) => run.length > 0);
   const bytes = records.at(-1)?.end ?? 0;
   return { runs, logNumber, lastSequence, torn: bytes < fileBytes ? { path, bytes } : null };
 }

@@ -3,7 +3,7 @@
  * LevelDB skips a damaged record and continues with the next. This reader stops there.
  */
 
-import { breathe } from '../platform/clock.ts';
+import { yieldToLoop } from '../platform/clock.ts';
 import { Entries, type EntryRange, maskedSum, memoryOf, Varints } from './level-tables.ts';
 
 export const LOG_BLOCK_BYTES: number = 32 * 1024;
@@ -79,7 +79,7 @@ export async function* loggedEntries(
       const value = isPut ? reader.slice() : PADDING.subarray(0, 0);
       if (key >= from && key < to)
         newest.set(key, { value, version: isPut ? sequence : -1 - sequence });
-      if (sequence % ENTRIES_PER_TURN === 0) await breathe();
+      if (sequence % ENTRIES_PER_TURN === 0) await yieldToLoop();
     }
   }
   let entries = new Entries();
@@ -97,7 +97,7 @@ export async function* loggedEntries(
     if (!entries.isFull) continue;
     yield entries;
     entries = new Entries();
-    await breathe();
+    await yieldToLoop();
   }
   if (entries.length > 0) yield entries;
 }

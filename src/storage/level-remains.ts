@@ -45,7 +45,7 @@ export async function* remainsOf(
     } finally {
       await table?.close();
     }
-    if (decoder.isOver) break;
+    if (decoder.isPastRange) break;
   }
   if (decoder.entries.length > 0) yield decoder.take();
 }

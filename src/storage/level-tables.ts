@@ -40,13 +40,13 @@ export interface EntryRange {
 /** Parses the property `leveldb.sstables`: a heading per level, then a line per table. */
 export function runsOf(listing: string): readonly Run[] {
   const [, ...levels] = listing.split(/^--- level \d+ ---$/m);
-  const [young = [], ...older] = levels.map((level) =>
+  const [levelZero = [], ...older] = levels.map((level) =>
     [...level.matchAll(/^ (\d+):(\d+)\[/gm)].map(([, number = '', bytes]) => ({
       number,
       bytes: Number(bytes),
     })),
   );
-  return [...young.map((file) => [file]), ...older].filter((run) => run.length > 0);
+  return [...levelZero.map((file) => [file]), ...older].filter((run) => run.length > 0);
 }
 
 /**
@@ -54,12 +54,12 @@ export function runsOf(listing: string): readonly Run[] {
  * entries of the range that are not in a table yet.
  */
 export function newestEntries(
-  folder: string,
+  directory: string,
   runs: readonly Run[],
   range: EntryRange,
   logged?: AsyncGenerator<Entries>,
 ): AsyncGenerator<Entries> {
-  const sources = runs.map((run) => entriesOf(folder, run, range));
+  const sources = runs.map((run) => entriesOf(directory, run, range));
   return mergeNewest(logged === undefined ? sources : [...sources, logged]);
 }
 
@@ -67,19 +67,19 @@ export function newestEntries(
 export async function* mergeNewest(
   sources: readonly AsyncGenerator<Entries>[],
 ): AsyncGenerator<Entries> {
-  const heads = sources.map((source) => new Head(source));
+  const cursors = sources.map((source) => new MergeCursor(source));
   try {
-    await Promise.all(heads.map((head) => head.fill()));
+    await Promise.all(cursors.map((cursor) => cursor.fill()));
     let merged = new Entries();
     for (;;) {
-      const next = firstOf(heads, null);
+      const next = firstOf(cursors, null);
       if (next === null) break;
       const { entries, at } = next;
-      const other = firstOf(heads, next);
+      const other = firstOf(cursors, next);
       if (other === null) next.at = entries.length;
       else if (compare(next, other) < 0) next.at = next.endBelow(other);
-      else next.passWith(heads);
-      if (merged.length === 0 && next.at - at >= LONG_STRETCH) {
+      else next.skipKey(cursors);
+      if (merged.length === 0 && next.at - at >= ZERO_COPY_ENTRIES_MIN) {
         yield entries.part(at, next.at);
       } else {
         merged.append(entries, at, next.at);
@@ -88,21 +88,21 @@ export async function* mergeNewest(
           merged = new Entries();
         }
       }
-      for (const head of heads) if (head.isPassed) await head.fill();
+      for (const cursor of cursors) if (cursor.needsFill) await cursor.fill();
     }
     if (merged.length > 0) yield merged;
   } finally {
-    await Promise.all(heads.map((head) => head.close()));
+    await Promise.all(cursors.map((cursor) => cursor.close()));
   }
 }
 
 /** Checks every block of a table against its checksum, which LevelDB's binding never does. */
 export async function verifyTable(
-  folder: string,
+  directory: string,
   file: TableFile,
   pace?: (bytes: number) => Promise<void>,
 ): Promise<void> {
-  const table = await Table.open(folder, file);
+  const table = await Table.open(directory, file);
   try {
     await table.verify();
   } catch (error) {
@@ -114,30 +114,30 @@ export async function verifyTable(
 }
 
 /** This many consecutive entries from one source are yielded without copying. */
-const LONG_STRETCH = 256;
+const ZERO_COPY_ENTRIES_MIN = 256;
 
 /** The cursor with the smallest key. Among equal keys, the newest version wins. */
-function firstOf(heads: readonly Head[], except: Head | null): Head | null {
-  let first: Head | null = null;
-  for (const head of heads) {
-    if (head === except || head.at >= head.entries.length) continue;
-    const order = first === null ? -1 : compare(head, first);
-    if (order < 0 || (order === 0 && first !== null && head.sequence > first.sequence)) {
-      first = head;
+function firstOf(cursors: readonly MergeCursor[], except: MergeCursor | null): MergeCursor | null {
+  let first: MergeCursor | null = null;
+  for (const cursor of cursors) {
+    if (cursor === except || cursor.at >= cursor.entries.length) continue;
+    const order = first === null ? -1 : compare(cursor, first);
+    if (order < 0 || (order === 0 && first !== null && cursor.sequence > first.sequence)) {
+      first = cursor;
     }
   }
   return first;
 }
 
 /** Compares two cursors by their current keys. */
-function compare(a: Head, b: Head): number {
+function compare(a: MergeCursor, b: MergeCursor): number {
   return compareKeys(a.entries, a.at, b.entries, b.at);
 }
 
 /** A cursor over one sorted source of the merge. */
-class Head {
+class MergeCursor {
   readonly #source: AsyncGenerator<Entries>;
-  #isOver = false;
+  #isDone = false;
   entries: Entries = new Entries();
   at = 0;
 
@@ -150,12 +150,12 @@ class Head {
   }
 
   /** Whether the buffered entries are used up and the source may have more. */
-  get isPassed(): boolean {
-    return this.at >= this.entries.length && !this.#isOver;
+  get needsFill(): boolean {
+    return this.at >= this.entries.length && !this.#isDone;
   }
 
   /** The end of the buffered entries that sort before the current key of `other`. */
-  endBelow(other: Head): number {
+  endBelow(other: MergeCursor): number {
     const { length } = this.entries;
     const isBelow = (i: number): boolean =>
       compareKeys(this.entries, i, other.entries, other.at) < 0;
@@ -163,20 +163,21 @@ class Head {
     if (isBelow(length - 1)) return length;
     let step = 1;
     while (this.at + step < length && isBelow(this.at + step)) step *= 2;
-    return lowest(this.at + (step >>> 1), this.at + step, (i) => i >= length || !isBelow(i));
+    return binarySearch(this.at + (step >>> 1), this.at + step, (i) => i >= length || !isBelow(i));
   }
 
   /** Advances this cursor, and all others that are at an older version of the same key. */
-  passWith(heads: readonly Head[]): void {
-    for (const head of heads) {
-      if (head !== this && head.at < head.entries.length && compare(head, this) === 0) head.at++;
+  skipKey(cursors: readonly MergeCursor[]): void {
+    for (const cursor of cursors) {
+      if (cursor !== this && cursor.at < cursor.entries.length && compare(cursor, this) === 0)
+        cursor.at++;
     }
     this.at++;
   }
 
   async fill(): Promise<void> {
     const { done, value } = await this.#source.next();
-    this.#isOver = done === true;
+    this.#isDone = done === true;
     this.entries = done === true ? new Entries() : value;
     this.at = 0;
   }
@@ -187,10 +188,10 @@ class Head {
 }
 
 /** Yields the newest version of each key within one run. */
-async function* entriesOf(folder: string, run: Run, range: EntryRange): AsyncGenerator<Entries> {
+async function* entriesOf(directory: string, run: Run, range: EntryRange): AsyncGenerator<Entries> {
   const decoder = new Decoder(range);
-  for (let i = await firstTable(folder, run, range); i < run.length; i++) {
-    const table = await Table.open(folder, run[i] as TableFile);
+  for (let i = await firstTable(directory, run, range); i < run.length; i++) {
+    const table = await Table.open(directory, run[i] as TableFile);
     try {
       for await (const blocks of table.blocksFrom(range)) {
         for (const block of blocks) {
@@ -199,24 +200,24 @@ async function* entriesOf(folder: string, run: Run, range: EntryRange): AsyncGen
           yield range.isTransient ? decoder.entries : decoder.take();
           decoder.clear();
         }
-        if (decoder.isOver) break;
+        if (decoder.isPastRange) break;
       }
     } catch (error) {
       throw readError(table.path, error);
     } finally {
       await table.close();
     }
-    if (decoder.isOver) break;
+    if (decoder.isPastRange) break;
   }
   if (decoder.entries.length > 0) yield decoder.take();
 }
 
 /** Index of the first table in `run` that may have keys in `range`. */
-async function firstTable(folder: string, run: Run, range: EntryRange): Promise<number> {
+async function firstTable(directory: string, run: Run, range: EntryRange): Promise<number> {
   let [low, high] = [0, run.length - 1];
   while (low < high) {
     const middle = (low + high) >>> 1;
-    const table = await Table.open(folder, run[middle] as TableFile);
+    const table = await Table.open(directory, run[middle] as TableFile);
     await table.close();
     if (table.endsBefore(range)) low = middle + 1;
     else high = middle;
@@ -225,7 +226,7 @@ async function firstTable(folder: string, run: Run, range: EntryRange): Promise<
 }
 
 /** Binary search: the first index in [`low`, `high`) where `holds` is true, or else `high`. */
-export function lowest(low: number, high: number, holds: (i: number) => boolean): number {
+export function binarySearch(low: number, high: number, holds: (i: number) => boolean): number {
   let [from, to] = [low, high];
   while (from < to) {
     const middle = (from + to) >>> 1;
@@ -256,7 +257,7 @@ export class BlockIndex {
   }
 
   countBelow(key: Buffer): number {
-    return lowest(0, this.length, (at) => !this.isBelow(at, key));
+    return binarySearch(0, this.length, (at) => !this.isBelow(at, key));
   }
 
   /** The byte range of a block in the file, including its trailer. */
@@ -307,8 +308,8 @@ export class Table {
     this.#blocks = new BlockIndex(index);
   }
 
-  static async open(folder: string, file: TableFile): Promise<Table> {
-    const path = join(folder, tableName(file));
+  static async open(directory: string, file: TableFile): Promise<Table> {
+    const path = join(directory, tableName(file));
     let handle: FileHandle | undefined;
     try {
       handle = await open(path);
@@ -531,7 +532,7 @@ export class Entries {
     let at = this.bounds[2 * length] as number;
     const bytes = keyTo - keyFrom + valueTo - valueFrom;
     if (length === this.versions.length || at + bytes + WORD_BYTES > this.memory.bytes.length) {
-      this.assureRoom(1, bytes);
+      this.ensureCapacity(1, bytes);
     }
     copy(key, keyFrom, keyTo, this.memory, at);
     at += keyTo - keyFrom;
@@ -547,7 +548,7 @@ export class Entries {
   append(others: Entries, from: number, to: number): void {
     const start = others.bounds[2 * from] as number;
     const end = others.bounds[2 * to] as number;
-    this.assureRoom(to - from, end - start);
+    this.ensureCapacity(to - from, end - start);
     const shift = (this.bounds[2 * this.length] as number) - start;
     copy(others.memory, start, end, this.memory, start + shift);
     for (let i = from; i < to; i++) {
@@ -559,21 +560,21 @@ export class Entries {
     }
   }
 
-  assureRoom(entries: number, bytes: number): void {
+  ensureCapacity(entries: number, bytes: number): void {
     const { length } = this;
     const filled = this.bounds[2 * length] as number;
     if (length + entries > this.versions.length) {
-      const room = Math.max(2 * this.versions.length, length + entries, ENTRIES_PER_STEP + 512);
-      const bounds = new Uint32Array(2 * room + 1);
-      const versions = new Float64Array(room);
+      const capacity = Math.max(2 * this.versions.length, length + entries, ENTRIES_PER_STEP + 512);
+      const bounds = new Uint32Array(2 * capacity + 1);
+      const versions = new Float64Array(capacity);
       bounds.set(this.bounds.subarray(0, 2 * length + 1));
       versions.set(this.versions.subarray(0, length));
       this.bounds = bounds;
       this.versions = versions;
     }
     if (filled + bytes + WORD_BYTES > this.memory.bytes.length) {
-      const room = Math.max(filled + (filled >>> 1) + bytes, BYTES_PER_STEP) + SPARE_BYTES;
-      const larger = Buffer.allocUnsafeSlow(room);
+      const capacity = Math.max(filled + (filled >>> 1) + bytes, BYTES_PER_STEP) + SPARE_BYTES;
+      const larger = Buffer.allocUnsafeSlow(capacity);
       larger.set(this.memory.bytes.subarray(0, filled));
       this.memory = memoryOf(larger);
     }
@@ -627,16 +628,16 @@ export function memoryOf(bytes: Buffer): Memory {
 /** Decodes the blocks of a run, in order, keeping the newest version of each key. */
 export class Decoder {
   readonly #range: EntryRange | null;
-  readonly #unpacker = new Unpacker();
+  readonly #decompressor = new Decompressor();
   entries: Entries = new Entries();
   /** The last internal key read. The next key is prefix-compressed against it. */
-  #key: Memory = memoryOf(Buffer.alloc(KEY_ROOM_BYTES));
+  #key: Memory = memoryOf(Buffer.alloc(KEY_BUFFER_BYTES));
   /** Length of that key without its 8-byte suffix. */
   #keyBytes = -1;
   /** Whether a version of the current key was already added, so older ones are skipped. */
   #isTaken = false;
   /** Set once the decoder has passed the end of the range. */
-  isOver = false;
+  isPastRange = false;
 
   /** A `null` range keeps every version of every key, as an index block requires. */
   constructor(range: EntryRange | null) {
@@ -656,7 +657,7 @@ export class Decoder {
   }
 
   read({ bytes, isInside }: Block): void {
-    const memory = this.#unpacker.unpack(bytes);
+    const memory = this.#decompressor.unpack(bytes);
     const block = memory.bytes;
     const restarts = block.length < 4 ? -1 : block.readUInt32LE(block.length - 4);
     const dataEnd = block.length - 4 - restarts * 4;
@@ -699,8 +700,8 @@ export class Decoder {
       if (this.#isTaken && this.#range !== null) continue;
       if (!isInside && this.#range !== null) {
         if (compareBytes(key, keyBytes, this.#range.from) < 0) continue;
-        this.isOver = compareBytes(key, keyBytes, this.#range.to) >= 0;
-        if (this.isOver) return;
+        this.isPastRange = compareBytes(key, keyBytes, this.#range.to) >= 0;
+        if (this.isPastRange) return;
       }
       this.#isTaken = true;
       const version = key[keyBytes] === 0 ? -1 - sequence : sequence;
@@ -709,7 +710,7 @@ export class Decoder {
   }
 }
 
-const KEY_ROOM_BYTES = 256;
+const KEY_BUFFER_BYTES = 256;
 
 function sequenceIn(key: Uint8Array, keyBytes: number): number {
   const low =
@@ -735,8 +736,8 @@ function compareBytes(key: Uint8Array, keyBytes: number, bound: Buffer): number 
 }
 
 /** Verifies and decompresses blocks. Each result is valid until the next call. */
-class Unpacker {
-  #room: Memory = memoryOf(Buffer.allocUnsafeSlow(UNPACKED_BYTES));
+class Decompressor {
+  #buffer: Memory = memoryOf(Buffer.allocUnsafeSlow(UNPACKED_BYTES));
 
   unpack(block: Buffer): Memory {
     const end = block.length - TRAILER_BYTES;
@@ -747,11 +748,11 @@ class Unpacker {
       case 1: {
         const sizes = new Varints(block, 0);
         const length = sizes.next();
-        if (length + WORD_BYTES > this.#room.bytes.length) {
-          this.#room = memoryOf(Buffer.allocUnsafeSlow(length + WORD_BYTES));
+        if (length + WORD_BYTES > this.#buffer.bytes.length) {
+          this.#buffer = memoryOf(Buffer.allocUnsafeSlow(length + WORD_BYTES));
         }
-        unsnap(memoryOf(block), sizes.at, end, this.#room, length);
-        return memoryOf(this.#room.bytes.subarray(0, length));
+        decompressSnappy(memoryOf(block), sizes.at, end, this.#buffer, length);
+        return memoryOf(this.#buffer.bytes.subarray(0, length));
       }
       default:
         throw damaged('unknown block type');
@@ -768,7 +769,13 @@ export function maskedSum(bytes: Buffer, start: number, end: number): number {
 }
 
 /** Decompresses Snappy data, a sequence of literals and back-references. */
-function unsnap(packed: Memory, start: number, end: number, out: Memory, length: number): void {
+function decompressSnappy(
+  packed: Memory,
+  start: number,
+  end: number,
+  out: Memory,
+  length: number,
+): void {
   const [source, target] = [packed.bytes, out.bytes];
   let at = start;
   let filled = 0;

@@ -29,11 +29,11 @@ const RESTART_ENTRIES = 16;
 
 /** The directory must exist and hold no database. `rows` have LevelDB keys, ascending. */
 export async function makeDatabase(
-  folder: string,
+  directory: string,
   rows: AsyncIterable<PackedRows>,
   syncs: boolean,
 ): Promise<void> {
-  const tables = new Tables(folder, syncs);
+  const tables = new TableWriter(directory, syncs);
   try {
     for await (const some of rows) {
       for (let at = 0; at < some.length; ) {
@@ -46,11 +46,11 @@ export async function makeDatabase(
     await tables.settled();
   }
   const manifest = `MANIFEST-${fileNumber(MANIFEST_NUMBER)}`;
-  await createFile(join(folder, manifest), [manifestOf(tables.made)], syncs);
-  await createFile(join(folder, 'CURRENT'), [Buffer.from(`${manifest}\n`)], syncs);
+  await createFile(join(directory, manifest), [manifestOf(tables.made)], syncs);
+  await createFile(join(directory, 'CURRENT'), [Buffer.from(`${manifest}\n`)], syncs);
 }
 
-interface MadeTable {
+interface WrittenTable {
   readonly bytes: number;
   /** The first and last internal key, including the 8-byte suffix. */
   readonly first: Buffer;
@@ -62,10 +62,10 @@ const VERSION = Buffer.from([1, 1, 0, 0, 0, 0, 0, 0]);
 /** Maximum size of an entry's header: three 32-bit varints. */
 const HEAD_BYTES_MAX = 15;
 
-class Tables {
-  readonly #folder: string;
+class TableWriter {
+  readonly #directory: string;
   readonly #syncs: boolean;
-  readonly made: MadeTable[] = [];
+  readonly made: WrittenTable[] = [];
   readonly #writing: Promise<Buffer>[] = [];
   #bytes: Buffer = Buffer.allocUnsafeSlow(4 * BLOCK_BYTES);
   #at = 0;
@@ -76,8 +76,8 @@ class Tables {
   #first: Buffer | null = null;
   #last: Buffer = Buffer.alloc(0);
 
-  constructor(folder: string, syncs: boolean) {
-    this.#folder = folder;
+  constructor(directory: string, syncs: boolean) {
+    this.#directory = directory;
     this.#syncs = syncs;
   }
 
@@ -103,7 +103,7 @@ class Tables {
       const value = bounds[2 * at + 1] as number;
       const end = bounds[2 * at + 2] as number;
       const keyBytes = head.length + value - key + VERSION.length;
-      this.#assureRoom(HEAD_BYTES_MAX + keyBytes + end - value);
+      this.#ensureCapacity(HEAD_BYTES_MAX + keyBytes + end - value);
       const target = this.#bytes;
       if (this.#entries++ % RESTART_ENTRIES === 0) this.#restarts.push(this.#at - this.#blockStart);
       // The shared prefix length is always 0: keys are not prefix-compressed.
@@ -126,7 +126,7 @@ class Tables {
     this.#at += to - from;
   }
 
-  #assureRoom(bytes: number): void {
+  #ensureCapacity(bytes: number): void {
     const needed = this.#at + bytes + BLOCK_BYTES;
     if (needed <= this.#bytes.length) return;
     const larger = Buffer.allocUnsafeSlow(needed + TABLE_BYTES);
@@ -152,7 +152,7 @@ class Tables {
     const tail = this.#index.end(this.#at);
     this.made.push({ bytes: data.length + tail.length, first: this.#first, last: this.#last });
     const number = MANIFEST_NUMBER + this.made.length;
-    const path = join(this.#folder, `${fileNumber(number)}.ldb`);
+    const path = join(this.#directory, `${fileNumber(number)}.ldb`);
     const room = this.#bytes;
     const written = createFile(path, [data, tail], this.#syncs).then(() => room);
     // Avoids an unhandled rejection if the write fails before it is awaited.
@@ -249,7 +249,7 @@ function putVarint(target: Uint8Array, from: number, value: number): number {
 const MANIFEST_NUMBER = 1;
 const COMPARATOR = Buffer.from('leveldb.BytewiseComparator');
 
-function manifestOf(tables: readonly MadeTable[]): Buffer {
+function manifestOf(tables: readonly WrittenTable[]): Buffer {
   const parts: Buffer[] = [];
   const numbers = (...values: readonly number[]): void => {
     const bytes = Buffer.alloc(values.length * 8);
@@ -275,7 +275,7 @@ function manifestOf(tables: readonly MadeTable[]): Buffer {
 }
 
 /** The first level from 2 on whose size limit in LevelDB is twice the data or more. */
-function levelFor(tables: readonly MadeTable[]): number {
+function levelFor(tables: readonly WrittenTable[]): number {
   let bytes = 0;
   for (const table of tables) bytes += table.bytes;
   let level = 2;
@@ -285,19 +285,22 @@ function levelFor(tables: readonly MadeTable[]): number {
 
 /** Encodes one record in LevelDB's log format, with one fragment per block. */
 function logOf(record: Buffer): Buffer {
-  const pieces: Buffer[] = [];
+  const fragments: Buffer[] = [];
   const room = LOG_BLOCK_BYTES - LOG_HEADER_BYTES;
   for (let at = 0; at < record.length; at += room) {
     const isLast = at + room >= record.length;
     // The fragment types are 1 FULL, 2 FIRST, 3 MIDDLE and 4 LAST.
     const kind = at === 0 ? (isLast ? 1 : 2) : isLast ? 4 : 3;
-    const piece = Buffer.concat([Buffer.alloc(LOG_HEADER_BYTES), record.subarray(at, at + room)]);
-    piece[6] = kind;
-    piece.writeUInt16LE(piece.length - LOG_HEADER_BYTES, 4);
-    piece.writeUInt32LE(maskedSum(piece, 6, piece.length), 0);
-    pieces.push(piece);
+    const fragment = Buffer.concat([
+      Buffer.alloc(LOG_HEADER_BYTES),
+      record.subarray(at, at + room),
+    ]);
+    fragment[6] = kind;
+    fragment.writeUInt16LE(fragment.length - LOG_HEADER_BYTES, 4);
+    fragment.writeUInt32LE(maskedSum(fragment, 6, fragment.length), 0);
+    fragments.push(fragment);
   }
-  return Buffer.concat(pieces);
+  return Buffer.concat(fragments);
 }
 
 function fileNumber(number: number): string {

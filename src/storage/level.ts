@@ -31,9 +31,9 @@ import { systemDisk } from '../platform/disk.ts';
 import {
   encodeBatchNumber,
   lastBatchInTables,
-  noteLastBatch,
   numberOfBatch,
   readNumberedLogs,
+  writeLastBatch,
 } from './batch-numbers.ts';
 import { corrupt, engineError, isMissing } from './errors.ts';
 import { hasSpace, syncDirectory } from './files.ts';
@@ -129,7 +129,7 @@ export class Level {
       this.#lastBatch++;
       // LevelDB may have begun a new log, and does not sync the directory when it does.
       await syncDirectory(this.path, this.#syncs);
-      noteLastBatch(this.path, this.#lastBatch);
+      writeLastBatch(this.path, this.#lastBatch);
     } finally {
       this.#isBusy = false;
     }

@@ -283,9 +283,9 @@ function replaceChunk(chunk: Chunk, writes: readonly Write[], target: Chunk[]): 
   }
   keep(null);
   // Split evenly: cutting off full chunks would accumulate chunks of a single row.
-  const pieces = Math.ceil(keys.length / CHUNK_ROWS_MAX);
-  const size = Math.ceil(keys.length / pieces);
-  for (let i = 0; i < pieces; i++) {
+  const chunkCount = Math.ceil(keys.length / CHUNK_ROWS_MAX);
+  const size = Math.ceil(keys.length / chunkCount);
+  for (let i = 0; i < chunkCount; i++) {
     const from = i * size;
     target.push({ keys: keys.slice(from, from + size), values: values.slice(from, from + size) });
   }

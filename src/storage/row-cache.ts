@@ -30,10 +30,10 @@ export class RowCache {
   readonly #generationBytesMax: number;
   #young: Generation;
   #old: Generation;
-  readonly #offered: Offered;
+  readonly #offered: AdmissionFilter;
 
   constructor(bytesMax: number) {
-    this.#offered = new Offered(bytesMax);
+    this.#offered = new AdmissionFilter(bytesMax);
     this.#generationBytesMax = bytesMax / 2;
     this.#young = this.#newGeneration();
     this.#old = this.#newGeneration();
@@ -88,7 +88,7 @@ export class RowCache {
 const OFFERED_BITS_MAX = 2 ** 23;
 
 /** One bit for the hash of each row that was offered recently. A collision caches a row early. */
-class Offered {
+class AdmissionFilter {
   readonly #length: number;
   #bits: Uint8Array | null = null;
   #count = 0;
@@ -124,8 +124,8 @@ function isLong(key: RowKey, value: Uint8Array): boolean {
 }
 
 /** A row's position is its chunk number, with its offset in the chunk in this many low bits. */
-const PLACE_BITS = 20;
-const CHUNK_BYTES_MAX = 2 ** PLACE_BITS;
+const OFFSET_BITS = 20;
+const CHUNK_BYTES_MAX = 2 ** OFFSET_BITS;
 /** The first chunks are small, because most stores are small. */
 const CHUNK_BYTES_MIN = 2 * PACKED_BYTES_MAX;
 /** The header before a packed row's key: the lengths of key and value, two bytes each. */
@@ -133,7 +133,7 @@ const HEAD_BYTES = 4;
 /** Flag in the value length of a row that was replaced or deleted. */
 const DEAD = 0x8000;
 /** A chunk is freed, and its rows are repacked, once less than this fraction is live. */
-const USE_MIN = 1 / 4;
+const LIVE_FRACTION_MIN = 1 / 4;
 const NO_ROWS = new Uint8Array();
 
 /** The hash table is split into 256 shards, so that growing one causes no noticeable pause. */
@@ -176,11 +176,11 @@ class Generation {
     const position = this.#find(key, hash);
     if (position === 0) return this.#long.size === 0 ? undefined : this.#long.get(key);
     const chunk = this.#chunkOf(position);
-    const place = placeOf(position);
-    const length = readU16(chunk, place - 2);
+    const offset = offsetOf(position);
+    const length = readU16(chunk, offset - 2);
     // Copy, because a view would keep the whole chunk alive.
     const value = Buffer.allocUnsafe(length);
-    const start = place + key.length;
+    const start = offset + key.length;
     value.set(chunk.subarray(start, start + length));
     return value;
   }
@@ -220,12 +220,12 @@ class Generation {
     if (position === 0) return;
     free(table, slot);
     const chunk = this.#chunkOf(position);
-    const place = placeOf(position);
-    const length = readU16(chunk, place - 2);
-    writeU16(chunk, place - 2, length | DEAD);
-    const number = position >>> PLACE_BITS;
+    const offset = offsetOf(position);
+    const length = readU16(chunk, offset - 2);
+    writeU16(chunk, offset - 2, length | DEAD);
+    const number = position >>> OFFSET_BITS;
     this.#used[number] = (this.#used[number] as number) - HEAD_BYTES - key.length - length;
-    this.#maybeEmpty(number);
+    this.#repackIfSparse(number);
   }
 
   /** The position of a packed row, or 0. */
@@ -245,10 +245,10 @@ class Generation {
 
   #isAt(position: number, key: RowKey): boolean {
     const chunk = this.#chunkOf(position);
-    const place = placeOf(position);
-    if (readU16(chunk, place - HEAD_BYTES) !== key.length) return false;
+    const offset = offsetOf(position);
+    if (readU16(chunk, offset - HEAD_BYTES) !== key.length) return false;
     for (let i = 0; i < key.length; i++) {
-      if (chunk[place + i] !== key.charCodeAt(i)) return false;
+      if (chunk[offset + i] !== key.charCodeAt(i)) return false;
     }
     return true;
   }
@@ -285,15 +285,15 @@ class Generation {
     const size = HEAD_BYTES + key.length + value.length;
     while (this.#end + size > (this.#chunks[this.#newest] ?? NO_ROWS).length) this.#addChunk();
     const chunk = this.#chunks[this.#newest] as Uint8Array;
-    const place = this.#end + HEAD_BYTES;
-    writeU16(chunk, place - HEAD_BYTES, key.length);
-    writeU16(chunk, place - 2, value.length);
-    for (let i = 0; i < key.length; i++) chunk[place + i] = key.charCodeAt(i);
-    chunk.set(value, place + key.length);
+    const offset = this.#end + HEAD_BYTES;
+    writeU16(chunk, offset - HEAD_BYTES, key.length);
+    writeU16(chunk, offset - 2, value.length);
+    for (let i = 0; i < key.length; i++) chunk[offset + i] = key.charCodeAt(i);
+    chunk.set(value, offset + key.length);
     this.#end += size;
     this.bytes += size;
     this.#used[this.#newest] = (this.#used[this.#newest] as number) + size;
-    return this.#newest * CHUNK_BYTES_MAX + place;
+    return this.#newest * CHUNK_BYTES_MAX + offset;
   }
 
   #addChunk(): void {
@@ -305,14 +305,14 @@ class Generation {
     this.#chunks[this.#newest] = new Uint8Array(length);
     this.#used[this.#newest] = 0;
     this.#end = 0;
-    if (former !== -1) this.#maybeEmpty(former);
+    if (former !== -1) this.#repackIfSparse(former);
   }
 
   /** Frees a sparse chunk, after moving its live rows to the newest one. */
-  #maybeEmpty(number: number): void {
+  #repackIfSparse(number: number): void {
     const chunk = this.#chunks[number] as Uint8Array;
     const used = this.#used[number] as number;
-    if (number === this.#newest || used >= chunk.length * USE_MIN) return;
+    if (number === this.#newest || used >= chunk.length * LIVE_FRACTION_MIN) return;
     const text = Buffer.from(chunk.buffer);
     let at = 0;
     while (at + HEAD_BYTES < chunk.length) {
@@ -333,7 +333,7 @@ class Generation {
   }
 
   #chunkOf(position: number): Uint8Array {
-    return this.#chunks[position >>> PLACE_BITS] as Uint8Array;
+    return this.#chunks[position >>> OFFSET_BITS] as Uint8Array;
   }
 }
 
@@ -353,7 +353,7 @@ function free(table: Table, slot: number): void {
   table.used--;
 }
 
-function placeOf(position: number): number {
+function offsetOf(position: number): number {
   return position & (CHUNK_BYTES_MAX - 1);
 }
 

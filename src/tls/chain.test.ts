@@ -12,7 +12,7 @@ import {
   rsaKeys,
 } from '../../test/support/certificates.ts';
 import { quietBoundary } from '../../test/support/unexpected.ts';
-import { Receiving } from '../base/receiving.ts';
+import { FairQueue } from '../base/receiving.ts';
 import { silentLog } from '../log/log.ts';
 import { connectVerified } from './dial.ts';
 import { ServerTls } from './server-tls.ts';
@@ -38,7 +38,7 @@ async function outcome(
       warn: (msg, fields) => msg.startsWith('rejected') && end(fields?.['error']),
     },
     boundary: quietBoundary(),
-    receiving: new Receiving({ monotonic: () => performance.now(), defer: setImmediate }),
+    fairQueue: new FairQueue({ monotonic: () => performance.now(), defer: setImmediate }),
     now: Date.now,
   });
   const server = createServer((raw) =>

@@ -15,7 +15,7 @@ import type { Presented } from './presented.ts';
 import type { Trust } from './trust.ts';
 import { DerError, loadCertificate } from './x509.ts';
 
-interface ChainTerms {
+interface VerifyOptions {
   readonly trust: Trust;
   /** The peer's role, which determines the required extended key usage. */
   readonly role: 'server' | 'client';
@@ -35,19 +35,19 @@ const ANY_USAGE = oid('2.5.29.37.0');
 const RSA_BITS_MAX = 8192;
 
 /** Returns Go's error message if the chain is rejected, or null if it is valid. */
-export function chainProblem(presented: Presented, terms: ChainTerms): string | null {
+export function chainProblem(presented: Presented, options: VerifyOptions): string | null {
   let search: PathSearch;
   try {
-    search = new PathSearch(presented, terms);
+    search = new PathSearch(presented, options);
   } catch (error) {
     if (!(error instanceof DerError)) throw error;
-    return `tls: failed to parse ${terms.role} certificate: x509: ${error.message}`;
+    return `tls: failed to parse ${options.role} certificate: x509: ${error.message}`;
   }
   return search.findsPath() ? null : VERIFY_FAILED + search.problem;
 }
 
 class PathSearch {
-  readonly #terms: ChainTerms;
+  readonly #options: VerifyOptions;
   readonly #leaf: ParsedCertificate;
   /** The presented certificates, each once. */
   readonly #presented = new Map<ParsedCertificate, X509Certificate>();
@@ -58,9 +58,9 @@ class PathSearch {
   #pathProblem: string | null = null;
 
   /** Throws `DerError` if Go cannot parse one of the presented certificates, needed or not. */
-  constructor(presented: Presented, terms: ChainTerms) {
+  constructor(presented: Presented, options: VerifyOptions) {
     const [leaf] = presented;
-    this.#terms = terms;
+    this.#options = options;
     this.#leaf = parseCertificate(leaf.raw);
     const unique = new Map(presented.map((cert) => [cert.fingerprint256, cert]));
     for (const [fingerprint, cert] of unique) {
@@ -77,7 +77,7 @@ class PathSearch {
     if (this.#candidates > CANDIDATES_MAX || this.#presentedCandidates > PRESENTED_CANDIDATES_MAX) {
       return 'signature check attempts limit reached while verifying certificate chain';
     }
-    const [ignored] = this.#terms.trust.malformed;
+    const [ignored] = this.#options.trust.malformed;
     const unknown = ignored ? because(`malformed trusted CA: ${ignored.error}`) : UNKNOWN_AUTHORITY;
     return this.#pathProblem ?? this.#problem ?? unknown;
   }
@@ -85,7 +85,7 @@ class PathSearch {
   findsPath(): boolean {
     const leaf = this.#leaf;
     if (!this.#passes(leaf.keyProblem ?? this.#validityProblem(leaf))) return false;
-    const isTrusted = this.#terms.trust.certificates.some(({ raw }) => raw.equals(leaf.raw));
+    const isTrusted = this.#options.trust.certificates.some(({ raw }) => raw.equals(leaf.raw));
     return isTrusted ? this.#isValid([leaf]) : this.#completes([leaf], leaf);
   }
 
@@ -98,7 +98,7 @@ class PathSearch {
       (isTrusted || ++this.#presentedCandidates <= PRESENTED_CANDIDATES_MAX) &&
       this.#hasSigned(ca, top) &&
       this.#passes(this.#issuerProblem(ca, path, isTrusted));
-    const [trusted, presented] = [this.#terms.trust.certificates, [...this.#presented.keys()]];
+    const [trusted, presented] = [this.#options.trust.certificates, [...this.#presented.keys()]];
     return (
       trusted.some((ca) => isIssuer(ca, true) && this.#isValid([...path, ca])) ||
       presented.some((ca) => isIssuer(ca, false) && this.#completes([...path, ca], ca))
@@ -106,7 +106,7 @@ class PathSearch {
   }
 
   #isValid(path: Path): boolean {
-    const problem = pathProblem(path, this.#terms.role);
+    const problem = pathProblem(path, this.#options.role);
     this.#pathProblem ??= problem;
     return problem === null;
   }
@@ -135,7 +135,7 @@ class PathSearch {
 
   #validityProblem(cert: ParsedCertificate): string | null {
     if (cert.hasUnhandledCritical) return 'unhandled critical extension';
-    return timeProblem(this.#terms.nowMs, cert.notBefore, cert.notAfter);
+    return timeProblem(this.#options.nowMs, cert.notBefore, cert.notAfter);
   }
 
   #passes(problem: string | null): boolean {
@@ -160,7 +160,7 @@ function because(reason: string): string {
   return `${UNKNOWN_AUTHORITY} (possibly because of "x509: ${reason}")`;
 }
 
-function pathProblem(path: Path, role: ChainTerms['role']): string | null {
+function pathProblem(path: Path, role: VerifyOptions['role']): string | null {
   const allowsRole = ({ usages }: ParsedCertificate): boolean =>
     usages.length === 0 || usages.includes(USAGES[role]) || usages.includes(ANY_USAGE);
   if (!path.every(allowsRole)) return 'certificate specifies an incompatible key usage';

@@ -6,7 +6,7 @@ import { type ConnectionOptions, connect, type SecureContext, type TLSSocket } f
 import type { Log } from '../log/log.ts';
 import { hostnameProblem, realTimeMs } from './certificate.ts';
 import { chainProblem } from './chain.ts';
-import { chainError, chainVerdict } from './go-errors.ts';
+import { chainError, openSslVerifyError } from './go-errors.ts';
 import { Material, TlsError, trustOf } from './material.ts';
 import { connectTls, type Presented, takePresented } from './presented.ts';
 import { hasCertificate, NO_TLS, settingsProblem } from './tls-info.ts';
@@ -90,13 +90,13 @@ export function serverProblem(
       ? openSslProblem(socket, cert, nowMs)
       : chainProblem(presented, { trust, role: 'server', nowMs });
   if (problem !== null) return problem;
-  const foreign = hostnameProblem(cert, host);
-  return foreign === null ? null : `tls: failed to verify certificate: ${foreign}`;
+  const mismatch = hostnameProblem(cert, host);
+  return mismatch === null ? null : `tls: failed to verify certificate: ${mismatch}`;
 }
 
 function openSslProblem(socket: TLSSocket, cert: X509Certificate, nowMs: number): string | null {
-  const verdict = chainVerdict(socket);
-  return verdict && chainError(verdict, cert, nowMs);
+  const verifyFailure = openSslVerifyError(socket);
+  return verifyFailure && chainError(verifyFailure, cert, nowMs);
 }
 
 function trustIn(ca: ConnectionOptions['ca']): Trust | null {

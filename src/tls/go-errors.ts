@@ -42,16 +42,20 @@ const CHAIN_TEXTS: Readonly<Record<string, string>> = {
 };
 
 /** OpenSSL's verification error for a chain. */
-interface ChainVerdict {
+interface OpenSslVerifyError {
   readonly code: string;
   readonly message: string;
 }
 
 /** Returns Go's error message for a chain that OpenSSL rejected. */
-export function chainError(verdict: ChainVerdict, cert: X509Certificate, nowMs: number): string {
-  const { code, message } = verdict;
-  const untimely = timeProblem(nowMs, Date.parse(cert.validFrom), Date.parse(cert.validTo));
-  if (untimely !== null) return VERIFY_FAILED + untimely;
+export function chainError(
+  verifyFailure: OpenSslVerifyError,
+  cert: X509Certificate,
+  nowMs: number,
+): string {
+  const { code, message } = verifyFailure;
+  const validityError = timeProblem(nowMs, Date.parse(cert.validFrom), Date.parse(cert.validTo));
+  if (validityError !== null) return VERIFY_FAILED + validityError;
   // OpenSSL takes it for self-signed without checking the signature, and never looks for the CA.
   if (code === 'DEPTH_ZERO_SELF_SIGNED_CERT' && !isSelfSigned(cert)) {
     const advice = 'it has the same subject as its issuer; reissue it with a different subject';
@@ -153,11 +157,11 @@ export function fileError(path: string, { code = '', message }: CodedError): str
 
 /** Node's internal TLS handle. Only a `tls.Server` exposes this result for accepted sockets. */
 interface Handle {
-  verifyError(): ChainVerdict | null | undefined;
+  verifyError(): OpenSslVerifyError | null | undefined;
 }
 
 /** Returns OpenSSL's error for the peer's chain after the handshake, or `null` if it is valid. */
-export function chainVerdict(socket: TLSSocket): ChainVerdict | null {
+export function openSslVerifyError(socket: TLSSocket): OpenSslVerifyError | null {
   const { ssl } = socket as TLSSocket & { readonly ssl: Handle };
   return ssl.verifyError() ?? null;
 }

@@ -29,7 +29,7 @@ export class RejectedFileError extends TlsError {}
 export class FileBacked<T> {
   readonly #paths: readonly string[];
   readonly #make: (contents: readonly Buffer[]) => T;
-  #made: { readonly signature: string; readonly value: T } | null = null;
+  #cached: { readonly signature: string; readonly value: T } | null = null;
 
   constructor(paths: readonly string[], make: (contents: readonly Buffer[]) => T) {
     this.#paths = paths;
@@ -39,10 +39,10 @@ export class FileBacked<T> {
   /** Throws what `make` throws, and a `TlsError` when a file cannot be read. */
   get(): T {
     const signature = this.#paths.map(signatureOf).join();
-    if (this.#made?.signature !== signature) {
-      this.#made = { signature, value: this.#make(this.#paths.map(readFile)) };
+    if (this.#cached?.signature !== signature) {
+      this.#cached = { signature, value: this.#make(this.#paths.map(readFile)) };
     }
-    return this.#made.value;
+    return this.#cached.value;
   }
 }
 
@@ -70,9 +70,9 @@ interface KeyPair {
 }
 
 type Role = 'server' | 'client';
-type Told = Pick<Log, 'info' | 'warn'>;
+type MaterialLog = Pick<Log, 'info' | 'warn'>;
 
-interface Made {
+interface CachedContext {
   readonly pair: KeyPair | null;
   readonly authorities: Trust | null;
   readonly context: SecureContext;
@@ -89,17 +89,17 @@ export function trustOf(context: SecureContext): Trust | null {
 export class Material {
   readonly #info: TlsInfo;
   readonly #role: Role;
-  readonly #log: Told;
+  readonly #log: MaterialLog;
   readonly #files: readonly [string, string];
   readonly #pair: FileBacked<KeyPair> | null;
-  readonly #authorities: FileBacked<Trust> | null;
+  readonly #caFile: FileBacked<Trust> | null;
   /** The last CAs that were loaded successfully. */
   #trusted: Trust | null;
   #reloadError = '';
-  #made: Made | null = null;
+  #cached: CachedContext | null = null;
 
   /** `role` selects the server or client certificate. Throws `TlsError` for invalid files. */
-  constructor(info: TlsInfo, role: Role, log: Told) {
+  constructor(info: TlsInfo, role: Role, log: MaterialLog) {
     this.#info = info;
     this.#role = role;
     this.#log = log;
@@ -111,7 +111,7 @@ export class Material {
       this.#files[0] === ''
         ? null
         : new FileBacked(this.#files, (read) => keyPair(this.#files, read, log));
-    this.#authorities =
+    this.#caFile =
       info.trustedCaFile === ''
         ? null
         : new FileBacked([info.trustedCaFile], (read) =>
@@ -119,7 +119,7 @@ export class Material {
           );
     // As in etcd, a failure at startup is not logged here. The caller reports it.
     this.#pair?.get();
-    this.#trusted = this.#authorities?.get() ?? null;
+    this.#trusted = this.#caFile?.get() ?? null;
     // Without a certificate, defer this: it may never be needed, and loading system CAs is slow.
     if (hasCertificate(info)) this.context();
   }
@@ -129,12 +129,13 @@ export class Material {
     const pair = this.#readPair();
     this.#reloadTrusted();
     const trusted = this.#trusted;
-    if (this.#made?.pair === pair && this.#made.authorities === trusted) return this.#made.context;
+    if (this.#cached?.pair === pair && this.#cached.authorities === trusted)
+      return this.#cached.context;
     const trust =
       trusted ?? (this.#needsSystemTrust(pair) ? systemTrust(this.#role) : new Trust([]));
     const context = makeContext(this.#info, this.#role, pair, trust);
     trusts.set(context, trust);
-    this.#made = { pair, authorities: trusted, context };
+    this.#cached = { pair, authorities: trusted, context };
     return context;
   }
 
@@ -165,10 +166,10 @@ export class Material {
   }
 
   #reloadTrusted(): void {
-    if (this.#authorities === null) return;
+    if (this.#caFile === null) return;
     const file = { 'ca-file': this.#info.trustedCaFile };
     try {
-      const found = this.#authorities.get();
+      const found = this.#caFile.get();
       if (found !== this.#trusted) this.#log.info('reloaded trusted CA file', file);
       this.#trusted = found;
       this.#reloadError = '';
@@ -188,7 +189,7 @@ export class Material {
 function keyPair(
   [certFile, keyFile]: readonly [string, string],
   [cert, key]: readonly Buffer[],
-  log: Told,
+  log: MaterialLog,
 ): KeyPair {
   const [certPem, keyPem] = [cert ?? Buffer.alloc(0), key ?? Buffer.alloc(0)];
   if (!certPem.includes('-----BEGIN ')) {
@@ -235,7 +236,7 @@ function openSslProblem(options: SecureContextOptions): string | null {
 }
 
 /** Loads a CA file. As in etcd, other PEM blocks are skipped, and no CAs means no trust. */
-function authorities(path: string, [file]: readonly Buffer[], log: Told): Trust {
+function authorities(path: string, [file]: readonly Buffer[], log: MaterialLog): Trust {
   const text = file?.toString('latin1') ?? '';
   const pems = certificatesIn(text);
   const trust = new Trust(pems);
@@ -280,7 +281,7 @@ function makeContext(info: TlsInfo, role: Role, pair: KeyPair | null, trust: Tru
   return createSecureContext({
     ...(pair && { cert: trust.toPresent(pair.cert.toString()), key: pair.key }),
     // OpenSSL may pick the wrong one of two CAs with the same subject and fail; see server-tls.ts.
-    ca: role === 'server' && trust.hasNamesakes ? [] : [...trust.pems],
+    ca: role === 'server' && trust.hasDuplicateSubjects ? [] : [...trust.pems],
     ciphers: openSslCiphers(info.cipherSuites),
     minVersion: min,
     maxVersion: info.maxVersion === 'TLS1.2' ? 'TLSv1.2' : 'TLSv1.3',

@@ -13,7 +13,7 @@ import {
 } from '../../test/support/certificates.ts';
 import { SAVED_AS } from '../../test/support/saved-files.ts';
 import { quietBoundary, takeUnexpected } from '../../test/support/unexpected.ts';
-import { Receiving } from '../base/receiving.ts';
+import { FairQueue } from '../base/receiving.ts';
 import { createLog } from '../log/lines.ts';
 import { sourceProblem } from './certificate.ts';
 import { thisNode } from './presented.ts';
@@ -76,7 +76,7 @@ async function serve(given: Given = {}): Promise<ServerTls> {
     checksSource: false,
     log,
     boundary: quietBoundary(),
-    receiving: new Receiving({ monotonic: () => performance.now(), defer: setImmediate }),
+    fairQueue: new FairQueue({ monotonic: () => performance.now(), defer: setImmediate }),
     now: Date.now,
     ...rest,
   });
@@ -490,9 +490,9 @@ describe('an invalid or incomplete handshake', () => {
 
 it('schedules complete ClientHellos through the fair queue, newest first', async () => {
   const turns: (() => void)[] = [];
-  const receiving = new Receiving({ monotonic: () => 0, defer: setImmediate });
+  const fairQueue = new FairQueue({ monotonic: () => 0, defer: setImmediate });
   const take = (_hearing: unknown, work: () => void): boolean => turns.push(work) < 0;
-  await serve({ receiving: { newcomer: () => receiving.newcomer(), take } });
+  await serve({ fairQueue: { createFlow: () => fairQueue.createFlow(), take } });
   const hello = await helloOf();
   const early = plain(hello);
   await expect.poll(() => turns.length).toBe(1);
@@ -676,7 +676,7 @@ describe('files', () => {
         checksSource: false,
         log,
         boundary: quietBoundary(),
-        receiving: new Receiving({ monotonic: () => 0, defer: setImmediate }),
+        fairQueue: new FairQueue({ monotonic: () => 0, defer: setImmediate }),
         now: Date.now,
       });
     expect(make).toThrow(text);

@@ -15,13 +15,13 @@ import type { TLSSocket } from 'node:tls';
 import { must } from '../base/assert.ts';
 import type { Boundary } from '../base/boundary.ts';
 import { limits } from '../base/limits.ts';
-import type { Receiving } from '../base/receiving.ts';
+import type { FairQueue } from '../base/receiving.ts';
 import { peerName } from '../h2/peer-name.ts';
 import type { Log, LogFields } from '../log/log.ts';
 import { commonNameOf, namesOf, type Resolver, sourceProblem } from './certificate.ts';
 import { chainProblem } from './chain.ts';
 import { ClientHello } from './client-hello.ts';
-import { chainVerdict, handshakeError, WRONG_ISSUER } from './go-errors.ts';
+import { handshakeError, openSslVerifyError, WRONG_ISSUER } from './go-errors.ts';
 import { FileBacked, Material, TlsError, trustOf } from './material.ts';
 import { acceptTls, type Presented, takePresented } from './presented.ts';
 import { allowedProblem, settingsProblem, type TlsInfo } from './tls-info.ts';
@@ -35,7 +35,7 @@ export interface ServerTlsOptions {
   readonly checksSource: boolean;
   readonly log: Log;
   readonly boundary: Boundary;
-  readonly receiving: Pick<Receiving, 'newcomer' | 'take'>;
+  readonly fairQueue: Pick<FairQueue, 'createFlow' | 'take'>;
   /** Milliseconds since the epoch. */
   readonly now: () => number;
   /** For `checksSource`. Without it, only the IP addresses in a certificate can match. */
@@ -56,9 +56,9 @@ export class ServerTls {
   readonly #options: ServerTlsOptions;
   readonly #material: Material;
   readonly #revoked: FileBacked<ReadonlySet<string>> | null;
-  readonly #demandsCertificate: boolean;
+  readonly #requiresCertificate: boolean;
   /** The handshakes in progress, oldest first. */
-  readonly #underWay = new Set<Handshake>();
+  readonly #inFlight = new Set<Handshake>();
   /**
    * Pending ClientHellos, served newest first. Under overload the newest client is the least likely
    * to have timed out, whereas in FIFO order they all would.
@@ -74,7 +74,7 @@ export class ServerTls {
     this.#material = new Material(info, 'server', log);
     // As in etcd, also validate the certificate and key for outgoing connections at startup.
     if (info.clientCertFile !== '') new Material(info, 'client', log);
-    this.#demandsCertificate = info.trustedCaFile !== '' || info.clientCertAuth;
+    this.#requiresCertificate = info.trustedCaFile !== '' || info.clientCertAuth;
     this.#revoked =
       info.crlFile === ''
         ? null
@@ -87,30 +87,30 @@ export class ServerTls {
     const handshake = new Handshake(raw, remoteName, {
       log: this.#options.log,
       endpoint: this.#options.endpoint,
-      onEnd: () => this.#underWay.delete(handshake),
+      onEnd: () => this.#inFlight.delete(handshake),
     });
-    this.#underWay.add(handshake);
-    const [oldest] = this.#underWay;
+    this.#inFlight.add(handshake);
+    const [oldest] = this.#inFlight;
     const atOnceMax = this.#options.handshakesMax ?? limits.tlsHandshakesMax;
-    if (this.#underWay.size > atOnceMax) oldest?.refuse('too many handshakes');
-    const { receiving, handshakeMsMax = limits.tlsHandshakeMsMax } = this.#options;
+    if (this.#inFlight.size > atOnceMax) oldest?.refuse('too many handshakes');
+    const { fairQueue, handshakeMsMax = limits.tlsHandshakeMsMax } = this.#options;
     handshake.awaitHello(handshakeMsMax, () => {
       const begin = (): void => this.#begin(handshake, protocols, onSecure);
       const { boundary } = this.#options;
       this.#hellos.push(() =>
         boundary.call('tls', begin, ({ message }) => handshake.refuse(message)),
       );
-      receiving.take(receiving.newcomer(), () => this.#hellos.pop()?.());
+      fairQueue.take(fairQueue.createFlow(), () => this.#hellos.pop()?.());
     });
   }
 
   #begin(handshake: Handshake, protocols: Protocols, onSecure: OnSecure): void {
-    if (handshake.isOver) return;
+    if (handshake.isFinished) return;
     let trust: Trust;
     try {
       const secureContext = this.#material.context();
       trust = must(trustOf(secureContext), 'the CAs of our own context');
-      handshake.begin({ secureContext, demandsCertificate: this.#demandsCertificate, protocols });
+      handshake.begin({ secureContext, requiresCertificate: this.#requiresCertificate, protocols });
     } catch (error) {
       if (!(error instanceof TlsError)) throw error;
       handshake.refuse(error.message);
@@ -119,21 +119,21 @@ export class ServerTls {
     handshake.onSecure((socket) =>
       this.#options.boundary.call(
         'tls',
-        () => this.#judge(handshake, socket, trust, onSecure),
+        () => this.#verifyClient(handshake, socket, trust, onSecure),
         () => socket.destroy(),
       ),
     );
   }
 
-  async #judge(
+  async #verifyClient(
     handshake: Handshake,
     socket: TLSSocket,
     trust: Trust,
     onSecure: OnSecure,
   ): Promise<void> {
-    const presented = this.#demandsCertificate ? takePresented(socket) : null;
+    const presented = this.#requiresCertificate ? takePresented(socket) : null;
     const cert = presented?.[0];
-    if (this.#demandsCertificate) {
+    if (this.#requiresCertificate) {
       if (presented === null) return handshake.refuse("tls: client didn't provide a certificate");
       const problem = await this.#problem(presented, trust, socket);
       if (problem !== null) return handshake.refuse(problem, cert);
@@ -151,12 +151,12 @@ export class ServerTls {
     if (invalid !== null) return invalid;
     // After OpenSSL has tried a wrong issuer, Node fails the handshake unless its remainder has
     // already arrived. Always refusing is better than refusing at random.
-    if (chainVerdict(socket)?.code === 'CERT_SIGNATURE_FAILURE') return WRONG_ISSUER;
+    if (openSslVerifyError(socket)?.code === 'CERT_SIGNATURE_FAILURE') return WRONG_ISSUER;
     const notAllowed = allowedProblem(info, cert);
     if (notAllowed !== null) return notAllowed;
     if (checksSource && socket.remoteAddress !== undefined) {
-      const foreign = await sourceProblem(cert, socket.remoteAddress, resolver);
-      if (foreign !== null) return foreign;
+      const mismatch = await sourceProblem(cert, socket.remoteAddress, resolver);
+      if (mismatch !== null) return mismatch;
     }
     return this.#revocation(presented);
   }
@@ -185,9 +185,9 @@ interface HandshakeOptions {
   readonly onEnd: () => void;
 }
 
-interface HandshakeTerms {
+interface HandshakeSettings {
   readonly secureContext: ReturnType<Material['context']>;
-  readonly demandsCertificate: boolean;
+  readonly requiresCertificate: boolean;
   readonly protocols: Protocols;
 }
 
@@ -201,7 +201,7 @@ class Handshake {
   readonly #options: HandshakeOptions;
   #socket: TLSSocket | null = null;
   #endsMs = Number.POSITIVE_INFINITY;
-  #isOver = false;
+  #isFinished = false;
 
   constructor(raw: Socket, remoteName: string, options: HandshakeOptions) {
     this.#raw = raw;
@@ -209,8 +209,8 @@ class Handshake {
     this.#options = options;
   }
 
-  get isOver(): boolean {
-    return this.#isOver;
+  get isFinished(): boolean {
+    return this.#isFinished;
   }
 
   /** Waits for a complete ClientHello, pushes it back onto the socket, and calls `onHello`. */
@@ -246,11 +246,11 @@ class Handshake {
     this.#raw.setTimeout(Math.max(1, this.#endsMs - performance.now()));
   };
 
-  begin({ secureContext, demandsCertificate, protocols }: HandshakeTerms): void {
+  begin({ secureContext, requiresCertificate, protocols }: HandshakeSettings): void {
     const socket = acceptTls(this.#raw, {
       secureContext,
-      requestCert: demandsCertificate,
-      rejectUnauthorized: demandsCertificate,
+      requestCert: requiresCertificate,
+      rejectUnauthorized: requiresCertificate,
       ALPNProtocols: [...protocols],
     });
     this.#socket = socket;
@@ -263,22 +263,22 @@ class Handshake {
     socket.on('_tlsError', onError);
   }
 
-  onSecure(judge: (socket: TLSSocket) => void): void {
+  onSecure(verify: (socket: TLSSocket) => void): void {
     const socket = this.#socket;
     // Without a `tls.Server` there is no `secureConnection` event, so listen for `secure`.
-    socket?.once('secure', () => judge(socket));
+    socket?.once('secure', () => verify(socket));
   }
 
   /** Marks the handshake as successful. Returns false if it was already refused. */
   succeed(): boolean {
-    if (this.#isOver) return false;
+    if (this.#isFinished) return false;
     this.#end();
     this.#raw.off('data', this.#keepDeadline).setTimeout(0);
     return true;
   }
 
   refuse(error: string, cert: X509Certificate | null = null): void {
-    if (this.#isOver) return;
+    if (this.#isFinished) return;
     this.#end();
     const { log, endpoint } = this.#options;
     const fields: LogFields = {
@@ -296,7 +296,7 @@ class Handshake {
   }
 
   #end(): void {
-    this.#isOver = true;
+    this.#isFinished = true;
     this.#options.onEnd();
   }
 }

@@ -58,17 +58,17 @@ export function hasCertificate(info: TlsInfo): boolean {
 }
 
 /** Options for generating a certificate with auto TLS. */
-interface MakeOptions {
+interface GenerateOptions {
   /** Keep the certificate in memory instead of writing it to the data directory. */
   readonly inMemory: boolean;
   readonly nowMs: number;
 }
 
 /** Returns the peer TLS settings. Throws if a generated certificate cannot be written. */
-export function peerTls(config: Settings, log: Log, options: MakeOptions): TlsInfo {
+export function peerTls(config: Settings, log: Log, options: GenerateOptions): TlsInfo {
   const info = peerInfo(config);
   if (!config.peerAutoTls) return info;
-  return madeUnlessGiven(config, log, {
+  return autoTlsInfo(config, log, {
     ...options,
     info,
     side: 'peer',
@@ -77,20 +77,20 @@ export function peerTls(config: Settings, log: Log, options: MakeOptions): TlsIn
 }
 
 /** Like `peerTls`, for client traffic. */
-export function clientTls(config: Settings, log: Log, options: MakeOptions): TlsInfo {
+export function clientTls(config: Settings, log: Log, options: GenerateOptions): TlsInfo {
   const info = clientInfo(config);
   if (!config.autoTls) return info;
   const urls = [...config.listenClientUrls, ...config.listenClientHttpUrls];
-  return madeUnlessGiven(config, log, { ...options, info, side: 'client', urls });
+  return autoTlsInfo(config, log, { ...options, info, side: 'client', urls });
 }
 
-interface AutoOptions extends MakeOptions {
+interface AutoOptions extends GenerateOptions {
   readonly info: TlsInfo;
   readonly side: 'client' | 'peer';
   readonly urls: readonly string[];
 }
 
-function madeUnlessGiven(config: Settings, log: Log, options: AutoOptions): TlsInfo {
+function autoTlsInfo(config: Settings, log: Log, options: AutoOptions): TlsInfo {
   const { info, side, urls, inMemory, nowMs } = options;
   if (hasCertificate(info)) {
     log.warn(`ignoring ${side} auto TLS since certs given`);
@@ -184,7 +184,7 @@ function peerInfo(config: Settings): TlsInfo {
   };
 }
 
-interface SelfSignedOptions extends MakeOptions {
+interface SelfSignedOptions extends GenerateOptions {
   readonly side: 'client' | 'peer';
   readonly hosts: readonly string[];
 }
@@ -195,11 +195,11 @@ function selfSignedInfo(config: Settings, log: Log, options: SelfSignedOptions):
   const nothing = { ...NO_TLS, ...common(config), selfSigned: true };
   const years = config.selfSignedCertValidity;
   if (inMemory) return { ...nothing, inMemory: makeSelfSigned(hosts, years, nowMs) };
-  const folder = resolve(join(config.dataDir, 'fixtures', side));
-  const certFile = join(folder, 'cert.pem');
-  const keyFile = join(folder, 'key.pem');
+  const directory = resolve(join(config.dataDir, 'fixtures', side));
+  const certFile = join(directory, 'cert.pem');
+  const keyFile = join(directory, 'key.pem');
   if (!existsSync(certFile) || !existsSync(keyFile)) {
-    mkdirSync(folder, { recursive: true, mode: 0o700 });
+    mkdirSync(directory, { recursive: true, mode: 0o700 });
     const made = makeSelfSigned(hosts, years, nowMs);
     log.warn('automatically generate certificates', {
       'certificate-validity-bound-not-after': new Date(made.notAfterMs).toISOString(),

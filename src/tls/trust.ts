@@ -49,7 +49,7 @@ export class Trust {
   }
 
   /** Whether two CAs have the same subject and different keys, as they may during a rotation. */
-  get hasNamesakes(): boolean {
+  get hasDuplicateSubjects(): boolean {
     const keys = new Map(this.certificates.map(({ subject, publicKey }) => [subject, publicKey]));
     return this.certificates.some(({ subject, publicKey }) => keys.get(subject) !== publicKey);
   }
@@ -61,7 +61,7 @@ export class Trust {
   toPresent(cert: string): string {
     const [leaf, ...rest] = certificatesIn(cert);
     const source = rest.length > 0 ? new Trust(rest) : this;
-    if (leaf === undefined || !source.hasNamesakes) return cert;
+    if (leaf === undefined || !source.hasDuplicateSubjects) return cert;
     const cas = source.certificates
       .filter(({ keyProblem, notAfter }) => !keyProblem && notAfter > realTimeMs())
       .map(({ raw }) => loadCertificate(raw));

@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
 import {
-  behind,
   bytesOf,
   EVERYTHING,
   merged,
   only,
+  prefixEnd,
   shown,
   spanOf,
   textOf,
@@ -25,7 +25,7 @@ describe('bytes', () => {
   });
 
   it('give the range of a prefix', () => {
-    expect([behind('ab'), behind('a\xff'), behind('\xff')]).toEqual(['ac', 'b', '\0']);
+    expect([prefixEnd('ab'), prefixEnd('a\xff'), prefixEnd('\xff')]).toEqual(['ac', 'b', '\0']);
     expect(within([spanOf('a'), spanOf('c/')], spanOf('c/d'))).toEqual([
       { from: 'c/d', to: 'c/e' },
     ]);

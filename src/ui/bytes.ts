@@ -8,7 +8,7 @@ export type Bytes = string;
 const TEXT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const ASCII = /^[\t\n\r -~]*$/;
 /** Matches characters that are invisible or that change how others are rendered. */
-const UNSEEN = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/u;
+const INVISIBLE = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/u;
 
 export function bytesOf(text: string): Bytes {
   if (ASCII.test(text)) return text;
@@ -32,12 +32,12 @@ export function textOf(bytes: Bytes): string | null {
 /** Formats any bytes as a single line, escaping unprintable characters. */
 export function shown(bytes: Bytes): string {
   const text = textOf(bytes);
-  if (text !== null && !UNSEEN.test(text)) return text;
+  if (text !== null && !INVISIBLE.test(text)) return text;
   return [...(text ?? bytes)].map((one) => (mustEscape(one, text) ? escaped(one) : one)).join('');
 }
 
 function mustEscape(character: string, text: string | null): boolean {
-  return text === null ? !/[ -~]/.test(character) : UNSEEN.test(character);
+  return text === null ? !/[ -~]/.test(character) : INVISIBLE.test(character);
 }
 
 function escaped(character: string): string {
@@ -55,7 +55,7 @@ const NO_END = '\0';
 export const EVERYTHING: Span = { from: NO_END, to: NO_END };
 
 export function spanOf(prefix: Bytes): Span {
-  return prefix === '' ? EVERYTHING : { from: prefix, to: behind(prefix) };
+  return prefix === '' ? EVERYTHING : { from: prefix, to: prefixEnd(prefix) };
 }
 
 /** Returns the range that contains only `key`. */
@@ -64,7 +64,7 @@ export function only(key: Bytes): Span {
 }
 
 /** Returns the range end for `prefix`: the first key after all keys with that prefix. */
-export function behind(prefix: Bytes): Bytes {
+export function prefixEnd(prefix: Bytes): Bytes {
   for (let end = prefix.length - 1; end >= 0; end--) {
     const last = prefix.charCodeAt(end);
     if (last < 0xff) return prefix.slice(0, end) + String.fromCharCode(last + 1);

@@ -3,7 +3,7 @@
 import { useRef } from 'preact/hooks';
 import type { Gateway, Status } from './gateway.ts';
 import { hexOf } from './key-pane.tsx';
-import { Fact, Trouble, useAnswer } from './parts.tsx';
+import { ErrorMessage, Fact, useQuery } from './parts.tsx';
 import { sizeOf } from './value.tsx';
 
 const EVERY_MS = 3000;
@@ -25,12 +25,12 @@ interface ClusterViewProps {
 }
 
 export function ClusterView({ gateway, samples }: ClusterViewProps) {
-  const { answer: members, trouble } = useAnswer(() => gateway.members(), gateway, EVERY_MS);
+  const { data: members, errorText } = useQuery(() => gateway.members(), gateway, EVERY_MS);
   const status = samples.at(-1)?.status;
   if (status === undefined) return null;
   return (
     <section class="pane wide" aria-label="Cluster">
-      <Trouble text={trouble} />
+      <ErrorMessage text={errorText} />
       <h2>Members</h2>
       <table>
         <thead>
@@ -101,7 +101,7 @@ function Requests({ gateway }: { gateway: Gateway }) {
       .sort(([, a], [, b]) => b - a)
       .slice(0, METHODS_MAX);
   };
-  const { answer: rates } = useAnswer(ask, gateway, EVERY_MS);
+  const { data: rates } = useQuery(ask, gateway, EVERY_MS);
   if (rates === null || rates.length === 0) return null;
   return (
     <>

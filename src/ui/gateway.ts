@@ -7,7 +7,7 @@ import { type Bytes, EVERYTHING, merged, only, type Span } from './bytes.ts';
 
 const CALL_MS_MAX = 15_000;
 const RECONNECT_MS = 1000;
-const KEPT_AS = 'etcd user';
+const STORAGE_KEY = 'etcd user';
 const UNAUTHENTICATED = 16;
 /** Matches the request counters in /metrics, which has one line per method and status code. */
 const HANDLED = /^grpc_server_handled_total\{.*grpc_method="(\w+)".*\} (\S+)$/gm;
@@ -68,7 +68,7 @@ export interface Lease {
 }
 
 /** An error response from the member, with its gRPC status code. */
-export class Refusal extends Error {
+export class GatewayError extends Error {
   override readonly name = 'Refusal';
   readonly code: number;
 
@@ -83,28 +83,28 @@ export class Gateway {
   user: string | null = null;
   #token: string | null = null;
   /** Called on logout, and when the member rejects a request as unauthenticated. */
-  onStranger: () => void = () => undefined;
+  onLoggedOut: () => void = () => undefined;
 
   constructor() {
-    const kept = sessionStorage.getItem(KEPT_AS);
+    const kept = sessionStorage.getItem(STORAGE_KEY);
     if (kept !== null) ({ user: this.user, token: this.#token } = JSON.parse(kept));
   }
 
   /** Whether authentication is enabled and there is no token yet. */
   async needsLogin(): Promise<boolean> {
     const { enabled = false } = await this.#call('auth/status');
-    if (!enabled) this.#remember(null, null);
+    if (!enabled) this.#storeLogin(null, null);
     return enabled && this.#token === null;
   }
 
   async login(user: string, password: string): Promise<void> {
     const { token } = await this.#call('auth/authenticate', { name: user, password });
-    this.#remember(user, token);
+    this.#storeLogin(user, token);
   }
 
   logout(): void {
-    this.#remember(null, null);
-    this.onStranger();
+    this.#storeLogin(null, null);
+    this.onLoggedOut();
   }
 
   async status(): Promise<Status> {
@@ -141,7 +141,7 @@ export class Gateway {
 
   /** Returns the number of client requests that the member has handled, by method. */
   async requests(): Promise<ReadonlyMap<string, number>> {
-    const response = await fetch(new URL('../metrics', document.baseURI), this.#bounded());
+    const response = await fetch(new URL('../metrics', document.baseURI), this.#timeoutOptions());
     const counts = new Map<string, number>();
     for (const [, method = '', count = ''] of (await response.text()).matchAll(HANDLED)) {
       counts.set(method, (counts.get(method) ?? 0) + Number(count));
@@ -188,14 +188,14 @@ export class Gateway {
     const put = { key: btoa(key), value: btoa(value) };
     // An update keeps the key's lease.
     const how = revision === 0 ? { lease } : { ignore_lease: true };
-    return this.#when(key, revision, { request_put: { ...put, ...how } });
+    return this.#ifUnmodified(key, revision, { request_put: { ...put, ...how } });
   }
 
   async remove(key: Bytes, revision: number): Promise<boolean> {
-    return this.#when(key, revision, { request_delete_range: { key: btoa(key) } });
+    return this.#ifUnmodified(key, revision, { request_delete_range: { key: btoa(key) } });
   }
 
-  async #when(key: Bytes, revision: number, request: object): Promise<boolean> {
+  async #ifUnmodified(key: Bytes, revision: number, request: object): Promise<boolean> {
     const compare = { key: btoa(key), target: 'MOD', result: 'EQUAL', mod_revision: revision };
     const answer = await this.#call('kv/txn', { compare: [compare], success: [request] });
     return answer.succeeded ?? false;
@@ -224,7 +224,7 @@ export class Gateway {
    * Watches `span` from `fromRevision` (0 means now), skipping compacted revisions. Reconnects if
    * the connection drops. Returns a function that cancels the watch.
    */
-  watch(span: Span, fromRevision: number, hear: Hearing): () => void {
+  watch(span: Span, fromRevision: number, listener: WatchListener): () => void {
     let next = fromRevision;
     let socket: WebSocket | null = null;
     let timer = 0;
@@ -241,30 +241,30 @@ export class Gateway {
       socket.onmessage = ({ data }) => receive(JSON.parse(data));
       socket.onclose = () => {
         if (isOver) return;
-        hear.trouble('no connection; retrying');
+        listener.onError('no connection; retrying');
         timer = window.setTimeout(connect, RECONNECT_MS);
       };
     };
-    const receive = ({ result, error }: WatchAnswer): void => {
+    const receive = ({ result, error }: WatchResponse): void => {
       if (result === undefined) return end(error?.message ?? 'the watch was canceled');
       if (result.created === true) {
         // A reconnection resumes here, even if no event has arrived yet.
         next ||= Number(result.header.revision) + 1;
-        hear.trouble(null);
-        hear.created?.();
+        listener.onError(null);
+        listener.created?.();
       }
       const compacted = Number(result.compact_revision ?? 0);
       if (compacted > 0) {
         next = compacted;
         ask();
-        return hear.gap?.();
+        return listener.onCompacted?.();
       }
       if (result.canceled === true) return end(result.cancel_reason ?? 'the watch was canceled');
       const { events = [] } = result;
       if (events.length === 0) return;
       // While a watch catches up, the header is ahead of the events.
       next = Number(events.at(-1)?.kv.mod_revision) + 1;
-      hear.changes(
+      listener.changes(
         events.map(({ type, kv }) => ({
           kind: type === 'DELETE' ? 'delete' : 'put',
           at: keyValueOf(kv),
@@ -273,7 +273,7 @@ export class Gateway {
     };
     const end = (reason: string): void => {
       stop();
-      hear.trouble(reason.replace(/^etcdserver: /, ''));
+      listener.onError(reason.replace(/^etcdserver: /, ''));
     };
     const stop = (): void => {
       isOver = true;
@@ -284,46 +284,47 @@ export class Gateway {
     return stop;
   }
 
-  #bounded(): RequestInit {
+  #timeoutOptions(): RequestInit {
     return { signal: AbortSignal.timeout(CALL_MS_MAX) };
   }
 
-  async #call<M extends keyof Answers>(method: M, request: object = {}): Promise<Answers[M]> {
+  async #call<M extends keyof Responses>(method: M, request: object = {}): Promise<Responses[M]> {
     const response = await fetch(new URL(`../v3/${method}`, document.baseURI), {
       method: 'POST',
       body: JSON.stringify(request),
       headers: this.#token === null ? {} : { authorization: this.#token },
-      ...this.#bounded(),
+      ...this.#timeoutOptions(),
     });
     const answer = await response.json();
     if (response.ok) return answer;
-    const refusal = new Refusal(answer.message ?? response.statusText, answer.code ?? 0);
+    const gatewayError = new GatewayError(answer.message ?? response.statusText, answer.code ?? 0);
     // A request without a token gets "user name is empty" once authentication is enabled.
-    if (refusal.code === UNAUTHENTICATED || refusal.message === 'user name is empty') this.logout();
-    throw refusal;
+    if (gatewayError.code === UNAUTHENTICATED || gatewayError.message === 'user name is empty')
+      this.logout();
+    throw gatewayError;
   }
 
   /** Stores the login for this tab only. A cookie would also be sent with other pages' requests. */
-  #remember(user: string | null, token: string | null): void {
+  #storeLogin(user: string | null, token: string | null): void {
     this.user = user;
     this.#token = token;
-    if (token === null) sessionStorage.removeItem(KEPT_AS);
-    else sessionStorage.setItem(KEPT_AS, JSON.stringify({ user, token }));
+    if (token === null) sessionStorage.removeItem(STORAGE_KEY);
+    else sessionStorage.setItem(STORAGE_KEY, JSON.stringify({ user, token }));
   }
 }
 
-export interface Hearing {
+export interface WatchListener {
   changes(changes: readonly Change[]): void;
   /** Reports an error message, or null once the error has cleared. */
-  trouble(text: string | null): void;
+  onError(text: string | null): void;
   /** The member has created the watch. Called again after each reconnection. */
   created?(): void;
   /** Called when events were missed because they had been compacted. */
-  gap?(): void;
+  onCompacted?(): void;
 }
 
 /** The gateway's JSON responses by path. Fields that are 0, empty or false are omitted. */
-interface Answers {
+interface Responses {
   'auth/status': { enabled?: boolean };
   'auth/authenticate': { token: string };
   'auth/user/get': { roles?: string[] };
@@ -371,7 +372,7 @@ interface WireKeyValue {
   lease?: string;
 }
 
-interface WatchAnswer {
+interface WatchResponse {
   result?: {
     header: Header;
     created?: boolean;

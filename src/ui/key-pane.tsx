@@ -4,7 +4,15 @@ import { useEffect, useMemo, useState } from 'preact/hooks';
 import { type Bytes, bytesOf, only, shown, textOf } from './bytes.ts';
 import type { Change, Gateway, KeyValue, Lookup } from './gateway.ts';
 import { indented } from './json.ts';
-import { Fact, focused, Sure, Trouble, textOfError, useAnswer, useShortcuts } from './parts.tsx';
+import {
+  ConfirmButton,
+  ErrorMessage,
+  Fact,
+  focused,
+  textOfError,
+  useQuery,
+  useShortcuts,
+} from './parts.tsx';
 import { Difference, type Form, formsOf, sizeOf, Value } from './value.tsx';
 
 /** Limit: the number of versions kept in the history view. */
@@ -30,7 +38,7 @@ type Current = KeyValue | 'reading' | 'gone';
 
 export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
   const [current, setCurrent] = useState<Current>('reading');
-  const [trouble, setTrouble] = useState<string | null>(null);
+  const [trouble, setErrorText] = useState<string | null>(null);
   const [view, setView] = useState<View>('value');
   /** Keeps the editor mounted, so that a draft survives a switch to the value or history tab. */
   const [isEdited, setEdited] = useState(false);
@@ -43,7 +51,7 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
     let isOver = false;
     const begin = (): void => {
       stop();
-      gateway.get(path).then(follow, (error) => setTrouble(textOfError(error)));
+      gateway.get(path).then(follow, (error) => setErrorText(textOfError(error)));
     };
     const changes = (all: readonly Change[]): void => {
       const last = all.at(-1);
@@ -53,7 +61,11 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
       if (isOver) return;
       setCurrent(found ?? 'gone');
       const next = revision + 1;
-      stop = gateway.watch(only(path), next, { changes, trouble: setTrouble, gap: begin });
+      stop = gateway.watch(only(path), next, {
+        changes,
+        onError: setErrorText,
+        onCompacted: begin,
+      });
     };
     begin();
     return () => {
@@ -67,10 +79,10 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
     if (typeof current === 'string') return;
     try {
       const isDone = await gateway.remove(path, current.revision);
-      setTrouble(isDone ? null : 'not deleted: the key was just modified');
+      setErrorText(isDone ? null : 'not deleted: the key was just modified');
       if (isDone) onChange();
     } catch (error) {
-      setTrouble(textOfError(error));
+      setErrorText(textOfError(error));
     }
   };
   const isThere = typeof current !== 'string';
@@ -96,12 +108,12 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
           ))}
         </span>
         {isThere && (
-          <Sure question="Really?" onSure={remove}>
+          <ConfirmButton question="Really?" onConfirm={remove}>
             Delete
-          </Sure>
+          </ConfirmButton>
         )}
       </nav>
-      <Trouble text={trouble} />
+      <ErrorMessage text={trouble} />
       {isThere && <Facts gateway={gateway} at={current} />}
       {current === 'gone' && <p class="dim">This key does not exist.</p>}
       {view === 'value' && isThere && <Forms value={current.value} />}
@@ -138,7 +150,7 @@ function Facts({ gateway, at }: { gateway: Gateway; at: KeyValue }) {
 }
 
 function LeaseFact({ gateway, id }: { gateway: Gateway; id: string }) {
-  const { answer: lease } = useAnswer(() => gateway.lease(id), id, LEASE_EVERY_MS);
+  const { data: lease } = useQuery(() => gateway.lease(id), id, LEASE_EVERY_MS);
   const end = lease === null ? '' : `, expires in ${lease.left} s`;
   return <Fact name="lease">{`${hexOf(id)}${end}`}</Fact>;
 }
@@ -172,12 +184,12 @@ function Forms({ value }: { value: Bytes }) {
 function History({ gateway, path, current }: { gateway: Gateway; path: Bytes; current: Current }) {
   const [past, setPast] = useState<readonly Change[]>([]);
   const [chosen, setChosen] = useState<number | null>(null);
-  const [trouble, setTrouble] = useState<string | null>(null);
+  const [trouble, setErrorText] = useState<string | null>(null);
   useEffect(
     () =>
       gateway.watch(only(path), 1, {
         changes: (more) => setPast((last) => [...last, ...more].slice(-VERSIONS_MAX)),
-        trouble: setTrouble,
+        onError: setErrorText,
       }),
     [path],
   );
@@ -189,7 +201,7 @@ function History({ gateway, path, current }: { gateway: Gateway; path: Bytes; cu
   const [from, to] = after === undefined || index === 0 ? [undefined, before] : [before, after];
   return (
     <>
-      <Trouble text={trouble} />
+      <ErrorMessage text={trouble} />
       <ol class="versions">
         {all.toReversed().map(({ kind, at }) => (
           <li key={at.revision}>
@@ -255,15 +267,17 @@ export function Editor({ gateway, path, current, onDone }: EditorProps) {
   const [notation] = useState(() => notationOf(current?.value ?? ''));
   const [text, setText] = useState(() => notation.write(current?.value ?? ''));
   const [ttl, setTtl] = useState(0);
-  const [trouble, setTrouble] = useState<string | null>(null);
-  const isOvertaken = (current?.revision ?? 0) !== (seen?.revision ?? 0);
+  const [trouble, setErrorText] = useState<string | null>(null);
+  const hasConflict = (current?.revision ?? 0) !== (seen?.revision ?? 0);
   const save = async (): Promise<void> => {
     try {
       const isDone = await gateway.put(path, notation.read(text), seen?.revision ?? 0, ttl);
       if (isDone) return onDone(true);
-      setTrouble(`not saved: ${seen === null ? 'the key already exists' : 'the key was modified'}`);
+      setErrorText(
+        `not saved: ${seen === null ? 'the key already exists' : 'the key was modified'}`,
+      );
     } catch (error) {
-      setTrouble(textOfError(error));
+      setErrorText(textOfError(error));
     }
   };
   const pretty = useMemo(() => (notation === BASE64 ? null : indented(text)), [notation, text]);
@@ -300,8 +314,8 @@ export function Editor({ gateway, path, current, onDone }: EditorProps) {
           seconds (0 = never)
         </label>
       )}
-      <Trouble text={trouble} />
-      {isOvertaken && (
+      <ErrorMessage text={trouble} />
+      {hasConflict && (
         <p class="trouble">
           The key was modified while you were editing.{' '}
           <button type="button" onClick={() => setSeen(current)}>

@@ -4,12 +4,12 @@ import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { type Bytes, bytesOf, type Span, textOf } from './bytes.ts';
 import type { Gateway } from './gateway.ts';
 import { Editor, KeyPane } from './key-pane.tsx';
-import { Trouble, textOfError, useAnswer, useShortcuts } from './parts.tsx';
+import { ErrorMessage, textOfError, useQuery, useShortcuts } from './parts.tsx';
 import { type Folder, type ReadKeys, Tree } from './tree.ts';
 import { TreeView } from './tree-view.tsx';
 
 /** The tree refreshes automatically up to this many rows. A larger one shows a reload button. */
-const ROWS_FOLLOWED_MAX = 2000;
+const AUTO_REFRESH_ROWS_MAX = 2000;
 
 interface KeysViewProps {
   readonly gateway: Gateway;
@@ -20,8 +20,8 @@ interface KeysViewProps {
 }
 
 export function KeysView(props: KeysViewProps) {
-  const { answer: spans, trouble } = useAnswer(() => props.gateway.readable(), props.gateway);
-  if (spans === null) return <Trouble text={trouble} />;
+  const { data: spans, errorText } = useQuery(() => props.gateway.readable(), props.gateway);
+  if (spans === null) return <ErrorMessage text={errorText} />;
   if (spans.length === 0) return <p class="empty">You do not have permission to read any keys.</p>;
   return <Keys {...props} spans={spans} />;
 }
@@ -43,7 +43,7 @@ function Keys({
   };
   const [tree, setTree] = useState(() => new Tree(readKeys, spans));
   const [, redraw] = useState({});
-  const [trouble, setTrouble] = useState<string | null>(null);
+  const [trouble, setErrorText] = useState<string | null>(null);
   const [folder, setFolder] = useState<Bytes>('');
   const [isNew, setNew] = useState(false);
   const search = useRef<HTMLInputElement>(null);
@@ -54,9 +54,9 @@ function Keys({
     isReading.current = true;
     try {
       await tree.refresh();
-      setTrouble(null);
+      setErrorText(null);
     } catch (error) {
-      setTrouble(textOfError(error));
+      setErrorText(textOfError(error));
     }
     isReading.current = false;
     setReadAt(revision);
@@ -65,11 +65,11 @@ function Keys({
   useEffect(() => {
     if (revision === 0) return;
     if (readAt === 0) setReadAt((last) => last || revision);
-    else if (revision !== readAt && tree.rows.length <= ROWS_FOLLOWED_MAX) void refresh();
+    else if (revision !== readAt && tree.rows.length <= AUTO_REFRESH_ROWS_MAX) void refresh();
     // `readAt` is a dependency because the revision may have advanced during a refresh.
   }, [revision, readAt]);
   useShortcuts({ '/': () => search.current?.focus(), n: () => setNew(true) });
-  const isStale = readAt !== 0 && revision > readAt && tree.rows.length > ROWS_FOLLOWED_MAX;
+  const isStale = readAt !== 0 && revision > readAt && tree.rows.length > AUTO_REFRESH_ROWS_MAX;
   return (
     <div class={`split ${selected !== null || isNew ? 'with-pane' : ''}`}>
       <section class="list" aria-label="Keys">
@@ -91,7 +91,7 @@ function Keys({
             New
           </button>
         </header>
-        <Trouble text={trouble} />
+        <ErrorMessage text={trouble} />
         {(isStale || trouble !== null) && (
           <button type="button" class="stale" onClick={refresh}>
             {isStale ? 'Keys have changed: reload' : 'Try again'}
@@ -100,7 +100,7 @@ function Keys({
         <TreeView
           tree={tree}
           selected={selected}
-          onTrouble={(error) => setTrouble(textOfError(error))}
+          onError={(error) => setErrorText(textOfError(error))}
           onSelect={(node) => {
             if (node.kind === 'folder') return setFolder((node as Folder).path);
             setNew(false);

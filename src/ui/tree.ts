@@ -3,7 +3,7 @@
  * prefix and loaded in pages. If a page ends inside a subfolder, the next one skips the rest of it.
  */
 
-import { type Bytes, behind, isBefore, type Span, spanOf, within } from './bytes.ts';
+import { type Bytes, isBefore, prefixEnd, type Span, spanOf, within } from './bytes.ts';
 
 /** Reads the first `limit` keys of a span, and the span's total key count. */
 export type ReadKeys = (
@@ -61,7 +61,7 @@ export class Tree {
     this.#read = read;
     this.#spans = spans;
     this.#prefix = prefix;
-    this.#root = this.#top();
+    this.#root = this.#createRoot();
   }
 
   get root(): Folder {
@@ -87,7 +87,7 @@ export class Tree {
   /** Loads the folder's next page. Concurrent calls share one request. */
   async more(folder: Folder): Promise<void> {
     folder.hasFailed = false;
-    folder.reading ??= this.#readOn(folder).finally(() => {
+    folder.reading ??= this.#readPage(folder).finally(() => {
       folder.reading = null;
     });
     try {
@@ -112,11 +112,11 @@ export class Tree {
 
   /** Reloads the tree, keeping open folders open. `rows` shows the old tree until it is done. */
   async refresh(): Promise<void> {
-    this.#root = await this.#again(this.#root, this.#top());
+    this.#root = await this.#reload(this.#root, this.#createRoot());
     this.#rows = null;
   }
 
-  async #again(old: Folder, folder: Folder): Promise<Folder> {
+  async #reload(old: Folder, folder: Folder): Promise<Folder> {
     folder.isOpen = true;
     do {
       await this.more(folder);
@@ -127,13 +127,13 @@ export class Tree {
     }
     for (const child of folder.children) {
       const before = child.kind === 'folder' ? open.get(child.path) : undefined;
-      if (before !== undefined && child.kind === 'folder') await this.#again(before, child);
+      if (before !== undefined && child.kind === 'folder') await this.#reload(before, child);
     }
     return folder;
   }
 
   /** Creates the root folder. Its path is the prefix up to and including the last slash. */
-  #top(): Folder {
+  #createRoot(): Folder {
     const path = this.#prefix.slice(0, this.#prefix.lastIndexOf('/') + 1);
     const rest = within(this.#spans, spanOf(this.#prefix));
     return { ...this.#folder(path, path), rest, isOpen: true };
@@ -155,7 +155,7 @@ export class Tree {
     };
   }
 
-  async #readOn(folder: Folder): Promise<void> {
+  async #readPage(folder: Folder): Promise<void> {
     const [span, ...others] = folder.rest;
     if (span === undefined) return;
     const { keys, count } = await this.#read(span, folder.limit);
@@ -169,7 +169,7 @@ export class Tree {
     let from = span.to;
     if (lastKey !== undefined && count > keys.length) {
       const isInFolder = last?.kind === 'folder';
-      from = isInFolder ? behind(last.path) : `${lastKey}\0`;
+      from = isInFolder ? prefixEnd(last.path) : `${lastKey}\0`;
       if (isInFolder) {
         const upToIt = count - keys.length + (last.keys ?? 0);
         folder.partial = { folder: last, upToIt };

@@ -72,19 +72,19 @@ export function Difference({ before, after }: { before: Bytes; after: Bytes }) {
   );
 }
 
-const AROUND = 3;
+const CONTEXT_LINES = 3;
 
 /** Renders the unchanged lines of a diff, collapsing the middle of a long run. */
 function Unchanged({ lines }: { lines: string }) {
   const all = lines.split('\n').slice(0, -1);
-  const hidden = all.length - 2 * AROUND;
+  const hidden = all.length - 2 * CONTEXT_LINES;
   const text = (some: readonly string[]) => some.map((line) => `  ${line}\n`).join('');
   if (hidden <= 1) return <>{text(all)}</>;
   return (
     <>
-      {text(all.slice(0, AROUND))}
+      {text(all.slice(0, CONTEXT_LINES))}
       <span class="dim">{`  ⋯ ${hidden} lines\n`}</span>
-      {text(all.slice(-AROUND))}
+      {text(all.slice(-CONTEXT_LINES))}
     </>
   );
 }

@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto';
 import { type FileHandle, open, stat, statfs } from 'node:fs/promises';
 import { allBuckets } from '../base/buckets.ts';
-import type { StateImage } from '../base/ports.ts';
+import type { SnapshotImage } from '../base/ports.ts';
 import { readInOrder } from '../bbolt/in-order.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
 import { type Pace, rowsIn } from '../replica/snapshot-file.ts';
@@ -20,7 +20,7 @@ const RESERVED_BYTES = 256 * 1024 * 1024;
 /** Returns the SHA-256 that ends the file. `ownDirs` are the member's data and WAL directories. */
 export async function writeBackup(
   path: string,
-  image: StateImage,
+  image: SnapshotImage,
   ownDirs: readonly string[],
 ): Promise<Buffer> {
   const file = await open(path, 'wx', OWNER_ONLY);
@@ -87,7 +87,7 @@ export async function verifyBackup(
     for await (const _ of rowsIn({
       items: readInOrder(chunks()),
       without: allBuckets,
-      breathe: pace,
+      yieldToLoop: pace,
     }));
     const { bytesRead } = await file.read(buffer, 0, READ_BYTES, bytes);
     if (!digest.equals(hash.digest()) || !digest.equals(buffer.subarray(0, bytesRead))) {

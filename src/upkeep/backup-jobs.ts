@@ -37,9 +37,11 @@ export function backupJobs(engine: Engine, signal: AbortSignal): BackupJobs {
   if (engine instanceof LevelEngine) {
     return {
       async write(path, ownDirs) {
-        await engine.withView((files) => inProcess({ path, source: { files, ownDirs } }, signal));
+        await engine.withView((files) =>
+          inChildProcess({ path, source: { files, ownDirs } }, signal),
+        );
       },
-      isIntact: (path) => inProcess({ path }, signal),
+      isIntact: (path) => inChildProcess({ path }, signal),
     };
   }
   return {
@@ -48,7 +50,7 @@ export function backupJobs(engine: Engine, signal: AbortSignal): BackupJobs {
   };
 }
 
-async function inProcess(job: Job, signal: AbortSignal): Promise<boolean> {
+async function inChildProcess(job: Job, signal: AbortSignal): Promise<boolean> {
   const { fork } = await import('node:child_process');
   signal.throwIfAborted();
   const child = fork(fileURLToPath(new URL('./backup-process.cjs', import.meta.url)), {
@@ -89,7 +91,7 @@ function lowerPriority(pid: number): void {
   }
 }
 
-/** The child's side of `inProcess`. */
+/** The child's side of `inChildProcess`. */
 export async function runJob({ path, source }: Job): Promise<JobResult> {
   const pace = pacer(new AbortController().signal);
   if (source === undefined) return isIntactBackup(path, pace);

@@ -31,7 +31,7 @@ export interface DefragmentationDeps {
 
 export class Defragmentation {
   readonly #deps: DefragmentationDeps;
-  #underWay: Promise<void> | null = null;
+  #running: Promise<void> | null = null;
 
   constructor(deps: DefragmentationDeps) {
     this.#deps = deps;
@@ -40,11 +40,11 @@ export class Defragmentation {
   /** `flush` must make the staged rows durable. Rejects if the disk fails. */
   async run(flush: () => Promise<void>): Promise<void> {
     // A running defragmentation may miss rows deleted since it began, so wait and start another.
-    if (this.#underWay !== null) await Promise.allSettled([this.#underWay]);
-    this.#underWay ??= this.#run(flush).finally(() => {
-      this.#underWay = null;
+    if (this.#running !== null) await Promise.allSettled([this.#running]);
+    this.#running ??= this.#run(flush).finally(() => {
+      this.#running = null;
     });
-    return this.#underWay;
+    return this.#running;
   }
 
   /** Defragments at startup, if that would free at least `thresholdBytes`. */

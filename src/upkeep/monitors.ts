@@ -7,7 +7,7 @@ import type { Boundary } from '../base/boundary.ts';
 import { EtcdError, expectEtcdError } from '../base/errors.ts';
 import { hexId } from '../base/types.ts';
 import type { ClusterVersion } from '../cluster/cluster-version.ts';
-import { endDowngrade } from '../cluster/cluster-version.ts';
+import { finishDowngrade } from '../cluster/cluster-version.ts';
 import { CorruptionCheck } from '../cluster/corruption-check.ts';
 import { Periodic, type Upkeep } from '../cluster/periodic.ts';
 import { AlarmAction, AlarmType } from '../codec/gen/etcdserverpb.ts';
@@ -19,7 +19,7 @@ import { openFiles, openFilesLimit } from '../metrics/process-families.ts';
 import type { PeerClient } from '../peer/client.ts';
 import { reasonOf } from '../peer/exchange.ts';
 import type { Replica } from '../replica/replica.ts';
-import { checkFileDescriptors, LOOK_MS } from './file-descriptors.ts';
+import { checkFileDescriptors, FD_CHECK_INTERVAL_MS } from './file-descriptors.ts';
 
 export interface MonitorsDeps {
   readonly config: Settings;
@@ -54,11 +54,14 @@ export function createMonitors(deps: MonitorsDeps): Monitors {
   };
   const checksCompactions = gateEnabled(config.featureGates, 'CompactHashCheck');
   const files = (): void => checkFileDescriptors({ used: openFiles, limit: openFilesLimit }, log);
-  const works = {
-    'file descriptors': new Periodic({ intervalMs: LOOK_MS, run: async () => files() }),
+  const tasks = {
+    'file descriptors': new Periodic({
+      intervalMs: FD_CHECK_INTERVAL_MS,
+      run: async () => files(),
+    }),
     downgrade: new Periodic({
       intervalMs: config.downgradeCheckTime,
-      run: () => endDowngrade(replica, () => clusterVersion.memberVersions(), log),
+      run: () => finishDowngrade(replica, () => clusterVersion.memberVersions(), log),
     }),
     'corruption check': new Periodic({
       intervalMs: config.corruptCheckTime,
@@ -88,13 +91,13 @@ export function createMonitors(deps: MonitorsDeps): Monitors {
     upkeep: {
       'cluster version': (nowMs) => clusterVersion.tick(nowMs),
       ...Object.fromEntries(
-        Object.entries(works).map(([name, work]) => [name, (nowMs) => work.tick(nowMs)]),
+        Object.entries(tasks).map(([name, work]) => [name, (nowMs) => work.tick(nowMs)]),
       ),
     },
 
     async close() {
       stop.abort();
-      await Promise.all(Object.values(works).map((work) => work.close()));
+      await Promise.all(Object.values(tasks).map((work) => work.close()));
     },
   };
 }
@@ -113,9 +116,9 @@ function corruptionCheck(
         .filter(({ id }) => id !== memberId),
     hash: (revision) => replica.hashKv(revision, signal),
     compactionHashes: () => replica.view().store.compactionHashes(),
-    ask: (url, revision) => peers.hashKv(url, revision, clusterId, requestTimeoutMs, signal),
+    fetchHash: (url, revision) => peers.hashKv(url, revision, clusterId, requestTimeoutMs, signal),
     readBarrier: () => replica.readBarrier(),
-    raise(id) {
+    raiseAlarm(id) {
       const alarm = { action: AlarmAction.ACTIVATE, memberId: id, alarm: AlarmType.CORRUPT };
       // etcd: a failed proposal is ignored, since the next check raises the alarm again.
       boundary.run('corruption alarm', () =>

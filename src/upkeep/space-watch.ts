@@ -51,11 +51,11 @@ export class SpaceWatch {
     const { warningPercent, clearPercent, isAlarmed, size } = this.#options;
     if (warningPercent > 0) this.#warn(warningPercent);
     if (clearPercent === 0 || this.#isClearing || nowMs < this.#clearMs || !isAlarmed()) return;
-    if (size.inUse >= this.#part(clearPercent)) return;
+    if (size.inUse >= this.#percentOfQuota(clearPercent)) return;
     this.#clearMs = nowMs + RETRY_MS;
     this.#isClearing = true;
     try {
-      await this.#clear(this.#part(clearPercent));
+      await this.#clear(this.#percentOfQuota(clearPercent));
     } finally {
       this.#isClearing = false;
     }
@@ -64,8 +64,8 @@ export class SpaceWatch {
   #warn(percent: number): void {
     const { size, log, warned } = this.#options;
     const isWarning = this.#isWarning
-      ? size.total >= this.#part(percent - WARNING_SLACK_PERCENT)
-      : size.total >= this.#part(percent);
+      ? size.total >= this.#percentOfQuota(percent - WARNING_SLACK_PERCENT)
+      : size.total >= this.#percentOfQuota(percent);
     if (isWarning === this.#isWarning) return;
     this.#isWarning = isWarning;
     warned(isWarning);
@@ -90,7 +90,7 @@ export class SpaceWatch {
     log.info('cleared the NOSPACE alarm of this member', this.#fields());
   }
 
-  #part(percent: number): number {
+  #percentOfQuota(percent: number): number {
     return (this.#options.quotaBytes * percent) / 100;
   }
 

@@ -52,29 +52,29 @@ export class DatabaseSize {
  */
 const HEAP_BYTES = { key: 20, revision: 12, lease: 450 } as const;
 /** The fraction of key bytes duplicated in inner nodes, which hold each leaf's first key. */
-const KEY_TEXT_PART = 0.05;
+const KEY_TEXT_FRACTION = 0.05;
 /** Baseline heap use of the program, its caches and V8's young generation. */
-const HEAP_BYTES_TAKEN = 96 * 1024 * 1024;
+const HEAP_BASELINE_BYTES = 96 * 1024 * 1024;
 /**
  * The fraction of the remaining memory that keys and leases may use. A received snapshot is loaded
  * beside the current state, and requests, responses, watches and garbage need memory too.
  */
-const HEAP_PART = 0.4;
+const HEAP_FRACTION = 0.4;
 /**
  * The higher fraction allowed when most keys are deleted. Removing them takes a compaction past
  * their tombstones, which requires one more write.
  */
-const HEAP_PART_OF_DELETED = 0.7;
+const HEAP_FRACTION_MOSTLY_DELETED = 0.7;
 
 /** Bytes outside the heap for each key, without its text, and each older revision (`leaf.ts`). */
 const INDEX_BYTES = { key: 52, revision: 16 } as const;
 /** The index's blocks are up to a third empty (`arena.ts`). */
 const INDEX_OVERHEAD = 1.5;
 /** What Node, the smallest caches and uncollected buffers need of a container under write load. */
-const CONTAINER_BYTES_TAKEN = 128 * 1024 * 1024;
+const CONTAINER_BASELINE_BYTES = 128 * 1024 * 1024;
 /** A container smaller than that still serves a small store under light load. */
 const CONTAINER_BYTES_LEFT = Math.max(
-  memoryLimitBytes - CONTAINER_BYTES_TAKEN,
+  memoryLimitBytes - CONTAINER_BASELINE_BYTES,
   memoryLimitBytes / 8,
 );
 
@@ -121,11 +121,11 @@ export class Space {
     const revisions = Math.max(0, size.rows - keys - lessor.size);
     const { key, revision, lease } = HEAP_BYTES;
     const onHeap =
-      keys * key + keyLength * KEY_TEXT_PART + revisions * revision + lessor.size * lease;
+      keys * key + keyLength * KEY_TEXT_FRACTION + revisions * revision + lessor.size * lease;
     const offHeap =
       (keys * INDEX_BYTES.key + keyLength + revisions * INDEX_BYTES.revision) * INDEX_OVERHEAD;
-    const part = store.keyCount * 2 < keys ? HEAP_PART_OF_DELETED : HEAP_PART;
-    const isHeapFull = onHeap >= (heapBytes - HEAP_BYTES_TAKEN) * part;
+    const part = store.keyCount * 2 < keys ? HEAP_FRACTION_MOSTLY_DELETED : HEAP_FRACTION;
+    const isHeapFull = onHeap >= (heapBytes - HEAP_BASELINE_BYTES) * part;
     const wasFull = this.#isMemoryFull;
     this.#isMemoryFull = isHeapFull || onHeap + offHeap >= CONTAINER_BYTES_LEFT * part;
     if (this.#isMemoryFull && !wasFull) {

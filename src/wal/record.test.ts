@@ -5,7 +5,7 @@ import { decodeWalMetadata, decodeWalSnapshot, encodeWalMetadata } from '../code
 import {
   appendMarkAt,
   decodeRecord,
-  EntryFrames,
+  EntryFrameVerifier,
   FrameEncoder,
   frameAt,
   RecordType,
@@ -69,7 +69,7 @@ describe('frames written by etcd', () => {
     '%s: the in-place fast path accepts exactly the entry frames',
     (_, path) => {
       const bytes = readFileSync(path);
-      const frames = new EntryFrames(bytes);
+      const frames = new EntryFrameVerifier(bytes);
       let found = 0;
       let chain = 0;
       for (let offset = 0; ; ) {

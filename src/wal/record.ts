@@ -248,13 +248,13 @@ export function frameAt(bytes: Buffer, offset: number): FrameStatus {
 }
 
 /** Longest varint that the fast path reads. No real term, index or length is longer. */
-const COUNT_BYTES_MAX = 7;
+const FAST_VARINT_BYTES_MAX = 7;
 
 /**
  * Fast path that verifies entry frames without decoding them. It accepts only the encoding that
  * etcd and we write. Most of a WAL is entries before the last snapshot, which recovery never needs.
  */
-export class EntryFrames {
+export class EntryFrameVerifier {
   readonly #bytes: Buffer;
   #at = 0;
   #to = 0;
@@ -278,14 +278,14 @@ export class EntryFrames {
     if (bytes.readUInt32LE(offset + 4) !== high || end > bytes.length) return false;
     this.#at = offset + WORD_BYTES;
     this.#to = this.#at + length;
-    if (this.#count(0x08) !== RecordType.ENTRY) return false;
-    const crc = this.#count(0x10);
-    if (crc < 0 || this.#count(0x1a) !== this.#to - this.#at) return false;
+    if (this.#varintField(0x08) !== RecordType.ENTRY) return false;
+    const crc = this.#varintField(0x10);
+    if (crc < 0 || this.#varintField(0x1a) !== this.#to - this.#at) return false;
     const data = this.#at;
-    const type = this.#count(0x08);
+    const type = this.#varintField(0x08);
     if (type < 0 || type >= ENTRY_TYPES.length) return false;
-    if (this.#count(0x10) < 0 || this.#count(0x18) < 0) return false;
-    if (this.#at < this.#to && this.#count(0x22) !== this.#to - this.#at) return false;
+    if (this.#varintField(0x10) < 0 || this.#varintField(0x18) < 0) return false;
+    if (this.#at < this.#to && this.#varintField(0x22) !== this.#to - this.#at) return false;
     if (crc32c(bytes, seed, data, this.#to) !== crc) return false;
     this.end = end;
     this.crc = crc;
@@ -293,12 +293,12 @@ export class EntryFrames {
   }
 
   /** Reads the varint field with `tag`. Returns -1 if the next bytes are anything else. */
-  #count(tag: number): number {
+  #varintField(tag: number): number {
     const bytes = this.#bytes;
     if (this.#at >= this.#to || bytes[this.#at] !== tag) return -1;
     let value = 0;
     let unit = 1;
-    const end = Math.min(this.#at + 1 + COUNT_BYTES_MAX, this.#to);
+    const end = Math.min(this.#at + 1 + FAST_VARINT_BYTES_MAX, this.#to);
     for (let at = this.#at + 1; at < end; at++) {
       const byte = bytes[at] as number;
       value += (byte & 0x7f) * unit;

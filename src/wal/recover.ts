@@ -46,7 +46,7 @@ export async function recoverLog(
   for (let i = first; i < names.length; i++) segments.push(await source.read(i));
   checkChain(segments);
 
-  const log = placeEntries(segments, snapshot);
+  const log = replayEntries(segments, snapshot);
   const state = segments.findLast((segment) => segment.state !== null)?.state ?? EMPTY_STATE;
   const lastIndex = snapshot.index + log.length;
   if (state.commit > lastIndex) {
@@ -145,8 +145,8 @@ function checkChain(segments: readonly Segment[]): void {
 }
 
 /** Replays the entries after `start`. An entry overwrites those at its index and above. */
-function placeEntries(segments: readonly Segment[], start: SnapshotMetadata): Entry[] {
-  const log = new PlacedLog(start);
+function replayEntries(segments: readonly Segment[], start: SnapshotMetadata): Entry[] {
+  const log = new ReplayedLog(start);
   for (const segment of segments) {
     const { file } = segment.name;
     let mark = 0;
@@ -158,14 +158,14 @@ function placeEntries(segments: readonly Segment[], start: SnapshotMetadata): En
         }
       }
       const entry = segment.entries[i];
-      const wrong = entry === undefined ? null : log.place(entry);
+      const wrong = entry === undefined ? null : log.addEntry(entry);
       if (wrong !== null) throw new WalCorruptError(file, segment.end, wrong);
     }
   }
   return log.entries;
 }
 
-class PlacedLog {
+class ReplayedLog {
   readonly #start: SnapshotMetadata;
   readonly entries: Entry[] = [];
   /** Term at the snapshot's index according to the records read so far; null if unknown. */
@@ -181,7 +181,7 @@ class PlacedLog {
   }
 
   /** Adds an entry, truncating any conflicting suffix. Returns why it is invalid, or null. */
-  place(entry: Entry): string | null {
+  addEntry(entry: Entry): string | null {
     const position = entry.index - this.#start.index - 1;
     if (position < 0) {
       this.entries.length = 0;

@@ -16,14 +16,14 @@ import {
   type AppendMark,
   appendMarkOf,
   decodeRecord,
-  EntryFrames,
+  EntryFrameVerifier,
   frameAt,
   plainCrcRecordSize,
   RecordType,
   type WalRecord,
   WORD_BYTES,
 } from './record.ts';
-import { judgeTail, type Stop, type StopReason } from './tail.ts';
+import { classifyTail, type Stop, type StopReason } from './tail.ts';
 
 export interface SegmentName {
   readonly file: string;
@@ -51,7 +51,7 @@ export function parseSegmentFile(file: string): SegmentName | null {
 }
 
 /** Whether `file` is the temporary name of a segment that is being prepared. */
-export function isDraft(file: string): boolean {
+export function isTempSegment(file: string): boolean {
   return ['0.tmp', '1.tmp', `${segmentFile(0, 0)}.tmp`].includes(file);
 }
 
@@ -70,7 +70,7 @@ export class WalCorruptError extends Error {
   }
 }
 
-export interface SnapshotMark {
+export interface SnapshotRecord {
   readonly metadata: SnapshotMetadata;
   /** How many of `Segment.entries` precede this snapshot record. */
   readonly entriesBefore: number;
@@ -84,7 +84,7 @@ export interface Segment {
    * Entries before the last committed snapshot may be omitted.
    */
   readonly entries: readonly Entry[];
-  readonly snapshots: readonly SnapshotMark[];
+  readonly snapshots: readonly SnapshotRecord[];
   /** The segment's last hard state. */
   readonly state: HardState | null;
   readonly metadata: Uint8Array;
@@ -104,13 +104,14 @@ export interface Segment {
 export function readSegment(name: SegmentName, bytes: Buffer, isLast: boolean): Segment {
   const reader = new SegmentReader(name, bytes);
   const stop = reader.readAll();
-  const verdict = judgeTail(bytes, stop, reader.append);
-  if (verdict.kind === 'corrupt') throw new WalCorruptError(name.file, stop.offset, verdict.reason);
-  const torn = verdict.kind === 'torn' ? verdict.reason : null;
+  const tailStatus = classifyTail(bytes, stop, reader.append);
+  if (tailStatus.kind === 'corrupt')
+    throw new WalCorruptError(name.file, stop.offset, tailStatus.reason);
+  const torn = tailStatus.kind === 'torn' ? tailStatus.reason : null;
   if (torn !== null && !isLast) {
     throw new WalCorruptError(name.file, stop.offset, `${torn}, and a segment follows`);
   }
-  if (!reader.isHeaderWhole(stop.offset)) {
+  if (!reader.isHeaderComplete(stop.offset)) {
     throw new WalCorruptError(name.file, stop.offset, 'the header is incomplete');
   }
   return reader.segment(stop.offset, torn);
@@ -119,10 +120,10 @@ export function readSegment(name: SegmentName, bytes: Buffer, isLast: boolean): 
 class SegmentReader {
   readonly #name: SegmentName;
   readonly #bytes: Buffer;
-  readonly #frames: EntryFrames;
+  readonly #frames: EntryFrameVerifier;
   /** Offsets of the entry frames. Decoding waits until it is known which are needed. */
   readonly #entries: number[] = [];
-  readonly #snapshots: SnapshotMark[] = [];
+  readonly #snapshots: SnapshotRecord[] = [];
   #state: HardState | null = null;
   #metadata: Uint8Array | null = null;
   #seed: number | null = null;
@@ -132,7 +133,7 @@ class SegmentReader {
   constructor(name: SegmentName, bytes: Buffer) {
     this.#name = name;
     this.#bytes = bytes;
-    this.#frames = new EntryFrames(bytes);
+    this.#frames = new EntryFrameVerifier(bytes);
   }
 
   readAll(): Stop {
@@ -159,7 +160,7 @@ class SegmentReader {
   }
 
   /** A segment gets its name only when its header is durable, so the header cannot be torn. */
-  isHeaderWhole(end: number): boolean {
+  isHeaderComplete(end: number): boolean {
     const inHeader = this.append !== null && this.append.start === 0 && end < this.append.end;
     return this.#metadata !== null && !inHeader;
   }
@@ -187,7 +188,7 @@ class SegmentReader {
       }
       const crc = crc32c(record.data, this.#crc);
       if (crc !== record.crc) return 'crc mismatch';
-      if (!this.#take(record, offset)) return 'unknown record type';
+      if (!this.#addRecord(record, offset)) return 'unknown record type';
       this.#crc = crc;
       return null;
     } catch (cause) {
@@ -208,17 +209,17 @@ class SegmentReader {
     return null;
   }
 
-  #take(record: WalRecord, offset: number): boolean {
+  #addRecord(record: WalRecord, offset: number): boolean {
     switch (record.type) {
       case RecordType.ENTRY:
-        soundEntry(record.data);
+        decodeCheckedEntry(record.data);
         this.#entries.push(offset);
         return true;
       case RecordType.STATE:
-        this.#state = soundState(record.data);
+        this.#state = decodeCheckedState(record.data);
         return true;
       case RecordType.METADATA:
-        this.#takeMetadata(record.data, offset);
+        this.#addMetadata(record.data, offset);
         return true;
       case RecordType.SNAPSHOT: {
         const metadata = decodeWalSnapshot(record.data);
@@ -245,7 +246,7 @@ class SegmentReader {
     return decodeEntry(decodeRecord(frame.record).data);
   }
 
-  #takeMetadata(data: Uint8Array, offset: number): void {
+  #addMetadata(data: Uint8Array, offset: number): void {
     if (this.#metadata !== null && Buffer.compare(this.#metadata, data) !== 0) {
       throw new WalCorruptError(this.#name.file, offset, 'metadata differ');
     }
@@ -256,13 +257,13 @@ class SegmentReader {
 // The crc does not cover a record's type, and entries and hard states begin with the same fields.
 // These checks reject data that fits only the other message, to detect a corrupt type.
 
-export function soundEntry(data: Uint8Array): Entry {
+export function decodeCheckedEntry(data: Uint8Array): Entry {
   const entry = decodeEntry(data);
   if (entry.term === Number.MAX_SAFE_INTEGER) throw new DecodeError('wal: term is out of range');
   return entry;
 }
 
-export function soundState(data: Uint8Array): HardState {
+export function decodeCheckedState(data: Uint8Array): HardState {
   const state = decodeHardState(data);
   if (encodeHardState(state).length < data.length)
     throw new DecodeError('wal: unexpected data in hard state');

@@ -48,14 +48,14 @@ export interface Stop {
   readonly frameEnd: number;
 }
 
-export type Verdict =
+export type TailStatus =
   | { readonly kind: 'clean' }
   /** Truncate at `Stop.offset`; nothing after it was acknowledged. */
   | { readonly kind: 'torn'; readonly reason: string }
   | { readonly kind: 'corrupt'; readonly reason: string };
 
 /** `append` is the last append mark read before the stop. */
-export function judgeTail(bytes: Buffer, stop: Stop, append: AppendMark | null): Verdict {
+export function classifyTail(bytes: Buffer, stop: Stop, append: AppendMark | null): TailStatus {
   const { offset, reason } = stop;
   const inside = append !== null && offset < append.end;
   if (reason === 'end' && !inside && isZero(bytes, offset, bytes.length)) return { kind: 'clean' };
@@ -65,7 +65,7 @@ export function judgeTail(bytes: Buffer, stop: Stop, append: AppendMark | null):
   const what = reason === 'end' ? 'append incomplete' : reason;
   const later = laterAppend(bytes, offset, append);
   if (later !== null) return { kind: 'corrupt', reason: `${what}, and ${later} follows` };
-  if (isInterrupted(bytes, stop, append)) return { kind: 'torn', reason: what };
+  if (isTornWrite(bytes, stop, append)) return { kind: 'torn', reason: what };
   return { kind: 'corrupt', reason: `${what}, although no sector is missing` };
 }
 
@@ -94,20 +94,22 @@ function isMarked(offset: number, append: AppendMark | null): boolean {
 }
 
 /** Whether the invalid frame looks like a torn write: cut short, or with a zeroed sector. */
-function isInterrupted(bytes: Buffer, stop: Stop, append: AppendMark | null): boolean {
+function isTornWrite(bytes: Buffer, stop: Stop, append: AppendMark | null): boolean {
   const { offset, reason } = stop;
   if (offset === bytes.length || bytes.length - offset < WORD_BYTES) return true;
   if (!isMarked(offset, append) || append === null) {
-    return reason === 'end' || reason === 'frame longer than the file' || missesSector(bytes, stop);
+    return (
+      reason === 'end' || reason === 'frame longer than the file' || hasZeroedSector(bytes, stop)
+    );
   }
   if (offset === append.end) {
     // The frame must be an append mark, so its size is known whatever its length word says.
     const end = offset + MARK_FRAME_BYTES;
-    return end > bytes.length || missesSector(bytes, { ...stop, frameEnd: end });
+    return end > bytes.length || hasZeroedSector(bytes, { ...stop, frameEnd: end });
   }
   if (append.end > bytes.length) return true;
   const frameEnd = reason === 'end' ? offset + WORD_BYTES : Math.min(stop.frameEnd, append.end);
-  return missesSector(bytes, { ...stop, frameEnd });
+  return hasZeroedSector(bytes, { ...stop, frameEnd });
 }
 
 /** Whether two frames begin at `at` and the second continues the rolling crc of the first. */
@@ -127,7 +129,7 @@ function chainedFramesAt(bytes: Buffer, at: number): boolean {
 }
 
 /** Whether a sector of the frame is all zeros, ignoring the bytes before the frame. */
-function missesSector(bytes: Buffer, stop: Stop): boolean {
+function hasZeroedSector(bytes: Buffer, stop: Stop): boolean {
   for (let at = stop.offset; at < stop.frameEnd; ) {
     const next = (Math.floor(at / SECTOR_BYTES) + 1) * SECTOR_BYTES;
     if (isZero(bytes, at, Math.min(next, bytes.length))) return true;

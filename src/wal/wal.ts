@@ -21,7 +21,7 @@ import type { Entry, HardState, SnapshotMetadata } from '../raft/messages.ts';
 import { FrameEncoder } from './record.ts';
 import { type RecoveredLog, recoverLog } from './recover.ts';
 import {
-  isDraft,
+  isTempSegment,
   parseSegmentFile,
   type Segment,
   type SegmentName,
@@ -55,7 +55,7 @@ export interface WalBatch {
 }
 
 /** The initial contents of a WAL: entries from index 1, and the hard state that commits them. */
-export interface WalBeginning {
+export interface InitialLog {
   readonly entries: readonly Entry[];
   readonly hardState: HardState;
 }
@@ -82,13 +82,13 @@ export interface Recovered {
 
 const EMPTY_STATE: HardState = { term: 0, vote: null, commit: 0 };
 const WALS_MAX_DEFAULT = 5;
-const FIRST_RESERVE_BYTES = 64 * 1024;
+const INITIAL_PREALLOCATION_BYTES = 64 * 1024;
 /** Weight of the newest sync in the running average of their durations. */
 const SYNC_WEIGHT = 1 / 8;
 /** Decay factor of `#largestBytes` per append. */
-const LARGEST_FADES = 7 / 8;
+const LARGEST_DECAY = 7 / 8;
 
-interface Start {
+interface WalInit {
   readonly disk: Disk;
   readonly dir: string;
   readonly options: WalOptions;
@@ -103,7 +103,7 @@ interface Start {
   readonly hardState: HardState;
   readonly lastIndex: Index;
   readonly snapshotIndex: Index;
-  readonly unmarkedBytes: number;
+  readonly bytesSinceSnapshot: number;
 }
 
 export class Wal {
@@ -125,22 +125,22 @@ export class Wal {
   /** Size of the largest recent append. It decays with each smaller one. */
   #largestBytes = 0;
   /** The preallocated length of the file, which is zero from `#head` on. */
-  #reserved: number;
-  #reserving: Promise<void> | null = null;
+  #preallocatedBytes: number;
+  #preallocating: Promise<void> | null = null;
   #next: Promise<DiskFile> | null = null;
 
   #written: HardState;
   #latest: HardState;
   #lastIndex: Index;
   #snapshotIndex: Index;
-  #unmarkedBytes: number;
+  #bytesSinceSnapshot: number;
   #syncMs = 0;
   #isCutWanted = false;
   #isBusy = false;
   #isClosed = false;
   #failure: unknown = null;
 
-  private constructor(start: Start) {
+  private constructor(start: WalInit) {
     this.#disk = start.disk;
     this.#dir = start.dir;
     this.#clock = start.options.clock;
@@ -153,12 +153,12 @@ export class Wal {
     this.#segments = start.segments;
     this.#file = start.file;
     this.#head = start.head;
-    this.#reserved = Math.max(start.head, start.fileBytes);
+    this.#preallocatedBytes = Math.max(start.head, start.fileBytes);
     this.#written = start.written;
     this.#latest = start.hardState;
     this.#lastIndex = start.lastIndex;
     this.#snapshotIndex = start.snapshotIndex;
-    this.#unmarkedBytes = start.unmarkedBytes;
+    this.#bytesSinceSnapshot = start.bytesSinceSnapshot;
   }
 
   /** Whether `dir` holds a WAL. If so, use `open` instead of `create`. */
@@ -176,14 +176,14 @@ export class Wal {
     dir: string,
     metadata: WalMetadata,
     options: WalOptions,
-    first: WalBeginning = { entries: [], hardState: EMPTY_STATE },
+    first: InitialLog = { entries: [], hardState: EMPTY_STATE },
   ): Promise<Wal> {
     assert(!(await Wal.exists(disk, dir)), 'a log is created once');
     const name: SegmentName = { file: segmentFile(0, 0), sequence: 0, firstIndex: 0 };
-    const draftPath = `${dir}/${name.file}.tmp`;
+    const tempPath = `${dir}/${name.file}.tmp`;
     await disk.makeDir(dir);
-    await disk.remove(draftPath);
-    const draft = await disk.open(draftPath, 'create');
+    await disk.remove(tempPath);
+    const tempFile = await disk.open(tempPath, 'create');
     const encoded = encodeWalMetadata(metadata);
     const frames = new FrameEncoder(0);
     frames.begin(0);
@@ -193,15 +193,15 @@ export class Wal {
     if (first.hardState.term > 0) frames.state(first.hardState);
     const header = frames.finish();
     // Preallocate along with the header, so that the first appends do not wait for space.
-    const start = Buffer.alloc(Math.max(header.length, FIRST_RESERVE_BYTES));
+    const start = Buffer.alloc(Math.max(header.length, INITIAL_PREALLOCATION_BYTES));
     start.set(header);
     try {
-      draft.write(0, start);
-      await draft.sync();
+      tempFile.write(0, start);
+      await tempFile.sync();
     } finally {
-      await draft.close();
+      await tempFile.close();
     }
-    await disk.rename(draftPath, `${dir}/${name.file}`);
+    await disk.rename(tempPath, `${dir}/${name.file}`);
     await Promise.all([disk.syncDir(dir), disk.syncDir(dirname(dir))]);
     const file = await disk.open(`${dir}/${name.file}`, 'write');
     const wal = new Wal({
@@ -218,9 +218,9 @@ export class Wal {
       hardState: first.hardState,
       lastIndex: first.entries.length,
       snapshotIndex: 0,
-      unmarkedBytes: 0,
+      bytesSinceSnapshot: 0,
     });
-    wal.#reserveAhead();
+    wal.#preallocate();
     return wal;
   }
 
@@ -235,7 +235,7 @@ export class Wal {
     const segments = files.map(parseSegmentFile).filter((name) => name !== null);
     const log = read ?? (await recoverLog(disk, dir, segments));
     // etcd: removes preallocated segments that were never renamed into place.
-    for (const name of files) if (isDraft(name)) await disk.remove(`${dir}/${name}`);
+    for (const name of files) if (isTempSegment(name)) await disk.remove(`${dir}/${name}`);
 
     const { last, metadata, entries, snapshot, hardState } = log;
     const file = await disk.open(`${dir}/${last.name.file}`, 'write');
@@ -264,9 +264,9 @@ export class Wal {
       hardState,
       lastIndex: snapshot.index + entries.length,
       snapshotIndex: snapshot.index,
-      unmarkedBytes: entries.reduce((bytes, { data }) => bytes + data.length, 0),
+      bytesSinceSnapshot: entries.reduce((bytes, { data }) => bytes + data.length, 0),
     });
-    wal.#reserveAhead();
+    wal.#preallocate();
     return { metadata, hardState, entries, snapshot, wal, repaired };
   }
 
@@ -276,8 +276,8 @@ export class Wal {
   }
 
   /** Bytes written since the last snapshot record, which the next startup has to replay. */
-  get unmarkedBytes(): number {
-    return this.#unmarkedBytes;
+  get bytesSinceSnapshot(): number {
+    return this.#bytesSinceSnapshot;
   }
 
   /** Index of the last snapshot record. */
@@ -318,7 +318,7 @@ export class Wal {
     this.#begin();
     const { entries, hardState, mustSync } = batch;
     assert(mustSync || entries.length === 0, 'entries are always synced');
-    if (hardState !== null) this.#take(hardState);
+    if (hardState !== null) this.#setHardState(hardState);
     if (!mustSync || (entries.length === 0 && this.#isStateWritten())) {
       this.#isBusy = false;
       return null;
@@ -359,7 +359,7 @@ export class Wal {
     assert(metadata.index >= this.#snapshotIndex, 'snapshot marks ascend');
     const { term, vote, commit } = this.#latest;
     // Raise the commit index, because recovery skips a snapshot record above it.
-    this.#take(hardState ?? { term, vote, commit: Math.max(commit, metadata.index) });
+    this.#setHardState(hardState ?? { term, vote, commit: Math.max(commit, metadata.index) });
     assert(metadata.index <= this.#latest.commit, 'a snapshot is of committed entries');
     this.#lastIndex = Math.max(this.#lastIndex, metadata.index);
     this.#frames.begin(this.#head);
@@ -367,7 +367,7 @@ export class Wal {
     this.#frames.snapshot(metadata);
     await this.#commit(this.#frames.finish());
     this.#snapshotIndex = metadata.index;
-    this.#unmarkedBytes = 0;
+    this.#bytesSinceSnapshot = 0;
     this.#observer?.snapshotSaved((this.#clock.monotonic() - start) / 1000);
   }
 
@@ -398,7 +398,7 @@ export class Wal {
       await this.append({ entries: [], hardState: null, mustSync: true });
     }
     this.#isClosed = true;
-    await this.#reserving;
+    await this.#preallocating;
     // An error is already recorded in `#failure`, and does not affect what was appended.
     const next = await (this.#next?.catch(() => null) ?? null);
     if (next !== null) {
@@ -419,7 +419,7 @@ export class Wal {
     this.#isBusy = true;
   }
 
-  #take(state: HardState): void {
+  #setHardState(state: HardState): void {
     const known = this.#latest;
     assert(
       state.term >= known.term && state.commit >= known.commit,
@@ -450,8 +450,9 @@ export class Wal {
   }
 
   #commit(bytes: Uint8Array): Promise<void> | null {
-    const mustWait = this.#reserving !== null && this.#head + bytes.length > this.#reserved;
-    if (mustWait || !this.#isForLoop(bytes)) return this.#commitInPool(bytes);
+    const mustWait =
+      this.#preallocating !== null && this.#head + bytes.length > this.#preallocatedBytes;
+    if (mustWait || !this.#shouldSyncOnLoop(bytes)) return this.#commitInPool(bytes);
     try {
       const began = this.#clock.monotonic();
       this.#file.write(this.#head, bytes);
@@ -471,7 +472,7 @@ export class Wal {
   async #commitInPool(bytes: Uint8Array): Promise<void> {
     try {
       // Wait for a preallocation in flight, whose zeros could overwrite this append.
-      if (this.#head + bytes.length > this.#reserved) await this.#reserving;
+      if (this.#head + bytes.length > this.#preallocatedBytes) await this.#preallocating;
       if (this.#failure !== null) throw this.#failure;
       const began = this.#clock.monotonic();
       // Large writes leave the event loop: the kernel throttles them while many pages are dirty.
@@ -500,7 +501,7 @@ export class Wal {
   }
 
   /** Whether to sync on the event loop. On a fast disk that is cheaper than the thread pool. */
-  #isForLoop(bytes: Uint8Array): boolean {
+  #shouldSyncOnLoop(bytes: Uint8Array): boolean {
     if (this.#rule !== 'adaptive') return this.#rule === 'loop';
     if (this.#file.isSlow?.() === true) return false;
     return bytes.length <= limits.walLoopSyncBytesMax && this.#syncMs <= limits.walLoopSyncMsMax;
@@ -508,9 +509,9 @@ export class Wal {
 
   #wrote(bytes: Uint8Array, start: number): void {
     this.#head += bytes.length;
-    this.#largestBytes = Math.max(bytes.length, this.#largestBytes * LARGEST_FADES);
-    this.#unmarkedBytes += bytes.length;
-    this.#reserved = Math.max(this.#reserved, this.#head);
+    this.#largestBytes = Math.max(bytes.length, this.#largestBytes * LARGEST_DECAY);
+    this.#bytesSinceSnapshot += bytes.length;
+    this.#preallocatedBytes = Math.max(this.#preallocatedBytes, this.#head);
     this.#observer?.wrote(bytes.length, (this.#clock.monotonic() - start) / 1000);
   }
 
@@ -522,7 +523,7 @@ export class Wal {
 
   #finish(): void {
     this.#isBusy = false;
-    this.#reserveAhead();
+    this.#preallocate();
   }
 
   /**
@@ -532,20 +533,20 @@ export class Wal {
    * Preallocation shortens the syncs that block the event loop. It is skipped while appends are
    * large: they would wait as long for the zeros as for their own bytes, and gain nothing.
    */
-  #reserveAhead(): void {
+  #preallocate(): void {
     if (this.#head >= this.#segmentBytes / 2) this.#prepareNext();
-    if (this.#reserving !== null || this.#reserved >= this.#segmentBytes) return;
+    if (this.#preallocating !== null || this.#preallocatedBytes >= this.#segmentBytes) return;
     if (this.#largestBytes > limits.walLoopSyncBytesMax) return;
-    if (this.#reserved - this.#head > limits.walReserveBytes / 2) return;
+    if (this.#preallocatedBytes - this.#head > limits.walReserveBytes / 2) return;
     const target = Math.min(this.#head + limits.walReserveBytes, this.#segmentBytes);
-    this.#reserving = this.#file.allocate(target).then(
+    this.#preallocating = this.#file.allocate(target).then(
       () => {
-        this.#reserved = Math.max(this.#reserved, target);
-        this.#reserving = null;
+        this.#preallocatedBytes = Math.max(this.#preallocatedBytes, target);
+        this.#preallocating = null;
       },
       (cause: unknown) => {
         this.#failure ??= cause;
-        this.#reserving = null;
+        this.#preallocating = null;
       },
     );
   }
@@ -578,7 +579,7 @@ export class Wal {
    * segment is complete, so a crash in between leaves a WAL that ends with the old one.
    */
   async #cut(): Promise<void> {
-    await this.#reserving;
+    await this.#preallocating;
     if (this.#failure !== null) throw this.#failure;
     this.#prepareNext();
     const file = await must(this.#next, 'the segment being prepared');
@@ -601,7 +602,7 @@ export class Wal {
     this.#next = null;
     this.#file = file;
     this.#head = header.length;
-    this.#reserved = await file.size();
+    this.#preallocatedBytes = await file.size();
   }
 }
 

@@ -14,7 +14,7 @@ import { EMPTY_CONF_STATE, encodeSnapshot } from '../../src/codec/raftpb.ts';
 import { systemClock } from '../../src/platform/clock.ts';
 import { systemDisk } from '../../src/platform/disk.ts';
 import { memberJson } from '../../src/replica/members.ts';
-import { openStateImage } from '../../src/replica/snapshot-file.ts';
+import { openPeerSnapshot } from '../../src/replica/snapshot-file.ts';
 import { Wal } from '../../src/wal/wal.ts';
 import { sourceOf } from '../support/bytes-source.ts';
 import { Follower, type Sent, startLeader } from '../support/follower.ts';
@@ -67,7 +67,7 @@ async function leaderOf(clusterVersion: string): Promise<LoneReplica> {
 
 /** What etcd has in its data directory once it has received a state. */
 async function receiveInto(dataDir: string, leader: LoneReplica): Promise<void> {
-  const { metadata, membership, image } = await openStateImage(leader.engine, async () => {});
+  const { metadata, membership, image } = await openPeerSnapshot(leader.engine, async () => {});
   const snap = join(dataDir, 'member', 'snap');
   await mkdir(snap, { recursive: true });
   const pieces: Uint8Array[] = [];

@@ -17,7 +17,7 @@ export class Cluster extends SimulatedCluster {
 
   constructor(
     seed: number,
-    options: Pick<ClusterPlan, 'founders' | 'isStorm' | 'isVerbose'> & Partial<ClusterPlan>,
+    options: Pick<ClusterPlan, 'initialMembers' | 'isStorm' | 'isVerbose'> & Partial<ClusterPlan>,
   ) {
     const random = seededRandom(BigInt(seed) * 1000n + 1n);
     const settings = {
@@ -62,8 +62,8 @@ export class Cluster extends SimulatedCluster {
     const running = this.anyRunning(random);
     if (running === null) return 0;
     return new Promise((resolve, reject) => {
-      running.life.onEnd(() => reject(new Error('the member is gone')));
-      running.life.run(() => {
+      running.proc.onExit(() => reject(new Error('the member is gone')));
+      running.proc.run(() => {
         running.served.services.lease.renew({ id }).then(({ ttl }) => resolve(ttl), reject);
       });
     });

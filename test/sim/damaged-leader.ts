@@ -25,8 +25,8 @@ export async function damageLeader(
   random: Random,
 ): Promise<readonly Machine[]> {
   const { network, trace, judge, config } = cluster;
-  Object.assign(limits, { walSegmentBytes: 6 * 1024, walUnmarkedBytesMax: 6 * 1024 });
-  const members = cluster.machines.slice(0, cluster.plan.founders);
+  Object.assign(limits, { walSegmentBytes: 6 * 1024, walBytesPerSnapshotMax: 6 * 1024 });
+  const members = cluster.machines.slice(0, cluster.plan.initialMembers);
   const laggards = members.slice(0, members.length >> 1);
   const others = members.slice(laggards.length);
   const find = async <T>(what: string, look: () => T | undefined | false | Promise<T | false>) => {
@@ -83,10 +83,10 @@ export async function damageLeader(
     return isChosen;
   };
   if (sometimes('compacted')) {
-    const { life, served, replica } = must(leader.running, 'the leader runs');
+    const { proc, served, replica } = must(leader.running, 'the leader runs');
     const request = { revision: replica.view().store.revision, physical: true };
     let isDone = false;
-    life.run(
+    proc.run(
       () =>
         void Promise.allSettled([served.services.kv.compact(request, LOCAL_CALLER)]).then(() => {
           isDone = true;

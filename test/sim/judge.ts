@@ -73,7 +73,7 @@ export class Judge {
 
   /** A member that hides a bug by repairing itself, or by discarding a rebuild, logs an error. */
   logged(machine: Machine, text: string): void {
-    machine.say(text);
+    machine.traceLine(text);
     if (ORDINARY.test(text) || this.#cluster.explains(machine, text)) return;
     this.#cluster.failed(new Error(`member ${machine.name} logged "${text}"`));
   }

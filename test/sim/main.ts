@@ -59,10 +59,17 @@ async function many(first: number, last: number, isLiveness: boolean): Promise<n
   return failed.length === 0 ? 0 : 1;
 }
 
-function summary({ seed, founders, virtualMs, events, acknowledged, ...rest }: RunResult): string {
+function summary({
+  seed,
+  initialMembers,
+  virtualMs,
+  events,
+  acknowledged,
+  ...rest
+}: RunResult): string {
   const { operations, revisions, traceHash, failure } = rest;
   return (
-    `seed ${seed}: ${failure === null ? 'passed' : 'FAILED'}, ${founders} founders, ` +
+    `seed ${seed}: ${failure === null ? 'passed' : 'FAILED'}, ${initialMembers} initial members, ` +
     `${(virtualMs / 1000).toFixed(1)} s, ${events} events, ${acknowledged} of ${operations} ` +
     `operations acknowledged, ${revisions} revisions, trace ${traceHash}`
   );

@@ -27,7 +27,7 @@ describe('the consistency check between members', () => {
   const renamed = { name: 'other', clientUrls: [] };
 
   async function healthy() {
-    const cluster = new Cluster(1, { founders: 3, isStorm: false, isVerbose: false });
+    const cluster = new Cluster(1, { initialMembers: 3, isStorm: false, isVerbose: false });
     for (const machine of cluster.machines) machine.boot();
     const pass = (ms: number) => cluster.timeline.run(cluster.timeline.nowMs + ms, () => false);
     await pass(20_000);

@@ -75,7 +75,7 @@ export class WatchClient {
   /** Leaves its member now and then. */
   #wander(): void {
     this.#cluster.timeline.after(2000 + this.#random.below(6000), () => {
-      if (!this.#cluster.isBusy) return;
+      if (!this.#cluster.isInjectingFaults) return;
       this.#detach();
       this.#wander();
     });
@@ -89,28 +89,28 @@ export class WatchClient {
     this.#later();
   }
 
-  #attach({ life, replica, served }: Running): void {
+  #attach({ proc, replica, served }: Running): void {
     const method = served.methods.find(({ name }) => name === 'Watch');
     assert(method?.kind === 'bidi', 'a member serves watches');
     let isOn = true;
     let input: Input<Uint8Array> | null = null;
     let onDrain = (): void => {};
     const leave = (): void => this.#cluster.timeline.after(0, () => isOn && this.#detach());
-    const forget = life.onEnd(leave);
+    const forget = proc.onExit(leave);
     replica.stopping.addEventListener('abort', leave);
     this.#stop = () => {
       isOn = false;
       forget();
-      life.after(0, () => input?.close());
+      proc.after(0, () => input?.close());
     };
     const output = {
       bufferedBytes: 0,
       send: (bytes) => {
         if (!isOn) return;
         this.#receive(streamMethods.watch.decode(bytes));
-        if (!this.#cluster.isBusy || this.#random.below(12) > 0) return;
+        if (!this.#cluster.isInjectingFaults || this.#random.below(12) > 0) return;
         output.bufferedBytes = Number.POSITIVE_INFINITY;
-        life.after(this.#random.below(800), () => {
+        proc.after(this.#random.below(800), () => {
           output.bufferedBytes = 0;
           onDrain();
         });
@@ -129,7 +129,7 @@ export class WatchClient {
       startRevision: this.#next() ?? 0,
       ...{ progressNotify: false, filters: [], prevKv: false, watchId: 0, fragment: false },
     };
-    life.run(() => {
+    proc.run(() => {
       if (!isOn) return;
       input = method.open(LOCAL_CALLER, output);
       input.message(streamMethods.watch.encode({ requestUnion: { case: 'createRequest', value } }));

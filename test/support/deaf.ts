@@ -12,7 +12,7 @@ export const DEAF: ReplicaObserver = {
   readIndexTimedOut() {},
   readIndexOutdated() {},
   readIndexFailed() {},
-  requestAnswered() {},
+  requestCompleted() {},
   proposalFailed() {},
   messageRefused() {},
   roleChanged() {},

@@ -5,11 +5,11 @@ import { Boundary } from '../../src/base/boundary.ts';
 import { silentLog } from '../../src/log/log.ts';
 
 const errors: unknown[] = [];
-const { met } = Boundary.prototype;
+const { report } = Boundary.prototype;
 
-Boundary.prototype.met = function (where, error) {
+Boundary.prototype.report = function (where, error) {
   errors.push(error);
-  met.call(this, where, error);
+  report.call(this, where, error);
 };
 
 /** What boundaries have met since the last call. */

@@ -15,7 +15,7 @@ import { ValueError } from '../../config/go-text.ts';
 import type { Pair } from '../../config/key-file.ts';
 import type { Options } from '../../config/options.ts';
 import type { Member } from '../../member/member.ts';
-import type { MemoryFolder } from '../../member/storage.ts';
+import type { MemoryDataDir } from '../../member/storage.ts';
 import { FaultProxy } from '../../platform/fault-proxy.ts';
 import { advertised, Ports } from '../addresses.ts';
 import { Interceptor } from '../calls/interceptor.ts';
@@ -62,7 +62,7 @@ export class Group {
   #tempDir: string | null = null;
   #seed: readonly Pair[] = [];
   /** What a single member in memory resets to. Other groups are provisioned again. */
-  #baseline: MemoryFolder | null = null;
+  #baseline: MemoryDataDir | null = null;
   /** Whether this group created its data, so that it may delete it. */
   #ownsData = false;
   #closed: Promise<void> | null = null;
@@ -124,7 +124,7 @@ export class Group {
   async #boot(): Promise<void> {
     const { hosts } = this;
     this.stalls.start();
-    if (this.#baseline !== null) must(hosts[0], 'a host').folder = this.#baseline.copy();
+    if (this.#baseline !== null) must(hosts[0], 'a host').directory = this.#baseline.copy();
     await allSettled(hosts.map((host) => host.listen()));
     if (this.isCluster) {
       const urls = hosts.flatMap(({ name, peerUrls }) => peerUrls.map((url) => `${name}=${url}`));
@@ -151,8 +151,8 @@ export class Group {
       if (auth) await enableAuth(client, auth);
     });
     if (this.isCluster) await Promise.all(this.hosts.map((each) => this.catchUp(each)));
-    else if (host.folder !== null) {
-      this.#baseline = await copyStore(member, host.folder, host.settings);
+    else if (host.directory !== null) {
+      this.#baseline = await copyStore(member, host.directory, host.settings);
       this.#seed = [];
     }
   }
@@ -236,7 +236,7 @@ export class Group {
         .members.list()
         .map(({ id }) => id);
       return {
-        copy: await copyStore(member, host.folder, plan.settings),
+        copy: await copyStore(member, host.directory, plan.settings),
         others: ids.filter((id) => id !== member.memberId),
       };
     });

@@ -8,11 +8,11 @@ import { join } from 'node:path';
 import { must } from '../../base/assert.ts';
 import type { MemberId } from '../../base/types.ts';
 import { configFromOptions, type Options } from '../../config/options.ts';
-import { type Ending, type Member, type OpenedMember, openMember } from '../../member/member.ts';
-import { MemoryFolder } from '../../member/storage.ts';
-import { awake, systemClock } from '../../platform/clock.ts';
+import { type Member, type OpenedMember, openMember, type StopMode } from '../../member/member.ts';
+import { MemoryDataDir } from '../../member/storage.ts';
+import { keepingAlive, systemClock } from '../../platform/clock.ts';
 import type { RpcGate } from '../../server/calls/rpc-gate.ts';
-import { isDraft, parseSegmentFile } from '../../wal/segment.ts';
+import { isTempSegment, parseSegmentFile } from '../../wal/segment.ts';
 import { advertised, Ports } from '../addresses.ts';
 import type { Interceptor } from '../calls/interceptor.ts';
 import { advertisingLinks } from '../faults/discovery.ts';
@@ -53,7 +53,7 @@ export class Host {
   /** Includes the chosen ports once it has listened. */
   settings: Options;
   /** Null for a member on disk. */
-  folder: MemoryFolder | null;
+  directory: MemoryDataDir | null;
   /** The most recent member, running or not. */
   latest: Member | null = null;
   /** Settles when the member serves clients, which requires a quorum, or has failed to start. */
@@ -65,7 +65,7 @@ export class Host {
   constructor(settings: Options, around: Surroundings) {
     this.name = settings.name ?? 'default';
     this.settings = settings;
-    this.folder = around.plan.isInMemory ? new MemoryFolder() : null;
+    this.directory = around.plan.isInMemory ? new MemoryDataDir() : null;
     this.disk = new DiskFaults(around.time.delayClock);
     this.ports = new Ports(around.plan.kit);
     this.#around = around;
@@ -113,11 +113,11 @@ export class Host {
       config,
       log: await logs.open(config, isCluster ? `${this.name} ` : ''),
       clock: this.pause.clock(time.clock),
-      memory: this.folder,
-      foundsTogether: isCluster && plan.isInMemory,
-      between: (peers) => network.peers(this, peers),
+      memory: this.directory,
+      bootstrapsTogether: isCluster && plan.isInMemory,
+      wrapPeers: (peers) => network.peers(this, peers),
       aroundRequest: network.requests(this),
-      over: this.disk.over,
+      wrapDisk: this.disk.over,
       before: (gate) => this.#intercept(this.writes.gate(gate)),
       onClient: (socket) => this.pause.silence(socket),
       onRunning: (member) => {
@@ -197,10 +197,10 @@ export class Host {
   fail(error: unknown): void {
     const { onFatal = this.disk.hasFailed ? undefined : throwUncaught } = this.#around.plan.kit;
     const report = (): void => onFatal?.(error);
-    awake(this.stop('killed')).then(report, report).catch(throwUncaught);
+    keepingAlive(this.stop('killed')).then(report, report).catch(throwUncaught);
   }
 
-  stop(ending: Ending): Promise<void> {
+  stop(ending: StopMode): Promise<void> {
     const run = this.#run;
     if (run === null) return this.#stopped;
     this.#run = null;
@@ -216,7 +216,7 @@ export class Host {
 
   crash(): Promise<void> {
     // Whatever the member writes from now on goes to the old copy.
-    this.folder = this.folder?.afterPowerLoss() ?? null;
+    this.directory = this.directory?.afterPowerLoss() ?? null;
     return this.stop('killed');
   }
 
@@ -224,12 +224,12 @@ export class Host {
   async wipe(): Promise<void> {
     const { dataDir, walDir } = this.settings;
     if (dataDir === undefined) {
-      this.folder = new MemoryFolder();
+      this.directory = new MemoryDataDir();
       return;
     }
     if (walDir !== undefined) {
       const segments = (await readdir(walDir)).filter(
-        (name) => isDraft(name) || parseSegmentFile(name) !== null,
+        (name) => isTempSegment(name) || parseSegmentFile(name) !== null,
       );
       for (const name of segments) await rm(join(walDir, name));
     }

@@ -2,7 +2,7 @@
 
 import { Worker } from 'node:worker_threads';
 import { ValueError } from '../../config/go-text.ts';
-import { awake } from '../../platform/clock.ts';
+import { keepingAlive } from '../../platform/clock.ts';
 import { errorFrom, type SentError } from './thread-errors.ts';
 
 export interface ThreadRequest {
@@ -48,7 +48,7 @@ export class ThreadChannel {
     } catch (cause) {
       throw new ValueError('functions and loggers cannot be passed to a thread', { cause });
     }
-    const response = await awake(
+    const response = await keepingAlive(
       new Promise<ThreadResponse | null>((resolve) => this.#waiting.set(id, resolve)),
     );
     this.#waiting.delete(id);

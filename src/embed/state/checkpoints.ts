@@ -7,7 +7,7 @@ import { encode } from '../../codec/wire.ts';
 import { ValueError } from '../../config/go-text.ts';
 import { shapeOf } from '../../config/options.ts';
 import type { Member } from '../../member/member.ts';
-import { awake } from '../../platform/clock.ts';
+import { keepingAlive } from '../../platform/clock.ts';
 import { systemRandom } from '../../platform/random.ts';
 import type { TxnOutcome } from '../../replica/entry.ts';
 import type { Replica } from '../../replica/replica.ts';
@@ -61,7 +61,7 @@ export interface Rewindable {
 }
 
 /** The parts of the member group that checkpoints need. */
-interface Site {
+interface CheckpointGroup {
   readonly hosts: readonly Host[];
   readonly network: PeerNetwork;
   readonly time: Time;
@@ -81,14 +81,14 @@ const ENTRY_MIB_MAX = 32;
 const ATTEMPTS_MAX = 10;
 
 export class Checkpoints implements Rewindable {
-  readonly #site: Site;
+  readonly #group: CheckpointGroup;
   readonly #enqueue: Enqueue;
   /** The checkpoints by ID, least recently used first. */
   readonly #saved = new Map<string, SavedKeys>();
 
-  constructor(site: Site, enqueue: Enqueue) {
-    this.#site = site;
-    this.#enqueue = (work) => awake(enqueue(work));
+  constructor(group: CheckpointGroup, enqueue: Enqueue) {
+    this.#group = group;
+    this.#enqueue = (work) => keepingAlive(enqueue(work));
   }
 
   checkpoint(given: KeyScope = {}): Promise<Checkpoint> {
@@ -99,24 +99,24 @@ export class Checkpoints implements Rewindable {
       const saved = await SavedKeys.of(store, scope);
       const id = systemRandom.u64().toString(16);
       this.#keep(id, saved);
-      this.#site.calls.log.note('state', `checkpoint of revision ${revision}`);
+      this.#group.calls.log.note('state', `checkpoint of revision ${revision}`);
       return { id, revision, keyCount: saved.size };
     });
   }
 
   rewind(checkpoint: Checkpoint | string, given: KeyScope = {}): Promise<Rewound> {
     return this.#enqueue(async () => {
-      const site = this.#site;
+      const group = this.#group;
       const saved = this.#find(checkpoint);
       const scope = scopeOf('rewind()', given, saved.scope);
-      const reopens = site.hosts.map(({ writes }) => writes.close());
+      const reopens = group.hosts.map(({ writes }) => writes.close());
       const isQuiet = (): boolean =>
-        !site.hosts.some((host) => host.writes.isBusy && hasQuorum(site, host));
+        !group.hosts.some((host) => host.writes.isBusy && hasQuorum(group, host));
       try {
-        if (!isQuiet()) await site.time.during(site.poll(isQuiet));
+        if (!isQuiet()) await group.time.during(group.poll(isQuiet));
         const rewound = await this.#restore(await this.#currentReplica('rewind()'), saved, scope);
         const counts = `${rewound.restored} restored, ${rewound.deleted} deleted`;
-        site.calls.log.note('state', `rewind at revision ${rewound.revision}: ${counts}`);
+        group.calls.log.note('state', `rewind at revision ${rewound.revision}: ${counts}`);
         return rewound;
       } finally {
         for (const reopen of reopens) reopen();
@@ -135,7 +135,7 @@ export class Checkpoints implements Rewindable {
       const expired = compared.expired.map(keyTextOf);
       if (ops.length === 0) return { revision: compared.revision, ...counts, expired };
       try {
-        const { revision } = await this.#site.time.during(commit(replica, ops));
+        const { revision } = await this.#group.time.during(commit(replica, ops));
         for (const op of ops) counts[op.request?.case === 'requestPut' ? 'restored' : 'deleted']++;
         if (revision === compared.revision + 1) return { revision, ...counts, expired };
       } catch (error) {
@@ -150,11 +150,11 @@ export class Checkpoints implements Rewindable {
 
   /** Returns a replica that has applied every acknowledged write. */
   async #currentReplica(what: string): Promise<Replica> {
-    const site = this.#site;
+    const group = this.#group;
     // A single member needs no quorum check: `catchUp` rejects if it is stopped or paused.
     const host =
-      leaderOf(site) ?? site.hosts.find((each) => !site.isCluster || hasQuorum(site, each));
-    if (host !== undefined) return (await site.time.during(site.catchUp(host))).replica;
+      leaderOf(group) ?? group.hosts.find((each) => !group.isCluster || hasQuorum(group, each));
+    if (host !== undefined) return (await group.time.during(group.catchUp(host))).replica;
     throw new ValueError(`${what} needs a quorum: heal the cluster or restart its members first`);
   }
 

@@ -58,7 +58,7 @@ async function pairsOfSnapshot(path: string): Promise<readonly Pair[]> {
       else present.set(name, pair);
     };
     const items = (await openBboltFile(file)).all();
-    for await (const _ of rowsIn({ items, record, breathe: async () => undefined }));
+    for await (const _ of rowsIn({ items, record, yieldToLoop: async () => undefined }));
   } catch (cause) {
     throw new ValueError(`seed ${path} is not an etcd snapshot`, { cause });
   } finally {

@@ -4,23 +4,23 @@ import type { Engine } from '../../base/ports.ts';
 import type { RowKey } from '../../base/types.ts';
 import { configFromOptions, type Options } from '../../config/options.ts';
 import type { Member } from '../../member/member.ts';
-import { MemoryFolder } from '../../member/storage.ts';
+import { MemoryDataDir } from '../../member/storage.ts';
 import { MemoryDisk } from '../../platform/memory-disk.ts';
 import { MemoryEngine } from '../../storage/memory-engine.ts';
 
 const ALL_ROWS = { from: '\x01' as RowKey, to: '\xff' as RowKey };
 
-/** `folder` is null for a member on disk. `settings` are for the member that will open the copy. */
+/** `directory` is null for a member on disk. `settings` are for the member that will open the copy. */
 export async function copyStore(
   member: Member,
-  folder: MemoryFolder | null,
+  directory: MemoryDataDir | null,
   settings: Options,
-): Promise<MemoryFolder> {
+): Promise<MemoryDataDir> {
   const { config } = configFromOptions(settings);
   const { replica, engine } = member;
-  if (folder !== null) return folder.fork(config, replica);
+  if (directory !== null) return directory.fork(config, replica);
   await replica.flush();
-  return new MemoryFolder(new MemoryDisk(), await inMemory(engine)).fork(config, replica);
+  return new MemoryDataDir(new MemoryDisk(), await inMemory(engine)).fork(config, replica);
 }
 
 async function inMemory(engine: Engine): Promise<MemoryEngine> {

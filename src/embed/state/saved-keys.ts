@@ -10,7 +10,7 @@ import { EMPTY_KEY, type Key, NO_LEASE, type Revision } from '../../base/types.t
 import { endOfPrefix, NO_END } from '../../client/pairs.ts';
 import type { RequestOp } from '../../codec/gen/etcdserverpb.ts';
 import { type EncodedKeyValue, leaseOf, valueBytesOf } from '../../codec/key-value.ts';
-import { breathe, inTurns } from '../../platform/clock.ts';
+import { inTurns, yieldToLoop } from '../../platform/clock.ts';
 import type { StoreView, View } from '../../replica/state-machine.ts';
 import { covers, type Scope } from './key-scope.ts';
 
@@ -27,7 +27,7 @@ export class SavedKeys {
   readonly scope: Scope;
   readonly #pairs = new Map<Key, EncodedKeyValue>();
   /** Invariant: contains every key in scope where `#store` at `#revision` differs from `#pairs`. */
-  readonly #suspects = new Set<Key>();
+  readonly #dirtyKeys = new Set<Key>();
   #store: WeakRef<StoreView>;
   #revision: Revision;
 
@@ -60,8 +60,8 @@ export class SavedKeys {
     const { revision } = store;
     const release = store.hold(revision);
     try {
-      if (!(await this.#suspectWritten(store, revision))) {
-        await inTurns(this.#suspectAll(store, revision));
+      if (!(await this.#markWrittenDirty(store, revision))) {
+        await inTurns(this.#markAllDirty(store, revision));
       }
       this.#store = new WeakRef(store);
       this.#revision = revision;
@@ -72,30 +72,30 @@ export class SavedKeys {
   }
 
   /** Adds keys written since `#revision`. False if compacted, or if `store` is another instance. */
-  async #suspectWritten(store: StoreView, revision: Revision): Promise<boolean> {
+  async #markWrittenDirty(store: StoreView, revision: Revision): Promise<boolean> {
     if (this.#store.deref() !== store) return false;
     for (let from = this.#revision + 1; from <= revision; ) {
-      await breathe();
+      await yieldToLoop();
       const history = await store.eventsBetween(from, revision);
       if (history instanceof EtcdError || store.compactRevision >= from) return false;
-      for (const { key } of history.events) if (covers(this.scope, key)) this.#suspects.add(key);
+      for (const { key } of history.events) if (covers(this.scope, key)) this.#dirtyKeys.add(key);
       from = history.next;
     }
     return true;
   }
 
-  *#suspectAll(store: StoreView, revision: Revision): Steps<void> {
-    const suspect = (key: Key): void => void this.#suspects.add(key);
-    yield* visitEach(this.#pairs.keys(), suspect);
-    yield* visitScope(store, this.scope, revision, suspect);
+  *#markAllDirty(store: StoreView, revision: Revision): Steps<void> {
+    const markDirty = (key: Key): void => void this.#dirtyKeys.add(key);
+    yield* visitEach(this.#pairs.keys(), markDirty);
+    yield* visitScope(store, this.scope, revision, markDirty);
   }
 
   *#compare({ store, lessor }: View, scope: Scope, revision: Revision): Steps<Changes> {
     const wanted = new Map<Key, EncodedKeyValue | null>();
     const expired: Key[] = [];
-    yield* visitEach(this.#suspects, (key) => {
+    yield* visitEach(this.#dirtyKeys, (key) => {
       const [saved, present] = [this.#pairs.get(key) ?? null, store.pair(key, revision)];
-      if (isSame(saved, present)) return void this.#suspects.delete(key);
+      if (isSame(saved, present)) return void this.#dirtyKeys.delete(key);
       if (!covers(scope, key)) return;
       const lease = saved === null ? NO_LEASE : leaseOf(saved);
       if (lease === NO_LEASE || lessor.has(lease)) return void wanted.set(key, saved);

@@ -4,7 +4,7 @@ import { Exclusive } from '../../base/exclusive.ts';
 import type { Clock, Stop } from '../../base/ports.ts';
 import { millisecondsOf } from '../../config/durations.ts';
 import { ValueError } from '../../config/go-text.ts';
-import { after, awake, memberClock, systemClock } from '../../platform/clock.ts';
+import { after, keepingAlive, memberClock, systemClock } from '../../platform/clock.ts';
 import { Timeline } from '../../platform/timeline.ts';
 import { Activity } from './activity.ts';
 
@@ -35,7 +35,7 @@ const realTime: Time = {
   linkClock: memberClock,
   clientClock: systemClock,
   activity: new Activity(),
-  during: awake,
+  during: keepingAlive,
   async advance() {
     throw new ValueError("advance() requires manual time: start with { time: 'manual' }");
   },
@@ -48,7 +48,7 @@ const LEAP_MS_MAX = 4000;
 /** The target number of leaps (batches of timers) per advance, within the two limits above. */
 const LEAPS = 1000;
 /** While `during` waits, manual time advances in steps of this size, a real millisecond apart. */
-const HURRY_MS = 50;
+const AUTO_ADVANCE_MS = 50;
 /** A delay polls real time this many times per period, so it fires at most a tenth late. */
 const IDLE_CHECKS = 10;
 
@@ -67,7 +67,7 @@ class ManualTime implements Time {
   readonly #timeline = new Timeline(() => this.activity.settled());
   readonly #exactTimers = new Set<ExactTimer>();
   readonly #driver = new Exclusive();
-  /** Real time spent outside `#pass`, up to `#idleSinceMs`. That field is null during `#pass`. */
+  /** Real time spent outside `#advanceBy`, up to `#idleSinceMs`. That field is null during `#advanceBy`. */
   #idleMs = 0;
   #idleSinceMs: number | null = systemClock.monotonic();
 
@@ -89,45 +89,45 @@ class ManualTime implements Time {
     this.clientClock = {
       ...this.clock,
       monotonic: clientMs,
-      every: (ms, fn) => this.#exactly(ms, fn, clientMs, systemClock),
+      every: (ms, fn) => this.#startExactTimer(ms, fn, clientMs, systemClock),
     };
     this.linkClock = {
       ...this.clientClock,
-      every: (ms, fn) => this.#exactly(ms, fn, clientMs, memberClock),
+      every: (ms, fn) => this.#startExactTimer(ms, fn, clientMs, memberClock),
     };
   }
 
   during<T>(work: Promise<T>): Promise<T> {
-    let isOver = false;
+    let isDone = false;
     const end = (): void => {
-      isOver = true;
+      isDone = true;
     };
     work.then(end, end);
-    const hurry = async (): Promise<T> => {
-      while (!isOver) {
-        await this.#pass(HURRY_MS, 0, () => isOver);
+    const autoAdvance = async (): Promise<T> => {
+      while (!isDone) {
+        await this.#advanceBy(AUTO_ADVANCE_MS, 0, () => isDone);
         await new Promise<void>((resolve) => after(memberClock, 1, resolve));
       }
       return work;
     };
-    return awake(Promise.race([work, hurry()]));
+    return keepingAlive(Promise.race([work, autoAdvance()]));
   }
 
   async advance(duration: string | number): Promise<void> {
     const ms = millisecondsOf(duration, 'advance');
     const leapMs = Math.min(Math.max(ms / LEAPS, LEAP_MS_MIN), LEAP_MS_MAX);
-    await awake(this.#pass(ms, leapMs, () => false));
+    await keepingAlive(this.#advanceBy(ms, leapMs, () => false));
   }
 
-  #pass(ms: number, leapMs: number, isOver: () => boolean): Promise<void> {
+  #advanceBy(ms: number, leapMs: number, isDone: () => boolean): Promise<void> {
     return this.#driver.run(async () => {
       this.#idleMs += this.#currentIdleMs();
       this.#idleSinceMs = null;
       try {
         await this.activity.settled();
         const untilMs = this.#timeline.nowMs + ms;
-        while (this.#timeline.nowMs < untilMs && !isOver()) {
-          await this.#step(untilMs, leapMs, isOver);
+        while (this.#timeline.nowMs < untilMs && !isDone()) {
+          await this.#step(untilMs, leapMs, isDone);
         }
       } finally {
         this.#idleSinceMs = systemClock.monotonic();
@@ -137,10 +137,10 @@ class ManualTime implements Time {
   }
 
   /** Advances by one leap, or by less if an exact timer is due sooner. */
-  async #step(untilMs: number, leapMs: number, isOver: () => boolean): Promise<void> {
-    let stepMs = Math.max(leapMs, HURRY_MS);
+  async #step(untilMs: number, leapMs: number, isDone: () => boolean): Promise<void> {
+    let stepMs = Math.max(leapMs, AUTO_ADVANCE_MS);
     for (const timer of this.#exactTimers) stepMs = Math.min(stepMs, timer.remainingMs());
-    await this.#timeline.run(Math.min(untilMs, this.#timeline.nowMs + stepMs), isOver, leapMs);
+    await this.#timeline.run(Math.min(untilMs, this.#timeline.nowMs + stepMs), isDone, leapMs);
     const due = [...this.#exactTimers].filter((timer) => timer.remainingMs() === 0);
     for (const timer of due) timer.poll();
     if (due.length > 0) await this.activity.settled();
@@ -181,7 +181,7 @@ class ManualTime implements Time {
   }
 
   /** Starts a timer that leaps never overshoot. `real` polls it, as `nowMs` also has real time. */
-  #exactly(ms: number, fn: () => void, nowMs: () => number, real: Clock): Stop {
+  #startExactTimer(ms: number, fn: () => void, nowMs: () => number, real: Clock): Stop {
     const periodMs = Math.max(1, ms);
     let dueMs = nowMs() + periodMs;
     let stopReal: Stop | undefined;

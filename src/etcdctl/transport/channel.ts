@@ -7,8 +7,8 @@ import type { Stop } from '../../base/ports.ts';
 import {
   type Address,
   addressOf,
-  dialProblem,
-  lookupProblem,
+  dialErrorText,
+  lookupErrorText,
   peerOf,
 } from '../../client/address.ts';
 import { ClientError, type Peer } from '../../client/errors.ts';
@@ -58,9 +58,9 @@ export class SocketChannel implements Channel {
   }
 
   async #connect(): Promise<void> {
-    const { first, authority, host, isSecure, proxy } = this.#address;
+    const { firstHop, authority, host, isSecure, proxy } = this.#address;
     try {
-      let socket = await this.#dialer.dial(first);
+      let socket = await this.#dialer.dial(firstHop);
       this.peer = peerOf(socket, isSecure);
       if (proxy !== null) {
         const { tunnelOn } = await import('../../platform/http-tunnel.ts');
@@ -68,9 +68,9 @@ export class SocketChannel implements Channel {
       }
       if (isSecure) {
         const { withSystemTrust } = await import('../../tls/dial.ts');
-        const { secured } = await import('../../client/handshake.ts');
+        const { tlsHandshake } = await import('../../client/handshake.ts');
         if (socket.destroyed) throw new Error('closed before the handshake');
-        socket = await secured(socket, host, withSystemTrust(this.#options.tls ?? {}));
+        socket = await tlsHandshake(socket, host, withSystemTrust(this.#options.tls ?? {}));
       }
       this.#session = new Session(socket, this.#keepAlive, () => this.#pingLessOften());
       await this.#session.ready;
@@ -81,9 +81,9 @@ export class SocketChannel implements Channel {
   }
 
   #problemOf(error: NodeJS.ErrnoException): string {
-    if (error.syscall === 'getaddrinfo') return lookupProblem(this.#address);
+    if (error.syscall === 'getaddrinfo') return lookupErrorText(this.#address);
     const { message } = error;
-    return error instanceof PrefaceError ? message : dialProblem(this.#address, message);
+    return error instanceof PrefaceError ? message : dialErrorText(this.#address, message);
   }
 
   #pingLessOften(): void {

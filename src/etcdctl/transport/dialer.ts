@@ -13,7 +13,7 @@ export class Dialer {
   readonly #sockets = new Set<Socket>();
   #isClosed = false;
 
-  async dial(to: Address['first']): Promise<Socket> {
+  async dial(to: Address['firstHop']): Promise<Socket> {
     if ('path' in to) return this.#race([to]);
     const { host, port } = to;
     if (NUMERIC.test(host)) return this.#race([{ host, port, noDelay: true }]);

@@ -22,7 +22,7 @@ it('counts from the last byte, which also answers a ping', async () => {
   const { clock, events, pinger } = start();
   for (const ms of [9000, 9000, 15_000]) {
     await clock.advance(ms);
-    pinger.heard();
+    pinger.onBytesReceived();
   }
   await clock.advance(60_000);
   expect(events).toEqual(['ping 28000', 'ping 43000', 'timeout 49000']);
@@ -42,7 +42,7 @@ it('reads what arrived while the process was blocked before it gives up', async 
   const { clock, events, pinger } = start();
   await clock.advance(10_000);
   clock.stall(60_000);
-  clock.defer(() => pinger.heard());
+  clock.defer(() => pinger.onBytesReceived());
   await clock.advance(1);
   expect(events).toEqual(['ping 10000']);
 });

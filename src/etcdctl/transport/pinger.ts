@@ -10,7 +10,7 @@ import { after } from '../../platform/clock.ts';
 /** gRPC's default. */
 const TIMEOUT_MS = 20_000;
 
-export interface Pinged {
+export interface PingTarget {
   /** etcd disconnects a client that pings without an open call. */
   hasCalls(): boolean;
   ping(): void;
@@ -20,21 +20,21 @@ export interface Pinged {
 export class Pinger {
   readonly #clock: Clock;
   readonly #keepAlive: KeepAlive;
-  readonly #connection: Pinged;
+  readonly #connection: PingTarget;
   #state: 'waiting' | 'pinged' | 'dormant' | 'stopped' = 'waiting';
-  #heardMs: number;
+  #lastReadMs: number;
   #stopTimer: Stop | undefined;
 
-  constructor(clock: Clock, keepAlive: KeepAlive, connection: Pinged) {
+  constructor(clock: Clock, keepAlive: KeepAlive, connection: PingTarget) {
     this.#clock = clock;
     this.#keepAlive = keepAlive;
     this.#connection = connection;
-    this.#heardMs = clock.monotonic();
+    this.#lastReadMs = clock.monotonic();
     if (Number.isFinite(keepAlive.intervalMs)) this.#check();
   }
 
-  heard(): void {
-    this.#heardMs = this.#clock.monotonic();
+  onBytesReceived(): void {
+    this.#lastReadMs = this.#clock.monotonic();
     if (this.#state === 'pinged') this.#check();
   }
 
@@ -50,7 +50,7 @@ export class Pinger {
 
   #check(): void {
     const [clock, { intervalMs, timeoutMs }] = [this.#clock, this.#keepAlive];
-    const leftMs = this.#heardMs + intervalMs - clock.monotonic();
+    const leftMs = this.#lastReadMs + intervalMs - clock.monotonic();
     this.#stopTimer?.();
     if (leftMs > 0) {
       this.#state = 'waiting';

@@ -33,7 +33,7 @@ import {
 } from './failures.ts';
 import { checkedWindow, checkFrame, contentOf, GOAWAY_BYTES, PING_BYTES } from './frame-rules.ts';
 import { Pinger } from './pinger.ts';
-import { type Carrier, type Headers, type Stream, WINDOW_BYTES } from './stream.ts';
+import { type Headers, type Stream, type StreamSession, WINDOW_BYTES } from './stream.ts';
 
 const EMPTY = Buffer.alloc(0);
 const SETTING_BYTES = 6;
@@ -44,7 +44,7 @@ const UNSENT_ACKS_MAX = 10_000;
 /** The connection ended before the server's settings arrived. */
 export class PrefaceError extends Error {}
 
-export class Session implements FrameSink, Carrier {
+export class Session implements FrameSink, StreamSession {
   /** Resolves when the server's settings have arrived. */
   readonly ready: Promise<void>;
   readonly mustYield = false;
@@ -95,7 +95,7 @@ export class Session implements FrameSink, Carrier {
     socket.on('error', (error) => this.#destroy(this.#reading(socketErrorText(error))));
     socket.on('end', () => this.#destroy(this.#reading('EOF')));
     socket.on('data', (chunk: Buffer) => {
-      this.#pinger.heard();
+      this.#pinger.onBytesReceived();
       try {
         if (this.#onSettings !== null && chunk.toString('latin1', 0, 7) === 'HTTP/1.') {
           throw protocolError('the server responded with HTTP/1');

@@ -19,7 +19,7 @@ export interface StreamEvents {
 }
 
 /** The part of `Session` that a stream uses. */
-export interface Carrier {
+export interface StreamSession {
   flush(stream: Stream): void;
   grant(id: number, bytes: number): void;
   remove(stream: Stream, code: ErrorCode): void;
@@ -29,7 +29,7 @@ export class Stream {
   readonly events: StreamEvents;
   readonly unsent: { bytes: Buffer; readonly onSent: Stop | undefined }[] = [];
   /** Null before the stream is opened and after it is closed. */
-  carrier: Carrier | null = null;
+  carrier: StreamSession | null = null;
   /** 0 until its headers are sent. */
   id = 0;
   sendWindow = 0;

@@ -4,7 +4,7 @@ import { posix } from 'node:path';
 import type { Call, Command } from '../../commands/command.ts';
 import { isSet, text } from '../../commands/flags.ts';
 import type { Role } from '../../v2/accounts.ts';
-import { askSecret } from '../cluster.ts';
+import { promptPassword } from '../cluster.ts';
 import { Client, fail } from './client.ts';
 
 type Kind = 'user' | 'role';
@@ -22,7 +22,7 @@ export const userCommand: Command = {
   commands: [
     named('add <user[:password]>', 'Add a user', async (client, argument, { out }) => {
       const [user = '', ...rest] = argument.split(':');
-      const password = rest.length > 0 ? rest.join(':') : askSecret('New password: ', out);
+      const password = rest.length > 0 ? rest.join(':') : promptPassword('New password: ', out);
       await client.json('PUT', pathOf('user', user), { user, password });
       return `User ${user} created`;
     }),
@@ -40,7 +40,7 @@ export const userCommand: Command = {
     named('passwd <user>', 'Change the password of a user', async (client, user, { out }) => {
       await client.json('PUT', pathOf('user', user), {
         user,
-        password: askSecret('New password: ', out),
+        password: promptPassword('New password: ', out),
       });
       return 'Password updated';
     }),

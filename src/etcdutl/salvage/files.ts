@@ -5,7 +5,7 @@ import { open, readFile } from 'node:fs/promises';
 const SECTOR_BYTES = 4096;
 
 /** Reads a file, with zeros for unreadable sectors. A missing file reads as empty. */
-export async function readWhatIsLeft(path: string): Promise<Buffer> {
+export async function readSkippingBadSectors(path: string): Promise<Buffer> {
   try {
     return await readFile(path);
   } catch (error) {

@@ -18,7 +18,7 @@ import {
 import { Keys, latin1 } from '../../storage/record.ts';
 import { namesIn } from '../stopped-member.ts';
 import { covers, EVERYTHING, readDamagedTable, type Span, type Version } from './damaged-table.ts';
-import { readWhatIsLeft } from './files.ts';
+import { readSkippingBadSectors } from './files.ts';
 
 export interface LevelRemains {
   readonly directory: string;
@@ -41,7 +41,9 @@ export async function readLevel(directory: string, signal: AbortSignal): Promise
       signal.throwIfAborted();
       if (await isIntact(directory, table)) intact.push(table);
       else {
-        const remains = readDamagedTable(await readWhatIsLeft(join(directory, tableName(table))));
+        const remains = readDamagedTable(
+          await readSkippingBadSectors(join(directory, tableName(table))),
+        );
         damaged.push(...remains.damaged);
         for (const version of remains.versions) batches.push(batchOf(version));
       }
@@ -92,7 +94,7 @@ async function loggedBatches(tables: LevelRemains, mayStartLater: boolean): Prom
   }
   const batches: Buffer[] = [];
   for (const path of await logPaths(tables.directory, 0)) {
-    for (const { bytes } of parseLog(await readWhatIsLeft(path)).records) {
+    for (const { bytes } of parseLog(await readSkippingBadSectors(path)).records) {
       const number = numberOfBatch(bytes) ?? 0;
       const isFirst = mayStartLater && batches.length === 0 && number > last;
       if (number !== last + 1 && !isFirst) continue;

@@ -8,9 +8,9 @@ import { EMPTY_CONF_STATE } from '../../codec/raftpb.ts';
 import { Lessor } from '../../lease/lessor.ts';
 import { type Index, IndexBuilder } from '../../mvcc/build-index.ts';
 import { readCheckpoint } from '../../mvcc/index-checkpoint.ts';
-import { decodeRevisionMark, encodeRevisionMark } from '../../mvcc/record.ts';
+import { decodeCompactRevision, encodeCompactRevision } from '../../mvcc/record.ts';
 import { KvStore } from '../../mvcc/store.ts';
-import { breathe } from '../../platform/clock.ts';
+import { yieldToLoop } from '../../platform/clock.ts';
 import { loadBucket } from '../../replica/open-state.ts';
 import { positionRows, receivedIndex, storedNumber } from '../../replica/position.ts';
 import { nullIfCorrupt } from '../../storage/errors.ts';
@@ -50,13 +50,17 @@ export async function load(options: LoadOptions, engine: Engine): Promise<Loaded
   const { damage, index, own } = await copyRows(options, engine, losses);
   const rows = await RowTable.open(engine);
   const get = (key: RowKey): Uint8Array | null => own.get(key) ?? rows.get(key);
-  const marks = [metaRows.finishedCompactRev, metaRows.scheduledCompactRev];
-  const [finished = -1, scheduled = -1] = marks.map((key) => decodeRevisionMark(get(key)) ?? -1);
-  const hasMarks = marks.every((key) => isSure(damage, key));
-  const compactRevision = hasMarks ? Math.max(finished, scheduled) : Number.POSITIVE_INFINITY;
+  const compactRevisionRows = [metaRows.finishedCompactRev, metaRows.scheduledCompactRev];
+  const [finished = -1, scheduled = -1] = compactRevisionRows.map(
+    (key) => decodeCompactRevision(get(key)) ?? -1,
+  );
+  const hasCompactRevisions = compactRevisionRows.every((key) => isSure(damage, key));
+  const compactRevision = hasCompactRevisions
+    ? Math.max(finished, scheduled)
+    : Number.POSITIVE_INFINITY;
   const hasCheckpoint = !damage.gaps.some(({ first }) => first < '"') && isSure(damage, '!copy');
   const checkpoint = hasCheckpoint
-    ? await readCheckpoint({ ...NO_ROWS, get }, { finished, compactRevision }, breathe)
+    ? await readCheckpoint({ ...NO_ROWS, get }, { finished, compactRevision }, yieldToLoop)
     : null;
   const { tree } = index;
   const store = await KvStore.open(rows, { index });
@@ -65,10 +69,11 @@ export async function load(options: LoadOptions, engine: Engine): Promise<Loaded
   await findLostRows(damage, rows, losses, options.keepUncertain);
 
   // Without the compact revision, reads of compacted history would return incomplete results.
-  if (!hasMarks) losses.isHistoryBroken = true;
+  if (!hasCompactRevisions) losses.isHistoryBroken = true;
   const last = lastRevision(damage);
   const revision = Math.max(store.revision, last ?? 0);
-  if (losses.isHistoryBroken) rows.put(metaRows.scheduledCompactRev, encodeRevisionMark(revision));
+  if (losses.isHistoryBroken)
+    rows.put(metaRows.scheduledCompactRev, encodeCompactRevision(revision));
   const { isExact, ...position } = await positionOf(rows, damage);
   await rows.flush(isExact ? [] : positionRows({ ...position, confState: EMPTY_CONF_STATE }));
   const isReceived = position.index > 0 && receivedIndex(get) === position.index;
@@ -80,7 +85,7 @@ export async function load(options: LoadOptions, engine: Engine): Promise<Loaded
     damage,
     losses,
     applied,
-    revision: last !== null && hasMarks ? revision : null,
+    revision: last !== null && hasCompactRevisions ? revision : null,
   };
 }
 

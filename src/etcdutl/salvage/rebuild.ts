@@ -10,8 +10,8 @@ import { configFromOptions } from '../../config/options.ts';
 import { silentLog } from '../../log/log.ts';
 import { openAuth } from '../../member/storage.ts';
 import { FROM_KEY } from '../../mvcc/key-range.ts';
-import { encodeRevisionMark } from '../../mvcc/record.ts';
-import { breathe, systemClock } from '../../platform/clock.ts';
+import { encodeCompactRevision } from '../../mvcc/record.ts';
+import { systemClock, yieldToLoop } from '../../platform/clock.ts';
 import { systemDisk } from '../../platform/disk.ts';
 import { systemRandom } from '../../platform/random.ts';
 import { memberIds } from '../../raft/membership.ts';
@@ -37,7 +37,7 @@ export interface RebuildOptions extends LoadOptions {
   readonly newEngine: () => Promise<Engine>;
 }
 
-type World = Omit<Rebuilding, 'engine' | 'state'>;
+type RebuildPorts = Omit<Rebuilding, 'engine' | 'state'>;
 
 /** A state that has caught up with the WAL, and still has the keys that are listed as lost. */
 interface Draft {
@@ -52,7 +52,7 @@ interface Draft {
 export async function rebuild(options: RebuildOptions) {
   const { config } = configFromOptions({ dataDir: options.dataDir });
   const auth = openAuth(config, systemClock, silentLog());
-  const system = { clock: systemClock, random: systemRandom, breathe, disk: systemDisk };
+  const system = { clock: systemClock, random: systemRandom, yieldToLoop, disk: systemDisk };
   const world = { ...system, config, auth, space: () => true, signal: options.signal };
   try {
     const loaded = await load(options, await options.newEngine());
@@ -68,7 +68,7 @@ export async function rebuild(options: RebuildOptions) {
 
 async function fromBackend(
   options: RebuildOptions,
-  world: World,
+  world: RebuildPorts,
   loaded: Loaded,
   digest: StateDigest | null,
 ): Promise<Draft> {
@@ -85,7 +85,7 @@ async function fromBackend(
 /** `null` unless the backend has lost something, and the WAL has all entries and agrees with it. */
 async function fromWholeWal(
   options: RebuildOptions,
-  world: World,
+  world: RebuildPorts,
   loaded: Loaded,
   digest: StateDigest | null,
 ): Promise<Draft | null> {
@@ -155,12 +155,12 @@ async function finishDraft(draft: Draft, { keepUncertain, signal }: RebuildOptio
   let { revision } = store;
   if (losses.isHistoryBroken) {
     store.compact(revision);
-    await store.runCompaction(breathe, signal);
+    await store.runCompaction(yieldToLoop, signal);
     signal.throwIfAborted();
     // Skip revisions that clients may already have seen.
     revision += catchUp.missedRevisions;
-    rows.put(metaRows.scheduledCompactRev, encodeRevisionMark(revision));
-    rows.put(metaRows.finishedCompactRev, encodeRevisionMark(revision));
+    rows.put(metaRows.scheduledCompactRev, encodeCompactRevision(revision));
+    rows.put(metaRows.finishedCompactRev, encodeCompactRevision(revision));
   }
   await flushState(state);
   const hasHistory = !losses.isHistoryBroken;

@@ -20,14 +20,14 @@ import {
 } from '../../wal/record.ts';
 import { listSegments } from '../../wal/scan.ts';
 import {
+  decodeCheckedEntry,
+  decodeCheckedState,
   readSegment,
   type SegmentName,
-  soundEntry,
-  soundState,
   WalCorruptError,
 } from '../../wal/segment.ts';
 import { isZero } from '../../wal/tail.ts';
-import { readWhatIsLeft } from './files.ts';
+import { readSkippingBadSectors } from './files.ts';
 
 export interface Applied {
   readonly index: Index;
@@ -60,7 +60,7 @@ export async function readWalTail(dir: string, applied: Applied): Promise<WalTai
   else if (first < 0) tail.problem = 'the WAL does not reach back to the backend';
   let isTorn = false;
   for (const name of segments) {
-    const bytes = await readWhatIsLeft(join(dir, name.file));
+    const bytes = await readSkippingBadSectors(join(dir, name.file));
     const wasIntact = !tail.mayLackEntries;
     tail.read(bytes);
     isTorn = name === segments.at(-1) && wasIntact && hasTornEnd(name, bytes);
@@ -143,9 +143,9 @@ class Tail {
   /** Throws a `DecodeError` if the data does not fit the type, which no checksum covers. */
   #take({ type, data }: WalRecord): void {
     if (type === RecordType.ENTRY) {
-      this.#addEntry(soundEntry(data));
+      this.#addEntry(decodeCheckedEntry(data));
     } else if (type === RecordType.STATE) {
-      const state = soundState(data);
+      const state = decodeCheckedState(data);
       if (this.problem === null) this.#commit = state.commit;
     } else if (type === RecordType.SNAPSHOT) {
       this.#addSnapshot(decodeWalSnapshot(data));

@@ -46,7 +46,7 @@ failure again with it. It does not change your file or contact the hosts in it.
 
 Exit code 0: every failure was survived. 1: one was not. 2: the lab could not run or judge one.`,
   needsFullName: true,
-  misuseCode: EXIT_CODES.error,
+  usageExitCode: EXIT_CODES.error,
   flags: [
     ...FLAGS,
     flag('only', 'string', '', 'run only these failures, separated by commas'),

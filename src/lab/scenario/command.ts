@@ -26,7 +26,7 @@ replace the scenario's options. With --dir, the lab is created there and kept.
 
 Exit code 0: all expectations held. 1: one failed. 2: the lab could not run, or not observe one.`,
   needsFullName: true,
-  misuseCode: EXIT_CODES.error,
+  usageExitCode: EXIT_CODES.error,
   flags: [...LAB_FLAGS, OUT_FLAG],
   run: (call) => exitWith(runAndReport(call)),
 };

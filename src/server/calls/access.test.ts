@@ -3,7 +3,7 @@ import { authOptions, type FakeAuth } from '../../../test/support/auth.ts';
 import { MemoryRows } from '../../../test/support/memory-rows.ts';
 import { FakeCaller, FakeOutput } from '../../../test/support/services.ts';
 import { AuthStore } from '../../auth/auth-store.ts';
-import { NOBODY } from '../../auth/identity.ts';
+import { ANONYMOUS_IDENTITY } from '../../auth/identity.ts';
 import { errors } from '../../base/errors.ts';
 import { Maintenance } from '../../codec/gen/methods.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
@@ -49,16 +49,16 @@ const tokenOf = (user: string, index: number): string =>
 describe('the caller identity', () => {
   it('is ignored while auth is disabled, even with an invalid token', async () => {
     caller.headers.set('token', 'garbage');
-    expect(access.identify(caller)).toBe(NOBODY);
-    expect(await access.known(caller)).toBe(NOBODY);
-    expect(await access.admin(caller)).toBe(NOBODY);
+    expect(access.identify(caller)).toBe(ANONYMOUS_IDENTITY);
+    expect(await access.known(caller)).toBe(ANONYMOUS_IDENTITY);
+    expect(await access.admin(caller)).toBe(ANONYMOUS_IDENTITY);
   });
 
   it('comes from a token in either header, with or without Bearer', () => {
     auth.enable();
     const token = tokenOf('u', 5);
     const u = { user: 'u', revision: auth.revision };
-    expect(access.identify(caller)).toBe(NOBODY);
+    expect(access.identify(caller)).toBe(ANONYMOUS_IDENTITY);
     caller.headers.set('authorization', `Bearer ${token}`);
     expect(access.identify(caller)).toEqual(u);
     caller.headers.set('authorization', token);

@@ -6,7 +6,7 @@
  * While auth is disabled, all checks are skipped and tokens are ignored.
  */
 
-import { type Identity, NOBODY } from '../../auth/identity.ts';
+import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import type { TokenProvider } from '../../auth/token-provider.ts';
 import { type EtcdError, errors } from '../../base/errors.ts';
 import type { Stop } from '../../base/ports.ts';
@@ -95,15 +95,15 @@ export class Access {
   }
 
   /**
-   * Returns the caller's identity, or `NOBODY` without credentials. Fails with `invalidAuthToken`
+   * Returns the caller's identity, or `ANONYMOUS_IDENTITY` without credentials. Fails with `invalidAuthToken`
    * for a bad token. Returns a promise only if the entry that issued the token is not applied yet.
    */
   identify(caller: Caller | undefined): Identity | Promise<Identity> {
-    if (!this.enabled || caller === undefined) return NOBODY;
+    if (!this.enabled || caller === undefined) return ANONYMOUS_IDENTITY;
     const given = tokenOf(caller);
     if (given === null) {
       const { commonName: user } = caller;
-      return user === '' ? NOBODY : { user, revision: this.auth.revision };
+      return user === '' ? ANONYMOUS_IDENTITY : { user, revision: this.auth.revision };
     }
     const token = withoutBearer(given);
     const found = this.#info(token);
@@ -122,9 +122,9 @@ export class Access {
 
   /** Requires an authenticated user if auth is enabled. */
   async known(caller: Caller | undefined): Promise<Identity> {
-    if (!this.enabled) return NOBODY;
+    if (!this.enabled) return ANONYMOUS_IDENTITY;
     const who = await this.identify(caller);
-    if (who === NOBODY) throw errors.userEmpty;
+    if (who === ANONYMOUS_IDENTITY) throw errors.userEmpty;
     return who;
   }
 
@@ -147,9 +147,9 @@ export class Access {
     const who = await this.identify(caller);
     const refused = check(who);
     if (refused !== null) throw refused;
-    const answer = await get();
+    const result = await get();
     if (who.revision !== 0 && who.revision !== this.auth.revision) throw errors.authOldRevision;
-    return answer;
+    return result;
   }
 
   #invalid(token: string): EtcdError {
@@ -179,12 +179,12 @@ export class Access {
 }
 
 /** Tracks whether a user who was allowed to read a key range is still allowed to. */
-export class ReadRight {
+export class ReadPermission {
   readonly #access: Access;
   readonly #user: string;
   readonly #key: Key;
   readonly #rangeEnd: Key;
-  #judgedAt: number;
+  #checkedAtRevision: number;
   #holds = true;
 
   /** `user` is empty if auth was disabled when the read began. */
@@ -193,15 +193,15 @@ export class ReadRight {
     this.#user = user;
     this.#key = key;
     this.#rangeEnd = rangeEnd;
-    this.#judgedAt = usersNow(access.auth);
+    this.#checkedAtRevision = effectiveAuthRevision(access.auth);
   }
 
   /** Whether the user still has the permission. Rechecked whenever the auth revision changes. */
   get holds(): boolean {
     const { auth } = this.#access;
-    const now = usersNow(auth);
-    if (this.#judgedAt !== now) {
-      this.#judgedAt = now;
+    const now = effectiveAuthRevision(auth);
+    if (this.#checkedAtRevision !== now) {
+      this.#checkedAtRevision = now;
       const who = { user: this.#user, revision: auth.revision };
       this.#holds = auth.check(who, 'read', this.#key, this.#rangeEnd) === null;
     }
@@ -210,11 +210,11 @@ export class ReadRight {
 }
 
 /** Stands for disabled auth. It is lower than every real auth revision. */
-const NO_USERS = 0;
+const AUTH_DISABLED = 0;
 
-/** The auth revision, or `NO_USERS` while auth is disabled. A change invalidates earlier checks. */
-export function usersNow(auth: AuthView): number {
-  return auth.enabled ? auth.revision : NO_USERS;
+/** The auth revision, or `AUTH_DISABLED` while auth is disabled. A change invalidates earlier checks. */
+export function effectiveAuthRevision(auth: AuthView): number {
+  return auth.enabled ? auth.revision : AUTH_DISABLED;
 }
 
 function withoutBearer(given: string): string {

@@ -39,9 +39,9 @@ export function audited(gate: RpcGate, deps: AuditDeps): RpcGate {
     ...gate,
     unary(method, request, caller) {
       const record = recorderOf(deps, method, caller);
-      const succeed = (answer: Uint8Array): Uint8Array | Promise<Uint8Array> => {
+      const succeed = (response: Uint8Array): Uint8Array | Promise<Uint8Array> => {
         record(fieldsOf(deps, method, request), OK);
-        return deps.file.written()?.then(() => answer) ?? answer;
+        return deps.file.written()?.then(() => response) ?? response;
       };
       const fail = (error: unknown): Promise<never> => {
         record(fieldsOf(deps, method, request), outcomeOf(error));
@@ -50,8 +50,8 @@ export function audited(gate: RpcGate, deps: AuditDeps): RpcGate {
         return written.then(() => Promise.reject(error));
       };
       try {
-        const answer = gate.unary(method, request, caller);
-        return answer instanceof Promise ? answer.then(succeed, fail) : succeed(answer);
+        const response = gate.unary(method, request, caller);
+        return response instanceof Promise ? response.then(succeed, fail) : succeed(response);
       } catch (error) {
         return fail(error);
       }
@@ -140,11 +140,11 @@ function recorderOf({ file, nameOf, now }: AuditDeps, { path }: Method, caller: 
 }
 
 function fieldsOf({ boundary }: AuditDeps, method: Method, request: Uint8Array): object {
-  return boundary.run('audit', () => requestFields(method, request)) ?? UNTOLD;
+  return boundary.run('audit', () => requestFields(method, request)) ?? MALFORMED_FIELDS;
 }
 
 /** Logged in place of a request that cannot be decoded, so that it still gets a line. */
-const UNTOLD = { malformed: true };
+const MALFORMED_FIELDS = { malformed: true };
 
 const CODE_NAMES: ReadonlyMap<Code, string> = new Map(
   Object.entries(Code).map(([name, code]) => [code, name]),
@@ -152,12 +152,12 @@ const CODE_NAMES: ReadonlyMap<Code, string> = new Map(
 
 function requestFields({ request: { type } }: Method, bytes: Uint8Array): object {
   try {
-    const request = told(type, JSON.parse(jsonFromWire(type, bytes)));
+    const request = auditedFields(type, JSON.parse(jsonFromWire(type, bytes)));
     const length = JSON.stringify(request).length;
     return length > limits.auditRequestBytesMax ? { requestBytes: bytes.length } : { request };
   } catch (error) {
     // A RangeError means that the request overflowed the stack or the maximum string length.
-    if (error instanceof DecodeError || error instanceof RangeError) return UNTOLD;
+    if (error instanceof DecodeError || error instanceof RangeError) return MALFORMED_FIELDS;
     throw error;
   }
 }
@@ -165,13 +165,14 @@ function requestFields({ request: { type } }: Method, bytes: Uint8Array): object
 type Fields = Readonly<Record<string, unknown>>;
 
 /** Returns only the audited fields of a message in JSON form. */
-function told(type: string, message: Fields): Fields {
+function auditedFields(type: string, message: Fields): Fields {
   const fields: Record<string, unknown> = {};
   for (const { name, kind, type: inner, audited } of messageSchemas[type] ?? []) {
     const value = message[name];
     if (!audited || value === undefined) continue;
-    const tell = (each: unknown) => (kind === 'message' ? told(inner, each as Fields) : each);
-    fields[name] = Array.isArray(value) ? value.map(tell) : tell(value);
+    const filterValue = (each: unknown) =>
+      kind === 'message' ? auditedFields(inner, each as Fields) : each;
+    fields[name] = Array.isArray(value) ? value.map(filterValue) : filterValue(value);
   }
   return fields;
 }

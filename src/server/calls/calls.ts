@@ -34,12 +34,12 @@ export interface CallObserver {
   sent(method: Method, bytes: number): void;
   handled(method: Method, code: Code, seconds: number): void;
   /** Called when a unary call completes, unless its request was missing or malformed. */
-  answered(call: AnsweredCall): void;
+  answered(call: CompletedCall): void;
   /** Called when a stream receives a malformed message. */
   receiveFailed(method: Method): void;
 }
 
-export interface AnsweredCall {
+export interface CompletedCall {
   readonly method: UnaryMethod;
   readonly request: Uint8Array;
   /** `null` after an error. */
@@ -54,21 +54,21 @@ export class UnaryCall {
   readonly #calls: Calls;
   readonly #method: UnaryMethod;
   readonly #caller: Caller;
-  readonly #answer: (outcome: Uint8Array | EtcdError) => void;
+  readonly #respond: (outcome: Uint8Array | EtcdError) => void;
   readonly #startedMs: number;
   #request: Uint8Array | null = null;
 
-  /** `answer` is called with the result, even if the caller has cancelled. */
+  /** `respond` is called with the result, even if the caller has cancelled. */
   constructor(
     calls: Calls,
     method: UnaryMethod,
     caller: Caller,
-    answer: (outcome: Uint8Array | EtcdError) => void,
+    respond: (outcome: Uint8Array | EtcdError) => void,
   ) {
     this.#calls = calls;
     this.#method = method;
     this.#caller = caller;
-    this.#answer = answer;
+    this.#respond = respond;
     this.#startedMs = calls.monotonic();
     calls.observer.started(method, caller.metadata('client-api-version'));
   }
@@ -97,39 +97,39 @@ export class UnaryCall {
   }
 
   #fail(error: unknown): void {
-    this.#finish(this.#calls.boundary.answerTo(this.#method.path, error));
+    this.#finish(this.#calls.boundary.toClientError(this.#method.path, error));
   }
 
   #finish(outcome: Uint8Array | EtcdError): void {
     const { observer, monotonic } = this.#calls;
     const [method, request, caller] = [this.#method, this.#request, this.#caller];
     const isAwaited = !caller.cancelled;
-    const told = this.#tell(outcome);
-    const response = told instanceof EtcdError ? null : told;
+    const reported = this.#deliver(outcome);
+    const response = reported instanceof EtcdError ? null : reported;
     if (response !== null && isAwaited) observer.sent(method, response.length);
     const ms = monotonic() - this.#startedMs;
-    observer.handled(method, told instanceof EtcdError ? told.code : Code.OK, ms / 1000);
-    if (request === null || told instanceof MalformedRequest) return;
+    observer.handled(method, reported instanceof EtcdError ? reported.code : Code.OK, ms / 1000);
+    if (request === null || reported instanceof MalformedRequest) return;
     observer.answered({ method, request, response, ms, caller });
   }
 
   /** Sends the outcome, or an error if sending throws. Returns the one that was sent. */
-  #tell(outcome: Uint8Array | EtcdError): Uint8Array | EtcdError {
+  #deliver(outcome: Uint8Array | EtcdError): Uint8Array | EtcdError {
     const { boundary } = this.#calls;
     const { path } = this.#method;
     try {
-      this.#answer(outcome);
+      this.#respond(outcome);
       return outcome;
     } catch (error) {
-      const told = boundary.answerTo(path, error);
-      boundary.run(path, () => this.#answer(told));
-      return told;
+      const reported = boundary.toClientError(path, error);
+      boundary.run(path, () => this.#respond(reported));
+      return reported;
     }
   }
 }
 
 /** The transport's sink for the responses of a stream. */
-export interface Answers extends Omit<Output<Uint8Array>, 'end'> {
+export interface ResponseSink extends Omit<Output<Uint8Array>, 'end'> {
   /** Ends the stream. `null` means OK. */
   end(error: EtcdError | null): void;
 }
@@ -141,29 +141,29 @@ export interface Answers extends Omit<Output<Uint8Array>, 'end'> {
 export class StreamCall implements Output<Uint8Array> {
   readonly #calls: Calls;
   readonly #method: StreamMethod;
-  readonly #answers: Answers;
+  readonly #sink: ResponseSink;
   readonly #startedMs: number;
-  readonly #forgetCaller: () => void;
+  readonly #removeCancelListener: () => void;
   #input: Input<Uint8Array> | null = null;
-  #isOver = false;
+  #isClosed = false;
 
-  constructor(calls: Calls, method: StreamMethod, caller: Caller, answers: Answers) {
+  constructor(calls: Calls, method: StreamMethod, caller: Caller, sink: ResponseSink) {
     this.#calls = calls;
     this.#method = method;
-    this.#answers = answers;
+    this.#sink = sink;
     this.#startedMs = calls.monotonic();
     calls.observer.started(method, caller.metadata('client-api-version'));
-    this.#forgetCaller = caller.onCancel(() => this.#close(Code.CANCELED));
+    this.#removeCancelListener = caller.onCancel(() => this.#close(Code.CANCELED));
     this.#step(() => {
       const input = calls.gate.stream(method, caller, this);
       // The method may have ended the stream at once.
-      if (this.#isOver) input.close();
+      if (this.#isClosed) input.close();
       else this.#input = input;
     });
   }
 
   message(request: Uint8Array): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     this.#calls.observer.received(this.#method, request.length);
     this.#step(() => this.#input?.message(request));
   }
@@ -173,34 +173,34 @@ export class StreamCall implements Output<Uint8Array> {
   }
 
   get bufferedBytes(): number {
-    return this.#answers.bufferedBytes;
+    return this.#sink.bufferedBytes;
   }
 
   send(message: Uint8Array): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     this.#calls.observer.sent(this.#method, message.length);
     try {
-      this.#answers.send(message);
+      this.#sink.send(message);
     } catch (error) {
       this.end(error);
     }
   }
 
   onDrain(fn: () => void): void {
-    this.#answers.onDrain(() => this.#calls.boundary.run(this.#method.path, fn));
+    this.#sink.onDrain(() => this.#calls.boundary.run(this.#method.path, fn));
   }
 
   end(error: unknown): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     const { boundary } = this.#calls;
     const { path } = this.#method;
-    const told = error === null ? null : boundary.answerTo(path, error);
-    boundary.run(path, () => this.#answers.end(told));
-    this.#close(codeOf(told));
+    const reported = error === null ? null : boundary.toClientError(path, error);
+    boundary.run(path, () => this.#sink.end(reported));
+    this.#close(codeOf(reported));
   }
 
   #step(step: () => void): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     try {
       step();
     } catch (error) {
@@ -210,11 +210,11 @@ export class StreamCall implements Output<Uint8Array> {
   }
 
   #close(code: Code): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
+    if (this.#isClosed) return;
+    this.#isClosed = true;
     const { observer, boundary, monotonic } = this.#calls;
     observer.handled(this.#method, code, (monotonic() - this.#startedMs) / 1000);
-    this.#forgetCaller();
+    this.#removeCancelListener();
     boundary.run(this.#method.path, () => this.#input?.close());
   }
 }

@@ -3,7 +3,7 @@
 import { Code, EtcdError } from '../../base/errors.ts';
 import type { GrpcCall } from '../../h2/grpc-call.ts';
 import type { Caller } from './access.ts';
-import { type Answers, type Calls, StreamCall, UnaryCall } from './calls.ts';
+import { type Calls, type ResponseSink, StreamCall, UnaryCall } from './calls.ts';
 import type { Method } from './rpc.ts';
 
 export function createGrpc(served: readonly Method[], calls: Calls): (call: GrpcCall) => void {
@@ -22,7 +22,7 @@ export function createGrpc(served: readonly Method[], calls: Calls): (call: Grpc
         else call.reply(outcome);
       });
     } else {
-      served = new StreamCall(calls, method, caller, new GrpcAnswers(call));
+      served = new StreamCall(calls, method, caller, new GrpcResponseSink(call));
     }
     call.onMessage = (request) => served.message(request);
     call.onHalfClose = () => served.halfClose();
@@ -39,7 +39,7 @@ function refuseUnknown(methods: ReadonlyMap<string, Method>, call: GrpcCall): vo
 }
 
 /** Writes the responses of a stream to a gRPC call. */
-class GrpcAnswers implements Answers {
+class GrpcResponseSink implements ResponseSink {
   readonly #call: GrpcCall;
   #waiting: (() => void)[] = [];
 

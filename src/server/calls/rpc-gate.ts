@@ -10,7 +10,7 @@ import { ROOT } from '../../auth/auth-store.ts';
 import { type EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { RequestBudget } from '../../base/memory-budget.ts';
-import { RateBudget } from '../../h2/rate-budget.ts';
+import { TokenBucket } from '../../h2/rate-budget.ts';
 import type { Replica } from '../../replica/replica.ts';
 import type { Caller } from './access.ts';
 import { type Input, type Output, requestOf, type StreamMethod, type UnaryMethod } from './rpc.ts';
@@ -56,7 +56,7 @@ export function createRpcGate(
   };
   return {
     unary(method, request, caller) {
-      admit(caller, () => learnerAnswers(method, request));
+      admit(caller, () => isServedByLearner(method, request));
       if (!RequestBudget.counts(request.length)) return method.call(request, caller);
       return withinBudget(budget, request.length, () => method.call(request, caller));
     },
@@ -109,10 +109,10 @@ function withinBudget(
 }
 
 /** Whether a learner, whose state may be far behind, is allowed to serve this call. */
-function learnerAnswers({ learner, request }: UnaryMethod, bytes: Uint8Array): boolean {
+function isServedByLearner({ learner, request }: UnaryMethod, bytes: Uint8Array): boolean {
   if (learner !== 'SERIALIZABLE') return learner === 'ALWAYS';
-  const asked = requestOf(request.decode, bytes) as { readonly serializable?: boolean };
-  return asked.serializable === true;
+  const decoded = requestOf(request.decode, bytes) as { readonly serializable?: boolean };
+  return decoded.serializable === true;
 }
 
 /** Header values arrive as latin1, one character per byte. */
@@ -141,13 +141,13 @@ export interface UserLimitDeps {
  * Limit: `limits.userBudgetsMax` callers are tracked, and the least recently seen is evicted.
  */
 export function limitedPerUser(gate: RpcGate, deps: UserLimitDeps): RpcGate {
-  const budgets = new Map<string, RateBudget>();
+  const budgets = new Map<string, TokenBucket>();
   const admit = (caller: Caller): void => {
     const user = deps.nameOf(caller);
     if (user === ROOT) return;
     const nowMs = deps.monotonic();
     const key = user === '' ? hostOf(caller) : `user ${user}`;
-    const budget = budgets.get(key) ?? new RateBudget(deps.perSecond, deps.perSecond, nowMs);
+    const budget = budgets.get(key) ?? new TokenBucket(deps.perSecond, deps.perSecond, nowMs);
     // Reinsert the key to keep the map in LRU order.
     budgets.delete(key);
     budgets.set(key, budget);

@@ -16,7 +16,7 @@ import {
   type Reader,
   type Writer,
 } from '../../codec/wire.ts';
-import { breathe, inTurns } from '../../platform/clock.ts';
+import { inTurns, yieldToLoop } from '../../platform/clock.ts';
 import type { Access, Caller } from './access.ts';
 
 /** The response side of a stream. */
@@ -62,7 +62,7 @@ type ResponseOf<M> = M extends {
 
 type Unary<Req, Res> = (request: Req, caller?: Caller) => Promise<Res>;
 /** A unary handler that may return its response synchronously. */
-type Prompt<Req, Res> = (request: Req, caller?: Caller) => Res | Promise<Res>;
+type MaybeSyncUnary<Req, Res> = (request: Req, caller?: Caller) => Res | Promise<Res>;
 /**
  * A server-streaming handler. The stream ends when the promise settles. If it resolves to a
  * response, that one is sent last and is encoded in steps, so it may be large.
@@ -74,9 +74,9 @@ type ServerStream<Req, Res> = (
 ) => Promise<void> | Promise<Res | null>;
 type Bidi<Req, Res> = (caller: Caller, output: Output<Res>) => Input<Req>;
 
-type FunctionOf<M extends MethodSchema, IsPrompt> = {
-  readonly unary: IsPrompt extends true
-    ? Prompt<RequestOf<M>, ResponseOf<M>>
+type FunctionOf<M extends MethodSchema, MayBeSync> = {
+  readonly unary: MayBeSync extends true
+    ? MaybeSyncUnary<RequestOf<M>, ResponseOf<M>>
     : Unary<RequestOf<M>, ResponseOf<M>>;
   readonly 'server-stream': ServerStream<RequestOf<M>, ResponseOf<M>>;
   readonly bidi: Bidi<RequestOf<M>, ResponseOf<M>>;
@@ -94,14 +94,15 @@ export function methodsOf<S extends ServiceSchema>(
   table: S,
   service: Service<S, keyof S>,
   access: Access,
-  pause: Pause = breathe,
+  pause: Pause = yieldToLoop,
 ): readonly Method[] {
   // `Service<S>` has already type-checked each handler. The lookup by name needs a cast.
   const functions = service as unknown as Readonly<Record<string, unknown>>;
   return Object.values(table).map((row): Method => {
     const name = row.name.slice(0, 1).toLowerCase() + row.name.slice(1);
     const run = must(functions[name], `a function ${name}`);
-    if (row.kind === 'unary') return unary(row, run as Prompt<unknown, never>, access, pause);
+    if (row.kind === 'unary')
+      return unary(row, run as MaybeSyncUnary<unknown, never>, access, pause);
     if (row.kind === 'bidi') return bidi(row, run as Bidi<unknown, never>, access);
     return serverStream(row, run as ServerStream<unknown, never>, access, pause);
   });
@@ -114,48 +115,48 @@ export class MalformedRequest extends EtcdError {
   }
 }
 
-/** Decodes a request. `complaint` is grpc-go's error prefix, which differs for streams. */
+/** Decodes a request. `errorPrefix` is grpc-go's error prefix, which differs for streams. */
 export function requestOf<Req>(
   decoder: (r: Reader) => Req,
   bytes: Uint8Array,
-  complaint = 'error unmarshalling request',
+  errorPrefix = 'error unmarshalling request',
 ): Req {
   try {
     return decode(decoder, bytes);
   } catch (error) {
-    if (error instanceof DecodeError) throw new MalformedRequest(complaint, error);
+    if (error instanceof DecodeError) throw new MalformedRequest(errorPrefix, error);
     throw error;
   }
 }
 
-const STREAM_COMPLAINT = 'failed to unmarshal the received message';
+const STREAM_ERROR_PREFIX = 'failed to unmarshal the received message';
 
 function unary(
   row: MethodSchema,
-  run: Prompt<unknown, never>,
+  run: MaybeSyncUnary<unknown, never>,
   access: Access,
   pause: Pause,
 ): UnaryMethod {
   const { request, response } = row;
-  const encoded = (answer: never) => encodedInTurns(response.encode, answer, pause);
-  const answer = (asked: unknown, caller: Caller): Uint8Array | Promise<Uint8Array> => {
-    const answered = run(asked, caller);
-    return answered instanceof Promise ? answered.then(encoded) : encoded(answered);
+  const encoded = (answer: never) => encodeYielding(response.encode, answer, pause);
+  const answer = (decoded: unknown, caller: Caller): Uint8Array | Promise<Uint8Array> => {
+    const result = run(decoded, caller);
+    return result instanceof Promise ? result.then(encoded) : encoded(result);
   };
   return {
     ...row,
     kind: 'unary',
     call(bytes, caller) {
-      const asked = requestOf(request.decode, bytes);
+      const decoded = requestOf(request.decode, bytes);
       const admitted = access.admit(row, caller);
-      if (admitted === null) return answer(asked, caller);
-      return admitted.then(() => answer(asked, caller));
+      if (admitted === null) return answer(decoded, caller);
+      return admitted.then(() => answer(decoded, caller));
     },
   };
 }
 
 /** Encodes a response, yielding to the event loop if it is large. */
-function encodedInTurns<Res>(
+function encodeYielding<Res>(
   encoder: (w: Writer, response: Res) => void,
   response: Res,
   pause: Pause,
@@ -187,23 +188,23 @@ function serverStream(
     ...row,
     kind: 'server-stream',
     open(caller, output) {
-      let asked: { readonly request: unknown } | null = null;
+      let decoded: { readonly request: unknown } | null = null;
       const answer = async (request: unknown): Promise<void> => {
         await access.admit(row, caller);
         if (caller.cancelled) return;
         const { encode } = row.response;
         const last = await run(request, caller, new EncodedOutput(output, encode));
-        if (last) output.send(await encodedInTurns(encode, last, pause));
+        if (last) output.send(await encodeYielding(encode, last, pause));
       };
       return {
         message(bytes) {
-          const request = requestOf(row.request.decode, bytes, STREAM_COMPLAINT);
-          if (asked !== null) throw severalRequests;
-          asked = { request };
+          const request = requestOf(row.request.decode, bytes, STREAM_ERROR_PREFIX);
+          if (decoded !== null) throw severalRequests;
+          decoded = { request };
         },
         halfClose() {
-          if (asked === null) throw noRequest;
-          answer(asked.request).then(
+          if (decoded === null) throw noRequest;
+          answer(decoded.request).then(
             () => output.end(null),
             (error: unknown) => output.end(error),
           );
@@ -223,7 +224,8 @@ function bidi(row: MethodSchema, run: Bidi<unknown, never>, access: Access): Str
       if (access.admit(row, caller) !== null) throw errors.permissionDenied;
       const input = run(caller, new EncodedOutput(output, row.response.encode));
       return {
-        message: (bytes) => input.message(requestOf(row.request.decode, bytes, STREAM_COMPLAINT)),
+        message: (bytes) =>
+          input.message(requestOf(row.request.decode, bytes, STREAM_ERROR_PREFIX)),
         halfClose: () => input.halfClose(),
         close: () => input.close(),
       };

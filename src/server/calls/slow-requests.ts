@@ -39,7 +39,7 @@ import type { RangeResult } from '../../mvcc/range.ts';
 import type { Entry } from '../../raft/messages.ts';
 import type { Outcomes, Result, TxnOutcome } from '../../replica/entry.ts';
 import type { Applied } from '../../replica/state-machine.ts';
-import type { AnsweredCall } from './calls.ts';
+import type { CompletedCall } from './calls.ts';
 import type { UnaryMethod } from './rpc.ts';
 
 interface Slow {
@@ -73,7 +73,7 @@ export class SlowRequests {
     if (!isSlow && !isFailed) return;
     const request = isV2Request(entry.data) ? '' : raftRequestText(entry.data);
     const response = appliedSizeText(kind, result, this.header());
-    if (isSlow) this.#tell({ ms, prefix: '', request, response, error });
+    if (isSlow) this.#logSlow({ ms, prefix: '', request, response, error });
     if (!isFailed) return;
     this.#log.warn('failed to apply request', {
       took: goDuration(ms),
@@ -86,7 +86,7 @@ export class SlowRequests {
   rangeRead(request: RangeRequest, found: RangeResult | EtcdError, ms: number): void {
     if (ms <= this.#limitMs) return;
     const isError = found instanceof EtcdError;
-    this.#tell({
+    this.#logSlow({
       ms,
       prefix: 'read-only range ',
       request: rangeText(request),
@@ -98,7 +98,7 @@ export class SlowRequests {
   txnRead(request: TxnRequest, outcome: TxnOutcome | EtcdError, ms: number): void {
     if (ms <= this.#limitMs) return;
     const isError = outcome instanceof EtcdError;
-    this.#tell({
+    this.#logSlow({
       ms,
       prefix: 'read-only txn ',
       request: txnText(request),
@@ -107,7 +107,7 @@ export class SlowRequests {
     });
   }
 
-  #tell({ ms, prefix, request, response, error }: Slow): void {
+  #logSlow({ ms, prefix, request, response, error }: Slow): void {
     this.#log.warn('apply request took too long', {
       took: goDuration(ms),
       'expected-duration': goDuration(this.#limitMs),
@@ -173,7 +173,7 @@ const encoders: Encoders = {
 };
 
 /** Request kinds for which etcd's apply produces no response. */
-const UNANSWERED: ReadonlySet<string> = new Set([
+const WITHOUT_RESPONSE: ReadonlySet<string> = new Set([
   'clusterVersionSet',
   'clusterMemberAttrSet',
   'downgradeInfoSet',
@@ -186,7 +186,7 @@ const UNANSWERED: ReadonlySet<string> = new Set([
  * fills in the header. Returns '' if there is no response.
  */
 export function appliedSizeText(kind: string, result: Result, header: ResponseHeader): string {
-  if (UNANSWERED.has(kind)) return '';
+  if (WITHOUT_RESPONSE.has(kind)) return '';
   if (result === errors.corrupt || result === errors.noSpace) return '';
   if (result instanceof EtcdError) {
     if (kind === 'leaseRevoke') return `size:${headerOnly(header)}`;
@@ -261,7 +261,7 @@ export class RequestStats {
     this.#now = now;
   }
 
-  answered({ method, request, response, ms, caller }: AnsweredCall): void {
+  answered({ method, request, response, ms, caller }: CompletedCall): void {
     if (ms <= this.#limitMs) return;
     const known = statsOf(method, request, response);
     this.#log[this.#level]('request stats', {
@@ -324,13 +324,13 @@ function numberIn(response: Uint8Array | null, field: number): number {
 /** As in etcd, the request count and size cover only the branch that was executed. */
 function txnStats(request: Uint8Array, response: Uint8Array | null): Stats {
   if (response === null) return { requestCount: 0, requestSize: 0, responseCount: 0, content: '' };
-  const asked = decode(decodeTxnRequest, request);
-  const operations = numberIn(response, 2) === 1 ? asked.success : asked.failure;
+  const decoded = decode(decodeTxnRequest, request);
+  const operations = numberIn(response, 2) === 1 ? decoded.success : decoded.failure;
   const sizes = operations.map((operation) => encode(encodeRequestOp, operation).length);
   return {
     requestCount: operations.length,
     requestSize: sizes.reduce((sum, size) => sum + size, 0),
     responseCount: 0,
-    content: txnText(asked),
+    content: txnText(decoded),
   };
 }

@@ -56,8 +56,8 @@ const CALLS: Scope = {
   version: '0.68.0',
 };
 
-type Told = Pick<Span, 'attributes' | 'events' | 'failure'>;
-type OpenSpan = Omit<Span, 'endNs' | keyof Told>;
+type SpanDetails = Pick<Span, 'attributes' | 'events' | 'failure'>;
+type OpenSpan = Omit<Span, 'endNs' | keyof SpanDetails>;
 
 interface Context {
   readonly traceId: Uint8Array;
@@ -97,8 +97,8 @@ export class Tracer {
   }
 
   /** Runs tracing code inside the error boundary, so that it cannot fail the call. */
-  guard<T>(tell: () => T): T | null {
-    return this.#boundary.run('tracing', tell);
+  guard<T>(record: () => T): T | null {
+    return this.#boundary.run('tracing', record);
   }
 
   open(kind: 'server' | 'internal', name: string, { traceId, parentId }: Context): OpenSpan {
@@ -107,9 +107,9 @@ export class Tracer {
     return { scope, kind, name, traceId, spanId, parentId, startNs: this.nowNs() };
   }
 
-  end(span: OpenSpan, told: Told): void {
+  end(span: OpenSpan, details: SpanDetails): void {
     if (this.#waiting.length >= limits.tracedSpansMax) return;
-    this.#waiting.push({ ...span, ...told, endNs: this.nowNs() });
+    this.#waiting.push({ ...span, ...details, endNs: this.nowNs() });
     if (this.#waiting.length >= BATCH_SPANS) this.#export();
   }
 
@@ -271,10 +271,10 @@ export function traced(gate: RpcGate, tracer: Tracer): RpcGate {
       const span = tracer.call(method, caller);
       if (span === null) return gate.stream(method, caller, output);
       // A keep-alive's span ends with its response. Other request spans end with the stream.
-      const answersEach = method.name === 'LeaseKeepAlive';
+      const respondsToEach = method.name === 'LeaseKeepAlive';
       const open = (seen: Output<Uint8Array>) => gate.stream(method, caller, seen);
       try {
-        return tracedStream(span, { output, answersEach }, open);
+        return tracedStream(span, { output, respondsToEach }, open);
       } catch (error) {
         span.end(codeOf(error), messageOf(error));
         throw error;
@@ -292,17 +292,17 @@ function tracedUnary(
     endWork?.();
     span.end(code, message);
   };
-  const succeed = (answer: Uint8Array): Uint8Array => {
+  const succeed = (response: Uint8Array): Uint8Array => {
     end(Code.OK, '');
-    return answer;
+    return response;
   };
   const fail = (error: unknown): never => {
     end(codeOf(error), messageOf(error));
     throw error;
   };
   try {
-    const answer = call();
-    return answer instanceof Promise ? answer.then(succeed, fail) : succeed(answer);
+    const response = call();
+    return response instanceof Promise ? response.then(succeed, fail) : succeed(response);
   } catch (error) {
     return fail(error);
   }
@@ -314,7 +314,10 @@ function messageOf(error: unknown): string {
 
 function tracedStream(
   span: CallSpan,
-  { output, answersEach }: { readonly output: Output<Uint8Array>; readonly answersEach: boolean },
+  {
+    output,
+    respondsToEach,
+  }: { readonly output: Output<Uint8Array>; readonly respondsToEach: boolean },
   open: (output: Output<Uint8Array>) => Input<Uint8Array>,
 ): Input<Uint8Array> {
   const works: (() => void)[] = [];
@@ -324,7 +327,7 @@ function tracedStream(
   };
   const input = open({
     send(message) {
-      if (answersEach) works.shift()?.();
+      if (respondsToEach) works.shift()?.();
       output.send(message);
     },
     get bufferedBytes() {
@@ -338,7 +341,7 @@ function tracedStream(
   });
   return {
     message(request) {
-      const endWork = works.length < limits.tracedWorksMax ? span.work(request) : null;
+      const endWork = works.length < limits.tracedRequestsPerStreamMax ? span.work(request) : null;
       if (endWork !== null) works.push(endWork);
       input.message(request);
     },

@@ -45,9 +45,9 @@ export class HttpConnections {
     // The connection is already closing. Discard further input.
     if (socket.writableEnded) return;
     const last = this.#pipelines.get(socket)?.last;
-    const isAnswering = last !== undefined && !last.writableFinished;
-    const isTaken = isAnswering && (last.headersSent || last.req.complete);
-    if (isTaken || code === 'ERR_HTTP_REQUEST_TIMEOUT' || code === 'ECONNRESET') {
+    const isResponding = last !== undefined && !last.writableFinished;
+    const isAmbiguous = isResponding && (last.headersSent || last.req.complete);
+    if (isAmbiguous || code === 'ERR_HTTP_REQUEST_TIMEOUT' || code === 'ECONNRESET') {
       socket.destroy();
       return;
     }

@@ -12,11 +12,11 @@ import { Duplex } from 'node:stream';
 import { assert } from '../../base/assert.ts';
 import { limits } from '../../base/limits.ts';
 import { peerName } from '../../h2/peer-name.ts';
-import { receiving } from '../../platform/clock.ts';
+import { fairQueue } from '../../platform/clock.ts';
 import type { OnConnection } from './listener.ts';
 
 /** If a chunk takes longer than this to process, the chunk size is halved. */
-const PIECE_MS_MAX = 0.25;
+const CHUNK_MS_MAX = 0.25;
 
 export class HttpSocket extends Duplex {
   /** The client's `host:port`. */
@@ -27,8 +27,8 @@ export class HttpSocket extends Duplex {
   readonly #socket: Socket;
   /** Bytes received and not yet passed to the parser. The socket is paused while any remain. */
   #rest: Buffer;
-  readonly #hearing = receiving.newcomer();
-  #pieceBytes: number = limits.httpPieceBytesMin;
+  readonly #flow = fairQueue.createFlow();
+  #chunkBytes: number = limits.httpChunkBytesMin;
   #isWaiting = false;
 
   /** `head` holds the bytes already read from the socket. */
@@ -43,7 +43,7 @@ export class HttpSocket extends Duplex {
     socket.on('data', (chunk: Buffer) => {
       this.#rest = chunk;
       this.#isWaiting = true;
-      if (!receiving.take(this.#hearing, this.#handOn)) socket.pause();
+      if (!fairQueue.take(this.#flow, this.#pushChunk)) socket.pause();
     });
     socket.on('end', () => this.push(null));
     socket.on('close', () => this.destroy());
@@ -56,7 +56,7 @@ export class HttpSocket extends Duplex {
 
   /** Runs `work` in this connection's next time slice. */
   inTurn(work: () => void): void {
-    receiving.wait(this.#hearing, work);
+    fairQueue.wait(this.#flow, work);
   }
 
   destroySoon(): void {
@@ -76,11 +76,11 @@ export class HttpSocket extends Duplex {
     chunks: readonly { readonly chunk: string | Uint8Array; readonly encoding: BufferEncoding }[],
     done: () => void,
   ): void {
-    let hasRoom = true;
+    let canWrite = true;
     this.#socket.cork();
-    for (const { chunk, encoding } of chunks) hasRoom = this.#socket.write(chunk, encoding);
+    for (const { chunk, encoding } of chunks) canWrite = this.#socket.write(chunk, encoding);
     this.#socket.uncork();
-    this.#written(hasRoom, done);
+    this.#written(canWrite, done);
   }
 
   override _final(done: () => void): void {
@@ -92,35 +92,35 @@ export class HttpSocket extends Duplex {
     done(error);
   }
 
-  #written(hasRoom: boolean, done: () => void): void {
-    if (hasRoom || this.#socket.writableLength === 0) done();
+  #written(canWrite: boolean, done: () => void): void {
+    if (canWrite || this.#socket.writableLength === 0) done();
     else this.#socket.once('drain', done);
   }
 
   /** Pushes one chunk to the parser. The stream calls `_read` when it wants the next. */
-  readonly #handOn = (): void => {
+  readonly #pushChunk = (): void => {
     this.#isWaiting = false;
     if (this.destroyed) return;
-    const piece = this.#rest.subarray(0, this.#nextPieceBytes());
-    this.#rest = this.#rest.subarray(piece.length);
-    const wantsMore = this.push(piece);
+    const slice = this.#rest.subarray(0, this.#nextChunkBytes());
+    this.#rest = this.#rest.subarray(slice.length);
+    const wantsMore = this.push(slice);
     if (!wantsMore || this.#rest.length > 0) this.#socket.pause();
   };
 
-  #nextPieceBytes(): number {
-    const { httpPieceBytesMin, httpPieceBytesMax } = limits;
-    const isLong = this.#hearing.tookMs > PIECE_MS_MAX;
-    this.#pieceBytes = isLong
-      ? Math.max(this.#pieceBytes / 2, httpPieceBytesMin)
-      : Math.min(this.#pieceBytes * 2, httpPieceBytesMax);
-    return this.#pieceBytes;
+  #nextChunkBytes(): number {
+    const { httpChunkBytesMin, httpChunkBytesMax } = limits;
+    const isLong = this.#flow.lastSliceMs > CHUNK_MS_MAX;
+    this.#chunkBytes = isLong
+      ? Math.max(this.#chunkBytes / 2, httpChunkBytesMin)
+      : Math.min(this.#chunkBytes * 2, httpChunkBytesMax);
+    return this.#chunkBytes;
   }
 
   #wait(): void {
     this.#socket.pause();
     if (this.#isWaiting) return;
     this.#isWaiting = true;
-    receiving.wait(this.#hearing, this.#handOn);
+    fairQueue.wait(this.#flow, this.#pushChunk);
   }
 }
 

@@ -84,24 +84,24 @@ export async function listen(
 ): Promise<Listener> {
   const sockets = new Set<Socket>();
   // Connections that have been accepted but not yet passed to a protocol handler.
-  const silent = new Set<Socket>();
+  const undispatched = new Set<Socket>();
   let handlers: ListenerHandlers | null = null;
   let isDown = false;
   let onEmpty: (() => void)[] = [];
   const serve = (socket: Socket, ready: ListenerHandlers): void => {
-    const onHanded = (): unknown => silent.delete(socket);
-    if (tls === null) return greet(socket, ready, '', onHanded);
+    const onDispatched = (): unknown => undispatched.delete(socket);
+    if (tls === null) return dispatch(socket, ready, '', onDispatched);
     const secure = (): void =>
       // The handlers may be replaced during the handshake.
       tls.accept(socket, protocolsOf(ready), (secured, commonName) =>
-        greet(secured, handlers ?? ready, commonName, onHanded),
+        dispatch(secured, handlers ?? ready, commonName, onDispatched),
       );
     if (!isMixed) return secure();
     socket.once('data', (head: Buffer) => {
       socket.pause();
       socket.unshift(head);
       if (head[0] === TLS_HANDSHAKE) secure();
-      else greet(socket, handlers ?? ready, '', onHanded);
+      else dispatch(socket, handlers ?? ready, '', onDispatched);
     });
     socket.resume();
   };
@@ -115,23 +115,23 @@ export async function listen(
   const server = createServer(options, (socket) => {
     socket.unref();
     sockets.add(socket);
-    silent.add(socket);
+    undispatched.add(socket);
     limit?.opened();
     socket.on('close', () => {
       limit?.closed();
       sockets.delete(socket);
-      silent.delete(socket);
+      undispatched.delete(socket);
       if (sockets.size > 0) return;
-      for (const tell of onEmpty) tell();
+      for (const notify of onEmpty) notify();
       onEmpty = [];
     });
     // A socket error is not worth reporting. The protocol handler sees the 'close' event.
     socket.on('error', () => socket.destroy());
-    if (limit?.isExceeded === true) makeRoom(silent);
+    if (limit?.isExceeded === true) evictOldest(undispatched);
     if (isDown) socket.destroy();
     if (socket.destroyed) return;
     if (handlers !== null) serve(socket, handlers);
-    else if (silent.size > limits.connectionsWaitingMax) socket.destroy();
+    else if (undispatched.size > limits.connectionsWaitingMax) socket.destroy();
   });
   const bound = await bind(server, url);
   // Ignore accept errors. They affect only one client, which can retry.
@@ -140,7 +140,7 @@ export async function listen(
     url: bound,
     isMixed,
     serve(ready) {
-      const waiting = handlers === null ? [...silent] : [];
+      const waiting = handlers === null ? [...undispatched] : [];
       handlers = ready;
       for (const socket of waiting) serve(socket, ready);
     },
@@ -152,7 +152,7 @@ export async function listen(
     },
     stopAccepting() {
       server.close();
-      for (const socket of silent) socket.destroy();
+      for (const socket of undispatched) socket.destroy();
     },
     whenEmpty() {
       if (sockets.size === 0) return Promise.resolve();
@@ -168,10 +168,10 @@ export async function listen(
 }
 
 /** Closes the oldest connection without a protocol handler, which may be the one just accepted. */
-function makeRoom(silent: Set<Socket>): void {
-  const [oldest] = silent;
+function evictOldest(undispatched: Set<Socket>): void {
+  const [oldest] = undispatched;
   if (oldest === undefined) return;
-  silent.delete(oldest);
+  undispatched.delete(oldest);
   oldest.destroy();
 }
 
@@ -182,24 +182,24 @@ function protocolsOf({ onHttp1, onHttp2 }: ListenerHandlers): Protocols {
 }
 
 /** Detects the protocol from a connection's first bytes, and passes it to that handler. */
-function greet(
+function dispatch(
   socket: Socket,
   { onHttp1, onHttp2 }: ListenerHandlers,
   commonName: string,
-  onHanded: () => void,
+  onDispatched: () => void,
 ): void {
   if (onHttp2 === null) {
-    onHanded();
+    onDispatched();
     onHttp1?.(socket, NO_HEAD, commonName);
     return;
   }
   let head: Buffer = NO_HEAD;
   const take = (chunk: Buffer): void => {
     head = head.length === 0 ? chunk : Buffer.concat([head, chunk]);
-    const protocol = onHttp1 === null ? 'HTTP/2' : spokenProtocol(head, socket);
+    const protocol = onHttp1 === null ? 'HTTP/2' : detectProtocol(head, socket);
     if (protocol === 'unknown') return;
     socket.off('data', take);
-    onHanded();
+    onDispatched();
     if (onHttp1 === null || protocol === 'HTTP/2') return onHttp2(socket, head, commonName);
     if (protocol === 'none') socket.destroy();
     else onHttp1(socket, head, commonName);
@@ -212,7 +212,7 @@ function greet(
  * Returns 'unknown' if it needs more bytes. As in etcd, other input gets no response ('none'),
  * except over TLS, where the HTTP/1.1 server rejects it.
  */
-function spokenProtocol(
+function detectProtocol(
   head: Buffer,
   socket: Socket & { readonly alpnProtocol?: string | false | null },
 ): 'HTTP/2' | 'HTTP/1.1' | 'none' | 'unknown' {

@@ -4,7 +4,7 @@
  */
 
 import { Code, EtcdError, errors } from '../../base/errors.ts';
-import { Assembly, requestMemory } from '../../base/memory-budget.ts';
+import { ReassemblyBuffer, requestMemory } from '../../base/memory-budget.ts';
 import { jsonFromWire } from '../../codec/json.ts';
 import { JsonSplitter } from '../../codec/json-splitter.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
@@ -16,7 +16,7 @@ import type { Deadlines } from '../front/http-deadlines.ts';
 import { httpStatus, streamErrorBody } from './gateway-errors.ts';
 import { MalformedText, requestFromJson, textBytesMax } from './gateway-request.ts';
 import { HttpCaller } from './http-caller.ts';
-import { answerError, type Exchange, JSON_TYPE, readBody } from './http-exchange.ts';
+import { type Exchange, JSON_TYPE, readBody, sendError } from './http-exchange.ts';
 
 export interface StreamDeps {
   /** As in etcd, gateway calls are run and counted as gRPC calls. */
@@ -36,27 +36,27 @@ export interface LineSink {
 }
 
 /** Serves a server-streaming method. The body is its single request. */
-export function answerServerStream(
+export function serveServerStream(
   deps: StreamDeps,
   method: StreamMethod,
   exchange: Exchange,
   timeoutMs: number | null,
 ): void {
   const caller = new HttpCaller(exchange.request, exchange.client);
-  const ask = (body: Buffer | EtcdError): void => {
+  const invoke = (body: Buffer | EtcdError): void => {
     const request = requestFromJson(deps, method, body);
     const stream = openStream(deps, method, caller, httpLines(exchange));
     deps.deadlines.add(timeoutMs, exchange.response, () => stream.end(errors.deadlineExceeded));
     stream.message(request);
     stream.halfClose();
   };
-  const refuse = (error: EtcdError): void => answerError(exchange, error);
+  const refuse = (error: EtcdError): void => sendError(exchange, error);
   readBody(deps.requestBytesMax, exchange.request, (body) => {
-    if (!caller.cancelled) deps.calls.boundary.call(method.path, () => ask(body), refuse);
+    if (!caller.cancelled) deps.calls.boundary.call(method.path, () => invoke(body), refuse);
   });
 }
 
-export function answerBidi(
+export function serveBidi(
   deps: StreamDeps,
   method: StreamMethod,
   exchange: Exchange,
@@ -82,32 +82,32 @@ export class JsonRequests {
   readonly #method: MethodSchema;
   readonly #stream: StreamCall;
   /** Buffers a partially received request. */
-  readonly #begun: Assembly;
+  readonly #partial: ReassemblyBuffer;
   readonly #splitter: JsonSplitter;
-  #over = false;
+  #isClosed = false;
 
   constructor(deps: StreamDeps, method: MethodSchema, stream: StreamCall) {
     this.#deps = deps;
     this.#method = method;
     this.#stream = stream;
-    this.#begun = new Assembly(requestMemory, () => stream.end(errors.overloaded));
-    this.#splitter = new JsonSplitter(textBytesMax(deps.requestBytesMax), this.#begun);
+    this.#partial = new ReassemblyBuffer(requestMemory, () => stream.end(errors.overloaded));
+    this.#splitter = new JsonSplitter(textBytesMax(deps.requestBytesMax), this.#partial);
   }
 
   push(bytes: Buffer): void {
-    if (this.#over) return;
+    if (this.#isClosed) return;
     this.#take(() => this.#splitter.push(bytes));
   }
 
   /** Stops parsing and releases any partial request. */
   close(): void {
-    this.#over = true;
-    this.#begun.clear();
+    this.#isClosed = true;
+    this.#partial.clear();
   }
 
   /** Handles the end of the body: parses the remaining input and half-closes the stream. */
   end(): void {
-    if (this.#over) return;
+    if (this.#isClosed) return;
     const rest = this.#splitter.end();
     this.#take(() => (rest === null ? [] : [rest]));
     this.#halfClose();
@@ -119,14 +119,14 @@ export class JsonRequests {
         this.#stream.message(requestFromJson(this.#deps, this.#method, value));
       }
     } catch (error) {
-      const isNoRequest = error instanceof MalformedText || error instanceof DecodeError;
-      if (isNoRequest) this.#halfClose();
+      const isMalformed = error instanceof MalformedText || error instanceof DecodeError;
+      if (isMalformed) this.#halfClose();
       else this.#stream.end(error);
     }
   }
 
   #halfClose(): void {
-    if (this.#over) return;
+    if (this.#isClosed) return;
     this.close();
     this.#stream.halfClose();
   }

@@ -16,7 +16,7 @@ export interface HealthObserver {
   check(type: string, name: string, ok: boolean): void;
 }
 
-export interface HealthAnswer {
+export interface HealthResult {
   readonly ok: boolean;
   readonly body: string;
 }
@@ -30,18 +30,18 @@ const HEALTH_RANGE: RangeRequest = {
 };
 
 /** As in etcd, health checks run as root, so that permissions cannot make them fail. */
-const ITSELF: Caller = { ...LOCAL_CALLER, commonName: ROOT };
+const ROOT_CALLER: Caller = { ...LOCAL_CALLER, commonName: ROOT };
 
 export const STORAGE_DAMAGED = 'STORAGE DAMAGED';
 
 type Check = () => Promise<string | null>;
 
 export interface Health {
-  health(query: URLSearchParams): Promise<HealthAnswer>;
+  health(query: URLSearchParams): Promise<HealthResult>;
   /** Whether there is such a check; an empty name means all of them. */
   has(type: 'livez' | 'readyz', name: string): boolean;
   /** Runs the named check of `/livez` or `/readyz`, or all checks if `name` is empty. */
-  probe(type: 'livez' | 'readyz', name: string, query: URLSearchParams): Promise<HealthAnswer>;
+  probe(type: 'livez' | 'readyz', name: string, query: URLSearchParams): Promise<HealthResult>;
 }
 
 export function createHealth(
@@ -52,7 +52,7 @@ export function createHealth(
 ): Health {
   async function read(linearizable: boolean): Promise<string | null> {
     try {
-      await kv.range({ ...HEALTH_RANGE, serializable: !linearizable }, ITSELF);
+      await kv.range({ ...HEALTH_RANGE, serializable: !linearizable }, ROOT_CALLER);
       return null;
     } catch (error) {
       if (error instanceof EtcdError) return error.message;

@@ -4,9 +4,9 @@ import type { IncomingMessage } from 'node:http';
 import type { Readable, Writable } from 'node:stream';
 import { Code, type EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import { Assembly, answerMemory, requestMemory } from '../../base/memory-budget.ts';
-import { jsonFromWire, jsonPieces } from '../../codec/json.ts';
-import { breathe } from '../../platform/clock.ts';
+import { ReassemblyBuffer, requestMemory, responseMemory } from '../../base/memory-budget.ts';
+import { jsonChunks, jsonFromWire } from '../../codec/json.ts';
+import { yieldToLoop } from '../../platform/clock.ts';
 import { errorBody, httpStatus, oversized } from './gateway-errors.ts';
 import { textBytesMax } from './gateway-request.ts';
 
@@ -45,7 +45,7 @@ export interface Exchange {
  * Responds with a protobuf message of the given type as JSON. For a large message it returns a
  * promise that resolves when writing is done, and otherwise `null`.
  */
-export function answerMessage(
+export function sendMessage(
   { response, common }: Exchange,
   type: string,
   message: Uint8Array,
@@ -60,39 +60,39 @@ export function answerMessage(
   ];
   if (message.length > limits.jsonWholeBytesMax) {
     response.writeHead(200, headers);
-    return writePieces(response, type, message);
+    return writeChunks(response, type, message);
   }
   const text = jsonFromWire(type, message);
   const bytes = Buffer.byteLength(text);
   response.writeHead(200, [...headers, 'Content-Length', String(bytes)]);
   // ASCII text can be written as latin1, which skips UTF-8 encoding.
   response.end(text, bytes === text.length ? 'latin1' : 'utf8');
-  if (response.writableLength > 0) holdUntilTaken(response, bytes);
+  if (response.writableLength > 0) chargeUntilClosed(response, bytes);
   return null;
 }
 
 /** Writes a large response in chunks, respecting backpressure and yielding between chunks. */
-async function writePieces(
+async function writeChunks(
   response: HttpResponse,
   type: string,
   message: Uint8Array,
 ): Promise<void> {
   let left = message.length;
-  const hold = holdUntilTaken(response, left);
-  for (const piece of jsonPieces(type, message)) {
-    if (!response.write(piece)) await roomIn(response);
+  const hold = chargeUntilClosed(response, left);
+  for (const chunk of jsonChunks(type, message)) {
+    if (!response.write(chunk)) await drainedOrClosed(response);
     // Always yield, because a fast client may never cause backpressure.
-    await breathe();
+    await yieldToLoop();
     if (response.destroyed) return;
     // Estimate the message bytes left: four base64 characters encode three bytes.
-    left = Math.max(1, left - (3 * piece.length) / 4);
+    left = Math.max(1, left - (3 * chunk.length) / 4);
     hold(left);
   }
   response.end();
 }
 
 /** Resolves when the response drains or closes. */
-function roomIn(response: HttpResponse): Promise<void> {
+function drainedOrClosed(response: HttpResponse): Promise<void> {
   return new Promise((resolve) => {
     const done = (): void => {
       response.off('drain', done).off('close', done);
@@ -102,15 +102,15 @@ function roomIn(response: HttpResponse): Promise<void> {
   });
 }
 
-/** Charges the response to `answerMemory` until it closes. Eviction destroys the response. */
-function holdUntilTaken(response: HttpResponse, bytes: number): (bytes: number) => void {
-  const hold = answerMemory.share(() => response.destroy());
+/** Charges the response to `responseMemory` until it closes. Eviction destroys the response. */
+function chargeUntilClosed(response: HttpResponse, bytes: number): (bytes: number) => void {
+  const hold = responseMemory.share(() => response.destroy());
   hold(bytes);
   response.once('close', () => hold(0));
   return hold;
 }
 
-export function answerError({ response, common }: Exchange, error: EtcdError): void {
+export function sendError({ response, common }: Exchange, error: EtcdError): void {
   if (response.destroyed || response.headersSent) return;
   const text = JSON.stringify(errorBody(error));
   const headers = [...common, 'Content-Type', JSON_TYPE];
@@ -133,7 +133,7 @@ export function readBody(
   const announced = Number(request.headers['content-length']);
   let bytes = 0;
   let whole: Buffer = NO_BODY;
-  let parts: Assembly | null = null;
+  let parts: ReassemblyBuffer | null = null;
   request.on('data', (chunk: Buffer) => {
     bytes += chunk.length;
     if (chunk.length === announced) {
@@ -141,7 +141,7 @@ export function readBody(
       return;
     }
     if (parts === null) {
-      parts = new Assembly(requestMemory);
+      parts = new ReassemblyBuffer(requestMemory);
       request.once('close', () => parts?.clear());
     }
     if (bytes > bytesMax) parts.clear();
@@ -150,7 +150,7 @@ export function readBody(
   request.on('end', () => {
     if (bytes > bytesMax) done(oversized(bytes, requestBytesMax + limits.grpcOverheadBytes));
     else if (parts === null) done(whole);
-    else done(parts.isLost ? errors.overloaded : parts.take());
+    else done(parts.isEvicted ? errors.overloaded : parts.take());
   });
 }
 

@@ -19,8 +19,8 @@ import type { Health } from './health.ts';
 import { HttpCaller } from './http-caller.ts';
 import { type Exchange, type HttpClient, type HttpRequest, JSON_TYPE } from './http-exchange.ts';
 import { requestPath } from './http-path.ts';
-import { PAGE_PATH, type Page } from './page.ts';
-import { receiveOver } from './plain-http2.ts';
+import { WEB_UI_PATH, type WebUiFiles } from './page.ts';
+import { adaptExchange } from './plain-http2.ts';
 import { acceptWebSocket, isWebSocket, webSocketToken } from './websocket.ts';
 
 /** Handles everything under `/v2/`. */
@@ -36,7 +36,7 @@ export interface HttpDeps {
   readonly gateway: Gateway | null;
   readonly health: Health;
   /** The files of the web UI. Empty if it is disabled. */
-  readonly page: Page;
+  readonly page: WebUiFiles;
   readonly cors: readonly string[];
   readonly hostWhitelist: readonly string[];
   readonly isAuthEnabled: () => boolean;
@@ -64,7 +64,7 @@ export function createHttp(deps: HttpDeps, scope: HttpScope): Server {
   const server = createServer(options, (request, response) => {
     const bare = { request, response, client: connectionOf(request), common: [] };
     connections.inTurn(request, response, () => {
-      if (hasTwoHosts(request)) answerText(bare, 400, BAD_REQUEST, ['Connection', 'close']);
+      if (hasTwoHosts(request)) respondText(bare, 400, BAD_REQUEST, ['Connection', 'close']);
       else serveGuarded(deps, scope, bare);
     });
   });
@@ -88,22 +88,23 @@ export function createHttp(deps: HttpDeps, scope: HttpScope): Server {
 
 /** Returns the handler for non-gRPC requests over HTTP/2. */
 export function plainHandler(deps: HttpDeps): (stream: PlainExchange) => void {
-  return (stream) => receiveOver(stream, (bare) => serveGuarded(deps, 'client', bare));
+  return (stream) => adaptExchange(stream, (bare) => serveGuarded(deps, 'client', bare));
 }
 
 function serveGuarded(deps: HttpDeps, scope: HttpScope, bare: Exchange): void {
-  const refuse = ({ message }: Error): void => answerText(bare, 500, `${message}\n`);
+  const refuse = ({ message }: Error): void => respondText(bare, 500, `${message}\n`);
   deps.boundary.call('http', () => serve(deps, scope, bare), refuse);
 }
 
 function serve(deps: HttpDeps, scope: HttpScope, bare: Exchange): void | Promise<void> {
   const { request, client } = bare;
   if (scope === 'metrics') return route(deps, scope, bare);
-  if (!hostAllowed(deps.hostWhitelist, request, client)) return answerText(bare, 421, HOST_REFUSED);
-  if (mistakenForUser(deps, bare)) return answerText(bare, 400, COMMON_NAME_REFUSED);
-  if (!originAllowed(deps, request)) return answerText(bare, 403, ORIGIN_REFUSED);
+  if (!hostAllowed(deps.hostWhitelist, request, client))
+    return respondText(bare, 421, HOST_REFUSED);
+  if (hasCommonNameOnGateway(deps, bare)) return respondText(bare, 400, COMMON_NAME_REFUSED);
+  if (!originAllowed(deps, request)) return respondText(bare, 403, ORIGIN_REFUSED);
   const exchange = { ...bare, common: corsHeaders(deps.cors, request) };
-  if (request.method === 'OPTIONS') return answer(exchange, 200, [], '');
+  if (request.method === 'OPTIONS') return respond(exchange, 200, [], '');
   return route(deps, scope, exchange);
 }
 
@@ -180,7 +181,7 @@ const COMMON_NAME_REFUSED =
   'not used as expected\n';
 
 /** As in etcd, with auth on the gateway rejects a certificate's common name. It needs a token. */
-function mistakenForUser({ gateway, isAuthEnabled }: HttpDeps, exchange: Exchange): boolean {
+function hasCommonNameOnGateway({ gateway, isAuthEnabled }: HttpDeps, exchange: Exchange): boolean {
   if (gateway === null || !/^\/v3(beta)?\//.test(exchange.request.url ?? '')) return false;
   return isAuthEnabled() && exchange.client.commonName !== '';
 }
@@ -237,28 +238,28 @@ function route(deps: HttpDeps, scope: HttpScope, exchange: Exchange): void | Pro
   const target = request.url ?? '/';
   if (scope === 'client' && deps.v2 && target.startsWith('/v2/')) return deps.v2.serve(exchange);
   const found = requestPath(target);
-  if (found.kind === 'malformed') return answerText(exchange, 400, BAD_REQUEST);
+  if (found.kind === 'malformed') return respondText(exchange, 400, BAD_REQUEST);
   if (found.kind === 'redirect') return redirect(exchange, found.location);
   let { path } = found;
   if (scope === 'client' && deps.gateway !== null) {
     // As in etcd, the legacy /v3beta/ prefix still works.
     if (path.startsWith('/v3beta/')) path = path.replace('/v3beta/', '/v3/');
-    if (path.startsWith('/v3/')) return deps.gateway.answer(path, exchange);
+    if (path.startsWith('/v3/')) return deps.gateway.serve(path, exchange);
     if (path === '/v3') return redirect(exchange, target.replace('/v3', '/v3/'));
   }
-  if (scope === 'client' && deps.page.has(`${path}/`)) return redirect(exchange, PAGE_PATH);
+  if (scope === 'client' && deps.page.has(`${path}/`)) return redirect(exchange, WEB_UI_PATH);
   const endpoint = endpointOf(deps, scope, path);
-  if (endpoint === null) return answerText(exchange, 404, '404 page not found\n');
+  if (endpoint === null) return respondText(exchange, 404, '404 page not found\n');
   if (!endpoint.anyVerb && request.method !== 'GET') {
-    return answerText(exchange, 405, 'Method Not Allowed\n', ['Allow', 'GET']);
+    return respondText(exchange, 405, 'Method Not Allowed\n', ['Allow', 'GET']);
   }
   const query = new URLSearchParams(/\?(.*)/.exec(target)?.[1] ?? '');
-  return endpoint.answer(query, exchange);
+  return endpoint.respond(query, exchange);
 }
 
 interface Endpoint {
   readonly anyVerb: boolean;
-  readonly answer: (query: URLSearchParams, exchange: Exchange) => Promise<void>;
+  readonly respond: (query: URLSearchParams, exchange: Exchange) => Promise<void>;
 }
 
 function endpointOf(deps: HttpDeps, scope: HttpScope, path: string): Endpoint | null {
@@ -272,7 +273,7 @@ function endpointOf(deps: HttpDeps, scope: HttpScope, path: string): Endpoint | 
     case '/debug/vars':
       return scope === 'metrics' ? null : variablesEndpoint(deps);
     default:
-      return probeEndpoint(deps, path) ?? (scope === 'client' ? pageEndpoint(deps, path) : null);
+      return probeEndpoint(deps, path) ?? (scope === 'client' ? webUiEndpoint(deps, path) : null);
   }
 }
 
@@ -280,15 +281,15 @@ function endpointOf(deps: HttpDeps, scope: HttpScope, path: string): Endpoint | 
 function metricsEndpoint(deps: HttpDeps): Endpoint {
   return {
     anyVerb: true,
-    async answer(_query, exchange) {
+    async respond(_query, exchange) {
       const type = 'text/plain; version=0.0.4; charset=utf-8; escaping=underscores';
       const text = await deps.renderMetrics();
       if (!prefersGzip(exchange.request.headers['accept-encoding'])) {
-        return answer(exchange, 200, ['Content-Type', type], text);
+        return respond(exchange, 200, ['Content-Type', type], text);
       }
       const headers = ['Content-Encoding', 'gzip', 'Content-Type', type];
       // Compress in the thread pool. The text is about 180 kB and shrinks to a tenth.
-      answer(exchange, 200, headers, await promisify(gzip)(text));
+      respond(exchange, 200, headers, await promisify(gzip)(text));
     },
   };
 }
@@ -308,10 +309,10 @@ function prefersGzip(acceptEncoding = ''): boolean {
 function healthEndpoint(deps: HttpDeps): Endpoint {
   return {
     anyVerb: false,
-    async answer(query, exchange) {
+    async respond(query, exchange) {
       const { ok, body } = await deps.health.health(query);
-      if (ok) answer(exchange, 200, ['Content-Type', TEXT_TYPE], body);
-      else answerText(exchange, 503, body);
+      if (ok) respond(exchange, 200, ['Content-Type', TEXT_TYPE], body);
+      else respondText(exchange, 503, body);
     },
   };
 }
@@ -319,8 +320,8 @@ function healthEndpoint(deps: HttpDeps): Endpoint {
 function versionEndpoint(deps: HttpDeps): Endpoint {
   return {
     anyVerb: false,
-    async answer(_query, exchange) {
-      answer(exchange, 200, ['Content-Type', JSON_TYPE], versionText(deps.clusterVersion()));
+    async respond(_query, exchange) {
+      respond(exchange, 200, ['Content-Type', JSON_TYPE], versionText(deps.clusterVersion()));
     },
   };
 }
@@ -328,21 +329,21 @@ function versionEndpoint(deps: HttpDeps): Endpoint {
 function variablesEndpoint(deps: HttpDeps): Endpoint {
   return {
     anyVerb: false,
-    async answer(_query, exchange) {
+    async respond(_query, exchange) {
       const type = 'application/json; charset=utf-8';
-      answer(exchange, 200, ['Content-Type', type], deps.debugVars());
+      respond(exchange, 200, ['Content-Type', type], deps.debugVars());
     },
   };
 }
 
-function pageEndpoint({ page }: HttpDeps, path: string): Endpoint | null {
+function webUiEndpoint({ page }: HttpDeps, path: string): Endpoint | null {
   const file = page.get(path);
   if (file === undefined) return null;
   return {
     anyVerb: false,
-    async answer(_query, exchange) {
+    async respond(_query, exchange) {
       // Omit the CORS headers: other origins may call the gateway, but do not need the UI's files.
-      answer({ ...exchange, common: [] }, 200, file.headers, file.body);
+      respond({ ...exchange, common: [] }, 200, file.headers, file.body);
     },
   };
 }
@@ -364,9 +365,9 @@ function probeEndpoint(deps: HttpDeps, path: string): Endpoint | null {
   if (!deps.health.has(type, name)) return null;
   return {
     anyVerb: false,
-    async answer(query, exchange) {
+    async respond(query, exchange) {
       const { ok, body } = await deps.health.probe(type, name, query);
-      answerText(exchange, ok ? 200 : 503, body);
+      respondText(exchange, ok ? 200 : 503, body);
     },
   };
 }
@@ -374,28 +375,28 @@ function probeEndpoint(deps: HttpDeps, path: string): Endpoint | null {
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 
 /** Writes a plain text response with the headers of Go's http.Error. */
-function answerText(
+function respondText(
   exchange: Exchange,
   status: number,
   text: string,
   headers: readonly string[] = [],
 ): void {
   const type = ['Content-Type', TEXT_TYPE, 'X-Content-Type-Options', 'nosniff'];
-  answer(exchange, status, [...headers, ...type], text);
+  respond(exchange, status, [...headers, ...type], text);
 }
 
 /** Writes a 307 response like Go's http.Redirect. */
 function redirect(exchange: Exchange, location: string): void {
   const { method } = exchange.request;
   if (method !== 'GET' && method !== 'HEAD') {
-    return answer(exchange, 307, ['Location', location], '');
+    return respond(exchange, 307, ['Location', location], '');
   }
   const escaped = location.replace(/[&"<>']/g, (found) => `&#${found.charCodeAt(0)};`);
   const body = `<a href="${escaped}">Temporary Redirect</a>.\n\n`;
-  answer(exchange, 307, ['Content-Type', 'text/html; charset=utf-8', 'Location', location], body);
+  respond(exchange, 307, ['Content-Type', 'text/html; charset=utf-8', 'Location', location], body);
 }
 
-function answer(
+function respond(
   { response, common }: Exchange,
   status: number,
   headers: readonly string[],

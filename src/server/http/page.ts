@@ -6,19 +6,19 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { extname } from 'node:path';
 
-interface PageFile {
+interface WebUiFile {
   /** Alternating header names and values. */
   readonly headers: readonly string[];
   readonly body: Uint8Array;
 }
 
 /** The web UI's files by URL path. */
-export type Page = ReadonlyMap<string, PageFile>;
+export type WebUiFiles = ReadonlyMap<string, WebUiFile>;
 
-export const PAGE_PATH = '/ui/';
+export const WEB_UI_PATH = '/ui/';
 
 /** The directory of the built web UI, next to the bundled program. */
-export const BUILT_PAGE = new URL('./ui/', import.meta.url);
+export const WEB_UI_DIRECTORY = new URL('./ui/', import.meta.url);
 
 const TYPES: Readonly<Record<string, string>> = {
   '.css': 'text/css; charset=utf-8',
@@ -52,16 +52,16 @@ const SECURITY = [
   ...['X-Frame-Options', 'DENY'],
 ];
 
-export function readPage(folder: URL): Page {
+export function readWebUi(directory: URL): WebUiFiles {
   return new Map(
-    readdirSync(folder).map((name) => {
+    readdirSync(directory).map((name) => {
       const isHtml = name === 'index.html';
       // All files except index.html have a content hash in their names, so they never change.
       const caching = isHtml ? 'no-cache' : 'public, max-age=31536000, immutable';
       const type = TYPES[extname(name)] ?? 'application/octet-stream';
       const headers = ['Cache-Control', caching, 'Content-Type', type, ...SECURITY];
-      const body = readFileSync(new URL(name, folder));
-      return [`${PAGE_PATH}${isHtml ? '' : name}`, { headers, body }];
+      const body = readFileSync(new URL(name, directory));
+      return [`${WEB_UI_PATH}${isHtml ? '' : name}`, { headers, body }];
     }),
   );
 }

@@ -12,7 +12,7 @@ import type { Exchange, HttpClient } from './http-exchange.ts';
  * Calls `serve` once the first chunk or the end of the body arrives. As in etcd, a body that does
  * not match Content-Length is rejected even if the handler would not read it.
  */
-export function receiveOver(stream: PlainExchange, serve: (exchange: Exchange) => void): void {
+export function adaptExchange(stream: PlainExchange, serve: (exchange: Exchange) => void): void {
   const request = new Http2Request(stream);
   const response = new Http2Response(stream);
   stream.onCancel = () => response.destroy();
@@ -23,8 +23,8 @@ export function receiveOver(stream: PlainExchange, serve: (exchange: Exchange) =
     isServed = true;
     serve({ request, response, client: response, common: [] });
   };
-  stream.onMessage = (piece) => {
-    if (!request.push(piece)) stream.pause();
+  stream.onMessage = (chunk) => {
+    if (!request.push(chunk)) stream.pause();
     begin();
   };
   stream.onHalfClose = () => {
@@ -59,7 +59,7 @@ class Http2Request extends Readable {
 }
 
 /** Connection-specific headers, which HTTP/2 forbids (RFC 9113, 8.2.2). */
-const NOT_SENT = /^(connection|keep-alive|transfer-encoding)$/i;
+const CONNECTION_HEADERS = /^(connection|keep-alive|transfer-encoding)$/i;
 
 class Http2Response extends Writable implements HttpClient {
   readonly isSecure = true;
@@ -83,16 +83,16 @@ class Http2Response extends Writable implements HttpClient {
     const fields: [string, string][] = [];
     for (let i = 0; i < headers.length; i += 2) {
       const name = headers[i] ?? '';
-      if (!NOT_SENT.test(name)) fields.push([name.toLowerCase(), headers[i + 1] ?? '']);
+      if (!CONNECTION_HEADERS.test(name)) fields.push([name.toLowerCase(), headers[i + 1] ?? '']);
     }
     fields.push(['date', new Date().toUTCString()]);
     this.headersSent = true;
     this.#stream.respond(status, fields);
   }
 
-  override _write(piece: Buffer, _encoding: string, done: () => void): void {
+  override _write(chunk: Buffer, _encoding: string, done: () => void): void {
     const isWanted = this.#stream.head.method !== 'HEAD';
-    if (!isWanted || this.#stream.send(piece)) done();
+    if (!isWanted || this.#stream.send(chunk)) done();
     else this.#stream.onDrain = done;
   }
 

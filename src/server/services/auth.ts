@@ -15,20 +15,24 @@ import type { CommandOf, Outcomes } from '../../replica/entry.ts';
 import type { Caller } from '../calls/access.ts';
 import type { Service } from '../calls/rpc.ts';
 import { appliedErrorText } from '../calls/slow-requests.ts';
-import { type Basis, headerAt } from './basis.ts';
+import { headerAt, type ServiceContext } from './basis.ts';
 
 export type AuthService = Service<typeof Auth>;
 
-function tellRefused(log: Log, user: string, error: unknown): void {
+function logAuthFailure(log: Log, user: string, error: unknown): void {
   if (!(error instanceof EtcdError) || error === errors.authNotEnabled) return;
   log.warn('invalid authentication was requested', { user, error: appliedErrorText(error) });
 }
 
 type AuthKind = Exclude<Extract<keyof Outcomes, `auth${string}`>, 'authenticate'>;
 
-export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passwords): AuthService {
-  const { replica, access, log } = basis;
-  const header = (): ResponseHeader => headerAt(basis);
+export function createAuth(
+  context: ServiceContext,
+  tokens: TokenProvider,
+  passwords: Passwords,
+): AuthService {
+  const { replica, access, log } = context;
+  const header = (): ResponseHeader => headerAt(context);
 
   async function propose<C extends AuthKind>(
     kind: C,
@@ -39,7 +43,7 @@ export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passw
   }
 
   /** Creates a handler that proposes the request and responds with only a header. */
-  function doing<C extends AuthKind>(kind: C) {
+  function headerOnlyHandler<C extends AuthKind>(kind: C) {
     return async (request: CommandOf<C>, caller?: Caller) => {
       await propose(kind, request, caller);
       return { header: header() };
@@ -67,8 +71,8 @@ export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passw
   }
 
   return {
-    authEnable: doing('authEnable'),
-    authDisable: doing('authDisable'),
+    authEnable: headerOnlyHandler('authEnable'),
+    authDisable: headerOnlyHandler('authDisable'),
 
     async authStatus(request, caller) {
       const { enabled, revision } = await propose('authStatus', request, caller);
@@ -79,7 +83,7 @@ export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passw
       await replica.readBarrier();
       for (;;) {
         const revision = await checkPassword(name, password).catch((error: unknown) => {
-          tellRefused(log, name, error);
+          logAuthFailure(log, name, error);
           throw error;
         });
         const command = { name, password: '', simpleToken: tokens.prefix() };
@@ -110,7 +114,7 @@ export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passw
       return { header: header(), users: names };
     },
 
-    userDelete: doing('authUserDelete'),
+    userDelete: headerOnlyHandler('authUserDelete'),
 
     // As in etcd, the client's own `hashedPassword` is used if `password` is empty.
     async userChangePassword({ name, password, hashedPassword: given }, caller) {
@@ -120,9 +124,9 @@ export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passw
       return { header: header() };
     },
 
-    userGrantRole: doing('authUserGrantRole'),
-    userRevokeRole: doing('authUserRevokeRole'),
-    roleAdd: doing('authRoleAdd'),
+    userGrantRole: headerOnlyHandler('authUserGrantRole'),
+    userRevokeRole: headerOnlyHandler('authUserRevokeRole'),
+    roleAdd: headerOnlyHandler('authRoleAdd'),
 
     async roleGet(request, caller) {
       const { permissions } = await propose('authRoleGet', request, caller);
@@ -134,8 +138,8 @@ export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passw
       return { header: header(), roles: names };
     },
 
-    roleDelete: doing('authRoleDelete'),
-    roleGrantPermission: doing('authRoleGrantPermission'),
-    roleRevokePermission: doing('authRoleRevokePermission'),
+    roleDelete: headerOnlyHandler('authRoleDelete'),
+    roleGrantPermission: headerOnlyHandler('authRoleGrantPermission'),
+    roleRevokePermission: headerOnlyHandler('authRoleRevokePermission'),
   };
 }

@@ -1,7 +1,7 @@
 /** The parts of a member that the services depend on. */
 
 import type { EtcdError } from '../../base/errors.ts';
-import type { World } from '../../base/ports.ts';
+import type { RuntimePorts } from '../../base/ports.ts';
 import type { Revision } from '../../base/types.ts';
 import type { RangeRequest, ResponseHeader, TxnRequest } from '../../codec/gen/etcdserverpb.ts';
 import type { Settings } from '../../config/flags.ts';
@@ -12,7 +12,7 @@ import type { Replica } from '../../replica/replica.ts';
 import type { Space } from '../../upkeep/space.ts';
 import type { Access } from '../calls/access.ts';
 
-export interface Basis extends World {
+export interface ServiceContext extends RuntimePorts {
   readonly config: Settings;
   readonly log: Log;
   readonly replica: Replica;
@@ -29,7 +29,7 @@ export interface Basis extends World {
 
 /** Returns a response header for `revision`, which defaults to the store's current revision. */
 export function headerAt(
-  { replica }: Pick<Basis, 'replica'>,
+  { replica }: Pick<ServiceContext, 'replica'>,
   revision: Revision = replica.view().store.revision,
 ): ResponseHeader {
   const { clusterId, memberId, term: raftTerm } = replica;
@@ -41,7 +41,7 @@ export interface KvObserver {
   /** Records how long the store took to read a range. */
   rangeRead(seconds: number, ok: boolean): void;
   /** Records the total latency of a read, including the wait for the read index. */
-  readAnswered(kind: 'range' | 'readonlyTxn', seconds: number, ok: boolean): void;
+  readServed(kind: 'range' | 'readonlyTxn', seconds: number, ok: boolean): void;
   /** Reports a range's result and total latency, for the slow-request log. */
   rangeDone(request: RangeRequest, found: RangeResult | EtcdError, ms: number): void;
   /** Like `rangeDone`, for a read-only transaction. `ms` excludes the wait for the read index. */

@@ -12,7 +12,7 @@ import { MemberChanges } from '../../cluster/member-changes.ts';
 import type { ResponseHeader } from '../../codec/gen/etcdserverpb.ts';
 import type { Member } from '../../replica/members.ts';
 import { Access } from '../calls/access.ts';
-import type { Basis } from './basis.ts';
+import type { ServiceContext } from './basis.ts';
 import { type ClusterService, createCluster } from './cluster.ts';
 
 let fake: FakeCluster;
@@ -70,7 +70,7 @@ beforeEach(async () => {
     },
   };
   service = createCluster(
-    basis as unknown as Basis,
+    basis as unknown as ServiceContext,
     new MemberChanges({ replica, strict: true, clock, log }),
     createLeaderCalls({ replica, clock, requestTimeoutMs: 7000 }),
     {

@@ -40,7 +40,7 @@ import type { Event } from '../../mvcc/event.ts';
 import { readOptions } from '../../mvcc/range.ts';
 import type { Watcher } from '../../mvcc/watch-hub.ts';
 import type { View } from '../../replica/state-machine.ts';
-import { type Access, type Caller, LOCAL_CALLER, ReadRight } from '../calls/access.ts';
+import { type Access, type Caller, LOCAL_CALLER, ReadPermission } from '../calls/access.ts';
 import type { Output, Service } from '../calls/rpc.ts';
 import type { Kv } from './kv.ts';
 import type { LeaseService } from './lease.ts';
@@ -52,13 +52,13 @@ export interface ConcurrencyDeps {
 }
 
 /** Maps error codes other than Canceled to Unknown, as etcd's in-process client does here. */
-function overClient<A extends unknown[], T>(
+function withClientErrors<A extends unknown[], T>(
   run: (...given: A) => Promise<T>,
 ): (...given: A) => Promise<T> {
   return (...given) =>
     run(...given).catch((error: unknown) => {
-      const isToldAsIs = !(error instanceof EtcdError) || error.code === Code.CANCELED;
-      throw isToldAsIs ? error : new EtcdError(Code.UNKNOWN, error.message);
+      const keepsCode = !(error instanceof EtcdError) || error.code === Code.CANCELED;
+      throw keepsCode ? error : new EtcdError(Code.UNKNOWN, error.message);
     });
 }
 
@@ -71,10 +71,10 @@ export function createLock(deps: ConcurrencyDeps): Service<typeof Lock> {
   }
 
   return {
-    lock: overClient(async ({ name, lease }, caller = LOCAL_CALLER) => {
+    lock: withClientErrors(async ({ name, lease }, caller = LOCAL_CALLER) => {
       const prefix = prefixOf(name);
       const first = rangeOp(firstCreated(prefix));
-      const own = await enter(deps, { name, lease, value: EMPTY_BYTES, also: [first] }, caller);
+      const own = await enqueue(deps, { name, lease, value: EMPTY_BYTES, also: [first] }, caller);
       const { header, key, revision } = own;
       const [holder] = pairsRead(own.response, 1);
       if (holder === undefined || createRevisionOf(holder) === revision) return { header, key };
@@ -89,7 +89,7 @@ export function createLock(deps: ConcurrencyDeps): Service<typeof Lock> {
       return { header: held.header, key };
     }),
 
-    unlock: overClient(({ key }, caller = LOCAL_CALLER) => unlock(key, caller)),
+    unlock: withClientErrors(({ key }, caller = LOCAL_CALLER) => unlock(key, caller)),
   };
 }
 
@@ -123,8 +123,8 @@ export function createElection(deps: ConcurrencyDeps, access: Access): ElectionS
   }
 
   return {
-    campaign: overClient(async ({ name, lease, value }, caller = LOCAL_CALLER) => {
-      const own = await enter(deps, { name, lease, value, also: [] }, caller);
+    campaign: withClientErrors(async ({ name, lease, value }, caller = LOCAL_CALLER) => {
+      const own = await enqueue(deps, { name, lease, value, also: [] }, caller);
       const { header, key, revision: rev } = own;
       const leader: LeaderKey = { name, key, rev, lease: own.lease };
       try {
@@ -141,24 +141,24 @@ export function createElection(deps: ConcurrencyDeps, access: Access): ElectionS
       return { header, leader };
     }),
 
-    proclaim: overClient(({ leader, value }, caller = LOCAL_CALLER) =>
+    proclaim: withClientErrors(({ leader, value }, caller = LOCAL_CALLER) =>
       proclaim(leader, value, caller),
     ),
 
-    resign: overClient(({ leader }, caller = LOCAL_CALLER) => resign(leader, caller)),
+    resign: withClientErrors(({ leader }, caller = LOCAL_CALLER) => resign(leader, caller)),
 
-    leader: overClient(async ({ name }, caller) => {
+    leader: withClientErrors(async ({ name }, caller) => {
       const found = await kv.range(firstCreated(prefixOf(name)), caller);
       const [pair] = found.kvs;
       if (pair === undefined) throw errors.electionNoLeader;
       return { header: found.header, kv: pair };
     }),
 
-    observe: overClient(async ({ name }, caller, output) => {
+    observe: withClientErrors(async ({ name }, caller, output) => {
       const { user } = await access.identify(caller);
       const key = prefixOf(name);
-      const right = new ReadRight(access, { user, key, rangeEnd: prefixEnd(key) });
-      const observer = new Observer(caller, right);
+      const permission = new ReadPermission(access, { user, key, rangeEnd: prefixEnd(key) });
+      const observer = new Observer(caller, permission);
       observers.add(observer);
       try {
         await followLeaders(deps, key, observer, output);
@@ -181,16 +181,16 @@ export function createElection(deps: ConcurrencyDeps, access: Access): ElectionS
  */
 class Observer implements Caller {
   readonly #caller: Caller;
-  readonly #right: ReadRight;
+  readonly #permission: ReadPermission;
   readonly #waiting = new Set<() => void>();
 
-  constructor(caller: Caller, right: ReadRight) {
+  constructor(caller: Caller, permission: ReadPermission) {
     this.#caller = caller;
-    this.#right = right;
+    this.#permission = permission;
   }
 
   get isPermitted(): boolean {
-    return this.#right.holds;
+    return this.#permission.holds;
   }
 
   get cancelled(): boolean {
@@ -270,7 +270,7 @@ function followLeader(
   });
 }
 
-interface Entered {
+interface QueueEntry {
   readonly header: ResponseHeader;
   readonly lease: LeaseId;
   readonly key: Key;
@@ -282,18 +282,18 @@ interface Entered {
 }
 
 /** Creates this lease's key in the queue, unless it exists. `also` runs in the same transaction. */
-async function enter(
+async function enqueue(
   deps: ConcurrencyDeps,
-  asked: {
+  params: {
     readonly name: Key;
     readonly lease: LeaseId;
     readonly value: Uint8Array;
     readonly also: readonly RequestOp[];
   },
   caller: Caller,
-): Promise<Entered> {
-  const { name, value, also } = asked;
-  const lease = await session(deps.lease, asked.lease, caller);
+): Promise<QueueEntry> {
+  const { name, value, also } = params;
+  const lease = await session(deps.lease, params.lease, caller);
   const key = `${name}/${hexId(lease)}` as Key;
   const response = await deps.kv.txn(
     {
@@ -348,7 +348,7 @@ async function waitDeletes(
   }
 }
 
-interface Where {
+interface WatchRange {
   readonly key: Key;
   readonly rangeEnd: Key;
   readonly from: Revision;
@@ -358,7 +358,7 @@ interface Where {
 function nextChange(
   hub: View['hub'],
   caller: Caller,
-  where: Where,
+  where: WatchRange,
   isWanted: (event: Event) => boolean,
 ): Promise<Event> {
   return follow(hub, caller, where, (events) => events.find(isWanted) ?? null);
@@ -371,7 +371,7 @@ function nextChange(
 function follow(
   hub: View['hub'],
   caller: Caller,
-  { key, rangeEnd, from }: Where,
+  { key, rangeEnd, from }: WatchRange,
   take: (events: readonly Event[], watcher: Watcher) => Event | 'later' | null,
 ): Promise<Event> {
   if (caller.cancelled) return Promise.reject(errors.contextCanceled);

@@ -3,12 +3,12 @@
  * tracks expiry, so followers forward keep-alives and TTL lookups to the leader's peer port.
  */
 
-import { type Identity, NOBODY } from '../../auth/identity.ts';
+import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import type { Access as KeyAccess } from '../../auth/permissions.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { type Key, type LeaseId, NO_LEASE, type Revision } from '../../base/types.ts';
-import type { AskLeader } from '../../cluster/leader-calls.ts';
+import type { CallLeader } from '../../cluster/leader-calls.ts';
 import type { LeaseTimes, PrimaryLeases } from '../../cluster/leases.ts';
 import type {
   LeaseKeepAliveRequest,
@@ -22,7 +22,7 @@ import { inTurns } from '../../platform/clock.ts';
 import { leaseGrantCost } from '../../replica/entry.ts';
 import type { Access, Caller } from '../calls/access.ts';
 import { drained, type Input, type Output, type Service } from '../calls/rpc.ts';
-import { type Basis, headerAt } from './basis.ts';
+import { headerAt, type ServiceContext } from './basis.ts';
 
 /** Forwards lease requests to the leader. Both methods may reject with its `leaseNotFound`. */
 export interface LeasePeers {
@@ -46,23 +46,26 @@ export interface LeaseService extends Service<typeof Lease> {
 }
 
 /** As in etcd, a leader must confirm its leadership after this many intervals without a tick. */
-const SILENT_TICKS_MAX = 3;
+const MISSED_TICKS_MAX = 3;
 
 export function createLease(
-  basis: Pick<Basis, 'config' | 'clock' | 'breathe' | 'replica' | 'space' | 'access'>,
+  context: Pick<
+    ServiceContext,
+    'config' | 'clock' | 'yieldToLoop' | 'replica' | 'space' | 'access'
+  >,
   primary: PrimaryLeases,
-  askLeader: AskLeader,
+  callLeader: CallLeader,
   peers: LeasePeers,
 ): LeaseService {
-  const { config, clock, breathe, replica, access, space } = basis;
+  const { config, clock, yieldToLoop, replica, access, space } = context;
   const leaseOf = (id: LeaseId): LeaseView | null => replica.view().lessor.get(id);
-  const header = (revision?: Revision): ResponseHeader => headerAt(basis, revision);
+  const header = (revision?: Revision): ResponseHeader => headerAt(context, revision);
   const renewsFast = gateEnabled(config.featureGates, 'FastLeaseKeepAlive');
-  const silentMsMax = SILENT_TICKS_MAX * config.heartbeatInterval;
+  const stallMsMax = MISSED_TICKS_MAX * config.heartbeatInterval;
   let tickedMs = clock.monotonic();
-  /** The number of stalls so far. `clearedSilence` is its value when leadership was confirmed. */
-  let silences = 0;
-  let clearedSilence = 0;
+  /** The number of stalls so far. `confirmedStall` is its value when leadership was confirmed. */
+  let stalls = 0;
+  let confirmedStall = 0;
 
   /**
    * A leader that was paused may have been deposed, and must not renew leases that the new leader
@@ -71,22 +74,22 @@ export function createLease(
    * is now the leader, the renewal is forwarded to it.
    */
   async function ensureLeadership(): Promise<void> {
-    const silence = silences;
-    if (!isDoubtful()) return;
+    const stall = stalls;
+    if (!needsConfirmation()) return;
     try {
       await replica.readBarrier();
     } catch (error) {
       if (error instanceof EtcdError) throw errors.notPrimaryLessor;
       throw error;
     }
-    if (replica.lead === replica.memberId) clearedSilence = Math.max(clearedSilence, silence);
+    if (replica.lead === replica.memberId) confirmedStall = Math.max(confirmedStall, stall);
   }
 
-  function isDoubtful(): boolean {
-    return silences !== clearedSilence || clock.monotonic() - tickedMs >= silentMsMax;
+  function needsConfirmation(): boolean {
+    return stalls !== confirmedStall || clock.monotonic() - tickedMs >= stallMsMax;
   }
 
-  async function renewHere(id: LeaseId, check: () => Promise<void>): Promise<number> {
+  async function renewLocally(id: LeaseId, check: () => Promise<void>): Promise<number> {
     // A missing lease may have a grant that is committed but not yet applied.
     if (!renewsFast || leaseOf(id) === null) await primary.caughtUp();
     await check();
@@ -122,7 +125,7 @@ export function createLease(
 
     renewNow({ id }) {
       if (!renewsFast || access.enabled || replica.stopping.aborted) return null;
-      if (replica.lead !== replica.memberId || isDoubtful()) return null;
+      if (replica.lead !== replica.memberId || needsConfirmation()) return null;
       const ttl = primary.renewNow(id);
       return ttl === null ? null : { header: header(), id, ttl };
     },
@@ -135,11 +138,11 @@ export function createLease(
       if (replica.lead === replica.memberId) await ensureLeadership();
       // The peer port does not know the caller, so a renewal is authorized before it is forwarded.
       if (replica.lead !== replica.memberId) await check();
-      const ttl = await askLeader({
-        here: () => renewHere(id, check),
-        notHere: errors.notPrimaryLessor,
-        there: (url, signal) => peers.leaseKeepAlive(url, id, signal),
-        answers: [errors.leaseNotFound],
+      const ttl = await callLeader({
+        runLocal: () => renewLocally(id, check),
+        notLeaderError: errors.notPrimaryLessor,
+        forward: (url, signal) => peers.leaseKeepAlive(url, id, signal),
+        finalErrors: [errors.leaseNotFound],
       }).catch(missingAs(0));
       return { header: before, id, ttl };
     },
@@ -148,11 +151,11 @@ export function createLease(
       await access.known(caller);
       const { revision } = access.auth;
       if (keys) await checkLeases(access, caller, 'read', () => [leaseOf(id)]);
-      const found = await askLeader({
-        here: () => primary.timeToLive(id),
-        notHere: errors.notPrimaryLessor,
-        there: (url, signal) => peers.leaseTimeToLive(url, id, keys, signal),
-        answers: [errors.leaseNotFound],
+      const found = await callLeader({
+        runLocal: () => primary.timeToLive(id),
+        notLeaderError: errors.notPrimaryLessor,
+        forward: (url, signal) => peers.leaseTimeToLive(url, id, keys, signal),
+        finalErrors: [errors.leaseNotFound],
       }).catch(missingAs(null));
       if (found === null) return { header: header(), id, ttl: -1, grantedTtl: 0, keys: [] };
       if (keys && access.enabled && revision !== access.auth.revision) {
@@ -161,7 +164,7 @@ export function createLease(
       const { ttl, grantedTtl } = found;
       if (!keys) return { header: header(), id, ttl, grantedTtl, keys: [] };
       // Yield first: one quorum response may wake many calls, and a lease may have 100 000 keys.
-      await breathe();
+      await yieldToLoop();
       // The leader may return keys not yet attached on this member. Unlike etcd, check those too.
       const named = { keys: found.keys };
       await checkLeases(access, caller, 'read', () => [named]);
@@ -169,13 +172,13 @@ export function createLease(
     },
 
     async leaseLeases(_request, caller) {
-      const ids = await inTurns(replica.view().lessor.leasesByExpiry(), breathe);
+      const ids = await inTurns(replica.view().lessor.leasesByExpiry(), yieldToLoop);
       await checkLeases(access, caller, 'read', () => ids.map((id) => leaseOf(id)));
       return { header: header(), leases: ids.map((id) => ({ id })) };
     },
 
     tick(nowMs) {
-      if (nowMs - tickedMs >= silentMsMax) silences++;
+      if (nowMs - tickedMs >= stallMsMax) stalls++;
       tickedMs = nowMs;
     },
   };
@@ -199,17 +202,17 @@ function keepAlive(
   const waiting: LeaseKeepAliveRequest[] = [];
   let working = false;
   let halfClosed = false;
-  let over = false;
+  let isClosed = false;
   const finish = (error: unknown): void => {
-    if (over) return;
-    over = true;
+    if (isClosed) return;
+    isClosed = true;
     output.end(error);
   };
   const work = async (): Promise<void> => {
     working = true;
-    for (let next = waiting.shift(); next !== undefined && !over; next = waiting.shift()) {
+    for (let next = waiting.shift(); next !== undefined && !isClosed; next = waiting.shift()) {
       const renewed = await lease.renew(next, caller);
-      if (over) return;
+      if (isClosed) return;
       output.send(renewed);
       if (output.bufferedBytes > limits.streamBufferedBytesMax) await drained(output, caller);
     }
@@ -218,7 +221,7 @@ function keepAlive(
   };
   return {
     message(request) {
-      if (over || caller.cancelled) return;
+      if (isClosed || caller.cancelled) return;
       const hasRoom = output.bufferedBytes <= limits.streamBufferedBytesMax;
       const renewed = working || !hasRoom ? null : lease.renewNow(request);
       if (renewed !== null) return output.send(renewed);
@@ -231,7 +234,7 @@ function keepAlive(
       if (!working) finish(null);
     },
     close() {
-      over = true;
+      isClosed = true;
     },
   };
 }
@@ -249,7 +252,7 @@ async function checkLeases(
   if (!access.enabled) return;
   const { revision } = access.auth;
   const who: Identity = await access.identify(caller);
-  if (who === NOBODY) throw errors.userEmpty;
+  if (who === ANONYMOUS_IDENTITY) throw errors.userEmpty;
   const { auth } = access;
   if (auth.checkAdmin(who) === null) return;
   for (const lease of leases()) {

@@ -34,7 +34,7 @@ import { compactionsFinished, type Defragmentation } from '../../upkeep/defragme
 import type { DatabaseSize } from '../../upkeep/space.ts';
 import type { Caller } from '../calls/access.ts';
 import { drained, type Output, type Service } from '../calls/rpc.ts';
-import { type Basis, headerAt } from './basis.ts';
+import { headerAt, type ServiceContext } from './basis.ts';
 import { logServingStatus, type Serving } from './grpc-health.ts';
 
 /** The parts of the backend that the Maintenance service uses. */
@@ -53,14 +53,14 @@ const ALARM_NAMES: Readonly<Record<number, string>> = {
 export type Maintenance = Service<typeof Rows, 'Status'>;
 
 export function createMaintenance(
-  basis: Basis,
+  context: ServiceContext,
   { engine, size, defragmentation, isDamaged = () => false }: Database,
   serving: Serving,
   leaderTransfer: LeaderTransfer,
 ): Maintenance {
-  const { config, clock, breathe, log, replica, access } = basis;
-  const observer = basis.observation.maintenance;
-  const header = (revision?: Revision): ResponseHeader => headerAt(basis, revision);
+  const { config, clock, yieldToLoop, log, replica, access } = context;
+  const observer = context.observation.maintenance;
+  const header = (revision?: Revision): ResponseHeader => headerAt(context, revision);
   let hashes = 0;
   const hashing = async <T>(
     work: () => Promise<T>,
@@ -99,12 +99,12 @@ export function createMaintenance(
     },
 
     status() {
-      const told: string[] = [];
+      const messages: string[] = [];
       const { alarms, members, clusterVersion, downgradeInfo } = replica.view();
-      if (replica.lead === null) told.push(errors.noLeader.message);
-      if (isDamaged()) told.push(errors.storageDamaged.message);
+      if (replica.lead === null) messages.push(errors.noLeader.message);
+      if (isDamaged()) messages.push(errors.storageDamaged.message);
       for (const { memberId, alarm } of alarms.list()) {
-        told.push(`memberID:${memberId} alarm:${ALARM_NAMES[alarm] ?? alarm}`);
+        messages.push(`memberID:${memberId} alarm:${ALARM_NAMES[alarm] ?? alarm}`);
       }
       return {
         header: header(),
@@ -114,7 +114,7 @@ export function createMaintenance(
         raftIndex: replica.commit,
         raftTerm: replica.term,
         raftAppliedIndex: replica.applied,
-        errors: told,
+        errors: messages,
         dbSizeInUse: size.inUse,
         isLearner: members.get(replica.memberId)?.isLearner ?? false,
         // The storage version follows the cluster's.
@@ -127,7 +127,7 @@ export function createMaintenance(
     async hash() {
       await replica.flush();
       const { revision } = replica.view().store;
-      const hash = await hashing(() => hashDatabase(engine, breathe), observer.hashed);
+      const hash = await hashing(() => hashDatabase(engine, yieldToLoop), observer.hashed);
       return { header: header(revision), hash };
     },
 
@@ -165,14 +165,14 @@ export function createMaintenance(
       return { header: null };
     },
 
-    downgrade: createDowngrade(basis),
+    downgrade: createDowngrade(context),
 
-    snapshot: createSnapshot(basis, engine),
+    snapshot: createSnapshot(context, engine),
   };
 }
 
 export function createSnapshot(
-  basis: Basis,
+  context: ServiceContext,
   engine: Engine,
 ): Service<typeof Rows, 'Status'>['snapshot'] {
   let running = 0;
@@ -180,7 +180,7 @@ export function createSnapshot(
     // Limit concurrent snapshots: each one pins the disk space of rows deleted while it runs.
     if (running >= limits.snapshotsMax) throw errors.tooManyRequests;
     running++;
-    return streamSnapshot(basis, engine, caller, output).finally(() => {
+    return streamSnapshot(context, engine, caller, output).finally(() => {
       running--;
     });
   };
@@ -192,14 +192,14 @@ export function createSnapshot(
  * finishes as soon as possible.
  */
 async function streamSnapshot(
-  { clock, breathe, replica, observation }: Basis,
+  { clock, yieldToLoop, replica, observation }: ServiceContext,
   engine: Engine,
   caller: Caller,
   output: Output<SnapshotResponse>,
 ): Promise<void> {
   const pace = async (): Promise<void> => {
     if (output.bufferedBytes > limits.snapshotBufferedBytesMax) await drained(output, caller);
-    else await breathe();
+    else await yieldToLoop();
     if (caller.cancelled) throw errors.contextCanceled;
     if (replica.stopping.aborted) throw errors.stopped;
   };
@@ -249,12 +249,12 @@ function minorOf(text: string): string | null {
  * minor version so that members of that version can join. The leader performs the downgrade
  * (`cluster/cluster-version.ts`).
  */
-export function createDowngrade(basis: Pick<Basis, 'replica' | 'log'>) {
-  const { replica, log } = basis;
+export function createDowngrade(context: Pick<ServiceContext, 'replica' | 'log'>) {
+  const { replica, log } = context;
   /** Every response carries the current cluster version as `major.minor`. */
-  function answer(): DowngradeResponse {
+  function response(): DowngradeResponse {
     const [major, minor] = replica.view().clusterVersion.split('.');
-    return { header: headerAt(basis), version: `${major}.${minor}` };
+    return { header: headerAt(context), version: `${major}.${minor}` };
   }
 
   async function validate(target: string): Promise<void> {
@@ -279,10 +279,10 @@ export function createDowngrade(basis: Pick<Basis, 'replica' | 'log'>) {
       await validate(ver);
       await replica.propose('downgradeInfoSet', { enabled: true, ver });
     } catch (error) {
-      log.warn('reject downgrade request', { error: refusal(error) });
+      log.warn('reject downgrade request', { error: etcdErrorMessage(error) });
       throw error;
     }
-    return answer();
+    return response();
   }
 
   /** As in etcd, a failure is only logged, and the client still gets a successful response. */
@@ -292,9 +292,9 @@ export function createDowngrade(basis: Pick<Basis, 'replica' | 'log'>) {
       if (!replica.view().downgradeInfo.enabled) throw errors.noInflightDowngrade;
       await replica.propose('downgradeInfoSet', { enabled: false, ver: '' });
     } catch (error) {
-      log.warn('failed to cancel downgrade', { error: refusal(error) });
+      log.warn('failed to cancel downgrade', { error: etcdErrorMessage(error) });
     }
-    return answer();
+    return response();
   }
 
   return async ({ action, version }: DowngradeRequest): Promise<DowngradeResponse> => {
@@ -303,7 +303,7 @@ export function createDowngrade(basis: Pick<Basis, 'replica' | 'log'>) {
         const target = parse(version);
         if (replica.view().clusterVersion === '') throw errors.clusterVersionUnavailable;
         await validate(target);
-        return answer();
+        return response();
       }
       case DowngradeAction.ENABLE:
         return enable(version);
@@ -316,7 +316,7 @@ export function createDowngrade(basis: Pick<Basis, 'replica' | 'log'>) {
 }
 
 /** Returns the message of an `EtcdError`. Any other error is a bug and is rethrown. */
-function refusal(error: unknown): string {
+function etcdErrorMessage(error: unknown): string {
   if (error instanceof EtcdError) return error.message;
   throw error;
 }

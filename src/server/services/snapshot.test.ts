@@ -11,7 +11,7 @@ import { BboltReader } from '../../bbolt/reader.ts';
 import type { SnapshotResponse } from '../../codec/gen/etcdserverpb.ts';
 import { MemoryEngine } from '../../storage/memory-engine.ts';
 import type { Output } from '../calls/rpc.ts';
-import type { Basis } from './basis.ts';
+import type { ServiceContext } from './basis.ts';
 import { createSnapshot } from './maintenance.ts';
 
 const MIB = 1024 * 1024;
@@ -95,12 +95,12 @@ async function setUp(rows: readonly RowWrite[] = []) {
       stopping: stopping.signal,
       view: () => ({ clusterVersion: '3.7.0' }),
     },
-    breathe: () => {
+    yieldToLoop: () => {
       turns.others++;
       return new Promise((resolve) => setImmediate(resolve));
     },
   };
-  const start = createSnapshot(basis as unknown as Basis, engine);
+  const start = createSnapshot(basis as unknown as ServiceContext, engine);
   const take = (output = new TestOutput(), caller = new FakeCaller()): TestOutput => {
     start({}, caller, output).then(
       () => output.end(null),

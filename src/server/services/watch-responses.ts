@@ -7,7 +7,7 @@ import { EventType } from '../../codec/gen/mvccpb.ts';
 import { encode, type Writer } from '../../codec/wire.ts';
 import type { Event } from '../../mvcc/event.ts';
 import type { StoreView } from '../../replica/state-machine.ts';
-import { type Basis, headerAt } from './basis.ts';
+import { headerAt, type ServiceContext } from './basis.ts';
 
 /** A response whose events, its last field, are encoded already. */
 export interface PartResponse extends WatchResponse {
@@ -60,7 +60,7 @@ const CACHED_BYTES_MAX = 4096;
 
 /** Caches the last batch, since the hub passes the same events to each watcher of a range. */
 export class EventEncoder {
-  readonly #basis: Pick<Basis, 'replica'>;
+  readonly #context: Pick<ServiceContext, 'replica'>;
   #last: {
     readonly events: readonly Event[];
     readonly prevKv: boolean;
@@ -70,13 +70,13 @@ export class EventEncoder {
     readonly responses: Map<number, Uint8Array>;
   } | null = null;
 
-  constructor(basis: Pick<Basis, 'replica'>) {
-    this.#basis = basis;
+  constructor(context: Pick<ServiceContext, 'replica'>) {
+    this.#context = context;
   }
 
   /** Previous values are read now, so a later compaction does not change the batch. */
   batch(events: readonly Event[], revision: Revision, { id, prevKv }: Receiver): EventBatch {
-    const { replica } = this.#basis;
+    const { replica } = this.#context;
     const { term } = replica;
     const last = this.#last;
     const isSame = last?.events === events && last.prevKv === prevKv;
@@ -86,7 +86,7 @@ export class EventEncoder {
     let eventsStart = 0;
     // The parts are views of the first receiver's response, which saves a copy of every value.
     const response = encode((w) => {
-      encodeWatchResponse(w, { ...EMPTY_RESPONSE, header: headerAt(this.#basis, revision) });
+      encodeWatchResponse(w, { ...EMPTY_RESPONSE, header: headerAt(this.#context, revision) });
       headerEnd = w.length;
       writeWatchId(w, id);
       eventsStart = w.length;
@@ -121,7 +121,7 @@ export class EventEncoder {
     watchId: number,
     bytesMax: number,
   ): Uint8Array[] {
-    const whole = { header: headerAt(this.#basis, revision), watchId };
+    const whole = { header: headerAt(this.#context, revision), watchId };
     const part = { ...whole, fragment: true };
     const responses: Uint8Array[] = [];
     let from = 0;

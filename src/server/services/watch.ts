@@ -5,7 +5,7 @@
  * progress notifications (etcd's `v3rpc/watch.go` and `mvcc/watcher.go`).
  */
 
-import { type Identity, NOBODY } from '../../auth/identity.ts';
+import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { RequestBudget } from '../../base/memory-budget.ts';
@@ -25,9 +25,9 @@ import type { Event } from '../../mvcc/event.ts';
 import { FROM_KEY } from '../../mvcc/key-range.ts';
 import type { Watcher, WatchSink } from '../../mvcc/watch-hub.ts';
 import { after } from '../../platform/clock.ts';
-import { type Caller, ReadRight, usersNow } from '../calls/access.ts';
+import { type Caller, effectiveAuthRevision, ReadPermission } from '../calls/access.ts';
 import type { Input, Output, Service } from '../calls/rpc.ts';
-import { type Basis, headerAt } from './basis.ts';
+import { headerAt, type ServiceContext } from './basis.ts';
 import { type PacedWatch, WatchPacer } from './watch-pacer.ts';
 import {
   type EventBatch,
@@ -68,7 +68,7 @@ interface Watch extends PacedWatch {
   readonly progressNotify: boolean;
   /** True if the watch has had no events since the last progress interval ended. */
   quiet: boolean;
-  readonly right: ReadRight;
+  readonly permission: ReadPermission;
   /** The size of the key and range end, as charged to the shared budget. */
   readonly bytes: number;
 }
@@ -82,16 +82,16 @@ interface Shared {
 }
 
 /** `isPaced` enables the merging of responses under load. See `WatchPacer`. */
-export function createWatch(basis: Basis, isPaced: boolean): WatchService {
+export function createWatch(context: ServiceContext, isPaced: boolean): WatchService {
   const streams = new Set<WatchStream>();
   const shared: Shared = {
     budget: new RequestBudget(),
-    encoder: new EventEncoder(basis),
-    pacer: new WatchPacer(basis.clock, isPaced),
+    encoder: new EventEncoder(context),
+    pacer: new WatchPacer(context.clock, isPaced),
   };
   return {
     watch(caller, output) {
-      const stream = new WatchStream(basis, shared, caller, output, () => streams.delete(stream));
+      const stream = new WatchStream(context, shared, caller, output, () => streams.delete(stream));
       streams.add(stream);
       return stream;
     },
@@ -104,7 +104,7 @@ export function createWatch(basis: Basis, isPaced: boolean): WatchService {
 }
 
 class WatchStream implements Input<WatchRequest>, WatchSink {
-  readonly #basis: Basis;
+  readonly #context: ServiceContext;
   readonly #budget: RequestBudget;
   readonly #encoder: EventEncoder;
   readonly #pacer: WatchPacer;
@@ -115,9 +115,9 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   readonly #byWatcher = new Map<Watcher, Watch>();
   readonly #blocked = new Set<Watcher>();
   /** Watches that have lost read permission. The next tick cancels them. */
-  #expelled: Watch[] = [];
+  #denied: Watch[] = [];
   /** The auth revision at which the permissions of all watches were last checked. */
-  #judgedAt = 0;
+  #checkedAtRevision = 0;
   readonly #progressPeriodMs: number;
   #nextId = 0;
   #nextProgressMs: number;
@@ -128,13 +128,13 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   #closed = false;
 
   constructor(
-    basis: Basis,
+    context: ServiceContext,
     { budget, encoder, pacer }: Shared,
     caller: Caller,
     output: Output<Uint8Array>,
     onClose: () => void,
   ) {
-    this.#basis = basis;
+    this.#context = context;
     this.#budget = budget;
     this.#encoder = encoder;
     this.#pacer = pacer;
@@ -142,18 +142,18 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#output = output;
     this.#onClose = onClose;
     // As in etcd, add up to 10% of jitter, so that streams do not all report at once.
-    const { progressNotifyMs } = effective(basis.config);
+    const { progressNotifyMs } = effective(context.config);
     const jitterMs = Math.max(1, Math.floor(progressNotifyMs / 10));
-    this.#progressPeriodMs = progressNotifyMs + basis.random.below(jitterMs);
-    const nowMs = basis.clock.monotonic();
+    this.#progressPeriodMs = progressNotifyMs + context.random.below(jitterMs);
+    const nowMs = context.clock.monotonic();
     this.#nextProgressMs = nowMs + this.#progressPeriodMs;
     this.#scheduleProgress(nowMs);
   }
 
   message(request: WatchRequest): void {
-    const started = this.#basis.clock.monotonic();
+    const started = this.#context.clock.monotonic();
     this.#serve(request);
-    this.#basis.observation.watch.controlSent((this.#basis.clock.monotonic() - started) / 1000);
+    this.#context.observation.watch.controlSent((this.#context.clock.monotonic() - started) / 1000);
   }
 
   #serve(request: WatchRequest): void {
@@ -181,13 +181,13 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   close(): void {
     this.#closed = true;
     this.#stopProgressTimer?.();
-    for (const watch of this.#watches.values()) this.#forget(watch);
+    for (const watch of this.#watches.values()) this.#remove(watch);
     this.#onClose();
   }
 
   deliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean {
     const watch = this.#byWatcher.get(watcher);
-    if (watch === undefined || !this.#mayGoOn(watch)) return true;
+    if (watch === undefined || !this.#checkPermission(watch)) return true;
     if (this.#isFull) {
       this.#blocked.add(watcher);
       this.#resumeOnDrain();
@@ -210,7 +210,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#pacer.release(watch);
     // etcd: the id stays taken until the client cancels it, and the header's revision is 0.
     this.#send({
-      header: headerAt(this.#basis, 0),
+      header: headerAt(this.#context, 0),
       watchId: watch.id,
       canceled: true,
       compactRevision,
@@ -222,19 +222,19 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   tick(nowMs: number): void {
-    const now = usersNow(this.#basis.access.auth);
-    if (this.#judgedAt !== now) {
-      this.#judgedAt = now;
-      for (const watch of this.#byWatcher.values()) this.#mayGoOn(watch);
+    const now = effectiveAuthRevision(this.#context.access.auth);
+    if (this.#checkedAtRevision !== now) {
+      this.#checkedAtRevision = now;
+      for (const watch of this.#byWatcher.values()) this.#checkPermission(watch);
     }
-    if (this.#expelled.length > 0) this.#endExpelled();
+    if (this.#denied.length > 0) this.#cancelDenied();
     if (nowMs >= this.#nextProgressMs) this.#notifyProgress(nowMs);
     this.#scheduleProgress(nowMs);
   }
 
   /** Sets a timer if a progress notification is due before the next heartbeat tick. */
   #scheduleProgress(nowMs: number): void {
-    const { clock, config } = this.#basis;
+    const { clock, config } = this.#context;
     const dueMs = this.#nextProgressMs;
     if (this.#closed || this.#stopProgressTimer !== null) return;
     if (dueMs - nowMs > config.heartbeatInterval) return;
@@ -256,7 +256,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     // Counting from now would add each delay to the period. Missed periods are skipped.
     const lateMs = (nowMs - this.#nextProgressMs) % this.#progressPeriodMs;
     this.#nextProgressMs = nowMs - lateMs + this.#progressPeriodMs;
-    const started = this.#basis.clock.monotonic();
+    const started = this.#context.clock.monotonic();
     for (const watch of this.#watches.values()) {
       if (!watch.progressNotify) continue;
       if (watch.quiet && this.#isSynced(watch) && !this.#isFull) {
@@ -265,16 +265,19 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
       }
       watch.quiet = true;
     }
-    this.#basis.observation.watch.progressSent((this.#basis.clock.monotonic() - started) / 1000);
+    this.#context.observation.watch.progressSent(
+      (this.#context.clock.monotonic() - started) / 1000,
+    );
   }
 
   #create(request: WatchCreateRequest): void {
     // As in etcd, an empty key means the smallest possible key.
     const key = request.key === '' ? FROM_KEY : request.key;
     if (request.startRevision < 0) return this.#refuse(errors.compacted.message);
-    if (!this.#basis.access.enabled) return this.#createPermitted(NOBODY, key, request);
+    if (!this.#context.access.enabled)
+      return this.#createPermitted(ANONYMOUS_IDENTITY, key, request);
     try {
-      const who = this.#basis.access.identify(this.#caller);
+      const who = this.#context.access.identify(this.#caller);
       if (who instanceof Promise) {
         this.#hold(who, key, request).catch((error: unknown) => this.#output.end(error));
       } else this.#createAs(who, key, request);
@@ -299,14 +302,16 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   #createAs(who: Identity, key: Key, request: WatchCreateRequest): void {
-    const refused = this.#basis.access.auth.check(who, 'read', key, request.rangeEnd);
+    const refused = this.#context.access.auth.check(who, 'read', key, request.rangeEnd);
     if (refused === null) this.#createPermitted(who, key, request);
     else this.#refuseFor(refused);
   }
 
   #refuseFor(error: unknown): void {
     if (!(error instanceof EtcdError)) throw error;
-    this.#refuse(statusText(TOLD.includes(error) ? error : errors.permissionDenied));
+    this.#refuse(
+      statusText(REPORTED_AUTH_ERRORS.includes(error) ? error : errors.permissionDenied),
+    );
   }
 
   #createPermitted(who: Identity, key: Key, request: WatchCreateRequest): void {
@@ -325,7 +330,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     if (this.#closed) return this.#budget.release(bytes);
     const watch: Watch = {
       id,
-      watcher: this.#basis.replica.view().hub.watch(key, rangeEnd, request.startRevision, this),
+      watcher: this.#context.replica.view().hub.watch(key, rangeEnd, request.startRevision, this),
       startRevision: request.startRevision,
       wantsPut: !request.filters.includes(FilterType.NOPUT),
       wantsDelete: !request.filters.includes(FilterType.NODELETE),
@@ -333,7 +338,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
       fragment: request.fragment,
       progressNotify: request.progressNotify,
       quiet: true,
-      right: new ReadRight(this.#basis.access, { user: who.user, key, rangeEnd }),
+      permission: new ReadPermission(this.#context.access, { user: who.user, key, rangeEnd }),
       bytes,
       sentMs: Number.NEGATIVE_INFINITY,
       held: null,
@@ -347,17 +352,17 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
    * Whether the user may still read the watched range. (etcd checks only at creation.) If not,
    * events stop now, but the watch is cancelled on the next tick because the hub may be using it.
    */
-  #mayGoOn(watch: Watch): boolean {
-    if (watch.right.holds) return true;
+  #checkPermission(watch: Watch): boolean {
+    if (watch.permission.holds) return true;
     this.#byWatcher.delete(watch.watcher);
-    this.#expelled.push(watch);
+    this.#denied.push(watch);
     return false;
   }
 
-  #endExpelled(): void {
-    const expelled = this.#expelled;
-    this.#expelled = [];
-    for (const watch of expelled) {
+  #cancelDenied(): void {
+    const denied = this.#denied;
+    this.#denied = [];
+    for (const watch of denied) {
       // The client may have cancelled it meanwhile.
       if (this.#watches.get(watch.id) === watch)
         this.#end(watch, statusText(errors.permissionDenied));
@@ -368,14 +373,14 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#pacer.release(watch);
     // Sending the held events closes the stream if the memory budget for responses is exhausted.
     if (this.#closed) return;
-    this.#forget(watch);
+    this.#remove(watch);
     this.#send({ header: this.#header(), watchId: watch.id, canceled: true, cancelReason });
   }
 
-  #forget(watch: Watch): void {
+  #remove(watch: Watch): void {
     const { id, watcher } = watch;
     this.#pacer.discard(watch);
-    this.#basis.replica.view().hub.cancel(watcher);
+    this.#context.replica.view().hub.cancel(watcher);
     this.#budget.release(watch.bytes);
     this.#watches.delete(id);
     this.#byWatcher.delete(watcher);
@@ -419,11 +424,11 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   /** As in etcd, a watch that starts at a future revision does not count as synced. */
   #isSynced({ watcher, startRevision }: Watch): boolean {
-    return watcher.state === 'live' && startRevision <= this.#basis.replica.view().store.revision;
+    return watcher.state === 'live' && startRevision <= this.#context.replica.view().store.revision;
   }
 
   #sendEvents({ id, fragment }: Watch, batches: readonly EventBatch[]): void {
-    const { clock, config, observation } = this.#basis;
+    const { clock, config, observation } = this.#context;
     const started = clock.monotonic();
     try {
       const first = batches[0];
@@ -441,7 +446,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   #header(): ResponseHeader {
-    return headerAt(this.#basis);
+    return headerAt(this.#context);
   }
 
   #send(fields: Partial<PartResponse>): void {
@@ -455,13 +460,13 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
       this.#waitsForDrain = false;
       const blocked = [...this.#blocked];
       this.#blocked.clear();
-      for (const watcher of blocked) this.#basis.replica.view().hub.resume(watcher);
+      for (const watcher of blocked) this.#context.replica.view().hub.resume(watcher);
     });
   }
 }
 
 /** Auth errors that etcd reports as a watch's cancel reason. Others become `permissionDenied`. */
-const TOLD: readonly EtcdError[] = [
+const REPORTED_AUTH_ERRORS: readonly EtcdError[] = [
   errors.invalidAuthToken,
   errors.authOldRevision,
   errors.userEmpty,

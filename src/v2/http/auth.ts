@@ -79,7 +79,7 @@ export class AuthEndpoints {
     const items: string[] = [];
     let bytes = 0;
     for (const name of kind === 'users' ? accounts.userNames() : accounts.roleNames()) {
-      await this.#context.breathe();
+      await this.#context.yieldToLoop();
       const found = kind === 'users' ? accounts.findUser(name) : accounts.findRole(name);
       if (found === null) continue;
       const text = toJson(
