@@ -12,7 +12,7 @@ import type { Clock, Random } from '../base/ports.ts';
 import { durationErrorText, ValueError } from '../config/go-text.ts';
 import { parseDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
-import { isSigningMethod, JwtTokens, openSigningKey, SigningKeyError } from './signed-tokens.ts';
+import { isSigningMethod, JwtTokens, openSigningKey, SigningKeyError } from './jwt.ts';
 
 interface AuthTokenOptions {
   /** The text of `--auth-token`. */

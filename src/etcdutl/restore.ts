@@ -36,7 +36,7 @@ import {
   bootstrapLog,
   bootstrapMembers,
   type NamedMember,
-} from '../replica/founding.ts';
+} from '../replica/new-cluster.ts';
 import { Members } from '../replica/members.ts';
 import { positionRows, storedPosition } from '../replica/position.ts';
 import { openImage, replaceRows } from '../replica/snapshot-file.ts';

@@ -12,7 +12,7 @@ import {
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { quietBoundary } from '../../test/support/unexpected.ts';
 import { Code } from '../base/errors.ts';
-import type { Flow } from '../base/receiving.ts';
+import type { Flow } from '../base/fair-queue.ts';
 import { type Http2Connection, serveHttp2 } from './connection.ts';
 import { CLIENT_PREFACE } from './frames.ts';
 import type { GrpcCall } from './grpc-call.ts';

@@ -12,7 +12,7 @@ import {
 } from '../../test/support/http2-peer.ts';
 import { Code } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { FairQueue } from '../base/receiving.ts';
+import { FairQueue } from '../base/fair-queue.ts';
 import { CLIENT_PREFACE, ErrorCode, Flag, FrameType, Setting } from './frames.ts';
 import type { GrpcCall } from './grpc-call.ts';
 

@@ -11,7 +11,7 @@
 
 import { afterPromises } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
-import type { Flow } from '../base/receiving.ts';
+import type { Flow } from '../base/fair-queue.ts';
 import { BandwidthPings } from './bandwidth-pings.ts';
 import { FrameReader, type FrameSink } from './frame-reader.ts';
 import {
@@ -35,7 +35,7 @@ import { IdleMonitor, PingPolicy } from './keepalive.ts';
 import type { Http2Connection, Http2Options, Http2Socket } from './options.ts';
 import { Output } from './output.ts';
 import { peerName } from './peer-name.ts';
-import { TokenBucket } from './rate-budget.ts';
+import { TokenBucket } from './token-bucket.ts';
 import type { CallHead, PlainHead, RefusedHead } from './request-head.ts';
 import { parseSettings } from './settings.ts';
 import { percentEncode } from './status-text.ts';

@@ -2,7 +2,7 @@
 
 import type { Duplex } from 'node:stream';
 import type { Boundary } from '../base/boundary.ts';
-import type { FairQueue } from '../base/receiving.ts';
+import type { FairQueue } from '../base/fair-queue.ts';
 import type { GrpcCall } from './grpc-call.ts';
 import type { KeepaliveOptions } from './keepalive.ts';
 import type { Address } from './peer-name.ts';

@@ -35,7 +35,7 @@ import {
 import { createGateway, type Gateway } from '../server/http/gateway.ts';
 import { createHealth } from '../server/http/health.ts';
 import { createHttp, type HttpDeps, plainHandler, type V2Api } from '../server/http/http.ts';
-import { readWebUi, WEB_UI_DIRECTORY } from '../server/http/page.ts';
+import { readWebUi, WEB_UI_DIRECTORY } from '../server/http/web-ui.ts';
 import { logServingStatus } from '../server/services/grpc-health.ts';
 import type { Kv } from '../server/services/kv.ts';
 import type { ServerTls } from '../tls/server-tls.ts';

@@ -34,7 +34,7 @@ import type { Method } from '../server/calls/rpc.ts';
 import { RequestStats, SlowRequests } from '../server/calls/slow-requests.ts';
 import { openTracer, type Tracer } from '../server/calls/tracing.ts';
 import type { HealthObserver } from '../server/http/health.ts';
-import type { KvObserver, MaintenanceObserver, WatchObserver } from '../server/services/basis.ts';
+import type { KvObserver, MaintenanceObserver, WatchObserver } from '../server/services/context.ts';
 import type { WatchService } from '../server/services/watch.ts';
 import type { DefragmentationObserver } from '../upkeep/defragmentation.ts';
 import type { DatabaseSize } from '../upkeep/space.ts';

@@ -10,7 +10,7 @@ import type { Periodic, Upkeep } from '../cluster/periodic.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
-import { OnlineRepair } from '../repair/mend.ts';
+import { OnlineRepair } from '../repair/online-repair.ts';
 import { pageOfEngine } from '../repair/pages.ts';
 import { type Donors, RowExchange } from '../repair/row-exchange.ts';
 import { walReach } from '../repair/wal-reach.ts';

@@ -22,7 +22,7 @@ import type { PeerApi } from '../peer/server.ts';
 import { Access, type Caller } from '../server/calls/access.ts';
 import { type Method, methodsOf } from '../server/calls/rpc.ts';
 import { type AuthService, createAuth } from '../server/services/auth.ts';
-import type { ServiceContext } from '../server/services/basis.ts';
+import type { ServiceContext } from '../server/services/context.ts';
 import {
   type ClusterService,
   createCluster,

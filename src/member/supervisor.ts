@@ -14,7 +14,7 @@ import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import type { RepairMetrics } from '../metrics/repair-families.ts';
 import type { KeyIndex } from '../repair/lost-rows.ts';
-import { isInValues, type OnlineRepair } from '../repair/mend.ts';
+import { isInValues, type OnlineRepair } from '../repair/online-repair.ts';
 import { walReach } from '../repair/wal-reach.ts';
 import { BootstrapError, StaleBackendError } from '../replica/bootstrap-error.ts';
 import { LOST_WAL_REMEDY } from '../replica/lost-wal.ts';

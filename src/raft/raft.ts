@@ -34,7 +34,7 @@ import { RaftLog } from './raft-log.ts';
 import { requestRead, respondToConfirmedReads } from './read-index.ts';
 import { ReadQueue } from './reads.ts';
 import { hasReady, persisted, type Ready, takeReady } from './ready.ts';
-import { validateMessage } from './refusal.ts';
+import { validateMessage } from './validation.ts';
 import { maybeCommit } from './replication.ts';
 import { type RaftStatus, statusOf } from './status.ts';
 import { step } from './step.ts';

@@ -9,7 +9,7 @@ import type { Peers } from '../raft/peers.ts';
 import { BootstrapError } from './bootstrap-error.ts';
 import { encodeJointChange } from './entry.ts';
 import { forcedLogOf } from './force-new-cluster.ts';
-import { bootstrapLog } from './founding.ts';
+import { bootstrapLog } from './new-cluster.ts';
 
 /** One URL each; ids as etcd gives them for the token `etcd-cluster`. */
 const three = {

@@ -26,7 +26,7 @@ import { type Recovered, Wal, type WalObserver, type WalOptions } from '../wal/w
 import { BootstrapError, StaleBackendError } from './bootstrap-error.ts';
 import { entryProblem } from './entry.ts';
 import { type ForcedLog, forceSingleMember } from './force-new-cluster.ts';
-import { bootstrapLog, type NewCluster } from './founding.ts';
+import { bootstrapLog, type NewCluster } from './new-cluster.ts';
 import { clearLostWal, hasLostWal, lostWalError, markLostWal } from './lost-wal.ts';
 import { openState, type StateOptions } from './open-state.ts';
 import { receivedIndex, storedPosition } from './position.ts';
@@ -38,7 +38,7 @@ export {
   bootstrapMembers,
   type NamedMember,
   type NewCluster,
-} from './founding.ts';
+} from './new-cluster.ts';
 
 /** How a member without a WAL starts. Not used if the data directory has one. */
 export type Start =

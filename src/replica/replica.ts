@@ -40,7 +40,7 @@ import type { ConfChange, ConfChangeV2, ConfState, Entry, Message } from '../raf
 import type { PeerAddress, Peers, SnapMessage } from '../raft/peers.ts';
 import type { Persist, Raft, RaftStatus, Ready, Role } from '../raft/raft.ts';
 import { isIdle } from '../raft/ready.ts';
-import { LOST_LOG } from '../raft/refusal.ts';
+import { LOST_LOG } from '../raft/validation.ts';
 import type { Wal, WalObserver } from '../wal/wal.ts';
 import {
   type BootstrapOptions,

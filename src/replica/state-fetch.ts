@@ -20,7 +20,7 @@ import { effective } from '../config/start.ts';
 import type { Message } from '../raft/messages.ts';
 import type { Peers, SnapMessage } from '../raft/peers.ts';
 import type { Raft } from '../raft/raft.ts';
-import { LOST_LOG } from '../raft/refusal.ts';
+import { LOST_LOG } from '../raft/validation.ts';
 import type { Recovered } from '../wal/wal.ts';
 import { restoreRaft } from './bootstrap.ts';
 import { BootstrapError } from './bootstrap-error.ts';

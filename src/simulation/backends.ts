@@ -21,7 +21,7 @@ import {
   damagedBackendOf,
   type RowDamage,
 } from './damageable-engine.ts';
-import type { SimProcess } from './life.ts';
+import type { SimProcess } from './process.ts';
 
 interface Stored extends DamageableRows {
   engine: MemoryEngine;

@@ -12,7 +12,7 @@ import type { ChannelOptions, ChannelStream, Metadata, StreamListener } from '..
 import { type Caller, LOCAL_CALLER } from '../server/calls/access.ts';
 import { StreamCall, UnaryCall } from '../server/calls/calls.ts';
 import type { Method } from '../server/calls/rpc.ts';
-import type { SimProcess } from './life.ts';
+import type { SimProcess } from './process.ts';
 import type { Frontend } from './member-network.ts';
 import type { Link, Network } from './network.ts';
 import { rpcName } from './schedule.ts';

@@ -10,7 +10,7 @@ import type { DataDirectory } from '../member/ports.ts';
 import { MemoryDisk, type MemoryFile } from '../platform/memory-disk.ts';
 import { makeMemberDirs } from '../replica/bootstrap.ts';
 import { SimulatedBackends } from './backends.ts';
-import type { SimProcess } from './life.ts';
+import type { SimProcess } from './process.ts';
 
 /** An error that the simulation injected on purpose. */
 export class InjectedFault extends Error {

@@ -21,7 +21,7 @@ import {
   replace,
   sharedPatches,
 } from './escapes.ts';
-import { EPOCH_MS } from './life.ts';
+import { EPOCH_MS } from './process.ts';
 import { countClockRead, guarded } from './loops.ts';
 import { Timer, type TimerOptions, type Timers } from './timers.ts';
 

@@ -8,7 +8,7 @@ import type { Stop } from '../base/ports.ts';
 import type { ClientError } from '../client/errors.ts';
 import type { Channel, ChannelOptions, ChannelStream } from '../client/runtime.ts';
 import { after } from '../platform/clock.ts';
-import type { SimProcess } from './life.ts';
+import type { SimProcess } from './process.ts';
 
 interface GrpcMetadata {
   getMap(): Record<string, string>;

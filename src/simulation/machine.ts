@@ -21,7 +21,7 @@ import type { Replica } from '../replica/replica.ts';
 import type { Applied, View } from '../replica/state-machine.ts';
 import { simulatedAuth } from './auth.ts';
 import { InjectedFault, MachineDisk } from './disks.ts';
-import { SimProcess } from './life.ts';
+import { SimProcess } from './process.ts';
 import { memberNetwork, type Wiring } from './member-network.ts';
 import type { Trace } from './trace.ts';
 

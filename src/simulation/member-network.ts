@@ -7,7 +7,7 @@ import type { MemberNetwork } from '../member/ports.ts';
 import type { Calls } from '../server/calls/calls.ts';
 import type { Method } from '../server/calls/rpc.ts';
 import { createRpcGate, type RpcGate } from '../server/calls/rpc-gate.ts';
-import type { SimProcess } from './life.ts';
+import type { SimProcess } from './process.ts';
 import { type Network, SimPeers } from './network.ts';
 import { type PeerPort, peerCalls } from './peer-calls.ts';
 

@@ -13,7 +13,7 @@ import { Pacer } from '../peer/pacer.ts';
 import type { Timeline } from '../platform/timeline.ts';
 import type { Message } from '../raft/messages.ts';
 import type { PeerAddress, PeerEvents, Peers, SnapMessage } from '../raft/peers.ts';
-import type { SimProcess } from './life.ts';
+import type { SimProcess } from './process.ts';
 import type { Trace } from './trace.ts';
 
 /** The network conditions in one direction between two machines. */

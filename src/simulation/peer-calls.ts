@@ -3,7 +3,7 @@
 import type { PeerRequester } from '../member/ports.ts';
 import { parseMembers } from '../peer/client.ts';
 import type { PeerApi } from '../peer/server.ts';
-import type { SimProcess } from './life.ts';
+import type { SimProcess } from './process.ts';
 import type { Network } from './network.ts';
 
 /** Time until the sender learns that there will be no response. */

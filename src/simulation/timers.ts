@@ -3,7 +3,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import { inspect } from 'node:util';
 import type { Stop } from '../base/ports.ts';
-import type { SimProcess } from './life.ts';
+import type { SimProcess } from './process.ts';
 
 /** As in Node, a longer timer fires after 1 ms. */
 const TIMER_MS_MAX = 2 ** 31 - 1;

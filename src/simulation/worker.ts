@@ -9,7 +9,7 @@ import { SimulatedChannel } from './channel.ts';
 import { oneOf, type SimulatedCluster } from './cluster.ts';
 import type { Connection, Origin } from './connection.ts';
 import { fractionOf, type Globals, withGlobals } from './globals.ts';
-import { SimProcess } from './life.ts';
+import { SimProcess } from './process.ts';
 import { countClockRead, guarded } from './loops.ts';
 import type { Frontend } from './member-network.ts';
 import type { SimulationClock, SimulationContext } from './options.ts';

@@ -15,7 +15,7 @@ import type { TLSSocket } from 'node:tls';
 import { must } from '../base/assert.ts';
 import type { Boundary } from '../base/boundary.ts';
 import { limits } from '../base/limits.ts';
-import type { FairQueue } from '../base/receiving.ts';
+import type { FairQueue } from '../base/fair-queue.ts';
 import { peerName } from '../h2/peer-name.ts';
 import type { Log, LogFields } from '../log/log.ts';
 import { commonNameOf, namesOf, type Resolver, sourceProblem } from './certificate.ts';

@@ -6,7 +6,7 @@
 import { limits } from '../../src/base/limits.ts';
 import type { Random } from '../../src/base/ports.ts';
 import { effective } from '../../src/config/start.ts';
-import { LOST_LOG } from '../../src/raft/refusal.ts';
+import { LOST_LOG } from '../../src/raft/validation.ts';
 import { oneOf } from '../../src/simulation/cluster.ts';
 import type { RowDamage } from '../../src/simulation/damageable-engine.ts';
 import type { Machine, Running } from '../../src/simulation/machine.ts';

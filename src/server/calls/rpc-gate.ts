@@ -10,7 +10,7 @@ import { ROOT } from '../../auth/auth-store.ts';
 import { type EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { RequestBudget } from '../../base/memory-budget.ts';
-import { TokenBucket } from '../../h2/rate-budget.ts';
+import { TokenBucket } from '../../h2/token-bucket.ts';
 import type { Replica } from '../../replica/replica.ts';
 import type { Caller } from './access.ts';
 import { type Input, type Output, requestOf, type StreamMethod, type UnaryMethod } from './rpc.ts';

@@ -15,7 +15,7 @@ import type { CommandOf, Outcomes } from '../../replica/entry.ts';
 import type { Caller } from '../calls/access.ts';
 import type { Service } from '../calls/rpc.ts';
 import { appliedErrorText } from '../calls/slow-requests.ts';
-import { headerAt, type ServiceContext } from './basis.ts';
+import { headerAt, type ServiceContext } from './context.ts';
 
 export type AuthService = Service<typeof Auth>;
 

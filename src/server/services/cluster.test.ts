@@ -12,7 +12,7 @@ import { MemberChanges } from '../../cluster/member-changes.ts';
 import type { ResponseHeader } from '../../codec/gen/etcdserverpb.ts';
 import type { Member } from '../../replica/members.ts';
 import { Access } from '../calls/access.ts';
-import type { ServiceContext } from './basis.ts';
+import type { ServiceContext } from './context.ts';
 import { type ClusterService, createCluster } from './cluster.ts';
 
 let fake: FakeCluster;

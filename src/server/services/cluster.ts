@@ -9,7 +9,7 @@ import type { Cluster } from '../../codec/gen/methods.ts';
 import type { Member } from '../../replica/members.ts';
 import { type Caller, tokenOf } from '../calls/access.ts';
 import type { Service } from '../calls/rpc.ts';
-import { headerAt, type ServiceContext } from './basis.ts';
+import { headerAt, type ServiceContext } from './context.ts';
 
 /** Forwards a promotion to the leader, since only the leader knows a learner's progress. */
 export interface PromotePeers {

@@ -26,7 +26,7 @@ import type { View } from '../../replica/state-machine.ts';
 import { readTxn } from '../../replica/txn.ts';
 import type { Caller } from '../calls/access.ts';
 import { drained, type Output, type Service } from '../calls/rpc.ts';
-import { headerAt, type ServiceContext } from './basis.ts';
+import { headerAt, type ServiceContext } from './context.ts';
 import { checkDeleteRange, checkPut, checkRange, checkRangeStream, checkTxn } from './kv-checks.ts';
 
 /** The KV handlers. A long read stops when its caller cancels. */

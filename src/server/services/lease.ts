@@ -22,7 +22,7 @@ import { inTurns } from '../../platform/clock.ts';
 import { leaseGrantCost } from '../../replica/entry.ts';
 import type { Access, Caller } from '../calls/access.ts';
 import { drained, type Input, type Output, type Service } from '../calls/rpc.ts';
-import { headerAt, type ServiceContext } from './basis.ts';
+import { headerAt, type ServiceContext } from './context.ts';
 
 /** Forwards lease requests to the leader. Both methods may reject with its `leaseNotFound`. */
 export interface LeasePeers {

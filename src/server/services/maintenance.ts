@@ -34,7 +34,7 @@ import { compactionsFinished, type Defragmentation } from '../../upkeep/defragme
 import type { DatabaseSize } from '../../upkeep/space.ts';
 import type { Caller } from '../calls/access.ts';
 import { drained, type Output, type Service } from '../calls/rpc.ts';
-import { headerAt, type ServiceContext } from './basis.ts';
+import { headerAt, type ServiceContext } from './context.ts';
 import { logServingStatus, type Serving } from './grpc-health.ts';
 
 /** The parts of the backend that the Maintenance service uses. */

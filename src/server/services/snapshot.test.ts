@@ -11,7 +11,7 @@ import { BboltReader } from '../../bbolt/reader.ts';
 import type { SnapshotResponse } from '../../codec/gen/etcdserverpb.ts';
 import { MemoryEngine } from '../../storage/memory-engine.ts';
 import type { Output } from '../calls/rpc.ts';
-import type { ServiceContext } from './basis.ts';
+import type { ServiceContext } from './context.ts';
 import { createSnapshot } from './maintenance.ts';
 
 const MIB = 1024 * 1024;

@@ -4,7 +4,7 @@ import { EtcdError, errors } from '../../base/errors.ts';
 import type { KeySize, KeySizesRequest, KeySizesResponse } from '../../codec/gen/extpb.ts';
 import type { Usage } from '../../codec/gen/methods.ts';
 import type { Service } from '../calls/rpc.ts';
-import { headerAt, type ServiceContext } from './basis.ts';
+import { headerAt, type ServiceContext } from './context.ts';
 
 /** Bounds the time that one response takes, and its size. */
 const STEPS_PER_PAGE = 8;

@@ -7,7 +7,7 @@ import { EventType } from '../../codec/gen/mvccpb.ts';
 import { encode, type Writer } from '../../codec/wire.ts';
 import type { Event } from '../../mvcc/event.ts';
 import type { StoreView } from '../../replica/state-machine.ts';
-import { headerAt, type ServiceContext } from './basis.ts';
+import { headerAt, type ServiceContext } from './context.ts';
 
 /** A response whose events, its last field, are encoded already. */
 export interface PartResponse extends WatchResponse {

@@ -27,7 +27,7 @@ import type { Watcher, WatchSink } from '../../mvcc/watch-hub.ts';
 import { after } from '../../platform/clock.ts';
 import { type Caller, effectiveAuthRevision, ReadPermission } from '../calls/access.ts';
 import type { Input, Output, Service } from '../calls/rpc.ts';
-import { headerAt, type ServiceContext } from './basis.ts';
+import { headerAt, type ServiceContext } from './context.ts';
 import { type PacedWatch, WatchPacer } from './watch-pacer.ts';
 import {
   type EventBatch,

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { limits } from './limits.ts';
-import { FairQueue, type Flow } from './receiving.ts';
+import { FairQueue, type Flow } from './fair-queue.ts';
 
 /** The fake clock, which only work advances. */
 let nowMs: number;

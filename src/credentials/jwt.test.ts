@@ -2,7 +2,7 @@ import { createHmac, generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
 import { Code, EtcdError, errors } from '../base/errors.ts';
 import { silentLog } from '../log/log.ts';
-import { JwtTokens, openSigningKey, type SigningKey } from './signed-tokens.ts';
+import { JwtTokens, openSigningKey, type SigningKey } from './jwt.ts';
 
 const NONE = Buffer.alloc(0);
 const NOW_MS = 1_800_000_000_500;

@@ -5,7 +5,7 @@ import type { MemberId } from '../base/types.ts';
 import { corrupt } from '../storage/errors.ts';
 import type { RepairableEngine } from '../storage/repairable.ts';
 import type { LostValue, OnLost } from '../storage/view.ts';
-import { OnlineRepair } from './mend.ts';
+import { OnlineRepair } from './online-repair.ts';
 import { Merge } from './merge.ts';
 import type { Donors } from './row-exchange.ts';
 
