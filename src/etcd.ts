@@ -30,12 +30,12 @@ import { RejectedFileError } from './tls/material.ts';
 
 /** Subcommands. Each is imported only when it is invoked. */
 const COMMANDS = new Map<string, () => Promise<(words: readonly string[]) => Promise<number>>>([
-  ['dev', async () => (await import('./dev/dev.ts')).dev],
-  ['gateway', async () => (await import('./proxy/commands.ts')).proxyCommand('gateway')],
-  ['grpc-proxy', async () => (await import('./proxy/commands.ts')).proxyCommand('grpc-proxy')],
-  ['lab', async () => (await import('./lab/patroni.ts')).lab],
-  ['run', async () => (await import('./dev/run.ts')).run],
-  ['serve', async () => (await import('./dev/serve.ts')).serve],
+  ['dev', async () => (await import('./kit/dev/dev.ts')).dev],
+  ['gateway', async () => (await import('./cli/proxy/commands.ts')).proxyCommand('gateway')],
+  ['grpc-proxy', async () => (await import('./cli/proxy/commands.ts')).proxyCommand('grpc-proxy')],
+  ['lab', async () => (await import('./cli/lab/patroni.ts')).lab],
+  ['run', async () => (await import('./kit/dev/run.ts')).run],
+  ['serve', async () => (await import('./kit/dev/serve.ts')).serve],
 ]);
 
 /** The first line of a member's log. */

@@ -1,11 +1,11 @@
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { limits } from './limits.ts';
 import { FairQueue, type Flow } from './fair-queue.ts';
+import { limits } from './limits.ts';
 
 /** The fake clock, which only work advances. */
 let nowMs: number;
 let turns: number;
-let receiving: FairQueue;
+let fairQueue: FairQueue;
 let isOver: boolean;
 
 beforeEach(() => {

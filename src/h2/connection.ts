@@ -9,9 +9,9 @@
  * The connection has no timers, so its owner must call `tick`. It is independent of the services.
  */
 
+import type { Flow } from '../base/fair-queue.ts';
 import { afterPromises } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
-import type { Flow } from '../base/fair-queue.ts';
 import { BandwidthPings } from './bandwidth-pings.ts';
 import { FrameReader, type FrameSink } from './frame-reader.ts';
 import {
@@ -35,11 +35,11 @@ import { IdleMonitor, PingPolicy } from './keepalive.ts';
 import type { Http2Connection, Http2Options, Http2Socket } from './options.ts';
 import { Output } from './output.ts';
 import { peerName } from './peer-name.ts';
-import { TokenBucket } from './token-bucket.ts';
 import type { CallHead, PlainHead, RefusedHead } from './request-head.ts';
 import { parseSettings } from './settings.ts';
 import { percentEncode } from './status-text.ts';
 import { Stream, type StreamHost } from './stream.ts';
+import { TokenBucket } from './token-bucket.ts';
 
 export type { Http2Connection, Http2Options } from './options.ts';
 

@@ -12,8 +12,8 @@ import {
   word,
 } from '../../test/support/http2-peer.ts';
 import { Code } from '../base/errors.ts';
-import { limits } from '../base/limits.ts';
 import { FairQueue } from '../base/fair-queue.ts';
+import { limits } from '../base/limits.ts';
 import { CLIENT_PREFACE, ErrorCode, Flag, FrameType, Setting } from './frames.ts';
 
 const END_BOTH = Flag.END_HEADERS | Flag.END_STREAM;

@@ -7,8 +7,8 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { afterEach, describe, expect, it } from 'vitest';
 import { Authority, type Certificate } from '../../test/support/certificates.ts';
-import { type Etcd, startEtcd } from '../embed/member.ts';
-import type { EtcdOptions } from '../embed/options.ts';
+import { type Etcd, startEtcd } from '../kit/embed/member.ts';
+import type { EtcdOptions } from '../kit/embed/options.ts';
 
 const HTTPS = ['https://127.0.0.1:0'];
 

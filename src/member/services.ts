@@ -22,13 +22,13 @@ import type { PeerApi } from '../peer/server.ts';
 import { Access, type Caller } from '../server/calls/access.ts';
 import { type Method, methodsOf } from '../server/calls/rpc.ts';
 import { type AuthService, createAuth } from '../server/services/auth.ts';
-import type { ServiceContext } from '../server/services/context.ts';
 import {
   type ClusterService,
   createCluster,
   type PromotePeers,
 } from '../server/services/cluster.ts';
 import { createElection, createLock } from '../server/services/concurrency.ts';
+import type { ServiceContext } from '../server/services/context.ts';
 import { createGrpcHealth, Serving } from '../server/services/grpc-health.ts';
 import { createKv, type Kv } from '../server/services/kv.ts';
 import { createLease, type LeasePeers, type LeaseService } from '../server/services/lease.ts';

@@ -6,10 +6,10 @@
  */
 
 import timers from 'node:timers';
+import { FairQueue } from '../base/fair-queue.ts';
 import { afterPromises, monotonicMs, wallMs } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
 import type { Clock, Stop } from '../base/ports.ts';
-import { FairQueue } from '../base/fair-queue.ts';
 import type { Steps } from '../base/steps.ts';
 
 // Captured at load, and not from the globals: fake timers and DOM environments replace those.

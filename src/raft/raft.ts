@@ -34,11 +34,11 @@ import { RaftLog } from './raft-log.ts';
 import { requestRead, respondToConfirmedReads } from './read-index.ts';
 import { ReadQueue } from './reads.ts';
 import { hasReady, persisted, type Ready, takeReady } from './ready.ts';
-import { validateMessage } from './validation.ts';
 import { maybeCommit } from './replication.ts';
 import { type RaftStatus, statusOf } from './status.ts';
 import { step } from './step.ts';
 import { abortTransferToNonVoter, transferLeadership } from './transfer.ts';
+import { validateMessage } from './validation.ts';
 
 export type { Role, StateName } from './core.ts';
 export type { Persist, Ready } from './ready.ts';

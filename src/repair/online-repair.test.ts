@@ -5,8 +5,8 @@ import type { MemberId } from '../base/types.ts';
 import { corrupt } from '../storage/errors.ts';
 import type { RepairableEngine } from '../storage/repairable.ts';
 import type { LostValue, OnLost } from '../storage/view.ts';
-import { OnlineRepair } from './online-repair.ts';
 import { Merge } from './merge.ts';
+import { OnlineRepair } from './online-repair.ts';
 import type { Donors } from './row-exchange.ts';
 
 const PEER = 2n as MemberId;

@@ -26,8 +26,8 @@ import { type Recovered, Wal, type WalObserver, type WalOptions } from '../wal/w
 import { BootstrapError, StaleBackendError } from './bootstrap-error.ts';
 import { entryProblem } from './entry.ts';
 import { type ForcedLog, forceSingleMember } from './force-new-cluster.ts';
-import { bootstrapLog, type NewCluster } from './new-cluster.ts';
 import { clearLostWal, hasLostWal, lostWalError, markLostWal } from './lost-wal.ts';
+import { bootstrapLog, type NewCluster } from './new-cluster.ts';
 import { openState, type StateOptions } from './open-state.ts';
 import { receivedIndex, storedPosition } from './position.ts';
 import type { StateMachine } from './state-machine.ts';

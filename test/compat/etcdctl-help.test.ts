@@ -2,8 +2,8 @@
 // Ours runs in the test process, which keeps each case cheap.
 import { spawnSync } from 'node:child_process';
 import { describe, expect, it } from 'vitest';
-import { type Command, nameOf } from '../../src/commands/command.ts';
-import { etcdctl } from '../../src/etcdctl/program.ts';
+import { type Command, nameOf } from '../../src/cli/commands/command.ts';
+import { etcdctl } from '../../src/cli/etcdctl/program.ts';
 import { runCommand } from '../support/command.ts';
 import { findBinaries } from './binaries.ts';
 

@@ -4,7 +4,7 @@ import { rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it, onTestFinished } from 'vitest';
-import { etcdctl } from '../../src/etcdctl/program.ts';
+import { etcdctl } from '../../src/cli/etcdctl/program.ts';
 import { connect, startEtcd } from '../../src/index.ts';
 import { stateOfMember } from '../etcdutl/salvaged.ts';
 import { DB, newDirectory, utl } from '../etcdutl/support.ts';

@@ -109,7 +109,7 @@ it('ships types that a strict project can use', { timeout: INSTALL_MS_MAX }, asy
 
 it('ships doc comments for its options', async () => {
   const types = join(folder, 'node_modules/etcd-node/dist/esm');
-  const files = ['config/options.d.ts', 'embed/options.d.ts'].map((name) => join(types, name));
+  const files = ['config/options.d.ts', 'kit/embed/options.d.ts'].map((name) => join(types, name));
   const texts = await Promise.all(files.map((file) => readFile(file, 'utf8')));
   const told = texts.map((text) => /interface (Etcd)?Options [\s\S]*?\n\}/.exec(text)?.[0] ?? '');
   const lines = told.flatMap((text) => text.split('\n'));

@@ -10,7 +10,7 @@ import {
 } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { whileStopped } from '../../src/etcdutl/read-only.ts';
+import { whileStopped } from '../../src/cli/etcdutl/read-only.ts';
 import { startEtcd } from '../../src/index.ts';
 import { flipBit, largeValue } from '../support/damage.ts';
 import { copyOf, DB, inNamespace, newDirectory, newPath, stateOf, utl } from './support.ts';

@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto';
 import { cpSync, lstatSync, mkdtempSync, readdirSync, readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { etcdutl } from '../../src/etcdutl/commands.ts';
+import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
 import { runCommand } from '../support/command.ts';
 
 export const DB = 'member/snap/db';

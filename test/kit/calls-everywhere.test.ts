@@ -1,8 +1,8 @@
 // The call log, holds and faults work alike through each way to the kit, for each kind of client.
 import { createRequire } from 'node:module';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { startControl } from '../../src/control/server.ts';
 import { connect, type Etcd, type EtcdInThread, startEtcd } from '../../src/index.ts';
+import { startControl } from '../../src/kit/control/server.ts';
 import { controlCaller, type Described, gateway, gatewayPut } from '../support/control.ts';
 
 /** A thread runs the built package. */

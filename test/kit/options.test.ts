@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { flagNames, settingName, specOf } from '../../src/config/flags.ts';
-import { warnOfIgnoredOptions } from '../../src/embed/ignored-options.ts';
-import { planOf } from '../../src/embed/options.ts';
 import { type EtcdOptions, startCluster, startEtcd, ValueError } from '../../src/index.ts';
+import { warnOfIgnoredOptions } from '../../src/kit/embed/ignored-options.ts';
+import { planOf } from '../../src/kit/embed/options.ts';
 
 const SOURCES = join(import.meta.dirname, '../../src');
 
@@ -27,7 +27,7 @@ function codeFrom(file: string, found = new Map<string, string>()): Map<string, 
 }
 
 it('uses every flag in the code of an embedded member, or warns that it does not', () => {
-  const files = [...codeFrom(join(SOURCES, 'embed/member.ts'))];
+  const files = [...codeFrom(join(SOURCES, 'kit/embed/member.ts'))];
   const onlyChecks = (path: string) => /(config.[\w-]+|embed.[\w-]*options)\.ts$/.test(path);
   const all = files.map(([, code]) => code).join('');
   let used = files.flatMap(([path, code]) => (onlyChecks(path) ? [] : code)).join('');

@@ -5,9 +5,9 @@ import { describe, expect, it, vi } from 'vitest';
 import { errors } from '../../src/base/errors.ts';
 import type { EtcdClient } from '../../src/client/client.ts';
 import { op } from '../../src/client/txn.ts';
-import { startControl } from '../../src/control/server.ts';
-import { startCluster } from '../../src/embed/cluster.ts';
-import { type EmbeddedEtcd, type Etcd, startEtcd } from '../../src/embed/member.ts';
+import { startControl } from '../../src/kit/control/server.ts';
+import { startCluster } from '../../src/kit/embed/cluster.ts';
+import { type EmbeddedEtcd, type Etcd, startEtcd } from '../../src/kit/embed/member.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import { controlCaller, gatewayPut } from '../support/control.ts';
 

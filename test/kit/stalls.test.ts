@@ -2,8 +2,8 @@
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { Stalls } from '../../src/embed/group/stalls.ts';
 import { type ClientLink, type Etcd, startCluster, startEtcd } from '../../src/index.ts';
+import { Stalls } from '../../src/kit/embed/group/stalls.ts';
 import { gatewayPut } from '../support/control.ts';
 import { freePort } from '../support/ports.ts';
 

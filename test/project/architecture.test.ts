@@ -15,8 +15,8 @@ const LAYERS = new Map(
 );
 /** These may import each other's types. */
 const PURE = ['raft/', 'mvcc/', 'lease/', 'auth/', 'wal/', 'bbolt/'];
-/** The test kit's public API, which is all that `dev/` may import from the kit's layer. */
-const KIT = ['embed/member.ts', 'embed/cluster.ts', 'embed/options.ts'];
+/** The test kit's public API, which is all that `kit/dev/` may import from the kit's layer. */
+const KIT = ['kit/embed/member.ts', 'kit/embed/cluster.ts', 'kit/embed/options.ts'];
 /** Classes that can change the replicated state. Layers above the replica get a read-only view. */
 const STATE = ['StateMachine', 'KvStore', 'Lessor', 'AuthStore', 'WatchHub', 'Members', 'Alarms'];
 
@@ -38,13 +38,13 @@ const PURE_GLOBALS = `undefined Array ArrayBuffer BigInt Buffer DataView Error J
 const PURE_IMPORTS = ['replica/members.ts: node:crypto'];
 /** Everything else uses the `Clock` and `Random` ports, so that it can be simulated. */
 const TIMER_OWNERS = [
-  'simulation/escapes.ts',
-  'simulation/globals.ts',
+  'kit/simulation/escapes.ts',
+  'kit/simulation/globals.ts',
   'log/write-queue.ts',
   'platform/',
-  'commands/srv.ts',
-  'etcdctl/',
-  'lab/',
+  'cli/commands/srv.ts',
+  'cli/etcdctl/',
+  'cli/lab/',
   'ui/',
 ];
 const TIMERS = /^(set(Timeout|Interval|Immediate)$|AbortSignal.timeout$|Math.random$|node:timers)/;
@@ -128,7 +128,8 @@ deterministic.delete('base/memory-limit.ts');
 function mayImport(from: string, { path, typeOnly }: Source['imports'][number]): boolean {
   if (path === '../package.json') return from === 'base/version.ts';
   if (path.endsWith('.test.ts')) return false;
-  if (moduleOf(from) === 'dev/' && layerOf(path) === layerOf('embed/')) return KIT.includes(path);
+  if (moduleOf(from) === 'kit/dev/' && layerOf(path) === layerOf('kit/embed/'))
+    return KIT.includes(path);
   if (moduleOf(path) === moduleOf(from) || layerOf(path) < layerOf(from)) return true;
   return typeOnly && within(from, PURE) && within(path, PURE);
 }
@@ -137,7 +138,7 @@ function mayUse(path: string, name: string): boolean {
   if (name === 'await') return !within(path, SYNCHRONOUS);
   // The offline tools have no replica.
   if (STATE.includes(name))
-    return layerOf(path) <= layerOf('replica/') || moduleOf(path) === 'etcdutl/';
+    return layerOf(path) <= layerOf('replica/') || moduleOf(path) === 'cli/etcdutl/';
   if (!deterministic.has(path)) return !TIMERS.test(name) || within(path, TIMER_OWNERS);
   if (name.startsWith('node:')) return PURE_IMPORTS.includes(`${path}: ${name}`);
   return name in globalThis ? PURE_GLOBALS.includes(name) : !TIMERS.test(name);

@@ -15,9 +15,9 @@ import type {
   RangeResponse,
   TxnResponse,
 } from '../../src/codec/gen/etcdserverpb.ts';
+import type { Machine, Running } from '../../src/kit/simulation/machine.ts';
 import { LOCAL_CALLER } from '../../src/server/calls/access.ts';
 import type { Kv } from '../../src/server/services/kv.ts';
-import type { Machine, Running } from '../../src/simulation/machine.ts';
 import type { Operation, Outcome } from '../support/history.ts';
 import type { Answer, Request, Step } from '../support/model.ts';
 import type { Cluster } from './cluster.ts';

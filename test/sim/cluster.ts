@@ -3,9 +3,9 @@
 import { must } from '../../src/base/assert.ts';
 import type { Random } from '../../src/base/ports.ts';
 import type { LeaseId } from '../../src/base/types.ts';
+import { type ClusterPlan, oneOf, SimulatedCluster } from '../../src/kit/simulation/cluster.ts';
+import type { Running } from '../../src/kit/simulation/machine.ts';
 import { seededRandom } from '../../src/platform/random.ts';
-import { type ClusterPlan, oneOf, SimulatedCluster } from '../../src/simulation/cluster.ts';
-import type { Running } from '../../src/simulation/machine.ts';
 import type { Operation } from '../support/history.ts';
 import { Judge } from './judge.ts';
 

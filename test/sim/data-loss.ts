@@ -6,10 +6,10 @@
 import { limits } from '../../src/base/limits.ts';
 import type { Random } from '../../src/base/ports.ts';
 import { effective } from '../../src/config/start.ts';
+import { oneOf } from '../../src/kit/simulation/cluster.ts';
+import type { RowDamage } from '../../src/kit/simulation/damageable-engine.ts';
+import type { Machine, Running } from '../../src/kit/simulation/machine.ts';
 import { LOST_LOG } from '../../src/raft/validation.ts';
-import { oneOf } from '../../src/simulation/cluster.ts';
-import type { RowDamage } from '../../src/simulation/damageable-engine.ts';
-import type { Machine, Running } from '../../src/simulation/machine.ts';
 import type { Cluster } from './cluster.ts';
 
 const RETRY_MS = 200;

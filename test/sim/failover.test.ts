@@ -6,8 +6,8 @@ import { errors } from '../../src/base/errors.ts';
 import type { LeaseId } from '../../src/base/types.ts';
 import { rangeRequest } from '../../src/client/range.ts';
 import { putRequest } from '../../src/client/txn.ts';
+import type { Machine } from '../../src/kit/simulation/machine.ts';
 import { LOCAL_CALLER } from '../../src/server/calls/access.ts';
-import type { Machine } from '../../src/simulation/machine.ts';
 import { Cluster } from './cluster.ts';
 
 const SEEDS = [1, 2, 3];

@@ -4,9 +4,9 @@
  */
 
 import type { Random } from '../../src/base/ports.ts';
-import { oneOf, type SimulatedCluster } from '../../src/simulation/cluster.ts';
-import { FAULT_KINDS } from '../../src/simulation/fault-kinds.ts';
-import { MemberFaults } from '../../src/simulation/member-faults.ts';
+import { oneOf, type SimulatedCluster } from '../../src/kit/simulation/cluster.ts';
+import { FAULT_KINDS } from '../../src/kit/simulation/fault-kinds.ts';
+import { MemberFaults } from '../../src/kit/simulation/member-faults.ts';
 
 /** Long enough for a forwarded proposal to arrive after the next election, or the one after. */
 const LATE_PROPOSAL_MS_MAX = 5000;

@@ -10,15 +10,15 @@ import type { Index, LeaseId, MemberId, Revision } from '../../src/base/types.ts
 import { AlarmType, decodeInternalRaftRequest } from '../../src/codec/gen/etcdserverpb.ts';
 import { decodeKeyValue } from '../../src/codec/key-value.ts';
 import { decode } from '../../src/codec/wire.ts';
+import type { SimulatedCluster } from '../../src/kit/simulation/cluster.ts';
+import type { Machine } from '../../src/kit/simulation/machine.ts';
+import type { Trace } from '../../src/kit/simulation/trace.ts';
 import type { Event as StoreEvent } from '../../src/mvcc/event.ts';
 import type { Timeline } from '../../src/platform/timeline.ts';
 import { InvariantChecker } from '../../src/raft/invariants.ts';
 import type { Entry } from '../../src/raft/messages.ts';
 import type { Bootstrapped } from '../../src/replica/bootstrap.ts';
 import type { Applied, View } from '../../src/replica/state-machine.ts';
-import type { SimulatedCluster } from '../../src/simulation/cluster.ts';
-import type { Machine } from '../../src/simulation/machine.ts';
-import type { Trace } from '../../src/simulation/trace.ts';
 import type { Event } from '../support/model.ts';
 
 /** What a client was promised of a lease. */

@@ -6,8 +6,8 @@
 import { EtcdError } from '../../src/base/errors.ts';
 import type { Random } from '../../src/base/ports.ts';
 import type { LeaseId } from '../../src/base/types.ts';
-import { oneOf } from '../../src/simulation/cluster.ts';
-import type { Machine, Running } from '../../src/simulation/machine.ts';
+import { oneOf } from '../../src/kit/simulation/cluster.ts';
+import type { Machine, Running } from '../../src/kit/simulation/machine.ts';
 import type { Request } from '../support/model.ts';
 import { Client } from './clients.ts';
 import type { Cluster } from './cluster.ts';

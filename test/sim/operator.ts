@@ -9,10 +9,10 @@ import type { Random } from '../../src/base/ports.ts';
 import type { MemberId } from '../../src/base/types.ts';
 import type { MemberStep } from '../../src/cluster/member-changes.ts';
 import { AlarmAction, AlarmType } from '../../src/codec/gen/etcdserverpb.ts';
+import { initialClusterOf } from '../../src/kit/simulation/cluster.ts';
+import { InjectedFault } from '../../src/kit/simulation/disks.ts';
+import type { Machine, Running } from '../../src/kit/simulation/machine.ts';
 import type { Member } from '../../src/replica/members.ts';
-import { initialClusterOf } from '../../src/simulation/cluster.ts';
-import { InjectedFault } from '../../src/simulation/disks.ts';
-import type { Machine, Running } from '../../src/simulation/machine.ts';
 import type { Cluster } from './cluster.ts';
 
 const MEMBERS_MAX = 5;

@@ -5,9 +5,9 @@
 
 import { assert } from '../../src/base/assert.ts';
 import { EtcdError } from '../../src/base/errors.ts';
+import type { Running } from '../../src/kit/simulation/machine.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import { memberJson } from '../../src/replica/members.ts';
-import type { Running } from '../../src/simulation/machine.ts';
 import { checkHistory, type Operation } from '../support/history.ts';
 import { Client } from './clients.ts';
 import { Cluster } from './cluster.ts';

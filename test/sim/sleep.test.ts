@@ -2,7 +2,7 @@
 
 import { beforeEach, describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import type { Machine } from '../../src/simulation/machine.ts';
+import type { Machine } from '../../src/kit/simulation/machine.ts';
 import { Cluster } from './cluster.ts';
 
 let cluster: Cluster;

@@ -7,7 +7,7 @@ import { FakeCaller, FakeOutput } from '../../../test/support/services.ts';
 import { quietBoundary } from '../../../test/support/unexpected.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { KV, Watch } from '../../codec/gen/methods.ts';
-import { type Etcd, startEtcd } from '../../embed/member.ts';
+import { type Etcd, startEtcd } from '../../kit/embed/member.ts';
 import { silentLog } from '../../log/log.ts';
 import { audited } from './audit.ts';
 import { openAuditFile } from './audit-file.ts';

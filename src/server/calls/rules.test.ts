@@ -9,7 +9,7 @@ import { codeName } from '../../client/errors.ts';
 import { KV, methodSchemas } from '../../codec/gen/methods.ts';
 import { wireFromJson } from '../../codec/json.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
-import { type Etcd, startEtcd } from '../../embed/member.ts';
+import { type Etcd, startEtcd } from '../../kit/embed/member.ts';
 import { WATCH } from '../services/watch.ts';
 
 const KEY = Buffer.from('k').toString('base64');

@@ -3,7 +3,7 @@ import { beforeEach, describe, expect, it } from 'vitest';
 import { FakeCaller, FakeOutput } from '../../../test/support/services.ts';
 import { limits } from '../../base/limits.ts';
 import { KV, Watch } from '../../codec/gen/methods.ts';
-import { startEtcd } from '../../embed/member.ts';
+import { startEtcd } from '../../kit/embed/member.ts';
 import type { StreamMethod, UnaryMethod } from './rpc.ts';
 import { limitedPerUser, type RpcGate } from './rpc-gate.ts';
 

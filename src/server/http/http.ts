@@ -19,8 +19,8 @@ import type { Health } from './health.ts';
 import { HttpCaller } from './http-caller.ts';
 import { type Exchange, type HttpClient, type HttpRequest, JSON_TYPE } from './http-exchange.ts';
 import { requestPath } from './http-path.ts';
-import { WEB_UI_PATH, type WebUiFiles } from './web-ui.ts';
 import { adaptExchange } from './plain-http2.ts';
+import { WEB_UI_PATH, type WebUiFiles } from './web-ui.ts';
 import { acceptWebSocket, isWebSocket, webSocketToken } from './websocket.ts';
 
 /** Handles everything under `/v2/`. */

@@ -12,8 +12,8 @@ import { MemberChanges } from '../../cluster/member-changes.ts';
 import type { ResponseHeader } from '../../codec/gen/etcdserverpb.ts';
 import type { Member } from '../../replica/members.ts';
 import { Access } from '../calls/access.ts';
-import type { ServiceContext } from './context.ts';
 import { type ClusterService, createCluster } from './cluster.ts';
+import type { ServiceContext } from './context.ts';
 
 let fake: FakeCluster;
 let clock: HandClock;
