@@ -31,7 +31,8 @@ export function checksOf(observation: Observation): Check[] {
     // A lost row or a second primary is a fact. Everything else depends on timing.
     const isFact = finding.status === 'failed' && /durability|primaries/.test(topic);
     const result: Finding = doubt && !isFact ? { status: 'unknown', observed: doubt } : finding;
-    const notes = notesOn(topic, settings, changes, verdict);
+    // The table shows the longest downtime of the clients, so that needs no note.
+    const notes = notesOn(topic, settings, changes, topic === 'availability' ? null : verdict);
     if (topic === 'durability' && failure.course === 'failover' && !resumes) {
       notes.push('the rows were counted after the old primary had come back with its disk');
     }

@@ -136,8 +136,17 @@ export function logsOf(lab: Directory, name: string): string[] {
   return [join(lab.folder, `${name}.log`), ...own];
 }
 
-/** Patroni's copy of what it has applied. Reading it needs no etcd. */
-export function appliedConfigOf(lab: Directory, node: string): Applied {
-  const file = join(dataDirOf(lab, node), 'patroni.dynamic.json');
-  return existsSync(file) ? JSON.parse(readFileSync(file, 'utf8')) : {};
+/** Patroni's copy of what it has applied, from the first node that has one. It needs no etcd. */
+export function appliedConfigOf(lab: Directory, ...nodes: readonly string[]): Applied {
+  for (const node of nodes) {
+    const file = join(dataDirOf(lab, node), 'patroni.dynamic.json');
+    try {
+      return JSON.parse(readFileSync(file, 'utf8'));
+    } catch (error) {
+      // The file is missing or empty while pg_basebackup or pg_rewind copies it.
+      const isMissing = (error as NodeJS.ErrnoException).code === 'ENOENT';
+      if (!isMissing && !(error instanceof SyntaxError)) throw error;
+    }
+  }
+  return {};
 }

@@ -21,6 +21,7 @@ li { overflow-wrap: anywhere; }
 .grid td:last-child { overflow-wrap: normal; }
 .bad { color: #c0212f; font-weight: 600; }
 pre { background: #f3f5f8; padding: 8px 12px; overflow-x: auto; }
+sup { line-height: 0; }
 summary { cursor: pointer; }
 .trial { border-top: 2px solid #566070; margin-top: 24px; }
 .is-passed { background: #1a7441; color: #fff; }
