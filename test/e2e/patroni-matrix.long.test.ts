@@ -31,8 +31,16 @@ describe.runIf(isInstalled)('check agrees with the manuals', { timeout: CHECK_MS
     expect(failures.map(({ name }) => name).sort()).toEqual(Object.keys(expected).sort());
     const statusIf = (fails: unknown) =>
       fails === 'either' ? expect.stringMatching(/^(passed|failed)$/) : fails ? 'failed' : 'passed';
-    for (const { name, checks, resumes, error, wasTooBusy } of failures) {
+    for (const { name, checks, verdict, resumes, error, wasTooBusy } of failures) {
       const wanted = expected[name];
+      // Against its manual, Patroni 3.0.2 can take the leader key back when it wakes. The rows of
+      // the new primary are then lost in any mode.
+      const writers = [verdict?.writers].flat();
+      const wasTakenBack = writers.length > 1 && verdict?.primary === writers[0];
+      if (major < 4 && name.endsWith('-hang') && wasTakenBack) {
+        expect.soft(checks[0]).toMatchObject({ text: 'no-lost-writes', status: 'failed' });
+        continue;
+      }
       const statuses = Object.fromEntries(checks.map(({ text, status }) => [text, status]));
       const observed = [name, ...checks.map((check) => check.observed)].join('; ');
       expect.soft({ ...statuses, resumes, error, wasTooBusy }, observed).toMatchObject({

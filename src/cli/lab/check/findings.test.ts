@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { FAILOVER, SETTINGS, SPLIT, STEADY, trialOf } from '../../../../test/support/lab-result.ts';
-import { hidesFailure } from './runner.ts';
+import { hasRecovered, hidesFailure } from './runner.ts';
 import { Strain } from './strain.ts';
 import type { Trial } from './trial.ts';
 
@@ -51,4 +51,11 @@ it('does not let a second run replace lost rows with a pass', () => {
   const first = trialOf('partition', SPLIT, { strain: 'too busy' });
   expect(hidesFailure(trialOf('partition', FAILOVER), first)).toBe(true);
   expect(hidesFailure(trialOf('partition', SPLIT), first)).toBe(false);
+});
+
+it('does not use a lab again in which the old primary has prevailed', () => {
+  expect(hasRecovered(trialOf('patroni-hang', SPLIT))).toBe(true);
+  expect(hasRecovered(trialOf('patroni-hang', [...STEADY, ['pg2', 'primary', 20, 30]]))).toBe(
+    false,
+  );
 });

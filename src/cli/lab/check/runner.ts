@@ -35,6 +35,13 @@ const PROGRESS_MS = 30_000;
 export const hidesFailure = (second: Trial, first: Trial): boolean =>
   first.checks.some(({ status }, i) => status === 'failed' && second.checks[i]?.status !== status);
 
+/** A deposed primary that has taken the leader key back may leave Patroni's other keys wrong. */
+export function hasRecovered({ verdict, record }: Trial): boolean {
+  const primaries = record?.roles.filter(({ role }) => role === 'primary').map(({ node }) => node);
+  if (new Set(primaries).size > 1 && verdict?.primary === primaries?.[0]) return false;
+  return verdict?.isWritable === true && isDeepStrictEqual(verdict.notRejoined, []);
+}
+
 export class Runner {
   readonly #setup: Setup;
   readonly #labs = new Set<Promise<void>>();
@@ -89,9 +96,8 @@ export class Runner {
       while (job !== undefined) {
         const trial = await runTrial(session, job.failure, logs);
         this.#finish(job, trial);
-        const { notRejoined, isWritable } = trial.verdict ?? {};
-        const hasRecovered = isWritable === true && isDeepStrictEqual(notRejoined, []);
-        const isUsable = hasRecovered && !job.failure.spoilsLab && this.#labs.size <= this.#labsMax;
+        const isUsable =
+          hasRecovered(trial) && !job.failure.spoilsLab && this.#labs.size <= this.#labsMax;
         job = isUsable ? this.#take(fits) : undefined;
       }
     };

@@ -32,8 +32,12 @@ export function hasQuorum({ members, processes }: Lab): boolean {
  * With `use_proxies`, Patroni exits if the cluster version is undecided when it starts, and picks
  * an obsolete API prefix if it is still the provisional one.
  */
-export async function untilVersionIsDecided(lab: Lab, print: Print): Promise<void> {
-  for (const member of lab.members) {
+export async function untilVersionIsDecided(
+  lab: Lab,
+  print: Print,
+  members = lab.members,
+): Promise<void> {
+  for (const member of members) {
     const { host } = new URL(endpointOf(lab, member));
     await until(lab, print, `${member} to be ready`, async () => {
       const version = await clusterVersionAt(lab, host, REQUEST_MS_MAX);

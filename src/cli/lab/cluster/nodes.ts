@@ -72,7 +72,8 @@ export const describeNode = (lab: Lab, node: string): string =>
 const activeNodes = (lab: Lab): string[] =>
   lab.nodes.filter((node) => lab.processes.isActive(node));
 
-export const dynamicConfigOf = (lab: Lab) => appliedConfigOf(lab, ...activeNodes(lab), ...lab.nodes);
+export const dynamicConfigOf = (lab: Lab) =>
+  appliedConfigOf(lab, ...activeNodes(lab), ...lab.nodes);
 
 /** Null if the node is a primary whose Patroni holds the leader key. */
 export async function whyNotLeader(lab: Lab, node: string): Promise<string | null> {

@@ -4,6 +4,7 @@
  */
 
 import { type Lab, sleep, until } from '../cluster/lab.ts';
+import { untilVersionIsDecided } from '../cluster/members.ts';
 import { failoverMsOf } from '../cluster/nodes.ts';
 import type { Rule } from '../cluster/peer-proxy.ts';
 import { startIfDown, stopProgram } from '../cluster/programs.ts';
@@ -74,9 +75,12 @@ async function powerOff(context: Context, names: readonly string[], text: string
     text,
     targets: names,
     check: () => until(lab, print, `${nodes.join(', ')} to be down`, obstacle, EFFECT_MS_MAX),
-    undo() {
+    async undo() {
       silence.undo();
-      return startIfDown(lab, names);
+      const members = lab.members.filter((member) => names.includes(member));
+      await startIfDown(lab, members);
+      await untilVersionIsDecided(lab, print, members);
+      await startIfDown(lab, nodes);
     },
     isOver() {
       if (names.some(isUp)) silence.undo();
