@@ -1,4 +1,4 @@
-// `lab patroni check` agrees with the manuals on nine configurations. Each takes about 7 minutes.
+// `lab patroni check` agrees with the manuals on nine configurations. Each takes 5 to 9 minutes.
 // PATRONI is the program, RUNS the number of runs of each, and RESULTS a directory to keep them in.
 import { spawnSync } from 'node:child_process';
 import { cpSync } from 'node:fs';

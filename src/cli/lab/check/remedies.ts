@@ -88,8 +88,7 @@ export function* remediesFor(
     if (settings.failsafe_mode) return;
     yield {
       set: { [`${DCS}.failsafe_mode`]: true },
-      price:
-        'A primary that is cut off tries to reach the other nodes first, and steps down later.',
+      price: 'A primary that is cut off asks the other nodes first, and may step down later.',
       shownBy: 'partition',
     };
   } else if (
