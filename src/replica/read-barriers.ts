@@ -80,6 +80,7 @@ export class ReadBarriers {
   }
 
   confirm(context: Uint8Array, index: Index, nowMs: number): void {
+    if (context.length !== 8) return;
     const id = Buffer.from(context).readBigUInt64BE(0);
     const request = this.#requests.get(id);
     if (request === undefined) return this.#observer.readIndexOutdated(id);
