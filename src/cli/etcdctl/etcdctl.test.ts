@@ -5,7 +5,8 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { runCommand } from '../../../test/support/command.ts';
 import { must } from '../../base/assert.ts';
-import { type EtcdCluster, startCluster } from '../../index.ts';
+import { type EtcdCluster, startCluster, startEtcd } from '../../index.ts';
+import { entriesOf } from './folders.ts';
 import { etcdctl } from './program.ts';
 import { isCommon, root } from './root.ts';
 
@@ -51,6 +52,16 @@ describe('keys as a tree', () => {
     expect((await run('ls')).out).toBe('app/\nappendix\n');
     expect((await run('ls', 'app/')).out).toBe('app/db/\napp/name\n');
     expect((await run('ls', 'app/', '-w', 'json')).out).toBe('["app/db/","app/name"]\n');
+  });
+
+  it('are listed at one revision, however many pages they take', async () => {
+    const seed = Object.fromEntries(Array.from({ length: 500 }, (_, i) => [`k${i}`, '']));
+    await using etcd = await startEtcd({ seed });
+    const names: string[] = [];
+    for await (const name of entriesOf(etcd.client, '')) {
+      if (names.push(name) === 1) await etcd.client.put('later', '');
+    }
+    expect(names).toEqual(Object.keys(seed).sort());
   });
 
   it('are offered as shell completions, without a trailing space', async () => {
@@ -176,3 +187,19 @@ it('the common commands behave the same without the rest of the tree', async () 
     expect(await runCommand(root, args)).toEqual(await runCommand(etcdctl, args));
   }
 });
+
+it('make-mirror copies more than one request holds, and reads only its prefix', async () => {
+  const value = 'v'.repeat(100_000);
+  const seed = Object.fromEntries(Array.from({ length: 30 }, (_, i) => [`big/${i}`, value]));
+  await using source = await startEtcd({ seed });
+  await using target = await startEtcd();
+  const urls = [String(target.clientUrls[0]), `--endpoints=${source.clientUrls[0]}`];
+  const mirror = run('make-mirror', ...urls, '--prefix=big/');
+  await source.waitForCall({ method: 'watch', timeout: '20s' });
+  expect(await target.dump()).toEqual(seed);
+  const ranges = await source.calls({ method: 'range' });
+  expect(ranges.flatMap(({ keys }) => keys).filter((key) => !key.startsWith('big/'))).toEqual([]);
+  await target.close();
+  await source.client.put('big/last', '');
+  expect((await mirror).code).toBe(1);
+}, 60_000);

@@ -31,7 +31,7 @@ export async function* entriesOf(
   let revision = 0;
   for (;;) {
     const page = await client.rpc.range({ ...more, key: from, revision });
-    revision = page.header?.revision ?? 0;
+    revision ||= page.header?.revision ?? 0;
     let folder: Key | null = null;
     for (const pair of page.kvs) {
       const { key: name } = decodeKeyValue(pair);

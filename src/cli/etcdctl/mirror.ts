@@ -138,15 +138,25 @@ class Mirror {
   }
 }
 
+/** Well below the default --max-request-bytes. A larger pair is sent alone. */
+const COPY_BATCH_BYTES_MAX = 256 * 1024;
+
 async function copy(cluster: Cluster, mirror: Mirror): Promise<void> {
   const { call } = cluster;
   const target = { prefix: call.flag('prefix') };
   const client = cluster.client();
   let revision = revisionOf(call.flag('rev')) - 1;
   if (revision <= 0) {
-    const { header } = await client.rpc.range({ key: 'foo' });
+    const { header } = await client.rpc.range({ key: target.prefix || 'foo' });
     revision = header?.revision ?? 0;
+    let batchBytes = 0;
     for await (const { keyBytes, bytes } of client.range(target, { revision })) {
+      const size = keyBytes.length + bytes.length;
+      batchBytes += size;
+      if (batchBytes > COPY_BATCH_BYTES_MAX) {
+        await mirror.flush();
+        batchBytes = size;
+      }
       await mirror.write(keyBytes, bytes);
     }
     await mirror.flush();
