@@ -339,6 +339,7 @@ function replicaObserver(
     proposalFailed() {
       server.proposalsFailedTotal.inc();
     },
+    campaignRefused: (reason, term) => log.info('cannot campaign', { term, reason }),
     messageRefused({ type, from }, error) {
       log.error('refused Raft message', { type, from: hexId(from), error });
     },

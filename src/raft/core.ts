@@ -46,6 +46,7 @@ export interface Settings {
   readonly decodeConfChange: (entry: Entry) => ConfChange | ConfChangeV2 | null;
   /** Returns the reason to reject an entry received from a peer, or `null` if it is valid. */
   readonly entryProblem: (entry: Entry) => string | null;
+  readonly onCampaignRefused: (reason: string, term: Term) => void;
 }
 
 export interface Outbox {
@@ -95,6 +96,8 @@ export interface Core {
   /** The leader accepts no conf change until this index is applied. */
   pendingConfIndex: Index;
   uncommittedBytes: number;
+  /** The last refusal to campaign that was reported. */
+  refusedCampaign: { readonly reason: string; readonly term: Term } | null;
 }
 
 export function sendNow(core: Core, message: Message): void {
@@ -122,10 +125,12 @@ export function hasOtherVoters(core: Core): boolean {
   return voters.some((id) => id !== core.id) || votersOutgoing.some((id) => id !== core.id);
 }
 
-/** Whether this member may campaign. */
-export function isPromotable(core: Core): boolean {
-  if (core.abstains) return false;
-  return isVoter(core.config, core.id) && !core.log.snapshotPending && !diskStalled(core);
+/** Why this member cannot become the leader now, or `null` if it can. */
+export function unpromotableReason(core: Core): string | null {
+  if (core.abstains) return 'the member has lost its WAL';
+  if (!isVoter(core.config, core.id)) return 'the member is not a voter';
+  if (core.log.snapshotPending) return 'a snapshot is being installed';
+  return diskStalled(core) ? 'a WAL write has stalled' : null;
 }
 
 /** Whether the `Persist` in flight has taken longer than an election timeout. */

@@ -15,10 +15,10 @@ import {
   type Core,
   diskStalled,
   hasOtherVoters,
-  isPromotable,
   ownProgress,
   resetForTerm,
   sendAfterPersist,
+  unpromotableReason,
 } from './core.ts';
 import type { Message } from './messages.ts';
 import { becomeReplicate } from './progress.ts';
@@ -39,11 +39,17 @@ export function isTransfer(context: Uint8Array): boolean {
 
 /** Starts an election. Returns false if this member is the leader or may not campaign now. */
 export function maybeCampaign(core: Core, kind: CampaignKind): boolean {
-  if (core.state === 'leader' || !isPromotable(core)) return false;
+  if (core.state === 'leader') return false;
+  let reason = unpromotableReason(core);
   // The configuration is about to change; counting votes by the old one would not be safe.
-  if (core.log.hasUnappliedConfChange) return false;
-  campaign(core, kind);
-  return true;
+  if (core.log.hasUnappliedConfChange)
+    reason ??= 'there are still pending configuration changes to apply';
+  if (reason === null) campaign(core, kind);
+  else if (core.refusedCampaign?.reason !== reason || core.refusedCampaign.term !== core.term) {
+    core.refusedCampaign = { reason, term: core.term };
+    core.settings.onCampaignRefused(reason, core.term);
+  }
+  return reason === null;
 }
 
 function campaign(core: Core, kind: CampaignKind): void {
@@ -155,8 +161,8 @@ export function inLeaderLease(core: Core, message: VoteRequest): boolean {
 /** Advances the election timer of a follower or candidate, and campaigns when it expires. */
 export function tickElection(core: Core, ticks: number): void {
   core.electionElapsed += ticks;
-  if (core.electionElapsed < core.electionTimeout || !isPromotable(core)) return;
-  core.electionElapsed = 0;
+  if (core.electionElapsed < core.electionTimeout) return;
+  if (unpromotableReason(core) === null) core.electionElapsed = 0;
   maybeCampaign(core, core.settings.preVote ? 'pre-election' : 'election');
 }
 

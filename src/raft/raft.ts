@@ -65,6 +65,8 @@ export interface RaftOptions {
   readonly decodeConfChange: (entry: Entry) => ConfChange | ConfChangeV2 | null;
   /** Returns the reason to reject a peer's entry, or `null`. By default all are accepted. */
   readonly entryProblem?: (entry: Entry) => string | null;
+  /** For the log. Repeats of a reason within one term are not reported. */
+  readonly onCampaignRefused?: (reason: string, term: Term) => void;
   /** Neither vote nor campaign until `resumeVoting`. */
   readonly abstains?: boolean;
   readonly restored: RestoredState;
@@ -353,6 +355,7 @@ function createCore(options: RaftOptions): Core {
       },
       decodeConfChange: options.decodeConfChange,
       entryProblem: options.entryProblem ?? (() => null),
+      onCampaignRefused: options.onCampaignRefused ?? (() => undefined),
     },
     log: new RaftLog({
       base: { index: restored.snapshot.index, term: restored.snapshot.term },
@@ -386,5 +389,6 @@ function createCore(options: RaftOptions): Core {
     transferee: null,
     pendingConfIndex: 0,
     uncommittedBytes: 0,
+    refusedCampaign: null,
   };
 }

@@ -358,6 +358,22 @@ describe('a leader', () => {
     expect(raft.campaign()).toBe(true);
   });
 
+  test('reports why it does not campaign, once for each term and reason', () => {
+    const reasons: string[] = [];
+    const onCampaignRefused = (reason: string) => void reasons.push(reason);
+    const raft = memberOne({ lead: TWO, settings: { abstains: true, onCampaignRefused } });
+    for (let i = 0; i < 30; i++) raft.tick();
+    raft.resumeVoting();
+    const entry: Entry = { type: 'conf-change', term: 5, index: 3, data: EMPTY_BYTES };
+    const head = { type: 'app', from: TWO, to: ONE, term: 5, index: 2, logTerm: 4 } as const;
+    raft.step({ ...head, entries: [entry], commit: 3 });
+    raft.campaign();
+    expect(reasons).toEqual([
+      'the member has lost its WAL',
+      'there are still pending configuration changes to apply',
+    ]);
+  });
+
   test('malformed and impossible conf changes become empty entries', () => {
     const raft = leader();
     expect(raft.proposeMembership('conf-change', Buffer.from('garbage'))).toBe(true);

@@ -61,7 +61,10 @@ export interface BootstrapOptions extends StateOptions {
   readonly rows: StagedRows;
   /** Decides whether to bootstrap or join a cluster. Called only if there is no WAL. */
   readonly start: () => Promise<Start>;
-  readonly observer: { readonly wal: WalObserver };
+  readonly observer: {
+    readonly wal: WalObserver;
+    campaignRefused?(reason: string, term: number): void;
+  };
 }
 
 export interface Bootstrapped {
@@ -154,7 +157,8 @@ async function assemble(
 }
 
 export async function restoreRaft(
-  options: Pick<BootstrapOptions, 'config' | 'random' | 'disk'>,
+  options: Pick<BootstrapOptions, 'config' | 'random' | 'disk'> &
+    Partial<Pick<BootstrapOptions, 'observer'>>,
   id: MemberId,
   restored: RestoredState,
 ): Promise<Raft> {
@@ -172,6 +176,7 @@ export async function restoreRaft(
     decodeConfChange: ({ type, data }) =>
       type === 'conf-change' ? decodeConfChange(data) : decodeConfChangeV2(data),
     entryProblem,
+    onCampaignRefused: (reason, term) => options.observer?.campaignRefused?.(reason, term),
     abstains: await hasLostWal(options),
     restored,
   });

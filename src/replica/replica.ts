@@ -72,6 +72,7 @@ export interface ReplicaObserver extends ReadObserver, DurabilityObserver {
   requestCompleted(kind: string, seconds: number): void;
   proposalFailed(): void;
   /** Raft dropped an invalid message from a peer. */
+  campaignRefused(reason: string, term: Term): void;
   messageRefused(message: Message, reason: string): void;
   roleChanged(role: Role, self: MemberId): void;
   /** A received snapshot at `index` has replaced the state machine. */

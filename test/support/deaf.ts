@@ -14,6 +14,7 @@ export const DEAF: ReplicaObserver = {
   readIndexFailed() {},
   requestCompleted() {},
   proposalFailed() {},
+  campaignRefused() {},
   messageRefused() {},
   roleChanged() {},
   snapshotSaved() {},
