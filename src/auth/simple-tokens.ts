@@ -27,7 +27,7 @@ interface Login {
   deadlineMs: number;
 }
 
-export interface SimpleTokensOptions {
+interface SimpleTokensOptions {
   /** Must be cryptographically secure, because a guessed token authenticates as its user. */
   readonly random: Random;
   readonly ttlSeconds: number;

@@ -32,7 +32,7 @@ interface Folding {
   readonly fold: (end: number) => void;
 }
 
-export interface Folded {
+interface Folded {
   readonly bytes: Uint8Array;
   readonly length: number;
 }

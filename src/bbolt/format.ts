@@ -60,7 +60,7 @@ export function writeU64(target: Buffer, at: number, value: number): void {
   target.writeUInt32LE(Math.floor(value / TWO_32), at + 4);
 }
 
-export interface PageHead {
+interface PageHead {
   readonly id: number;
   readonly flags: number;
   readonly count: number;

@@ -27,7 +27,7 @@ import { PAGE_BYTES, TXID } from './writer.ts';
 const HEAD_PAGES = FIRST_PAGE + 1;
 
 /** A stream (`all`) and its first bytes (`head`): `HEAD_PAGES` or more, unless it is shorter. */
-export interface PeekedStream {
+interface PeekedStream {
   readonly head: Buffer;
   readonly all: AsyncIterable<Uint8Array>;
 }

@@ -50,7 +50,7 @@ export interface BboltTotals {
 }
 
 /** What is known of buckets before they are written. Bytes are those of keys and values. */
-export interface BucketSizes {
+interface BucketSizes {
   readonly buckets: number;
   readonly items: number;
   readonly bytes: number;
@@ -89,7 +89,7 @@ export function rootPagesMax(names: readonly string[]): number {
   return Math.ceil(bytes / PAGE_BYTES);
 }
 
-export interface BboltTarget {
+interface BboltTarget {
   readonly totals: BboltTotals;
   /** Takes the next bytes of the file, which are valid only during the call. */
   readonly write: (bytes: Uint8Array) => void;

@@ -14,9 +14,9 @@ import { streamMethods, unaryMethods } from './rpc.ts';
 import { streamOf } from './stream.ts';
 
 const PERMISSIONS = { read: Type.READ, write: Type.WRITE, readwrite: Type.READWRITE } as const;
-export type PermissionType = keyof typeof PERMISSIONS;
+type PermissionType = keyof typeof PERMISSIONS;
 
-export interface Permission {
+interface Permission {
   readonly type: PermissionType;
   readonly from: string;
   /** The exclusive range end. Empty means only the key `from`; `'\0'` means no upper bound. */
@@ -123,7 +123,7 @@ export class Auth {
   }
 }
 
-export interface ClusterMember {
+interface ClusterMember {
   readonly id: string;
   /** Empty until the member has started for the first time. */
   readonly name: string;
@@ -169,7 +169,7 @@ export class Cluster {
   }
 }
 
-export interface Status {
+interface Status {
   readonly memberId: string;
   /** The leader's member ID, or `'0'` if the member knows of no leader. */
   readonly leader: string;
@@ -182,7 +182,7 @@ export interface Status {
   readonly errors: readonly string[];
 }
 
-export interface Alarm {
+interface Alarm {
   readonly memberId: string;
   readonly type: keyof typeof AlarmType;
 }

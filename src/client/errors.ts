@@ -14,7 +14,7 @@ export interface Peer {
   readonly isSecure: boolean;
 }
 
-export interface Failure {
+interface Failure {
   readonly code: CodeName;
   /** The server's error text, or the transport's if the server did not respond. */
   readonly text: string;

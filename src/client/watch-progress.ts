@@ -25,7 +25,7 @@ interface Watch {
   readonly next: number;
 }
 
-export interface WatchedStream<W> {
+interface WatchedStream<W> {
   readonly call: OpenStream<WatchRequest>;
   readonly signal: AbortSignal;
   readonly watches: ReadonlyMap<number, W>;

@@ -27,7 +27,7 @@ import type { Log, LogFields } from '../log/log.ts';
 import { memberProxies } from '../platform/http-proxy.ts';
 import { clientContext } from '../tls/dial.ts';
 
-export interface DiscoveryDeps {
+interface DiscoveryDeps {
   readonly config: Settings;
   readonly clock: Pick<Clock, 'every'>;
   readonly log: Log;

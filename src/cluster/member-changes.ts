@@ -265,11 +265,11 @@ export function addition(member: Member, learnersMax?: number): ProposedChange {
   return { type, nodeId: member.id, context: Buffer.from(memberJson(member, { learnersMax })) };
 }
 
-export function removal(id: MemberId): ProposedChange {
+function removal(id: MemberId): ProposedChange {
   return { type: 'remove-node', nodeId: id, context: EMPTY_BYTES };
 }
 
-export function promotion(id: MemberId): ProposedChange {
+function promotion(id: MemberId): ProposedChange {
   // Go encodes a nil slice as `null`.
   const context = `{"id":${id},"peerURLs":null,"isPromote":true}`;
   return { type: 'add-node', nodeId: id, context: Buffer.from(context) };

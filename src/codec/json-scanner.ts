@@ -7,7 +7,7 @@
 
 import { DecodeError } from './wire.ts';
 
-export type TokenKind = 'string' | 'number' | 'word' | 'open';
+type TokenKind = 'string' | 'number' | 'word' | 'open';
 
 /** The maximum nesting depth, as in etcd. */
 const DEPTH_MAX = 10_000;

@@ -4,7 +4,7 @@
 const NUMBER = /^(-?)(0|[1-9]\d*)(?:\.(\d+))?(?:[eE]([+-]?\d+))?(?![-+._A-Za-z0-9])/;
 const DIGITS_MAX = 20;
 
-export type IntegerKind = 'int64' | 'uint64' | 'int32' | 'uint32';
+type IntegerKind = 'int64' | 'uint64' | 'int32' | 'uint32';
 
 const BOUNDS: Readonly<Record<IntegerKind, readonly [bigint, bigint]>> = {
   int64: [-(2n ** 63n), 2n ** 63n - 1n],

@@ -5,7 +5,7 @@
 
 import { encode, type Writer } from './wire.ts';
 
-export type AttributeValue = string | bigint | boolean;
+type AttributeValue = string | bigint | boolean;
 export type Attributes = readonly (readonly [name: string, value: AttributeValue])[];
 
 export interface SpanEvent {

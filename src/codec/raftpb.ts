@@ -136,7 +136,7 @@ export function decodeEntry(bytes: Uint8Array): Entry {
   return decode(readEntry, bytes);
 }
 
-export function readEntry(r: Reader): Entry {
+function readEntry(r: Reader): Entry {
   let type = 0;
   let term = 0;
   let index = 0;
@@ -421,7 +421,7 @@ export function encodeMessage(message: Message): Uint8Array {
   return encode(writeMessage, message);
 }
 
-export function writeMessage(w: Writer, message: Message): void {
+function writeMessage(w: Writer, message: Message): void {
   const readContext =
     message.type === 'read-index' || message.type === 'read-index-resp' ? message.context : null;
   const entries =

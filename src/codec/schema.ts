@@ -5,7 +5,7 @@
 
 import type { Reader, Writer } from './wire.ts';
 
-export type FieldKind =
+type FieldKind =
   | 'int64'
   | 'uint64'
   | 'int32'

@@ -78,7 +78,7 @@ export type CommandLine =
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
-export interface ProcessInfo {
+interface ProcessInfo {
   /** The program name, shown in the "Running" log line. */
   readonly program?: string;
   /** The host to advertise if the member listens on 0.0.0.0 with default advertise URLs. */
@@ -551,7 +551,7 @@ function gateLines(): string[] {
 }
 
 /** etcd's lines first, because scripts read them by position; then our own. */
-export function versionText(runtime: {
+function versionText(runtime: {
   readonly version: string;
   readonly platform: string;
   readonly arch: string;

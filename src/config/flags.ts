@@ -532,7 +532,7 @@ export function extensionError(config: {
   return `--ext-space-alarm-clear-percent must be <=${CLEAR_PERCENT_MAX} (set to ${clear})`;
 }
 
-export const flags = {
+const flags = {
   ...memberFlags,
   ...clusterFlags,
   ...securityFlags,

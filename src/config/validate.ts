@@ -12,7 +12,7 @@ import { gateEnabled } from './kinds.ts';
 import { type LogNote, note } from './note.ts';
 import { bindError, hostError, splitUrl } from './url.ts';
 
-export interface ValidationResult {
+interface ValidationResult {
   readonly error: string | null;
   /** Whether the log settings are valid, so that later notes can go to the configured log. */
   readonly logReady: boolean;

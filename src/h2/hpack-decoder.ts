@@ -20,7 +20,7 @@ export class HpackError extends Error {
 /** RFC 7541, 4.1. */
 const FIELD_OVERHEAD_BYTES = 32;
 /** The default SETTINGS_HEADER_TABLE_SIZE. We never advertise another value. */
-export const HEADER_TABLE_BYTES = 4096;
+const HEADER_TABLE_BYTES = 4096;
 
 /** A field name is a lower-case token, with a leading colon if it is a pseudo-header. */
 const VALID_NAME = /^:?[-!#$%&'*+.^_`|~0-9a-z]+$/;

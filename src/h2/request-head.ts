@@ -38,7 +38,7 @@ export interface PlainHead {
   readonly refusal: RefusedHead;
 }
 
-export interface ResetHead {
+interface ResetHead {
   readonly kind: 'reset';
   readonly error: ErrorCode;
 }

@@ -12,7 +12,7 @@ const SETTING_BYTES = 6;
 const FRAME_BYTES_MAX = 0xffffff;
 
 /** A field is `null` if the frame does not contain that setting. */
-export interface PeerSettings {
+interface PeerSettings {
   headerTableBytes: number | null;
   initialWindow: number | null;
   frameBytesMax: number | null;

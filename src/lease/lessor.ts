@@ -24,7 +24,7 @@ import { type Key, type LeaseId, NO_LEASE, type RowKey } from '../base/types.ts'
 import { decodeLease, encodeLease } from '../codec/gen/leasepb.ts';
 import { decode, encode } from '../codec/wire.ts';
 
-export interface LessorOptions {
+interface LessorOptions {
   readonly rows: Rows;
   readonly minTtlSeconds: number;
   /** The renewal count of the lessor that this one replaces. */
@@ -39,7 +39,7 @@ export interface LeaseView {
   readonly keys: ReadonlySet<Key>;
 }
 
-export interface TimeToLive {
+interface TimeToLive {
   /** Negative when the revoke is overdue. */
   readonly remainingMs: number;
   readonly grantedTtl: number;
@@ -50,7 +50,7 @@ export interface TimeToLive {
  * `expired`: the lease has expired but is not yet revoked; `Lessor.renewed` waits for that.
  * `checkpointed`: other members hold a shorter TTL, which a checkpoint of 0 clears.
  */
-export type Renewal =
+type Renewal =
   | { readonly case: 'renewed'; readonly ttlSeconds: number; readonly checkpointed: boolean }
   | { readonly case: 'missing' }
   | { readonly case: 'expired' }

@@ -15,7 +15,7 @@ const COLOURS: Readonly<Record<string, number>> = {
 };
 
 /** The properties of the output terminal. `process.stderr` provides them. */
-export interface Screen {
+interface Screen {
   readonly columns?: number;
   hasColors?(): boolean;
 }

@@ -21,7 +21,7 @@ import type { Served } from './services.ts';
 import type { AuthParts } from './storage.ts';
 import { type StopMode, Supervisor } from './supervisor.ts';
 
-export interface AssemblyOptions extends MemberPorts {
+interface AssemblyOptions extends MemberPorts {
   readonly config: Settings;
   /** All initial members start together, so the "already bootstrapped" check is skipped. */
   readonly bootstrapsTogether: boolean;

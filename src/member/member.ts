@@ -26,7 +26,7 @@ import { openSecurity, type Security } from './security.ts';
 import { type MemoryDataDir, openAuth } from './storage.ts';
 import type { StopMode } from './supervisor.ts';
 
-export interface MemberOptions extends NetworkOptions {
+interface MemberOptions extends NetworkOptions {
   /** The storage of an in-memory member; `null` to use the data directory. */
   readonly memory: MemoryDataDir | null;
   /** Wraps the replica's disk, so that tests can inject faults. */

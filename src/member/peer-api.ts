@@ -14,7 +14,7 @@ import { versionText } from '../server/http/http.ts';
 import type { ClusterService } from '../server/services/cluster.ts';
 import type { Maintenance } from '../server/services/maintenance.ts';
 
-export interface PeerApiDeps {
+interface PeerApiDeps {
   readonly replica: Pick<Replica, 'clusterId' | 'readBarrier'> & {
     view(): {
       readonly members: { list(): readonly Member[] };

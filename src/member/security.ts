@@ -27,7 +27,7 @@ export interface Security {
   readonly logClientSettings: () => void;
 }
 
-export interface SecurityOptions {
+interface SecurityOptions {
   readonly log: Log;
   readonly boundary: Boundary;
   readonly inMemory: boolean;

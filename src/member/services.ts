@@ -54,7 +54,7 @@ export interface Services {
 /** The requests that services send to peers. */
 export type PeerCalls = LeasePeers & PromotePeers & Pick<PeerRequests, 'version'>;
 
-export interface ServiceOptions extends RuntimePorts {
+interface ServiceOptions extends RuntimePorts {
   readonly config: Settings;
   readonly log: Log;
   readonly storage: Storage;

@@ -29,7 +29,7 @@ export interface Relocatable {
 }
 
 /** Configurable so that tests can use smaller sizes. */
-export interface ArenaSizes {
+interface ArenaSizes {
   readonly blockBytesMax: number;
   /** Wasted bytes that are tolerated in addition to half of the live bytes. */
   readonly slackBytes: number;

@@ -19,7 +19,7 @@ import { encodeCompactRevision } from './record.ts';
 import { Sweep, type SweepDeps } from './sweep.ts';
 import type { Tree } from './tree.ts';
 
-export interface CompactionJob {
+interface CompactionJob {
   readonly revision: Revision;
   /** The previous compact revision; -1 if none. */
   readonly previous: Revision;
@@ -33,12 +33,12 @@ interface Scheduled extends CompactionJob {
   readonly sweep: Sweep;
 }
 
-export interface CompactorDeps extends SweepDeps {
+interface CompactorDeps extends SweepDeps {
   readonly tree: Tree;
   readonly hashes: CompactionHashes;
 }
 
-export interface CompactionRun {
+interface CompactionRun {
   /** Waits between two batches of rows (etcd: --compaction-sleep-interval). */
   readonly pause: () => Promise<void>;
   /** Aborts between batches. The next run restarts the job. */

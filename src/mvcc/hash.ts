@@ -27,7 +27,7 @@ export interface HashResult {
 /** etcd: the hash at a negative revision covers nothing, and is no error. */
 export const EMPTY_HASH: number = SEED;
 
-export interface HasherOptions {
+interface HasherOptions {
   readonly compactRevision: Revision;
   /**
    * The records at or below the compact revision that are still part of the history. If null, no

@@ -173,7 +173,7 @@ export function hasRevision(entry: KeyEntry, main: Revision, sub: number): boole
 }
 
 /** What a compaction left of an entry. */
-export type Compacted =
+type Compacted =
   /** No revision at all: the entry must leave the index. */
   | 'empty'
   /** A revision at or below the compacted one survives. */

@@ -15,7 +15,7 @@ const TOMBSTONE = 0x74;
 const LENGTH = 18;
 
 /** Position of a change: which request (main), and which change inside the request (sub). */
-export interface RecordKey {
+interface RecordKey {
   readonly main: Revision;
   readonly sub: number;
   readonly tombstone: boolean;

@@ -50,7 +50,7 @@ export interface Watcher {
   state: 'live' | 'catching-up' | 'blocked' | 'ended';
 }
 
-export interface WatchHubOptions {
+interface WatchHubOptions {
   /** Yields to the event loop during a long catch-up. */
   readonly yieldToLoop: () => Promise<void>;
   readonly monotonic: () => number;

@@ -20,7 +20,7 @@ import { keyBounds } from './key-range.ts';
 import { type RangeResult, type RangeSource, type ReadOptions, scanSteps } from './range.ts';
 import { recordRowKey, tombstoneRowKey } from './record.ts';
 
-export interface PutResult {
+interface PutResult {
   /** The previous pair, if it was requested and the key existed. */
   readonly prev: EncodedKeyValue | null;
   /** The lease that the key was attached to before. */
@@ -33,7 +33,7 @@ export interface DeletedKey {
   readonly prevLease: LeaseId;
 }
 
-export interface WriteResult {
+interface WriteResult {
   /** The revision of the changes, or the store's when there were none. */
   readonly revision: Revision;
   readonly events: readonly Event[];

@@ -6,7 +6,7 @@ import { type ClusterId, hexId, type MemberId } from '../base/types.ts';
 import { compareMinor, parseVersion, type Version } from '../base/version.ts';
 import type { PeerContext } from './context.ts';
 
-export type Identity = Pick<
+type Identity = Pick<
   PeerContext,
   'memberId' | 'clusterId' | 'peerUrls' | 'serverVersion' | 'minClusterVersion'
 >;

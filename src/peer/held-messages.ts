@@ -11,7 +11,7 @@ import type { Message } from '../raft/messages.ts';
 import type { PeerContext } from './context.ts';
 import { messageBytesMax } from './frames.ts';
 
-export type Holdable = Extract<Message, { readonly type: 'app' | 'heartbeat' | 'app-resp' }>;
+type Holdable = Extract<Message, { readonly type: 'app' | 'heartbeat' | 'app-resp' }>;
 
 /** Beyond this size merging gains little, because the entries cost far more than a message. */
 export const HELD_BYTES_MAX = 32 * 1024;

@@ -217,7 +217,7 @@ const SOURCE = 'pipeline';
 
 type PostStatus = Pick<PeerStatus, 'activate' | 'deactivate'>;
 
-export class Pipeline {
+class Pipeline {
   readonly #context: PeerContext;
   readonly #peer: MemberId;
   readonly #picker: UrlPicker;

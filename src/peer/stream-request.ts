@@ -9,7 +9,7 @@ import { memberProxies, proxyFor } from '../platform/http-proxy.ts';
 import { forwardedBy } from '../platform/http-tunnel.ts';
 import { CLOSED_AFTER_HANDSHAKE, type Dialer, type DialOptions, isReset } from './dialer.ts';
 
-export interface StreamEvents {
+interface StreamEvents {
   connected(): void;
   /** Bytes of the response, which the receiver may keep. */
   data(bytes: Buffer): void;

@@ -6,7 +6,7 @@ import { domainToASCII } from 'node:url';
 
 export type ProxyEnv = Readonly<Record<string, string | undefined>>;
 
-export interface Address {
+interface Address {
   readonly host: string;
   readonly port: number;
 }

@@ -31,7 +31,7 @@ export interface ReadState {
 }
 
 /** Parameters that are fixed while the member runs. */
-export interface Settings {
+interface Settings {
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
   readonly preVote: boolean;
@@ -49,7 +49,7 @@ export interface Settings {
   readonly onCampaignRefused: (reason: string, term: Term) => void;
 }
 
-export interface Outbox {
+interface Outbox {
   now: Message[];
   afterPersist: Message[];
   reads: ReadState[];
@@ -64,7 +64,7 @@ export interface Outbox {
 }
 
 /** The durable hard state and the one being written. At most one `Persist` is in flight. */
-export interface PersistState {
+interface PersistState {
   inFlight: HardState | null;
   inFlightTicks: number;
   durable: HardState;
@@ -190,7 +190,7 @@ export function resetForTerm(core: Core, term: Term): void {
   core.outbox.readsDue = false;
 }
 
-export function resetRandomizedElectionTimeout(core: Core): void {
+function resetRandomizedElectionTimeout(core: Core): void {
   const { electionTicks, random } = core.settings;
   core.electionTimeout = electionTicks + random.below(electionTicks);
 }

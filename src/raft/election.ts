@@ -25,13 +25,13 @@ import { becomeReplicate } from './progress.ts';
 import { jointVote } from './quorum.ts';
 import { appendAsLeader, broadcastHeartbeat } from './replication.ts';
 
-export type CampaignKind = 'pre-election' | 'election' | 'transfer';
+type CampaignKind = 'pre-election' | 'election' | 'transfer';
 type VoteRequest = Extract<Message, { type: 'vote' | 'pre-vote' }>;
 
 /** As in etcd, a vote request with this context bypasses the leader lease. */
 const TRANSFER_CONTEXT: Uint8Array = Buffer.from('CampaignTransfer', 'latin1');
 
-export function isTransfer(context: Uint8Array): boolean {
+function isTransfer(context: Uint8Array): boolean {
   return (
     TRANSFER_CONTEXT.length === context.length && Buffer.compare(TRANSFER_CONTEXT, context) === 0
   );

@@ -18,7 +18,7 @@ import type { Index, MemberId, Term } from '../base/types.ts';
 import type { Entry } from './messages.ts';
 
 /** The member state that the checker reads. `Raft` implements it. */
-export interface MemberView {
+interface MemberView {
   readonly id: MemberId;
   readonly term: Term;
   readonly state: string;

@@ -14,7 +14,7 @@ import { assert } from '../base/assert.ts';
 import type { Index } from '../base/types.ts';
 import { type InflightLimits, Inflights } from './inflights.ts';
 
-export type Flow =
+type Flow =
   | { readonly kind: 'probe'; paused: boolean }
   | { readonly kind: 'replicate'; paused: boolean; readonly inflights: Inflights }
   | { readonly kind: 'snapshot'; readonly pending: Index };

@@ -8,7 +8,7 @@
 
 import type { Index, MemberId } from '../base/types.ts';
 
-export type VoteResult = 'won' | 'lost' | 'pending';
+type VoteResult = 'won' | 'lost' | 'pending';
 
 /** The quorum index of an empty set of voters. It exceeds every real index. */
 export const MAX_INDEX: Index = Number.MAX_SAFE_INTEGER;
@@ -41,7 +41,7 @@ export function jointIndex(
   return outgoing.length === 0 ? index : Math.min(index, majorityIndex(outgoing, acknowledged));
 }
 
-export function majorityVote(
+function majorityVote(
   voters: readonly MemberId[],
   votes: ReadonlyMap<MemberId, boolean>,
 ): VoteResult {

@@ -22,7 +22,7 @@ export function entryBytes(entry: Entry): number {
   return entry.data.length + ENTRY_OVERHEAD_BYTES;
 }
 
-export interface Position {
+interface Position {
   readonly index: Index;
   /** 0 if the term is unknown, or at index 0. */
   readonly term: Term;

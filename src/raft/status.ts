@@ -5,7 +5,7 @@ import type { Core, StateName } from './core.ts';
 import type { ConfState } from './messages.ts';
 import { isPaused, type Progress } from './progress.ts';
 
-export interface ProgressStatus {
+interface ProgressStatus {
   readonly id: MemberId;
   readonly state: Progress['flow']['kind'];
   readonly match: Index;

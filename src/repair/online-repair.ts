@@ -19,7 +19,7 @@ import type { WalReach } from './wal-reach.ts';
  * `mended`: no damage is left. `waiting`: no peer can help now. `soon`: a peer can send a snapshot,
  * but may have the lost values once it catches up. `rebuild`: the member should stop and rebuild.
  */
-export type RepairOutcome = 'mended' | 'waiting' | 'soon' | 'rebuild';
+type RepairOutcome = 'mended' | 'waiting' | 'soon' | 'rebuild';
 
 interface OnlineRepairOptions {
   readonly engine: RepairableEngine;

@@ -8,7 +8,7 @@ import type { Fetched } from '../replica/state-fetch.ts';
 import { hashDatabase } from '../replica/state-hash.ts';
 import { Mismatch } from './evidence.ts';
 
-export interface Agreement {
+interface Agreement {
   readonly evidence: readonly string[];
   /** A member other than the donor has the same keys and values. */
   readonly isConfirmedByOther: boolean;

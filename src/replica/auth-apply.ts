@@ -17,7 +17,7 @@ import type {
 import type { Lessor } from '../lease/lessor.ts';
 import type { AuthOutcomes, Command } from './entry.ts';
 
-export interface AuthState {
+interface AuthState {
   readonly auth: Pick<AuthStore, 'enabled' | 'check' | 'checkAdmin' | 'hasRole'>;
   readonly lessor: Pick<Lessor, 'get'>;
 }
@@ -137,7 +137,7 @@ function checkLeaseKeys(id: LeaseId, who: Identity, { auth, lessor }: AuthState)
 }
 
 type AuthCommand = Extract<Command, { readonly case: keyof AuthOutcomes }>;
-export type AuthResult = AuthOutcomes[keyof AuthOutcomes] | EtcdError;
+type AuthResult = AuthOutcomes[keyof AuthOutcomes] | EtcdError;
 
 /** `previous` is the index of the entry before this one. */
 export function applyAuth(command: AuthCommand, auth: AuthStore, previous: Index): AuthResult {

@@ -17,7 +17,7 @@ export interface CompactionObserver {
   finished(compaction: FinishedCompaction, milliseconds: number): void;
 }
 
-export interface CompactionRunnerOptions {
+interface CompactionRunnerOptions {
   readonly clock: Clock;
   readonly pauseMs: number;
   readonly stopping: AbortSignal;

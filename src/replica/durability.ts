@@ -39,7 +39,7 @@ export interface ReceivedSnapshot {
   readonly replacement: Replacement;
 }
 
-export interface DurabilityOptions {
+interface DurabilityOptions {
   readonly clock: Pick<Clock, 'monotonic' | 'defer'>;
   readonly raft: Pick<Raft, 'durableIndex' | 'isSingleMember'>;
   readonly wal: Wal;

@@ -56,7 +56,7 @@ export interface TxnOutcome {
   readonly responses: readonly ResponseOp[];
 }
 
-export interface CompactOutcome {
+interface CompactOutcome {
   readonly revision: Revision;
 }
 
@@ -65,7 +65,7 @@ export interface LeaseRevokeOutcome {
   readonly revision: Revision;
 }
 
-export interface LeaseGrantOutcome {
+interface LeaseGrantOutcome {
   /** The store's revision when the lease was granted. */
   readonly revision: Revision;
   readonly id: LeaseId;
@@ -76,12 +76,12 @@ export interface AlarmOutcome {
   readonly alarms: readonly AlarmMember[];
 }
 
-export interface AuthStatusOutcome {
+interface AuthStatusOutcome {
   readonly enabled: boolean;
   readonly revision: number;
 }
 
-export interface NamesOutcome {
+interface NamesOutcome {
   readonly names: readonly string[];
 }
 
@@ -123,7 +123,7 @@ export interface Outcomes extends AuthOutcomes {
 export type Command = NonNullable<InternalRaftRequest['request']>;
 export type CommandOf<C extends Command['case']> = Extract<Command, { readonly case: C }>['value'];
 export type ProposalKind = keyof Outcomes;
-export type Outcome = Outcomes[ProposalKind];
+type Outcome = Outcomes[ProposalKind];
 export type Result = Outcome | V2Outcome | EtcdError;
 
 /** etcd's quota estimate for the metadata of one key-value pair. */
@@ -298,7 +298,7 @@ export interface MemberChange {
   readonly learnersMax?: number | undefined;
 }
 
-export interface JointChange {
+interface JointChange {
   readonly requestId: bigint | null;
   readonly changes: readonly ConfChange[];
 }

@@ -57,7 +57,7 @@ export function receivedRow(index: Index): RowWrite {
 const RECEIVED_ROW = '!receivedIndex' as RowKey;
 
 /** etcd's JSON of the configuration. */
-export function confStateJson(state: ConfState): string {
+function confStateJson(state: ConfState): string {
   const ids = (list: ConfState['voters']): string => `[${list.join(',')}]`;
   const parts = [`"voters":${ids(state.voters)}`];
   if (state.learners.length > 0) parts.push(`"learners":${ids(state.learners)}`);

@@ -1,12 +1,12 @@
 import { expect, it } from 'vitest';
-import { deaf } from '../../test/support/deaf.ts';
+import { DEAF } from '../../test/support/deaf.ts';
 import { must } from '../base/assert.ts';
 import type { MemberId } from '../base/types.ts';
 import { ReadBarriers } from './read-barriers.ts';
 import { RequestIds } from './waiting.ts';
 
 it('ignores a ReadIndex response whose context is no request ID', async () => {
-  const reads = new ReadBarriers(new RequestIds(1n as MemberId, 0), 1000, deaf);
+  const reads = new ReadBarriers(new RequestIds(1n as MemberId, 0), 1000, DEAF);
   const read = reads.join(0);
   const context = must(reads.open(0), 'a request is sent');
   reads.confirm(context.subarray(1), 9, 0);

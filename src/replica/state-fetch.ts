@@ -32,7 +32,7 @@ import { snapshotRequest } from './snapshot-request.ts';
 import { hashIn } from './state-hash.ts';
 import type { StateMachine } from './state-machine.ts';
 
-export interface FetchOptions extends Rebuilding {
+interface FetchOptions extends Rebuilding {
   readonly recovered: Recovered;
   /** The minimum index that the state must reach. The WAL records it as committed. */
   readonly index: Index;

@@ -109,7 +109,7 @@ export type StoreView = Pick<
   | 'isIndexed'
 >;
 /** Includes renewal, which changes only the expiry time on the leader and is not replicated. */
-export type LessorView = Pick<
+type LessorView = Pick<
   Lessor,
   | 'isPrimary'
   | 'size'
@@ -127,9 +127,9 @@ export type AuthView = Pick<
   AuthStore,
   'enabled' | 'revision' | 'root' | 'user' | 'hasRole' | 'check' | 'checkAdmin'
 >;
-export type MembersView = Pick<Members, 'get' | 'list' | 'isRemoved' | 'removed' | 'learnersMax'>;
+type MembersView = Pick<Members, 'get' | 'list' | 'isRemoved' | 'removed' | 'learnersMax'>;
 
-export interface StateMachineParts {
+interface StateMachineParts {
   readonly rows: StagedRows;
   readonly store: KvStore;
   readonly lessor: Lessor;

@@ -54,7 +54,7 @@ export interface TxnState {
 }
 
 /** The subset of `TxnState` that reads need. */
-export interface ReadState {
+interface ReadState {
   readonly store: Pick<
     KvStore,
     'revision' | 'compactRevision' | 'get' | 'pair' | 'visitRange' | 'rangeSteps'

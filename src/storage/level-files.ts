@@ -27,7 +27,7 @@ const LEVELS = 7;
 const VERIFIERS = 2;
 
 /** A file and the length of its intact prefix. */
-export interface IntactPart {
+interface IntactPart {
   readonly path: string;
   readonly bytes: number;
 }

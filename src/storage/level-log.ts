@@ -20,7 +20,7 @@ export interface LogRecord {
   readonly end: number;
 }
 
-export interface ParsedLog {
+interface ParsedLog {
   /** The records before the first one that is damaged or incomplete. */
   readonly records: readonly LogRecord[];
   /** True if a record follows the invalid one, which therefore is not a torn write. */

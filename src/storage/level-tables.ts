@@ -616,7 +616,7 @@ function copy(source: Memory, from: number, to: number, target: Memory, at: numb
 }
 
 /** A `Buffer` and a `DataView` of the same bytes. */
-export interface Memory {
+interface Memory {
   readonly bytes: Buffer;
   readonly view: DataView;
 }

@@ -46,7 +46,7 @@ export interface Status {
   readonly bytesMax: number;
 }
 
-export interface Member {
+interface Member {
   readonly id: string;
   readonly name: string;
   readonly isLearner: boolean;
@@ -59,7 +59,7 @@ export interface Alarm {
   readonly kind: string;
 }
 
-export interface Lease {
+interface Lease {
   readonly id: string;
   /** The remaining TTL in seconds; negative if the lease has expired. */
   readonly left: number;
@@ -68,7 +68,7 @@ export interface Lease {
 }
 
 /** An error response from the member, with its gRPC status code. */
-export class GatewayError extends Error {
+class GatewayError extends Error {
   override readonly name = 'Refusal';
   readonly code: number;
 
@@ -313,7 +313,7 @@ export class Gateway {
   }
 }
 
-export interface WatchListener {
+interface WatchListener {
   changes(changes: readonly Change[]): void;
   /** Reports an error message, or null once the error has cleared. */
   onError(text: string | null): void;

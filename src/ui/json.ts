@@ -35,7 +35,7 @@ function isJson(text: string): boolean {
   }
 }
 
-export interface Token {
+interface Token {
   readonly kind: 'name' | 'text' | 'other' | null;
   readonly text: string;
 }

@@ -3,7 +3,7 @@
 import type { ComponentChildren } from 'preact';
 import { useCallback, useEffect, useLayoutEffect, useState } from 'preact/hooks';
 
-export interface QueryResult<T> {
+interface QueryResult<T> {
   readonly data: T | null;
   readonly errorText: string | null;
   readonly refetch: () => void;

@@ -12,7 +12,7 @@ import type { Compaction } from '../config/start.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log, LogFields } from '../log/log.ts';
 
-export interface AutoCompactionDeps {
+interface AutoCompactionDeps {
   readonly isLeader: () => boolean;
   readonly revision: () => Revision;
   /** Proposes a compaction; rejects if it fails. */

@@ -8,7 +8,7 @@
 import { open, readdir, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 
-export interface Backup {
+interface Backup {
   readonly path: string;
   /** Orders one owner's backups, whatever the clock does. */
   readonly sequence: number;

@@ -9,7 +9,7 @@ import type { Replica } from '../replica/replica.ts';
 import type { DatabaseSize } from './space.ts';
 
 /** `dbSize` and `dbSizeInUse` of one moment, in bytes. */
-export interface Sizes {
+interface Sizes {
   readonly total: number;
   readonly inUse: number;
 }
@@ -22,7 +22,7 @@ export interface DefragmentationObserver {
   skipped(sizes: Sizes, thresholdBytes: number): void;
 }
 
-export interface DefragmentationDeps {
+interface DefragmentationDeps {
   readonly engine: Engine;
   readonly size: DatabaseSize;
   readonly monotonic: () => number;

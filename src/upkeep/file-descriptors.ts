@@ -5,7 +5,7 @@ import type { Log } from '../log/log.ts';
 /** The interval between checks. The first check runs at startup. */
 export const FD_CHECK_INTERVAL_MS = 600_000;
 
-export interface OpenFiles {
+interface OpenFiles {
   /** Both return `null` if the operating system does not report the number. */
   readonly used: () => number | null;
   readonly limit: () => number | null;

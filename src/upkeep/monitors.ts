@@ -21,7 +21,7 @@ import { reasonOf } from '../peer/exchange.ts';
 import type { Replica } from '../replica/replica.ts';
 import { checkFileDescriptors, FD_CHECK_INTERVAL_MS } from './file-descriptors.ts';
 
-export interface MonitorsDeps {
+interface MonitorsDeps {
   readonly config: Settings;
   readonly log: Log;
   readonly replica: Replica;

@@ -78,7 +78,7 @@ const CONTAINER_BYTES_LEFT = Math.max(
   memoryLimitBytes / 8,
 );
 
-export interface SpaceOptions {
+interface SpaceOptions {
   readonly size: DatabaseSize;
   /** `null`: no quota. */
   readonly quotaBytes: number | null;

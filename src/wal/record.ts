@@ -222,7 +222,7 @@ export function decodeRecord(bytes: Uint8Array): WalRecord {
   return { type, crc, data };
 }
 
-export type FrameStatus =
+type FrameStatus =
   /** A whole frame; its record is not parsed yet. */
   | { readonly kind: 'frame'; readonly record: Uint8Array; readonly end: number }
   /** A zero word, or the end of the file where a frame would begin. */

@@ -70,7 +70,7 @@ export class WalCorruptError extends Error {
   }
 }
 
-export interface SnapshotRecord {
+interface SnapshotRecord {
   readonly metadata: SnapshotMetadata;
   /** How many of `Segment.entries` precede this snapshot record. */
   readonly entriesBefore: number;

@@ -48,7 +48,7 @@ export interface Stop {
   readonly frameEnd: number;
 }
 
-export type TailStatus =
+type TailStatus =
   | { readonly kind: 'clean' }
   /** Truncate at `Stop.offset`; nothing after it was acknowledged. */
   | { readonly kind: 'torn'; readonly reason: string }

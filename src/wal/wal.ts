@@ -29,7 +29,7 @@ import {
 } from './segment.ts';
 
 /** Where fdatasync runs: chosen per append, in the thread pool, or on the event loop. */
-export type SyncRule = 'adaptive' | 'pool' | 'loop';
+type SyncRule = 'adaptive' | 'pool' | 'loop';
 
 export interface WalObserver {
   wrote(bytes: number, seconds: number): void;
@@ -47,7 +47,7 @@ export interface WalOptions {
   readonly observer?: WalObserver;
 }
 
-export interface WalBatch {
+interface WalBatch {
   readonly entries: readonly Entry[];
   readonly hardState: HardState | null;
   /** False only for a hard state that changes nothing but the commit index. */
@@ -55,12 +55,12 @@ export interface WalBatch {
 }
 
 /** The initial contents of a WAL: entries from index 1, and the hard state that commits them. */
-export interface InitialLog {
+interface InitialLog {
   readonly entries: readonly Entry[];
   readonly hardState: HardState;
 }
 
-export interface Repair {
+interface Repair {
   readonly file: string;
   /** The offset at which the file was truncated. */
   readonly offset: number;

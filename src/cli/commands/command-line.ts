@@ -34,13 +34,13 @@ import { suggestions } from './suggestions.ts';
 import { helpOf, usageOf } from './usage.ts';
 
 /** A successfully parsed command line. */
-export interface ParsedCommand {
+interface ParsedCommand {
   readonly path: Path;
   readonly call: Omit<Call, keyof Output>;
 }
 
 /** A usage error, and the usage text to print after it. */
-export interface UsageError {
+interface UsageError {
   readonly problem: string;
   readonly usage: string;
 }

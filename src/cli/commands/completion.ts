@@ -24,7 +24,7 @@ import { find, withoutFlags } from './find.ts';
 const Directive = { FILES: 0, NO_FILES: 4, NO_SPACE: 6, DIRECTORIES: 16 } as const;
 
 /** Parses the words before the one being completed. Returns null on a usage error. */
-export type ReadWords = (words: readonly string[]) => Omit<Call, keyof Output> | null;
+type ReadWords = (words: readonly string[]) => Omit<Call, keyof Output> | null;
 
 /** Returns the output for a completion request, or null if `args` are not such a request. */
 export async function completionOf(

@@ -2,7 +2,7 @@
 
 import { type Command, last, longFlag, nameOf, type Path, shortFlag } from './command.ts';
 
-export interface Found {
+interface Found {
   readonly path: Path;
   readonly rest: readonly string[];
 }

@@ -22,7 +22,7 @@ export function manualCommand(program: () => Program): Command {
   };
 }
 
-export function manualOf(program: Program): string {
+function manualOf(program: Program): string {
   const name = nameOf(program);
   const { sharedFlags = [], short } = program;
   return [

@@ -3,14 +3,14 @@
 import { humanBytes } from '../../go-forms/human-bytes.ts';
 import { systemClock } from '../../platform/clock.ts';
 
-export interface Progress {
+interface Progress {
   /** Adds `amount` to the completed work. */
   advance(amount: number): void;
   /** Erases the bar. */
   end(): void;
 }
 
-export interface Terminal {
+interface Terminal {
   readonly isTTY?: boolean;
   readonly write: (text: string) => unknown;
 }

@@ -31,7 +31,7 @@ const REQUEST_BYTES_MAX = 2 * 1024 * 1024;
 const RESPONSE_BYTES_MAX = 2 ** 31 - 1;
 const KEEP_ALIVE_MS_MIN = 10_000;
 
-export type Use = (cluster: Cluster) => Promise<void>;
+type Use = (cluster: Cluster) => Promise<void>;
 
 /** Overrides the exit code and the message for a failed RPC. */
 export interface FailureOptions {

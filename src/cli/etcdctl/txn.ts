@@ -136,7 +136,7 @@ const RESULTS: Readonly<Record<string, number>> = {
 const QUOTED = /^ *("(?:[^"\\]|\\.)*"|`[^`]*`)/;
 
 /** Parses a comparison such as `mod("key") > "0"`. A syntax error shows the part that parsed. */
-export function compareOf(line: string): Compare {
+function compareOf(line: string): Compare {
   const shown = readable(line);
   const open = line.indexOf('(');
   if (open < 0) throw invalid(`malformed comparison: ${shown}`);

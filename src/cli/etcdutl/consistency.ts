@@ -21,7 +21,7 @@ export interface StoppedMember {
   readonly walDir: string;
 }
 
-export interface BackendPosition {
+interface BackendPosition {
   readonly applied: Index;
   /** The backend is a snapshot from a peer, with no entry applied since. */
   readonly isReceived: boolean;

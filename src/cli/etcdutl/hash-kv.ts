@@ -10,7 +10,7 @@ import { openFileRows } from './file-rows.ts';
 import { type ReadOnly, readDatabase } from './read-only.ts';
 import { openSnapshot, withFile } from './snapshot-file.ts';
 
-export interface Hashing {
+interface Hashing {
   readonly revision: number;
   readonly advance: (bytes: number) => void;
   /** Yields to the event loop. */

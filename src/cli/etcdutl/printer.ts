@@ -4,13 +4,13 @@ import { type Call, CommandError, Exit } from '../commands/command.ts';
 import { tableText } from '../commands/table.ts';
 
 /** One result: the columns of its table, and its fields under their names in text and JSON. */
-export interface Printed {
+interface Printed {
   readonly columns: readonly (readonly [string, string])[];
   readonly fields: readonly (readonly [string, string | number])[];
   readonly json: Readonly<Record<string, string | number | undefined>>;
 }
 
-export type Print = (result: Printed) => void;
+type Print = (result: Printed) => void;
 
 /** etcd: an unknown format is rejected before the command does its work. */
 export function printerOf({ flag, out }: Call): Print {

@@ -50,7 +50,7 @@ import { Rewind } from './rewind.ts';
 import { checkHash, HASH_BYTES, openSnapshot, withFile } from './snapshot-file.ts';
 import { findDatabase } from './stopped-member.ts';
 
-export interface RestoreOptions {
+interface RestoreOptions {
   readonly path: string;
   readonly name: string;
   readonly dataDir: string;

@@ -11,7 +11,7 @@ import { openBboltFile } from '../../bbolt/source.ts';
 import { systemDisk } from '../../platform/disk.ts';
 import { pathError } from '../commands/files.ts';
 
-export interface SnapshotFile {
+interface SnapshotFile {
   readonly file: DiskFile;
   readonly bytes: number;
 }

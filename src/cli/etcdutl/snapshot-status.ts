@@ -20,7 +20,7 @@ import { rowsIn } from '../../replica/snapshot-file.ts';
 import { checkHash, integrityText, openSnapshot, withFile } from './snapshot-file.ts';
 import { findDatabase } from './stopped-member.ts';
 
-export interface SnapshotStatus {
+interface SnapshotStatus {
   readonly hash: number;
   readonly revision: number;
   readonly totalKey: number;

@@ -25,7 +25,7 @@ import { keepingOwner } from './ownership.ts';
 import { databaseOf, findDatabase, openDatabase } from './stopped-member.ts';
 import { v2Problem } from './v2-data.ts';
 
-export interface ToEtcdOptions {
+interface ToEtcdOptions {
   readonly disk: Disk;
   readonly dataDir: string;
   readonly walDir: string;

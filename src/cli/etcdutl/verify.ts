@@ -33,7 +33,7 @@ interface VerifyOptions {
   readonly signal: AbortSignal;
 }
 
-export interface Finding {
+interface Finding {
   readonly part: string;
   readonly ok: boolean;
   /** `unchecked`: the check itself failed, which says nothing about the data. */

@@ -9,7 +9,7 @@ import type { Waits } from '../../client/waits.ts';
 import type { Member } from '../../codec/gen/etcdserverpb.ts';
 import type { Log } from '../../log/log.ts';
 
-export interface Registration {
+interface Registration {
   readonly address: string;
   /** The key prefix. If it is empty, the proxy does not register. */
   readonly prefix: string;

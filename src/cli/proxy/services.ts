@@ -24,7 +24,7 @@ import type { Upstream } from './upstream.ts';
 import { WatchGroups } from './watch-groups.ts';
 import { WatchStream } from './watch-stream.ts';
 
-export interface ServiceOptions {
+interface ServiceOptions {
   /** Replaces the cluster's member list. */
   readonly members: (() => Promise<readonly pb.Member[]>) | null;
   /** Turns serializable reads into linearizable ones, so that revisions never go backwards. */

@@ -12,7 +12,7 @@ import { SIZE } from '../embed/remote/schemas.ts';
 import { ControlError } from './errors.ts';
 
 /** The fields that are read here. The body has been validated against its route's schema. */
-export interface Body {
+interface Body {
   readonly duration?: string | number;
   readonly delay?: string | number;
   readonly timeout?: string | number;

@@ -10,7 +10,7 @@ import { ControlError } from './errors.ts';
 import { argumentsOf, DESCRIPTIONS, RESOURCES, type Resource, type Route } from './routes.ts';
 
 /** Links and faults count per store or cluster. A fault that was hit and is over makes room. */
-export type Limits = Readonly<Record<'store' | 'link' | 'fault', number>>;
+type Limits = Readonly<Record<'store' | 'link' | 'fault', number>>;
 
 /** A store or cluster. */
 interface Owner {

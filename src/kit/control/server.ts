@@ -25,7 +25,7 @@ export interface ControlOptions {
   readonly faultsMax?: number;
 }
 
-export interface Control extends AsyncDisposable {
+interface Control extends AsyncDisposable {
   readonly url: string;
   readonly token: string;
   /** Makes a cluster controllable that was started elsewhere, and returns its path. */

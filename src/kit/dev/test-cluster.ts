@@ -6,7 +6,7 @@ import { STORES_MAX, startControl } from '../control/server.ts';
 import { type ClusterOptions, type EtcdCluster, startCluster } from '../embed/cluster.ts';
 import { type Arguments, type OwnFlag, type Syntax, UsageError, wholeNumber } from './arguments.ts';
 
-export interface ClusterFlags
+interface ClusterFlags
   extends Required<Pick<ClusterOptions, 'seed' | 'tls' | 'auth' | 'time' | 'host' | 'ports'>> {
   readonly 'advertise-host': string;
   readonly 'control-token': string;

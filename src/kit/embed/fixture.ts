@@ -11,10 +11,10 @@ export interface Fixture {
   readonly client: EtcdClient;
 }
 
-export type Body = (fixture: Fixture) => Promise<void>;
+type Body = (fixture: Fixture) => Promise<void>;
 
 /** Passed on to the test runner. */
-export interface RunnerOptions {
+interface RunnerOptions {
   /** In milliseconds. */
   readonly timeout?: number | undefined;
   readonly skip?: boolean | string | undefined;

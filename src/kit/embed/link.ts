@@ -47,7 +47,7 @@ export interface ClientLink extends AsyncDisposable, CallControls {
   close(): Promise<void>;
 }
 
-export interface LinkParts {
+interface LinkParts {
   readonly name: string;
   readonly isAdvertised: boolean;
   readonly proxy: FaultProxy;

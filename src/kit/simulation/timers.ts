@@ -12,7 +12,7 @@ const IMMEDIATE_MS = 0.1;
 /** Far above the ids of real timers, which `clearTimeout` receives too. */
 const FIRST_ID = 2 ** 40;
 
-export type TimerKind = 'timeout' | 'interval' | 'immediate';
+type TimerKind = 'timeout' | 'interval' | 'immediate';
 
 export interface TimerOptions {
   readonly signal?: AbortSignal | undefined;

@@ -8,7 +8,7 @@ const FNV_PRIME = 0x0100_0193;
 /** A suffix of a timeline line, excluded from the hash. A function is called only for display. */
 export type Detail = string | (() => string);
 
-export interface Note {
+interface Note {
   readonly atMs: number;
   readonly text: string;
   readonly detail: Detail | undefined;

@@ -28,7 +28,7 @@ export function outcomeOf(error: unknown): Outcome {
     : { code };
 }
 
-export interface StreamProtocol {
+interface StreamProtocol {
   /** Whether this request gets a response that gives its outcome. Responses come in order. */
   awaitsResponse(request: Uint8Array): boolean;
   /** Reads a response's outcome, if any. With `isReply`, it is the oldest pending request's. */

@@ -22,7 +22,7 @@ import { OK, type Outcome, outcomeOf, protocolOf } from './audit-outcomes.ts';
 import type { Input, Output, StreamMethod, UnaryMethod } from './rpc.ts';
 import type { RpcGate } from './rpc-gate.ts';
 
-export interface AuditDeps {
+interface AuditDeps {
   readonly file: Pick<AuditFile, 'write' | 'written'>;
   /** Returns the caller's user name, or '' if it has none. */
   readonly nameOf: (caller: Caller) => string;

@@ -126,7 +126,7 @@ function isUtf8(text: string): boolean {
   return true;
 }
 
-export interface UserLimitDeps {
+interface UserLimitDeps {
   readonly perSecond: number;
   /** Returns the caller's user name, or '' if it has none. */
   readonly nameOf: (caller: Caller) => string;

@@ -120,7 +120,7 @@ export class SlowRequests {
   }
 }
 
-export function rangeText(request: RangeRequest): string {
+function rangeText(request: RangeRequest): string {
   return textFromWire('etcdserverpb.RangeRequest', encode(encodeRangeRequest, request));
 }
 
@@ -185,7 +185,7 @@ const WITHOUT_RESPONSE: ReadonlySet<string> = new Set([
  * Formats the size of etcd's apply response, such as `size:27`. It is measured before the service
  * fills in the header. Returns '' if there is no response.
  */
-export function appliedSizeText(kind: string, result: Result, header: ResponseHeader): string {
+function appliedSizeText(kind: string, result: Result, header: ResponseHeader): string {
   if (WITHOUT_RESPONSE.has(kind)) return '';
   if (result === errors.corrupt || result === errors.noSpace) return '';
   if (result instanceof EtcdError) {

@@ -21,7 +21,7 @@ import {
 import { grpcTimeoutMs, HttpCaller } from './http-caller.ts';
 import { type Exchange, readBody, sendError, sendMessage } from './http-exchange.ts';
 
-export interface GatewayDeps extends Omit<StreamDeps, 'deadlines'> {
+interface GatewayDeps extends Omit<StreamDeps, 'deadlines'> {
   readonly methods: readonly Method[];
 }
 

@@ -16,7 +16,7 @@ export interface HealthObserver {
   check(type: string, name: string, ok: boolean): void;
 }
 
-export interface HealthResult {
+interface HealthResult {
   readonly ok: boolean;
   readonly body: string;
 }

@@ -7,7 +7,7 @@ import type { HttpClient, HttpRequest } from './http-exchange.ts';
 
 const GATEWAY_PREFIX = 'grpcgateway-';
 
-export type RequestHead = Pick<HttpRequest, 'headers' | 'headersDistinct'>;
+type RequestHead = Pick<HttpRequest, 'headers' | 'headersDistinct'>;
 
 /**
  * As in etcd, `Authorization` keeps its name, `Grpc-Metadata-X` becomes `x`, and other headers get

@@ -17,7 +17,7 @@ export interface HttpRequest
   extends Readable,
     Pick<IncomingMessage, 'method' | 'url' | 'headers' | 'headersDistinct'> {}
 
-export interface HttpResponse extends Writable {
+interface HttpResponse extends Writable {
   readonly headersSent: boolean;
   /** `headers` is a flat list of alternating names and values. */
   writeHead(status: number, headers: string[]): unknown;

@@ -1,6 +1,6 @@
 /** The path of a request as Go's ServeMux reads it: decoded, and redirected unless it is clean. */
 
-export type RequestPath =
+type RequestPath =
   | { readonly kind: 'path'; readonly path: string }
   | { readonly kind: 'redirect'; readonly location: string }
   | { readonly kind: 'malformed' };

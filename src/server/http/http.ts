@@ -48,7 +48,7 @@ export interface HttpDeps {
 }
 
 /** The 'metrics' scope (--listen-metrics-urls) serves only /metrics and the health endpoints. */
-export type HttpScope = 'client' | 'metrics';
+type HttpScope = 'client' | 'metrics';
 
 export function createHttp(deps: HttpDeps, scope: HttpScope): Server {
   const options = {

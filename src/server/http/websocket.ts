@@ -27,7 +27,7 @@ const LINE_BREAK = Buffer.from('\n');
 const FRAMES_MAX = 256;
 
 /** Receives the client's messages. */
-export interface MessageTarget {
+interface MessageTarget {
   /** Appends bytes to the request body. */
   push(bytes: Buffer): void;
   /** Called once, when the WebSocket closes. */
@@ -54,7 +54,7 @@ export function webSocketToken({ headers }: IncomingMessage): string | null {
   return token === undefined ? null : `Bearer ${token.trim()}`;
 }
 
-export interface WebSocketOptions {
+interface WebSocketOptions {
   readonly messageBytesMax: number;
   readonly boundary: Boundary;
 }

@@ -45,7 +45,7 @@ import type { Output, Service } from '../calls/rpc.ts';
 import type { Kv } from './kv.ts';
 import type { LeaseService } from './lease.ts';
 
-export interface ConcurrencyDeps {
+interface ConcurrencyDeps {
   readonly kv: Kv;
   readonly lease: LeaseService;
   readonly hub: View['hub'];
@@ -93,7 +93,7 @@ export function createLock(deps: ConcurrencyDeps): Service<typeof Lock> {
   };
 }
 
-export interface ElectionService extends Service<typeof Election> {
+interface ElectionService extends Service<typeof Election> {
   /** Fails the Observe streams whose user has lost read permission. Called periodically. */
   tick(): void;
 }

@@ -38,7 +38,7 @@ import { headerAt, type ServiceContext } from './context.ts';
 import { logServingStatus, type Serving } from './grpc-health.ts';
 
 /** The parts of the backend that the Maintenance service uses. */
-export interface Database {
+interface Database {
   readonly engine: Engine;
   readonly size: DatabaseSize;
   readonly defragmentation: Defragmentation;

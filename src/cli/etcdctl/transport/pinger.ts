@@ -10,7 +10,7 @@ import { after } from '../../../platform/clock.ts';
 /** gRPC's default. */
 const TIMEOUT_MS = 20_000;
 
-export interface PingTarget {
+interface PingTarget {
   /** etcd disconnects a client that pings without an open call. */
   hasCalls(): boolean;
   ping(): void;

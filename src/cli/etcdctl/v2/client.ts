@@ -16,7 +16,7 @@ import { loginOf } from '../cluster.ts';
 /** The v2 commands have their own exit codes. */
 export const Exit = { ERROR: 1, BAD_CONNECTION: 2, SERVER_ERROR: 4, UNHEALTHY: 5 } as const;
 
-export interface Request {
+interface Request {
   readonly method: string;
   readonly path: string;
   readonly body?: { readonly type: string; readonly text: string } | undefined;

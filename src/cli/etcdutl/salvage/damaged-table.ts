@@ -41,7 +41,7 @@ export interface Version {
   readonly value: Buffer | null;
 }
 
-export interface TableRemains {
+interface TableRemains {
   readonly versions: readonly Version[];
   /** Where versions may be missing or wrong. */
   readonly damaged: readonly Span[];

@@ -22,7 +22,7 @@ import type { Damage, DamagedRow } from './backend-remains.ts';
 import { covers, overlap, type Span } from './damaged-table.ts';
 import { DELETED, type Losses } from './losses.ts';
 
-export interface KeyEvidence {
+interface KeyEvidence {
   readonly damage: Damage;
   /** `tree` and `store` are built from the readable records only. */
   readonly tree: Tree;

@@ -18,7 +18,7 @@ const KINDS: readonly (readonly [Bucket, Kind])[] = [
 const DAMAGED = 'its record is damaged, and its name may be too';
 /** The rows of v2 keys begin with this, followed by `/1/` for keys and by `/2/` for auth data. */
 const V2_NODE = 'vn';
-export const NO_V2 = 'salvage does not save v2 data';
+const NO_V2 = 'salvage does not save v2 data';
 
 /** Adds to `losses`, and deletes the users and roles that may be outdated unless they are kept. */
 export async function findLostRows(

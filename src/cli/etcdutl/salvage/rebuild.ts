@@ -30,7 +30,7 @@ import { DELETED, Losses } from './losses.ts';
 import { readWalTail, type WalTail } from './wal-tail.ts';
 import { agrees } from './whole-wal.ts';
 
-export interface RebuildOptions extends LoadOptions {
+interface RebuildOptions extends LoadOptions {
   readonly dataDir: string;
   readonly walDir: string;
   /** Creates a scratch engine. The caller of `rebuild` closes it. */

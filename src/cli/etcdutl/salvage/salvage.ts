@@ -21,7 +21,7 @@ import { findDatabase } from '../stopped-member.ts';
 import { rebuild } from './rebuild.ts';
 import type { Report } from './report.ts';
 
-export interface SalvageOptions {
+interface SalvageOptions {
   readonly dataDir: string;
   readonly walDir: string;
   readonly output: string;

@@ -19,7 +19,7 @@ import { StreamRecords } from './stream-records.ts';
 import type { CallFault, CallHold, CallHoldOptions } from './types.ts';
 
 /** The member behind the interceptor. */
-export interface Target {
+interface Target {
   readonly name: string;
   readonly gate: RpcGate;
   readonly pause: Pause;

@@ -22,7 +22,7 @@ import type { Call, CallFault, CallHold, CallHoldOptions, CallWaitOptions } from
 /** What a rule looks at. Not every message of a stream has a record in the log. */
 export type Message = Pick<CallRecord, 'origin' | 'method' | 'spans' | 'isBackground'>;
 
-export interface Rule {
+interface Rule {
   readonly scope: Scope;
   readonly text: string;
   /** Null matches any method. */
@@ -90,7 +90,7 @@ export class Failure extends InjectedFault<Rule> {
 }
 
 /** Continues a held call, or fails it with the error. */
-export type Resume = (error: EtcdError | null) => void;
+type Resume = (error: EtcdError | null) => void;
 
 export class Holding extends InjectedFault<Rule> implements CallHold {
   readonly #log: Journal;

@@ -16,7 +16,7 @@ import { nameOf } from './match.ts';
 import { CallRecord, decodeOrNull, type Origin, type Span } from './record.ts';
 
 /** The record that a response completes, and the error that the response reports. */
-export interface Completion {
+interface Completion {
   readonly call: CallRecord;
   readonly error: EtcdError | null;
 }

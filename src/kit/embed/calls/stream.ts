@@ -16,7 +16,7 @@ import {
 } from './rules.ts';
 import type { StreamRecords } from './stream-records.ts';
 
-export interface StreamParts {
+interface StreamParts {
   /** The opening of the stream, which has no keys. */
   readonly opening: Message;
   readonly records: StreamRecords;

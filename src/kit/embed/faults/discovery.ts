@@ -8,7 +8,7 @@ import { decode, encode } from '../../../codec/wire.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 
 /** A link's URLs by the members' own, for a caller's address; undefined leaves them as they are. */
-export type RoutesOf = (address: string) => ReadonlyMap<string, string> | undefined;
+type RoutesOf = (address: string) => ReadonlyMap<string, string> | undefined;
 
 export function advertisingLinks(gate: RpcGate, routesOf: RoutesOf): RpcGate {
   return {

@@ -22,7 +22,7 @@ export interface PeerRule {
   readonly clientsOf?: string | undefined;
 }
 
-export interface NetworkNode {
+interface NetworkNode {
   readonly name: string;
   readonly memberId: MemberId | null;
   readonly peerUrls: readonly string[];

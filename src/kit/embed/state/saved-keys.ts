@@ -14,7 +14,7 @@ import { inTurns, yieldToLoop } from '../../../platform/clock.ts';
 import type { StoreView, View } from '../../../replica/state-machine.ts';
 import { covers, type Scope } from './key-scope.ts';
 
-export interface Changes {
+interface Changes {
   /** The revision that was compared. */
   readonly revision: Revision;
   /** The puts and deletes that restore the saved keys, in key order. */
