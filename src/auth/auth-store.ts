@@ -1,12 +1,13 @@
 /**
- * etcd's auth store: users, roles and whether auth is enabled. Changes come from applied entries
- * and are the same on every member. Each returns `null`, or an `EtcdError` and changes nothing.
+ * Users, roles and whether they count: etcd's auth store. Changes come from applied entries and are
+ * the same on every member; each is an outcome, `null` or an error from the catalogue, and an error
+ * has changed nothing.
  *
- * Invariant: the auth revision grows by one with every change to users, roles or permissions, and
- * when auth is disabled. Identities with an older revision must authenticate again.
+ * Invariant: the auth revision grows by one with every change of users, roles and permissions and
+ * with switching authentication off, so that who was known before has to say again who it is.
  *
- * The store is independent of KV requests and connections. It hashes passwords only for entries
- * proposed by members older than 3.5.
+ * It knows no requests of the key-value store and no callers, and hashes no passwords but those of
+ * entries that members before 3.5 have made.
  */
 
 import { buckets, rowKey } from '../base/buckets.ts';
@@ -24,7 +25,7 @@ import type {
   InternalAuthenticateRequest,
 } from '../codec/gen/etcdserverpb.ts';
 import { AuthTable, byBytes, newUser } from './auth-tables.ts';
-import { ANONYMOUS_IDENTITY, type Identity } from './identity.ts';
+import { type Identity, NOBODY } from './identity.ts';
 import { type Access, isPermissionRange, UserPermissions } from './permissions.ts';
 import type { Passwords, TokenProvider } from './token-provider.ts';
 
@@ -42,33 +43,33 @@ export interface AuthStoreOptions {
   readonly rows: Rows;
   readonly tokens: Pick<TokenProvider, 'assign' | 'invalidateUsers' | 'enable' | 'disable'>;
   /**
-   * Entries from members older than 3.5 carry the plaintext password, which every member hashes
-   * during apply.
+   * Entries of members before 3.5 carry the password itself, and every member hashes it when it
+   * applies them.
    */
   readonly passwords: Pick<Passwords, 'hashNow'>;
 }
 
-/** A log message with etcd's text, for the caller to write. */
-export interface AuthLogEntry {
+/** What happened, in etcd's words, for whoever writes a log. */
+export interface AuthNote {
   readonly level: 'info' | 'warn' | 'error';
   readonly msg: string;
   readonly fields: Readonly<Record<string, string | readonly string[]>>;
 }
 
-const NO_LOG_ENTRIES: readonly AuthLogEntry[] = [];
+const NO_NOTES: readonly AuthNote[] = [];
 
 export class AuthStore {
   readonly #options: AuthStoreOptions;
   readonly #rows: Rows;
   readonly #users: AuthTable<User>;
   readonly #roles: AuthTable<Role>;
-  /** Cache of merged permissions by user, cleared on every change. */
+  /** By user; forgotten with every change. */
   readonly #permissions = new Map<string, UserPermissions>();
-  #logEntries: readonly AuthLogEntry[] = NO_LOG_ENTRIES;
+  #notes: readonly AuthNote[] = NO_NOTES;
   #enabled: boolean;
   #revision: number;
 
-  /** The caller then loads `tables`. A backend without an auth revision gets revision 1. */
+  /** Users and roles are loaded next. A database without auth revision gets the first one. */
   constructor(options: AuthStoreOptions) {
     const { rows } = options;
     this.#options = options;
@@ -95,9 +96,9 @@ export class AuthStore {
   }
 
   /**
-   * Takes over from the store that this one replaces. Tokens belong to the member and stay valid,
-   * except for users who are gone or whose password hash differs, which means they were changed or
-   * recreated. etcd keeps all tokens.
+   * Takes the place of another store. Tokens are the member's and stay valid where users are still
+   * the same; a user without the former password was changed, or is another one of that name. (etcd
+   * keeps them all.)
    */
   succeed(former: AuthStore): void {
     const { tokens } = this.#options;
@@ -112,9 +113,9 @@ export class AuthStore {
     tokens.invalidateUsers(changed);
   }
 
-  /** The identity for the member's own proposals. */
+  /** As whom the member itself proposes. */
   get root(): Identity {
-    return this.#enabled ? { user: ROOT, revision: this.#revision } : ANONYMOUS_IDENTITY;
+    return this.#enabled ? { user: ROOT, revision: this.#revision } : NOBODY;
   }
 
   user(name: string): User | null {
@@ -137,7 +138,7 @@ export class AuthStore {
     return this.#users.get(user)?.roles.includes(role) === true;
   }
 
-  /** Returns `null` if `who` may access the key or range, and otherwise the error. */
+  /** `null`, or why not. */
   check(who: Identity, access: Access, key: Key, rangeEnd: Key = EMPTY_KEY): EtcdError | null {
     if (!this.#enabled) return null;
     if (who.revision === 0) return errors.userEmpty;
@@ -149,7 +150,7 @@ export class AuthStore {
     return allowed ? null : errors.permissionDenied;
   }
 
-  /** etcd: the admin check accepts an outdated auth revision. */
+  /** etcd: administrators may go on with an old revision. */
   checkAdmin({ user: name }: Identity): EtcdError | null {
     if (!this.#enabled) return null;
     if (name === '') return errors.userEmpty;
@@ -158,16 +159,16 @@ export class AuthStore {
     return user.roles.includes(ROOT) ? null : errors.permissionDenied;
   }
 
-  /** Returns and clears the pending log message. Each change produces at most one. */
-  takeLogEntries(): readonly AuthLogEntry[] {
-    const notes = this.#logEntries;
-    this.#logEntries = NO_LOG_ENTRIES;
+  /** Those since the last call; a change makes one or none. */
+  takeNotes(): readonly AuthNote[] {
+    const notes = this.#notes;
+    this.#notes = NO_NOTES;
     return notes;
   }
 
   enable(): EtcdError | null {
     if (this.#enabled) {
-      this.#log('info', 'authentication is already enabled; ignored auth enable request');
+      this.#note('info', 'authentication is already enabled; ignored auth enable request');
       return null;
     }
     const root = this.#users.get(ROOT);
@@ -176,7 +177,7 @@ export class AuthStore {
     this.#enabled = true;
     this.#rows.put(enabledRow, ENABLED);
     this.#options.tokens.enable();
-    this.#log('info', 'enabled authentication');
+    this.#note('info', 'enabled authentication');
     return null;
   }
 
@@ -185,11 +186,11 @@ export class AuthStore {
     this.#enabled = false;
     this.#rows.put(enabledRow, DISABLED);
     this.#options.tokens.disable();
-    this.#log('info', 'disabled authentication');
+    this.#note('info', 'disabled authentication');
     return this.#changed();
   }
 
-  /** Issues a token; the proposer has checked the password. A simple token includes `index`. */
+  /** The password was checked by who proposed this. `index` becomes a part of a simple token. */
   authenticate({ name, simpleToken }: InternalAuthenticateRequest, index: Index) {
     if (!this.#enabled) return errors.authNotEnabled;
     const user = this.#users.get(name);
@@ -211,20 +212,20 @@ export class AuthStore {
     const password = options.noPassword ? EMPTY_BYTES : this.#passwordOf(request);
     if (password === null) return errors.noPasswordUser;
     this.#users.put({ ...newUser(name), password, options });
-    this.#log('info', 'added a user', { 'user-name': name });
+    this.#note('info', 'added a user', { 'user-name': name });
     return this.#changed();
   }
 
   deleteUser(name: string): EtcdError | null {
     if (this.#enabled && name === ROOT) {
-      this.#log('error', "cannot delete 'root' user", { 'user-name': name });
+      this.#note('error', "cannot delete 'root' user", { 'user-name': name });
       return errors.invalidAuthMgmt;
     }
     const user = this.#users.get(name);
     if (user === null) return errors.userNotFound;
     this.#users.delete(name);
     this.#options.tokens.invalidateUsers(new Set([name]));
-    this.#log('info', 'deleted a user', { 'user-name': name, 'user-roles': user.roles });
+    this.#note('info', 'deleted a user', { 'user-name': name, 'user-roles': user.roles });
     return this.#changed();
   }
 
@@ -236,8 +237,8 @@ export class AuthStore {
     if (password === null) return errors.noPasswordUser;
     this.#users.put({ ...user, password });
     this.#options.tokens.invalidateUsers(new Set([request.name]));
-    const logFields = { 'user-name': request.name, 'user-roles': user.roles };
-    this.#log('info', 'changed a password of a user', logFields);
+    const told = { 'user-name': request.name, 'user-roles': user.roles };
+    this.#note('info', 'changed a password of a user', told);
     return this.#changed();
   }
 
@@ -247,7 +248,7 @@ export class AuthStore {
     if (user === null) return errors.userNotFound;
     if (role !== ROOT && this.#roles.get(role) === null) return errors.roleNotFound;
     if (user.roles.includes(role)) {
-      this.#log('warn', 'ignored grant role request to a user', {
+      this.#note('warn', 'ignored grant role request to a user', {
         'user-name': name,
         'user-roles': user.roles,
         'duplicate-role-name': role,
@@ -257,7 +258,7 @@ export class AuthStore {
     const next = user.roles.findIndex((other) => byBytes(other, role) > 0);
     const roles = user.roles.toSpliced(next < 0 ? user.roles.length : next, 0, role);
     this.#users.put({ ...user, roles });
-    this.#log('info', 'granted a role to a user', {
+    this.#note('info', 'granted a role to a user', {
       'user-name': name,
       'user-roles': roles,
       'added-role-name': role,
@@ -267,8 +268,8 @@ export class AuthStore {
 
   revokeRole(name: string, role: string): EtcdError | null {
     if (this.#enabled && name === ROOT && role === ROOT) {
-      const logFields = { 'user-name': name, 'role-name': role };
-      this.#log('error', "'root' user cannot revoke 'root' role", logFields);
+      const told = { 'user-name': name, 'role-name': role };
+      this.#note('error', "'root' user cannot revoke 'root' role", told);
       return errors.invalidAuthMgmt;
     }
     const user = this.#users.get(name);
@@ -276,7 +277,7 @@ export class AuthStore {
     if (!user.roles.includes(role)) return errors.roleNotGranted;
     const updated = without(user, role);
     this.#users.put(updated);
-    this.#log('info', 'revoked a role from a user', {
+    this.#note('info', 'revoked a role from a user', {
       'user-name': name,
       'old-user-roles': user.roles,
       'new-user-roles': updated.roles,
@@ -290,18 +291,18 @@ export class AuthStore {
     if (isTooLong(name)) return errors.requestTooLarge;
     if (this.#roles.get(name) !== null) return errors.roleAlreadyExist;
     this.#roles.put({ name: Buffer.from(name), keyPermission: [] });
-    this.#log('info', 'created a role', { 'role-name': name });
+    this.#note('info', 'created a role', { 'role-name': name });
     return this.#changed();
   }
 
   deleteRole(name: string): EtcdError | null {
     if (this.#enabled && name === ROOT) {
-      this.#log('error', "cannot delete 'root' role", { 'role-name': name });
+      this.#note('error', "cannot delete 'root' role", { 'role-name': name });
       return errors.invalidAuthMgmt;
     }
     if (this.#roles.get(name) === null) return errors.roleNotFound;
     this.#roles.delete(name);
-    this.#log('info', 'deleted a role', { 'role-name': name });
+    this.#note('info', 'deleted a role', { 'role-name': name });
     for (const user of this.#users.all()) {
       if (user.roles.includes(name)) this.#users.put(without(user, name));
     }
@@ -314,8 +315,8 @@ export class AuthStore {
     const role = this.#roles.get(name);
     if (role === null) return errors.roleNotFound;
     this.#roles.put({ ...role, keyPermission: withPermission(role.keyPermission, perm) });
-    this.#log('info', 'granted/updated a permission to a user', {
-      // etcd: logs the role's name as `user-name`.
+    this.#note('info', 'granted/updated a permission to a user', {
+      // etcd: the role, under this name.
       'user-name': name,
       'permission-name': PERMISSION_NAMES[perm.permType] ?? '',
       key: text(perm.key),
@@ -332,7 +333,7 @@ export class AuthStore {
     );
     if (keyPermission.length === role.keyPermission.length) return errors.permissionNotGranted;
     this.#roles.put({ ...role, keyPermission });
-    this.#log('info', 'revoked a permission on range', {
+    this.#note('info', 'revoked a permission on range', {
       'role-name': request.role,
       key: text(request.key),
       'range-end': text(request.rangeEnd),
@@ -360,13 +361,13 @@ export class AuthStore {
       const hash = this.#options.passwords.hashNow(password);
       return hash === null ? null : Buffer.from(hash);
     }
-    // etcd: Go's base64 decoder ignores line breaks.
+    // etcd: Go's decoder passes over line ends.
     const text = hashedPassword.replace(/[\r\n]/g, '');
     return BASE64.test(text) ? Buffer.from(text, 'base64') : null;
   }
 
-  #log(level: AuthLogEntry['level'], msg: string, fields: AuthLogEntry['fields'] = {}): void {
-    this.#logEntries = [{ level, msg, fields }];
+  #note(level: AuthNote['level'], msg: string, fields: AuthNote['fields'] = {}): void {
+    this.#notes = [{ level, msg, fields }];
   }
 
   #changed(): null {
@@ -382,8 +383,8 @@ export class AuthStore {
 }
 
 /**
- * etcd: compares only with the first permission for the key, so one with another range end can be
- * added twice. The sort decides which is first, and all members must agree on it.
+ * etcd: only the first permission with the key is looked at, so that one with another range end
+ * comes twice. Which is the first is left to a sort, and members must agree.
  */
 function withPermission(permissions: readonly Permission[], perm: Permission): Permission[] {
   const first = permissions.findIndex(({ key }) => key >= perm.key);
@@ -408,7 +409,7 @@ function without(user: User, role: string): User {
   return { ...user, roles: user.roles.filter((name) => name !== role) };
 }
 
-// etcd: crashes permanently on a longer name, which exceeds bbolt's maximum key size.
+// etcd: ends here for good, as its database file takes no longer keys.
 function isTooLong(name: string): boolean {
   return Buffer.byteLength(name) > limits.authNameBytesMax;
 }

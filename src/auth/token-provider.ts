@@ -1,60 +1,61 @@
 /**
- * The interfaces through which the auth store issues tokens and hashes passwords.
+ * What the users' store asks of tokens and passwords. How a token is made, signed or kept, and how
+ * a password is hashed, is known only behind these two; nothing here knows users or roles.
  *
- * Every member calls its token provider during apply, but the result is local: only the proposer
- * returns the token to a client, and it is never persisted.
+ * A provider is called while an entry is applied, on every member alike. What it answers there is
+ * local: the token goes to the client of the member that proposed, and nothing of it is stored.
  */
 
 import type { Index } from '../base/types.ts';
 
-/** A token's user, and the auth revision that its requests are checked against. */
+/** Who a token stands for, and the auth revision that its requests are checked against. */
 export interface TokenInfo {
   readonly user: string;
   readonly revision: number;
 }
 
 export interface TokenProvider {
-  /** The proposer's value for `InternalAuthenticateRequest.simple_token`; '' for JWT. */
+  /** What a proposer puts into `InternalAuthenticateRequest.simple_token`; '' when signed. */
   prefix(): string;
   /**
-   * Issues a token when the Authenticate entry at `index` is applied. A simple token is the same on
-   * every member, and each remembers it. A JWT is stateless, so only the proposer needs it. Throws
-   * an `EtcdError` if this member cannot issue tokens.
+   * The token of a user whose password was right, when the Authenticate entry `index` is applied. A
+   * simple token is the same on every member, and is remembered; a signed one is made anew, so only
+   * the proposer has to ask. Throws an `EtcdError` when this member cannot make tokens.
    */
   assign(user: string, authRevision: number, prefix: string, index: Index): string;
   /**
-   * The index that must be applied before calling `info`, since a token can reach a lagging member.
-   * Returns 0 if there is none or the token is malformed. The index is untrusted client input.
+   * The entry that must be applied here before `info` may be asked: a token can arrive at a member
+   * that is behind. 0 for none, and for what cannot be a token. Any client can name any index.
    */
   waitsFor(token: string): Index;
   /**
-   * Returns the token's user, or null if it is unknown, expired or forged. `authRevision` is the
-   * current auth revision, used for simple tokens, which carry none.
+   * Whose token this is, or null for one that is unknown, expired or forged. `authRevision` is the
+   * present one: a simple token carries none of its own.
    */
   info(token: string, authRevision: number): TokenInfo | null;
   /** Forgets the tokens of users who were deleted or have a new password. */
   invalidateUsers(users: ReadonlySet<string>): void;
-  /** Called when auth is enabled, or is found enabled in a loaded backend. */
+  /** Auth was turned on, or was on when the state was read. */
   enable(): void;
   /** Auth was turned off: forgets all tokens. */
   disable(): void;
-  /** Advances the time, in monotonic milliseconds. Call it at least once a second. */
+  /** Monotonic milliseconds, told at least every second. */
   tick(nowMs: number): void;
 }
 
 export interface Passwords {
   /**
-   * Returns a bcrypt hash in Go's format (`$2a$` and the cost). Throws an `EtcdError` if the
-   * password exceeds 72 bytes or the queue is full.
+   * bcrypt's text, as Go writes it ($2a$ and the cost). Throws an `EtcdError`: over 72 bytes, or
+   * too many passwords waiting.
    */
   hash(password: string): Promise<string>;
   /**
-   * Returns false for a malformed hash. A `null` hash gives false after the usual time, so timing
-   * does not reveal which users exist. Throws an `EtcdError` if the queue is full.
+   * False for a hash that is none, and after the usual time for `null`: so nobody hears from the
+   * clock which users there are. Throws an `EtcdError` when too many passwords are waiting.
    */
   matches(password: string, hash: string | null): Promise<boolean>;
-  /** Synchronous `hash`, for entries with a plaintext password. Returns null on failure. */
+  /** `hash` while everything waits, or null: for entries that came with the password itself. */
   hashNow(password: string): string | null;
-  /** Stops background hashing. Queued calls fail with the `stopped` error. */
+  /** Ends what works in the background. What waits fails as stopped. */
   close(): Promise<void>;
 }

@@ -14,21 +14,17 @@ export class InjectedFault<Rule> implements Fault {
   readonly rule: Rule;
   hits = 0;
   isActive = true;
-  readonly #listeners: (() => void)[] = [];
+  readonly #onClear: () => void;
 
-  constructor(rule: Rule) {
+  constructor(rule: Rule, onClear: () => void) {
     this.rule = rule;
-  }
-
-  /** The listener that was added last is called first. */
-  onClear(listener: () => void): void {
-    this.#listeners.unshift(listener);
+    this.#onClear = onClear;
   }
 
   clear(): void {
     if (!this.isActive) return;
     this.isActive = false;
-    for (const listener of this.#listeners) listener();
+    this.#onClear();
   }
 
   [Symbol.dispose](): void {
@@ -50,8 +46,7 @@ export class FaultSet<Rule> {
   }
 
   add(rule: Rule): InjectedFault<Rule> {
-    const fault = new InjectedFault(rule);
-    fault.onClear(() => {
+    const fault = new InjectedFault(rule, () => {
       this.#active = this.#active.filter(({ isActive }) => isActive);
       this.#onChange();
     });

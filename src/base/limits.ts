@@ -1,6 +1,6 @@
 /**
- * Resource limits that several modules share. "etcd:" marks a value taken from etcd. Configurable
- * limits are in `config/flags.ts`, and local ones are constants beside their use.
+ * Bounds of what could grow and several parts of a member share, each with its unit. What is a flag
+ * of etcd's is one here (`config/flags.ts`). Other limits are constants beside their use.
  */
 
 import { assert } from './assert.ts';
@@ -10,21 +10,21 @@ const KIB = 1024;
 const MIB = 1024 * KIB;
 
 export const limits = {
-  /** etcd: proposals are refused while more committed entries than this wait to be applied. */
+  /** etcd: committed minus applied beyond which proposals are refused. */
   applyBacklogEntriesMax: 5000,
-  /** Maximum length of a user or role name, which is bbolt's maximum key size. */
+  /** Bytes of the name of a user or role: bbolt's longest key. */
   authNameBytesMax: 32_768,
-  /** Maximum number of proposals waiting for a leader to accept them. */
+  /** Proposals waiting for a leader to take them. */
   proposalsQueuedMax: 20_000,
-  /** Bytes of committed entries applied in one batch. The replica may yield between batches. */
+  /** Bytes of committed entries handed out to apply at once; a turn may end in between. */
   applyBytesMax: 1 * MIB,
-  /** Events of one transaction kept for watchers. If it has more, they read from the backend. */
+  /** Changes of one transaction that are kept for watchers; of more they read from history. */
   txnEventsMax: 20_000,
-  /** Milliseconds after which the replica's loop yields to I/O and timers. */
+  /** Milliseconds after which a turn of the replica gives way to sockets and timers. */
   turnMsMax: 3,
-  /** Time budget per event loop iteration for parsing the input of all connections. */
+  /** Milliseconds of one turn of the event loop for what connections have received. */
   receiveMsPerTurn: 5,
-  /** Time budget per event loop iteration, shared by all long reads, scans and hashes. */
+  /** Milliseconds of one turn of the event loop for long reads, scans and hashes, all together. */
   longWorkMsPerTurn: 5,
   /** Bytes of entries in one append message (etcd: maxSizePerMsg). */
   appendBytesMax: 1 * MIB,
@@ -34,71 +34,71 @@ export const limits = {
   appendsInflightBytesMax: withinMemory(64 * MIB, 1 / 32),
   /** Bytes of proposals a leader keeps uncommitted before it refuses more. */
   uncommittedBytesMax: withinMemory(256 * MIB, 1 / 16),
-  /** Bytes of entries kept in memory for slow followers. One further behind gets a snapshot. */
+  /** Bytes of entries kept in memory for members that lag; beyond it they get the state instead. */
   raftLogBytesMax: withinMemory(256 * MIB, 1 / 16),
-  /** Replaces `raftLogBytesMax` while a follower needs the entries that follow its snapshot. */
+  /** The same while a member that was sent a state needs what follows it. */
   raftLogBytesAwaitedMax: withinMemory(1024 * MIB, 1 / 8),
-  /** Replaces `raftLogBytesMax` in a single-member cluster, where no follower can lag. */
+  /** The same for a member without others, who might lag. */
   raftLogBytesAloneMax: 1 * MIB,
-  /** etcd: the in-memory Raft log is compacted in steps of this many entries. */
+  /** etcd: entries beyond those to keep that are let go of at once. */
   raftLogStepEntries: 100,
-  /** The highest term or index accepted from a peer. No real cluster counts this far. */
+  /** Terms and indexes that other members may name; beyond it nobody can have counted. */
   raftNumberMax: 2 ** 52,
-  /** Linearizable reads that may wait for a quorum on the leader. Further ones are dropped. */
+  /** Linearizable reads that wait for a quorum on the leader; beyond it they are dropped. */
   readsPendingMax: 10_000,
   /** etcd: bytes of gRPC overhead allowed beyond --max-request-bytes. */
   grpcOverheadBytes: 512 * KIB,
   /** Staged rows that trigger a flush (etcd: backend batch limit). More flushes cost throughput. */
   stagedRowsFlush: 10_000,
-  /** Staged bytes that trigger a flush. A larger flush would delay the WAL's fsyncs. */
+  /** Staged bytes that trigger a flush: to sync many takes long, and the log's syncs wait. */
   stagedBytesFlush: 4 * MIB,
   /** Staged bytes beyond which proposals are refused until a flush has caught up. */
   stagedBytesMax: withinMemory(256 * MIB, 1 / 16),
-  /** A read of more rows than this adds none to a full row cache, so that hot rows stay in it. */
+  /** Rows of one read that enter a full cache of rows; more would push out what others need. */
   rowsCachedPerReadMax: 20_000,
-  /** Size of LevelDB's block cache. The row cache is separate. */
+  /** LevelDB's cache of blocks; the rows above it have a cache of their own. */
   engineBlockCacheBytes: withinMemory(8 * MIB, 1 / 64),
   /**
-   * Size of LevelDB's memtable, of which two may exist. Each full one becomes a table that overlaps
-   * many others, so a larger size means less compaction, but more to replay after a crash.
+   * LevelDB's write buffer, of which there may be two. Each that is full becomes a table that
+   * spans all rows and is merged with many: fewer cost less. After a crash it is read again.
    */
   engineWriteBufferBytes: withinMemory(8 * MIB, 1 / 64),
-  /** Values of at least this size are stored in separate files, outside LevelDB's tables. */
+  /** Bytes of a row's value from which on it lies in a file beside LevelDB's tables. */
   largeValueBytesMin: 1 * KIB,
   /**
-   * Milliseconds between flushes under light load. etcd commits its backend ten times as often, but
-   * staged writes are already durable in the WAL, and every flush delays the WAL's fsyncs.
+   * Milliseconds between flushes when little is staged. etcd's backend commits ten times as often;
+   * what is staged is in the log as well, whose syncs wait for those of a flush.
    */
   flushIntervalMs: 1000,
-  /** The flush interval while an index checkpoint is written, which takes one flush per chunk. */
+  /** The same while a copy of the index is written, which takes a flush for each of its pieces. */
   checkpointIntervalMs: 300,
   /** Bytes of one WAL segment (etcd: SegmentSizeBytes). */
   walSegmentBytes: 64_000_000,
-  /** Bytes of zeros preallocated at a time after the end of the WAL. */
+  /** Bytes of zeros written ahead of the WAL's head in one go, so that appends find space. */
   walReserveBytes: 1 * MIB,
-  /** WAL bytes that trigger a snapshot record, whatever the entry count. Startup must read them. */
-  walBytesPerSnapshotMax: withinMemory(256 * MIB, 1 / 16),
-  /** The same limit for a single-member cluster, where no follower needs older entries. */
-  walBytesPerSnapshotAloneMax: withinMemory(32 * MIB, 1 / 16),
-  /** A batch of entries is split into WAL appends of about this size. */
+  /** Bytes of log after which it is marked, however few entries they are: a start reads them. */
+  walUnmarkedBytesMax: withinMemory(256 * MIB, 1 / 16),
+  /** The same for a member without others: they would need what is before the mark. */
+  walUnmarkedBytesAloneMax: withinMemory(32 * MIB, 1 / 16),
+  /** Bytes of entries after which a WAL append ends and the next one begins. */
   walPartBytes: 6 * MIB,
-  /** The largest WAL append buffer that is kept for reuse. */
+  /** Bytes of a WAL append's buffer kept for the next one. */
   walBufferBytesKept: 16 * MIB,
-  /** The largest WAL append that may be synced on the event loop instead of the thread pool. */
+  /** Largest WAL append, bytes, that may be synced in the event loop instead of the thread pool. */
   walLoopSyncBytesMax: 64 * KIB,
-  /** The WAL syncs on the event loop only while the average fsync takes at most this long. */
+  /** Milliseconds that a sync may take on average for the event loop to be held up by one. */
   walLoopSyncMsMax: 0.5,
   /** Largest lease TTL, seconds. */
   leaseTtlSecondsMax: 9_000_000_000,
-  /** A new leader with at least this many leases spreads their expiry (etcd: the revoke rate). */
+  /** Leases from which on a promotion spreads their expiries (etcd: the revoke rate). */
   leasesSpreadMin: 1000,
-  /** The rate at which leases expire after a new leader has spread their expiry times. */
+  /** Leases that expire per second after a promotion has spread them. */
   leaseSpreadPerSecond: 750,
-  /** Maximum number of revocations of expired leases in flight. */
+  /** Expiry revocations in flight. */
   leaseRevokesInflightMax: 16,
-  /** etcd: maximum number of lease checkpoints (remaining TTLs) in one Raft entry. */
+  /** etcd: leases whose remaining time one entry of the log tells. */
   leaseCheckpointsPerEntryMax: 1000,
-  /** Bytes buffered for one watch stream before its watchers pause and must catch up later. */
+  /** Bytes buffered for one watch stream before its watchers fall to catching up. */
   watchBytesBufferedMax: 4 * MIB,
   /** Distinct revisions in one catch-up response. */
   watchCatchUpRevisionsMax: 1000,
@@ -106,48 +106,48 @@ export const limits = {
   watchCatchUpBytesMax: 4 * MIB,
   /** Milliseconds for which watchers are served before other work runs. */
   watchTurnMs: 10,
-  /** A revision with more events is not delivered inline. Watchers get it by catching up. */
+  /** Changes of one revision beyond which all watchers catch up with it. */
   watchEventsAtOnceMax: 5000,
-  /** Batched watch events are delivered as soon as they reach this size. */
-  watchBatchBytesMax: 64 * KIB,
+  /** Bytes of events that are delivered together, less the last change. */
+  watchGatheredBytesMax: 64 * KIB,
   /** Bytes of recent events kept for watchers that lag a little. */
   watchRecentBytesMax: withinMemory(8 * MIB, 1 / 64),
-  /** Bytes of responses buffered for one stream before its producer waits. */
+  /** Bytes of answers buffered for one stream before its producer waits. */
   streamBufferedBytesMax: 4 * MIB,
-  /** Maximum number of keep-alive requests queued on one stream. */
+  /** Keep-alive requests of one stream waiting for their answer. */
   keepAlivesQueuedMax: 10_000,
-  /** Requests queued on one watch stream while its auth token is being resolved. */
+  /** Requests of one watch stream that wait until it is known who asks. */
   watchRequestsHeldMax: 1000,
-  /** Maximum number of watches on one stream. */
+  /** Watches on one stream. */
   watchesPerStreamMax: 100_000,
   /** Keys visited in one step of long work. */
   stepKeysMax: 500,
-  /** A step of a long read ends once it has read this many bytes. */
+  /** Bytes read in one step of long work, beyond which it takes no further key. */
   stepBytesMax: 256 * KIB,
   /** Hashes of the last compactions kept for HashKV (etcd: hashStorageMaxSize). */
   compactionHashesMax: 10,
   /** Rows read from the engine in one step of a long scan. */
   scanPageRowsMax: 2000,
-  /** Maximum number of concurrent snapshot downloads by clients. */
+  /** Snapshots sent to clients at once. */
   snapshotsMax: 4,
-  /** Maximum number of concurrent Hash and HashKV requests. Each may scan the whole backend. */
+  /** Hashes over the whole database asked for at once; each reads all of it. */
   hashesMax: 16,
-  /** etcd: maximum number of snapshots in flight to peers. */
-  snapshotsInflightMax: 16,
-  /** Peer messages queued for the replica. Further ones are dropped, which Raft tolerates. */
+  /** etcd: whole states on their way to other members at once. */
+  statesSentMax: 16,
+  /** Messages from other members waiting for the next turn; Raft survives the loss of more. */
   messagesQueuedMax: 10_000,
   /** etcd: messages waiting for one stream to another member. */
   peerStreamQueueMax: 4096,
-  /** Bytes queued for one peer stream. The message that crosses the limit is still accepted. */
+  /** Bytes of messages waiting for one stream; the one that crosses it is still taken. */
   peerStreamQueueBytesMax: withinMemory(128 * MIB, 1 / 16),
-  /** Target size of one write to a peer stream. */
+  /** Bytes that one write to a stream aims at. */
   peerWriteBytes: 256 * KIB,
-  /** Messages stay queued while the socket of a peer stream buffers more than this. */
+  /** Bytes in the socket of a stream beyond which messages wait in their queue. */
   peerSocketBytesMax: 1 * MIB,
-  /** etcd: messages queued for one peer's pipeline, and concurrent POST requests to that peer. */
+  /** etcd: messages waiting to be posted to one member, and posts under way. */
   peerPipelineQueueMax: 64,
   peerPipelinePostsMax: 4,
-  /** Bytes queued for one pipeline. The message that crosses the limit is still accepted. */
+  /** Bytes of messages waiting to be posted; the one that crosses it is still taken. */
   peerPipelineQueueBytesMax: 64 * MIB,
   /** etcd: bytes of one frame of a stream from another member. */
   peerFrameBytesMax: 512 * MIB,
@@ -155,122 +155,122 @@ export const limits = {
   peerFrameEntriesMax: 1_000_000,
   /** Bytes of one message that another member posts. */
   peerPostBytesMax: 64 * MIB,
-  /** Total bytes of request bodies from peers that are buffered and not yet consumed. */
+  /** Bytes of what other members post that have not been used, of all connections. */
   peerPostsBytesMax: withinMemory(512 * MIB, 1 / 8),
-  /** etcd: maximum size of the Raft message that precedes the data of a snapshot. */
+  /** etcd: bytes of the message before a state. */
   peerSnapshotMessageBytesMax: 64 * MIB,
-  /** Rate limit for sending one snapshot to a peer. */
+  /** Bytes per second of one state on its way to another member. */
   peerSnapshotBytesPerSecondMax: 256 * MIB,
-  /** A snapshot transfer fails if the peer reads nothing for this long. */
+  /** Milliseconds for which another member may take nothing of a state. */
   peerSnapshotStallMsMax: 30_000,
-  /** etcd: how long to wait for the peer's response after sending a snapshot. */
-  peerSnapshotResponseMsMax: 300_000,
-  /** Maximum size of a peer response that carries only a status or an error message. */
-  peerErrorBodyBytesMax: 64 * KIB,
-  /** etcd: maximum sizes of a peer request, such as a lease lookup, and of its response. */
+  /** etcd: milliseconds until another member says whether it has taken a state. */
+  peerSnapshotAnswerMsMax: 300_000,
+  /** Bytes of an answer that only says whether, or why not. */
+  peerRefusalBytesMax: 64 * KIB,
+  /** etcd: bytes of a request about a lease, and of an answer with its keys. */
   peerRequestBytesMax: 64 * KIB,
-  peerResponseBytesMax: 100 * MIB,
-  /** Maximum number of remotes: peers that contact this member before it knows them as members. */
+  peerAnswerBytesMax: 100 * MIB,
+  /** Members that write to this one before it has heard that they are. */
   peerRemotesMax: 64,
-  /** A snapshot download pauses while more than this is buffered for the client. */
+  /** Bytes of a snapshot that wait for the network before it holds back. */
   snapshotBufferedBytesMax: 1 * MIB,
-  /** The file of an incoming snapshot is synced after every this many bytes. */
-  snapshotUnsyncedBytesMax: 16 * MIB,
-  /** Block size for reading a received snapshot file. A multiple of every bbolt page size. */
-  snapshotBlockBytes: 512 * KIB,
-  /** Number of blocks cached while a received snapshot file is open. */
-  snapshotBlocksCached: 64,
-  /** Maximum number of current and removed members loaded at startup. */
+  /** Bytes of a received state that wait to be synced. */
+  stateUnsyncedBytesMax: 16 * MIB,
+  /** Bytes read at once from the file of a received state: a multiple of every size of pages. */
+  stateBlockBytes: 512 * KIB,
+  /** Of these, as long as the file is open. */
+  stateBlocksKept: 64,
+  /** Members, present and removed, that are read back at start. */
   membersMax: 10_000,
-  /** Maximum number of alarms loaded at startup: two per member. */
+  /** Alarms that are read back at start: two per member. */
   alarmsMax: 20_000,
-  /** Maximum nesting of transactions. It bounds recursion even if --max-txn-ops is very high. */
+  /** Nesting of Txn inside Txn; --max-txn-ops bounds it too, this bounds recursion. */
   txnDepthMax: 128,
   /** Bytes of one JSON request body beyond --max-request-bytes (base64 grows by a third). */
   jsonOverheadBytes: 1 * MIB,
-  /** A larger response is converted to JSON in chunks instead of all at once. */
+  /** Bytes of a message whose JSON text is made at once; that of a longer one comes in pieces. */
   jsonWholeBytesMax: 1 * MIB,
-  /** Simple tokens kept, at about 200 bytes each. The least recently used are evicted. */
+  /** Simple tokens remembered at once, some 200 bytes each; the longest unused make room. */
   simpleTokensMax: 250_000,
-  /** Size of the cache of verified JWTs, in entries of about 1 KiB. */
-  jwtCacheEntriesMax: 10_000,
-  /** Concurrent bcrypt operations. They share the thread pool with the WAL's fsyncs. */
-  passwordConcurrency: 2,
-  /** Queued bcrypt operations. Each takes about 50 ms at the default cost. */
+  /** Signed tokens whose signature need not be checked again, some 1 KiB each. */
+  signedTokensKnownMax: 10_000,
+  /** Passwords hashed or compared at once, each on a thread of the pool that syncs the log. */
+  passwordsAtOnce: 2,
+  /** Passwords that wait for their turn, at some 50 ms each with the default cost. */
   passwordsQueuedMax: 1000,
-  /** Maximum length of a request's JSON in the audit log. For a longer one, the size is logged. */
+  /** Characters of a request in the audit log; of a longer one only its size is told. */
   auditRequestBytesMax: 16 * KIB,
-  /** Size in MiB at which the audit log is rotated, and the number of rotated files kept. */
+  /** MiB of one file of the audit log, and files put aside that are kept. */
   auditFileMibMax: 100,
   auditFilesMax: 20,
-  /** Maximum number of users and addresses that the per-user rate limiter tracks. */
+  /** Users and addresses whose rates of requests are counted apart. */
   userBudgetsMax: 10_000,
-  /** Maximum number of client connections. The file descriptor limit may lower it. */
+  /** Connections of clients; less where the process may not have so many descriptors. */
   connectionsMax: 20_000,
-  /** Maximum number of peer connections, across all peer URLs. */
+  /** Connections of other members, on all peer URLs. */
   peerConnectionsMax: 1000,
-  /** File descriptors reserved for peers, the WAL and the backend. */
+  /** Descriptors that clients never get: for other members, the log and the database. */
   descriptorsReserved: 2048,
-  /** Total bytes of partially received client requests. */
+  /** Bytes of requests that have not arrived as a whole, of all clients. */
   incompleteRequestBytesMax: withinMemory(512 * MIB, 1 / 8),
-  /** Total bytes of decompressed requests being served. Watch keys have a budget of equal size. */
+  /** Bytes of decompressed requests that are being served, and separately of watched ranges. */
   admittedRequestBytesMax: withinMemory(512 * MIB, 1 / 8),
-  /** A partially received request fails unless it grows by `memoryStepBytes` within this time. */
+  /** Milliseconds in which a request that has begun must go on by `memoryStepBytes`, or end. */
   requestIdleMsMax: 60_000,
-  /** Bytes that a holder of a `MemoryBudget` must transfer for it to count as progress. */
+  /** Bytes by which who holds shared memory must get on, so that it counts as progress. */
   memoryStepBytes: 16 * KIB,
-  /** Total bytes of responses that clients have not read yet. */
-  unreadResponseBytesMax: withinMemory(1024 * MIB, 1 / 4),
-  /** A buffered response must stall for this long before it can be evicted for another one. */
-  responseGraceMs: 5000,
-  /** etcd: idle time before TCP keepalive probes start. */
+  /** Bytes of answers that wait for their clients, of all connections. */
+  waitingAnswerBytesMax: withinMemory(1024 * MIB, 1 / 4),
+  /** Milliseconds without progress before which an answer need not make room for others. */
+  answerPatienceMs: 5000,
+  /** etcd: milliseconds of silence after which the system asks whether a client is there. */
   tcpKeepaliveMs: 30_000,
   /** Connections accepted before the member is ready. */
   connectionsWaitingMax: 10_000,
   /** etcd: milliseconds that a TLS handshake may take. */
   tlsHandshakeMsMax: 10_000,
-  /** Concurrent TLS handshakes, for clients or for peers. Beyond it, the oldest is aborted. */
+  /** TLS handshakes under way on the listeners of one side; beyond it the oldest is given up. */
   tlsHandshakesMax: 2000,
-  /** How long in-flight requests may take to finish during shutdown. */
+  /** Milliseconds for which a member that stops lets requests finish that are under way. */
   closeGraceMs: 1000,
   /** etcd: milliseconds that a client may take to send the head of an HTTP request. */
   httpHeadersTimeoutMs: 300_000,
-  /** etcd: idle time before a rejected connection is closed, so the client can read the error. */
+  /** etcd: milliseconds of silence after which a client that was refused has read why. */
   httpLingerMs: 500,
-  /** Maximum number of pipelined HTTP/1.1 requests waiting on one connection. */
+  /** Requests of one connection that wait for the answer to an earlier one. */
   httpPipelinedMax: 100,
-  /** Bounds on the bytes parsed from one HTTP/1.1 connection before yielding to others. */
-  httpChunkBytesMin: 512,
-  httpChunkBytesMax: 64 * KIB,
+  /** Bytes of an HTTP/1.1 connection that are read before others have their turn. */
+  httpPieceBytesMin: 512,
+  httpPieceBytesMax: 64 * KIB,
   /** Bytes of the head of an HTTP request. */
   httpHeaderBytesMax: 256 * KIB,
-  /** Hard limit on open streams per connection, regardless of --max-concurrent-streams. */
+  /** Calls open on one connection, however many --max-concurrent-streams allows. */
   h2StreamsMax: 200_000,
-  /** The HTTP/2 receive window of one stream. */
+  /** HTTP/2 credit of one stream for request bytes. */
   h2StreamWindowBytes: 1 * MIB,
-  /** The HTTP/2 receive window of a connection. */
+  /** HTTP/2 credit of a connection for request bytes of all its streams. */
   h2ConnectionWindowBytes: 16 * MIB,
-  /** Responses stay queued in their streams while a connection has more unsent bytes than this. */
+  /** Bytes in a socket beyond which answers wait in their calls. */
   h2SendBufferBytesMax: 1 * MIB,
-  /** A connection stops reading while it has more unsent bytes than this. */
+  /** Bytes in a socket beyond which nothing more is read from its peer. */
   h2UnreadBytesMax: 2 * MIB,
   /** Bytes of one compressed header block. */
   h2HeaderBlockBytesMax: 64 * KIB,
   /** CONTINUATION frames of one header block. */
   h2ContinuationsMax: 16,
-  /** Burst and rate limit per connection for client resets, stream errors and SETTINGS frames. */
+  /** Streams reset by a client (or for its faults) and settings changed, at once and per second. */
   h2ResetsBurstMax: 10_000,
   h2ResetsPerSecondMax: 1000,
-  /** etcd: time allowed for a client to send the HTTP/2 preface and its first SETTINGS. */
+  /** etcd: milliseconds until an accepted connection must have begun to speak HTTP/2. */
   h2EstablishTimeoutMs: 120_000,
-  /** Maximum time between the first and the final GOAWAY of a graceful shutdown. */
+  /** Milliseconds between the first and the last GOAWAY of a graceful end. */
   h2DrainTimeoutMs: 5000,
   /** Milliseconds that a closing connection may take to send its last bytes. */
   h2LingerMs: 1000,
-  /** Spans queued for export. Further ones are dropped. */
+  /** Spans that wait for the collector; more are not exported. */
   tracedSpansMax: 2048,
-  /** Maximum number of open request spans on one traced stream. */
-  tracedRequestsPerStreamMax: 128,
+  /** Requests of one traced stream that have spans of their own at once. */
+  tracedWorksMax: 128,
   /** Bytes of request metadata on one call. */
   headerBytesMax: 16 * KIB,
 } as const;

@@ -1,35 +1,37 @@
 /**
- * Shared memory budgets for slow connections: partially received requests and unread responses.
+ * Memory that many share while somebody is slow: requests of which only a part has arrived, answers
+ * that were not taken.
  *
- * Holders are ordered by the time of their last progress. When the budget is exceeded, the holder
- * that has stalled longest is evicted. Stalled transfers therefore evict each other rather than
- * active ones, and a new holder is the last candidate.
+ * Who holds some stands in a line, in the order of the last progress. When all together have too
+ * much, the one that has stood still for longest lets go. So bodies that never end, however many,
+ * cost each other their place and not those whose requests go on; and who begins now is the last to
+ * be asked.
  */
 
 import { limits } from './limits.ts';
 
 interface BudgetOptions {
   readonly bytesMax: number;
-  /** What counts as progress: holding more bytes (receiving) or fewer bytes (sending). */
+  /** What is progress: that more has arrived, or that some was taken. */
   readonly progress: 'more' | 'less';
-  /** A holder must stall for this long before it can be evicted for another one. */
-  readonly graceMs?: number;
-  /** A holder that stalls for this long is evicted even if the budget is not exceeded. */
+  /** Milliseconds without progress before which nobody has to make room for a newcomer. */
+  readonly patienceMs?: number;
+  /** Milliseconds without progress after which one lets go though there is room. */
   readonly idleMsMax?: number;
 }
 
 interface Holder {
   bytes: number;
-  /** Bytes of progress since `lastProgressMs`. */
+  /** Bytes of progress since the last step. */
   progress: number;
-  lastProgressMs: number;
-  readonly onEvicted: () => void;
+  steppedMs: number;
+  readonly onLost: () => void;
 }
 
 export class MemoryBudget {
   readonly #options: BudgetOptions;
   #bytes = 0;
-  /** Ordered by last progress, oldest first. */
+  /** In the order of their last step. */
   readonly #holders = new Set<Holder>();
 
   constructor(options: BudgetOptions) {
@@ -41,21 +43,21 @@ export class MemoryBudget {
   }
 
   /**
-   * Adds a holder. Call the returned function with the number of bytes now held, or 0 to release
-   * them. `onEvicted` is called on eviction, possibly from within that function.
+   * A part of it. Call what is returned with the bytes that are held from now on, 0 for none. When
+   * all of them have to go, `onLost` is called, which may be before that call returns.
    */
-  share(onEvicted: () => void): (bytes: number) => void {
-    const holder = { bytes: 0, progress: 0, lastProgressMs: 0, onEvicted };
+  share(onLost: () => void): (bytes: number) => void {
+    const holder = { bytes: 0, progress: 0, steppedMs: 0, onLost };
     return (bytes) => this.#hold(holder, bytes);
   }
 
-  /** Evicts the holders that have stalled for `idleMsMax`. Call it periodically. */
+  /** To be called now and then. */
   tick(): void {
     const { idleMsMax = Number.POSITIVE_INFINITY } = this.#options;
     const nowMs = performance.now();
     for (const holder of this.#holders) {
-      if (nowMs - holder.lastProgressMs < idleMsMax) return;
-      this.#evict(holder);
+      if (nowMs - holder.steppedMs < idleMsMax) return;
+      this.#lose(holder);
     }
   }
 
@@ -70,55 +72,55 @@ export class MemoryBudget {
     holder.progress += Math.max(0, this.#options.progress === 'more' ? more : -more);
     if (holder.progress >= limits.memoryStepBytes || !this.#holders.has(holder)) {
       holder.progress = 0;
-      holder.lastProgressMs = performance.now();
+      holder.steppedMs = performance.now();
       this.#holders.delete(holder);
       this.#holders.add(holder);
     }
-    // A holder may cross the limit. Eviction starts when the other holders alone exceed it.
-    if (more > 0 && this.#bytes - bytes > this.#options.bytesMax) this.#evictFor(holder);
+    // The one that crosses the limit has its bytes; it is the next that needs room.
+    if (more > 0 && this.#bytes - bytes > this.#options.bytesMax) this.#makeRoomFor(holder);
   }
 
-  #evictFor(requester: Holder): void {
-    const { bytesMax, graceMs = 0 } = this.#options;
+  #makeRoomFor(newcomer: Holder): void {
+    const { bytesMax, patienceMs = 0 } = this.#options;
     const nowMs = performance.now();
     for (const holder of this.#holders) {
-      if (nowMs - holder.lastProgressMs < graceMs) break;
-      this.#evict(holder);
-      if (holder === requester || this.#bytes - requester.bytes <= bytesMax) return;
+      if (nowMs - holder.steppedMs < patienceMs) break;
+      this.#lose(holder);
+      if (holder === newcomer || this.#bytes - newcomer.bytes <= bytesMax) return;
     }
-    this.#evict(requester);
+    this.#lose(newcomer);
   }
 
-  #evict(holder: Holder): void {
+  #lose(holder: Holder): void {
     this.#hold(holder, 0);
-    holder.onEvicted();
+    holder.onLost();
   }
 }
 
-/** The process-wide budget for partially received client requests. */
+/** Requests of clients of which only a part has arrived, of the whole process. */
 export const requestMemory = new MemoryBudget({
   bytesMax: limits.incompleteRequestBytesMax,
   progress: 'more',
   idleMsMax: limits.requestIdleMsMax,
 });
-/** The process-wide budget for partially received peer requests. */
-export const peerRequestMemory = new MemoryBudget({
+/** Requests of other members of which only a part has arrived. */
+export const postMemory = new MemoryBudget({
   bytesMax: limits.peerPostsBytesMax,
   progress: 'more',
 });
-/** The process-wide budget for responses that clients have not read yet. */
-export const responseMemory = new MemoryBudget({
-  bytesMax: limits.unreadResponseBytesMax,
+/** Answers that their clients have not taken, of the whole process. */
+export const answerMemory = new MemoryBudget({
+  bytesMax: limits.waitingAnswerBytesMax,
   progress: 'less',
-  graceMs: limits.responseGraceMs,
+  patienceMs: limits.answerPatienceMs,
 });
 
-/** Requests up to this size bypass `RequestBudget`. Only their number is limited. */
+/** Smaller requests are limited by their number, and are served however full the budget is. */
 const SMALL_REQUEST_BYTES = 1024;
 
 /**
- * A budget for complete, decompressed requests that are being served. They cannot be evicted, so a
- * full budget rejects new requests before they execute.
+ * Complete, decompressed requests that are being served. Their memory cannot be taken back, so a
+ * full budget refuses the next one before it is executed.
  */
 export class RequestBudget {
   #bytes = 0;
@@ -127,7 +129,7 @@ export class RequestBudget {
     return bytes > SMALL_REQUEST_BYTES;
   }
 
-  /** Returns false if the budget is full. The request that crosses the limit is still admitted. */
+  /** False if there is no room. The request that crosses the limit is still admitted. */
   admit(bytes: number): boolean {
     if (!RequestBudget.counts(bytes)) return true;
     if (this.#bytes >= limits.admittedRequestBytesMax) return false;
@@ -135,27 +137,27 @@ export class RequestBudget {
     return true;
   }
 
-  /** Must be called once for each admitted request, with the same size. */
+  /** Once for each admitted request, with the same size. */
   release(bytes: number): void {
     if (RequestBudget.counts(bytes)) this.#bytes -= bytes;
   }
 }
 
 /**
- * Reassembles a request from chunks, charged to a `MemoryBudget`. It uses one buffer that grows
- * geometrically, so that many tiny chunks cost neither an object each nor quadratic copying.
+ * A request that comes in pieces, in one buffer that grows with them: many tiny pieces cost neither
+ * an object each nor a copy of all that came before.
  */
-export class ReassemblyBuffer {
+export class Assembly {
   #buffer: Buffer = NOTHING;
   #length = 0;
-  #isEvicted = false;
+  #isLost = false;
   readonly #hold: (bytes: number) => void;
 
-  constructor(budget: MemoryBudget, onEvicted: () => void = () => {}) {
+  constructor(budget: MemoryBudget, onLost: () => void = () => {}) {
     this.#hold = budget.share(() => {
-      this.#isEvicted = true;
+      this.#isLost = true;
       this.clear();
-      onEvicted();
+      onLost();
     });
   }
 
@@ -163,36 +165,36 @@ export class ReassemblyBuffer {
     return this.#length;
   }
 
-  /** True once the budget has evicted this buffer. Further chunks are ignored. */
-  get isEvicted(): boolean {
-    return this.#isEvicted;
+  /** There was no room for it. It takes nothing more. */
+  get isLost(): boolean {
+    return this.#isLost;
   }
 
-  /** The bytes received so far. */
+  /** Up to now. */
   get bytes(): Buffer {
     return this.#buffer.subarray(0, this.#length);
   }
 
-  /** Appends a chunk. `total` is the final size, if known. It is not allocated in advance. */
-  add(chunk: Uint8Array, total = Number.POSITIVE_INFINITY): void {
-    if (this.#isEvicted || chunk.length === 0) return;
-    const length = this.#length + chunk.length;
+  /** `total`: how many there will be, where that is known. Only what has arrived takes memory. */
+  add(piece: Uint8Array, total = Number.POSITIVE_INFINITY): void {
+    if (this.#isLost || piece.length === 0) return;
+    const length = this.#length + piece.length;
     this.#hold(length);
-    if (this.#isEvicted) return;
+    if (this.#isLost) return;
     if (length > this.#buffer.length) {
-      // If the final size is known, grow faster so that most bytes are never copied again. The
-      // operating system commits only the pages that are written.
+      // Where it is known how many there will be, most of them are never moved; the system gives
+      // memory only for what is written.
       const growth = total === Number.POSITIVE_INFINITY ? 2 : 8;
-      const capacity = Math.min(growth * this.#buffer.length, total);
-      const larger = Buffer.allocUnsafe(Math.max(length, capacity));
+      const room = Math.min(growth * this.#buffer.length, total);
+      const larger = Buffer.allocUnsafe(Math.max(length, room));
       this.#buffer.copy(larger, 0, 0, this.#length);
       this.#buffer = larger;
     }
-    this.#buffer.set(chunk, this.#length);
+    this.#buffer.set(piece, this.#length);
     this.#length = length;
   }
 
-  /** Returns the contents and resets the buffer. */
+  /** All of it, after which there is nothing. */
   take(): Buffer {
     const { bytes } = this;
     this.clear();

@@ -1,9 +1,10 @@
 /**
- * Reads the buckets of a bbolt file and their items, in order. The file is untrusted: page numbers,
- * sizes and key order are checked, and a violation throws a `BboltError`.
+ * Reads a bbolt file: its buckets and their items in order. Nothing in the file is believed: page
+ * numbers, sizes and the order of keys are checked on the way, and what is wrong is a `BboltError`
+ * that names the page.
  *
- * One page per tree level is held in memory. Pages are read on demand, so unreferenced pages and
- * the freelist are never checked.
+ * One page per level is held in memory. It reads only what is asked for, so pages that nothing
+ * refers to are not looked at, nor is the freelist. It knows nothing of what keys mean.
  */
 
 import { PackedRows } from '../base/packed-rows.ts';
@@ -30,7 +31,7 @@ export interface BboltSource {
 
 export interface BboltBucket {
   readonly name: string;
-  /** The number of its root page, or the page's bytes for an inline bucket. */
+  /** Page of its root, or the bytes of its only page when it lies in its parent. */
   readonly root: number | Uint8Array;
 }
 
@@ -42,16 +43,16 @@ export interface BucketItems {
 
 export const NO_ITEMS: PackedRows = PackedRows.of({ from: '', to: '' }, []);
 
-/** The allowed key range of a subtree: `from <= key < to`. */
+/** Where keys below a branch must lie: `from` included, `to` not. */
 interface Bounds {
   readonly from: string;
   readonly to: string | null;
 }
 
-export const UNBOUNDED: Bounds = { from: '', to: null };
+export const ANYWHERE: Bounds = { from: '', to: null };
 /** Items handed out at once. */
 const ITEMS_PER_STEP = 512;
-/** Limit: depth of a tree. It also stops cycles of pages. */
+/** Limit: levels of a tree. A page that leads back to itself is found by it. */
 const DEPTH_MAX = 32;
 
 export class BboltReader {
@@ -63,7 +64,7 @@ export class BboltReader {
     this.meta = meta;
   }
 
-  /** Throws `BboltError` if neither meta page is valid. */
+  /** Throws `BboltError` when neither meta page is whole. */
   static async open(source: BboltSource): Promise<BboltReader> {
     const metas: BboltMeta[] = [];
     const take = async (offset: number): Promise<void> => {
@@ -71,7 +72,7 @@ export class BboltReader {
       if (meta !== null) metas.push(meta);
     };
     await take(0);
-    // The second meta page is one page in. If the first is damaged, try every page size.
+    // Where the second one lies follows from the first, unless that is damaged.
     const [first] = metas;
     const offsets = first === undefined ? pageSizes() : [first.pageBytes];
     for (const offset of offsets) await take(offset);
@@ -82,13 +83,13 @@ export class BboltReader {
 
   async buckets(): Promise<readonly BboltBucket[]> {
     const buckets: BboltBucket[] = [];
-    for await (const items of this.#walk(this.meta.root, UNBOUNDED, BUCKET_ITEM)) {
+    for await (const items of this.#walk(this.meta.root, ANYWHERE, BUCKET_ITEM)) {
       for (const { key, value } of items) buckets.push(bucketOf(key, bufferOf(value)));
     }
     return buckets;
   }
 
-  /** Yields all items in order. Each bucket begins with an empty batch that announces it. */
+  /** The items of all buckets in order: of each none at first, and then what it has. */
   async *all(): AsyncGenerator<BucketItems> {
     for (const bucket of await this.buckets()) {
       const { name } = bucket;
@@ -99,8 +100,8 @@ export class BboltReader {
 
   /** The items of a bucket in order, a few at a time, whatever the size of the pages. */
   async *items({ root }: BboltBucket): AsyncGenerator<PackedRows> {
-    if (typeof root === 'number') yield* this.#walk(root, UNBOUNDED, 0);
-    else yield* inSteps(readLeaf(bufferOf(root), null, UNBOUNDED, 0));
+    if (typeof root === 'number') yield* this.#walk(root, ANYWHERE, 0);
+    else yield* inSteps(readLeaf(bufferOf(root), null, ANYWHERE, 0));
   }
 
   async *#walk(
@@ -124,7 +125,7 @@ export class BboltReader {
     }
   }
 
-  /** Reads a page with its overflow pages. */
+  /** A page with all that overflows from it. */
   async #page(id: number): Promise<Buffer> {
     const { pages } = this.meta;
     if (id < FIRST_PAGE || id >= pages)
@@ -163,7 +164,7 @@ function bucketOf(name: string, value: Buffer): BboltBucket {
   return { name, root: inline };
 }
 
-/** Splits `items` into batches of at most `ITEMS_PER_STEP`. */
+/** A few items at a time. */
 export function* inSteps(items: PackedRows): Generator<PackedRows, void> {
   for (let at = 0; at < items.length; at += ITEMS_PER_STEP) {
     yield items.part(at, Math.min(at + ITEMS_PER_STEP, items.length));
@@ -171,8 +172,8 @@ export function* inSteps(items: PackedRows): Generator<PackedRows, void> {
 }
 
 /**
- * Validates a leaf page and returns its items without copying, as bbolt stores them contiguously.
- * `id` is null for the page of an inline bucket.
+ * The items of a page, where they lie: bbolt puts them one behind the other. `id` is null for the
+ * page of an inline bucket.
  */
 export function readLeaf(
   page: Buffer,

@@ -1,6 +1,6 @@
 /**
- * The auth, cluster and maintenance APIs. Member IDs are hexadecimal strings, as etcd prints them.
- * RPCs without a wrapper here are available through `client.rpc`.
+ * What administrators ask for: users and roles, members, upkeep. Ids of members are hex, as etcd
+ * prints them. Whatever is missing here lies in `client.rpc`.
  */
 
 import { must } from '../base/assert.ts';
@@ -14,12 +14,12 @@ import { streamMethods, unaryMethods } from './rpc.ts';
 import { streamOf } from './stream.ts';
 
 const PERMISSIONS = { read: Type.READ, write: Type.WRITE, readwrite: Type.READWRITE } as const;
-type PermissionType = keyof typeof PERMISSIONS;
+export type PermissionType = keyof typeof PERMISSIONS;
 
-interface Permission {
+export interface Permission {
   readonly type: PermissionType;
   readonly from: string;
-  /** The exclusive range end. Empty means only the key `from`; `'\0'` means no upper bound. */
+  /** Exclusive. Empty for the single key `from`, a zero byte for all keys from it on. */
   readonly to: string;
 }
 
@@ -36,12 +36,11 @@ function callOn(connection: Connection): Call {
 export class Auth {
   readonly #call: Call;
 
-  /** @internal */
   constructor(connection: Connection) {
     this.#call = callOn(connection);
   }
 
-  /** Enables authentication. A user `root` with the role `root` must exist. */
+  /** Needs a user `root` that has the role `root`. */
   async enable(options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.authEnable, {}, options);
   }
@@ -54,7 +53,7 @@ export class Auth {
     return (await this.#call(unaryMethods.authStatus, {}, options)).enabled;
   }
 
-  /** Adds a user. A user without a password can authenticate only with a client certificate. */
+  /** A user without a password can authenticate only with a client certificate. */
   async addUser(name: string, password?: string, options?: CallOptions): Promise<void> {
     const request = { name, password: password ?? '' };
     const noPassword = { options: { noPassword: true } };
@@ -74,7 +73,7 @@ export class Auth {
     return (await this.#call(unaryMethods.userList, {}, options)).users;
   }
 
-  /** Lists the roles of `user`, or all roles if `user` is omitted. */
+  /** All roles, or those of one user. */
   async roles(user?: string, options?: CallOptions): Promise<readonly string[]> {
     if (user === undefined) {
       return (await this.#call(unaryMethods.roleList, {}, options)).roles;
@@ -123,9 +122,9 @@ export class Auth {
   }
 }
 
-interface ClusterMember {
+export interface ClusterMember {
   readonly id: string;
-  /** Empty until the member has started for the first time. */
+  /** Empty until it has started. */
   readonly name: string;
   readonly peerUrls: readonly string[];
   readonly clientUrls: readonly string[];
@@ -135,15 +134,14 @@ interface ClusterMember {
 export class Cluster {
   readonly #call: Call;
 
-  /** @internal */
   constructor(connection: Connection) {
     this.#call = callOn(connection);
   }
 
   async members(options?: CallOptions): Promise<readonly ClusterMember[]> {
     const request = { linearizable: true };
-    const response = await this.#call(unaryMethods.memberList, request, options);
-    return response.members.map(memberOf);
+    const answer = await this.#call(unaryMethods.memberList, request, options);
+    return answer.members.map(memberOf);
   }
 
   async add(
@@ -163,15 +161,15 @@ export class Cluster {
     await this.#call(unaryMethods.memberUpdate, { id: idOf(id), peerUrls }, options);
   }
 
-  /** Promotes a learner to a voting member. Fails unless it has caught up with the leader. */
+  /** Makes a learner a voting member. Fails until it has caught up. */
   async promote(id: string, options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.memberPromote, { id: idOf(id) }, options);
   }
 }
 
-interface Status {
+export interface Status {
   readonly memberId: string;
-  /** The leader's member ID, or `'0'` if the member knows of no leader. */
+  /** The id of the leader, `0` while there is none. */
   readonly leader: string;
   readonly version: string;
   readonly dbSize: number;
@@ -182,7 +180,7 @@ interface Status {
   readonly errors: readonly string[];
 }
 
-interface Alarm {
+export interface Alarm {
   readonly memberId: string;
   readonly type: keyof typeof AlarmType;
 }
@@ -191,7 +189,6 @@ export class Maintenance {
   readonly #connection: Connection;
   readonly #call: Call;
 
-  /** @internal */
   constructor(connection: Connection) {
     this.#connection = connection;
     this.#call = callOn(connection);
@@ -200,10 +197,10 @@ export class Maintenance {
   /** The status of the member at `endpoint`. */
   async status(endpoint: string, options: CallOptions = {}): Promise<Status> {
     const call = { ...options, endpoint };
-    const response = await this.#call(unaryMethods.status, {}, call);
-    const { version, dbSize, dbSizeInUse, raftTerm, raftIndex, isLearner, errors } = response;
-    const memberId = hexId(must(response.header, 'an answer has a header').memberId);
-    const leader = hexId(response.leader);
+    const answer = await this.#call(unaryMethods.status, {}, call);
+    const { version, dbSize, dbSizeInUse, raftTerm, raftIndex, isLearner, errors } = answer;
+    const memberId = hexId(must(answer.header, 'an answer has a header').memberId);
+    const leader = hexId(answer.leader);
     const sizes = { dbSize, dbSizeInUse };
     return { memberId, leader, version, ...sizes, raftTerm, raftIndex, isLearner, errors };
   }
@@ -238,8 +235,8 @@ export class Maintenance {
   /** Streams a snapshot file for `etcdutl snapshot restore`. */
   async *snapshot(options?: CallOptions): AsyncGenerator<Uint8Array, void, undefined> {
     warnOfUnknown('snapshot', options);
-    const chunks = streamOf(this.#connection, streamMethods.snapshot, [{}], options);
-    for await (const { blob } of chunks) yield blob;
+    const pieces = streamOf(this.#connection, streamMethods.snapshot, [{}], options);
+    for await (const { blob } of pieces) yield blob;
   }
 }
 

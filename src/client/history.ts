@@ -1,4 +1,4 @@
-/** Reads the uncompacted history of a key, and the differences between two revisions. */
+/** What keys were: every change of one that is still known, and what differs at two revisions. */
 
 import { deadlineError } from './errors.ts';
 import { cancellationOf, eventOf, type WatchEvent } from './events.ts';
@@ -8,9 +8,9 @@ import { type RangeOptions, readRange, revisionOf } from './range.ts';
 import type { Requester } from './requester.ts';
 import { WatchQueue } from './watch-queue.ts';
 
-const PROGRESS_INTERVAL_MS = 5;
+const ASK_MS = 5;
 
-/** Collects a key's events by watching from the oldest available revision until caught up. */
+/** Watches from the first revision until the watch has caught up. */
 export async function historyOf(
   requester: Requester,
   key: Text,
@@ -26,9 +26,8 @@ export async function historyOf(
   for (let from = 1; !isComplete(); ) {
     const request = { ...rangeOf(key), startRevision: from };
     const queue = new WatchQueue(requester, request, { ...options, isAlone: true });
-    // For a missing key, only a progress response shows that the watch has caught up. Keep
-    // requesting one, because etcd ignores progress requests while the watch is unsynced.
-    const stopProgressRequests = runtime.clock.every(PROGRESS_INTERVAL_MS, () => {
+    // Only a progress response ends the history of a deleted key, and etcd ignores early requests.
+    const stopAsking = runtime.clock.every(ASK_MS, () => {
       if (waits.now() >= deadline) queue.fail(deadlineError());
       else if (latest === undefined) queue.requestProgress();
     });
@@ -51,16 +50,16 @@ export async function historyOf(
           return events;
       }
     } finally {
-      stopProgressRequests();
+      stopAsking();
     }
   }
   return events;
 }
 
-/** A key-value pair before and after. Null means that the key did not exist at that revision. */
+/** What a key was and is; null where it is not there. */
 export type Change = readonly [KeyValue | null, KeyValue | null];
 
-/** Yields the keys that differ between two revisions, by merging the two sorted ranges. */
+/** Both states come in the order of their keys, so they are read side by side. */
 export async function* changesOf(
   client: { range(target: Target, options: RangeOptions): AsyncGenerator<KeyValue, void> },
   prefix: Text,

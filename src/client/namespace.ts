@@ -35,14 +35,14 @@ import { type WatchEvent, Watcher, type WatchOptions } from './watch.ts';
 
 export interface Written {
   readonly revision: number;
-  /** The replaced key-value pair. Null if the key is new or the `previous` option is not set. */
+  /** The replaced pair, with the option `previous`. */
   readonly previous: KeyValue | null;
 }
 
 export interface Deleted {
   readonly revision: number;
   readonly deleted: number;
-  /** The deleted key-value pairs. Empty unless the `previous` option is set. */
+  /** The deleted pairs, with the option `previous`. */
   readonly previous: readonly KeyValue[];
 }
 
@@ -51,12 +51,11 @@ const MIRROR_OPTIONS = [...WAIT_OPTIONS, 'onChange'];
 const LEASE_OPTIONS = [...CALL_OPTIONS, 'keepAlive'];
 const HOLD_OPTIONS = [...WAIT_OPTIONS, 'ttl', 'lease'];
 
-/** Key-value operations under a key prefix. A client is the namespace with an empty prefix. */
+/** Operations on keys. A client is the namespace of all keys. */
 export class Namespace {
   readonly #root: Requester;
   readonly #requester: Requester;
 
-  /** @internal */
   constructor(root: Requester, prefix = '') {
     this.#root = root;
     this.#requester = prefix === '' ? root : prefixed(root, prefix as Key);
@@ -84,14 +83,14 @@ export class Namespace {
     }
   }
 
-  /** The key-value pair with its revisions, version and lease, or null if it does not exist. */
+  /** The value with its bytes, revisions, version and lease. */
   async find(key: Text, options: ReadOptions = {}): Promise<KeyValue | null> {
     warnOfUnknown('find', options, READ_OPTIONS);
     const [pair] = (await readRange(this.#requester, key, options)).kvs;
     return pair === undefined ? null : pairOf(pair);
   }
 
-  /** Reads a range into an object. Use `range` if it may not fit in memory or if order matters. */
+  /** Values by key. Use `range` if they may not fit in memory, or if their order matters. */
   async getAll(target: Target, options: RangeOptions = {}): Promise<Record<string, string>> {
     warnOfUnknown('getAll', options, RANGE_OPTIONS);
     const found: [string, string][] = [];
@@ -99,7 +98,7 @@ export class Namespace {
     return Object.fromEntries(found);
   }
 
-  /** Lists the keys in a range without transferring their values. */
+  /** The keys, without transferring their values. */
   async keys(target: Target, options: RangeOptions = {}): Promise<string[]> {
     warnOfUnknown('keys', options, RANGE_OPTIONS);
     const found: string[] = [];
@@ -113,7 +112,7 @@ export class Namespace {
     return (await this.#requester.call(unaryMethods.range, request, options)).count;
   }
 
-  /** Reads a range in pages, at one revision. Throws `CompactedError` if that gets compacted. */
+  /** Pairs as of one revision, read in pages. Throws `CompactedError` if that is compacted. */
   async *range(
     target: Target,
     options: RangeOptions = {},
@@ -151,8 +150,8 @@ export class Namespace {
   }
 
   /**
-   * Runs `apply` and commits its writes atomically. If a key that it used has changed, `apply` is
-   * retried until the timeout expires, so it must have no other side effects.
+   * Runs `apply` and commits its writes atomically. If a key that it used has changed, `apply` runs
+   * again until the timeout, so it must have no other side effects.
    */
   stm<T>(
     apply: (stm: Stm) => T | Promise<T>,
@@ -180,7 +179,7 @@ export class Namespace {
     return historyOf(this.#requester, key, options);
   }
 
-  /** Grants a lease of `ttl` seconds. By default it renews until revoked or the client closes. */
+  /** A lease of `ttl` seconds, renewed until it is revoked or the client is closed. */
   lease(ttl: number, options?: LeaseOptions): Promise<Lease> {
     warnOfUnknown('lease', options, LEASE_OPTIONS);
     return Lease.grant(this.#requester, ttl, options);
@@ -192,7 +191,7 @@ export class Namespace {
     return Hold.wait(this.#requester, name, null, options);
   }
 
-  /** Acquires the lock without waiting. Returns null if another contender holds it. */
+  /** Takes the lock if it is free. Null if another contender holds it: this does not wait. */
   tryLock(name: Text, options: HoldOptions = {}): Promise<Hold | null> {
     warnOfUnknown('tryLock', options, HOLD_OPTIONS);
     return Hold.attempt(this.#requester, name, options);
@@ -210,7 +209,7 @@ export class Namespace {
     return (await leaderOf(this.#requester, name, options)).leader;
   }
 
-  /** Yields the current leader, then each new leader or value. Only the first read times out. */
+  /** The current leader, then each new leader or value. The timeout covers the first read. */
   observe(
     name: Text,
     options: Pick<CallOptions, 'signal' | 'timeoutMs'> = {},

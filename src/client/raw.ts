@@ -1,4 +1,4 @@
-/** Implements `client.rpc`. It validates requests, because the generated encoders do not. */
+/** `client.rpc`. Requests are checked first: the generated encoders trust their input. */
 
 import { inspect, types } from 'node:util';
 import { keyFromBytes } from '../base/types.ts';
@@ -25,8 +25,7 @@ type Stream<M> =
 
 /**
  * Every RPC, with the messages of etcd's protocol in camelCase. Keys are bytes, or strings with one
- * character per byte; ids are bigints; omitted fields have protobuf's defaults. Pairs and events
- * in responses are protobuf bytes: read them with `decodeKeyValue` and `decodeWatchEvent`.
+ * character per byte; ids are bigints; omitted fields have protobuf's defaults.
  */
 export type Rpc = { readonly [N in keyof typeof unaryMethods]: Unary<(typeof unaryMethods)[N]> } & {
   readonly [N in keyof typeof streamMethods]: Stream<(typeof streamMethods)[N]>;

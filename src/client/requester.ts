@@ -1,4 +1,4 @@
-/** The interface that keys, watches, leases and locks use, to a connection or to a namespace. */
+/** What keys, watches, leases and locks are built on: a connection, or a namespace within one. */
 
 import type { Stop } from '../base/ports.ts';
 import type { WatchCreateRequest, WatchResponse } from '../codec/gen/etcdserverpb.ts';
@@ -14,7 +14,7 @@ export interface Requester {
   readonly waits: Waits;
   /** The default timeout of a call. */
   readonly timeoutMs: number;
-  /** The namespace's key prefix, as a latin1 string. */
+  /** The namespace, one character per byte. */
   readonly prefix: string;
   call<Req, Res>(
     method: Method<Req, Res>,
@@ -28,6 +28,7 @@ export interface Requester {
   ): Subscription;
 }
 
+/** A requester that also opens streams. */
 export interface Streamer extends Requester {
   readonly login: Login;
   /** The default timeout for opening a stream or creating a watch. */
@@ -41,22 +42,22 @@ export interface Streamer extends Requester {
 
 export interface WatchMessage extends WatchResponse {
   /**
-   * With `reportsResume`, an extra message has this field when the watch is created after an
-   * outage, since the store may have been replaced. Events up to this revision were delivered.
+   * With `reportsResume`, set in a message of its own: the watch was created after an outage, so
+   * the store may be another one. Earlier messages had the events up to this revision.
    */
   readonly resumedAfter?: number;
 }
 
-/** Receives a watch's responses. It is never called synchronously by `watch` or after `cancel`. */
+/** Never called synchronously by `watch`, nor after `cancel`. */
 export interface WatchSink {
-  /** A `created` response arrives once, even if the watch resumes. A `canceled` one is the last. */
+  /** `created` comes once, however often the watch resumes. `canceled` comes last. */
   message(response: WatchMessage): void;
   fail(error: unknown): void;
 }
 
-/** The timeout covers only creating the watch. After that, it reconnects indefinitely. */
+/** The timeout covers creating the watch. Once created, it outlasts any outage. */
 export interface SubscribeOptions extends Pick<CallOptions, 'signal' | 'timeoutMs' | 'endpoint'> {
-  /** Use a dedicated stream. etcd's progress requests apply to a whole stream. */
+  /** Use a stream of its own: etcd answers progress requests per stream. */
   readonly isAlone?: boolean;
   readonly reportsResume?: boolean;
   readonly isBackground?: boolean;
@@ -71,13 +72,13 @@ export interface Subscription {
 }
 
 export interface SendOptions extends CallOptions {
-  /** Sent instead of the client's own token. The gRPC proxy forwards its caller's token with it. */
+  /** Sent instead of the client's own token: the proxy passes on its caller's. */
   readonly metadata?: Metadata | undefined;
   /** Called before each attempt is sent. */
   readonly onSend?: () => void;
-  /** Called for each attempt whose outcome is unknown, and which may still be applied later. */
+  /** Called for each attempt that got no verdict, and so may be applied at any later time. */
   readonly onUnanswered?: () => void;
-  /** Marks a request that the application is not waiting for. See `background.ts`. */
+  /** No caller is waiting for it. */
   readonly isBackground?: boolean;
   readonly onRetry?: (error: ClientError) => void;
 }
@@ -98,8 +99,8 @@ export interface StreamHandler<Res> {
 export interface OpenStream<Req> extends ChannelStream<Partial<Req>> {
   send(request: Partial<Req>, onSent?: () => void, isBackground?: boolean): void;
   readonly endpoint: string;
-  /** The auth metadata that the stream was opened with. */
+  /** The token that it was opened with. */
   readonly credentials: Metadata;
-  /** Probes the endpoint while a response is overdue. Call the returned function on a response. */
+  /** A response is due: probes the endpoint if it is late, until the result is called. */
   expectResponse(): Stop;
 }

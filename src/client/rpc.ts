@@ -1,4 +1,7 @@
-/** Client-side descriptors of all etcd RPCs, built from the generated method table. */
+/**
+ * Every RPC of etcd as a client calls it, from the generated table of methods. It knows nothing of
+ * connections.
+ */
 
 import type { ClusterId, Key, LeaseId, MemberId } from '../base/types.ts';
 import {
@@ -15,8 +18,8 @@ import type { MethodSchema } from '../codec/schema.ts';
 import { decode, encode, type Reader } from '../codec/wire.ts';
 
 /**
- * A request as the caller passes it. Keys are bytes or strings with one character per byte, IDs are
- * bigints, and omitted fields have protobuf's defaults.
+ * A request as a caller writes it. Keys are strings with one character per byte, ids are bigints,
+ * and what is left out has protobuf's default.
  */
 export type Given<Req> = { readonly [F in keyof Req]?: Plain<Req[F]> };
 type Plain<T> = T extends Key
@@ -32,12 +35,12 @@ type Plain<T> = T extends Key
           : Given<T>;
 
 export interface Method<Req, Res> {
-  /** The gRPC path, without the leading slash. */
+  /** Without the leading slash. */
   readonly path: string;
-  /** Whether the method is idempotent, and so can be retried. */
+  /** Carrying it out twice does no harm. */
   readonly isRepeatable: boolean;
   readonly isBidi: boolean;
-  /** Returns a request in which every field has its default value. */
+  /** The request with no field set. */
   defaults(): object;
   /** Fields that are left out have protobuf's defaults. */
   encode(request: Partial<Req>): Uint8Array;
@@ -53,43 +56,40 @@ type ResponseOf<R> = R extends { readonly response: { readonly decode: (r: Reade
 
 type MethodOf<R> = Method<RequestOf<R>, ResponseOf<R>>;
 
-export function methodOf<R extends MethodSchema>(schema: R): MethodOf<R> {
-  const { request, response } = schema;
-  // Computed lazily, because a program uses few methods and a CLI command usually only one.
+export function methodOf<R extends MethodSchema>(row: R): MethodOf<R> {
+  const { request, response } = row;
+  // Made when it is called: a program uses few methods, and a command mostly one.
   let empty: object | undefined;
   const defaults = (): object => {
     empty ??= decode(request.decode, new Uint8Array(0)) as object;
     return empty;
   };
   return {
-    path: schema.path.slice(1),
-    isRepeatable: schema.repeatable,
-    isBidi: schema.kind === 'bidi',
+    path: row.path.slice(1),
+    isRepeatable: row.repeatable,
+    isBidi: row.kind === 'bidi',
     defaults,
     encode: (given) => encode(request.encode, { ...defaults(), ...given } as never),
     decode: (bytes) => decode(response.decode, bytes) as ResponseOf<R>,
   };
 }
 
-const schemas = { ...KV, ...Lease, ...Cluster, ...Maintenance, ...Auth, ...Lock, ...Election };
-type Schemas = typeof schemas;
+const rows = { ...KV, ...Lease, ...Cluster, ...Maintenance, ...Auth, ...Lock, ...Election };
+type Rows = typeof rows;
 type UnaryMethods = {
-  readonly [N in keyof Schemas as Schemas[N]['kind'] extends 'unary'
-    ? Uncapitalize<N>
-    : never]: MethodOf<Schemas[N]>;
+  readonly [N in keyof Rows as Rows[N]['kind'] extends 'unary' ? Uncapitalize<N> : never]: MethodOf<
+    Rows[N]
+  >;
 };
 
-/** The unary methods by camelCase name: `MemberAdd` is `memberAdd`. */
+/** By their names in the API: `MemberAdd` is `memberAdd`. */
 export const unaryMethods = {
   ...(Object.fromEntries(
-    Object.values(schemas)
+    Object.values(rows)
       .filter(({ kind }) => kind === 'unary')
-      .map((schema) => [
-        schema.name.slice(0, 1).toLowerCase() + schema.name.slice(1),
-        methodOf(schema),
-      ]),
+      .map((row) => [row.name.slice(0, 1).toLowerCase() + row.name.slice(1), methodOf(row)]),
   ) as unknown as UnaryMethods),
-  // A streaming RPC, used here for a single request and response.
+  // A stream, used for one request and its response.
   leaseKeepAlive: methodOf(Lease.LeaseKeepAlive),
 };
 

@@ -47,9 +47,9 @@ class Attempt implements Stm {
   readonly #options: () => CallOptions;
   readonly #reads = new Map<string, Promise<KeyValue | null>>();
   readonly #writes = new Map<string, { bytes: Uint8Array | null; operation: Operation<unknown> }>();
-  /** The revision that all reads use. 0 until the first read completes. */
+  /** Set by the first read. */
   #revision = 0;
-  #isFinished = false;
+  #isOver = false;
 
   constructor(requester: Requester, options: () => CallOptions) {
     this.#requester = requester;
@@ -79,9 +79,9 @@ class Attempt implements Stm {
     this.#writes.set(this.#nameOf(key), { bytes: null, operation: op.delete(key) });
   }
 
-  /** Commits the buffered writes. Returns false on a conflict. */
+  /** False on a conflict. */
   async commit(): Promise<boolean> {
-    this.#isFinished = true;
+    this.#isOver = true;
     if (this.#writes.size === 0) return true;
     let txn = Txn.on(this.#requester);
     for (const [name, read] of this.#reads) {
@@ -107,8 +107,7 @@ class Attempt implements Stm {
   }
 
   #nameOf(key: Text): string {
-    if (this.#isFinished)
-      throw new Error('the transaction has finished: await all work inside stm()');
+    if (this.#isOver) throw new Error('the transaction has finished: await all work inside stm()');
     return keyTextOf(keyOf(key));
   }
 }

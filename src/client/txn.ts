@@ -1,4 +1,7 @@
-/** The transaction builder. Its result type is inferred from the operations of each branch. */
+/**
+ * Transactions: conditions, what to do when all of them hold, what to do otherwise; all at one
+ * revision or not at all. The type of the outcome follows from the operations.
+ */
 
 import { inspect } from 'node:util';
 import { must } from '../base/assert.ts';
@@ -23,12 +26,12 @@ import { unaryMethods } from './rpc.ts';
 export interface PutOptions {
   /** The key is deleted when this lease expires or is revoked. */
   readonly lease?: { readonly id: bigint } | bigint | undefined;
-  /** Return the key-value pair that the put replaced. */
+  /** Return the previous contents. */
   readonly previous?: boolean | undefined;
 }
 
 export interface DeleteOptions {
-  /** Return the deleted key-value pairs. */
+  /** Return the previous contents. */
   readonly previous?: boolean | undefined;
 }
 
@@ -43,10 +46,10 @@ export const DELETE_OPTIONS = [...CALL_OPTIONS, 'previous'];
 
 export type Condition = Compare;
 
-/** The full key, including its namespace prefix, of each condition passed to `pinned`. */
+/** The keys, outside any namespace, of conditions that mean the same in every namespace. */
 const pinnedKeys = new WeakMap<Condition, Key>();
 
-/** Binds a single-key condition to the namespace of `requester`, wherever it is used later. */
+/** Makes a condition on one key keep the namespace of `requester` wherever it is used. */
 export function pinned(condition: Condition, requester: Requester): Condition {
   pinnedKeys.set(condition, (requester.prefix + condition.key) as Key);
   return condition;
@@ -86,7 +89,7 @@ export const op = {
     warnOfUnknown('op.range', options, RANGE_OPTIONS);
     return rangeOperation(rangeRequest(target, options));
   },
-  /** Writes a key. With the `previous` option, the result is the replaced pair, if any. */
+  /** The result is the replaced pair, with the option `previous`. */
   put(key: Text, value: Text, options: PutOptions = {}): Operation<KeyValue | null> {
     const request = putRequest(key, value, options);
     warnOfUnknown('op.put', options, PUT_OPTIONS);
@@ -98,7 +101,7 @@ export const op = {
       },
     };
   },
-  /** Deletes a key or range. The result is the number of deleted keys. */
+  /** The result is the number of deleted keys. */
   delete(target: Target): Operation<number> {
     return {
       request: { request: { case: 'requestDeleteRange', value: deleteRequest(target) } },
@@ -157,7 +160,7 @@ interface Parts {
   readonly otherwise: readonly Operation<unknown>[];
 }
 
-/** An immutable transaction builder, created by `client.txn()`. Only `commit` sends a request. */
+/** Created by `client.txn()`. Each method returns a new one; nothing is sent before `commit`. */
 export class Txn<
   Done extends readonly unknown[] = readonly [],
   Otherwise extends readonly unknown[] = readonly [],
@@ -165,13 +168,11 @@ export class Txn<
   readonly #connection: Requester;
   readonly #parts: Parts;
 
-  /** @internal */
   constructor(connection: Requester, parts: Parts) {
     this.#connection = connection;
     this.#parts = parts;
   }
 
-  /** @internal */
   static on(requester: Requester): Txn {
     return new Txn(requester, { conditions: [], done: [], otherwise: [] });
   }
@@ -202,7 +203,7 @@ export class Txn<
     return new Txn(this.#connection, { ...this.#parts, otherwise });
   }
 
-  /** Sends the transaction. A read-only transaction is retried like any other read. */
+  /** Sends the transaction. One without writes is retried like a read. */
   async commit(options?: CallOptions): Promise<Outcome<Done, Otherwise>> {
     warnOfUnknown('commit', options);
     const { conditions, done, otherwise } = this.#parts;
@@ -211,15 +212,15 @@ export class Txn<
     const isRead = [...done, ...otherwise].every(
       (one) => one.request.request?.case === 'requestRange',
     );
-    const response = await this.#connection.call(
+    const answer = await this.#connection.call(
       isRead ? READ_ONLY_TXN : unaryMethods.txn,
       request,
       options,
     );
-    const { revision } = must(response.header, 'an answer has a header');
+    const { revision } = must(answer.header, 'an answer has a header');
     const results = (operations: readonly Operation<unknown>[]): unknown =>
-      operations.map(({ read }, i) => read(response.responses[i]?.response ?? null));
-    return response.succeeded
+      operations.map(({ read }, i) => read(answer.responses[i]?.response ?? null));
+    return answer.succeeded
       ? { succeeded: true, revision, results: results(done) as Done }
       : { succeeded: false, revision, results: results(otherwise) as Otherwise };
   }
@@ -227,7 +228,7 @@ export class Txn<
 
 const OPERATIONS = "operations such as op.put('a', '1')";
 
-/** Throws a `TypeError` unless every item of `all` has the property `field`. */
+/** Each argument must be an object with this field. */
 function checkArguments(method: string, all: readonly unknown[], field: string, wanted: string) {
   for (const given of all) {
     if (field in Object(given)) continue;
@@ -256,7 +257,7 @@ export function rangeOperation(value: RangeRequest): Operation<readonly KeyValue
 export function putRequest(name: Text, value: Text, options: PutOptions): PutRequest {
   const { lease = 0n, previous = false } = options;
   const id = leaseIdOf('option lease', lease);
-  // Ignoring `ttl` would silently create a key that never expires.
+  // Passed over, it would leave a key that never ends.
   if ('ttl' in options) {
     throw new TypeError('put has no ttl option: use { lease: await client.lease(10) }');
   }

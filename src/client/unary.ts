@@ -1,4 +1,4 @@
-/** Implements `Channel.unary` on top of `Channel.stream`. */
+/** A channel's `unary`, made of its `stream`. */
 
 import type { Stop } from '../base/ports.ts';
 import { ClientError } from './errors.ts';

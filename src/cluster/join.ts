@@ -1,9 +1,9 @@
 /**
- * Decides how a member without a WAL starts: by bootstrapping a new cluster, or by joining one that
- * it was added to. It first queries the other members, so that it neither bootstraps twice nor
- * joins an incompatible cluster.
+ * How a member without a log begins: as one of the founders of a cluster, or as a member that a
+ * running cluster was told about. Either way others are asked first, so that nobody founds a
+ * cluster a second time and nobody joins one that it does not fit into.
  *
- * Failures are `BootstrapError`s with etcd's messages. The data directory is not touched.
+ * Refusals are `BootstrapError` with etcd's texts. It looks at no file and changes nothing.
  */
 
 import { isIP } from 'node:net';
@@ -31,68 +31,68 @@ import type { Log } from '../log/log.ts';
 import type { PeerMembers, PeerRequests } from '../peer/client.ts';
 import {
   BootstrapError,
-  bootstrapMembers,
+  type Founding,
+  foundingMembers,
   type NamedMember,
-  type NewCluster,
   type Start,
 } from '../replica/bootstrap.ts';
 import type { Member } from '../replica/members.ts';
 
 interface JoinDeps {
   readonly config: Settings;
-  /** The timeout of each request for a peer's version or downgrade status. */
+  /** How long one question to another member about its version may take. */
   readonly requestTimeoutMs: number;
   readonly peers: PeerRequests;
   readonly resolve: Resolve;
   readonly clock: Pick<Clock, 'every'>;
   readonly log: Log;
-  /** All initial members start together, so the "already bootstrapped" check is skipped. */
-  readonly bootstrapsTogether?: boolean;
-  /** Cancels discovery. */
+  /** All founders begin at this moment: none need be asked whether this one is known already. */
+  readonly foundsTogether?: boolean;
+  /** Ends the search for the founders of a cluster. */
   readonly signal: AbortSignal;
 }
 
-/** Discovery failed, so no cluster was bootstrapped. */
+/** Discovery has refused this member; nothing was founded. */
 export class DiscoveryError extends BootstrapError {
   constructor(reason: string) {
     super(`failed to join discovery cluster (${reason})`);
   }
 }
 
-/** Short, as in etcd: an initial member that is slow to respond has probably not started. */
+/** etcd: a founder that does not answer at once has probably not been started. */
 const BOOTSTRAPPED_TIMEOUT_MS = 1000;
 const MEMBERS_TIMEOUT_MS = 10_000;
 
-/** Chooses how to start from a data directory without a WAL. Rejects with `BootstrapError`. */
+/** For a data folder without a log. Rejects with `BootstrapError`. */
 export function chooseStart(deps: JoinDeps): Promise<Start> {
   const urls = new PeerUrls(deps.resolve, deps.clock);
   return deps.config.initialClusterState === 'existing'
     ? joinExisting(deps, urls)
-    : bootstrapNew(deps, urls);
+    : foundNew(deps, urls);
 }
 
-async function bootstrapNew(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
+async function foundNew(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   const { config } = deps;
-  const problem = await initialClusterProblem(config, urls);
+  const problem = await founderProblem(config, urls);
   if (problem !== null) throw new BootstrapError(problem);
-  const bootstrap = bootstrapOf(config);
-  const initialMembers = bootstrapMembers(bootstrap);
-  const self = localMember(initialMembers, config);
-  if (deps.bootstrapsTogether !== true && (await isBootstrapped(deps, self, initialMembers))) {
+  const founding = foundingOf(config);
+  const founders = foundingMembers(founding);
+  const self = localMember(founders, config);
+  if (deps.foundsTogether !== true && (await isBootstrapped(deps, self, founders))) {
     throw new BootstrapError(`member ${hexId(self.id)} has already been bootstrapped`);
   }
   checkLearners(config, []);
-  if (config.discoveryEndpoints.length === 0) return { kind: 'new', ...bootstrap };
+  if (config.discoveryEndpoints.length === 0) return { kind: 'new', ...founding };
   deps.log.info('Bootstrapping cluster using v3 discovery.');
   const initialCluster = await discovered(deps, self.id);
   const duplicate = duplicateProblem(initialClusterUrls(initialCluster), 'discovery');
   if (duplicate !== null) throw new BootstrapError(duplicate);
-  return { kind: 'new', ...bootstrapOf({ ...config, initialCluster }) };
+  return { kind: 'new', ...foundingOf({ ...config, initialCluster }) };
 }
 
-/** Gets the initial members from the discovery service, formatted as `--initial-cluster`. */
+/** The founders by way of a discovery service, in the form of --initial-cluster. */
 async function discovered(deps: JoinDeps, self: MemberId): Promise<string> {
-  // Imported lazily: few members use discovery, and the client that it needs is slow to load.
+  // Loaded when it is asked for, as few members are: it needs a client, and that takes time.
   const { discoverCluster } = await import('./discovery.ts');
   try {
     return await discoverCluster(deps, self, deps.config.initialCluster);
@@ -101,15 +101,15 @@ async function discovered(deps: JoinDeps, self: MemberId): Promise<string> {
   }
 }
 
-/** The settings needed to bootstrap a new cluster. */
-export type InitialClusterSettings = Pick<
+/** What founders are told by their flags. */
+export type FounderSettings = Pick<
   Settings,
   'name' | 'initialCluster' | 'initialClusterToken' | 'initialAdvertisePeerUrls'
 >;
 
-/** Like `bootstrapProblem`, but accepts advertised URLs that resolve to the listed addresses. */
-export async function initialClusterProblem(
-  config: InitialClusterSettings,
+/** What this member announces may name its host otherwise than the initial cluster does. */
+export async function founderProblem(
+  config: FounderSettings,
   urls: PeerUrls,
 ): Promise<string | null> {
   const problem = bootstrapProblem(config);
@@ -121,7 +121,7 @@ export async function initialClusterProblem(
     : problem;
 }
 
-export function bootstrapOf(config: InitialClusterSettings): NewCluster {
+export function foundingOf(config: FounderSettings): Founding {
   const members = initialClusterUrls(config.initialCluster);
   return {
     name: config.name,
@@ -144,18 +144,18 @@ function otherUrls(members: readonly NamedMember[], self: NamedMember): readonly
     .sort();
 }
 
-/** Whether the first peer to return a member list shows `self` as started. False if none does. */
+/** All are asked at once, and the first good answer counts. Without one: no. */
 async function isBootstrapped(
   { peers }: JoinDeps,
   self: NamedMember,
-  initialMembers: readonly NamedMember[],
+  founders: readonly NamedMember[],
 ): Promise<boolean> {
-  const requests = otherUrls(initialMembers, self).map(async (url) => {
+  const asked = otherUrls(founders, self).map(async (url) => {
     const { members } = await peers.members(url, BOOTSTRAPPED_TIMEOUT_MS);
     if (members.length === 0) throw new Error('no members');
     return members;
   });
-  const members = await Promise.any(requests).catch(() => []);
+  const members = await Promise.any(asked).catch(() => []);
   return members.some(({ id, clientUrls }) => id === self.id && clientUrls.length > 0);
 }
 
@@ -163,7 +163,7 @@ async function joinExisting(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   const { config } = deps;
   const problem = joinProblem(config);
   if (problem !== null) throw new BootstrapError(problem);
-  const local = bootstrapMembers(bootstrapOf(config));
+  const local = foundingMembers(foundingOf(config));
   const self = localMember(local, config);
   const existing = await fetchMembers(deps, otherUrls(local, self));
   const memberId = await assignedId(existing, local, self, urls);
@@ -176,14 +176,14 @@ async function joinExisting(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   const hasRun = existing.members.some(
     ({ id, clientUrls }) => id === memberId && clientUrls.length > 0,
   );
-  // With two voters, the other has every committed entry and needs this one's vote to lead.
+  // Of two voters, the other has every committed entry, and cannot lead without this one's vote.
   const voters = existing.members.filter(({ isLearner }) => !isLearner).length;
   if (!hasRun || voters <= 2) return start;
   deps.log.warn('the member has run before but has no WAL; it will not vote until it catches up');
   return { ...start, hasLostWal: true };
 }
 
-/** As in etcd, this also runs for a new cluster, where a negative `--max-learners` fails it. */
+/** etcd: also where there are none, since the maximum may be negative. */
 function checkLearners({ maxLearners }: Settings, members: readonly { isLearner: boolean }[]) {
   if (members.filter(({ isLearner }) => isLearner).length <= maxLearners) return;
   throw new BootstrapError('membership: too many learner members in cluster');
@@ -196,8 +196,8 @@ async function fetchMembers(
   const cannot = 'cannot fetch cluster info from peer urls';
   for (const url of urls) {
     try {
-      const response = await peers.members(url, MEMBERS_TIMEOUT_MS);
-      if (response.members.length > 0) return { ...response, members: byId(response.members) };
+      const answer = await peers.members(url, MEMBERS_TIMEOUT_MS);
+      if (answer.members.length > 0) return { ...answer, members: byId(answer.members) };
     } catch (error) {
       log.warn('failed to get cluster response', {
         address: `${url}/members`,
@@ -215,8 +215,8 @@ function byId(members: readonly Member[]): readonly Member[] {
 }
 
 /**
- * Returns the ID that the running cluster assigned to this member. Every member of that cluster
- * must match an entry of `--initial-cluster` by its peer URLs.
+ * The id under which the running cluster knows this member: each of its members must be one of the
+ * initial cluster, by its peer URLs.
  */
 async function assignedId(
   existing: PeerMembers,
@@ -246,8 +246,8 @@ async function assignedId(
 }
 
 /**
- * As in etcd, at least one peer must report a cluster version, and all reported versions must be
- * supported. During a downgrade, only the minor version just above this server's is supported.
+ * etcd: at least one other member says the cluster's version, and none says one that this server
+ * cannot be part of. While a downgrade is under way only the next line may be joined, downwards.
  */
 async function isCompatible(
   deps: JoinDeps,
@@ -258,12 +258,12 @@ async function isCompatible(
   const others = members.filter(({ id }) => id !== self);
   const versions = await Promise.all(
     others.map((member) =>
-      firstResponse(deps, member, (url) => peers.version(url, requestTimeoutMs)),
+      firstAnswer(deps, member, (url) => peers.version(url, requestTimeoutMs)),
     ),
   );
   const own = must(parseVersion(SERVER_VERSION), 'the own version is one');
   let [low, high] = [must(parseVersion(MIN_CLUSTER_VERSION), 'a version'), own];
-  // Skip unresponsive members, each of which would cost another timeout.
+  // A silent member would cost another timeout.
   const reachable = others.filter((_, at) => versions[at] !== null);
   if (await isDowngrading(deps, reachable)) low = high = { ...own, minor: own.minor + 1 };
   let isKnown = false;
@@ -301,11 +301,11 @@ function sideOf(version: Version, low: Version, high: Version): 'low' | 'high' |
   return compareMinor(high, version) < 0 ? 'high' : null;
 }
 
-/** Returns the downgrade status from the first member that responds; false if none does. */
+/** The first member that can say it says it for all. */
 async function isDowngrading(deps: JoinDeps, others: readonly Member[]): Promise<boolean> {
   const { peers, log, requestTimeoutMs } = deps;
   for (const member of others) {
-    const enabled = await firstResponse(deps, member, (url) =>
+    const enabled = await firstAnswer(deps, member, (url) =>
       peers.downgradeEnabled(url, requestTimeoutMs),
     );
     if (enabled !== null) return enabled;
@@ -314,15 +314,15 @@ async function isDowngrading(deps: JoinDeps, others: readonly Member[]): Promise
   return false;
 }
 
-/** Tries a member's peer URLs in order. Returns the first response, or `null` if all fail. */
-async function firstResponse<T>(
+/** Of the URLs of one member, in order; `null` when none answers. */
+async function firstAnswer<T>(
   { log }: Pick<JoinDeps, 'log'>,
   member: Pick<Member, 'id' | 'peerUrls'>,
-  send: (url: string) => Promise<T>,
+  ask: (url: string) => Promise<T>,
 ): Promise<T | null> {
   for (const url of member.peerUrls) {
     try {
-      return await send(url);
+      return await ask(url);
     } catch (error) {
       log.warn('failed to reach the peer URL', {
         address: url,
@@ -338,7 +338,7 @@ function textOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-/** Formats a cluster as etcd does in error messages. */
+/** As etcd prints a cluster. */
 function goCluster({ clusterId, members }: { clusterId: ClusterId; members: readonly Member[] }) {
   const each = members.map(({ id, peerUrls, isLearner, name, clientUrls }) => {
     const raft = `RaftAttributes:{PeerURLs:[${peerUrls.join(' ')}] IsLearner:${isLearner}}`;
@@ -348,20 +348,20 @@ function goCluster({ clusterId, members }: { clusterId: ClusterId; members: read
   return `{ClusterID:${hexId(clusterId)} Members:[${each.join(' ')}] RemovedMemberIDs:[]}`;
 }
 
-// Compares two lists of peer URLs as etcd does: first as text and, if they differ, again with host
-// names resolved to addresses.
+// Whether two lists of peer URLs mean the same places. etcd compares them as text and, only where
+// that differs, once more with names of hosts replaced by their addresses.
 
-/** Resolves a host name to its first address. */
+/** The first address of a host name. */
 type Resolve = (host: string) => Promise<string>;
 
-/** As in etcd, failed DNS lookups are retried every `RETRY_MS` for this long in total. */
+/** etcd: how long names may take to become known, all in all, and between two attempts. */
 const RESOLVE_MS_MAX = 30_000;
 const RETRY_MS = 1000;
 
-/** A signal that never aborts. The retries are bounded, so they need no cancellation. */
+/** The waits are bounded, so nobody ends them early. */
 const NEVER = new AbortController().signal;
 
-/** Compares URL lists. All lookups of one instance share a retry budget of 30 seconds. */
+/** Compares lists; all names together may take half a minute to become known. */
 export class PeerUrls {
   readonly #resolve: Resolve;
   readonly #clock: Pick<Clock, 'every'>;
@@ -372,16 +372,13 @@ export class PeerUrls {
     this.#clock = clock;
   }
 
-  /** Returns etcd's message for how the lists differ, or `null` if they are equivalent. */
+  /** Why the lists differ, in etcd's words; `null` when they do not. */
   async difference(a: readonly string[], b: readonly string[]): Promise<string | null> {
     if (a.length !== b.length) return `len(${goList(a)}) != len(${goList(b)})`;
     const [left, right] = [[...a].sort(), [...b].sort()];
     if (left.every((url, at) => url === right[at])) return null;
     try {
-      const [resolvedLeft, resolvedRight] = [
-        await this.#resolveAll(left),
-        await this.#resolveAll(right),
-      ];
+      const [resolvedLeft, resolvedRight] = [await this.#all(left), await this.#all(right)];
       const at = resolvedLeft.findIndex((url, position) => url !== resolvedRight[position]);
       if (at < 0) return null;
       const texts = [resolvedLeft[at] ?? '', resolvedRight[at] ?? ''].map(goQuote);
@@ -391,13 +388,13 @@ export class PeerUrls {
     }
   }
 
-  async #resolveAll(urls: readonly string[]): Promise<readonly string[]> {
+  async #all(urls: readonly string[]): Promise<readonly string[]> {
     const resolved: string[] = [];
-    for (const url of urls) resolved.push(await this.#resolveUrl(url));
+    for (const url of urls) resolved.push(await this.#one(url));
     return resolved.sort();
   }
 
-  async #resolveUrl(text: string): Promise<string> {
+  async #one(text: string): Promise<string> {
     const { scheme, host, port } = splitUrl(checkUrl(text));
     if (scheme === 'unix' || scheme === 'unixs' || host === 'localhost') return text;
     const address = await this.#address(text, host);
@@ -422,12 +419,12 @@ export class PeerUrls {
   }
 }
 
-/** Returns an IPv6 address in canonical form, and any other host unchanged. */
+/** One way to write each IPv6 address. */
 function normalAddress(host: string): string {
   return isIP(host) === 6 ? new URL(`http://[${host}]`).hostname.slice(1, -1) : host;
 }
 
-/** Formats a list like Go's `%q`. */
+/** As Go's %q of a list. */
 function goList(texts: readonly string[]): string {
   return `[${texts.map(goQuote).join(' ')}]`;
 }

@@ -30,7 +30,7 @@ function joint(strict = true): ChangeMembers {
       async version(url) {
         asked.push(url);
         const own = { server: '3.7.1', cluster: '3.7.0' };
-        // Members without support omit the field.
+        // Others say nothing of it.
         return (await knows(url)) ? { ...own, jointChanges: true } : own;
       },
     },
@@ -48,8 +48,8 @@ const disconnect = (...ids: number[]): void => {
   for (const id of ids) cluster.active.delete(memberId(id));
 };
 
-describe('joint membership changes', () => {
-  it('are one entry, and apply atomically', async () => {
+describe('several changes at once', () => {
+  it('are one entry, and take effect together', async () => {
     const members = await joint()([remove(3), promote(4), add(5000)]);
     expect(cluster.joint).toEqual(['conf-change-v2 auto']);
     expect(members.filter(({ isLearner }) => isLearner)).toEqual([]);
@@ -62,7 +62,7 @@ describe('joint membership changes', () => {
     });
   });
 
-  it('require every member to support joint consensus', async () => {
+  it('are only made where every member knows them', async () => {
     await joint()([remove(3), promote(4)]);
     expect(asked.sort()).toEqual([2, 3, 4].map((id) => `http://127.0.0.1:${10_000 + id}`));
     cluster = await FakeCluster.of(3, 1);
@@ -74,12 +74,12 @@ describe('joint membership changes', () => {
     expect(cluster.joint).toEqual([]);
   });
 
-  it('propose nothing for an empty list', async () => {
+  it('are none when there are none', async () => {
     expect(await joint()([])).toHaveLength(4);
     expect(cluster.joint).toEqual([]);
   });
 
-  it('require a quorum of the new voters to be started and connected', async () => {
+  it('need a quorum of what will be to have started, and to be there', async () => {
     await expect(joint()([add(5000), add(5001), add(5002), add(5003)])).rejects.toBe(
       errors.memberNotEnoughStarted,
     );
@@ -87,7 +87,7 @@ describe('joint membership changes', () => {
     cluster = await FakeCluster.of(3, 1);
     disconnect(2);
     await expect(joint()([add(5000), add(5001)])).rejects.toBe(errors.unhealthy);
-    // A member that is down can be removed.
+    // One that is away may leave.
     await joint()([remove(2), promote(4)]);
     expect(cluster.joint).toHaveLength(1);
   });
@@ -97,7 +97,7 @@ describe('joint membership changes', () => {
     await expect(joint()(all)).rejects.toBe(errors.memberNotEnoughStarted);
   });
 
-  it('validate each step before proposing', async () => {
+  it('are checked one by one where that is possible before', async () => {
     await expect(joint()([remove(3), { add: [] }])).rejects.toBe(errors.memberBadUrls);
     await expect(joint()([remove(3), promote(9)])).rejects.toBe(errors.memberNotFound);
     cluster.match.set(memberId(4), 10);
@@ -107,12 +107,12 @@ describe('joint membership changes', () => {
     expect(asked).toEqual([]);
   });
 
-  it('fail as a whole if the entry is rejected on apply', async () => {
+  it('end with the verdict on the entry, as a whole', async () => {
     await expect(joint()([remove(3), remove(9)])).rejects.toBe(errors.memberNotFound);
     const clash = [remove(3), add(10_002)];
     await expect(joint()(clash)).rejects.toBe(errors.peerUrlExist);
     expect(cluster.members.list()).toHaveLength(4);
-    // An added member may reuse the URL of a removed one.
+    // The URL of a member that leaves is free for one that comes.
     await joint()([remove(3), add(10_003)]);
   });
 });

@@ -3,13 +3,13 @@ import { FakeCluster, memberId } from '../../test/support/fake-cluster.ts';
 import { HandClock } from '../../test/support/hand-clock.ts';
 import { AssertionError } from '../base/assert.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
-import { type CallLeader, createLeaderCalls } from './leader-calls.ts';
+import { type AskLeader, createLeaderCalls } from './leader-calls.ts';
 
 const TIMEOUT_MS = 7000;
 
 let cluster: FakeCluster;
 let clock: HandClock;
-let ask: CallLeader;
+let ask: AskLeader;
 /** The URLs asked, in order. */
 let asked: string[];
 let here: () => Promise<string>;
@@ -39,19 +39,19 @@ beforeEach(async () => {
   });
 });
 
-function call(finalErrors: readonly EtcdError[] = []): {
+function call(answers: readonly EtcdError[] = []): {
   ended: () => unknown;
   promise: Promise<string>;
 } {
   let ended: unknown = 'pending';
   const promise = ask({
-    runLocal: () => here(),
-    notLeaderError: errors.notLeader,
-    forward: (url, signal) => {
+    here: () => here(),
+    notHere: errors.notLeader,
+    there: (url, signal) => {
       asked.push(url);
       return there(url, signal);
     },
-    finalErrors,
+    answers,
   });
   promise.then(
     (value) => {
@@ -64,7 +64,7 @@ function call(finalErrors: readonly EtcdError[] = []): {
   return { ended: () => ended, promise };
 }
 
-/** Starts a call, and lets it run until it waits for the clock. */
+/** A question under way, waiting for time to pass. */
 async function begun(answers: readonly EtcdError[] = []): Promise<() => unknown> {
   const { ended } = call(answers);
   await clock.settle();
@@ -74,8 +74,8 @@ async function begun(answers: readonly EtcdError[] = []): Promise<() => unknown>
 const refuse = (error: unknown) => () => Promise.reject(error);
 const unreachable = refuse(new Error('ECONNREFUSED'));
 
-describe('a call forwarded to the leader', () => {
-  it('runs locally on the leader, and propagates its error', async () => {
+describe('a question to the leader', () => {
+  it('is answered here when this member leads, be it an error', async () => {
     expect(await call().promise).toBe('here');
     here = refuse(errors.learnerNotReady);
     await expect(call().promise).rejects.toBe(errors.learnerNotReady);
@@ -83,7 +83,7 @@ describe('a call forwarded to the leader', () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it('tries the peer URLs of the leader in order', async () => {
+  it('goes to the URLs of the leader, one after the other', async () => {
     cluster.add({ id: memberId(4), peerUrls: ['http://a:1', 'http://b:1', 'http://c:1'] });
     cluster.lead = memberId(4);
     there = (url) => (url === 'http://b:1' ? Promise.resolve(url) : unreachable());
@@ -92,7 +92,7 @@ describe('a call forwarded to the leader', () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it('is retried at the current leader after a pause', async () => {
+  it('is asked again, after a pause, of whoever leads then', async () => {
     cluster.lead = memberId(2);
     there = unreachable;
     const ended = await begun();
@@ -104,7 +104,7 @@ describe('a call forwarded to the leader', () => {
     expect(ended()).toBe('http://127.0.0.1:10003');
   });
 
-  it('fails on a final error, and is retried on any other', async () => {
+  it('ends with an answer that is an error, and with no other', async () => {
     cluster.lead = memberId(2);
     there = refuse(errors.leaseNotFound);
     await expect(call([errors.leaseNotFound]).promise).rejects.toBe(errors.leaseNotFound);
@@ -116,7 +116,7 @@ describe('a call forwarded to the leader', () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it('runs locally once this member is elected and ready', async () => {
+  it('comes back here when this member is elected, once it leads indeed', async () => {
     cluster.lead = null;
     const ended = await begun();
     await clock.advance(1000);
@@ -130,7 +130,7 @@ describe('a call forwarded to the leader', () => {
     expect(asked).toEqual([]);
   });
 
-  it('times out with noLeader if there is no leader', async () => {
+  it('ends without a leader when the time is up', async () => {
     cluster.lead = null;
     const ended = await begun();
     await clock.advance(TIMEOUT_MS - 1);
@@ -139,14 +139,14 @@ describe('a call forwarded to the leader', () => {
     expect(ended()).toBe(errors.noLeader);
   });
 
-  it('waits if the leader is not in the member list', async () => {
+  it('waits for a leader that it has not heard of as a member', async () => {
     cluster.lead = memberId(9);
     const ended = await begun();
     await clock.advance(TIMEOUT_MS);
     expect(ended()).toBe(errors.noLeader);
   });
 
-  it('is cancelled on timeout, and when the member stops', async () => {
+  it('tells the one who is asked when the time is up, and when the member stops', async () => {
     cluster.lead = memberId(2);
     const signals: AbortSignal[] = [];
     there = (_url, signal) =>
@@ -166,7 +166,7 @@ describe('a call forwarded to the leader', () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it('abandons an unresponsive leader as soon as another is elected', async () => {
+  it('leaves a silent leader as soon as another is elected', async () => {
     cluster.lead = memberId(2);
     there = (_url, signal) =>
       new Promise((_resolve, reject) => signal.addEventListener('abort', reject));
@@ -192,7 +192,7 @@ describe('a call forwarded to the leader', () => {
     expect(calls.map((ended) => ended())).toEqual(Array(count).fill('done'));
   });
 
-  it('propagates assertion errors', async () => {
+  it('never hides a bug', async () => {
     cluster.lead = memberId(2);
     const bug = new AssertionError('broken');
     there = refuse(bug);

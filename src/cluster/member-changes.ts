@@ -1,9 +1,11 @@
 /**
- * Validates and proposes membership changes. The checks run in etcd's order: the strict
- * reconfiguration check, and whether a learner has caught up.
+ * Changes of the membership that start at this member: what is checked before one is proposed
+ * (etcd's strict reconfiguration check, and whether a learner has caught up), in etcd's order, and
+ * the entry that asks for it.
  *
- * They use this member's current view, and only guard against operator mistakes. The membership
- * table makes the final decision when the entry is applied.
+ * These checks look at what this member sees now and protect against mistakes; the verdict that
+ * counts is that of the membership table when the entry is applied. It knows nothing of requests
+ * and answers, and does not ask other members.
  */
 
 import { type EtcdError, errors } from '../base/errors.ts';
@@ -18,7 +20,7 @@ import { encodeJointChange, type MemberChange } from '../replica/entry.ts';
 import { goJson, type Member, memberIdOf, memberJson } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
 
-/** The parts of the replica that membership changes need. */
+/** Who decides, and what is known of the others. */
 type ChangingReplica = Pick<
   Replica,
   'memberId' | 'clusterId' | 'commit' | 'whenApplied' | 'raftStatus' | 'changeMembership'
@@ -35,22 +37,22 @@ type ChangingReplica = Pick<
 
 interface MemberChangesDeps {
   readonly replica: ChangingReplica;
-  /** The value of `--strict-reconfig-check`. */
+  /** --strict-reconfig-check. */
   readonly strict: boolean;
   readonly clock: Pick<Clock, 'now' | 'monotonic'>;
   readonly log: Log;
 }
 
-/** A configuration change before it is assigned a request ID. */
+/** A change as the log takes it, without the id of the request. */
 export type ProposedChange = Omit<ConfChange, 'id'>;
 
-/** The member fields that appear in log lines, formatted like Go's `%+v`. */
-type LoggedMember = Pick<Member, 'id' | 'peerUrls' | 'isLearner'>;
+/** What a member is called in the lines of the log that Go's `%+v` would print. */
+type Described = Pick<Member, 'id' | 'peerUrls' | 'isLearner'>;
 
-/** How long a connection must have lasted to count as healthy, as in etcd. */
+/** etcd: how long a connection must have lasted to count as healthy. */
 export const HEALTHY_MS = 5000;
-/** The fraction of the leader's match index that a learner needs for promotion, as in etcd. */
-const READY_FRACTION = 0.9;
+/** etcd: the part of the leader's log that a learner must hold to become a voter. */
+const READY_PART = 0.9;
 
 const BREAKS_QUORUM = 'reconfigure breaks active quorum';
 
@@ -61,7 +63,7 @@ const TYPE_NAMES: Readonly<Record<ConfChange['type'], string>> = {
   'add-learner-node': 'ConfChangeAddLearnerNode',
 };
 
-/** Each change rejects with an `EtcdError` if it fails a check, fails to apply or times out. */
+/** Changes by name. All reject with an `EtcdError`: of a check, of the verdict, or a timeout. */
 export class MemberChanges {
   readonly #deps: MemberChangesDeps;
 
@@ -69,7 +71,7 @@ export class MemberChanges {
     this.#deps = deps;
   }
 
-  /** Returns the added member, with its new ID and sorted peer URLs. */
+  /** The member that was added: with its id, and its URLs in order. */
   async add(peerUrls: readonly string[], isLearner: boolean): Promise<Member> {
     const member = this.newMember(peerUrls, isLearner);
     this.checkAdd(member);
@@ -83,8 +85,8 @@ export class MemberChanges {
   }
 
   /**
-   * Replaces a member's peer URLs. Invalid URLs are rejected here, because etcd does not validate
-   * them and its members crash when they apply them.
+   * Replaces the peer URLs. etcd does not look at them, and its members end when they apply bad
+   * ones, so they are refused here.
    */
   async update(id: MemberId, peerUrls: readonly string[]): Promise<void> {
     if (!areValid(peerUrls)) {
@@ -95,33 +97,33 @@ export class MemberChanges {
     await this.#propose({ type: 'update-node', nodeId: id, context: Buffer.from(context) });
   }
 
-  /** Promotes a learner. Only the leader knows its progress; others reject with `notLeader`. */
+  /** Makes a voter of a learner. Only the leader knows how far it is: `notLeader` elsewhere. */
   async promote(id: MemberId): Promise<void> {
     await this.checkPromote(id);
     await this.#propose(promotion(id));
   }
 
-  /** Creates a member as MemberAdd does, with an ID derived from its URLs and the time. */
+  /** A member as MemberAdd makes it: its id comes from its URLs and the time. */
   newMember(peerUrls: readonly string[], isLearner: boolean): Member {
     const urls = normalUrls(peerUrls);
     const id = memberIdOf(urls, '', Math.floor(this.#deps.clock.now() / 1000));
     return { id, name: '', peerUrls: urls, clientUrls: [], isLearner };
   }
 
-  checkAdd(member: LoggedMember): void {
+  checkAdd(member: Described): void {
     if (!this.#deps.strict) return;
     const voters = this.#voters();
     if (!member.isLearner && !this.#mayAddVoter(voters)) {
-      throw this.#logRejection('add', errors.memberNotEnoughStarted, {
+      throw this.#refused('add', errors.memberNotEnoughStarted, {
         why: 'not enough healthy members',
-        'requested-member-add': formatMember(member),
+        'requested-member-add': described(member),
       });
     }
-    // The new member counts as down, because it has not started yet.
+    // The new one counts as down until it shows up.
     if (voters.length === 1 || this.#healthy(voters) >= quorum(voters.length + 1)) return;
-    throw this.#logRejection('add', errors.unhealthy, {
+    throw this.#refused('add', errors.unhealthy, {
       why: `local member has not been connected to majority peers, ${BREAKS_QUORUM}`,
-      'requested-member-add': formatMember(member),
+      'requested-member-add': described(member),
     });
   }
 
@@ -131,16 +133,16 @@ export class MemberChanges {
     const voters = this.#voters();
     const rest = voters.filter((voter) => voter.id !== id);
     if (!this.#hasQuorum('remove', started(rest), rest.length)) {
-      throw this.#logRejection('remove', errors.memberNotEnoughStarted, {
+      throw this.#refused('remove', errors.memberNotEnoughStarted, {
         why: 'not enough healthy members',
         'requested-member-remove-id': hexId(id),
       });
     }
-    // Removing a member that is down cannot break the active quorum.
+    // One that is down takes no part in the quorum, and takes none away.
     if (id !== replica.memberId && activeSince(replica, id) === null) return;
     const active = this.#healthy(voters);
     if (active - 1 >= 1 + Math.floor((voters.length - 1) / 2)) return;
-    throw this.#logRejection('remove', errors.unhealthy, {
+    throw this.#refused('remove', errors.unhealthy, {
       why: `local member has not been connected to all peers, ${BREAKS_QUORUM}`,
       'requested-member-remove': hexId(id),
       'active-peers': active,
@@ -157,25 +159,25 @@ export class MemberChanges {
     const learner = match(id);
     if (learner === null) throw errors.memberNotFound;
     const part = learner / (match(replica.memberId) ?? 0);
-    if (part < READY_FRACTION) {
+    if (part < READY_PART) {
       log.error('rejecting promote learner: learner is not ready', {
         'learner-ready-percent': part,
-        'ready-percent-threshold': READY_FRACTION,
+        'ready-percent-threshold': READY_PART,
       });
       throw errors.learnerNotReady;
     }
     if (!strict) return;
     const voters = this.#voters();
     if (this.#hasQuorum('promote', started(voters) + 1, voters.length + 1)) return;
-    throw this.#logRejection('promote', errors.memberNotEnoughStarted, {
+    throw this.#refused('promote', errors.memberNotEnoughStarted, {
       why: 'not enough healthy members',
       'requested-member-remove-id': hexId(id),
     });
   }
 
   /**
-   * The strict check for a joint change, which etcd does not have. A quorum of the resulting voters
-   * must already be started and connected. Learners that are being promoted count as both.
+   * For several changes at once, which etcd does not have: of the voters that there would be, a
+   * quorum must be there already, started and connected. Learners that are promoted follow.
    */
   checkVoters(planned: readonly MemberChange[]): void {
     if (!this.#deps.strict) return;
@@ -190,14 +192,14 @@ export class MemberChanges {
       throw errors.memberNotEnoughStarted;
     }
     if (this.#healthy(stay) + promoted >= quorum(total)) return;
-    throw this.#logRejection('change', errors.unhealthy, {
+    throw this.#refused('change', errors.unhealthy, {
       why: `local member has not been connected to majority peers, ${BREAKS_QUORUM}`,
     });
   }
 
   async #propose(change: ProposedChange): Promise<void> {
     const { replica, log } = this.#deps;
-    // In a configuration change entry, ID 0 means "no member".
+    // In an entry of the log it would stand for no member at all.
     if (change.nodeId === 0n) throw errors.memberNotFound;
     await replica.changeMembership(change);
     log.info('applied a configuration change through raft', {
@@ -214,7 +216,7 @@ export class MemberChanges {
       .filter(({ isLearner }) => !isLearner);
   }
 
-  /** As in etcd, a single voter may always add a second, as needed after a restore. */
+  /** etcd: a lone member that was restored from a backup may always get a second one. */
   #mayAddVoter(voters: readonly Member[]): boolean {
     const count = started(voters);
     if (count === 1 && voters.length === 1) return true;
@@ -234,7 +236,7 @@ export class MemberChanges {
     return false;
   }
 
-  /** Counts the voters that have been connected for `HEALTHY_MS`, including this member. */
+  /** Voters that this member has been connected to long enough, itself included. */
   #healthy(voters: readonly Member[]): number {
     const { replica, clock } = this.#deps;
     const since = clock.monotonic() - HEALTHY_MS;
@@ -245,7 +247,7 @@ export class MemberChanges {
     }).length;
   }
 
-  #logRejection(
+  #refused(
     change: string,
     error: EtcdError,
     { why, ...fields }: { readonly why: string } & Readonly<Record<string, string | number>>,
@@ -265,17 +267,17 @@ export function addition(member: Member, learnersMax?: number): ProposedChange {
   return { type, nodeId: member.id, context: Buffer.from(memberJson(member, { learnersMax })) };
 }
 
-function removal(id: MemberId): ProposedChange {
+export function removal(id: MemberId): ProposedChange {
   return { type: 'remove-node', nodeId: id, context: EMPTY_BYTES };
 }
 
-function promotion(id: MemberId): ProposedChange {
-  // Go encodes a nil slice as `null`.
+export function promotion(id: MemberId): ProposedChange {
+  // Go writes a list that is not there as null.
   const context = `{"id":${id},"peerURLs":null,"isPromote":true}`;
   return { type: 'add-node', nodeId: id, context: Buffer.from(context) };
 }
 
-/** Normalizes and sorts URLs as etcd does. Keeps duplicates, which the member ID depends on. */
+/** Go's normal form, in order. Repeated ones stay: the id is a hash over all of them. */
 export function normalUrls(peerUrls: readonly string[]): readonly string[] {
   if (!areValid(peerUrls)) throw errors.memberBadUrls;
   return peerUrls.map((url) => checkUrl(url.trim())).sort();
@@ -295,7 +297,7 @@ function quorum(members: number): number {
   return Math.floor(members / 2) + 1;
 }
 
-/** Counts the started members. A member has started once it has published its name. */
+/** A member has started once it has told its name. */
 function started(members: readonly Member[]): number {
   return members.filter(({ name }) => name !== '').length;
 }
@@ -304,16 +306,17 @@ function activeSince({ peers }: ChangingReplica, id: MemberId): number | null {
   return peers === null ? null : peers.activeSinceMs(id);
 }
 
-function formatMember({ id, peerUrls, isLearner }: LoggedMember): string {
+function described({ id, peerUrls, isLearner }: Described): string {
   const raft = `RaftAttributes:{PeerURLs:[${peerUrls.join(' ')}] IsLearner:${isLearner}}`;
   return `{ID:${hexId(id)} ${raft} Attributes:{Name: ClientURLs:[]}}`;
 }
 
-// Changes several members at once by joint consensus, so that no intermediate voter set ever
-// decides alone. etcd has no such request and crashes on the entry, so it is proposed only if every
-// member reports support. Members that join later must support it too, until it is compacted away.
+// Several members at once: the cluster goes from one set of voters to another by joint consensus,
+// so that at no moment a set in between decides. etcd has no such request, and its members end
+// themselves when they meet the entry, so it is only proposed when every member says that it knows
+// it. Who joins later must know it too, until the entry has left the log.
 
-/** One step of a joint change. Only the leader accepts a promotion. */
+/** One step of a change. A promotion can only be asked of the leader. */
 export type MemberStep =
   | { readonly add: readonly string[]; readonly isLearner?: boolean }
   | { readonly remove: MemberId }
@@ -336,9 +339,10 @@ interface JointChangesDeps {
 }
 
 /**
- * Resolves with the member list once the change is applied locally. The change is atomic. It
- * rejects as single changes do, except that the checks consider the resulting voter set. It also
- * rejects with `notCapable` unless every member supports joint consensus.
+ * Resolves with all members when the change is applied here. Rejects as the single changes do:
+ * with the errors of their checks (which look at the set of voters that would result), with the
+ * verdict on the entry, which takes effect as a whole or not at all; with `notCapable` unless every
+ * member knows joint changes, or with a timeout.
  */
 export type ChangeMembers = (steps: readonly MemberStep[]) => Promise<readonly Member[]>;
 
@@ -358,7 +362,7 @@ export function createJointChanges(deps: JointChangesDeps): ChangeMembers {
     return { type: 'add-node', nodeId: member.id, member, promote: true };
   }
 
-  async function supportsJointChanges({ id, peerUrls }: Member): Promise<boolean> {
+  async function knowsJointChanges({ id, peerUrls }: Member): Promise<boolean> {
     if (id === replica.memberId) return true;
     for (const url of peerUrls) {
       try {
@@ -379,8 +383,8 @@ export function createJointChanges(deps: JointChangesDeps): ChangeMembers {
     for (const step of steps) proposed.push(await changeOf(step));
     if (proposed.length === 0) return replica.view().members.list();
     changes.checkVoters(proposed);
-    const responses = await Promise.all(replica.view().members.list().map(supportsJointChanges));
-    if (responses.includes(false)) throw errors.notCapable;
+    const answers = await Promise.all(replica.view().members.list().map(knowsJointChanges));
+    if (answers.includes(false)) throw errors.notCapable;
     await replica.proposeEncoded('conf-change-v2', (id) => encodeJointChange(id, proposed));
     log.info('applied a joint configuration change through raft', {
       'local-member-id': hexId(replica.memberId),

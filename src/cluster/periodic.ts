@@ -1,37 +1,37 @@
 /**
- * Runs a task at an interval, driven by the caller's ticks. Runs never overlap: if the task falls
- * due during a run, it runs once afterwards.
+ * Work that is due again and again, on the time of the ticks it is given. One run is under way at
+ * a time: what falls due meanwhile is done once, after it.
  */
 
 import { errors } from '../base/errors.ts';
 
-/** Named background tasks, each called once per heartbeat interval. Some take longer than that. */
+/** Work by its name, to be called once per heartbeat interval; some of it takes longer. */
 export type Upkeep = Readonly<Record<string, (nowMs: number) => void | Promise<void>>>;
 
 interface PeriodicWork {
-  /** The time from the start of one run to the start of the next. 0 disables the task. */
+  /** Milliseconds from one beginning to the next; 0: never. */
   readonly intervalMs: number;
-  /** Must settle soon after the signal is aborted. Errors after the abort are ignored. */
+  /** Ends soon after the signal is aborted; how it ends then does not matter. */
   readonly run: (signal: AbortSignal) => Promise<void>;
 }
 
 export class Periodic {
   readonly #work: PeriodicWork;
   readonly #stop = new AbortController();
-  #startedMs: number | null = null;
-  #inFlight: Promise<void> | null = null;
+  #begunMs: number | null = null;
+  #underWay: Promise<void> | null = null;
 
   constructor(work: PeriodicWork) {
     this.#work = work;
   }
 
-  /** Starts a run if one is due, and returns its promise. Errors after `close` are ignored. */
+  /** Settles as the run does that has begun; how one ends that was told to stop does not matter. */
   tick(now: number): Promise<void> | undefined {
     const { intervalMs } = this.#work;
-    this.#startedMs ??= now;
+    this.#begunMs ??= now;
     if (intervalMs === 0) return;
-    if (this.#inFlight !== null || now - this.#startedMs < intervalMs) return;
-    this.#startedMs = now;
+    if (this.#underWay !== null || now - this.#begunMs < intervalMs) return;
+    this.#begunMs = now;
     return this.#run();
   }
 
@@ -39,19 +39,19 @@ export class Periodic {
     const { signal } = this.#stop;
     if (signal.aborted) return;
     const running = this.#work.run(signal);
-    this.#inFlight = running;
+    this.#underWay = running;
     try {
       await running;
     } catch (error) {
       if (!signal.aborted) throw error;
     } finally {
-      this.#inFlight = null;
+      this.#underWay = null;
     }
   }
 
-  /** Aborts the current run, waits for it, and prevents further runs. */
+  /** Resolves when nothing is under way any more, and nothing will be. */
   async close(): Promise<void> {
     this.#stop.abort(errors.stopped);
-    await this.#inFlight?.catch(() => {});
+    await this.#underWay?.catch(() => {});
   }
 }

@@ -1,7 +1,8 @@
 /**
- * DNS discovery: builds the initial cluster from a domain's SRV records. A record that resolves to
- * an advertised peer address is this member's. Service names, log lines and errors match etcd's.
- * The caller provides the resolver.
+ * The members of a first cluster, from DNS: the SRV records of a domain, of which the one that
+ * leads to this member's own address is its own. etcd's names of services, lines and errors.
+ *
+ * It refuses to know how names are resolved.
  */
 
 import type { Settings } from '../config/flags.ts';
@@ -10,27 +11,27 @@ import type { Log } from '../log/log.ts';
 import { BootstrapError } from '../replica/bootstrap.ts';
 
 interface SrvRecord {
-  /** The target host name, with its trailing dot. */
+  /** With the dot at its end. */
   readonly name: string;
   readonly port: number;
   readonly priority: number;
 }
 
 export interface SrvResolver {
-  /** Looks up `_service._tcp.domain`. Rejects with Go's error message. */
+  /** Of `_service._tcp.domain`; rejects with Go's text. */
   srv(service: string, domain: string): Promise<readonly SrvRecord[]>;
-  /** Resolves a host name to its first address. Rejects with Go's error message. */
+  /** The first address of a host; rejects with Go's text. */
   host(name: string): Promise<string>;
 }
 
-/** Returns the cluster in the format of `--initial-cluster`. Rejects with `BootstrapError`. */
+/** What --initial-cluster would be. Rejects with `BootstrapError`. */
 export async function clusterFromSrv(
   config: Settings,
   resolver: SrvResolver,
   log: Log,
 ): Promise<string> {
   const suffix = config.discoverySrvName === '' ? '' : `-${config.discoverySrvName}`;
-  const logLookup = (name: string, scheme: string, { entries, error }: LookupResult): void =>
+  const say = (name: string, scheme: string, { entries, error }: Found): void =>
     log.info(`get cluster for ${name} SRV`, {
       'service-scheme': scheme,
       'service-name': `${name}${suffix}`,
@@ -41,11 +42,11 @@ export async function clusterFromSrv(
       ...(error === null ? {} : { error }),
     });
   const secure = await entriesOf(`etcd-server-ssl${suffix}`, 'https', config, resolver);
-  logLookup('etcd-server-ssl', 'https', secure);
+  say('etcd-server-ssl', 'https', secure);
   const plain = await entriesOf(`etcd-server${suffix}`, 'http', config, resolver);
   const entries = [...secure.entries, ...plain.entries];
-  // As in etcd, this log line lists the results of both lookups.
-  logLookup('etcd-server', 'http', { entries, error: plain.error });
+  // etcd: this line has what both have found.
+  say('etcd-server', 'http', { entries, error: plain.error });
   const problems = [secure.error, plain.error].filter((error) => error !== null);
   if (problems.length > 0) {
     log.warn('failed to resolve during SRV discovery', { error: problems.join('\n') });
@@ -58,7 +59,7 @@ export async function clusterFromSrv(
   return entries.join(',');
 }
 
-interface LookupResult {
+interface Found {
   readonly entries: readonly string[];
   readonly error: string | null;
 }
@@ -72,7 +73,7 @@ async function entriesOf(
   scheme: 'https' | 'http',
   config: Settings,
   resolver: SrvResolver,
-): Promise<LookupResult> {
+): Promise<Found> {
   const own = new Map<string, string>();
   try {
     for (const url of config.initialAdvertisePeerUrls) {
@@ -82,7 +83,7 @@ async function entriesOf(
   } catch (error) {
     return { entries: [], error: textOf(error) };
   }
-  const errorPrefix = `error querying DNS SRV records for _${service}`;
+  const asked = `error querying DNS SRV records for _${service}`;
   try {
     const records = await resolver.srv(service, config.discoverySrv);
     const { entries, problem } = await namedEntries(records, {
@@ -92,23 +93,23 @@ async function entriesOf(
       config,
       resolver,
     });
-    const error = entries.length > 0 || problem === null ? null : `${errorPrefix} ${problem}`;
+    const error = entries.length > 0 || problem === null ? null : `${asked} ${problem}`;
     return { entries, error };
   } catch (error) {
-    return { entries: [], error: `${errorPrefix} ${textOf(error)}` };
+    return { entries: [], error: `${asked} ${textOf(error)}` };
   }
 }
 
 interface Naming {
   readonly service: string;
   readonly scheme: string;
-  /** This member's advertised peer URLs, keyed by resolved address. */
+  /** Of this member: its URLs by resolved address. */
   readonly own: ReadonlyMap<string, string>;
   readonly config: Settings;
   readonly resolver: SrvResolver;
 }
 
-/** As in etcd, this member's records get its name, and the others are numbered. */
+/** etcd: this member's records carry its name, and the others are numbered. */
 async function namedEntries(
   records: readonly SrvRecord[],
   { service, scheme, own, config, resolver }: Naming,

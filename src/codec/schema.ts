@@ -1,11 +1,11 @@
 /**
- * The types of the generated tables: message schemas for the JSON transcoder (`gen/schema.ts`), and
- * method descriptions for the transports, access checks and logs (`gen/methods.ts`).
+ * The shape of the generated tables: what the JSON transcoder knows of a message (`gen/schema.ts`),
+ * and what every transport, check and log knows of a method (`gen/methods.ts`).
  */
 
 import type { Reader, Writer } from './wire.ts';
 
-type FieldKind =
+export type FieldKind =
   | 'int64'
   | 'uint64'
   | 'int32'
@@ -28,7 +28,7 @@ export interface FieldSchema {
   readonly repeated: boolean;
   /** Name of the oneof; empty when outside of one. */
   readonly oneof: string;
-  /** Whether the field is included in the audit log. */
+  /** The audit log tells it. */
   readonly audited: boolean;
 }
 
@@ -37,19 +37,19 @@ export type MessageSchema = readonly FieldSchema[];
 
 export type EnumSchema = { readonly [name: string]: number };
 
-/** The type-erased encoder and decoder of a message. The generated table has the exact types. */
+/** A message on the wire. What it holds is known where the table is used with its own types. */
 interface Codec {
   readonly type: string;
   readonly encode: (w: Writer, message: never) => void;
   readonly decode: (r: Reader) => unknown;
 }
 
-/** Describes an RPC method. `proto/extpb/rule.proto` documents the fields of its rule. */
+/** The words of `proto/extpb/rule.proto`, which says what they mean. */
 export interface MethodSchema {
   /** Full name, `etcdserverpb.KV`. */
   readonly service: string;
   readonly name: string;
-  /** The gRPC path, such as `/etcdserverpb.KV/Put`. It names the method in logs and metrics. */
+  /** `/etcdserverpb.KV/Put`: by this name a call is told in the log and in the metrics. */
   readonly path: string;
   readonly kind: 'unary' | 'server-stream' | 'bidi';
   readonly callers: 'NOBODY' | 'ANYBODY' | 'USERS' | 'ROOT' | 'KEYS';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { parseCommandLine } from './command-line.ts';
-import { redactedArguments } from './note.ts';
+import { shownArguments } from './note.ts';
 
 describe('secrets in settings', () => {
   it.each([
@@ -9,14 +9,14 @@ describe('secrets in settings', () => {
     [['--discovery-user=u:hunter2']],
     [['--discovery-user', 'u:hunter2', '--no-such-flag']],
     [['--discovery-password', 'hunter2', 'stray']],
-  ])('are redacted from the logged arguments %j', (argv) => {
+  ])('are not in what is logged of %j', (argv) => {
     const parsed = parseCommandLine(argv, {}, () => '');
     const notes = parsed.kind === 'print' ? parsed.stderr : JSON.stringify(parsed.notes);
     expect(notes).not.toBe('');
     expect(notes).not.toContain('hunter2');
   });
 
-  it('are redacted from logged environment variables', () => {
+  it('are not in what is logged of the environment', () => {
     const env = {
       ETCD_DISCOVERY_PASSWORD: 'hunter2',
       ETCD_DISCOVERY_USER: 'u:hunter2',
@@ -42,6 +42,6 @@ describe('secrets in settings', () => {
       '-',
       '--pre-vote',
     ];
-    expect(redactedArguments(argv)).toEqual(shown);
+    expect(shownArguments(argv)).toEqual(shown);
   });
 });

@@ -1,18 +1,18 @@
 /**
- * Reproduces the syntax errors of Go's encoding/json. etcd's gateway splits the body into values
- * with that package before protojson runs, so clients see its messages first.
+ * What Go's encoding/json says of malformed JSON. etcd's gateway cuts each value out of the body
+ * with that package before protojson sees it, so a client hears its texts first.
  *
- * It only checks syntax. The gateway runs it only on input that has already failed to parse.
+ * It runs only for input that was refused already; it knows no schema and decodes nothing.
  */
 
-/** The nesting limit of Go's encoding/json. */
+/** etcd: nesting that encoding/json takes. */
 const DEPTH_MAX = 10_000;
 
 const EOF = 'unexpected EOF';
 
 /**
- * Returns the first syntax error in the first JSON value of `text`, a latin1 string. Returns `null`
- * if that value is well-formed or absent. Anything after the value is ignored.
+ * The first fault of the first JSON value in `text`, which holds one character per byte; `null`
+ * when the value is well-formed or there is none. What follows the value is not looked at.
  */
 export function jsonSyntaxError(text: string): string | null {
   const check = new SyntaxCheck(text);
@@ -31,7 +31,7 @@ class SyntaxCheck {
     return this.#next() === '';
   }
 
-  /** Checks one value without recursion, because the client controls the nesting depth. */
+  /** Iterative, since the depth is a client's choice. */
   value(): string | null {
     const closes: string[] = [];
     for (;;) {
@@ -57,7 +57,7 @@ class SyntaxCheck {
     }
   }
 
-  /** Consumes closing brackets and a comma. Returns 'more', an error, or `null` when done. */
+  /** Closing brackets and commas; 'more' when another value is due. */
   #afterValue(closes: string[]): string | null {
     for (;;) {
       const close = closes.at(-1);
@@ -142,7 +142,7 @@ class SyntaxCheck {
 
   #number(): string | null {
     if (this.#peek() === '-') this.#pos++;
-    // A leading 0 is the whole integer part.
+    // A number that begins with 0 ends there: what follows is no part of it.
     if (this.#peek() === '0') this.#pos++;
     else {
       const fault = this.#digits('in numeric literal');
@@ -161,7 +161,7 @@ class SyntaxCheck {
     return null;
   }
 
-  /** Consumes one or more digits. */
+  /** At least one. */
   #digits(place: string): string | null {
     const first = this.#take();
     if (first === '') return EOF;
@@ -178,7 +178,7 @@ class SyntaxCheck {
     return this.#text.charAt(this.#pos++);
   }
 
-  /** Skips white space and peeks at the next character. Returns '' at the end. */
+  /** The character after white space; empty at the end. */
   #next(): string {
     for (;;) {
       const code = this.#text.charCodeAt(this.#pos);
@@ -209,7 +209,7 @@ const ESCAPES: Readonly<Record<string, string>> = {
   '\r': "'\\r'",
 };
 
-/** Quotes a byte as Go's %q quotes the rune with the same value. */
+/** A byte as Go's %q prints the character of that number. */
 function goCharacter(character: string): string {
   const escaped = ESCAPES[character];
   if (escaped !== undefined) return escaped;

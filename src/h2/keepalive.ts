@@ -1,14 +1,15 @@
 /**
- * Keepalive as in grpc-go's server: disconnects a client that pings too often, and pings a client
- * that has been idle. There are no timers here. The connection passes in the current time.
+ * Pings, as grpc-go's server has them: a client that pings too often is told to leave, and a client
+ * that has been silent for long is asked whether it is alive. It keeps no timer; its owner says
+ * when time has passed.
  */
 
 export interface KeepaliveOptions {
-  /** The minimum interval between a client's pings while calls are open. 0 means gRPC's default. */
+  /** Least time between pings of a client with calls open; 0 means the default of gRPC. */
   readonly minTimeMs: number;
-  /** The idle time after which the server sends a ping. */
+  /** Silence after which the server pings. */
   readonly intervalMs: number;
-  /** How long to wait after that ping. If this or `intervalMs` is 0, both use gRPC's defaults. */
+  /** Silence after its ping that ends the connection. 0 here or there means gRPC's defaults. */
   readonly timeoutMs: number;
 }
 
@@ -16,32 +17,32 @@ const MIN_TIME_DEFAULT_MS = 300_000;
 const INTERVAL_DEFAULT_MS = 2 * 3600 * 1000;
 const TIMEOUT_DEFAULT_MS = 20_000;
 
-/** The minimum ping interval while no call is open (etcd sets PermitWithoutStream to false). */
+/** Least time between pings without a call open (etcd: PermitWithoutStream is false). */
 const IDLE_MIN_TIME_MS = 2 * 3600 * 1000;
 const STRIKES_MAX = 2;
 
-/** Enforces the minimum interval between a client's pings. */
+/** Judges the pings of the client. */
 export class PingPolicy {
   readonly #minTimeMs: number;
   #lastPingMs = Number.NEGATIVE_INFINITY;
   #strikes = 0;
-  #hasResponded = false;
+  #answered = false;
 
   constructor(minTimeMs: number) {
     this.#minTimeMs = minTimeMs > 0 ? minTimeMs : MIN_TIME_DEFAULT_MS;
   }
 
-  /** Records that HEADERS or DATA was sent, which makes the next ping acceptable. */
-  noteResponse(): void {
-    this.#hasResponded = true;
+  /** Headers or data were sent: the next ping is fine. */
+  answered(): void {
+    this.#answered = true;
   }
 
   /** False when the client has pinged too often. */
   admit(nowMs: number, openCalls: number): boolean {
     const passedMs = nowMs - this.#lastPingMs;
     this.#lastPingMs = nowMs;
-    if (this.#hasResponded) {
-      this.#hasResponded = false;
+    if (this.#answered) {
+      this.#answered = false;
       this.#strikes = 0;
       return true;
     }
@@ -50,33 +51,33 @@ export class PingPolicy {
   }
 }
 
-/** Decides when to ping an idle client, and when to consider it dead. */
-export class IdleMonitor {
+/** Decides when to ping and when to give up. */
+export class IdleWatch {
   readonly #intervalMs: number;
   readonly #timeoutMs: number;
-  #hasActivity = false;
-  #idleSinceMs: number;
+  #heard = false;
+  #silentSinceMs: number;
   #pinged = false;
 
   constructor({ intervalMs, timeoutMs }: KeepaliveOptions, nowMs: number) {
     const given = intervalMs > 0 && timeoutMs > 0;
     this.#intervalMs = given ? intervalMs : INTERVAL_DEFAULT_MS;
     this.#timeoutMs = given ? timeoutMs : TIMEOUT_DEFAULT_MS;
-    this.#idleSinceMs = nowMs;
+    this.#silentSinceMs = nowMs;
   }
 
-  noteActivity(): void {
-    this.#hasActivity = true;
+  heard(): void {
+    this.#heard = true;
   }
 
   tick(nowMs: number): 'wait' | 'ping' | 'dead' {
-    if (this.#hasActivity) {
-      this.#hasActivity = false;
+    if (this.#heard) {
+      this.#heard = false;
       this.#pinged = false;
-      this.#idleSinceMs = nowMs;
+      this.#silentSinceMs = nowMs;
       return 'wait';
     }
-    const silentMs = nowMs - this.#idleSinceMs;
+    const silentMs = nowMs - this.#silentSinceMs;
     if (silentMs >= this.#intervalMs + this.#timeoutMs && this.#pinged) return 'dead';
     if (silentMs < this.#intervalMs || this.#pinged) return 'wait';
     this.#pinged = true;

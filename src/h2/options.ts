@@ -1,32 +1,32 @@
-/** The options and the public interface of an HTTP/2 connection. */
+/** What the owner of a connection gives to it and gets from it. */
 
 import type { Duplex } from 'node:stream';
 import type { Boundary } from '../base/boundary.ts';
-import type { FairQueue } from '../base/fair-queue.ts';
+import type { Receiving } from '../base/receiving.ts';
 import type { GrpcCall } from './grpc-call.ts';
 import type { KeepaliveOptions } from './keepalive.ts';
 import type { Address } from './peer-name.ts';
 import type { PlainExchange } from './plain-exchange.ts';
 
-/** The socket interface that the transport needs. `net.Socket` and `TLSSocket` satisfy it. */
+/** What the transport needs of a socket: `net.Socket` and `TLSSocket` have it. */
 export interface Http2Socket extends Duplex, Address {}
 
 export interface Http2Options {
   readonly onCall: (call: GrpcCall) => void;
-  /** Handles non-gRPC requests. If absent, they are rejected. */
+  /** Requests that are no calls; without it they are refused. */
   readonly onPlain?: (exchange: PlainExchange) => void;
-  /** Called once, after the connection has closed and its open calls have been cancelled. */
+  /** Once, when the connection is gone and all its calls have heard of it. */
   readonly onClose: (connection: Http2Connection) => void;
   readonly monotonic: () => number;
-  /** Calls `fn` after yielding to the event loop. */
+  /** Calls `fn` once sockets and timers had their turn. */
   readonly defer: (fn: () => void) => void;
-  /** Schedules the parsing of input fairly across connections. */
-  readonly fairQueue: Pick<FairQueue, 'createFlow' | 'take' | 'wait' | 'waiting'>;
+  /** Says when what has come is read. */
+  readonly receiving: Pick<Receiving, 'newcomer' | 'take' | 'wait' | 'waiting'>;
   readonly boundary: Boundary;
   readonly messageBytesMax: number;
   readonly maxConcurrentStreams: number;
   readonly headerBytesMax: number;
-  /** `send` returns false when a call has buffered more than this. */
+  /** Bytes that wait in one call from which on `send` says false. */
   readonly callBufferedBytesMax: number;
   readonly keepalive: KeepaliveOptions;
 }
@@ -34,10 +34,10 @@ export interface Http2Options {
 export interface Http2Connection {
   readonly peer: string;
   readonly streamCount: number;
-  /** Starts a graceful shutdown: sends GOAWAY, and closes once the last call has finished. */
+  /** Ends gracefully: no new calls once the peer knows, and the end when the last one is over. */
   goaway(): void;
-  /** Closes the connection immediately and cancels its open calls. */
+  /** Ends at once; calls that are open are cancelled. */
   destroy(): void;
-  /** Drives deadlines, keepalive and shutdown timeouts. Call it a few times per second. */
+  /** To be called a few times per second: deadlines, keepalive, and what must end. */
   tick(nowMs: number): void;
 }

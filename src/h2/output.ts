@@ -1,9 +1,10 @@
 /**
- * Serializes a connection's outgoing frames into one buffer, so that they share a socket write.
- * `onFirst` is called when the first frame is buffered, and the connection then schedules `flush`.
+ * What a connection sends: frames are collected in one buffer and written once when the turn that
+ * produced them is over, promises included. The owner is told when the first frame comes, and
+ * calls `flush` later.
  *
- * This class has no limit and no protocol state. The connection applies backpressure by checking
- * `pendingBytes` before it adds frames that can wait.
+ * Limit: it does not refuse anything; its owner asks `pendingBytes` before it adds what can wait.
+ * It knows how frames look and nothing of what they mean.
  */
 
 import { Socket } from 'node:net';
@@ -21,22 +22,22 @@ export const GRPC_PREFIX_BYTES = 5;
 /** Holds several of the largest frames that we send. */
 const BUFFER_BYTES = 65_536;
 const SPARE_BUFFERS_MAX = 16;
-/** The initial buffer size if the pool is empty. Thousands of connections may respond at once. */
+/** What a connection begins with when no buffer is spare: thousands may answer in one turn. */
 const FIRST_BYTES = 1024;
 
 const NO_BUFFER = Buffer.alloc(0);
-/** A pool of free buffers, shared by all connections. */
+/** Buffers of all connections that nobody uses right now. */
 const spares: Buffer[] = [];
 
 export class Output {
   readonly #socket: Duplex;
   readonly #onFirst: () => void;
-  /** True for real sockets, which no longer reference a buffer once its write has completed. */
+  /** A write that is finished when it returns leaves nobody who still reads the buffer. */
   readonly #writesAtOnce: boolean;
   /** `NO_BUFFER` while there is nothing to send. */
   #buffer: Buffer = NO_BUFFER;
   #length = 0;
-  /** Bytes buffered in the socket after the last write. An overestimate until the next update. */
+  /** Bytes in the socket after the last write; too high once some of them have left. */
   #backlog = 0;
   #flushedBytes = 0;
 
@@ -46,7 +47,7 @@ export class Output {
     this.#writesAtOnce = socket instanceof Socket;
   }
 
-  /** Bytes buffered here or in the socket. */
+  /** Bytes that the network has not taken yet. */
   get pendingBytes(): number {
     return this.#backlog + this.#length;
   }
@@ -56,7 +57,7 @@ export class Output {
     return this.#flushedBytes + this.#length;
   }
 
-  /** Called on the socket's 'drain' event. */
+  /** The socket has taken everything. */
   drained(): void {
     this.#backlog = 0;
   }
@@ -83,7 +84,7 @@ export class Output {
     this.#backlog = socket.writableLength;
   }
 
-  /** Reserves `bytes` in the buffer and returns their offset. It may replace `#buffer`. */
+  /** Where `bytes` may be written; they count as written. */
   #reserve(bytes: number): number {
     if (this.#length + bytes > BUFFER_BYTES) this.flush();
     if (this.#buffer === NO_BUFFER) {
@@ -100,7 +101,7 @@ export class Output {
     return pos;
   }
 
-  /** Writes a frame whose payload is a single 32-bit word. */
+  /** Header and first four payload bytes of a frame that has no others. */
   #word(type: number, streamId: number, word: number): void {
     const pos = this.#reserve(FRAME_HEADER_BYTES + 4);
     const buffer = this.#buffer;
@@ -173,8 +174,8 @@ export class Output {
   }
 
   /**
-   * Writes one DATA frame with `bytes` bytes of a gRPC message, starting at `offset`. Offsets
-   * include the 5-byte message prefix, which is generated here.
+   * One DATA frame with `bytes` of a gRPC message from `offset`, where the message counts together
+   * with its prefix.
    */
   data(streamId: number, message: Uint8Array, offset: number, bytes: number): void {
     let pos = this.#reserve(FRAME_HEADER_BYTES + bytes);

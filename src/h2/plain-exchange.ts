@@ -1,6 +1,7 @@
 /**
- * The transport's interface for non-gRPC requests, and the reader for their bodies. As with gRPC
- * calls, handlers are set before any data arrives, and sends are ignored once `cancelled` is true.
+ * What the transport offers to whoever answers requests that are no calls, and how it reads them.
+ * As with calls, the handlers are set before anything arrives, and what is sent once it is
+ * `cancelled` goes nowhere.
  */
 
 import { Code } from '../base/errors.ts';
@@ -12,19 +13,19 @@ type Shared = 'peer' | 'commonName' | 'cancelled' | 'onHalfClose' | 'onCancel' |
 
 export interface PlainExchange extends Pick<GrpcCall, Shared | 'send' | 'pause' | 'resume'> {
   readonly head: PlainHead;
-  /** Called with each chunk of the request body. */
-  onMessage: (data: Uint8Array) => void;
-  /** Sends the response headers. Call it once, before `send`. */
+  /** A piece of the body. */
+  onMessage: (piece: Uint8Array) => void;
+  /** The head of the answer, once, before anything is sent. */
   respond(status: number, fields: readonly (readonly [name: string, value: string])[]): void;
-  /** Ends the response. */
+  /** The answer is complete. */
   finish(): void;
-  /** Aborts the response with RST_STREAM. */
+  /** Gives it up. */
   reset(): void;
 }
 
-/** Passes on the chunks of a request body, and checks their total against Content-Length. */
+/** The body, as it comes. It must be as long as its head has said. */
 export class BodyReader implements Pick<MessageReader, 'insideMessage' | 'clear' | 'read'> {
-  /** Bytes still expected, or `null` without a Content-Length. */
+  /** `null` when nothing was said. */
   #left: number | null;
 
   constructor({ fields }: PlainHead) {

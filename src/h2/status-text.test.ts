@@ -6,11 +6,11 @@ it.each([
   ['100%', '100%'],
   ['%zz %4', '%zz %4'],
   ['%ff', '\ufffd'],
-])('decodes the grpc-message %s', (sent, text) => {
+])('reads any text of another server: %s', (sent, text) => {
   expect(percentDecode(sent)).toBe(text);
 });
 
-it('round-trips percent encoding', () => {
+it('reads what it has written', () => {
   const text = 'schön ✓ 100%\n';
   expect(percentDecode(percentEncode(text))).toBe(text);
 });

@@ -1,15 +1,16 @@
 /**
- * Tracks leases, their keys and, on the primary (the leader), their expiry.
+ * Leases, the keys attached to them, and on the primary (the leader) their expiry.
  *
- * The caller supplies the time, in monotonic milliseconds. Grants, revocations and checkpoints come
- * from applied entries and are the same on every member; renewal and expiry happen only on the
- * primary. The lessor never deletes a key, and `nextExpired` only returns the leases to revoke.
+ * Time is monotonic milliseconds, told by the caller; nothing here measures it. Grants, revokes and
+ * checkpoints come from applied entries and are the same on every member; renewal, promotion and
+ * expiry exist on the primary only. The lessor never deletes a key, and `nextExpired` only names
+ * the leases to revoke.
  *
- * Invariant: a key is attached to at most one lease, which exists. The key's pair stores its ID,
- * and the caller passes that to `detach`.
- * Invariant: on the primary, every lease that is not being revoked has a heap entry no later than
- * its expiry. Renewals only extend a lease, so they skip the heap; an entry that is popped early is
- * pushed back.
+ * Invariant: a key is attached to at most one lease, and only to an existing one. Which one it is,
+ * the key's pair says, and so does the caller who detaches it.
+ * Invariant: on the primary every lease that is not being revoked has an entry in the heap that is
+ * not later than its expiry. Renewals only extend, so they need not touch the heap: an entry that
+ * surfaces early goes back in.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -24,22 +25,22 @@ import { type Key, type LeaseId, NO_LEASE, type RowKey } from '../base/types.ts'
 import { decodeLease, encodeLease } from '../codec/gen/leasepb.ts';
 import { decode, encode } from '../codec/wire.ts';
 
-interface LessorOptions {
+export interface LessorOptions {
   readonly rows: Rows;
   readonly minTtlSeconds: number;
-  /** The renewal count of the lessor that this one replaces. */
+  /** Granted before, by the lessor whose place this one will take. */
   readonly renewals?: number;
 }
 
 export interface LeaseView {
   readonly id: LeaseId;
   readonly ttlSeconds: number;
-  /** The remaining TTL in seconds at the last checkpoint; 0 if there is none. */
+  /** What a checkpoint left of the TTL; 0 when there is none. */
   readonly remainingTtl: number;
   readonly keys: ReadonlySet<Key>;
 }
 
-interface TimeToLive {
+export interface TimeToLive {
   /** Negative when the revoke is overdue. */
   readonly remainingMs: number;
   readonly grantedTtl: number;
@@ -47,10 +48,10 @@ interface TimeToLive {
 }
 
 /**
- * `expired`: the lease has expired but is not yet revoked; `Lessor.renewed` waits for that.
- * `checkpointed`: other members hold a shorter TTL, which a checkpoint of 0 clears.
+ * `expired`: the lease is past its expiry but not revoked yet, so only `renewed` can tell the end.
+ * `checkpointed`: other members hold a shorter TTL; a checkpoint of 0 makes them forget it.
  */
-type Renewal =
+export type Renewal =
   | { readonly case: 'renewed'; readonly ttlSeconds: number; readonly checkpointed: boolean }
   | { readonly case: 'missing' }
   | { readonly case: 'expired' }
@@ -62,19 +63,19 @@ interface Waiter {
 }
 
 interface Lease extends LeaseView {
-  /** The TTL in the grant entry, so that the row does not depend on this member's minimum. */
+  /** As its entry says, so that the row does not depend on this member's minimum. */
   readonly storedTtl: number;
   remainingTtl: number;
   /** Infinite unless this lessor is primary. */
   expiryMs: number;
   readonly keys: Set<Key>;
-  /** Renewals waiting for this expired lease to be revoked. Usually null. */
+  /** Renewals that wait for the revoke of the expired lease; mostly there are none. */
   waiters: Waiter[] | null;
 }
 
 const NO_WAITERS: readonly Waiter[] = [];
 const FOREVER = Number.POSITIVE_INFINITY;
-/** Stale heap entries tolerated beyond one per lease, before the heap is rebuilt. */
+/** Heap entries of revoked leases that may pile up before the heap is built anew. */
 const STALE_ENTRIES_MAX = 1024;
 
 export class Lessor {
@@ -98,7 +99,7 @@ export class Lessor {
     return this.#options.minTtlSeconds;
   }
 
-  /** Size of the expiry heap, including stale entries of revoked leases. */
+  /** Entries of the expiry heap: leases and what revoked ones left behind. */
   get heapSize(): number {
     return this.#heap.size;
   }
@@ -112,7 +113,7 @@ export class Lessor {
     return this.#primary;
   }
 
-  /** Loads rows of the lease bucket at startup, before keys are attached. */
+  /** Takes in rows of the lease bucket at start, before keys are attached. */
   load(rows: readonly Row[]): void {
     for (const { value } of rows) {
       const { id, ttl, remainingTtl } = decode(decodeLease, value);
@@ -121,13 +122,13 @@ export class Lessor {
     }
   }
 
-  /** Sets the time from which subsequent grants count their TTL. */
+  /** What is applied from here on happens at `nowMs`. */
   tick(nowMs: number): void {
     assert(nowMs >= this.#nowMs, 'time never goes back');
     this.#nowMs = nowMs;
   }
 
-  /** etcd: a TTL below the minimum, even 0 or negative, is silently raised to it. */
+  /** etcd: a TTL below the minimum, also 0 or negative, is raised without a word. */
   grant(id: LeaseId, ttl: number): { readonly ttlSeconds: number } | EtcdError {
     if (id === NO_LEASE) return errors.leaseNotFound;
     if (ttl > limits.leaseTtlSecondsMax) return errors.leaseTtlTooLarge;
@@ -142,7 +143,7 @@ export class Lessor {
     return { ttlSeconds: lease.ttlSeconds };
   }
 
-  /** Removes the lease. The caller must delete its keys first. */
+  /** Forgets the lease. The caller deletes the keys that go with it, before. */
   revoke(id: LeaseId): EtcdError | null {
     const lease = this.#leases.get(id);
     if (lease === undefined) return errors.leaseNotFound;
@@ -153,7 +154,7 @@ export class Lessor {
     return null;
   }
 
-  /** Stores the remaining TTL that the primary reported. The next primary starts from it. */
+  /** Notes what was left of the TTL on the primary; it counts when another one takes over. */
   checkpoint(id: LeaseId, remainingTtl: number): void {
     const lease = this.#leases.get(id);
     if (lease === undefined) return;
@@ -173,7 +174,7 @@ export class Lessor {
     return [...this.#leases.keys()];
   }
 
-  /** Like `leases`, but on the primary sorted by expiry, soonest first. */
+  /** The same; on the primary the next to expire comes first. */
   *leasesByExpiry(): Steps<readonly LeaseId[]> {
     if (!this.#primary) return this.leases();
     const leases = yield* sorted([...this.#leases.values()], (a, b) => a.expiryMs - b.expiryMs);
@@ -199,14 +200,14 @@ export class Lessor {
     this.#renewals++;
     const checkpointed = lease.remainingTtl > 0;
     lease.remainingTtl = 0;
-    // `promote` may already have set a later expiry.
+    // A lease that a promotion has spread out may already live longer than that.
     lease.expiryMs = Math.max(lease.expiryMs, nowMs + lease.ttlSeconds * 1000);
     return { case: 'renewed', ttlSeconds: lease.ttlSeconds, checkpointed };
   }
 
   /**
-   * Renews a lease and resolves with its TTL, or 0 if it is missing. For an expired lease it waits
-   * for the revocation and gives 0. Rejects with `notPrimaryLessor` on a follower or on demotion.
+   * Renews and tells the granted TTL, or 0 for a missing lease. An expired one waits for its revoke
+   * (then 0); demotion ends that wait as `notPrimaryLessor`, and so does asking a follower.
    */
   renewed(id: LeaseId, nowMs: number): Promise<number> {
     const renewal = this.renew(id, nowMs);
@@ -226,7 +227,7 @@ export class Lessor {
     }
   }
 
-  /** Returns null for a missing lease. A lessor that is not primary reports the full TTL. */
+  /** Null when missing. Only the primary knows the time; elsewhere the TTL looks untouched. */
   timeToLive(id: LeaseId, nowMs: number): TimeToLive | null {
     const lease = this.#leases.get(id);
     if (lease === undefined) return null;
@@ -234,7 +235,7 @@ export class Lessor {
     return {
       remainingMs: this.#primary ? lease.expiryMs - nowMs : lease.ttlSeconds * 1000,
       grantedTtl: lease.ttlSeconds,
-      // Copied lazily, because a lease may have very many keys.
+      // Copied only for who asks: a lease may hold very many.
       get keys() {
         return [...keys];
       },
@@ -242,14 +243,14 @@ export class Lessor {
   }
 
   /**
-   * Makes this lessor the primary. It does not know when leases were last renewed, so each restarts
-   * with its full (or checkpointed) TTL plus `extendMs`.
+   * This member keeps the time from now on. Nobody knows how long ago the leases were renewed, so
+   * each starts again with its full (or checkpointed) TTL and `extendMs` on top.
    */
   promote(nowMs: number, extendMs: number): void {
     this.#primary = true;
     this.#heap.clear();
     const startMs = nowMs + extendMs;
-    // etcd: spreads out expiries, so that many leases do not expire at once after a promotion.
+    // etcd: leases that would all expire at once after a promotion are moved apart.
     const apartMs =
       this.#leases.size < limits.leasesSpreadMin ? 0 : 1000 / limits.leaseSpreadPerSecond;
     let earliestMs = 0;
@@ -262,7 +263,7 @@ export class Lessor {
     }
   }
 
-  /** Groups leases by remaining TTL, ascending. Groups sort much faster than all leases. */
+  /** In order. Whole seconds are few, and sorted much faster than the leases. */
   #bySecondsLeft(): readonly (readonly [seconds: number, readonly Lease[]])[] {
     const groups = new Map<number, Lease[]>();
     for (const lease of this.#leases.values()) {
@@ -284,13 +285,13 @@ export class Lessor {
   }
 
   /**
-   * Returns a lease that had expired at `atMs`, for the caller to revoke, or `null`. The same lease
-   * is returned again only after `revokeFailed`, a promotion or a rebuild of the heap.
+   * A lease that was over at `atMs`, for the caller to revoke; `null`: there is none. It is named
+   * once, and again only after `revokeFailed`.
    */
   nextExpired(atMs: number): LeaseId | null {
     while ((this.#heap.first?.atMs ?? FOREVER) <= atMs) {
       const { lease } = must(this.#heap.pop(), 'what has a deadline is there');
-      // A stale entry: the lease was revoked, and its ID may have been granted again.
+      // Revoked since, and perhaps granted again as another one.
       if (this.#leases.get(lease.id) !== lease) continue;
       if (lease.expiryMs <= atMs) return lease.id;
       this.#heap.push({ atMs: lease.expiryMs, lease });
@@ -298,7 +299,7 @@ export class Lessor {
     return null;
   }
 
-  /** Makes `nextExpired` return the lease again from `retryMs` on, if it still exists. */
+  /** The lease, if it is still there, is named again as soon as one is over at `retryMs`. */
   revokeFailed(id: LeaseId, retryMs: number): void {
     const lease = this.#leases.get(id);
     if (this.#primary && lease !== undefined) this.#heap.push({ atMs: retryMs, lease });

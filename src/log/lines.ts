@@ -1,10 +1,10 @@
 /**
- * Formats log lines. The JSON format has etcd's keys in etcd's order (level, ts, [logger], caller,
- * msg, fields). The console format is tab-separated, and the terminal format is abbreviated.
- * Importing this file loads pino, which writes the lines.
+ * etcd's log lines: one JSON object per line with etcd's keys in etcd's order (level, ts, [logger],
+ * caller, msg, fields), or the same separated by tabs for the console, or less of it for a
+ * terminal. pino writes them, and is loaded by whoever imports this file.
  *
- * Invariants: logging never waits for a reader (`outputs.ts`), and a record is a single line unless
- * it has a stack trace in the console format.
+ * Invariants: logging never waits for a reader (`outputs.ts`); a line never spans two lines unless
+ * it carries a console stack trace.
  */
 
 import { pino } from 'pino';
@@ -13,7 +13,7 @@ import { openOutputs } from './outputs.ts';
 import type { LogRotation } from './rotation.ts';
 import { terminalLine } from './terminal.ts';
 
-/** 'json' and 'console' are etcd's formats. 'terminal' is an extension for interactive use. */
+/** Etcd's two, and ours for whoever looks on. */
 type LogFormat = 'json' | 'console' | 'terminal';
 
 export interface LogOptions {
@@ -21,14 +21,14 @@ export interface LogOptions {
   readonly format: LogFormat;
   /** `default`, `stderr`, `stdout`, `systemd/journal`, `/dev/null` or paths of files. */
   readonly outputs: readonly string[];
-  /** Rotation settings for the file output. If absent, the file is not rotated. */
+  /** For the file among the outputs; absent: it is left to grow. */
   readonly rotation?: LogRotation | null;
-  /** The inherited file descriptor of a datagram socket connected to the systemd journal. */
+  /** A datagram socket of the journal that the process was started with. */
   readonly journal?: number | null;
-  /** Returns fractional milliseconds since the epoch, with microsecond precision. */
+  /** Milliseconds since the epoch with microseconds after the point. */
   readonly now?: () => number;
   readonly exit?: (code: number) => never;
-  /** If set, receives each line, including its newline, instead of `outputs`. */
+  /** Replaces the outputs: each line with its newline. */
   readonly write?: (line: string) => void;
 }
 
@@ -49,7 +49,7 @@ export function createLog(options: LogOptions): Log {
       formatters: { level: (label) => ({ level: label }) },
       timestamp: () => `,"ts":"${timestamp(now())}"`,
       hooks: {
-        // etcd puts the message before the fields, whereas pino would put it after them.
+        // etcd: the message stands before the fields, where pino puts it behind them.
         logMethod([record, msg], method) {
           const { logger, caller, ...fields } = record as LogFields;
           method.call(this, { logger, caller, msg, ...fields });
@@ -68,26 +68,26 @@ export function createLog(options: LogOptions): Log {
 
 const FORMS = { console: consoleLine, terminal: terminalLine };
 
-/** Converts a JSON line to zap's console format: tab-separated columns, then any stack trace. */
+/** A JSON line as zap writes it for people: columns, and a stack on lines of its own. */
 function consoleLine(line: string): string {
   const { level, ts, logger, caller, msg, stacktrace } = JSON.parse(line);
   const head = JSON.stringify({ level, ts, logger, caller, msg });
   const stack = stacktrace === undefined ? '' : `,"stacktrace":${JSON.stringify(stacktrace)}`;
-  // Slice the fields from the original text, because parsing would round 64-bit IDs.
+  // As they stand in the line, since ids have more digits than a number can hold.
   const fields = line.slice(head.length, line.length - stack.length - '}\n'.length);
   const columns = [ts, level, ...(logger === undefined ? [] : [logger]), caller, msg];
   if (fields !== '') columns.push(`{${fields.replace(TOKEN, spaced)}}`);
   return `${columns.join('\t')}\n${stacktrace === undefined ? '' : `${stacktrace}\n`}`;
 }
 
-/** Matches a JSON string, or a comma or colon outside of strings. */
+/** A text of JSON, or what is followed by a space. */
 const TOKEN = /"(?:[^"\\]|\\.)*"|[,:]/g;
 
 function spaced(token: string): string {
   return token.length === 1 ? `${token} ` : token;
 }
 
-/** A wall clock that takes its microseconds from the monotonic clock, to order lines in a burst. */
+/** Wall time with the microseconds of the monotonic clock: lines of one burst are in order. */
 function microsecondClock(): () => number {
   let offset = Date.now() - performance.now();
   return () => {

@@ -1,4 +1,4 @@
-/** The client, HTTP-only, metrics and peer listeners. They are bound first and served later. */
+/** Everything that listens: client, HTTP-only, metrics and peer URLs, bound early, served late. */
 
 import { createServer, type Server as HttpServer } from 'node:http';
 import type { Socket } from 'node:net';
@@ -12,7 +12,7 @@ import { serveHttp2 } from '../h2/connection.ts';
 import type { Http2Connection, Http2Options } from '../h2/options.ts';
 import type { Log } from '../log/log.ts';
 import { openFilesLimit } from '../metrics/process-families.ts';
-import { fairQueue, systemClock } from '../platform/clock.ts';
+import { receiving, systemClock } from '../platform/clock.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { Caller } from '../server/calls/access.ts';
 import { audited } from '../server/calls/audit.ts';
@@ -35,7 +35,7 @@ import {
 import { createGateway, type Gateway } from '../server/http/gateway.ts';
 import { createHealth } from '../server/http/health.ts';
 import { createHttp, type HttpDeps, plainHandler, type V2Api } from '../server/http/http.ts';
-import { readWebUi, WEB_UI_DIRECTORY } from '../server/http/web-ui.ts';
+import { BUILT_PAGE, readPage } from '../server/http/page.ts';
 import { logServingStatus } from '../server/services/grpc-health.ts';
 import type { Kv } from '../server/services/kv.ts';
 import type { ServerTls } from '../tls/server-tls.ts';
@@ -44,7 +44,7 @@ import type { Security } from './security.ts';
 
 export interface Served {
   readonly methods: readonly Method[];
-  /** Returns the caller's user name, or '' if it has none. */
+  /** The name that a caller goes by; '' for none. */
   readonly nameOf: (caller: Caller) => string;
   readonly replica: Replica;
   readonly kv: Pick<Kv, 'range'>;
@@ -53,36 +53,36 @@ export interface Served {
   readonly v2: (gate: RpcGate) => V2Api;
   readonly debugVars: () => string;
   readonly monotonic: () => number;
-  /** Wraps the gate that client calls pass through, so that tests can inject faults. */
+  /** What stands between clients and the gate. */
   readonly before: (gate: RpcGate) => RpcGate;
   /** Called with each client connection before it is served. */
   readonly onClient?: ((socket: Socket) => void) | undefined;
 }
 
 export interface Frontend {
-  /** The listen URLs, with port 0 replaced by the assigned port. */
+  /** As listened on, with the ports that were chosen for port 0. */
   readonly clientUrls: readonly string[];
   readonly advertisedUrls: readonly string[];
   readonly peerUrls: readonly string[];
-  /** Peers are served before clients, because serving clients requires a quorum. */
+  /** Other members are answered before clients: a quorum is what clients wait for. */
   servePeers(http: HttpServer): void;
   serve(served: Served): void;
   /** Disconnects all clients. Until the next `serve`, `status` serves HTTP and gRPC is refused. */
   suspendClients(status: HttpServer): void;
-  /** Disconnects all peers, and responds with 503 until the next `servePeers`. */
+  /** Disconnects all peers, and turns them away until the next `servePeers`. */
   suspendPeers(): void;
-  /** Called once per heartbeat interval until the frontend is closed. */
+  /** Called once per heartbeat interval, until it is closed. */
   tick(nowMs: number): void;
   /**
-   * Stops accepting client connections and calls, closes client streams, and waits a bounded time
-   * for requests in flight. Peers are still served.
+   * Accepts and starts nothing of clients any more, ends their streams, and waits for a bounded
+   * time until the requests under way are answered. Other members are still served.
    */
   drain(): Promise<void>;
-  /** Simulates a network outage for clients, or ends it. Peers are not affected. */
+  /** Clients, and nobody else, find the network down, or up again. */
   severClients(isSevered: boolean): void;
-  /** Stops the listeners from keeping the process alive. */
+  /** From now on it does not keep Node alive. */
   unref(): void;
-  /** Closes the listeners and all connections. */
+  /** Ends every connection. */
   close(): Promise<void>;
 }
 
@@ -105,7 +105,7 @@ export async function openFrontend(
     const listeners: Listener[] = [];
     for (const url of urls) {
       const { secure } = splitUrl(url);
-      // As in etcd, an address that is listed with both schemes serves TLS and plaintext.
+      // etcd: one port may serve both, and then has two URLs.
       const isMixed = secure && urls.includes(plainUrl(url));
       if (urls.some((other) => other !== url && plainUrl(other) === url)) continue;
       const listener = await listen(url, { tls: secure ? tlsOf() : null, isMixed, limit });
@@ -116,11 +116,11 @@ export async function openFrontend(
   };
   try {
     log.info('configuring peer listeners', { 'listen-peer-urls': config.listenPeerUrls });
-    security.logPeerSettings();
+    security.announcePeers();
     peers = await open(config.listenPeerUrls, security.forPeers, peerLimit);
-    rejectPeers(peers);
+    turnAway(peers);
     log.info('configuring client listeners', { 'listen-client-urls': config.listenClientUrls });
-    security.logClientSettings();
+    security.announceClients();
     const problem = listenerProblem(config);
     if (problem !== null) throw new ListenError(problem);
     const clients = await open(config.listenClientUrls, security.forClients);
@@ -134,14 +134,14 @@ export async function openFrontend(
   }
 }
 
-interface PartlyOpened {
+interface Given {
   readonly log: Log;
   readonly opened: readonly Listener[];
-  /** The peer listeners, or `null` if opening one of them failed. */
+  /** `null`: it was one of these that could not be opened. */
   readonly peers: readonly Listener[] | null;
 }
 
-async function giveUp({ log, opened, peers }: PartlyOpened, error: unknown): Promise<void> {
+async function giveUp({ log, opened, peers }: Given, error: unknown): Promise<void> {
   const reason = { error: error instanceof Error ? error.message : String(error) };
   if (peers === null) log.error('creating peer listener failed', reason);
   for (const listener of [...opened].reverse()) {
@@ -152,12 +152,12 @@ async function giveUp({ log, opened, peers }: PartlyOpened, error: unknown): Pro
 }
 
 /**
- * Responds to peers with 503 until this member can serve them. Without a response, their own
- * startup would block. All members in the process share this server, which is never closed.
+ * For other members until this one knows who it is. They would wait for an answer, and with it keep
+ * themselves from starting. One serves all members of a process, and is never closed.
  */
 let notReady: HttpServer | null = null;
 
-function rejectPeers(peers: readonly Listener[]): void {
+function turnAway(peers: readonly Listener[]): void {
   notReady ??= createNotReady();
   const onHttp1 = servedBy(notReady);
   for (const listener of peers) listener.serve({ onHttp2: null, onHttp1 });
@@ -192,7 +192,7 @@ function frontendOf(given: Opened): Frontend {
   let gateway: Gateway | null = null;
   let gate: RpcGate | null = null;
   let v2: V2Api | null = null;
-  let end: DrainDeadline | null = null;
+  let end: Ending | null = null;
   let areClientsSevered = false;
   const forClients = opened.filter((listener) => !peers.includes(listener));
   return {
@@ -217,11 +217,11 @@ function frontendOf(given: Opened): Frontend {
       const clientHttp = createHttp(http, 'client');
       const metricsHttp = createHttp(http, 'metrics');
       https.push(clientHttp, metricsHttp);
-      // Node's HTTP server tracks connections and their timeouts only after `listening`. These
-      // servers never listen themselves, so emit the event for them.
+      // Node's server keeps account of its connections, and of their timeouts, once it listens;
+      // ours get their connections from elsewhere.
       for (const server of https) server.emit('listening');
       const split = httpOnly.length > 0;
-      // As in etcd, non-gRPC HTTP/2 is served only over TLS and without separate HTTP URLs.
+      // etcd: only within TLS, and not where HTTP has URLs of its own.
       const onPlain = split ? undefined : plainHandler(http);
       const onHttp2 = reported(
         served,
@@ -256,7 +256,7 @@ function frontendOf(given: Opened): Frontend {
       gateway?.tick(nowMs);
       requestMemory.tick();
       if (end === null) return;
-      // While draining, close the connections whose requests have finished.
+      // Requests that were under way have left their connections idle meanwhile.
       for (const http of https) http.closeIdleConnections();
       end.deadlineMs ??= nowMs + limits.closeGraceMs;
       if (nowMs >= end.deadlineMs) end.giveUp();
@@ -274,7 +274,7 @@ function frontendOf(given: Opened): Frontend {
       gate = null;
     },
     suspendPeers() {
-      rejectPeers(peers);
+      turnAway(peers);
       peerServer?.close();
       for (const listener of peers) {
         listener.sever(true);
@@ -304,16 +304,16 @@ function frontendOf(given: Opened): Frontend {
       });
     },
     async close() {
-      const logPerListener = (msg: string): void => {
+      const tell = (msg: string): void => {
         if (peerServer === null) return;
         for (const listener of peers) log.info(msg, { address: addressOf(listener) });
       };
-      logPerListener('stopping serving peer traffic');
+      tell('stopping serving peer traffic');
       peerServer?.close();
       for (const http of https) http.close();
       await Promise.all(opened.map((listener) => listener.close()));
       given.audit?.close();
-      logPerListener('stopped serving peer traffic');
+      tell('stopped serving peer traffic');
       peerServer = null;
     },
   };
@@ -339,19 +339,19 @@ function addressOf({ url }: Listener): string {
   return url.replace(/^\w+:\/\//, '');
 }
 
-/** The grace period for requests in flight at shutdown. The next tick sets the deadline. */
-interface DrainDeadline {
+/** What is under way when the member stops may finish until a deadline, which ticks tell. */
+interface Ending {
   deadlineMs: number | null;
   readonly giveUp: () => void;
 }
 
-/** Replaces port 0 in an advertised URL with the port of the first client listener. */
+/** A URL advertised with port 0 means the port that was chosen. */
 function withPort(url: string, clients: readonly Listener[]): string {
   const port = clients[0] === undefined ? '' : new URL(clients[0].url).port;
   return url.replace(/:0$/, `:${port}`);
 }
 
-/** Builds the chain of gates. Auditing is outermost, so that it also records rejected calls. */
+/** The outermost sees every call: what is refused is audited too. */
 function gateOf({ config, boundary, audit }: Opened, served: Served): RpcGate {
   const { nameOf, monotonic } = served;
   const { tracer } = served.observation;
@@ -367,7 +367,7 @@ interface Http2Parts {
   readonly served: Served;
   readonly calls: Calls;
   readonly connections: Set<Http2Connection>;
-  /** Handles non-gRPC HTTP/2 requests on TLS connections. */
+  /** Requests within TLS that are no calls. */
   readonly onPlain: Http2Options['onPlain'];
 }
 
@@ -380,7 +380,7 @@ function http2Handler(config: Settings, { served, calls, connections, onPlain }:
     callBufferedBytesMax: limits.streamBufferedBytesMax,
     defer: (fn: () => void) => systemClock.defer(fn),
     monotonic: calls.monotonic,
-    fairQueue,
+    receiving,
     boundary: calls.boundary,
     onClose: (connection: Http2Connection) => connections.delete(connection),
     keepalive: {
@@ -406,7 +406,7 @@ function httpDeps(config: Settings, served: Served, calls: Calls): HttpDeps {
   return {
     gateway: config.enableGrpcGateway ? gateway : null,
     health: createHealth(replica, served.kv, observation.health, served.isDamaged),
-    page: config.extUi ? readWebUi(WEB_UI_DIRECTORY) : new Map(),
+    page: config.extUi ? readPage(BUILT_PAGE) : new Map(),
     cors: config.cors,
     hostWhitelist: config.hostWhitelist,
     isAuthEnabled: () => replica.view().auth.enabled,

@@ -1,6 +1,7 @@
 /**
- * Implements the non-Raft endpoints of the peer port: the member list, versions, leases, hashes and
- * promotions. `peer/server.ts` handles HTTP. Failures are `EtcdError`s.
+ * What other members ask this one over the peer port beside Raft: who belongs to the cluster, what
+ * the primary lessor knows, hashes to compare, promotions. It knows nothing of HTTP: answers are
+ * values or texts, refusals are errors of the catalogue.
  */
 
 import { errors } from '../base/errors.ts';
@@ -14,7 +15,7 @@ import { versionText } from '../server/http/http.ts';
 import type { ClusterService } from '../server/services/cluster.ts';
 import type { Maintenance } from '../server/services/maintenance.ts';
 
-interface PeerApiDeps {
+export interface PeerApiDeps {
   readonly replica: Pick<Replica, 'clusterId' | 'readBarrier'> & {
     view(): {
       readonly members: { list(): readonly Member[] };
@@ -48,8 +49,7 @@ export function createPeerApi(deps: PeerApiDeps): PeerApi {
     },
 
     async leaseKeepAlive(id) {
-      // As in etcd, a forwarded renewal always waits for committed entries, which may hold the
-      // grant.
+      // etcd: here it waits in any case, for it does not know whose request this is.
       await primary.caughtUp();
       const ttl = await primary.renew(id);
       if (ttl === 0) throw errors.leaseNotFound;

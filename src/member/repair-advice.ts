@@ -1,6 +1,6 @@
-/** The advice logged for operators when damage cannot be repaired. Tests cover each step. */
+/** What the log tells an operator about damage that cannot be repaired. Tests follow each step. */
 
-import { isInValues } from '../repair/online-repair.ts';
+import { isInValues } from '../repair/mend.ts';
 
 /** A damaged member cannot send a snapshot, so the damage itself may be what prevents a quorum. */
 export const WITHOUT_QUORUM: string =

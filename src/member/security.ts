@@ -1,11 +1,14 @@
-/** A member's TLS configuration for listeners and peer connections, and its startup log lines. */
+/**
+ * TLS of one member: which listeners and connections are secure, by which files, and what its log
+ * says about that at start.
+ */
 
 import type { Boundary } from '../base/boundary.ts';
 import type { Settings } from '../config/flags.ts';
 import { goQuote } from '../config/go-text.ts';
 import { splitUrl } from '../config/url.ts';
 import type { Log } from '../log/log.ts';
-import { fairQueue } from '../platform/clock.ts';
+import { receiving } from '../platform/clock.ts';
 import { nameLookup } from '../platform/name-lookup.ts';
 import { ListenError } from '../server/front/listener.ts';
 import { realTimeMs } from '../tls/certificate.ts';
@@ -15,29 +18,29 @@ import { TlsError } from '../tls/material.ts';
 import { ServerTls } from '../tls/server-tls.ts';
 import { clientTls, describe, hasCertificate, peerTls, type TlsInfo } from '../tls/tls-info.ts';
 
-/** Each TLS configuration is created on first use. Unusable files throw a `TlsError`. */
+/** Each is made when it is first asked for, and throws a `TlsError` when its files do not work. */
 export interface Security {
   readonly forClients: () => ServerTls;
   readonly forMetrics: () => ServerTls;
   readonly forPeers: () => ServerTls;
-  /** The TLS configuration for dialing peers. */
+  /** To other members. */
   readonly toPeers: () => ClientTls;
-  /** These log the TLS settings at startup, just before the respective listeners open. */
-  readonly logPeerSettings: () => void;
-  readonly logClientSettings: () => void;
+  /** The lines of a start, when it has come to these listeners. */
+  readonly announcePeers: () => void;
+  readonly announceClients: () => void;
 }
 
-interface SecurityOptions {
+export interface SecurityOptions {
   readonly log: Log;
   readonly boundary: Boundary;
   readonly inMemory: boolean;
 }
 
-/** With `--auto-tls` or `--peer-auto-tls`, missing certificates are generated on first use. */
+/** Makes certificates for --auto-tls where there are none. */
 export function openSecurity(config: Settings, given: SecurityOptions): Security {
   const { log, boundary, inMemory } = given;
   const now = realTimeMs;
-  // As in etcd, the peer and client certificates are each generated as their listeners open.
+  // etcd makes each side's certificate when it comes to that side's listeners.
   const options = { inMemory, nowMs: now() };
   const peer = once(() => peerTls(config, log, options));
   const client = once(() => clientTls(config, log, options));
@@ -48,7 +51,7 @@ export function openSecurity(config: Settings, given: SecurityOptions): Security
       checksSource,
       log,
       boundary,
-      fairQueue,
+      receiving,
       now,
       resolver: nameLookup,
     });
@@ -60,12 +63,12 @@ export function openSecurity(config: Settings, given: SecurityOptions): Security
       return serverTls(peer(), 'peer', !peer().skipClientSanVerify);
     }),
     toPeers: once(() => new ClientTls(peer(), { log, now })),
-    logPeerSettings() {
+    announcePeers() {
       const unknown = unknownSuite(config.cipherSuites);
       if (unknown !== null) throw new TlsError(`unexpected TLS cipher suite ${goQuote(unknown)}`);
       logPeerTls(config, log, peer());
     },
-    logClientSettings: () => logClientTls(config, log, client()),
+    announceClients: () => logClientTls(config, log, client()),
   };
 }
 

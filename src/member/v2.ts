@@ -11,9 +11,9 @@ import { Replication } from '../v2/replication.ts';
 
 export interface V2Parts {
   readonly api: (gate: RpcGate) => V2Api;
-  /** Expires v2 keys. Called on every tick. */
+  /** Called on every tick. */
   readonly expire: () => Promise<void>;
-  /** Returns the status of the v2 store that is reported to peers. */
+  /** What other members are told about this one's store. */
   readonly status: () => string;
 }
 

@@ -3,7 +3,7 @@ import { MemoryRows } from '../../test/support/memory-rows.ts';
 import { bucketRange, buckets, metaRows } from '../base/buckets.ts';
 import { errors } from '../base/errors.ts';
 import { keyFromText, NO_LEASE } from '../base/types.ts';
-import { decodeCompactRevision, parseRecordKey } from './record.ts';
+import { decodeRevisionMark, parseRecordKey } from './record.ts';
 import { KvStore } from './store.ts';
 
 const k = keyFromText;
@@ -37,17 +37,17 @@ async function entries(): Promise<string[]> {
     .map(({ main, tombstone }) => `${main}${tombstone ? 't' : ''}`);
 }
 
-const mark = (key: keyof typeof metaRows) => decodeCompactRevision(rows.get(metaRows[key]));
+const mark = (key: keyof typeof metaRows) => decodeRevisionMark(rows.get(metaRows[key]));
 
-describe('compact revision validation', () => {
-  it('accepts revision 0 once on a store that was never compacted', () => {
+describe('which revisions may be compacted', () => {
+  it('0 on a store that never was, once', () => {
     expect(store.compact(-1)).toBe(errors.compacted);
     expect(store.compact(0)).toBeNull();
     expect(store.compactRevision).toBe(0);
     expect(store.compact(0)).toBe(errors.compacted);
   });
 
-  it('rejects compacted and future revisions', () => {
+  it('any from above the last to the current one', () => {
     for (const key of ['a', 'b', 'c']) put(key);
     expect(store.compact(5)).toBe(errors.futureRev);
     expect(store.compact(3)).toBeNull();
@@ -58,8 +58,8 @@ describe('compact revision validation', () => {
   });
 });
 
-describe('physical compaction', () => {
-  it('deletes compacted rows in batches and records the finished revision', async () => {
+describe('the physical job', () => {
+  it('deletes what nobody can see, in batches, and says when it has finished', async () => {
     store = await KvStore.open(rows, { compactionBatchLimit: 3 });
     for (let i = 0; i < 10; i++) put('a');
     remove('a');
@@ -97,7 +97,7 @@ describe('physical compaction', () => {
     expect(await entries()).toEqual(['4']);
   });
 
-  it('keeps concurrent writes', async () => {
+  it('leaves writes alone that are made meanwhile', async () => {
     store = await KvStore.open(rows, { compactionBatchLimit: 2 });
     for (let i = 0; i < 6; i++) put('a');
     expect(store.compact(7)).toBeNull();
@@ -112,7 +112,7 @@ describe('physical compaction', () => {
     expect(store.at(k('a'), 7)).not.toBeNull();
   });
 
-  it('does not pause if all rows fit in one batch', async () => {
+  it('does not pause when one batch is all', async () => {
     for (let i = 0; i < 900; i++) put('a');
     expect(store.compact(901)).toBeNull();
     await store.runCompaction(() => Promise.reject(new Error('a pause')), never);
@@ -120,7 +120,7 @@ describe('physical compaction', () => {
     expect(store.compactionHashes()).toMatchObject([{ revision: 901, compactRevision: -1 }]);
   });
 
-  it('runs compactions in order, including those scheduled meanwhile', async () => {
+  it('runs compactions one after the other, also those that come meanwhile', async () => {
     store = await KvStore.open(rows, { compactionBatchLimit: 2 });
     for (let i = 0; i < 10; i++) put('a');
     expect(store.compact(3)).toBeNull();
@@ -135,7 +135,7 @@ describe('physical compaction', () => {
     await store.whenCompacted(never);
   });
 
-  it('resumes after an abort and after a restart', async () => {
+  it('begins anew after an interruption, and after a restart', async () => {
     store = await KvStore.open(rows, { compactionBatchLimit: 2 });
     for (let i = 0; i < 10; i++) put(i % 2 === 0 ? 'a' : 'b');
     expect(store.compact(9)).toBeNull();
@@ -166,7 +166,7 @@ describe('physical compaction', () => {
     let compacting: Promise<void> | null = null;
     let hashing: Promise<unknown> | null = null;
     store = await KvStore.open(rows, {
-      yieldToLoop: () => {
+      breathe: () => {
         if (hashing !== null && store.compactRevision < 200) {
           expect(store.compact(200)).toBeNull();
           compacting = store.runCompaction(noPause, never);
@@ -182,7 +182,7 @@ describe('physical compaction', () => {
   });
 });
 
-describe('a compaction with slow or corrupt reads', () => {
+describe('a job that cannot read its rows in time', () => {
   const unhurried = ['12', '13t'];
 
   function fill(): void {
@@ -200,7 +200,7 @@ describe('a compaction with slow or corrupt reads', () => {
     txn.end();
   }
 
-  it('computes a hash if all reads succeed', async () => {
+  it('has a hash when nothing is in its way', async () => {
     fill();
     await store.runCompaction(noPause, never);
     expect(await entries()).toEqual(unhurried);
@@ -226,20 +226,17 @@ describe('a compaction with slow or corrupt reads', () => {
     expect(await entries()).toEqual([...unhurried, '14', '15', '16']);
   });
 
-  it.each([0, 1, 5, 11])(
-    'deletes the remaining rows if corruption follows %i intact rows',
-    async (intact) => {
-      fill();
-      const walk = rows.walk.bind(rows);
-      rows.walk = async function* (range) {
-        for await (const step of walk(range)) if (intact > 0) yield step.part(0, intact);
-        throw Object.assign(new Error('a bad value'), { kind: 'corrupt' });
-      };
-      await store.runCompaction(noPause, never);
-      expect(await entries()).toEqual(unhurried);
-      expect(store.compactionHashes()).toEqual([]);
-    },
-  );
+  it.each([0, 1, 5, 11])('deletes the rest after damage behind %i rows', async (intact) => {
+    fill();
+    const walk = rows.walk.bind(rows);
+    rows.walk = async function* (range) {
+      for await (const step of walk(range)) if (intact > 0) yield step.part(0, intact);
+      throw Object.assign(new Error('a bad value'), { kind: 'corrupt' });
+    };
+    await store.runCompaction(noPause, never);
+    expect(await entries()).toEqual(unhurried);
+    expect(store.compactionHashes()).toEqual([]);
+  });
 
   it('fails on any other error', async () => {
     fill();
@@ -251,12 +248,12 @@ describe('a compaction with slow or corrupt reads', () => {
   });
 });
 
-describe('whenCompacted', () => {
-  it('resolves immediately if no compaction is pending', async () => {
+describe('waiting for the physical job', () => {
+  it('ends at once when there is nothing to do', async () => {
     await store.whenCompacted(never);
   });
 
-  it('rejects when its signal aborts', async () => {
+  it('ends when its caller gives up', async () => {
     put('a');
     expect(store.compact(2)).toBeNull();
     const caller = new AbortController();
@@ -268,7 +265,7 @@ describe('whenCompacted', () => {
   });
 });
 
-it('a store with a compact revision above all rows opens at that revision', async () => {
+it('a store whose only marks are of a bumped revision opens at that revision', async () => {
   put('a');
   expect(store.compact(2)).toBeNull();
   const bumped = new MemoryRows();

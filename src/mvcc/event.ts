@@ -30,7 +30,7 @@ export function deleteEvent(key: Key, revision: Revision): Event {
   };
 }
 
-/** Converts a row of bucket `key` to its event. */
+/** The event that a stored record stands for. */
 export function eventFromRow(rowKey: RowKey, value: EncodedKeyValue): Event {
   const { main, tombstone } = parseRecordKey(rowKey);
   if (tombstone) return deleteEvent(keyOf(value), main);

@@ -1,8 +1,9 @@
 /**
- * Caches the newest events, bounded by size and age, so that slightly lagging watchers catch up
- * without reading the backend.
+ * The newest events in memory, bounded in bytes and age, so that watchers that lag a little catch
+ * up without reading the engine.
  *
- * Invariant: the cached revisions are consecutive, and end at the store's newest revision.
+ * Invariant: what it holds is dense, from its first revision to the newest one that changed
+ * anything.
  */
 
 import { assert } from '../base/assert.ts';
@@ -11,10 +12,10 @@ import type { Revision } from '../base/types.ts';
 import type { Event } from './event.ts';
 import type { History } from './history.ts';
 
-/** The events of one revision. A single event, the usual case, has no array, to save memory. */
+/** The events of one revision. Mostly there is one, and each array around it would be kept too. */
 type Change = Event | readonly Event[];
 
-/** Estimated memory of an event's objects, in addition to its key and value. */
+/** What an event costs beyond its bytes: the objects around them. */
 const EVENT_OVERHEAD_BYTES = 250;
 /**
  * Limit: an event is kept for one or two such periods. On a quiet member each one holds a whole
@@ -24,11 +25,11 @@ const PERIOD_MS = 60_000;
 
 export class RecentEvents {
   readonly #bytesMax: number;
-  // A queue that starts at `#head`. Evicted slots are null, and are dropped once they outnumber the
-  // live ones.
+  // A queue as an array with a moving head; the dead part holds nothing and is cut when it outgrows
+  // the live one.
   #changes: (Change | null)[] = [];
   #head = 0;
-  /** The last revision added. */
+  /** Of the last change. */
   #newest: Revision = 0;
   #bytes = 0;
   /** The current period: when it ends, and its first revision. */
@@ -75,7 +76,7 @@ export class RecentEvents {
     this.#bytes = 0;
   }
 
-  /** Returns a bounded batch of events starting at `from`; `null` if `from` is not cached. */
+  /** `null` when `from` is older than what is kept. */
   between(from: Revision, to: Revision): History | null {
     const { length } = this.#changes;
     const first = this.#newest - (length - this.#head) + 1;
@@ -99,7 +100,7 @@ function isOne(change: Change): change is Event {
   return !Array.isArray(change);
 }
 
-/** Estimates the memory that the events use. */
+/** About the memory that the events take. */
 export function bytesOf(change: Change): number {
   if (isOne(change)) return change.kv.length + change.key.length + EVENT_OVERHEAD_BYTES;
   return change.reduce((bytes, event) => bytes + bytesOf(event), 0);

@@ -1,6 +1,6 @@
 /**
- * State shared by the parts of the transport: the local member's identity, callbacks and metrics,
- * and each peer's status and URLs.
+ * What the parts of a member's transport share: what they know of the member, where they report,
+ * and how another member can be reached.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -14,56 +14,56 @@ import type { Dialer } from './dialer.ts';
 export interface PeerContext {
   readonly memberId: MemberId;
   readonly clusterId: ClusterId;
-  /** This member's advertised peer URLs. */
+  /** Where this member can be reached, as it tells the others. */
   readonly peerUrls: readonly string[];
   readonly serverVersion: string;
   readonly minClusterVersion: string;
-  /** The timeout for establishing a connection. */
+  /** How long a connection may take to come about. */
   readonly dialTimeoutMs: number;
-  /** Whether `Pacer` may delay messages by a few milliseconds to merge them. */
+  /** See `Pacer`. */
   readonly holdsCommits: boolean;
   readonly clock: Clock;
   readonly log: PeerLog;
   readonly observer: PeerObserver;
   readonly dialer: Dialer;
-  /** Passes a received message to the replica. */
+  /** Takes what has arrived. */
   readonly deliver: (message: Message) => void;
-  /** Reports an unreachable peer to Raft in a microtask, so the replica is not re-entered. */
+  /** Tells Raft, and never from within a call of Raft's owner. */
   readonly unreachable: (id: MemberId) => void;
-  /** Called when an inbound stream closes, because redialing needs the short tick interval. */
+  /** A stream has to be dialed again, which needs frequent ticks. */
   readonly streamEnded: () => void;
-  /** Called when a peer responds that this member was removed from the cluster. */
+  /** Another member says that this one was removed. */
   readonly removed: () => void;
   readonly boundary: Boundary;
 }
 
 export type PeerLog = Pick<Log, 'debug' | 'info' | 'warn' | 'error'>;
 
-/** The read and write timeout of peer connections, as in etcd. */
+/** etcd: how long a socket may take to read or write something. */
 export const SOCKET_TIMEOUT_MS = 5000;
 
-// Hooks for the peer metrics (etcd's `etcd_network_*` families).
+// What happens between members, for whoever counts it (etcd's `etcd_network_*` families).
 
 export interface PeerObserver {
   sent(to: MemberId, bytes: number): void;
   /** A message could not be sent. */
   sendFailed(to: MemberId): void;
-  /** `from` is 0 for link heartbeats. */
+  /** `from` is 0 for signs of life. */
   received(from: MemberId, bytes: number): void;
-  /** `from` is the sender's member ID, or its IP address if the ID is unknown. */
+  /** `from`: a member's id, or an address where nothing else is known. */
   receiveFailed(from: string): void;
-  /** A Raft heartbeat was sent late. */
+  /** A heartbeat left later than it should. */
   heartbeatLate(): void;
-  /** Reports the smoothed round-trip time, as etcd's prober does. */
+  /** Smoothed, as etcd's prober does it. */
   roundTrip(to: MemberId, seconds: number): void;
-  /** The peer became reachable or unreachable. */
+  /** Messages to and from the member get through, or have ceased to. */
   activeChanged(peer: MemberId, isActive: boolean): void;
   snapshotSendStarted(to: MemberId): void;
-  /** `seconds` is the duration of the transfer. */
+  /** `seconds`: since it was started. */
   snapshotSent(to: MemberId, ok: boolean, seconds: number): void;
   snapshotReceiveStarted(from: MemberId): void;
   snapshotReceived(from: MemberId, ok: boolean, seconds: number): void;
-  /** A snapshot request was rejected before the transfer of its database began. */
+  /** Before it was known what was to be received. */
   snapshotRefused(from: string): void;
 }
 
@@ -82,9 +82,9 @@ export const silentObserver: PeerObserver = {
   snapshotRefused() {},
 };
 
-// Tracks whether a peer is reachable, and since when.
+// Whether messages to and from one member get through, and since when.
 
-/** A failed operation (`action`), and the stream or pipeline that it used (`source`). */
+/** What did not work, and over which way. */
 export interface Failure {
   readonly action: string;
   readonly source: string;
@@ -101,7 +101,7 @@ export class PeerStatus {
     this.#peer = peer;
   }
 
-  /** The monotonic time at which the peer became active, or `null` while it is inactive. */
+  /** Monotonic milliseconds. */
   get activeSinceMs(): number | null {
     return this.#sinceMs;
   }
@@ -129,7 +129,7 @@ export class PeerStatus {
   }
 }
 
-// Picks one of a peer's URLs, and keeps using it until it fails.
+// The URLs of one member: the one that worked last, until it does not.
 
 export class UrlPicker {
   #urls: readonly string[];
@@ -154,7 +154,7 @@ export class UrlPicker {
     return must(this.#urls[this.#picked], 'one of the URLs is picked');
   }
 
-  /** Moves on to the next URL, unless `url` is no longer the current one. */
+  /** The next one is picked, unless that has happened already. */
   unreachable(url: string): void {
     if (url === this.pick()) this.#picked = (this.#picked + 1) % this.#urls.length;
   }

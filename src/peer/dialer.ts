@@ -14,16 +14,12 @@ import { forwardedBy, openTunnel } from '../platform/http-tunnel.ts';
 import { socketLookup } from '../platform/name-lookup.ts';
 import type { ClientTls, Target } from '../tls/client-tls.ts';
 
-/** etcd's dial timeout when the election timeout has its default value. */
+/** etcd's, with the default election timeout. */
 const CONNECT_TIMEOUT_MS = 2000;
 const TCP_KEEP_ALIVE_MS = 5000;
-const POOL_IDLE_MS = 4000;
-const POOL_IDLE_SOCKETS_MAX = 16;
-const POOL_OPTIONS = {
-  keepAlive: true,
-  maxFreeSockets: POOL_IDLE_SOCKETS_MAX,
-  timeout: POOL_IDLE_MS,
-};
+const KEPT_IDLE_MS = 4000;
+const KEPT_MAX = 16;
+const KEPT = { keepAlive: true, maxFreeSockets: KEPT_MAX, timeout: KEPT_IDLE_MS };
 
 export interface DialOptions {
   readonly url: string;
@@ -34,22 +30,22 @@ export interface DialOptions {
 }
 
 interface DialerOptions {
-  /** Required to dial `https` and `unixs` URLs. */
+  /** For secure URLs; without it they cannot be dialled. */
   readonly tls?: ClientTls | null;
-  /** The source address of outgoing connections. If empty, the system chooses. */
+  /** Where connections come from. Empty: the system chooses. */
   readonly localAddress?: string;
-  /** Covers the DNS lookup and the TCP handshake. The TLS handshake has its own timeout. */
+  /** For the name lookup and the TCP handshake. The TLS handshake has a timeout of its own. */
   readonly connectTimeoutMs?: number;
 }
 
 export class Dialer {
   readonly #tls: ClientTls | null;
-  readonly #socketOptions: Pick<Target, 'localAddress' | 'family' | 'lookup'>;
+  readonly #from: Pick<Target, 'localAddress' | 'family' | 'lookup'>;
   readonly #connectTimeoutMs: number;
-  /** Sockets with an unfinished TLS handshake. No request owns them; `close` destroys them. */
+  /** For TLS connections, until the handshake is done: no request can destroy them before. */
   readonly #opening = new Set<Socket>();
-  readonly #agent = new Agent(POOL_OPTIONS);
-  readonly #tlsAgent = new Agent(POOL_OPTIONS);
+  readonly #kept = new Agent(KEPT);
+  readonly #keptSecure = new Agent(KEPT);
 
   constructor({
     tls = null,
@@ -59,20 +55,18 @@ export class Dialer {
     this.#connectTimeoutMs = connectTimeoutMs;
     this.#tls = tls;
     const local = localAddress === '' ? {} : { localAddress, family: isIP(localAddress) };
-    this.#socketOptions = { ...local, lookup: socketLookup };
-    // An `Agent` opens its sockets with `createConnection`, which Node allows overriding.
-    Object.assign(this.#tlsAgent, { createConnection: this.#connect });
+    this.#from = { ...local, lookup: socketLookup };
+    // Node's agents ask a method of their own for connections; it may be replaced.
+    Object.assign(this.#keptSecure, { createConnection: this.#connect });
   }
 
-  /** Creates a request, which is sent on `write` or `end`. Throws for an invalid URL. */
+  /** Nothing is sent before the request is written to or ended. Throws for a URL that is none. */
   open({ url, method, path, headers, connection }: DialOptions): ClientRequest {
     const { secure, address, host, port, scheme } = splitUrl(url);
     const isUnix = scheme === 'unix' || scheme === 'unixs';
-    const target = isUnix
-      ? { socketPath: address }
-      : { hostname: host, port, ...this.#socketOptions };
+    const target = isUnix ? { socketPath: address } : { hostname: host, port, ...this.#from };
     const proxy = scheme === 'http' ? proxyFor(memberProxies.env, 'http', { host, port }) : null;
-    // Node would send `Connection: close` on a dedicated connection. etcd does not.
+    // A connection of its own is not announced as such: etcd's are not.
     const all = connection === 'kept' ? headers : { ...headers, Connection: 'keep-alive' };
     const opened = request({
       ...target,
@@ -80,27 +74,27 @@ export class Dialer {
       ...(proxy === null ? { path, headers: all } : forwardedBy(proxy, address, path, all)),
       ...(secure ? { defaultPort: 443 } : {}),
       ...(connection === 'kept'
-        ? { agent: secure ? this.#tlsAgent : this.#agent }
-        : this.#dedicatedConnection(secure)),
+        ? { agent: secure ? this.#keptSecure : this.#kept }
+        : this.#ownConnection(secure)),
     });
     opened.setNoDelay(true);
-    // A snapshot may wait minutes for its response. TCP keepalive detects a crashed host sooner.
+    // A snapshot waits minutes for its response, also from a host that has crashed or rebooted.
     if (connection === 'own') opened.setSocketKeepAlive(true, TCP_KEEP_ALIVE_MS);
     if (secure) opened.once('error', (error) => explainClose(opened, error));
-    // Only the listeners keep the process alive, not outgoing connections.
-    opened.once('socket', (socket) => this.#setConnectTimeout(socket).unref());
+    // A member lives as long as it can be reached, and not because it knows others.
+    opened.once('socket', (socket) => this.#limitConnect(socket).unref());
     return opened;
   }
 
-  /** Destroys pooled connections, and TLS connections that are still being established. */
+  /** Ends the connections that are kept, or still being opened. */
   close(): void {
     for (const socket of this.#opening) socket.destroy(new Error('dial was cancelled'));
-    this.#agent.destroy();
-    this.#tlsAgent.destroy();
+    this.#kept.destroy();
+    this.#keptSecure.destroy();
   }
 
-  #dedicatedConnection(secure: boolean): RequestOptions {
-    // The cast is needed because Node's types allow only a synchronous `createConnection`.
+  #ownConnection(secure: boolean): RequestOptions {
+    // The types know only connections that are there at once.
     return secure
       ? { createConnection: this.#connect as RequestOptions['createConnection'] }
       : { agent: false };
@@ -111,16 +105,13 @@ export class Dialer {
     this.connectSecure(target, onConnected);
   };
 
-  /** Opens a connection without TLS. The caller must enforce the connect timeout. */
+  /** The caller destroys the socket if it takes too long. */
   connectPlain({ host, port, path }: Address, onread: OnReadOpts): Socket {
-    return connect({
-      ...(path === null ? { host, port, ...this.#socketOptions } : { path }),
-      onread,
-    });
+    return connect({ ...(path === null ? { host, port, ...this.#from } : { path }), onread });
   }
 
-  /** Sets the connect timeout. Without it, dialing a dead or firewalled host takes minutes. */
-  #setConnectTimeout(socket: Socket): Socket {
+  /** A host that is off or firewalled sends no reset, and the system would wait for minutes. */
+  #limitConnect(socket: Socket): Socket {
     if (!socket.connecting) return socket;
     const stop = after(memberClock, this.#connectTimeoutMs, () =>
       socket.destroy(new Error('dial tcp: i/o timeout')),
@@ -128,7 +119,7 @@ export class Dialer {
     return socket.once('connect', stop).once('close', stop);
   }
 
-  /** Connects with TLS, through the HTTPS proxy if set. Throws without a TLS configuration. */
+  /** Through the proxy for HTTPS, if there is one. Throws when peer TLS is not configured. */
   connectSecure(target: Address, onConnected: OnSocket): void {
     const tls = this.#tls;
     if (tls === null) throw new Error('peer TLS is not configured');
@@ -148,15 +139,15 @@ export class Dialer {
     const proxy = proxyFor(memberProxies.env, 'https', { host, port });
     const socket =
       proxy === null
-        ? connect({ host, port, noDelay: true, ...this.#socketOptions })
+        ? connect({ host, port, noDelay: true, ...this.#from })
         : await openTunnel(proxy, joinHostPort(host, port), {
-            ...this.#socketOptions,
+            ...this.#from,
             timeout: this.#connectTimeoutMs,
           });
     this.#opening.add(socket);
     return new Promise((resolve, reject) => {
       socket.on('error', reject).once('close', () => this.#opening.delete(socket));
-      if (socket.connecting) this.#setConnectTimeout(socket).once('connect', () => resolve(socket));
+      if (socket.connecting) this.#limitConnect(socket).once('connect', () => resolve(socket));
       else resolve(socket);
     });
   }

@@ -11,13 +11,13 @@ import type { Message } from '../raft/messages.ts';
 import type { PeerContext } from './context.ts';
 import { messageBytesMax } from './frames.ts';
 
-type Holdable = Extract<Message, { readonly type: 'app' | 'heartbeat' | 'app-resp' }>;
+export type Holdable = Extract<Message, { readonly type: 'app' | 'heartbeat' | 'app-resp' }>;
 
-/** Beyond this size merging gains little, because the entries cost far more than a message. */
+/** Limit: with more, the cost of a message is small beside the cost of its entries. */
 export const HELD_BYTES_MAX = 32 * 1024;
 
 export interface Outlet {
-  /** Queues the message until the next `flush`. */
+  /** The message leaves with the next `flush`. */
   send(message: Message): void;
   flush(): void;
 }
@@ -47,14 +47,14 @@ export class HeldMessages {
     if (this.#bytes > HELD_BYTES_MAX) this.release();
   }
 
-  /** Schedules a flush of the held messages in `ms`, unless one is already scheduled. */
+  /** What is held now leaves within `ms`, unless it has a deadline already. */
   startTimer(ms: number): void {
     if (this.#messages.length === 0 || this.#stopTimer !== null) return;
     const { clock, boundary } = this.#context;
     this.#stopTimer = clock.every(ms, () => boundary.run('peers', () => this.flush()));
   }
 
-  /** Passes the held messages to the outlet without flushing it. */
+  /** Hands the messages to the outlet. */
   release(): void {
     const messages = this.#messages;
     if (messages.length === 0) return;
@@ -71,7 +71,7 @@ export class HeldMessages {
   }
 }
 
-/** Merges two messages of the same type. Returns `null` if both must be sent. */
+/** `null` when both have to be sent. */
 function merge(earlier: Holdable, later: Holdable): Holdable | null {
   if (earlier.term !== later.term) return null;
   if (earlier.type !== 'app' || later.type !== 'app') return later;

@@ -1,91 +1,89 @@
 /**
- * Reads request bodies on the peer port, and writes responses. A sender that stalls in the middle
- * of a body is disconnected after etcd's read timeout.
+ * A request of another member, as the peer port reads it piece by piece and answers it. A sender
+ * that stops in the middle, without a word, is given up after as long as etcd waits for it.
  *
- * Limit: all buffered bodies share `limits.peerPostsBytesMax`. Streamed bytes do not count.
+ * Limit: what is kept of all bodies at once, limits.peerPostsBytesMax; streamed parts do not count.
  */
 
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { peerRequestMemory } from '../base/memory-budget.ts';
+import { postMemory } from '../base/memory-budget.ts';
 import type { Stop } from '../base/ports.ts';
 import { SOCKET_TIMEOUT_MS } from './context.ts';
 import { ByteQueue } from './frames.ts';
 
 export interface Ticks {
-  /** Calls `check` on every tick of the transport. */
+  /** Calls `check` with every tick. */
   everyTick(check: (nowMs: number) => void): Stop;
 }
 
-/** The body exceeds its size limit, or the memory budget that all bodies share. */
+/** The body is longer than it may be. */
 export class TooLongError extends Error {
   override readonly name = 'TooLongError';
 }
 
 export class IncomingBody {
   readonly #request: IncomingMessage;
-  readonly #chunks: AsyncIterator<Buffer>;
+  readonly #pieces: AsyncIterator<Buffer>;
   readonly #queue = new ByteQueue();
   readonly #stop: Stop;
-  readonly #chargeMemory: (bytes: number) => void;
-  /** When the pending read began: `null` if there is none, `undefined` until the next tick. */
+  readonly #hold: (bytes: number) => void;
+  /** Since when a piece is awaited; `null`: none is. `undefined` until a tick tells the time. */
   #waitingSinceMs: number | null | undefined = null;
-  /** The bytes that this body has charged to the shared memory budget. */
-  #chargedBytes = 0;
+  /** What waits here to become whole, as far as it is counted with that of all others. */
+  #keptBytes = 0;
 
   constructor(request: IncomingMessage, ticks: Ticks) {
     this.#request = request;
-    this.#chunks = request[Symbol.asyncIterator]() as AsyncIterator<Buffer>;
+    this.#pieces = request[Symbol.asyncIterator]() as AsyncIterator<Buffer>;
     this.#stop = ticks.everyTick((nowMs) => {
       if (this.#waitingSinceMs === null) return;
       this.#waitingSinceMs ??= nowMs;
       if (nowMs - this.#waitingSinceMs >= SOCKET_TIMEOUT_MS) request.destroy(new Error(TIMEOUT));
     });
-    this.#chargeMemory = peerRequestMemory.share(() =>
-      request.destroy(new TooLongError('too many requests')),
-    );
+    this.#hold = postMemory.share(() => request.destroy(new TooLongError('too many requests')));
     request.once('close', () => {
       this.#stop();
-      this.#chargeMemory(0);
+      this.#hold(0);
     });
   }
 
-  #push(chunk: Buffer): void {
-    this.#queue.push(chunk);
-    this.#chargedBytes += chunk.length;
-    if (!this.#request.closed) this.#chargeMemory(this.#chargedBytes);
+  #push(piece: Buffer): void {
+    this.#queue.push(piece);
+    this.#keptBytes += piece.length;
+    if (!this.#request.closed) this.#hold(this.#keptBytes);
   }
 
-  /** Reads exactly `count` bytes. Rejects if the body is shorter. */
+  /** Exactly `count` bytes. Rejects when the body ends before. */
   async take(count: number): Promise<Buffer> {
     while (this.#queue.available < count) {
-      const chunk = await this.#next();
-      // These are the error messages of Go's `io.ReadFull`.
-      if (chunk === null) throw new Error(this.#queue.available === 0 ? 'EOF' : 'unexpected EOF');
-      this.#push(chunk);
+      const piece = await this.#next();
+      // In Go's words: nothing at all, or less than was to come.
+      if (piece === null) throw new Error(this.#queue.available === 0 ? 'EOF' : 'unexpected EOF');
+      this.#push(piece);
     }
     return this.#queue.take(count);
   }
 
-  /** Reads the whole body. Rejects with `TooLongError` if it exceeds `bytesMax`. */
+  /** The whole body. Rejects with `TooLongError` when it has more than `bytesMax`. */
   async all(bytesMax: number): Promise<Buffer> {
     for (;;) {
-      const chunk = await this.#next();
-      if (chunk === null) return this.#queue.take(this.#queue.available);
-      this.#push(chunk);
+      const piece = await this.#next();
+      if (piece === null) return this.#queue.take(this.#queue.available);
+      this.#push(piece);
       if (this.#queue.available > bytesMax) throw new TooLongError('request body too large');
     }
   }
 
-  /** Streams the unread part of the body. Throws if the sender disconnects or stalls. */
+  /** What was not taken. Throws when the sender breaks off. */
   async *rest(): AsyncGenerator<Uint8Array, void, void> {
     yield* this.#queue.takeAll();
-    for (let chunk = await this.#next(); chunk !== null; chunk = await this.#next()) yield chunk;
+    for (let piece = await this.#next(); piece !== null; piece = await this.#next()) yield piece;
   }
 
   async #next(): Promise<Buffer | null> {
     this.#waitingSinceMs = undefined;
     try {
-      const next = await this.#chunks.next();
+      const next = await this.#pieces.next();
       return next.done === true ? null : next.value;
     } finally {
       this.#waitingSinceMs = null;
@@ -99,22 +97,22 @@ export class IncomingBody {
 
 const TIMEOUT = 'i/o timeout';
 
-// Response helpers.
+// Answers: Go's `http.Error` and the few other forms.
 
 export const JSON_TYPE = 'application/json';
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 
-/** Sends the text and a newline, like Go's `http.Error`. */
-export function respondError(response: ServerResponse, status: number, text: string): void {
+/** As Go's http.Error: the text and a line's end. */
+export function answerError(response: ServerResponse, status: number, text: string): void {
   response.setHeader('X-Content-Type-Options', 'nosniff');
-  respond(response, { status, type: TEXT_TYPE, body: `${text}\n` });
+  answer(response, { status, type: TEXT_TYPE, body: `${text}\n` });
 }
 
-export function respondText(response: ServerResponse, text: string): void {
-  respond(response, { status: 200, type: TEXT_TYPE, body: text });
+export function answerText(response: ServerResponse, text: string): void {
+  answer(response, { status: 200, type: TEXT_TYPE, body: text });
 }
 
-export function respond(
+export function answer(
   response: ServerResponse,
   {
     status,
@@ -128,23 +126,23 @@ export function respond(
   response.writeHead(status).end(body);
 }
 
-/** Sends an error and closes the connection, which may still hold an unread request body. */
-export function respondAndClose(response: ServerResponse, status: number, text: string): void {
+/** Answers and closes the connection: what follows on it would not be understood. */
+export function answerLast(response: ServerResponse, status: number, text: string): void {
   response.setHeader('Connection', 'close');
-  respondError(response, status, text);
+  answerError(response, status, text);
   const { req } = response;
-  // Close only after the response is written, so that the sender can still read it.
+  // The sender may not have read the answer yet; it sees it before the end.
   response.once('finish', () => req.destroy());
 }
 
 export function notFound(response: ServerResponse): void {
-  respondError(response, 404, '404 page not found');
+  answerError(response, 404, '404 page not found');
 }
 
-/** Responds with 405 and returns false if the request uses another method. */
+/** False when the method is another, which is answered. */
 export function allowMethod(response: ServerResponse, method: 'GET' | 'POST'): boolean {
   if (response.req.method === method) return true;
   response.setHeader('Allow', method);
-  respondError(response, 405, 'Method Not Allowed');
+  answerError(response, 405, 'Method Not Allowed');
   return false;
 }

@@ -1,36 +1,38 @@
 /**
- * Sends a snapshot to a peer in one request, whose body is the Raft message followed by the
- * database. The transfer respects backpressure and a rate limit.
+ * A whole state on its way to another member: one request whose body is the message that announces
+ * it and behind it the bytes of the database, as fast as the other end takes them and not faster
+ * than the limit.
  *
- * It fails if the peer stops reading or does not respond in time, or if the signal is aborted.
+ * It ends in a bounded time: when the other end takes nothing for long, when it does not say
+ * whether it has the state, or when it is called off.
  */
 
 import type { ClientRequest, IncomingMessage } from 'node:http';
 import { writeU64BE } from '../base/bytes.ts';
 import { limits } from '../base/limits.ts';
-import type { SnapshotImage, Stop } from '../base/ports.ts';
+import type { StateImage, Stop } from '../base/ports.ts';
 import { encodeMessage } from '../codec/raftpb.ts';
 import type { SnapMessage } from '../raft/peers.ts';
 import type { PeerContext } from './context.ts';
-import type { PeerResponse } from './exchange.ts';
+import type { Answer } from './exchange.ts';
 import { requestHeaders } from './headers.ts';
 import type { Ticks } from './incoming.ts';
 
 const LENGTH_BYTES = 8;
 const RATE_MS = 1000;
 
-export interface SnapshotSendOptions {
+export interface Sending {
   readonly context: PeerContext;
   readonly ticks: Ticks;
   readonly url: string;
   readonly message: SnapMessage;
-  readonly image: SnapshotImage;
+  readonly image: StateImage;
   readonly signal: AbortSignal;
 }
 
-/** Resolves with the peer's response. Rejects if none arrives or the image cannot be read. */
-export async function postSnapshot(options: SnapshotSendOptions): Promise<PeerResponse> {
-  const post = new SnapshotPost(options);
+/** The other end's answer. Rejects when there is none, or the image cannot be read. */
+export async function postSnapshot(sending: Sending): Promise<Answer> {
+  const post = new SnapshotPost(sending);
   try {
     return await post.run();
   } finally {
@@ -39,25 +41,25 @@ export async function postSnapshot(options: SnapshotSendOptions): Promise<PeerRe
 }
 
 class SnapshotPost {
-  readonly #options: SnapshotSendOptions;
+  readonly #sending: Sending;
   readonly #request: ClientRequest;
   readonly #stopTicks: Stop;
-  readonly #response: Promise<PeerResponse>;
+  readonly #answer: Promise<Answer>;
   #fail: (error: Error) => void = () => {};
   #failure: Error | null = null;
-  #hasResponse = false;
-  /** The transfer times out unless the peer reads more data or responds by this time. */
+  #isAnswered = false;
+  /** Of the other end, there must be something until then. */
   #deadlineMs: number;
-  /** The rate limiter's token bucket, in bytes. */
+  /** Bytes that may still be sent, refilled as time passes. */
   #budget: number = limits.peerSnapshotBytesPerSecondMax;
   #refilledMs: number;
-  /** Wakes `#write` when the socket drains, the budget is refilled or the request finishes. */
+  /** Wakes whoever waits for room, time or the end. */
   #wake: () => void = () => {};
 
-  constructor(options: SnapshotSendOptions) {
-    const { context, ticks, url, signal } = options;
+  constructor(sending: Sending) {
+    const { context, ticks, url, signal } = sending;
     const now = context.clock.monotonic();
-    this.#options = options;
+    this.#sending = sending;
     this.#deadlineMs = now + limits.peerSnapshotStallMsMax;
     this.#refilledMs = now;
     this.#request = context.dialer.open({
@@ -67,7 +69,7 @@ class SnapshotPost {
       headers: { ...requestHeaders(context), 'Content-Type': 'application/octet-stream' },
       connection: 'own',
     });
-    this.#response = new Promise((resolve, reject) => {
+    this.#answer = new Promise((resolve, reject) => {
       this.#fail = (error) => {
         this.#failure ??= error;
         this.#request.destroy();
@@ -77,18 +79,18 @@ class SnapshotPost {
       this.#request.on('response', (response) => {
         collect(
           response,
-          (result) => {
-            // A rejection can arrive before the whole body is sent. Sending then stops.
-            this.#hasResponse = true;
-            resolve(result);
+          (answer) => {
+            // A refusal comes before everything was sent: the rest is of no use.
+            this.#isAnswered = true;
+            resolve(answer);
             this.#wake();
           },
           this.#fail,
         );
       });
     });
-    // Avoids an unhandled rejection while `run` is still writing. `run` reports the error.
-    this.#response.catch(() => {});
+    // Whoever reads the image hears of it first; `run` passes it on.
+    this.#answer.catch(() => {});
     this.#request.on('error', this.#fail);
     this.#request.on('close', () => this.#fail(new Error('connection closed')));
     this.#request.on('drain', () => {
@@ -100,24 +102,24 @@ class SnapshotPost {
     if (signal.aborted) this.#abort();
   }
 
-  async run(): Promise<PeerResponse> {
-    const { message, image, context } = this.#options;
+  async run(): Promise<Answer> {
+    const { message, image, context } = this.#sending;
     const head = encodeMessage(message);
     const length = Buffer.allocUnsafe(LENGTH_BYTES);
     writeU64BE(length, 0, head.length);
     await this.#write(Buffer.concat([length, head]));
     for await (const bytes of image.read()) {
-      if (this.#hasResponse) return this.#response;
+      if (this.#isAnswered) return this.#answer;
       await this.#write(bytes);
     }
     this.#request.end();
-    this.#deadlineMs = context.clock.monotonic() + limits.peerSnapshotResponseMsMax;
-    return this.#response;
+    this.#deadlineMs = context.clock.monotonic() + limits.peerSnapshotAnswerMsMax;
+    return this.#answer;
   }
 
   end(): void {
     this.#stopTicks();
-    this.#options.signal.removeEventListener('abort', this.#abort);
+    this.#sending.signal.removeEventListener('abort', this.#abort);
     this.#request.destroy();
   }
 
@@ -133,23 +135,23 @@ class SnapshotPost {
 
   async #write(bytes: Uint8Array): Promise<void> {
     while (this.#isOpen && this.#budget <= 0) {
-      // Time spent waiting for the rate limiter is not a stall of the peer.
-      this.#deadlineMs = this.#options.context.clock.monotonic() + limits.peerSnapshotStallMsMax;
-      await this.#waitForWake();
+      // Nothing is expected of the other end while nothing is sent to it.
+      this.#deadlineMs = this.#sending.context.clock.monotonic() + limits.peerSnapshotStallMsMax;
+      await this.#woken();
     }
     if (this.#isOpen) {
       this.#budget -= bytes.length;
       this.#request.write(bytes);
     }
-    while (this.#isOpen && this.#request.writableNeedDrain) await this.#waitForWake();
-    if (this.#failure !== null && !this.#hasResponse) throw this.#failure;
+    while (this.#isOpen && this.#request.writableNeedDrain) await this.#woken();
+    if (this.#failure !== null && !this.#isAnswered) throw this.#failure;
   }
 
   get #isOpen(): boolean {
-    return this.#failure === null && !this.#hasResponse;
+    return this.#failure === null && !this.#isAnswered;
   }
 
-  #waitForWake(): Promise<void> {
+  #woken(): Promise<void> {
     return new Promise((resolve) => {
       this.#wake = resolve;
     });
@@ -158,19 +160,19 @@ class SnapshotPost {
 
 function collect(
   response: IncomingMessage,
-  done: (result: PeerResponse) => void,
+  done: (answer: Answer) => void,
   fail: (error: Error) => void,
 ): void {
-  const chunks: Buffer[] = [];
+  const pieces: Buffer[] = [];
   let bytes = 0;
   response.on('error', fail);
-  response.on('data', (chunk: Buffer) => {
-    bytes += chunk.length;
-    if (bytes > limits.peerErrorBodyBytesMax) fail(new Error('response is too long'));
-    else chunks.push(chunk);
+  response.on('data', (piece: Buffer) => {
+    bytes += piece.length;
+    if (bytes > limits.peerRefusalBytesMax) fail(new Error('response is too long'));
+    else pieces.push(piece);
   });
   response.on('end', () => {
     const { statusCode: status = 0, headers } = response;
-    done({ status, headers, body: Buffer.concat(chunks) });
+    done({ status, headers, body: Buffer.concat(pieces) });
   });
 }

@@ -1,4 +1,5 @@
-// Snapshot transfers between transports. A truncated snapshot must never be accepted.
+// Whole states between transports: that they arrive, and that one that breaks off is not taken for
+// one.
 import { type AddressInfo, createServer as createNetServer } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import { afterEach, describe, expect, it } from 'vitest';
@@ -12,16 +13,16 @@ import {
   start,
   type TransportNode,
 } from '../../test/support/transports.ts';
-import type { SnapshotImage } from '../base/ports.ts';
+import type { StateImage } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import type { SnapMessage } from '../raft/peers.ts';
 
 afterEach(closeAll);
 
-describe('a snapshot transfer', () => {
+describe('a state', () => {
   const MIB = 1024 * 1024;
 
-  function image(pieces: number, failAt = -1): SnapshotImage & { closed: number } {
+  function image(pieces: number, failAt = -1): StateImage & { closed: number } {
     return {
       bytes: pieces * MIB,
       closed: 0,
@@ -47,7 +48,7 @@ describe('a snapshot transfer', () => {
 
   const never = new AbortController().signal;
 
-  it('delivers all bytes', async () => {
+  it('arrives whole', async () => {
     const sizes: number[] = [];
     const a = await start({ id: 0xa1n });
     const b = await start({
@@ -65,7 +66,7 @@ describe('a snapshot transfer', () => {
     expect([sizes, state.closed]).toEqual([[40 * MIB], 1]);
   });
 
-  it('fails on both sides if the snapshot cannot be read to the end', async () => {
+  it('that cannot be read to its end is not taken for one', async () => {
     const ends: unknown[] = [];
     const a = await start({ id: 0xa1n });
     const b = await start({
@@ -73,7 +74,7 @@ describe('a snapshot transfer', () => {
       snapshot: async (_, body) => {
         try {
           for await (const _piece of body) {
-            // Read until the transfer fails.
+            // Goes on until it breaks off.
           }
           ends.push('whole');
         } catch (error) {
@@ -105,7 +106,7 @@ describe('a snapshot transfer', () => {
         }
       },
     ],
-  ])('fails if the receiver rejects it %s', async (_, snapshot) => {
+  ])('that the other end refuses %s is given up', async (_, snapshot) => {
     const a = await start({ id: 0xa1n });
     const b = await start({ id: 0xb2n, ...(snapshot === undefined ? {} : { snapshot }) });
     await meet(a, b);
@@ -113,6 +114,7 @@ describe('a snapshot transfer', () => {
     expect(await a.transport.sendSnapshot(snap(a, b), state, never)).toBe(false);
     expect(state.closed).toBe(1);
     expect(a.transport.activeSinceMs(b.id)).not.toBeNull();
+    // And the next one gets through.
     expect(b.received).toEqual([]);
   });
 
@@ -121,7 +123,7 @@ describe('a snapshot transfer', () => {
     const a = await start({ id: 0xa1n });
     const b = await start({
       id: 0xb2n,
-      // Its clock is paused, so no transfer times out.
+      // Its time stands still, so no timeout ends a transfer.
       clock: new HandClock(),
       async snapshot({ term }, body) {
         seen.push(`${term} begins`);
@@ -129,7 +131,7 @@ describe('a snapshot transfer', () => {
       },
     });
     a.knows(b);
-    const send = (term: number, state: SnapshotImage) =>
+    const send = (term: number, state: StateImage) =>
       a.transport.sendSnapshot({ ...snap(a, b), term }, state, never);
     async function* read() {
       yield Buffer.alloc(MIB);
@@ -143,7 +145,7 @@ describe('a snapshot transfer', () => {
     await eventually(() => seen.includes('8 is cancelled'));
   });
 
-  it('is cancelled when its unresponsive receiver is removed', async () => {
+  it('is given up when its silent receiver is removed', async () => {
     let hasArrived = false;
     const a = await start({ id: 0xa1n });
     const b = await start({
@@ -161,7 +163,7 @@ describe('a snapshot transfer', () => {
     expect(await sent).toBe(false);
   });
 
-  it('is cancelled by its abort signal, or when the transport closes', async () => {
+  it('goes no further when it is called off, or the member ends', async () => {
     const reading = { pieces: 0 };
     const a = await start({ id: 0xa1n });
     const b = await start({
@@ -188,7 +190,7 @@ describe('a snapshot transfer', () => {
     expect(await a.transport.sendSnapshot(snap(a, b), image(1), never)).toBe(false);
   });
 
-  it('times out when the receiver stops reading', async () => {
+  it('is given up when the other end takes nothing more', async () => {
     const clock = new HandClock();
     const a = await start({ id: 0xa1n, clock });
     const silent = createNetServer((socket) => {
@@ -210,7 +212,7 @@ describe('a snapshot transfer', () => {
     expect(outcome).toBe(false);
   });
 
-  it('times out at the receiver when the sender stalls', async () => {
+  it('whose sender falls silent is given up by the receiver', async () => {
     const clock = new HandClock();
     let end: unknown = null;
     const a = await start({

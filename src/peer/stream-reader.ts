@@ -1,8 +1,8 @@
 /**
- * An inbound stream from a peer. The reader dials the peer and decodes the long-lived response.
- * When that ends it redials, at most ten times a second, and at the next URL if the dial failed.
+ * One way in from another member: dials it, reads the endless answer, and dials again whenever that
+ * ends, at most ten times a second, at its next URL if it was not reached.
  *
- * Malformed input can do no more than close the connection.
+ * Whatever the other end sends, at worst the connection is given up.
  */
 
 import { limits } from '../base/limits.ts';
@@ -39,7 +39,7 @@ const DIAL_INTERVAL_MS = 100;
 interface Attempt {
   readonly url: string;
   disconnect: Stop | null;
-  /** The attempt times out unless it connects or receives data by this time. */
+  /** Something must happen until then. */
   deadlineMs: number;
   isEstablished: boolean;
 }
@@ -105,8 +105,8 @@ export class StreamReader {
       body: (bytes) => body?.body(bytes),
       end: () => body?.end(),
     });
-    // An unexpected exception closes the connection.
-    const onError = ({ message }: Error): void => this.#fail(attempt, message);
+    // An exception that nobody expected costs the connection.
+    const giveUp = ({ message }: Error): void => this.#fail(attempt, message);
     const path = `/raft/stream/${this.kind}/${hexId(memberId)}`;
     const headers = {
       ...requestHeaders(this.#context),
@@ -122,8 +122,8 @@ export class StreamReader {
             attempt.deadlineMs = clock.monotonic() + SOCKET_TIMEOUT_MS;
           },
           data: (bytes) =>
-            boundary.call('peers', () => this.#onBytes(attempt, parser, bytes), onError),
-          end: () => boundary.call('peers', () => parser.close(), onError),
+            boundary.call('peers', () => this.#onBytes(attempt, parser, bytes), giveUp),
+          end: () => boundary.call('peers', () => parser.close(), giveUp),
           failed: (reason) => this.#fail(attempt, reason),
         },
       );
@@ -143,11 +143,11 @@ export class StreamReader {
     }
   }
 
-  /** Returns the handler for the response body, or `null` to ignore the body. */
+  /** `null`: the body is of no interest. */
   #onHead(attempt: Attempt, head: ResponseHead): Body | null {
     attempt.deadlineMs = this.#context.clock.monotonic() + SOCKET_TIMEOUT_MS;
     if (hasStreams(head.headers)) {
-      return head.status === 200 ? this.#read(attempt) : this.#readErrorResponse(attempt, head);
+      return head.status === 200 ? this.#read(attempt) : this.#readRefusal(attempt, head);
     }
     this.#end(attempt);
     this.#picker.unreachable(attempt.url);
@@ -165,7 +165,7 @@ export class StreamReader {
         attempt.deadlineMs = clock.monotonic() + SOCKET_TIMEOUT_MS;
         decoder.push(bytes);
       },
-      // The peer closed the stream cleanly, for example to replace it with a newer one.
+      // A proper end: the other member has let go of this stream, for example for a newer one.
       end: () => {
         if (!this.#end(attempt)) return;
         log.warn('lost TCP streaming connection with remote peer', this.#fields('EOF'));
@@ -186,21 +186,21 @@ export class StreamReader {
       : new MessageDecoder(onFrame);
   }
 
-  /** Reads the body of an error response, up to `limits.peerErrorBodyBytesMax`. */
-  #readErrorResponse(attempt: Attempt, head: ResponseHead): Body {
-    const chunks: Buffer[] = [];
+  /** Reads why, as far as that is of a reasonable length. */
+  #readRefusal(attempt: Attempt, head: ResponseHead): Body {
+    const pieces: Buffer[] = [];
     let bytes = 0;
     return {
-      body: (chunk) => {
-        bytes += chunk.length;
-        if (bytes <= limits.peerErrorBodyBytesMax) chunks.push(chunk);
-        else this.#onErrorResponse(attempt, head, '');
+      body: (piece) => {
+        bytes += piece.length;
+        if (bytes <= limits.peerRefusalBytesMax) pieces.push(piece);
+        else this.#refused(attempt, head, '');
       },
-      end: () => this.#onErrorResponse(attempt, head, Buffer.concat(chunks).toString()),
+      end: () => this.#refused(attempt, head, Buffer.concat(pieces).toString()),
     };
   }
 
-  #onErrorResponse(attempt: Attempt, response: ResponseHead, body: string): void {
+  #refused(attempt: Attempt, response: ResponseHead, body: string): void {
     if (attempt !== this.#attempt) return;
     const { log, removed, memberId, clusterId } = this.#context;
     const reason = body.replace(/\n$/, '');
@@ -241,7 +241,7 @@ export class StreamReader {
     }
   }
 
-  /** Handles an attempt's first failure. Later failures of the same attempt are ignored. */
+  /** The first failure of an attempt ends it; what it reports later is of no interest. */
   #fail(attempt: Attempt, reason: string): void {
     if (!this.#end(attempt)) return;
     const { clock, log } = this.#context;
@@ -259,7 +259,7 @@ export class StreamReader {
     this.#maybeDial(clock.monotonic());
   }
 
-  /** Disconnects the attempt. Returns false if it had already ended. */
+  /** False when the attempt had ended before. */
   #end(attempt: Attempt): boolean {
     if (attempt !== this.#attempt) return false;
     this.#attempt = null;

@@ -1,4 +1,4 @@
-/** Sends the GET request for a stream on a dedicated socket, bypassing Node's HTTP client. */
+/** The GET of a stream, over a connection of its own and without `node:http`. */
 
 import { validateHeaderValue } from 'node:http';
 import type { Socket } from 'node:net';
@@ -9,7 +9,7 @@ import { memberProxies, proxyFor } from '../platform/http-proxy.ts';
 import { forwardedBy } from '../platform/http-tunnel.ts';
 import { CLOSED_AFTER_HANDSHAKE, type Dialer, type DialOptions, isReset } from './dialer.ts';
 
-interface StreamEvents {
+export interface StreamEvents {
   connected(): void;
   /** Bytes of the response, which the receiver may keep. */
   data(bytes: Buffer): void;
@@ -21,7 +21,7 @@ interface StreamEvents {
 
 const READ_BYTES = 64 * 1024;
 
-/** Returns a function that closes the connection. Throws for an invalid URL or header. */
+/** Returns what closes the connection. Throws for a URL or a header that cannot be sent. */
 export function requestStream(
   dialer: Dialer,
   { url, path, headers }: Pick<DialOptions, 'url' | 'path' | 'headers'>,
@@ -50,7 +50,7 @@ export function requestStream(
     opened.on('error', (error) => fail(error.message, isReset(error)));
     opened.on('end', () => events.end());
     opened.on('close', () => fail('connection closed', true));
-    // Only the listeners keep the process alive, not outgoing connections.
+    // A member lives as long as it can be reached, and not because it knows others.
     opened.unref();
     opened.setNoDelay(true);
     opened.write(head, 'latin1');
@@ -64,7 +64,7 @@ export function requestStream(
       opened.on('data', (bytes: Buffer) => events.data(bytes));
     });
   } else {
-    // All reads reuse one buffer. Otherwise Node allocates 64 KiB for each.
+    // One buffer takes every read. Otherwise Node allocates 64 KiB for each.
     const buffer = Buffer.allocUnsafeSlow(READ_BYTES);
     const pool = new CopyPool();
     const callback = (length: number): boolean => {

@@ -14,10 +14,8 @@ import { peerName } from '../h2/peer-name.ts';
 import { after, memberClock } from './clock.ts';
 
 interface Rule {
-  readonly kind: 'cut' | 'black hole' | 'delay' | 'silence';
+  readonly kind: 'cut' | 'black hole' | 'delay';
   readonly delayMs: number;
-  /** The only ones that it affects. Default: all, including those of later connections. */
-  readonly pipes?: ReadonlySet<Pipe>;
 }
 
 const isCut = ({ kind }: Rule): boolean => kind === 'cut';
@@ -27,7 +25,7 @@ const isBlackHole = ({ kind }: Rule): boolean => kind === 'black hole';
 const QUEUED_BYTES_MAX = 4 * 1024 * 1024;
 const QUEUED_CHUNKS_MAX = 4096;
 
-/** The proxy's sockets do not keep the process alive. */
+/** It does not keep the process alive. */
 export class FaultProxy {
   readonly #clock: Clock;
   readonly #host: string;
@@ -35,8 +33,7 @@ export class FaultProxy {
   readonly #servers: Server[] = [];
   /** Both directions of each open connection. */
   readonly #connections = new Set<readonly Pipe[]>();
-  /** The connections to the servers, each with the address at which its server sees it. */
-  readonly #outgoing = new Set<{ readonly address: string; readonly target: string }>();
+  readonly #outgoing = new Set<Socket>();
   #isClosed = false;
 
   /** Delays are measured on `clock`. It listens on `host`. */
@@ -54,7 +51,7 @@ export class FaultProxy {
     const options = { allowHalfOpen: true, noDelay: true };
     const server = createServer(options, (client) => {
       if (this.#faults.hit(isCut).length > 0) client.destroy();
-      else this.#join(client, connect({ ...address, ...options }), target);
+      else this.#join(client, connect({ ...address, ...options }));
     });
     this.#servers.push(server);
     await once(server.listen(port, this.#host).unref(), 'listening');
@@ -89,30 +86,12 @@ export class FaultProxy {
     return this.#faults.add({ kind: 'black hole', delayMs: 0 });
   }
 
-  /**
-   * The open connections lose all traffic from now on, and neither side is told, while new ones
-   * work. Clearing the fault closes them. Each chunk of data is a hit.
-   */
-  silenceConnections(): Fault {
-    this.#checkOpen();
-    const pipes = new Set([...this.#connections].flat());
-    const fault = this.#faults.add({ kind: 'silence', delayMs: 0, pipes });
-    for (const pipe of pipes) pipe.silence();
-    fault.onClear(() => {
-      for (const pipe of pipes) pipe.destroy();
-    });
-    return fault;
-  }
-
-  /**
-   * Whether the server at `targets` sees this proxy when it sees a client at `address`
-   * (`host:port`). Connections to different servers can have the same local port.
-   */
-  carries(address: string, targets: readonly string[]): boolean {
-    for (const each of this.#outgoing) {
-      if (each.address === address && targets.includes(each.target)) return true;
-    }
-    return false;
+  /** Whether a server that sees a client at `address`, as `host:port`, sees this proxy. */
+  carries(address: string): boolean {
+    return [...this.#outgoing].some(
+      (socket) =>
+        peerName({ remoteAddress: socket.localAddress, remotePort: socket.localPort }) === address,
+    );
   }
 
   /** Clears all faults. */
@@ -132,21 +111,13 @@ export class FaultProxy {
     if (this.#isClosed) throw new ValueError('this link is closed');
   }
 
-  #join(client: Socket, server: Socket, target: string): void {
+  #join(client: Socket, server: Socket): void {
     const pipes = [
       new Pipe(client, server, this.#faults, this.#clock),
       new Pipe(server, client, this.#faults, this.#clock),
     ];
     this.#connections.add(pipes);
-    server.once('connect', () => {
-      const address = peerName({
-        remoteAddress: server.localAddress,
-        remotePort: server.localPort,
-      });
-      const outgoing = { address, target };
-      this.#outgoing.add(outgoing);
-      server.once('close', () => this.#outgoing.delete(outgoing));
-    });
+    this.#outgoing.add(server.once('close', () => this.#outgoing.delete(server)));
     for (const socket of [client, server]) {
       socket.unref().on('close', () => {
         if (!client.destroyed || !server.destroyed) return;
@@ -176,7 +147,6 @@ class Pipe {
   readonly #clock: Clock;
   readonly #queue: { readonly packet: Packet; readonly sentMs: number }[] = [];
   #queuedBytes = 0;
-  #isSilent = false;
   #stopTimer: Stop | null = null;
 
   constructor(from: Socket, to: Socket, faults: FaultSet<Rule>, clock: Clock) {
@@ -185,8 +155,7 @@ class Pipe {
     this.#faults = faults;
     this.#clock = clock;
     from.on('data', (chunk: Buffer) => {
-      faults.hit(({ pipes }) => pipes?.has(this) ?? !this.#isSilent);
-      if (this.#isSilent) return;
+      faults.hit(() => true);
       this.#queuedBytes += chunk.length;
       this.#send(chunk);
     });
@@ -207,13 +176,6 @@ class Pipe {
     else this.#from.resume();
   }
 
-  silence(): void {
-    this.#isSilent = true;
-    this.#queue.length = 0;
-    this.#queuedBytes = 0;
-    this.flush();
-  }
-
   destroy(): void {
     this.#stopTimer?.();
     this.#queue.length = 0;
@@ -221,7 +183,6 @@ class Pipe {
   }
 
   #send(packet: Packet): void {
-    if (this.#isSilent) return;
     this.#queue.push({ packet, sentMs: this.#clock.monotonic() });
     this.flush();
   }

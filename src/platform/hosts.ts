@@ -1,4 +1,6 @@
-/** Resolves host names and SRV records, and finds this machine's default address. */
+/**
+ * Names and addresses of hosts, as the machine's own configuration has them.
+ */
 
 import { Resolver } from 'node:dns/promises';
 import { readFileSync } from 'node:fs';
@@ -14,17 +16,17 @@ export async function resolveHost(host: string): Promise<string> {
 }
 
 interface ServiceRecord {
-  /** The target host, with a trailing dot. */
+  /** With the dot at its end. */
   readonly name: string;
   readonly port: number;
   readonly priority: number;
 }
 
-/** The defaults of resolv.conf: a 5-second timeout, and two attempts per server. */
+/** As resolv.conf has them when it says nothing: each server is asked twice. */
 const QUERY_MS = 5000;
 const QUERY_TRIES = 2;
 
-/** Resolves hosts and SRV records, with Go's error texts. Both reject when `signal` aborts. */
+/** Errors have Go's texts. Both questions end, with an error, when the signal is aborted. */
 export function serviceResolver(signal: AbortSignal) {
   return {
     async host(name: string): Promise<string> {
@@ -80,10 +82,10 @@ function lookupError(name: string, resolver: Resolver, error: unknown): Error {
   return new Error(`lookup ${name}${on}: ${reason}`, { cause: error });
 }
 
-// The default host is the address of the default route's interface. etcd queries netlink; we read
-// the same routing table from /proc.
+// The address of the interface that the default route goes through. etcd asks netlink; the same
+// table is read here as text. It refuses to know what the address is for.
 
-/** What `defaultHost` needs from the system. `readFile` throws as node:fs does. */
+/** The machine, as far as it is asked. `readFile` throws as node:fs does. */
 export interface Routes {
   readonly platform: string;
   readonly arch: string;
@@ -93,7 +95,7 @@ export interface Routes {
 
 const REJECTS = 0x200;
 
-/** Prefers IPv4 to IPv6. */
+/** IPv4 goes before IPv6. */
 export function defaultHost(machine: Routes = thisMachine()): DefaultHost {
   const { platform, arch } = machine;
   if (platform !== 'linux') {
@@ -122,7 +124,7 @@ function thisMachine(): Routes {
   };
 }
 
-/** Returns '' if the file is missing, as in a sandbox or a kernel without the protocol. */
+/** A kernel without the protocol, or a sandbox, has no such file. */
 function textOf({ readFile }: Routes, path: string): string {
   try {
     return readFile(path);
@@ -131,7 +133,7 @@ function textOf({ readFile }: Routes, path: string): string {
   }
 }
 
-/** etcd: the last default route wins. Columns: name, destination, …, mask. */
+/** etcd: of several default routes the last. Columns: name, destination, …, mask. */
 function interfaceV4(table: string): string | null {
   let name: string | null = null;
   for (const line of table.split('\n')) {
@@ -142,7 +144,7 @@ function interfaceV4(table: string): string | null {
   return name;
 }
 
-/** Columns: destination, prefix length, …, flags, name. */
+/** Columns: destination, its length, …, flags, name. */
 function interfaceV6(table: string): string | null {
   let name: string | null = null;
   for (const line of table.split('\n')) {

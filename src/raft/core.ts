@@ -1,10 +1,10 @@
 /**
- * The state of one Raft member and its pending outputs, as one plain object. `Raft` owns it, and
- * the functions in this directory operate on it.
+ * The state of one Raft member as one plain object, and the outputs that gather in it. The step
+ * functions in this folder read and change it; `Raft` is the only one that holds it for long.
  *
- * Safety: a message is queued in either `now` or `afterPersist`. Votes and acknowledgements are
- * promises, and vote requests cite the end of the log, so all three wait until the state that they
- * depend on is durable (thesis 3.8).
+ * Safety: an output goes either to `now` or to `afterPersist`. What promises something to others
+ * (votes, acknowledgements) or is judged by the length of our log (requests for votes) waits until
+ * the state behind it is durable. Thesis 3.8.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -30,8 +30,8 @@ export interface ReadState {
   readonly index: Index;
 }
 
-/** Parameters that are fixed while the member runs. */
-interface Settings {
+/** What does not change while the member runs. */
+export interface Settings {
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
   readonly preVote: boolean;
@@ -42,29 +42,28 @@ interface Settings {
   readonly uncommittedBytesMax: number;
   readonly readsPendingMax: number;
   readonly window: InflightLimits;
-  /** Decodes a conf-change entry. Returns `null` if it is malformed. */
+  /** Reads the bytes of a conf-change entry; `null` when they are malformed. */
   readonly decodeConfChange: (entry: Entry) => ConfChange | ConfChangeV2 | null;
-  /** Returns the reason to reject an entry received from a peer, or `null` if it is valid. */
+  /** Why an entry of another member must not enter the log; `null`: it may. */
   readonly entryProblem: (entry: Entry) => string | null;
-  readonly onCampaignRefused: (reason: string, term: Term) => void;
 }
 
-interface Outbox {
+export interface Outbox {
   now: Message[];
   afterPersist: Message[];
   reads: ReadState[];
-  /** Proposals to forward to the leader, batched into messages of up to `appendBytesMax`. */
+  /** Proposals for the leader, gathered into as few messages as their bytes allow. */
   forward: Entry[];
-  /** Followers may need new entries or a new commit index. Checked once per `takeReady`. */
+  /** Followers may have something to receive; looked at once per `takeReady`. */
   appendsDue: boolean;
   /** A read waits for a heartbeat round that started after it. */
   readsDue: boolean;
-  /** A tick has passed since the last `Persist`, so a new commit index alone is written too. */
+  /** The commit mark moved and a tick went by: worth writing even on its own. */
   commitDue: boolean;
 }
 
-/** The durable hard state and the one being written. At most one `Persist` is in flight. */
-interface PersistState {
+/** What the disk holds and what is on its way there. At most one hand-out is in flight. */
+export interface Durability {
   inFlight: HardState | null;
   inFlightTicks: number;
   durable: HardState;
@@ -75,7 +74,7 @@ export interface Core {
   readonly settings: Settings;
   readonly log: RaftLog;
   readonly outbox: Outbox;
-  readonly durability: PersistState;
+  readonly durability: Durability;
   term: Term;
   vote: MemberId | null;
   /** The log may lack entries that this member acknowledged: it neither votes nor campaigns. */
@@ -83,21 +82,19 @@ export interface Core {
   lead: MemberId | null;
   state: StateName;
   config: ConfState;
-  /** IDs of all voters and learners, ascending. Broadcasts are sent in this order. */
+  /** Ids that take part in replication, ascending: the order in which members are served. */
   members: readonly MemberId[];
   readonly progress: Map<MemberId, Progress>;
   readonly votes: Map<MemberId, boolean>;
   reads: ReadQueue;
   electionElapsed: number;
   heartbeatElapsed: number;
-  /** Random in [electionTicks, 2 * electionTicks). `resetForTerm` draws a new value. */
+  /** In [electionTicks, 2 * electionTicks), drawn again at every change of role. */
   electionTimeout: number;
   transferee: MemberId | null;
-  /** The leader accepts no conf change until this index is applied. */
+  /** A second conf change is refused until everything up to here is applied. */
   pendingConfIndex: Index;
   uncommittedBytes: number;
-  /** The last refusal to campaign that was reported. */
-  refusedCampaign: { readonly reason: string; readonly term: Term } | null;
 }
 
 export function sendNow(core: Core, message: Message): void {
@@ -105,7 +102,7 @@ export function sendNow(core: Core, message: Message): void {
   core.outbox.now.push(message);
 }
 
-/** Queues a message that is sent once the current term, vote and log are durable. */
+/** Leaves when everything decided so far is durable. */
 export function sendAfterPersist(core: Core, message: Message): void {
   assert(message.to !== core.id, 'a member does not write to itself');
   core.outbox.afterPersist.push(message);
@@ -119,31 +116,29 @@ export function progressOf(core: Core, id: MemberId): Progress {
   return must(core.progress.get(id), 'a member has progress');
 }
 
-/** Whether the configuration has a voter other than this member. */
+/** Whether anybody else's vote counts. */
 export function hasOtherVoters(core: Core): boolean {
   const { voters, votersOutgoing } = core.config;
   return voters.some((id) => id !== core.id) || votersOutgoing.some((id) => id !== core.id);
 }
 
-/** Why this member cannot become the leader now, or `null` if it can. */
-export function unpromotableReason(core: Core): string | null {
-  if (core.abstains) return 'the member has lost its WAL';
-  if (!isVoter(core.config, core.id)) return 'the member is not a voter';
-  if (core.log.snapshotPending) return 'a snapshot is being installed';
-  return diskStalled(core) ? 'a WAL write has stalled' : null;
+/** A voter that is not about to be replaced by a snapshot, on a disk that keeps up. */
+export function isPromotable(core: Core): boolean {
+  if (core.abstains) return false;
+  return isVoter(core.config, core.id) && !core.log.snapshotPending && !diskStalled(core);
 }
 
-/** Whether the `Persist` in flight has taken longer than an election timeout. */
+/** The hand-out in flight has taken longer than a whole election: this disk cannot lead. */
 export function diskStalled(core: Core): boolean {
   return core.durability.inFlightTicks > core.settings.electionTicks;
 }
 
-/** Updates the progress map to match the configuration. Remaining members keep their progress. */
+/** Brings the progress map in line with the configuration; who stays keeps what is known of it. */
 export function syncProgress(core: Core): void {
   core.members = memberIds(core.config);
-  const remaining = new Set(core.members);
+  const staying = new Set(core.members);
   for (const id of [...core.progress.keys()]) {
-    if (!remaining.has(id)) core.progress.delete(id);
+    if (!staying.has(id)) core.progress.delete(id);
   }
   for (const id of core.members) {
     const learner = core.config.learners.includes(id);
@@ -152,13 +147,13 @@ export function syncProgress(core: Core): void {
       known.learner = learner;
       continue;
     }
-    // A new member starts as active, or a quorum check could fail before its first response.
+    // A new member starts as active, or the next quorum check could depose us before it spoke.
     const next = Math.max(core.log.last, 1);
     core.progress.set(id, newProgress({ match: 0, next, learner, recentActive: true }));
   }
 }
 
-/** Moves to `term`, and resets the leader, timers, tallied votes, progress and pending reads. */
+/** Forgets everything that belonged to a role or a term of office. */
 export function resetForTerm(core: Core, term: Term): void {
   assert(term >= core.term, 'terms never go back');
   if (core.term !== term) {
@@ -168,7 +163,7 @@ export function resetForTerm(core: Core, term: Term): void {
   core.lead = null;
   core.electionElapsed = 0;
   core.heartbeatElapsed = 0;
-  resetRandomizedElectionTimeout(core);
+  redrawElectionTimeout(core);
   core.transferee = null;
   core.votes.clear();
   for (const [id, progress] of core.progress) {
@@ -185,12 +180,12 @@ export function resetForTerm(core: Core, term: Term): void {
   }
   core.pendingConfIndex = 0;
   core.uncommittedBytes = 0;
-  core.reads = core.reads.cleared();
+  core.reads = core.reads.successor();
   core.outbox.appendsDue = false;
   core.outbox.readsDue = false;
 }
 
-function resetRandomizedElectionTimeout(core: Core): void {
+export function redrawElectionTimeout(core: Core): void {
   const { electionTicks, random } = core.settings;
   core.electionTimeout = electionTicks + random.below(electionTicks);
 }
@@ -201,7 +196,7 @@ export function becomeFollower(core: Core, term: Term, lead: MemberId | null): v
   core.state = 'follower';
 }
 
-/** Leaves the term and vote unchanged, so a failed pre-vote does not disrupt the cluster. */
+/** Only the state changes: neither term nor vote, so a failed pre-vote leaves no trace. */
 export function becomePreCandidate(core: Core): void {
   assert(core.state !== 'leader', 'a leader does not campaign');
   core.votes.clear();

@@ -1,19 +1,19 @@
 /**
- * The leader's ReadIndex queue (thesis 6.4). A read may be served at the commit index recorded when
- * it was queued, once a quorum has confirmed the leadership after that moment.
+ * ReadIndex on the leader (thesis 6.4): a read may be served at the commit index of the moment it
+ * was asked, once a quorum has confirmed that this leader was still the leader afterwards.
  *
- * Reads are numbered. A heartbeat carries the latest number as 8 little-endian bytes, and a
- * response that echoes n acknowledges every read up to n. Followers do not interpret the bytes, so
- * this works with followers of any version.
+ * Reads are numbered; a heartbeat carries the number of the newest one as 8 little-endian bytes,
+ * and an answer that echoes n confirms every read up to n. Followers echo the bytes unseen, so
+ * members of any version confirm for each other.
  *
- * Limit: `pendingMax` unconfirmed reads. Further ones are dropped, and the requester retries.
+ * Limit: `pendingMax` unconfirmed reads; beyond that they are dropped, and the asker asks again.
  */
 
 import { EMPTY_BYTES, type Index, type MemberId } from '../base/types.ts';
 import { jointIndex } from './quorum.ts';
 
 export interface PendingRead {
-  /** The member that requested the read: the leader itself or a follower. */
+  /** Who asked: this member itself or the one that forwarded it. */
   readonly from: MemberId;
   readonly context: Uint8Array;
 }
@@ -24,37 +24,37 @@ export interface ConfirmedRead extends PendingRead {
 
 export class ReadQueue {
   readonly #pendingMax: number;
-  /** Reads postponed until this leader has committed an entry in its term. */
-  #postponed: PendingRead[] = [];
+  /** Asked before this leader committed in its term, so before it knows the commit index. */
+  #early: PendingRead[] = [];
   #unconfirmed: ConfirmedRead[] = [];
   /** How many reads of this term are confirmed. */
   #confirmed = 0;
-  readonly #acks = new Map<MemberId, number>();
+  readonly #echoes = new Map<MemberId, number>();
 
   constructor(pendingMax: number) {
     this.#pendingMax = pendingMax;
   }
 
-  /** Returns an empty queue with the same limit, for use after a change of term or role. */
-  cleared(): ReadQueue {
+  /** An empty queue with the same limit: reads do not outlive the term they were asked in. */
+  successor(): ReadQueue {
     return this.pending === 0 && this.#confirmed === 0 ? this : new ReadQueue(this.#pendingMax);
   }
 
   get pending(): number {
-    return this.#postponed.length + this.#unconfirmed.length;
+    return this.#early.length + this.#unconfirmed.length;
   }
 
   get full(): boolean {
     return this.pending >= this.#pendingMax;
   }
 
-  postpone(read: PendingRead): void {
-    this.#postponed.push(read);
+  addEarly(read: PendingRead): void {
+    this.#early.push(read);
   }
 
-  takePostponed(): readonly PendingRead[] {
-    const early = this.#postponed;
-    this.#postponed = [];
+  takeEarly(): readonly PendingRead[] {
+    const early = this.#early;
+    this.#early = [];
     return early;
   }
 
@@ -62,29 +62,29 @@ export class ReadQueue {
     this.#unconfirmed.push(read);
   }
 
-  /** The heartbeat context that covers all unconfirmed reads. Empty if there are none. */
+  /** What a heartbeat carries to have every pending read confirmed; empty when there is none. */
   heartbeatContext(): Uint8Array {
     if (this.#unconfirmed.length === 0) return EMPTY_BYTES;
     return encodeCount(this.#confirmed + this.#unconfirmed.length);
   }
 
-  recordAck(from: MemberId, context: Uint8Array): void {
+  echoed(from: MemberId, context: Uint8Array): void {
     const count = decodeCount(context);
-    if (count > (this.#acks.get(from) ?? 0)) this.#acks.set(from, count);
+    if (count > (this.#echoes.get(from) ?? 0)) this.#echoes.set(from, count);
   }
 
-  /** Removes and returns the reads that a quorum has confirmed. `self` acknowledges all reads. */
+  /** Removes and returns the reads that a quorum has confirmed. The leader confirms all its own. */
   takeConfirmed(
     self: MemberId,
     voters: readonly MemberId[],
     outgoing: readonly MemberId[],
   ): readonly ConfirmedRead[] {
-    const requested = this.#confirmed + this.#unconfirmed.length;
+    const asked = this.#confirmed + this.#unconfirmed.length;
     const quorum = jointIndex(voters, outgoing, (id) =>
-      id === self ? requested : (this.#acks.get(id) ?? 0),
+      id === self ? asked : (this.#echoes.get(id) ?? 0),
     );
-    // Clamp the count, because a malformed response could exceed the number of reads.
-    const confirmed = Math.min(quorum, requested);
+    // A malformed echo must not confirm what was never asked.
+    const confirmed = Math.min(quorum, asked);
     if (confirmed <= this.#confirmed) return [];
     const reads = this.#unconfirmed.slice(0, confirmed - this.#confirmed);
     this.#unconfirmed = this.#unconfirmed.slice(reads.length);
@@ -103,7 +103,7 @@ function encodeCount(count: number): Uint8Array {
   return bytes;
 }
 
-/** Returns 0, which confirms nothing, if the context is malformed. */
+/** 0, which confirms nothing, for anything that this leader cannot have sent. */
 function decodeCount(bytes: Uint8Array): number {
   if (bytes.length !== 8) return 0;
   let count = 0;

@@ -1,4 +1,4 @@
-/** Runs scheduled MVCC compactions one at a time, pausing between batches. */
+/** Carries out the compactions that were scheduled, one at a time, with pauses for other work. */
 
 import type { Clock } from '../base/ports.ts';
 import { isDamage, pause } from '../base/ports.ts';
@@ -6,18 +6,18 @@ import type { Revision } from '../base/types.ts';
 import type { CompactionProgress, FinishedCompaction } from '../mvcc/compaction.ts';
 import type { KvStore } from '../mvcc/store.ts';
 
-/** Receives the timings and results of compactions. */
+/** What compactions cost and did. */
 export interface CompactionObserver {
   began(revision: Revision): void;
-  /** Reports how long the compaction of the key index took. */
+  /** Milliseconds for which the index was trimmed. */
   indexTrimmed(milliseconds: number): void;
-  /** Reports how long one batch of rows took. */
+  /** Milliseconds that one step over the rows took. */
   rowsSeen(milliseconds: number): void;
-  /** Reports the result and the time since `indexTrimmed`, including pauses. */
+  /** Milliseconds since the index was trimmed, pauses included. */
   finished(compaction: FinishedCompaction, milliseconds: number): void;
 }
 
-interface CompactionRunnerOptions {
+export interface CompactionRunnerOptions {
   readonly clock: Clock;
   readonly pauseMs: number;
   readonly stopping: AbortSignal;
@@ -29,7 +29,7 @@ const DAMAGE_RETRY_MS = 10_000;
 
 export class CompactionRunner {
   readonly #options: CompactionRunnerOptions;
-  #running: Promise<void> | null = null;
+  #underWay: Promise<void> | null = null;
   #stop = new AbortController();
 
   constructor(options: CompactionRunnerOptions) {
@@ -39,10 +39,10 @@ export class CompactionRunner {
     stopping.addEventListener('abort', () => this.#stop.abort(stopping.reason), { once: true });
   }
 
-  /** Starts the pending compaction, if there is one and none is running. */
+  /** Begins if there is something to do and nothing under way. */
   start(store: KvStore): void {
     const { clock, pauseMs, stopping, failed } = this.#options;
-    if (this.#running !== null || stopping.aborted || !store.compactionPending) return;
+    if (this.#underWay !== null || stopping.aborted || !store.compactionPending) return;
     this.#stop = new AbortController();
     const { signal } = this.#stop;
     const stopwatch = new Stopwatch(this.#options);
@@ -50,31 +50,31 @@ export class CompactionRunner {
       await pause(clock, pauseMs, signal);
       stopwatch.paused();
     };
-    // Retry later on corruption, which the backend has reported. The delay only costs disk space.
+    // The engine has reported the damage. Until it is repaired, only space is lost.
     const postpone = (error: unknown): Promise<void> =>
       isDamage(error) ? pause(clock, DAMAGE_RETRY_MS, signal) : Promise.reject(error);
     const running = store.runCompaction(between, signal, stopwatch).catch(postpone);
-    this.#running = running.then(
+    this.#underWay = running.then(
       () => {
-        this.#running = null;
-        // Another compaction may have been scheduled while this one was finishing.
+        this.#underWay = null;
+        // One that was scheduled while the last one was ending.
         if (!signal.aborted) this.start(store);
       },
       (error: unknown) => {
-        this.#running = null;
+        this.#underWay = null;
         failed(error);
       },
     );
   }
 
-  /** Interrupts the running compaction. The next `start` resumes it. */
+  /** What is left is done after the next `start`. */
   async stop(): Promise<void> {
     this.#stop.abort();
-    await this.#running;
+    await this.#underWay;
   }
 }
 
-/** Times the phases of a compaction and reports them to the observer. */
+/** Measures one run. */
 class Stopwatch implements CompactionProgress {
   readonly #clock: Clock;
   readonly #observer: CompactionObserver;

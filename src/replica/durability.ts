@@ -1,17 +1,19 @@
 /**
- * Orders the replica's writes to the WAL and the backend. Each runs one operation at a time.
+ * The one way to the disk. The log and the state behind it each do one thing at a time:
  *
- * Clients wait for WAL appends, so an append waits only for another WAL write. The backend goes
- * through these stages concurrently:
- * - flush: writes the staged rows and the applied index in one synced batch.
- * - mark: after a flush, writes a WAL snapshot record, from which the next start replays. This
- *   happens every --snapshot-count entries, or when the WAL has grown too much.
- * - release: releases the WAL segments before that record.
- * - install: replaces the state with a received snapshot, and writes its snapshot record.
+ *   log:    idle → append → idle
+ *   state:  idle → flush → mark → release → idle
+ *           idle → install → idle
  *
- * Invariants: only entries that are durable in the WAL are flushed. Snapshot records ascend and
- * never pass the backend. No other write runs during an install. Only segments covered by a
- * snapshot record are released. After a failure no stage starts, and the owner stops the member.
+ * Clients wait for appends, so an append waits for nothing but another write of the log. Meanwhile
+ * rows are flushed to the engine, in one synced batch with the position up to which entries are
+ * applied. Every --snapshot-count entries, or when it has grown long, the log then gets a mark of
+ * that position, from which the next start reads it, and lets go of what lies before. An install
+ * puts another member's state in the place of this one's, and a mark of it in the log.
+ *
+ * Invariants: only what is durable in the log is flushed; marks ascend and never pass what the
+ * engine holds; nothing is flushed, marked or appended during an install; only what a mark covers
+ * is released. After a failure nothing is begun any more, and the owner ends the member.
  */
 
 import { assert } from '../base/assert.ts';
@@ -32,23 +34,23 @@ export interface DurabilityObserver {
   snapshotSaved(index: Index): void;
 }
 
-/** A snapshot that is received, validated and loaded, but not installed yet. */
-export interface ReceivedSnapshot {
+/** A state that was received, checked and loaded, but is not this member's yet. */
+export interface IncomingState {
   readonly state: StateMachine;
-  /** The snapshot's rows, which replace the backend's on `commit`. */
+  /** Its rows, which are not the engine's yet. */
   readonly replacement: Replacement;
 }
 
-interface DurabilityOptions {
+export interface DurabilityOptions {
   readonly clock: Pick<Clock, 'monotonic' | 'defer'>;
-  readonly raft: Pick<Raft, 'durableIndex' | 'isSingleMember'>;
+  readonly raft: Pick<Raft, 'durableIndex' | 'isAlone'>;
   readonly wal: Wal;
   readonly state: StateMachine;
-  /** Index of the latest snapshot record in the WAL. */
+  /** Of the newest mark in the log. */
   readonly snapshotIndex: Index;
   readonly snapshotEntries: number;
   readonly observer: DurabilityObserver;
-  /** Compaction deletes rows in the background, so an install must stop it first. */
+  /** Changes rows beside the applying of entries, and must not while they are replaced. */
   readonly compaction: Pick<CompactionRunner, 'stop'>;
   readonly failed: (error: unknown) => void;
   readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
@@ -56,7 +58,7 @@ interface DurabilityOptions {
 
 interface Install {
   readonly persist: Persist;
-  readonly incoming: ReceivedSnapshot;
+  readonly incoming: IncomingState;
   readonly resolve: () => void;
 }
 
@@ -65,21 +67,21 @@ export class Durability {
   #state: StateMachine;
   #isReplaced = new AbortController();
   #stage: 'idle' | 'flush' | 'mark' | 'release' | 'install' = 'idle';
-  /** Settles when the running stages have finished or failed. */
+  /** The stages under way, up to the next 'idle'. */
   #stages: Promise<void> | null = null;
-  /** The last queued WAL write, or `null` if none is pending. */
+  /** The last write of the log that was asked for, until it is done. */
   #write: Promise<void> | null = null;
-  /** Callers waiting for a flush. A running flush serves only those queued before it began. */
-  #flushWaiters: {
-    readonly withSnapshotRecord: boolean;
+  /** Who waits for a flush; the one under way is for the first of them. */
+  #asked: {
+    readonly marks: boolean;
     readonly resolve: () => void;
     readonly reject: (error: unknown) => void;
   }[] = [];
-  /** The snapshot install that is running, or waiting for the 'idle' stage. */
+  /** What waits for 'idle', and is then installed. */
   #install: Install | null = null;
   #flushedIndex: Index;
   #flushedMs: number;
-  #snapshotRecordIndex: Index;
+  #markedIndex: Index;
   #isAbandoned = false;
   #isStagingDue = false;
 
@@ -89,31 +91,31 @@ export class Durability {
     this.#state.v2?.backlog.allow();
     this.#flushedIndex = options.state.appliedIndex;
     this.#flushedMs = options.clock.monotonic();
-    this.#snapshotRecordIndex = options.snapshotIndex;
-    // Record the digest now, because a backend that another program wrote has none yet.
+    this.#markedIndex = options.snapshotIndex;
+    // A state that another program has written has no digest yet.
     const digest = digestRow(options.state);
     if (digest !== null) options.recordDigest?.(digest.value);
   }
 
-  /** The current state machine. Installing a snapshot replaces it. */
+  /** This member's state: the one pointer to it, which an install swaps. */
   get state(): StateMachine {
     return this.#state;
   }
 
-  /** Aborted when a snapshot replaces the current state machine. */
+  /** Aborted when another state takes the place of the present one. */
   get replaced(): AbortSignal {
     return this.#isReplaced.signal;
   }
 
-  /** Appends to the WAL. Returns `null` if already done. Throws or rejects on a disk error. */
+  /** Null: it is durable already. Throws, or rejects, when the disk fails. */
   append(persist: Persist): Promise<void> | null {
     assert(persist.snapshot === null, 'a state is not appended but installed');
     assert(this.#install === null, 'nothing is appended during an install');
-    return this.#enqueueWalWrite(() => this.#options.wal.append(persist));
+    return this.#inLog(() => this.#options.wal.append(persist));
   }
 
-  /** Replaces the state machine with a received snapshot, then writes `persist` to the WAL. */
-  install(persist: Persist, incoming: ReceivedSnapshot): Promise<void> {
+  /** Puts a received state, and what Raft has to say with it, in the place of state and log. */
+  install(persist: Persist, incoming: IncomingState): Promise<void> {
     assert(this.#install === null, 'one state is installed at a time');
     return new Promise((resolve) => {
       this.#install = { persist, incoming, resolve };
@@ -122,39 +124,39 @@ export class Durability {
   }
 
   /**
-   * Makes everything applied so far durable in the engine, and with `withSnapshotRecord` writes a snapshot
+   * Makes everything applied so far durable in the engine, and with `marks` writes a snapshot
    * record to the WAL. Rejects when the member fails.
    */
-  flush(withSnapshotRecord = false): Promise<void> {
+  flush(marks = false): Promise<void> {
     if (this.#isAbandoned) return Promise.reject(errors.stopped);
     return new Promise((resolve, reject) => {
-      this.#flushWaiters.push({ withSnapshotRecord, resolve, reject });
+      this.#asked.push({ marks, resolve, reject });
       this.advance();
     });
   }
 
   /**
-   * Starts an install or a flush if one is due. Called after each turn and when the stages finish.
-   * Both need a consistent state, so neither starts while an entry is partly applied.
+   * Begins what is due. Called after each turn, and whenever something has come to its end. What
+   * begins here takes or replaces the state as it is: it has to stand between two entries.
    */
   advance(): void {
     const { wal, failed } = this.#options;
-    // The WAL preallocates in the background, so it can fail between appends.
+    // The log also writes ahead of its appends, and may fail while nobody appends.
     if (wal.failure !== null) failed(wal.failure);
     if (this.#state.v2?.backlog.isEmpty === false) return this.#stageSoon(this.#state.v2.backlog);
     if (this.#stage !== 'idle' || this.#isAbandoned) return;
     if (this.#state.isApplying) return;
-    if (this.#install !== null) this.#begin(this.#installSnapshot(this.#install));
+    if (this.#install !== null) this.#begin(this.#replace(this.#install));
     else if (this.#isFlushDue()) this.#begin(this.#checkpoint());
   }
 
-  /** Prevents further flushes and installs, and rejects the callers waiting for a flush. */
+  /** Nothing is begun any more. */
   abandon(): void {
     this.#isAbandoned = true;
-    for (const { reject } of this.#flushWaiters.splice(0)) reject(errors.stopped);
+    for (const { reject } of this.#asked.splice(0)) reject(errors.stopped);
   }
 
-  /** Flushes the applied state unless the member has failed, and waits for writes in flight. */
+  /** Everything applied is durable, unless the member has failed, and nothing is under way. */
   async close(): Promise<void> {
     try {
       if (!this.#isAbandoned) await this.flush();
@@ -194,25 +196,23 @@ export class Durability {
 
   #isFlushDue(): boolean {
     const { rows, appliedIndex, store } = this.#state;
-    if (this.#flushWaiters.length > 0) return true;
+    if (this.#asked.length > 0) return true;
     const pastMs = this.#options.clock.monotonic() - this.#flushedMs;
     if (store.isCheckpointDue && pastMs >= limits.checkpointIntervalMs) return true;
     if (rows.stagedRows === 0 && appliedIndex === this.#flushedIndex) return false;
     return (
-      this.#isSnapshotRecordDue(appliedIndex) ||
+      this.#isMarkDue(appliedIndex) ||
       rows.stagedRows >= limits.stagedRowsFlush ||
       rows.stagedBytes >= limits.stagedBytesFlush ||
       pastMs >= limits.flushIntervalMs
     );
   }
 
-  /** Whether enough entries or bytes follow the last WAL snapshot record to write a new one. */
-  #isSnapshotRecordDue(index: Index): boolean {
+  /** Whether a start would have too much of the log to read behind its last mark. */
+  #isMarkDue(index: Index): boolean {
     const { raft, wal, snapshotEntries } = this.#options;
-    const bytesMax = raft.isSingleMember
-      ? limits.walBytesPerSnapshotAloneMax
-      : limits.walBytesPerSnapshotMax;
-    return index - this.#snapshotRecordIndex > snapshotEntries || wal.bytesSinceSnapshot > bytesMax;
+    const bytesMax = raft.isAlone ? limits.walUnmarkedBytesAloneMax : limits.walUnmarkedBytesMax;
+    return index - this.#markedIndex > snapshotEntries || wal.unmarkedBytes > bytesMax;
   }
 
   async #checkpoint(): Promise<void> {
@@ -220,33 +220,31 @@ export class Durability {
     this.#stage = 'flush';
     const { position, rows, store } = this.#state;
     assert(position.index <= raft.durableIndex, 'what is applied is durable in the log');
-    const waiterCount = this.#flushWaiters.length;
+    const asked = this.#asked.length;
     this.#flushedMs = clock.monotonic();
     const digest = digestRow(this.#state);
     await rows.flush(positionRows(position), store.checkpointRows().concat(digest ?? []));
     if (digest !== null) this.#options.recordDigest?.(digest.value);
     this.#flushedIndex = position.index;
     observer.rowsFlushed((clock.monotonic() - this.#flushedMs) / 1000);
-    const needsSnapshotRecord = this.#flushWaiters
-      .slice(0, waiterCount)
-      .some(({ withSnapshotRecord }) => withSnapshotRecord);
-    const resolveWaiters = (): void => {
-      for (const { resolve } of this.#flushWaiters.splice(0, waiterCount)) resolve();
+    const mustMark = this.#asked.slice(0, asked).some(({ marks }) => marks);
+    const answer = (): void => {
+      for (const { resolve } of this.#asked.splice(0, asked)) resolve();
     };
-    if (!needsSnapshotRecord) resolveWaiters();
-    if (!needsSnapshotRecord && !this.#isSnapshotRecordDue(position.index)) return;
+    if (!mustMark) answer();
+    if (!mustMark && !this.#isMarkDue(position.index)) return;
 
     this.#stage = 'mark';
-    await this.#enqueueWalWrite(() => wal.saveSnapshot(position));
-    this.#snapshotRecordIndex = position.index;
-    if (needsSnapshotRecord) resolveWaiters();
+    await this.#inLog(() => wal.saveSnapshot(position));
+    this.#markedIndex = position.index;
+    if (mustMark) answer();
 
     this.#stage = 'release';
     await wal.release(position.index);
     observer.snapshotSaved(position.index);
   }
 
-  async #installSnapshot({ persist, incoming, resolve }: Install): Promise<void> {
+  async #replace({ persist, incoming, resolve }: Install): Promise<void> {
     const { wal, compaction } = this.#options;
     const { state, replacement } = incoming;
     const { position } = state;
@@ -261,20 +259,20 @@ export class Durability {
       this.#isReplaced.abort();
       this.#isReplaced = new AbortController();
     });
-    // The snapshot replaces the log, so recovery must start from this record.
+    // From here on the log can only be read from this mark.
     await wal.saveSnapshot(position, persist.hardState);
     await wal.append(persist);
     await wal.release(position.index);
-    // Wait for hashes of the old store, which the install has already cancelled.
+    // It has been told to stop.
     await former.store.whenHashed();
     this.#flushedIndex = position.index;
-    this.#snapshotRecordIndex = position.index;
+    this.#markedIndex = position.index;
     this.#install = null;
     resolve();
   }
 
-  /** Serializes WAL writes in call order. */
-  #enqueueWalWrite(write: () => Promise<void> | null): Promise<void> | null {
+  /** One write of the log at a time, in the order of asking. */
+  #inLog(write: () => Promise<void> | null): Promise<void> | null {
     const pending = this.#write === null ? write() : this.#write.then(() => write() ?? undefined);
     this.#write = pending;
     const done = (): void => {

@@ -10,40 +10,41 @@ import { BootstrapError } from './bootstrap-error.ts';
 import { memberJson } from './members.ts';
 import type { StateMachine } from './state-machine.ts';
 
-/** As in etcd, the peer URL given to this member if it is missing from its own configuration. */
+/** etcd: where a member listens that its own database does not know. */
 const DEFAULT_PEER_URL = 'http://localhost:2380';
 
 export interface ForcedLog {
-  /** The committed entries, followed by `added`. */
+  /** What was committed, then `added`. */
   readonly entries: Entry[];
-  /** The new conf changes, which the caller appends to the WAL with `hardState`. */
+  /** To be appended to the log, with `hardState`. */
   readonly added: readonly Entry[];
   readonly hardState: HardState;
-  /** The WAL's commit index before the rewrite. */
+  /** The commit index of the log as it was found. */
   readonly foundCommit: Index;
   readonly discarded: number;
 }
 
 /**
- * Computes the log for `--force-new-cluster`, used when the other members are permanently lost. It
- * drops uncommitted entries and adds committed conf changes that remove all other members. Applying
- * them updates the member table and Raft as usual. `confState` is the configuration at `applied`.
+ * A member that goes on alone (`--force-new-cluster`): for when the others are lost for good. What
+ * was not committed is dropped, and committed membership entries remove everybody else, so the
+ * ordinary apply makes the member table and Raft's configuration agree with that. `confState` is
+ * the configuration as of `applied`, which the database says.
  *
- * Invariants: the member and cluster IDs are kept. This member becomes a voter before the others
- * are removed, because a configuration needs a voter. Every entry is kept that the local WAL
- * records as committed or the backend has applied.
+ * Invariants: the ids of member and cluster stay; this member is a voter before others are removed,
+ * since a configuration without voters does not exist; nothing acknowledged is lost that reached
+ * this member's log as committed, or its database.
  */
-export function forcedLogOf(
+export function forceAlone(
   log: Pick<Recovered, 'metadata' | 'entries' | 'hardState'>,
   applied: Index,
   confState: ConfState,
 ): ForcedLog {
   const { hardState } = log;
-  // As in etcd, the commit index is written lazily, so the applied index may be ahead of it.
+  // etcd: a commit index is written lazily, so the database can know of more.
   const commit = Math.max(hardState.commit, applied);
   const kept = log.entries.filter(({ index }) => index <= commit);
-  const config = kept.filter(({ index }) => index > applied).reduce(confStateAfter, confState);
-  const added = singleMemberChanges(config, log.metadata.memberId).map(
+  const config = kept.filter(({ index }) => index > applied).reduce(changed, confState);
+  const added = aloneFrom(config, log.metadata.memberId).map(
     ({ type, data }, position): Entry => ({
       type,
       term: hardState.term,
@@ -61,10 +62,10 @@ export function forcedLogOf(
 }
 
 /**
- * Returns the configuration after `entry`, even if the member table will reject the change at
- * apply. A rejected addition is harmless, because the removal of that member is rejected too.
+ * A change that apply will refuse is counted here as made. That does no harm: to remove a member
+ * that was never added is refused in turn.
  */
-export function confStateAfter(config: ConfState, entry: Entry): ConfState {
+export function changed(config: ConfState, entry: Entry): ConfState {
   if (entry.type === 'normal') return config;
   const change =
     entry.type === 'conf-change' ? decodeConfChange(entry.data) : decodeConfChangeV2(entry.data);
@@ -72,7 +73,7 @@ export function confStateAfter(config: ConfState, entry: Entry): ConfState {
   return result.ok ? result.config : config;
 }
 
-function singleMemberChanges(joint: ConfState, self: MemberId): Pick<Entry, 'type' | 'data'>[] {
+function aloneFrom(joint: ConfState, self: MemberId): Pick<Entry, 'type' | 'data'>[] {
   const steps: Pick<Entry, 'type' | 'data'>[] = [];
   let config = joint;
   if (isJoint(config)) {
@@ -101,7 +102,7 @@ function entryOf(change: Omit<ConfChange, 'id'>): Pick<Entry, 'type' | 'data'> {
   return { type: 'conf-change', data: encodeConfChange({ id: 0n, ...change }) };
 }
 
-export async function forceSingleMember(
+export async function goAlone(
   { members, appliedIndex }: StateMachine,
   recovered: Recovered,
   confState: ConfState,
@@ -112,7 +113,7 @@ export async function forceSingleMember(
   if (recovered.hardState.term === 0) {
     throw new BootstrapError('the member has not received anything from its cluster yet');
   }
-  const forced = forcedLogOf(recovered, appliedIndex, confState);
+  const forced = forceAlone(recovered, appliedIndex, confState);
   const { added, hardState } = forced;
   await recovered.wal.append({ entries: added, hardState, mustSync: true });
   return forced;

@@ -12,37 +12,37 @@ import { type RequestIds, Waiters } from './waiting.ts';
 
 /** All reads of one turn. They share one request and one promise. */
 interface Round {
-  /** Sequence number of the round's first request. A response to it or a later one confirms it. */
+  /** The number of its first request. A response to that or a later one confirms it. */
   readonly request: number;
-  /** The read index, or `null` until confirmed. The reads may run once it is applied. */
+  /** Set once a quorum has confirmed the leader: the read may run when this much is applied. */
   index: Index | null;
 }
 
 export interface ReadObserver {
-  /** A ReadIndex request got no response within `retryMs`, and is being retried. */
+  /** No response came for a while: the request is sent again. */
   readIndexRetried(id: bigint, retryMs: number): void;
   /** Reads timed out without a response. */
   readIndexTimedOut(): void;
-  /** A ReadIndex response arrived that no read is waiting for. */
+  /** A response came that no read waits for any more. */
   readIndexOutdated(id: bigint): void;
-  /** The leader changed while a ReadIndex request was pending, so the request is retried. */
+  /** A request was lost with its leader, and is sent to the new one. */
   readIndexFailed(): void;
 }
 
-/** etcd's retry interval for ReadIndex requests. */
+/** etcd: how long a response is waited for before the request is sent again. */
 const RETRY_MS = 500;
 
 export class ReadBarriers {
   readonly #ids: Pick<RequestIds, 'next'>;
   readonly #timeoutMs: number;
   readonly #observer: ReadObserver;
-  /** The waiting rounds, oldest first, so confirmed rounds precede unconfirmed ones. */
+  /** Oldest first, so the confirmed ones come before the others. */
   readonly #rounds = new Waiters<Round>();
-  /** The promise shared by new reads, until the next turn sends their request. */
+  /** The round that the next turn opens. */
   #joining: Promise<void> | null = null;
   /** The newest round, while it waits for a response. */
   #unconfirmed: Round | null = null;
-  /** Maps the ID of each outstanding request to its sequence number, oldest first. */
+  /** The number of each request that a round still waits for, by ID, oldest first. */
   readonly #requests = new Map<bigint, number>();
   #sent = 0;
   #lastId = 0n;
@@ -80,7 +80,6 @@ export class ReadBarriers {
   }
 
   confirm(context: Uint8Array, index: Index, nowMs: number): void {
-    if (context.length !== 8) return;
     const id = Buffer.from(context).readBigUInt64BE(0);
     const request = this.#requests.get(id);
     if (request === undefined) return this.#observer.readIndexOutdated(id);
@@ -100,7 +99,7 @@ export class ReadBarriers {
     }
   }
 
-  /** Makes the next `open` retry with the new leader. Confirmed read indexes stay valid. */
+  /** The next `open` asks the new leader. An index that was confirmed stays valid. */
   leaderChanged(): void {
     if (this.#requests.size === 0) return;
     this.#hasNewLeader = true;
@@ -119,7 +118,7 @@ export class ReadBarriers {
     this.#rounds.rejectAll(error);
   }
 
-  /** Stops tracking requests up to `request`, or all of them if no round is left unconfirmed. */
+  /** The rounds up to `request` need no response any more. */
   #forgetUpTo(request: number): void {
     if (this.#unconfirmed !== null && this.#unconfirmed.request <= request) {
       this.#unconfirmed = null;

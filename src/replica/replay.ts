@@ -27,14 +27,14 @@ export async function replayWal(target: Rebuilding, upTo: Index): Promise<boolea
   return readHistory(disk, walDir, range, (entries) => replay(target, entries));
 }
 
-/** Applies `entries`, flushing periodically. The caller must call `flushState` at the end. */
+/** The last rows stay staged until `flushState`. */
 export async function replay(target: Rebuilding, entries: readonly Entry[]): Promise<void> {
-  const { state, clock, yieldToLoop, signal } = target;
+  const { state, clock, breathe, signal } = target;
   let untilMs = clock.monotonic() + limits.turnMsMax;
   const pace = async (): Promise<void> => {
     signal.throwIfAborted();
     if (clock.monotonic() < untilMs) return;
-    await yieldToLoop();
+    await breathe();
     untilMs = clock.monotonic() + limits.turnMsMax;
   };
   for (const entry of entries) {

@@ -28,7 +28,7 @@ import { RowTable } from '../storage/rows.ts';
 import type { CommandOf, ProposalKind } from './entry.ts';
 import { type Member, Members, membershipStoreJson, parseMembershipStore } from './members.ts';
 import { positionRows } from './position.ts';
-import { loadReceivedSnapshot, reconcileMembers, Snapshots } from './snapshot.ts';
+import { receiveState, reconcileMembers, Snapshots } from './snapshot.ts';
 
 const LEASE = 0x77n as LeaseId;
 const never = new AbortController().signal;
@@ -51,12 +51,12 @@ async function busyLeader(): Promise<LoneReplica> {
   const range = { key: keyFromText('key101'), rangeEnd: keyFromText('key102'), prevKv: false };
   await done(replica.propose('deleteRange', range));
   await done(replica.propose('clusterVersionSet', { ver: '3.7.0' }));
-  // Advance through the compaction's pauses.
+  // Compactions go on in pauses.
   for (let i = 0; i < 50; i++) await leader.clock.advance(10);
   return leader;
 }
 
-/** Returns each key with a checksum, which is faster to compare than its value. */
+/** Short enough to be compared quickly. */
 function pairsOf({ replica }: LoneReplica): readonly string[] {
   const found = replica.view().store.range(readOptions(keyFromText('\0'), FROM_KEY));
   if (found instanceof EtcdError) throw found;
@@ -85,8 +85,8 @@ async function expectSame(follower: LoneReplica, leader: LoneReplica): Promise<v
   expect(follower.replica.confState).toEqual(leader.replica.confState);
 }
 
-describe('a member that receives a snapshot', () => {
-  it('installs it and keeps it across a restart', async () => {
+describe('a member that receives a state', () => {
+  it('has it at once, and after a restart', async () => {
     const leader = await busyLeader();
     const alarm = { memberId: FOLLOWER, alarm: AlarmType.NOSPACE, action: AlarmAction.ACTIVATE };
     await leader.whileRunning(leader.replica.propose('alarm', alarm));
@@ -106,7 +106,7 @@ describe('a member that receives a snapshot', () => {
     await leader.close();
   });
 
-  it('reports its commit index to a leader that believes its log is empty', async () => {
+  it('tells its commit index to a leader that believes its log to be empty', async () => {
     const leader = await busyLeader();
     const follower = await Follower.start(leader);
     const sent = await stateOf(leader);
@@ -129,7 +129,7 @@ describe('a member that receives a snapshot', () => {
     await leader.close();
   });
 
-  it('installs a newer snapshot and ignores a stale one', async () => {
+  it('takes a later one over it, but none that it does not need', async () => {
     const leader = await busyLeader();
     const first = await stateOf(leader);
     const follower = await Follower.start(leader);
@@ -147,7 +147,7 @@ describe('a member that receives a snapshot', () => {
     await leader.close();
   });
 
-  it('accepts a file with an outdated term row, as etcd 3.4 sends', async () => {
+  it('takes one that passed through a member that stores no terms', async () => {
     const leader = await busyLeader();
     const { message, body } = await stateOf(leader);
     const { snapshot } = message;
@@ -167,7 +167,7 @@ describe('a member that receives a snapshot', () => {
     await leader.close();
   });
 
-  it('invalidates the tokens of a user that was deleted and recreated', async () => {
+  it('lets nobody in with the token of a former user of the same name', async () => {
     const leader = await busyLeader();
     const propose = <C extends ProposalKind>(kind: C, value: CommandOf<C>) =>
       leader.whileRunning(leader.replica.propose(kind, value, leader.state.auth.root));
@@ -194,7 +194,7 @@ describe('a member that receives a snapshot', () => {
     await leader.close();
   });
 
-  it('delivers the missed events to existing watchers', async () => {
+  it('shows it to who was watching', async () => {
     const leader = await busyLeader();
     const follower = await Follower.start(leader);
     await follower.receive(await stateOf(leader));
@@ -219,8 +219,8 @@ describe('a member that receives a snapshot', () => {
   });
 });
 
-describe('installing a snapshot', () => {
-  it('restarts HashKV and compaction waits that are in flight', async () => {
+describe('what is under way when a state is installed', () => {
+  it('is begun again on that state: a hash, and the wait for a compaction', async () => {
     const leader = await busyLeader();
     const follower = await Follower.start(leader);
     const { lone } = follower;
@@ -230,13 +230,13 @@ describe('installing a snapshot', () => {
     for (const key of ['later', 'last']) await leader.whileRunning(leader.put(key));
     const { revision } = leader.state.store;
     await leader.whileRunning(leader.replica.propose('compaction', { revision, physical: true }));
-    // Advance through the compaction's pauses.
+    // Compactions go on in pauses.
     while (leader.state.store.compactionPending) await leader.clock.advance(10);
     const later = await stateOf(leader);
-    // The compaction stays pending, because no entry is applied that would start it.
+    // Scheduled, and not carried out: nothing is applied here that would begin it.
     expect(store.compact(store.revision)).toBeNull();
     const compacted = lone.replica.whenCompacted();
-    // Start the hash just before the commit, so that it is still running.
+    // It begins last, so that it is still under way.
     const begin = lone.engine.beginReplacement.bind(lone.engine);
     const hash = new Promise((resolve) => {
       lone.engine.beginReplacement = async (rows) => {
@@ -261,7 +261,7 @@ describe('installing a snapshot', () => {
   });
 });
 
-describe('an unusable snapshot', () => {
+describe('a state that cannot be used', () => {
   const metaRow = (name: string, value: number): [string, Buffer] => {
     const bytes = Buffer.alloc(8);
     bytes.writeBigUInt64BE(BigInt(value));
@@ -302,7 +302,7 @@ describe('an unusable snapshot', () => {
     );
 
   const broken: Record<string, { make: (sent: Sent) => Sent; reason: RegExp }> = {
-    'is truncated': {
+    'is cut off': {
       make: ({ message, body }) => ({ message, body: body.subarray(0, body.length - 4096) }),
       reason: /it ends after \d+ bytes/,
     },
@@ -322,7 +322,7 @@ describe('an unusable snapshot', () => {
       },
       reason: /page 3/,
     },
-    'has the wrong applied index': {
+    'stands elsewhere than it says': {
       make: ({ message, body }) => {
         const { snapshot } = message;
         const metadata = { ...snapshot.metadata, index: snapshot.metadata.index + 1 };
@@ -352,7 +352,7 @@ describe('an unusable snapshot', () => {
       }),
       reason: /its members are \[\], but Raft expects \[[0-9a-f]+ 5a6c8ce0aa5376d1\]/,
     },
-    'has no applied index': {
+    'has no such position': {
       make: ({ message }) => ({ message, body: fileOf(message.snapshot.metadata, { meta: [] }) }),
       reason: /its applied index is 0/,
     },
@@ -363,14 +363,14 @@ describe('an unusable snapshot', () => {
       }),
       reason: /named by a revision/,
     },
-    'has malformed key-value records': {
+    'has records that are not pairs': {
       make: ({ message }) => ({
         message,
         body: fileOf(message.snapshot.metadata, { key: [[revision(2), Buffer.alloc(40, 0xff)]] }),
       }),
       reason: /./,
     },
-    'has malformed leases': {
+    'has leases that are not leases': {
       make: ({ message }) => ({
         message,
         body: fileOf(message.snapshot.metadata, { lease: [['12345678', Buffer.alloc(9, 0xff)]] }),
@@ -380,7 +380,7 @@ describe('an unusable snapshot', () => {
   };
 
   for (const [name, { make, reason }] of Object.entries(broken)) {
-    it(`is rejected and cleaned up if it ${name}`, async () => {
+    it(`because it ${name} changes nothing and leaves nothing`, async () => {
       const leader = await busyLeader();
       const follower = await Follower.start(leader);
       const { lone } = follower;
@@ -405,7 +405,7 @@ describe('an unusable snapshot', () => {
     });
   }
 
-  it('is cleaned up if the sender disconnects or the transfer is aborted', async () => {
+  it('because its sender went away, or nobody waits for it, leaves nothing', async () => {
     const leader = await busyLeader();
     const follower = await Follower.start(leader);
     const { message, body } = await stateOf(leader);
@@ -421,13 +421,13 @@ describe('an unusable snapshot', () => {
     }
     const { options, lone } = follower;
     const { state } = lone;
-    await expect(loadReceivedSnapshot(options, state, message, cutOff(), never)).rejects.toThrow(
+    await expect(receiveState(options, state, message, cutOff(), never)).rejects.toThrow(
       'cannot be used: socket hang up',
     );
-    const stopped = loadReceivedSnapshot(options, state, message, stuck(), stop.signal);
+    const stopped = receiveState(options, state, message, stuck(), stop.signal);
     await expect(stopped).rejects.toThrow('the member stops');
     expect(await follower.lone.disk.list(DIR)).toEqual([]);
-    const received = await loadReceivedSnapshot(options, state, message, piecesOf(body), never);
+    const received = await receiveState(options, state, message, piecesOf(body), never);
     await received.replacement.discard();
     expect(follower.lone.replica.applied).toBe(0);
     await follower.lone.close();
@@ -435,7 +435,7 @@ describe('an unusable snapshot', () => {
   });
 });
 
-describe('a snapshot from etcd 3.4.23', () => {
+describe('a state that etcd 3.4.23 made', () => {
   const fixture = (path: string): Buffer =>
     readFileSync(new URL(`../../test/fixtures/${path}`, import.meta.url));
 
@@ -443,7 +443,7 @@ describe('a snapshot from etcd 3.4.23', () => {
     return Follower.start(await startLeader());
   }
 
-  /** Builds the snapshot message for a file saved from a single member. */
+  /** What the leader would have said of a database that was saved from a lone member. */
   function messageFor(metadata: SnapshotMetadata, data: Uint8Array): SnapMessage {
     return {
       type: 'snap',
@@ -462,20 +462,14 @@ describe('a snapshot from etcd 3.4.23', () => {
     autoLeave: false,
   });
 
-  it('loads from a captured peer request', async () => {
+  it('as it was sent to a new member', async () => {
     const request = fixture('peer/post-raft-snapshot-body.bin');
     const length = Number(request.readBigUInt64BE(0));
     const message = decodeMessage(request.subarray(8, 8 + length));
     if (message?.type !== 'snap') throw new Error('not a snapshot');
     const { lone, options } = await emptyFollower();
     const body = request.subarray(8 + length);
-    const { state } = await loadReceivedSnapshot(
-      options,
-      lone.state,
-      message,
-      piecesOf(body),
-      never,
-    );
+    const { state } = await receiveState(options, lone.state, message, piecesOf(body), never);
     expect(state.appliedIndex).toBe(21);
     expect(state.appliedTerm).toBe(2);
     expect(state.clusterVersion).toBe('3.4.0');
@@ -488,18 +482,12 @@ describe('a snapshot from etcd 3.4.23', () => {
     lone.crash(() => true);
   });
 
-  it('has the same HashKV as in etcd', async () => {
+  it('with the hash that it had there', async () => {
     const { lone, options } = await emptyFollower();
     const body = fixture('bbolt/snapshot-3keys.db');
     const metadata = { index: 7, term: 2, confState: alone(0x93c4a4ed5e77f1c2n) };
     const message = messageFor(metadata, Buffer.alloc(0));
-    const { state } = await loadReceivedSnapshot(
-      options,
-      lone.state,
-      message,
-      piecesOf(body),
-      never,
-    );
+    const { state } = await receiveState(options, lone.state, message, piecesOf(body), never);
     const { store, members } = state;
     expect(await lone.whileRunning(store.hashKv(0))).toMatchObject({
       hash: 1789617539,
@@ -544,7 +532,7 @@ function snapshotOf(
 
 const NOTHING = Buffer.alloc(0);
 
-it("keeps a snapshot's member table if it matches the configuration", async () => {
+it('believes the file when its members are of the configuration', async () => {
   const members = [member(1n), member(2n, { isLearner: true })];
   const rows = await rowsWith(members, [9n]);
   await reconcileMembers(rows, snapshotOf([1n], [2n], NOTHING));
@@ -553,13 +541,13 @@ it("keeps a snapshot's member table if it matches the configuration", async () =
   expect([...table.removed()]).toEqual([9n]);
 });
 
-it("takes learner flags from the snapshot's configuration", async () => {
+it('lets the configuration say who is a learner', async () => {
   const rows = await rowsWith([member(1n), member(2n, { isLearner: true })], []);
   await reconcileMembers(rows, snapshotOf([1n, 2n], [], NOTHING));
   expect((await Members.view(rows)).list()).toEqual([member(1n), member(2n)]);
 });
 
-it('takes members from the v2 store if the file has those of another cluster', async () => {
+it('believes the message when the file has members of another cluster', async () => {
   const rows = await rowsWith([member(7n), member(1n, { name: 'old' })], [8n]);
   const data = membershipStoreJson({
     members: [member(1n), member(2n)],
@@ -572,7 +560,7 @@ it('takes members from the v2 store if the file has those of another cluster', a
   expect([...table.removed()]).toEqual([9n]);
 });
 
-it('rejects a snapshot whose file and v2 store both have the wrong members', async () => {
+it('refuses when neither has them', async () => {
   const rows = await rowsWith([member(7n)], []);
   const data = membershipStoreJson({
     members: [member(1n), member(2n)],
@@ -584,7 +572,7 @@ it('rejects a snapshot whose file and v2 store both have the wrong members', asy
   await expect(reconcileMembers(rows, snapshotOf([1n], [], NOTHING))).rejects.toThrow(expected);
 });
 
-it('parses the v2 membership store of etcd 3.4.23', () => {
+it('reads the store as etcd 3.4.23 sends it', () => {
   const folder = new URL('../../test/fixtures/peer/', import.meta.url);
   const { members, removed } = parseMembershipStore(
     readFileSync(new URL('v2store-from-go-3.4.23.json', folder)),
@@ -610,7 +598,7 @@ it('parses the v2 membership store of etcd 3.4.23', () => {
 it.each([
   ['of its own term', 5, true],
   ['of a later leader, whose entries it has applied meanwhile', 6, false],
-])('a leader sends a snapshot %s: %s', async (_whose, term, isSent) => {
+])('a leader sends a state %s: %s', async (_whose, term, isSent) => {
   const [from, to] = [1n as MemberId, 2n as MemberId];
   const metadata = { index: 9, term: 5, confState: EMPTY_CONF_STATE };
   const message: SnapMessage = {

@@ -1,9 +1,9 @@
 /**
- * Sends and receives snapshots. A follower that needs compacted entries gets the leader's state as
- * a file. It loads and validates the file next to its current state, and only then passes the
- * message to Raft.
+ * Whole states on their way between members, in both directions. A member that lacks entries which
+ * its leader has dropped gets the leader's state as a file; it loads the file aside, and only when
+ * nothing can be wrong with it any more does its Raft hear of it.
  *
- * `snapshot-file.ts` has the file format, and `Peers` is the transport.
+ * It refuses to know how a state looks (`snapshot-file.ts`), and how it travels (`peers`).
  */
 
 import { assert } from '../base/assert.ts';
@@ -11,7 +11,7 @@ import { metaRows } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
 import { type Disk, isDamage, type Replacement, type Row, type StagedRows } from '../base/ports.ts';
 import { hexId, type MemberId } from '../base/types.ts';
-import { isInOrder, peekHead, readInOrder } from '../bbolt/in-order.ts';
+import { beginOf, isInOrder, readInOrder } from '../bbolt/in-order.ts';
 import { openBboltFile } from '../bbolt/source.ts';
 import { receivedFile } from '../codec/snappb.ts';
 import { effective } from '../config/start.ts';
@@ -19,26 +19,21 @@ import { IndexBuilder } from '../mvcc/build-index.ts';
 import type { Snapshot, SnapshotMetadata } from '../raft/messages.ts';
 import type { Peers, SnapMessage } from '../raft/peers.ts';
 import type { BootstrapOptions } from './bootstrap.ts';
-import type { Durability, ReceivedSnapshot } from './durability.ts';
+import type { Durability, IncomingState } from './durability.ts';
 import { type Member, Members, parseMembershipStore } from './members.ts';
 import { openState } from './open-state.ts';
 import { type GetRow, positionRows, receivedRow, storedNumber } from './position.ts';
-import {
-  type OpenedSnapshot,
-  openPeerSnapshot,
-  type RowLoad,
-  replaceRows,
-} from './snapshot-file.ts';
+import { type OpenedState, openStateImage, type RowLoad, replaceRows } from './snapshot-file.ts';
 import { REQUEST_TERM } from './snapshot-request.ts';
 import type { StateMachine } from './state-machine.ts';
 
-/** As in etcd, the entries after a snapshot are kept this long after it was sent. */
+/** etcd: how long after a state was sent the entries behind it are kept. */
 const KEEP_LOG_MS = 30_000;
-/** After this many consecutive failures, a peer is sent a snapshot only once per `RETRY_MS`. */
-const ATTEMPTS_BEFORE_BACKOFF = 5;
+/** After so many failures in a row, a member gets a snapshot only once per `RETRY_MS`. */
+const PROMPT_ATTEMPTS = 5;
 const RETRY_MS = 5000;
-/** A peer's failure count is reset this long after its last failure. */
-const FAILURE_RESET_MS = 60_000;
+/** A failure that long ago no longer counts. */
+const FORGET_MS = 60_000;
 
 export class Snapshots {
   readonly #options: BootstrapOptions;
@@ -46,11 +41,11 @@ export class Snapshots {
   readonly #durability: Pick<Durability, 'state' | 'flush'>;
   readonly #stopping: AbortSignal;
   readonly #sending = new Set<MemberId>();
-  readonly #transfers = new Set<Promise<void>>();
+  readonly #underWay = new Set<Promise<void>>();
   readonly #failures = new Map<MemberId, { readonly count: number; readonly atMs: number }>();
   #keepLogUntilMs = 0;
   #receiving = false;
-  #incoming: ReceivedSnapshot | null = null;
+  #incoming: IncomingState | null = null;
 
   constructor(
     options: BootstrapOptions,
@@ -64,29 +59,29 @@ export class Snapshots {
     this.#stopping = stopping;
   }
 
-  /** Whether a snapshot is being sent or was just sent, so its receiver needs later entries. */
+  /** etcd: a member that takes a state, or has just done so, will need the entries behind it. */
   get needsLog(): boolean {
     return this.#sending.size > 0 || this.#options.clock.monotonic() < this.#keepLogUntilMs;
   }
 
   /**
-   * Sends a snapshot at `message`'s index or later, and resolves to whether it was delivered.
-   * Returns `null` if one is already being sent to that peer. Rejects on a disk error.
+   * Sends the state at `message`'s position or a later one; false: it did not arrive. `null`: one
+   * is on its way there already. Rejects when the disk fails.
    */
   send(message: SnapMessage): Promise<boolean> | null {
     const { to } = message;
     if (this.#sending.has(to)) return null;
-    if (this.#sending.size >= limits.snapshotsInflightMax) return Promise.resolve(false);
+    if (this.#sending.size >= limits.statesSentMax) return Promise.resolve(false);
     const { clock } = this.#options;
     const nowMs = clock.monotonic();
     for (const [id, { atMs }] of this.#failures)
-      if (nowMs - atMs > FAILURE_RESET_MS) this.#failures.delete(id);
-    // Back off, as Raft retries with every heartbeat and each attempt may read the whole backend.
+      if (nowMs - atMs > FORGET_MS) this.#failures.delete(id);
+    // Raft asks again with every heartbeat, and each attempt may read the whole backend.
     const { count = 0, atMs = 0 } = this.#failures.get(to) ?? {};
-    if (count >= ATTEMPTS_BEFORE_BACKOFF && nowMs - atMs < RETRY_MS) return Promise.resolve(false);
+    if (count >= PROMPT_ATTEMPTS && nowMs - atMs < RETRY_MS) return Promise.resolve(false);
     this.#sending.add(to);
     const sent = this.#send(message).finally(() => this.#sending.delete(to));
-    this.#track(
+    this.#keep(
       sent.then((isSent) => {
         if (isSent) this.#failures.delete(to);
         else this.#failures.set(to, { count: count + 1, atMs: clock.monotonic() });
@@ -96,8 +91,8 @@ export class Snapshots {
   }
 
   /**
-   * Implements `PeerEvents.snapshot`. Once the snapshot is loaded and validated, `offer` passes the
-   * message to Raft and returns whether Raft accepted it.
+   * For `PeerEvents.snapshot`. `offer` gives the message to Raft once nothing can be wrong with the
+   * state any more; true: Raft wants it.
    */
   receive(
     message: SnapMessage,
@@ -107,7 +102,7 @@ export class Snapshots {
     if (this.#receiving) return Promise.reject(new Error('another snapshot is being received'));
     this.#receiving = true;
     const received = this.#receive(message, body, offer);
-    this.#track(received);
+    this.#keep(received);
     return received;
   }
 
@@ -118,13 +113,7 @@ export class Snapshots {
   ): Promise<void> {
     const { state } = this.#durability;
     try {
-      const incoming = await loadReceivedSnapshot(
-        this.#options,
-        state,
-        message,
-        body,
-        this.#stopping,
-      );
+      const incoming = await receiveState(this.#options, state, message, body, this.#stopping);
       this.#incoming = incoming;
       if (!this.#stopping.aborted && offer()) return;
       this.#incoming = null;
@@ -134,8 +123,8 @@ export class Snapshots {
     }
   }
 
-  /** Returns the received snapshot for installation. It must be the one at `metadata`. */
-  take(metadata: SnapshotMetadata): ReceivedSnapshot {
+  /** Raft wants the state at `metadata` installed: it is the one that was offered. */
+  take(metadata: SnapshotMetadata): IncomingState {
     const incoming = this.#incoming;
     assert(incoming !== null, 'Raft only takes a snapshot that was received');
     assert(
@@ -146,41 +135,36 @@ export class Snapshots {
     return incoming;
   }
 
-  /** Reports that the snapshot is installed, so that another can be received. */
+  /** What was taken is this member's state; the next one may come. */
   installed(): void {
     this.#receiving = false;
   }
 
-  /** Waits for all transfers, and discards a received snapshot that was not installed. */
+  /** Everything that was under way has ended. */
   async close(): Promise<void> {
-    while (this.#transfers.size > 0) await Promise.all(this.#transfers);
+    while (this.#underWay.size > 0) await Promise.all(this.#underWay);
     await this.#incoming?.replacement.discard();
   }
 
   async #send(message: SnapMessage): Promise<boolean> {
-    const { engine, clock, yieldToLoop } = this.#options;
+    const { engine, clock, breathe } = this.#options;
     const stopping = this.#stopping;
     const pace = async (): Promise<void> => {
-      await yieldToLoop();
+      await breathe();
       stopping.throwIfAborted();
     };
-    let opened: OpenedSnapshot;
+    let opened: OpenedState;
     try {
       await this.#durability.flush();
-      opened = await openPeerSnapshot(
-        engine,
-        pace,
-        this.#options.v2,
-        message.term === REQUEST_TERM,
-      );
+      opened = await openStateImage(engine, pace, this.#options.v2, message.term === REQUEST_TERM);
     } catch (error) {
-      // Corruption is not fatal here: the backend has reported it, and may be able to keep serving.
+      // The engine has reported its damage, and the member may be able to keep serving.
       if (stopping.aborted || isDamage(error)) return false;
       throw error;
     }
     const { metadata, membership, image } = opened;
-    // Give up if the backend is behind the requested index, or if it contains entries of a later
-    // term, which means that this leader was deposed during the flush.
+    // The member is ending, and the flush was not carried out; or it took so long that another
+    // leader's entries were applied, and a state of that term is not this member's to send.
     const isDeposed = message.term !== REQUEST_TERM && metadata.term > message.term;
     if (metadata.index < message.snapshot.metadata.index || isDeposed) {
       await image.close();
@@ -192,67 +176,69 @@ export class Snapshots {
     return isSent;
   }
 
-  /** Tracks `work` so that `close` can wait for it. Its errors are left to the caller. */
-  #track(work: Promise<unknown>): void {
+  /** Who asked hears of what fails; `close` only has to know that it is over. */
+  #keep(work: Promise<unknown>): void {
     const over = work.then(
-      () => void this.#transfers.delete(over),
-      () => void this.#transfers.delete(over),
+      () => void this.#underWay.delete(over),
+      () => void this.#underWay.delete(over),
     );
-    this.#transfers.add(over);
+    this.#underWay.add(over);
   }
 }
 
 export type ReceiveOptions = Omit<BootstrapOptions, 'rows' | 'start' | 'observer'>;
 
-/** Matches the names of temporary files for received snapshots. */
+/** Of the names of such files. */
 const RECEIVED_FILE = /^[0-9a-f]{16}\.snap\.db$/;
 
 /**
- * Loads a received snapshot into a `Replacement`, validates it and opens a state machine over it,
- * without changing the current state. Installing it then takes only one small synced write and a
- * pointer swap.
+ * A state that another member sends is stored, looked into, and loaded into a replacement of the
+ * engine's rows, with a state machine over it, before this member changes in any way. So everything
+ * that can be wrong with it is found first; then the switch is one small synced write, and an
+ * exchange of what lies in memory, in one step.
  *
- * Invariants: an unusable snapshot leaves no file or rows behind, and the next start removes what a
- * crash leaves. Memory holds both key indexes and a few MiB of rows, however large the file is.
+ * Invariants: a state that cannot be used leaves neither file nor rows behind, and one that a crash
+ * interrupted leaves nothing that the next start does not remove; memory holds the new index beside
+ * the old one and a few MiB of rows, however large the file is.
  *
- * Rejects with the reason if the snapshot is unusable, and the caller must then close `body`. Calls
- * must not overlap.
+ * Rejects when the state cannot be used; the error says why. One at a time. Whoever gave the body
+ * ends it then.
  */
-export async function loadReceivedSnapshot(
+export async function receiveState(
   options: ReceiveOptions,
   former: StateMachine,
   message: SnapMessage,
   body: AsyncIterable<Uint8Array>,
   signal: AbortSignal,
-): Promise<ReceivedSnapshot> {
+): Promise<IncomingState> {
   const { disk, engine } = options;
   const { metadata } = message.snapshot;
   await removeReceived(options);
   let replacement: Replacement | null = null;
   let isReceived = false;
   try {
-    // The state machine keeps this function, so it must ignore `signal` after the transfer.
-    const yieldToLoop = async (): Promise<void> => {
-      await options.yieldToLoop();
+    // The state keeps this, and outlives the signal.
+    const breathe = async (): Promise<void> => {
+      await options.breathe();
       if (!isReceived) signal.throwIfAborted();
     };
     const index = new IndexBuilder();
-    const load = { record: (row: Row) => index.add(row), yieldToLoop };
-    const { head, all } = await peekHead(untilAborted(body, signal));
+    const load = { record: (row: Row) => index.add(row), breathe };
+    const { head, all } = await beginOf(untilAborted(body, signal));
     if (isInOrder(head))
       replacement = await replaceRows(engine, { ...load, items: readInOrder(all) });
     else {
-      const path = `${snapDirOf(options)}/${receivedFile(metadata)}`;
+      const path = `${folderOf(options)}/${receivedFile(metadata)}`;
       await store(disk, path, all);
       replacement = await loadFile(options, path, load);
     }
     checkPosition((key) => replacement?.get(key) ?? null, metadata);
     const rows = await former.rows.over(replacement);
     await reconcileMembers(rows, message.snapshot);
-    await options.v2?.restore(rows, message.snapshot, yieldToLoop);
+    await options.v2?.restore(rows, message.snapshot, breathe);
     await rows.flush(positionRows(metadata));
     await replacement.write([receivedRow(metadata.index)]);
-    const state = await openState({ ...options, yieldToLoop }, rows, index, former);
+    const state = await openState({ ...options, breathe }, rows, index, former);
     await removeReceived(options);
     isReceived = true;
     return { state, replacement };
@@ -265,28 +251,28 @@ export async function loadReceivedSnapshot(
   }
 }
 
-/** Deletes the temporary files of received snapshots, including any left by a crash. */
+/** What a life that was interrupted has left in the folder. */
 export async function removeReceived(options: ReceiveOptions): Promise<void> {
   const { disk } = options;
-  const dir = snapDirOf(options);
+  const dir = folderOf(options);
   for (const name of await disk.list(dir)) {
     if (RECEIVED_FILE.test(name)) await disk.remove(`${dir}/${name}`);
   }
 }
 
 /**
- * Writes `body` to a temporary file. It need not survive a crash, but fsync reveals device errors.
- * It is synced incrementally, so that WAL syncs do not wait behind one large fsync.
+ * Nothing relies on the file after a crash. It is synced all the same, as a device that fails tells
+ * of it there, and in portions, so that the log's own syncs need not wait for the whole of it.
  */
 async function store(disk: Disk, path: string, body: AsyncIterable<Uint8Array>): Promise<void> {
   const file = await disk.open(path, 'create');
   try {
     let bytes = 0;
     let synced = 0;
-    for await (const chunk of body) {
-      file.write(bytes, chunk);
-      bytes += chunk.length;
-      if (bytes - synced < limits.snapshotUnsyncedBytesMax) continue;
+    for await (const piece of body) {
+      file.write(bytes, piece);
+      bytes += piece.length;
+      if (bytes - synced < limits.stateUnsyncedBytesMax) continue;
       await file.sync();
       synced = bytes;
     }
@@ -300,11 +286,11 @@ async function* untilAborted(
   body: AsyncIterable<Uint8Array>,
   signal: AbortSignal,
 ): AsyncGenerator<Uint8Array> {
-  const chunks = body[Symbol.asyncIterator]();
+  const pieces = body[Symbol.asyncIterator]();
   for (;;) {
-    const chunk = await orAborted(chunks.next(), signal);
-    if (chunk.done === true) return;
-    yield chunk.value;
+    const piece = await orAborted(pieces.next(), signal);
+    if (piece.done === true) return;
+    yield piece.value;
   }
 }
 
@@ -317,7 +303,7 @@ function orAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
   });
 }
 
-function snapDirOf({ config }: ReceiveOptions): string {
+function folderOf({ config }: ReceiveOptions): string {
   return effective(config).snapDir;
 }
 
@@ -337,17 +323,18 @@ async function loadFile(
 function checkPosition(get: GetRow, { index, term }: SnapshotMetadata): void {
   const found = storedNumber(get, metaRows.consistentIndex);
   if (found !== index) throw new Error(`its applied index is ${found}`);
-  // An older term is valid: etcd 3.4 never updates this row, but keeps one from a snapshot.
+  // etcd: 3.4 stores no term, and for good keeps the one of a state that it was sent itself.
   const foundTerm = storedNumber(get, metaRows.term);
   if (foundTerm > term) throw new Error(`its last entry has term ${foundTerm}, not ${term}`);
 }
 
 /**
- * Makes a received snapshot's member table match the Raft configuration in its metadata. A file
- * from etcd 3.4 may list members from before a restore, in which case the members come from the v2
- * store JSON in `data`. Up to 3.5, the file may also list a promoted member as a learner.
+ * Who the members are in a state that was received. Raft's configuration in the message decides;
+ * the file says what their URLs and names are. etcd: files of 3.4 may still hold members of a
+ * cluster that they were once restored from, and up to 3.5 a learner that was promoted may have
+ * stayed one in the file; the message then says it right, in the v2 store's JSON.
  *
- * Throws if neither the file nor `data` has exactly the members of the configuration.
+ * Throws when neither the file nor the message knows the members of the configuration.
  */
 export async function reconcileMembers(
   rows: StagedRows,
@@ -360,21 +347,21 @@ export async function reconcileMembers(
     ...member,
     isLearner: learners.has(member.id),
   });
-  if (hasExactly(table.list(), ids)) {
+  if (agree(table.list(), ids)) {
     const members = table.list();
     if (members.every(({ id, isLearner }) => isLearner === learners.has(id))) return;
     table.replace(members.map(asConfigured), table.removed());
     return;
   }
-  const v2Membership = data.length === 0 ? null : parseMembershipStore(data);
-  if (v2Membership === null || !hasExactly(v2Membership.members, ids)) {
+  const told = data.length === 0 ? null : parseMembershipStore(data);
+  if (told === null || !agree(told.members, ids)) {
     const found = namesOf(table.list());
     throw new Error(`its members are ${found}, but Raft expects ${namesIn(ids)}`);
   }
-  table.replace(v2Membership.members.map(asConfigured), v2Membership.removed);
+  table.replace(told.members.map(asConfigured), told.removed);
 }
 
-function hasExactly(members: readonly Member[], ids: ReadonlySet<MemberId>): boolean {
+function agree(members: readonly Member[], ids: ReadonlySet<MemberId>): boolean {
   return members.length === ids.size && members.every(({ id }) => ids.has(id));
 }
 

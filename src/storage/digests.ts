@@ -1,13 +1,13 @@
 /**
- * Detects rows that were lost, resurrected or replaced by an older version. A record's own checksum
- * cannot show that, and LevelDB's compactions give damaged blocks new checksums.
+ * Detects rows that were lost, brought back or replaced by an older version. A record's own
+ * checksum cannot show that, and LevelDB's compactions give damaged blocks new checksums.
  *
  * The rows are divided into ranges of a few hundred. A digest holds the number of rows in its range
- * and the sum of their checksums, and is written in the same batch as they are. Readers always read
- * whole ranges and compare them with the digests.
+ * and the sum of their checksums, and is written in the same batch as they are. Readers always
+ * cover whole ranges and compare.
  *
- * Rows of bucket `key` never change, so only the checksums of their keys are summed. That cannot
- * verify a value from another source, such as a peer, so a digest also has a content sum.
+ * Rows of bucket `key` never change, so in that sum the checksum of their key stands for them. It
+ * says nothing of a value that comes from elsewhere. For that, a digest also has a content sum.
  */
 
 import { must } from '../base/assert.ts';
@@ -20,7 +20,7 @@ import { corrupt } from './errors.ts';
 import { checksumOf, contentOf, INLINE, latin1, storedKey } from './record.ts';
 import { valueChecksum } from './value-reader.ts';
 
-/** Once a range has this many rows, a row after its last key starts a new range. */
+/** A range takes no further rows at its end once it has this many. */
 export const DIGEST_ROWS = 512;
 const KEY_BUCKET = buckets.key.letter.charCodeAt(0);
 
@@ -30,9 +30,9 @@ export interface Digest {
   /** No row of the range has a greater key. */
   last: string;
   count: number;
-  /** The sum of the rows' checksums, modulo 2^32. */
+  /** Modulo 2^32. */
   sum: number;
-  /** A sum over keys and values. `null` if a release up to 0.4.0 last changed the range. */
+  /** Covers keys and values. `null` if a release up to 0.4.0 was the last to change the range. */
   content: number | null;
 }
 
@@ -53,13 +53,13 @@ export function isWriteOnce(key: string): boolean {
 
 const INLINE_KIND = Uint8Array.of(INLINE);
 
-/** Computes `contentOf` from a row's value, without encoding its record. */
+/** `contentOf` the record that a row has, or would have. */
 export function contentOfValue(keySum: number, value: Uint8Array): number {
   if (value.length >= limits.largeValueBytesMin) return keySum ^ valueChecksum(value);
   return crc32c(INLINE_KIND, crc32c(value, keySum)) | 0;
 }
 
-/** `sum` is wrong for a large value outside bucket `key`, where it depends on the pointer. */
+/** Outside bucket `key`, the `sum` of a large value depends on its place, and is wrong here. */
 export function shareOfRow({ key, value }: Row): Share {
   const keySum = crc32c(storedKey(key));
   const content = contentOfValue(keySum, value);
@@ -95,20 +95,20 @@ export function compareWith(digest: Digest, shares: readonly Share[]): Match {
 
 export class Digests {
   readonly #list: Digest[];
-  /** Digests changed since the last batch, by `from`; `null` for a removed one. */
+  /** Not stored yet, by `from`; `null` for one that was removed. */
   readonly #changed = new Map<string, Digest | null>();
   #total = 0;
   /** The position that the last search found. */
   #recent = 0;
 
-  /** `removed` lists obsolete ranges whose leftover records the next batch deletes. */
+  /** `removed`: ranges that no longer exist, of which something is still stored. */
   constructor(list: Digest[] = [], removed: Iterable<string> = []) {
     for (const from of removed) this.#changed.set(from, null);
     this.#list = list;
     for (const { sum } of list) this.#total = (this.#total + sum) >>> 0;
   }
 
-  /** The total of all sums. It is stored too, to detect a lost or outdated digest. */
+  /** Of all sums. It is stored too, so that a lost or outdated digest shows. */
   get total(): number {
     return this.#total;
   }
@@ -127,7 +127,7 @@ export class Digests {
     return digest !== undefined && key <= digest.last;
   }
 
-  /** Adds a row, whose record ends at offset `end` of `bytes`. */
+  /** The row's record ends at `end`. */
   add(key: string, keySum: number, bytes: Buffer, end: number = bytes.length): void {
     const at = this.#indexOf(key);
     let digest = this.#list[at];
@@ -161,14 +161,14 @@ export class Digests {
     return this.#list.slice(start, this.#list[last]?.from === to ? last : last + 1);
   }
 
-  /** Replaces a digest with `parts`, which cover the same rows. */
+  /** Replaces a digest by one or more new ones of the same rows. */
   split(digest: Digest, parts: Digests): void {
     const list = parts.#list.map((part, i) => (i === 0 ? { ...part, from: digest.from } : part));
     this.#list.splice(this.#indexOf(digest.from), 1, ...list);
     for (const part of list) this.#changed.set(part.from, part);
   }
 
-  /** Returns and clears the changes for the next batch, after merging small ranges. */
+  /** What the next batch has to store. Ranges that have shrunk are merged first. */
   takeChanges(): readonly (readonly [from: string, digest: Digest | null])[] {
     for (const [from, digest] of [...this.#changed]) {
       const at = this.#indexOf(from);
@@ -187,10 +187,10 @@ export class Digests {
     return changes;
   }
 
-  /** Index of the last digest that begins at or before `key`; -1 if there is none. */
+  /** Of the last digest that begins at or before a key; -1 if there is none. */
   #indexOf(key: string): number {
     const list = this.#list;
-    // Consecutive rows of a batch usually belong to the same digest.
+    // A batch mostly adds to one digest after another.
     const recent = this.#recent;
     if (recent + 1 < list.length) {
       if ((list[recent] as Digest).from <= key && key < (list[recent + 1] as Digest).from) {
@@ -244,7 +244,7 @@ export class DigestCheck {
     return true;
   }
 
-  /** Call at the end of the range. Throws if rows are missing. */
+  /** The reader has reached the end of the range. */
   end(): void {
     if (this.#at < this.#digests.length) throw this.#mismatch();
   }
@@ -262,8 +262,8 @@ export function encodeDigest({ last, count, sum }: Digest): Buffer {
 }
 
 /**
- * The content sum is a separate record, which releases up to 0.4.0 ignore. It embeds a copy of its
- * digest, so it becomes invalid if such a release changes the range.
+ * The content sum is a record of its own, which releases up to 0.4.0 ignore. It repeats its digest,
+ * so that it stops counting if such a release changes the range.
  */
 export function encodeContent(digest: Digest): Buffer | null {
   if (digest.content === null) return null;

@@ -6,7 +6,7 @@ import { expect, it, vi } from 'vitest';
 import { keyFromText, type RowKey } from '../base/types.ts';
 import { LevelEngine } from './level-engine.ts';
 
-it('defragmentation fails on a full disk, but runs if the disk size is unknown', async () => {
+it('compacts where there is room, and where nobody says how much there is', async () => {
   const path = await mkdtemp(join(tmpdir(), 'level-engine-'));
   const engine = await LevelEngine.open(path);
   const statfs = vi.spyOn(fs, 'statfs');
@@ -18,7 +18,7 @@ it('defragmentation fails on a full disk, but runs if the disk size is unknown',
     await engine.write([{ key, value: Buffer.from('b') }]);
     fileSystem(100);
     await expect(engine.compact()).rejects.toThrow('no space left on device');
-    // This is what ramfs and an unlimited tmpfs report.
+    // As ramfs and a tmpfs without a limit answer.
     fileSystem(0);
     await engine.compact();
     expect(engine.get(key)).toEqual(Buffer.from('b'));

@@ -3,27 +3,27 @@
  * LevelDB skips a damaged record and continues with the next. This reader stops there.
  */
 
-import { yieldToLoop } from '../platform/clock.ts';
+import { breathe } from '../platform/clock.ts';
 import { Entries, type EntryRange, maskedSum, memoryOf, Varints } from './level-tables.ts';
 
 export const LOG_BLOCK_BYTES: number = 32 * 1024;
-/** Size of a fragment's header: checksum, length and type. */
+/** Checksum, length and type of a fragment. */
 export const LOG_HEADER_BYTES = 7;
 const [FULL, FIRST, LAST] = [1, 2, 4];
-/** Size of a batch's header: sequence number and entry count. */
+/** Sequence number and count of a batch. */
 const BATCH_HEADER_BYTES = 12;
 const ENTRIES_PER_TURN = 4096;
 
 export interface LogRecord {
   readonly bytes: Buffer;
-  /** File offset just past the record. */
+  /** The offset in the file behind it. */
   readonly end: number;
 }
 
-interface ParsedLog {
+export interface ParsedLog {
   /** The records before the first one that is damaged or incomplete. */
   readonly records: readonly LogRecord[];
-  /** True if a record follows the invalid one, which therefore is not a torn write. */
+  /** Another record begins after that one, so it is not a write that a crash interrupted. */
   readonly hasHole: boolean;
 }
 
@@ -58,13 +58,13 @@ export function parseLog(file: Buffer, from = 0): ParsedLog {
   return { records, hasHole: false };
 }
 
-/** The sequence numbers of a batch's entries: `first` inclusive to `next` exclusive. */
+/** LevelDB numbers the entries of a batch from `first` up to, but without, `next`. */
 export function sequencesOf(batch: Buffer): { readonly first: number; readonly next: number } {
   const first = Number(batch.readBigUInt64LE(0));
   return { first, next: first + batch.readUInt32LE(8) };
 }
 
-/** Yields the newest version in `batches` of each key in `range`, in key order. */
+/** The newest version of each key of a range in some batches, in key order. */
 export async function* loggedEntries(
   batches: readonly Buffer[],
   range: EntryRange,
@@ -79,7 +79,7 @@ export async function* loggedEntries(
       const value = isPut ? reader.slice() : PADDING.subarray(0, 0);
       if (key >= from && key < to)
         newest.set(key, { value, version: isPut ? sequence : -1 - sequence });
-      if (sequence % ENTRIES_PER_TURN === 0) await yieldToLoop();
+      if (sequence % ENTRIES_PER_TURN === 0) await breathe();
     }
   }
   let entries = new Entries();
@@ -97,10 +97,10 @@ export async function* loggedEntries(
     if (!entries.isFull) continue;
     yield entries;
     entries = new Entries();
-    await yieldToLoop();
+    await breathe();
   }
   if (entries.length > 0) yield entries;
 }
 
-/** `Entries` copies four bytes at a time, and may read past the end of a value. */
+/** `Entries` copies whole words. */
 const PADDING = Buffer.alloc(4);

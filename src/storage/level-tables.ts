@@ -1,13 +1,15 @@
 /**
- * Reads LevelDB's table files directly, for bulk reads. LevelDB's binding allocates two buffers per
- * row, which takes ten times as long as finding the row.
+ * Reads rows from LevelDB's table files, without LevelDB: its binding makes two buffers of each row
+ * that it hands over, which takes ten times as long as to find the row. So whoever wants them all
+ * comes here.
  *
- * A table consists of blocks of sorted entries and an index of those blocks (LevelDB's
- * doc/table_format.md). An entry is one version of a row, with a sequence number. Above level 0,
- * the tables of a level do not overlap. Where tables do overlap, the highest sequence number wins.
+ * A table is a list of blocks, each a list of entries in order, and an index of these blocks
+ * (LevelDB's doc/table_format.md). An entry is one version of a row, numbered in the order of
+ * writing. Tables of one level follow each other; those of level 0, and the levels, lie above each
+ * other, and the highest number counts.
  *
- * Safety: the caller must keep the files from being deleted, and supply any newer entries that are
- * not in tables yet.
+ * Safety: whoever calls sees to it that the files stay, and that all versions are in them. It knows
+ * nothing of how that is done, nor of what rows mean.
  */
 
 import { type FileHandle, open } from 'node:fs/promises';
@@ -24,29 +26,29 @@ export function tableName({ number }: TableFile): string {
   return `${number.padStart(6, '0')}.ldb`;
 }
 
-/** A sorted run: non-overlapping tables in key order. */
+/** Tables whose keys ascend from one to the next. */
 export type Run = readonly TableFile[];
 
-/** A range of LevelDB keys, `from <= key < to`. */
+/** Its bounds are keys as LevelDB has them. */
 export interface EntryRange {
   readonly from: Buffer;
   readonly to: Buffer;
-  /** Length of a prefix shared by all keys in the range, which is stripped from the entries. */
+  /** Bytes that all its keys begin with; they are left out of the entries. */
   readonly prefixBytes: number;
-  /** If true, buffers are reused: entries are valid only until the next are requested. */
+  /** Entries are valid only until the next ones are asked for. */
   readonly isTransient?: boolean;
 }
 
-/** Parses the property `leveldb.sstables`: a heading per level, then a line per table. */
+/** LevelDB's property `leveldb.sstables`: a headline for each level, and a line for each table. */
 export function runsOf(listing: string): readonly Run[] {
   const [, ...levels] = listing.split(/^--- level \d+ ---$/m);
-  const [levelZero = [], ...older] = levels.map((level) =>
+  const [young = [], ...older] = levels.map((level) =>
     [...level.matchAll(/^ (\d+):(\d+)\[/gm)].map(([, number = '', bytes]) => ({
       number,
       bytes: Number(bytes),
     })),
   );
-  return [...levelZero.map((file) => [file]), ...older].filter((run) => run.length > 0);
+  return [...young.map((file) => [file]), ...older].filter((run) => run.length > 0);
 }
 
 /**
@@ -54,32 +56,32 @@ export function runsOf(listing: string): readonly Run[] {
  * entries of the range that are not in a table yet.
  */
 export function newestEntries(
-  directory: string,
+  folder: string,
   runs: readonly Run[],
   range: EntryRange,
   logged?: AsyncGenerator<Entries>,
 ): AsyncGenerator<Entries> {
-  const sources = runs.map((run) => entriesOf(directory, run, range));
+  const sources = runs.map((run) => entriesOf(folder, run, range));
   return mergeNewest(logged === undefined ? sources : [...sources, logged]);
 }
 
-/** Merges sorted sources, keeping the newest version of each key. */
+/** Each source is in order. */
 export async function* mergeNewest(
   sources: readonly AsyncGenerator<Entries>[],
 ): AsyncGenerator<Entries> {
-  const cursors = sources.map((source) => new MergeCursor(source));
+  const heads = sources.map((source) => new Head(source));
   try {
-    await Promise.all(cursors.map((cursor) => cursor.fill()));
+    await Promise.all(heads.map((head) => head.fill()));
     let merged = new Entries();
     for (;;) {
-      const next = firstOf(cursors, null);
+      const next = firstOf(heads, null);
       if (next === null) break;
       const { entries, at } = next;
-      const other = firstOf(cursors, next);
+      const other = firstOf(heads, next);
       if (other === null) next.at = entries.length;
       else if (compare(next, other) < 0) next.at = next.endBelow(other);
-      else next.skipKey(cursors);
-      if (merged.length === 0 && next.at - at >= ZERO_COPY_ENTRIES_MIN) {
+      else next.passWith(heads);
+      if (merged.length === 0 && next.at - at >= LONG_STRETCH) {
         yield entries.part(at, next.at);
       } else {
         merged.append(entries, at, next.at);
@@ -88,21 +90,21 @@ export async function* mergeNewest(
           merged = new Entries();
         }
       }
-      for (const cursor of cursors) if (cursor.needsFill) await cursor.fill();
+      for (const head of heads) if (head.isPassed) await head.fill();
     }
     if (merged.length > 0) yield merged;
   } finally {
-    await Promise.all(cursors.map((cursor) => cursor.close()));
+    await Promise.all(heads.map((head) => head.close()));
   }
 }
 
 /** Checks every block of a table against its checksum, which LevelDB's binding never does. */
 export async function verifyTable(
-  directory: string,
+  folder: string,
   file: TableFile,
   pace?: (bytes: number) => Promise<void>,
 ): Promise<void> {
-  const table = await Table.open(directory, file);
+  const table = await Table.open(folder, file);
   try {
     await table.verify();
   } catch (error) {
@@ -113,31 +115,31 @@ export async function verifyTable(
   await pace?.(file.bytes);
 }
 
-/** This many consecutive entries from one source are yielded without copying. */
-const ZERO_COPY_ENTRIES_MIN = 256;
+/** Entries of one run in a row that are handed on as they are; fewer are put together. */
+const LONG_STRETCH = 256;
 
-/** The cursor with the smallest key. Among equal keys, the newest version wins. */
-function firstOf(cursors: readonly MergeCursor[], except: MergeCursor | null): MergeCursor | null {
-  let first: MergeCursor | null = null;
-  for (const cursor of cursors) {
-    if (cursor === except || cursor.at >= cursor.entries.length) continue;
-    const order = first === null ? -1 : compare(cursor, first);
-    if (order < 0 || (order === 0 && first !== null && cursor.sequence > first.sequence)) {
-      first = cursor;
+/** The head that goes on first; of several at the same row, the one with the newest version. */
+function firstOf(heads: readonly Head[], except: Head | null): Head | null {
+  let first: Head | null = null;
+  for (const head of heads) {
+    if (head === except || head.at >= head.entries.length) continue;
+    const order = first === null ? -1 : compare(head, first);
+    if (order < 0 || (order === 0 && first !== null && head.sequence > first.sequence)) {
+      first = head;
     }
   }
   return first;
 }
 
-/** Compares two cursors by their current keys. */
-function compare(a: MergeCursor, b: MergeCursor): number {
+/** By the rows that they have come to. */
+function compare(a: Head, b: Head): number {
   return compareKeys(a.entries, a.at, b.entries, b.at);
 }
 
-/** A cursor over one sorted source of the merge. */
-class MergeCursor {
+/** Where the reading of a run has come to. */
+class Head {
   readonly #source: AsyncGenerator<Entries>;
-  #isDone = false;
+  #isOver = false;
   entries: Entries = new Entries();
   at = 0;
 
@@ -149,35 +151,34 @@ class MergeCursor {
     return this.entries.sequenceAt(this.at);
   }
 
-  /** Whether the buffered entries are used up and the source may have more. */
-  get needsFill(): boolean {
-    return this.at >= this.entries.length && !this.#isDone;
+  /** What was at hand is used up, and more may come. */
+  get isPassed(): boolean {
+    return this.at >= this.entries.length && !this.#isOver;
   }
 
-  /** The end of the buffered entries that sort before the current key of `other`. */
-  endBelow(other: MergeCursor): number {
+  /** The end of what is at hand and below the row that `other` has come to. */
+  endBelow(other: Head): number {
     const { length } = this.entries;
     const isBelow = (i: number): boolean =>
       compareKeys(this.entries, i, other.entries, other.at) < 0;
-    // Usually all entries qualify or only a few: try the last, then search exponentially.
+    // Either all that is at hand, or not far.
     if (isBelow(length - 1)) return length;
     let step = 1;
     while (this.at + step < length && isBelow(this.at + step)) step *= 2;
-    return binarySearch(this.at + (step >>> 1), this.at + step, (i) => i >= length || !isBelow(i));
+    return lowest(this.at + (step >>> 1), this.at + step, (i) => i >= length || !isBelow(i));
   }
 
-  /** Advances this cursor, and all others that are at an older version of the same key. */
-  skipKey(cursors: readonly MergeCursor[]): void {
-    for (const cursor of cursors) {
-      if (cursor !== this && cursor.at < cursor.entries.length && compare(cursor, this) === 0)
-        cursor.at++;
+  /** Passes this row, and older versions of it. */
+  passWith(heads: readonly Head[]): void {
+    for (const head of heads) {
+      if (head !== this && head.at < head.entries.length && compare(head, this) === 0) head.at++;
     }
     this.at++;
   }
 
   async fill(): Promise<void> {
     const { done, value } = await this.#source.next();
-    this.#isDone = done === true;
+    this.#isOver = done === true;
     this.entries = done === true ? new Entries() : value;
     this.at = 0;
   }
@@ -187,11 +188,11 @@ class MergeCursor {
   }
 }
 
-/** Yields the newest version of each key within one run. */
-async function* entriesOf(directory: string, run: Run, range: EntryRange): AsyncGenerator<Entries> {
+/** The newest versions within one run. */
+async function* entriesOf(folder: string, run: Run, range: EntryRange): AsyncGenerator<Entries> {
   const decoder = new Decoder(range);
-  for (let i = await firstTable(directory, run, range); i < run.length; i++) {
-    const table = await Table.open(directory, run[i] as TableFile);
+  for (let i = await firstTable(folder, run, range); i < run.length; i++) {
+    const table = await Table.open(folder, run[i] as TableFile);
     try {
       for await (const blocks of table.blocksFrom(range)) {
         for (const block of blocks) {
@@ -200,24 +201,24 @@ async function* entriesOf(directory: string, run: Run, range: EntryRange): Async
           yield range.isTransient ? decoder.entries : decoder.take();
           decoder.clear();
         }
-        if (decoder.isPastRange) break;
+        if (decoder.isOver) break;
       }
     } catch (error) {
       throw readError(table.path, error);
     } finally {
       await table.close();
     }
-    if (decoder.isPastRange) break;
+    if (decoder.isOver) break;
   }
   if (decoder.entries.length > 0) yield decoder.take();
 }
 
-/** Index of the first table in `run` that may have keys in `range`. */
-async function firstTable(directory: string, run: Run, range: EntryRange): Promise<number> {
+/** The first one that may have rows of the range. */
+async function firstTable(folder: string, run: Run, range: EntryRange): Promise<number> {
   let [low, high] = [0, run.length - 1];
   while (low < high) {
     const middle = (low + high) >>> 1;
-    const table = await Table.open(directory, run[middle] as TableFile);
+    const table = await Table.open(folder, run[middle] as TableFile);
     await table.close();
     if (table.endsBefore(range)) low = middle + 1;
     else high = middle;
@@ -225,8 +226,8 @@ async function firstTable(directory: string, run: Run, range: EntryRange): Promi
   return low;
 }
 
-/** Binary search: the first index in [`low`, `high`) where `holds` is true, or else `high`. */
-export function binarySearch(low: number, high: number, holds: (i: number) => boolean): number {
+/** The first index from `low` on where `holds` is true, if it is so from there on. */
+export function lowest(low: number, high: number, holds: (i: number) => boolean): number {
   let [from, to] = [low, high];
   while (from < to) {
     const middle = (from + to) >>> 1;
@@ -236,7 +237,7 @@ export function binarySearch(low: number, high: number, holds: (i: number) => bo
   return from;
 }
 
-/** A table's block index. It stays packed: there are thousands of blocks, and few are read. */
+/** The blocks of a table. It has thousands and is often opened for one, so none gets an object. */
 export class BlockIndex {
   readonly #entries: Entries;
 
@@ -257,10 +258,10 @@ export class BlockIndex {
   }
 
   countBelow(key: Buffer): number {
-    return binarySearch(0, this.length, (at) => !this.isBelow(at, key));
+    return lowest(0, this.length, (at) => !this.isBelow(at, key));
   }
 
-  /** The byte range of a block in the file, including its trailer. */
+  /** Where a block lies in the file, with its trailer. */
   place(at: number): { readonly start: number; readonly end: number } {
     const { memory, bounds } = this.#entries;
     const numbers = new Varints(memory.bytes, bounds[2 * at + 1] as number);
@@ -269,22 +270,22 @@ export class BlockIndex {
   }
 }
 
-/** A raw block, possibly compressed, with its trailer. */
+/** As it lies in the file. */
 interface Block {
   readonly bytes: Buffer;
-  /** True if all its keys are known to be in the range, so they need no bounds check. */
+  /** It is known that all its keys lie in the range. */
   readonly isInside: boolean;
 }
 
 export const FOOTER_BYTES = 48;
 export const MAGIC = Buffer.from('57fb808b247547db', 'hex');
-/** Size of a block's trailer: compression type and checksum. */
+/** After a block: how it is compressed, and a checksum. */
 export const TRAILER_BYTES = 5;
-/** Size of an internal key's suffix: entry type and sequence number. */
+/** After a key: the kind and the number of its version. */
 const VERSION_BYTES = 8;
 const READ_BYTES = 256 * 1024;
 
-/** Returns the offsets of the metaindex (`start`) and index (`middle`). The footer is at `end`. */
+/** Where the index of filters starts, and that of blocks. `end` is the offset of the footer. */
 export function parseFooter(footer: Buffer, end: number): { start: number; middle: number } {
   const numbers = new Varints(footer, 0);
   const start = numbers.next();
@@ -308,8 +309,8 @@ export class Table {
     this.#blocks = new BlockIndex(index);
   }
 
-  static async open(directory: string, file: TableFile): Promise<Table> {
-    const path = join(directory, tableName(file));
+  static async open(folder: string, file: TableFile): Promise<Table> {
+    const path = join(folder, tableName(file));
     let handle: FileHandle | undefined;
     try {
       handle = await open(path);
@@ -348,11 +349,11 @@ export class Table {
     return this.#blocks.isBelow(this.#blocks.length - 1, range.from);
   }
 
-  /** Yields the blocks that may have keys in `range`, in batches of one file read. */
+  /** The blocks that may have keys of the range, as many at once as one read brings. */
   async *blocksFrom(range: EntryRange): AsyncGenerator<readonly Block[]> {
     const first = this.#blocks.countBelow(range.from);
     const last = this.#blocks.countBelow(range.to);
-    // Include one more block, so that the decoder sees a key beyond the range and stops.
+    // One more, so that the reader meets a key beyond the range and stops.
     const end = Math.min(last + 2, this.#blocks.length);
     let ahead = this.#read(first, end);
     for (let at = first; at < end; ) {
@@ -360,7 +361,7 @@ export class Table {
       const from = at;
       at += blocks.length;
       ahead = this.#read(at, end);
-      // Avoids an unhandled rejection if the read fails before it is awaited.
+      // Whoever waits for it hears of a failure; it may come before somebody does.
       ahead.catch(() => {});
       yield blocks.map((bytes, i) => ({ bytes, isInside: from + i > first && from + i < last }));
     }
@@ -423,7 +424,7 @@ function damaged(text: string): Error {
   return Object.assign(new Error(text), { code: 'LEVEL_CORRUPTION' });
 }
 
-/** Reads consecutive base-128 varints. */
+/** Numbers of seven bits a byte, the lowest first. */
 export class Varints {
   readonly #bytes: Buffer;
   at: number;
@@ -453,20 +454,20 @@ export class Varints {
   }
 }
 
-/** Limits on the entries per step, so that processing them takes about a millisecond. */
+/** Entries handed out at once, so that what is done with them takes about a millisecond. */
 const ENTRIES_PER_STEP = 2048;
 const BYTES_PER_STEP = 128 * 1024;
 const SPARE_BYTES = 8 * 1024;
 
 /**
- * Consecutive entries packed into one buffer: key, value, key, value. Creating an object per entry
- * would take longer than all the other work.
+ * Neighbouring entries one after the other in memory: key, value, key, value. To make an object of
+ * each would take longer than all the rest.
  */
 export class Entries {
   memory: Memory = NO_MEMORY;
-  /** Alternating start offsets of keys and values, then the end of the last value. */
+  /** Where each key and its value begin, by turns, and where the last value ends. */
   bounds: Uint32Array = NO_BOUNDS;
-  /** Each entry's sequence number; `-1 - sequence` for a deletion. */
+  /** Their numbers; of a deletion it is `-1 - number`. */
   versions: Float64Array = NO_VERSIONS;
   length = 0;
   deletions = 0;
@@ -505,7 +506,7 @@ export class Entries {
     return rows;
   }
 
-  /** A view of the entries `from <= at < to`, without copying. */
+  /** The entries `from <= at < to`, where they lie. */
   part(from: number, to: number): Entries {
     if (from === 0 && to === this.length) return this;
     const part = new Entries();
@@ -518,7 +519,7 @@ export class Entries {
     return part;
   }
 
-  /** Appends an entry, copying its key from `key` and its value from `block`. */
+  /** Adds one of parts of a key and of a block. */
   add(
     key: Memory,
     keyFrom: number,
@@ -532,7 +533,7 @@ export class Entries {
     let at = this.bounds[2 * length] as number;
     const bytes = keyTo - keyFrom + valueTo - valueFrom;
     if (length === this.versions.length || at + bytes + WORD_BYTES > this.memory.bytes.length) {
-      this.ensureCapacity(1, bytes);
+      this.assureRoom(1, bytes);
     }
     copy(key, keyFrom, keyTo, this.memory, at);
     at += keyTo - keyFrom;
@@ -544,11 +545,11 @@ export class Entries {
     this.length++;
   }
 
-  /** Appends copies of the entries `from <= at < to` of `others`. */
+  /** Copies entries `from <= at < to` of others behind its own. */
   append(others: Entries, from: number, to: number): void {
     const start = others.bounds[2 * from] as number;
     const end = others.bounds[2 * to] as number;
-    this.ensureCapacity(to - from, end - start);
+    this.assureRoom(to - from, end - start);
     const shift = (this.bounds[2 * this.length] as number) - start;
     copy(others.memory, start, end, this.memory, start + shift);
     for (let i = from; i < to; i++) {
@@ -560,21 +561,21 @@ export class Entries {
     }
   }
 
-  ensureCapacity(entries: number, bytes: number): void {
+  assureRoom(entries: number, bytes: number): void {
     const { length } = this;
     const filled = this.bounds[2 * length] as number;
     if (length + entries > this.versions.length) {
-      const capacity = Math.max(2 * this.versions.length, length + entries, ENTRIES_PER_STEP + 512);
-      const bounds = new Uint32Array(2 * capacity + 1);
-      const versions = new Float64Array(capacity);
+      const room = Math.max(2 * this.versions.length, length + entries, ENTRIES_PER_STEP + 512);
+      const bounds = new Uint32Array(2 * room + 1);
+      const versions = new Float64Array(room);
       bounds.set(this.bounds.subarray(0, 2 * length + 1));
       versions.set(this.versions.subarray(0, length));
       this.bounds = bounds;
       this.versions = versions;
     }
     if (filled + bytes + WORD_BYTES > this.memory.bytes.length) {
-      const capacity = Math.max(filled + (filled >>> 1) + bytes, BYTES_PER_STEP) + SPARE_BYTES;
-      const larger = Buffer.allocUnsafeSlow(capacity);
+      const room = Math.max(filled + (filled >>> 1) + bytes, BYTES_PER_STEP) + SPARE_BYTES;
+      const larger = Buffer.allocUnsafeSlow(room);
       larger.set(this.memory.bytes.subarray(0, filled));
       this.memory = memoryOf(larger);
     }
@@ -596,13 +597,13 @@ function compareKeys(a: Entries, i: number, b: Entries, j: number): number {
   return aTo - aFrom - (bTo - bFrom);
 }
 
-/** Up to this size, a copy loop is faster than a call into the runtime. */
+/** Below it a loop is faster than a call into the runtime. */
 const LOOP_BYTES_MAX = 256;
 const WORD_BYTES = 4;
 
 /**
- * Copies short ranges four bytes at a time, which is three times faster than bytewise. It may copy
- * up to three extra bytes, so both buffers need that much padding.
+ * Four bytes at a time: most pieces are short, and byte by byte they take three times as long.
+ * Up to three bytes behind the last one are copied as well, so both sides must have them.
  */
 function copy(source: Memory, from: number, to: number, target: Memory, at: number): void {
   if (to - from > LOOP_BYTES_MAX) {
@@ -615,8 +616,8 @@ function copy(source: Memory, from: number, to: number, target: Memory, at: numb
   }
 }
 
-/** A `Buffer` and a `DataView` of the same bytes. */
-interface Memory {
+/** The same bytes in two ways. */
+export interface Memory {
   readonly bytes: Buffer;
   readonly view: DataView;
 }
@@ -625,21 +626,21 @@ export function memoryOf(bytes: Buffer): Memory {
   return { bytes, view: new DataView(bytes.buffer, bytes.byteOffset, bytes.length) };
 }
 
-/** Decodes the blocks of a run, in order, keeping the newest version of each key. */
+/** Makes entries of a run's blocks, in their order: of a row, the newest version that is seen. */
 export class Decoder {
   readonly #range: EntryRange | null;
-  readonly #decompressor = new Decompressor();
+  readonly #unpacker = new Unpacker();
   entries: Entries = new Entries();
-  /** The last internal key read. The next key is prefix-compressed against it. */
-  #key: Memory = memoryOf(Buffer.alloc(KEY_BUFFER_BYTES));
-  /** Length of that key without its 8-byte suffix. */
+  /** The key that was read last, with its version; the next often begins in the same way. */
+  #key: Memory = memoryOf(Buffer.alloc(KEY_ROOM_BYTES));
+  /** Without its version. */
   #keyBytes = -1;
-  /** Whether a version of the current key was already added, so older ones are skipped. */
+  /** Of that row a version is among the entries. */
   #isTaken = false;
-  /** Set once the decoder has passed the end of the range. */
-  isPastRange = false;
+  /** What comes now lies behind the range. */
+  isOver = false;
 
-  /** A `null` range keeps every version of every key, as an index block requires. */
+  /** `null`: all versions of all rows, as for the list of a table's blocks. */
   constructor(range: EntryRange | null) {
     this.#range = range;
   }
@@ -657,7 +658,7 @@ export class Decoder {
   }
 
   read({ bytes, isInside }: Block): void {
-    const memory = this.#decompressor.unpack(bytes);
+    const memory = this.#unpacker.unpack(bytes);
     const block = memory.bytes;
     const restarts = block.length < 4 ? -1 : block.readUInt32LE(block.length - 4);
     const dataEnd = block.length - 4 - restarts * 4;
@@ -700,8 +701,8 @@ export class Decoder {
       if (this.#isTaken && this.#range !== null) continue;
       if (!isInside && this.#range !== null) {
         if (compareBytes(key, keyBytes, this.#range.from) < 0) continue;
-        this.isPastRange = compareBytes(key, keyBytes, this.#range.to) >= 0;
-        if (this.isPastRange) return;
+        this.isOver = compareBytes(key, keyBytes, this.#range.to) >= 0;
+        if (this.isOver) return;
       }
       this.#isTaken = true;
       const version = key[keyBytes] === 0 ? -1 - sequence : sequence;
@@ -710,7 +711,7 @@ export class Decoder {
   }
 }
 
-const KEY_BUFFER_BYTES = 256;
+const KEY_ROOM_BYTES = 256;
 
 function sequenceIn(key: Uint8Array, keyBytes: number): number {
   const low =
@@ -735,9 +736,9 @@ function compareBytes(key: Uint8Array, keyBytes: number, bound: Buffer): number 
   return keyBytes - bound.length;
 }
 
-/** Verifies and decompresses blocks. Each result is valid until the next call. */
-class Decompressor {
-  #buffer: Memory = memoryOf(Buffer.allocUnsafeSlow(UNPACKED_BYTES));
+/** Blocks as they were before they were compressed, in the same memory each time. */
+class Unpacker {
+  #room: Memory = memoryOf(Buffer.allocUnsafeSlow(UNPACKED_BYTES));
 
   unpack(block: Buffer): Memory {
     const end = block.length - TRAILER_BYTES;
@@ -748,11 +749,11 @@ class Decompressor {
       case 1: {
         const sizes = new Varints(block, 0);
         const length = sizes.next();
-        if (length + WORD_BYTES > this.#buffer.bytes.length) {
-          this.#buffer = memoryOf(Buffer.allocUnsafeSlow(length + WORD_BYTES));
+        if (length + WORD_BYTES > this.#room.bytes.length) {
+          this.#room = memoryOf(Buffer.allocUnsafeSlow(length + WORD_BYTES));
         }
-        decompressSnappy(memoryOf(block), sizes.at, end, this.#buffer, length);
-        return memoryOf(this.#buffer.bytes.subarray(0, length));
+        unsnap(memoryOf(block), sizes.at, end, this.#room, length);
+        return memoryOf(this.#room.bytes.subarray(0, length));
       }
       default:
         throw damaged('unknown block type');
@@ -762,20 +763,14 @@ class Decompressor {
 
 const UNPACKED_BYTES = 8 * 1024;
 
-/** LevelDB's masked CRC-32C. It is masked because a CRC over data with embedded CRCs is weak. */
+/** LevelDB stores no plain checksum, since one of bytes that hold their own is worth little. */
 export function maskedSum(bytes: Buffer, start: number, end: number): number {
   const sum = crc32c(bytes, 0, start, end);
   return (((sum >>> 15) | (sum << 17)) + 0xa282_ead8) >>> 0;
 }
 
-/** Decompresses Snappy data, a sequence of literals and back-references. */
-function decompressSnappy(
-  packed: Memory,
-  start: number,
-  end: number,
-  out: Memory,
-  length: number,
-): void {
+/** Snappy: pieces that are there, and references to what came before. */
+function unsnap(packed: Memory, start: number, end: number, out: Memory, length: number): void {
   const [source, target] = [packed.bytes, out.bytes];
   let at = start;
   let filled = 0;
@@ -810,14 +805,14 @@ function decompressSnappy(
       throw damaged('invalid compressed block');
     const next = filled + bytes;
     if (back >= WORD_BYTES) copyBack(out.view, filled - back, filled, next);
-    // Source and target overlap within a word, so copy bytewise.
+    // What is copied is what this copy writes.
     else for (; filled < next; filled++) target[filled] = target[filled - back] as number;
     filled = next;
   }
   if (filled !== length) throw damaged('wrong block length');
 }
 
-/** Copies a back-reference by words. `from` must be at least a word before `at`. */
+/** A word is whole before it is read, if that is at least a word behind. */
 function copyBack(memory: DataView, from: number, at: number, end: number): void {
   for (let i = from, j = at; j < end; i += WORD_BYTES, j += WORD_BYTES) {
     memory.setInt32(j, memory.getInt32(i, true), true);

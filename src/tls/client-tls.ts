@@ -1,6 +1,6 @@
 /**
- * Outgoing TLS connections to peers. The peer's certificate is verified before any application data
- * is sent. Certificate files are checked for changes on every connection.
+ * The client's half of TLS: secure connections to other members, whose certificates are checked
+ * before a byte is said to them. Files are looked at again for each connection.
  */
 
 import type { LookupFunction, Socket } from 'node:net';
@@ -14,12 +14,12 @@ import { connectTls, takePresented } from './presented.ts';
 import { allowedProblem, hasCertificate, settingsProblem, type TlsInfo } from './tls-info.ts';
 
 export interface Target {
-  /** The host to connect to. The server's certificate must be valid for it. */
+  /** Also the name that the other end's certificate must carry. */
   readonly host: string;
   readonly port: number;
   /** A Unix socket in place of host and port. */
   readonly path: string | null;
-  /** The source address. If absent, the system chooses one. */
+  /** Where the connection comes from, unless the system is to choose. */
   readonly localAddress?: string;
   readonly family?: number;
   readonly lookup?: LookupFunction;
@@ -34,7 +34,7 @@ export class ClientTls {
   readonly #material: Material;
   readonly #now: () => number;
 
-  /** Throws a `TlsError` if the settings or their files are invalid. */
+  /** Throws a `TlsError` with Go's text when the settings or their files do not work. */
   constructor(info: TlsInfo, { log, now }: { readonly log: Log; readonly now: () => number }) {
     const problem = hasCertificate(info) ? settingsProblem(info) : null;
     if (problem !== null) throw new TlsError(problem);
@@ -43,7 +43,7 @@ export class ClientTls {
     this.#now = now;
   }
 
-  /** Calls `onConnected` exactly once, with a verified socket or an error such as a timeout. */
+  /** Tells once, and within a bounded time, that there is a connection or why there is none. */
   connect({ host, port, path, ...from }: Target, onConnected: OnConnected): void {
     let isOver = false;
     const end = (error: Error | null, socket: TLSSocket | null): void => {
@@ -57,7 +57,7 @@ export class ClientTls {
       secureContext = this.#material.context();
       socket = connectTls({
         ...(path === null ? { host, port, ...from } : { path }),
-        // SNI must not contain an IP address.
+        // An address is not sent as a name.
         ...(/^[\d.]+$|:/.test(host) ? {} : { servername: host }),
         secureContext,
       });
@@ -70,7 +70,7 @@ export class ClientTls {
       socket.destroy();
     };
     socket.setTimeout(limits.tlsHandshakeMsMax, () => fail(new TlsError(HANDSHAKE_TIMEOUT)));
-    // Rewrite the message in place, so that other error listeners also see Go's wording.
+    // Whoever uses the connection hears of its errors too, and in the same words.
     socket.on('error', (error) => {
       error.message = handshakeError(error);
       fail(error);
@@ -84,7 +84,7 @@ export class ClientTls {
     });
   }
 
-  /** Verifies the server. As in etcd, auto TLS skips the chain and host name checks. */
+  /** etcd: a member with a certificate of its own making believes everybody. */
   #problem(socket: TLSSocket, host: string, context: SecureContext): string | null {
     const presented = takePresented(socket);
     if (presented === null) return 'tls: no certificate';

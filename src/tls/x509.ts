@@ -1,24 +1,26 @@
-/** The parts of X.509 that Node lacks: CRL parsing and self-signed certificate generation. */
+/**
+ * Of X.509 what Node has not: revocation lists, and the certificate that a member makes for itself.
+ */
 
 import { createHash, generateKeyPairSync, randomBytes, sign, X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 import { must } from '../base/assert.ts';
 
-// A minimal DER reader and writer.
+// As much of DER as this module needs.
 
 export interface DerItem {
   readonly tag: number;
   readonly content: Buffer;
-  /** The whole element, including its tag and length. */
+  /** With its tag and length. */
   readonly encoded: Buffer;
 }
 
-/** The input is not valid DER, or does not have the expected structure. */
+/** Bytes that are not what they should be. */
 export class DerError extends Error {
   override readonly name = 'DerError';
 }
 
-/** Reads consecutive elements without descending into them. Throws `DerError`. */
+/** All items of one level, in their order. Throws `DerError`. */
 export function readDer(bytes: Buffer): readonly DerItem[] {
   const items: DerItem[] = [];
   let at = 0;
@@ -30,7 +32,7 @@ export function readDer(bytes: Buffer): readonly DerItem[] {
   return items;
 }
 
-/** Reads the element at offset `at`. Throws `DerError` if it is malformed. */
+/** Throws `DerError`. */
 export function readItem(bytes: Buffer, at: number): DerItem {
   const tag = byteAt(bytes, at);
   if ((tag & 0x1f) === 0x1f) throw new DerError('unsupported DER tag');
@@ -83,7 +85,7 @@ function lengthOf(length: number): Buffer {
   return Buffer.concat([Buffer.from([0x80 | bytes.length]), bytes]);
 }
 
-/** Encodes a non-negative INTEGER from its big-endian bytes. */
+/** A number that is not negative, from its bytes. */
 export function derInteger(bytes: Uint8Array): Buffer {
   let start = 0;
   while (start < bytes.length - 1 && bytes[start] === 0) start++;
@@ -103,8 +105,8 @@ export function derOid(dotted: string): Buffer {
   return der(Tag.OID, Buffer.from(bytes));
 }
 
-// Revocation lists (CRLs). As in etcd, only the serial numbers are used, and a list's signature,
-// issuer and age are not checked.
+// Revocation lists, read for their serial numbers. etcd: neither signature, issuer nor age of the
+// list is looked at.
 
 const CRL = /-----BEGIN X509 CRL-----([^-]*)-----END X509 CRL-----/g;
 
@@ -114,7 +116,7 @@ export function revokedSerials(file: Buffer): ReadonlySet<string> {
   const blocks = [...text.matchAll(CRL)].map(([, body = '']) => Buffer.from(body, 'base64'));
   try {
     const lists = blocks.length === 0 ? readDer(file) : blocks.flatMap(readDer);
-    // Safety: reject a partially written file, which would revoke too few certificates.
+    // Safety: a file that is being written must not pass for one that revokes less.
     const begun = text.split('-----BEGIN X509 CRL').length - 1;
     if (lists.length < Math.max(1, begun)) throw new DerError('truncated file');
     return new Set(lists.flatMap(serialsOf));
@@ -133,7 +135,7 @@ export function serialKey(hex: string): string {
 function serialsOf(signedList: DerItem): readonly string[] {
   const [list] = sequenceOf(signedList);
   const fields = [...sequenceOf(list)];
-  // Skip version (optional), signature, issuer, thisUpdate and nextUpdate (optional).
+  // version, signature, issuer, thisUpdate, and nextUpdate where it is given.
   if (fields[0]?.tag === Tag.INTEGER) fields.shift();
   const [algorithm, issuer, updated] = fields.splice(0, 3);
   sequenceOf(algorithm);
@@ -141,7 +143,7 @@ function serialsOf(signedList: DerItem): readonly string[] {
   if (!isTime(updated)) throw new DerError('missing thisUpdate field');
   if (isTime(fields[0])) fields.shift();
   const [revoked] = fields;
-  // revokedCertificates is optional, and the extensions after it have a different tag.
+  // The list may be missing; what follows then is marked as extensions.
   if (revoked?.tag !== Tag.SEQUENCE) return [];
   return readDer(revoked.content).map((entry) => {
     const [serial] = sequenceOf(entry);
@@ -159,14 +161,14 @@ export function sequenceOf(item: DerItem | undefined): readonly DerItem[] {
   return readDer(item.content);
 }
 
-// The self-signed certificate for --auto-tls and --peer-auto-tls. It has the same fields as etcd's,
-// but a key on a different curve.
+// The certificate that a member makes for itself, for --auto-tls and --peer-auto-tls: the fields
+// and the key that etcd gives it.
 
 const DAY_MS = 86_400_000;
 const ECDSA_WITH_SHA512 = '1.2.840.10045.4.3.4';
 
 interface SelfSigned {
-  /** The certificate and key in PEM. */
+  /** PEM. */
   readonly cert: string;
   readonly key: string;
   readonly notAfterMs: number;
@@ -174,7 +176,7 @@ interface SelfSigned {
 
 /** `hosts` are names and addresses without ports. */
 export function makeSelfSigned(hosts: readonly string[], years: number, nowMs: number): SelfSigned {
-  // etcd uses P-521, which browsers reject.
+  // etcd takes P-521, with which no browser goes on.
   const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
   const notAfterMs = nowMs + years * 365 * DAY_MS;
   const spki = publicKey.export({ type: 'spki', format: 'der' });
@@ -216,7 +218,7 @@ function extensions(hosts: readonly string[], spki: Buffer): readonly Buffer[] {
   ];
 }
 
-/** The subject key ID as Go computes it: the first 20 bytes of the SHA-256 of the key's bits. */
+/** Go: the beginning of a hash of the key's bits, without how they are used. */
 function keyId(spki: Buffer): Buffer {
   const [, bits] = readDer(must(readDer(spki)[0], 'a key').content);
   const key = must(bits, 'a key').content.subarray(1);
@@ -239,10 +241,10 @@ function time(ms: number): Buffer {
   return der(Tag.UTC_TIME, Buffer.from(digits.slice(2), 'latin1'));
 }
 
-/** Converts an IP address to 4 bytes (IPv4) or 16 bytes (IPv6). */
+/** Four bytes, or sixteen. */
 function addressBytes(address: string): Buffer {
   if (isIP(address) === 4) return Buffer.from(address.split('.').map(Number));
-  // The URL parser normalizes the IPv6 address.
+  // The URL parser writes an address in one way only.
   const [head = '', tail = ''] = new URL(`http://[${address}]`).hostname.slice(1, -1).split('::');
   const groups = (part: string): string[] => (part === '' ? [] : part.split(':'));
   const [left, right] = [groups(head), groups(tail)];

@@ -1,12 +1,12 @@
 /**
- * Pretty-prints JSON by changing only the whitespace between tokens, so that 64-bit numbers keep
- * their digits and duplicate names are preserved.
+ * JSON for reading: only the space between its tokens changes, so a number of 64 bits keeps its
+ * digits, and a name that is there twice stays so.
  */
 
 const TOKEN = /"(?:[^"\\]|\\.)*"|[[\]{},:]|[^\s[\]{},:"]+/g;
 const STEP = '  ';
 
-/** Returns the indented text, or null if it is not a JSON object or array. */
+/** `null`: the text is no JSON, or none that gains by it. */
 export function indented(text: string): string | null {
   if (!/^\s*[[{]/.test(text) || !isJson(text)) return null;
   let depth = 0;
@@ -31,16 +31,17 @@ function isJson(text: string): boolean {
     JSON.parse(text);
     return true;
   } catch {
+    // Then it is text.
     return false;
   }
 }
 
-interface Token {
+export interface Token {
   readonly kind: 'name' | 'text' | 'other' | null;
   readonly text: string;
 }
 
-/** Splits JSON into tokens for syntax highlighting. Uncoloured text has the kind `null`. */
+/** For colours; `null` is for what needs none. */
 export function tokensOf(json: string): readonly Token[] {
   const tokens: Token[] = [];
   let at = 0;

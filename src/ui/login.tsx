@@ -1,18 +1,18 @@
-/** The login form, which authenticates as an etcd user. */
+/** Names and passwords are those of etcd's users. */
 
 import { useState } from 'preact/hooks';
 import type { Gateway } from './gateway.ts';
-import { ErrorMessage, focused, textOfError } from './parts.tsx';
+import { focused, Trouble, textOfError } from './parts.tsx';
 
 export function Login({ gateway, onDone }: { gateway: Gateway; onDone: () => void }) {
-  const [errorText, setErrorText] = useState<string | null>(null);
+  const [trouble, setTrouble] = useState<string | null>(null);
   const login = async (form: HTMLFormElement): Promise<void> => {
     const given = new FormData(form);
     try {
       await gateway.login(String(given.get('name')), String(given.get('password')));
       onDone();
     } catch (error) {
-      setErrorText(textOfError(error));
+      setTrouble(textOfError(error));
     }
   };
   return (
@@ -32,7 +32,7 @@ export function Login({ gateway, onDone }: { gateway: Gateway; onDone: () => voi
         Password
         <input name="password" type="password" autocomplete="current-password" required />
       </label>
-      <ErrorMessage text={errorText} />
+      <Trouble text={trouble} />
       <button type="submit" class="main">
         Log in
       </button>

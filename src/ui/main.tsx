@@ -1,6 +1,6 @@
 /**
- * Entry point of the web UI at /ui/. It accesses the cluster through one member's JSON gateway,
- * with the logged-in user's permissions, and does not depend on the server's internals.
+ * The page at /ui/: looks at a cluster by way of one member, with the rights of whoever logs in. It
+ * knows etcd's JSON gateway, and nothing of the server that it comes from.
  */
 
 import { render } from 'preact';
@@ -11,7 +11,7 @@ import { type Alarm, Gateway } from './gateway.ts';
 import { KeysView } from './keys-view.tsx';
 import { LeasesView } from './leases-view.tsx';
 import { Login } from './login.tsx';
-import { ErrorMessage, useQuery } from './parts.tsx';
+import { Trouble, useAnswer } from './parts.tsx';
 import { sizeOf } from './value.tsx';
 import { WatchView } from './watch-view.tsx';
 
@@ -19,19 +19,19 @@ const VIEWS = ['keys', 'watch', 'leases', 'cluster'] as const;
 type View = (typeof VIEWS)[number];
 const EVERY_MS = 1000;
 
-/** The current view and key. They are kept in the URL fragment so that Back and Forward work. */
-interface Route {
+/** The address says what is looked at, so that the browser's own buttons work. */
+interface Place {
   readonly view: View;
   readonly key: Bytes | null;
 }
 
-function routeOf(hash: string): Route {
+function placeOf(hash: string): Place {
   const [, name = '', key = ''] = /^#(\w*)(?:\/(.*))?$/.exec(hash) ?? [];
   const view = VIEWS.find((one) => one === name) ?? 'keys';
   try {
     return { view, key: key === '' ? null : decodeURIComponent(key) };
   } catch {
-    // A hand-edited URL may have invalid percent-encoding.
+    // Somebody has typed it.
     return { view, key: null };
   }
 }
@@ -40,40 +40,40 @@ function goTo(view: View, key: Bytes | null = null): void {
   location.hash = key === null ? view : `${view}/${encodeURIComponent(key)}`;
 }
 
-function useRoute(): Route {
-  const [route, setRoute] = useState(() => routeOf(location.hash));
+function usePlace(): Place {
+  const [place, setPlace] = useState(() => placeOf(location.hash));
   useLayoutEffect(() => {
-    const follow = (): void => setRoute(routeOf(location.hash));
+    const follow = (): void => setPlace(placeOf(location.hash));
     window.addEventListener('hashchange', follow);
     return () => window.removeEventListener('hashchange', follow);
   }, []);
-  return route;
+  return place;
 }
 
 function App({ gateway }: { gateway: Gateway }) {
-  const [isLoggedOut, setLoggedOut] = useState<boolean | null>(null);
-  const { data: needsLogin, errorText } = useQuery(() => gateway.needsLogin(), gateway);
+  const [isStranger, setStranger] = useState<boolean | null>(null);
+  const { answer: needsLogin, trouble } = useAnswer(() => gateway.needsLogin(), gateway);
   useEffect(() => {
-    gateway.onLoggedOut = () => setLoggedOut(true);
+    gateway.onStranger = () => setStranger(true);
   }, [gateway]);
-  if (needsLogin === null) return <ErrorMessage text={errorText} />;
-  if (isLoggedOut ?? needsLogin) {
-    return <Login gateway={gateway} onDone={() => setLoggedOut(false)} />;
+  if (needsLogin === null) return <Trouble text={trouble} />;
+  if (isStranger ?? needsLogin) {
+    return <Login gateway={gateway} onDone={() => setStranger(false)} />;
   }
   return <Cluster gateway={gateway} />;
 }
 
 function Cluster({ gateway }: { gateway: Gateway }) {
-  const route = useRoute();
+  const place = usePlace();
   const [samples, setSamples] = useState<readonly Sample[]>([]);
   const ask = async (): Promise<readonly Alarm[]> => {
     const status = await gateway.status();
     setSamples((last) => [...last, { atMs: performance.now(), status }].slice(-SAMPLES_MAX));
     return gateway.alarms();
   };
-  const { data: alarms, errorText } = useQuery(ask, gateway, EVERY_MS);
+  const { answer: alarms, trouble } = useAnswer(ask, gateway, EVERY_MS);
   const status = samples.at(-1)?.status;
-  const problem = problemOf(status?.leader !== '0', errorText === null, alarms ?? []);
+  const problem = problemOf(status?.leader !== '0', trouble === null, alarms ?? []);
   const open = (key: Bytes): void => goTo('keys', key);
   return (
     <>
@@ -81,7 +81,7 @@ function Cluster({ gateway }: { gateway: Gateway }) {
         <b>etcd</b>
         <nav aria-label="Views">
           {VIEWS.map((view) => (
-            <a href={`#${view}`} aria-current={view === route.view ? 'page' : undefined}>
+            <a href={`#${view}`} aria-current={view === place.view ? 'page' : undefined}>
               {view}
             </a>
           ))}
@@ -105,32 +105,32 @@ function Cluster({ gateway }: { gateway: Gateway }) {
           Alarm {kind} on member {BigInt(memberId).toString(16)}
         </p>
       ))}
-      <ErrorMessage text={errorText} />
+      <Trouble text={trouble} />
       <main>
-        {route.view === 'keys' && (
+        {place.view === 'keys' && (
           <KeysView
             gateway={gateway}
             revision={status?.revision ?? 0}
-            selected={route.key}
+            selected={place.key}
             onSelect={(key) => goTo('keys', key)}
           />
         )}
-        {route.view === 'watch' && <WatchView gateway={gateway} onSelect={open} />}
-        {route.view === 'leases' && <LeasesView gateway={gateway} onSelect={open} />}
-        {route.view === 'cluster' && <ClusterView gateway={gateway} samples={samples} />}
+        {place.view === 'watch' && <WatchView gateway={gateway} onSelect={open} />}
+        {place.view === 'leases' && <LeasesView gateway={gateway} onSelect={open} />}
+        {place.view === 'cluster' && <ClusterView gateway={gateway} samples={samples} />}
       </main>
     </>
   );
 }
 
-/** Returns the most severe problem, or null if the cluster is healthy. */
+/** The worst of what is wrong; `null`: nothing. */
 function problemOf(
   hasLeader: boolean,
-  isReachable: boolean,
+  hasAnswer: boolean,
   alarms: readonly Alarm[],
 ): string | null {
   if (!hasLeader) return 'no leader';
-  if (!isReachable) return 'unreachable';
+  if (!hasAnswer) return 'unreachable';
   return alarms.length > 0 ? 'alarm' : null;
 }
 

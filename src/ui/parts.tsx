@@ -1,42 +1,38 @@
-/** Hooks and small components that the views share: data fetching, shortcuts and error display. */
+/** Small things that all views have: answers that are awaited, and what to do about a refusal. */
 
 import type { ComponentChildren } from 'preact';
 import { useCallback, useEffect, useLayoutEffect, useState } from 'preact/hooks';
 
-interface QueryResult<T> {
-  readonly data: T | null;
-  readonly errorText: string | null;
-  readonly refetch: () => void;
+export interface Asked<T> {
+  readonly answer: T | null;
+  readonly trouble: string | null;
+  readonly again: () => void;
 }
 
-/** The delay before a failed request is retried, if there is no polling interval. */
+/** Between an error and the next try, where nothing else says when to ask again. */
 const RETRY_MS = 3000;
 
-/** Calls `ask` on mount, when `queryKey` changes, after an error, and every `everyMs` if not 0. */
-export function useQuery<T>(ask: () => Promise<T>, queryKey: unknown, everyMs = 0): QueryResult<T> {
-  const [state, setState] = useState<{
-    data: T | null;
-    errorText: string | null;
-    queryKey: unknown;
-  }>({
-    data: null,
-    errorText: null,
-    queryKey,
+/** Asks when it appears, when `about` changes, after an error, and every so often. */
+export function useAnswer<T>(ask: () => Promise<T>, about: unknown, everyMs = 0): Asked<T> {
+  const [state, setState] = useState<{ answer: T | null; trouble: string | null; about: unknown }>({
+    answer: null,
+    trouble: null,
+    about,
   });
   const [round, setRound] = useState(0);
-  const refetch = useCallback(() => setRound((last) => last + 1), []);
+  const again = useCallback(() => setRound((last) => last + 1), []);
   useEffect(() => {
     let isCurrent = true;
     let timer = 0;
     const run = async (): Promise<void> => {
       let waitMs = everyMs;
       try {
-        // Skip polling while the tab is hidden.
-        const data = document.hidden && everyMs > 0 ? null : await ask();
-        if (isCurrent && data !== null) setState({ data, errorText: null, queryKey });
+        // Nobody looks at a page in the background.
+        const answer = document.hidden && everyMs > 0 ? null : await ask();
+        if (isCurrent && answer !== null) setState({ answer, trouble: null, about });
       } catch (error) {
         waitMs ||= RETRY_MS;
-        if (isCurrent) setState((last) => ({ ...last, errorText: textOfError(error) }));
+        if (isCurrent) setState((last) => ({ ...last, trouble: textOfError(error) }));
       }
       if (isCurrent && waitMs > 0) timer = window.setTimeout(run, waitMs);
     };
@@ -45,18 +41,16 @@ export function useQuery<T>(ask: () => Promise<T>, queryKey: unknown, everyMs = 
       isCurrent = false;
       window.clearTimeout(timer);
     };
-  }, [queryKey, round]);
-  return state.queryKey === queryKey
-    ? { ...state, refetch }
-    : { data: null, errorText: null, refetch };
+  }, [about, round]);
+  return state.about === about ? { ...state, again } : { answer: null, trouble: null, again };
 }
 
-/** A `ref` callback that focuses the element when it mounts. */
+/** As `ref` of what somebody wants to write into as soon as it is there. */
 export function focused(element: HTMLElement | null): void {
   element?.focus();
 }
 
-/** Registers keyboard shortcuts. They are ignored while an input field has the focus. */
+/** Keys that do something while nobody types. */
 export function useShortcuts(shortcuts: Readonly<Record<string, () => void>>): void {
   // An ordinary effect runs after the paint, and would miss a key pressed in between.
   useLayoutEffect(() => {
@@ -79,7 +73,7 @@ export function textOfError(error: unknown): string {
   return error.name === 'TypeError' ? 'cannot reach the member' : error.message;
 }
 
-export function ErrorMessage({ text }: { text: string | null }) {
+export function Trouble({ text }: { text: string | null }) {
   return text === null ? null : (
     <p class="trouble" role="alert">
       {text}
@@ -87,7 +81,7 @@ export function ErrorMessage({ text }: { text: string | null }) {
   );
 }
 
-/** A name and its value in a `dl` list. */
+/** One of several in a `dl`. */
 export function Fact({ name, children }: { name: string; children: ComponentChildren }) {
   return (
     <div>
@@ -97,14 +91,14 @@ export function Fact({ name, children }: { name: string; children: ComponentChil
   );
 }
 
-interface ConfirmButtonProps {
+interface SureProps {
   readonly question: string;
-  readonly onConfirm: () => void;
+  readonly onSure: () => void;
   readonly children: ComponentChildren;
 }
 
-/** A button that asks for confirmation. */
-export function ConfirmButton({ question, onConfirm, children }: ConfirmButtonProps) {
+/** A button that asks once more. */
+export function Sure({ question, onSure, children }: SureProps) {
   const [isAsked, setAsked] = useState(false);
   if (!isAsked) {
     return (
@@ -116,7 +110,7 @@ export function ConfirmButton({ question, onConfirm, children }: ConfirmButtonPr
   return (
     <span class="sure">
       {question}{' '}
-      <button type="button" class="danger" onClick={onConfirm}>
+      <button type="button" class="danger" onClick={onSure}>
         {children}
       </button>{' '}
       <button type="button" onClick={() => setAsked(false)}>

@@ -1,9 +1,10 @@
 /**
- * Auto-compaction (etcd's `v3compactor`): the leader compacts revisions older than a period, or
- * more than a number of revisions back. Every member samples the revision, so that a new leader can
- * continue; a restart loses the samples.
+ * Compaction by the calendar (`v3compactor`): the leader forgets revisions that are older than a
+ * period, or that lie further back than a number of revisions. Every member keeps the record of
+ * revisions that this needs, so that whoever becomes leader goes on; a restart begins it anew.
  *
- * It has no timer. The caller drives `tick`, which catches up on steps that fell between ticks.
+ * It has no timer: it looks at the time it is told, and makes up for steps that lie closer together
+ * than these looks. It refuses to know how a compaction is carried out.
  */
 
 import { EtcdError, errors } from '../base/errors.ts';
@@ -12,10 +13,10 @@ import type { Compaction } from '../config/start.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log, LogFields } from '../log/log.ts';
 
-interface AutoCompactionDeps {
+export interface AutoCompactionDeps {
   readonly isLeader: () => boolean;
   readonly revision: () => Revision;
-  /** Proposes a compaction; rejects if it fails. */
+  /** Puts a compaction into the log; rejects with its outcome. */
   readonly compact: (revision: Revision) => Promise<unknown>;
   readonly monotonic: () => number;
   readonly log: Log;
@@ -23,7 +24,7 @@ interface AutoCompactionDeps {
 
 /** Times are milliseconds of the monotonic clock. */
 export interface AutoCompaction {
-  /** Resolves when the compaction that this tick started, if any, has finished. */
+  /** Resolves when the compaction that has begun, if any, is over. */
   tick(nowMs: number): Promise<void>;
 }
 
@@ -31,13 +32,13 @@ export interface AutoCompaction {
 interface Schedule {
   readonly mode: 'periodic' | 'revision';
   readonly intervalMs: number;
-  /** The most missed steps to catch up on after a long gap between ticks. */
+  /** Steps of the past that still count, if nobody looked at the time for so long. */
   readonly stepsKept: number;
-  /** Samples the store's revision, at startup and at the end of each step. */
+  /** The revision is that of the end of the step before. */
   record(revision: Revision): void;
-  /** The revision to compact to now, or `null` if no compaction is due. */
+  /** `null`: nothing to do. */
   target(nowMs: number, revision: Revision): Revision | null;
-  /** Called when a compaction starts. */
+  /** A compaction begins, and has come to its end. */
   started(): void;
   succeeded(nowMs: number, revision: Revision): void;
   readonly fields: LogFields;
@@ -45,12 +46,12 @@ interface Schedule {
 
 const HOUR_MS = 3_600_000;
 const NS_PER_MS = 1_000_000;
-/** etcd: steps per period, or per hour if the period is longer. */
+/** etcd: steps in a period, or in an hour. */
 const STEPS = 10;
-/** etcd: the interval between checks in revision mode. */
+/** etcd: milliseconds between two looks at the number of revisions. */
 const REVISION_INTERVAL_MS = 300_000;
 
-/** Returns `null` if auto-compaction is off. */
+/** `null`: nothing is ever compacted by itself. */
 export function startAutoCompaction(
   compaction: Compaction,
   deps: AutoCompactionDeps,
@@ -66,8 +67,8 @@ export function startAutoCompaction(
 }
 
 /**
- * Retains the revisions of the last `periodMs`. The first compaction runs one period after startup,
- * and later ones every period or every hour, whichever is shorter.
+ * Keeps what the last `periodMs` milliseconds have brought. The first compaction comes one period
+ * after the start, the others after a period, or an hour where that is shorter.
  */
 class Periodic implements Schedule {
   readonly mode = 'periodic';
@@ -75,7 +76,7 @@ class Periodic implements Schedule {
   readonly stepsKept: number;
   readonly fields: LogFields;
   readonly #periodMs: number;
-  /** One sample per step. Once the list is full, the first is one period old. */
+  /** The first is that of a period ago, once the list is full. */
   readonly #revisions: Revision[] = [];
   #baseMs: number;
   #lastSuccessMs: number;
@@ -113,7 +114,7 @@ class Periodic implements Schedule {
   }
 }
 
-/** Retains a fixed number of revisions. */
+/** Keeps the last so many revisions. */
 class ByRevision implements Schedule {
   readonly mode = 'revision';
   readonly intervalMs = REVISION_INTERVAL_MS;

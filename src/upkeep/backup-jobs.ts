@@ -37,11 +37,9 @@ export function backupJobs(engine: Engine, signal: AbortSignal): BackupJobs {
   if (engine instanceof LevelEngine) {
     return {
       async write(path, ownDirs) {
-        await engine.withView((files) =>
-          inChildProcess({ path, source: { files, ownDirs } }, signal),
-        );
+        await engine.withView((files) => inProcess({ path, source: { files, ownDirs } }, signal));
       },
-      isIntact: (path) => inChildProcess({ path }, signal),
+      isIntact: (path) => inProcess({ path }, signal),
     };
   }
   return {
@@ -50,7 +48,7 @@ export function backupJobs(engine: Engine, signal: AbortSignal): BackupJobs {
   };
 }
 
-async function inChildProcess(job: Job, signal: AbortSignal): Promise<boolean> {
+async function inProcess(job: Job, signal: AbortSignal): Promise<boolean> {
   const { fork } = await import('node:child_process');
   signal.throwIfAborted();
   const child = fork(fileURLToPath(new URL('./backup-process.cjs', import.meta.url)), {
@@ -66,7 +64,7 @@ async function inChildProcess(job: Job, signal: AbortSignal): Promise<boolean> {
       child.on('close', (code, signalName) =>
         reject(new Error(`the backup process exited without a result: ${signalName ?? code}`)),
       );
-      // If the spawn failed, an `error` event follows.
+      // Without a process there is an `error` event.
       if (child.pid === undefined) return;
       lowerPriority(child.pid);
       child.unref();
@@ -81,17 +79,17 @@ async function inChildProcess(job: Job, signal: AbortSignal): Promise<boolean> {
   }
 }
 
-/** Call right after the fork: on Linux, only threads started later inherit the priority. */
+/** At once, because on Linux only the threads that start afterwards inherit it. */
 function lowerPriority(pid: number): void {
   try {
     // Not the lowest, with which a backup would hardly advance on a busy machine.
     setPriority(pid, constants.priority.PRIORITY_BELOW_NORMAL);
   } catch {
-    // The member's priority is already lower, or a sandbox forbids it. The backup still works.
+    // The member's own is lower already, or a sandbox forbids it. The backup is as good.
   }
 }
 
-/** The child's side of `inChildProcess`. */
+/** The child's side of `inProcess`. */
 export async function runJob({ path, source }: Job): Promise<JobResult> {
   const pace = pacer(new AbortController().signal);
   if (source === undefined) return isIntactBackup(path, pace);
@@ -116,7 +114,7 @@ async function writeAndVerify(
   await verifyBackup(path, { bytes: image.bytes, digest }, pace);
 }
 
-/** Throttles the backup in real time, because an embedded member's clock may be frozen. */
+/** In real time, because an embedded member's clock may stand still. */
 function pacer(signal: AbortSignal): Pace {
   let restedMs = memberClock.monotonic();
   return async () => {

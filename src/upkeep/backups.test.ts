@@ -20,7 +20,7 @@ const HOUR = 60 * MINUTE;
 
 let dir: string;
 let member: LoneReplica;
-/** The offset by which the wall clock has been stepped. */
+/** By how much the wall clock has been set. */
 let stepMs: number;
 
 beforeEach(async () => {
@@ -42,7 +42,7 @@ async function newMember(): Promise<LoneReplica> {
   return lone;
 }
 
-/** Starts a backup schedule as a member does at startup: hourly, keeping two. */
+/** The schedule of one life of a member: hourly, keeping two. */
 function schedule(options: Partial<BackupOptions> = {}, extBackupRetention = 2) {
   const { clock, disk, engine, replica } = member;
   const problems: string[] = [];

@@ -2,11 +2,11 @@
 
 import type { Log } from '../log/log.ts';
 
-/** The interval between checks. The first check runs at startup. */
-export const FD_CHECK_INTERVAL_MS = 600_000;
+/** How often it looks, from its start on. */
+export const LOOK_MS = 600_000;
 
-interface OpenFiles {
-  /** Both return `null` if the operating system does not report the number. */
+export interface OpenFiles {
+  /** `null` where the system does not say. */
   readonly used: () => number | null;
   readonly limit: () => number | null;
 }
@@ -14,7 +14,7 @@ interface OpenFiles {
 export function checkFileDescriptors({ used, limit }: OpenFiles, log: Log): void {
   const [open, most] = [used(), limit()];
   if (open === null || most === null) return;
-  // etcd: 80%, with integer division.
+  // etcd: four fifths, in whole numbers.
   if (open < Math.floor(most / 5) * 4) return;
   log.warn('80% of file descriptors are used', { used: open, limit: most });
 }

@@ -1,13 +1,13 @@
 /**
- * A member's periodic background checks: the cluster version, downgrades, corruption across
- * members, and file descriptors.
+ * What a member looks after in the background, from tick to tick: the cluster's version, a
+ * downgrade, whether all members hold the same, and file descriptors.
  */
 
 import type { Boundary } from '../base/boundary.ts';
 import { EtcdError, expectEtcdError } from '../base/errors.ts';
 import { hexId } from '../base/types.ts';
 import type { ClusterVersion } from '../cluster/cluster-version.ts';
-import { finishDowngrade } from '../cluster/cluster-version.ts';
+import { endDowngrade } from '../cluster/cluster-version.ts';
 import { CorruptionCheck } from '../cluster/corruption-check.ts';
 import { Periodic, type Upkeep } from '../cluster/periodic.ts';
 import { AlarmAction, AlarmType } from '../codec/gen/etcdserverpb.ts';
@@ -19,9 +19,9 @@ import { openFiles, openFilesLimit } from '../metrics/process-families.ts';
 import type { PeerClient } from '../peer/client.ts';
 import { reasonOf } from '../peer/exchange.ts';
 import type { Replica } from '../replica/replica.ts';
-import { checkFileDescriptors, FD_CHECK_INTERVAL_MS } from './file-descriptors.ts';
+import { checkFileDescriptors, LOOK_MS } from './file-descriptors.ts';
 
-interface MonitorsDeps {
+export interface MonitorsDeps {
   readonly config: Settings;
   readonly log: Log;
   readonly replica: Replica;
@@ -32,10 +32,10 @@ interface MonitorsDeps {
 }
 
 export interface Monitors {
-  /** Runs the startup checks. Rejects with `BootstrapError` if the member must not serve. */
+  /** Before the member serves anybody. Rejects with `BootstrapError` when it must not. */
   begin(isRestarted: boolean): Promise<void>;
   readonly upkeep: Upkeep;
-  /** Stops the checks, and waits until none is using the member's data. */
+  /** Nothing is under way afterwards that needs the member's data. */
   close(): Promise<void>;
 }
 
@@ -54,14 +54,11 @@ export function createMonitors(deps: MonitorsDeps): Monitors {
   };
   const checksCompactions = gateEnabled(config.featureGates, 'CompactHashCheck');
   const files = (): void => checkFileDescriptors({ used: openFiles, limit: openFilesLimit }, log);
-  const tasks = {
-    'file descriptors': new Periodic({
-      intervalMs: FD_CHECK_INTERVAL_MS,
-      run: async () => files(),
-    }),
+  const works = {
+    'file descriptors': new Periodic({ intervalMs: LOOK_MS, run: async () => files() }),
     downgrade: new Periodic({
       intervalMs: config.downgradeCheckTime,
-      run: () => finishDowngrade(replica, () => clusterVersion.memberVersions(), log),
+      run: () => endDowngrade(replica, () => clusterVersion.memberVersions(), log),
     }),
     'corruption check': new Periodic({
       intervalMs: config.corruptCheckTime,
@@ -91,13 +88,13 @@ export function createMonitors(deps: MonitorsDeps): Monitors {
     upkeep: {
       'cluster version': (nowMs) => clusterVersion.tick(nowMs),
       ...Object.fromEntries(
-        Object.entries(tasks).map(([name, work]) => [name, (nowMs) => work.tick(nowMs)]),
+        Object.entries(works).map(([name, work]) => [name, (nowMs) => work.tick(nowMs)]),
       ),
     },
 
     async close() {
       stop.abort();
-      await Promise.all(Object.values(tasks).map((work) => work.close()));
+      await Promise.all(Object.values(works).map((work) => work.close()));
     },
   };
 }
@@ -116,11 +113,11 @@ function corruptionCheck(
         .filter(({ id }) => id !== memberId),
     hash: (revision) => replica.hashKv(revision, signal),
     compactionHashes: () => replica.view().store.compactionHashes(),
-    fetchHash: (url, revision) => peers.hashKv(url, revision, clusterId, requestTimeoutMs, signal),
+    ask: (url, revision) => peers.hashKv(url, revision, clusterId, requestTimeoutMs, signal),
     readBarrier: () => replica.readBarrier(),
-    raiseAlarm(id) {
+    raise(id) {
       const alarm = { action: AlarmAction.ACTIVATE, memberId: id, alarm: AlarmType.CORRUPT };
-      // etcd: a failed proposal is ignored, since the next check raises the alarm again.
+      // etcd: the next comparison finds the same.
       boundary.run('corruption alarm', () =>
         replica.propose('alarm', alarm).catch(expectEtcdError),
       );

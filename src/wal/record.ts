@@ -1,17 +1,19 @@
 /**
- * Encodes and decodes WAL frames, in the format that etcd and its tools read and write.
+ * Frames of the log, as bytes: etcd's format, which etcd and its tools read and write too.
  *
  *   frame  = length word (u64 little endian), record, padding to a multiple of 8
  *   word   = bits 0-55 record length, bits 56-58 padding length, bit 63 set when there is padding
  *   record = protobuf { 1 type; 2 crc; 3 data }
  *
- * The crc is rolling: it covers the data of every record since the member's first segment, but not
- * the length word, the type, the crc itself or the padding. A crc record carries the current value
- * into a segment, and does not change it.
+ * The crc is a chain: it covers the data of every record since the member's first segment, but not
+ * the length word, the type, the crc itself or the padding. A crc record carries the chain's value
+ * into a segment and is not part of it.
  *
- * We add one extension. Every append begins with an *append mark*: a crc record with data, which
- * etcd ignores. It holds the append's offset and length, so recovery can distinguish a torn append
- * from corruption of an acknowledged one (`tail.ts`).
+ * One thing is ours. Every append begins with an *append mark*: a crc record with data, which all
+ * readers of etcd pass over. It says where the append begins and how long it is, so recovery can
+ * tell an append that the crash interrupted from damage to one that was acknowledged (`tail.ts`).
+ *
+ * This file knows bytes and refuses to know files.
  */
 
 import { assert } from '../base/assert.ts';
@@ -41,13 +43,13 @@ const BUFFER_BYTES_INITIAL = 64 * 1024;
 
 /** Data of an append mark: offset in the file, bytes of the append, and a check over both. */
 const MARK_DATA_BYTES = 12;
-/** Size of a frame that holds an append mark. It is 8 bytes less if the crc is below 2^21. */
+/** A whole frame with an append mark; that of a crc below 2^21 is one word shorter. */
 export const MARK_FRAME_BYTES = 32;
 
 export interface AppendMark {
-  /** File offset at which the append begins, which is that of the append mark itself. */
+  /** Where the append begins in its file: the offset of the mark itself. */
   readonly start: number;
-  /** File offset just past the append's last frame. */
+  /** The offset behind the append's last frame. */
   readonly end: number;
 }
 
@@ -59,8 +61,8 @@ function putWord(target: Buffer, at: number, length: number, padding: number): v
 }
 
 /**
- * Encodes the frames of one append into a reused buffer, and maintains the rolling crc. Invariant:
- * `crc` is the rolling crc after the last encoded frame.
+ * Collects the frames of one append in a buffer that is reused from append to append, and carries
+ * the crc chain. Invariant: `crc` is the chain's value behind the last frame collected.
  */
 export class FrameEncoder {
   #bytes: Buffer = Buffer.allocUnsafe(BUFFER_BYTES_INITIAL);
@@ -130,27 +132,27 @@ export class FrameEncoder {
     this.record(RecordType.METADATA, bytes);
   }
 
-  /** Adds a record whose data is already encoded, and extends the rolling crc. */
+  /** A record of the chain with data that is encoded already. */
   record(type: number, data: Uint8Array): void {
     const start = this.#openData(data.length);
     this.#bytes.set(data, start);
     this.#closeData(type, start, data.length);
   }
 
-  /** Adds a crc record without data, like the one that begins each of etcd's segments. */
+  /** A plain crc record, as etcd begins its segments with. */
   crcRecord(): void {
     const length = plainCrcRecordSize(this.#crc);
     const at = this.#open(length);
     this.#close(putRecordHead(this.#bytes, at, RecordType.CRC, this.#crc), length);
   }
 
-  /** Reserves a frame and returns the offset of its data, assuming the usual 5-byte crc. */
+  /** Where a record's data of `size` bytes goes if its crc takes five bytes, which most do. */
   #openData(size: number): number {
     this.#reserve(WORD_BYTES + RECORD_HEAD_BYTES_MAX + LENGTH_BYTES_MAX + size + WORD_BYTES);
     return this.#end + WORD_BYTES + 2 + 6 + 1 + varintSize(size);
   }
 
-  /** Frames the data in the buffer. Moves it if the crc's varint is shorter than assumed. */
+  /** Closes the frame around data in place: the crc is known only now, and with it its length. */
   #closeData(type: number, data: number, size: number): void {
     this.#crc = crc32c(this.#bytes, this.#crc, data, data + size);
     const crcBytes = varintSize(this.#crc);
@@ -202,11 +204,11 @@ export function plainCrcRecordSize(crc: number): number {
 export interface WalRecord {
   readonly type: number;
   readonly crc: number;
-  /** Aliases the segment's buffer. */
+  /** A view of the segment. */
   readonly data: Uint8Array;
 }
 
-/** Throws `DecodeError`. As in any protobuf, fields may be in any order or omitted if zero. */
+/** Throws `DecodeError`. Field order and missing zeros are free, as in any protobuf. */
 export function decodeRecord(bytes: Uint8Array): WalRecord {
   const r = new Reader(bytes);
   let type = 0;
@@ -222,16 +224,17 @@ export function decodeRecord(bytes: Uint8Array): WalRecord {
   return { type, crc, data };
 }
 
-type FrameStatus =
+export type FrameStatus =
   /** A whole frame; its record is not parsed yet. */
   | { readonly kind: 'frame'; readonly record: Uint8Array; readonly end: number }
   /** A zero word, or the end of the file where a frame would begin. */
   | { readonly kind: 'end' }
   /** The file ends inside the frame. */
   | { readonly kind: 'short' }
-  /** The length word's padding bits do not match its length. */
+  /** A length word that nobody writes. */
   | { readonly kind: 'malformed' };
 
+/** The frame at `offset`. */
 export function frameAt(bytes: Buffer, offset: number): FrameStatus {
   if (offset === bytes.length) return { kind: 'end' };
   if (offset + WORD_BYTES > bytes.length) return { kind: 'short' };
@@ -247,27 +250,27 @@ export function frameAt(bytes: Buffer, offset: number): FrameStatus {
   return { kind: 'frame', record: bytes.subarray(start, start + length), end };
 }
 
-/** Longest varint that the fast path reads. No real term, index or length is longer. */
-const FAST_VARINT_BYTES_MAX = 7;
+/** Of a varint that is read in place: what is longer is no term, index or length. */
+const COUNT_BYTES_MAX = 7;
 
 /**
- * Fast path that verifies entry frames without decoding them. It accepts only the encoding that
- * etcd and we write. Most of a WAL is entries before the last snapshot, which recovery never needs.
+ * Checks frames of entries in place, in the one form in which etcd and this server write them. What
+ * a log holds is nearly all entries before its last mark, and nobody needs those decoded.
  */
-export class EntryFrameVerifier {
+export class EntryFrames {
   readonly #bytes: Buffer;
   #at = 0;
   #to = 0;
-  /** Offset just past the last frame that `isEntry` accepted. */
+  /** Behind the last frame that was sound. */
   end = 0;
-  /** The rolling crc at `end`. */
+  /** The chain's value there. */
   crc = 0;
 
   constructor(bytes: Buffer) {
     this.#bytes = bytes;
   }
 
-  /** Whether an intact entry frame is at `offset`. `seed` is the rolling crc before it. */
+  /** False for every other frame, and for one that is damaged. `seed` is the chain's value. */
   isEntry(offset: number, seed: number): boolean {
     const bytes = this.#bytes;
     if (offset + WORD_BYTES > bytes.length) return false;
@@ -278,27 +281,27 @@ export class EntryFrameVerifier {
     if (bytes.readUInt32LE(offset + 4) !== high || end > bytes.length) return false;
     this.#at = offset + WORD_BYTES;
     this.#to = this.#at + length;
-    if (this.#varintField(0x08) !== RecordType.ENTRY) return false;
-    const crc = this.#varintField(0x10);
-    if (crc < 0 || this.#varintField(0x1a) !== this.#to - this.#at) return false;
+    if (this.#count(0x08) !== RecordType.ENTRY) return false;
+    const crc = this.#count(0x10);
+    if (crc < 0 || this.#count(0x1a) !== this.#to - this.#at) return false;
     const data = this.#at;
-    const type = this.#varintField(0x08);
+    const type = this.#count(0x08);
     if (type < 0 || type >= ENTRY_TYPES.length) return false;
-    if (this.#varintField(0x10) < 0 || this.#varintField(0x18) < 0) return false;
-    if (this.#at < this.#to && this.#varintField(0x22) !== this.#to - this.#at) return false;
+    if (this.#count(0x10) < 0 || this.#count(0x18) < 0) return false;
+    if (this.#at < this.#to && this.#count(0x22) !== this.#to - this.#at) return false;
     if (crc32c(bytes, seed, data, this.#to) !== crc) return false;
     this.end = end;
     this.crc = crc;
     return true;
   }
 
-  /** Reads the varint field with `tag`. Returns -1 if the next bytes are anything else. */
-  #varintField(tag: number): number {
+  /** The number behind `tag`; below 0 when something else is there. */
+  #count(tag: number): number {
     const bytes = this.#bytes;
     if (this.#at >= this.#to || bytes[this.#at] !== tag) return -1;
     let value = 0;
     let unit = 1;
-    const end = Math.min(this.#at + 1 + FAST_VARINT_BYTES_MAX, this.#to);
+    const end = Math.min(this.#at + 1 + COUNT_BYTES_MAX, this.#to);
     for (let at = this.#at + 1; at < end; at++) {
       const byte = bytes[at] as number;
       value += (byte & 0x7f) * unit;
@@ -325,7 +328,7 @@ export function appendMarkAt(bytes: Buffer, offset: number): AppendMark | null {
   }
 }
 
-/** Parses the record found at `offset` as an append mark. Returns null if it is not one. */
+/** The append mark that a record found at `offset` is, or null when it is another record. */
 export function appendMarkOf(record: WalRecord, offset: number): AppendMark | null {
   const data = record.data;
   if (record.type !== RecordType.CRC || data.length !== MARK_DATA_BYTES) return null;

@@ -36,7 +36,7 @@ export async function* scanSegment(
   const file = await disk.open(path, 'read');
   try {
     const size = end ?? (await file.size());
-    const chain = new RecordVerifier();
+    const chain = new Chain();
     let length = CHUNK_BYTES;
     while (chain.offset < size) {
       const from = chain.offset;
@@ -57,9 +57,9 @@ export async function* scanSegment(
   }
 }
 
-class RecordVerifier {
+class Chain {
   offset = 0;
-  /** End of the last record. `offset` moves past it in the zeros that follow. */
+  /** Below `offset` once the zeros after the last record have begun. */
   recordsEnd = 0;
   /** Where the last append claims to end. Even an empty segment has a header. */
   appendEnd = 1;

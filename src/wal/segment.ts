@@ -1,8 +1,8 @@
 /**
- * Names and parses WAL segment files.
+ * One file of the log: its name, and its records read from the file's bytes.
  *
- * Invariant: everything that `readSegment` returns was verified against the rolling crc, starting
- * from the segment's own crc record. `recover.ts` checks that the crc continues across segments.
+ * Invariant: what `readSegment` returns was covered by the crc chain, beginning at the segment's
+ * own crc record. It refuses to know other segments; `recover.ts` checks that the chain goes on.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -16,14 +16,14 @@ import {
   type AppendMark,
   appendMarkOf,
   decodeRecord,
-  EntryFrameVerifier,
+  EntryFrames,
   frameAt,
   plainCrcRecordSize,
   RecordType,
   type WalRecord,
   WORD_BYTES,
 } from './record.ts';
-import { classifyTail, type Stop, type StopReason } from './tail.ts';
+import { judgeTail, type Stop, type StopReason } from './tail.ts';
 
 export interface SegmentName {
   readonly file: string;
@@ -39,7 +39,7 @@ export function segmentFile(sequence: number, firstIndex: Index): string {
   return `${hex(sequence)}-${hex(firstIndex)}.wal`;
 }
 
-/** etcd: other names (`0.tmp`, `*.wal.broken`, `lost+found`) are ignored, and give null. */
+/** etcd: every name of another form (`0.tmp`, `*.wal.broken`, `lost+found`) is passed over. */
 export function parseSegmentFile(file: string): SegmentName | null {
   const match = NAME.exec(file);
   if (match === null) return null;
@@ -50,12 +50,12 @@ export function parseSegmentFile(file: string): SegmentName | null {
   };
 }
 
-/** Whether `file` is the temporary name of a segment that is being prepared. */
-export function isTempSegment(file: string): boolean {
+/** Whether the log writes a segment under this name before it gets its final one. */
+export function isDraft(file: string): boolean {
   return ['0.tmp', '1.tmp', `${segmentFile(0, 0)}.tmp`].includes(file);
 }
 
-/** The WAL has damage that a torn last append cannot explain. The member must not start on it. */
+/** The log is damaged where nothing may be missing. The member must not start on it. */
 export class WalCorruptError extends Error {
   override readonly name = 'WalCorruptError';
   readonly file: string;
@@ -70,9 +70,9 @@ export class WalCorruptError extends Error {
   }
 }
 
-interface SnapshotRecord {
+export interface SnapshotMark {
   readonly metadata: SnapshotMetadata;
-  /** How many of `Segment.entries` precede this snapshot record. */
+  /** How many of the segment's entries stand before the mark. */
   readonly entriesBefore: number;
   readonly offset: number;
 }
@@ -80,23 +80,23 @@ interface SnapshotRecord {
 export interface Segment {
   readonly name: SegmentName;
   /**
-   * In the order written; a later entry overwrites earlier ones at the same or a higher index.
-   * Entries before the last committed snapshot may be omitted.
+   * In the order written; a later one replaces an earlier one of the same or a higher index. What
+   * stands before the last committed mark may be missing.
    */
   readonly entries: readonly Entry[];
-  readonly snapshots: readonly SnapshotRecord[];
-  /** The segment's last hard state. */
+  readonly snapshots: readonly SnapshotMark[];
+  /** The last one. */
   readonly state: HardState | null;
   readonly metadata: Uint8Array;
-  /** The rolling crc at the start of the segment; null if it has no crc record. */
+  /** The chain's value on which the segment begins; null when it does not say. */
   readonly seed: number | null;
-  /** The rolling crc at `end`. */
+  /** The chain's value at the end. */
   readonly crc: number;
-  /** Offset just past the last valid frame. */
+  /** Behind the last frame to keep. */
   readonly end: number;
-  /** Offset of the last append, or `end` if unknown. Everything before it was synced. */
+  /** Where the last append begins, as far as it is known; all before it was synced. */
   readonly appendStart: number;
-  /** Why the tail after `end` must be truncated; null if it is not torn. */
+  /** Why the frames behind `end` are to be cut off, or null when there are none. */
   readonly torn: string | null;
 }
 
@@ -104,14 +104,13 @@ export interface Segment {
 export function readSegment(name: SegmentName, bytes: Buffer, isLast: boolean): Segment {
   const reader = new SegmentReader(name, bytes);
   const stop = reader.readAll();
-  const tailStatus = classifyTail(bytes, stop, reader.append);
-  if (tailStatus.kind === 'corrupt')
-    throw new WalCorruptError(name.file, stop.offset, tailStatus.reason);
-  const torn = tailStatus.kind === 'torn' ? tailStatus.reason : null;
+  const verdict = judgeTail(bytes, stop, reader.append);
+  if (verdict.kind === 'corrupt') throw new WalCorruptError(name.file, stop.offset, verdict.reason);
+  const torn = verdict.kind === 'torn' ? verdict.reason : null;
   if (torn !== null && !isLast) {
     throw new WalCorruptError(name.file, stop.offset, `${torn}, and a segment follows`);
   }
-  if (!reader.isHeaderComplete(stop.offset)) {
+  if (!reader.isHeaderWhole(stop.offset)) {
     throw new WalCorruptError(name.file, stop.offset, 'the header is incomplete');
   }
   return reader.segment(stop.offset, torn);
@@ -120,10 +119,10 @@ export function readSegment(name: SegmentName, bytes: Buffer, isLast: boolean): 
 class SegmentReader {
   readonly #name: SegmentName;
   readonly #bytes: Buffer;
-  readonly #frames: EntryFrameVerifier;
-  /** Offsets of the entry frames. Decoding waits until it is known which are needed. */
+  readonly #frames: EntryFrames;
+  /** Where their frames begin: they are decoded once it is known which of them are needed. */
   readonly #entries: number[] = [];
-  readonly #snapshots: SnapshotRecord[] = [];
+  readonly #snapshots: SnapshotMark[] = [];
   #state: HardState | null = null;
   #metadata: Uint8Array | null = null;
   #seed: number | null = null;
@@ -133,7 +132,7 @@ class SegmentReader {
   constructor(name: SegmentName, bytes: Buffer) {
     this.#name = name;
     this.#bytes = bytes;
-    this.#frames = new EntryFrameVerifier(bytes);
+    this.#frames = new EntryFrames(bytes);
   }
 
   readAll(): Stop {
@@ -160,7 +159,7 @@ class SegmentReader {
   }
 
   /** A segment gets its name only when its header is durable, so the header cannot be torn. */
-  isHeaderComplete(end: number): boolean {
+  isHeaderWhole(end: number): boolean {
     const inHeader = this.append !== null && this.append.start === 0 && end < this.append.end;
     return this.#metadata !== null && !inHeader;
   }
@@ -188,7 +187,7 @@ class SegmentReader {
       }
       const crc = crc32c(record.data, this.#crc);
       if (crc !== record.crc) return 'crc mismatch';
-      if (!this.#addRecord(record, offset)) return 'unknown record type';
+      if (!this.#take(record, offset)) return 'unknown record type';
       this.#crc = crc;
       return null;
     } catch (cause) {
@@ -198,9 +197,9 @@ class SegmentReader {
   }
 
   #crcRecord(record: WalRecord, length: number, offset: number): StopReason | null {
-    // etcd: any value is accepted while the rolling crc is still 0.
+    // etcd: a chain that has not begun takes any value.
     if (this.#crc !== 0 && record.crc !== this.#crc) return 'crc chain mismatch';
-    // No checksum covers this record, so it must be exactly an append mark or a plain crc record.
+    // No checksum covers this record, so it must look exactly as one of its two forms.
     const mark = appendMarkOf(record, offset);
     if (mark === null && length !== plainCrcRecordSize(record.crc)) return 'malformed record';
     if (mark !== null) this.append = mark;
@@ -209,17 +208,17 @@ class SegmentReader {
     return null;
   }
 
-  #addRecord(record: WalRecord, offset: number): boolean {
+  #take(record: WalRecord, offset: number): boolean {
     switch (record.type) {
       case RecordType.ENTRY:
-        decodeCheckedEntry(record.data);
+        soundEntry(record.data);
         this.#entries.push(offset);
         return true;
       case RecordType.STATE:
-        this.#state = decodeCheckedState(record.data);
+        this.#state = soundState(record.data);
         return true;
       case RecordType.METADATA:
-        this.#addMetadata(record.data, offset);
+        this.#takeMetadata(record.data, offset);
         return true;
       case RecordType.SNAPSHOT: {
         const metadata = decodeWalSnapshot(record.data);
@@ -232,7 +231,7 @@ class SegmentReader {
     }
   }
 
-  /** Drops the entries before a committed snapshot, since recovery starts there or later. */
+  /** The log begins at this mark or at a later one: who recovers it needs nothing before it. */
   #dropBefore(index: Index): void {
     const needed = this.#entries.findLastIndex((at) => this.#entryAt(at).index <= index);
     if (needed <= 0) return;
@@ -246,7 +245,7 @@ class SegmentReader {
     return decodeEntry(decodeRecord(frame.record).data);
   }
 
-  #addMetadata(data: Uint8Array, offset: number): void {
+  #takeMetadata(data: Uint8Array, offset: number): void {
     if (this.#metadata !== null && Buffer.compare(this.#metadata, data) !== 0) {
       throw new WalCorruptError(this.#name.file, offset, 'metadata differ');
     }
@@ -254,16 +253,16 @@ class SegmentReader {
   }
 }
 
-// The crc does not cover a record's type, and entries and hard states begin with the same fields.
-// These checks reject data that fits only the other message, to detect a corrupt type.
+// The chain does not cover a record's type, and entry and hard state have the same first fields. So
+// a damaged type would make one of them the other, were it not for what only one of them can hold.
 
-export function decodeCheckedEntry(data: Uint8Array): Entry {
+function soundEntry(data: Uint8Array): Entry {
   const entry = decodeEntry(data);
   if (entry.term === Number.MAX_SAFE_INTEGER) throw new DecodeError('wal: term is out of range');
   return entry;
 }
 
-export function decodeCheckedState(data: Uint8Array): HardState {
+function soundState(data: Uint8Array): HardState {
   const state = decodeHardState(data);
   if (encodeHardState(state).length < data.length)
     throw new DecodeError('wal: unexpected data in hard state');

@@ -1,4 +1,4 @@
-// Runs the client's scenarios against processes of this server and of etcd.
+// The client's stories, told by processes: this server's and a real etcd's.
 import { clientStories, type Subject } from '../support/client-stories.ts';
 import { startProxy } from '../support/proxies.ts';
 import { findBinaries } from './binaries.ts';

@@ -1,4 +1,5 @@
-// A plain HTTP client for loopback: complete responses, and line streams for the JSON gateway.
+// Plain HTTP to a server on loopback: whole answers, and line streams for the JSON gateway.
+// It knows nothing of etcd.
 import { Agent, type ClientRequest, type IncomingMessage, request } from 'node:http';
 import { connect } from 'node:http2';
 

@@ -1,4 +1,4 @@
-// The data that a snapshot must carry between servers, and the requests that verify it.
+// What a snapshot should carry from one server to another, and the questions that show it has.
 import { expect } from 'vitest';
 import { GrpcClient } from './client.ts';
 import { decode, type Message, method } from './proto.ts';

@@ -1,6 +1,6 @@
-// Token validity after changes to passwords, users and roles, and the boundaries of permission
-// ranges. The same scenarios run on this server and on etcd, with etcd's responses as the expected
-// values.
+// What becomes of tokens when passwords, users and roles change, and which keys a permission is
+// good for at its edges: the same short stories on the server under test and on a real etcd, with
+// the answers that etcd gives written down.
 import { execFile } from 'node:child_process';
 import { mkdtemp, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -116,7 +116,7 @@ async function withUsers(story: (root: Session) => Promise<void>, among = sides)
 }
 
 describe.runIf(exact)('a simple token', () => {
-  it('is invalidated by a password change', () =>
+  it('ends with the password that it was given for', () =>
     withUsers(async (root) => {
       const [one, two] = [await root.login('u', 'p'), await root.login('u', 'p')];
       expect([await one.get('k'), await two.get('k')]).toEqual([OK, OK]);
@@ -128,7 +128,7 @@ describe.runIf(exact)('a simple token', () => {
       expect(await (await root.login('u', 'q')).get('k')).toBe(OK);
     }));
 
-  it('is invalidated by deleting its user, even if the user is recreated', () =>
+  it('ends with its user, and does not come back with the name', () =>
     withUsers(async (root) => {
       const gone = await root.login('u', 'p');
       await root.all([
@@ -140,7 +140,7 @@ describe.runIf(exact)('a simple token', () => {
       expect(await (await root.login('u', 'p')).get('k')).toBe(OK);
     }));
 
-  it('survives role changes, which take effect at once', () =>
+  it('stays when roles change, and can do at once what they say', () =>
     withUsers(async (root) => {
       const user = await root.login('u', 'p');
       await root.all([['UserRevokeRole', { name: 'u', role: 'r' }]]);
@@ -156,7 +156,7 @@ describe.runIf(exact)('a simple token', () => {
       expect(await user.get('k')).toBe(DENIED);
     }));
 
-  it('is invalidated by disabling authentication, and ignored while it is disabled', () =>
+  it('ends when authentication is turned off, and is not looked at while it is', () =>
     withUsers(async (root) => {
       const user = await root.login('u', 'p');
       await root.all([['AuthDisable', {}]]);
@@ -165,7 +165,7 @@ describe.runIf(exact)('a simple token', () => {
       expect([await user.get('k'), await root.get('k')]).toEqual([INVALID, INVALID]);
     }));
 
-  it('does not expire while it is in use', async () => {
+  it('lives as long as it is used', async () => {
     const started = await startBoth([...FLAGS, `--auth-token-ttl=${TTL_SECONDS}`]);
     const seen = started.map((server) => new Side(server));
     const story = async (root: Session): Promise<void> => {
@@ -180,7 +180,7 @@ describe.runIf(exact)('a simple token', () => {
     await withUsers(story, seen).finally(() => end(started, seen));
   });
 
-  it('is rejected if forged, before the request is validated', async () => {
+  it('is refused when it is made up, before anything is said of the request', async () => {
     await withUsers(async (root) => {
       const user = await root.login('u', 'p');
       for (const token of [
@@ -243,7 +243,7 @@ const EDGES: readonly Edge[] = [
   [['k', 'l'], ['l', 'k'], false],
 ];
 
-it.runIf(exact)('permissions cover exactly their key range', () =>
+it.runIf(exact)('permissions are good for the keys that they name', () =>
   withUsers(async (root) => {
     const user = await root.login('u', 'p');
     await root.all([['RoleRevokePermission', { role: 'r', key: Buffer.from('k') }]]);
@@ -261,7 +261,7 @@ it.runIf(exact)('permissions cover exactly their key range', () =>
   }),
 );
 
-it.runIf(exact)('invalid permissions are rejected', () =>
+it.runIf(exact)('permissions that make no sense are refused', () =>
   withUsers(async (root) => {
     for (const [key, end] of [
       ['', ''],
@@ -279,7 +279,7 @@ it.runIf(exact)('invalid permissions are rejected', () =>
   }),
 );
 
-it('an invalid --auth-token fails startup and writes nothing to disk', async () => {
+it('an --auth-token that makes no sense ends the start with nothing on the disk', async () => {
   const dir = await mkdtemp(join(tmpdir(), 'auth-token-'));
   const data = join(dir, 'data');
   const [program = '', ...args] = node;

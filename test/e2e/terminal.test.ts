@@ -1,4 +1,4 @@
-// The log format with and without a terminal. Expects a fresh build.
+// What the program says where somebody looks on, and where nobody does. Expects a fresh build.
 import { afterEach, expect, it } from 'vitest';
 import { Program } from '../support/program.ts';
 
@@ -20,7 +20,7 @@ async function logOf(nodeFlags: readonly string[], ...flags: readonly string[]):
   return program.log;
 }
 
-it('logs in a human-readable format on a terminal, unless a log flag is set', async () => {
+it('has a log for people on a terminal, unless a flag says something about it', async () => {
   expect(await logOf([ON_A_TERMINAL])).toMatch(
     /^\d\d:\d\d:\d\d warn: failed to verify flags error=/m,
   );
@@ -29,6 +29,6 @@ it('logs in a human-readable format on a terminal, unless a log flag is set', as
   }
 });
 
-it("logs in etcd's format without a terminal", async () => {
+it("has etcd's log everywhere else", async () => {
   expect(await logOf([])).toMatch(/^{"level":"warn","ts":".*"failed to verify flags"/m);
 });

@@ -1,10 +1,10 @@
-/** Maintenance RPCs that read the whole database, concurrently with other requests. */
+/** Work of the Maintenance service that reads the whole database, beside that of others. */
 
 import { expect, it } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { startEtcd } from '../../src/index.ts';
 
-it('rejects hash requests beyond its concurrency limit', async () => {
+it('refuses more hashes at once than it can read the database for', async () => {
   await using etcd = await startEtcd({ memory: true });
   const ask = () => etcd.client.rpc.hashKV();
   const asked = Array.from({ length: limits.hashesMax + 1 }, ask);
@@ -14,7 +14,7 @@ it('rejects hash requests beyond its concurrency limit', async () => {
   expect((await ask()).hash).toBe(1084519789);
 });
 
-it('reports the revision that it hashed, under concurrent writes', async () => {
+it('names the revision that it has hashed, while others write', async () => {
   await using etcd = await startEtcd({ memory: true });
   const { client } = etcd;
   const ops = Array.from({ length: 100 }, (_, i) => i);

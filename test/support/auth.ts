@@ -1,4 +1,4 @@
-/** Auth for members without a network: simple tokens and fake password hashes. */
+/** Tokens and passwords for members without a network: simple tokens, and hashes that are none. */
 
 import { SimpleTokens } from '../../src/auth/simple-tokens.ts';
 import type { Passwords, TokenProvider } from '../../src/auth/token-provider.ts';

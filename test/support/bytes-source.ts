@@ -1,4 +1,4 @@
-/** An in-memory byte source for code that reads files. */
+/** A file's bytes in memory, as readers of files take them. */
 export function sourceOf(bytes: Uint8Array) {
   return {
     read: (offset: number, length: number): Promise<Uint8Array> =>

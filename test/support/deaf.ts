@@ -1,4 +1,4 @@
-/** A no-op `ReplicaObserver`, for tests that ignore what a replica reports. */
+/** For members of which nobody wants to hear anything. */
 
 import type { ReplicaObserver } from '../../src/replica/replica.ts';
 
@@ -12,9 +12,8 @@ export const DEAF: ReplicaObserver = {
   readIndexTimedOut() {},
   readIndexOutdated() {},
   readIndexFailed() {},
-  requestCompleted() {},
+  requestAnswered() {},
   proposalFailed() {},
-  campaignRefused() {},
   messageRefused() {},
   roleChanged() {},
   snapshotSaved() {},

@@ -1,5 +1,4 @@
-// Runs `etcd-node lab patroni run` or `check` for tests, and checks that it leaves nothing behind.
-
+// Runs `etcd-node lab patroni run` for tests, and checks that it leaves nothing behind.
 import {
   chmodSync,
   mkdirSync,
@@ -11,9 +10,8 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, parse, resolve } from 'node:path';
-import { expect, onTestFinished, vi } from 'vitest';
-import type { Report } from '../../src/cli/lab/check/report.ts';
-import type { Result } from '../../src/cli/lab/scenario/result.ts';
+import { expect, onTestFinished } from 'vitest';
+import type { Result } from '../../src/lab/scenario/result.ts';
 import { LAB_MS_MAX, left } from './patroni-lab.ts';
 import { Program } from './program.ts';
 
@@ -22,22 +20,7 @@ const CLEAN_UP_MS_MAX = 120_000;
 export const shipped = (name: string): string =>
   readFileSync(`docs/patroni/scenarios/${name}.yml`, 'utf8');
 
-/** Patroni allows no shorter ttl. */
-export const QUICK = { ttl: 20, loop_wait: 2, retry_timeout: 5 };
-
-/** A patroni.yml with that timing. JSON is YAML. */
-export function patroniFile(dcs: object = {}, local: object = {}): string {
-  const postgresql = { use_pg_rewind: true };
-  return JSON.stringify({ bootstrap: { dcs: { ...QUICK, postgresql, ...dcs } }, ...local });
-}
-
-/** A concurrent test passes its own `onTestFinished`. */
-export function startCheck(file: string, flags: readonly string[], onFinished = onTestFinished) {
-  const files = { 'patroni.yml': file };
-  return new ScenarioRun<Report>(['patroni.yml', ...flags], files, onFinished, 'check');
-}
-
-export class ScenarioRun<Json = Result> {
+export class ScenarioRun {
   readonly dir = mkdtempSync(join(tmpdir(), 'scenario-'));
   /** The lab's TMPDIR. */
   readonly tmp = join(this.dir, 'tmp');
@@ -45,31 +28,25 @@ export class ScenarioRun<Json = Result> {
   readonly #base: string;
 
   /** `args` begin with the scenario. `files` are written to the working directory. */
-  constructor(
-    args: readonly string[],
-    files: Readonly<Record<string, string>> = {},
-    onFinished = onTestFinished,
-    verb: 'run' | 'check' = 'run',
-  ) {
+  constructor(args: readonly string[], files: Readonly<Record<string, string>> = {}) {
     mkdirSync(this.tmp);
     for (const dir of [this.dir, this.tmp]) chmodSync(dir, 0o755);
     for (const [name, text] of Object.entries(files)) writeFileSync(join(this.dir, name), text);
-    const name = parse(args[0] ?? '').name + (verb === 'check' ? '-check' : '');
-    this.#base = join(this.dir, 'patroni-results', name);
-    const command = [process.execPath, resolve('dist/etcd.js'), 'lab', 'patroni', verb, ...args];
+    this.#base = join(this.dir, 'patroni-results', parse(args[0] ?? '').name);
+    const command = [process.execPath, resolve('dist/etcd.js'), 'lab', 'patroni', 'run', ...args];
     this.program = new Program(command, { cwd: this.dir, env: { TMPDIR: this.tmp } });
-    onFinished(async () => {
+    onTestFinished(async () => {
       await this.program.close();
       await this.untilNothingIsLeft();
       rmSync(this.dir, { recursive: true });
     }, LAB_MS_MAX);
   }
 
-  file(extension: 'json' | 'xml' | 'html' | `${string}.log`): string {
+  file(extension: 'json' | 'xml' | 'html'): string {
     return readFileSync(`${this.#base}.${extension}`, 'utf8');
   }
 
-  get result(): Json {
+  get result(): Result {
     return JSON.parse(this.file('json'));
   }
 
@@ -82,13 +59,14 @@ export class ScenarioRun<Json = Result> {
   async untilPrinted(text: RegExp): Promise<void> {
     const { program } = this;
     const isThere = (): boolean => program.hasEnded || text.test(program.output);
-    await vi.waitUntil(isThere, { timeout: LAB_MS_MAX });
+    await expect.poll(isThere, { timeout: LAB_MS_MAX }).toBe(true);
     expect(program.output + program.log).toMatch(text);
   }
 
   async untilNothingIsLeft(): Promise<void> {
-    const options = { timeout: CLEAN_UP_MS_MAX, interval: 200 };
-    await vi.waitFor(() => expect(this.leftovers).toEqual([]), options);
+    await expect
+      .poll(() => this.leftovers, { timeout: CLEAN_UP_MS_MAX, interval: 200 })
+      .toEqual([]);
   }
 
   async expectExit(code: number): Promise<void> {

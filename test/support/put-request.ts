@@ -1,4 +1,4 @@
-/** Builds put requests for tests. */
+/** Puts as tests write them. */
 
 import { type Key, keyFromText, type LeaseId, NO_LEASE } from '../../src/base/types.ts';
 import type { PutRequest } from '../../src/codec/gen/etcdserverpb.ts';

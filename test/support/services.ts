@@ -115,7 +115,7 @@ export async function startServices(
     config,
     clock,
     random: { below: () => 0, u64: () => 0n },
-    yieldToLoop: () =>
+    breathe: () =>
       new Promise((resolve) => {
         yields.count++;
         clock.defer(() => {

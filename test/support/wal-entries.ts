@@ -1,4 +1,4 @@
-/** Reads all entries of a WAL segment written by either implementation. */
+/** The entries in a segment of a log, whoever wrote it, from its first record on. */
 
 import { decodeEntry } from '../../src/codec/raftpb.ts';
 import type { Entry } from '../../src/raft/messages.ts';

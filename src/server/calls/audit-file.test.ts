@@ -95,7 +95,7 @@ describe('every line stays one JSON object', () => {
     throw new Error('ENOSPC');
   };
 
-  /** Writes two lines to a disk with five free bytes. */
+  /** Two lines meet a disk with room for five bytes. */
   function overflow(file: { write(line: string): void }, canTruncate = true): void {
     const { writeSync } = fs;
     const short = (fd: number, bytes: unknown) => writeSync(fd, bytes as Buffer, 0, 5);

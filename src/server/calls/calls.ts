@@ -1,9 +1,9 @@
 /**
- * The call lifecycle that all transports share: record metrics, run the method through the
- * `RpcGate`, and respond. An exception fails only its own call. Transports just deliver request
- * bytes and send the results.
+ * What every call of a client passes, whichever way it came: it is counted, carried out behind the
+ * gate and answered, and whatever is thrown on the way ends this call and nothing else. A transport
+ * brings requests as bytes and takes answers; it has no errors to judge.
  *
- * Invariant: a call completes exactly once, and observers cannot change its result.
+ * Invariant: a call is answered once, and what observes it cannot change its answer.
  */
 
 import type { Boundary } from '../../base/boundary.ts';
@@ -27,19 +27,19 @@ export interface Calls {
   readonly monotonic: () => number;
 }
 
-/** Records per-method metrics. Its methods must not throw. */
+/** Counts per method. None of its functions throws. */
 export interface CallObserver {
   started(method: Method, clientApiVersion: string | null): void;
   received(method: Method, bytes: number): void;
   sent(method: Method, bytes: number): void;
   handled(method: Method, code: Code, seconds: number): void;
-  /** Called when a unary call completes, unless its request was missing or malformed. */
-  answered(call: CompletedCall): void;
-  /** Called when a stream receives a malformed message. */
+  /** A unary call that was understood. */
+  answered(call: AnsweredCall): void;
+  /** A stream got what is no message of its kind. */
   receiveFailed(method: Method): void;
 }
 
-export interface CompletedCall {
+export interface AnsweredCall {
   readonly method: UnaryMethod;
   readonly request: Uint8Array;
   /** `null` after an error. */
@@ -54,26 +54,26 @@ export class UnaryCall {
   readonly #calls: Calls;
   readonly #method: UnaryMethod;
   readonly #caller: Caller;
-  readonly #respond: (outcome: Uint8Array | EtcdError) => void;
+  readonly #answer: (outcome: Uint8Array | EtcdError) => void;
   readonly #startedMs: number;
   #request: Uint8Array | null = null;
 
-  /** `respond` is called with the result, even if the caller has cancelled. */
+  /** `answer` is called once, also when the caller is gone. */
   constructor(
     calls: Calls,
     method: UnaryMethod,
     caller: Caller,
-    respond: (outcome: Uint8Array | EtcdError) => void,
+    answer: (outcome: Uint8Array | EtcdError) => void,
   ) {
     this.#calls = calls;
     this.#method = method;
     this.#caller = caller;
-    this.#respond = respond;
+    this.#answer = answer;
     this.#startedMs = calls.monotonic();
     calls.observer.started(method, caller.metadata('client-api-version'));
   }
 
-  /** Executes the request. Any further message is ignored. */
+  /** The request; a second one is not looked at. */
   message(request: Uint8Array): void {
     if (this.#request !== null) return;
     this.#request = request;
@@ -97,73 +97,73 @@ export class UnaryCall {
   }
 
   #fail(error: unknown): void {
-    this.#finish(this.#calls.boundary.toClientError(this.#method.path, error));
+    this.#finish(this.#calls.boundary.answerTo(this.#method.path, error));
   }
 
   #finish(outcome: Uint8Array | EtcdError): void {
     const { observer, monotonic } = this.#calls;
     const [method, request, caller] = [this.#method, this.#request, this.#caller];
     const isAwaited = !caller.cancelled;
-    const reported = this.#deliver(outcome);
-    const response = reported instanceof EtcdError ? null : reported;
+    const told = this.#tell(outcome);
+    const response = told instanceof EtcdError ? null : told;
     if (response !== null && isAwaited) observer.sent(method, response.length);
     const ms = monotonic() - this.#startedMs;
-    observer.handled(method, reported instanceof EtcdError ? reported.code : Code.OK, ms / 1000);
-    if (request === null || reported instanceof MalformedRequest) return;
+    observer.handled(method, told instanceof EtcdError ? told.code : Code.OK, ms / 1000);
+    if (request === null || told instanceof MalformedRequest) return;
     observer.answered({ method, request, response, ms, caller });
   }
 
-  /** Sends the outcome, or an error if sending throws. Returns the one that was sent. */
-  #deliver(outcome: Uint8Array | EtcdError): Uint8Array | EtcdError {
+  /** What the caller was told: an answer that cannot be given is a failure. */
+  #tell(outcome: Uint8Array | EtcdError): Uint8Array | EtcdError {
     const { boundary } = this.#calls;
     const { path } = this.#method;
     try {
-      this.#respond(outcome);
+      this.#answer(outcome);
       return outcome;
     } catch (error) {
-      const reported = boundary.toClientError(path, error);
-      boundary.run(path, () => this.#respond(reported));
-      return reported;
+      const told = boundary.answerTo(path, error);
+      boundary.run(path, () => this.#answer(told));
+      return told;
     }
   }
 }
 
-/** The transport's sink for the responses of a stream. */
-export interface ResponseSink extends Omit<Output<Uint8Array>, 'end'> {
-  /** Ends the stream. `null` means OK. */
+/** Where the answers of a stream go. */
+export interface Answers extends Omit<Output<Uint8Array>, 'end'> {
+  /** Nothing follows; `null` means OK. */
   end(error: EtcdError | null): void;
 }
 
 /**
- * A streaming call. It is open until the service ends it or the caller cancels it, and then it
- * closes the service's `Input` exactly once.
+ * It is open from its construction until its answers end or its caller is gone, whichever is first,
+ * and then closes its input once.
  */
 export class StreamCall implements Output<Uint8Array> {
   readonly #calls: Calls;
   readonly #method: StreamMethod;
-  readonly #sink: ResponseSink;
+  readonly #answers: Answers;
   readonly #startedMs: number;
-  readonly #removeCancelListener: () => void;
+  readonly #forgetCaller: () => void;
   #input: Input<Uint8Array> | null = null;
-  #isClosed = false;
+  #isOver = false;
 
-  constructor(calls: Calls, method: StreamMethod, caller: Caller, sink: ResponseSink) {
+  constructor(calls: Calls, method: StreamMethod, caller: Caller, answers: Answers) {
     this.#calls = calls;
     this.#method = method;
-    this.#sink = sink;
+    this.#answers = answers;
     this.#startedMs = calls.monotonic();
     calls.observer.started(method, caller.metadata('client-api-version'));
-    this.#removeCancelListener = caller.onCancel(() => this.#close(Code.CANCELED));
+    this.#forgetCaller = caller.onCancel(() => this.#close(Code.CANCELED));
     this.#step(() => {
       const input = calls.gate.stream(method, caller, this);
       // The method may have ended the stream at once.
-      if (this.#isClosed) input.close();
+      if (this.#isOver) input.close();
       else this.#input = input;
     });
   }
 
   message(request: Uint8Array): void {
-    if (this.#isClosed) return;
+    if (this.#isOver) return;
     this.#calls.observer.received(this.#method, request.length);
     this.#step(() => this.#input?.message(request));
   }
@@ -173,34 +173,34 @@ export class StreamCall implements Output<Uint8Array> {
   }
 
   get bufferedBytes(): number {
-    return this.#sink.bufferedBytes;
+    return this.#answers.bufferedBytes;
   }
 
   send(message: Uint8Array): void {
-    if (this.#isClosed) return;
+    if (this.#isOver) return;
     this.#calls.observer.sent(this.#method, message.length);
     try {
-      this.#sink.send(message);
+      this.#answers.send(message);
     } catch (error) {
       this.end(error);
     }
   }
 
   onDrain(fn: () => void): void {
-    this.#sink.onDrain(() => this.#calls.boundary.run(this.#method.path, fn));
+    this.#answers.onDrain(() => this.#calls.boundary.run(this.#method.path, fn));
   }
 
   end(error: unknown): void {
-    if (this.#isClosed) return;
+    if (this.#isOver) return;
     const { boundary } = this.#calls;
     const { path } = this.#method;
-    const reported = error === null ? null : boundary.toClientError(path, error);
-    boundary.run(path, () => this.#sink.end(reported));
-    this.#close(codeOf(reported));
+    const told = error === null ? null : boundary.answerTo(path, error);
+    boundary.run(path, () => this.#answers.end(told));
+    this.#close(codeOf(told));
   }
 
   #step(step: () => void): void {
-    if (this.#isClosed) return;
+    if (this.#isOver) return;
     try {
       step();
     } catch (error) {
@@ -210,11 +210,11 @@ export class StreamCall implements Output<Uint8Array> {
   }
 
   #close(code: Code): void {
-    if (this.#isClosed) return;
-    this.#isClosed = true;
+    if (this.#isOver) return;
+    this.#isOver = true;
     const { observer, boundary, monotonic } = this.#calls;
     observer.handled(this.#method, code, (monotonic() - this.#startedMs) / 1000);
-    this.#removeCancelListener();
+    this.#forgetCaller();
     boundary.run(this.#method.path, () => this.#input?.close());
   }
 }

@@ -91,7 +91,7 @@ describe('a call', () => {
     [Maintenance.Alarm, NOTHING, false],
     [Maintenance.HashKV, NOTHING, false],
     [Lease.LeaseLeases, NOTHING, false],
-  ])('to $path is served by a learner only if it allows stale data', (row, request, served) => {
+  ])('of $path reaches a learner only if it may be stale', (row, request, served) => {
     const method: UnaryMethod = { ...row, call: echo.call };
     const call = () => gate.unary(method, request, caller({ 'client-api-version': '3.7.1' }));
     replica.isLearner = true;
@@ -101,7 +101,7 @@ describe('a call', () => {
     expect(call()).toBe(request);
   });
 
-  it('fails the learner check before any other check', () => {
+  it('that a learner refuses is told so before anything else', () => {
     replica = Object.assign(replica, { isLearner: true, lead: null });
     const headers = { hasleader: 'true', 'client-api-version': '\xff' };
     expect(() => gate.unary(echo, NOTHING, caller(headers))).toThrow(errors.notSupportedForLearner);
@@ -120,7 +120,7 @@ function range(serializable: boolean): Uint8Array {
 }
 
 describe('a stream', () => {
-  it('is rejected by a learner, except for Snapshot', () => {
+  it('is for voters, except a snapshot', () => {
     replica.isLearner = true;
     const snapshot: StreamMethod = {
       ...Maintenance.Snapshot,
@@ -142,7 +142,7 @@ describe('a stream', () => {
     expect(other.output.ended).toBeUndefined();
   });
 
-  it('survives shorter periods without a leader', () => {
+  it('outlives shorter times without a leader', () => {
     const { output } = open({ hasleader: 'true' });
     for (let i = 0; i < 5; i++) {
       replica.lead = null;
@@ -153,7 +153,7 @@ describe('a stream', () => {
     expect(output.ended).toBeUndefined();
   });
 
-  it('fails on shutdown, unless it is already closed', () => {
+  it('ends with the member, unless it has ended before', () => {
     const [running, over] = [open(), open()];
     over.input.close();
     gate.close();

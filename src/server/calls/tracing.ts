@@ -1,9 +1,9 @@
 /**
- * OpenTelemetry tracing, configured by etcd's flags. As in etcd, a sampled call gets a server span
- * and a child span for its operation. A `traceparent` header continues the caller's trace.
+ * Distributed tracing behind etcd's flags: a span for every call that is sampled, and one for the
+ * work that it asks for, as etcd exports them. A caller's trace goes on here when it says so.
  *
- * While tracing is disabled, calls bypass this module. Finished spans wait in a bounded queue and
- * are dropped if it is full, so a call never waits for the collector.
+ * Without the flag there is no tracer, and calls do not come by. Spans wait in a bounded queue;
+ * what does not fit is not exported, and no call ever waits for the collector.
  */
 
 import type { Boundary } from '../../base/boundary.ts';
@@ -49,15 +49,15 @@ const EXPORT_INTERVAL_MS = 5000;
 const BATCH_SPANS = 512;
 const EXPORT_TIMEOUT_MS = 10_000;
 const RATE_MAX = 1_000_000;
-/** The instrumentation scopes that etcd uses. */
+/** The names under which etcd's spans are known. */
 const WORK: Scope = { name: 'go.etcd.io/etcd', version: '' };
 const CALLS: Scope = {
   name: 'go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc',
   version: '0.68.0',
 };
 
-type SpanDetails = Pick<Span, 'attributes' | 'events' | 'failure'>;
-type OpenSpan = Omit<Span, 'endNs' | keyof SpanDetails>;
+type Told = Pick<Span, 'attributes' | 'events' | 'failure'>;
+type OpenSpan = Omit<Span, 'endNs' | keyof Told>;
 
 interface Context {
   readonly traceId: Uint8Array;
@@ -69,9 +69,9 @@ export class Tracer {
   readonly #boundary: Boundary;
   readonly #exporter: SpanExporter;
   readonly #resource: Attributes;
-  /** The number of calls sampled per million. */
+  /** Of a million calls, how many are sampled. */
   readonly #rate: bigint;
-  /** The offset from monotonic to wall time. It is fixed, so a span cannot end before it starts. */
+  /** Wall clock less monotonic clock, so that a span cannot end before it began. */
   readonly #epochMs = systemClock.now() - systemClock.monotonic();
   #waiting: Span[] = [];
   #exporting: Promise<void> | null = null;
@@ -96,9 +96,9 @@ export class Tracer {
     });
   }
 
-  /** Runs tracing code inside the error boundary, so that it cannot fail the call. */
-  guard<T>(record: () => T): T | null {
-    return this.#boundary.run('tracing', record);
+  /** A call does not suffer from what is told of it. */
+  guard<T>(tell: () => T): T | null {
+    return this.#boundary.run('tracing', tell);
   }
 
   open(kind: 'server' | 'internal', name: string, { traceId, parentId }: Context): OpenSpan {
@@ -107,9 +107,9 @@ export class Tracer {
     return { scope, kind, name, traceId, spanId, parentId, startNs: this.nowNs() };
   }
 
-  end(span: OpenSpan, details: SpanDetails): void {
+  end(span: OpenSpan, told: Told): void {
     if (this.#waiting.length >= limits.tracedSpansMax) return;
-    this.#waiting.push({ ...span, ...details, endNs: this.nowNs() });
+    this.#waiting.push({ ...span, ...told, endNs: this.nowNs() });
     if (this.#waiting.length >= BATCH_SPANS) this.#export();
   }
 
@@ -119,14 +119,14 @@ export class Tracer {
     return BigInt(whole) * 1_000_000n + BigInt(Math.floor((ms - whole) * 1_000_000));
   }
 
-  /** Exports a batch if one is due. Called periodically with the monotonic time. */
+  /** Called often with the monotonic time. */
   tick(nowMs: number): void {
     if (nowMs < this.#nextExportMs) return;
     this.#nextExportMs = nowMs + EXPORT_INTERVAL_MS;
     this.#export();
   }
 
-  /** Waits for the export in flight, exports one more batch, and closes the exporter. */
+  /** Exports what is left, as long as the collector takes it. */
   async close(): Promise<void> {
     await this.#exporting;
     this.#export();
@@ -147,7 +147,7 @@ export class Tracer {
       await this.#exporter.export(encodeTraces(this.#resource, batch));
       this.#hasFailed = false;
     } catch (error) {
-      // Warn only once per outage, so that an unreachable collector does not flood the log.
+      // Once until it works again: a collector that is away must not fill the log.
       if (!this.#hasFailed) {
         const text = error instanceof Error ? error.message : String(error);
         this.#log.warn('failed to export traces', { error: text, spans: batch.length });
@@ -156,7 +156,7 @@ export class Tracer {
     }
   }
 
-  /** Follows the sampled flag of a valid W3C `traceparent`. Otherwise samples at `#rate`. */
+  /** W3C trace context: who began the trace has decided. */
   #sample(traceparent: string | null): Context | null {
     const given = /^[0-9a-f]{2}-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})/.exec(
       traceparent ?? '',
@@ -174,7 +174,7 @@ export class Tracer {
   }
 }
 
-/** The server span of one call, which is the parent of the spans of its requests. */
+/** One call, with the work that it asks for below it. */
 class CallSpan {
   readonly #tracer: Tracer;
   readonly #method: Method;
@@ -189,7 +189,7 @@ class CallSpan {
     this.#span = tracer.open('server', this.#name, context);
   }
 
-  /** Starts a child span for a request. Returns a function that ends it, or `null` for no span. */
+  /** The span of one request; what it returns ends it. */
   work(request: Uint8Array): (() => void) | null {
     const work = this.#tracer.guard(() => this.#describe(request));
     if (work === null) return null;
@@ -224,14 +224,14 @@ class CallSpan {
     try {
       return describe === undefined ? UNDESCRIBED : describe(request);
     } catch (error) {
-      // The method itself reports the malformed request.
+      // The method will say so.
       if (error instanceof DecodeError) return null;
       throw error;
     }
   }
 }
 
-/** The codes that OpenTelemetry treats as server errors. Other failures are the client's. */
+/** OpenTelemetry: the other codes are the caller's doing. */
 const SERVER_ERRORS: ReadonlySet<Code> = new Set([
   Code.UNKNOWN,
   Code.DEADLINE_EXCEEDED,
@@ -246,7 +246,7 @@ const CODE_NAMES: Readonly<Record<number, string>> = {
   [Code.CANCELED]: 'CANCELLED',
 };
 
-/** Returns `null` if tracing is disabled. */
+/** `null` unless traces are wanted. */
 export function openTracer(config: Settings, log: Log, boundary: Boundary): Tracer | null {
   if (!config.enableDistributedTracing) return null;
   log.debug('distributed tracing enabled', {
@@ -258,7 +258,7 @@ export function openTracer(config: Settings, log: Log, boundary: Boundary): Trac
   return new Tracer(config, log, boundary);
 }
 
-/** Wraps `gate` so that every sampled call gets a span. */
+/** The gate, with a span for every call that comes by and is sampled. */
 export function traced(gate: RpcGate, tracer: Tracer): RpcGate {
   return {
     ...gate,
@@ -270,15 +270,10 @@ export function traced(gate: RpcGate, tracer: Tracer): RpcGate {
     stream(method, caller, output) {
       const span = tracer.call(method, caller);
       if (span === null) return gate.stream(method, caller, output);
-      // A keep-alive's span ends with its response. Other request spans end with the stream.
-      const respondsToEach = method.name === 'LeaseKeepAlive';
+      // A keep-alive is done with its answer; other streams are done when they end.
+      const answersEach = method.name === 'LeaseKeepAlive';
       const open = (seen: Output<Uint8Array>) => gate.stream(method, caller, seen);
-      try {
-        return tracedStream(span, { output, respondsToEach }, open);
-      } catch (error) {
-        span.end(codeOf(error), messageOf(error));
-        throw error;
-      }
+      return tracedStream(span, { output, answersEach }, open);
     },
   };
 }
@@ -292,17 +287,17 @@ function tracedUnary(
     endWork?.();
     span.end(code, message);
   };
-  const succeed = (response: Uint8Array): Uint8Array => {
+  const succeed = (answer: Uint8Array): Uint8Array => {
     end(Code.OK, '');
-    return response;
+    return answer;
   };
   const fail = (error: unknown): never => {
     end(codeOf(error), messageOf(error));
     throw error;
   };
   try {
-    const response = call();
-    return response instanceof Promise ? response.then(succeed, fail) : succeed(response);
+    const answer = call();
+    return answer instanceof Promise ? answer.then(succeed, fail) : succeed(answer);
   } catch (error) {
     return fail(error);
   }
@@ -314,10 +309,7 @@ function messageOf(error: unknown): string {
 
 function tracedStream(
   span: CallSpan,
-  {
-    output,
-    respondsToEach,
-  }: { readonly output: Output<Uint8Array>; readonly respondsToEach: boolean },
+  { output, answersEach }: { readonly output: Output<Uint8Array>; readonly answersEach: boolean },
   open: (output: Output<Uint8Array>) => Input<Uint8Array>,
 ): Input<Uint8Array> {
   const works: (() => void)[] = [];
@@ -327,7 +319,7 @@ function tracedStream(
   };
   const input = open({
     send(message) {
-      if (respondsToEach) works.shift()?.();
+      if (answersEach) works.shift()?.();
       output.send(message);
     },
     get bufferedBytes() {
@@ -341,7 +333,7 @@ function tracedStream(
   });
   return {
     message(request) {
-      const endWork = works.length < limits.tracedRequestsPerStreamMax ? span.work(request) : null;
+      const endWork = works.length < limits.tracedWorksMax ? span.work(request) : null;
       if (endWork !== null) works.push(endWork);
       input.message(request);
     },
@@ -353,16 +345,16 @@ function tracedStream(
   };
 }
 
-/** The description of a request in its span, with etcd's attribute names. */
+/** What a span tells of a request: etcd's names for the attributes of the work. */
 interface Work {
   readonly attributes: Attributes;
-  /** Whether the request is proposed through Raft. */
+  /** It goes through the log. */
   readonly isProposed: boolean;
 }
 
 const UNDESCRIBED: Work = { attributes: [], isProposed: false };
 
-/** Keyed by the method table's `work` name. A result of `null` means that there is no span. */
+/** By the name that the table gives to the work. `null`: a message without a span of its own. */
 const DESCRIBERS: Readonly<Record<string, (request: Uint8Array) => Work | null>> = {
   range: (bytes) => {
     const request = decode(decodeRangeRequest, bytes);
@@ -468,7 +460,7 @@ function firstType(ops: readonly RequestOp[]): string {
   return first === null ? '' : TYPES[first.case];
 }
 
-/** The lease ID of the first put, or -1 if there is no put. */
+/** Of the first put; -1 without one. */
 function firstLease(ops: readonly RequestOp[]): bigint {
   for (const { request } of ops) {
     if (request?.case === 'requestPut') return BigInt(request.value.lease);
@@ -476,7 +468,7 @@ function firstLease(ops: readonly RequestOp[]): bigint {
   return -1n;
 }
 
-/** Converts a key to attribute text. Invalid UTF-8 becomes replacement characters. */
+/** Attributes are text; what is no UTF-8 is shown with replacement characters. */
 function utf8(key: Key): string {
   return Buffer.from(key, 'latin1').toString('utf8');
 }

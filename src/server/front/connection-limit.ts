@@ -1,6 +1,7 @@
 /**
- * Limits the number of client or peer connections. The WAL and the backend need file descriptors
- * too, and a member that had spent them all on clients would exit when it next opened a file.
+ * How many connections one side of a member may hold, clients or other members. Descriptors are
+ * also what the log and the database need: a member that has given all of them to clients would end
+ * at the next file.
  */
 
 import { limits } from '../../base/limits.ts';
@@ -26,7 +27,7 @@ export class ConnectionLimit {
   }
 }
 
-/** `descriptors` is the process's file descriptor limit, or `null` if it is unknown. */
+/** `descriptors`: how many the process may have; `null` where the system does not say. */
 export function clientConnectionsMax(descriptors: number | null): number {
   const { connectionsMax, descriptorsReserved } = limits;
   if (descriptors === null) return connectionsMax;

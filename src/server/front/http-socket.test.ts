@@ -1,4 +1,4 @@
-// Fair scheduling and backpressure for HTTP/1.1 connections.
+// What the HTTP/1.1 connections of clients may take of one turn of the event loop.
 import { createServer, type Server } from 'node:http';
 import { connect, type Socket } from 'node:net';
 import { afterEach, beforeEach, expect, it } from 'vitest';
@@ -45,10 +45,10 @@ async function client(): Promise<Socket> {
 const answerOf = (socket: Socket): Promise<string> =>
   new Promise((resolve) => socket.once('data', (chunk: Buffer) => resolve(chunk.toString())));
 
-it('yields to the event loop while parsing one-byte chunks', async () => {
+it('gives way to others while bodies come in chunks of one byte', async () => {
   const bytes = 10_000;
   http.prependListener('request', (request) => {
-    // Node 26 merges several chunks into one event.
+    // Node 26 hands on several chunks as one.
     request.on('data', (chunk: Buffer) => {
       const endsMs = performance.now() + 0.02 * chunk.length;
       while (performance.now() < endsMs);
@@ -64,11 +64,11 @@ it('yields to the event loop while parsing one-byte chunks', async () => {
   for (const answer of await Promise.all(answers)) expect(answer).toContain(`${bytes} bytes`);
   clearImmediate(next);
   expect(turns.reduce((sum, each) => sum + each)).toBe(2 * bytes);
-  // By itself, Node would parse 64 KiB (10 000 chunks) per connection without yielding.
+  // Node reads 64 KiB of each connection before it looks up, which are 10 000 chunks.
   expect(Math.max(...turns)).toBeLessThan(3000);
 });
 
-it('applies backpressure without data loss when a body is read slowly', async () => {
+it('holds back a client whose body is read slowly, and loses nothing of it', async () => {
   let kept = 0;
   http.prependListener('request', (request) => {
     request.on('data', () => {

@@ -1,9 +1,10 @@
 /**
- * Wraps a client's socket for `node:http`, and feeds the parser small chunks through the fair queue
- * that all connections share. The chunk size adapts to how long the previous chunk took.
+ * A client's connection as `node:http` gets it. What was received is handed on in small pieces,
+ * each of them within the time that one turn of the event loop has for all connections, and as long
+ * as the last one shows that it may be.
  *
- * Safety: Node's parser cannot be interrupted within a chunk, and a body in one-byte HTTP chunks
- * takes a thousand times longer to parse than the same body unchunked.
+ * Safety: Node's parser does not stop before the end of what it was given, and a body in chunks of
+ * one byte takes it a thousand times as long as the same body at once.
  */
 
 import type { Server as HttpServer, IncomingMessage } from 'node:http';
@@ -12,26 +13,26 @@ import { Duplex } from 'node:stream';
 import { assert } from '../../base/assert.ts';
 import { limits } from '../../base/limits.ts';
 import { peerName } from '../../h2/peer-name.ts';
-import { fairQueue } from '../../platform/clock.ts';
+import { receiving } from '../../platform/clock.ts';
 import type { OnConnection } from './listener.ts';
 
-/** If a chunk takes longer than this to process, the chunk size is halved. */
-const CHUNK_MS_MAX = 0.25;
+/** Milliseconds that one piece may take; the next one is half as long then. */
+const PIECE_MS_MAX = 0.25;
 
 export class HttpSocket extends Duplex {
-  /** The client's `host:port`. */
+  /** `host:port` of the other end. */
   readonly peer: string;
   readonly isSecure: boolean;
-  /** The common name of the client's certificate if it identifies a user, otherwise ''. */
+  /** Of the client's certificate, where that makes it a user; otherwise ''. */
   readonly commonName: string;
   readonly #socket: Socket;
-  /** Bytes received and not yet passed to the parser. The socket is paused while any remain. */
+  /** Received and not handed on; the socket is paused while there is some. */
   #rest: Buffer;
-  readonly #flow = fairQueue.createFlow();
-  #chunkBytes: number = limits.httpChunkBytesMin;
+  readonly #hearing = receiving.newcomer();
+  #pieceBytes: number = limits.httpPieceBytesMin;
   #isWaiting = false;
 
-  /** `head` holds the bytes already read from the socket. */
+  /** `head` is what was read of the connection already. */
   constructor(socket: Socket, head: Buffer, commonName: string) {
     super({ decodeStrings: false });
     this.#socket = socket;
@@ -43,20 +44,20 @@ export class HttpSocket extends Duplex {
     socket.on('data', (chunk: Buffer) => {
       this.#rest = chunk;
       this.#isWaiting = true;
-      if (!fairQueue.take(this.#flow, this.#pushChunk)) socket.pause();
+      if (!receiving.take(this.#hearing, this.#handOn)) socket.pause();
     });
     socket.on('end', () => this.push(null));
     socket.on('close', () => this.destroy());
   }
 
-  /** `node:http` expects this method of `net.Socket`. */
+  /** As sockets have them, for `node:http`. */
   setTimeout(ms: number, onTimeout: () => void): void {
     this.#socket.setTimeout(ms, onTimeout);
   }
 
-  /** Runs `work` in this connection's next time slice. */
+  /** Does work for this connection when it is its turn. */
   inTurn(work: () => void): void {
-    fairQueue.wait(this.#flow, work);
+    receiving.wait(this.#hearing, work);
   }
 
   destroySoon(): void {
@@ -76,11 +77,11 @@ export class HttpSocket extends Duplex {
     chunks: readonly { readonly chunk: string | Uint8Array; readonly encoding: BufferEncoding }[],
     done: () => void,
   ): void {
-    let canWrite = true;
+    let hasRoom = true;
     this.#socket.cork();
-    for (const { chunk, encoding } of chunks) canWrite = this.#socket.write(chunk, encoding);
+    for (const { chunk, encoding } of chunks) hasRoom = this.#socket.write(chunk, encoding);
     this.#socket.uncork();
-    this.#written(canWrite, done);
+    this.#written(hasRoom, done);
   }
 
   override _final(done: () => void): void {
@@ -92,45 +93,45 @@ export class HttpSocket extends Duplex {
     done(error);
   }
 
-  #written(canWrite: boolean, done: () => void): void {
-    if (canWrite || this.#socket.writableLength === 0) done();
+  #written(hasRoom: boolean, done: () => void): void {
+    if (hasRoom || this.#socket.writableLength === 0) done();
     else this.#socket.once('drain', done);
   }
 
-  /** Pushes one chunk to the parser. The stream calls `_read` when it wants the next. */
-  readonly #pushChunk = (): void => {
+  /** One piece. `_read` is called when the next one is wanted. */
+  readonly #handOn = (): void => {
     this.#isWaiting = false;
     if (this.destroyed) return;
-    const slice = this.#rest.subarray(0, this.#nextChunkBytes());
-    this.#rest = this.#rest.subarray(slice.length);
-    const wantsMore = this.push(slice);
+    const piece = this.#rest.subarray(0, this.#nextPieceBytes());
+    this.#rest = this.#rest.subarray(piece.length);
+    const wantsMore = this.push(piece);
     if (!wantsMore || this.#rest.length > 0) this.#socket.pause();
   };
 
-  #nextChunkBytes(): number {
-    const { httpChunkBytesMin, httpChunkBytesMax } = limits;
-    const isLong = this.#flow.lastSliceMs > CHUNK_MS_MAX;
-    this.#chunkBytes = isLong
-      ? Math.max(this.#chunkBytes / 2, httpChunkBytesMin)
-      : Math.min(this.#chunkBytes * 2, httpChunkBytesMax);
-    return this.#chunkBytes;
+  #nextPieceBytes(): number {
+    const { httpPieceBytesMin, httpPieceBytesMax } = limits;
+    const isLong = this.#hearing.tookMs > PIECE_MS_MAX;
+    this.#pieceBytes = isLong
+      ? Math.max(this.#pieceBytes / 2, httpPieceBytesMin)
+      : Math.min(this.#pieceBytes * 2, httpPieceBytesMax);
+    return this.#pieceBytes;
   }
 
   #wait(): void {
     this.#socket.pause();
     if (this.#isWaiting) return;
     this.#isWaiting = true;
-    fairQueue.wait(this.#flow, this.#pushChunk);
+    receiving.wait(this.#hearing, this.#handOn);
   }
 }
 
-/** Returns the `HttpSocket` on which a request arrived. */
+/** The connection that `node:http` was given for a request. */
 export function connectionOf({ socket }: Pick<IncomingMessage, 'socket'>): HttpSocket {
   assert(socket instanceof HttpSocket, 'requests of clients come by connections of this kind');
   return socket;
 }
 
-/** Passes client connections to `node:http`, each wrapped in an `HttpSocket`. */
+/** Hands connections of clients to `node:http`. */
 export function pacedBy(http: HttpServer): OnConnection {
   return (socket, head, commonName) => {
     http.emit('connection', new HttpSocket(socket, head, commonName));

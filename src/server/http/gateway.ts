@@ -11,29 +11,29 @@ import type { Method, UnaryMethod } from '../calls/rpc.ts';
 import { Deadlines } from '../front/http-deadlines.ts';
 import { requestFromJson, textBytesMax } from './gateway-request.ts';
 import {
+  answerBidi,
+  answerServerStream,
   JsonRequests,
   type LineSink,
   openStream,
   type StreamDeps,
-  serveBidi,
-  serveServerStream,
 } from './gateway-stream.ts';
 import { grpcTimeoutMs, HttpCaller } from './http-caller.ts';
-import { type Exchange, readBody, sendError, sendMessage } from './http-exchange.ts';
+import { answerError, answerMessage, type Exchange, readBody } from './http-exchange.ts';
 
-interface GatewayDeps extends Omit<StreamDeps, 'deadlines'> {
+export interface GatewayDeps extends Omit<StreamDeps, 'deadlines'> {
   readonly methods: readonly Method[];
 }
 
 export interface Gateway {
-  serve(path: string, exchange: Exchange): void;
-  /** Opens a bidirectional stream of JSON requests. Returns `null` if `path` has no such method. */
+  answer(path: string, exchange: Exchange): void;
+  /** Opens a stream whose requests come as text; `null` when there is none on that path. */
   open(path: string, caller: Caller, sink: LineSink): JsonRequests | null;
-  /** Whether `path` is the route of a bidirectional method. */
+  /** Whether `open` would find one. */
   canOpen(path: string): boolean;
-  /** The maximum size of one request's JSON. */
+  /** Bytes that the text of one request may have. */
   readonly textBytesMax: number;
-  /** Fails the calls whose deadline has passed. Called periodically with the monotonic time. */
+  /** Called often with the monotonic time; ends the calls whose deadline has passed. */
   tick(nowMs: number): void;
 }
 
@@ -51,20 +51,20 @@ export function createGateway(given: GatewayDeps): Gateway {
       if (method?.kind !== 'bidi') return null;
       return new JsonRequests(deps, method, openStream(deps, method, caller, sink));
     },
-    serve(path, exchange) {
+    answer(path, exchange) {
       const method = routes.get(path);
-      if (method === undefined) return sendError(exchange, NOT_FOUND);
+      if (method === undefined) return answerError(exchange, NOT_FOUND);
       const { request } = exchange;
-      if (request.method !== 'POST') return sendError(exchange, METHOD_NOT_ALLOWED);
+      if (request.method !== 'POST') return answerError(exchange, METHOD_NOT_ALLOWED);
       const timeoutMs = grpcTimeoutMs(request);
-      if (timeoutMs instanceof EtcdError) return sendError(exchange, timeoutMs);
+      if (timeoutMs instanceof EtcdError) return answerError(exchange, timeoutMs);
       switch (method.kind) {
         case 'unary':
-          return serveUnary(deps, method, exchange, timeoutMs);
+          return answerUnary(deps, method, exchange, timeoutMs);
         case 'server-stream':
-          return serveServerStream(deps, method, exchange, timeoutMs);
+          return answerServerStream(deps, method, exchange, timeoutMs);
         case 'bidi':
-          return serveBidi(deps, method, exchange, timeoutMs);
+          return answerBidi(deps, method, exchange, timeoutMs);
       }
     },
   };
@@ -73,31 +73,31 @@ export function createGateway(given: GatewayDeps): Gateway {
 const NOT_FOUND = new EtcdError(Code.NOT_FOUND, 'Not Found');
 const METHOD_NOT_ALLOWED = new EtcdError(Code.UNIMPLEMENTED, 'Method Not Allowed');
 
-function serveUnary(
+function answerUnary(
   deps: StreamDeps,
   method: UnaryMethod,
   exchange: Exchange,
   timeoutMs: number | null,
 ): void {
   const caller = new HttpCaller(exchange.request, exchange.client);
-  const refuse = (error: EtcdError): void => sendError(exchange, error);
+  const refuse = (error: EtcdError): void => answerError(exchange, error);
   deps.deadlines.add(timeoutMs, exchange.response, () => {
     refuse(errors.deadlineExceeded);
     caller.cancel();
   });
-  const invoke = (body: Buffer | EtcdError): void => {
-    // Parse first, so that a malformed body is not counted as a call in the metrics.
+  const ask = (body: Buffer | EtcdError): void => {
+    // Only what is a request counts as a call.
     const request = requestFromJson(deps, method, body);
     const call = new UnaryCall(deps.calls, method, caller, (outcome) => {
       if (outcome instanceof EtcdError) return refuse(outcome);
-      const rest = sendMessage(exchange, method.response.type, outcome);
+      const rest = answerMessage(exchange, method.response.type, outcome);
       if (rest === null) return;
-      const abort = (): unknown => exchange.response.destroy();
-      deps.calls.boundary.call(method.path, () => rest, abort);
+      const giveUp = (): unknown => exchange.response.destroy();
+      deps.calls.boundary.call(method.path, () => rest, giveUp);
     });
     call.message(request);
   };
   readBody(deps.requestBytesMax, exchange.request, (body) => {
-    if (!caller.cancelled) deps.calls.boundary.call(method.path, () => invoke(body), refuse);
+    if (!caller.cancelled) deps.calls.boundary.call(method.path, () => ask(body), refuse);
   });
 }

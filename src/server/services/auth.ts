@@ -1,9 +1,9 @@
 /**
- * The Auth service: users, roles and login. Every request goes through Raft and is authorized when
- * applied. Passwords are hashed and compared here, so that no entry holds a plaintext password.
+ * The Auth service: users, roles, and tokens for passwords. Everything goes through the log, where
+ * it is also checked who may; here passwords are hashed and compared, so that no entry carries one.
  *
- * Safety: an unknown user takes as long to reject as a wrong password, so timing does not reveal
- * which users exist. (etcd rejects an unknown user immediately.)
+ * Safety: a user who does not exist costs as much time as a wrong password, so that nobody learns
+ * who exists. (etcd refuses such a user at once.)
  */
 
 import type { Passwords, TokenProvider } from '../../auth/token-provider.ts';
@@ -15,24 +15,20 @@ import type { CommandOf, Outcomes } from '../../replica/entry.ts';
 import type { Caller } from '../calls/access.ts';
 import type { Service } from '../calls/rpc.ts';
 import { appliedErrorText } from '../calls/slow-requests.ts';
-import { headerAt, type ServiceContext } from './context.ts';
+import { type Basis, headerAt } from './basis.ts';
 
 export type AuthService = Service<typeof Auth>;
 
-function logAuthFailure(log: Log, user: string, error: unknown): void {
+function tellRefused(log: Log, user: string, error: unknown): void {
   if (!(error instanceof EtcdError) || error === errors.authNotEnabled) return;
   log.warn('invalid authentication was requested', { user, error: appliedErrorText(error) });
 }
 
 type AuthKind = Exclude<Extract<keyof Outcomes, `auth${string}`>, 'authenticate'>;
 
-export function createAuth(
-  context: ServiceContext,
-  tokens: TokenProvider,
-  passwords: Passwords,
-): AuthService {
-  const { replica, access, log } = context;
-  const header = (): ResponseHeader => headerAt(context);
+export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passwords): AuthService {
+  const { replica, access, log } = basis;
+  const header = (): ResponseHeader => headerAt(basis);
 
   async function propose<C extends AuthKind>(
     kind: C,
@@ -42,8 +38,8 @@ export function createAuth(
     return replica.propose(kind, request, await access.identify(caller));
   }
 
-  /** Creates a handler that proposes the request and responds with only a header. */
-  function headerOnlyHandler<C extends AuthKind>(kind: C) {
+  /** A method whose answer is only that it was done. */
+  function doing<C extends AuthKind>(kind: C) {
     return async (request: CommandOf<C>, caller?: Caller) => {
       await propose(kind, request, caller);
       return { header: header() };
@@ -54,7 +50,7 @@ export function createAuth(
     return Buffer.from(await passwords.hash(password)).toString('base64');
   }
 
-  /** Verifies the password, and returns the auth revision at which it was checked. */
+  /** The auth revision at which this password was right. */
   async function checkPassword(name: string, password: string): Promise<number> {
     const { auth } = access;
     if (!auth.enabled) throw errors.authNotEnabled;
@@ -62,7 +58,7 @@ export function createAuth(
     if (user?.options?.noPassword === true) throw errors.noPasswordUser;
     const { revision } = auth;
     const stored = user === null ? '' : Buffer.from(user.password).toString('latin1');
-    // An empty stored hash matches no password.
+    // A stored password that is empty fits none.
     if (!(await passwords.matches(password, stored === '' ? null : stored))) {
       if (user !== null) log.info('invalid password', { 'user-name': name });
       throw errors.authFailed;
@@ -71,8 +67,8 @@ export function createAuth(
   }
 
   return {
-    authEnable: headerOnlyHandler('authEnable'),
-    authDisable: headerOnlyHandler('authDisable'),
+    authEnable: doing('authEnable'),
+    authDisable: doing('authDisable'),
 
     async authStatus(request, caller) {
       const { enabled, revision } = await propose('authStatus', request, caller);
@@ -83,12 +79,12 @@ export function createAuth(
       await replica.readBarrier();
       for (;;) {
         const revision = await checkPassword(name, password).catch((error: unknown) => {
-          logAuthFailure(log, name, error);
+          tellRefused(log, name, error);
           throw error;
         });
         const command = { name, password: '', simpleToken: tokens.prefix() };
         const { token } = await replica.propose('authenticate', command);
-        // If the auth revision has changed, the password may have changed too, so check it again.
+        // Otherwise the password may have been another one by then.
         if (revision === access.auth.revision) return { header: header(), token };
         log.info('revision when password checked became stale; retrying');
         if (caller?.cancelled === true) throw errors.contextCanceled;
@@ -114,9 +110,9 @@ export function createAuth(
       return { header: header(), users: names };
     },
 
-    userDelete: headerOnlyHandler('authUserDelete'),
+    userDelete: doing('authUserDelete'),
 
-    // As in etcd, the client's own `hashedPassword` is used if `password` is empty.
+    // etcd: without a password it takes over what the client has hashed itself.
     async userChangePassword({ name, password, hashedPassword: given }, caller) {
       const hashedPassword = password === '' ? given : await hashed(password);
       const command = { name, password: '', hashedPassword };
@@ -124,9 +120,9 @@ export function createAuth(
       return { header: header() };
     },
 
-    userGrantRole: headerOnlyHandler('authUserGrantRole'),
-    userRevokeRole: headerOnlyHandler('authUserRevokeRole'),
-    roleAdd: headerOnlyHandler('authRoleAdd'),
+    userGrantRole: doing('authUserGrantRole'),
+    userRevokeRole: doing('authUserRevokeRole'),
+    roleAdd: doing('authRoleAdd'),
 
     async roleGet(request, caller) {
       const { permissions } = await propose('authRoleGet', request, caller);
@@ -138,8 +134,8 @@ export function createAuth(
       return { header: header(), roles: names };
     },
 
-    roleDelete: headerOnlyHandler('authRoleDelete'),
-    roleGrantPermission: headerOnlyHandler('authRoleGrantPermission'),
-    roleRevokePermission: headerOnlyHandler('authRoleRevokePermission'),
+    roleDelete: doing('authRoleDelete'),
+    roleGrantPermission: doing('authRoleGrantPermission'),
+    roleRevokePermission: doing('authRoleRevokePermission'),
   };
 }

@@ -1,21 +1,21 @@
-/** The Cluster service: lists and changes the membership. */
+/** The Cluster service: who the members are, and changing them. */
 
 import { EtcdError, errors } from '../../base/errors.ts';
 import type { MemberId } from '../../base/types.ts';
-import type { CallLeader } from '../../cluster/leader-calls.ts';
+import type { AskLeader } from '../../cluster/leader-calls.ts';
 import { type MemberChanges, normalUrls } from '../../cluster/member-changes.ts';
 import type { Member as ClusterMember } from '../../codec/gen/etcdserverpb.ts';
 import type { Cluster } from '../../codec/gen/methods.ts';
 import type { Member } from '../../replica/members.ts';
 import { type Caller, tokenOf } from '../calls/access.ts';
 import type { Service } from '../calls/rpc.ts';
-import { headerAt, type ServiceContext } from './context.ts';
+import { type Basis, headerAt } from './basis.ts';
 
-/** Forwards a promotion to the leader, since only the leader knows a learner's progress. */
+/** How the leader is asked, which alone knows how far a learner is. */
 export interface PromotePeers {
   /**
-   * Returns the members after the promotion. Rejects with the leader's `memberNotFound`,
-   * `memberNotLearner` or `learnerNotReady` error.
+   * The members afterwards. Rejects with `memberNotFound`, `memberNotLearner` or `learnerNotReady`
+   * when the leader says so.
    */
   promote(
     url: string,
@@ -28,17 +28,17 @@ export interface PromotePeers {
 export type ClusterService = Service<typeof Cluster>;
 
 export function createCluster(
-  context: ServiceContext,
+  basis: Basis,
   changes: MemberChanges,
-  callLeader: CallLeader,
+  askLeader: AskLeader,
   peers: PromotePeers,
 ): ClusterService {
-  const { config, log, replica, access, observation } = context;
-  let hasWarned = false;
+  const { config, log, replica, access, observation } = basis;
+  let isRefusalTold = false;
   const list = (): readonly Member[] => replica.view().members.list();
-  const responseOf = (members: readonly ClusterMember[] = list()) => ({
+  const answer = (members: readonly ClusterMember[] = list()) => ({
     // etcd: headers of this service carry no revision.
-    header: headerAt(context, 0),
+    header: headerAt(basis, 0),
     members,
   });
   const promote = async (id: MemberId): Promise<readonly Member[]> => {
@@ -52,15 +52,15 @@ export function createCluster(
     return list();
   };
   /**
-   * Patroni before 4.0.10 lists the members without a token, or with a stale one after a restart,
-   * which older etcd versions allowed. It retries every few seconds, so warn only once.
+   * Patroni before 4.0.10 asks the gateway for the members before it authenticates, and after a
+   * restart with the token of before, as servers of its time allowed. It asks every few seconds.
    */
-  const requireGatewayUser = async (caller: Caller): Promise<void> => {
+  const knownOverGateway = async (caller: Caller): Promise<void> => {
     try {
       await access.known(caller);
     } catch (error) {
-      if (error instanceof EtcdError && !hasWarned) {
-        hasWarned = true;
+      if (error instanceof EtcdError && !isRefusalTold) {
+        isRefusalTold = true;
         log.warn(
           'refused to list the members to a caller of the JSON API without a valid token; ' +
             'Patroni before 4.0.10 needs --ext-open-member-list',
@@ -72,33 +72,33 @@ export function createCluster(
   return {
     async memberAdd({ peerUrls, isLearner }, caller) {
       if (access.enabled) {
-        // As in etcd, validate the URLs before checking permissions.
+        // etcd: URLs are looked at before rights are.
         normalUrls(peerUrls);
         await access.admin(caller);
       }
       const member = await changes.add(peerUrls, isLearner);
-      return { ...responseOf(), member };
+      return { ...answer(), member };
     },
 
     async memberRemove({ id }) {
       await changes.remove(id);
-      return responseOf();
+      return answer();
     },
 
     async memberUpdate({ id, peerUrls }) {
       await changes.update(id, peerUrls);
-      return responseOf();
+      return answer();
     },
 
     async memberList({ linearizable }, caller) {
       if (linearizable) await replica.readBarrier();
       if (caller?.overGateway !== true) await access.known(caller);
-      else if (!config.extOpenMemberList) await requireGatewayUser(caller);
-      return responseOf();
+      else if (!config.extOpenMemberList) await knownOverGateway(caller);
+      return answer();
     },
 
     async memberPromote({ id }, caller) {
-      // As in etcd, only a token can be forwarded to the leader, not a certificate's identity.
+      // Who is known by a certificate cannot be told to another member; etcd cannot either.
       const token = caller === undefined ? null : tokenOf(caller);
       const wasLearner = replica.view().members.get(id)?.isLearner === true;
       let forwarded = 0;
@@ -108,14 +108,14 @@ export function createCluster(
         await replica.readBarrier();
         return list();
       };
-      const members = await callLeader({
-        runLocal: () => promote(id).catch(unlessDone(forwarded > 0)),
-        notLeaderError: errors.notLeader,
-        forward: (url, signal) =>
+      const members = await askLeader({
+        here: () => promote(id).catch(unlessDone(forwarded > 0)),
+        notHere: errors.notLeader,
+        there: (url, signal) =>
           peers.promote(url, id, token, signal).catch(unlessDone(forwarded++ > 0)),
-        finalErrors: [errors.memberNotFound, errors.memberNotLearner, errors.learnerNotReady],
+        answers: [errors.memberNotFound, errors.memberNotLearner, errors.learnerNotReady],
       });
-      return responseOf(members);
+      return answer(members);
     },
   };
 }

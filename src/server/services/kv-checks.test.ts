@@ -183,7 +183,7 @@ describe('a transaction', () => {
   });
 });
 
-it('limits transaction nesting regardless of --max-txn-ops', () => {
+it('lets transactions be nested only so deep, however many operations are allowed', () => {
   const levels = (count: number): TxnRequest => {
     let ops = [put('a')];
     for (let depth = 1; depth < count; depth++) ops = [nested(ops)];

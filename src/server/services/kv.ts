@@ -1,6 +1,6 @@
-/** The KV service: validates requests, proposes writes and serves reads from the local store. */
+/** The KV service: checks, then a barrier and a read, or a proposal. */
 
-import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
+import { type Identity, NOBODY } from '../../auth/identity.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import type { Steps } from '../../base/steps.ts';
@@ -26,30 +26,30 @@ import type { View } from '../../replica/state-machine.ts';
 import { readTxn } from '../../replica/txn.ts';
 import type { Caller } from '../calls/access.ts';
 import { drained, type Output, type Service } from '../calls/rpc.ts';
-import { headerAt, type ServiceContext } from './context.ts';
+import { type Basis, headerAt } from './basis.ts';
 import { checkDeleteRange, checkPut, checkRange, checkRangeStream, checkTxn } from './kv-checks.ts';
 
-/** The KV handlers. A long read stops when its caller cancels. */
+/** A caller that goes away ends a long read. */
 export type Kv = Service<typeof KV, 'Range'>;
 
-export function createKv(context: ServiceContext): Kv {
-  const { replica, access } = context;
+export function createKv(basis: Basis): Kv {
+  const { replica, access } = basis;
   return {
     range(request, caller) {
       checkRange(request);
-      const call = { atMs: context.clock.monotonic(), caller };
+      const asked = { atMs: basis.clock.monotonic(), caller };
       const { key, rangeEnd } = request;
       const failed = (error: EtcdError): void => {
-        const ms = context.clock.monotonic() - call.atMs;
-        context.observation.kv.readServed('range', ms / 1000, false);
-        context.observation.kv.rangeDone(request, error, ms);
+        const ms = basis.clock.monotonic() - asked.atMs;
+        basis.observation.kv.readAnswered('range', ms / 1000, false);
+        basis.observation.kv.rangeDone(request, error, ms);
       };
       const mayRead = (who: Identity): EtcdError | null => {
         const refused = access.auth.check(who, 'read', key, rangeEnd);
         if (refused !== null) failed(refused);
         return refused;
       };
-      const read = () => access.guard(caller, mayRead, () => readRange(context, request, call));
+      const read = () => access.guard(caller, mayRead, () => readRange(basis, request, asked));
       if (request.serializable) return read();
       return replica.readBarrier().then(read, (error: unknown) => {
         if (error instanceof EtcdError) failed(error);
@@ -58,147 +58,148 @@ export function createKv(context: ServiceContext): Kv {
     },
 
     rangeStream(request, caller, output) {
-      return streamRange(context, request, caller, output);
+      return streamRange(basis, request, caller, output);
     },
 
     async put(request, caller) {
-      if (!context.space.fits(putCost(request))) await context.space.refuse();
+      if (!basis.space.fits(putCost(request))) await basis.space.refuse();
       checkPut(request);
-      const who = access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY;
+      const who = access.enabled ? await access.identify(caller) : NOBODY;
       const { revision, prevKv } = await replica.propose('put', request, who);
-      return { header: headerAt(context, revision), prevKv };
+      return { header: headerAt(basis, revision), prevKv };
     },
 
     async deleteRange(request, caller) {
       checkDeleteRange(request);
-      const who = access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY;
+      const who = access.enabled ? await access.identify(caller) : NOBODY;
       const outcome = await replica.propose('deleteRange', request, who);
       const { revision, deleted, prevKvs } = outcome;
-      return { header: headerAt(context, revision), deleted, prevKvs };
+      return { header: headerAt(basis, revision), deleted, prevKvs };
     },
 
     txn(request, caller) {
-      return txn(context, request, caller);
+      return txn(basis, request, caller);
     },
 
     compact(request, caller) {
-      return compact(context, request, caller);
+      return compact(basis, request, caller);
     },
   };
 }
 
-/** Reads a short range synchronously. A long one yields to heartbeats and other clients. */
+/** Short ranges are answered at once; long ones give way to heartbeats and other clients. */
 function readRange(
-  context: ServiceContext,
+  basis: Basis,
   request: RangeRequest,
-  call: { readonly atMs: number; readonly caller: Caller | undefined },
+  asked: { readonly atMs: number; readonly caller: Caller | undefined },
 ): RangeResponse | Promise<RangeResponse> {
-  const view = context.replica.view();
-  const startedMs = context.clock.monotonic();
-  const respond = (found: RangeResult | EtcdError): RangeResponse => {
-    const endedMs = context.clock.monotonic();
+  const view = basis.replica.view();
+  const startedMs = basis.clock.monotonic();
+  const answer = (found: RangeResult | EtcdError): RangeResponse => {
+    const endedMs = basis.clock.monotonic();
     const ok = !(found instanceof EtcdError);
-    context.observation.kv.rangeRead((endedMs - startedMs) / 1000, ok);
-    context.observation.kv.readServed('range', (endedMs - call.atMs) / 1000, ok);
-    context.observation.kv.rangeDone(request, found, endedMs - call.atMs);
+    basis.observation.kv.rangeRead((endedMs - startedMs) / 1000, ok);
+    basis.observation.kv.readAnswered('range', (endedMs - asked.atMs) / 1000, ok);
+    basis.observation.kv.rangeDone(request, found, endedMs - asked.atMs);
     view.counts.ranges++;
-    return rangeResponse(context, found);
+    return rangeResponse(basis, found);
   };
-  if (request.rangeEnd === '') return respond(view.store.range(request));
+  if (request.rangeEnd === '') return answer(view.store.range(request));
   const { revision } = request;
-  const found = readInSteps(context, { revision, caller: call.caller }, ({ store }) =>
+  const found = readInSteps(basis, { revision, caller: asked.caller }, ({ store }) =>
     store.rangeSteps(request),
   );
-  return found instanceof Promise ? found.then(respond) : respond(found);
+  return found instanceof Promise ? found.then(answer) : answer(found);
 }
 
-/** Runs a possibly long read. The first step runs synchronously, and completes most reads. */
+/** A read that may be long. Most are done with their first step, which is taken at once. */
 function readInSteps<T>(
-  context: ServiceContext,
-  call: { readonly revision: Revision; readonly caller: Caller | undefined },
+  basis: Basis,
+  asked: { readonly revision: Revision; readonly caller: Caller | undefined },
   begin: (view: View) => Steps<T>,
 ): T | Promise<T | EtcdError> {
-  const view = context.replica.view();
+  const view = basis.replica.view();
   const steps = begin(view);
   const first = steps.next();
-  return first.done === true ? first.value : continueRead(context, call, begin, { view, steps });
+  return first.done === true ? first.value : readOn(basis, asked, begin, { view, steps });
 }
 
 /**
- * Continues a long read, yielding between steps. It holds its revision, so compaction deletes
- * nothing that it needs. If a snapshot is installed meanwhile, the read restarts.
+ * Gives way between the steps. What is compacted meanwhile stays until the read is done; when an
+ * install has come between, it begins again.
  */
-async function continueRead<T>(
-  { replica, yieldToLoop }: ServiceContext,
+async function readOn<T>(
+  { replica, breathe }: Basis,
   { revision, caller }: { readonly revision: Revision; readonly caller: Caller | undefined },
   begin: (view: View) => Steps<T>,
   begun: { readonly view: View; readonly steps: Steps<T> },
 ): Promise<T | EtcdError> {
   let { view, steps } = begun;
   for (;;) {
-    const release = view.store.hold(revision);
+    const letGo = view.store.hold(revision);
     try {
       for (;;) {
-        await yieldToLoop();
+        await breathe();
         if (caller?.cancelled === true) return errors.contextCanceled;
         if (view !== replica.view()) break;
         const step = steps.next();
         if (step.done === true) return step.value;
       }
     } finally {
-      release();
+      letGo();
     }
     view = replica.view();
     steps = begin(view);
   }
 }
 
-function rangeResponse(context: ServiceContext, found: RangeResult | EtcdError): RangeResponse {
+function rangeResponse(basis: Basis, found: RangeResult | EtcdError): RangeResponse {
   if (found instanceof EtcdError) throw found;
   const { kvs, more, count, revision } = found;
-  return { header: headerAt(context, revision), kvs, more, count };
+  return { header: headerAt(basis, revision), kvs, more, count };
 }
 
 async function txn(
-  context: ServiceContext,
+  basis: Basis,
   request: TxnRequest,
   caller: Caller | undefined,
 ): Promise<TxnResponse> {
-  const { replica, access } = context;
-  if (!context.space.fits(txnCost(request))) await context.space.refuse();
-  checkTxn(request, context.config.maxTxnOps);
+  const { replica, access } = basis;
+  if (!basis.space.fits(txnCost(request))) await basis.space.refuse();
+  checkTxn(request, basis.config.maxTxnOps);
   const ops = [...request.success, ...request.failure];
   const outcome = ops.every(isRange)
-    ? await readOnlyTxn(context, request, ops, caller)
+    ? await readOnlyTxn(basis, request, ops, caller)
     : await replica.propose(
         'txn',
         request,
-        access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY,
+        access.enabled ? await access.identify(caller) : NOBODY,
       );
   const { revision, succeeded, responses } = outcome;
-  return { header: headerAt(context, revision), succeeded, responses };
+  return { header: headerAt(basis, revision), succeeded, responses };
 }
 
 async function readOnlyTxn(
-  context: ServiceContext,
+  basis: Basis,
   request: TxnRequest,
   ops: readonly RequestOp[],
   caller: Caller | undefined,
 ) {
-  const { replica, access } = context;
-  const receivedMs = context.clock.monotonic();
-  // As in etcd, a transaction with only comparisons counts as serializable and is served locally.
+  const { replica, access } = basis;
+  const askedMs = basis.clock.monotonic();
+  // etcd: with no operations at all "every operation is serializable" holds, so a transaction of
+  // comparisons alone is answered locally.
   if (!ops.every(isSerializable)) await replica.readBarrier();
-  const startedMs = context.clock.monotonic();
+  const startedMs = basis.clock.monotonic();
   const outcome = await access.guard(
     caller,
     (who) => checkTxnAccess(request, who, replica.view()),
-    async () => readInSteps(context, { revision: 0, caller }, (view) => readTxn(request, view)),
+    async () => readInSteps(basis, { revision: 0, caller }, (view) => readTxn(request, view)),
   );
   const ok = !(outcome instanceof EtcdError);
-  const endedMs = context.clock.monotonic();
-  context.observation.kv.readServed('readonlyTxn', (endedMs - receivedMs) / 1000, ok);
-  context.observation.kv.txnDone(request, outcome, endedMs - startedMs);
+  const endedMs = basis.clock.monotonic();
+  basis.observation.kv.readAnswered('readonlyTxn', (endedMs - askedMs) / 1000, ok);
+  basis.observation.kv.txnDone(request, outcome, endedMs - startedMs);
   if (outcome instanceof EtcdError) throw outcome;
   return outcome;
 }
@@ -212,53 +213,53 @@ function isSerializable(op: RequestOp): boolean {
 }
 
 async function compact(
-  context: ServiceContext,
+  basis: Basis,
   request: CompactionRequest,
   caller: Caller | undefined,
 ): Promise<CompactionResponse> {
-  const { replica, access } = context;
-  const who = access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY;
+  const { replica, access } = basis;
+  const who = access.enabled ? await access.identify(caller) : NOBODY;
   try {
     const { revision } = await replica.propose('compaction', request, who);
-    // A physical compaction responds only after this member has deleted the old revisions.
+    // The answer of a physical compaction means that the space is free on this member.
     if (request.physical) await replica.whenCompacted();
-    return { header: headerAt(context, revision) };
+    return { header: headerAt(basis, revision) };
   } catch (error) {
     if (error === errors.compacted && request.physical) await replica.whenCompacted();
     throw error;
   }
 }
 
-/** As in etcd, the first chunk has 10 keys, and later ones adapt to the size of the responses. */
+/** etcd: chunks begin with 10 keys and grow or shrink with the size of what was sent. */
 const FIRST_CHUNK_KEYS = 10;
 
 async function streamRange(
-  context: ServiceContext,
+  basis: Basis,
   request: RangeRequest,
   caller: Caller,
   output: Output<RangeStreamResponse>,
 ): Promise<RangeStreamResponse | null> {
   checkRangeStream(request);
-  if (!request.serializable) await context.replica.readBarrier();
-  return context.access.guard(
+  if (!request.serializable) await basis.replica.readBarrier();
+  return basis.access.guard(
     caller,
-    (who) => context.access.auth.check(who, 'read', request.key, request.rangeEnd),
-    () => streamChecked(context, request, caller, output),
+    (who) => basis.access.auth.check(who, 'read', request.key, request.rangeEnd),
+    () => streamChecked(basis, request, caller, output),
   );
 }
 
 async function streamChecked(
-  context: ServiceContext,
+  basis: Basis,
   request: RangeRequest,
   caller: Caller,
   output: Output<RangeStreamResponse>,
 ): Promise<RangeStreamResponse | null> {
-  const { store } = context.replica.view();
+  const { store } = basis.replica.view();
   // Every chunk reads at the revision of the first one.
   const revision = request.revision > 0 ? request.revision : store.revision;
-  const stream = { context, caller, output, header: headerAt(context, store.revision) };
+  const stream = { basis, caller, output, header: headerAt(basis, store.revision) };
   const range = { ...request, revision, sortOrder: 0, sortTarget: 0, limit: 0 };
-  // As in etcd, a negative limit returns everything in a single response.
+  // etcd: a negative limit is below the size of a chunk, and means everything at once.
   if (request.countOnly || request.limit < 0 || (await isSortedWhole(stream, range, request))) {
     const { sortTarget, limit } = request;
     const whole = { ...range, sortTarget, limit: Math.max(0, limit) };
@@ -269,8 +270,8 @@ async function streamChecked(
 }
 
 /**
- * Whether the request sorts by a target other than the key and fits in one chunk. etcd sorts each
- * chunk, which loses keys if there are several, so we send larger results in key order.
+ * etcd: each chunk is sorted by the target. That makes sense where there is one chunk; with more of
+ * them it loses keys, so they come in key order here.
  */
 async function isSortedWhole(
   stream: RangeStream,
@@ -283,31 +284,28 @@ async function isSortedWhole(
 }
 
 interface RangeStream {
-  readonly context: ServiceContext;
+  readonly basis: Basis;
   readonly caller: Caller;
   readonly output: Output<RangeStreamResponse>;
   readonly header: ResponseHeader;
 }
 
-async function readWhole(
-  { context, caller }: RangeStream,
-  range: ReadOptions,
-): Promise<RangeResult> {
+async function readWhole({ basis, caller }: RangeStream, range: ReadOptions): Promise<RangeResult> {
   const { revision } = range;
-  const found = await readInSteps(context, { revision, caller }, ({ store }) =>
+  const found = await readInSteps(basis, { revision, caller }, ({ store }) =>
     store.rangeSteps(range),
   );
   if (found instanceof EtcdError) throw found;
   return found;
 }
 
-/** Sends all chunks but the last, which it returns. A `limit` of 0 means no limit. */
+/** `limit` 0: none. */
 async function streamChunks(
   stream: RangeStream,
   range: ReadOptions,
   limit: number,
 ): Promise<RangeStreamResponse | null> {
-  const { context, caller, output, header } = stream;
+  const { basis, caller, output, header } = stream;
   let keys = FIRST_CHUNK_KEYS;
   let delivered = 0;
   let from = range.key;
@@ -321,29 +319,29 @@ async function streamChunks(
     }
     output.send({ rangeResponse: { header: null, kvs, more: false, count: 0 } });
     from = next;
-    keys = nextChunk(keys, { kvs, revision: header.revision }, context.config.maxRequestBytes);
+    keys = nextChunk(keys, { kvs, revision: header.revision }, basis.config.maxRequestBytes);
     await (output.bufferedBytes > limits.streamBufferedBytesMax
       ? drained(output, caller)
-      : context.yieldToLoop());
+      : basis.breathe());
   }
   return null;
 }
 
-/** Reads up to `keys` pairs. `next` is the key to continue from, or `null` at the end. */
+/** So many pairs, or what there is to the end; `next` is the key of the pair that follows. */
 async function readChunk(
-  { context, caller }: RangeStream,
+  { basis, caller }: RangeStream,
   range: ReadOptions,
   keys: number,
 ): Promise<{ kvs: readonly EncodedKeyValue[]; next: Key | null }> {
   const kvs: EncodedKeyValue[] = [];
   let from = range.key;
   for (;;) {
-    const found = context.replica.view().store.chunk({ ...range, key: from }, keys - kvs.length);
+    const found = basis.replica.view().store.chunk({ ...range, key: from }, keys - kvs.length);
     if (found instanceof EtcdError) throw found;
     for (const kv of found.kvs) kvs.push(kv);
     if (found.next === null || found.isFull) return { kvs, next: found.next };
     from = found.next;
-    await context.yieldToLoop();
+    await basis.breathe();
     if (caller.cancelled) throw errors.contextCanceled;
   }
 }
@@ -352,7 +350,7 @@ async function countFrom(stream: RangeStream, range: ReadOptions, key: Key): Pro
   return (await readWhole(stream, { ...range, key, countOnly: true })).count;
 }
 
-/** Returns the next chunk's key count. As in etcd, it depends on the last response's full size. */
+/** etcd: sizes are those of a whole range response, with a header of only the revision. */
 function nextChunk(
   keys: number,
   { kvs, revision }: { readonly kvs: readonly EncodedKeyValue[]; readonly revision: Revision },

@@ -55,7 +55,7 @@ describe('granting', () => {
   });
 });
 
-it('reports the revision at which a grant or revoke was applied', async () => {
+it('is told with the revision of the deed, not of the answer', async () => {
   // Proposed a moment later, and applied in the same turn.
   const putNext = async () => {
     for (let i = 0; i < 5; i++) await null;
@@ -71,7 +71,7 @@ it('reports the revision at which a grant or revoke was applied', async () => {
 });
 
 describe('the time to live', () => {
-  it('counts down, and includes the keys on request', async () => {
+  it('counts down, and knows the keys when asked', async () => {
     await grant(id(7n));
     await put('b', id(7n));
     await put('a', id(7n));
@@ -89,8 +89,8 @@ describe('the time to live', () => {
   });
 });
 
-describe('LeaseLeases', () => {
-  it('sorts leases by expiry', async () => {
+describe('the list', () => {
+  it('begins with the lease that ends first', async () => {
     for (const [lease, ttl] of [
       [1n, 30],
       [2n, 10],
@@ -104,7 +104,7 @@ describe('LeaseLeases', () => {
 });
 
 describe('revoking', () => {
-  it('deletes the keys and returns the new revision', async () => {
+  it('deletes the keys and tells the revision after', async () => {
     await grant(id(7n));
     await put('a', id(7n));
     const revoked = await services.run(services.lease.leaseRevoke({ id: id(7n) }));
@@ -115,8 +115,8 @@ describe('revoking', () => {
   });
 });
 
-describe('LeaseKeepAlive', () => {
-  it('responds to each request in order, with the full TTL or 0', async () => {
+describe('keeping alive', () => {
+  it('answers each request in order, with the whole TTL or 0', async () => {
     await grant(id(7n), 10);
     await grant(id(8n), 20);
     for (const lease of [8n, 9n, 7n, 8n]) ask(lease);
@@ -130,7 +130,7 @@ describe('LeaseKeepAlive', () => {
     expect(stream.output.ended).toBeUndefined();
   });
 
-  it('keeps a lease from expiring', async () => {
+  it('keeps a lease', async () => {
     await grant(id(7n), 3);
     await put('a', id(7n));
     for (let i = 0; i < 5; i++) {
@@ -163,13 +163,13 @@ describe('LeaseKeepAlive', () => {
     expect(second).toMatchObject({ id: 8n, ttl: 0 });
   });
 
-  it('ends after a half-close, once all responses are sent', async () => {
+  it('ends when the requests have ended and are answered', async () => {
     await grant(id(7n));
     stream.input.halfClose();
     expect(stream.output.ended).toBeNull();
     stream = openStream();
     ask(7n);
-    // An unknown lease may have an unapplied grant, so this response is asynchronous.
+    // It may be granted and not be applied yet, so its answer takes a moment.
     ask(8n);
     stream.input.halfClose();
     expect(stream.output.ended).toBeUndefined();
@@ -181,12 +181,12 @@ describe('LeaseKeepAlive', () => {
     expect(stream.output.ended).toBeNull();
   });
 
-  it('fails on the first error, and sends nothing after it', async () => {
+  it('ends with the first error, and answers nothing after it', async () => {
     await grant(id(7n));
     services.member.state.lessor.demote();
     ask(7n);
     ask(7n);
-    // As in etcd, a leader whose lessor is not primary waits for promotion or a new leader.
+    // etcd: who leads and is not the primary is about to be, or to see another leader.
     await services.clock.advance(REQUEST_TIMEOUT_MS - 100);
     expect(stream.output.ended).toBeUndefined();
     await services.clock.advance(200);
@@ -197,7 +197,7 @@ describe('LeaseKeepAlive', () => {
     expect(answers()).toEqual([]);
   });
 
-  it('applies backpressure for a slow client, and bounds its queue', async () => {
+  it('holds back for a slow client, and bounds what waits', async () => {
     stream.output.bufferedBytes = limits.streamBufferedBytesMax + 1;
     ask(1n);
     ask(2n);
@@ -211,14 +211,14 @@ describe('LeaseKeepAlive', () => {
     expect(stream.output.ended).toBe(errors.tooManyRequests);
   });
 
-  it('sends nothing after the stream is closed', async () => {
+  it('goes on with nothing once the stream is gone', async () => {
     ask(1n);
     stream.input.close();
     await services.clock.settle();
     expect(answers()).toEqual([]);
   });
 
-  it('fails on an unexpected exception', async () => {
+  it('ends with a bug that it meets', async () => {
     const bug = new Error('bug');
     services.member.state.lessor.renewed = () => Promise.reject(bug);
     ask(1n);
@@ -227,7 +227,7 @@ describe('LeaseKeepAlive', () => {
   });
 });
 
-describe('a follower', () => {
+describe('a member that does not lead', () => {
   const leader = 'http://127.0.0.1:10002';
   let asked: unknown[];
   let fail: Error | null;
@@ -257,7 +257,7 @@ describe('a follower', () => {
     Object.defineProperty(services.replica, 'lead', { get: () => 2n });
   });
 
-  it('forwards keep-alives to the leader, and responds with its own header', async () => {
+  it('has keep-alives answered by the leader, under its own header', async () => {
     ask(7n);
     ask(8n);
     await services.clock.settle();
@@ -273,7 +273,7 @@ describe('a follower', () => {
     ]);
   });
 
-  it('forwards LeaseTimeToLive to the leader, with keys only on request', async () => {
+  it('has remaining times told by the leader, and keys only on request', async () => {
     const whole = await services.run(services.lease.leaseTimeToLive({ id: id(7n), keys: true }));
     expect(whole).toMatchObject({ id: 7n, ttl: 5, grantedTtl: 9, keys: ['a'] });
     const short = await services.run(services.lease.leaseTimeToLive({ id: id(7n), keys: false }));
@@ -284,7 +284,7 @@ describe('a follower', () => {
     ]);
   });
 
-  it('reports a lease as missing if the leader does', async () => {
+  it('believes the leader that a lease is missing', async () => {
     fail = errors.leaseNotFound;
     ask(7n);
     await services.clock.settle();
@@ -294,7 +294,7 @@ describe('a follower', () => {
     expect(told).toMatchObject({ id: 7n, ttl: -1, grantedTtl: 0, keys: [] });
   });
 
-  it('stops forwarding at the request timeout', async () => {
+  it('gives up with the time of a request', async () => {
     fail = new Error('ECONNREFUSED');
     ask(7n);
     await services.clock.settle();
@@ -303,15 +303,15 @@ describe('a follower', () => {
     expect(answers()).toEqual([]);
   });
 
-  it('lists leases from its local state', async () => {
+  it('lists the leases it knows itself', async () => {
     const { leases } = await services.run(services.lease.leaseLeases({}));
     expect(leases).toEqual([{ id: 7n }]);
     expect(asked).toEqual([]);
   });
 });
 
-describe('a leader after a stall', () => {
-  it('confirms its leadership before it renews a lease', async () => {
+describe('a leader that was asleep', () => {
+  it('makes sure that it still leads before it renews', async () => {
     await grant(id(7n));
     let barriers = 0;
     let outcome = (): Promise<void> => Promise.resolve();
@@ -337,7 +337,7 @@ describe('a leader after a stall', () => {
     expect(stream.output.ended).toBe(errors.notPrimaryLessor);
   });
 
-  it('still needs confirmation by a quorum after its next tick', async () => {
+  it('goes on doubting after its first tick, until a quorum has confirmed it', async () => {
     await grant(id(7n));
     let barriers = 0;
     services.replica.readBarrier = () => {
@@ -358,7 +358,7 @@ describe('a leader after a stall', () => {
     expect(barriers).toBe(2);
   });
 
-  it('does not report TTLs while its lessor is not primary', async () => {
+  it('does not tell times that it does not keep', async () => {
     await grant(id(7n));
     services.member.state.lessor.demote();
     // Nor that a lease is missing: a new leader may not have applied its grant yet.

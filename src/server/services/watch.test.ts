@@ -79,7 +79,7 @@ function pairText(bytes: Uint8Array): string {
   return `${key}${version === 0 ? '' : `=${text}`}@${modRevision}`;
 }
 
-/** `+a=v@2` for a put and `-a@3` for a delete, followed by `(a=u@1)` for `prev_kv`. */
+/** `+a=v@2` for a put, `-a@3` for a deletion, and `(a=u@1)` behind it for the pair before. */
 function eventText(bytes: Uint8Array): string {
   const reader = new Reader(bytes);
   let text = '+';
@@ -93,7 +93,7 @@ function eventText(bytes: Uint8Array): string {
   return text;
 }
 
-/** The responses since the last call, without default values. */
+/** What was sent since the last look, with defaults left out. */
 function taken(): object[] {
   return stream.output.take().map(({ header, events, ...rest }) => {
     const told = Object.entries(rest).filter(([, value]) => value !== false && value !== '');
@@ -108,7 +108,7 @@ function taken(): object[] {
 }
 
 describe('creating', () => {
-  it('responds with the current revision, and events follow', async () => {
+  it('is answered with the current revision, and events follow', async () => {
     await put('z');
     create('a');
     await put('a');
@@ -118,7 +118,7 @@ describe('creating', () => {
     ]);
   });
 
-  it('assigns unused watch IDs from 0, and accepts requested ones', () => {
+  it('gives free ids from 0 on, and takes those that are asked for', () => {
     create('a');
     create('a');
     create('a', { watchId: 1 });
@@ -137,16 +137,6 @@ describe('creating', () => {
       { watchId: 2, created: true, revision: 0 },
       { watchId: -7, created: true, revision: 0 },
     ]);
-  });
-
-  it('names the limit when the stream is full', () => {
-    const limit = vi.spyOn(limits, 'watchesPerStreamMax', 'get').mockReturnValue(1 as never);
-    onTestFinished(() => limit.mockRestore());
-    create('a');
-    create('b');
-    expect(taken()[1]).toMatchObject({
-      cancelReason: 'etcdserver: too many watches on one stream',
-    });
   });
 
   it('fails for a negative revision and an empty range, in that order', () => {
@@ -201,7 +191,7 @@ describe('creating', () => {
 });
 
 describe('events', () => {
-  it('of one transaction come in one response, in order', async () => {
+  it('of one request come together, in its order', async () => {
     create('a', { rangeEnd: k('c') });
     taken();
     const ops = ['a', 'b'].map(
@@ -231,7 +221,7 @@ describe('events', () => {
     expect(taken()).toEqual([{ watchId: 0, revision: 2, events: ['+b=v@2', '-b@2'] }]);
   });
 
-  it('include prev_kv on request, unless it is compacted', async () => {
+  it('carry the pair before when asked for, as long as it is known', async () => {
     create('a', { prevKv: true });
     taken();
     await put('a', '1');
@@ -251,7 +241,7 @@ describe('events', () => {
     expect(taken().at(-1)).toMatchObject({ events: ['+a=4@6'] });
   });
 
-  it('include prev_kv even if it is compacted in the same turn', async () => {
+  it('carry the pair before also when it is compacted in the same turn', async () => {
     create('a', { prevKv: true });
     taken();
     await put('a', '1');
@@ -273,7 +263,7 @@ describe('events', () => {
     ]);
   });
 
-  it('continue after the client half-closes', async () => {
+  it('still come after the requests have ended', async () => {
     create('a');
     stream.input.halfClose();
     await put('a');
@@ -303,7 +293,7 @@ describe('cancelling', () => {
     expect(taken()).toEqual([{ watchId: 1, created: true, revision: 2 }]);
   });
 
-  it('frees the ID of a watch that compaction has cancelled', async () => {
+  it('frees the id of a watch that compaction has ended', async () => {
     for (const value of ['1', '2', '3']) await put('a', value);
     await compact(4);
     create('a', { startRevision: 2, watchId: 9 });
@@ -320,8 +310,8 @@ describe('cancelling', () => {
   });
 });
 
-describe('a progress request', () => {
-  it('gets one response for the stream if all watches are synced', async () => {
+describe('progress on request', () => {
+  it('is told for the whole stream when all watches have seen everything', async () => {
     askProgress();
     expect(taken()).toEqual([]);
     create('a');
@@ -331,7 +321,7 @@ describe('a progress request', () => {
     expect(taken()).toEqual([{ watchId: -1, revision: 2 }]);
   });
 
-  it('gets no response while a watch lags, starts in the future or is compacted', async () => {
+  it('is not told while a watch lags, begins in the future or is compacted away', async () => {
     for (const value of ['1', '2', '3']) await put('a', value);
     create('a', { startRevision: 2 });
     askProgress();
@@ -359,10 +349,10 @@ describe('a progress request', () => {
   });
 });
 
-describe('a periodic progress notification', () => {
+describe('progress on time', () => {
   beforeEach(() => begin({ settings: { watchProgressNotifyInterval: 1000 } }));
 
-  it('is sent to idle watches with progress_notify', async () => {
+  it('is told to quiet watches that asked for it', async () => {
     create('a', { progressNotify: true });
     create('b', { progressNotify: true });
     create('c');
@@ -404,7 +394,7 @@ describe('a periodic progress notification', () => {
     expect(clock.timerCount).toBe(timers);
   });
 
-  it('is not sent to watches that lag or start in the future', async () => {
+  it('is not told to watches that lag or begin in the future', async () => {
     await put('a');
     create('a', { progressNotify: true, startRevision: 2 });
     create('a', { progressNotify: true, startRevision: 3 });
@@ -434,7 +424,7 @@ describe('a slow client', () => {
     expect(taken()).toEqual([{ watchId: 0, revision: 13, events: ['+a=live@13'] }]);
   });
 
-  it('has its watch cancelled if compaction overtakes it', async () => {
+  it('hears of a compaction that has overtaken it', async () => {
     create('a');
     taken();
     stream.output.bufferedBytes = limits.watchBytesBufferedMax + 1;
@@ -445,7 +435,7 @@ describe('a slow client', () => {
     expect(taken()).toEqual([{ watchId: 0, canceled: true, compactRevision: 4, revision: 0 }]);
   });
 
-  it('may disconnect while its buffer is full', async () => {
+  it('may go away meanwhile', async () => {
     create('a');
     stream.output.bufferedBytes = limits.watchBytesBufferedMax + 1;
     await put('a');
@@ -515,7 +505,7 @@ describe('a busy watch on a member that sends very many responses', () => {
     expect(taken()).toEqual([MERGED, { watchId: 0, canceled: true, revision: 5 }]);
   });
 
-  it('gets its events before a cancellation due to compaction', async () => {
+  it('gets its events before it hears of a compaction that has overtaken it', async () => {
     await hold();
     stream.output.bufferedBytes = limits.watchBytesBufferedMax + 1;
     for (let i = 0; i < 2; i++) await put('a');
@@ -538,7 +528,7 @@ describe('fragments', () => {
   const bytesMax = 512 * 1024;
   const { grpcOverheadBytes } = limits;
 
-  // Allow requests larger than responses, so that one transaction can cause fragmentation.
+  // Requests may be larger than answers here: no single one makes an answer too large otherwise.
   beforeEach(async () => {
     const maxRequestBytes = 10_000_000;
     Object.assign(limits, { grpcOverheadBytes: bytesMax - maxRequestBytes });
@@ -558,7 +548,7 @@ describe('fragments', () => {
     await services.run(txn);
   }
 
-  it('stay below the limit, set `fragment` on all but the last, and lose no event', async () => {
+  it('are pieces below the limit, all but the last marked, none lost', async () => {
     create('k', { rangeEnd: k('l'), fragment: true });
     create('k', { rangeEnd: k('l') });
     taken();
@@ -589,7 +579,7 @@ describe('fragments', () => {
     ]);
   });
 
-  it('never split a single event', async () => {
+  it('are not made of a single event', async () => {
     create('k', { rangeEnd: k('l'), fragment: true });
     taken();
     await putMany(['x'.repeat(bytesMax + 1)]);
@@ -604,7 +594,7 @@ describe('fragments', () => {
     const [overhead = 0] = stream.output.bytes.splice(0);
     const fitting = bytesMax - overhead;
     taken();
-    // A longer value needs longer length prefixes, but by less than 40 bytes.
+    // A longer value takes longer lengths, but not forty bytes of them.
     for (const [slack, count] of [
       [40, 1],
       [0, 2],

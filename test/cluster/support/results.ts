@@ -1,4 +1,4 @@
-// Writes a run's measurements to the file named by RESULTS, if set.
+// Figures of a run, for whoever asks for them: RESULTS names a file.
 
 import { mkdir, writeFile } from 'node:fs/promises';
 import { cpus, release } from 'node:os';

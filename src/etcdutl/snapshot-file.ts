@@ -1,0 +1,92 @@
+/**
+ * A bbolt file as an operator has it: a saved snapshot, or the database of a Go member. It is only
+ * read. What is wrong with it as a whole is said in bbolt's words.
+ */
+
+import { createHash } from 'node:crypto';
+import type { DiskFile } from '../base/ports.ts';
+import { readMeta } from '../bbolt/format.ts';
+import type { BboltReader } from '../bbolt/reader.ts';
+import { openBboltFile } from '../bbolt/source.ts';
+import { pathError } from '../commands/files.ts';
+import { systemDisk } from '../platform/disk.ts';
+
+export interface SnapshotFile {
+  readonly file: DiskFile;
+  readonly bytes: number;
+}
+
+/** A snapshot ends with the SHA-256 of all that comes before. */
+export const HASH_BYTES = 32;
+const SECTOR_BYTES = 512;
+const READ_BYTES = 1024 * 1024;
+const FIRST_BYTES = 4096;
+const META_PAGES = 2;
+const MAGIC = 0xed0c_daed;
+const MAGIC_AT = 16;
+const VERSION = 2;
+
+/** The file is closed again when `use` has ended. */
+export async function withFile<T>(path: string, use: (file: SnapshotFile) => Promise<T>) {
+  let file: DiskFile;
+  try {
+    file = await systemDisk.open(path, 'read');
+  } catch (error) {
+    throw pathError('open', path, error);
+  }
+  try {
+    return await use({ file, bytes: await file.size() });
+  } finally {
+    await file.close();
+  }
+}
+
+/** Throws when no bbolt would open the file, and when its end is missing. */
+export async function openSnapshot({ file, bytes }: SnapshotFile): Promise<BboltReader> {
+  const first = await file.read(0, FIRST_BYTES).catch(() => Buffer.alloc(0));
+  try {
+    return await openBboltFile(file);
+  } catch (error) {
+    throw new Error(openProblem(Buffer.from(first), bytes) ?? integrityText(error), {
+      cause: error,
+    });
+  }
+}
+
+/** etcd: pages are whole sectors, so a hash behind them shows in the size of the file. */
+export async function checkHash(
+  { file, bytes }: SnapshotFile,
+  advance: (bytes: number) => void,
+): Promise<void> {
+  if (bytes % SECTOR_BYTES !== HASH_BYTES) {
+    throw new Error('snapshot missing hash but --skip-hash-check=false');
+  }
+  const hash = createHash('sha256');
+  const end = bytes - HASH_BYTES;
+  for (let at = 0; at < end; ) {
+    const piece = await file.read(at, Math.min(READ_BYTES, end - at));
+    if (piece.length === 0) throw new Error('the snapshot was truncated while it was read');
+    hash.update(piece);
+    at += piece.length;
+    advance(piece.length);
+  }
+  const expected = await file.read(end, HASH_BYTES);
+  const got = hash.digest();
+  if (got.equals(expected)) return;
+  throw new Error(`expected sha256 [${[...expected].join(' ')}], got [${[...got].join(' ')}]`);
+}
+
+/** What bbolt says of a file that it does not open; null when it would open it. */
+function openProblem(first: Buffer, bytes: number): string | null {
+  if (first.length < FIRST_BYTES) return 'invalid database';
+  if (bytes < META_PAGES * FIRST_BYTES) return `file size too small ${bytes}`;
+  if (readMeta(first) !== null) return null;
+  if (first.readUInt32LE(MAGIC_AT) !== MAGIC) return 'invalid database';
+  return first.readUInt32LE(MAGIC_AT + 4) === VERSION ? 'checksum error' : 'version mismatch';
+}
+
+/** etcd's text for what its checker finds, of which this is the first. */
+export function integrityText(error: unknown): string {
+  const reason = error instanceof Error ? error.message : String(error);
+  return `snapshot file integrity check failed. 1 errors found.\n${reason}`;
+}
