@@ -11,25 +11,12 @@ import { median, percentile } from './statistics.ts';
 
 const MEMBERS = 3;
 const IDLE_S = 60;
-/** The start's compilation and garbage collections are over by then. */
+/** Time for the garbage collections that follow a start or a load. */
 const SETTLE_MS = 20_000;
+/** A linearizable read costs a round of heartbeats, so these stand for 17 minutes of uptime. */
+const WARM_UP_READS = 10_000;
 const CYCLES = 1000;
 const RESPONSE_MS_MAX = 60_000;
-
-const idle: Row = {
-  name: 'idle-tls',
-  group: 'dcs',
-  title: (scale) => `three idle members with TLS, ${scaled(IDLE_S, scale)} s`,
-  lines: [{ figure: 'cpu', what: 'CPU of each, % of a core', goal: 1 }],
-  async measure({ cluster, scale }) {
-    cluster.useTls();
-    const leader = await cluster.start(MEMBERS);
-    await sleep(SETTLE_MS * Math.min(1, scale));
-    const { ms, cpuMs } = await cluster.timed('idle', () => sleep(1000 * scaled(IDLE_S, scale)));
-    check('the leader still leads', await leader.isLeader(), true);
-    return { cpu: (100 * cpuMs) / ms / MEMBERS };
-  },
-};
 
 /** One HTTP/1.1 connection that is kept alive, as Patroni has. */
 class Gateway {
@@ -57,6 +44,30 @@ class Gateway {
 }
 
 const PREFIX = { key: btoa('/service/'), range_end: btoa('/service0') };
+
+const idle: Row = {
+  name: 'idle-tls',
+  group: 'dcs',
+  title: (scale) => `three idle members with TLS, ${scaled(IDLE_S, scale)} s`,
+  lines: [
+    { figure: 'cold', what: 'after the start: CPU of each, % of a core' },
+    { figure: 'warm', what: 'warm: CPU of each, % of a core', goal: 1 },
+  ],
+  async measure({ cluster, scale }) {
+    cluster.useTls();
+    const leader = await cluster.start(MEMBERS);
+    const idleCpu = async (run: string): Promise<number> => {
+      await sleep(SETTLE_MS * Math.min(1, scale));
+      const { ms, cpuMs } = await cluster.timed(run, () => sleep(1000 * scaled(IDLE_S, scale)));
+      check('the leader still leads', await leader.isLeader(), true);
+      return (100 * cpuMs) / ms / MEMBERS;
+    };
+    const cold = await idleCpu('cold');
+    const gateway = new Gateway(leader);
+    for (let i = 0; i < scaled(WARM_UP_READS, scale); i++) await gateway.post('kv/range', PREFIX);
+    return { cold, warm: await idleCpu('warm') };
+  },
+};
 
 /** Turns authentication on, and logs in as a user who may use only Patroni's keys. */
 async function logIn(gateway: Gateway): Promise<void> {

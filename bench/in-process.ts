@@ -1,11 +1,12 @@
-/** A process that measures the test kit and the simulator of a build: `in-process DIST SCALE`. */
+/** Measures the test kit or the simulator of a build: `in-process DIST SCALE ROW`. */
 
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type * as Package from '../src/index.ts';
+import { callLogCost } from './call-log.ts';
 import { check, scaled } from './row.ts';
 
-const [dist = '', scale] = process.argv.slice(2);
+const [dist = '', scale, row] = process.argv.slice(2);
 const api: typeof Package = await import(pathToFileURL(join(dist, 'index.mjs')).href);
 const COUNT = scaled(30, Number(scale));
 
@@ -45,7 +46,10 @@ const writer: Package.SimulationWorker = async ({ client, clock, name, signal })
   }
 };
 
-const start = await warmCpuMs(starts);
-const idle = await warmCpuMs(() => minutes({ workers: [idler], faults: [] }));
-const busy = await warmCpuMs(() => minutes({ workers: [writer, writer, writer] }));
-console.log(JSON.stringify({ start, idle, busy }));
+if (row === 'call-log') console.log(JSON.stringify(await callLogCost(api, Number(scale))));
+else {
+  const start = await warmCpuMs(starts);
+  const idle = await warmCpuMs(() => minutes({ workers: [idler], faults: [] }));
+  const busy = await warmCpuMs(() => minutes({ workers: [writer, writer, writer] }));
+  console.log(JSON.stringify({ start, idle, busy }));
+}

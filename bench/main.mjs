@@ -10,7 +10,9 @@ const HERE = import.meta.dirname;
 const dir = mkdtempSync(join(tmpdir(), 'etcd-bench-code-'));
 process.once('exit', () => rmSync(dir, { recursive: true }));
 await build({
-  input: ['run', 'profile-hook', 'in-process'].map((name) => join(HERE, `${name}.ts`)),
+  input: ['run', 'profile-hook', 'in-process', 'rewind-process'].map((name) =>
+    join(HERE, `${name}.ts`),
+  ),
   platform: 'node',
   // Paths relative to the sources stay valid. `import.meta.url` is the bundle's.
   transform: { target: 'es2023', define: { 'import.meta.dirname': JSON.stringify(HERE) } },

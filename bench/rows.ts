@@ -8,6 +8,7 @@ import { LOADS } from './loads.ts';
 import { OPERATIONS } from './operations.ts';
 import { run } from './processes.ts';
 import { PROGRESS } from './progress.ts';
+import { REWIND } from './rewind.ts';
 import { GROUPS, type Row } from './row.ts';
 import { rowOf } from './tool.ts';
 import { V2 } from './v2.ts';
@@ -22,12 +23,30 @@ const KIT: Row = {
     { figure: 'idle', what: 'a simulated minute of three idle members, ms' },
     { figure: 'busy', what: 'the same with three puts a second and the default faults, ms' },
   ],
-  async measure({ side: { build }, scale }) {
+  measure: inProcess('kit'),
+};
+
+const CALL_LOG: Row = {
+  name: 'call-log',
+  group: 'other',
+  reference: 'none',
+  title: () => 'CPU time of a put in the test kit, with its client',
+  lines: [
+    { figure: 'off1', what: 'one caller, without the call log, µs' },
+    { figure: 'share1', what: 'one caller, with the call log, % of that', limit: 110 },
+    { figure: 'off50', what: '50 callers, without the call log, µs' },
+    { figure: 'share50', what: '50 callers, with the call log, % of that', limit: 110 },
+  ],
+  measure: inProcess('call-log'),
+};
+
+function inProcess(row: string): Row['measure'] {
+  return async ({ side: { build }, scale }) => {
     if (build === null) throw new Error('etcd has no test kit');
     const script = fileURLToPath(new URL('in-process.mjs', import.meta.url));
-    return JSON.parse((await run([build.node, script, build.dist, String(scale)])).output);
-  },
-};
+    return JSON.parse((await run([build.node, script, build.dist, String(scale), row])).output);
+  };
+}
 
 export const ROWS: readonly Row[] = [
   ...LOADS.map(rowOf),
@@ -37,6 +56,8 @@ export const ROWS: readonly Row[] = [
   PROGRESS,
   ...V2,
   KIT,
+  ...REWIND,
+  CALL_LOG,
   LAB,
 ].sort((a, b) => GROUPS.indexOf(a.group) - GROUPS.indexOf(b.group));
 

@@ -1,5 +1,5 @@
-// The fast checks, side by side: format and lint, types, the rules of the house. Prints what each
-// has to say once it is through, and fails when one of them does.
+// Runs the fast checks in parallel: formatting and lint, types, layers and determinism. Prints the
+// output of those that fail.
 
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
@@ -11,7 +11,7 @@ const CHECKS = {
   biome: ['biome', 'check', '.'],
   types: ['tsc', '--noEmit', '--incremental', '--tsBuildInfoFile', TYPES_SEEN],
   page: ['tsc', '-p', 'src/ui', '--incremental', '--tsBuildInfoFile', PAGE_SEEN],
-  tidy: ['vitest', 'run', '--reporter=dot', 'test/project/tidy.test.ts'],
+  architecture: ['vitest', 'run', '--reporter=dot', 'test/project/architecture.test.ts'],
 };
 
 /**

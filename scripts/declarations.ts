@@ -7,15 +7,15 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { posix } from 'node:path';
 import type { Plugin } from 'rolldown';
 import { type FlagName, flagNames, settingName, specOf } from '../src/config/flags.ts';
+import { reachableDeclarations } from './reachable-declarations.ts';
 
 const TSC_OUTPUT = 'node_modules/.cache/declarations';
 const ENTRY_POINTS = ['index', 'node-test', 'jest', 'vitest'];
-const RELATIVE_IMPORT = /(?:from |import\()['"](\.[^'"]+)\.[jt]s['"]/g;
 
 export function declarations(): Plugin {
   return {
     name: 'declarations',
-    // Written directly, because the bundler would print a line for each of these hundreds of files.
+    // Written directly, because the bundler would print a line for each of these files.
     writeBundle({ dir = '.' }) {
       const emit = (name: string, text: string): void => {
         mkdirSync(posix.join(dir, posix.dirname(name)), { recursive: true });
@@ -32,12 +32,8 @@ export function declarations(): Plugin {
 }
 
 function* publicDeclarations(): Iterable<readonly [module: string, text: string]> {
-  const modules = new Set(ENTRY_POINTS);
-  for (const module of modules) {
-    const text = readFileSync(`${TSC_OUTPUT}/${module}.d.ts`, 'utf8');
-    for (const [, path = ''] of text.matchAll(RELATIVE_IMPORT)) {
-      modules.add(posix.join(posix.dirname(module), path));
-    }
+  const read = (module: string): string => readFileSync(`${TSC_OUTPUT}/${module}.d.ts`, 'utf8');
+  for (const [module, text] of reachableDeclarations(ENTRY_POINTS, read)) {
     yield [module === 'config/options' ? 'config/computed-options' : module, text];
   }
   yield ['config/options', documentedOptions()];

@@ -2,9 +2,9 @@
 
 import { type Job, runJob } from './upkeep/backup-jobs.ts';
 
-// The member decides when this process ends, also when their whole process group is signalled.
+// Ignore signals sent to the whole process group: the member decides when this process exits.
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => undefined);
-// Not `process.exit`, which would wait for a write to a directory that does not respond.
+// `process.exit` is not used because it would wait for a write to a hung file system.
 process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'));
 process.on('message', (job: Job) => {
   void runJob(job).then((result) => process.send?.(result));

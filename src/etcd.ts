@@ -1,4 +1,4 @@
-/** The program: etcd's command line, one member, etcd's exit codes. */
+/** Entry point of `etcd`: runs one member, with etcd's command line and exit codes. */
 
 import { isatty } from 'node:tty';
 import { AssertionError } from './base/assert.ts';
@@ -28,14 +28,14 @@ import {
 import { flushStdio, stdio } from './platform/stdio.ts';
 import { RejectedFileError } from './tls/material.ts';
 
-/** What this program can do beside being a member: each is loaded by who asks for it. */
+/** Subcommands. Each is imported only when it is invoked. */
 const COMMANDS = new Map<string, () => Promise<(words: readonly string[]) => Promise<number>>>([
-  ['dev', async () => (await import('./dev/dev.ts')).dev],
-  ['gateway', async () => (await import('./proxy/commands.ts')).proxyCommand('gateway')],
-  ['grpc-proxy', async () => (await import('./proxy/commands.ts')).proxyCommand('grpc-proxy')],
-  ['lab', async () => (await import('./lab/patroni.ts')).lab],
-  ['run', async () => (await import('./dev/run.ts')).run],
-  ['serve', async () => (await import('./dev/serve.ts')).serve],
+  ['dev', async () => (await import('./kit/dev/dev.ts')).dev],
+  ['gateway', async () => (await import('./cli/proxy/commands.ts')).proxyCommand('gateway')],
+  ['grpc-proxy', async () => (await import('./cli/proxy/commands.ts')).proxyCommand('grpc-proxy')],
+  ['lab', async () => (await import('./cli/lab/patroni.ts')).lab],
+  ['run', async () => (await import('./kit/dev/run.ts')).run],
+  ['serve', async () => (await import('./kit/dev/serve.ts')).serve],
 ]);
 
 /** The first line of a member's log. */
@@ -66,10 +66,10 @@ async function main(): Promise<void> {
     process.exitCode = parsed.exitCode;
     return;
   }
-  // Who says anything about the log gets etcd's forms.
-  const isForPeople = !parsed.isLogSet && isatty(STDERR);
+  // Any explicit log setting selects etcd's log formats, even on a terminal.
+  const useTerminalFormat = !parsed.isLogSet && isatty(STDERR);
   if (parsed.kind === 'fail') {
-    openLogs(parsed.log, parsed.notes, isForPeople);
+    openLogs(parsed.log, parsed.notes, useTerminalFormat);
     stdio.err(parsed.stderr);
     await flushStdio();
     process.exitCode = parsed.exitCode;
@@ -77,7 +77,7 @@ async function main(): Promise<void> {
   }
   const { config, notes } = parsed;
   const settings = { ...logSettings(config), journal: launched.journal };
-  const log = openLogs(settings, [VERSION_NOTE, ...notes], isForPeople).configured;
+  const log = openLogs(settings, [VERSION_NOTE, ...notes], useTerminalFormat).configured;
   try {
     await run(config, launched, log);
   } catch (error) {
@@ -91,7 +91,7 @@ async function main(): Promise<void> {
       log.warn('do not reuse discovery token; generate a new one to bootstrap a cluster');
       process.exit(1);
     }
-    // etcd: "discovery failed", whatever it was that failed.
+    // etcd logs "discovery failed" for a startup error of any cause.
     const isTlsFile = error instanceof RejectedFileError;
     log.fatal(isTlsFile ? 'failed to load TLS files' : 'discovery failed', {
       error: textOf(error),
@@ -110,14 +110,14 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
     memory: null,
     pacesWatches: true,
     holdsCommits: true,
-    between: (peers) => peers,
+    wrapPeers: (peers) => peers,
     onFatal: (error) => log.fatal('member failed', { error: textOf(error) }),
     onRemoved() {
       log.warn('server error', {
         error: 'the member has been permanently removed from the cluster',
       });
       log.warn('data-dir used by this member must be removed');
-      // etcd: a success, so that nobody starts it again.
+      // Exit with 0, as etcd does, so that a supervisor does not restart the member.
       const closed = running?.close() ?? Promise.resolve();
       closed.then(
         () => process.exit(0),
@@ -138,11 +138,15 @@ async function run(config: Settings, launched: Launched, log: Log): Promise<void
 const DEFAULT_LOG = { level: 'info', format: 'json', outputs: ['default'] } as const;
 
 /**
- * Both logs, with the notes in them. `settings` is null while they are not known. etcd: an output
- * that cannot be opened is a flag that does not verify, before all others.
+ * Opens the default and configured loggers and writes `notes` to them. `settings` is null if not
+ * yet known. As in etcd, an output that cannot be opened is reported before any other flag error.
  */
-function openLogs(settings: LogOptions | null, notes: readonly LogNote[], isForPeople: boolean) {
-  const form = isForPeople ? ({ format: 'terminal' } as const) : {};
+function openLogs(
+  settings: LogOptions | null,
+  notes: readonly LogNote[],
+  useTerminalFormat: boolean,
+) {
+  const form = useTerminalFormat ? ({ format: 'terminal' } as const) : {};
   const log = createLog({ ...DEFAULT_LOG, ...form });
   try {
     const configured = settings === null ? log : createLog({ ...settings, ...form });
@@ -158,7 +162,7 @@ function openLogs(settings: LogOptions | null, notes: readonly LogNote[], isForP
   }
 }
 
-/** Errors that speak for themselves: the folder, the address or the settings are wrong. */
+/** Errors in the data directory, an address or the settings. They are logged without a stack. */
 const PLAIN_ERRORS: ReadonlySet<string> = new Set([
   'BootstrapError',
   'EngineError',
@@ -174,7 +178,7 @@ function textOf(error: unknown): string {
 }
 
 main().catch((error: unknown) => {
-  // As Go ends after a panic.
+  // Mimic a Go panic: print the message and stack, and exit with code 2.
   const stack = error instanceof Error ? `\n\n${error.stack ?? ''}` : '';
   const text = `panic: ${error instanceof Error ? error.message : error}${stack}\n`;
   standardQueue(STDERR).write(Buffer.from(text), () => undefined);

@@ -1,7 +1,7 @@
-/** The program: etcd's tool for snapshots and for data folders that no server uses. */
+/** Entry point of `etcdutl`, the tool for snapshots and offline data directories. */
 
-import { execute } from './commands/command-line.ts';
-import { etcdutl } from './etcdutl/commands.ts';
+import { execute } from './cli/commands/command-line.ts';
+import { etcdutl } from './cli/etcdutl/commands.ts';
 import { honorNohup } from './platform/nohup.ts';
 import { flushStdio, stdio } from './platform/stdio.ts';
 

@@ -5,6 +5,7 @@ export { EtcdError } from './base/errors.ts';
 export type { Fault } from './base/fault.ts';
 export type { Auth, Cluster, Maintenance } from './client/admin.ts';
 export { connect, type EtcdClient } from './client/client.ts';
+export { decodeKeyValue, decodeWatchEvent } from './client/decode.ts';
 export {
   ClientError,
   CompactedError,
@@ -36,37 +37,52 @@ export {
 export type { Watcher, WatchOptions } from './client/watch.ts';
 /** What a start rejects with. */
 export { ValueError } from './config/go-text.ts';
+export type {
+  Call,
+  CallControls,
+  CallFault,
+  CallFilter,
+  CallHold,
+  CallHoldOptions,
+  CallLog,
+  CallLogEvent,
+  CallWaitOptions,
+} from './kit/embed/calls/types.ts';
 export {
   type ClusterOptions,
   type EtcdCluster,
   type LinkFault,
   startCluster,
-} from './embed/cluster.ts';
-export type { CallFault } from './embed/faults/calls.ts';
-export type { DiskFault } from './embed/faults/disk.ts';
-export type { ClientLink, LinkOptions } from './embed/link.ts';
-export { type Etcd, type MembershipStep, startEtcd } from './embed/member.ts';
-export type { EtcdOptions } from './embed/options.ts';
+} from './kit/embed/cluster.ts';
+export type { DiskFault } from './kit/embed/faults/disk.ts';
+export type { ServerLog } from './kit/embed/group/server-logs.ts';
+export type { ClientLink, LinkOptions } from './kit/embed/link.ts';
+export { type Etcd, type MembershipStep, startEtcd } from './kit/embed/member.ts';
+export type { EtcdOptions } from './kit/embed/options.ts';
 export {
   type EtcdInThread,
   startEtcdInThread,
+  type ThreadCallControls,
   type ThreadFault,
+  type ThreadHold,
   type ThreadLink,
   type ThreadOptions,
-} from './embed/remote/in-thread.ts';
-export type { Difference, Seed, SeedValue } from './embed/state/contents.ts';
-export type { AuthOptions, AuthUser } from './embed/state/credentials.ts';
-export type { Logger } from './log/log.ts';
-export { BootstrapError } from './replica/bootstrap-error.ts';
-export { ListenError } from './server/front/listener.ts';
-export type { SimulationFault } from './simulation/fault-kinds.ts';
+} from './kit/embed/remote/in-thread.ts';
+export type { Checkpoint, Rewindable, Rewound } from './kit/embed/state/checkpoints.ts';
+export type { Difference, Seed, SeedValue } from './kit/embed/state/contents.ts';
+export type { AuthOptions, AuthUser } from './kit/embed/state/credentials.ts';
+export type { KeyScope } from './kit/embed/state/key-scope.ts';
+export type { SimulationFault } from './kit/simulation/fault-kinds.ts';
 export type {
   SimulationClock,
   SimulationContext,
   SimulationOptions,
   SimulationWorker,
-} from './simulation/options.ts';
-export type { ScheduledFault } from './simulation/schedule.ts';
-export { SimulationError, type SimulationResult, simulate } from './simulation/simulate.ts';
+} from './kit/simulation/options.ts';
+export type { ScheduledFault } from './kit/simulation/schedule.ts';
+export { SimulationError, type SimulationResult, simulate } from './kit/simulation/simulate.ts';
+export type { Logger } from './log/log.ts';
+export { BootstrapError } from './replica/bootstrap-error.ts';
+export { ListenError } from './server/front/listener.ts';
 export { EngineError } from './storage/errors.ts';
 export { TlsError } from './tls/material.ts';

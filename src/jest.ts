@@ -1,7 +1,7 @@
 /** `import { test } from 'etcd-node/jest'`: Jest's `test`, with a new etcd for each test. */
 
 import { ValueError } from './config/go-text.ts';
-import { type EtcdTest, testWith } from './embed/fixture.ts';
+import { type EtcdTest, testWith } from './kit/embed/fixture.ts';
 
 type Register = (name: string, run: () => Promise<void>, timeout?: number) => void;
 

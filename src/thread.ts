@@ -2,9 +2,9 @@
 
 import { parentPort } from 'node:worker_threads';
 import { must } from './base/assert.ts';
-import { Dispatcher } from './embed/remote/dispatcher.ts';
-import type { ThreadRequest, ThreadResponse } from './embed/remote/thread-channel.ts';
-import { errorToSend } from './embed/remote/thread-errors.ts';
+import { Dispatcher } from './kit/embed/remote/dispatcher.ts';
+import type { ThreadRequest, ThreadResponse } from './kit/embed/remote/thread-channel.ts';
+import { errorToSend } from './kit/embed/remote/thread-errors.ts';
 
 const test = must(parentPort, 'this file runs in a worker thread');
 const dispatcher = new Dispatcher();

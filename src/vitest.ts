@@ -1,8 +1,8 @@
 /** `import { test } from 'etcd-node/vitest'`: an etcd for each test that asks for one. */
 
 import { test as base } from 'vitest';
-import { type Fixture, startLogged } from './embed/fixture.ts';
-import type { EtcdOptions } from './embed/options.ts';
+import { type Fixture, startLogged } from './kit/embed/fixture.ts';
+import type { EtcdOptions } from './kit/embed/options.ts';
 
 interface Context extends Fixture {
   /** For all tests of a file or a suite: `test.override({ etcdOptions: { time: 'manual' } })`. */

@@ -1,4 +1,4 @@
-# The README's test command. The full checks are .ci/run and .ci/long, which need root on Debian.
+# The tests, lint and types. The full checks are .ci/run and .ci/long, which need root on Debian.
 name: test
 
 on:
@@ -28,3 +28,5 @@ jobs:
           node-version: ${{ matrix.node }}
           cache: npm
       - run: npm ci && npm test
+      - run: npm run check
+        if: matrix.os == 'ubuntu-latest'

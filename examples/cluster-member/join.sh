@@ -16,12 +16,11 @@ finish() {
 }
 trap finish EXIT
 
-# Repeats a command for up to a minute, while the members are running.
+# Repeats a command for up to a minute, while the members are running. Each attempt waits for the server.
 eventually() {
   local deadline=$((SECONDS + 60))
   until "$@" >"$data/etcdctl.log" 2>&1; do
     ((SECONDS < deadline)) && kill -0 "$!" || return 1
-    sleep 0.5
   done
 }
 

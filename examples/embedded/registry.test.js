@@ -16,6 +16,8 @@ test('registration survives a lost response', async ({ etcd, client }) => {
   const lost = etcd.fail({ method: 'put', isCarriedOut: true });
   await register(client, 'api', '10.0.0.1');
   assert.equal(lost.hits, 1);
+  const outcomes = etcd.calls({ method: 'put', prefix: 'services/' }).map((call) => call.outcome);
+  assert.deepEqual(outcomes, ['UNAVAILABLE', 'OK']);
   assert.equal(await lookUp(client, 'api'), '10.0.0.1');
 });
 

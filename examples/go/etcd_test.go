@@ -81,6 +81,20 @@ func TestWriteTakesEffectAlthoughResponseIsLost(t *testing.T) {
 	expect(t, client, "owner", "me")
 }
 
+func TestWatchResumesAfterItsLastEvent(t *testing.T) {
+	t.Parallel()
+	store := Start(t, "/stores", nil)
+	client := connect(t, store)
+	responses := client.Watch(t.Context(), "config")
+	seen := put(t, client, "config", "1")
+	<-responses
+	store.Call("fail", Fields{"method": "watch", "key": "config"})
+	again := store.Call("waitForCall", Fields{"method": "watch", "count": 2}).Awaited
+	if again.RequestedRevision != seen+1 {
+		t.Fatalf("resumed at revision %d, want %d", again.RequestedRevision, seen+1)
+	}
+}
+
 func TestWatchResumesAcrossCompaction(t *testing.T) {
 	t.Parallel()
 	store := Start(t, "/stores", nil)

@@ -12,7 +12,7 @@ import (
 // Fields is the body of a request.
 type Fields map[string]any
 
-// Handle is a store, cluster, member, link or fault, as the last response described it.
+// Handle is a store, cluster, member, link, fault or hold, as the last response described it.
 type Handle struct {
 	t           *testing.T
 	Path        string
@@ -21,7 +21,17 @@ type Handle struct {
 	Hits        int
 	Keys        map[string]any
 	UnhitFaults []struct{ Cause string }
+	Calls       []LoggedCall
+	Awaited     LoggedCall `json:"call"` // The result of waitForCall and reached.
+	Log         struct{ Text string }
 	Error       string
+}
+
+// LoggedCall is an entry of the call log. See /openapi.json for its other fields.
+type LoggedCall struct {
+	ID, Revision, RequestedRevision int64
+	Method, Outcome                 string
+	Keys                            []string
 }
 
 // Start creates one of "/stores" or "/clusters", and closes it after the test.
@@ -32,8 +42,12 @@ func Start(t *testing.T, kind string, options Fields) Handle {
 	}
 	h := send(t, "POST", kind, options)
 	t.Cleanup(func() {
+		log := h.Call("callLog", Fields{"last": 50}).Log.Text
 		for _, fault := range send(t, "DELETE", h.Path, nil).UnhitFaults {
 			t.Errorf("this fault was never hit, so it tested nothing: %s", fault.Cause)
+		}
+		if t.Failed() {
+			t.Logf("The end of etcd's call log:\n%s", log)
 		}
 	})
 	return h

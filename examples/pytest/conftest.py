@@ -10,7 +10,7 @@ import requests
 
 
 class Handle:
-    """A store, cluster, member, link or fault. Its fields are those of the last response."""
+    """A store, cluster, member, link, fault or hold. Its fields are those of the last response."""
 
     def __init__(self, send, fields):
         self._send = send
@@ -56,6 +56,8 @@ def etcd_send(etcd_env):
 def fresh(send, path, **options):
     handle = Handle(send, send("POST", path, {"time": "manual", **options}))
     yield handle
+    # pytest shows what a fixture prints only if the test has failed.
+    print(f"The end of etcd's call log:\n{handle.call('callLog', last=50).log['text']}")
     unhit = [fault["cause"] for fault in send("DELETE", handle.path)["unhitFaults"]]
     if unhit:
         pytest.fail(f"these faults were never hit, so they tested nothing: {unhit}")

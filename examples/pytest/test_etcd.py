@@ -2,6 +2,7 @@
 
 import base64
 import json
+from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlsplit
 
 import etcd3gw
@@ -43,6 +44,22 @@ def test_a_write_takes_effect_although_its_response_is_lost(store):
     assert fault.refresh().hits == 1
     assert not client.create("owner", "me")  # A plain retry concludes that another client won.
     assert store.call("dump").keys == {"owner": "me"}
+
+
+def claim(client, name):
+    """With put() in place of create(), two clients could both become the owner."""
+    return not client.get("owner") and client.create("owner", name)
+
+
+def test_only_one_of_two_racing_clients_wins(store):
+    check = store.call("hold", method="range", key="owner", isCarriedOut=True)
+    with ThreadPoolExecutor() as pool:
+        slow = pool.submit(claim, connect(store), "slow")
+        check.call("reached")  # The slow client has found no owner, but does not know it yet.
+        fast = claim(connect(store), "fast")
+        check.call("release")
+    assert (fast, slow.result()) == (True, False)
+    assert [txn["succeeded"] for txn in store.call("calls", method="txn").calls] == [True, False]
 
 
 def watch(client, key, revision):

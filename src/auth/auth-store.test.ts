@@ -9,7 +9,7 @@ import { encodeRole, encodeUser, Type } from '../codec/gen/authpb.ts';
 import { encode } from '../codec/wire.ts';
 import { AuthStore, type AuthStoreOptions } from './auth-store.ts';
 import { newUser } from './auth-tables.ts';
-import { NOBODY } from './identity.ts';
+import { ANONYMOUS_IDENTITY } from './identity.ts';
 
 const k = keyFromText;
 const OPEN = '\x00' as Key;
@@ -63,7 +63,7 @@ class Store {
 }
 
 describe('rows', () => {
-  it('are those of etcd, with the first revision in a new database', async () => {
+  it('match the encoding of etcd, starting at auth revision 1', async () => {
     const store = new Store();
     expect(await store.hexRows(buckets.auth)).toEqual(['authRevision 0000000000000001']);
     store.addUser('root');
@@ -89,7 +89,7 @@ describe('rows', () => {
     ]);
   });
 
-  it('are all that another life needs', async () => {
+  it('restore the auth store after a restart', async () => {
     const { rows, auth } = new Store().withUsers('ä', 'b');
     const next = new AuthStore({ ...authOptions(), rows });
     for (const table of next.tables) {
@@ -103,7 +103,7 @@ describe('rows', () => {
 });
 
 describe('users', () => {
-  it('need a name that is new and that a database of etcd can hold', () => {
+  it('need a unique, non-empty name within the key size limit of bbolt', () => {
     const store = new Store();
     expect(store.addUser('')).toBe(errors.userEmpty);
     expect(store.addUser('u')).toBeNull();
@@ -116,7 +116,7 @@ describe('users', () => {
     expect(store.auth.revision).toBe(revision);
   });
 
-  it('keep their password in the form in which the proposer hashed it', () => {
+  it('store the password hash from the proposer', () => {
     const store = new Store();
     expect(store.addUser('u', { hashed: 'no base64' })).toBe(errors.noPasswordUser);
     expect(store.addUser('u', { hashed: 'YQ' })).toBe(errors.noPasswordUser);
@@ -128,7 +128,7 @@ describe('users', () => {
     expect(change('%%')).toBe(errors.noPasswordUser);
     expect(change(Buffer.from('other').toString('base64'))).toBeNull();
     expect(password()).toBe('other');
-    // What a member before 3.5 has proposed.
+    // Members older than 3.5 propose the plaintext password.
     expect(change('', 'plain')).toBeNull();
     expect(password()).toBe('hash of plain');
     expect(change('', 'x'.repeat(73))).toBe(errors.noPasswordUser);
@@ -139,7 +139,7 @@ describe('users', () => {
     );
   });
 
-  it('may have no password for good', () => {
+  it('created with noPassword can never get a password', () => {
     const store = new Store().withUsers();
     expect(store.addUser('cn', { options: { noPassword: true } })).toBeNull();
     expect(store.auth.user('cn')?.password).toHaveLength(0);
@@ -154,7 +154,7 @@ describe('users', () => {
     );
   });
 
-  it('get roles in the order of their bytes, each once', () => {
+  it('keep their roles unique and in byte order', () => {
     const { auth, ...store } = new Store();
     expect(auth.grantRole('u', 'r')).toBe(errors.userNotFound);
     auth.addUser({ name: 'u', password: '', options: null, hashedPassword: HASHED });
@@ -176,7 +176,7 @@ describe('users', () => {
 });
 
 describe('permissions of a role', () => {
-  it('need a range that contains something', () => {
+  it('need a valid, non-empty range', () => {
     const store = new Store();
     expect(store.auth.grantPermission({ name: 'r', perm: null })).toBe(errors.permissionNotGiven);
     expect(store.grant('r', Type.READ, '')).toBe(errors.invalidAuthMgmt);
@@ -187,7 +187,7 @@ describe('permissions of a role', () => {
     for (const end of ['', '\x00', 'c']) expect(store.grant('r', Type.READ, 'b', end)).toBeNull();
   });
 
-  it('are found again by key and end, but only the first with the key is changed', () => {
+  it('are matched by key and range end, and only the first for a key is updated', () => {
     const store = new Store();
     store.auth.addRole('r');
     store.grant('r', Type.READ, 'b');
@@ -208,8 +208,8 @@ describe('permissions of a role', () => {
   });
 });
 
-describe('switching on and off', () => {
-  it('needs root with the role root', () => {
+describe('enabling and disabling auth', () => {
+  it('requires a root user with the root role', () => {
     const { auth } = new Store();
     expect(auth.enable()).toBe(errors.rootUserNotExist);
     auth.addUser({ name: 'root', password: '', options: null, hashedPassword: HASHED });
@@ -220,7 +220,7 @@ describe('switching on and off', () => {
     expect([auth.disable(), auth.disable(), auth.revision]).toEqual([null, null, revision + 1]);
   });
 
-  it('protects root while it is on', () => {
+  it('protects the root user and role while auth is enabled', () => {
     const { auth } = new Store().withUsers();
     auth.addRole('root');
     expect(auth.deleteUser('root')).toBe(errors.invalidAuthMgmt);
@@ -232,7 +232,7 @@ describe('switching on and off', () => {
     expect(auth.deleteUser('root')).toBe(errors.userNotFound);
   });
 
-  it('ends every token', () => {
+  it('invalidates all tokens', () => {
     const options = authOptions();
     const auth = new AuthStore({ ...options, rows: new MemoryRows() });
     auth.addUser({ name: 'root', password: '', options: null, hashedPassword: HASHED });
@@ -243,7 +243,7 @@ describe('switching on and off', () => {
     expect(login()).toEqual({ token: 'p.8' });
     auth.disable();
     auth.enable();
-    // Had it been kept, making it again would be a bug.
+    // If the token had been kept, issuing it again would fail an assertion.
     expect(login()).toEqual({ token: 'p.8' });
     expect(auth.authenticate({ name: 'x', password: '', simpleToken: 'q' }, 9)).toBe(
       errors.authFailed,
@@ -251,20 +251,20 @@ describe('switching on and off', () => {
   });
 });
 
-describe('checks', () => {
-  it('let everybody do everything while they are off', () => {
+describe('permission checks', () => {
+  it('allow everything while auth is disabled', () => {
     const { auth } = new Store();
-    expect(auth.check(NOBODY, 'write', k('a'))).toBeNull();
-    expect(auth.checkAdmin(NOBODY)).toBeNull();
-    expect(auth.root).toBe(NOBODY);
+    expect(auth.check(ANONYMOUS_IDENTITY, 'write', k('a'))).toBeNull();
+    expect(auth.checkAdmin(ANONYMOUS_IDENTITY)).toBeNull();
+    expect(auth.root).toBe(ANONYMOUS_IDENTITY);
   });
 
-  it('look at who asks, then at the revision, then at permissions', () => {
+  it('test the identity, then the auth revision, then the permissions', () => {
     const store = new Store().withUsers('u');
     const { auth } = store;
     store.grant('r', Type.READ, 'a');
     const read = (who: { user: string; revision: number }) => auth.check(who, 'read', k('a'));
-    expect(read(NOBODY)).toBe(errors.userEmpty);
+    expect(read(ANONYMOUS_IDENTITY)).toBe(errors.userEmpty);
     expect(read(store.as('u', auth.revision - 1))).toBe(errors.authOldRevision);
     expect(read(store.as('root', auth.revision - 1))).toBe(errors.authOldRevision);
     expect(read(store.as('gone'))).toBe(errors.permissionDenied);
@@ -274,9 +274,9 @@ describe('checks', () => {
     expect(read(store.as('root'))).toBeNull();
   });
 
-  it('take administrators by their role, whatever the revision', () => {
+  it('for admins require the root role and ignore the auth revision', () => {
     const store = new Store().withUsers('u');
-    expect(store.auth.checkAdmin(NOBODY)).toBe(errors.userEmpty);
+    expect(store.auth.checkAdmin(ANONYMOUS_IDENTITY)).toBe(errors.userEmpty);
     expect(store.auth.checkAdmin(store.as(''))).toBe(errors.userEmpty);
     expect(store.auth.checkAdmin(store.as('gone'))).toBe(errors.userNotFound);
     expect(store.auth.checkAdmin(store.as('u'))).toBe(errors.permissionDenied);
@@ -284,7 +284,7 @@ describe('checks', () => {
     expect(store.auth.checkAdmin(store.auth.root)).toBeNull();
   });
 
-  it('know the edges of ranges', () => {
+  it('handle range boundaries', () => {
     const store = new Store().withUsers('u');
     const may = (key: string, end: string) =>
       store.auth.check(store.as('u'), 'read', k(key), end as Key) === null;
@@ -302,7 +302,7 @@ describe('checks', () => {
     expect([may('\x00', OPEN), may('a', 'b')]).toEqual([true, true]);
   });
 
-  it('forget what a role that was taken away had allowed', () => {
+  it('deny access once a role is revoked', () => {
     const store = new Store().withUsers('u');
     store.grant('r', Type.READWRITE, 'a');
     const write = () => store.auth.check(store.as('u'), 'write', k('a'));
@@ -313,7 +313,7 @@ describe('checks', () => {
   });
 });
 
-it('has room for 10 000 users, roles and permissions', () => {
+it('scales to 10 000 users, roles and permissions', () => {
   const names = Array.from({ length: 10_000 }, (_, i) => `${i}`);
   const { auth } = new Store();
   const permission = (i: string) => ({
@@ -349,12 +349,12 @@ it('has room for 10 000 users, roles and permissions', () => {
   expect(auth.deleteRole('large')).toBeNull();
   expect(auth.user('7')?.roles).toEqual(['7']);
   expect(auth.userNames()).toHaveLength(10_002);
-  // Each of them is one turn, in which nobody else is served: some 30 ms.
+  // Each operation blocks the event loop, for about 30 ms.
   expect(cpuMs() - startedMs).toBeLessThan(10_000);
 });
 
-describe('a store that takes the place of another', () => {
-  it('ends the tokens of users who are not the same any more', () => {
+describe('an auth store loaded from a snapshot', () => {
+  it('invalidates the tokens of users who were deleted or changed their password', () => {
     const { tokens } = authOptions();
     const here = new Store({ tokens }).withUsers('gone', 'new-password', 'same');
     const names = ['root', 'gone', 'new-password', 'same'];

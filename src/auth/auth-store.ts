@@ -1,13 +1,12 @@
 /**
- * Users, roles and whether they count: etcd's auth store. Changes come from applied entries and are
- * the same on every member; each is an outcome, `null` or an error from the catalogue, and an error
- * has changed nothing.
+ * etcd's auth store: users, roles and whether auth is enabled. Changes come from applied entries
+ * and are the same on every member. Each returns `null`, or an `EtcdError` and changes nothing.
  *
- * Invariant: the auth revision grows by one with every change of users, roles and permissions and
- * with switching authentication off, so that who was known before has to say again who it is.
+ * Invariant: the auth revision grows by one with every change to users, roles or permissions, and
+ * when auth is disabled. Identities with an older revision must authenticate again.
  *
- * It knows no requests of the key-value store and no callers, and hashes no passwords but those of
- * entries that members before 3.5 have made.
+ * The store is independent of KV requests and connections. It hashes passwords only for entries
+ * proposed by members older than 3.5.
  */
 
 import { buckets, rowKey } from '../base/buckets.ts';
@@ -25,7 +24,7 @@ import type {
   InternalAuthenticateRequest,
 } from '../codec/gen/etcdserverpb.ts';
 import { AuthTable, byBytes, newUser } from './auth-tables.ts';
-import { type Identity, NOBODY } from './identity.ts';
+import { ANONYMOUS_IDENTITY, type Identity } from './identity.ts';
 import { type Access, isPermissionRange, UserPermissions } from './permissions.ts';
 import type { Passwords, TokenProvider } from './token-provider.ts';
 
@@ -43,33 +42,33 @@ export interface AuthStoreOptions {
   readonly rows: Rows;
   readonly tokens: Pick<TokenProvider, 'assign' | 'invalidateUsers' | 'enable' | 'disable'>;
   /**
-   * Entries of members before 3.5 carry the password itself, and every member hashes it when it
-   * applies them.
+   * Entries from members older than 3.5 carry the plaintext password, which every member hashes
+   * during apply.
    */
   readonly passwords: Pick<Passwords, 'hashNow'>;
 }
 
-/** What happened, in etcd's words, for whoever writes a log. */
-export interface AuthNote {
+/** A log message with etcd's text, for the caller to write. */
+export interface AuthLogEntry {
   readonly level: 'info' | 'warn' | 'error';
   readonly msg: string;
   readonly fields: Readonly<Record<string, string | readonly string[]>>;
 }
 
-const NO_NOTES: readonly AuthNote[] = [];
+const NO_LOG_ENTRIES: readonly AuthLogEntry[] = [];
 
 export class AuthStore {
   readonly #options: AuthStoreOptions;
   readonly #rows: Rows;
   readonly #users: AuthTable<User>;
   readonly #roles: AuthTable<Role>;
-  /** By user; forgotten with every change. */
+  /** Cache of merged permissions by user, cleared on every change. */
   readonly #permissions = new Map<string, UserPermissions>();
-  #notes: readonly AuthNote[] = NO_NOTES;
+  #logEntries: readonly AuthLogEntry[] = NO_LOG_ENTRIES;
   #enabled: boolean;
   #revision: number;
 
-  /** Users and roles are loaded next. A database without auth revision gets the first one. */
+  /** The caller then loads `tables`. A backend without an auth revision gets revision 1. */
   constructor(options: AuthStoreOptions) {
     const { rows } = options;
     this.#options = options;
@@ -96,9 +95,9 @@ export class AuthStore {
   }
 
   /**
-   * Takes the place of another store. Tokens are the member's and stay valid where users are still
-   * the same; a user without the former password was changed, or is another one of that name. (etcd
-   * keeps them all.)
+   * Takes over from the store that this one replaces. Tokens belong to the member and stay valid,
+   * except for users who are gone or whose password hash differs, which means they were changed or
+   * recreated. etcd keeps all tokens.
    */
   succeed(former: AuthStore): void {
     const { tokens } = this.#options;
@@ -113,9 +112,9 @@ export class AuthStore {
     tokens.invalidateUsers(changed);
   }
 
-  /** As whom the member itself proposes. */
+  /** The identity for the member's own proposals. */
   get root(): Identity {
-    return this.#enabled ? { user: ROOT, revision: this.#revision } : NOBODY;
+    return this.#enabled ? { user: ROOT, revision: this.#revision } : ANONYMOUS_IDENTITY;
   }
 
   user(name: string): User | null {
@@ -138,7 +137,7 @@ export class AuthStore {
     return this.#users.get(user)?.roles.includes(role) === true;
   }
 
-  /** `null`, or why not. */
+  /** Returns `null` if `who` may access the key or range, and otherwise the error. */
   check(who: Identity, access: Access, key: Key, rangeEnd: Key = EMPTY_KEY): EtcdError | null {
     if (!this.#enabled) return null;
     if (who.revision === 0) return errors.userEmpty;
@@ -150,7 +149,7 @@ export class AuthStore {
     return allowed ? null : errors.permissionDenied;
   }
 
-  /** etcd: administrators may go on with an old revision. */
+  /** etcd: the admin check accepts an outdated auth revision. */
   checkAdmin({ user: name }: Identity): EtcdError | null {
     if (!this.#enabled) return null;
     if (name === '') return errors.userEmpty;
@@ -159,16 +158,16 @@ export class AuthStore {
     return user.roles.includes(ROOT) ? null : errors.permissionDenied;
   }
 
-  /** Those since the last call; a change makes one or none. */
-  takeNotes(): readonly AuthNote[] {
-    const notes = this.#notes;
-    this.#notes = NO_NOTES;
+  /** Returns and clears the pending log message. Each change produces at most one. */
+  takeLogEntries(): readonly AuthLogEntry[] {
+    const notes = this.#logEntries;
+    this.#logEntries = NO_LOG_ENTRIES;
     return notes;
   }
 
   enable(): EtcdError | null {
     if (this.#enabled) {
-      this.#note('info', 'authentication is already enabled; ignored auth enable request');
+      this.#log('info', 'authentication is already enabled; ignored auth enable request');
       return null;
     }
     const root = this.#users.get(ROOT);
@@ -177,7 +176,7 @@ export class AuthStore {
     this.#enabled = true;
     this.#rows.put(enabledRow, ENABLED);
     this.#options.tokens.enable();
-    this.#note('info', 'enabled authentication');
+    this.#log('info', 'enabled authentication');
     return null;
   }
 
@@ -186,11 +185,11 @@ export class AuthStore {
     this.#enabled = false;
     this.#rows.put(enabledRow, DISABLED);
     this.#options.tokens.disable();
-    this.#note('info', 'disabled authentication');
+    this.#log('info', 'disabled authentication');
     return this.#changed();
   }
 
-  /** The password was checked by who proposed this. `index` becomes a part of a simple token. */
+  /** Issues a token; the proposer has checked the password. A simple token includes `index`. */
   authenticate({ name, simpleToken }: InternalAuthenticateRequest, index: Index) {
     if (!this.#enabled) return errors.authNotEnabled;
     const user = this.#users.get(name);
@@ -212,20 +211,20 @@ export class AuthStore {
     const password = options.noPassword ? EMPTY_BYTES : this.#passwordOf(request);
     if (password === null) return errors.noPasswordUser;
     this.#users.put({ ...newUser(name), password, options });
-    this.#note('info', 'added a user', { 'user-name': name });
+    this.#log('info', 'added a user', { 'user-name': name });
     return this.#changed();
   }
 
   deleteUser(name: string): EtcdError | null {
     if (this.#enabled && name === ROOT) {
-      this.#note('error', "cannot delete 'root' user", { 'user-name': name });
+      this.#log('error', "cannot delete 'root' user", { 'user-name': name });
       return errors.invalidAuthMgmt;
     }
     const user = this.#users.get(name);
     if (user === null) return errors.userNotFound;
     this.#users.delete(name);
     this.#options.tokens.invalidateUsers(new Set([name]));
-    this.#note('info', 'deleted a user', { 'user-name': name, 'user-roles': user.roles });
+    this.#log('info', 'deleted a user', { 'user-name': name, 'user-roles': user.roles });
     return this.#changed();
   }
 
@@ -237,8 +236,8 @@ export class AuthStore {
     if (password === null) return errors.noPasswordUser;
     this.#users.put({ ...user, password });
     this.#options.tokens.invalidateUsers(new Set([request.name]));
-    const told = { 'user-name': request.name, 'user-roles': user.roles };
-    this.#note('info', 'changed a password of a user', told);
+    const logFields = { 'user-name': request.name, 'user-roles': user.roles };
+    this.#log('info', 'changed a password of a user', logFields);
     return this.#changed();
   }
 
@@ -248,7 +247,7 @@ export class AuthStore {
     if (user === null) return errors.userNotFound;
     if (role !== ROOT && this.#roles.get(role) === null) return errors.roleNotFound;
     if (user.roles.includes(role)) {
-      this.#note('warn', 'ignored grant role request to a user', {
+      this.#log('warn', 'ignored grant role request to a user', {
         'user-name': name,
         'user-roles': user.roles,
         'duplicate-role-name': role,
@@ -258,7 +257,7 @@ export class AuthStore {
     const next = user.roles.findIndex((other) => byBytes(other, role) > 0);
     const roles = user.roles.toSpliced(next < 0 ? user.roles.length : next, 0, role);
     this.#users.put({ ...user, roles });
-    this.#note('info', 'granted a role to a user', {
+    this.#log('info', 'granted a role to a user', {
       'user-name': name,
       'user-roles': roles,
       'added-role-name': role,
@@ -268,8 +267,8 @@ export class AuthStore {
 
   revokeRole(name: string, role: string): EtcdError | null {
     if (this.#enabled && name === ROOT && role === ROOT) {
-      const told = { 'user-name': name, 'role-name': role };
-      this.#note('error', "'root' user cannot revoke 'root' role", told);
+      const logFields = { 'user-name': name, 'role-name': role };
+      this.#log('error', "'root' user cannot revoke 'root' role", logFields);
       return errors.invalidAuthMgmt;
     }
     const user = this.#users.get(name);
@@ -277,7 +276,7 @@ export class AuthStore {
     if (!user.roles.includes(role)) return errors.roleNotGranted;
     const updated = without(user, role);
     this.#users.put(updated);
-    this.#note('info', 'revoked a role from a user', {
+    this.#log('info', 'revoked a role from a user', {
       'user-name': name,
       'old-user-roles': user.roles,
       'new-user-roles': updated.roles,
@@ -291,18 +290,18 @@ export class AuthStore {
     if (isTooLong(name)) return errors.requestTooLarge;
     if (this.#roles.get(name) !== null) return errors.roleAlreadyExist;
     this.#roles.put({ name: Buffer.from(name), keyPermission: [] });
-    this.#note('info', 'created a role', { 'role-name': name });
+    this.#log('info', 'created a role', { 'role-name': name });
     return this.#changed();
   }
 
   deleteRole(name: string): EtcdError | null {
     if (this.#enabled && name === ROOT) {
-      this.#note('error', "cannot delete 'root' role", { 'role-name': name });
+      this.#log('error', "cannot delete 'root' role", { 'role-name': name });
       return errors.invalidAuthMgmt;
     }
     if (this.#roles.get(name) === null) return errors.roleNotFound;
     this.#roles.delete(name);
-    this.#note('info', 'deleted a role', { 'role-name': name });
+    this.#log('info', 'deleted a role', { 'role-name': name });
     for (const user of this.#users.all()) {
       if (user.roles.includes(name)) this.#users.put(without(user, name));
     }
@@ -315,8 +314,8 @@ export class AuthStore {
     const role = this.#roles.get(name);
     if (role === null) return errors.roleNotFound;
     this.#roles.put({ ...role, keyPermission: withPermission(role.keyPermission, perm) });
-    this.#note('info', 'granted/updated a permission to a user', {
-      // etcd: the role, under this name.
+    this.#log('info', 'granted/updated a permission to a user', {
+      // etcd: logs the role's name as `user-name`.
       'user-name': name,
       'permission-name': PERMISSION_NAMES[perm.permType] ?? '',
       key: text(perm.key),
@@ -333,7 +332,7 @@ export class AuthStore {
     );
     if (keyPermission.length === role.keyPermission.length) return errors.permissionNotGranted;
     this.#roles.put({ ...role, keyPermission });
-    this.#note('info', 'revoked a permission on range', {
+    this.#log('info', 'revoked a permission on range', {
       'role-name': request.role,
       key: text(request.key),
       'range-end': text(request.rangeEnd),
@@ -361,13 +360,13 @@ export class AuthStore {
       const hash = this.#options.passwords.hashNow(password);
       return hash === null ? null : Buffer.from(hash);
     }
-    // etcd: Go's decoder passes over line ends.
+    // etcd: Go's base64 decoder ignores line breaks.
     const text = hashedPassword.replace(/[\r\n]/g, '');
     return BASE64.test(text) ? Buffer.from(text, 'base64') : null;
   }
 
-  #note(level: AuthNote['level'], msg: string, fields: AuthNote['fields'] = {}): void {
-    this.#notes = [{ level, msg, fields }];
+  #log(level: AuthLogEntry['level'], msg: string, fields: AuthLogEntry['fields'] = {}): void {
+    this.#logEntries = [{ level, msg, fields }];
   }
 
   #changed(): null {
@@ -383,8 +382,8 @@ export class AuthStore {
 }
 
 /**
- * etcd: only the first permission with the key is looked at, so that one with another range end
- * comes twice. Which is the first is left to a sort, and members must agree.
+ * etcd: compares only with the first permission for the key, so one with another range end can be
+ * added twice. The sort decides which is first, and all members must agree on it.
  */
 function withPermission(permissions: readonly Permission[], perm: Permission): Permission[] {
   const first = permissions.findIndex(({ key }) => key >= perm.key);
@@ -409,7 +408,7 @@ function without(user: User, role: string): User {
   return { ...user, roles: user.roles.filter((name) => name !== role) };
 }
 
-// etcd: ends here for good, as its database file takes no longer keys.
+// etcd: crashes permanently on a longer name, which exceeds bbolt's maximum key size.
 function isTooLong(name: string): boolean {
   return Buffer.byteLength(name) > limits.authNameBytesMax;
 }

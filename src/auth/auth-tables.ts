@@ -1,8 +1,6 @@
 /**
- * Users and roles as rows, and in memory as they are written there: etcd's buckets `authUsers` and
- * `authRoles`, where the key is the name and the value the encoded message.
- *
- * It knows names and bytes; what may be changed, and when, is the store's matter.
+ * Write-through, in-memory tables for etcd's buckets `authUsers` and `authRoles`. A row's key is
+ * the name, and its value is the encoded message. `AuthStore` validates the changes.
  */
 
 import { type Bucket, buckets, keyInBucket, rowKey } from '../base/buckets.ts';
@@ -22,7 +20,7 @@ interface Named {
   readonly name: Uint8Array;
 }
 
-/** In the order of the bytes of their names. */
+/** Users or roles by name. Listings are sorted by the bytes of the names. */
 export class AuthTable<T extends Named> {
   readonly #rows: Rows;
   readonly #bucket: Bucket;
@@ -84,7 +82,7 @@ export class AuthTable<T extends Named> {
   }
 }
 
-/** Text in the order of its bytes in UTF-8, which is not that of JavaScript. */
+/** Compares strings by their UTF-8 bytes, as Go does. JavaScript compares UTF-16 code units. */
 export function byBytes(a: string, b: string): number {
   const [left, right] = [keyFromText(a), keyFromText(b)];
   return left < right ? -1 : left > right ? 1 : 0;

@@ -1,14 +1,14 @@
-/** Who asks, as far as it is known: the user of a token or of a client certificate. */
+/** The identity of a caller, taken from a token or a client certificate. */
 
 export interface Identity {
-  /** May be empty: a certificate without a name. Nobody is called so. */
+  /** Empty for a certificate without a common name. No user has an empty name. */
   readonly user: string;
   /**
-   * The auth revision at which this was known; 0: not known at all. An older one than the store's
-   * may not read or write any more.
+   * The auth revision at which the caller was identified; 0 if unauthenticated. Reads and writes
+   * are refused if it is older than the store's.
    */
   readonly revision: number;
 }
 
-/** Nobody in particular, and who asks while there is no authentication. */
-export const NOBODY: Identity = { user: '', revision: 0 };
+/** The anonymous identity, also used for all callers while auth is disabled. */
+export const ANONYMOUS_IDENTITY: Identity = { user: '', revision: 0 };

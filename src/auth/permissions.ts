@@ -1,8 +1,7 @@
 /**
- * What a user may read and write: the permissions of all its roles together.
+ * The union of the permissions of a user's roles.
  *
- * A permission without range end is for one key; `\x00` as range end means every key from its key
- * on. Requests say it in the same way.
+ * As in requests, an empty range end means a single key, and `\x00` means all keys from `key` on.
  */
 
 import { compareKeys, type Interval, IntervalTree } from '../base/interval-tree.ts';
@@ -21,7 +20,7 @@ export class UserPermissions {
 
   add({ permType, key, rangeEnd }: Permission): void {
     const interval = rangeEnd === '' ? { from: key, to: `${key}\x00` } : intervalOf(key, rangeEnd);
-    // etcd: a type that is not known permits nothing.
+    // etcd: an unknown permission type grants nothing.
     if (permType === Type.READ || permType === Type.READWRITE) this.#trees.read.add(interval, null);
     if (permType === Type.WRITE || permType === Type.READWRITE)
       this.#trees.write.add(interval, null);
@@ -33,7 +32,7 @@ export class UserPermissions {
   }
 }
 
-/** Whether a permission for this range makes sense. */
+/** Whether the range is valid for a permission: it has a key, and is not empty or inverted. */
 export function isPermissionRange({ key, rangeEnd }: Pick<Permission, 'key' | 'rangeEnd'>) {
   if (key === '') return false;
   return rangeEnd === '' || rangeEnd === OPEN_END || compareKeys(key, rangeEnd) < 0;

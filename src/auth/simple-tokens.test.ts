@@ -9,7 +9,7 @@ function tokens(options: { ttlSeconds?: number; max?: number } = {}): SimpleToke
 }
 
 describe('a simple token', () => {
-  it('is sixteen letters, a point and the index of its entry', () => {
+  it('is 16 letters, a dot and the index of its entry', () => {
     const simple = tokens();
     const prefix = simple.prefix();
     expect(prefix).toMatch(/^[a-zA-Z]{16}$/);
@@ -17,7 +17,7 @@ describe('a simple token', () => {
     expect(simple.assign('u', 7, prefix, 42)).toBe(`${prefix}.42`);
   });
 
-  it('stands for its user at the revision of the moment', () => {
+  it('identifies its user at the current auth revision', () => {
     const simple = tokens();
     const token = simple.assign('u', 7, 'abc', 42);
     expect(simple.info(token, 9)).toEqual({ user: 'u', revision: 9 });
@@ -25,7 +25,7 @@ describe('a simple token', () => {
     expect(simple.info('', 9)).toBeNull();
   });
 
-  it('names the entry that it waits for, or none when it is garbled', () => {
+  it('gives the index to wait for, or 0 if it is malformed', () => {
     const simple = tokens();
     const waits = ['abc.42', 'x.0042', '.5', 'abc', 'a.b.5', 'abc.', 'abc.-1', 'abc.1x', 'abc.+1'];
     expect(waits.map((token) => simple.waitsFor(token))).toEqual([42, 42, 5, 0, 0, 0, 0, 0, 0]);
@@ -34,8 +34,8 @@ describe('a simple token', () => {
   });
 });
 
-describe('the time to live', () => {
-  it('ends at the first sweep after it', () => {
+describe('the token TTL', () => {
+  it('expires a token at the first sweep after its deadline', () => {
     const simple = tokens({ ttlSeconds: 2 });
     const token = simple.assign('u', 1, 'abc', 1);
     simple.tick(1000);
@@ -47,7 +47,7 @@ describe('the time to live', () => {
     expect(simple.info('abc.2', 1)).not.toBeNull();
   });
 
-  it('starts afresh with each use', () => {
+  it('restarts with each use', () => {
     const simple = tokens({ ttlSeconds: 2 });
     const used = simple.assign('u', 1, 'abc', 1);
     const unused = simple.assign('u', 1, 'abc', 2);
@@ -60,7 +60,7 @@ describe('the time to live', () => {
     expect(simple.info(used, 1)).toBeNull();
   });
 
-  it('is five minutes when set to nothing', () => {
+  it('defaults to five minutes when set to 0', () => {
     const simple = tokens({ ttlSeconds: 0 });
     const token = simple.assign('u', 1, 'abc', 1);
     simple.tick(299_000);
@@ -72,7 +72,7 @@ describe('the time to live', () => {
   });
 });
 
-describe('tokens are forgotten', () => {
+describe('tokens are invalidated', () => {
   it('with their user', () => {
     const simple = tokens();
     for (const [i, user] of ['u', 'v', 'u'].entries()) simple.assign(user, 1, 'abc', i + 1);
@@ -81,7 +81,7 @@ describe('tokens are forgotten', () => {
     expect(left).toEqual(['abc.2']);
   });
 
-  it('when auth is turned off, and stay so', () => {
+  it('permanently when auth is disabled', () => {
     const simple = tokens();
     const before = simple.assign('u', 1, 'abc', 1);
     simple.disable();
@@ -91,7 +91,7 @@ describe('tokens are forgotten', () => {
     expect(simple.info(whileOff, 1)).toBeNull();
   });
 
-  it('when there are too many, the longest unused first', () => {
+  it('at the size limit, least recently used first', () => {
     const simple = tokens({ max: 3 });
     for (let index = 1; index <= 3; index++) simple.assign('u', 1, 'abc', index);
     simple.info('abc.1', 1);

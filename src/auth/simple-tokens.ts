@@ -1,11 +1,11 @@
 /**
- * Simple tokens: sixteen random letters of the proposer, a point, and the index of the log entry;
- * so every member makes the same token when it applies the entry. They live in memory only.
+ * A simple token is 16 random letters chosen by the proposer, a dot, and the entry's index, so
+ * every member derives the same token during apply. Tokens are kept only in memory.
  *
- * Each use on a member starts the token's time to live afresh on that member, as etcd does.
- * Invariant: the map is ordered by deadline, since every deadline is set to now + TTL and its token
- * moved to the end. So the oldest are found without looking at the others.
- * Limit: etcd remembers any number; here the longest unused ones make room.
+ * As in etcd, using a token on a member restarts its TTL on that member.
+ * Invariant: the map is ordered by deadline, because a token moves to the end whenever its deadline
+ * is set to now + TTL. Expiry therefore visits only the oldest tokens.
+ * Limit: the least recently used token is evicted when the map is full. etcd has no limit.
  */
 
 import { assert } from '../base/assert.ts';
@@ -16,9 +16,9 @@ import type { TokenInfo, TokenProvider } from './token-provider.ts';
 
 const LETTERS = 'abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ';
 const PREFIX_LETTERS = 16;
-/** etcd: looks for expired tokens once a second, and a token works until it is found. */
+/** etcd: removes expired tokens once a second, and accepts them until then. */
 const SWEEP_MS = 1000;
-/** etcd: what a time to live of 0 means. */
+/** etcd: the TTL used when the configured one is 0. */
 const DEFAULT_TTL_SECONDS = 300;
 const U64_MAX = (1n << 64n) - 1n;
 
@@ -27,11 +27,11 @@ interface Login {
   deadlineMs: number;
 }
 
-export interface SimpleTokensOptions {
-  /** The system's: who can guess a token is its user. */
+interface SimpleTokensOptions {
+  /** Must be cryptographically secure, because a guessed token authenticates as its user. */
   readonly random: Random;
   readonly ttlSeconds: number;
-  /** Monotonic milliseconds at the beginning, on the clock of `tick`. */
+  /** The current time in monotonic milliseconds, on the same clock as `tick`. */
   readonly nowMs: number;
   readonly max?: number;
 }
@@ -63,7 +63,7 @@ export class SimpleTokens implements TokenProvider {
     const token = `${prefix}.${index}`;
     if (!this.#enabled) return token;
     assert(!this.#logins.has(token), 'an entry makes a token once');
-    if (this.#logins.size >= this.#max) this.#forgetOldest();
+    if (this.#logins.size >= this.#max) this.#evictOldest();
     this.#logins.set(token, { user, deadlineMs: this.#nowMs + this.#ttlMs });
     return token;
   }
@@ -105,7 +105,7 @@ export class SimpleTokens implements TokenProvider {
     }
   }
 
-  #forgetOldest(): void {
+  #evictOldest(): void {
     for (const token of this.#logins.keys()) {
       this.#logins.delete(token);
       return;
@@ -113,7 +113,7 @@ export class SimpleTokens implements TokenProvider {
   }
 }
 
-/** The index in a token, or null when it has none. Beyond 2^53 nothing is ever applied anyway. */
+/** Parses a token's entry index; null if malformed. Saturates at 2^53 - 1, never reached. */
 function indexOf(token: string): Index | null {
   const digits = /^[^.]*\.0*(\d{1,20})$/.exec(token)?.[1];
   if (digits === undefined) return null;

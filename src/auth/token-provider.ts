@@ -1,61 +1,60 @@
 /**
- * What the users' store asks of tokens and passwords. How a token is made, signed or kept, and how
- * a password is hashed, is known only behind these two; nothing here knows users or roles.
+ * The interfaces through which the auth store issues tokens and hashes passwords.
  *
- * A provider is called while an entry is applied, on every member alike. What it answers there is
- * local: the token goes to the client of the member that proposed, and nothing of it is stored.
+ * Every member calls its token provider during apply, but the result is local: only the proposer
+ * returns the token to a client, and it is never persisted.
  */
 
 import type { Index } from '../base/types.ts';
 
-/** Who a token stands for, and the auth revision that its requests are checked against. */
+/** A token's user, and the auth revision that its requests are checked against. */
 export interface TokenInfo {
   readonly user: string;
   readonly revision: number;
 }
 
 export interface TokenProvider {
-  /** What a proposer puts into `InternalAuthenticateRequest.simple_token`; '' when signed. */
+  /** The proposer's value for `InternalAuthenticateRequest.simple_token`; '' for JWT. */
   prefix(): string;
   /**
-   * The token of a user whose password was right, when the Authenticate entry `index` is applied. A
-   * simple token is the same on every member, and is remembered; a signed one is made anew, so only
-   * the proposer has to ask. Throws an `EtcdError` when this member cannot make tokens.
+   * Issues a token when the Authenticate entry at `index` is applied. A simple token is the same on
+   * every member, and each remembers it. A JWT is stateless, so only the proposer needs it. Throws
+   * an `EtcdError` if this member cannot issue tokens.
    */
   assign(user: string, authRevision: number, prefix: string, index: Index): string;
   /**
-   * The entry that must be applied here before `info` may be asked: a token can arrive at a member
-   * that is behind. 0 for none, and for what cannot be a token. Any client can name any index.
+   * The index that must be applied before calling `info`, since a token can reach a lagging member.
+   * Returns 0 if there is none or the token is malformed. The index is untrusted client input.
    */
   waitsFor(token: string): Index;
   /**
-   * Whose token this is, or null for one that is unknown, expired or forged. `authRevision` is the
-   * present one: a simple token carries none of its own.
+   * Returns the token's user, or null if it is unknown, expired or forged. `authRevision` is the
+   * current auth revision, used for simple tokens, which carry none.
    */
   info(token: string, authRevision: number): TokenInfo | null;
   /** Forgets the tokens of users who were deleted or have a new password. */
   invalidateUsers(users: ReadonlySet<string>): void;
-  /** Auth was turned on, or was on when the state was read. */
+  /** Called when auth is enabled, or is found enabled in a loaded backend. */
   enable(): void;
   /** Auth was turned off: forgets all tokens. */
   disable(): void;
-  /** Monotonic milliseconds, told at least every second. */
+  /** Advances the time, in monotonic milliseconds. Call it at least once a second. */
   tick(nowMs: number): void;
 }
 
 export interface Passwords {
   /**
-   * bcrypt's text, as Go writes it ($2a$ and the cost). Throws an `EtcdError`: over 72 bytes, or
-   * too many passwords waiting.
+   * Returns a bcrypt hash in Go's format (`$2a$` and the cost). Throws an `EtcdError` if the
+   * password exceeds 72 bytes or the queue is full.
    */
   hash(password: string): Promise<string>;
   /**
-   * False for a hash that is none, and after the usual time for `null`: so nobody hears from the
-   * clock which users there are. Throws an `EtcdError` when too many passwords are waiting.
+   * Returns false for a malformed hash. A `null` hash gives false after the usual time, so timing
+   * does not reveal which users exist. Throws an `EtcdError` if the queue is full.
    */
   matches(password: string, hash: string | null): Promise<boolean>;
-  /** `hash` while everything waits, or null: for entries that came with the password itself. */
+  /** Synchronous `hash`, for entries with a plaintext password. Returns null on failure. */
   hashNow(password: string): string | null;
-  /** Ends what works in the background. What waits fails as stopped. */
+  /** Stops background hashing. Queued calls fail with the `stopped` error. */
   close(): Promise<void>;
 }

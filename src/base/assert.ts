@@ -1,24 +1,24 @@
 /**
- * Assertions stay on in production. A failed one is a bug: in the replica it ends the member, and
- * anywhere else the boundary (`boundary.ts`) ends the call that met it.
+ * Assertions stay enabled in production. A failed one is a bug: in the replica it stops the member,
+ * and elsewhere the error boundary (`boundary.ts`) fails only the current call.
  */
 
 export class AssertionError extends Error {
   override readonly name = 'AssertionError';
 }
 
-/** `message` is a literal: building one costs more than the check itself, even when it holds. */
+/** Pass a literal `message`: building a string on every call costs more than the check. */
 export function assert(condition: boolean, message: string): asserts condition {
   if (!condition) throw new AssertionError(message);
 }
 
-/** The value, which the surrounding logic guarantees to be present. */
+/** Asserts that `value` is neither null nor undefined, and returns it. */
 export function must<T>(value: T | null | undefined, message: string): T {
   if (value === null || value === undefined) throw new AssertionError(message);
   return value;
 }
 
-/** Closes an exhaustive switch. */
+/** For the default case of an exhaustive switch: a missing case is a compile error. */
 export function unreachable(value: never): never {
   throw new AssertionError(`unreachable: ${String(value)}`);
 }

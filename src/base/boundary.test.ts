@@ -19,10 +19,10 @@ beforeEach(() => {
   boundary = new Boundary(createLog({ level: 'error', format: 'json', outputs: [], write }));
 });
 
-describe('an exception that nobody expected', () => {
-  it('is told with its stack, counted, and a client hears of an internal error', () => {
-    expect(boundary.answerTo('/a/B', bug)).toBe(errors.internal);
-    expect(boundary.answerTo('/a/B', 'thrown text')).toBe(errors.internal);
+describe('an unexpected exception', () => {
+  it('is logged with its stack, counted, and returned as an internal error', () => {
+    expect(boundary.toClientError('/a/B', bug)).toBe(errors.internal);
+    expect(boundary.toClientError('/a/B', 'thrown text')).toBe(errors.internal);
     expect([...boundary.counts]).toEqual([['/a/B', 2]]);
     const [first = '', second = ''] = lines;
     expect(JSON.parse(first)).toMatchObject({ level: 'error', where: '/a/B', error: bug.stack });
@@ -30,7 +30,7 @@ describe('an exception that nobody expected', () => {
     expect(takeUnexpected()).toEqual([bug, 'thrown text']);
   });
 
-  it('ends one run of work, thrown or rejected', async () => {
+  it('fails only the task that threw or rejected', async () => {
     expect(boundary.run('work', () => 1)).toBe(1);
     expect(boundary.run('work', throwBug)).toBeNull();
     boundary.run('work', () => Promise.reject(errors.stopped));
@@ -38,7 +38,7 @@ describe('an exception that nobody expected', () => {
     expect(takeUnexpected()).toEqual([bug, errors.stopped]);
   });
 
-  it('does not leave an observer, whose other functions go on', () => {
+  it('in an observer is caught, and its other methods keep working', () => {
     const seen: number[] = [];
     const watching = { broken: throwBug, good: (n: number) => void seen.push(n) };
     const observer = boundary.observer('observer', watching);
@@ -49,7 +49,7 @@ describe('an exception that nobody expected', () => {
   });
 });
 
-it('hands a call its failure, expected or not, also when that cannot be told', async () => {
+it('passes errors to the failure handler of a call, even one that throws', async () => {
   const told: EtcdError[] = [];
   const fail = (error: EtcdError): void => void told.push(error);
   boundary.call('call', () => Promise.reject(errors.noLeader), fail);

@@ -1,18 +1,18 @@
 /**
- * Where an exception ends that nobody expected. What a client sends, and what a member does beside
- * applying its log, can fail its own call or its own run and nothing else: the exception is told in
- * the log with its stack, counted (`etcd_ext_unexpected_errors_total`), and over.
+ * The error boundary for unexpected exceptions. An exception in a client request or a background
+ * task fails only that request or task. It is logged with its stack and counted in
+ * `etcd_ext_unexpected_errors_total`.
  *
- * Only the replica ends a member, when the disk fails or an entry cannot be applied; nothing that
- * it does passes here.
+ * The replica does not use the boundary: it stops the member when the disk fails or an entry cannot
+ * be applied.
  */
 
 import { EtcdError, errors } from './errors.ts';
 
-/** Characters of an error and its stack in the log. */
+/** A logged error and its stack are truncated to this many characters. */
 const TEXT_LENGTH_MAX = 8192;
 
-/** The one line that it writes. */
+/** The part of the logger that the boundary uses. */
 interface ErrorLog {
   error(msg: string, fields: { readonly where: string; readonly error: string }): void;
 }
@@ -25,40 +25,40 @@ export class Boundary {
     this.#log = log;
   }
 
-  /** How many exceptions were met, by what met them. */
+  /** The number of unexpected exceptions for each `where` label. */
   get counts(): ReadonlyMap<string, number> {
     return this.#counts;
   }
 
-  /** `where` is a name out of the program, never anything that a client has sent. */
-  met(where: string, error: unknown): void {
+  /** Logs and counts an exception. `where` must be a fixed label, never client input. */
+  report(where: string, error: unknown): void {
     this.#counts.set(where, (this.#counts.get(where) ?? 0) + 1);
     this.#log.error('unexpected error', { where, error: textOf(error) });
   }
 
-  /** What a client is told: an expected error as it is, anything else as `errors.internal`. */
-  answerTo(where: string, error: unknown): EtcdError {
+  /** Returns an `EtcdError` unchanged. Reports any other error and returns `errors.internal`. */
+  toClientError(where: string, error: unknown): EtcdError {
     if (error instanceof EtcdError) return error;
-    this.met(where, error);
+    this.report(where, error);
     return errors.internal;
   }
 
-  /** Runs what nobody waits for, also when it is asynchronous; `null` when it has thrown. */
+  /** Runs `work` and reports an exception or a rejection. Returns `null` if `work` throws. */
   run<T>(where: string, work: () => T): T | null {
     try {
       const running = work();
-      if (running instanceof Promise) running.catch((error: unknown) => this.met(where, error));
+      if (running instanceof Promise) running.catch((error: unknown) => this.report(where, error));
       return running;
     } catch (error) {
-      this.met(where, error);
+      this.report(where, error);
       return null;
     }
   }
 
-  /** Runs a part of a call; `fail` hears why it has failed. */
+  /** Runs part of a call. If it throws or rejects, calls `fail` with the error for the client. */
   call(where: string, work: () => unknown, fail: (error: EtcdError) => void): void {
     const failed = (error: unknown): void => {
-      const told = this.answerTo(where, error);
+      const told = this.toClientError(where, error);
       this.run(where, () => fail(told));
     };
     try {
@@ -69,7 +69,7 @@ export class Boundary {
     }
   }
 
-  /** The same observer, none of whose functions fails: watching must not change what is watched. */
+  /** Wraps the methods of `observer` so that their exceptions are reported instead of thrown. */
   observer<T extends object>(where: string, observer: T): T {
     const guarded = Object.entries(observer).map(([name, value]) => {
       if (typeof value !== 'function') return [name, value];
@@ -77,7 +77,7 @@ export class Boundary {
         try {
           value.apply(observer, told);
         } catch (error) {
-          this.met(where, error);
+          this.report(where, error);
         }
       };
       return [name, observe];

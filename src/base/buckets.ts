@@ -1,10 +1,9 @@
 /**
- * Where every kind of row lives. A row key is one bucket letter followed by the key inside the
- * bucket, both latin1.
+ * The layout of backend rows. A row key is a bucket letter followed by the key within the bucket,
+ * both latin1.
  *
- * Invariant: letters ascend in the order of etcd's bucket names, so a scan over all rows meets the
- * buckets, and the keys in each, in the order in which a bbolt file holds them. Letters are part of
- * the data on disk and never change their meaning.
+ * Invariant: the letters sort like etcd's bucket names, so a full scan visits buckets and keys in
+ * the order of a bbolt file. The letters are part of the on-disk format and must never change.
  */
 
 import { readU64BE, writeU64BE } from './bytes.ts';
@@ -31,7 +30,7 @@ export const buckets = {
   meta: { name: 'meta', letter: 'o' },
 } as const satisfies Record<string, Bucket>;
 
-/** In the order of their names, which is also the order of their letters. */
+/** All buckets, sorted by name and therefore also by letter. */
 export const allBuckets: readonly Bucket[] = Object.values(buckets);
 
 /** `key` is a latin1 string. */
@@ -39,7 +38,7 @@ export function rowKey(bucket: Bucket, key: string): RowKey {
   return (bucket.letter + key) as RowKey;
 }
 
-/** The key inside the bucket. */
+/** Strips the bucket letter from a row key. */
 export function keyInBucket(key: RowKey): string {
   return key.slice(1);
 }
@@ -63,20 +62,21 @@ export const metaRows = {
   storageVersion: rowKey(buckets.meta, 'storageVersion'),
   term: rowKey(buckets.meta, 'term'),
 } as const;
+export const clusterVersionRow = rowKey(buckets.cluster, 'clusterVersion');
 
-// How many rows there are and how many bytes they have, keys and values, and once had: a row of the
-// table's own, written in the same batch as the rows it counts, so every view has the right one.
+// The number of rows and the total size of their keys and values. The totals are stored in an
+// internal row, in the same batch as the rows they count, so they are consistent in every view.
 
 export interface RowTotals {
   readonly bytes: number;
-  /** The most there were since their space was last given back. */
+  /** The highest value of `bytes` since disk space was last reclaimed. */
   readonly peakBytes: number;
   readonly rows: number;
 }
 
-/** Sorts below every bucket letter, so that no scan over buckets meets it. */
+/** The key of the totals. It sorts before every bucket letter, so bucket scans skip it. */
 export const TOTALS_ROW = '!liveBytes' as RowKey;
-/** Limit of a scan for it. */
+/** The exclusive upper bound of a scan for `TOTALS_ROW`. */
 export const TOTALS_ROW_END = '!liveBytes\x00' as RowKey;
 const LENGTH = 24;
 
@@ -88,7 +88,7 @@ export function encodeTotals({ bytes, peakBytes, rows }: RowTotals): Uint8Array 
   return value;
 }
 
-/** `null`: they have to be counted. Earlier versions did not count rows. */
+/** Returns `null` if the row is missing or in an older format. The caller must then recount. */
 export function decodeTotals(value: Uint8Array | null): RowTotals | null {
   if (value?.length !== LENGTH) return null;
   const text = Buffer.from(value).toString('latin1');

@@ -1,9 +1,9 @@
 /**
- * Below every format: 64-bit integers as bytes, and the checksum of the log, of snapshot files and
- * of HashKV. Counted quantities travel as two 32-bit halves, no bigint.
+ * Byte-level helpers: big-endian 64-bit integers, and the CRC-32C used by the WAL, snapshot files
+ * and HashKV. Counters are handled as two 32-bit halves to avoid `bigint`.
  */
 
-import { FOLDED_BYTES_MIN, folded } from './crc-folding.ts';
+import { FOLDED_BYTES_MIN, foldForCrc } from './crc-folding.ts';
 
 const TWO_32 = 0x1_0000_0000;
 
@@ -69,10 +69,10 @@ export function bytesFromU64(value: bigint): Uint8Array {
   return bytes;
 }
 
-/** Up to so many bytes a loop is faster than a call into the runtime. */
+/** Up to this length, copying in a loop is faster than a native call. */
 const LOOP_BYTES_MAX = 48;
 
-/** Returns where the text ends. */
+/** Writes `text` at offset `at` and returns the offset after it. */
 export function writeLatin1(target: Buffer, at: number, text: string): number {
   const { length } = text;
   if (length > LOOP_BYTES_MAX) target.write(text, at, length, 'latin1');
@@ -80,7 +80,7 @@ export function writeLatin1(target: Buffer, at: number, text: string): number {
   return at + length;
 }
 
-/** Copies the bytes `from <= i < to` of `source`, which lie apart from where they go. */
+/** Copies `source[from, to)` to `target` at offset `at`. The two ranges must not overlap. */
 export function copyBytes(
   target: Uint8Array,
   at: number,
@@ -94,7 +94,7 @@ export function copyBytes(
   } else target.set(length === source.length ? source : source.subarray(from, to), at);
 }
 
-// CRC-32C (Castagnoli), eight bytes at a time through eight tables.
+// CRC-32C (Castagnoli), computed with the slicing-by-8 algorithm.
 
 /** The reflected polynomial. */
 const POLYNOMIAL = 0x82f6_3b78;
@@ -132,18 +132,18 @@ const [t0, t1, t2, t3, t4, t5, t6, t7] = tables as [
 ];
 
 /**
- * The checksum of `bytes` from `from` up to `to`. `seed` is the checksum of the bytes before, so
- * that chunks chain: an unsigned 32-bit number.
+ * Returns the CRC-32C of `bytes[from, to)` as an unsigned 32-bit number. To checksum data in
+ * chunks, pass the result for the preceding bytes as `seed`.
  */
 export function crc32c(bytes: Uint8Array, seed = 0, from = 0, to = bytes.length): number {
-  const rest = to - from < FOLDED_BYTES_MIN ? null : folded(bytes, ~seed, from, to);
-  if (rest === null) return ~tabled(bytes, ~seed, from, to) >>> 0;
-  return ~tabled(rest.bytes, 0, 0, rest.length) >>> 0;
+  const rest = to - from < FOLDED_BYTES_MIN ? null : foldForCrc(bytes, ~seed, from, to);
+  if (rest === null) return ~crcByTable(bytes, ~seed, from, to) >>> 0;
+  return ~crcByTable(rest.bytes, 0, 0, rest.length) >>> 0;
 }
 
-/** All tables in one, which V8 indexes faster. */
-const joined = new Int32Array(8 * 256);
-for (const [n, table] of tables.entries()) joined.set(table, 256 * n);
+/** The eight tables concatenated into one array, which V8 indexes faster. */
+const joinedTables = new Int32Array(8 * 256);
+for (const [n, table] of tables.entries()) joinedTables.set(table, 256 * n);
 
 /**
  * `crc32c` for many short ranges of one buffer, as a signed number. In the same pass it moves the
@@ -156,7 +156,7 @@ export function crc32cMoving(
   to: number,
   shift: number,
 ): number {
-  const table = joined;
+  const table = joinedTables;
   let crc = ~seed;
   let i = from;
   for (; i + 8 <= to; i += 8) {
@@ -183,12 +183,12 @@ export function crc32cMoving(
   return ~crc;
 }
 
-/** What is in the register behind these bytes. */
-function tabled(bytes: Uint8Array, register: number, from: number, to: number): number {
+/** Feeds `bytes[from, to)` into the CRC register using the tables, and returns the new value. */
+function crcByTable(bytes: Uint8Array, register: number, from: number, to: number): number {
   const wholeEnd = to - ((to - from) & 7);
   let crc = register;
   let i = from;
-  // Every index is within its table or below the length, which the casts say.
+  // The casts are safe because every index is in bounds.
   for (; i < wholeEnd; i += 8) {
     const low =
       crc ^

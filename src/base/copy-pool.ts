@@ -1,12 +1,12 @@
 /**
- * Copies of small buffers that are kept for long, such as Raft entries. Node cuts all small buffers
- * from shared slabs, so on a quiet member each kept one would hold a whole slab of garbage.
+ * A pool for copies of small, long-lived buffers such as Raft entries. Node allocates small buffers
+ * from shared slabs, so on an idle member each retained buffer would pin a whole slab of garbage.
  */
 
 const SLAB_BYTES = 8192;
 const POOLED_BYTES_MAX = SLAB_BYTES / 2;
 
-/** Its copies share slabs only with each other, so they should be released in order. */
+/** Copies share slabs only with each other. Release them in order, so that slabs can be freed. */
 export class CopyPool {
   #slab = Buffer.alloc(0);
   #used = 0;
@@ -22,7 +22,7 @@ export class CopyPool {
     return this.#slab.subarray(this.#used - bytes.length, this.#used);
   }
 
-  /** For bytes that will not change: large ones need no copy. */
+  /** Like `copy`, but returns a large buffer as is. The caller must not modify `bytes` later. */
   keep(bytes: Uint8Array): Uint8Array {
     return bytes.length > POOLED_BYTES_MAX ? bytes : this.copy(bytes);
   }

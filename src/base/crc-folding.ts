@@ -1,50 +1,51 @@
 /**
- * Makes a few kilobytes of many that have the same CRC-32C, in a sixth of the time that tables take
- * to find it.
+ * Folds a large buffer into a few KiB with the same CRC-32C, six times faster than a table-driven
+ * CRC.
  *
- * A checksum is a remainder, of the bits taken as a polynomial over GF(2), by P. P divides
- * Q = x^209 + x^144 + x^54 + x^39 + x^14 + 1, and so it divides Q(x^128), which is the 128th power
- * of Q. Therefore 16 bytes may be taken away where they are if they are added (XOR) to the 16 bytes
- * 65, 155, 170, 195 and 209 blocks behind them. WebAssembly takes 16 bytes at once; a loop over
- * numbers would be no faster than the tables.
+ * A CRC is the remainder of the input, read as a polynomial over GF(2), modulo P. P divides
+ * Q = x^209 + x^144 + x^54 + x^39 + x^14 + 1, so it also divides Q(x^128) = Q^128. A 16-byte block
+ * can therefore be removed if it is XORed into the blocks 65, 155, 170, 195 and 209 positions
+ * later. WebAssembly SIMD handles a block at a time. A JavaScript loop would be no faster than the
+ * tables.
  *
- * Gain: with values of 100 kB, a member uses about 12 % less CPU time for puts and 30 % less for
- * HashKV than with the tables alone.
+ * With values of 100 kB, a member uses about 12 % less CPU time for puts and 30 % less for HashKV
+ * than with the tables alone.
  */
 
-/** TypeScript knows it of browsers only. */
+/** TypeScript declares `WebAssembly` only in its browser libraries. */
 declare const WebAssembly: {
   readonly Module: new (bytes: Uint8Array) => object;
   readonly Instance: new (module: object) => { readonly exports: unknown };
 };
 
-/** In blocks: what of Q is left when x^209 is 1. */
+/** The fold distances in blocks: 209 minus each lower exponent of Q. */
 const DISTANCES = [209 - 144, 209 - 54, 209 - 39, 209 - 14, 209];
 const BLOCK_BYTES = 16;
-/** Behind the last block that is folded. */
+/** A block can be folded only if this many bytes follow it. */
 const REST_BYTES = BLOCK_BYTES * 209;
-/** Fewer are left to the tables. */
+/** Shorter inputs use only the table-driven CRC. */
 export const FOLDED_BYTES_MIN = 6 * 1024;
 
 interface Folding {
   readonly memory: { readonly buffer: Uint8Array['buffer'] };
-  /** Folds the blocks below `end`, which is above 0. */
+  /** Folds the blocks before byte offset `end`, which must be positive. */
   readonly fold: (end: number) => void;
 }
 
-export interface Folded {
+interface Folded {
   readonly bytes: Uint8Array;
   readonly length: number;
 }
 
-/** Undefined before it was wanted; `null` where there is none. */
+/** The WebAssembly instance: undefined before first use, `null` if it cannot be created. */
 let folding: Folding | null | undefined;
 
 /**
- * What a checksum that begins with 0 in its register finds the same in as one that begins with
- * `register` in `from <= at < to`. Valid until the next call. `null` where this cannot be done.
+ * Folds `bytes[from, to)`. The CRC of the result, starting from register 0, equals the CRC of the
+ * input starting from `register`. The result is valid until the next call. Returns `null` if
+ * WebAssembly is unavailable.
  */
-export function folded(
+export function foldForCrc(
   bytes: Uint8Array,
   register: number,
   from: number,
@@ -52,13 +53,13 @@ export function folded(
 ): Folded | null {
   if (folding === undefined) folding = instantiate();
   if (folding === null) return null;
-  const room = new Uint8Array(folding.memory.buffer);
+  const scratch = new Uint8Array(folding.memory.buffer);
   let length = 0;
   for (let at = from; at < to; ) {
-    const part = bytes.subarray(at, Math.min(to, at + room.length - length));
-    room.set(part, length);
+    const part = bytes.subarray(at, Math.min(to, at + scratch.length - length));
+    scratch.set(part, length);
     if (at === from) {
-      for (let i = 0; i < 4; i++) room[i] = (room[i] as number) ^ (register >>> (8 * i));
+      for (let i = 0; i < 4; i++) scratch[i] = (scratch[i] as number) ^ (register >>> (8 * i));
     }
     at += part.length;
     length += part.length;
@@ -66,10 +67,10 @@ export function folded(
     if (blocks <= 0) continue;
     const end = blocks * BLOCK_BYTES;
     folding.fold(end);
-    room.copyWithin(0, end, length);
+    scratch.copyWithin(0, end, length);
     length -= end;
   }
-  return { bytes: room, length };
+  return { bytes: scratch, length };
 }
 
 function instantiate(): Folding | null {
@@ -77,12 +78,12 @@ function instantiate(): Folding | null {
     const { exports } = new WebAssembly.Instance(new WebAssembly.Module(moduleBytes()));
     return exports as Folding;
   } catch {
-    // Node may run without a compiler, or with too few addresses to give away.
+    // Node may run with --jitless, or with too little address space for WebAssembly memory.
     return null;
   }
 }
 
-/** In text: (func $fold (param $end i32) (local $at i32) (local $block v128) ...). */
+/** Assembles a module with (func $fold (param $end i32) (local $at i32) (local $block v128)). */
 function moduleBytes(): Uint8Array {
   const [END, AT, BLOCK] = [0, 1, 2];
   const get = (local: number): number[] => [0x20, local];
@@ -97,13 +98,13 @@ function moduleBytes(): Uint8Array {
       const offset = distance * BLOCK_BYTES;
       return [...get(AT), ...load(offset), ...get(BLOCK), ...xor, ...store(offset)];
     }),
-    // Again, if at + 16, which becomes at, is less than end.
+    // at += 16, then repeat the loop if at < end.
     ...[...get(AT), 0x41, BLOCK_BYTES, 0x6a, 0x22, AT, ...get(END), 0x49, 0x0d, 0],
     ...[0x0b, 0x0b],
   ];
   return Uint8Array.from([
     ...[0, ...text('asm'), 1, 0, 0, 0],
-    // One type, one function of it, and a memory of 128 KiB.
+    // Sections: type, function, memory (128 KiB), exports, code.
     ...section(1, [1, 0x60, 1, I32, 0]),
     ...section(3, [1, 0]),
     ...section(5, [1, 0, 2]),
@@ -128,7 +129,7 @@ function text(characters: string): number[] {
   return [...Buffer.from(characters)];
 }
 
-/** Below 2^14. */
+/** Encodes `value` as LEB128. It must be less than 2^14. */
 function varint(value: number): number[] {
   return value < 0x80 ? [value] : [(value & 0x7f) | 0x80, value >>> 7];
 }

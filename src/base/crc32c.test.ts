@@ -25,7 +25,7 @@ function plainCrc32c(bytes: Uint8Array): number {
   return ~crc >>> 0;
 }
 
-it('continues over any cut and any alignment as over the whole', () => {
+it('gives the same result for any split point and alignment', () => {
   const bytes = Buffer.from(Array.from({ length: 67 }, (_, i) => (i * 151 + 7) & 0xff));
   for (let start = 0; start < 9; start++) {
     const whole = plainCrc32c(bytes.subarray(start));
@@ -35,7 +35,7 @@ it('continues over any cut and any alignment as over the whole', () => {
   }
 });
 
-it('finds the same in long pieces, which are folded before', () => {
+it('matches the bitwise CRC for large buffers, which are folded', () => {
   const bytes = Buffer.alloc(300_000);
   for (let i = 0; i < bytes.length; i++) bytes[i] = (i * i * 7 + (i >>> 8)) & 0xff;
   const lengths = [6 * 1024 - 1, 6 * 1024, 6161, 131_072, 131_073, 134_431, 262_144, 299_999];

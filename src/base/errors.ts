@@ -1,10 +1,10 @@
 /**
- * The catalogue of errors that a client can see: code and exact text, as etcd 3.7 sends them. Texts
- * are part of the API, since client libraries match on them.
+ * The errors that a client can see, with the code and exact message of etcd 3.7. The messages are
+ * part of the API, because client libraries match on them.
  *
- * An `EtcdError` is expected and typed. During apply it is data (the outcome of the entry on every
- * member), never an exception; services throw it. Each exists once, so an error is compared by
- * identity and creating an answer costs no stack trace.
+ * An `EtcdError` is an expected error. Services throw it, but apply returns it as the entry's
+ * result on every member. The errors in the catalogue are singletons, so they are compared by
+ * identity and raising one captures no stack trace.
  */
 
 /** gRPC status codes. */
@@ -40,13 +40,13 @@ export class EtcdError extends Error {
   }
 }
 
-/** What became of a call that ended with `error`; `null` means OK, and a bug is Internal. */
+/** The gRPC status code for `error`: OK for `null`, and Internal for an unexpected exception. */
 export function codeOf(error: unknown): Code {
   if (error === null) return Code.OK;
   return error instanceof EtcdError ? error.code : Code.INTERNAL;
 }
 
-/** For what may fail without anybody being told, as long as it is no bug. */
+/** A catch handler that ignores an `EtcdError` and rethrows anything else. */
 export function expectEtcdError(error: unknown): void {
   if (!(error instanceof EtcdError)) throw error;
 }
@@ -90,7 +90,7 @@ export const errors = {
   clusterIdMismatch: etcd(Code.FAILED_PRECONDITION, 'cluster ID mismatch'),
   requestTooLarge: etcd(Code.INVALID_ARGUMENT, 'request is too large'),
   tooManyRequests: etcd(Code.UNKNOWN, 'too many requests'),
-  /** Beyond what this member takes at once; clients know the text, and may try again. */
+  /** This member is at a resource limit. Clients recognize the message and may retry. */
   overloaded: etcd(Code.RESOURCE_EXHAUSTED, 'too many requests'),
   rootUserNotExist: etcd(Code.FAILED_PRECONDITION, 'root user does not exist'),
   rootRoleNotExist: etcd(Code.FAILED_PRECONDITION, 'root user does not have root role'),
@@ -167,8 +167,8 @@ export const errors = {
   electionNotLeader: new EtcdError(Code.UNKNOWN, 'election: not leader'),
   electionNoLeader: new EtcdError(Code.UNKNOWN, 'election: no leader'),
   sessionExpired: new EtcdError(Code.UNKNOWN, 'mutex: session is expired'),
-  /** Not etcd's. Unavailable, so that clients retry on another member or after the repair. */
+  /** Not in etcd. The code is Unavailable so that clients retry elsewhere or after the repair. */
   storageDamaged: etcd(Code.UNAVAILABLE, "member's storage is damaged"),
-  /** Not etcd's, which would end: a bug was met, and the log says which. */
+  /** An unexpected exception, whose details are in the log. Not in etcd, which would panic. */
   internal: new EtcdError(Code.INTERNAL, 'etcdserver: internal error'),
 } as const;

@@ -14,17 +14,21 @@ export class InjectedFault<Rule> implements Fault {
   readonly rule: Rule;
   hits = 0;
   isActive = true;
-  readonly #onClear: () => void;
+  readonly #listeners: (() => void)[] = [];
 
-  constructor(rule: Rule, onClear: () => void) {
+  constructor(rule: Rule) {
     this.rule = rule;
-    this.#onClear = onClear;
+  }
+
+  /** The listener that was added last is called first. */
+  onClear(listener: () => void): void {
+    this.#listeners.unshift(listener);
   }
 
   clear(): void {
     if (!this.isActive) return;
     this.isActive = false;
-    this.#onClear();
+    for (const listener of this.#listeners) listener();
   }
 
   [Symbol.dispose](): void {
@@ -46,7 +50,8 @@ export class FaultSet<Rule> {
   }
 
   add(rule: Rule): InjectedFault<Rule> {
-    const fault = new InjectedFault(rule, () => {
+    const fault = new InjectedFault(rule);
+    fault.onClear(() => {
       this.#active = this.#active.filter(({ isActive }) => isActive);
       this.#onChange();
     });

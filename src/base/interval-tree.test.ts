@@ -9,9 +9,9 @@ const KEYS = [...'abcdefgh'] as Key[];
 const ENDS = [...KEYS, ''] as Key[];
 
 /**
- * What etcd 3.7.1's interval tree answered: the intervals in the order in which they were added
- * (`ab` is [a, b), `a.` the key a, `a+` everything from a on), whether each key is in one of them,
- * and whether each range is covered, of every key with every end, inverted ones too.
+ * Results recorded from etcd 3.7.1's interval tree. Each case has the intervals in insertion order
+ * (`ab` is [a, b), `a.` the key a, `a+` everything from a on), whether each key is contained, and
+ * whether each range is covered, including inverted ranges.
  */
 const CASES: readonly [string, string, string][] = JSON.parse(
   readFileSync(new URL('../../test/fixtures/auth/interval-tree.json', import.meta.url), 'utf8'),
@@ -30,7 +30,7 @@ function treeOf(intervals: string): IntervalTree<string> {
 const valuesAt = (tree: IntervalTree<unknown>, key: string) => tree.at(key as Key);
 
 describe('an interval tree', () => {
-  it('answers about keys and ranges what that of etcd does, also about inverted ones', () => {
+  it('matches etcd for keys and ranges, including inverted ranges', () => {
     for (const [intervals, keys, covered] of CASES) {
       const tree = treeOf(intervals);
       const bit = (answer: boolean): string => (answer ? '1' : '0');
@@ -48,14 +48,14 @@ describe('an interval tree', () => {
     expect([tree.values(), valuesAt(tree, 'a')]).toEqual([[], []]);
   });
 
-  it('joins intervals that touch, whoever added them', () => {
+  it('covers a range with adjacent intervals, in any insertion order', () => {
     const tree = treeOf('cdabbc');
     expect(tree.covers({ from: 'a', to: 'd' })).toBe(true);
     expect(tree.covers({ from: 'a', to: 'd\x00' })).toBe(false);
     expect(tree.covers({ from: 'a', to: '' })).toBe(false);
   });
 
-  it('names the intervals that contain a key: from the start, without the end', () => {
+  it('finds the half-open intervals that contain a key', () => {
     const tree = treeOf('bdb+hcb.');
     expect(['a', 'b', 'b\x00', 'c\xff', 'd', 'i'].map((key) => valuesAt(tree, key))).toEqual([
       [],
@@ -67,7 +67,7 @@ describe('an interval tree', () => {
     ]);
   });
 
-  it('removes one of several that are equal, and does not confuse similar ones', () => {
+  it('deletes one of several duplicates, and keeps similar intervals', () => {
     const tree = treeOf('bdbdbebf');
     tree.delete({ from: 'b', to: 'd' });
     tree.delete({ from: 'b', to: '' });
@@ -79,7 +79,7 @@ describe('an interval tree', () => {
     expect(tree.values()).toEqual(['be', 'bf']);
   });
 
-  it('stays flat when 100 000 come in order, and is empty when they have gone', () => {
+  it('stays balanced with 100 000 ordered inserts, and is empty after deleting them', () => {
     const tree = new IntervalTree<number>();
     const name = (i: number): string => String(i).padStart(6, '0');
     const interval = (i: number): Interval => ({ from: name(i), to: name(i + 2) });
@@ -95,7 +95,7 @@ describe('an interval tree', () => {
 });
 
 describe.each(Array.from({ length: 10 }, (_, i) => i + 1))('seed %d', (seed) => {
-  it('agrees with looking at every interval', () => {
+  it('agrees with a linear scan', () => {
     const random = seededRandom(seed);
     const word = (): string =>
       Array.from({ length: 1 + random.below(3) }, () => 'abcd\xff'[random.below(5)]).join('');

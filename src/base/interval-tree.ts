@@ -1,17 +1,18 @@
 /**
- * Values by intervals of keys: which of them contain a key, and whether all together cover a range.
+ * An interval tree over keys. It finds the intervals that contain a key, and checks whether the
+ * intervals together cover a range.
  *
- * For ranges that are not empty any structure would give the same answers. For inverted ones, which
- * a client may send, etcd's answer depends on which nodes of its tree the search passes; and that
- * answer decides whether an entry of the log is applied. So this is the same tree: red-black, by
- * start and end, and every node knows the greatest end below it. Its height is at most twice the
- * logarithm of its size, and it is changed in place (Cormen et al., chapters 13 and 14.3).
+ * A client may send an inverted range. For those, etcd's result depends on which nodes the search
+ * visits, and that result decides whether a Raft entry is applied. This must therefore be the same
+ * tree as etcd's: red-black, ordered by start and end, with each node storing the greatest end in
+ * its subtree. It is updated in place, and its height is at most 2 log(n + 1) (Cormen et al.,
+ * chapters 13 and 14.3).
  */
 
 import { must } from './assert.ts';
 import type { Key } from './types.ts';
 
-/** Half-open. As an end, the empty string is greater than every key. */
+/** The half-open interval [from, to). An empty `to` means that there is no upper bound. */
 export interface Interval {
   readonly from: string;
   readonly to: string;
@@ -25,7 +26,7 @@ interface Node<T> {
   interval: Interval;
   value: T;
   /** Greatest end in the subtree. */
-  reach: string;
+  maxEnd: string;
   isRed: boolean;
   parent: Node<T> | null;
   readonly children: [Node<T> | null, Node<T> | null];
@@ -34,12 +35,12 @@ interface Node<T> {
 export class IntervalTree<T> {
   #root: Node<T> | null = null;
 
-  /** Equal intervals may be there side by side. */
+  /** Inserts an interval. Duplicates are allowed. */
   add(interval: Interval, value: T): void {
     const node: Node<T> = {
       interval,
       value,
-      reach: interval.to,
+      maxEnd: interval.to,
       isRed: true,
       parent: null,
       children: [null, null],
@@ -53,11 +54,11 @@ export class IntervalTree<T> {
       const side = compareIntervals(interval, node.parent.interval) < 0 ? LEFT : RIGHT;
       node.parent.children[side] = node;
     }
-    measureUp(node.parent);
-    this.#separateReds(node);
+    updateMaxEndToRoot(node.parent);
+    this.#insertFixup(node);
   }
 
-  /** The value of an interval that is equal to this one. */
+  /** Returns the value stored for exactly this interval, or `null`. */
   get(interval: Interval): T | null {
     return this.#find(interval)?.value ?? null;
   }
@@ -68,7 +69,7 @@ export class IntervalTree<T> {
     if (node === null) return;
     const [left, right] = node.children;
     if (left !== null && right !== null) {
-      // The next one in order has no left child: it gives its content to this node, and goes.
+      // Copy the in-order successor here and delete that node instead. It has no left child.
       let next = right;
       for (let at: Node<T> | null = right; at !== null; at = at.children[LEFT]) next = at;
       node.interval = next.interval;
@@ -78,14 +79,14 @@ export class IntervalTree<T> {
     const { parent, isRed } = node;
     const side = sideOf(node);
     const child = node.children[LEFT] ?? node.children[RIGHT];
-    this.#put(child, parent, side);
-    measureUp(parent);
-    // An only child is red, and becomes the black node that its parent was.
+    this.#link(child, parent, side);
+    updateMaxEndToRoot(parent);
+    // An only child is always red. Making it black restores the black height.
     if (child !== null) child.isRed = false;
-    else if (!isRed && parent !== null) this.#restoreBlack(parent, side);
+    else if (!isRed && parent !== null) this.#deleteFixup(parent, side);
   }
 
-  /** In order of the intervals. */
+  /** Returns all values, sorted by interval. */
   values(): T[] {
     const values: T[] = [];
     const path: Node<T>[] = [];
@@ -113,7 +114,7 @@ export class IntervalTree<T> {
     return !this.#search({ from: key, to: `${key}\x00` }, () => false);
   }
 
-  /** Whether the intervals that lie in the way of the search leave no gap in the range. */
+  /** Whether the intervals that the search finds for `range` cover it without a gap. */
   covers(range: Interval): boolean {
     let from: string | null = null;
     let to = '';
@@ -130,21 +131,22 @@ export class IntervalTree<T> {
     return compareKeys(to, range.to) >= 0 && compareKeys(from, range.from) <= 0;
   }
 
-  /** Shows what meets `range`, in order, until `see` answers false; then it answers false too. */
-  #search(range: Interval, see: (node: Node<T>) => boolean): boolean {
-    // Nodes whose left side was searched, and that are next themselves, with their right side.
+  /** Visits the nodes that overlap `range`, in order. Returns false as soon as `visit` does. */
+  #search(range: Interval, visit: (node: Node<T>) => boolean): boolean {
+    // The stack of nodes to visit, with their right subtrees, once their left subtrees are done.
     const path: Node<T>[] = [];
     for (let at = this.#root; ; ) {
       while (at !== null) {
-        const where = place(range, at.interval);
-        // etcd: this is what an inverted range does not always pass.
-        if (where > 0 && place({ from: at.interval.from, to: at.reach }, range) !== 0) break;
+        const where = comparePosition(range, at.interval);
+        // Prune the subtree exactly as etcd does. This affects the result for an inverted range.
+        if (where > 0 && comparePosition({ from: at.interval.from, to: at.maxEnd }, range) !== 0)
+          break;
         if (where >= 0) path.push(at);
         at = at.children[LEFT];
       }
       const node = path.pop();
       if (node === undefined) return true;
-      if (place(range, node.interval) === 0 && !see(node)) return false;
+      if (comparePosition(range, node.interval) === 0 && !visit(node)) return false;
       at = node.children[RIGHT];
     }
   }
@@ -158,8 +160,8 @@ export class IntervalTree<T> {
     return null;
   }
 
-  /** Two red nodes may not follow each other; Cormen et al., chapter 13.3. */
-  #separateReds(added: Node<T>): void {
+  /** Rebalances after an insert, so that no red node has a red child (Cormen et al., 13.3). */
+  #insertFixup(added: Node<T>): void {
     let node = added;
     for (;;) {
       const { parent } = node;
@@ -186,8 +188,8 @@ export class IntervalTree<T> {
     }
   }
 
-  /** The `light` side of `under` has a black node less than the other; chapter 13.4. */
-  #restoreBlack(under: Node<T>, light: Side): void {
+  /** Rebalances after a delete left side `light` one black node short (Cormen et al., 13.4). */
+  #deleteFixup(under: Node<T>, light: Side): void {
     let parent = under;
     let side = light;
     for (;;) {
@@ -228,21 +230,21 @@ export class IntervalTree<T> {
     const child = must(node.children[other(side)], 'somebody takes its place');
     const { parent } = node;
     const at = sideOf(node);
-    this.#put(child.children[side], node, other(side));
-    this.#put(node, child, side);
-    this.#put(child, parent, at);
-    measure(node);
-    measure(child);
+    this.#link(child.children[side], node, other(side));
+    this.#link(node, child, side);
+    this.#link(child, parent, at);
+    updateMaxEnd(node);
+    updateMaxEnd(child);
   }
 
-  #put(node: Node<T> | null, parent: Node<T> | null, side: Side): void {
+  #link(node: Node<T> | null, parent: Node<T> | null, side: Side): void {
     if (parent === null) this.#root = node;
     else parent.children[side] = node;
     if (node !== null) node.parent = parent;
   }
 }
 
-/** By bytes; the empty string is the greatest. */
+/** Compares keys bytewise, except that the empty string sorts last. */
 export function compareKeys(a: string, b: string): number {
   if (a === b) return 0;
   if (a === '') return 1;
@@ -262,19 +264,19 @@ function sideOf<T>(node: Node<T>): Side {
   return node.parent?.children[RIGHT] === node ? RIGHT : LEFT;
 }
 
-function measure<T>(node: Node<T>): void {
-  node.reach = node.interval.to;
+function updateMaxEnd<T>(node: Node<T>): void {
+  node.maxEnd = node.interval.to;
   for (const child of node.children) {
-    if (child !== null && compareKeys(child.reach, node.reach) > 0) node.reach = child.reach;
+    if (child !== null && compareKeys(child.maxEnd, node.maxEnd) > 0) node.maxEnd = child.maxEnd;
   }
 }
 
-function measureUp<T>(from: Node<T> | null): void {
-  for (let at = from; at !== null; at = at.parent) measure(at);
+function updateMaxEndToRoot<T>(from: Node<T> | null): void {
+  for (let at = from; at !== null; at = at.parent) updateMaxEnd(at);
 }
 
-/** -1: `a` lies left of `b`; 1: right of it; 0: they meet. */
-function place(a: Interval, b: Interval): number {
+/** Returns -1 if `a` is entirely before `b`, 1 if it is entirely after, and 0 if they overlap. */
+function comparePosition(a: Interval, b: Interval): number {
   if (compareKeys(a.from, b.from) < 0 && compareKeys(a.to, b.from) <= 0) return -1;
   return compareKeys(a.from, b.to) >= 0 ? 1 : 0;
 }

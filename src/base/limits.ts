@@ -1,6 +1,6 @@
 /**
- * Bounds of what could grow and several parts of a member share, each with its unit. What is a flag
- * of etcd's is one here (`config/flags.ts`). Other limits are constants beside their use.
+ * Resource limits that several modules share. "etcd:" marks a value taken from etcd. Configurable
+ * limits are in `config/flags.ts`, and local ones are constants beside their use.
  */
 
 import { assert } from './assert.ts';
@@ -10,21 +10,21 @@ const KIB = 1024;
 const MIB = 1024 * KIB;
 
 export const limits = {
-  /** etcd: committed minus applied beyond which proposals are refused. */
+  /** etcd: proposals are refused while more committed entries than this wait to be applied. */
   applyBacklogEntriesMax: 5000,
-  /** Bytes of the name of a user or role: bbolt's longest key. */
+  /** Maximum length of a user or role name, which is bbolt's maximum key size. */
   authNameBytesMax: 32_768,
-  /** Proposals waiting for a leader to take them. */
+  /** Maximum number of proposals waiting for a leader to accept them. */
   proposalsQueuedMax: 20_000,
-  /** Bytes of committed entries handed out to apply at once; a turn may end in between. */
+  /** Bytes of committed entries applied in one batch. The replica may yield between batches. */
   applyBytesMax: 1 * MIB,
-  /** Changes of one transaction that are kept for watchers; of more they read from history. */
+  /** Events of one transaction kept for watchers. If it has more, they read from the backend. */
   txnEventsMax: 20_000,
-  /** Milliseconds after which a turn of the replica gives way to sockets and timers. */
+  /** Milliseconds after which the replica's loop yields to I/O and timers. */
   turnMsMax: 3,
-  /** Milliseconds of one turn of the event loop for what connections have received. */
+  /** Time budget per event loop iteration for parsing the input of all connections. */
   receiveMsPerTurn: 5,
-  /** Milliseconds of one turn of the event loop for long reads, scans and hashes, all together. */
+  /** Time budget per event loop iteration, shared by all long reads, scans and hashes. */
   longWorkMsPerTurn: 5,
   /** Bytes of entries in one append message (etcd: maxSizePerMsg). */
   appendBytesMax: 1 * MIB,
@@ -34,71 +34,71 @@ export const limits = {
   appendsInflightBytesMax: withinMemory(64 * MIB, 1 / 32),
   /** Bytes of proposals a leader keeps uncommitted before it refuses more. */
   uncommittedBytesMax: withinMemory(256 * MIB, 1 / 16),
-  /** Bytes of entries kept in memory for members that lag; beyond it they get the state instead. */
+  /** Bytes of entries kept in memory for slow followers. One further behind gets a snapshot. */
   raftLogBytesMax: withinMemory(256 * MIB, 1 / 16),
-  /** The same while a member that was sent a state needs what follows it. */
+  /** Replaces `raftLogBytesMax` while a follower needs the entries that follow its snapshot. */
   raftLogBytesAwaitedMax: withinMemory(1024 * MIB, 1 / 8),
-  /** The same for a member without others, who might lag. */
+  /** Replaces `raftLogBytesMax` in a single-member cluster, where no follower can lag. */
   raftLogBytesAloneMax: 1 * MIB,
-  /** etcd: entries beyond those to keep that are let go of at once. */
+  /** etcd: the in-memory Raft log is compacted in steps of this many entries. */
   raftLogStepEntries: 100,
-  /** Terms and indexes that other members may name; beyond it nobody can have counted. */
+  /** The highest term or index accepted from a peer. No real cluster counts this far. */
   raftNumberMax: 2 ** 52,
-  /** Linearizable reads that wait for a quorum on the leader; beyond it they are dropped. */
+  /** Linearizable reads that may wait for a quorum on the leader. Further ones are dropped. */
   readsPendingMax: 10_000,
   /** etcd: bytes of gRPC overhead allowed beyond --max-request-bytes. */
   grpcOverheadBytes: 512 * KIB,
   /** Staged rows that trigger a flush (etcd: backend batch limit). More flushes cost throughput. */
   stagedRowsFlush: 10_000,
-  /** Staged bytes that trigger a flush: to sync many takes long, and the log's syncs wait. */
+  /** Staged bytes that trigger a flush. A larger flush would delay the WAL's fsyncs. */
   stagedBytesFlush: 4 * MIB,
   /** Staged bytes beyond which proposals are refused until a flush has caught up. */
   stagedBytesMax: withinMemory(256 * MIB, 1 / 16),
-  /** Rows of one read that enter a full cache of rows; more would push out what others need. */
+  /** A read of more rows than this adds none to a full row cache, so that hot rows stay in it. */
   rowsCachedPerReadMax: 20_000,
-  /** LevelDB's cache of blocks; the rows above it have a cache of their own. */
+  /** Size of LevelDB's block cache. The row cache is separate. */
   engineBlockCacheBytes: withinMemory(8 * MIB, 1 / 64),
   /**
-   * LevelDB's write buffer, of which there may be two. Each that is full becomes a table that
-   * spans all rows and is merged with many: fewer cost less. After a crash it is read again.
+   * Size of LevelDB's memtable, of which two may exist. Each full one becomes a table that overlaps
+   * many others, so a larger size means less compaction, but more to replay after a crash.
    */
   engineWriteBufferBytes: withinMemory(8 * MIB, 1 / 64),
-  /** Bytes of a row's value from which on it lies in a file beside LevelDB's tables. */
+  /** Values of at least this size are stored in separate files, outside LevelDB's tables. */
   largeValueBytesMin: 1 * KIB,
   /**
-   * Milliseconds between flushes when little is staged. etcd's backend commits ten times as often;
-   * what is staged is in the log as well, whose syncs wait for those of a flush.
+   * Milliseconds between flushes under light load. etcd commits its backend ten times as often, but
+   * staged writes are already durable in the WAL, and every flush delays the WAL's fsyncs.
    */
   flushIntervalMs: 1000,
-  /** The same while a copy of the index is written, which takes a flush for each of its pieces. */
+  /** The flush interval while an index checkpoint is written, which takes one flush per chunk. */
   checkpointIntervalMs: 300,
   /** Bytes of one WAL segment (etcd: SegmentSizeBytes). */
   walSegmentBytes: 64_000_000,
-  /** Bytes of zeros written ahead of the WAL's head in one go, so that appends find space. */
+  /** Bytes of zeros preallocated at a time after the end of the WAL. */
   walReserveBytes: 1 * MIB,
-  /** Bytes of log after which it is marked, however few entries they are: a start reads them. */
-  walUnmarkedBytesMax: withinMemory(256 * MIB, 1 / 16),
-  /** The same for a member without others: they would need what is before the mark. */
-  walUnmarkedBytesAloneMax: withinMemory(32 * MIB, 1 / 16),
-  /** Bytes of entries after which a WAL append ends and the next one begins. */
+  /** WAL bytes that trigger a snapshot record, whatever the entry count. Startup must read them. */
+  walBytesPerSnapshotMax: withinMemory(256 * MIB, 1 / 16),
+  /** The same limit for a single-member cluster, where no follower needs older entries. */
+  walBytesPerSnapshotAloneMax: withinMemory(32 * MIB, 1 / 16),
+  /** A batch of entries is split into WAL appends of about this size. */
   walPartBytes: 6 * MIB,
-  /** Bytes of a WAL append's buffer kept for the next one. */
+  /** The largest WAL append buffer that is kept for reuse. */
   walBufferBytesKept: 16 * MIB,
-  /** Largest WAL append, bytes, that may be synced in the event loop instead of the thread pool. */
+  /** The largest WAL append that may be synced on the event loop instead of the thread pool. */
   walLoopSyncBytesMax: 64 * KIB,
-  /** Milliseconds that a sync may take on average for the event loop to be held up by one. */
+  /** The WAL syncs on the event loop only while the average fsync takes at most this long. */
   walLoopSyncMsMax: 0.5,
   /** Largest lease TTL, seconds. */
   leaseTtlSecondsMax: 9_000_000_000,
-  /** Leases from which on a promotion spreads their expiries (etcd: the revoke rate). */
+  /** A new leader with at least this many leases spreads their expiry (etcd: the revoke rate). */
   leasesSpreadMin: 1000,
-  /** Leases that expire per second after a promotion has spread them. */
+  /** The rate at which leases expire after a new leader has spread their expiry times. */
   leaseSpreadPerSecond: 750,
-  /** Expiry revocations in flight. */
+  /** Maximum number of revocations of expired leases in flight. */
   leaseRevokesInflightMax: 16,
-  /** etcd: leases whose remaining time one entry of the log tells. */
+  /** etcd: maximum number of lease checkpoints (remaining TTLs) in one Raft entry. */
   leaseCheckpointsPerEntryMax: 1000,
-  /** Bytes buffered for one watch stream before its watchers fall to catching up. */
+  /** Bytes buffered for one watch stream before its watchers pause and must catch up later. */
   watchBytesBufferedMax: 4 * MIB,
   /** Distinct revisions in one catch-up response. */
   watchCatchUpRevisionsMax: 1000,
@@ -106,48 +106,48 @@ export const limits = {
   watchCatchUpBytesMax: 4 * MIB,
   /** Milliseconds for which watchers are served before other work runs. */
   watchTurnMs: 10,
-  /** Changes of one revision beyond which all watchers catch up with it. */
+  /** A revision with more events is not delivered inline. Watchers get it by catching up. */
   watchEventsAtOnceMax: 5000,
-  /** Bytes of events that are delivered together, less the last change. */
-  watchGatheredBytesMax: 64 * KIB,
+  /** Batched watch events are delivered as soon as they reach this size. */
+  watchBatchBytesMax: 64 * KIB,
   /** Bytes of recent events kept for watchers that lag a little. */
   watchRecentBytesMax: withinMemory(8 * MIB, 1 / 64),
-  /** Bytes of answers buffered for one stream before its producer waits. */
+  /** Bytes of responses buffered for one stream before its producer waits. */
   streamBufferedBytesMax: 4 * MIB,
-  /** Keep-alive requests of one stream waiting for their answer. */
+  /** Maximum number of keep-alive requests queued on one stream. */
   keepAlivesQueuedMax: 10_000,
-  /** Requests of one watch stream that wait until it is known who asks. */
+  /** Requests queued on one watch stream while its auth token is being resolved. */
   watchRequestsHeldMax: 1000,
-  /** Watches on one stream. */
+  /** Maximum number of watches on one stream. */
   watchesPerStreamMax: 100_000,
   /** Keys visited in one step of long work. */
   stepKeysMax: 500,
-  /** Bytes read in one step of long work, beyond which it takes no further key. */
+  /** A step of a long read ends once it has read this many bytes. */
   stepBytesMax: 256 * KIB,
   /** Hashes of the last compactions kept for HashKV (etcd: hashStorageMaxSize). */
   compactionHashesMax: 10,
   /** Rows read from the engine in one step of a long scan. */
   scanPageRowsMax: 2000,
-  /** Snapshots sent to clients at once. */
+  /** Maximum number of concurrent snapshot downloads by clients. */
   snapshotsMax: 4,
-  /** Hashes over the whole database asked for at once; each reads all of it. */
+  /** Maximum number of concurrent Hash and HashKV requests. Each may scan the whole backend. */
   hashesMax: 16,
-  /** etcd: whole states on their way to other members at once. */
-  statesSentMax: 16,
-  /** Messages from other members waiting for the next turn; Raft survives the loss of more. */
+  /** etcd: maximum number of snapshots in flight to peers. */
+  snapshotsInflightMax: 16,
+  /** Peer messages queued for the replica. Further ones are dropped, which Raft tolerates. */
   messagesQueuedMax: 10_000,
   /** etcd: messages waiting for one stream to another member. */
   peerStreamQueueMax: 4096,
-  /** Bytes of messages waiting for one stream; the one that crosses it is still taken. */
+  /** Bytes queued for one peer stream. The message that crosses the limit is still accepted. */
   peerStreamQueueBytesMax: withinMemory(128 * MIB, 1 / 16),
-  /** Bytes that one write to a stream aims at. */
+  /** Target size of one write to a peer stream. */
   peerWriteBytes: 256 * KIB,
-  /** Bytes in the socket of a stream beyond which messages wait in their queue. */
+  /** Messages stay queued while the socket of a peer stream buffers more than this. */
   peerSocketBytesMax: 1 * MIB,
-  /** etcd: messages waiting to be posted to one member, and posts under way. */
+  /** etcd: messages queued for one peer's pipeline, and concurrent POST requests to that peer. */
   peerPipelineQueueMax: 64,
   peerPipelinePostsMax: 4,
-  /** Bytes of messages waiting to be posted; the one that crosses it is still taken. */
+  /** Bytes queued for one pipeline. The message that crosses the limit is still accepted. */
   peerPipelineQueueBytesMax: 64 * MIB,
   /** etcd: bytes of one frame of a stream from another member. */
   peerFrameBytesMax: 512 * MIB,
@@ -155,122 +155,122 @@ export const limits = {
   peerFrameEntriesMax: 1_000_000,
   /** Bytes of one message that another member posts. */
   peerPostBytesMax: 64 * MIB,
-  /** Bytes of what other members post that have not been used, of all connections. */
+  /** Total bytes of request bodies from peers that are buffered and not yet consumed. */
   peerPostsBytesMax: withinMemory(512 * MIB, 1 / 8),
-  /** etcd: bytes of the message before a state. */
+  /** etcd: maximum size of the Raft message that precedes the data of a snapshot. */
   peerSnapshotMessageBytesMax: 64 * MIB,
-  /** Bytes per second of one state on its way to another member. */
+  /** Rate limit for sending one snapshot to a peer. */
   peerSnapshotBytesPerSecondMax: 256 * MIB,
-  /** Milliseconds for which another member may take nothing of a state. */
+  /** A snapshot transfer fails if the peer reads nothing for this long. */
   peerSnapshotStallMsMax: 30_000,
-  /** etcd: milliseconds until another member says whether it has taken a state. */
-  peerSnapshotAnswerMsMax: 300_000,
-  /** Bytes of an answer that only says whether, or why not. */
-  peerRefusalBytesMax: 64 * KIB,
-  /** etcd: bytes of a request about a lease, and of an answer with its keys. */
+  /** etcd: how long to wait for the peer's response after sending a snapshot. */
+  peerSnapshotResponseMsMax: 300_000,
+  /** Maximum size of a peer response that carries only a status or an error message. */
+  peerErrorBodyBytesMax: 64 * KIB,
+  /** etcd: maximum sizes of a peer request, such as a lease lookup, and of its response. */
   peerRequestBytesMax: 64 * KIB,
-  peerAnswerBytesMax: 100 * MIB,
-  /** Members that write to this one before it has heard that they are. */
+  peerResponseBytesMax: 100 * MIB,
+  /** Maximum number of remotes: peers that contact this member before it knows them as members. */
   peerRemotesMax: 64,
-  /** Bytes of a snapshot that wait for the network before it holds back. */
+  /** A snapshot download pauses while more than this is buffered for the client. */
   snapshotBufferedBytesMax: 1 * MIB,
-  /** Bytes of a received state that wait to be synced. */
-  stateUnsyncedBytesMax: 16 * MIB,
-  /** Bytes read at once from the file of a received state: a multiple of every size of pages. */
-  stateBlockBytes: 512 * KIB,
-  /** Of these, as long as the file is open. */
-  stateBlocksKept: 64,
-  /** Members, present and removed, that are read back at start. */
+  /** The file of an incoming snapshot is synced after every this many bytes. */
+  snapshotUnsyncedBytesMax: 16 * MIB,
+  /** Block size for reading a received snapshot file. A multiple of every bbolt page size. */
+  snapshotBlockBytes: 512 * KIB,
+  /** Number of blocks cached while a received snapshot file is open. */
+  snapshotBlocksCached: 64,
+  /** Maximum number of current and removed members loaded at startup. */
   membersMax: 10_000,
-  /** Alarms that are read back at start: two per member. */
+  /** Maximum number of alarms loaded at startup: two per member. */
   alarmsMax: 20_000,
-  /** Nesting of Txn inside Txn; --max-txn-ops bounds it too, this bounds recursion. */
+  /** Maximum nesting of transactions. It bounds recursion even if --max-txn-ops is very high. */
   txnDepthMax: 128,
   /** Bytes of one JSON request body beyond --max-request-bytes (base64 grows by a third). */
   jsonOverheadBytes: 1 * MIB,
-  /** Bytes of a message whose JSON text is made at once; that of a longer one comes in pieces. */
+  /** A larger response is converted to JSON in chunks instead of all at once. */
   jsonWholeBytesMax: 1 * MIB,
-  /** Simple tokens remembered at once, some 200 bytes each; the longest unused make room. */
+  /** Simple tokens kept, at about 200 bytes each. The least recently used are evicted. */
   simpleTokensMax: 250_000,
-  /** Signed tokens whose signature need not be checked again, some 1 KiB each. */
-  signedTokensKnownMax: 10_000,
-  /** Passwords hashed or compared at once, each on a thread of the pool that syncs the log. */
-  passwordsAtOnce: 2,
-  /** Passwords that wait for their turn, at some 50 ms each with the default cost. */
+  /** Size of the cache of verified JWTs, in entries of about 1 KiB. */
+  jwtCacheEntriesMax: 10_000,
+  /** Concurrent bcrypt operations. They share the thread pool with the WAL's fsyncs. */
+  passwordConcurrency: 2,
+  /** Queued bcrypt operations. Each takes about 50 ms at the default cost. */
   passwordsQueuedMax: 1000,
-  /** Characters of a request in the audit log; of a longer one only its size is told. */
+  /** Maximum length of a request's JSON in the audit log. For a longer one, the size is logged. */
   auditRequestBytesMax: 16 * KIB,
-  /** MiB of one file of the audit log, and files put aside that are kept. */
+  /** Size in MiB at which the audit log is rotated, and the number of rotated files kept. */
   auditFileMibMax: 100,
   auditFilesMax: 20,
-  /** Users and addresses whose rates of requests are counted apart. */
+  /** Maximum number of users and addresses that the per-user rate limiter tracks. */
   userBudgetsMax: 10_000,
-  /** Connections of clients; less where the process may not have so many descriptors. */
+  /** Maximum number of client connections. The file descriptor limit may lower it. */
   connectionsMax: 20_000,
-  /** Connections of other members, on all peer URLs. */
+  /** Maximum number of peer connections, across all peer URLs. */
   peerConnectionsMax: 1000,
-  /** Descriptors that clients never get: for other members, the log and the database. */
+  /** File descriptors reserved for peers, the WAL and the backend. */
   descriptorsReserved: 2048,
-  /** Bytes of requests that have not arrived as a whole, of all clients. */
+  /** Total bytes of partially received client requests. */
   incompleteRequestBytesMax: withinMemory(512 * MIB, 1 / 8),
-  /** Bytes of decompressed requests that are being served, and separately of watched ranges. */
+  /** Total bytes of decompressed requests being served. Watch keys have a budget of equal size. */
   admittedRequestBytesMax: withinMemory(512 * MIB, 1 / 8),
-  /** Milliseconds in which a request that has begun must go on by `memoryStepBytes`, or end. */
+  /** A partially received request fails unless it grows by `memoryStepBytes` within this time. */
   requestIdleMsMax: 60_000,
-  /** Bytes by which who holds shared memory must get on, so that it counts as progress. */
+  /** Bytes that a holder of a `MemoryBudget` must transfer for it to count as progress. */
   memoryStepBytes: 16 * KIB,
-  /** Bytes of answers that wait for their clients, of all connections. */
-  waitingAnswerBytesMax: withinMemory(1024 * MIB, 1 / 4),
-  /** Milliseconds without progress before which an answer need not make room for others. */
-  answerPatienceMs: 5000,
-  /** etcd: milliseconds of silence after which the system asks whether a client is there. */
+  /** Total bytes of responses that clients have not read yet. */
+  unreadResponseBytesMax: withinMemory(1024 * MIB, 1 / 4),
+  /** A buffered response must stall for this long before it can be evicted for another one. */
+  responseGraceMs: 5000,
+  /** etcd: idle time before TCP keepalive probes start. */
   tcpKeepaliveMs: 30_000,
   /** Connections accepted before the member is ready. */
   connectionsWaitingMax: 10_000,
   /** etcd: milliseconds that a TLS handshake may take. */
   tlsHandshakeMsMax: 10_000,
-  /** TLS handshakes under way on the listeners of one side; beyond it the oldest is given up. */
+  /** Concurrent TLS handshakes, for clients or for peers. Beyond it, the oldest is aborted. */
   tlsHandshakesMax: 2000,
-  /** Milliseconds for which a member that stops lets requests finish that are under way. */
+  /** How long in-flight requests may take to finish during shutdown. */
   closeGraceMs: 1000,
   /** etcd: milliseconds that a client may take to send the head of an HTTP request. */
   httpHeadersTimeoutMs: 300_000,
-  /** etcd: milliseconds of silence after which a client that was refused has read why. */
+  /** etcd: idle time before a rejected connection is closed, so the client can read the error. */
   httpLingerMs: 500,
-  /** Requests of one connection that wait for the answer to an earlier one. */
+  /** Maximum number of pipelined HTTP/1.1 requests waiting on one connection. */
   httpPipelinedMax: 100,
-  /** Bytes of an HTTP/1.1 connection that are read before others have their turn. */
-  httpPieceBytesMin: 512,
-  httpPieceBytesMax: 64 * KIB,
+  /** Bounds on the bytes parsed from one HTTP/1.1 connection before yielding to others. */
+  httpChunkBytesMin: 512,
+  httpChunkBytesMax: 64 * KIB,
   /** Bytes of the head of an HTTP request. */
   httpHeaderBytesMax: 256 * KIB,
-  /** Calls open on one connection, however many --max-concurrent-streams allows. */
+  /** Hard limit on open streams per connection, regardless of --max-concurrent-streams. */
   h2StreamsMax: 200_000,
-  /** HTTP/2 credit of one stream for request bytes. */
+  /** The HTTP/2 receive window of one stream. */
   h2StreamWindowBytes: 1 * MIB,
-  /** HTTP/2 credit of a connection for request bytes of all its streams. */
+  /** The HTTP/2 receive window of a connection. */
   h2ConnectionWindowBytes: 16 * MIB,
-  /** Bytes in a socket beyond which answers wait in their calls. */
+  /** Responses stay queued in their streams while a connection has more unsent bytes than this. */
   h2SendBufferBytesMax: 1 * MIB,
-  /** Bytes in a socket beyond which nothing more is read from its peer. */
+  /** A connection stops reading while it has more unsent bytes than this. */
   h2UnreadBytesMax: 2 * MIB,
   /** Bytes of one compressed header block. */
   h2HeaderBlockBytesMax: 64 * KIB,
   /** CONTINUATION frames of one header block. */
   h2ContinuationsMax: 16,
-  /** Streams reset by a client (or for its faults) and settings changed, at once and per second. */
+  /** Burst and rate limit per connection for client resets, stream errors and SETTINGS frames. */
   h2ResetsBurstMax: 10_000,
   h2ResetsPerSecondMax: 1000,
-  /** etcd: milliseconds until an accepted connection must have begun to speak HTTP/2. */
+  /** etcd: time allowed for a client to send the HTTP/2 preface and its first SETTINGS. */
   h2EstablishTimeoutMs: 120_000,
-  /** Milliseconds between the first and the last GOAWAY of a graceful end. */
+  /** Maximum time between the first and the final GOAWAY of a graceful shutdown. */
   h2DrainTimeoutMs: 5000,
   /** Milliseconds that a closing connection may take to send its last bytes. */
   h2LingerMs: 1000,
-  /** Spans that wait for the collector; more are not exported. */
+  /** Spans queued for export. Further ones are dropped. */
   tracedSpansMax: 2048,
-  /** Requests of one traced stream that have spans of their own at once. */
-  tracedWorksMax: 128,
+  /** Maximum number of open request spans on one traced stream. */
+  tracedRequestsPerStreamMax: 128,
   /** Bytes of request metadata on one call. */
   headerBytesMax: 16 * KIB,
 } as const;

@@ -1,5 +1,4 @@
-// What slow clients make the process keep is counted together, and whoever stands still makes room
-// for those who get on.
+// Memory held for slow clients shares a budget, and stalled holders are evicted first.
 
 import type { IncomingMessage } from 'node:http';
 import { PassThrough } from 'node:stream';
@@ -7,7 +6,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { readBody } from '../server/http/http-exchange.ts';
 import { errors } from './errors.ts';
 import { limits } from './limits.ts';
-import { Assembly, MemoryBudget, requestMemory } from './memory-budget.ts';
+import { MemoryBudget, ReassemblyBuffer, requestMemory } from './memory-budget.ts';
 
 const STEP = limits.memoryStepBytes;
 
@@ -20,7 +19,7 @@ afterEach(() => {
   expect(requestMemory.bytes).toBe(0);
 });
 
-/** Some that hold a share of the budget, and the names of those who had to let go. */
+/** Named holders of the budget, and the names of those that were evicted. */
 function holders(budget: MemoryBudget): {
   hold: (name: string, bytes: number) => void;
   lost: string[];
@@ -35,15 +34,15 @@ function holders(budget: MemoryBudget): {
   return { hold, lost };
 }
 
-describe('memory for requests', () => {
+describe('the request memory budget', () => {
   const options = { bytesMax: 10 * STEP, progress: 'more' } as const;
 
-  it('is taken from whoever has stood still for longest, and from no others', () => {
+  it('evicts only the holder that has stalled longest', () => {
     const budget = new MemoryBudget(options);
     const { hold, lost } = holders(budget);
     for (const name of ['a', 'b', 'c', 'd']) hold(name, 3 * STEP);
     expect(lost).toEqual([]);
-    // A byte more is no progress, a step is.
+    // One more byte does not count as progress, but `STEP` bytes do.
     hold('a', 3 * STEP + 1);
     hold('b', 4 * STEP);
     hold('e', 1);
@@ -55,7 +54,7 @@ describe('memory for requests', () => {
     expect(budget.bytes).toBe(0);
   });
 
-  it('is taken from those who begin and do not go on for too long', () => {
+  it('evicts holders after the idle timeout', () => {
     const budget = new MemoryBudget({ ...options, idleMsMax: 1000 });
     const { hold, lost } = holders(budget);
     hold('a', 1);
@@ -74,8 +73,8 @@ describe('memory for requests', () => {
   });
 });
 
-it('memory for answers is left to those who read, and the newcomer goes away', () => {
-  const budget = new MemoryBudget({ bytesMax: 10 * STEP, progress: 'less', patienceMs: 1000 });
+it('the response budget evicts a new holder unless another one has stalled', () => {
+  const budget = new MemoryBudget({ bytesMax: 10 * STEP, progress: 'less', graceMs: 1000 });
   const { hold, lost } = holders(budget);
   hold('reads', 8 * STEP);
   hold('sleeps', 8 * STEP);
@@ -83,15 +82,15 @@ it('memory for answers is left to those who read, and the newcomer goes away', (
   expect(lost).toEqual(['comes']);
   vi.advanceTimersByTime(1000);
   hold('reads', 7 * STEP);
-  // That more waits for it is no progress.
+  // A growing backlog does not count as progress.
   hold('sleeps', 9 * STEP);
   hold('comes', 1);
   expect(lost).toEqual(['comes', 'sleeps']);
 });
 
-describe('the parts of a request', () => {
-  it('become one, however tiny they are', () => {
-    const parts = new Assembly(requestMemory);
+describe('the chunks of a request', () => {
+  it('are reassembled, even from single bytes', () => {
+    const parts = new ReassemblyBuffer(requestMemory);
     const text = 'x'.repeat(1000) + 'y'.repeat(1000);
     for (const character of text) parts.add(Buffer.from(character));
     expect([parts.length, requestMemory.bytes]).toEqual([2000, 2000]);
@@ -99,11 +98,15 @@ describe('the parts of a request', () => {
     expect([parts.length, requestMemory.bytes]).toEqual([0, 0]);
   });
 
-  it('are not kept where there is no room', () => {
+  it('are dropped on eviction', () => {
     const budget = new MemoryBudget({ bytesMax: 10, progress: 'more' });
-    const parts = [0, 1, 2].map(() => new Assembly(budget));
+    const parts = [0, 1, 2].map(() => new ReassemblyBuffer(budget));
     for (const part of parts) part.add(Buffer.alloc(8));
-    expect(parts.map(({ isLost, length }) => (isLost ? 'lost' : length))).toEqual(['lost', 8, 8]);
+    expect(parts.map(({ isEvicted, length }) => (isEvicted ? 'lost' : length))).toEqual([
+      'lost',
+      8,
+      8,
+    ]);
   });
 });
 
@@ -116,7 +119,7 @@ describe('the body of a JSON request', () => {
     });
   }
 
-  it('is counted until its end', async () => {
+  it('is charged to the budget until it is complete', async () => {
     let counted = 0;
     const body = await read((stream) => {
       stream.write('half', () => {
@@ -127,14 +130,14 @@ describe('the body of a JSON request', () => {
     expect([String(body), counted]).toEqual(['halfmore', 4]);
   });
 
-  it('that had to make room is read to its end and refused', async () => {
+  it('is read to its end and rejected after eviction', async () => {
     const others = requestMemory.share(() => {});
     const refused = await read((stream) => {
       stream.write('half', () => {
         others(limits.incompleteRequestBytesMax);
-        const newcomer = requestMemory.share(() => {});
-        newcomer(1);
-        newcomer(0);
+        const requester = requestMemory.share(() => {});
+        requester(1);
+        requester(0);
         stream.end('more');
       });
     });

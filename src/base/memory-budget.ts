@@ -1,37 +1,35 @@
 /**
- * Memory that many share while somebody is slow: requests of which only a part has arrived, answers
- * that were not taken.
+ * Shared memory budgets for slow connections: partially received requests and unread responses.
  *
- * Who holds some stands in a line, in the order of the last progress. When all together have too
- * much, the one that has stood still for longest lets go. So bodies that never end, however many,
- * cost each other their place and not those whose requests go on; and who begins now is the last to
- * be asked.
+ * Holders are ordered by the time of their last progress. When the budget is exceeded, the holder
+ * that has stalled longest is evicted. Stalled transfers therefore evict each other rather than
+ * active ones, and a new holder is the last candidate.
  */
 
 import { limits } from './limits.ts';
 
 interface BudgetOptions {
   readonly bytesMax: number;
-  /** What is progress: that more has arrived, or that some was taken. */
+  /** What counts as progress: holding more bytes (receiving) or fewer bytes (sending). */
   readonly progress: 'more' | 'less';
-  /** Milliseconds without progress before which nobody has to make room for a newcomer. */
-  readonly patienceMs?: number;
-  /** Milliseconds without progress after which one lets go though there is room. */
+  /** A holder must stall for this long before it can be evicted for another one. */
+  readonly graceMs?: number;
+  /** A holder that stalls for this long is evicted even if the budget is not exceeded. */
   readonly idleMsMax?: number;
 }
 
 interface Holder {
   bytes: number;
-  /** Bytes of progress since the last step. */
+  /** Bytes of progress since `lastProgressMs`. */
   progress: number;
-  steppedMs: number;
-  readonly onLost: () => void;
+  lastProgressMs: number;
+  readonly onEvicted: () => void;
 }
 
 export class MemoryBudget {
   readonly #options: BudgetOptions;
   #bytes = 0;
-  /** In the order of their last step. */
+  /** Ordered by last progress, oldest first. */
   readonly #holders = new Set<Holder>();
 
   constructor(options: BudgetOptions) {
@@ -43,21 +41,21 @@ export class MemoryBudget {
   }
 
   /**
-   * A part of it. Call what is returned with the bytes that are held from now on, 0 for none. When
-   * all of them have to go, `onLost` is called, which may be before that call returns.
+   * Adds a holder. Call the returned function with the number of bytes now held, or 0 to release
+   * them. `onEvicted` is called on eviction, possibly from within that function.
    */
-  share(onLost: () => void): (bytes: number) => void {
-    const holder = { bytes: 0, progress: 0, steppedMs: 0, onLost };
+  share(onEvicted: () => void): (bytes: number) => void {
+    const holder = { bytes: 0, progress: 0, lastProgressMs: 0, onEvicted };
     return (bytes) => this.#hold(holder, bytes);
   }
 
-  /** To be called now and then. */
+  /** Evicts the holders that have stalled for `idleMsMax`. Call it periodically. */
   tick(): void {
     const { idleMsMax = Number.POSITIVE_INFINITY } = this.#options;
     const nowMs = performance.now();
     for (const holder of this.#holders) {
-      if (nowMs - holder.steppedMs < idleMsMax) return;
-      this.#lose(holder);
+      if (nowMs - holder.lastProgressMs < idleMsMax) return;
+      this.#evict(holder);
     }
   }
 
@@ -72,55 +70,55 @@ export class MemoryBudget {
     holder.progress += Math.max(0, this.#options.progress === 'more' ? more : -more);
     if (holder.progress >= limits.memoryStepBytes || !this.#holders.has(holder)) {
       holder.progress = 0;
-      holder.steppedMs = performance.now();
+      holder.lastProgressMs = performance.now();
       this.#holders.delete(holder);
       this.#holders.add(holder);
     }
-    // The one that crosses the limit has its bytes; it is the next that needs room.
-    if (more > 0 && this.#bytes - bytes > this.#options.bytesMax) this.#makeRoomFor(holder);
+    // A holder may cross the limit. Eviction starts when the other holders alone exceed it.
+    if (more > 0 && this.#bytes - bytes > this.#options.bytesMax) this.#evictFor(holder);
   }
 
-  #makeRoomFor(newcomer: Holder): void {
-    const { bytesMax, patienceMs = 0 } = this.#options;
+  #evictFor(requester: Holder): void {
+    const { bytesMax, graceMs = 0 } = this.#options;
     const nowMs = performance.now();
     for (const holder of this.#holders) {
-      if (nowMs - holder.steppedMs < patienceMs) break;
-      this.#lose(holder);
-      if (holder === newcomer || this.#bytes - newcomer.bytes <= bytesMax) return;
+      if (nowMs - holder.lastProgressMs < graceMs) break;
+      this.#evict(holder);
+      if (holder === requester || this.#bytes - requester.bytes <= bytesMax) return;
     }
-    this.#lose(newcomer);
+    this.#evict(requester);
   }
 
-  #lose(holder: Holder): void {
+  #evict(holder: Holder): void {
     this.#hold(holder, 0);
-    holder.onLost();
+    holder.onEvicted();
   }
 }
 
-/** Requests of clients of which only a part has arrived, of the whole process. */
+/** The process-wide budget for partially received client requests. */
 export const requestMemory = new MemoryBudget({
   bytesMax: limits.incompleteRequestBytesMax,
   progress: 'more',
   idleMsMax: limits.requestIdleMsMax,
 });
-/** Requests of other members of which only a part has arrived. */
-export const postMemory = new MemoryBudget({
+/** The process-wide budget for partially received peer requests. */
+export const peerRequestMemory = new MemoryBudget({
   bytesMax: limits.peerPostsBytesMax,
   progress: 'more',
 });
-/** Answers that their clients have not taken, of the whole process. */
-export const answerMemory = new MemoryBudget({
-  bytesMax: limits.waitingAnswerBytesMax,
+/** The process-wide budget for responses that clients have not read yet. */
+export const responseMemory = new MemoryBudget({
+  bytesMax: limits.unreadResponseBytesMax,
   progress: 'less',
-  patienceMs: limits.answerPatienceMs,
+  graceMs: limits.responseGraceMs,
 });
 
-/** Smaller requests are limited by their number, and are served however full the budget is. */
+/** Requests up to this size bypass `RequestBudget`. Only their number is limited. */
 const SMALL_REQUEST_BYTES = 1024;
 
 /**
- * Complete, decompressed requests that are being served. Their memory cannot be taken back, so a
- * full budget refuses the next one before it is executed.
+ * A budget for complete, decompressed requests that are being served. They cannot be evicted, so a
+ * full budget rejects new requests before they execute.
  */
 export class RequestBudget {
   #bytes = 0;
@@ -129,7 +127,7 @@ export class RequestBudget {
     return bytes > SMALL_REQUEST_BYTES;
   }
 
-  /** False if there is no room. The request that crosses the limit is still admitted. */
+  /** Returns false if the budget is full. The request that crosses the limit is still admitted. */
   admit(bytes: number): boolean {
     if (!RequestBudget.counts(bytes)) return true;
     if (this.#bytes >= limits.admittedRequestBytesMax) return false;
@@ -137,27 +135,27 @@ export class RequestBudget {
     return true;
   }
 
-  /** Once for each admitted request, with the same size. */
+  /** Must be called once for each admitted request, with the same size. */
   release(bytes: number): void {
     if (RequestBudget.counts(bytes)) this.#bytes -= bytes;
   }
 }
 
 /**
- * A request that comes in pieces, in one buffer that grows with them: many tiny pieces cost neither
- * an object each nor a copy of all that came before.
+ * Reassembles a request from chunks, charged to a `MemoryBudget`. It uses one buffer that grows
+ * geometrically, so that many tiny chunks cost neither an object each nor quadratic copying.
  */
-export class Assembly {
+export class ReassemblyBuffer {
   #buffer: Buffer = NOTHING;
   #length = 0;
-  #isLost = false;
+  #isEvicted = false;
   readonly #hold: (bytes: number) => void;
 
-  constructor(budget: MemoryBudget, onLost: () => void = () => {}) {
+  constructor(budget: MemoryBudget, onEvicted: () => void = () => {}) {
     this.#hold = budget.share(() => {
-      this.#isLost = true;
+      this.#isEvicted = true;
       this.clear();
-      onLost();
+      onEvicted();
     });
   }
 
@@ -165,36 +163,36 @@ export class Assembly {
     return this.#length;
   }
 
-  /** There was no room for it. It takes nothing more. */
-  get isLost(): boolean {
-    return this.#isLost;
+  /** True once the budget has evicted this buffer. Further chunks are ignored. */
+  get isEvicted(): boolean {
+    return this.#isEvicted;
   }
 
-  /** Up to now. */
+  /** The bytes received so far. */
   get bytes(): Buffer {
     return this.#buffer.subarray(0, this.#length);
   }
 
-  /** `total`: how many there will be, where that is known. Only what has arrived takes memory. */
-  add(piece: Uint8Array, total = Number.POSITIVE_INFINITY): void {
-    if (this.#isLost || piece.length === 0) return;
-    const length = this.#length + piece.length;
+  /** Appends a chunk. `total` is the final size, if known. It is not allocated in advance. */
+  add(chunk: Uint8Array, total = Number.POSITIVE_INFINITY): void {
+    if (this.#isEvicted || chunk.length === 0) return;
+    const length = this.#length + chunk.length;
     this.#hold(length);
-    if (this.#isLost) return;
+    if (this.#isEvicted) return;
     if (length > this.#buffer.length) {
-      // Where it is known how many there will be, most of them are never moved; the system gives
-      // memory only for what is written.
+      // If the final size is known, grow faster so that most bytes are never copied again. The
+      // operating system commits only the pages that are written.
       const growth = total === Number.POSITIVE_INFINITY ? 2 : 8;
-      const room = Math.min(growth * this.#buffer.length, total);
-      const larger = Buffer.allocUnsafe(Math.max(length, room));
+      const capacity = Math.min(growth * this.#buffer.length, total);
+      const larger = Buffer.allocUnsafe(Math.max(length, capacity));
       this.#buffer.copy(larger, 0, 0, this.#length);
       this.#buffer = larger;
     }
-    this.#buffer.set(piece, this.#length);
+    this.#buffer.set(chunk, this.#length);
     this.#length = length;
   }
 
-  /** All of it, after which there is nothing. */
+  /** Returns the contents and resets the buffer. */
   take(): Buffer {
     const { bytes } = this;
     this.clear();

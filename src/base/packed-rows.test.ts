@@ -10,7 +10,7 @@ const row = (key: string, value: string): Row => ({
 const rows = [row('ka', '1'), row('kb\xff', ''), row('kc', '333')];
 
 describe('packed rows', () => {
-  it('leave the letter out where a range lies in one bucket, and give it back', () => {
+  it('omit the bucket prefix of a single-bucket range, and restore it', () => {
     const packed = PackedRows.of({ from: 'k', to: 'l' }, rows);
     expect(packed.bytes.toString('latin1')).toBe('a1b\xffc333');
     expect([...packed]).toEqual(rows);
@@ -19,7 +19,7 @@ describe('packed rows', () => {
     expect([...whole]).toEqual(rows);
   });
 
-  it('have parts', () => {
+  it('can be sliced', () => {
     const part = PackedRows.of({ from: 'kb', to: 'kx' }, rows).part(1, 3);
     expect([...part]).toEqual(rows.slice(1));
     expect(part.bytes.toString('latin1', part.start, part.end)).toBe('b\xffc333');

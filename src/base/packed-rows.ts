@@ -1,6 +1,6 @@
 /**
- * Neighbouring rows that lie in memory one after the other: key, value, key, value. So whoever
- * passes over very many of them needs no object for each, and may take all their bytes at once.
+ * Consecutive rows packed into one buffer as key, value, key, value. A large scan thus needs no
+ * object per row, and can process all bytes at once.
  */
 
 import { writeLatin1 } from './bytes.ts';
@@ -22,10 +22,10 @@ interface Row extends Item {
 }
 
 export class PackedRows implements Iterable<Row> {
-  /** What all keys of the range that was asked for begin with; it is left out of the bytes. */
+  /** The prefix shared by all keys of the requested range. It is omitted from `bytes`. */
   readonly prefix: string;
   readonly bytes: Buffer;
-  /** Where each key and its value begin, by turns, and at last where they all end. */
+  /** Offsets into `bytes`: the start of each key and of its value, then the end of the last. */
   readonly bounds: Uint32Array;
 
   constructor(prefix: string, bytes: Buffer, bounds: Uint32Array) {
@@ -34,7 +34,7 @@ export class PackedRows implements Iterable<Row> {
     this.bounds = bounds;
   }
 
-  /** Of rows of a range that was asked for. */
+  /** Packs `rows`, which must all lie within `range`. */
   static of(range: KeyBounds, rows: readonly Item[]): PackedRows {
     const prefix = commonPrefix(range);
     let length = 0;
@@ -57,7 +57,7 @@ export class PackedRows implements Iterable<Row> {
     return this.bounds.length >>> 1;
   }
 
-  /** Of all rows, without what is left out. */
+  /** The offset in `bytes` at which the first row starts. */
   get start(): number {
     return this.bounds[0] as number;
   }
@@ -70,7 +70,7 @@ export class PackedRows implements Iterable<Row> {
     return (this.prefix + this.restOfKeyAt(at)) as RowKey;
   }
 
-  /** Of a whole bucket's rows, the key inside it. */
+  /** The key without `prefix`. For a range within one bucket, this is the key in the bucket. */
   restOfKeyAt(at: number): string {
     return this.bytes.toString('latin1', this.bounds[at * 2], this.bounds[at * 2 + 1]);
   }
@@ -83,7 +83,7 @@ export class PackedRows implements Iterable<Row> {
     return (this.bounds[at * 2 + 2] as number) - (this.bounds[at * 2 + 1] as number);
   }
 
-  /** The rows `from <= at < to`. */
+  /** Returns a view of the rows with indexes in [from, to). */
   part(from: number, to: number): PackedRows {
     if (from === 0 && to === this.length) return this;
     return new PackedRows(this.prefix, this.bytes, this.bounds.subarray(from * 2, to * 2 + 1));
@@ -96,7 +96,7 @@ export class PackedRows implements Iterable<Row> {
   }
 }
 
-/** The letter of a bucket, if the range lies in one. */
+/** Returns the bucket letter if the range lies within one bucket, and '' otherwise. */
 export function commonPrefix({ from, to }: KeyBounds): string {
   const letter = from.slice(0, 1);
   if (letter === '' || to <= letter) return '';

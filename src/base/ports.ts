@@ -1,7 +1,6 @@
 /**
- * The outside world, as the inside sees it. Each port has a real implementation and one in memory;
- * both pass the same contract tests. Nothing below `platform/` reaches time, randomness,
- * disk or network in another way.
+ * Ports: the only way for the core to access time, randomness and storage. Each has a real and an
+ * in-memory implementation, and both pass the same contract tests.
  */
 
 import type { PackedRows } from './packed-rows.ts';
@@ -16,19 +15,16 @@ export interface Clock {
   /** Monotonic milliseconds, fractional. */
   monotonic(): number;
   /**
-   * Calls `fn` about every `ms` until stopped, and each time after the input that is waiting has
-   * been taken in. Calls that were missed, because the process was busy or asleep, are not made up
-   * for: `fn` looks at `monotonic` for how much time has passed.
+   * Calls `fn` about every `ms` until stopped, each time after pending I/O has been processed.
+   * Calls missed while the process was busy or suspended are skipped, so `fn` should use
+   * `monotonic` to measure elapsed time.
    */
   every(ms: number, fn: () => void): Stop;
-  /** Runs `fn` once, after the input that is already waiting has been taken in. */
+  /** Runs `fn` once, after pending I/O has been processed. */
   defer(fn: () => void): void;
 }
 
-/**
- * Waits for those who have nothing to be woken by. Ends early, without an error, when the signal is
- * aborted.
- */
+/** Sleeps for `ms`. Resolves early, without an error, if `signal` is aborted. */
 export function pause(clock: Pick<Clock, 'every'>, ms: number, signal: AbortSignal): Promise<void> {
   if (signal.aborted) return Promise.resolve();
   return new Promise((resolve) => {
@@ -64,7 +60,7 @@ export interface Disk {
 }
 
 export interface DiskFile {
-  /** The caller of `syncNow` would be held up for long. */
+  /** Whether `syncNow` would block for a long time. */
   isSlow?(): boolean;
   size(): Promise<number>;
   /** May return fewer bytes than asked for at the end of the file. */
@@ -72,16 +68,16 @@ export interface DiskFile {
   /** Hands bytes to the operating system; durable after the next `sync`. Throws when it fails. */
   write(offset: number, bytes: Uint8Array): void;
   /**
-   * `write` for so much that the system may make its writer wait, without holding up the caller,
-   * who leaves the bytes alone until it is done.
+   * An asynchronous `write`, for buffers so large that the operating system may block the writer.
+   * The caller must not modify `bytes` until it resolves.
    */
   writeLarge(offset: number, bytes: Uint8Array): Promise<void>;
   /**
-   * After this resolves, everything written before the call survives a power loss. When it fails,
-   * nobody knows what does, and a second call may succeed without having written it.
+   * Once this resolves, everything written before the call survives a power loss. After a failure
+   * the contents on disk are unknown, and a retry may succeed without writing the lost data.
    */
   sync(): Promise<void>;
-  /** `sync` that holds up the caller: for the small and fast cases where a thread costs more. */
+  /** A blocking `sync`, for small writes to fast disks, where the thread pool would cost more. */
   syncNow(): void;
   truncate(size: number): Promise<void>;
   /**
@@ -92,12 +88,12 @@ export interface DiskFile {
   close(): Promise<void>;
 }
 
-/** What a member has of the process that it runs in. */
-export interface World {
+/** The clock, randomness and scheduling that a member gets from its process. */
+export interface RuntimePorts {
   readonly clock: Clock;
   readonly random: Random;
-  /** Lets other work run between slices of long work. */
-  readonly breathe: () => Promise<void>;
+  /** Yields to the event loop between steps of a long task. */
+  readonly yieldToLoop: () => Promise<void>;
 }
 
 export interface Row {
@@ -110,11 +106,11 @@ export interface RowWrite {
   readonly key: RowKey;
   readonly value: Uint8Array | null;
   /**
-   * False promises that the key occurs once in the batch, and that the row has no value of
-   * `limits.largeValueBytesMin` or more.
+   * If false, the caller guarantees that the key occurs only once in the batch, and that the row
+   * has no existing value of `limits.largeValueBytesMin` bytes or more.
    */
   readonly hadLarge?: boolean;
-  /** Of such a row that exists and is deleted, as `describe` returns it. It saves a lookup. */
+  /** When deleting a row with a large value: its checksum from `describe`, to save a lookup. */
   readonly checksum?: number | undefined;
 }
 
@@ -123,15 +119,15 @@ export interface RowRange {
   readonly from: RowKey;
   readonly to: RowKey;
   readonly limit: number;
-  /** Lets the engine stop early, though not before the first row, once it has read so much. */
+  /** The engine may stop after reading this many bytes, but not before the first row. */
   readonly bytesMax?: number;
 }
 
-/** A range of any size. */
+/** A range without a limit on the number of rows. */
 export interface WalkRange extends Pick<RowRange, 'from' | 'to'> {
-  /** For bucket `key`: a pair may come without its value, where that saves reading it. */
+  /** In bucket `key`, allows a `KeyValue` to be returned without its value, to save a read. */
   readonly outlines?: boolean;
-  /** The reader is done with each step's rows when it asks for more, so their memory is reused. */
+  /** Allows buffer reuse: each batch of rows is valid only until the next one is requested. */
   readonly isTransient?: boolean;
 }
 
@@ -145,17 +141,17 @@ export interface RowSummary {
   readonly checksum?: number;
 }
 
-/** A set of ordered, durable rows. Bytes handed over must not be changed afterwards. */
+/** An ordered, durable set of rows. Buffers passed to it must not be modified afterwards. */
 export interface DurableRows {
   get(key: RowKey): Uint8Array | null;
   /**
-   * A shortcut to a row of bucket `key` that is known to exist, for callers that read many in
-   * order. `null` means only that `get` has to be asked.
+   * A fast path for sequential reads of rows in bucket `key` that are known to exist. If it returns
+   * `null`, the caller must fall back to `get`.
    */
   readAhead?(key: RowKey): Uint8Array | null;
   /** The length and a checksum of what `get` would return, without reading a large value. */
   describe?(key: RowKey): RowSummary | null;
-  /** Atomic and synced before it resolves. One at a time. */
+  /** Writes the batch atomically and syncs it. Calls must not overlap. */
   write(batch: Iterable<RowWrite>): Promise<void>;
   /** The rows as they are at the moment of the call. */
   scan(range: RowRange): Promise<readonly Row[]>;
@@ -163,17 +159,17 @@ export interface DurableRows {
   snapshot(): EngineSnapshot;
 }
 
-/** What keeps the rows of a member (LevelDB). */
+/** The storage engine of the backend (LevelDB). */
 export interface Engine extends DurableRows {
   /**
-   * Another set of rows, which readers of the engine do not see: those given, which ascend, or
-   * none. Given ones need only be valid until the next are asked for. One at a time. Rejects, with
-   * nothing left behind, when the rows do.
+   * Creates a second set of rows, invisible to the engine's readers, and loads `rows` into it. They
+   * must be in ascending order, and each batch need only stay valid until the next is requested.
+   * Only one replacement may exist at a time. If `rows` throws, this cleans up and rejects.
    */
   beginReplacement(rows?: AsyncIterable<PackedRows>): Promise<Replacement>;
   /**
-   * Gives the space of deleted rows back to the disk. Reads and writes go on meanwhile. Rejects
-   * with an `EtcdError`, with nothing changed, when the disk is too full for it.
+   * Reclaims the disk space of deleted rows, without blocking reads or writes. If the disk is too
+   * full for that, it rejects with an `EtcdError` and changes nothing.
    */
   compact(): Promise<void>;
   /** Bytes on disk. */
@@ -182,15 +178,15 @@ export interface Engine extends DurableRows {
 }
 
 /**
- * Rows on their way to be the engine's, durable once they are. Ends with `commit` or `discard`; a
- * crash discards.
+ * A set of rows being prepared to replace the engine's. It is durable only after `commit`. The
+ * caller must call `commit` or `discard`, and a crash discards it.
  */
 export interface Replacement extends DurableRows {
   /**
-   * Makes these rows the engine's, atomically and synced; what was written to the engine before is
-   * gone, except for views that are open. No batch may be under way. `switched` runs in the step in
-   * which readers of the engine get to see these rows, so that nobody meets them unprepared. They
-   * are read and written here as before, until others take their place.
+   * Atomically and durably replaces the engine's rows with these. Open views keep the old rows. No
+   * write may be in flight. `switched` runs synchronously with the switch, so the caller can update
+   * its state before any reader sees the new rows. This object remains usable for reads and writes
+   * until the next replacement is committed.
    */
   commit(switched: () => void): Promise<void>;
   discard(): Promise<void>;
@@ -198,7 +194,7 @@ export interface Replacement extends DurableRows {
 
 export interface EngineSnapshot {
   scan(range: RowRange): Promise<readonly Row[]>;
-  /** All rows with `from <= key < to`, ascending, a few at a time; other work runs in between. */
+  /** Iterates over the range in ascending order, in batches. Other work runs between batches. */
   walk(range: WalkRange): AsyncGenerator<PackedRows>;
   close(): Promise<void>;
 }
@@ -208,7 +204,7 @@ export interface EngineSnapshot {
  * engine later, in one synced batch together with the applied index.
  */
 export interface Rows {
-  /** `isOnce`: one of so many that they would push all others out of a cache that is full. */
+  /** `isOnce` marks a row of a large read, which must not evict other rows from a full cache. */
   get(key: RowKey, isOnce?: boolean): Uint8Array | null;
   /** Like `get`, for one of many rows of bucket `key` that are known to exist. */
   getListed?(key: RowKey, isOnce: boolean): Uint8Array | null;
@@ -217,11 +213,11 @@ export interface Rows {
   delete(key: RowKey, known?: Uint8Array | number): void;
   /** Staged and engine rows merged, as they are at the moment of the call. */
   scan(range: RowRange): Promise<readonly Row[]>;
-  /** The same for a range of any size: all its rows, a few at a time. */
+  /** Like `scan`, but yields a range of any size in batches. */
   walk(range: WalkRange): AsyncGenerator<PackedRows>;
 }
 
-/** What the owner of the write-behind table sees beside reading and staging. */
+/** The owner's interface to the write-behind table, which adds size accounting and flushing. */
 export interface StagedRows extends Rows {
   /** Bytes staged and not yet durable. */
   readonly stagedBytes: number;
@@ -229,22 +225,22 @@ export interface StagedRows extends Rows {
   readonly liveRows: number;
   /** Bytes of all rows, keys and values. */
   readonly liveBytes: number;
-  /** The most there were of them since `forgetPeak`; survives a restart. */
+  /** The highest value of `liveBytes` since `forgetPeak`. It survives a restart. */
   readonly peakBytes: number;
   forgetPeak(): void;
-  /** `null` for rows in memory, which are never rebuilt. */
+  /** Checksums for verifying a rebuild. `null` for an in-memory backend, which is never rebuilt. */
   readonly writes: WriteSums | null;
   /**
-   * Makes everything staged before the call durable, with `extra`, in one batch. One at a time.
-   * `own` are rows below every bucket, which are the member's own affair and not counted.
+   * Durably writes all staged rows and `extra` in one batch. Calls must not overlap. `own` holds
+   * member-local rows, which sort before every bucket and are excluded from the totals.
    */
   flush(extra: readonly RowWrite[], own?: readonly RowWrite[]): Promise<void>;
-  /** The same kind of table over other rows. */
+  /** Opens another write-behind table of the same kind on top of `rows`. */
   over(rows: DurableRows): Promise<StagedRows>;
 }
 
-/** The bytes of a bbolt file, made while they are read. Must be closed, read or not. */
-export interface StateImage {
+/** A snapshot in bbolt format, generated as it is read. It must be closed even if never read. */
+export interface SnapshotImage {
   readonly bytes: number;
   read(): AsyncIterable<Uint8Array>;
   close(): Promise<void>;

@@ -17,7 +17,7 @@ export function readBlocking(descriptor: number, buffer: Buffer): number {
   }
 }
 
-/** Everything up to the end; null if that is more than `bytesMax`. */
+/** Reads until end of file. Returns null if there are more than `bytesMax` bytes. */
 export function readToEnd(descriptor: number, bytesMax: number): Buffer | null {
   const buffer = Buffer.allocUnsafe(CHUNK_BYTES);
   const chunks: Buffer[] = [];

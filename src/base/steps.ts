@@ -1,7 +1,7 @@
 /**
- * Long work in steps: a generator that yields wherever others may go on. It knows no clock. Whoever
- * runs it looks at one, and decides after each step whether to give way; so a step has to be short,
- * some tenths of a millisecond.
+ * Long tasks as generators that yield wherever they can be interrupted. A task has no clock: its
+ * driver checks the time after each step and decides whether to yield to the event loop. A step
+ * should therefore take only a few tenths of a millisecond.
  */
 
 /** Items sorted, or merged, in one step. */
@@ -9,7 +9,7 @@ const SORTED_PER_STEP = 2048;
 
 export type Steps<T> = Generator<void, T, void>;
 
-/** Takes all steps at once. */
+/** Runs all steps synchronously and returns the result. */
 export function finish<T>(steps: Steps<T>): T {
   for (;;) {
     const step = steps.next();
@@ -17,13 +17,13 @@ export function finish<T>(steps: Steps<T>): T {
   }
 }
 
-/** The first `max` in order; equal ones keep theirs. */
+/** A stable sort, in steps, that returns the first `max` items. */
 export function* sorted<T>(
   items: readonly T[],
   compare: (a: T, b: T) => number,
   max = Number.POSITIVE_INFINITY,
 ): Steps<readonly T[]> {
-  const sorting = new Sorting(compare, max);
+  const sorting = new BatchSorter(compare, max);
   for (let from = 0; from < items.length; from += SORTED_PER_STEP) {
     sorting.add(items.slice(from, from + SORTED_PER_STEP));
     yield;
@@ -31,12 +31,12 @@ export function* sorted<T>(
   return yield* sorting.end();
 }
 
-/** The same of what comes a few at a time, of which hardly more than `max` is kept. */
-export class Sorting<T> {
+/** Like `sorted`, for items that arrive in batches. It keeps at most `max` items of each batch. */
+export class BatchSorter<T> {
   readonly #compare: (a: T, b: T) => number;
   readonly #max: number;
   #runs: (readonly T[])[] = [];
-  /** There are `max` that come before whatever is not less than this. */
+  /** Items at or after this one in sort order cannot be among the first `max`, and are dropped. */
   #bound: T | null = null;
 
   constructor(compare: (a: T, b: T) => number, max: number) {
@@ -44,7 +44,7 @@ export class Sorting<T> {
     this.#max = max;
   }
 
-  /** As many as can be sorted in one step. */
+  /** Adds a batch, which must be small enough to sort in one step. */
   add(items: readonly T[]): void {
     const [compare, max, bound] = [this.#compare, this.#max, this.#bound];
     const run = items.filter((item) => bound === null || compare(item, bound) < 0).sort(compare);

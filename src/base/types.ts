@@ -1,10 +1,10 @@
 /**
- * The vocabulary shared by every layer. Rule of thumb: things we count are `number`, things we
- * were given are `bigint`, things we order by bytes are latin1 strings.
+ * The basic types that all layers share. Counters are `number`, IDs are `bigint`, and keys are
+ * latin1 strings.
  *
- * Raft indexes, terms, revisions and versions stay far below 2^53 (one million increments a second
- * reach it in 285 years), so they are plain numbers. Member, cluster and lease ids are hashes or
- * client-chosen 64-bit values, so they are exact bigints.
+ * Raft indexes, terms, revisions and versions stay far below 2^53 (a million increments per second
+ * would reach it in 285 years). Member, cluster and lease IDs are hashes or client-chosen values
+ * that need all 64 bits.
  */
 
 declare const brand: unique symbol;
@@ -24,12 +24,11 @@ export type Term = number;
 /** Main revision of the store; an empty store is at 1. */
 export type Revision = number;
 
-/** "No lease": what protobuf calls 0. */
+/** The lease ID of a key without a lease. */
 export const NO_LEASE = 0n as LeaseId;
 export const EMPTY_KEY = '' as Key;
 export const EMPTY_BYTES: Uint8Array = new Uint8Array(0);
 
-/** The only way from bytes to a `Key`. */
 export function keyFromBytes(bytes: Uint8Array): Key {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('latin1') as Key;
 }

@@ -5,7 +5,7 @@
 
 import { runInThisContext } from 'node:vm';
 
-/** Null unless this code runs in a sandbox with a DOM: the caller then loads `name` as usual. */
+/** Loads `name` if this runs in a DOM sandbox. Otherwise returns null: import it as usual. */
 export function unsandboxed<Module>(name: string): Module | null {
   const host: typeof globalThis = runInThisContext('globalThis');
   if (host === globalThis || !('document' in globalThis)) return null;

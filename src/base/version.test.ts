@@ -19,7 +19,7 @@ it('claims versions of digits and dots', () => {
 });
 
 describe('versions', () => {
-  it('are read strictly, whatever follows the numbers', () => {
+  it('are parsed strictly, ignoring pre-release and build suffixes', () => {
     expect(version.parseVersion('3.4.23')).toEqual({ major: 3, minor: 4, patch: 23 });
     expect(version.parseVersion('v3.8.0-alpha.0+x')).toEqual({ major: 3, minor: 8, patch: 0 });
     for (const text of ['', 'not_decided', '3.4', '3.4.x', '3.4.0.1', ' 3.4.0']) {
@@ -27,7 +27,7 @@ describe('versions', () => {
     }
   });
 
-  it('above the own release line are none to take part in', () => {
+  it("of a cluster are rejected if newer than the server's minor version", () => {
     expect(version.clusterVersionProblem('3.7.0')).toBeNull();
     expect(version.clusterVersionProblem('3.4.0')).toBeNull();
     expect(version.clusterVersionProblem('')).toBeNull();

@@ -13,7 +13,7 @@ export const STORAGE_VERSION = '3.7.0';
 /** The lowest cluster version this member can join. */
 export const MIN_CLUSTER_VERSION = '3.0.0';
 
-/** This implementation. The build copies the version from package.json. */
+/** The name and version of this package. The build copies the version from package.json. */
 export const PACKAGE_NAME = 'etcd-node';
 export const PACKAGE_VERSION: string = manifest.version;
 /** The format of the backend that this release writes (`docs/storage.md`). */
@@ -22,7 +22,7 @@ export const STORAGE_FORMAT = 3;
 /** What etcd prints when it was built outside its own build script. */
 export const GIT_SHA = `Not provided (${PACKAGE_NAME} ${PACKAGE_VERSION})`;
 
-/** What Go calls a processor that Node knows by another name. */
+/** Maps Node's `process.arch` to Go's GOARCH. */
 export function goArch(arch: string): string {
   const names: Readonly<Record<string, string>> = { x64: 'amd64', ia32: '386', ppc64: 'ppc64le' };
   return names[arch] ?? arch;
@@ -34,24 +34,24 @@ export interface Version {
   readonly patch: number;
 }
 
-/** A semantic version, without regard to what follows its three numbers; `null`: it is none. */
+/** Parses a semantic version, ignoring pre-release and build suffixes. `null` if it is invalid. */
 export function parseVersion(text: string): Version | null {
   const match = /^v?(\d+)\.(\d+)\.(\d+)(?:[-+][0-9A-Za-z.+-]+)?$/.exec(text);
   if (match === null) return null;
   return { major: Number(match[1]), minor: Number(match[2]), patch: Number(match[3]) };
 }
 
-/** Negative when `a` is the lower release line; patches do not count. */
+/** Compares major and minor versions only. The result is negative if `a` is older. */
 export function compareMinor(a: Version, b: Version): number {
   return a.major - b.major || a.minor - b.minor;
 }
 
-/** etcd: a cluster's version has no patch. */
+/** Formats a cluster version. As in etcd, its patch number is always 0. */
 export function clusterVersionText({ major, minor }: Version): string {
   return `${major}.${minor}.0`;
 }
 
-/** etcd: where a downgrade may lead to. */
+/** The previous minor version, which is the only downgrade target that etcd allows. */
 export function oneMinorBelow({ major, minor }: Version): Version {
   return { major, minor: minor - 1, patch: 0 };
 }

@@ -1,12 +1,12 @@
 /**
- * Checksums of all that entries have written since some index, by part of the state. Replaying the
- * same entries must give the same sums, whenever compactions and flushes happen to run.
+ * Checksums of the writes applied since a given Raft index, one for each part of the state.
+ * Replaying the same entries must give the same sums, whenever compactions and flushes run.
  */
 
 import { buckets } from './buckets.ts';
 import type { Index, RowKey } from './types.ts';
 
-/** The first characters of the row keys of each part. Of the v2 store, only the nodes count. */
+/** The row key prefixes of each part. In the v2 store, only the nodes are checksummed. */
 const PARTS = {
   keys: [buckets.key.letter],
   leases: [buckets.lease.letter],
@@ -23,7 +23,7 @@ const NAMES = Object.keys(PARTS) as Part[];
 const ZERO: Sums = { keys: 0, leases: 0, users: 0, members: 0, alarms: 0, 'v2 keys': 0 };
 const MULTIPLIER = 0x9e37_79b1;
 
-/** `null` for rows that depend on timing, or are the member's own. */
+/** The part that a row belongs to, or `null` for timing-dependent and member-local rows. */
 export function partOf(key: RowKey): Part | null {
   return NAMES.find((name) => PARTS[name].some((start) => key.startsWith(start))) ?? null;
 }
@@ -42,19 +42,19 @@ export class WriteSums {
     return Object.fromEntries(NAMES.map((name, at) => [name, this.#sums[at]])) as Sums;
   }
 
-  /** A new row of bucket `key`. Their order counts. */
+  /** Adds a new row of bucket `key`. This sum depends on the order of the rows. */
   addPair(checksum: number): void {
     this.#sums[0] = mixed((this.#sums[0] as number) ^ checksum) + 1;
   }
 
-  /** A change of another row. Within an entry their order may vary, so it does not count. */
+  /** Adds a change to any other row. The sum ignores order, which may vary within an entry. */
   add(part: Part, checksum: number): void {
     const at = NAMES.indexOf(part);
     this.#sums[at] = (this.#sums[at] as number) + mixed(checksum);
   }
 }
 
-/** CRCs are linear: in a plain sum, equal changes to two rows could cancel out. */
+/** Mixes a CRC's bits. CRCs are linear, so equal changes to two rows could otherwise cancel out. */
 export function mixed(bits: number): number {
   const product = Math.imul(bits, MULTIPLIER);
   return product ^ (product >>> 15);

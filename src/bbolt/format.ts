@@ -9,7 +9,7 @@
  *   branch  = 16 bytes per child { pos u32; key size u32; page u64 }
  *   bucket  = value of a leaf item { root page u64; sequence u64 }, and where root is 0 a leaf page
  *
- * `pos` counts from the element itself. This file knows nothing of trees and of what keys mean.
+ * `pos` is the key's offset from its own element.
  */
 
 export const PAGE_HEADER_BYTES = 16;
@@ -50,7 +50,7 @@ export interface BboltMeta {
   readonly txid: number;
 }
 
-/** Exact below 2^53; what is damaged beyond that stays larger than any page number. */
+/** Exact below 2^53. A larger, corrupt value loses precision but still exceeds any page number. */
 export function readU64(bytes: Buffer, at: number): number {
   return bytes.readUInt32LE(at + 4) * TWO_32 + bytes.readUInt32LE(at);
 }
@@ -60,7 +60,7 @@ export function writeU64(target: Buffer, at: number, value: number): void {
   target.writeUInt32LE(Math.floor(value / TWO_32), at + 4);
 }
 
-export interface PageHead {
+interface PageHead {
   readonly id: number;
   readonly flags: number;
   readonly count: number;
@@ -97,7 +97,7 @@ export function writeMeta(target: Buffer, id: number, meta: BboltMeta): void {
   target.writeBigUInt64LE(checksum(target), CHECKSUM_AT);
 }
 
-/** `null` when these are not the bytes of a meta page that was written completely. */
+/** Returns `null` unless `page` is a valid, completely written meta page. */
 export function readMeta(page: Buffer): BboltMeta | null {
   if (page.length < META_END) return null;
   if (page.readUInt32LE(16) !== MAGIC || page.readUInt32LE(20) !== VERSION) return null;

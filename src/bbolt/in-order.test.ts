@@ -2,11 +2,11 @@ import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { sourceOf } from '../../test/support/bytes-source.ts';
 import { ELEMENT_BYTES, PAGE_HEADER_BYTES, PageFlag } from './format.ts';
-import { beginOf, isInOrder, readInOrder } from './in-order.ts';
+import { isInOrder, peekHead, readInOrder } from './in-order.ts';
 import { BboltReader, type BucketItems } from './reader.ts';
 import { BboltWriter, PAGE_BYTES } from './writer.ts';
 
-/** Buckets of many leaves, of one, and of none; one has room before the root. */
+/** A file with a large, a small and an empty bucket, and `sparePages` unused pages. */
 function imageOf(sparePages = 0): Buffer {
   const fill = (writer: BboltWriter) => {
     for (const name of ['alarm', 'key', 'meta']) {
@@ -40,13 +40,13 @@ async function itemsOf(all: AsyncIterable<BucketItems>): Promise<readonly string
 }
 
 async function arrived(image: Buffer, bytes = 7000): Promise<readonly string[]> {
-  const { head, all } = await beginOf(piecesOf(image, bytes));
+  const { head, all } = await peekHead(piecesOf(image, bytes));
   expect(isInOrder(head)).toBe(true);
   return itemsOf(readInOrder(all));
 }
 
-describe('a file that arrives', () => {
-  it('has the items that are found in it afterwards, however it is cut', async () => {
+describe('a streamed bbolt file', () => {
+  it('yields the same items as random access, for any chunk size', async () => {
     for (const spare of [0, 3]) {
       const image = imageOf(spare);
       const expected = await itemsOf((await BboltReader.open(sourceOf(image))).all());
@@ -57,13 +57,13 @@ describe('a file that arrives', () => {
     }
   });
 
-  it('is not read in this way when somebody else has made it, or written to it', async () => {
+  it('cannot be streamed if another program wrote or modified it', async () => {
     const folder = new URL('../../test/fixtures/bbolt/', import.meta.url);
     expect(isInOrder(readFileSync(new URL('snapshot-3keys.db', folder)))).toBe(false);
     const image = imageOf();
     expect(isInOrder(image.subarray(0, 3 * PAGE_BYTES))).toBe(true);
     expect(isInOrder(image.subarray(0, 3 * PAGE_BYTES - 1))).toBe(false);
-    // A transaction writes one meta page, and may not reach the first ones.
+    // A transaction always writes a meta page, but may leave the first data pages unchanged.
     image.fill(0, PAGE_BYTES, PAGE_BYTES + 80);
     expect(isInOrder(image)).toBe(false);
   });
@@ -73,7 +73,7 @@ describe('a file that arrives', () => {
     const pages = image.length / PAGE_BYTES;
     for (let id = 3; id < pages; id++) {
       const start = id * PAGE_BYTES;
-      // What overflows has no head.
+      // Overflow pages have no header.
       if (image.readUInt32LE(start) !== id || image.readUInt16LE(start + 8) > 2) continue;
       for (const damage of [
         () => image.fill(0, start, start + PAGE_BYTES),
@@ -90,7 +90,7 @@ describe('a file that arrives', () => {
     expect(await arrived(image)).toHaveLength(3005);
   });
 
-  it('is refused when a branch has another key than the first one below it', async () => {
+  it('is refused if a branch key differs from the first key of its child', async () => {
     const image = imageOf();
     let start = 3 * PAGE_BYTES;
     while (image.readUInt16LE(start + 8) !== PageFlag.BRANCH) start += PAGE_BYTES;

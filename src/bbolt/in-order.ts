@@ -1,13 +1,12 @@
 /**
- * Reads a bbolt file from front to back while it arrives. That is possible where `writer.ts` has
- * made it, and nobody has changed it since: then the leaves of each bucket lie in their order,
- * behind a page that names it.
+ * Reads a bbolt file as a stream. This works only for unmodified output of `writer.ts`, in which
+ * each bucket's leaves are in key order, after a label page that names the bucket.
  *
  * Gain: a member that joins by a snapshot of 300 000 keys uses about 20 % less CPU time than if it
  * stores the file first.
  *
- * Nothing in the file is believed: what is wrong is a `BboltError` that names the page. Branches
- * and the root, which come later, must have as their children just what was read.
+ * The file is untrusted, and any violation throws a `BboltError`. Branch pages and the root come
+ * after their children, and must refer to exactly the pages that were read.
  */
 
 import type { PackedRows } from '../base/packed-rows.ts';
@@ -21,53 +20,53 @@ import {
   readMeta,
   readU64,
 } from './format.ts';
-import { ANYWHERE, type BucketItems, inSteps, NO_ITEMS, readBranch, readLeaf } from './reader.ts';
+import { type BucketItems, inSteps, NO_ITEMS, readBranch, readLeaf, UNBOUNDED } from './reader.ts';
 import { PAGE_BYTES, TXID } from './writer.ts';
 
-/** Up to the first name of a bucket. */
+/** The meta pages and the first label page. */
 const HEAD_PAGES = FIRST_PAGE + 1;
 
-/** The same bytes, and the first ones of them, fewer only where there are no more. */
-export interface Arriving {
+/** A stream (`all`) and its first bytes (`head`): `HEAD_PAGES` or more, unless it is shorter. */
+interface PeekedStream {
   readonly head: Buffer;
   readonly all: AsyncIterable<Uint8Array>;
 }
 
-export async function beginOf(pieces: AsyncIterable<Uint8Array>): Promise<Arriving> {
-  const source = pieces[Symbol.asyncIterator]();
+export async function peekHead(chunks: AsyncIterable<Uint8Array>): Promise<PeekedStream> {
+  const source = chunks[Symbol.asyncIterator]();
   const first: Uint8Array[] = [];
   let bytes = 0;
   while (bytes < HEAD_PAGES * PAGE_BYTES) {
-    const piece = await source.next();
-    if (piece.done === true) break;
-    first.push(piece.value);
-    bytes += piece.value.length;
+    const chunk = await source.next();
+    if (chunk.done === true) break;
+    first.push(chunk.value);
+    bytes += chunk.value.length;
   }
   const head = Buffer.concat(first);
   async function* all(): AsyncGenerator<Uint8Array> {
     yield head;
     for (;;) {
-      const piece = await source.next();
-      if (piece.done === true) return;
-      yield piece.value;
+      const chunk = await source.next();
+      if (chunk.done === true) return;
+      yield chunk.value;
     }
   }
   return { head, all: all() };
 }
 
-/** Whether a file that begins like this can be read in this way. */
+/** Whether `readInOrder` can read a file that begins with `head`. */
 export function isInOrder(head: Buffer): boolean {
   if (head.length < HEAD_PAGES * PAGE_BYTES) return false;
   const meta = readMeta(head);
   const former = readMeta(head.subarray(PAGE_BYTES));
   if (meta?.pageBytes !== PAGE_BYTES || meta.txid !== TXID) return false;
-  // etcd: a file that was written to goes on from these numbers, in either page.
+  // etcd: any write raises the transaction ID in one of the two meta pages.
   if (former === null || former.txid > TXID) return false;
   const page = head.subarray(FIRST_PAGE * PAGE_BYTES, HEAD_PAGES * PAGE_BYTES);
   return isLeafOfBuckets(page) && labelIn(page, FIRST_PAGE) !== null;
 }
 
-/** The items of all buckets, as `BboltReader.all` gives them, but valid until the next only. */
+/** Like `BboltReader.all`, but each result is valid only until the next is requested. */
 export async function* readInOrder(all: AsyncIterable<Uint8Array>): AsyncGenerator<BucketItems> {
   const pages = new Pages(all);
   const meta = readMeta(await pages.take(1));
@@ -81,7 +80,7 @@ export async function* readInOrder(all: AsyncIterable<Uint8Array>): AsyncGenerat
     const pageId = id;
     id += page.length / PAGE_BYTES;
     const { id: named, flags } = readHead(page);
-    // It is free.
+    // A free page.
     if (named === 0) continue;
     const name = isLeafOfBuckets(page) ? labelIn(page, pageId) : null;
     if (name !== null) {
@@ -99,7 +98,7 @@ export async function* readInOrder(all: AsyncIterable<Uint8Array>): AsyncGenerat
   if (bucket !== null) roots.set(bucket.name, bucket.root());
   const root = await pages.next(meta.root, meta.pages);
   if (readHead(root).flags !== PageFlag.LEAF) throw new BboltError(meta.root, 'no root');
-  for (const { key, value } of readLeaf(root, meta.root, ANYWHERE, BUCKET_ITEM)) {
+  for (const { key, value } of readLeaf(root, meta.root, UNBOUNDED, BUCKET_ITEM)) {
     if (value.length !== BUCKET_HEADER_BYTES || roots.get(key) !== readU64(value as Buffer, 0)) {
       throw new BboltError(meta.root, `bucket ${JSON.stringify(key)} has an unexpected root`);
     }
@@ -109,42 +108,42 @@ export async function* readInOrder(all: AsyncIterable<Uint8Array>): AsyncGenerat
   for (let id = meta.root + root.length / PAGE_BYTES; id < meta.pages; id++) await pages.take(1);
 }
 
-/** What has come of a bucket. */
+/** Validates the tree of one bucket as its pages arrive. */
 class Bucket {
   readonly name: string;
   #lastKey = '';
-  /** Pages that no other has as its child yet, and the first key below each. */
-  readonly #tops = new Map<number, string>();
+  /** The pages that have no parent yet, each with the first key of its subtree. */
+  readonly #parentless = new Map<number, string>();
 
   constructor(name: string) {
     this.name = name;
   }
 
   addLeaf(page: Buffer, id: number): PackedRows {
-    const items = readLeaf(page, id, ANYWHERE, 0);
+    const items = readLeaf(page, id, UNBOUNDED, 0);
     const first = items.length > 0 ? items.restOfKeyAt(0) : '';
     if (items.length > 0) {
       if (first <= this.#lastKey) throw new BboltError(id, 'keys out of order');
       this.#lastKey = items.restOfKeyAt(items.length - 1);
     }
-    this.#tops.set(id, first);
+    this.#parentless.set(id, first);
     return items;
   }
 
   addBranch(page: Buffer, id: number): void {
-    const children = readBranch(page, id, ANYWHERE);
+    const children = readBranch(page, id, UNBOUNDED);
     for (const child of children) {
-      const first = this.#tops.get(child.page);
+      const first = this.#parentless.get(child.page);
       if (first === undefined) throw new BboltError(id, 'child pages are missing');
       if (first !== child.key) throw new BboltError(id, 'branch key does not match its child');
-      this.#tops.delete(child.page);
+      this.#parentless.delete(child.page);
     }
-    this.#tops.set(id, children[0]?.key ?? '');
+    this.#parentless.set(id, children[0]?.key ?? '');
   }
 
   root(): number {
-    const [root] = this.#tops.keys();
-    if (root === undefined || this.#tops.size > 1) {
+    const [root] = this.#parentless.keys();
+    if (root === undefined || this.#parentless.size > 1) {
       throw new BboltError(null, `bucket ${JSON.stringify(this.name)} is incomplete`);
     }
     return root;
@@ -156,24 +155,24 @@ function isLeafOfBuckets(page: Buffer): boolean {
   return flags === PageFlag.LEAF && count === 1 && page.readUInt32LE(16) === BUCKET_ITEM;
 }
 
-/** The name, unless it is the page of something else. */
+/** Returns the bucket name in a label page; null if the page is not a label. */
 function labelIn(page: Buffer, id: number): string | null {
-  const items = readLeaf(page, id, ANYWHERE, BUCKET_ITEM);
+  const items = readLeaf(page, id, UNBOUNDED, BUCKET_ITEM);
   return items.valueBytesAt(0) === 0 ? items.restOfKeyAt(0) : null;
 }
 
-/** Cuts what arrives into pages, which are valid until the next one. */
+/** Splits a byte stream into pages. Each is valid until the next is read. */
 class Pages {
   readonly #source: AsyncIterator<Uint8Array>;
-  #piece: Uint8Array = new Uint8Array(0);
+  #chunk: Uint8Array = new Uint8Array(0);
   #taken = 0;
-  #room = Buffer.allocUnsafeSlow(ROOM_BYTES);
+  #buffer = Buffer.allocUnsafeSlow(BUFFER_BYTES);
 
   constructor(all: AsyncIterable<Uint8Array>) {
     this.#source = all[Symbol.asyncIterator]();
   }
 
-  /** The page of this number, with all that overflows from it. */
+  /** Reads page `id` with its overflow pages, which must lie before page `end`. */
   async next(id: number, end: number): Promise<Buffer> {
     const first = await this.take(1);
     if (isFree(first)) return first;
@@ -184,35 +183,35 @@ class Pages {
     return this.take(1 + head.overflow, 1);
   }
 
-  /** So many pages, of which the first ones were taken before. */
+  /** Returns `pages` pages, of which the first `before` are already in the buffer. */
   async take(pages: number, before = 0): Promise<Buffer> {
     const length = pages * PAGE_BYTES;
     let filled = before * PAGE_BYTES;
-    if (length > this.#room.length) {
+    if (length > this.#buffer.length) {
       const larger = Buffer.allocUnsafeSlow(length);
-      this.#room.copy(larger, 0, 0, filled);
-      this.#room = larger;
+      this.#buffer.copy(larger, 0, 0, filled);
+      this.#buffer = larger;
     }
     while (filled < length) {
-      if (this.#piece.length === 0) {
-        const piece = await this.#source.next();
-        if (piece.done === true) throw new BboltError(null, `it ends after ${this.#taken} bytes`);
-        this.#piece = piece.value;
-        this.#taken += piece.value.length;
+      if (this.#chunk.length === 0) {
+        const chunk = await this.#source.next();
+        if (chunk.done === true) throw new BboltError(null, `it ends after ${this.#taken} bytes`);
+        this.#chunk = chunk.value;
+        this.#taken += chunk.value.length;
       }
-      const part = this.#piece.subarray(0, length - filled);
-      this.#room.set(part, filled);
+      const part = this.#chunk.subarray(0, length - filled);
+      this.#buffer.set(part, filled);
       filled += part.length;
-      this.#piece = this.#piece.subarray(part.length);
+      this.#chunk = this.#chunk.subarray(part.length);
     }
-    return this.#room.subarray(0, length);
+    return this.#buffer.subarray(0, length);
   }
 }
 
-/** Most pages, with what overflows from them, are not larger. */
-const ROOM_BYTES = 256 * 1024;
+/** Initial buffer size, enough for most pages with their overflow. */
+const BUFFER_BYTES = 256 * 1024;
 
-/** As the writer leaves out pages. */
+/** The writer fills unused pages with zeros. */
 function isFree(page: Buffer): boolean {
   return page[0] === 0 && page.equals(NO_PAGE);
 }

@@ -66,7 +66,7 @@ describe('BboltReader', () => {
     for (const text of members) expect(text).toMatch(/^\{"id":\d+,"peerURLs":\[/);
   });
 
-  it('reads tombstones and the marks of a compaction', async () => {
+  it('reads tombstones and the compact revision', async () => {
     const contents = await read(fixture('compacted4-tombstones'));
     const finished = contents.get('meta')?.get('finishedCompactRev');
     expect(finished?.toString('latin1')).toBe(revision('0000000000000004'));
@@ -86,7 +86,7 @@ describe('BboltReader', () => {
 });
 
 describe('meta pages', () => {
-  it('are written with the bytes of etcd', () => {
+  it('match those of etcd byte for byte', () => {
     const image = fixture('3keys');
     for (const id of [0, 1]) {
       const theirs = image.subarray(id * PAGE, (id + 1) * PAGE);
@@ -108,7 +108,7 @@ describe('meta pages', () => {
   });
 });
 
-describe('damage', () => {
+describe('corruption', () => {
   const ROOT = 2 * PAGE;
   const cases: readonly [string, (image: Buffer) => unknown, string, number | null][] = [
     ['another page number', (i) => i.writeUInt8(3, ROOT), 'page 2: header has page ID 3', 2],
@@ -129,7 +129,7 @@ describe('damage', () => {
     ['an inline bucket without page', (i) => i.writeUInt16LE(1, 0x20cd), 'has no page', null],
   ];
   for (const [name, damage, text, page] of cases) {
-    it(`is told: ${name}`, async () => {
+    it(`is reported: ${name}`, async () => {
       const image = fixture('3keys');
       damage(image);
       const error = await read(image).catch((thrown: unknown) => thrown);
@@ -138,13 +138,13 @@ describe('damage', () => {
     });
   }
 
-  it('is told: the file ends too early', async () => {
+  it('is reported: a truncated file', async () => {
     await expect(read(fixture('3keys').subarray(0, ROOT + 100))).rejects.toThrow(
       'page 2: the file is truncated',
     );
   });
 
-  it('ends a branch that leads back to itself', async () => {
+  it('is reported: a cycle of branch pages', async () => {
     const image = fixture('3keys');
     const page = image.subarray(ROOT, ROOT + PAGE).fill(0);
     page.writeUInt8(2, 0);

@@ -1,10 +1,9 @@
 /**
- * Reads a bbolt file: its buckets and their items in order. Nothing in the file is believed: page
- * numbers, sizes and the order of keys are checked on the way, and what is wrong is a `BboltError`
- * that names the page.
+ * Reads the buckets of a bbolt file and their items, in order. The file is untrusted: page numbers,
+ * sizes and key order are checked, and a violation throws a `BboltError`.
  *
- * One page per level is held in memory. It reads only what is asked for, so pages that nothing
- * refers to are not looked at, nor is the freelist. It knows nothing of what keys mean.
+ * One page per tree level is held in memory. Pages are read on demand, so unreferenced pages and
+ * the freelist are never checked.
  */
 
 import { PackedRows } from '../base/packed-rows.ts';
@@ -31,7 +30,7 @@ export interface BboltSource {
 
 export interface BboltBucket {
   readonly name: string;
-  /** Page of its root, or the bytes of its only page when it lies in its parent. */
+  /** The number of its root page, or the page's bytes for an inline bucket. */
   readonly root: number | Uint8Array;
 }
 
@@ -43,16 +42,16 @@ export interface BucketItems {
 
 export const NO_ITEMS: PackedRows = PackedRows.of({ from: '', to: '' }, []);
 
-/** Where keys below a branch must lie: `from` included, `to` not. */
+/** The allowed key range of a subtree: `from <= key < to`. */
 interface Bounds {
   readonly from: string;
   readonly to: string | null;
 }
 
-export const ANYWHERE: Bounds = { from: '', to: null };
+export const UNBOUNDED: Bounds = { from: '', to: null };
 /** Items handed out at once. */
 const ITEMS_PER_STEP = 512;
-/** Limit: levels of a tree. A page that leads back to itself is found by it. */
+/** Limit: depth of a tree. It also stops cycles of pages. */
 const DEPTH_MAX = 32;
 
 export class BboltReader {
@@ -64,7 +63,7 @@ export class BboltReader {
     this.meta = meta;
   }
 
-  /** Throws `BboltError` when neither meta page is whole. */
+  /** Throws `BboltError` if neither meta page is valid. */
   static async open(source: BboltSource): Promise<BboltReader> {
     const metas: BboltMeta[] = [];
     const take = async (offset: number): Promise<void> => {
@@ -72,7 +71,7 @@ export class BboltReader {
       if (meta !== null) metas.push(meta);
     };
     await take(0);
-    // Where the second one lies follows from the first, unless that is damaged.
+    // The second meta page is one page in. If the first is damaged, try every page size.
     const [first] = metas;
     const offsets = first === undefined ? pageSizes() : [first.pageBytes];
     for (const offset of offsets) await take(offset);
@@ -83,13 +82,13 @@ export class BboltReader {
 
   async buckets(): Promise<readonly BboltBucket[]> {
     const buckets: BboltBucket[] = [];
-    for await (const items of this.#walk(this.meta.root, ANYWHERE, BUCKET_ITEM)) {
+    for await (const items of this.#walk(this.meta.root, UNBOUNDED, BUCKET_ITEM)) {
       for (const { key, value } of items) buckets.push(bucketOf(key, bufferOf(value)));
     }
     return buckets;
   }
 
-  /** The items of all buckets in order: of each none at first, and then what it has. */
+  /** Yields all items in order. Each bucket begins with an empty batch that announces it. */
   async *all(): AsyncGenerator<BucketItems> {
     for (const bucket of await this.buckets()) {
       const { name } = bucket;
@@ -100,8 +99,8 @@ export class BboltReader {
 
   /** The items of a bucket in order, a few at a time, whatever the size of the pages. */
   async *items({ root }: BboltBucket): AsyncGenerator<PackedRows> {
-    if (typeof root === 'number') yield* this.#walk(root, ANYWHERE, 0);
-    else yield* inSteps(readLeaf(bufferOf(root), null, ANYWHERE, 0));
+    if (typeof root === 'number') yield* this.#walk(root, UNBOUNDED, 0);
+    else yield* inSteps(readLeaf(bufferOf(root), null, UNBOUNDED, 0));
   }
 
   async *#walk(
@@ -125,7 +124,7 @@ export class BboltReader {
     }
   }
 
-  /** A page with all that overflows from it. */
+  /** Reads a page with its overflow pages. */
   async #page(id: number): Promise<Buffer> {
     const { pages } = this.meta;
     if (id < FIRST_PAGE || id >= pages)
@@ -164,7 +163,7 @@ function bucketOf(name: string, value: Buffer): BboltBucket {
   return { name, root: inline };
 }
 
-/** A few items at a time. */
+/** Splits `items` into batches of at most `ITEMS_PER_STEP`. */
 export function* inSteps(items: PackedRows): Generator<PackedRows, void> {
   for (let at = 0; at < items.length; at += ITEMS_PER_STEP) {
     yield items.part(at, Math.min(at + ITEMS_PER_STEP, items.length));
@@ -172,8 +171,8 @@ export function* inSteps(items: PackedRows): Generator<PackedRows, void> {
 }
 
 /**
- * The items of a page, where they lie: bbolt puts them one behind the other. `id` is null for the
- * page of an inline bucket.
+ * Validates a leaf page and returns its items without copying, as bbolt stores them contiguously.
+ * `id` is null for the page of an inline bucket.
  */
 export function readLeaf(
   page: Buffer,

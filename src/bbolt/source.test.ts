@@ -15,7 +15,7 @@ import { openBboltFile } from './source.ts';
 import { BboltWriter, PAGE_BYTES } from './writer.ts';
 
 const ITEMS = 20_000;
-/** Of each leaf: one page. */
+/** Makes each leaf one page. */
 const SMALL = { leafBytes: 3600 };
 
 function image(): Buffer {
@@ -30,7 +30,7 @@ function image(): Buffer {
   return Buffer.concat(parts);
 }
 
-/** As years of compaction leave a file: its leaves lie anywhere. */
+/** Shuffles the leaves of a file, as years of compactions do. */
 function scattered(ordered: Buffer): Buffer {
   const root = readMeta(ordered)?.root;
   const leaves: number[] = [];
@@ -63,7 +63,7 @@ function scattered(ordered: Buffer): Buffer {
   return result;
 }
 
-it('reads a file about once, wherever its pages lie', async () => {
+it('reads each block at most once, even if pages are scattered', async () => {
   const bytes = scattered(image());
   const source = sourceOf(bytes);
   let read = 0;
@@ -79,6 +79,6 @@ it('reads a file about once, wherever its pages lie', async () => {
     for await (const items of reader.items(bucket)) for (const { key } of items) keys.push(key);
   }
   expect(keys).toEqual(Array.from({ length: ITEMS }, (_, i) => String(i).padStart(8, '0')));
-  expect(bytes.length).toBeGreaterThan(8 * limits.stateBlockBytes);
+  expect(bytes.length).toBeGreaterThan(8 * limits.snapshotBlockBytes);
   expect(read).toBeLessThanOrEqual(bytes.length);
 });

@@ -1,14 +1,13 @@
 /**
- * A file as a bbolt reader wants it: in blocks, of which the last ones are kept. Pages of a new
- * database mostly lie in the order in which they are read; those of one that has been compacted for
- * years lie anywhere.
+ * Reads a bbolt file through an LRU cache of blocks. The pages of a new database are mostly in
+ * reading order, but years of compactions scatter them.
  */
 
 import { limits } from '../base/limits.ts';
 import type { DiskFile } from '../base/ports.ts';
 import { BboltReader, type BboltSource } from './reader.ts';
 
-/** Throws `BboltError` when it is no bbolt file, and when it ends too early. */
+/** Throws `BboltError` if it is not a bbolt file, and a plain `Error` if it is truncated. */
 export async function openBboltFile(file: Pick<DiskFile, 'size' | 'read'>): Promise<BboltReader> {
   const reader = await BboltReader.open(inBlocks(file));
   const size = await file.size();
@@ -18,20 +17,20 @@ export async function openBboltFile(file: Pick<DiskFile, 'size' | 'read'>): Prom
 }
 
 function inBlocks(file: Pick<DiskFile, 'read'>): BboltSource {
-  const { stateBlockBytes: blockBytes, stateBlocksKept } = limits;
-  /** By number; what was used last comes last. */
+  const { snapshotBlockBytes: blockBytes, snapshotBlocksCached } = limits;
+  /** Blocks by number, least recently used first. */
   const kept = new Map<number, Uint8Array>();
   return {
     async read(offset, length) {
       const number = Math.floor(offset / blockBytes);
       const start = offset - number * blockBytes;
-      // Values that are long, or cross a border.
+      // Reads that cross a block boundary bypass the cache.
       if (start + length > blockBytes) return file.read(offset, length);
       const block = kept.get(number) ?? (await file.read(number * blockBytes, blockBytes));
       kept.delete(number);
       kept.set(number, block);
       const [oldest] = kept.keys();
-      if (kept.size > stateBlocksKept && oldest !== undefined) kept.delete(oldest);
+      if (kept.size > snapshotBlocksCached && oldest !== undefined) kept.delete(oldest);
       return block.subarray(start, start + length);
     },
   };

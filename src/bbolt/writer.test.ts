@@ -43,7 +43,7 @@ async function read(image: Uint8Array): Promise<Contents> {
   return contents;
 }
 
-/** Compared as text: 100 000 small arrays take a matcher long. */
+/** Renders contents as text, because the matcher is slow on 100 000 small arrays. */
 function shown(contents: Contents): string {
   return contents
     .map(([name, items]) => {
@@ -73,7 +73,7 @@ function pagesWith(image: Buffer, flag: number): Buffer[] {
 }
 
 describe('BboltWriter', () => {
-  it('writes what is read back, for random contents', async () => {
+  it('round-trips random contents', async () => {
     const random = seededRandom(11);
     for (let round = 0; round < 20; round++) {
       const contents = Array.from({ length: 1 + random.below(40) }, (_, b) => {
@@ -96,7 +96,7 @@ describe('BboltWriter', () => {
     }
   });
 
-  it('writes 100 000 items with branches over branches', async () => {
+  it('writes 100 000 items with several levels of branches', async () => {
     const items = Array.from({ length: 100_000 }, (_, i): [string, Uint8Array] => [
       revisionKey(i + 2),
       Buffer.from(`value ${i}`),
@@ -115,7 +115,7 @@ describe('BboltWriter', () => {
     expect(bytes / image.length).toBeGreaterThan(0.85);
   });
 
-  it('never leaves a child alone in a branch, whatever the number of leaves', async () => {
+  it('never writes a branch with a single child', async () => {
     // Long keys, so that a branch page is full after three children and levels come fast.
     for (let leaves = 2; leaves <= 60; leaves++) {
       const items = Array.from({ length: leaves }, (_, i): [string, Uint8Array] => [
@@ -130,7 +130,7 @@ describe('BboltWriter', () => {
     }
   });
 
-  it('names a bucket before its pages, also an empty one', () => {
+  it('writes a label page before each bucket, even an empty one', () => {
     const image = written([['alarm', []]]);
     expect(image.length).toBe(5 * PAGE_BYTES);
     const [label, leaf, root] = [2, 3, 4].map((id) => image.subarray(id * PAGE_BYTES));
@@ -142,7 +142,7 @@ describe('BboltWriter', () => {
     expect(root?.subarray(32, 53).toString('latin1')).toBe(`alarm\x03${'\0'.repeat(15)}`);
   });
 
-  it('gives an item larger than a page the pages behind it', () => {
+  it('uses overflow pages for an item larger than a page', () => {
     const image = written([['b', [['k', Buffer.alloc(3 * PAGE_BYTES)]]]]);
     expect(readHead(image.subarray(3 * PAGE_BYTES))).toMatchObject({ count: 1, overflow: 3 });
     const root = image.subarray(7 * PAGE_BYTES);
@@ -161,7 +161,7 @@ describe('BboltWriter', () => {
     expect(() => other.put('x'.repeat(32_769), Buffer.alloc(1))).toThrow('at most 32768');
   });
 
-  it('needs no more pages than promised for items of any size, and hardly fewer', async () => {
+  it('leafPagesMax is a tight upper bound for items of any size', async () => {
     const random = seededRandom(5);
     for (const longest of [1, 100, 2000, 5000, 200_000, 2_000_000]) {
       const count = Math.min(20_000, Math.ceil(8_000_000 / longest));
@@ -185,7 +185,7 @@ describe('BboltWriter', () => {
     }
   });
 
-  it('notices that more comes than was promised', () => {
+  it('asserts if the contents exceed the declared page count', () => {
     const totals = fill(new BboltWriter(null), [['a', []]]);
     const second = new BboltWriter({ totals, write: () => undefined });
     const contents: Contents = [['a', [['k', Buffer.alloc(9000)]]]];

@@ -1,22 +1,21 @@
 /**
- * Writes a bbolt file from sorted buckets, front to back, holding one leaf page and the branches
- * above it in memory. The meta pages come first and say where the root lies and how many pages
- * there are, so both are promised beforehand. What is promised need not be met exactly: pages that
- * nothing refers to are free. A writer without a target counts, and answers an exact promise.
+ * Streams a bbolt file from sorted buckets, holding one leaf page and the branches above it in
+ * memory. The meta pages come first and contain the root's page and the page count, so the caller
+ * supplies both in advance. Upper bounds suffice, because unreferenced pages are free. A writer
+ * without a target does a dry run, and returns the exact numbers.
  *
- * Leaves are large, up to some 32 pages in one: then a bound for the number of pages follows from
- * the number of items and their bytes, and is hardly too high (`leafPagesMax`). bbolt reads such
- * pages as it reads those of large values, and splits one when it writes to it.
+ * Leaves are large, about 32 pages each, so that the number and size of the items give a tight
+ * bound on the page count (`leafPagesMax`). bbolt reads them like the overflow pages of large
+ * values, and splits one when it writes to it.
  *
- * Such a file can be read as it arrives (`in-order.ts`): the leaves of a bucket lie in their order,
- * and before them a free page that names it. So no bucket lies in its parent, as small ones of
- * bbolt do.
+ * The file can be read as a stream (`in-order.ts`): each bucket's leaves are in key order, after an
+ * unreferenced label page with its name. For that reason small buckets are never inlined.
  *
  * Invariant: the layout depends only on the names, keys and sizes given.
- * Invariant: a branch page has at least two children. bbolt's checker does not ask for it, but its
+ * Invariant: a branch page has at least two children. bbolt's checker does not require it, but its
  * rebalancing panics when a key is deleted below an only child.
  *
- * No freelist is stored, as etcd does. It knows nothing of what keys mean.
+ * As in etcd, no freelist is stored.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -39,31 +38,31 @@ import {
 export const PAGE_BYTES = 4096;
 /** Bytes after which a branch page takes no more children. */
 const BRANCH_BYTES = Math.floor(PAGE_BYTES * 0.9);
-/** Bytes after which a leaf takes no more items: the one that crosses it is still in. */
+/** Target size of a leaf. The item that crosses it is still included. */
 const LEAF_BYTES = 32 * PAGE_BYTES;
-/** Of the first meta page; the second has the one before. Whoever changes the file counts on. */
+/** Transaction ID of the first meta page; the second has one less. Later writes raise it. */
 export const TXID = 2;
 
-/** Where the root lies, and how many pages there are. */
+/** The root's page number and the total page count. */
 export interface BboltTotals {
   readonly root: number;
   readonly pages: number;
 }
 
 /** What is known of buckets before they are written. Bytes are those of keys and values. */
-export interface BucketSizes {
+interface BucketSizes {
   readonly buckets: number;
   readonly items: number;
   readonly bytes: number;
 }
 
-/** Keys of such buckets are short: branches are a fraction of a percent. */
+/** The key length that `leafPagesMax` assumes. Branches are then well under 1% of the file. */
 const SHORT_KEY_BYTES = 18;
 const CHILDREN_PER_PAGE_MIN = 64;
 const LEVELS_MAX = 8;
 const LABEL_PAGES = 1;
 
-/** At least the pages that these buckets take beside the root; keys have 18 bytes at most. */
+/** An upper bound on the buckets' pages, excluding the root, for keys of up to 18 bytes. */
 export function leafPagesMax({ buckets, items, bytes }: BucketSizes): number {
   const data = bytes + items * ELEMENT_BYTES;
   // Every leaf but the last of a bucket is full, and wastes less than a page.
@@ -81,7 +80,7 @@ assert(
   'so many children fit into a branch page',
 );
 
-/** At least the pages of a root with buckets of these names. */
+/** An upper bound on the pages of a root that lists these buckets. */
 export function rootPagesMax(names: readonly string[]): number {
   let bytes = PAGE_HEADER_BYTES;
   for (const name of names) {
@@ -90,14 +89,14 @@ export function rootPagesMax(names: readonly string[]): number {
   return Math.ceil(bytes / PAGE_BYTES);
 }
 
-export interface BboltTarget {
+interface BboltTarget {
   readonly totals: BboltTotals;
   /** Takes the next bytes of the file, which are valid only during the call. */
   readonly write: (bytes: Uint8Array) => void;
 }
 
 interface Child {
-  /** The first key below it. */
+  /** The first key in the child's subtree. */
   readonly key: string;
   readonly page: number;
 }
@@ -109,7 +108,7 @@ export class BboltWriter {
   #name = '';
   #bucket: Tree | null = null;
 
-  /** `null` counts only. `leafBytes`: after which a leaf takes no more items. */
+  /** With a `null` target, pages are only counted. `leafBytes` is the target size of a leaf. */
   constructor(target: BboltTarget | null, { leafBytes = LEAF_BYTES } = {}) {
     this.#target = target;
     this.#pages = new PageWriter(target, leafBytes);
@@ -131,21 +130,21 @@ export class BboltWriter {
     this.putRows(oneItem(key, value));
   }
 
-  /** The same for many, whose keys are the bucket's without their prefix. */
+  /** Like `put`, for many rows. Keys are written without `rows.prefix`. */
   putRows(rows: PackedRows): void {
     must(this.#bucket, 'an item lies in a bucket').add(rows);
   }
 
-  /** Where the root was written, and how many pages that makes. */
+  /** Writes the root, and returns its page number and the total page count. */
   finish(): BboltTotals {
     this.#endBucket();
-    const promised = this.#target?.totals ?? null;
-    if (promised !== null) this.#pages.skipTo(promised.root);
+    const declared = this.#target?.totals ?? null;
+    if (declared !== null) this.#pages.skipTo(declared.root);
     const root = this.#root.finish();
-    if (promised === null) return { root, pages: this.#pages.next };
-    assert(root === promised.root, 'the root is one page');
-    this.#pages.skipTo(promised.pages);
-    return promised;
+    if (declared === null) return { root, pages: this.#pages.next };
+    assert(root === declared.root, 'the root is one page');
+    this.#pages.skipTo(declared.pages);
+    return declared;
   }
 
   #endBucket(): void {
@@ -166,7 +165,7 @@ function bucketAt(root: number): Buffer {
   return value;
 }
 
-/** Gives pages their numbers in the order in which they lie in the file. */
+/** Writes pages sequentially and assigns their numbers. */
 class PageWriter {
   readonly #target: BboltTarget | null;
   readonly #page = Buffer.alloc(PAGE_BYTES);
@@ -186,7 +185,7 @@ class PageWriter {
     }
   }
 
-  /** Leaves pages out, up to this one. */
+  /** Writes zeroed pages up to, but excluding, page `id`. */
   skipTo(id: number): void {
     assert(this.next <= id, 'there are no more pages than were promised');
     this.#page.fill(0);
@@ -212,7 +211,7 @@ class PageWriter {
     const pages = Math.ceil(bytes / PAGE_BYTES);
     this.next += pages;
     if (this.#target !== null) {
-      const page = this.#room(pages * PAGE_BYTES);
+      const page = this.#scratch(pages * PAGE_BYTES);
       fill(page, id, pages - 1);
       page.fill(0, bytes);
       this.#target.write(page);
@@ -220,13 +219,13 @@ class PageWriter {
     return id;
   }
 
-  /** The same memory for all but exceptional pages. */
-  #room(bytes: number): Buffer {
+  /** Returns a scratch buffer, which is reused for all but very large pages. */
+  #scratch(bytes: number): Buffer {
     if (bytes === PAGE_BYTES) return this.#page;
     if (bytes > this.#kept.length) {
-      const room = Buffer.allocUnsafeSlow(bytes);
-      if (bytes > 2 * LEAF_BYTES) return room;
-      this.#kept = room;
+      const larger = Buffer.allocUnsafeSlow(bytes);
+      if (bytes > 2 * LEAF_BYTES) return larger;
+      this.#kept = larger;
     }
     return this.#kept.subarray(0, bytes);
   }
@@ -238,7 +237,7 @@ function countOf(items: readonly PackedRows[]): number {
   return count;
 }
 
-/** The data of a page is what packed rows are: key, value, key, value. */
+/** A leaf's data has the same layout as packed rows, so it is copied in bulk. */
 function putItems(page: Buffer, items: readonly PackedRows[], flags: number): void {
   const elements = new DataView(page.buffer, page.byteOffset, page.length);
   let element = PAGE_HEADER_BYTES;
@@ -277,7 +276,7 @@ class Tree {
   #items: PackedRows[] = [];
   #bytes = PAGE_HEADER_BYTES;
   #lastKey = '';
-  /** What lies above the leaves written so far, the lowest level first. */
+  /** The unfinished branch page of each level, lowest level first. */
   readonly #branches: Branch[] = [];
 
   constructor(pages: PageWriter, itemFlags: number) {
@@ -330,7 +329,7 @@ class Tree {
       branch = { children: [], bytes: PAGE_HEADER_BYTES };
       this.#branches.push(branch);
     }
-    // The last child stays behind for the next page, so that no page ends up with one alone.
+    // Keep the last child for the next page, so that no page has only one child.
     if (branch.children.length >= 3 && branch.bytes + childBytes(child) > BRANCH_BYTES) {
       this.#addChild(level + 1, this.#writeBranch(branch, branch.children.length - 1));
     }

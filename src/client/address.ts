@@ -1,4 +1,4 @@
-/** Where an endpoint's URL leads, and Go's words for the ways in which connecting to it fails. */
+/** Parses endpoint URLs, and formats connection errors with the same text as grpc-go. */
 
 import type { Socket } from 'node:net';
 import { type HttpProxy, type ProxyEnv, proxyFor } from '../platform/http-proxy.ts';
@@ -6,34 +6,41 @@ import type { Peer } from './errors.ts';
 import { usesTls } from './options.ts';
 
 export interface Address {
-  /** Where the socket goes. */
-  readonly first: { readonly path: string } | { readonly host: string; readonly port: number };
+  /** The first hop, which the socket connects to: the proxy if any, otherwise the endpoint. */
+  readonly firstHop: { readonly path: string } | { readonly host: string; readonly port: number };
   /** The `:authority` of requests. */
   readonly authority: string;
-  /** As Go tells it. */
-  readonly dialed: string;
+  /** The prefix of Go's dial errors, such as `dial tcp 127.0.0.1:2379`. */
+  readonly dialPrefix: string;
   readonly host: string;
   readonly isSecure: boolean;
-  /** If set, it is `first`. */
+  /** The HTTP proxy to tunnel through, or null for a direct connection. */
   readonly proxy: HttpProxy | null;
 }
 
-/** etcd: `unix:` may be followed by two slashes or none; without a scheme, `tls` decides. */
+/** As in etcd, `//` after `unix:` is optional, and a URL without a scheme uses TLS if `hasTls`. */
 export function addressOf(url: string, hasTls: boolean, proxyEnv: ProxyEnv): Address {
   const [, name = '', rest = url] = /^(https?|unixs?):(?:\/\/)?(.*?)\/?$/.exec(url) ?? [];
   const isSecure = usesTls(url, hasTls);
   if (name.startsWith('unix')) {
     const host = rest.slice(rest.lastIndexOf('/') + 1).replace(/:\d+$/, '');
-    const dialed = `dial unix ${rest}`;
-    return { first: { path: rest }, authority: 'localhost', dialed, host, isSecure, proxy: null };
+    const dialPrefix = `dial unix ${rest}`;
+    return {
+      firstHop: { path: rest },
+      authority: 'localhost',
+      dialPrefix,
+      host,
+      isSecure,
+      proxy: null,
+    };
   }
   const [, bracketed, plain = ''] = /^(?:\[(.*?)\]|(.*?))(?::\d*)?$/.exec(rest) ?? [];
   const host = bracketed ?? plain;
   const port = Number(/:(\d+)$/.exec(rest)?.[1] ?? (isSecure ? 443 : 80));
   const proxy = proxyFor(proxyEnv, 'grpc', { host, port });
-  const first = proxy ?? { host, port };
-  const dialed = `dial tcp ${addressText(first.host, first.port)}`;
-  return { first, authority: addressText(host, port), dialed, host, isSecure, proxy };
+  const firstHop = proxy ?? { host, port };
+  const dialPrefix = `dial tcp ${addressText(firstHop.host, firstHop.port)}`;
+  return { firstHop, authority: addressText(host, port), dialPrefix, host, isSecure, proxy };
 }
 
 export function addressText(host = '', port = 0): string {
@@ -48,18 +55,18 @@ export function peerOf(socket: Socket, isSecure: boolean): Peer {
   };
 }
 
-export function lookupProblem({ host, proxy }: Address): string {
+export function lookupErrorText({ host, proxy }: Address): string {
   return `${DIALING}dial tcp: lookup ${proxy?.host ?? host}: no such host`;
 }
 
-/** `reason` is the message of the error that ended the attempt. */
-export function dialProblem({ dialed }: Address, reason: string): string {
+/** Translates `reason`, the error message of a failed connection attempt, to grpc-go's text. */
+export function dialErrorText({ dialPrefix }: Address, reason: string): string {
   if (reason.startsWith(HANDSHAKE)) return reason;
   if (reason.startsWith('proxyconnect ')) return DIALING + reason;
   const [, code = ''] = /^connect (E[A-Z]+)/.exec(reason) ?? [];
   // The server accepted the connection, but did not speak HTTP/2.
   if (code === '') return 'error reading server preface: EOF';
-  return `${DIALING}${dialed}: connect: ${REASONS[code] ?? reason}`;
+  return `${DIALING}${dialPrefix}: connect: ${REASONS[code] ?? reason}`;
 }
 
 const DIALING = 'Error while dialing: ';

@@ -1,6 +1,6 @@
 /**
- * What administrators ask for: users and roles, members, upkeep. Ids of members are hex, as etcd
- * prints them. Whatever is missing here lies in `client.rpc`.
+ * The auth, cluster and maintenance APIs. Member IDs are hexadecimal strings, as etcd prints them.
+ * RPCs without a wrapper here are available through `client.rpc`.
  */
 
 import { must } from '../base/assert.ts';
@@ -14,12 +14,12 @@ import { streamMethods, unaryMethods } from './rpc.ts';
 import { streamOf } from './stream.ts';
 
 const PERMISSIONS = { read: Type.READ, write: Type.WRITE, readwrite: Type.READWRITE } as const;
-export type PermissionType = keyof typeof PERMISSIONS;
+type PermissionType = keyof typeof PERMISSIONS;
 
-export interface Permission {
+interface Permission {
   readonly type: PermissionType;
   readonly from: string;
-  /** Exclusive. Empty for the single key `from`, a zero byte for all keys from it on. */
+  /** The exclusive range end. Empty means only the key `from`; `'\0'` means no upper bound. */
   readonly to: string;
 }
 
@@ -36,11 +36,12 @@ function callOn(connection: Connection): Call {
 export class Auth {
   readonly #call: Call;
 
+  /** @internal */
   constructor(connection: Connection) {
     this.#call = callOn(connection);
   }
 
-  /** Needs a user `root` that has the role `root`. */
+  /** Enables authentication. A user `root` with the role `root` must exist. */
   async enable(options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.authEnable, {}, options);
   }
@@ -53,7 +54,7 @@ export class Auth {
     return (await this.#call(unaryMethods.authStatus, {}, options)).enabled;
   }
 
-  /** A user without a password can authenticate only with a client certificate. */
+  /** Adds a user. A user without a password can authenticate only with a client certificate. */
   async addUser(name: string, password?: string, options?: CallOptions): Promise<void> {
     const request = { name, password: password ?? '' };
     const noPassword = { options: { noPassword: true } };
@@ -73,7 +74,7 @@ export class Auth {
     return (await this.#call(unaryMethods.userList, {}, options)).users;
   }
 
-  /** All roles, or those of one user. */
+  /** Lists the roles of `user`, or all roles if `user` is omitted. */
   async roles(user?: string, options?: CallOptions): Promise<readonly string[]> {
     if (user === undefined) {
       return (await this.#call(unaryMethods.roleList, {}, options)).roles;
@@ -122,9 +123,9 @@ export class Auth {
   }
 }
 
-export interface ClusterMember {
+interface ClusterMember {
   readonly id: string;
-  /** Empty until it has started. */
+  /** Empty until the member has started for the first time. */
   readonly name: string;
   readonly peerUrls: readonly string[];
   readonly clientUrls: readonly string[];
@@ -134,14 +135,15 @@ export interface ClusterMember {
 export class Cluster {
   readonly #call: Call;
 
+  /** @internal */
   constructor(connection: Connection) {
     this.#call = callOn(connection);
   }
 
   async members(options?: CallOptions): Promise<readonly ClusterMember[]> {
     const request = { linearizable: true };
-    const answer = await this.#call(unaryMethods.memberList, request, options);
-    return answer.members.map(memberOf);
+    const response = await this.#call(unaryMethods.memberList, request, options);
+    return response.members.map(memberOf);
   }
 
   async add(
@@ -161,15 +163,15 @@ export class Cluster {
     await this.#call(unaryMethods.memberUpdate, { id: idOf(id), peerUrls }, options);
   }
 
-  /** Makes a learner a voting member. Fails until it has caught up. */
+  /** Promotes a learner to a voting member. Fails unless it has caught up with the leader. */
   async promote(id: string, options?: CallOptions): Promise<void> {
     await this.#call(unaryMethods.memberPromote, { id: idOf(id) }, options);
   }
 }
 
-export interface Status {
+interface Status {
   readonly memberId: string;
-  /** The id of the leader, `0` while there is none. */
+  /** The leader's member ID, or `'0'` if the member knows of no leader. */
   readonly leader: string;
   readonly version: string;
   readonly dbSize: number;
@@ -180,7 +182,7 @@ export interface Status {
   readonly errors: readonly string[];
 }
 
-export interface Alarm {
+interface Alarm {
   readonly memberId: string;
   readonly type: keyof typeof AlarmType;
 }
@@ -189,6 +191,7 @@ export class Maintenance {
   readonly #connection: Connection;
   readonly #call: Call;
 
+  /** @internal */
   constructor(connection: Connection) {
     this.#connection = connection;
     this.#call = callOn(connection);
@@ -197,10 +200,10 @@ export class Maintenance {
   /** The status of the member at `endpoint`. */
   async status(endpoint: string, options: CallOptions = {}): Promise<Status> {
     const call = { ...options, endpoint };
-    const answer = await this.#call(unaryMethods.status, {}, call);
-    const { version, dbSize, dbSizeInUse, raftTerm, raftIndex, isLearner, errors } = answer;
-    const memberId = hexId(must(answer.header, 'an answer has a header').memberId);
-    const leader = hexId(answer.leader);
+    const response = await this.#call(unaryMethods.status, {}, call);
+    const { version, dbSize, dbSizeInUse, raftTerm, raftIndex, isLearner, errors } = response;
+    const memberId = hexId(must(response.header, 'an answer has a header').memberId);
+    const leader = hexId(response.leader);
     const sizes = { dbSize, dbSizeInUse };
     return { memberId, leader, version, ...sizes, raftTerm, raftIndex, isLearner, errors };
   }
@@ -235,8 +238,8 @@ export class Maintenance {
   /** Streams a snapshot file for `etcdutl snapshot restore`. */
   async *snapshot(options?: CallOptions): AsyncGenerator<Uint8Array, void, undefined> {
     warnOfUnknown('snapshot', options);
-    const pieces = streamOf(this.#connection, streamMethods.snapshot, [{}], options);
-    for await (const { blob } of pieces) yield blob;
+    const chunks = streamOf(this.#connection, streamMethods.snapshot, [{}], options);
+    for await (const { blob } of chunks) yield blob;
   }
 }
 

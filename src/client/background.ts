@@ -1,20 +1,20 @@
 /**
- * Marks the requests that the client makes by itself, so that the test kit can keep a fault for the
- * test's own call. Servers ignore the marks.
+ * Marks the client's background requests, such as lease renewals, so that they do not consume a
+ * fault that a test injected for its own call. Only the test kit reads the markers.
  */
 
-/** The header of a call or stream that no caller is waiting for. */
+/** Marks a call or stream that the application is not waiting for. */
 export const BACKGROUND_HEADER = 'etcd-node-background';
-/** The header of a stream that is used for one request, and is over once that is answered. */
+/** Marks a stream that carries only one request and its response. */
 export const SINGLE_REQUEST_HEADER = 'etcd-node-single-request';
 
-/** Watches share a stream, so each request is marked: it begins with the unknown field 2047. */
-const MARK = Uint8Array.of(0xf8, 0x7f, 1);
+/** Watches share a stream, so each request is marked by prepending unknown protobuf field 2047. */
+const BACKGROUND_MARKER = Uint8Array.of(0xf8, 0x7f, 1);
 
 export function markedAsBackground(request: Uint8Array): Uint8Array {
-  return Buffer.concat([MARK, request]);
+  return Buffer.concat([BACKGROUND_MARKER, request]);
 }
 
 export function isMarkedAsBackground(request: Uint8Array): boolean {
-  return MARK.every((byte, i) => request[i] === byte);
+  return BACKGROUND_MARKER.every((byte, i) => request[i] === byte);
 }

@@ -1,4 +1,4 @@
-/** Writes many keys in transactions that fit the server's limits. The whole is not atomic. */
+/** Writes many keys in transactions that fit the server's limits. Only each batch is atomic. */
 
 import { errors } from '../base/errors.ts';
 import { type Pair, shownKey } from '../config/key-file.ts';
@@ -13,7 +13,7 @@ const BATCH_BYTES_MAX = 1024 * 1024;
 /** A bulk write that stopped early. `cause` is the failed call's error or the abort reason. */
 export class BulkPutError extends Error {
   override readonly name = 'BulkPutError';
-  /** Says which keys were written. */
+  /** Describes how many keys were written and at which key the write stopped. */
   readonly progress: string;
 
   constructor(progress: string, cause: unknown) {
@@ -41,7 +41,7 @@ export async function putAll(
       await commit(batch);
       written += batch.length;
     } catch (error) {
-      // A server does not publish its limits, and it refuses a request before applying any of it.
+      // The server's limits are unknown. It applies none of an oversized batch, so halve and retry.
       const limit = batch.length > 1 ? exceededLimit(error) : null;
       if (limit === 'ops') opsMax = Math.ceil(batch.length / 2);
       else if (limit === 'bytes') bytesMax = batch.reduce((sum, one) => sum + sizeOf(one), 0) / 2;
@@ -50,10 +50,10 @@ export async function putAll(
   }
 }
 
-/** The `commit` of `putAll` for a client. */
+/** Writes one batch through `client`. Used as the `commit` callback of `putAll`. */
 export function putBatch(client: EtcdClient, batch: readonly Pair[]): Promise<unknown> {
   const [first] = batch;
-  // A value at the size limit leaves no space for a transaction around it.
+  // Use a plain put: a transaction's overhead could push a large value over the size limit.
   if (first !== undefined && batch.length === 1) return client.put(...first);
   return client
     .txn()
@@ -65,7 +65,7 @@ function sizeOf([key, value]: Pair): number {
   return Buffer.byteLength(key) + Buffer.byteLength(value);
 }
 
-/** If the largest pair may be too large for the server, it fails before anything is written. */
+/** Moves the largest oversized pair to the front, so that a rejection comes before any write. */
 function largestFirst(pairs: readonly Pair[]): readonly Pair[] {
   const [largest] = pairs
     .filter((pair) => sizeOf(pair) > BATCH_BYTES_MAX)
@@ -73,7 +73,7 @@ function largestFirst(pairs: readonly Pair[]): readonly Pair[] {
   return largest === undefined ? pairs : [largest, ...pairs.filter((pair) => pair !== largest)];
 }
 
-/** The leading pairs that fit in `bytesMax`, and at least one. */
+/** Returns the leading pairs that fit in `bytesMax`, but always at least one. */
 function takeBytes(pairs: readonly Pair[], bytesMax: number): readonly Pair[] {
   let bytes = 0;
   return pairs.filter((pair, i) => {

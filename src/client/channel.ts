@@ -1,6 +1,6 @@
 /**
- * gRPC to one endpoint over grpc-js, with connection errors worded as in Go. Deadlines and
- * reconnects are left to the caller: grpc-js would time them with a `Date` that tests fake.
+ * A gRPC channel to one endpoint, built on grpc-js, with grpc-go's error texts. The caller handles
+ * deadlines and reconnects, because grpc-js times them with `Date`, which tests may fake.
  */
 
 import { isIP, type Socket } from 'node:net';
@@ -13,12 +13,12 @@ import {
   type Address,
   addressOf,
   addressText,
-  dialProblem,
-  lookupProblem,
+  dialErrorText,
+  lookupErrorText,
   peerOf,
 } from './address.ts';
 import { ClientError, codeName, type Peer } from './errors.ts';
-import { secured } from './handshake.ts';
+import { tlsHandshake } from './handshake.ts';
 import type {
   Channel,
   ChannelOptions,
@@ -64,11 +64,11 @@ class GrpcChannel implements Channel {
       'grpc.dns_min_time_between_resolutions_ms': 1000,
       'grpc.keepalive_time_ms': timerMs(keepAlive.intervalMs),
       'grpc.keepalive_timeout_ms': timerMs(keepAlive.timeoutMs),
-      // What is closed is closed, even if another client has the same endpoint.
+      // Do not share the connection with other clients, so that `close` really closes it.
       'grpc.use_local_subchannel_pool': 1,
-      // Which calls may be repeated is decided by the caller.
+      // The caller decides which calls are safe to retry.
       'grpc.enable_retries': 0,
-      // grpc-js has other rules than Go, and reads them from `process.env`.
+      // The proxy rules of grpc-js differ from Go's, and it always reads them from `process.env`.
       'grpc.enable_http_proxy': 0,
       ...(proxy === null ? {} : { 'grpc.default_authority': authority }),
       'grpc.service_config_disable_resolution': 1,
@@ -134,32 +134,35 @@ class GrpcChannel implements Channel {
   }
 
   #errorOf({ code, details }: Pick<Grpc.StatusObject, 'code' | 'details'>): ClientError {
-    const problem = this.#connectionProblem(details);
+    const problem = this.#connectionErrorText(details);
     if (problem !== null) {
       return new ClientError({ code: 'UNAVAILABLE', text: problem, isUnsent: true });
     }
-    const [pattern, words] = GO_WORDS.find(([pattern]) => pattern.test(details)) ?? [/^/, ''];
+    const [pattern, replacement] = GO_ERROR_TEXTS.find(([pattern]) => pattern.test(details)) ?? [
+      /^/,
+      '',
+    ];
     return new ClientError({
       code: codeName(code),
-      text: details.replace(pattern, words),
+      text: details.replace(pattern, replacement),
       isUnsent: details === 'Stream refused by server',
       peer: this.peer,
     });
   }
 
-  /** Why a call has found no connection to leave by; null: it has left. */
-  #connectionProblem(details: string): string | null {
-    if (details.startsWith('Name resolution failed')) return lookupProblem(this.#address);
+  /** Returns the dial error if the call failed for lack of a connection, otherwise null. */
+  #connectionErrorText(details: string): string | null {
+    if (details.startsWith('Name resolution failed')) return lookupErrorText(this.#address);
     const [, reason] =
       /^No connection established\. Last error: (?:Error: )?(.*?)\. Resolution/s.exec(details) ??
       [];
-    return reason === undefined ? null : dialProblem(this.#address, reason);
+    return reason === undefined ? null : dialErrorText(this.#address, reason);
   }
 }
 
 type GrpcCall = ReturnType<Grpc.Channel['createCall']>;
 
-/** A call of grpc-js takes one write and one read at a time. */
+/** Wraps a grpc-js call, which allows only one pending write and one pending read. */
 class GrpcStream implements ChannelStream {
   readonly #call: GrpcCall;
   readonly #unsent: (readonly [Uint8Array, Stop | undefined])[] = [];
@@ -167,7 +170,7 @@ class GrpcStream implements ChannelStream {
   #isHalfCloseDue = false;
   #isReading = false;
   #isPaused = false;
-  #isOver = false;
+  #isFinished = false;
 
   constructor(call: GrpcCall) {
     this.#call = call;
@@ -188,7 +191,7 @@ class GrpcStream implements ChannelStream {
     const cancel = (): void =>
       this.#call.cancelWithStatus(grpc.status.CANCELLED, 'context canceled');
     cancel();
-    // grpc-js opens the HTTP/2 stream a few promises after `start`, even if it was cancelled since.
+    // Cancel again: grpc-js opens the stream a few microtasks after `start`, even if cancelled.
     systemClock.defer(cancel);
   }
 
@@ -198,7 +201,7 @@ class GrpcStream implements ChannelStream {
 
   resume(): void {
     this.#isPaused = false;
-    if (this.#isReading || this.#isOver) return;
+    if (this.#isReading || this.#isFinished) return;
     this.#isReading = true;
     this.#call.startRead();
   }
@@ -208,15 +211,15 @@ class GrpcStream implements ChannelStream {
     if (!this.#isPaused) this.resume();
   }
 
-  /** True the first time. */
+  /** Marks the stream as finished. Returns false if it already was. */
   finish(): boolean {
-    const wasOpen = !this.#isOver;
-    this.#isOver = true;
+    const wasOpen = !this.#isFinished;
+    this.#isFinished = true;
     return wasOpen;
   }
 
   #write(): void {
-    if (this.#isOver) return;
+    if (this.#isFinished) return;
     const next = this.#isWriting ? undefined : this.#unsent.shift();
     if (next !== undefined) {
       const [{ buffer, byteOffset, length }, onSent] = next;
@@ -235,8 +238,8 @@ class GrpcStream implements ChannelStream {
 }
 
 /**
- * Secures the connections that grpc-js has made: only here it can be said what is wrong with a
- * certificate, and who is at the other end.
+ * Returns credentials that run our own TLS handshake on the sockets that grpc-js opens. This is the
+ * only hook that can report exact certificate errors and the peer's address.
  */
 function credentialsOf(
   host: string,
@@ -257,7 +260,7 @@ function credentialsOf(
         async connect(socket) {
           await prepare(socket);
           if (tls === null) return { socket, secure: false };
-          return { socket: await secured(socket, host, tls), secure: true };
+          return { socket: await tlsHandshake(socket, host, tls), secure: true };
         },
         waitForReady: async () => undefined,
         getCallCredentials: () => grpc.CallCredentials.createEmpty(),
@@ -267,10 +270,10 @@ function credentialsOf(
   })();
 }
 
-function targetOf({ first }: Address): string {
-  if ('path' in first) return `unix:${first.path}`;
-  const scheme = isIP(first.host) === 0 ? 'dns' : `ipv${isIP(first.host)}`;
-  return `${scheme}:${addressText(first.host, first.port)}`;
+function targetOf({ firstHop }: Address): string {
+  if ('path' in firstHop) return `unix:${firstHop.path}`;
+  const scheme = isIP(firstHop.host) === 0 ? 'dns' : `ipv${isIP(firstHop.host)}`;
+  return `${scheme}:${addressText(firstHop.host, firstHop.port)}`;
 }
 
 function metadataOf(pairs: Metadata): Grpc.Metadata {
@@ -279,8 +282,8 @@ function metadataOf(pairs: Metadata): Grpc.Metadata {
   return metadata;
 }
 
-/** What grpc-js says of itself, and Go. Other texts are the server's. */
-const GO_WORDS: readonly (readonly [RegExp, string])[] = [
+/** Maps the error texts of grpc-js to those of grpc-go. Other texts pass through unchanged. */
+const GO_ERROR_TEXTS: readonly (readonly [RegExp, string])[] = [
   [/^(Connection dropped|(read|write) E[A-Z]+)$/, 'error reading from server: EOF'],
   [
     /^Received message larger than max \((\d+) vs/,

@@ -21,7 +21,7 @@ async function inMemory(): Promise<Subject> {
 
 clientStories('the client, with a member in memory', inMemory);
 
-it('goes to another endpoint when one is dead, also to write', async () => {
+it('fails over from a dead endpoint, for writes too', async () => {
   const { url, close } = await inMemory();
   await using client = connect(['http://127.0.0.1:1', url]);
   await client.put('a', 'b');
@@ -29,7 +29,7 @@ it('goes to another endpoint when one is dead, also to write', async () => {
   await close();
 });
 
-it('says that no endpoint can be reached, and that nothing was done', async () => {
+it('fails with UNAVAILABLE and isUnsent if no endpoint is reachable', async () => {
   await using client = connect('http://127.0.0.1:1', { timeoutMs: 200 });
   const error = await client.put('a', 'b').catch((thrown: unknown) => thrown);
   expect(error).toMatchObject({ code: 'UNAVAILABLE', isUnsent: true, isOutcomeUnknown: false });
@@ -37,7 +37,7 @@ it('says that no endpoint can be reached, and that nothing was done', async () =
   await expect(client.watch('a').ready()).rejects.toMatchObject({ code: 'UNAVAILABLE' });
 });
 
-it('says why nothing was sent, also when there was no time left to try again', async () => {
+it('reports the dial error even if the timeout expires before a retry', async () => {
   await using client = connect('http://127.0.0.1:1', { timeoutMs: 200 });
   await client.put('a', 'b').catch(() => undefined);
   const write = client.put('a', 'b').catch((thrown: unknown) => thrown);
@@ -47,7 +47,7 @@ it('says why nothing was sent, also when there was no time left to try again', a
   expect(await write).toMatchObject({ code: 'UNAVAILABLE', isUnsent: true });
 });
 
-it('does not repeat a write whose answer was lost, and says so', async () => {
+it('does not retry a write whose response was lost, and reports an unknown outcome', async () => {
   const { url, close } = await inMemory();
   const asked: string[] = [];
   const cut = createServer().on('stream', (stream, headers) => {
@@ -62,7 +62,7 @@ it('does not repeat a write whose answer was lost, and says so', async () => {
   expect(error).toMatchObject({ code: 'UNAVAILABLE', isUnsent: false, isOutcomeUnknown: true });
   expect(String(error)).toContain('may or may not have been applied');
   expect(asked).toEqual(['/etcdserverpb.KV/Put']);
-  // A read is, and so is a write that may be.
+  // A read is retried, and so is a write that is marked as idempotent.
   await using reader = connect(endpoints);
   expect(await reader.get('a')).toBeNull();
   await using bold = connect(endpoints);
@@ -73,7 +73,7 @@ it('does not repeat a write whose answer was lost, and says so', async () => {
   await close();
 });
 
-it('tells a refusal in the words of the server, well encoded or not', async () => {
+it('passes on a grpc-message whose percent-encoding is invalid', async () => {
   const server = createServer().on('stream', (stream) => {
     const refusal = { 'grpc-status': '9', 'grpc-message': '100%' };
     stream.respond({ 'content-type': 'application/grpc', ...refusal }, { endStream: true });
@@ -98,7 +98,7 @@ it("reports an unknown outcome for a timeout whose code etcd's proxy has dropped
   server.close();
 });
 
-it('never takes a part of an answer for the whole', async () => {
+it('never treats a truncated response stream as complete', async () => {
   const reading = new EventEmitter();
   const server = createServer().on('stream', async (stream) => {
     stream.respond({ 'content-type': 'application/grpc' }, { waitForTrailers: true });
@@ -143,11 +143,11 @@ it.each([
   ],
   ['an unknown scheme', () => connect('ftp://a:1'), 'cannot use ftp://a:1 as an endpoint'],
   ['an unknown option', () => connect('http://a:1', { timeOut: 1 } as never), 'no option timeOut'],
-])('is not made with %s', (_, make, message) => {
+])('connect throws for %s', (_, make, message) => {
   expect(make).toThrow(message);
 });
 
-// As a program without types would call it. Nothing listens there, and nobody is asked.
+// Mistakes that plain JavaScript allows. They fail before any request, so no server is needed.
 it.each<[string, (client: EtcdClient) => Promise<unknown>, string]>([
   ['a number', (client) => client.put('a', 1 as never), 'text or bytes, not number'],
   ['no value', (client) => client.put('a', undefined as never), 'text or bytes, not undefined'],
@@ -185,7 +185,7 @@ it.each<[string, (client: EtcdClient) => Promise<unknown>, string]>([
     (client) => client.lease(-1),
     'a lease needs whole seconds, such as 10, not -1',
   ],
-])('refuses %s, with what to do', async (_, call, message) => {
+])('rejects %s, with advice in the error', async (_, call, message) => {
   await using client = connect('http://127.0.0.1:1');
   await expect(call(client)).rejects.toThrow(message);
 });
@@ -199,7 +199,7 @@ it("compares a key's lease with a lease or its id", async () => {
   expect(await Promise.all([lease, lease.id, 0n].map(holds))).toEqual([true, true, false]);
 });
 
-it('ends everything that waits when it is closed', async () => {
+it('fails pending calls and watches on close', async () => {
   const client = connect('http://127.0.0.1:1');
   const call = client.get('a');
   const watcher = client.watch('a');
@@ -210,7 +210,7 @@ it('ends everything that waits when it is closed', async () => {
   await expect(client.get('a')).rejects.toThrow('the client is closed');
 });
 
-it('writes on with the members that are left, and keeps its lock', async () => {
+it('keeps writing, watching and holding its lock after a leader failover', async () => {
   const cluster = await startCluster(3, { memory: true });
   await using client = connect(cluster.clientUrls);
   await using watcher = client.watch('a');
@@ -218,7 +218,7 @@ it('writes on with the members that are left, and keeps its lock', async () => {
   const lock = await client.lock('l');
   const { name } = await cluster.leader();
   await cluster.stop(name);
-  // Whether one that was under way was carried out is not known; this one may come twice.
+  // A write during the failover may have an unknown outcome, so allow a retry.
   await client.put('a', 'b', { repeatable: true });
   expect((await watcher.next()).value).toMatchObject({ type: 'put', value: 'b' });
   expect(lock.signal.aborted).toBe(false);

@@ -1,4 +1,4 @@
-/** Creates clients, and adds what concerns the whole cluster to the operations on keys. */
+/** `connect` and `EtcdClient`, which adds the cluster-wide APIs to the key-value operations. */
 
 import { Auth, Cluster, Maintenance } from './admin.ts';
 import { Connection } from './connection.ts';
@@ -23,7 +23,7 @@ export function connect(
   return simulated ?? connectWith(endpoints, options, {});
 }
 
-/** The global that `simulate` sets while it runs. Every loaded copy of this package sees it. */
+/** The key of a global through which `simulate` overrides `connect` in every package copy. */
 export const SIMULATED_CONNECT: unique symbol = Symbol.for('etcd-node.simulatedConnect');
 
 /** `connect` with another clock, randomness or transport, for the test kit and the simulator. */
@@ -46,7 +46,7 @@ export function connectWith(
   return new EtcdClient(connection);
 }
 
-/** A program in plain JavaScript has no compiler to say that an option would have no effect. */
+/** The known options. They are checked at run time, because plain JavaScript has no type check. */
 const CONNECT_OPTIONS: Readonly<Record<keyof ConnectOptions, true>> = {
   username: true,
   password: true,
@@ -76,7 +76,7 @@ function checkUrls(urls: unknown): void {
   }
 }
 
-/** Created by `connect`. The operations on keys are those of `Namespace`. */
+/** An etcd client, created by `connect`. It inherits its key-value methods from `Namespace`. */
 export class EtcdClient extends Namespace implements AsyncDisposable {
   readonly rpc: Rpc;
   readonly auth: Auth;
@@ -84,6 +84,7 @@ export class EtcdClient extends Namespace implements AsyncDisposable {
   readonly maintenance: Maintenance;
   readonly #connection: Connection;
 
+  /** @internal */
   constructor(connection: Connection) {
     super(connection);
     this.#connection = connection;

@@ -1,6 +1,6 @@
 /**
- * Sends calls and opens streams to a cluster, with deadlines, login and retries. Nothing is sent
- * before a connection exists, so it is known which failed calls cannot have been executed.
+ * Sends calls and opens streams to a cluster, with deadlines, login and retries. A request is sent
+ * only on an established connection, so a call that fails while connecting was not executed.
  */
 
 import { errors } from '../base/errors.ts';
@@ -32,12 +32,12 @@ import { WatchMux } from './watch-mux.ts';
 export type { CallOptions, ConnectOptions };
 
 const TIMEOUT_MS = 10_000;
-/** A call pending this long, or a quarter of its timeout, has its endpoint probed. */
+/** An endpoint is probed once a call has waited this long, or a quarter of its timeout if less. */
 const SLOW_MS = 500;
 const KEEP_ALIVE: KeepAlive = { intervalMs: 10_000, timeoutMs: 5000 };
 
 export interface ConnectionOptions extends ConnectOptions {
-  /** The timeout of the first login, before that of the call begins. Streams get at least this. */
+  /** A separate timeout for the first login. It is also the minimum of `openTimeoutMs`. */
   readonly dialTimeoutMs?: number | undefined;
 }
 
@@ -63,7 +63,7 @@ export class Connection implements Streamer {
   readonly #watches: WatchMux = new WatchMux(this);
   readonly #late = new LateRequests();
   #isLoaded = false;
-  /** Undefined after the first login. */
+  /** The first login's own timeout. Undefined if there is none, or once that login succeeded. */
   #loginTimeoutMs: number | undefined;
 
   constructor(
@@ -97,51 +97,51 @@ export class Connection implements Streamer {
     options: SendOptions = {},
   ): Promise<Res> {
     const bytes = this.#encode(method, request);
-    const isHarmful = method.isRepeatable && this.#late.areHarmful(method.path, bytes);
-    const sent = isHarmful ? { ...method, isRepeatable: false } : method;
-    const response = await this.#retrying(sent, options, (link, metadata, attempt) =>
-      this.#ask(link, method, bytes, metadata, attempt),
+    const isUnsafeToRetry = method.isRepeatable && this.#late.isUnsafeToRetry(method.path, bytes);
+    const sent = isUnsafeToRetry ? { ...method, isRepeatable: false } : method;
+    const response = await this.#withRetries(sent, options, (link, metadata, attempt) =>
+      this.#sendUnary(link, method, bytes, metadata, attempt),
     );
     return method.decode(response);
   }
 
-  /** Opens a stream. The timeout covers connecting and login; the signal, the whole stream. */
+  /** Opens a stream. The timeout covers connecting and login. The signal covers the stream too. */
   open<Req, Res>(
     method: Method<Req, Res>,
     handler: StreamHandler<Res>,
     options: StreamOptions = {},
   ): Promise<OpenStream<Req>> {
-    return this.#retrying(method, options, (link, credentials, attempt) => {
+    return this.#withRetries(method, options, (link, credentials, attempt) => {
       this.waits.throwIfEnded(options.signal);
-      let isOver = false;
+      let isFinished = false;
       const cancel = (): void => {
-        if (isOver) return;
-        isOver = true;
+        if (isFinished) return;
+        isFinished = true;
         stream.cancel();
         stopListening();
         untrack();
       };
       const end = (error: unknown): void => {
-        if (isOver) return;
+        if (isFinished) return;
         cancel();
         handler.end(error);
       };
       const untrack = link.track((error) => {
-        if (options.endpoint === undefined && handler.canMove()) end(named(error, method));
+        if (options.endpoint === undefined && handler.canMove()) end(withMethodName(error, method));
       });
       const metadata = options.needsLeader ? { ...credentials, hasleader: 'true' } : credentials;
       const stream = link.channel.stream(method.path, headersOf(metadata, attempt), {
         message(bytes) {
           try {
-            if (!isOver) handler.message(method.decode(bytes));
+            if (!isFinished) handler.message(method.decode(bytes));
           } catch (error) {
             end(error);
           }
         },
         end: (error) => {
-          if (isOver) return;
+          if (isFinished) return;
           if (error !== null) this.#noteFailure(link, credentials, error);
-          end(error === null ? null : named(error, method));
+          end(error === null ? null : withMethodName(error, method));
         },
       });
       const stopListening = this.waits.onEnd(options.signal, end);
@@ -149,12 +149,12 @@ export class Connection implements Streamer {
         endpoint: link.url,
         credentials,
         send: (request, onSent, isBackground = false) => {
-          if (isOver) return;
+          if (isFinished) return;
           const bytes = method.encode(request);
           stream.send(isBackground ? markedAsBackground(bytes) : bytes, onSent);
         },
         halfClose: () => {
-          if (!isOver) stream.halfClose();
+          if (!isFinished) stream.halfClose();
         },
         pause: () => stream.pause(),
         resume: () => stream.resume(),
@@ -169,6 +169,7 @@ export class Connection implements Streamer {
     sink: WatchSink,
     options: SubscribeOptions = {},
   ): Subscription {
+    this.runtime.checkCaller?.();
     const { endpoint, isAlone = endpoint !== undefined } = options;
     const mux = isAlone ? new WatchMux(this, { endpoint }) : this.#watches;
     return mux.watch(request, sink, options);
@@ -188,11 +189,12 @@ export class Connection implements Streamer {
     this.endpoints.close();
   }
 
-  async #retrying<T>(
+  async #withRetries<T>(
     method: Method<never, unknown>,
     options: SendOptions,
     send: (link: Link, metadata: Metadata, attempt: Attempt) => T | Promise<T>,
   ): Promise<T> {
+    this.runtime.checkCaller?.();
     const { signal, endpoint, timeoutMs = this.timeoutMs, isBackground = false } = options;
     checkTimeout(timeoutMs);
     this.waits.throwIfEnded(signal);
@@ -222,16 +224,16 @@ export class Connection implements Streamer {
         if (!(thrown instanceof ClientError)) throw thrown;
         const isUnsent = thrown.isUnsent || (link === undefined && isInconclusive(thrown));
         isOutcomeUnknown ||= !method.isRepeatable && !isUnsent && isInconclusive(thrown);
-        // Running out of time before sending says less than the previous failure.
+        // Keep the previous error if this attempt only timed out before it was sent.
         if (last === undefined || !isUnsent || thrown.code !== 'DEADLINE_EXCEEDED') {
-          last = amended(named(thrown, method), { isUnsent });
+          last = amended(withMethodName(thrown, method), { isUnsent });
         }
         this.#noteFailure(link, metadata, thrown);
         if (this.login.isStale(thrown) && loginsLeft-- > 0) continue;
         const mayRetry =
           isUnsent ||
           (isRepeatable && isTransient(thrown)) ||
-          (thrown.is(errors.notSupportedForLearner) && this.#hasChoice(attempt));
+          (thrown.is(errors.notSupportedForLearner) && this.#canFailOver(attempt));
         const waitMs = mayRetry ? backoffMs(failures, this.runtime.random) : 0;
         if (!mayRetry || this.waits.now() + waitMs >= deadline) {
           throw isOutcomeUnknown ? amended(last, { isOutcomeUnknown, isUnsent: false }) : last;
@@ -247,7 +249,10 @@ export class Connection implements Streamer {
     const { requestBytesMax = bytes.length } = this.#options;
     if (bytes.length <= requestBytesMax) return bytes;
     const text = `trying to send message larger than max (${bytes.length} vs. ${requestBytesMax})`;
-    throw named(new ClientError({ code: 'RESOURCE_EXHAUSTED', text, isUnsent: true }), method);
+    throw withMethodName(
+      new ClientError({ code: 'RESOURCE_EXHAUSTED', text, isUnsent: true }),
+      method,
+    );
   }
 
   #connect(attempt: Attempt): Promise<Link> {
@@ -255,7 +260,7 @@ export class Connection implements Streamer {
   }
 
   async #logInFirst(timeoutMs: number, signal: AbortSignal | undefined): Promise<void> {
-    await this.#retrying(
+    await this.#withRetries(
       unaryMethods.authenticate,
       { signal, timeoutMs },
       (_link, _none, attempt) => this.#logIn(attempt),
@@ -268,7 +273,7 @@ export class Connection implements Streamer {
     const { username: name = '', password = '' } = this.#options;
     try {
       return await this.login.renew(attempt, async () => {
-        // Shared with other calls, so it outlives this one's signal and timeout.
+        // Other calls share this login, so it must outlive this call's signal and timeout.
         const deadline = Math.max(attempt.deadline, this.waits.now() + this.timeoutMs);
         const { timeoutMs } = attempt;
         const own = {
@@ -281,19 +286,20 @@ export class Connection implements Streamer {
         const link = await this.#connect(own);
         const request = authenticate.encode({ name, password });
         try {
-          return authenticate.decode(await this.#ask(link, authenticate, request, {}, own)).token;
+          return authenticate.decode(await this.#sendUnary(link, authenticate, request, {}, own))
+            .token;
         } catch (error) {
           if (!(error instanceof ClientError)) throw error;
           this.#noteFailure(link, null, error);
-          throw named(error, authenticate);
+          throw withMethodName(error, authenticate);
         }
       });
     } catch (error) {
-      throw error instanceof ClientError ? named(error, authenticate) : error;
+      throw error instanceof ClientError ? withMethodName(error, authenticate) : error;
     }
   }
 
-  async #ask(
+  async #sendUnary(
     link: Link,
     method: Method<never, unknown>,
     request: Uint8Array,
@@ -311,7 +317,13 @@ export class Connection implements Streamer {
           reject(error);
           cancel();
         });
-        const cancel = link.ask(method, request, headersOf(metadata, attempt), resolve, reject);
+        const cancel = link.sendUnary(
+          method,
+          request,
+          headersOf(metadata, attempt),
+          resolve,
+          reject,
+        );
         return cancel;
       });
     } catch (error) {
@@ -324,12 +336,12 @@ export class Connection implements Streamer {
   }
 
   #monitor(link: Link, metadata: Metadata, attempt: Attempt): Stop {
-    if (!this.#hasChoice(attempt)) return () => undefined;
+    if (!this.#canFailOver(attempt)) return () => undefined;
     const ms = Math.max(1, Math.min(SLOW_MS, Math.ceil(attempt.timeoutMs / 4)));
     return this.runtime.clock.every(ms, () => void this.endpoints.check(link, ms, metadata));
   }
 
-  #hasChoice({ endpoint }: Attempt): boolean {
+  #canFailOver({ endpoint }: Attempt): boolean {
     return endpoint === undefined && this.endpoints.urls.length > 1;
   }
 
@@ -348,7 +360,7 @@ function isUnanswered(error: unknown, signal: AbortSignal | undefined): boolean 
   return !error.isUnsent && isInconclusive(error);
 }
 
-function named(error: ClientError, { path }: { readonly path: string }): ClientError {
+function withMethodName(error: ClientError, { path }: { readonly path: string }): ClientError {
   if (error.method !== '') return error;
   return amended(error, { method: path.slice(path.indexOf('.') + 1) });
 }

@@ -31,30 +31,30 @@ export async function leaderOf(
   return { leader: response.kvs.map(pairOf)[0] ?? null, revision: revisionOf(response) };
 }
 
-/** The timeout covers the first read. After it, the observer outlasts any outage. */
+/** Yields each new leader or value. Only the first read times out; later ones retry forever. */
 export async function* observe(
   requester: Requester,
   name: Text,
   options: CallOptions,
 ): AsyncGenerator<KeyValue, void, undefined> {
-  const patient = { ...options, timeoutMs: NEVER };
+  const withoutTimeout = { ...options, timeoutMs: NEVER };
   let reported: KeyValue | null = null;
-  for (let next = options; ; next = patient) {
+  for (let next = options; ; next = withoutTimeout) {
     const { leader, revision } = await leaderOf(requester, name, next);
-    // A successor's key can be older than its predecessor's last proclamation.
+    // Compare pairs, not revisions: a new leader's key can be older than the last one reported.
     if (leader !== null && !isSamePair(leader, reported)) {
       reported = leader;
       yield leader;
     }
     const target = leader === null ? { prefix: queuePrefix(name) } : leader.keyBytes;
     const request = { ...rangeOf(target), startRevision: revision + 1, progressNotify: true };
-    const queue = new WatchQueue(requester, request, { ...patient, reportsResume: true });
+    const queue = new WatchQueue(requester, request, { ...withoutTimeout, reportsResume: true });
     try {
       following: for await (const response of queue) {
         const cancellation = cancellationOf(response);
         if (cancellation !== null) throw cancellation;
         if (response.resumedAfter !== undefined) {
-          const then = { ...patient, revision: response.resumedAfter, isBackground: true };
+          const then = { ...withoutTimeout, revision: response.resumedAfter, isBackground: true };
           const expected = leader === null ? null : reported;
           if (!isSamePair((await leaderOf(requester, name, then)).leader, expected)) break;
         }

@@ -1,6 +1,6 @@
 /**
- * Chooses the endpoint for a call. One is preferred until it fails or stalls while another one
- * responds. A slow request alone is no reason to move: a probe tells it from a stalled member.
+ * Chooses the endpoint for a call. The preferred endpoint is used until it fails, or stalls while
+ * another one responds. A health probe distinguishes a stalled member from a slow request.
  */
 
 import type { Key } from '../base/types.ts';
@@ -12,9 +12,9 @@ import { unaryMethods } from './rpc.ts';
 import type { Channel, Metadata } from './runtime.ts';
 import type { Waits } from './waits.ts';
 
-/** A dial fails after this long, so that the next one replaces a connection that went nowhere. */
+/** A dial fails after this long, so that a retry can replace a connection attempt that hangs. */
 const CONNECT_MS_MAX = 2000;
-/** One that is merely slow may still complete within this time, which is grpc-go's limit. */
+/** A timed-out dial may still complete in the background within this time, grpc-go's limit. */
 const SLOW_CONNECT_MS_MAX = 20_000;
 /** The head start of the preferred endpoint before the others are dialed too. */
 const HEAD_START_MS = 250;
@@ -28,11 +28,11 @@ export class Endpoints {
   /** In order of preference. */
   #urls: readonly string[];
   readonly #links = new Map<string, Link>();
-  /** Includes those of retired links with calls in flight. */
+  /** All open channels, including those of retired links that still have calls in flight. */
   readonly #channels = new Set<Channel>();
   readonly #opening = new Map<string, Promise<Link>>();
   readonly #dialing = new Map<string, Promise<Link>>();
-  /** At most one per URL: a dial that has timed out and goes on. */
+  /** Dials that timed out but continue in the background, at most one per URL. */
   readonly #slowDials = new Map<string, Promise<Link>>();
   readonly #nextCheckAt = new WeakMap<Link, number>();
 
@@ -56,7 +56,7 @@ export class Endpoints {
     for (const url of before) if (!urls.includes(url)) this.#links.get(url)?.retire();
   }
 
-  /** The link to use, if it is connected already. */
+  /** Returns the link to `url` if it is connected and not retired. */
   ready(url = this.#preferred): Link | undefined {
     const link = this.#links.get(url);
     return link?.isRetired === false && link.channel.isConnected ? link : undefined;
@@ -79,7 +79,7 @@ export class Endpoints {
     });
   }
 
-  /** Connects to `url`, or else to the first endpoint that accepts. */
+  /** Connects to `url`. Without one, races all endpoints, with a head start for the preferred. */
   async connect(url: string | undefined, timeoutMs: number): Promise<Link> {
     const [preferred, others] = [this.#preferred, this.#urls.slice(1)];
     const first = this.#dial(url ?? preferred);
@@ -101,7 +101,7 @@ export class Endpoints {
     if (url === this.#preferred) this.#urls = [...this.#urls.slice(1), url];
   }
 
-  /** Retires `link` if it fails a probe, or leaves it pending for `graceMs`, and another passes. */
+  /** Retires `link` if its probe fails or exceeds `graceMs`, and another endpoint's succeeds. */
   async check(link: Link, graceMs: number, metadata: Metadata): Promise<void> {
     const now = this.#waits.now();
     if (link.isRetired || now < (this.#nextCheckAt.get(link) ?? now)) return;
@@ -111,7 +111,7 @@ export class Endpoints {
     const healthy = await this.#waits
       .join({ deadline: now + graceMs }, own)
       .catch(() => Promise.any([own, ...others.map((url) => this.#probe(url, metadata))]))
-      // With no healthy endpoint there is nowhere better to go.
+      // If no endpoint is healthy, keep the current one.
       .catch(() => link.url);
     if (healthy === link.url || link.isRetired) return;
     this.demote(link.url);
@@ -171,7 +171,7 @@ export class Endpoints {
     }).catch(() => link.retire());
   }
 
-  /** The linearizable read of `etcdctl endpoint health`. A denied read also counts as healthy. */
+  /** Does a linearizable read, like `etcdctl endpoint health`. A denied read counts as healthy. */
   async #probe(url: string, metadata: Metadata): Promise<string> {
     const link = await this.#dial(url);
     const { range } = unaryMethods;
@@ -180,7 +180,7 @@ export class Endpoints {
     const untrack = link.track();
     try {
       await this.#waits.wait({ deadline: this.#waits.now() + PROBE_MS_MAX }, (resolve, reject) =>
-        link.ask(range, request, headers, resolve, reject),
+        link.sendUnary(range, request, headers, resolve, reject),
       );
     } catch (error) {
       if (!(error instanceof ClientError) || isEndpointFault(error)) throw error;

@@ -1,28 +1,28 @@
 /**
- * What a call of the client ends with when it fails. The message has etcd's own text first and then
- * what to do; `code` is the name of the gRPC code. It knows nothing of connections.
+ * The client's error types. A message starts with etcd's own text, followed by advice if there is
+ * any. `code` is the name of the gRPC status code.
  */
 
 import { Code, errors } from '../base/errors.ts';
 
 export type CodeName = keyof typeof Code;
 
-/** The other end of the connection over which an answer came. */
+/** The connection that a call used: its remote and local addresses, and whether it has TLS. */
 export interface Peer {
   readonly address: string;
   readonly localAddress: string;
   readonly isSecure: boolean;
 }
 
-export interface Failure {
+interface Failure {
   readonly code: CodeName;
-  /** etcd's text, or gRPC's where no etcd has answered. */
+  /** The server's error text, or the transport's if the server did not respond. */
   readonly text: string;
-  /** The method, as in `KV/Put`; empty where there was none. */
+  /** The RPC, such as `KV/Put`. Empty if the error does not come from an RPC. */
   readonly method?: string;
-  /** It never left this process, so nobody can have carried it out. */
+  /** The request was not sent, or its HTTP/2 stream was refused, so it was not executed. */
   readonly isUnsent?: boolean;
-  /** It changes something, and whether that has happened is not known. */
+  /** The request was a write that may or may not have been applied. */
   readonly isOutcomeUnknown?: boolean;
   readonly peer?: Peer | null;
 }
@@ -37,13 +37,13 @@ export class ClientError extends Error {
   readonly code: CodeName;
   /** The server's or transport's text, without the advice that `message` adds. */
   readonly text: string;
-  /** Such as `KV/Put`. */
+  /** The RPC that failed, such as `KV/Put`. Empty if the error does not come from an RPC. */
   readonly method: string;
-  /** The request was never sent, so it was not applied. */
+  /** The request was not sent, or its HTTP/2 stream was refused, so it was not applied. */
   readonly isUnsent: boolean;
   /** The request was a write that may or may not have been applied. */
   readonly isOutcomeUnknown: boolean;
-  /** Null if there was no connection. */
+  /** The connection that the call used, or null if there was none. */
   readonly peer: Peer | null;
 
   constructor(failure: Failure) {
@@ -133,8 +133,8 @@ function adviceFor(text: string): string | undefined {
   return ADVICE_BY_TEXT.find(([{ message }]) => text.endsWith(message))?.[1];
 }
 
-/** A watch is refused with a text alone, which may be wrapped; the catalogue knows its code. */
-export function refusal(reason: string, method: string): ClientError {
+/** Builds an error from a watch's cancel reason. That has no code, so it is looked up by text. */
+export function errorFromCancelReason(reason: string, method: string): ClientError {
   const known = Object.values(errors).find(({ message }) => reason.endsWith(message));
   const code = reason.includes('code = Unavailable') ? 'UNAVAILABLE' : codeName(known?.code);
   return new ClientError({ code, text: known?.message ?? reason, method });
@@ -145,7 +145,7 @@ export function codeName(code: number | undefined): CodeName {
   return (found?.[0] ?? 'UNKNOWN') as CodeName;
 }
 
-/** A copy of `error` with more known about it. */
+/** Returns a copy of `error` with `changes` applied, as a `CompactedError` where that applies. */
 export function amended(error: ClientError, changes: Partial<Failure>): ClientError {
   const failure = { ...error, ...changes };
   return error.is(errors.compacted) ? new CompactedError(0, failure) : new ClientError(failure);
@@ -159,14 +159,14 @@ export function deadlineError(): ClientError {
   return new ClientError({ code: 'DEADLINE_EXCEEDED', text: errors.deadlineExceeded.message });
 }
 
-/** The store does not have the revision that was read: it is compacted or in the future. */
+/** Whether a read or watch failed because its revision is compacted or in the future. */
 export function lacksRevision(error: unknown): boolean {
   return (
     error instanceof CompactedError || (error instanceof ClientError && error.is(errors.futureRev))
   );
 }
 
-/** For best-effort calls: ignores a failure, but not a bug. */
+/** Ignores a `ClientError` and rethrows anything else. Used for best-effort calls. */
 export function expectClientError(error: unknown): void {
   if (!(error instanceof ClientError)) throw error;
 }

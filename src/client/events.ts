@@ -5,7 +5,7 @@ import type { WatchCreateRequest, WatchResponse } from '../codec/gen/etcdserverp
 import { EventType } from '../codec/gen/mvccpb.ts';
 import { modRevisionOf } from '../codec/key-value.ts';
 import { decode, encode, type Reader } from '../codec/wire.ts';
-import { type ClientError, CompactedError, refusal } from './errors.ts';
+import { type ClientError, CompactedError, errorFromCancelReason } from './errors.ts';
 import { type KeyValue, pairOf } from './pairs.ts';
 
 export const WATCH_DEFAULTS: WatchCreateRequest = {
@@ -22,7 +22,7 @@ export const WATCH_DEFAULTS: WatchCreateRequest = {
 /** A change to a key. For a deletion, `value` is empty and `modRevision` is the deletion's. */
 export interface WatchEvent extends KeyValue {
   readonly type: 'put' | 'delete';
-  /** The pair before the change, with the option `previous`. */
+  /** The key-value pair before the change, if any. A watch needs the `previous` option for it. */
   readonly previous: KeyValue | null;
 }
 
@@ -45,10 +45,10 @@ export function eventRevision(encoded: Uint8Array): number {
   return modRevisionOf(eventParts(encoded).pair);
 }
 
-/** Why the server cancelled a watch; null if it did not. */
+/** Returns the error with which the server cancelled the watch, or null if it did not. */
 export function cancellationOf(response: WatchResponse): ClientError | null {
   if (response.compactRevision > 0) return new CompactedError(response.compactRevision);
-  return response.canceled ? refusal(response.cancelReason, 'Watch/Watch') : null;
+  return response.canceled ? errorFromCancelReason(response.cancelReason, 'Watch/Watch') : null;
 }
 
 const TAG_TYPE = 0x08;

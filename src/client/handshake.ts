@@ -7,7 +7,7 @@ import { handshakeError } from '../tls/go-errors.ts';
 import { HANDSHAKE } from './address.ts';
 import type { TlsOptions } from './runtime.ts';
 
-export function secured(plain: Socket, host: string, tls: TlsOptions): Promise<TLSSocket> {
+export function tlsHandshake(plain: Socket, host: string, tls: TlsOptions): Promise<TLSSocket> {
   return new Promise((resolve, reject) => {
     const fail = (problem: string): void => {
       socket.destroy();
@@ -15,7 +15,7 @@ export function secured(plain: Socket, host: string, tls: TlsOptions): Promise<T
     };
     const options = {
       socket: plain,
-      // An address is not sent as a name.
+      // SNI allows only host names, not IP addresses.
       ...(isIP(host) === 0 ? { servername: host } : {}),
       ...tls,
       ALPNProtocols: ['h2'],

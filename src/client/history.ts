@@ -1,4 +1,4 @@
-/** What keys were: every change of one that is still known, and what differs at two revisions. */
+/** Reads the uncompacted history of a key, and the differences between two revisions. */
 
 import { deadlineError } from './errors.ts';
 import { cancellationOf, eventOf, type WatchEvent } from './events.ts';
@@ -8,9 +8,9 @@ import { type RangeOptions, readRange, revisionOf } from './range.ts';
 import type { Requester } from './requester.ts';
 import { WatchQueue } from './watch-queue.ts';
 
-const ASK_MS = 5;
+const PROGRESS_INTERVAL_MS = 5;
 
-/** Watches from the first revision until the watch has caught up. */
+/** Collects a key's events by watching from the oldest available revision until caught up. */
 export async function historyOf(
   requester: Requester,
   key: Text,
@@ -26,8 +26,9 @@ export async function historyOf(
   for (let from = 1; !isComplete(); ) {
     const request = { ...rangeOf(key), startRevision: from };
     const queue = new WatchQueue(requester, request, { ...options, isAlone: true });
-    // Only a progress response ends the history of a deleted key, and etcd ignores early requests.
-    const stopAsking = runtime.clock.every(ASK_MS, () => {
+    // For a missing key, only a progress response shows that the watch has caught up. Keep
+    // requesting one, because etcd ignores progress requests while the watch is unsynced.
+    const stopProgressRequests = runtime.clock.every(PROGRESS_INTERVAL_MS, () => {
       if (waits.now() >= deadline) queue.fail(deadlineError());
       else if (latest === undefined) queue.requestProgress();
     });
@@ -50,16 +51,16 @@ export async function historyOf(
           return events;
       }
     } finally {
-      stopAsking();
+      stopProgressRequests();
     }
   }
   return events;
 }
 
-/** What a key was and is; null where it is not there. */
+/** A key-value pair before and after. Null means that the key did not exist at that revision. */
 export type Change = readonly [KeyValue | null, KeyValue | null];
 
-/** Both states come in the order of their keys, so they are read side by side. */
+/** Yields the keys that differ between two revisions, by merging the two sorted ranges. */
 export async function* changesOf(
   client: { range(target: Target, options: RangeOptions): AsyncGenerator<KeyValue, void> },
   prefix: Text,

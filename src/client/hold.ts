@@ -1,8 +1,8 @@
 /**
- * Locks and leadership: the oldest key under a name holds it. The keys are those of Go's
- * `concurrency` package (`name/<lease in hex>`), so both clients exclude each other.
+ * Locks and elections: the owner of the oldest key under a name is the holder. Keys are named as in
+ * Go's `concurrency` package (`name/<lease in hex>`), so the two clients exclude each other.
  *
- * The server's Lock service is not used: when it loses its caller it deletes the key, possibly
+ * The server's Lock service is not used. It deletes the key when its caller disconnects, possibly
  * after the caller has acquired the lock through another member.
  */
 
@@ -44,12 +44,12 @@ export interface HoldOptions {
 const TTL = 10;
 /** How long a caller that gave up waits for its key to be removed. Removal continues after it. */
 const CLEANUP_MS = 500;
-/** How often a holder reads its key while it cannot watch it. */
+/** The interval at which a holder polls its key while its watch keeps failing. */
 const REWATCH_MS = 250;
 
 /** An acquired lock or leadership. */
 export class Hold implements AsyncDisposable {
-  /** The key that represents it. */
+  /** The holder's key: `<name>/<lease ID in hex>`. */
   readonly key: string;
   /** A fencing token: it increases from each holder to the next. */
   readonly revision: number = 0;
@@ -78,7 +78,7 @@ export class Hold implements AsyncDisposable {
     const stopListening = requester.waits.onEnd(lease.signal, this.#end);
   }
 
-  /** Joins the queue and waits until it is first. A lock has no value. */
+  /** @internal Joins the queue and waits to become the holder. `value` is null for a lock. */
   static async wait(
     requester: Requester,
     name: Text,
@@ -88,7 +88,7 @@ export class Hold implements AsyncDisposable {
     return must(await Hold.#take(requester, name, value, options, true), 'a waiter is not refused');
   }
 
-  /** Null if the queue has another contender. */
+  /** @internal Acquires the lock without waiting. Returns null if another contender is ahead. */
   static attempt(requester: Requester, name: Text, options: HoldOptions): Promise<Hold | null> {
     return Hold.#take(requester, name, null, options, false);
   }
@@ -122,7 +122,7 @@ export class Hold implements AsyncDisposable {
         await hold.#leave(CLEANUP_MS);
         return null;
       }
-      void hold.#guard(revision);
+      void hold.#watchOwnKey(revision);
       return hold;
     } catch (error) {
       hold.#end(error);
@@ -133,7 +133,7 @@ export class Hold implements AsyncDisposable {
     }
   }
 
-  /** Aborts when it is released, its key is deleted, or its lease may have expired. */
+  /** Aborts on release, if the key is deleted, the lease may have expired or the client closes. */
   get signal(): AbortSignal {
     return this.#ended.signal;
   }
@@ -149,7 +149,7 @@ export class Hold implements AsyncDisposable {
     if (!(await this.#entry.write(value, options))) throw this.#lost();
   }
 
-  /** Aborts `signal`, then lets the next in the queue proceed. */
+  /** Releases the lock or leadership. `signal` aborts before the next contender can acquire it. */
   async release(options?: CallOptions): Promise<void> {
     warnOfUnknown('release', options);
     this.#entry.announceRelease();
@@ -162,13 +162,13 @@ export class Hold implements AsyncDisposable {
     await this.#leave(this.#requester.timeoutMs);
   }
 
-  /** Resolves with a revision at which it was the holder, or null if it would have to wait. */
+  /** Returns a revision at which this is the holder, or null if it must wait but may not. */
   async #acquire(prefix: string, value: Text | null, mayWait: boolean): Promise<number | null> {
     const { signal } = this;
     // A retry finds its own key and keeps its place.
     const entered = await this.#entry.enter(value ?? '', !mayWait, signal);
     if (entered === 'refused') return null;
-    // Not a getter, which JSON and a spread would leave out.
+    // `revision` is an own property, because JSON and object spread would omit a getter.
     Object.assign(this, { revision: this.#entry.revision });
     if (entered === 'created' && !mayWait) return this.revision;
     if (entered === 'found' && value !== null) await this.proclaim(value, { signal });
@@ -185,17 +185,17 @@ export class Hold implements AsyncDisposable {
       const [before] = outcome.results[0];
       if (before === undefined) return outcome.revision;
       if (!mayWait) return null;
-      const patient = { signal, timeoutMs: NEVER };
-      await awaitEvent(this.#requester, before.key, 'delete', outcome.revision, patient);
+      const withoutTimeout = { signal, timeoutMs: NEVER };
+      await awaitEvent(this.#requester, before.key, 'delete', outcome.revision, withoutTimeout);
     }
   }
 
-  /** Watches the holder's own key, which can be deleted while the lease lives on. */
-  async #guard(heldAt: number): Promise<void> {
+  /** Aborts the hold if its key is deleted, which can happen while the lease is still alive. */
+  async #watchOwnKey(heldAt: number): Promise<void> {
     const options = { signal: this.signal, timeoutMs: NEVER, isBackground: true };
     let revision = heldAt;
     try {
-      while (!(await this.#seesDeletion(revision, options))) {
+      while (!(await this.#waitForDeletion(revision, options))) {
         const outcome = await this.#ifHeld().commit(options);
         if (!outcome.succeeded) break;
         revision = outcome.revision;
@@ -208,8 +208,8 @@ export class Hold implements AsyncDisposable {
     await this.#leave(NEVER, true);
   }
 
-  /** False if the watch was compacted, resumed or refused, which says nothing about the key. */
-  async #seesDeletion(after: number, options: SubscribeOptions): Promise<boolean> {
+  /** Waits for the key's deletion. Returns false if the watch was compacted, resumed or failed. */
+  async #waitForDeletion(after: number, options: SubscribeOptions): Promise<boolean> {
     try {
       return await awaitEvent(this.#requester, this.key, 'delete', after, options);
     } catch (error) {

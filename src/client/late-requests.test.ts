@@ -94,7 +94,7 @@ describe('a late attempt to join a queue', () => {
     }
   });
 
-  it('does not cost a later holder with the same lease its key', async () => {
+  it('does not affect the key of a later holder with the same lease', async () => {
     const { client, lease, holdNext, deliver } = await setUp();
     holdNext('Txn');
     await (await client.lock('job', { lease })).release();
@@ -103,7 +103,7 @@ describe('a late attempt to join a queue', () => {
     expect((await client.txn().if(second.isHeld()).commit()).succeeded).toBe(true);
   });
 
-  it('finds the lease of a released lock revoked', async () => {
+  it('fails with NOT_FOUND once the release has revoked the lease', async () => {
     const { client, holdNext, deliver } = await setUp();
     holdNext('Txn');
     await (await client.lock('job')).release();

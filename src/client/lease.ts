@@ -1,8 +1,8 @@
 /**
  * A lease that renews itself and reports when it may have expired.
  *
- * Invariant: its TTL is counted from before each renewal was sent, so it runs out here no later
- * than at the server.
+ * Invariant: the TTL is counted from the time before each renewal was sent, so the lease never
+ * expires later on the client than on the server.
  */
 
 import { inspect } from 'node:util';
@@ -16,7 +16,7 @@ import { unaryMethods } from './rpc.ts';
 import { reasonOf } from './waits.ts';
 
 export interface LeaseOptions extends CallOptions {
-  /** If false, only `lease.renew()` renews it. Default: true. */
+  /** Whether to renew the lease automatically. If false, call `lease.renew()`. Default: true. */
   readonly keepAlive?: boolean | undefined;
 }
 
@@ -37,7 +37,7 @@ export class Lease implements AsyncDisposable {
   #stopExpiry: Stop | undefined;
   #stopRenewal: Stop | undefined;
   /** Cancels the automatic renewals in flight. */
-  #round: AbortController | undefined;
+  #renewalAbort: AbortController | undefined;
 
   private constructor(requester: Requester, id: bigint, ttl: number, keepsAlive: boolean) {
     this.#requester = requester;
@@ -50,6 +50,7 @@ export class Lease implements AsyncDisposable {
     ];
   }
 
+  /** @internal */
   static async grant(
     requester: Requester,
     ttl: number,
@@ -84,7 +85,7 @@ export class Lease implements AsyncDisposable {
     const { ttl } = await this.#requester.call(unaryMethods.leaseKeepAlive, request, options);
     if (ttl <= 0) this.#end(expired());
     if (this.signal.aborted) throw reasonOf(this.signal);
-    // When etcd's proxy fails to renew, it responds with the time that is left.
+    // Use the response's TTL: etcd's grpc-proxy returns the remaining time if it fails to renew.
     this.#extend(sentAt, ttl);
   }
 
@@ -92,12 +93,12 @@ export class Lease implements AsyncDisposable {
   async revoke(options?: CallOptions): Promise<void> {
     warnOfUnknown('revoke', options);
     this.#end(new LeaseEndedError('the lease was revoked'));
-    // The server chose the id, so a late attempt finds no other lease under it.
+    // Retrying is safe: the server chose the ID, so a late attempt cannot revoke another lease.
     const retried = { ...options, repeatable: options?.repeatable ?? true };
     try {
       await this.#requester.call(unaryMethods.leaseRevoke, { id: this.id as LeaseId }, retried);
     } catch (error) {
-      // Already gone, perhaps through an earlier attempt whose response was lost.
+      // The lease is already gone, perhaps revoked by an attempt whose response was lost.
       if (!(error instanceof ClientError && error.is(errors.leaseNotFound))) throw error;
     }
   }
@@ -120,14 +121,14 @@ export class Lease implements AsyncDisposable {
     if (this.#keepsAlive) this.#renewAfter(ttlMs / RENEWALS_PER_TTL - ageMs);
   }
 
-  /** Attempts overlap: one may be stuck behind a frozen leader, or merely slow. */
+  /** Schedules renewals. They may overlap, because one can be slow or stuck at a frozen leader. */
   #renewAfter(ms: number): void {
     this.#stopRenewal = this.#requester.waits.after(ms, () => {
       const retryMs = Math.min((this.ttl * 1000) / RETRIES_PER_TTL, RETRY_MS_MAX);
       this.#renewAfter(retryMs);
-      this.#round ??= new AbortController();
+      this.#renewalAbort ??= new AbortController();
       const timeoutMs = (retryMs * RETRIES_PER_TTL) / 2;
-      const options = { signal: this.#round.signal, timeoutMs, isBackground: true };
+      const options = { signal: this.#renewalAbort.signal, timeoutMs, isBackground: true };
       // If no attempt succeeds, the expiry timer reports it.
       this.renew(options).catch(() => undefined);
     });
@@ -136,8 +137,8 @@ export class Lease implements AsyncDisposable {
   #stopTimers(): void {
     this.#stopExpiry?.();
     this.#stopRenewal?.();
-    this.#round?.abort(null);
-    this.#round = undefined;
+    this.#renewalAbort?.abort(null);
+    this.#renewalAbort = undefined;
   }
 
   #end(reason: unknown): void {

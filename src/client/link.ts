@@ -26,7 +26,7 @@ export class Link {
     return this.#isRetired;
   }
 
-  /** Counts a call until the result is called. Calls that can move elsewhere pass `onRetire`. */
+  /** Tracks a call until the returned function runs. A call that can fail over has `onRetire`. */
   track(onRetire?: (error: ClientError) => void): Stop {
     if (this.#isRetired) throw this.#retiredError(true);
     const call = { onRetire };
@@ -36,7 +36,7 @@ export class Link {
     };
   }
 
-  /** Takes no new calls, and closes once those that cannot be retried elsewhere have finished. */
+  /** Stops accepting calls. The channel closes once calls that cannot fail over have finished. */
   retire(): void {
     if (this.#isRetired) return;
     this.#isRetired = true;
@@ -44,8 +44,8 @@ export class Link {
     for (const { onRetire } of this.#calls) onRetire?.(this.#retiredError(false));
   }
 
-  /** One request and its response. The result cancels the call. */
-  ask(
+  /** Sends one request and receives one response. Returns a function that cancels the call. */
+  sendUnary(
     { path, isBidi }: { readonly path: string; readonly isBidi: boolean },
     request: Uint8Array,
     metadata: Metadata,
@@ -54,16 +54,16 @@ export class Link {
   ): Stop {
     if (!isBidi) return this.channel.unary(path, request, metadata, resolve, reject);
     // etcd's grpc-proxy drops a stream that is half-closed before the response.
-    let isAnswered = false;
+    let hasResponse = false;
     const headers = { ...metadata, [SINGLE_REQUEST_HEADER]: 'true' };
     const stream = this.channel.stream(path, headers, {
       message(response) {
-        if (!isAnswered) stream.halfClose();
-        isAnswered = true;
+        if (!hasResponse) stream.halfClose();
+        hasResponse = true;
         resolve(response);
       },
       end(error) {
-        if (!isAnswered) reject(error ?? new ClientError({ code: 'UNAVAILABLE', text: 'EOF' }));
+        if (!hasResponse) reject(error ?? new ClientError({ code: 'UNAVAILABLE', text: 'EOF' }));
       },
     });
     stream.send(request);

@@ -6,7 +6,7 @@ import type { ConnectOptions } from './options.ts';
 import type { Metadata } from './runtime.ts';
 import type { Bounds, Waits } from './waits.ts';
 
-/** More would mean that tokens expire as soon as they are issued. */
+/** The maximum re-logins per call. It prevents a loop if tokens expire as soon as issued. */
 export const LOGINS_PER_CALL = 3;
 
 export class Login {
@@ -22,7 +22,7 @@ export class Login {
     if (username === undefined) this.#metadata = token === undefined ? {} : { token };
   }
 
-  /** Null when a login is needed first. */
+  /** The gRPC metadata to send with calls, or null if a login is needed first. */
   get metadata(): Metadata | null {
     return this.#metadata;
   }
@@ -38,17 +38,17 @@ export class Login {
     try {
       return await this.#waits.join(bounds, pending);
     } finally {
-      // Also after a timeout: later calls must not queue behind a login that is stuck.
+      // Clear it after a timeout too, so that later calls do not wait for a stuck login.
       if (this.#pending === pending) this.#pending = null;
     }
   }
 
-  /** Of many calls that were rejected with one token, only the first discards it. */
+  /** Discards the token `used`, unless a newer login has already replaced it. */
   discard(used: Metadata | null): void {
     if (this.canRenew && used === this.#metadata) this.#metadata = null;
   }
 
-  /** etcd checks the token before it executes anything, so any call may be retried after these. */
+  /** Whether the token was stale. etcd executes nothing then, so any call is safe to retry. */
   isStale(error: ClientError): boolean {
     if (error.is(errors.authOldRevision)) return true;
     if (!this.canRenew) return false;

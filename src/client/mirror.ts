@@ -39,8 +39,8 @@ const DELETED = {
 } as const;
 
 /**
- * Created by `client.mirror`. It always equals the range at `revision`, and lags during an outage.
- * Once it has stopped, reading it throws the reason.
+ * A local copy of a range, created by `client.mirror`. It equals the range at `revision`, and lags
+ * during an outage. After the mirror stops, reads throw the error that stopped it.
  */
 export class Mirror implements AsyncDisposable {
   readonly #requester: Requester;
@@ -50,7 +50,7 @@ export class Mirror implements AsyncDisposable {
   #pairs = new Map<string, KeyValue>();
   #revision = 0;
   /** An outage interrupted the list, so its pages may be from different stores. */
-  #isListInDoubt = false;
+  #wasListInterrupted = false;
 
   private constructor(requester: Requester, target: Target, options: MirrorOptions) {
     this.#requester = requester;
@@ -58,6 +58,7 @@ export class Mirror implements AsyncDisposable {
     this.#onChange = options.onChange;
   }
 
+  /** @internal */
   static async open(requester: Requester, target: Target, options: MirrorOptions): Promise<Mirror> {
     const { signal, timeoutMs, onChange } = options;
     if (typeof options === 'function' || (onChange != null && typeof onChange !== 'function')) {
@@ -116,19 +117,19 @@ export class Mirror implements AsyncDisposable {
   async #list(options: RangeOptions): Promise<void> {
     const pairs = new Map<string, KeyValue>();
     let revision = 0;
-    this.#isListInDoubt = false;
+    this.#wasListInterrupted = false;
     const onRetry = (): void => {
-      this.#isListInDoubt ||= revision > 0;
+      this.#wasListInterrupted ||= revision > 0;
     };
-    const watchful = { ...options, onRetry };
+    const listOptions = { ...options, onRetry };
     try {
-      for await (const page of pagesOf(this.#requester, this.#target, watchful)) {
+      for await (const page of pagesOf(this.#requester, this.#target, listOptions)) {
         revision = page.revision;
         for (const pair of page.kvs.map(copyOf).map(pairOf)) pairs.set(pair.key, pair);
       }
     } catch (error) {
       if (!lacksRevision(error)) throw error;
-      // Compaction cannot overtake a single request.
+      // Retry without paging: a single request cannot lose its revision between pages.
       return this.#list({ ...options, pageSize: 0 });
     }
     this.#pairs = pairs;
@@ -147,8 +148,8 @@ export class Mirror implements AsyncDisposable {
       try {
         for await (const response of queue) {
           if (response.canceled) throw cancellationOf(response);
-          const isDoubted = response.created && this.#isListInDoubt;
-          const revision = isDoubted ? this.#revision : response.resumedAfter;
+          const needsVerification = response.created && this.#wasListInterrupted;
+          const revision = needsVerification ? this.#revision : response.resumedAfter;
           if (revision !== undefined && !(await this.#matches({ ...options, revision }))) break;
           this.#report(response.events.map((event) => this.#apply(eventOf(copyOf(event)))));
         }
@@ -161,7 +162,7 @@ export class Mirror implements AsyncDisposable {
     }
   }
 
-  /** A restored store can have the same cluster id and any revision, so only its contents tell. */
+  /** Detects a restored store by its contents, since its cluster ID and revision may not differ. */
   async #matches(options: RangeOptions): Promise<boolean> {
     let count = 0;
     for await (const { kvs } of pagesOf(this.#requester, this.#target, options)) {
@@ -201,7 +202,7 @@ export class Mirror implements AsyncDisposable {
   }
 }
 
-/** A pair that is kept must not pin the whole response that it came in. */
+/** Copies `bytes`, so that a retained pair does not keep its whole response in memory. */
 function copyOf(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes);
 }

@@ -35,14 +35,14 @@ import { type WatchEvent, Watcher, type WatchOptions } from './watch.ts';
 
 export interface Written {
   readonly revision: number;
-  /** The replaced pair, with the option `previous`. */
+  /** The replaced key-value pair. Null if the key is new or the `previous` option is not set. */
   readonly previous: KeyValue | null;
 }
 
 export interface Deleted {
   readonly revision: number;
   readonly deleted: number;
-  /** The deleted pairs, with the option `previous`. */
+  /** The deleted key-value pairs. Empty unless the `previous` option is set. */
   readonly previous: readonly KeyValue[];
 }
 
@@ -51,11 +51,12 @@ const MIRROR_OPTIONS = [...WAIT_OPTIONS, 'onChange'];
 const LEASE_OPTIONS = [...CALL_OPTIONS, 'keepAlive'];
 const HOLD_OPTIONS = [...WAIT_OPTIONS, 'ttl', 'lease'];
 
-/** Operations on keys. A client is the namespace of all keys. */
+/** Key-value operations under a key prefix. A client is the namespace with an empty prefix. */
 export class Namespace {
   readonly #root: Requester;
   readonly #requester: Requester;
 
+  /** @internal */
   constructor(root: Requester, prefix = '') {
     this.#root = root;
     this.#requester = prefix === '' ? root : prefixed(root, prefix as Key);
@@ -83,14 +84,14 @@ export class Namespace {
     }
   }
 
-  /** The value with its bytes, revisions, version and lease. */
+  /** The key-value pair with its revisions, version and lease, or null if it does not exist. */
   async find(key: Text, options: ReadOptions = {}): Promise<KeyValue | null> {
     warnOfUnknown('find', options, READ_OPTIONS);
     const [pair] = (await readRange(this.#requester, key, options)).kvs;
     return pair === undefined ? null : pairOf(pair);
   }
 
-  /** Values by key. Use `range` if they may not fit in memory, or if their order matters. */
+  /** Reads a range into an object. Use `range` if it may not fit in memory or if order matters. */
   async getAll(target: Target, options: RangeOptions = {}): Promise<Record<string, string>> {
     warnOfUnknown('getAll', options, RANGE_OPTIONS);
     const found: [string, string][] = [];
@@ -98,7 +99,7 @@ export class Namespace {
     return Object.fromEntries(found);
   }
 
-  /** The keys, without transferring their values. */
+  /** Lists the keys in a range without transferring their values. */
   async keys(target: Target, options: RangeOptions = {}): Promise<string[]> {
     warnOfUnknown('keys', options, RANGE_OPTIONS);
     const found: string[] = [];
@@ -112,7 +113,7 @@ export class Namespace {
     return (await this.#requester.call(unaryMethods.range, request, options)).count;
   }
 
-  /** Pairs as of one revision, read in pages. Throws `CompactedError` if that is compacted. */
+  /** Reads a range in pages, at one revision. Throws `CompactedError` if that gets compacted. */
   async *range(
     target: Target,
     options: RangeOptions = {},
@@ -150,8 +151,8 @@ export class Namespace {
   }
 
   /**
-   * Runs `apply` and commits its writes atomically. If a key that it used has changed, `apply` runs
-   * again until the timeout, so it must have no other side effects.
+   * Runs `apply` and commits its writes atomically. If a key that it used has changed, `apply` is
+   * retried until the timeout expires, so it must have no other side effects.
    */
   stm<T>(
     apply: (stm: Stm) => T | Promise<T>,
@@ -179,7 +180,7 @@ export class Namespace {
     return historyOf(this.#requester, key, options);
   }
 
-  /** A lease of `ttl` seconds, renewed until it is revoked or the client is closed. */
+  /** Grants a lease of `ttl` seconds. By default it renews until revoked or the client closes. */
   lease(ttl: number, options?: LeaseOptions): Promise<Lease> {
     warnOfUnknown('lease', options, LEASE_OPTIONS);
     return Lease.grant(this.#requester, ttl, options);
@@ -191,7 +192,7 @@ export class Namespace {
     return Hold.wait(this.#requester, name, null, options);
   }
 
-  /** Takes the lock if it is free. Null if another contender holds it: this does not wait. */
+  /** Acquires the lock without waiting. Returns null if another contender holds it. */
   tryLock(name: Text, options: HoldOptions = {}): Promise<Hold | null> {
     warnOfUnknown('tryLock', options, HOLD_OPTIONS);
     return Hold.attempt(this.#requester, name, options);
@@ -209,7 +210,7 @@ export class Namespace {
     return (await leaderOf(this.#requester, name, options)).leader;
   }
 
-  /** The current leader, then each new leader or value. The timeout covers the first read. */
+  /** Yields the current leader, then each new leader or value. Only the first read times out. */
   observe(
     name: Text,
     options: Pick<CallOptions, 'signal' | 'timeoutMs'> = {},

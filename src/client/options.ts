@@ -1,4 +1,4 @@
-/** Options of the client and of each call, with the checks that plain JavaScript needs. */
+/** Options of the client and of each call, with run-time validation for plain JavaScript. */
 
 import { inspect } from 'node:util';
 import type { ClientError } from './errors.ts';
@@ -41,13 +41,13 @@ export interface CallOptions {
 
 export const WAIT_OPTIONS = ['signal', 'timeoutMs'];
 export const CALL_OPTIONS = [...WAIT_OPTIONS, 'endpoint', 'repeatable'];
-/** What the client's own modules add when they call its public methods. */
+/** Options that the client's own modules pass to its public methods. */
 const INTERNAL_OPTIONS = ['isBackground', 'onUnanswered'];
-/** Limit: an object of data that is passed by mistake has any number of names. */
+/** Bounds `warned`: a data object passed as options by mistake can have any number of keys. */
 const WARNINGS_MAX = 100;
 const warned = new Set<string>();
 
-/** Warns once per process and name. It does not throw, because programs pass wider objects. */
+/** Warns once per unknown option. It does not throw, because callers may pass extra properties. */
 export function warnOfUnknown(
   method: string,
   options: object | undefined,
@@ -69,7 +69,7 @@ export function checkTimeout(ms: unknown): void {
   throw new TypeError(`timeoutMs must be a number of milliseconds, not ${inspect(ms)}`);
 }
 
-/** Revisions often arrive as decimal text, from a file or etcd's JSON, or as null for "none". */
+/** Also accepts decimal strings, as revisions are in files and etcd's JSON, and null as 0. */
 function numberOf(given: number | string | null): number {
   if (typeof given !== 'string') return given === null ? 0 : given;
   return /^-?\d+$/.test(given) ? Number(given) : Number.NaN;
@@ -94,7 +94,7 @@ export function oneOf<T>(name: string, given: string, choices: Readonly<Record<s
   );
 }
 
-/** As in etcd, the `tls` option decides for `unix:` and for an endpoint without a scheme. */
+/** As in etcd, `unix:` URLs and URLs without a scheme use TLS only if the `tls` option is set. */
 export function usesTls(url: string, hasTlsOption: boolean): boolean {
   return /^(https|unixs):/.test(url) || (hasTlsOption && !url.startsWith('http:'));
 }

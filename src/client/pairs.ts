@@ -1,6 +1,6 @@
 /**
- * Keys, values and ranges as a caller writes and reads them: text or bytes in, both out. The rest
- * of the client and the wire's own forms meet here.
+ * Converts keys, values and ranges between the client API and their wire format. Callers pass
+ * strings or bytes, and results contain both.
  */
 
 import { isUtf8 } from 'node:buffer';
@@ -18,9 +18,9 @@ export type Target =
   | { readonly from: Text; readonly to?: Text | undefined };
 
 export interface KeyValue {
-  /** Bytes that are not UTF-8 appear as U+DC80 to U+DCFF, so it can be passed back as a key. */
+  /** The key as UTF-8. Invalid bytes map to U+DC80 to U+DCFF, so it can be passed back as is. */
   readonly key: string;
-  /** Decoded as UTF-8. Use `bytes` for binary values. */
+  /** The value decoded as UTF-8. Use `bytes` for binary values. */
   readonly value: string;
   readonly keyBytes: Uint8Array;
   readonly bytes: Uint8Array;
@@ -28,7 +28,7 @@ export interface KeyValue {
   readonly modRevision: number;
   /** Starts at 1 and increases with each put. */
   readonly version: number;
-  /** 0n if the key has no lease. */
+  /** The ID of the key's lease, or 0n if it has none. */
   readonly lease: bigint;
 }
 
@@ -37,11 +37,11 @@ export interface KeyRange {
   readonly rangeEnd: Key;
 }
 
-/** etcd: as the end of a range, everything from its beginning on. */
+/** etcd: this range end selects all keys from the start key on. */
 export const NO_END = '\0' as Key;
 
 export function keyOf(text: Text): Key {
-  if (typeof text !== 'string') return keyFromBytes(onlyBytes(text));
+  if (typeof text !== 'string') return keyFromBytes(checkBytes(text));
   if (!ESCAPED_BYTE.test(text)) return keyFromText(text);
   const parts = text
     .split(ESCAPED_BYTE)
@@ -51,10 +51,10 @@ export function keyOf(text: Text): Key {
   return parts.join('') as Key;
 }
 
-/** Lone surrogates, which no UTF-8 decodes to, stand for raw bytes, as in Python's file names. */
+/** Invalid UTF-8 bytes are escaped as lone surrogates, as in Python's `surrogateescape`. */
 const ESCAPE = 0xdc00;
 const ESCAPED_BYTE = /([\udc80-\udcff])/u;
-/** A lead byte with as many continuation bytes as it announces, or any other byte beyond ASCII. */
+/** Matches a UTF-8 lead byte with its continuation bytes, or any other non-ASCII byte. */
 const SEQUENCE =
   /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[\x80-\xff]/g;
 
@@ -68,11 +68,11 @@ export function keyTextOf(key: Key): string {
 }
 
 export function bytesOf(text: Text): Uint8Array {
-  return typeof text === 'string' ? Buffer.from(text, 'utf8') : onlyBytes(text);
+  return typeof text === 'string' ? Buffer.from(text, 'utf8') : checkBytes(text);
 }
 
-/** No compiler says so to plain JavaScript, and a number would be stored as nothing. */
-function onlyBytes(bytes: Uint8Array): Uint8Array {
+/** Checks the type for plain JavaScript. Otherwise a number would be stored as an empty value. */
+function checkBytes(bytes: Uint8Array): Uint8Array {
   if (types.isUint8Array(bytes)) return bytes;
   const given = bytes === null ? 'null' : typeof bytes;
   throw new TypeError(`keys and values must be text or bytes, not ${given}`);
@@ -120,12 +120,12 @@ export function rangeOf(target: Target): KeyRange {
     throw new TypeError(`a range has no field ${unknown}: its end is \`to\``);
   }
   const rangeEnd = keyOf(target.to);
-  // On the wire an empty end would mean the first key alone.
+  // Reject empty ranges: on the wire, an empty range end would select the single key `from`.
   if (rangeEnd <= key) throw new RangeError('`to` must come after `from`');
   return { key, rangeEnd };
 }
 
-/** The first key that comes after all that begin with `prefix`. */
+/** Returns the exclusive range end for `prefix`, like `GetPrefixRangeEnd` in Go's client. */
 export function endOfPrefix(prefix: Key): Key {
   let length = prefix.length;
   while (length > 0 && prefix.charCodeAt(length - 1) === 0xff) length--;

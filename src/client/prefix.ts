@@ -8,7 +8,7 @@ import { endOfPrefix, type KeyRange, NO_END } from './pairs.ts';
 import type { Requester } from './requester.ts';
 import { type Method, streamMethods, unaryMethods } from './rpc.ts';
 
-/** A comparison to whose key no prefix is added. */
+/** A comparison whose key already includes its namespace, so no prefix is added. */
 export interface FullKeyCompare extends pb.Compare {
   readonly isFullKey: true;
 }
@@ -37,7 +37,9 @@ export class Prefix {
       ...r,
       name: prefix + (r.name ?? ''),
     });
-    const seat = <T extends { readonly leader?: { name: Key; key: Key } | null }>(r: T): T => ({
+    const prefixLeaderKey = <T extends { readonly leader?: { name: Key; key: Key } | null }>(
+      r: T,
+    ): T => ({
       ...r,
       leader: r.leader ? name(this.range(r.leader)) : null,
     });
@@ -45,12 +47,12 @@ export class Prefix {
       ...r,
       kv: r.kv && this.#pair(r.kv),
     });
-    this.#translate(range, this.range, this.#ranged);
-    this.#translate(put, this.range, this.#put);
-    this.#translate(deleteRange, this.range, this.#deleted);
-    this.#translate(txn, this.#txn, this.#committed);
+    this.#translate(range, this.range, this.#rangeResponse);
+    this.#translate(put, this.range, this.#putResponse);
+    this.#translate(deleteRange, this.range, this.#deleteResponse);
+    this.#translate(txn, this.#txn, this.#txnResponse);
     this.#translate(streamMethods.rangeStream, this.range, ({ rangeResponse: part }) => ({
-      rangeResponse: part && this.#ranged(part),
+      rangeResponse: part && this.#rangeResponse(part),
     }));
     this.#translate(leaseTimeToLive, same, (r) => ({
       ...r,
@@ -62,13 +64,13 @@ export class Prefix {
       header,
       leader: won && { ...won, name: this.#strip(won.name), key: this.#strip(won.key) },
     }));
-    this.#translate(proclaim, seat, same);
-    this.#translate(resign, seat, same);
+    this.#translate(proclaim, prefixLeaderKey, same);
+    this.#translate(resign, prefixLeaderKey, same);
     this.#translate(leader, name, kv);
     this.#translate(streamMethods.observe, name, kv);
   }
 
-  /** The method as seen from inside the namespace; the same one if it carries no keys. */
+  /** Wraps `method` to add and strip the prefix. A method without keys is returned unchanged. */
   method<Req, Res>(method: Method<Req, Res>): Method<Req, Res> {
     const inside = this.#methods.get(method.path) as Method<Req, Res> | undefined;
     return inside === undefined ? method : { ...inside, isRepeatable: method.isRepeatable };
@@ -82,8 +84,8 @@ export class Prefix {
     return { ...request, key: key === '' && end === '' ? '' : this.#prefix + key, rangeEnd: end };
   };
 
-  /** Wraps a function that creates watches. */
-  watching(watch: Requester['watch']): Requester['watch'] {
+  /** Wraps `watch` to add the prefix to its range and strip it from its events. */
+  wrapWatch(watch: Requester['watch']): Requester['watch'] {
     return (request, sink, options) => {
       const message = (response: pb.WatchResponse): void =>
         sink.message({ ...response, events: response.events.map(this.#event) });
@@ -121,22 +123,22 @@ export class Prefix {
     });
   };
 
-  readonly #ranged = (r: pb.RangeResponse): pb.RangeResponse => ({
+  readonly #rangeResponse = (r: pb.RangeResponse): pb.RangeResponse => ({
     ...r,
     kvs: r.kvs.map(this.#pair),
   });
 
-  readonly #put = (r: pb.PutResponse): pb.PutResponse => ({
+  readonly #putResponse = (r: pb.PutResponse): pb.PutResponse => ({
     ...r,
     prevKv: r.prevKv && this.#pair(r.prevKv),
   });
 
-  readonly #deleted = (r: pb.DeleteRangeResponse): pb.DeleteRangeResponse => ({
+  readonly #deleteResponse = (r: pb.DeleteRangeResponse): pb.DeleteRangeResponse => ({
     ...r,
     prevKvs: r.prevKvs.map(this.#pair),
   });
 
-  readonly #committed = (r: pb.TxnResponse): pb.TxnResponse => ({
+  readonly #txnResponse = (r: pb.TxnResponse): pb.TxnResponse => ({
     ...r,
     responses: r.responses.map(({ response }) => ({ response: this.#result(response) })),
   });
@@ -161,13 +163,13 @@ export class Prefix {
   #result(response: pb.ResponseOp['response']): pb.ResponseOp['response'] {
     switch (response?.case) {
       case 'responseRange':
-        return { ...response, value: this.#ranged(response.value) };
+        return { ...response, value: this.#rangeResponse(response.value) };
       case 'responsePut':
-        return { ...response, value: this.#put(response.value) };
+        return { ...response, value: this.#putResponse(response.value) };
       case 'responseDeleteRange':
-        return { ...response, value: this.#deleted(response.value) };
+        return { ...response, value: this.#deleteResponse(response.value) };
       case 'responseTxn':
-        return { ...response, value: this.#committed(response.value) };
+        return { ...response, value: this.#txnResponse(response.value) };
       default:
         return null;
     }
@@ -183,6 +185,6 @@ export function prefixed(parent: Requester, key: Key): Requester {
     timeoutMs,
     prefix: parent.prefix + key,
     call: (method, request, options) => parent.call(prefix.method(method), request, options),
-    watch: prefix.watching((request, sink, options) => parent.watch(request, sink, options)),
+    watch: prefix.wrapWatch((request, sink, options) => parent.watch(request, sink, options)),
   };
 }

@@ -1,12 +1,12 @@
 /**
- * A contender's key in the queue of a lock or election, and every write to it. The key is named
- * after its lease, so a later contender with that lease uses it again, and an attempt that got no
- * response may be applied at any later time. None of them may undo a later write:
+ * A contender's key in the queue of a lock or election. The key is named after its lease, so a
+ * later contender with the same lease reuses it. A request that got no response may still be
+ * applied at any time, and must not undo a later write:
  *
- * - A new value is conditional on the key's mod revision.
- * - A deletion is conditional on its create revision, and no contender adopts such a key again.
- * - A creation has no such condition: a deleted key looks like one that never existed. While
- *   one is unaccounted for, the unused key is watched, and deleted if it appears.
+ * - An update is conditional on the key's mod revision.
+ * - A deletion is conditional on the create revision. Once it is sent, no contender adopts the key.
+ * - A creation cannot be guarded, because a deleted key looks like one that never existed. While a
+ *   creation may still arrive, the unused key is watched, and deleted if it appears.
  */
 
 import { hexId } from '../base/types.ts';
@@ -23,8 +23,8 @@ import { WatchQueue } from './watch-queue.ts';
 
 const SWEEP_RETRY_MS = 1000;
 
-/** What the contenders that use one key know about it. */
-class Shared {
+/** State shared by all contenders that use the same key. */
+class SharedKeyState {
   readonly users = new Set<QueueKey>();
   /** 0 if the key is not known to exist. */
   createRevision = 0;
@@ -34,23 +34,23 @@ class Shared {
   /** Attempts to create the key that got no response, and whose effect has not been seen. */
   unanswered = 0;
   entering = 0;
-  /** The end of the queue of creations and new values, which are sent one at a time. */
+  /** The tail of the promise chain that serializes creations and updates. Null when idle. */
   lastWrite: Promise<void> | null = null;
   sweep: AbortController | null = null;
 }
 
-/** By lease, then by the key outside any namespace. */
-const sharedByLease = new WeakMap<Lease, Map<string, Shared>>();
+/** Indexed by lease, then by the full key including its namespace prefix. */
+const sharedByLease = new WeakMap<Lease, Map<string, SharedKeyState>>();
 
 export class QueueKey {
   readonly key: string;
-  /** Its create revision. 0 until it has entered the queue. */
+  /** The key's create revision, or 0 until this contender has entered the queue. */
   revision = 0;
   readonly #requester: Requester;
   readonly #prefix: string;
   readonly #lease: Lease;
   readonly #onRelease: () => void;
-  readonly #shared: Shared;
+  readonly #shared: SharedKeyState;
 
   /** `onRelease` is called when this or another contender releases the key. */
   constructor(requester: Requester, prefix: string, lease: Lease, onRelease: () => void) {
@@ -59,27 +59,27 @@ export class QueueKey {
     this.#prefix = prefix;
     this.#lease = lease;
     this.#onRelease = onRelease;
-    const all = sharedByLease.get(lease) ?? new Map<string, Shared>();
-    this.#shared = all.get(this.#fullKey) ?? new Shared();
+    const all = sharedByLease.get(lease) ?? new Map<string, SharedKeyState>();
+    this.#shared = all.get(this.#fullKey) ?? new SharedKeyState();
     sharedByLease.set(lease, all.set(this.#fullKey, this.#shared));
     this.#shared.users.add(this);
     this.#stopSweep();
   }
 
-  /** Creates the key or finds it. With `isAlone`, it is created only in an empty queue. */
+  /** Creates the key or adopts an existing one. `onlyIfEmpty` creates it only if the queue is empty. */
   enter(
     value: Text,
-    isAlone: boolean,
+    onlyIfEmpty: boolean,
     signal: AbortSignal,
   ): Promise<'created' | 'found' | 'refused'> {
     const shared = this.#shared;
     const isEmpty = { ...keyIs(this.key).isMissing(), ...rangeOf({ prefix: this.#prefix }) };
     const txn = Txn.on(this.#requester)
-      .if(isAlone ? isEmpty : keyIs(this.key).isMissing())
+      .if(onlyIfEmpty ? isEmpty : keyIs(this.key).isMissing())
       .do(op.put(this.key, value, { lease: this.#lease }))
       .else(op.get(this.key));
     const options = { signal, repeatable: true, onUnanswered: () => void shared.unanswered++ };
-    return this.#inTurn({ signal }, async () => {
+    return this.#enqueueWrite({ signal }, async () => {
       shared.entering++;
       try {
         for (;;) {
@@ -103,7 +103,7 @@ export class QueueKey {
     });
   }
 
-  /** Replaces the value. False if the key was deleted. */
+  /** Replaces the value. Returns false if the key was deleted. */
   write(value: Text, options: CallOptions = {}): Promise<boolean> {
     const [shared, { waits }] = [this.#shared, this.#requester];
     const { signal, timeoutMs = this.#requester.timeoutMs } = options;
@@ -111,7 +111,7 @@ export class QueueKey {
     const deadline = waits.now() + timeoutMs;
     const bytes = bytesOf(value);
     const is = keyIs(this.key);
-    return this.#inTurn({ signal, deadline }, async () => {
+    return this.#enqueueWrite({ signal, deadline }, async () => {
       for (;;) {
         const outcome = await Txn.on(this.#requester)
           .if(is.createRevision('=', this.revision), is.modRevision('=', shared.modRevision))
@@ -125,13 +125,13 @@ export class QueueKey {
         const [found] = outcome.results;
         if (found?.createRevision !== this.revision) return false;
         shared.modRevision = found.modRevision;
-        // An earlier attempt was applied, which has made the condition of all others false.
+        // An earlier attempt was applied, so any other attempt will fail its mod revision check.
         if (Buffer.compare(found.bytes, bytes) === 0) return true;
       }
     });
   }
 
-  /** This contender no longer needs the key. */
+  /** Records that this contender no longer needs the key. */
   detach(): void {
     this.#shared.users.delete(this);
   }
@@ -174,7 +174,7 @@ export class QueueKey {
     await cleared;
   }
 
-  /** Deletes the key whenever a late attempt creates it, until all of them are accounted for. */
+  /** Deletes the key whenever a late request recreates it, until no such request is outstanding. */
   async #sweep(first: Promise<number>, options: SendOptions): Promise<void> {
     for (let cleared = first; ; cleared = this.#clear(options)) {
       try {
@@ -190,7 +190,7 @@ export class QueueKey {
     this.#forgetIfGone();
   }
 
-  /** Resolves with a revision at which no key of these contenders existed. */
+  /** Deletes the key if these contenders created it. Returns a revision at which theirs is gone. */
   async #clear(options: SendOptions): Promise<number> {
     const shared = this.#shared;
     for (;;) {
@@ -202,7 +202,7 @@ export class QueueKey {
     }
   }
 
-  /** `found` is the key if it exists with another create revision. */
+  /** Deletes the key if it has `createRevision`. Otherwise returns it, if it exists, as `found`. */
   async #delete(
     createRevision: number,
     options: SendOptions | undefined,
@@ -226,7 +226,7 @@ export class QueueKey {
     shared.modRevision = modRevision;
   }
 
-  #inTurn<T>(bounds: Bounds, write: () => Promise<T>): Promise<T> {
+  #enqueueWrite<T>(bounds: Bounds, write: () => Promise<T>): Promise<T> {
     const shared = this.#shared;
     const before = shared.lastWrite;
     const done = before === null ? write() : this.#requester.waits.join(bounds, before).then(write);
@@ -255,7 +255,7 @@ export class QueueKey {
   }
 }
 
-/** False if it may have been missed: the history was compacted, or the store may be another. */
+/** Waits for an event on `key`. Returns false if compaction or an outage may have hidden it. */
 export async function awaitEvent(
   requester: Requester,
   key: string,

@@ -1,4 +1,4 @@
-/** Range requests from the caller's options, and reading a range page by page. */
+/** Builds range requests from the caller's options, and reads a range page by page. */
 
 import { must } from '../base/assert.ts';
 import type { Key } from '../base/types.ts';
@@ -82,7 +82,7 @@ export function readRange(
   return requester.call(unaryMethods.range, rangeRequest(target, options), options);
 }
 
-/** All pages are of one revision. An explicit timeout covers the time spent reading them all. */
+/** Reads all pages at one revision. An explicit timeout limits the total time of the requests. */
 export async function* pagesOf(
   requester: Requester,
   target: Target,

@@ -1,4 +1,4 @@
-/** `client.rpc`. Requests are checked first: the generated encoders trust their input. */
+/** Implements `client.rpc`. It validates requests, because the generated encoders do not. */
 
 import { inspect, types } from 'node:util';
 import { keyFromBytes } from '../base/types.ts';
@@ -25,7 +25,8 @@ type Stream<M> =
 
 /**
  * Every RPC, with the messages of etcd's protocol in camelCase. Keys are bytes, or strings with one
- * character per byte; ids are bigints; omitted fields have protobuf's defaults.
+ * character per byte; ids are bigints; omitted fields have protobuf's defaults. Pairs and events
+ * in responses are protobuf bytes: read them with `decodeKeyValue` and `decodeWatchEvent`.
  */
 export type Rpc = { readonly [N in keyof typeof unaryMethods]: Unary<(typeof unaryMethods)[N]> } & {
   readonly [N in keyof typeof streamMethods]: Stream<(typeof streamMethods)[N]>;

@@ -21,7 +21,7 @@ function tolerant<T>(call: Promise<T>): Promise<T | null> {
   });
 }
 
-/** Its lease outlives the run, so nothing but its own requests can take its key or change it. */
+/** This worker's lease outlives the run, so only its own requests can change or delete its key. */
 async function contender({ client, clock, random, signal, name }: SimulationContext) {
   const locks = client.namespace('locks/');
   const lease = await tolerant(client.lease(3600));

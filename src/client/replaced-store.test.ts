@@ -68,7 +68,7 @@ describe.each(['copy', 'new'] as const)('replaced by a %s store', (kind) => {
   it('a holder and a waiter learn that their keys are gone', async () => {
     const { client, another, switchTo } = await setUp();
     const store = await another(kind);
-    // Without renewals, which would notice it too.
+    // Renewals are off, because they would detect the replacement too.
     const holder = await client.lock('job', { ttl: 6000 });
     const waiter = client.lock('job', { ttl: 6000 }).catch((error: unknown) => error);
     await expect.poll(() => client.count({ prefix: 'job/' })).toBe(2);

@@ -1,4 +1,4 @@
-/** What keys, watches, leases and locks are built on: a connection, or a namespace within one. */
+/** The interface that keys, watches, leases and locks use, to a connection or to a namespace. */
 
 import type { Stop } from '../base/ports.ts';
 import type { WatchCreateRequest, WatchResponse } from '../codec/gen/etcdserverpb.ts';
@@ -14,7 +14,7 @@ export interface Requester {
   readonly waits: Waits;
   /** The default timeout of a call. */
   readonly timeoutMs: number;
-  /** The namespace, one character per byte. */
+  /** The namespace's key prefix, as a latin1 string. */
   readonly prefix: string;
   call<Req, Res>(
     method: Method<Req, Res>,
@@ -28,7 +28,6 @@ export interface Requester {
   ): Subscription;
 }
 
-/** A requester that also opens streams. */
 export interface Streamer extends Requester {
   readonly login: Login;
   /** The default timeout for opening a stream or creating a watch. */
@@ -42,22 +41,22 @@ export interface Streamer extends Requester {
 
 export interface WatchMessage extends WatchResponse {
   /**
-   * With `reportsResume`, set in a message of its own: the watch was created after an outage, so
-   * the store may be another one. Earlier messages had the events up to this revision.
+   * With `reportsResume`, an extra message has this field when the watch is created after an
+   * outage, since the store may have been replaced. Events up to this revision were delivered.
    */
   readonly resumedAfter?: number;
 }
 
-/** Never called synchronously by `watch`, nor after `cancel`. */
+/** Receives a watch's responses. It is never called synchronously by `watch` or after `cancel`. */
 export interface WatchSink {
-  /** `created` comes once, however often the watch resumes. `canceled` comes last. */
+  /** A `created` response arrives once, even if the watch resumes. A `canceled` one is the last. */
   message(response: WatchMessage): void;
   fail(error: unknown): void;
 }
 
-/** The timeout covers creating the watch. Once created, it outlasts any outage. */
+/** The timeout covers only creating the watch. After that, it reconnects indefinitely. */
 export interface SubscribeOptions extends Pick<CallOptions, 'signal' | 'timeoutMs' | 'endpoint'> {
-  /** Use a stream of its own: etcd answers progress requests per stream. */
+  /** Use a dedicated stream. etcd's progress requests apply to a whole stream. */
   readonly isAlone?: boolean;
   readonly reportsResume?: boolean;
   readonly isBackground?: boolean;
@@ -72,13 +71,13 @@ export interface Subscription {
 }
 
 export interface SendOptions extends CallOptions {
-  /** Sent instead of the client's own token: the proxy passes on its caller's. */
+  /** Sent instead of the client's own token. The gRPC proxy forwards its caller's token with it. */
   readonly metadata?: Metadata | undefined;
   /** Called before each attempt is sent. */
   readonly onSend?: () => void;
-  /** Called for each attempt that got no verdict, and so may be applied at any later time. */
+  /** Called for each attempt whose outcome is unknown, and which may still be applied later. */
   readonly onUnanswered?: () => void;
-  /** No caller is waiting for it. */
+  /** Marks a request that the application is not waiting for. See `background.ts`. */
   readonly isBackground?: boolean;
   readonly onRetry?: (error: ClientError) => void;
 }
@@ -99,8 +98,8 @@ export interface StreamHandler<Res> {
 export interface OpenStream<Req> extends ChannelStream<Partial<Req>> {
   send(request: Partial<Req>, onSent?: () => void, isBackground?: boolean): void;
   readonly endpoint: string;
-  /** The token that it was opened with. */
+  /** The auth metadata that the stream was opened with. */
   readonly credentials: Metadata;
-  /** A response is due: probes the endpoint if it is late, until the result is called. */
+  /** Probes the endpoint while a response is overdue. Call the returned function on a response. */
   expectResponse(): Stop;
 }

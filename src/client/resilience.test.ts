@@ -36,7 +36,7 @@ async function setUp(options: EtcdOptions = {}, login: ConnectOptions = {}) {
   return { url, relay, direct, client };
 }
 
-it('moves reads, watches and renewals off a frozen endpoint', async () => {
+it('fails over reads, watches and lease renewals from a frozen endpoint', async () => {
   const { url, relay, direct, client } = await setUp();
   const watcher = client.watch('a');
   await watcher.ready();
@@ -140,7 +140,7 @@ it('fails a watch and relists a mirror when the revision goes backwards', async 
   await expect.poll(() => mirror.entries()).toEqual([['old', '1']]);
 });
 
-it('takes its endpoints from the member list', async () => {
+it('syncs its endpoints from the member list', async () => {
   const { url, relay } = await setUp();
   await using client = connect(relay.url, { syncIntervalMs: 20 });
   const watcher = client.watch('a');
@@ -206,7 +206,7 @@ it.each<[string, (client: EtcdClient) => unknown]>([
   ['a comparison must be', () => key('a').version('>=' as never, 1)],
   ['permission type must be', ({ auth }) => auth.grantPermission('r', 'rw' as never, 'a')],
   ['cannot be stored as JSON', (client) => client.putJson('a', undefined)],
-])('rejects a mistake with "%s"', async (message, call) => {
+])('rejects an invalid argument with "%s"', async (message, call) => {
   await using client = connect('http://127.0.0.1:1');
   await expect(async () => call(client)).rejects.toThrow(message);
 });

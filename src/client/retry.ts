@@ -1,4 +1,4 @@
-/** Which requests and failures allow a retry, and what a failure says about a call's outcome. */
+/** The retry policy: which requests and errors allow a retry, and which outcomes are unknown. */
 
 import { Code, errors } from '../base/errors.ts';
 import type { Random } from '../base/ports.ts';
@@ -14,22 +14,23 @@ import { unaryMethods } from './rpc.ts';
 const BACKOFF_MS_MIN = 25;
 const BACKOFF_MS_MAX = 500;
 
-/** Exponential, with jitter so that clients do not return to a restarted member all at once. */
+/** Exponential backoff, with jitter so that clients do not all reconnect at the same time. */
 export function backoffMs(failures: number, random: Random): number {
   const ms = Math.min(BACKOFF_MS_MIN * 2 ** failures, BACKOFF_MS_MAX);
   return ms - random.below(ms / 5);
 }
 
-/** Finds the requests of idempotent methods that would undo a later one if they arrived late. */
+/** Detects idempotent requests that are unsafe to retry, since a late copy could undo a write. */
 export class LateRequests {
   #choosesLeaseIds = false;
 
-  areHarmful(path: string, request: Uint8Array): boolean {
+  isUnsafeToRetry(path: string, request: Uint8Array): boolean {
     switch (path) {
       case unaryMethods.alarm.path:
         return decode(decodeAlarmRequest, request).action !== AlarmAction.GET;
       case unaryMethods.leaseGrant.path: {
-        // It would bring back a revoked lease, and a revocation would hit the next one of that id.
+        // With a client-chosen ID, a late grant could recreate a revoked lease, and a late
+        // revocation could revoke a newer lease with the same ID.
         const hasId = decode(decodeLeaseGrantRequest, request).id !== 0n;
         this.#choosesLeaseIds ||= hasId;
         return hasId;
@@ -57,20 +58,20 @@ const TRANSIENT_TEXTS = [
   ),
 ];
 
-/** The member or the connection failed, not the request: another attempt may succeed. */
+/** Whether the member or connection failed rather than the request, so a retry may succeed. */
 export function isTransient(error: unknown): boolean {
   if (!(error instanceof ClientError)) return false;
   return error.code === 'UNAVAILABLE' || TRANSIENT_TEXTS.some((text) => error.text.includes(text));
 }
 
-/** The endpoint gave no verdict, so a write that reached it may or may not have been applied. */
+/** Whether the error leaves it unknown if a write that reached the endpoint was applied. */
 export function isInconclusive(error: unknown): boolean {
   if (!(error instanceof ClientError)) return false;
   if (error.code === 'DEADLINE_EXCEEDED' || error.is(errors.deadlineExceeded)) return true;
   return error.code === 'INTERNAL' || isTransient(error);
 }
 
-/** Other endpoints should be preferred after this error. */
+/** Whether the client should prefer other endpoints after this error. */
 export function isEndpointFault(error: ClientError): boolean {
   return isInconclusive(error) || error.is(errors.notSupportedForLearner);
 }

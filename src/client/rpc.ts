@@ -1,7 +1,4 @@
-/**
- * Every RPC of etcd as a client calls it, from the generated table of methods. It knows nothing of
- * connections.
- */
+/** Client-side descriptors of all etcd RPCs, built from the generated method table. */
 
 import type { ClusterId, Key, LeaseId, MemberId } from '../base/types.ts';
 import {
@@ -18,8 +15,8 @@ import type { MethodSchema } from '../codec/schema.ts';
 import { decode, encode, type Reader } from '../codec/wire.ts';
 
 /**
- * A request as a caller writes it. Keys are strings with one character per byte, ids are bigints,
- * and what is left out has protobuf's default.
+ * A request as the caller passes it. Keys are bytes or strings with one character per byte, IDs are
+ * bigints, and omitted fields have protobuf's defaults.
  */
 export type Given<Req> = { readonly [F in keyof Req]?: Plain<Req[F]> };
 type Plain<T> = T extends Key
@@ -35,12 +32,12 @@ type Plain<T> = T extends Key
           : Given<T>;
 
 export interface Method<Req, Res> {
-  /** Without the leading slash. */
+  /** The gRPC path, without the leading slash. */
   readonly path: string;
-  /** Carrying it out twice does no harm. */
+  /** Whether the method is idempotent, and so can be retried. */
   readonly isRepeatable: boolean;
   readonly isBidi: boolean;
-  /** The request with no field set. */
+  /** Returns a request in which every field has its default value. */
   defaults(): object;
   /** Fields that are left out have protobuf's defaults. */
   encode(request: Partial<Req>): Uint8Array;
@@ -56,40 +53,43 @@ type ResponseOf<R> = R extends { readonly response: { readonly decode: (r: Reade
 
 type MethodOf<R> = Method<RequestOf<R>, ResponseOf<R>>;
 
-export function methodOf<R extends MethodSchema>(row: R): MethodOf<R> {
-  const { request, response } = row;
-  // Made when it is called: a program uses few methods, and a command mostly one.
+export function methodOf<R extends MethodSchema>(schema: R): MethodOf<R> {
+  const { request, response } = schema;
+  // Computed lazily, because a program uses few methods and a CLI command usually only one.
   let empty: object | undefined;
   const defaults = (): object => {
     empty ??= decode(request.decode, new Uint8Array(0)) as object;
     return empty;
   };
   return {
-    path: row.path.slice(1),
-    isRepeatable: row.repeatable,
-    isBidi: row.kind === 'bidi',
+    path: schema.path.slice(1),
+    isRepeatable: schema.repeatable,
+    isBidi: schema.kind === 'bidi',
     defaults,
     encode: (given) => encode(request.encode, { ...defaults(), ...given } as never),
     decode: (bytes) => decode(response.decode, bytes) as ResponseOf<R>,
   };
 }
 
-const rows = { ...KV, ...Lease, ...Cluster, ...Maintenance, ...Auth, ...Lock, ...Election };
-type Rows = typeof rows;
+const schemas = { ...KV, ...Lease, ...Cluster, ...Maintenance, ...Auth, ...Lock, ...Election };
+type Schemas = typeof schemas;
 type UnaryMethods = {
-  readonly [N in keyof Rows as Rows[N]['kind'] extends 'unary' ? Uncapitalize<N> : never]: MethodOf<
-    Rows[N]
-  >;
+  readonly [N in keyof Schemas as Schemas[N]['kind'] extends 'unary'
+    ? Uncapitalize<N>
+    : never]: MethodOf<Schemas[N]>;
 };
 
-/** By their names in the API: `MemberAdd` is `memberAdd`. */
+/** The unary methods by camelCase name: `MemberAdd` is `memberAdd`. */
 export const unaryMethods = {
   ...(Object.fromEntries(
-    Object.values(rows)
+    Object.values(schemas)
       .filter(({ kind }) => kind === 'unary')
-      .map((row) => [row.name.slice(0, 1).toLowerCase() + row.name.slice(1), methodOf(row)]),
+      .map((schema) => [
+        schema.name.slice(0, 1).toLowerCase() + schema.name.slice(1),
+        methodOf(schema),
+      ]),
   ) as unknown as UnaryMethods),
-  // A stream, used for one request and its response.
+  // A streaming RPC, used here for a single request and response.
   leaseKeepAlive: methodOf(Lease.LeaseKeepAlive),
 };
 

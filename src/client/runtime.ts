@@ -1,6 +1,6 @@
 /**
- * Everything that the client takes from its environment: time, randomness and channels. The test
- * kit and the simulator replace these; no other client code uses timers or sockets.
+ * The client's dependencies on its environment: time, randomness and channels. The client uses
+ * timers and sockets only through this interface, which the test kit and the simulator replace.
  */
 
 import type { ConnectionOptions } from 'node:tls';
@@ -15,11 +15,13 @@ export interface ClientRuntime {
   /** Each live lease registers here, so that an embedded server can report its expiry at once. */
   readonly trackLease?: ((id: bigint, expire: () => void) => Stop) | undefined;
   /**
-   * For a store that is replaced. `reset` fails every call, watch, lease and lock with `error`,
-   * which must not be a transient one, and drops token and channels. The client remains usable.
+   * Registers `reset`, to be called when the store is replaced. It fails every call, watch, lease
+   * and lock with the non-transient `error`, and drops token and channels. The client stays usable.
    */
   readonly onReset?: ((reset: (error: ClientError) => void) => Stop) | undefined;
-  /** Receives errors of the user's callbacks that may reach no caller. The simulator fails then. */
+  /** Runs before each call, stream and watch. It throws if simulated code uses a real client. */
+  readonly checkCaller?: (() => void) | undefined;
+  /** Receives errors from user callbacks that may reach no caller. They fail a simulation. */
   readonly onCallbackError?: ((error: unknown) => void) | undefined;
 }
 
@@ -31,7 +33,7 @@ export type TlsOptions = Pick<
 
 /** HTTP/2 pings, which detect a dead connection while a call or watch is open. */
 export interface KeepAlive {
-  /** Time between pings. By default etcd disconnects clients that use less than 5 000. */
+  /** Time between pings. By default etcd disconnects clients that ping more than once in 5 s. */
   readonly intervalMs: number;
   /** The connection is dropped if a ping is not acknowledged within this time. */
   readonly timeoutMs: number;
@@ -52,11 +54,11 @@ export type Metadata = Readonly<Record<string, string>>;
  */
 export interface Channel {
   readonly isConnected: boolean;
-  /** For error reports. */
+  /** The connection's addresses, for error reports. */
   readonly peer?: Peer | null;
-  /** Rejects with a `ClientError` that has `isUnsent`. May stay pending until `close`. */
+  /** On failure, rejects with a `ClientError` with `isUnsent`. May stay pending until `close`. */
   connect(): Promise<void>;
-  /** Sends one request and half-closes. The result cancels the call. */
+  /** Sends one request and half-closes. Returns a function that cancels the call. */
   unary(
     path: string,
     request: Uint8Array,

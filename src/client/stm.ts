@@ -47,9 +47,9 @@ class Attempt implements Stm {
   readonly #options: () => CallOptions;
   readonly #reads = new Map<string, Promise<KeyValue | null>>();
   readonly #writes = new Map<string, { bytes: Uint8Array | null; operation: Operation<unknown> }>();
-  /** Set by the first read. */
+  /** The revision that all reads use. 0 until the first read completes. */
   #revision = 0;
-  #isOver = false;
+  #isFinished = false;
 
   constructor(requester: Requester, options: () => CallOptions) {
     this.#requester = requester;
@@ -79,9 +79,9 @@ class Attempt implements Stm {
     this.#writes.set(this.#nameOf(key), { bytes: null, operation: op.delete(key) });
   }
 
-  /** False on a conflict. */
+  /** Commits the buffered writes. Returns false on a conflict. */
   async commit(): Promise<boolean> {
-    this.#isOver = true;
+    this.#isFinished = true;
     if (this.#writes.size === 0) return true;
     let txn = Txn.on(this.#requester);
     for (const [name, read] of this.#reads) {
@@ -107,7 +107,8 @@ class Attempt implements Stm {
   }
 
   #nameOf(key: Text): string {
-    if (this.#isOver) throw new Error('the transaction has finished: await all work inside stm()');
+    if (this.#isFinished)
+      throw new Error('the transaction has finished: await all work inside stm()');
     return keyTextOf(keyOf(key));
   }
 }

@@ -10,8 +10,8 @@ import { NEVER } from './waits.ts';
 export type Requests<Req> = Iterable<Partial<Req>> | AsyncIterable<Partial<Req>>;
 
 /**
- * An explicit `timeoutMs` limits the whole stream; the client's own limits only opening it. A
- * stream whose requests are an array is retried until its first response.
+ * An explicit `timeoutMs` limits the whole stream, while the client's default limits only opening
+ * it. If `requests` is an array, transient failures before the first response are retried.
  */
 export async function* streamOf<Req, Res>(
   connection: Streamer,
@@ -54,7 +54,7 @@ async function* once<Req, Res>(
   let wakeWriter: Stop | undefined;
   let unanswered = 0;
   let isHalfCloseDue = false;
-  // etcd's grpc-proxy drops a half-closed stream, with the responses that it still owes.
+  // Half-close only after all responses: etcd's grpc-proxy would drop the outstanding ones.
   const halfCloseIfDone = (): void => {
     if (!isHalfCloseDue || (method.isBidi && unanswered > 0)) return;
     isHalfCloseDue = false;

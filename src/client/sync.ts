@@ -1,4 +1,4 @@
-/** Takes a connection's endpoints from the cluster's member list. */
+/** Updates a connection's endpoints from the cluster's member list. */
 
 import type { Connection } from './connection.ts';
 import { expectClientError } from './errors.ts';
@@ -19,7 +19,7 @@ export async function syncEndpoints(connection: Connection, options?: SendOption
   if (urls.length > 0) connection.endpoints.replace(urls);
 }
 
-/** Until the connection closes. A failed sync leaves the endpoints as they are. */
+/** Syncs every `ms` until the connection closes. A failed sync leaves the endpoints unchanged. */
 export async function keepEndpointsSynced(connection: Connection, ms: number): Promise<void> {
   while (!connection.waits.isClosed) {
     await connection

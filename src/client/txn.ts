@@ -1,7 +1,4 @@
-/**
- * Transactions: conditions, what to do when all of them hold, what to do otherwise; all at one
- * revision or not at all. The type of the outcome follows from the operations.
- */
+/** The transaction builder. Its result type is inferred from the operations of each branch. */
 
 import { inspect } from 'node:util';
 import { must } from '../base/assert.ts';
@@ -26,12 +23,12 @@ import { unaryMethods } from './rpc.ts';
 export interface PutOptions {
   /** The key is deleted when this lease expires or is revoked. */
   readonly lease?: { readonly id: bigint } | bigint | undefined;
-  /** Return the previous contents. */
+  /** Return the key-value pair that the put replaced. */
   readonly previous?: boolean | undefined;
 }
 
 export interface DeleteOptions {
-  /** Return the previous contents. */
+  /** Return the deleted key-value pairs. */
   readonly previous?: boolean | undefined;
 }
 
@@ -46,10 +43,10 @@ export const DELETE_OPTIONS = [...CALL_OPTIONS, 'previous'];
 
 export type Condition = Compare;
 
-/** The keys, outside any namespace, of conditions that mean the same in every namespace. */
+/** The full key, including its namespace prefix, of each condition passed to `pinned`. */
 const pinnedKeys = new WeakMap<Condition, Key>();
 
-/** Makes a condition on one key keep the namespace of `requester` wherever it is used. */
+/** Binds a single-key condition to the namespace of `requester`, wherever it is used later. */
 export function pinned(condition: Condition, requester: Requester): Condition {
   pinnedKeys.set(condition, (requester.prefix + condition.key) as Key);
   return condition;
@@ -89,7 +86,7 @@ export const op = {
     warnOfUnknown('op.range', options, RANGE_OPTIONS);
     return rangeOperation(rangeRequest(target, options));
   },
-  /** The result is the replaced pair, with the option `previous`. */
+  /** Writes a key. With the `previous` option, the result is the replaced pair, if any. */
   put(key: Text, value: Text, options: PutOptions = {}): Operation<KeyValue | null> {
     const request = putRequest(key, value, options);
     warnOfUnknown('op.put', options, PUT_OPTIONS);
@@ -101,7 +98,7 @@ export const op = {
       },
     };
   },
-  /** The result is the number of deleted keys. */
+  /** Deletes a key or range. The result is the number of deleted keys. */
   delete(target: Target): Operation<number> {
     return {
       request: { request: { case: 'requestDeleteRange', value: deleteRequest(target) } },
@@ -160,7 +157,7 @@ interface Parts {
   readonly otherwise: readonly Operation<unknown>[];
 }
 
-/** Created by `client.txn()`. Each method returns a new one; nothing is sent before `commit`. */
+/** An immutable transaction builder, created by `client.txn()`. Only `commit` sends a request. */
 export class Txn<
   Done extends readonly unknown[] = readonly [],
   Otherwise extends readonly unknown[] = readonly [],
@@ -168,11 +165,13 @@ export class Txn<
   readonly #connection: Requester;
   readonly #parts: Parts;
 
+  /** @internal */
   constructor(connection: Requester, parts: Parts) {
     this.#connection = connection;
     this.#parts = parts;
   }
 
+  /** @internal */
   static on(requester: Requester): Txn {
     return new Txn(requester, { conditions: [], done: [], otherwise: [] });
   }
@@ -203,7 +202,7 @@ export class Txn<
     return new Txn(this.#connection, { ...this.#parts, otherwise });
   }
 
-  /** Sends the transaction. One without writes is retried like a read. */
+  /** Sends the transaction. A read-only transaction is retried like any other read. */
   async commit(options?: CallOptions): Promise<Outcome<Done, Otherwise>> {
     warnOfUnknown('commit', options);
     const { conditions, done, otherwise } = this.#parts;
@@ -212,15 +211,15 @@ export class Txn<
     const isRead = [...done, ...otherwise].every(
       (one) => one.request.request?.case === 'requestRange',
     );
-    const answer = await this.#connection.call(
+    const response = await this.#connection.call(
       isRead ? READ_ONLY_TXN : unaryMethods.txn,
       request,
       options,
     );
-    const { revision } = must(answer.header, 'an answer has a header');
+    const { revision } = must(response.header, 'an answer has a header');
     const results = (operations: readonly Operation<unknown>[]): unknown =>
-      operations.map(({ read }, i) => read(answer.responses[i]?.response ?? null));
-    return answer.succeeded
+      operations.map(({ read }, i) => read(response.responses[i]?.response ?? null));
+    return response.succeeded
       ? { succeeded: true, revision, results: results(done) as Done }
       : { succeeded: false, revision, results: results(otherwise) as Otherwise };
   }
@@ -228,7 +227,7 @@ export class Txn<
 
 const OPERATIONS = "operations such as op.put('a', '1')";
 
-/** Each argument must be an object with this field. */
+/** Throws a `TypeError` unless every item of `all` has the property `field`. */
 function checkArguments(method: string, all: readonly unknown[], field: string, wanted: string) {
   for (const given of all) {
     if (field in Object(given)) continue;
@@ -257,7 +256,7 @@ export function rangeOperation(value: RangeRequest): Operation<readonly KeyValue
 export function putRequest(name: Text, value: Text, options: PutOptions): PutRequest {
   const { lease = 0n, previous = false } = options;
   const id = leaseIdOf('option lease', lease);
-  // Passed over, it would leave a key that never ends.
+  // Ignoring `ttl` would silently create a key that never expires.
   if ('ttl' in options) {
     throw new TypeError('put has no ttl option: use { lease: await client.lease(10) }');
   }

@@ -1,4 +1,4 @@
-/** A channel's `unary`, made of its `stream`. */
+/** Implements `Channel.unary` on top of `Channel.stream`. */
 
 import type { Stop } from '../base/ports.ts';
 import { ClientError } from './errors.ts';

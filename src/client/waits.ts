@@ -4,24 +4,24 @@ import type { Stop } from '../base/ports.ts';
 import { closedError, deadlineError } from './errors.ts';
 import type { ClientRuntime } from './runtime.ts';
 
-/** Node fires longer timers immediately. */
+/** The longest delay that Node's timers support. A longer timer fires after 1 ms. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
 
 export const NEVER = Number.POSITIVE_INFINITY;
 
 export interface Bounds {
   readonly signal?: AbortSignal | undefined;
-  /** On the scale of `Waits.now`. */
+  /** An absolute time, comparable with `Waits.now`. */
   readonly deadline?: number | undefined;
 }
 
-/** Starts some work and may return how to cancel it. */
+/** Starts an operation, and optionally returns a function that cancels it. */
 type Begin<T> = (resolve: (value: T) => void, reject: (error: unknown) => void) => Stop | undefined;
 
 export class Waits {
   readonly #clock: ClientRuntime['clock'];
   readonly #onClose = new Set<(reason: unknown) => void>();
-  /** One listener per signal, however many calls share it: Node warns from eleven on. */
+  /** Calls share one abort listener per signal, because Node warns about more than ten. */
   readonly #bySignal = new Map<AbortSignal, { readonly fns: Set<Stop>; readonly fire: Stop }>();
   #isClosed = false;
 
@@ -37,7 +37,7 @@ export class Waits {
     return this.#clock.monotonic();
   }
 
-  /** A one-shot timer of any length. The caller must stop it. */
+  /** Starts a one-shot timer of any length. `close` does not cancel it, so the caller must. */
   after(ms: number, fn: () => void): Stop {
     if (ms === NEVER) return () => undefined;
     let stop = this.#clock.every(Math.min(Math.max(1, Math.ceil(ms)), TIMER_MS_MAX), () => {
@@ -93,7 +93,7 @@ export class Waits {
 
   /** Waits for shared work, which continues if this caller gives up. */
   join<T>(bounds: Bounds, work: Promise<T>): Promise<T> {
-    // A caller that has already given up never subscribes.
+    // Avoid an unhandled rejection if `wait` fails before it attaches a handler to `work`.
     work.catch(() => undefined);
     return this.wait(bounds, (resolve, reject) => void work.then(resolve, reject));
   }
@@ -108,7 +108,7 @@ export class Waits {
     this.interrupt(closedError());
   }
 
-  /** Ends what is waiting now; later waits are not affected. */
+  /** Fails all pending waits with `reason`. Later waits are not affected. */
   interrupt(reason: unknown): void {
     for (const end of [...this.#onClose]) if (this.#onClose.has(end)) end(reason);
   }

@@ -26,9 +26,9 @@ import { backoffMs, isInconclusive } from './retry.ts';
 import { streamMethods, unaryMethods } from './rpc.ts';
 import { WatchProgress } from './watch-progress.ts';
 
-/** Limit: streams kept open. A stream whose token expired serves its watches but takes no more. */
+/** The maximum open streams. One whose token expired keeps its watches but gets no new ones. */
 const STREAMS_MAX = 8;
-/** etcd: the id in a response that concerns the whole stream. */
+/** etcd: the watch ID of a response that applies to the whole stream. */
 export const NO_WATCH_ID = -1;
 
 interface Watch {
@@ -37,17 +37,17 @@ interface Watch {
   readonly stopListening: Stop;
   readonly reportsResume: boolean;
   readonly isBackground: boolean;
-  /** The count of outages when it was requested or last created. */
+  /** The value of `#outages` when the watch was requested or last created. */
   outages: number;
   state: 'running' | 'paused' | 'over';
-  /** 0 until the server has said where "now" is. */
+  /** The revision to resume from. Without a start revision, it is 0 until the watch is created. */
   next: number;
   /** The store is known to have reached this revision. */
   seen: number;
   logins: number;
   stream: Stream | null;
   id: number;
-  /** Null once the watch has been created. */
+  /** Cancels the creation timeout. Null once the watch has been created. */
   stopTimeout: Stop | null;
 }
 
@@ -56,17 +56,17 @@ interface Stream {
   readonly watches: Map<number, Watch>;
   call: OpenStream<WatchRequest> | null;
   progress: WatchProgress<Watch> | null;
-  /** Set while a creation is unanswered; `watch` is null if it was cancelled meanwhile. */
+  /** The create request in flight, if any. `watch` is null if it has since been cancelled. */
   creating: { watch: Watch | null; readonly stop: Stop } | null;
 }
 
 export class WatchMux {
   readonly #connection: Streamer;
   readonly #options: SendOptions;
-  /** Not yet created on any stream, including the one being created. */
+  /** Watches that are not yet created on a stream, including the one being created. */
   readonly #waiting = new Set<Watch>();
   readonly #streams = new Set<Stream>();
-  /** Takes new watches. */
+  /** The stream on which new watches are created. */
   #current: Stream | null = null;
   #failures = 0;
   #creations = 0;
@@ -152,7 +152,7 @@ export class WatchMux {
     watch.stopTimeout = this.#connection.waits.after(
       timeoutMs ?? this.#connection.openTimeoutMs,
       () => {
-        // A long queue that is moving is not an outage.
+        // Restart the default timeout if other watches were created meanwhile: the queue is moving.
         if (timeoutMs === undefined && creations < this.#creations)
           this.#startTimeout(watch, timeoutMs);
         else
@@ -194,7 +194,7 @@ export class WatchMux {
       creating: null,
     };
     this.#streams.add(stream);
-    this.#connect(stream).catch((error: unknown) => this.#broken(stream, error));
+    this.#connect(stream).catch((error: unknown) => this.#onStreamError(stream, error));
     return stream;
   }
 
@@ -205,7 +205,7 @@ export class WatchMux {
       await waits.pause(backoffMs(this.#failures - 1, runtime.random), signal);
     const handler = {
       message: (response: WatchResponse) => this.#receive(stream, response),
-      end: (error: unknown) => this.#broken(stream, error),
+      end: (error: unknown) => this.#onStreamError(stream, error),
       canMove: () => true,
     };
     const onRetry = (error: ClientError): void => {
@@ -223,7 +223,7 @@ export class WatchMux {
     this.#advance();
   }
 
-  /** Its watches go back to the queue. */
+  /** Closes the stream and queues its watches to be created again. */
   #close(stream: Stream): void {
     this.#streams.delete(stream);
     if (stream === this.#current) this.#current = null;
@@ -235,7 +235,7 @@ export class WatchMux {
     }
   }
 
-  #broken(stream: Stream, error: unknown): void {
+  #onStreamError(stream: Stream, error: unknown): void {
     if (!this.#streams.has(stream)) return;
     const affected = [
       ...stream.watches.values(),
@@ -260,12 +260,13 @@ export class WatchMux {
 
   #receive(stream: Stream, response: WatchResponse): void {
     const { watchId, created, canceled, cancelReason, compactRevision } = response;
-    // etcd 3.4 refuses a creation under the requested id, 0, which another watch may have.
+    // etcd 3.4 rejects a create request with the requested ID, 0, which another watch may have.
     const isRefusal = created && canceled && cancelReason !== '';
     const watch = isRefusal ? undefined : stream.watches.get(watchId);
     if (watch !== undefined) {
-      // etcd's proxy gives no reason when it loses its own watch.
-      if (canceled && cancelReason === '' && compactRevision === 0) this.#broken(stream, null);
+      // etcd's grpc-proxy cancels without a reason when it loses its upstream watch.
+      if (canceled && cancelReason === '' && compactRevision === 0)
+        this.#onStreamError(stream, null);
       else if (!created || canceled) this.#deliver(watch, response);
     } else if (created) {
       this.#created(stream, response);
@@ -285,7 +286,7 @@ export class WatchMux {
       if (refusal === null) cancelAtServer(stream, response.watchId);
       return;
     }
-    if (refusal !== null) return this.#refused(stream, watch, refusal, response);
+    if (refusal !== null) return this.#onCreateRejected(stream, watch, refusal, response);
     this.#failures = 0;
     this.#lastError = null;
     this.#creations++;
@@ -305,7 +306,7 @@ export class WatchMux {
     if (isBehind)
       this.#checkRollback(stream, watch)
         .then(report)
-        .catch((error: unknown) => this.#broken(stream, error));
+        .catch((error: unknown) => this.#onStreamError(stream, error));
     watch.next ||= revision + 1;
     if (watch.next <= revision) stream.progress?.created(watch);
     watch.seen = Math.max(watch.seen, Math.min(revision, watch.next - 1));
@@ -317,10 +318,15 @@ export class WatchMux {
     if (!isBehind) report();
   }
 
-  #refused(stream: Stream, watch: Watch, error: ClientError, response: WatchResponse): void {
+  #onCreateRejected(
+    stream: Stream,
+    watch: Watch,
+    error: ClientError,
+    response: WatchResponse,
+  ): void {
     const { login } = this.#connection;
-    // etcd's proxy reports an outage as a refusal.
-    if (isInconclusive(error)) return this.#broken(stream, error);
+    // etcd's grpc-proxy reports an outage by rejecting the create request.
+    if (isInconclusive(error)) return this.#onStreamError(stream, error);
     // etcd 3.4 says "permission denied" for an expired token too.
     const mayBeStale = watch.logins === 0 && error.is(errors.permissionDenied);
     if (
@@ -333,7 +339,7 @@ export class WatchMux {
     } else this.#deliver(watch, response);
   }
 
-  /** A member that merely lags also reports a lower revision; a linearizable read does not. */
+  /** Confirms a rollback by a linearizable read, since a lagging member also has a low revision. */
   async #checkRollback(stream: Stream, watch: Watch): Promise<void> {
     const { seen } = watch;
     const request = { key: watch.request.key || ('\0' as Key), countOnly: true };

@@ -71,7 +71,7 @@ it('resumes a watch from its last event, whatever a progress response has claime
   expect(starts).toEqual([3]);
 });
 
-it('keeps the response to an earlier request from a watch that is catching up', async () => {
+it('withholds a stale progress response from a watch that is catching up', async () => {
   const { watch, report } = setUp();
   const [first, second] = [await watch(0), await watch(3)];
   report();

@@ -1,10 +1,10 @@
 /**
- * Progress requests on one watch stream. A response claims that every watch of the stream has had
- * all events up to its revision, and is passed on only to the watches of which that holds.
+ * Progress requests on one watch stream. A progress response claims that all watches of the stream
+ * have received all events up to its revision. It is delivered only to those for which that holds.
  *
- * etcd: early releases of 3.4 and 3.5 respond at once, ahead of events that they still owe. Their
- * response is held until those stop coming. That is evidence and not proof, so no watch ever skips
- * a revision because of a response.
+ * etcd: early releases of 3.4 and 3.5 respond immediately, ahead of pending events. Their response
+ * is held back until events stop arriving. That is a heuristic, so a response to a progress request
+ * never advances the revision from which a watch resumes.
  */
 
 import type { WatchCreateRequest, WatchRequest, WatchResponse } from '../codec/gen/etcdserverpb.ts';
@@ -13,10 +13,10 @@ import { WATCH_DEFAULTS } from './events.ts';
 import type { OpenStream, Streamer } from './requester.ts';
 import { streamMethods } from './rpc.ts';
 
-/** Longer than the 100 ms after which etcd serves the watches that are behind. */
+/** Longer than the 100 ms interval at which etcd syncs its unsynced watchers. */
 const ROUND_MS = 150;
 const QUIET_ROUNDS = 2;
-/** Limit: a request that the server ignored counts as unanswered forever. */
+/** Caps the count of outstanding requests, because the server ignores some and never responds. */
 const UNANSWERED_MAX = 8;
 const PROGRESS = { requestUnion: { case: 'progressRequest', value: {} } } as const;
 
@@ -25,7 +25,7 @@ interface Watch {
   readonly next: number;
 }
 
-export interface WatchedStream<W> {
+interface WatchedStream<W> {
   readonly call: OpenStream<WatchRequest>;
   readonly signal: AbortSignal;
   readonly watches: ReadonlyMap<number, W>;
@@ -35,8 +35,8 @@ export interface WatchedStream<W> {
 export class WatchProgress<W extends Watch> {
   readonly #connection: Streamer;
   readonly #stream: WatchedStream<W>;
-  /** How many more responses may be older than the watch. */
-  readonly #doubts = new WeakMap<W, number>();
+  /** For each watch, how many upcoming progress responses may predate its creation. */
+  readonly #staleResponses = new WeakMap<W, number>();
   #unanswered = 0;
   #respondsEarly: boolean | undefined;
   #isBusy = false;
@@ -49,41 +49,41 @@ export class WatchProgress<W extends Watch> {
 
   request(): void {
     if (this.#isBusy) this.#isDue = true;
-    else if (this.#respondsEarly === undefined) this.#run(() => this.#identify());
+    else if (this.#respondsEarly === undefined) this.#run(() => this.#detectEarlyResponses());
     else {
       this.#unanswered = Math.min(this.#unanswered + 1, UNANSWERED_MAX);
       this.#stream.call.send(PROGRESS);
     }
   }
 
-  /** etcd: in every release, `created` can overtake the response to an earlier request. */
+  /** etcd: in every release, `created` can overtake the response to an earlier progress request. */
   created(watch: W): void {
-    if (this.#unanswered > 0) this.#doubts.set(watch, this.#unanswered);
+    if (this.#unanswered > 0) this.#staleResponses.set(watch, this.#unanswered);
   }
 
   receive(response: WatchResponse): void {
     this.#unanswered = Math.max(0, this.#unanswered - 1);
     const all = [...this.#stream.watches];
-    const covered = all.filter(([, watch]) => !this.#spendDoubt(watch));
+    const covered = all.filter(([, watch]) => !this.#consumeStaleResponse(watch));
     if (covered.length < all.length) this.request();
     if (this.#respondsEarly !== true) this.#deliver(covered, response);
     else if (this.#isBusy) this.#isDue = true;
     else this.#run(() => this.#deliverWhenQuiet(covered, response));
   }
 
-  #spendDoubt(watch: W): boolean {
-    const doubts = this.#doubts.get(watch) ?? 0;
-    if (doubts > 0) this.#doubts.set(watch, doubts - 1);
-    return doubts > 0;
+  #consumeStaleResponse(watch: W): boolean {
+    const remaining = this.#staleResponses.get(watch) ?? 0;
+    if (remaining > 0) this.#staleResponses.set(watch, remaining - 1);
+    return remaining > 0;
   }
 
-  /** If the work fails, the request stays unanswered, which etcd's contract allows. */
+  /** If `work` fails, the progress request gets no response, which etcd's API allows. */
   #run(work: () => Promise<void>): void {
     this.#isBusy = true;
-    const finish = (asksAgain: boolean): void => {
+    const finish = (requestsAgain: boolean): void => {
       this.#isBusy = false;
       this.#isDue = false;
-      if (asksAgain) this.request();
+      if (requestsAgain) this.request();
     };
     work().then(
       () => finish(this.#isDue),
@@ -91,7 +91,7 @@ export class WatchProgress<W extends Watch> {
     );
   }
 
-  async #identify(): Promise<void> {
+  async #detectEarlyResponses(): Promise<void> {
     const [watch] = this.#stream.watches.values();
     if (watch === undefined) return;
     this.#respondsEarly = await this.#probe(watch);
@@ -120,8 +120,8 @@ export class WatchProgress<W extends Watch> {
   }
 
   /**
-   * Asks for progress on an empty stream, where only a server that responds early does, and then
-   * creates a watch. etcd does not create one while it is reading events for those that are behind.
+   * Returns whether the server responds early: only such a server reports progress on an empty
+   * stream. Then waits for a new watch, which etcd does not create while it is syncing watchers.
    */
   #probe({ request }: W): Promise<boolean> {
     const { waits, timeoutMs } = this.#connection;

@@ -10,7 +10,7 @@ import type {
   WatchSink,
 } from './requester.ts';
 
-/** Limit: unread bytes at which the watch is paused until the reader has caught up. */
+/** Above this many unread bytes, the watch is paused until the reader has caught up. */
 const BUFFERED_BYTES_MAX = 4 * 1024 * 1024;
 const RESPONSE_OVERHEAD_BYTES = 400;
 
@@ -47,12 +47,12 @@ export class WatchQueue implements WatchSink, AsyncIterable<WatchMessage> {
     this.#subscription.requestProgress();
   }
 
-  /** The next response; null after the last; undefined if there is none yet. */
+  /** Returns the next response, undefined if there is none yet, or null after the last one. */
   poll(): WatchMessage | null | undefined {
     const response = this.#responses.shift();
     if (response !== undefined) {
       this.#bytes -= sizeOf(response);
-      // An emptied array keeps its capacity, and most watches are idle.
+      // Replace the array to free its capacity, since most watches are idle.
       if (this.#responses.length === 0) this.#responses = [];
       return response;
     }

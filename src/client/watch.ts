@@ -24,19 +24,19 @@ export interface WatchOptions {
   readonly timeoutMs?: number | undefined;
 }
 
-/** Enough of an event to recognize it, without keeping its response in memory. */
+/** A fingerprint of an event, which identifies it without keeping its response in memory. */
 interface Digest {
   readonly key: string;
   readonly revision: number;
-  /** Of the value. Null for a deletion. */
+  /** The CRC-32C of the value, or null for a deletion. */
   readonly checksum: number | null;
 }
 
 const NO_EVENTS: readonly Uint8Array[] = [];
 
 /**
- * Read it with `for await`. Throws `CompactedError` if events that it needs were compacted, and
- * `RevisionRollbackError` if the store went back to an earlier revision or was replaced.
+ * A watch, to be read with `for await`. Throws `CompactedError` if events that it needs were
+ * compacted, and `RevisionRollbackError` if the store was rolled back or replaced.
  */
 export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposable {
   readonly #requester: Requester;
@@ -49,9 +49,10 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
   #isDone = false;
   #clusterId = 0n;
   #last: Digest | null = null;
-  /** Holds back the events that follow an outage. */
+  /** The pending check for a replaced store after an outage. Events are held back meanwhile. */
   #check: Promise<void> | null = null;
 
+  /** @internal */
   constructor(requester: Requester, target: Target, options: WatchOptions) {
     const { from = 0, previous: prevKv = false } = options;
     const { key, rangeEnd } = rangeOf(target);
@@ -107,13 +108,13 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
     return this;
   }
 
-  /** False if there is no response yet. */
+  /** Consumes the next response from the queue. Returns false if there is none yet. */
   #read(): boolean {
     const response = this.#queue.poll();
     if (response === undefined) return false;
     const error = response === null ? null : cancellationOf(response);
     if (error !== null) {
-      // Later calls throw it too.
+      // Store the error so that later calls throw it too.
       this.#queue.fail(error);
       throw error;
     }
@@ -127,7 +128,7 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
   }
 
   #startCheck(response: WatchMessage, seen: number): void {
-    // etcd's proxy leaves the id out of some responses.
+    // etcd's grpc-proxy omits the cluster ID from some responses.
     const id = response.header?.clusterId || this.#clusterId;
     const isOtherCluster = this.#clusterId !== 0n && id !== this.#clusterId;
     this.#clusterId = id;
@@ -145,7 +146,7 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
       });
   }
 
-  /** A restored store can have the same cluster id. It shows only by lacking the last event. */
+  /** A restored store can keep its cluster ID, so this also checks that it has the last event. */
   async #isReplaced(seen: number, isOtherCluster: boolean): Promise<boolean> {
     const last = this.#last;
     if (last !== null) {
@@ -159,7 +160,7 @@ export class Watcher implements AsyncIterableIterator<WatchEvent>, AsyncDisposab
       }
     }
     if (!isOtherCluster) return false;
-    // After a restore with --mark-compacted, the watch is about to report that itself.
+    // After a restore with --mark-compacted, let the watch fail with `CompactedError` instead.
     return !((await this.#readAt(bytesFromKey(this.#key), seen + 1)) instanceof CompactedError);
   }
 

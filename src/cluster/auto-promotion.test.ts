@@ -10,7 +10,7 @@ async function learnersAfterWaiting(cluster: EtcdCluster): Promise<number> {
   return members.filter(({ isLearner }) => isLearner).length;
 }
 
-it('leaves learners alone without the flag', async () => {
+it('does not promote learners without the flag', async () => {
   await using cluster = await startCluster(1, { time: 'manual' });
   await cluster.addMember({ isLearner: true });
   expect(await learnersAfterWaiting(cluster)).toBe(1);

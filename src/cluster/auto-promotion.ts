@@ -25,7 +25,7 @@ export function createAutoPromotion(
   let isPromoting = false;
   let retryAtMs = Number.NEGATIVE_INFINITY;
 
-  /** A voter that is down can cost the quorum, so holding the whole log is not enough. */
+  /** The learner must be caught up and also healthy: promoting a dead one can lose quorum. */
   function isReady(id: MemberId, nowMs: number): boolean {
     const connectedMs = nowMs - (replica.peers?.activeSinceMs(id) ?? nowMs);
     if (connectedMs < HEALTHY_MS) return false;

@@ -10,21 +10,21 @@ import { commandOf } from '../replica/entry.ts';
 import type { Member } from '../replica/members.ts';
 import { NO_DOWNGRADE } from '../replica/position.ts';
 import {
-  type Census,
   ClusterVersion,
   downgradedVersionFor,
   formFor,
+  type ReportedVersions,
   versionFor,
 } from './cluster-version.ts';
 
 const version = (text: string | null) => (text === null ? null : parseVersion(text));
-const census = (cluster: string | null, ...servers: (string | null)[]): Census => ({
+const census = (cluster: string | null, ...servers: (string | null)[]): ReportedVersions => ({
   cluster: version(cluster),
   servers: ['3.7.5', ...servers].map(version),
 });
 const SILENT = null;
 
-describe('the form of a request', () => {
+describe('the request form (v2 or v3)', () => {
   it.each([
     ['v3', census(null)],
     ['v3', census(null, '3.7.0', '3.5.9')],
@@ -83,7 +83,7 @@ const member = (of: bigint): Member => ({
   isLearner: false,
 });
 
-/** Answers by URL; who is not there does not answer. */
+/** Responses by URL. A URL without an entry does not respond. */
 let answers: Map<string, PeerVersions>;
 let asked: string[];
 let proposed: unknown[];
@@ -188,7 +188,7 @@ describe('the leader', () => {
     await settle();
   };
 
-  it('decides once it has committed in its term, and looks again every four seconds', async () => {
+  it('sets the cluster version after a commit in its term, then polls every 4 s', async () => {
     says(2, '3.7.5');
     says(3, '3.6.4');
     const versions = newClusterVersion();
@@ -214,13 +214,13 @@ describe('the leader', () => {
     expect(asked).toHaveLength(2);
   });
 
-  it('is the only one to decide', async () => {
+  it('is the only member that polls versions', async () => {
     replica.isLeader = false;
     await tick(newClusterVersion(), 5000);
     expect(asked).toEqual([]);
   });
 
-  it('waits a moment for who does not answer, then sets the lowest version', async () => {
+  it('waits briefly for an unresponsive member, then sets the minimum version', async () => {
     says(2, '3.7.5');
     const versions = newClusterVersion();
     await tick(versions, 100);
@@ -234,7 +234,7 @@ describe('the leader', () => {
     expect(proposed.at(-1)).toEqual(set('3.7.0'));
   });
 
-  it('speaks to a member of 3.4 in the older form', async () => {
+  it('proposes in the v2 form with a 3.4 member', async () => {
     says(2, '3.4.23');
     says(3, '3.5.9');
     await tick(newClusterVersion(), 100);
@@ -243,7 +243,7 @@ describe('the leader', () => {
     ]);
   });
 
-  it('and every other member tells which version it has learned', async () => {
+  it('logs cluster version changes, as every member does', async () => {
     replica.isLeader = false;
     const { log, lines } = recordedLog();
     const versions = newClusterVersion({ log });
@@ -290,7 +290,7 @@ describe('the leader', () => {
     expect(proposed).toEqual([set('3.6.0'), set('3.7.0')]);
   });
 
-  it('says what stands in the way of a downgrade', async () => {
+  it('logs why a downgrade target is invalid', async () => {
     says(2, '3.7.5');
     says(3, '3.5.9');
     const { log, lines } = recordedLog();
@@ -315,7 +315,7 @@ describe('the leader', () => {
     ]);
   });
 
-  it('takes a refusal, and nothing else, in its stride', async () => {
+  it('tolerates a failed proposal, but propagates other errors', async () => {
     says(2, '3.7.5');
     says(3, '3.7.5');
     verdict = errors.timeout;
@@ -328,7 +328,7 @@ describe('the leader', () => {
     expect(bugs).toEqual([verdict]);
   });
 
-  it('asks the second address of a member when the first does not answer', async () => {
+  it('tries the second peer URL when the first does not respond', async () => {
     const peerUrls = ['http://10.0.0.8:2380', 'http://10.0.0.2:2380'];
     const list = [member(1n), { ...member(2n), peerUrls }];
     replica.state.members.list = () => list;
@@ -338,7 +338,7 @@ describe('the leader', () => {
     expect(asked).toEqual(['http://10.0.0.8:2380 1000', 'http://10.0.0.2:2380 1000']);
   });
 
-  it('alone decides at once, also when a tick comes meanwhile', async () => {
+  it('of a single-member cluster proposes once despite a concurrent tick', async () => {
     replica.state.members.list = () => [member(1n)];
     const versions = newClusterVersion();
     await Promise.all([versions.tick(100), versions.decide(), versions.decide()]);
@@ -346,18 +346,18 @@ describe('the leader', () => {
   });
 });
 
-describe('a member that tells its name', () => {
+describe('publishing member attributes', () => {
   const attributes = { name: 'm1', clientUrls: ['http://10.0.0.1:2379'] };
   const value = { memberId: 1n, memberAttributes: attributes };
 
-  it('asks nobody where no member of 3.4 can be', async () => {
+  it('polls no peer if the cluster version rules out 3.4', async () => {
     replica.state.clusterVersion = '3.5.0';
     expect(await publish(newClusterVersion(), attributes)).toBe(true);
     expect(asked).toEqual([]);
     expect(proposed).toEqual([{ kind: 'clusterMemberAttrSet', value }]);
   });
 
-  it('uses the older form among members of 3.4, and where one of them may be silent', async () => {
+  it('uses the v2 form with 3.4 members, even unresponsive ones', async () => {
     const older = { kind: 'normal', value: { case: 'clusterMemberAttrSet', value } };
     says(2, '3.4.23');
     expect(await publish(newClusterVersion(), attributes)).toBe(true);
@@ -367,7 +367,7 @@ describe('a member that tells its name', () => {
     expect(proposed).toEqual([older, older]);
   });
 
-  it('waits only a moment for who does not answer', async () => {
+  it('waits only briefly for an unresponsive member', async () => {
     says(2, '3.7.5');
     const versions = newClusterVersion();
     expect(await publish(versions, attributes)).toBe(false);
@@ -376,7 +376,7 @@ describe('a member that tells its name', () => {
     expect(proposed).toEqual([{ kind: 'clusterMemberAttrSet', value }]);
   });
 
-  it('as a joiner asks whom it was told of', async () => {
+  it('polls the remotes when joining', async () => {
     replica.state.members.list = () => [];
     const remotes = [member(1n), member(2n)].map((each) => ({
       id: each.id,

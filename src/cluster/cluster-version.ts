@@ -1,13 +1,11 @@
 /**
- * The cluster's version: what every member is able to do, decided by the leader from what the
- * members say of themselves. It is only ever raised, except on the way of a downgrade. A member
- * also tells its name and client URLs from here, because both are told in one of two forms, and the
- * version decides which.
+ * The cluster version, which the leader sets to the lowest server version of all members. It only
+ * increases, except during a downgrade. This file also publishes the member's name and client URLs,
+ * because both proposals have a v2 and a v3 form, and the members' versions decide which to use.
  *
- * The forms: members of 3.4 end themselves when they meet a request of today, and members of 3.7
- * when they meet one of the v2 store. So the older form is used exactly as long as some member is
- * of 3.4. Who has not answered might be; it is waited for only for a short while, since otherwise
- * one member that is down could keep the others from starting.
+ * etcd 3.4 crashes on the v3 form and etcd 3.7 on the v2 form, so the v2 form is used only while a
+ * member may run 3.4. A member that has not responded might. The wait for it is short, because
+ * otherwise one member that is down could keep the others from starting.
  */
 
 import { must } from '../base/assert.ts';
@@ -41,7 +39,7 @@ interface ClusterVersionDeps {
     | 'whenApplied'
   >;
   readonly peers: Pick<PeerRequests, 'version'>;
-  /** What a joiner knows of the others before it has applied the entries that name them. */
+  /** The peers that a joining member knows before it has applied their membership entries. */
   readonly remotes: readonly PeerAddress[];
   readonly requestTimeoutMs: number;
   /** Monotonic milliseconds. */
@@ -51,29 +49,29 @@ interface ClusterVersionDeps {
 
 type RequestForm = 'v2' | 'v3';
 
-/** etcd: how often the leader asks the members. */
+/** How often the leader polls the members' versions, as in etcd. */
 const MONITOR_MS = 4000;
-/** After how long it asks again when it could not decide. */
+/** The delay before the leader polls again when it could not choose a request form. */
 const RETRY_MS = 200;
-/** How long a member that might be of 3.4 is waited for. */
-const PATIENCE_MS = 1000;
-const OWN = must(parseVersion(SERVER_VERSION), 'the own version is one');
-/** From here on every member understands the requests of today. */
+/** How long to wait for an unresponsive member that might run etcd 3.4. */
+const VERSION_WAIT_MS = 1000;
+const LOCAL_VERSION = must(parseVersion(SERVER_VERSION), 'the own version is one');
+/** The first version that understands the v3 request form. */
 const V3_SINCE: Version = { major: 3, minor: 5, patch: 0 };
 
-/** etcd: from here on a database says its version. */
+/** The first etcd version that records a storage version in its database. */
 const STORAGE_SINCE: Version = { major: 3, minor: 6, patch: 0 };
 
-/** What the members said, this one included. */
-export interface Census {
-  /** `null` for a member that did not answer, or not with a version. */
+/** The versions that the members reported, including this one. */
+export interface ReportedVersions {
+  /** Each member's server version; `null` if its response was missing or malformed. */
   readonly servers: readonly (Version | null)[];
-  /** The cluster's version here, or the highest that another member knows; `null`: undecided. */
+  /** The local cluster version, else the highest that a peer reports; `null` if undecided. */
   readonly cluster: Version | null;
 }
 
-/** `null`: it depends on members that did not answer. */
-export function formFor({ servers, cluster }: Census): RequestForm | null {
+/** Returns the request form, or `null` if it depends on members that did not respond. */
+export function formFor({ servers, cluster }: ReportedVersions): RequestForm | null {
   if (cluster !== null && compareMinor(cluster, V3_SINCE) >= 0) return 'v3';
   if (servers.some((server) => server !== null && compareMinor(server, V3_SINCE) < 0)) return 'v2';
   if (!servers.includes(null)) return 'v3';
@@ -81,16 +79,19 @@ export function formFor({ servers, cluster }: Census): RequestForm | null {
   return isUndecided ? null : 'v2';
 }
 
-/** The version to set, or `null` to leave it. */
-export function versionFor({ servers, cluster }: Census): Version | null {
+/** Returns the cluster version to set, or `null` to keep the current one. */
+export function versionFor({ servers, cluster }: ReportedVersions): Version | null {
   const lowest = lowestOf(servers);
   if (cluster === null) return lowest ?? parseVersion(MIN_CLUSTER_VERSION);
   if (lowest === null || lowest.major !== cluster.major) return null;
   return compareMinor(cluster, lowest) < 0 ? lowest : null;
 }
 
-/** The version to set while a downgrade is under way, `null` to leave it, or why it cannot be. */
-export function downgradedVersionFor({ servers, cluster }: Census, target: string): Downgraded {
+/** `versionFor` during a downgrade. For an invalid target, returns the conflicting version. */
+export function downgradedVersionFor(
+  { servers, cluster }: ReportedVersions,
+  target: string,
+): Downgraded {
   const lowest = lowestOf(servers);
   if (cluster === null || lowest === null) return { version: null };
   if (target === clusterVersionText(cluster)) return { version: null };
@@ -107,9 +108,9 @@ type Downgraded =
   | { readonly version: Version | null }
   | { readonly name: 'cluster-version' | 'minimal-server-version'; readonly from: Version };
 
-/** `null` when one of them is not known. */
+/** Returns the lowest server version, or `null` if any is unknown. */
 function lowestOf(servers: readonly (Version | null)[]): Version | null {
-  let lowest = OWN;
+  let lowest = LOCAL_VERSION;
   for (const server of servers) {
     if (server === null) return null;
     if (compareMinor(server, lowest) < 0) lowest = server;
@@ -127,11 +128,11 @@ function highestOf(versions: readonly (Version | null)[]): Version | null {
 export class ClusterVersion {
   readonly #deps: ClusterVersionDeps;
   readonly #startedMs: number;
-  /** The term of office in which was asked last, and when. */
-  #askedTerm = -1;
-  #askedMs = 0;
+  /** The term of the last poll. `#polledMs` is its time. */
+  #polledTerm = -1;
+  #polledMs = 0;
   #deciding: Promise<void> | null = null;
-  /** What was applied when it was last looked at. */
+  /** The cluster version that `#logChange` last saw. */
   #applied = '';
 
   constructor(deps: ClusterVersionDeps) {
@@ -140,17 +141,17 @@ export class ClusterVersion {
   }
 
   /**
-   * To be called with every tick: the leader decides when it has committed in its term, and every
-   * four seconds after. Settles when that is done, and rejects with anything but a refused request.
+   * Called on every tick. The leader runs `decide` once it has applied an entry of its term, and
+   * then every four seconds. An `EtcdError` is logged; any other error rejects.
    */
   async tick(now: number): Promise<void> {
     const { replica, log } = this.#deps;
     this.#logChange();
     const { term } = replica;
     if (this.#deciding !== null || !replica.isLeader || replica.view().appliedTerm !== term) return;
-    if (term === this.#askedTerm && now - this.#askedMs < MONITOR_MS) return;
-    this.#askedTerm = term;
-    this.#askedMs = now;
+    if (term === this.#polledTerm && now - this.#polledMs < MONITOR_MS) return;
+    this.#polledTerm = term;
+    this.#polledMs = now;
     try {
       await this.decide();
     } catch (error) {
@@ -159,7 +160,7 @@ export class ClusterVersion {
     }
   }
 
-  /** etcd's lines about what was applied; harnesses of 3.4 wait for the last one. */
+  /** Logs a version change as etcd does. Harnesses for 3.4 wait for "enabled capabilities". */
   #logChange(): void {
     const { replica, log } = this.#deps;
     const applied = replica.view().clusterVersion;
@@ -188,7 +189,7 @@ export class ClusterVersion {
     });
   }
 
-  /** The version of the database is set with the cluster's. */
+  /** Logs the change of the storage version, which follows the cluster version. */
   #logStorage(from: string, to: string): void {
     const { replica, log } = this.#deps;
     log.info('cluster version differs from storage version.', {
@@ -205,8 +206,9 @@ export class ClusterVersion {
   }
 
   /**
-   * Sets the version when it is due. Rejects as `propose` does. Who comes while it is being decided
-   * waits for that decision: a member that is alone asks for it as well as its ticks.
+   * Proposes a new cluster version if one is due. Rejects as `propose` does. Concurrent callers
+   * share one attempt, because a single-member cluster calls this at startup as well as from
+   * `tick`.
    */
   decide(): Promise<void> {
     this.#deciding ??= this.#decide().finally(() => {
@@ -218,22 +220,22 @@ export class ClusterVersion {
   async #decide(): Promise<void> {
     const { replica, log } = this.#deps;
     const isUndecided = replica.view().clusterVersion === '';
-    const timeoutMs = isUndecided ? PATIENCE_MS : this.#deps.requestTimeoutMs;
-    const census = await this.#census(timeoutMs);
-    const version = this.#due(census);
+    const timeoutMs = isUndecided ? VERSION_WAIT_MS : this.#deps.requestTimeoutMs;
+    const reported = await this.#pollVersions(timeoutMs);
+    const version = this.#nextVersion(reported);
     if (version === null || !replica.isLeader) return;
-    const form = this.#formNow(census);
+    const form = this.#formNow(reported);
     if (form === null) {
-      this.#askedMs -= MONITOR_MS - RETRY_MS;
+      this.#polledMs -= MONITOR_MS - RETRY_MS;
       return;
     }
     const ver = clusterVersionText(version);
     const to = minorText(version);
     const api = `using ${form} API`;
-    if (census.cluster === null) {
+    if (reported.cluster === null) {
       log.info(`setting up initial cluster version ${api}`, { 'cluster-version': to });
     } else {
-      const from = minorText(census.cluster);
+      const from = minorText(reported.cluster);
       log.info(`updating cluster version ${api}`, { from, to });
     }
     if (form === 'v3') await replica.propose('clusterVersionSet', { ver });
@@ -241,11 +243,11 @@ export class ClusterVersion {
     log.info('cluster version is updated', { 'cluster-version': to });
   }
 
-  #due(census: Census): Version | null {
+  #nextVersion(reported: ReportedVersions): Version | null {
     const { replica, log } = this.#deps;
     const { enabled, targetVersion } = replica.view().downgradeInfo;
-    if (!enabled || census.cluster === null) return versionFor(census);
-    const due = downgradedVersionFor(census, targetVersion);
+    if (!enabled || reported.cluster === null) return versionFor(reported);
+    const due = downgradedVersionFor(reported, targetVersion);
     if ('version' in due) return due.version;
     log.error(`Cannot downgrade from ${due.name} to downgrade-target`, {
       'downgrade-target': targetVersion,
@@ -256,17 +258,17 @@ export class ClusterVersion {
   }
 
   /**
-   * The form in which to publish this member; `null` if that is not known yet. Waits up to a second
-   * for each URL of a silent member.
+   * Returns the request form for `publish`, or `null` if it is not known yet. Waits up to a second
+   * for each URL of an unresponsive member.
    */
   async publishForm(): Promise<RequestForm | null> {
     const { replica } = this.#deps;
-    // Not to wait for anybody's answer where it makes no difference.
+    // A cluster version of 3.5 or later settles the form, so no peer needs to be polled.
     const known = { servers: [], cluster: parseVersion(replica.view().clusterVersion) };
     const isKnown = known.cluster !== null && compareMinor(known.cluster, V3_SINCE) >= 0;
-    // Until the log is replayed the member table may be empty, and hide a member of 3.4.
+    // Until the WAL is replayed, the member table may be empty and so hide a 3.4 member.
     if (!isKnown) await replica.whenApplied(replica.commit);
-    return this.#formNow(isKnown ? known : await this.#census(PATIENCE_MS));
+    return this.#formNow(isKnown ? known : await this.#pollVersions(VERSION_WAIT_MS));
   }
 
   /** Proposes this member's name and client URLs. Rejects as `propose` does. */
@@ -280,45 +282,52 @@ export class ClusterVersion {
     else await replica.proposeEncoded('normal', (id) => encodeV2Attributes(id, value));
   }
 
-  #formNow(census: Census): RequestForm | null {
-    const isPatient = this.#deps.monotonic() - this.#startedMs < PATIENCE_MS;
-    return formFor(census) ?? (isPatient ? null : 'v3');
+  #formNow(reported: ReportedVersions): RequestForm | null {
+    const keepsWaiting = this.#deps.monotonic() - this.#startedMs < VERSION_WAIT_MS;
+    return formFor(reported) ?? (keepsWaiting ? null : 'v3');
   }
 
-  /** What every member says of itself, this one included. */
+  /** Returns the server version of every member, including this one. */
   async memberVersions(): Promise<readonly MemberVersion[]> {
     const { replica, requestTimeoutMs } = this.#deps;
-    const ask = async (member: PeerAddress): Promise<MemberVersion> => {
-      const answer = await this.#ask(member, requestTimeoutMs);
-      return { id: member.id, server: answer?.server ?? null };
+    const fetchVersion = async (member: PeerAddress): Promise<MemberVersion> => {
+      const response = await this.#fetchVersions(member, requestTimeoutMs);
+      return { id: member.id, server: response?.server ?? null };
     };
-    const others = await Promise.all(this.#others().map(ask));
+    const others = await Promise.all(this.#others().map(fetchVersion));
     return [{ id: replica.memberId, server: SERVER_VERSION }, ...others];
   }
 
-  async #census(timeoutMs: number): Promise<Census> {
+  async #pollVersions(timeoutMs: number): Promise<ReportedVersions> {
     const { replica, log } = this.#deps;
     const own = parseVersion(replica.view().clusterVersion);
-    const answers = await Promise.all(this.#others().map((member) => this.#ask(member, timeoutMs)));
-    const servers = answers.map((answer) => (answer === null ? null : parseVersion(answer.server)));
-    // A joiner has not applied yet what the cluster decided.
-    const cluster = own ?? highestOf(answers.map((answer) => parseVersion(answer?.cluster ?? '')));
-    const higher = servers.find((server) => server !== null && compareMinor(OWN, server) < 0);
+    const responses = await Promise.all(
+      this.#others().map((member) => this.#fetchVersions(member, timeoutMs)),
+    );
+    const servers = responses.map((response) =>
+      response === null ? null : parseVersion(response.server),
+    );
+    // A joining member has not applied the cluster version yet, so it uses its peers'.
+    const cluster =
+      own ?? highestOf(responses.map((response) => parseVersion(response?.cluster ?? '')));
+    const higher = servers.find(
+      (server) => server !== null && compareMinor(LOCAL_VERSION, server) < 0,
+    );
     if (higher !== undefined && replica.isLeader) {
       log.warn('leader found higher-versioned member', { 'local-member-version': SERVER_VERSION });
     }
-    if (cluster !== null && this.#isHeldAt(cluster, answers)) servers.push(cluster);
-    return { servers: [OWN, ...servers], cluster };
+    if (cluster !== null && this.#isPinnedByV2Data(cluster, responses)) servers.push(cluster);
+    return { servers: [LOCAL_VERSION, ...servers], cluster };
   }
 
   /**
-   * A cluster of 3.4 or 3.5 with v2 data behaves as if a member of that release were still there.
+   * Whether v2 data pins the cluster version at 3.4 or 3.5, as a member of that release would.
    * Those releases refuse a higher cluster version, and no later etcd can read the data.
    */
-  #isHeldAt(cluster: Version, answers: readonly (PeerVersions | null)[]): boolean {
+  #isPinnedByV2Data(cluster: Version, responses: readonly (PeerVersions | null)[]): boolean {
     const { replica } = this.#deps;
     const servesV2 = (version: string): boolean => /^3\.[45]\./.test(version);
-    const known = answers.filter((answer) => answer !== null);
+    const known = responses.filter((response) => response !== null);
     const hasNewerGo = known.some((one) => one.jointChanges !== true && !servesV2(one.server));
     if (!servesV2(clusterVersionText(cluster)) || hasNewerGo) return false;
     if (replica.view().v2?.hasData === true) return true;
@@ -335,7 +344,10 @@ export class ClusterVersion {
     return [...known, ...unknown].filter(({ id }) => id !== replica.memberId);
   }
 
-  async #ask({ id, peerUrls }: PeerAddress, timeoutMs: number): Promise<PeerVersions | null> {
+  async #fetchVersions(
+    { id, peerUrls }: PeerAddress,
+    timeoutMs: number,
+  ): Promise<PeerVersions | null> {
     const { peers, log } = this.#deps;
     let reason = 'no peer URL';
     for (const url of peerUrls) {
@@ -360,15 +372,15 @@ function minorText({ major, minor }: Version): string {
 
 interface MemberVersion {
   readonly id: MemberId;
-  /** As the member says it; `null` when it did not answer. */
+  /** The server version that the member reported; `null` if it did not respond. */
   readonly server: string | null;
 }
 
 /**
- * Ends a downgrade that has come to its end: when all members, whose `versions` it is given, are of
- * the target's. Does nothing on a member that does not lead, or when there is no downgrade.
+ * Finishes a downgrade once `versions` shows that all members run the target version. Does nothing
+ * unless this member is the leader and a downgrade is enabled.
  */
-export async function endDowngrade(
+export async function finishDowngrade(
   replica: Pick<Replica, 'isLeader' | 'propose' | 'view'>,
   versions: () => Promise<readonly MemberVersion[]>,
   log: Log,

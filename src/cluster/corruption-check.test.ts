@@ -8,7 +8,7 @@ import { CorruptionCheck, type PeerHash } from './corruption-check.ts';
 
 type Answer = PeerHash | Error;
 
-/** Answers of the members 2, 3, … to the question about a revision. */
+/** The HashKV responses of members 2, 3, … for a revision. */
 let answers: ((revision: Revision) => Answer)[];
 let own: HashResult[];
 let compactions: CompactionHash[];
@@ -39,14 +39,14 @@ function start() {
     others: () => answers.map((_, i) => ({ id: memberId(i + 2), peerUrls: [`http://m${i + 2}`] })),
     hash: async () => (own.length > 1 ? own.shift() : own[0]) ?? hash(0, 0),
     compactionHashes: () => compactions,
-    async ask(url, revision) {
+    async fetchHash(url, revision) {
       asked.push(`${url} ${revision}`);
       const answer = answers[Number(url.slice(-1)) - 2]?.(revision) ?? new Error('nobody');
       if (answer instanceof Error) throw answer;
       return answer;
     },
     readBarrier: () => barrier(),
-    raise: (id) => raised.push(id),
+    raiseAlarm: (id) => raised.push(id),
     requestTimeout: '7s',
     log,
   });
@@ -56,8 +56,8 @@ function start() {
 
 const same = () => told(100, 7);
 
-describe('the first check', () => {
-  it('passes where all are equal, or cannot be compared', async () => {
+describe('the initial corruption check', () => {
+  it('passes if hashes match or cannot be compared', async () => {
     answers = [same, () => told(90, 8, 4), () => errors.futureRev, () => new Error('down')];
     const { check, texts, lines } = start();
     await check.initial();
@@ -73,7 +73,7 @@ describe('the first check', () => {
     expect(lines[0]).toMatchObject({ 'local-member-id': '1', timeout: '7s' });
   });
 
-  it('refuses to go on with other data at the same compact revision', async () => {
+  it('fails on a hash mismatch at the same compact revision', async () => {
     answers = [() => errors.compacted, () => told(101, 8)];
     const { check, texts, lines } = start();
     const failed = check.initial();
@@ -98,21 +98,21 @@ describe('the first check', () => {
     });
   });
 
-  it('asks at the second address when the first does not answer', async () => {
+  it('tries the second peer URL when the first does not respond', async () => {
     const { log } = recordedLog();
     const urls: string[] = [];
     const check = new CorruptionCheck({
       memberId: memberId(1),
       others: () => [{ id: memberId(2), peerUrls: ['http://down', 'http://up'] }],
       hash: async () => hash(100, 7),
-      async ask(url) {
+      async fetchHash(url) {
         urls.push(url);
         if (url === 'http://down') throw new Error('refused');
         return told(100, 8);
       },
       compactionHashes: () => [],
       readBarrier: () => Promise.resolve(),
-      raise: () => undefined,
+      raiseAlarm: () => undefined,
       requestTimeout: '7s',
       log,
     });
@@ -121,8 +121,8 @@ describe('the first check', () => {
   });
 });
 
-describe('the leader compares', () => {
-  it('and raises nothing when all are equal, lag, or do not answer', async () => {
+describe('the periodic corruption check', () => {
+  it('raises no alarm for peers that match, lag or do not respond', async () => {
     answers = [same, () => told(90, 3, 4), () => errors.futureRev, () => new Error('down')];
     const { check, lines } = start();
     await check.periodic();
@@ -138,7 +138,7 @@ describe('the leader compares', () => {
     ['revision from follower must be', () => told(101, 7, 10)],
     ['compact revision from follower must be', () => told(100, 8, 11)],
     ['same compact revision then hashes must match', () => told(100, 8, 10)],
-  ])('and accuses a follower: %s', async (text, answer) => {
+  ])('raises the alarm for a follower: %s', async (text, answer) => {
     answers = [same, answer];
     const { check, texts } = start();
     await check.periodic();
@@ -146,14 +146,14 @@ describe('the leader compares', () => {
     expect(texts().some((line) => line.startsWith(`warn ${text}`))).toBe(true);
   });
 
-  it('and accuses one member in a pass', async () => {
+  it('raises at most one alarm per check', async () => {
     answers = [() => told(100, 8), () => told(100, 9)];
     const { check } = start();
     await check.periodic();
     expect(raised).toEqual([2n]);
   });
 
-  it('and forgives what was written or compacted meanwhile', async () => {
+  it('tolerates concurrent writes and compactions', async () => {
     own = [hash(100, 7), hash(105, 9, 20)];
     answers = [() => told(105, 7), () => told(103, 5, 20)];
     const { check } = start();
@@ -161,7 +161,7 @@ describe('the leader compares', () => {
     expect(raised).toEqual([]);
   });
 
-  it('and accuses itself when its own data has changed', async () => {
+  it('raises the alarm for the leader if its own hash has changed', async () => {
     own = [hash(100, 7), hash(100, 8)];
     answers = [() => told(100, 6)];
     const { check, lines } = start();
@@ -179,7 +179,7 @@ describe('the leader compares', () => {
     });
   });
 
-  it('and accuses nobody when it may not lead any more', async () => {
+  it('raises no alarm if the linearizable read fails', async () => {
     answers = [() => told(100, 8)];
     barrier = () => Promise.reject(errors.timeout);
     const { check } = start();
@@ -188,7 +188,7 @@ describe('the leader compares', () => {
   });
 });
 
-describe('compactions', () => {
+describe('the compaction hash check', () => {
   const compaction = (revision: Revision, value: number, compactRevision: Revision) => ({
     revision,
     hash: value,
@@ -203,7 +203,7 @@ describe('compactions', () => {
     compactions = [compaction(20, 2, 10), compaction(30, 3, 20), compaction(40, 4, 30)];
   });
 
-  it('are compared from the newest to the one that all know, each once', async () => {
+  it('compares newest first until all peers have the hash, and skips checked hashes', async () => {
     answers = [
       at({ 40: told(50, 4, 30), 30: told(50, 3, 20) }),
       at({ 40: told(50, 9, 20), 30: told(50, 3, 20) }),
@@ -232,7 +232,7 @@ describe('compactions', () => {
     expect(lines.at(-1)).toMatchObject({ 'number-of-hashes-checked': 1 });
   });
 
-  it('accuse the minority', async () => {
+  it('raises the alarm for the minority', async () => {
     answers = [at({ 40: told(50, 4, 30) }), at({ 40: told(50, 9, 30) })];
     const { check, lines } = start();
     await check.compactions();
@@ -250,14 +250,14 @@ describe('compactions', () => {
     });
   });
 
-  it('accuse the leader where it is the minority', async () => {
+  it('raises the alarm for the leader if it is in the minority', async () => {
     answers = [at({ 40: told(50, 9, 30) }), at({ 40: told(50, 9, 30) })];
     const { check } = start();
     await check.compactions();
     expect(raised).toEqual([1n]);
   });
 
-  it('accuse the whole cluster where there is no majority', async () => {
+  it('raises the alarm for the whole cluster without a majority', async () => {
     answers = [at({ 40: told(50, 9, 30) }), at({ 40: told(50, 8, 30) })];
     const { check, texts } = start();
     await check.compactions();
@@ -271,7 +271,7 @@ describe('compactions', () => {
     ]);
   });
 
-  it('of a member that is alone are not compared', async () => {
+  it('raises no alarm in a single-member cluster', async () => {
     const { check, lines } = start();
     await check.compactions();
     expect(raised).toEqual([]);

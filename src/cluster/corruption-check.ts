@@ -1,12 +1,12 @@
 /**
- * Whether all members hold the same: etcd's three comparisons of hashes, with its decisions and
- * log lines. What is found is told by the CORRUPT alarm of the member that differs; one that finds
- * itself different at its start does not start.
+ * etcd's three corruption checks (initial, periodic and compaction), with the same decisions and
+ * log lines. The leader raises the CORRUPT alarm for a member whose hash differs. A member that
+ * fails the initial check does not start.
  *
- * Invariant: nobody is accused but by hashes that cover the same history, so only those at the same
- * compact revision are compared. Who does not answer, or lags, is not accused of anything.
+ * Invariant: hashes are compared only at the same compact revision, so that they cover the same
+ * history. A member that lags or does not respond is never reported as corrupt.
  *
- * It knows nothing of when it is called, or how members are asked.
+ * The caller schedules the checks and provides the requests to peers.
  */
 
 import { EtcdError, errors } from '../base/errors.ts';
@@ -17,9 +17,9 @@ import { reasonOf } from '../peer/exchange.ts';
 import type { PeerAddress } from '../raft/peers.ts';
 import { BootstrapError } from '../replica/bootstrap.ts';
 
-/** What another member answers. */
+/** A peer's HashKV response. */
 export interface PeerHash {
-  /** At which the other member stands. */
+  /** The peer's current revision. */
   readonly revision: Revision;
   readonly hash: number;
   readonly compactRevision: Revision;
@@ -29,29 +29,29 @@ interface CorruptionCheckDeps {
   readonly memberId: MemberId;
   /** All members but this one. */
   readonly others: () => readonly PeerAddress[];
-  /** Of this member's data at a revision, 0 for the current one. */
+  /** Hashes the local store at a revision; 0 means the current revision. */
   readonly hash: (revision: Revision) => Promise<HashResult | EtcdError>;
-  /** Oldest first. */
+  /** Returns the hashes of recent compactions, oldest first. */
   readonly compactionHashes: () => readonly CompactionHash[];
-  /** Asks at one peer URL; ends within the request timeout, with an error of any kind. */
-  readonly ask: (url: string, revision: Revision) => Promise<PeerHash>;
+  /** Requests the hash from one peer URL. Resolves or rejects within the request timeout. */
+  readonly fetchHash: (url: string, revision: Revision) => Promise<PeerHash>;
   /** Rejects as a linearizable read does. */
   readonly readBarrier: () => Promise<void>;
-  /** Activates the alarm of a member, or of all of them (0), without waiting for it. */
-  readonly raise: (member: MemberId) => void;
-  /** As etcd prints it. */
+  /** Raises the CORRUPT alarm for a member, or the whole cluster (ID 0), without waiting. */
+  readonly raiseAlarm: (member: MemberId) => void;
+  /** The request timeout as a Go duration string, for log lines. */
   readonly requestTimeout: string;
   readonly log: Log;
 }
 
-interface PeerAnswer {
+interface PeerHashResult {
   readonly peer: PeerAddress;
   readonly hash: PeerHash | null;
   /** Why there is no hash. */
   readonly error: unknown;
 }
 
-/** Stands for the whole cluster where it is not known who is wrong. */
+/** The member ID of an alarm when the corrupt member cannot be identified. */
 const WHOLE_CLUSTER = 0n as MemberId;
 
 export class CorruptionCheck {
@@ -65,7 +65,7 @@ export class CorruptionCheck {
     this.#self = hexId(deps.memberId);
   }
 
-  /** Before a member that comes back serves anybody. Rejects with `BootstrapError`. */
+  /** Runs before a restarted member serves requests. Rejects with `BootstrapError`. */
   async initial(): Promise<void> {
     const { log, requestTimeout } = this.#deps;
     const local = { 'local-member-id': this.#self };
@@ -75,21 +75,21 @@ export class CorruptionCheck {
       throw new BootstrapError(`${this.#self} failed to fetch hash (${own.message})`);
     }
     let differ = 0;
-    for (const answer of await this.#askAll(own.hashRevision)) {
-      if (this.#isDifferent(own, answer)) differ++;
+    for (const response of await this.#fetchPeerHashes(own.hashRevision)) {
+      if (this.#isDifferent(own, response)) differ++;
     }
     if (differ > 0) throw new BootstrapError(`${this.#self} found data inconsistency with peers`);
     log.info('initial corruption checking passed; no corruption', local);
   }
 
-  /** As the leader: everything, at this moment. Rejects as the barrier does. */
+  /** Compares hashes at the leader's current revision. Rejects if `readBarrier` or `hash` fails. */
   async periodic(): Promise<void> {
     const { log, memberId, readBarrier } = this.#deps;
     const before = await this.#ownHash();
-    const answers = await this.#askAll(before.hashRevision);
+    const responses = await this.#fetchPeerHashes(before.hashRevision);
     await readBarrier();
     const after = await this.#ownHash();
-    const accused: MemberId[] = [];
+    const corruptIds: MemberId[] = [];
     if (
       after.hash !== before.hash &&
       after.hashRevision === before.hashRevision &&
@@ -99,19 +99,20 @@ export class CorruptionCheck {
         ...numbered(before, 1),
         ...numbered(after, 2),
       });
-      accused.push(memberId);
+      corruptIds.push(memberId);
     }
-    const answered = answers.filter(({ hash }) => hash !== null);
-    for (const { peer, hash } of answered) {
-      if (hash !== null && this.#accuses(hash, peer.id, before, after)) accused.push(peer.id);
+    const responded = responses.filter(({ hash }) => hash !== null);
+    for (const { peer, hash } of responded) {
+      if (hash !== null && this.#isPeerCorrupt(hash, peer.id, before, after))
+        corruptIds.push(peer.id);
     }
-    // etcd: one in a pass.
-    const [first] = accused;
-    if (first !== undefined) this.#deps.raise(first);
-    log.info('finished peer corruption check', { 'number-of-peers-checked': answered.length });
+    // As in etcd, one check raises at most one alarm.
+    const [first] = corruptIds;
+    if (first !== undefined) this.#deps.raiseAlarm(first);
+    log.info('finished peer corruption check', { 'number-of-peers-checked': responded.length });
   }
 
-  /** As the leader: what compactions have hashed, back to the newest that all members know. */
+  /** Compares the leader's unchecked compaction hashes, newest first, until one is conclusive. */
   async compactions(): Promise<void> {
     const { log, compactionHashes, requestTimeout } = this.#deps;
     log.info('starting compact hash check', {
@@ -124,8 +125,8 @@ export class CorruptionCheck {
     let checked = 0;
     for (const hash of unchecked) {
       checked++;
-      const answers = await this.#askAll(hash.revision);
-      if (answers.length > 0 && this.#settles(hash, answers)) break;
+      const responses = await this.#fetchPeerHashes(hash.revision);
+      if (responses.length > 0 && this.#compareCompactionHash(hash, responses)) break;
     }
     log.info('finished compaction hash check', { 'number-of-hashes-checked': checked });
   }
@@ -136,17 +137,17 @@ export class CorruptionCheck {
     return hash;
   }
 
-  async #askAll(revision: Revision): Promise<readonly PeerAnswer[]> {
+  async #fetchPeerHashes(revision: Revision): Promise<readonly PeerHashResult[]> {
     const peers = this.#deps.others().filter(({ peerUrls }) => peerUrls.length > 0);
-    return Promise.all(peers.map((peer) => this.#ask(peer, revision)));
+    return Promise.all(peers.map((peer) => this.#fetchHash(peer, revision)));
   }
 
-  async #ask(peer: PeerAddress, revision: Revision): Promise<PeerAnswer> {
-    const { ask, log } = this.#deps;
+  async #fetchHash(peer: PeerAddress, revision: Revision): Promise<PeerHashResult> {
+    const { fetchHash, log } = this.#deps;
     let error: unknown = null;
     for (const url of peer.peerUrls) {
       try {
-        return { peer, hash: await ask(url, revision), error: null };
+        return { peer, hash: await fetchHash(url, revision), error: null };
       } catch (reason) {
         error = reason;
         log.warn('failed hash kv request', {
@@ -160,7 +161,7 @@ export class CorruptionCheck {
     return { peer, hash: null, error };
   }
 
-  #isDifferent(own: HashResult, { peer, hash, error }: PeerAnswer): boolean {
+  #isDifferent(own: HashResult, { peer, hash, error }: PeerHashResult): boolean {
     const { log } = this.#deps;
     const local = {
       'local-member-id': this.#self,
@@ -169,7 +170,7 @@ export class CorruptionCheck {
       'local-member-hash': own.hash,
     };
     if (hash === null) {
-      const text = unreached(error);
+      const text = hashErrorMessage(error);
       if (text === null) return false;
       log.warn(text, {
         ...local,
@@ -183,7 +184,7 @@ export class CorruptionCheck {
     const isSame = hash.compactRevision === own.compactRevision;
     log.warn(`found different ${isSame ? 'hash' : 'compact revision'} values from remote peer`, {
       ...local,
-      // etcd: read from the answer's header, in which it is not told.
+      // etcd logs the member ID of the response header, which is never set.
       'remote-peer-id': '0',
       'remote-peer-endpoints': peer.peerUrls,
       'remote-peer-revision': hash.revision,
@@ -193,13 +194,13 @@ export class CorruptionCheck {
     return isSame;
   }
 
-  /** `before` and `after`: this member's hash before the others were asked, and after. */
-  #accuses(peer: PeerHash, id: MemberId, before: HashResult, after: HashResult): boolean {
+  /** Whether the peer is corrupt. The local hashes are from `before` and `after` the request. */
+  #isPeerCorrupt(peer: PeerHash, id: MemberId, before: HashResult, after: HashResult): boolean {
     const { log } = this.#deps;
     const follower = { 'follower-peer-id': hexId(id) };
-    let isAccused = false;
+    let isCorrupt = false;
     if (peer.revision > after.currentRevision) {
-      isAccused = true;
+      isCorrupt = true;
       log.warn("revision from follower must be less than or equal to leader's", {
         'leader-revision': after.currentRevision,
         'follower-revision': peer.revision,
@@ -211,14 +212,14 @@ export class CorruptionCheck {
       'follower-compact-revision': peer.compactRevision,
     };
     if (peer.compactRevision > after.compactRevision) {
-      isAccused = true;
+      isCorrupt = true;
       log.warn("compact revision from follower must be less than or equal to leader's", {
         ...compact,
         ...follower,
       });
     }
     if (peer.compactRevision === before.compactRevision && peer.hash !== before.hash) {
-      isAccused = true;
+      isCorrupt = true;
       log.warn('same compact revision then hashes must match', {
         'leader-compact-revision': after.compactRevision,
         'leader-hash': before.hash,
@@ -227,18 +228,18 @@ export class CorruptionCheck {
         ...follower,
       });
     }
-    return isAccused;
+    return isCorrupt;
   }
 
-  /** Whether nothing is left to do; false: some member could not be compared, try an older hash. */
-  #settles(own: CompactionHash, answers: readonly PeerAnswer[]): boolean {
+  /** Returns false if no hash differs but some peer was skipped, so an older hash is needed. */
+  #compareCompactionHash(own: CompactionHash, responses: readonly PeerHashResult[]): boolean {
     const byHash = new Map<number, MemberId[]>([[own.hash, [this.#deps.memberId]]]);
     let compared = 0;
-    for (const { peer, hash } of answers) {
-      const reason = skipped(own, hash);
+    for (const { peer, hash } of responses) {
+      const reason = skipReason(own, hash);
       if (hash === null || reason !== null) {
         this.#deps.log.warn("Skipped peer's hash", {
-          'number-of-peers': answers.length,
+          'number-of-peers': responses.length,
           'leader-id': this.#self,
           'peer-id': hexId(peer.id),
           reason: reason ?? '',
@@ -250,8 +251,8 @@ export class CorruptionCheck {
       if (ids === undefined) byHash.set(hash.hash, [peer.id]);
       else ids.push(peer.id);
     }
-    if (byHash.size === 1) return this.#consistent(own, compared, answers.length);
-    this.#inconsistent(own, byHash, answers.length + 1);
+    if (byHash.size === 1) return this.#consistent(own, compared, responses.length);
+    this.#inconsistent(own, byHash, responses.length + 1);
     return true;
   }
 
@@ -281,7 +282,7 @@ export class CorruptionCheck {
     byHash: ReadonlyMap<number, readonly MemberId[]>,
     members: number,
   ): void {
-    const { log, raise } = this.#deps;
+    const { log, raiseAlarm } = this.#deps;
     const quorum = Math.floor(members / 2) + 1;
     const majority = [...byHash].find(([, ids]) => ids.length >= quorum) ?? null;
     const leader: LogFields = {
@@ -296,11 +297,11 @@ export class CorruptionCheck {
           'so intentionally set the memberID as 0',
         leader,
       );
-      raise(WHOLE_CLUSTER);
+      raiseAlarm(WHOLE_CLUSTER);
     }
     for (const [hash, ids] of byHash) {
       if (hash === majority?.[0]) continue;
-      if (majority !== null) for (const id of ids) raise(id);
+      if (majority !== null) for (const id of ids) raiseAlarm(id);
       log.error('Detected compaction hash mismatch', {
         ...leader,
         'peer-hash': hash,
@@ -319,8 +320,8 @@ function numbered({ hashRevision, compactRevision, hash }: HashResult, which: 1 
   };
 }
 
-/** Why a member's answer cannot be compared; `null` when it can. */
-function skipped(own: CompactionHash, hash: PeerHash | null): string | null {
+/** Returns why a peer's hash cannot be compared, or `null` if it can. */
+function skipReason(own: CompactionHash, hash: PeerHash | null): string | null {
   if (hash === null) return 'no response';
   if (hash.compactRevision === own.compactRevision) return null;
   return (
@@ -329,8 +330,8 @@ function skipped(own: CompactionHash, hash: PeerHash | null): string | null {
   );
 }
 
-/** etcd's line about a member that was reached and has no hash to tell. */
-function unreached(error: unknown): string | null {
+/** Returns etcd's log message for a peer that responded with a known error, or `null`. */
+function hashErrorMessage(error: unknown): string | null {
   if (error === errors.futureRev) return 'cannot fetch hash from slow remote peer';
   if (error === errors.compacted) {
     return 'cannot fetch hash from remote peer; local member is behind';

@@ -8,11 +8,11 @@ import { Discovery, type DiscoveryStore, type StoredPairs } from './discovery.ts
 const SELF = 0xa1n as MemberId;
 const FOLDER = '/_etcd/registry/t/k';
 
-/** The service: pairs in memory, with failures that a test orders. */
+/** An in-memory discovery service with injectable failures. */
 class Store implements DiscoveryStore {
   readonly pairs = new Map<string, { value: string; createRevision: number }>();
   revision = 1;
-  /** What the next requests end with; `hang`: only their signal ends them. */
+  /** Failures for the next requests. `hang` blocks until the signal is aborted. */
   failures: ('hang' | string)[] = [];
   watchers: ((error: Error | null) => void)[] = [];
   watchedFrom: number[] = [];
@@ -91,7 +91,7 @@ function join(): { outcome: string | null } {
 const backoffs = () => lines.flatMap(({ backoff, reason }) => (backoff ? [[reason, backoff]] : []));
 
 describe('discovery', () => {
-  it('registers, waits for as many as the size says, and takes those that came first', async () => {
+  it('registers, waits for the cluster size, and picks the earliest members', async () => {
     store.set('_config/size', '3');
     store.set('members/b2', 'first=http://f:1,first=http://f:2');
     store.set('members/00', 'no entry');
@@ -116,7 +116,7 @@ describe('discovery', () => {
     expect(lines.filter(({ level }) => level === 'warn')).toMatchObject([odd, odd]);
   });
 
-  it('has no place beyond the size, also for one that came too late', async () => {
+  it('fails when the cluster is full', async () => {
     store.set('_config/size', '1');
     store.set('members/b2', 'first=http://f:1');
     store.set('members/a1', 'self=http://s:1');
@@ -125,7 +125,7 @@ describe('discovery', () => {
     expect(result.outcome).toContain('discovery: cluster is full');
   });
 
-  it('comes back to its place', async () => {
+  it('accepts a member that has already registered', async () => {
     store.set('_config/size', '1');
     store.set('members/a1', 'self=http://s:1');
     const result = join();
@@ -133,7 +133,7 @@ describe('discovery', () => {
     expect(result.outcome).toBe('self=http://s:1');
   });
 
-  it('tries again after 2, 4, 8 seconds, and from the start after a success', async () => {
+  it('retries with exponential backoff, which a success resets', async () => {
     store.set('_config/size', '1');
     store.failures = ['down', 'down', 'hang'];
     const result = join();
@@ -143,7 +143,7 @@ describe('discovery', () => {
       ['cluster status check', '2s'],
       ['cluster status check', '4s'],
     ]);
-    // The third request is ended after its five seconds.
+    // The third request times out after five seconds.
     await clock.advance(4000 + 5000);
     expect(backoffs()).toHaveLength(3);
     expect(lines.at(-2)).toMatchObject({
@@ -157,7 +157,7 @@ describe('discovery', () => {
     expect(result.outcome).toBe('self=http://s:1');
   });
 
-  it('pauses no longer than 256 seconds', async () => {
+  it('caps the backoff at 256 seconds', async () => {
     store.failures = Array.from({ length: 10 }, () => 'down');
     join();
     await clock.advance(2_000_000);
@@ -180,7 +180,7 @@ describe('discovery', () => {
     expect(result.outcome).toBe('self=http://s:1,other=http://o:1');
   });
 
-  it('ends with its signal, and leaves no timer', async () => {
+  it('is cancelled by its abort signal, and leaks no timer', async () => {
     store.failures = ['hang'];
     const result = join();
     await clock.settle();

@@ -1,10 +1,10 @@
 /**
- * Discovery by means of another etcd: members that were told the same token meet under its keys,
- * until as many have come as a key says, and found a cluster together. etcd's keys, order, texts
- * and pauses.
+ * v3 discovery. Members with the same token register in another etcd cluster, wait until the
+ * configured cluster size is reached, and then bootstrap together. The keys, request order,
+ * messages and backoff match etcd's.
  *
- * Every request ends after --discovery-request-timeout; the whole goes on until it succeeds, is
- * refused, or the signal ends it.
+ * Each get and put times out after `--discovery-request-timeout`. Discovery retries until it
+ * succeeds, fails permanently or is aborted.
  */
 
 import { posix } from 'node:path';
@@ -27,7 +27,7 @@ import type { Log, LogFields } from '../log/log.ts';
 import { memberProxies } from '../platform/http-proxy.ts';
 import { clientContext } from '../tls/dial.ts';
 
-export interface Surroundings {
+interface DiscoveryDeps {
   readonly config: Settings;
   readonly clock: Pick<Clock, 'every'>;
   readonly log: Log;
@@ -45,12 +45,12 @@ export interface StoredPairs {
   readonly revision: Revision;
 }
 
-/** The etcd that serves. Errors have the texts of Go's client. */
+/** The etcd cluster that serves discovery. Error messages match those of the Go client. */
 export interface DiscoveryStore {
-  /** One key, or all that begin with it. */
+  /** Reads one key, or all keys with that prefix. */
   get(key: string, isPrefix: boolean, signal: AbortSignal): Promise<StoredPairs>;
   put(key: string, value: string, signal: AbortSignal): Promise<void>;
-  /** Resolves once a key that begins so has changed, at that revision or later. */
+  /** Resolves once a key with the prefix has changed at revision `from` or later. */
   changed(prefix: string, from: Revision, signal: AbortSignal): Promise<void>;
 }
 
@@ -60,31 +60,31 @@ interface Registered {
   readonly revision: Revision;
 }
 
-/** etcd: 2^n seconds after the nth failure in a row, up to this n. */
+/** As in etcd, the backoff after n consecutive failures is 2^n seconds. This caps n. */
 const BACKOFF_EXPONENT_MAX = 8;
 
 /**
- * Registers `self`, which is `name=url` pairs, and waits for the others. The result is what
- * --initial-cluster would be.
+ * Registers `self`, a list of `name=url` pairs, and waits for the other members. Returns the
+ * cluster in the format of `--initial-cluster`.
  */
 export async function discoverCluster(
-  surroundings: Surroundings,
+  deps: DiscoveryDeps,
   memberId: MemberId,
   self: string,
 ): Promise<string> {
-  const { config, clock, signal } = surroundings;
-  const service = new Service(config, surroundings.log);
+  const { config, clock, signal } = deps;
+  const service = new Service(config, deps.log);
   try {
-    // etcd: only this must succeed at once.
-    await within(clock, config.discoveryDialTimeout, signal, (ended) => service.logIn(ended));
-    return await new Discovery(service, surroundings, memberId).join(self);
+    // As in etcd, the login is the only step that is not retried.
+    await withTimeout(clock, config.discoveryDialTimeout, signal, (ended) => service.logIn(ended));
+    return await new Discovery(service, deps, memberId).join(self);
   } finally {
     service.close();
   }
 }
 
-/** Ends `request`, by its signal, when the time is over. */
-async function within<T>(
+/** Runs `request` with a signal that aborts after `ms`, or when `signal` does. */
+async function withTimeout<T>(
   clock: Pick<Clock, 'every'>,
   ms: number,
   signal: AbortSignal,
@@ -103,24 +103,24 @@ async function within<T>(
 
 export class Discovery {
   readonly #store: DiscoveryStore;
-  readonly #deps: Surroundings;
-  readonly #folder: string;
+  readonly #deps: DiscoveryDeps;
+  readonly #keyPrefix: string;
   readonly #ownKey: string;
-  /** Keys of members that were told of. */
-  readonly #known = new Set<string>();
+  /** The member keys that have already been logged. */
+  readonly #loggedKeys = new Set<string>();
   #failures = 0;
   #isWaiting = false;
 
-  constructor(store: DiscoveryStore, deps: Surroundings, memberId: MemberId) {
+  constructor(store: DiscoveryStore, deps: DiscoveryDeps, memberId: MemberId) {
     this.#store = store;
     this.#deps = deps;
     const { discoveryToken } = deps.config;
-    this.#folder = posix.join('/_etcd/registry', discoveryToken).replace(/\/$/, '');
+    this.#keyPrefix = posix.join('/_etcd/registry', discoveryToken).replace(/\/$/, '');
     this.#ownKey = `${this.#membersKey}/${hexId(memberId)}`;
   }
 
   get #membersKey(): string {
-    return `${this.#folder}/members`;
+    return `${this.#keyPrefix}/members`;
   }
 
   async join(self: string): Promise<string> {
@@ -135,21 +135,21 @@ export class Discovery {
         .map(({ value }) => value)
         .join(',');
       checkUrls(cluster);
-      this.#say('info', 'discovery joined cluster successfully', { cluster });
+      this.#log('info', 'discovery joined cluster successfully', { cluster });
       return cluster;
     } catch (error) {
       const reason = textOf(error);
-      this.#say('error', 'discovery failed to join cluster', { cluster, error: reason });
+      this.#log('error', 'discovery failed to join cluster', { cluster, error: reason });
       throw error;
     }
   }
 
-  /** Rejects when there is no place for this member. */
+  /** Reads the cluster size and members. Rejects if the cluster is full without this member. */
   async #check(): Promise<Registered> {
     for (;;) {
       try {
-        // etcd: every look but those of the wait tells all that it finds.
-        if (!this.#isWaiting) this.#known.clear();
+        // etcd logs all members on each check, but only new ones while it waits for peers.
+        if (!this.#isWaiting) this.#loggedKeys.clear();
         const size = await this.#size();
         const found = await this.#members(size);
         this.#failures = 0;
@@ -163,9 +163,9 @@ export class Discovery {
   }
 
   async #size(): Promise<number> {
-    const clusterSizeKey = `${this.#folder}/_config/size`;
+    const clusterSizeKey = `${this.#keyPrefix}/_config/size`;
     const what = 'failed to get cluster size from discovery service';
-    const { pairs } = await this.#ask(what, { clusterSizeKey }, (signal) =>
+    const { pairs } = await this.#request(what, { clusterSizeKey }, (signal) =>
       this.#store.get(clusterSizeKey, false, signal),
     );
     const text = pairs[0]?.value;
@@ -178,7 +178,7 @@ export class Discovery {
   async #members(size: number): Promise<Registered> {
     const membersKeyPrefix = this.#membersKey;
     const what = 'failed to get cluster members from discovery service';
-    const { pairs, revision } = await this.#ask(what, { membersKeyPrefix }, (signal) =>
+    const { pairs, revision } = await this.#request(what, { membersKeyPrefix }, (signal) =>
       this.#store.get(membersKeyPrefix, true, signal),
     );
     const members = pairs
@@ -192,13 +192,13 @@ export class Discovery {
 
   #isMember(pair: StoredPair): boolean {
     const fields = { memberKey: pair.key, memberInfo: pair.value };
-    const isNew = !this.#known.has(pair.key);
-    this.#known.add(pair.key);
+    const isNew = !this.#loggedKeys.has(pair.key);
+    this.#loggedKeys.add(pair.key);
     if (!pair.value.includes('=')) {
-      if (isNew) this.#say('warn', 'invalid peer info returned from discovery service', fields);
+      if (isNew) this.#log('warn', 'invalid peer info returned from discovery service', fields);
       return false;
     }
-    if (isNew) this.#say('info', 'found peer from discovery service', fields);
+    if (isNew) this.#log('info', 'found peer from discovery service', fields);
     return true;
   }
 
@@ -207,12 +207,12 @@ export class Discovery {
     const what = 'failed to register members itself to the discovery service';
     for (;;) {
       try {
-        await this.#ask(what, { memberKey }, (signal) =>
+        await this.#request(what, { memberKey }, (signal) =>
           this.#store.put(memberKey, memberInfo, signal),
         );
         this.#failures = 0;
         const done = 'register member itself successfully';
-        this.#say('info', done, { memberKey, memberInfo });
+        this.#log('info', done, { memberKey, memberInfo });
         return;
       } catch (error) {
         await this.#retry(error, 'register member itself');
@@ -223,7 +223,7 @@ export class Discovery {
   async #waitForMore({ size, members, revision }: Registered): Promise<Registered> {
     const { signal } = this.#deps;
     const found = { clusterSize: size, 'found-peers': members.length };
-    this.#say('info', 'waiting for peers from discovery service', found);
+    this.#log('info', 'waiting for peers from discovery service', found);
     this.#isWaiting = true;
     for (let latest = revision; ; ) {
       try {
@@ -235,38 +235,38 @@ export class Discovery {
       latest = now.revision;
       if (now.members.length < size) continue;
       const all = { clusterSize: size, 'found-peers': now.members.length };
-      this.#say('info', 'found all needed peers from discovery service', all);
+      this.#log('info', 'found all needed peers from discovery service', all);
       return now;
     }
   }
 
-  /** One request with its timeout. A failure is told and thrown. */
-  async #ask<T>(
+  /** Runs one request with its timeout. Logs and rethrows a failure. */
+  async #request<T>(
     failure: string,
     fields: LogFields,
     request: (signal: AbortSignal) => Promise<T>,
   ): Promise<T> {
     const { clock, config, signal } = this.#deps;
     try {
-      return await within(clock, config.discoveryRequestTimeout, signal, request);
+      return await withTimeout(clock, config.discoveryRequestTimeout, signal, request);
     } catch (error) {
-      this.#say('warn', failure, { ...fields, error: textOf(error) });
+      this.#log('warn', failure, { ...fields, error: textOf(error) });
       throw error;
     }
   }
 
-  /** Waits before the next try; throws what no further try would change. */
+  /** Backs off before the next attempt. Rethrows if the error is permanent or after an abort. */
   async #retry(error: unknown, reason: string): Promise<void> {
     const { clock, signal } = this.#deps;
     if (error instanceof Refusal || signal.aborted) throw error;
     this.#failures++;
     const seconds = 2 ** Math.min(this.#failures, BACKOFF_EXPONENT_MAX);
     const backoff = goDuration(seconds * 1000);
-    this.#say('warn', 'retry connecting to discovery service', { reason, backoff });
+    this.#log('warn', 'retry connecting to discovery service', { reason, backoff });
     await pause(clock, seconds * 1000, signal);
   }
 
-  #say(level: 'info' | 'warn' | 'error', msg: string, fields: LogFields): void {
+  #log(level: 'info' | 'warn' | 'error', msg: string, fields: LogFields): void {
     const { log, config } = this.#deps;
     const about = {
       'discovery-token': config.discoveryToken,
@@ -276,7 +276,7 @@ export class Discovery {
   }
 }
 
-/** The service by means of the client. Throws when the files of its certificates cannot be read. */
+/** A `DiscoveryStore` over the client. The constructor throws if a TLS file cannot be read. */
 class Service implements DiscoveryStore {
   readonly #settings: Settings;
   readonly #connection: Connection;
@@ -288,7 +288,7 @@ class Service implements DiscoveryStore {
     this.#settings = settings;
     const options = {
       proxyEnv: memberProxies.env,
-      // etcd: a user without a password, or the reverse, is nobody.
+      // As in etcd, credentials are used only if both the user and the password are set.
       ...(username === '' || password === '' ? {} : { username, password }),
       ...(timeMs > 0 && timeoutMs > 0 ? { keepAlive } : {}),
       tls: tlsOptions(settings, log),
@@ -300,7 +300,7 @@ class Service implements DiscoveryStore {
     const { discoveryUser: name, discoveryPassword: password } = this.#settings;
     if (name === '' || password === '') return;
     try {
-      await this.#ask(unaryMethods.authenticate, { name, password }, signal);
+      await this.#request(unaryMethods.authenticate, { name, password }, signal);
     } catch (error) {
       if (textOf(error) !== errors.authNotEnabled.message) throw error;
     }
@@ -308,12 +308,12 @@ class Service implements DiscoveryStore {
 
   async get(key: string, isPrefix: boolean, signal: AbortSignal): Promise<StoredPairs> {
     const range = rangeOf(isPrefix ? { prefix: key } : key);
-    const { kvs, header } = await this.#ask(unaryMethods.range, range, signal);
+    const { kvs, header } = await this.#request(unaryMethods.range, range, signal);
     return { pairs: kvs.map(pairOf), revision: header?.revision ?? 0 };
   }
 
   async put(key: string, value: string, signal: AbortSignal): Promise<void> {
-    await this.#ask(unaryMethods.put, { key: keyOf(key), value: bytesOf(value) }, signal);
+    await this.#request(unaryMethods.put, { key: keyOf(key), value: bytesOf(value) }, signal);
   }
 
   async changed(prefix: string, from: Revision, signal: AbortSignal): Promise<void> {
@@ -321,7 +321,7 @@ class Service implements DiscoveryStore {
     try {
       await watcher.next();
     } catch (error) {
-      throw inGoWords(error);
+      throw toGoError(error);
     } finally {
       await watcher.close();
     }
@@ -331,7 +331,7 @@ class Service implements DiscoveryStore {
     this.#connection.close();
   }
 
-  async #ask<Req, Res>(
+  async #request<Req, Res>(
     method: Method<Req, Res>,
     request: Partial<Req>,
     signal: AbortSignal,
@@ -339,18 +339,18 @@ class Service implements DiscoveryStore {
     try {
       return await this.#connection.call(method, request, { signal, timeoutMs: UNTIL_SIGNAL_MS });
     } catch (error) {
-      throw inGoWords(error);
+      throw toGoError(error);
     }
   }
 }
 
-/** gRPC asks no more often, whatever it is told. */
+/** grpc-go raises any shorter keepalive interval to this minimum. */
 const KEEPALIVE_MS_MIN = 10_000;
-/** The longest that a timer knows: the signal ends each call before. */
+/** The longest delay that a timer supports. Each call's signal aborts it sooner. */
 const UNTIL_SIGNAL_MS = 2 ** 31 - 1;
 
-/** etcd's own texts stand alone, others behind gRPC's code. */
-function inGoWords(error: unknown): unknown {
+/** Formats an error as the Go client does: only non-etcd errors get the gRPC code as a prefix. */
+function toGoError(error: unknown): unknown {
   if (!(error instanceof ClientError) || /^(etcdserver|auth): /.test(error.text)) {
     return error instanceof ClientError ? new Error(error.text, { cause: error }) : error;
   }
@@ -358,23 +358,23 @@ function inGoWords(error: unknown): unknown {
   return new Error(`rpc error: code = ${code} desc = ${error.text}`, { cause: error });
 }
 
-/** etcd: with none of these settings there is no TLS, unless an endpoint asks for it. */
+/** Returns `undefined` without TLS flags. As in etcd, the endpoint's scheme then decides. */
 function tlsOptions(settings: Settings, log: Log): TlsOptions | undefined {
   const { discoveryCert: cert, discoveryKey: key, discoveryCacert: ca } = settings;
-  const { discoveryServerName: servername, discoveryInsecureSkipTlsVerify: trusting } = settings;
+  const { discoveryServerName: servername, discoveryInsecureSkipTlsVerify: skipVerify } = settings;
   if ((cert === '') !== (key === '')) {
     throw new Error(`KeyFile and CertFile must both be present[key: ${key}, cert: ${cert}]`);
   }
   const isGiven = cert !== '' || ca !== '' || servername !== '';
-  if (!isGiven && settings.discoveryInsecureTransport && !trusting) return undefined;
+  if (!isGiven && settings.discoveryInsecureTransport && !skipVerify) return undefined;
   return {
     secureContext: clientContext({ cert, key, cacert: ca }, log),
     ...(servername === '' ? {} : { servername }),
-    rejectUnauthorized: !trusting,
+    rejectUnauthorized: !skipVerify,
   };
 }
 
-/** What trying again does not change. */
+/** A permanent discovery error, which is not retried. */
 class Refusal extends Error {
   override readonly name = 'Refusal';
 }

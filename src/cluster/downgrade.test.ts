@@ -3,7 +3,7 @@ import { recordedLog } from '../../test/support/fake-cluster.ts';
 import { errors } from '../base/errors.ts';
 import type { MemberId } from '../base/types.ts';
 import { NO_DOWNGRADE } from '../replica/position.ts';
-import { endDowngrade } from './cluster-version.ts';
+import { finishDowngrade } from './cluster-version.ts';
 import { Periodic } from './periodic.ts';
 
 const settle = () => new Promise((resolve) => setImmediate(resolve));
@@ -39,7 +39,7 @@ function start(intervalMs = 5000) {
     looks++;
     return answers.map((server, i) => ({ id: BigInt(i + 10) as MemberId, server }));
   };
-  const run = () => endDowngrade(replica as never, versions, log);
+  const run = () => finishDowngrade(replica as never, versions, log);
   const periodic = new Periodic({ intervalMs, run });
   let now = 0;
   const pass = async (ms: number): Promise<void> => {
@@ -54,7 +54,7 @@ function start(intervalMs = 5000) {
 
 const cancelled = { kind: 'downgradeInfoSet', value: { enabled: false, ver: '' } };
 
-it('ends a downgrade when all members are of its version, at the interval', async () => {
+it('finishes a downgrade at the next check once all members run the target version', async () => {
   answers = ['3.7.1', '3.7.0'];
   const { lines, pass } = start();
   await pass(5000);
@@ -66,7 +66,7 @@ it('ends a downgrade when all members are of its version, at the interval', asyn
   ]);
 });
 
-it('goes on while a member is of another version, or does not answer', async () => {
+it('keeps the downgrade while a member runs another version or does not respond', async () => {
   answers = ['3.7.1', '3.8.2'];
   const { lines, pass } = start();
   await pass(5100);
@@ -85,7 +85,7 @@ it('goes on while a member is of another version, or does not answer', async () 
   expect(proposed).toEqual([]);
 });
 
-it('asks nobody without a downgrade, when it does not lead, or when it is off', async () => {
+it('polls no peer without a downgrade, on a follower, or with the check disabled', async () => {
   const { pass } = start();
   replica.isLeader = false;
   await pass(6000);
@@ -96,7 +96,7 @@ it('asks nobody without a downgrade, when it does not lead, or when it is off', 
   expect(looks).toBe(0);
 });
 
-it('takes a refusal in its stride, and nothing else', async () => {
+it('tolerates a failed proposal, but propagates other errors', async () => {
   const { lines, pass } = start();
   verdict = errors.timeout;
   await pass(5100);

@@ -8,7 +8,7 @@ import { BootstrapError } from '../replica/bootstrap.ts';
 import type { Member } from '../replica/members.ts';
 import { chooseStart } from './join.ts';
 
-/** As etcd computes them for the token `etcd-cluster`. */
+/** The member IDs that etcd computes for the token `etcd-cluster`. */
 const [ID1, ID2, ID3] = [0x3ebc01aec68d6d70n, 0xee274cacce804b21n, 0xfe9c64eaf3991d47n].map(
   (id) => id as MemberId,
 ) as [MemberId, MemberId, MemberId];
@@ -25,7 +25,7 @@ const member = (id: MemberId, host: number | string, more: Partial<Member> = {})
   ...more,
 });
 
-/** Answers by URL; who is not in a table does not answer. */
+/** Responses by URL. A URL without an entry does not respond. */
 let members: Map<string, PeerMembers>;
 let versions: Map<string, PeerVersions>;
 let downgrades: Map<string, boolean>;
@@ -88,14 +88,14 @@ async function problemOf(options: Options): Promise<string> {
   return (error as Error).message;
 }
 
-describe('a founder', () => {
-  it('founds when none of the others answers', async () => {
+describe('bootstrapping a new cluster', () => {
+  it('succeeds when no peer responds', async () => {
     const begun = await start({});
     expect(begun).toMatchObject({ kind: 'new', name: 'm1', clusterToken: 'etcd-cluster' });
     expect(asked).toEqual([`members ${url(2)} 1000`, `members ${url(3)} 1000`]);
   });
 
-  it('founds when the others do not know it, or not as one that has run', async () => {
+  it('succeeds when peers do not list this member as started', async () => {
     members.set(url(2), { clusterId: CLUSTER, members: [member(ID1, 1), member(ID2, 2)] });
     await expect(start({})).resolves.toMatchObject({ kind: 'new' });
     const other = member(ID2, 2, { clientUrls: ['http://10.0.0.2:2379'] });
@@ -103,18 +103,18 @@ describe('a founder', () => {
     await expect(start({})).resolves.toMatchObject({ kind: 'new' });
   });
 
-  it('does not found a cluster in which it has run before', async () => {
+  it('fails if the member has already been bootstrapped', async () => {
     const self = member(ID1, 1, { name: 'm1', clientUrls: ['http://10.0.0.1:2379'] });
     members.set(url(3), { clusterId: CLUSTER, members: [self, member(ID3, 3)] });
     expect(await problemOf({})).toBe('member 3ebc01aec68d6d70 has already been bootstrapped');
   });
 
-  it('asks nobody when it is alone', async () => {
+  it('queries no peer in a single-member cluster', async () => {
     await start({ initialCluster: `m1=${url(1)}` });
     expect(asked).toEqual([]);
   });
 
-  it('may announce itself by a name for the host of the initial cluster', async () => {
+  it('accepts an advertised host name that resolves to the listed address', async () => {
     const initialCluster = `m1=http://one.example:2380,m2=${url(2)}`;
     names.set('one.example', '10.0.0.1');
     const begun = await start({ initialCluster });
@@ -135,17 +135,17 @@ describe('a founder', () => {
       { initialCluster: `m1=${url(1)},m2=${url(1)}` },
       'initial cluster m1=http://10.0.0.1:2380,m2=http://10.0.0.1:2380 has duplicate url',
     ],
-  ])('%s is refused', async (options, problem) => {
+  ])('rejects %s', async (options, problem) => {
     expect(await problemOf(options)).toBe(problem);
   });
 });
 
-describe('a joiner', () => {
+describe('joining an existing cluster', () => {
   const existing = { initialClusterState: 'existing' } as const;
   const NEW_ID = 0xffff_ffff_ffff_fff7n as MemberId;
 
   beforeEach(() => {
-    // Added while the cluster ran, so its id is not the one of a founder.
+    // The member was added at run time, so its ID differs from an initial member's.
     const list = [member(ID3, 3), member(NEW_ID, 1), member(ID2, 2, { name: 'm2' })];
     for (const host of [2, 3]) {
       members.set(url(host), { clusterId: CLUSTER, members: list });
@@ -154,7 +154,7 @@ describe('a joiner', () => {
     }
   });
 
-  it('takes its id and the cluster’s from the members that are there', async () => {
+  it('gets the member ID and the cluster ID from peers', async () => {
     expect(await start(existing)).toEqual({
       kind: 'existing',
       clusterId: CLUSTER,
@@ -173,14 +173,14 @@ describe('a joiner', () => {
     ]);
   });
 
-  it('asks one after the other, and says who did not answer', async () => {
+  it('tries peers in order, and logs those that do not respond', async () => {
     members.delete(url(2));
     await expect(start(existing)).resolves.toMatchObject({ memberId: NEW_ID });
     const warning = { msg: 'failed to get cluster response', address: `${url(2)}/members` };
     expect(lines).toMatchObject([warning]);
   });
 
-  it('needs somebody who knows the cluster', async () => {
+  it('fails if no peer returns a member list', async () => {
     members.clear();
     expect(await problemOf(existing)).toBe(
       'cannot fetch cluster info from peer urls: ' +
@@ -193,7 +193,7 @@ describe('a joiner', () => {
     );
   });
 
-  it('must have been told of every member, and no more', async () => {
+  it('fails if the member count differs from --initial-cluster', async () => {
     members.set(url(2), { clusterId: CLUSTER, members: [member(ID2, 2)] });
     expect(await problemOf(existing)).toBe(
       'error validating peerURLs {ClusterID:cd11e86392339c47 Members:[&{ID:ee274cacce804b21 ' +
@@ -202,7 +202,7 @@ describe('a joiner', () => {
     );
   });
 
-  it('must find each of them in its initial cluster, by address', async () => {
+  it('fails if a member matches no peer URL in --initial-cluster', async () => {
     const list = [member(ID2, 2), member(ID3, 7), member(NEW_ID, 1)];
     members.set(url(2), { clusterId: CLUSTER, members: list });
     const problem = await problemOf(existing);
@@ -213,7 +213,7 @@ describe('a joiner', () => {
     );
   });
 
-  it('waits for names to become known', async () => {
+  it('retries DNS lookups', async () => {
     const initialCluster = `m1=${url(1)},m2=${url(2)},m3=http://three.example:2380`;
     const starting = start({ ...existing, initialCluster });
     await clock.settle();
@@ -237,31 +237,31 @@ describe('a joiner', () => {
   it.each([
     ['3.8.0', 'too high', { 'maximum-cluster-version-supported': '3.7.0' }],
     ['2.3.0', 'too low', { 'minimum-cluster-version-supported': '3.0.0' }],
-  ])('does not fit into a cluster of version %s', async (cluster, side, limit) => {
+  ])('rejects the incompatible cluster version %s', async (cluster, side, limit) => {
     versions.set(url(3), { server: cluster, cluster });
     expect(await problemOf(existing)).toBe('incompatible with current running cluster');
     const msg = `cluster version of remote member is not compatible; ${side}`;
     expect(lines).toMatchObject([{ msg, 'remote-member-cluster-version': cluster, ...limit }]);
   });
 
-  it('needs one member that says the version', async () => {
+  it('requires one peer to report the cluster version', async () => {
     versions.set(url(2), { server: '3.7.1', cluster: 'not_decided' });
     await expect(start(existing)).resolves.toMatchObject({ memberId: NEW_ID });
     versions.delete(url(3));
     expect(await problemOf(existing)).toBe('incompatible with current running cluster');
   });
 
-  it('while a downgrade is under way must be of the line below', async () => {
+  it('during a downgrade requires a server one minor version below the cluster', async () => {
     downgrades.set(url(2), true);
     expect(await problemOf(existing)).toBe('incompatible with current running cluster');
     for (const host of [2, 3]) versions.set(url(host), { server: '3.8.0', cluster: '3.8.0' });
     await expect(start(existing)).resolves.toMatchObject({ memberId: NEW_ID });
-    // The first that can say it says it for all.
+    // The first response decides the downgrade status.
     downgrades.delete(url(2));
     expect(await problemOf(existing)).toBe('incompatible with current running cluster');
   });
 
-  it('counts learners against its own limit', async () => {
+  it('enforces the local --max-learners', async () => {
     const learner = { isLearner: true };
     const list = [member(ID2, 2), member(ID3, 3, learner), member(NEW_ID, 1, learner)];
     members.set(url(2), { clusterId: CLUSTER, members: list });
@@ -269,7 +269,7 @@ describe('a joiner', () => {
     await expect(start({ ...existing, maxLearners: 2 })).resolves.toBeTruthy();
   });
 
-  it('must be named in its own initial cluster', async () => {
+  it('requires the local name in --initial-cluster', async () => {
     expect(await problemOf({ ...existing, name: 'm4' })).toContain('local name "m4"');
   });
 });

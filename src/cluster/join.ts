@@ -1,9 +1,9 @@
 /**
- * How a member without a log begins: as one of the founders of a cluster, or as a member that a
- * running cluster was told about. Either way others are asked first, so that nobody founds a
- * cluster a second time and nobody joins one that it does not fit into.
+ * Decides how a member without a WAL starts: by bootstrapping a new cluster, or by joining one that
+ * it was added to. It first queries the other members, so that it neither bootstraps twice nor
+ * joins an incompatible cluster.
  *
- * Refusals are `BootstrapError` with etcd's texts. It looks at no file and changes nothing.
+ * Failures are `BootstrapError`s with etcd's messages. The data directory is not touched.
  */
 
 import { isIP } from 'node:net';
@@ -31,68 +31,68 @@ import type { Log } from '../log/log.ts';
 import type { PeerMembers, PeerRequests } from '../peer/client.ts';
 import {
   BootstrapError,
-  type Founding,
-  foundingMembers,
+  bootstrapMembers,
   type NamedMember,
+  type NewCluster,
   type Start,
 } from '../replica/bootstrap.ts';
 import type { Member } from '../replica/members.ts';
 
 interface JoinDeps {
   readonly config: Settings;
-  /** How long one question to another member about its version may take. */
+  /** The timeout of each request for a peer's version or downgrade status. */
   readonly requestTimeoutMs: number;
   readonly peers: PeerRequests;
   readonly resolve: Resolve;
   readonly clock: Pick<Clock, 'every'>;
   readonly log: Log;
-  /** All founders begin at this moment: none need be asked whether this one is known already. */
-  readonly foundsTogether?: boolean;
-  /** Ends the search for the founders of a cluster. */
+  /** All initial members start together, so the "already bootstrapped" check is skipped. */
+  readonly bootstrapsTogether?: boolean;
+  /** Cancels discovery. */
   readonly signal: AbortSignal;
 }
 
-/** Discovery has refused this member; nothing was founded. */
+/** Discovery failed, so no cluster was bootstrapped. */
 export class DiscoveryError extends BootstrapError {
   constructor(reason: string) {
     super(`failed to join discovery cluster (${reason})`);
   }
 }
 
-/** etcd: a founder that does not answer at once has probably not been started. */
+/** Short, as in etcd: an initial member that is slow to respond has probably not started. */
 const BOOTSTRAPPED_TIMEOUT_MS = 1000;
 const MEMBERS_TIMEOUT_MS = 10_000;
 
-/** For a data folder without a log. Rejects with `BootstrapError`. */
+/** Chooses how to start from a data directory without a WAL. Rejects with `BootstrapError`. */
 export function chooseStart(deps: JoinDeps): Promise<Start> {
   const urls = new PeerUrls(deps.resolve, deps.clock);
   return deps.config.initialClusterState === 'existing'
     ? joinExisting(deps, urls)
-    : foundNew(deps, urls);
+    : bootstrapNew(deps, urls);
 }
 
-async function foundNew(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
+async function bootstrapNew(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   const { config } = deps;
-  const problem = await founderProblem(config, urls);
+  const problem = await initialClusterProblem(config, urls);
   if (problem !== null) throw new BootstrapError(problem);
-  const founding = foundingOf(config);
-  const founders = foundingMembers(founding);
-  const self = localMember(founders, config);
-  if (deps.foundsTogether !== true && (await isBootstrapped(deps, self, founders))) {
+  const bootstrap = bootstrapOf(config);
+  const initialMembers = bootstrapMembers(bootstrap);
+  const self = localMember(initialMembers, config);
+  if (deps.bootstrapsTogether !== true && (await isBootstrapped(deps, self, initialMembers))) {
     throw new BootstrapError(`member ${hexId(self.id)} has already been bootstrapped`);
   }
   checkLearners(config, []);
-  if (config.discoveryEndpoints.length === 0) return { kind: 'new', ...founding };
+  if (config.discoveryEndpoints.length === 0) return { kind: 'new', ...bootstrap };
   deps.log.info('Bootstrapping cluster using v3 discovery.');
   const initialCluster = await discovered(deps, self.id);
   const duplicate = duplicateProblem(initialClusterUrls(initialCluster), 'discovery');
   if (duplicate !== null) throw new BootstrapError(duplicate);
-  return { kind: 'new', ...foundingOf({ ...config, initialCluster }) };
+  return { kind: 'new', ...bootstrapOf({ ...config, initialCluster }) };
 }
 
-/** The founders by way of a discovery service, in the form of --initial-cluster. */
+/** Gets the initial members from the discovery service, formatted as `--initial-cluster`. */
 async function discovered(deps: JoinDeps, self: MemberId): Promise<string> {
-  // Loaded when it is asked for, as few members are: it needs a client, and that takes time.
+  // Imported lazily: few members use discovery, and the client that it needs is slow to load.
   const { discoverCluster } = await import('./discovery.ts');
   try {
     return await discoverCluster(deps, self, deps.config.initialCluster);
@@ -101,15 +101,15 @@ async function discovered(deps: JoinDeps, self: MemberId): Promise<string> {
   }
 }
 
-/** What founders are told by their flags. */
-export type FounderSettings = Pick<
+/** The settings needed to bootstrap a new cluster. */
+export type InitialClusterSettings = Pick<
   Settings,
   'name' | 'initialCluster' | 'initialClusterToken' | 'initialAdvertisePeerUrls'
 >;
 
-/** What this member announces may name its host otherwise than the initial cluster does. */
-export async function founderProblem(
-  config: FounderSettings,
+/** Like `bootstrapProblem`, but accepts advertised URLs that resolve to the listed addresses. */
+export async function initialClusterProblem(
+  config: InitialClusterSettings,
   urls: PeerUrls,
 ): Promise<string | null> {
   const problem = bootstrapProblem(config);
@@ -121,7 +121,7 @@ export async function founderProblem(
     : problem;
 }
 
-export function foundingOf(config: FounderSettings): Founding {
+export function bootstrapOf(config: InitialClusterSettings): NewCluster {
   const members = initialClusterUrls(config.initialCluster);
   return {
     name: config.name,
@@ -144,18 +144,18 @@ function otherUrls(members: readonly NamedMember[], self: NamedMember): readonly
     .sort();
 }
 
-/** All are asked at once, and the first good answer counts. Without one: no. */
+/** Whether the first peer to return a member list shows `self` as started. False if none does. */
 async function isBootstrapped(
   { peers }: JoinDeps,
   self: NamedMember,
-  founders: readonly NamedMember[],
+  initialMembers: readonly NamedMember[],
 ): Promise<boolean> {
-  const asked = otherUrls(founders, self).map(async (url) => {
+  const requests = otherUrls(initialMembers, self).map(async (url) => {
     const { members } = await peers.members(url, BOOTSTRAPPED_TIMEOUT_MS);
     if (members.length === 0) throw new Error('no members');
     return members;
   });
-  const members = await Promise.any(asked).catch(() => []);
+  const members = await Promise.any(requests).catch(() => []);
   return members.some(({ id, clientUrls }) => id === self.id && clientUrls.length > 0);
 }
 
@@ -163,7 +163,7 @@ async function joinExisting(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   const { config } = deps;
   const problem = joinProblem(config);
   if (problem !== null) throw new BootstrapError(problem);
-  const local = foundingMembers(foundingOf(config));
+  const local = bootstrapMembers(bootstrapOf(config));
   const self = localMember(local, config);
   const existing = await fetchMembers(deps, otherUrls(local, self));
   const memberId = await assignedId(existing, local, self, urls);
@@ -176,14 +176,14 @@ async function joinExisting(deps: JoinDeps, urls: PeerUrls): Promise<Start> {
   const hasRun = existing.members.some(
     ({ id, clientUrls }) => id === memberId && clientUrls.length > 0,
   );
-  // Of two voters, the other has every committed entry, and cannot lead without this one's vote.
+  // With two voters, the other has every committed entry and needs this one's vote to lead.
   const voters = existing.members.filter(({ isLearner }) => !isLearner).length;
   if (!hasRun || voters <= 2) return start;
   deps.log.warn('the member has run before but has no WAL; it will not vote until it catches up');
   return { ...start, hasLostWal: true };
 }
 
-/** etcd: also where there are none, since the maximum may be negative. */
+/** As in etcd, this also runs for a new cluster, where a negative `--max-learners` fails it. */
 function checkLearners({ maxLearners }: Settings, members: readonly { isLearner: boolean }[]) {
   if (members.filter(({ isLearner }) => isLearner).length <= maxLearners) return;
   throw new BootstrapError('membership: too many learner members in cluster');
@@ -196,8 +196,8 @@ async function fetchMembers(
   const cannot = 'cannot fetch cluster info from peer urls';
   for (const url of urls) {
     try {
-      const answer = await peers.members(url, MEMBERS_TIMEOUT_MS);
-      if (answer.members.length > 0) return { ...answer, members: byId(answer.members) };
+      const response = await peers.members(url, MEMBERS_TIMEOUT_MS);
+      if (response.members.length > 0) return { ...response, members: byId(response.members) };
     } catch (error) {
       log.warn('failed to get cluster response', {
         address: `${url}/members`,
@@ -215,8 +215,8 @@ function byId(members: readonly Member[]): readonly Member[] {
 }
 
 /**
- * The id under which the running cluster knows this member: each of its members must be one of the
- * initial cluster, by its peer URLs.
+ * Returns the ID that the running cluster assigned to this member. Every member of that cluster
+ * must match an entry of `--initial-cluster` by its peer URLs.
  */
 async function assignedId(
   existing: PeerMembers,
@@ -246,8 +246,8 @@ async function assignedId(
 }
 
 /**
- * etcd: at least one other member says the cluster's version, and none says one that this server
- * cannot be part of. While a downgrade is under way only the next line may be joined, downwards.
+ * As in etcd, at least one peer must report a cluster version, and all reported versions must be
+ * supported. During a downgrade, only the minor version just above this server's is supported.
  */
 async function isCompatible(
   deps: JoinDeps,
@@ -258,12 +258,12 @@ async function isCompatible(
   const others = members.filter(({ id }) => id !== self);
   const versions = await Promise.all(
     others.map((member) =>
-      firstAnswer(deps, member, (url) => peers.version(url, requestTimeoutMs)),
+      firstResponse(deps, member, (url) => peers.version(url, requestTimeoutMs)),
     ),
   );
   const own = must(parseVersion(SERVER_VERSION), 'the own version is one');
   let [low, high] = [must(parseVersion(MIN_CLUSTER_VERSION), 'a version'), own];
-  // A silent member would cost another timeout.
+  // Skip unresponsive members, each of which would cost another timeout.
   const reachable = others.filter((_, at) => versions[at] !== null);
   if (await isDowngrading(deps, reachable)) low = high = { ...own, minor: own.minor + 1 };
   let isKnown = false;
@@ -301,11 +301,11 @@ function sideOf(version: Version, low: Version, high: Version): 'low' | 'high' |
   return compareMinor(high, version) < 0 ? 'high' : null;
 }
 
-/** The first member that can say it says it for all. */
+/** Returns the downgrade status from the first member that responds; false if none does. */
 async function isDowngrading(deps: JoinDeps, others: readonly Member[]): Promise<boolean> {
   const { peers, log, requestTimeoutMs } = deps;
   for (const member of others) {
-    const enabled = await firstAnswer(deps, member, (url) =>
+    const enabled = await firstResponse(deps, member, (url) =>
       peers.downgradeEnabled(url, requestTimeoutMs),
     );
     if (enabled !== null) return enabled;
@@ -314,15 +314,15 @@ async function isDowngrading(deps: JoinDeps, others: readonly Member[]): Promise
   return false;
 }
 
-/** Of the URLs of one member, in order; `null` when none answers. */
-async function firstAnswer<T>(
+/** Tries a member's peer URLs in order. Returns the first response, or `null` if all fail. */
+async function firstResponse<T>(
   { log }: Pick<JoinDeps, 'log'>,
   member: Pick<Member, 'id' | 'peerUrls'>,
-  ask: (url: string) => Promise<T>,
+  send: (url: string) => Promise<T>,
 ): Promise<T | null> {
   for (const url of member.peerUrls) {
     try {
-      return await ask(url);
+      return await send(url);
     } catch (error) {
       log.warn('failed to reach the peer URL', {
         address: url,
@@ -338,7 +338,7 @@ function textOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-/** As etcd prints a cluster. */
+/** Formats a cluster as etcd does in error messages. */
 function goCluster({ clusterId, members }: { clusterId: ClusterId; members: readonly Member[] }) {
   const each = members.map(({ id, peerUrls, isLearner, name, clientUrls }) => {
     const raft = `RaftAttributes:{PeerURLs:[${peerUrls.join(' ')}] IsLearner:${isLearner}}`;
@@ -348,20 +348,20 @@ function goCluster({ clusterId, members }: { clusterId: ClusterId; members: read
   return `{ClusterID:${hexId(clusterId)} Members:[${each.join(' ')}] RemovedMemberIDs:[]}`;
 }
 
-// Whether two lists of peer URLs mean the same places. etcd compares them as text and, only where
-// that differs, once more with names of hosts replaced by their addresses.
+// Compares two lists of peer URLs as etcd does: first as text and, if they differ, again with host
+// names resolved to addresses.
 
-/** The first address of a host name. */
+/** Resolves a host name to its first address. */
 type Resolve = (host: string) => Promise<string>;
 
-/** etcd: how long names may take to become known, all in all, and between two attempts. */
+/** As in etcd, failed DNS lookups are retried every `RETRY_MS` for this long in total. */
 const RESOLVE_MS_MAX = 30_000;
 const RETRY_MS = 1000;
 
-/** The waits are bounded, so nobody ends them early. */
+/** A signal that never aborts. The retries are bounded, so they need no cancellation. */
 const NEVER = new AbortController().signal;
 
-/** Compares lists; all names together may take half a minute to become known. */
+/** Compares URL lists. All lookups of one instance share a retry budget of 30 seconds. */
 export class PeerUrls {
   readonly #resolve: Resolve;
   readonly #clock: Pick<Clock, 'every'>;
@@ -372,13 +372,16 @@ export class PeerUrls {
     this.#clock = clock;
   }
 
-  /** Why the lists differ, in etcd's words; `null` when they do not. */
+  /** Returns etcd's message for how the lists differ, or `null` if they are equivalent. */
   async difference(a: readonly string[], b: readonly string[]): Promise<string | null> {
     if (a.length !== b.length) return `len(${goList(a)}) != len(${goList(b)})`;
     const [left, right] = [[...a].sort(), [...b].sort()];
     if (left.every((url, at) => url === right[at])) return null;
     try {
-      const [resolvedLeft, resolvedRight] = [await this.#all(left), await this.#all(right)];
+      const [resolvedLeft, resolvedRight] = [
+        await this.#resolveAll(left),
+        await this.#resolveAll(right),
+      ];
       const at = resolvedLeft.findIndex((url, position) => url !== resolvedRight[position]);
       if (at < 0) return null;
       const texts = [resolvedLeft[at] ?? '', resolvedRight[at] ?? ''].map(goQuote);
@@ -388,13 +391,13 @@ export class PeerUrls {
     }
   }
 
-  async #all(urls: readonly string[]): Promise<readonly string[]> {
+  async #resolveAll(urls: readonly string[]): Promise<readonly string[]> {
     const resolved: string[] = [];
-    for (const url of urls) resolved.push(await this.#one(url));
+    for (const url of urls) resolved.push(await this.#resolveUrl(url));
     return resolved.sort();
   }
 
-  async #one(text: string): Promise<string> {
+  async #resolveUrl(text: string): Promise<string> {
     const { scheme, host, port } = splitUrl(checkUrl(text));
     if (scheme === 'unix' || scheme === 'unixs' || host === 'localhost') return text;
     const address = await this.#address(text, host);
@@ -419,12 +422,12 @@ export class PeerUrls {
   }
 }
 
-/** One way to write each IPv6 address. */
+/** Returns an IPv6 address in canonical form, and any other host unchanged. */
 function normalAddress(host: string): string {
   return isIP(host) === 6 ? new URL(`http://[${host}]`).hostname.slice(1, -1) : host;
 }
 
-/** As Go's %q of a list. */
+/** Formats a list like Go's `%q`. */
 function goList(texts: readonly string[]): string {
   return `[${texts.map(goQuote).join(' ')}]`;
 }

@@ -30,7 +30,7 @@ function joint(strict = true): ChangeMembers {
       async version(url) {
         asked.push(url);
         const own = { server: '3.7.1', cluster: '3.7.0' };
-        // Others say nothing of it.
+        // Members without support omit the field.
         return (await knows(url)) ? { ...own, jointChanges: true } : own;
       },
     },
@@ -48,8 +48,8 @@ const disconnect = (...ids: number[]): void => {
   for (const id of ids) cluster.active.delete(memberId(id));
 };
 
-describe('several changes at once', () => {
-  it('are one entry, and take effect together', async () => {
+describe('joint membership changes', () => {
+  it('are one entry, and apply atomically', async () => {
     const members = await joint()([remove(3), promote(4), add(5000)]);
     expect(cluster.joint).toEqual(['conf-change-v2 auto']);
     expect(members.filter(({ isLearner }) => isLearner)).toEqual([]);
@@ -62,7 +62,7 @@ describe('several changes at once', () => {
     });
   });
 
-  it('are only made where every member knows them', async () => {
+  it('require every member to support joint consensus', async () => {
     await joint()([remove(3), promote(4)]);
     expect(asked.sort()).toEqual([2, 3, 4].map((id) => `http://127.0.0.1:${10_000 + id}`));
     cluster = await FakeCluster.of(3, 1);
@@ -74,12 +74,12 @@ describe('several changes at once', () => {
     expect(cluster.joint).toEqual([]);
   });
 
-  it('are none when there are none', async () => {
+  it('propose nothing for an empty list', async () => {
     expect(await joint()([])).toHaveLength(4);
     expect(cluster.joint).toEqual([]);
   });
 
-  it('need a quorum of what will be to have started, and to be there', async () => {
+  it('require a quorum of the new voters to be started and connected', async () => {
     await expect(joint()([add(5000), add(5001), add(5002), add(5003)])).rejects.toBe(
       errors.memberNotEnoughStarted,
     );
@@ -87,7 +87,7 @@ describe('several changes at once', () => {
     cluster = await FakeCluster.of(3, 1);
     disconnect(2);
     await expect(joint()([add(5000), add(5001)])).rejects.toBe(errors.unhealthy);
-    // One that is away may leave.
+    // A member that is down can be removed.
     await joint()([remove(2), promote(4)]);
     expect(cluster.joint).toHaveLength(1);
   });
@@ -97,7 +97,7 @@ describe('several changes at once', () => {
     await expect(joint()(all)).rejects.toBe(errors.memberNotEnoughStarted);
   });
 
-  it('are checked one by one where that is possible before', async () => {
+  it('validate each step before proposing', async () => {
     await expect(joint()([remove(3), { add: [] }])).rejects.toBe(errors.memberBadUrls);
     await expect(joint()([remove(3), promote(9)])).rejects.toBe(errors.memberNotFound);
     cluster.match.set(memberId(4), 10);
@@ -107,12 +107,12 @@ describe('several changes at once', () => {
     expect(asked).toEqual([]);
   });
 
-  it('end with the verdict on the entry, as a whole', async () => {
+  it('fail as a whole if the entry is rejected on apply', async () => {
     await expect(joint()([remove(3), remove(9)])).rejects.toBe(errors.memberNotFound);
     const clash = [remove(3), add(10_002)];
     await expect(joint()(clash)).rejects.toBe(errors.peerUrlExist);
     expect(cluster.members.list()).toHaveLength(4);
-    // The URL of a member that leaves is free for one that comes.
+    // An added member may reuse the URL of a removed one.
     await joint()([remove(3), add(10_003)]);
   });
 });

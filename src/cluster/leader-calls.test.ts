@@ -3,13 +3,13 @@ import { FakeCluster, memberId } from '../../test/support/fake-cluster.ts';
 import { HandClock } from '../../test/support/hand-clock.ts';
 import { AssertionError } from '../base/assert.ts';
 import { type EtcdError, errors } from '../base/errors.ts';
-import { type AskLeader, createLeaderCalls } from './leader-calls.ts';
+import { type CallLeader, createLeaderCalls } from './leader-calls.ts';
 
 const TIMEOUT_MS = 7000;
 
 let cluster: FakeCluster;
 let clock: HandClock;
-let ask: AskLeader;
+let ask: CallLeader;
 /** The URLs asked, in order. */
 let asked: string[];
 let here: () => Promise<string>;
@@ -39,19 +39,19 @@ beforeEach(async () => {
   });
 });
 
-function call(answers: readonly EtcdError[] = []): {
+function call(finalErrors: readonly EtcdError[] = []): {
   ended: () => unknown;
   promise: Promise<string>;
 } {
   let ended: unknown = 'pending';
   const promise = ask({
-    here: () => here(),
-    notHere: errors.notLeader,
-    there: (url, signal) => {
+    runLocal: () => here(),
+    notLeaderError: errors.notLeader,
+    forward: (url, signal) => {
       asked.push(url);
       return there(url, signal);
     },
-    answers,
+    finalErrors,
   });
   promise.then(
     (value) => {
@@ -64,7 +64,7 @@ function call(answers: readonly EtcdError[] = []): {
   return { ended: () => ended, promise };
 }
 
-/** A question under way, waiting for time to pass. */
+/** Starts a call, and lets it run until it waits for the clock. */
 async function begun(answers: readonly EtcdError[] = []): Promise<() => unknown> {
   const { ended } = call(answers);
   await clock.settle();
@@ -74,8 +74,8 @@ async function begun(answers: readonly EtcdError[] = []): Promise<() => unknown>
 const refuse = (error: unknown) => () => Promise.reject(error);
 const unreachable = refuse(new Error('ECONNREFUSED'));
 
-describe('a question to the leader', () => {
-  it('is answered here when this member leads, be it an error', async () => {
+describe('a call forwarded to the leader', () => {
+  it('runs locally on the leader, and propagates its error', async () => {
     expect(await call().promise).toBe('here');
     here = refuse(errors.learnerNotReady);
     await expect(call().promise).rejects.toBe(errors.learnerNotReady);
@@ -83,7 +83,7 @@ describe('a question to the leader', () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it('goes to the URLs of the leader, one after the other', async () => {
+  it('tries the peer URLs of the leader in order', async () => {
     cluster.add({ id: memberId(4), peerUrls: ['http://a:1', 'http://b:1', 'http://c:1'] });
     cluster.lead = memberId(4);
     there = (url) => (url === 'http://b:1' ? Promise.resolve(url) : unreachable());
@@ -92,7 +92,7 @@ describe('a question to the leader', () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it('is asked again, after a pause, of whoever leads then', async () => {
+  it('is retried at the current leader after a pause', async () => {
     cluster.lead = memberId(2);
     there = unreachable;
     const ended = await begun();
@@ -104,7 +104,7 @@ describe('a question to the leader', () => {
     expect(ended()).toBe('http://127.0.0.1:10003');
   });
 
-  it('ends with an answer that is an error, and with no other', async () => {
+  it('fails on a final error, and is retried on any other', async () => {
     cluster.lead = memberId(2);
     there = refuse(errors.leaseNotFound);
     await expect(call([errors.leaseNotFound]).promise).rejects.toBe(errors.leaseNotFound);
@@ -116,7 +116,7 @@ describe('a question to the leader', () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it('comes back here when this member is elected, once it leads indeed', async () => {
+  it('runs locally once this member is elected and ready', async () => {
     cluster.lead = null;
     const ended = await begun();
     await clock.advance(1000);
@@ -130,7 +130,7 @@ describe('a question to the leader', () => {
     expect(asked).toEqual([]);
   });
 
-  it('ends without a leader when the time is up', async () => {
+  it('times out with noLeader if there is no leader', async () => {
     cluster.lead = null;
     const ended = await begun();
     await clock.advance(TIMEOUT_MS - 1);
@@ -139,14 +139,14 @@ describe('a question to the leader', () => {
     expect(ended()).toBe(errors.noLeader);
   });
 
-  it('waits for a leader that it has not heard of as a member', async () => {
+  it('waits if the leader is not in the member list', async () => {
     cluster.lead = memberId(9);
     const ended = await begun();
     await clock.advance(TIMEOUT_MS);
     expect(ended()).toBe(errors.noLeader);
   });
 
-  it('tells the one who is asked when the time is up, and when the member stops', async () => {
+  it('is cancelled on timeout, and when the member stops', async () => {
     cluster.lead = memberId(2);
     const signals: AbortSignal[] = [];
     there = (_url, signal) =>
@@ -166,7 +166,7 @@ describe('a question to the leader', () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it('leaves a silent leader as soon as another is elected', async () => {
+  it('abandons an unresponsive leader as soon as another is elected', async () => {
     cluster.lead = memberId(2);
     there = (_url, signal) =>
       new Promise((_resolve, reject) => signal.addEventListener('abort', reject));
@@ -192,7 +192,7 @@ describe('a question to the leader', () => {
     expect(calls.map((ended) => ended())).toEqual(Array(count).fill('done'));
   });
 
-  it('never hides a bug', async () => {
+  it('propagates assertion errors', async () => {
     cluster.lead = memberId(2);
     const bug = new AssertionError('broken');
     there = refuse(bug);

@@ -23,33 +23,33 @@ interface LeaderCallsDeps {
 }
 
 interface LeaderCall<T> {
-  /** Runs the call on this member, which leads. */
-  readonly here: () => Promise<T>;
-  /** The error of `here` after which the call is retried. All others are final. */
-  readonly notHere: EtcdError;
+  /** Runs the call locally, when this member is the leader. */
+  readonly runLocal: () => Promise<T>;
+  /** The error of `runLocal` after which the call is retried. All others are final. */
+  readonly notLeaderError: EtcdError;
   /** Sends the call to a peer URL of the leader. Must settle when the signal is aborted. */
-  readonly there: (url: string, signal: AbortSignal) => Promise<T>;
-  /** The errors of `there` that are final. After any other the call is retried. */
-  readonly answers: readonly EtcdError[];
+  readonly forward: (url: string, signal: AbortSignal) => Promise<T>;
+  /** The errors of `forward` that are final. After any other the call is retried. */
+  readonly finalErrors: readonly EtcdError[];
 }
 
 /**
  * Settles with the leader's response. When the request times out, rejects with `noLeader` if there
  * is none and with `timeout` otherwise. Rejects with `stopped` when the member stops.
  */
-export type AskLeader = <T>(call: LeaderCall<T>) => Promise<T>;
+export type CallLeader = <T>(call: LeaderCall<T>) => Promise<T>;
 
-/** `null`: the attempt failed, and the call is retried. */
+/** Resolves with `null` if the attempt failed and the call should be retried. */
 type Attempt<T> = Promise<{ readonly value: T } | null>;
 
-/** etcd: the pause after a leader that could not be reached. */
+/** The retry interval when the leader is unreachable, as in etcd. */
 const RETRY_MS = 50;
 
 export function createLeaderCalls({
   replica,
   clock,
   requestTimeoutMs,
-}: LeaderCallsDeps): AskLeader {
+}: LeaderCallsDeps): CallLeader {
   const leader = (): Member | null =>
     replica.lead === null ? null : replica.view().members.get(replica.lead);
   const retries = new RetryQueue(clock);
@@ -62,17 +62,17 @@ export function createLeaderCalls({
     retries.releaseAll();
   });
 
-  async function here<T>(call: LeaderCall<T>): Attempt<T> {
+  async function runLocal<T>(call: LeaderCall<T>): Attempt<T> {
     if (replica.lead !== replica.memberId) return null;
     try {
-      return { value: await call.here() };
+      return { value: await call.runLocal() };
     } catch (error) {
-      if (error !== call.notHere) throw error;
+      if (error !== call.notLeaderError) throw error;
       return null;
     }
   }
 
-  async function there<T>(call: LeaderCall<T>, signal: AbortSignal): Attempt<T> {
+  async function forward<T>(call: LeaderCall<T>, signal: AbortSignal): Attempt<T> {
     const target = leader();
     if (target === null || target.id === replica.memberId) return null;
     const attempt = new AbortController();
@@ -87,10 +87,10 @@ export function createLeaderCalls({
     }
   }
 
-  async function untilAnswered<T>(call: LeaderCall<T>, signal: AbortSignal): Promise<T> {
+  async function retryUntilDone<T>(call: LeaderCall<T>, signal: AbortSignal): Promise<T> {
     for (let isRetry = false; !signal.aborted; isRetry = true) {
       const before = changes;
-      const response = (await there(call, signal)) ?? (await here(call));
+      const response = (await forward(call, signal)) ?? (await runLocal(call));
       if (response !== null) {
         if (isRetry) retries.releaseAll();
         return response.value;
@@ -103,18 +103,18 @@ export function createLeaderCalls({
 
   return async (call) => {
     if (replica.stopping.aborted) throw errors.stopped;
-    // The usual case needs no timer.
-    const response = await here(call);
+    // A call that the local leader can serve needs no timer.
+    const response = await runLocal(call);
     if (response !== null) return response.value;
     if (replica.stopping.aborted) throw errors.stopped;
-    const over = new AbortController();
-    const end = (): void => over.abort();
-    const stopClock = clock.every(requestTimeoutMs, end);
+    const deadline = new AbortController();
+    const end = (): void => deadline.abort();
+    const stopTimer = clock.every(requestTimeoutMs, end);
     replica.stopping.addEventListener('abort', end);
     try {
-      return await untilAnswered(call, over.signal);
+      return await retryUntilDone(call, deadline.signal);
     } finally {
-      stopClock();
+      stopTimer();
       replica.stopping.removeEventListener('abort', end);
     }
   };
@@ -127,9 +127,10 @@ async function atAnyUrl<T>(
 ): Attempt<T> {
   for (const url of urls) {
     try {
-      return { value: await call.there(url, signal) };
+      return { value: await call.forward(url, signal) };
     } catch (error) {
-      if (error instanceof AssertionError || call.answers.some((one) => one === error)) throw error;
+      if (error instanceof AssertionError || call.finalErrors.some((one) => one === error))
+        throw error;
     }
     if (signal.aborted) break;
   }
@@ -146,7 +147,7 @@ class RetryQueue {
     this.#clock = clock;
   }
 
-  /** Also resolves when the signal is aborted. */
+  /** Resolves when the call is released or the signal is aborted. */
   wait(signal: AbortSignal): Promise<void> {
     if (signal.aborted) return Promise.resolve();
     return new Promise((resolve) => {

@@ -23,8 +23,8 @@ function transfer(): LeaderTransfer {
   });
 }
 
-describe('moving the leadership', () => {
-  it('says when it starts and when it is done', async () => {
+describe('leadership transfer', () => {
+  it('logs its start and finish', async () => {
     cluster.transfer = async () => {
       nowMs += 12;
     };
@@ -49,7 +49,7 @@ describe('moving the leadership', () => {
     ]);
   });
 
-  it('begins at the leader and ends at a voter, and is checked in this order', async () => {
+  it('checks that this member is the leader, then that the transferee is a voter', async () => {
     await expect(transfer().moveLeader(memberId(4))).rejects.toBe(errors.badLeaderTransferee);
     await expect(transfer().moveLeader(memberId(9))).rejects.toBe(errors.badLeaderTransferee);
     cluster.lead = memberId(2);
@@ -59,37 +59,37 @@ describe('moving the leadership', () => {
     expect(cluster.transferred).toEqual([]);
   });
 
-  it('tells when it takes too long', async () => {
+  it('rejects on timeout', async () => {
     cluster.transfer = () => Promise.reject(errors.timeoutLeaderTransfer);
     await expect(transfer().moveLeader(memberId(2))).rejects.toBe(errors.timeoutLeaderTransfer);
     expect(lines.map(({ msg }) => msg)).toEqual(['leadership transfer starting']);
   });
 });
 
-describe('a member that stops', () => {
-  it('hands over to the voter that has been connected longest', async () => {
+describe('leadership transfer at shutdown', () => {
+  it('picks the voter that has been connected longest', async () => {
     cluster.active.set(memberId(2), 500);
     cluster.active.set(memberId(3), 400);
     cluster.active.set(memberId(4), 100);
-    await transfer().handOver();
+    await transfer().transferBeforeStop();
     expect(cluster.transferred).toEqual([3n]);
   });
 
-  it('does not count on who is away', async () => {
+  it('skips disconnected voters', async () => {
     cluster.active.delete(memberId(2));
-    await transfer().handOver();
+    await transfer().transferBeforeStop();
     expect(cluster.transferred).toEqual([3n]);
     cluster.lead = memberId(1);
     cluster.active.delete(memberId(3));
-    await expect(transfer().handOver()).rejects.toBe(errors.unhealthy);
+    await expect(transfer().transferBeforeStop()).rejects.toBe(errors.unhealthy);
   });
 
-  it('has nothing to hand over when another one leads', async () => {
+  it('is skipped on a follower', async () => {
     cluster.lead = memberId(3);
-    await transfer().handOver();
+    await transfer().transferBeforeStop();
     cluster.lead = null;
     const first = lines;
-    await transfer().handOver();
+    await transfer().transferBeforeStop();
     expect([...first, ...lines]).toEqual([
       {
         level: 'info',
@@ -102,9 +102,9 @@ describe('a member that stops', () => {
     expect(cluster.transferred).toEqual([]);
   });
 
-  it('has nobody to hand over to when it is the only voter', async () => {
+  it('is skipped for a single voter', async () => {
     cluster = await FakeCluster.of(1, 1);
-    await transfer().handOver();
+    await transfer().transferBeforeStop();
     expect(lines).toMatchObject([
       { msg: 'skipped leadership transfer for single voting member cluster' },
     ]);

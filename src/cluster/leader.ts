@@ -20,22 +20,21 @@ interface LeaderTransferDeps {
   };
   readonly clock: Pick<Clock, 'monotonic'>;
   readonly log: Log;
-  /** How long a member that stops waits for its successor: the others would wait no longer. */
+  /** Bounds the transfer at shutdown. After this long, an election would be just as fast. */
   readonly electionTimeoutMs: number;
 }
 
 export interface LeaderTransfer {
   /**
-   * Resolves when `to` leads, at once when it does already. Rejects with `notLeader` where this
-   * member does not lead, with `badLeaderTransferee` unless `to` is a voter, with
-   * `timeoutLeaderTransfer`.
+   * Resolves when `to` is the leader. Rejects with `notLeader` if this member is not the leader,
+   * with `badLeaderTransferee` if `to` is not a voter, or with `timeoutLeaderTransfer`.
    */
   moveLeader(to: MemberId): Promise<void>;
   /**
-   * To the voter that has been connected longest. Does nothing when this member does not lead, or
-   * has no other voter; rejects with `unhealthy` when no other is there, or as `moveLeader`.
+   * Transfers leadership to the longest-connected voter. Does nothing on a follower or a sole
+   * voter. Rejects with `unhealthy` if no other voter is connected, or as `moveLeader` does.
    */
-  handOver(): Promise<void>;
+  transferBeforeStop(): Promise<void>;
 }
 
 export function createLeaderTransfer({
@@ -71,7 +70,7 @@ export function createLeaderTransfer({
     });
   }
 
-  /** The voter with the oldest connection; among equals the one with the lowest id. */
+  /** Returns the voter with the oldest connection. The lowest ID wins a tie. */
   function longestConnected(voters: readonly Member[]): MemberId | null {
     let longest: { readonly id: MemberId; readonly since: number } | null = null;
     for (const { id } of voters) {
@@ -87,7 +86,7 @@ export function createLeaderTransfer({
       await transfer(to);
     },
 
-    async handOver() {
+    async transferBeforeStop() {
       if (replica.lead !== replica.memberId) return skip('; local server is not leader');
       const voters = replica
         .view()

@@ -42,8 +42,8 @@ const grant = (lease: number, ttl: number) =>
 const remaining = (lease: number): number =>
   services.member.state.lessor.get(id(lease))?.remainingTtl ?? -1;
 
-describe('the time that leases have left', () => {
-  it('is told every five minutes, of those that are long', async () => {
+describe('a lease checkpoint', () => {
+  it('is proposed every five minutes for long leases', async () => {
     await grant(1, 1000);
     await grant(2, 301);
     await grant(3, 300);
@@ -61,7 +61,7 @@ describe('the time that leases have left', () => {
     expect(told[1]).toEqual([{ id: 1n, remainingTtl: 400 }]);
   });
 
-  it('counts for the next leader', async () => {
+  it('preserves the remaining TTL across a leader change', async () => {
     await grant(1, 1000);
     await services.clock.advance(INTERVAL_MS + TICK_MS);
     const { lessor } = services.member.state;
@@ -71,7 +71,7 @@ describe('the time that leases have left', () => {
     expect(left).toMatchObject({ ttl: 700, grantedTtl: 1000 });
   });
 
-  it('is taken back when a lease is renewed, once', async () => {
+  it('is cleared once when the lease is renewed', async () => {
     await grant(1, 1000);
     await services.clock.advance(INTERVAL_MS + TICK_MS);
     told = [];
@@ -82,7 +82,7 @@ describe('the time that leases have left', () => {
     expect(remaining(1)).toBe(0);
   });
 
-  it('is not told of a lease that has just been renewed', async () => {
+  it('skips a lease that has just been renewed', async () => {
     await grant(1, 1000);
     await services.clock.advance(INTERVAL_MS - TICK_MS);
     await services.run(services.lease.renew({ id: id(1) }));
@@ -90,7 +90,7 @@ describe('the time that leases have left', () => {
     expect(told).toEqual([]);
   });
 
-  it('is told in entries of bounded length', async () => {
+  it('is split into entries of bounded size', async () => {
     const many = limits.leaseCheckpointsPerEntryMax + 1;
     const { lessor } = services.member.state;
     for (let i = 1; i <= many; i++) lessor.grant(id(i), 1000);
@@ -98,7 +98,7 @@ describe('the time that leases have left', () => {
     expect(told.map(({ length }) => length)).toEqual([many - 1, 1]);
   });
 
-  it('is told by the leader only, whose five minutes begin with its leadership', async () => {
+  it('is proposed only by the leader, first five minutes after its election', async () => {
     await grant(1, 1000);
     const { lessor } = services.member.state;
     await services.clock.advance(INTERVAL_MS / 2);
@@ -112,7 +112,7 @@ describe('the time that leases have left', () => {
     expect(told).toHaveLength(1);
   });
 
-  it('may be told the next time when it could not be told now', async () => {
+  it('tolerates a failed proposal, but propagates other errors', async () => {
     await grant(1, 1000);
     refuse = errors.timeout;
     await services.clock.advance(INTERVAL_MS + TICK_MS);

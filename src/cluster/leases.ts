@@ -1,6 +1,4 @@
-/**
- * What the leader does for the leases of all: it keeps their time, and tells the others of it.
- */
+/** The leader's lease duties: serving renewals and TTLs, and checkpointing remaining TTLs. */
 
 import { EtcdError, errors, expectEtcdError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
@@ -9,34 +7,34 @@ import type { Key, LeaseId } from '../base/types.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { View } from '../replica/state-machine.ts';
 
-// The primary lessor is asked by its own clients, and by other members for theirs. Answers that
-// depend on which leases exist wait until everything committed is applied.
+// The primary lessor serves local clients and requests that followers forward. A response that
+// depends on which leases exist waits until all committed entries are applied.
 
 interface PrimaryLeasesDeps {
   readonly replica: Pick<Replica, 'commit' | 'whenApplied' | 'propose'> & {
     view(): Pick<View, 'lessor'>;
   };
   readonly clock: Pick<Clock, 'monotonic'>;
-  /** Whether remaining times are told to the other members (feature gate LeaseCheckpoint). */
+  /** Whether remaining TTLs are replicated (feature gate `LeaseCheckpoint`). */
   readonly checkpoints: boolean;
 }
 
 export interface LeaseTimes {
-  /** Whole seconds that remain; not positive just before the end. */
+  /** The remaining TTL in whole seconds. Zero or negative for a lease about to be revoked. */
   readonly ttl: number;
   readonly grantedTtl: number;
   readonly keys: readonly Key[];
 }
 
 export interface PrimaryLeases {
-  /** Rejects with `timeoutWaitAppliedIndex` after a second. */
+  /** Waits for the commit index to be applied. Rejects with `timeoutWaitAppliedIndex` after 1 s. */
   caughtUp(): Promise<void>;
   /**
-   * The granted TTL after a renewal; 0 for a lease that is missing, also one that had expired and
-   * is revoked at last. Rejects with `notPrimaryLessor`.
+   * Renews the lease and returns its granted TTL. Returns 0 for a missing lease, and for an expired
+   * one after it has been revoked. Rejects with `notPrimaryLessor`.
    */
   renew(id: LeaseId): Promise<number>;
-  /** The same without a wait; `null`, and nothing has changed, where there may be one. */
+  /** The synchronous fast path of `renew`. Returns `null`, with no effect, if `renew` is needed. */
   renewNow(id: LeaseId): number | null;
   /** `null` for a missing lease. Rejects with `notPrimaryLessor`. */
   timeToLive(id: LeaseId): Promise<LeaseTimes | null>;
@@ -54,16 +52,16 @@ export function createPrimaryLeases({
     async renew(id) {
       const { lessor } = replica.view();
       const lease = lessor.get(id);
-      // Read before, for the renewal forgets it here and only here.
+      // Read this first: the renewal clears the checkpoint, but only on this member.
       const isCheckpointed = checkpoints && lease !== null && lease.remainingTtl > 0;
       const ttl = await lessor.renewed(id, clock.monotonic());
-      if (isCheckpointed && ttl > 0) await forgetCheckpoint(replica, id);
+      if (isCheckpointed && ttl > 0) await clearCheckpoint(replica, id);
       return ttl;
     },
 
     renewNow(id) {
       const { lessor } = replica.view();
-      // The other members are to forget what a checkpoint has left, which goes through the log.
+      // Clearing a checkpoint on the other members takes a proposal, so `renew` is needed.
       if ((lessor.get(id)?.remainingTtl ?? 0) > 0) return null;
       const renewal = lessor.renew(id, clock.monotonic());
       return renewal.case === 'renewed' ? renewal.ttlSeconds : null;
@@ -77,10 +75,10 @@ export function createPrimaryLeases({
       const found = lessor.timeToLive(id, clock.monotonic());
       if (found === null) return null;
       return {
-        // etcd: 0 in the last second, and in the first one after the end; never -0.
+        // Truncate toward zero, as etcd does. Adding 0 turns -0 into 0.
         ttl: Math.trunc(found.remainingMs / 1000) + 0,
         grantedTtl: found.grantedTtl,
-        // Copied only for who asks: a lease may hold very many.
+        // The keys are copied only on demand, because a lease may have very many.
         get keys() {
           return found.keys;
         },
@@ -89,8 +87,8 @@ export function createPrimaryLeases({
   };
 }
 
-/** etcd: a failure is not the client's affair; the next leader then counts less time. */
-async function forgetCheckpoint(replica: Pick<Replica, 'propose'>, id: LeaseId): Promise<void> {
+/** Clears the checkpoint. As in etcd, failure is ignored: the next leader uses a shorter TTL. */
+async function clearCheckpoint(replica: Pick<Replica, 'propose'>, id: LeaseId): Promise<void> {
   try {
     await replica.propose('leaseCheckpoint', { checkpoints: [{ id, remainingTtl: 0 }] });
   } catch (error) {
@@ -98,11 +96,11 @@ async function forgetCheckpoint(replica: Pick<Replica, 'propose'>, id: LeaseId):
   }
 }
 
-// Tells the other members every five minutes how much time long leases have left, so that a change
-// of the leader does not give them their whole TTL again (feature gate LeaseCheckpoint).
+// Replicates the remaining TTL of long leases every five minutes, so that a leader change does not
+// reset them to their full TTL (feature gate `LeaseCheckpoint`).
 //
-// All leases are looked at in one go, where etcd keeps a deadline for each: no more than five
-// minutes of a lease's time get lost either way. What a renewal makes void is taken back there.
+// All leases are checkpointed in one pass, whereas etcd schedules each separately. Either way a
+// checkpoint is at most five minutes old. `renew` clears the checkpoint of a renewed lease.
 
 interface LeaseCheckpointsDeps {
   readonly replica: Pick<Replica, 'propose'> & {
@@ -115,21 +113,21 @@ interface Checkpoint {
   readonly remainingTtl: number;
 }
 
-/** etcd: between checkpoints, and the TTL that is too short to have any. */
+/** etcd's checkpoint interval. Leases with a TTL no longer than this are not checkpointed. */
 const INTERVAL_SECONDS = 300;
 const INTERVAL_MS = INTERVAL_SECONDS * 1000;
 
 export class LeaseCheckpoints {
   readonly #deps: LeaseCheckpointsDeps;
-  /** `null` while another member keeps the time. */
+  /** When the next checkpoint is due; `null` while this member is not the primary lessor. */
   #nextMs: number | null = null;
-  #telling = false;
+  #isProposing = false;
 
   constructor(deps: LeaseCheckpointsDeps) {
     this.#deps = deps;
   }
 
-  /** Called once per heartbeat interval. Resolves when what was due is told. */
+  /** Called once per heartbeat interval. Proposes the checkpoints if they are due. */
   async tick(nowMs: number): Promise<void> {
     const { replica } = this.#deps;
     if (!replica.view().lessor.isPrimary) {
@@ -137,22 +135,22 @@ export class LeaseCheckpoints {
       return;
     }
     this.#nextMs ??= nowMs + INTERVAL_MS;
-    if (this.#telling || nowMs < this.#nextMs) return;
+    if (this.#isProposing || nowMs < this.#nextMs) return;
     this.#nextMs = nowMs + INTERVAL_MS;
-    this.#telling = true;
+    this.#isProposing = true;
     try {
-      // A refusal, or the end of this leadership: the next time tells more.
-      await this.#tell(nowMs).catch(expectEtcdError);
+      // A proposal can fail, for example on a leader change. The next checkpoint makes up for it.
+      await this.#proposeCheckpoints(nowMs).catch(expectEtcdError);
     } finally {
-      this.#telling = false;
+      this.#isProposing = false;
     }
   }
 
-  async #tell(nowMs: number): Promise<void> {
+  async #proposeCheckpoints(nowMs: number): Promise<void> {
     const due = this.#due(nowMs);
-    const most = limits.leaseCheckpointsPerEntryMax;
-    for (let from = 0; from < due.length; from += most) {
-      const checkpoints = due.slice(from, from + most);
+    const batchSize = limits.leaseCheckpointsPerEntryMax;
+    for (let from = 0; from < due.length; from += batchSize) {
+      const checkpoints = due.slice(from, from + batchSize);
       await this.#deps.replica.propose('leaseCheckpoint', { checkpoints });
     }
   }
@@ -165,7 +163,7 @@ export class LeaseCheckpoints {
       const left = lessor.timeToLive(id, nowMs);
       if (lease === null || left === null || left.remainingMs < 0) continue;
       if ((lease.remainingTtl || lease.ttlSeconds) <= INTERVAL_SECONDS) continue;
-      // Rounded up: a part of a second that was granted is not taken away.
+      // Round up, so that a checkpoint never shortens a lease.
       const remainingTtl = Math.ceil(left.remainingMs / 1000);
       if (remainingTtl < lease.ttlSeconds) due.push({ id, remainingTtl });
     }

@@ -12,7 +12,7 @@ const BREAKS_QUORUM = 'reconfigure breaks active quorum';
 
 let cluster: FakeCluster;
 let lines: Record<string, unknown>[];
-/** Monotonic. */
+/** The monotonic time. */
 let nowMs: number;
 
 beforeEach(async () => {
@@ -32,11 +32,11 @@ const contexts = (): string[] =>
 const disconnect = (...ids: number[]): void => {
   for (const id of ids) cluster.active.delete(memberId(id));
 };
-/** As after MemberAdd: there, and not started. */
+/** A member that was added but has not started. */
 const addUnstarted = (id: number): void => cluster.add({ id: memberId(id), name: '' });
 
 describe('adding a member', () => {
-  it('makes its id from its URLs in order and the second', async () => {
+  it('derives its ID from the sorted URLs and the time in seconds', async () => {
     const urls = [' http://b:2', 'http://a:1', 'http://b:2'];
     const member = await changes().add(urls, false);
     const sorted = ['http://a:1', 'http://b:2', 'http://b:2'];
@@ -60,7 +60,7 @@ describe('adding a member', () => {
     ]);
   });
 
-  it('as a learner says so in the entry', async () => {
+  it('as a learner proposes an add-learner entry', async () => {
     const { id } = await changes().add([URL_4], true);
     expect(cluster.proposed).toMatchObject([{ type: 'add-learner-node', nodeId: id }]);
     expect(contexts()).toEqual([
@@ -76,13 +76,13 @@ describe('adding a member', () => {
     [['http://a:1/x']],
     [['http://a:1', '::']],
     [['a:1']],
-  ])('refuses the URLs %j before anything else', async (urls) => {
+  ])('rejects the invalid URLs %j first', async (urls) => {
     disconnect(2, 3);
     await expect(changes().add(urls, false)).rejects.toBe(errors.memberBadUrls);
     expect(cluster.proposed).toEqual([]);
   });
 
-  it('wants a quorum of what will be to have started, first of all', async () => {
+  it('first requires a quorum of the new voters to have started', async () => {
     cluster = await FakeCluster.of(2);
     addUnstarted(3);
     // Two of three have started; a fourth needs three.
@@ -107,14 +107,14 @@ describe('adding a member', () => {
     });
   });
 
-  it('does not count what has started for a learner', async () => {
+  it('as a learner skips the check for started members', async () => {
     cluster = await FakeCluster.of(2);
     addUnstarted(3);
     await changes().add([URL_4], true);
     expect(cluster.proposed).toHaveLength(1);
   });
 
-  it('is always possible for a lone member', async () => {
+  it('is always allowed in a single-member cluster', async () => {
     cluster = await FakeCluster.of(1);
     await changes().add([URL_4], false);
     expect(cluster.proposed).toHaveLength(1);
@@ -143,14 +143,14 @@ describe('adding a member', () => {
     await changes().add([URL_4], true);
   });
 
-  it('asks nothing of the sort without the strict check', async () => {
+  it('skips the quorum checks without --strict-reconfig-check', async () => {
     disconnect(2, 3);
     addUnstarted(5);
     await changes(false).add([URL_4], false);
     expect(cluster.proposed).toHaveLength(1);
   });
 
-  it('ends with the verdict on the entry', async () => {
+  it('propagates errors from applying the entry', async () => {
     const used = changes().add(['http://127.0.0.1:10002'], false);
     await expect(used).rejects.toBe(errors.peerUrlExist);
     const { id } = await changes().add([URL_4], true);
@@ -163,24 +163,24 @@ describe('adding a member', () => {
 });
 
 describe('removing a member', () => {
-  it('is an entry without context', async () => {
+  it('proposes an entry without context', async () => {
     await changes().remove(memberId(3));
     expect(cluster.proposed).toEqual([
       { type: 'remove-node', nodeId: 3n, context: new Uint8Array() },
     ]);
   });
 
-  it('that does not exist is for the log to refuse', async () => {
+  it('that does not exist fails on apply', async () => {
     await expect(changes().remove(memberId(9))).rejects.toBe(errors.memberNotFound);
     expect(cluster.proposed).toHaveLength(1);
   });
 
-  it('that has no id is not found', async () => {
+  it('with ID 0 fails without a proposal', async () => {
     await expect(changes().remove(memberId(0))).rejects.toBe(errors.memberNotFound);
     expect(cluster.proposed).toEqual([]);
   });
 
-  it('never takes the last voter', async () => {
+  it('is rejected for the last voter', async () => {
     cluster = await FakeCluster.of(1);
     await expect(changes().remove(memberId(1))).rejects.toBe(errors.memberNotEnoughStarted);
     expect(lines.map(({ msg }) => msg)).toEqual([
@@ -190,42 +190,42 @@ describe('removing a member', () => {
     expect(lines[1]).toMatchObject({ 'requested-member-remove-id': '1' });
   });
 
-  it('wants a quorum of the rest to have started', async () => {
+  it('requires a quorum of the remaining voters to have started', async () => {
     cluster = await FakeCluster.of(2);
     addUnstarted(3);
     await expect(changes().remove(memberId(2))).rejects.toBe(errors.memberNotEnoughStarted);
-    // Without the one that never came there are two that have started.
+    // Removing the member that never started leaves two that have.
     await changes().remove(memberId(3));
   });
 
-  it('asks nothing about a learner', async () => {
+  it('skips the quorum checks for a learner', async () => {
     cluster = await FakeCluster.of(3, 1);
     disconnect(2, 3);
     await changes().remove(memberId(4));
     expect(cluster.proposed).toHaveLength(1);
   });
 
-  it('takes one that is down whoever else is', async () => {
+  it('that is down is allowed even if others are down', async () => {
     disconnect(2, 3);
     await changes().remove(memberId(3));
     expect(cluster.proposed).toHaveLength(1);
   });
 
-  it('takes one that is up only if enough others are', async () => {
+  it('that is up requires an active quorum to remain', async () => {
     disconnect(3);
-    // Two are up; without member 2 one would be left of two.
+    // Two members are up. Removing member 2 would leave one of two.
     await expect(changes().remove(memberId(2))).rejects.toBe(errors.unhealthy);
     expect(lines[0]).toMatchObject({
       msg: `rejecting member remove request; ${NOT_CONNECTED} all peers, ${BREAKS_QUORUM}`,
       'requested-member-remove': '2',
       'active-peers': 2,
     });
-    // The same holds for itself, though it is not connected to itself.
+    // The same applies to the local member, although it has no connection to itself.
     await expect(changes().remove(memberId(1))).rejects.toBe(errors.unhealthy);
     await changes(false).remove(memberId(2));
   });
 
-  it('takes the leader too', async () => {
+  it('is allowed for the leader', async () => {
     await changes().remove(memberId(1));
     expect(cluster.proposed).toMatchObject([{ nodeId: 1n }]);
   });
@@ -238,20 +238,20 @@ describe('updating a member', () => {
     expect(contexts()).toEqual(['{"id":2,"peerURLs":["http://b:2","http://a:1"]}']);
   });
 
-  it('asks nothing about health', async () => {
+  it('skips the health checks', async () => {
     disconnect(2, 3);
     addUnstarted(5);
     await changes().update(memberId(5), ['http://b:2']);
   });
 
-  it('refuses what would end other members', async () => {
+  it('rejects invalid URLs, which would crash Go members', async () => {
     await expect(changes().update(memberId(2), [])).rejects.toBe(errors.memberBadUrls);
     await expect(changes().update(memberId(2), ['b:2'])).rejects.toBe(errors.memberBadUrls);
     await expect(changes().update(memberId(9), ['b:2'])).rejects.toBe(errors.memberNotFound);
     expect(cluster.proposed).toEqual([]);
   });
 
-  it('ends with the verdict on the entry', async () => {
+  it('propagates errors from applying the entry', async () => {
     await expect(changes().update(memberId(9), ['http://b:2'])).rejects.toBe(errors.memberNotFound);
     const used = changes().update(memberId(2), ['http://127.0.0.1:10003']);
     await expect(used).rejects.toBe(errors.peerUrlExist);
@@ -263,21 +263,21 @@ describe('promoting a learner', () => {
     cluster = await FakeCluster.of(3, 1);
   });
 
-  it('is an entry that adds a voter', async () => {
+  it('proposes an entry that adds a voter', async () => {
     await changes().promote(memberId(4));
     expect(cluster.proposed).toMatchObject([{ type: 'add-node', nodeId: 4n }]);
     expect(contexts()).toEqual(['{"id":4,"peerURLs":null,"isPromote":true}']);
     expect(cluster.members.get(memberId(4))).toMatchObject({ isLearner: false });
   });
 
-  it('is decided by the leader, when it has caught up with itself', async () => {
+  it('requires a leader that has applied its committed entries', async () => {
     cluster.lead = memberId(2);
     await expect(changes().promote(memberId(4))).rejects.toBe(errors.notLeader);
     cluster.applied = () => Promise.reject(errors.timeoutWaitAppliedIndex);
     await expect(changes().promote(memberId(4))).rejects.toBe(errors.timeoutWaitAppliedIndex);
   });
 
-  it('wants the learner to exist and to follow, and others to have started', async () => {
+  it('requires an existing, caught-up learner and a started quorum', async () => {
     for (const id of [2, 3]) {
       await changes(false).remove(memberId(id));
       addUnstarted(id + 10);
@@ -295,7 +295,7 @@ describe('promoting a learner', () => {
       },
     ]);
     cluster.match.set(memberId(4), 90);
-    // Of five voters then, two would have started.
+    // Only two of the resulting five voters would have started.
     await expect(changes().promote(memberId(4))).rejects.toBe(errors.memberNotEnoughStarted);
     expect(lines.map(({ msg }) => msg)).toEqual([
       'rejecting member promote; started member will be less than quorum',
@@ -304,7 +304,7 @@ describe('promoting a learner', () => {
     await changes(false).promote(memberId(4));
   });
 
-  it('of a voter is for the log to refuse', async () => {
+  it('fails on apply if the member is a voter', async () => {
     await expect(changes().promote(memberId(2))).rejects.toBe(errors.memberNotLearner);
   });
 });

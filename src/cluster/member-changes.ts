@@ -1,11 +1,9 @@
 /**
- * Changes of the membership that start at this member: what is checked before one is proposed
- * (etcd's strict reconfiguration check, and whether a learner has caught up), in etcd's order, and
- * the entry that asks for it.
+ * Validates and proposes membership changes. The checks run in etcd's order: the strict
+ * reconfiguration check, and whether a learner has caught up.
  *
- * These checks look at what this member sees now and protect against mistakes; the verdict that
- * counts is that of the membership table when the entry is applied. It knows nothing of requests
- * and answers, and does not ask other members.
+ * They use this member's current view, and only guard against operator mistakes. The membership
+ * table makes the final decision when the entry is applied.
  */
 
 import { type EtcdError, errors } from '../base/errors.ts';
@@ -20,7 +18,7 @@ import { encodeJointChange, type MemberChange } from '../replica/entry.ts';
 import { goJson, type Member, memberIdOf, memberJson } from '../replica/members.ts';
 import type { Replica } from '../replica/replica.ts';
 
-/** Who decides, and what is known of the others. */
+/** The parts of the replica that membership changes need. */
 type ChangingReplica = Pick<
   Replica,
   'memberId' | 'clusterId' | 'commit' | 'whenApplied' | 'raftStatus' | 'changeMembership'
@@ -37,22 +35,22 @@ type ChangingReplica = Pick<
 
 interface MemberChangesDeps {
   readonly replica: ChangingReplica;
-  /** --strict-reconfig-check. */
+  /** The value of `--strict-reconfig-check`. */
   readonly strict: boolean;
   readonly clock: Pick<Clock, 'now' | 'monotonic'>;
   readonly log: Log;
 }
 
-/** A change as the log takes it, without the id of the request. */
+/** A configuration change before it is assigned a request ID. */
 export type ProposedChange = Omit<ConfChange, 'id'>;
 
-/** What a member is called in the lines of the log that Go's `%+v` would print. */
-type Described = Pick<Member, 'id' | 'peerUrls' | 'isLearner'>;
+/** The member fields that appear in log lines, formatted like Go's `%+v`. */
+type LoggedMember = Pick<Member, 'id' | 'peerUrls' | 'isLearner'>;
 
-/** etcd: how long a connection must have lasted to count as healthy. */
+/** How long a connection must have lasted to count as healthy, as in etcd. */
 export const HEALTHY_MS = 5000;
-/** etcd: the part of the leader's log that a learner must hold to become a voter. */
-const READY_PART = 0.9;
+/** The fraction of the leader's match index that a learner needs for promotion, as in etcd. */
+const READY_FRACTION = 0.9;
 
 const BREAKS_QUORUM = 'reconfigure breaks active quorum';
 
@@ -63,7 +61,7 @@ const TYPE_NAMES: Readonly<Record<ConfChange['type'], string>> = {
   'add-learner-node': 'ConfChangeAddLearnerNode',
 };
 
-/** Changes by name. All reject with an `EtcdError`: of a check, of the verdict, or a timeout. */
+/** Each change rejects with an `EtcdError` if it fails a check, fails to apply or times out. */
 export class MemberChanges {
   readonly #deps: MemberChangesDeps;
 
@@ -71,7 +69,7 @@ export class MemberChanges {
     this.#deps = deps;
   }
 
-  /** The member that was added: with its id, and its URLs in order. */
+  /** Returns the added member, with its new ID and sorted peer URLs. */
   async add(peerUrls: readonly string[], isLearner: boolean): Promise<Member> {
     const member = this.newMember(peerUrls, isLearner);
     this.checkAdd(member);
@@ -85,8 +83,8 @@ export class MemberChanges {
   }
 
   /**
-   * Replaces the peer URLs. etcd does not look at them, and its members end when they apply bad
-   * ones, so they are refused here.
+   * Replaces a member's peer URLs. Invalid URLs are rejected here, because etcd does not validate
+   * them and its members crash when they apply them.
    */
   async update(id: MemberId, peerUrls: readonly string[]): Promise<void> {
     if (!areValid(peerUrls)) {
@@ -97,33 +95,33 @@ export class MemberChanges {
     await this.#propose({ type: 'update-node', nodeId: id, context: Buffer.from(context) });
   }
 
-  /** Makes a voter of a learner. Only the leader knows how far it is: `notLeader` elsewhere. */
+  /** Promotes a learner. Only the leader knows its progress; others reject with `notLeader`. */
   async promote(id: MemberId): Promise<void> {
     await this.checkPromote(id);
     await this.#propose(promotion(id));
   }
 
-  /** A member as MemberAdd makes it: its id comes from its URLs and the time. */
+  /** Creates a member as MemberAdd does, with an ID derived from its URLs and the time. */
   newMember(peerUrls: readonly string[], isLearner: boolean): Member {
     const urls = normalUrls(peerUrls);
     const id = memberIdOf(urls, '', Math.floor(this.#deps.clock.now() / 1000));
     return { id, name: '', peerUrls: urls, clientUrls: [], isLearner };
   }
 
-  checkAdd(member: Described): void {
+  checkAdd(member: LoggedMember): void {
     if (!this.#deps.strict) return;
     const voters = this.#voters();
     if (!member.isLearner && !this.#mayAddVoter(voters)) {
-      throw this.#refused('add', errors.memberNotEnoughStarted, {
+      throw this.#logRejection('add', errors.memberNotEnoughStarted, {
         why: 'not enough healthy members',
-        'requested-member-add': described(member),
+        'requested-member-add': formatMember(member),
       });
     }
-    // The new one counts as down until it shows up.
+    // The new member counts as down, because it has not started yet.
     if (voters.length === 1 || this.#healthy(voters) >= quorum(voters.length + 1)) return;
-    throw this.#refused('add', errors.unhealthy, {
+    throw this.#logRejection('add', errors.unhealthy, {
       why: `local member has not been connected to majority peers, ${BREAKS_QUORUM}`,
-      'requested-member-add': described(member),
+      'requested-member-add': formatMember(member),
     });
   }
 
@@ -133,16 +131,16 @@ export class MemberChanges {
     const voters = this.#voters();
     const rest = voters.filter((voter) => voter.id !== id);
     if (!this.#hasQuorum('remove', started(rest), rest.length)) {
-      throw this.#refused('remove', errors.memberNotEnoughStarted, {
+      throw this.#logRejection('remove', errors.memberNotEnoughStarted, {
         why: 'not enough healthy members',
         'requested-member-remove-id': hexId(id),
       });
     }
-    // One that is down takes no part in the quorum, and takes none away.
+    // Removing a member that is down cannot break the active quorum.
     if (id !== replica.memberId && activeSince(replica, id) === null) return;
     const active = this.#healthy(voters);
     if (active - 1 >= 1 + Math.floor((voters.length - 1) / 2)) return;
-    throw this.#refused('remove', errors.unhealthy, {
+    throw this.#logRejection('remove', errors.unhealthy, {
       why: `local member has not been connected to all peers, ${BREAKS_QUORUM}`,
       'requested-member-remove': hexId(id),
       'active-peers': active,
@@ -159,25 +157,25 @@ export class MemberChanges {
     const learner = match(id);
     if (learner === null) throw errors.memberNotFound;
     const part = learner / (match(replica.memberId) ?? 0);
-    if (part < READY_PART) {
+    if (part < READY_FRACTION) {
       log.error('rejecting promote learner: learner is not ready', {
         'learner-ready-percent': part,
-        'ready-percent-threshold': READY_PART,
+        'ready-percent-threshold': READY_FRACTION,
       });
       throw errors.learnerNotReady;
     }
     if (!strict) return;
     const voters = this.#voters();
     if (this.#hasQuorum('promote', started(voters) + 1, voters.length + 1)) return;
-    throw this.#refused('promote', errors.memberNotEnoughStarted, {
+    throw this.#logRejection('promote', errors.memberNotEnoughStarted, {
       why: 'not enough healthy members',
       'requested-member-remove-id': hexId(id),
     });
   }
 
   /**
-   * For several changes at once, which etcd does not have: of the voters that there would be, a
-   * quorum must be there already, started and connected. Learners that are promoted follow.
+   * The strict check for a joint change, which etcd does not have. A quorum of the resulting voters
+   * must already be started and connected. Learners that are being promoted count as both.
    */
   checkVoters(planned: readonly MemberChange[]): void {
     if (!this.#deps.strict) return;
@@ -192,14 +190,14 @@ export class MemberChanges {
       throw errors.memberNotEnoughStarted;
     }
     if (this.#healthy(stay) + promoted >= quorum(total)) return;
-    throw this.#refused('change', errors.unhealthy, {
+    throw this.#logRejection('change', errors.unhealthy, {
       why: `local member has not been connected to majority peers, ${BREAKS_QUORUM}`,
     });
   }
 
   async #propose(change: ProposedChange): Promise<void> {
     const { replica, log } = this.#deps;
-    // In an entry of the log it would stand for no member at all.
+    // In a configuration change entry, ID 0 means "no member".
     if (change.nodeId === 0n) throw errors.memberNotFound;
     await replica.changeMembership(change);
     log.info('applied a configuration change through raft', {
@@ -216,7 +214,7 @@ export class MemberChanges {
       .filter(({ isLearner }) => !isLearner);
   }
 
-  /** etcd: a lone member that was restored from a backup may always get a second one. */
+  /** As in etcd, a single voter may always add a second, as needed after a restore. */
   #mayAddVoter(voters: readonly Member[]): boolean {
     const count = started(voters);
     if (count === 1 && voters.length === 1) return true;
@@ -236,7 +234,7 @@ export class MemberChanges {
     return false;
   }
 
-  /** Voters that this member has been connected to long enough, itself included. */
+  /** Counts the voters that have been connected for `HEALTHY_MS`, including this member. */
   #healthy(voters: readonly Member[]): number {
     const { replica, clock } = this.#deps;
     const since = clock.monotonic() - HEALTHY_MS;
@@ -247,7 +245,7 @@ export class MemberChanges {
     }).length;
   }
 
-  #refused(
+  #logRejection(
     change: string,
     error: EtcdError,
     { why, ...fields }: { readonly why: string } & Readonly<Record<string, string | number>>,
@@ -267,17 +265,17 @@ export function addition(member: Member, learnersMax?: number): ProposedChange {
   return { type, nodeId: member.id, context: Buffer.from(memberJson(member, { learnersMax })) };
 }
 
-export function removal(id: MemberId): ProposedChange {
+function removal(id: MemberId): ProposedChange {
   return { type: 'remove-node', nodeId: id, context: EMPTY_BYTES };
 }
 
-export function promotion(id: MemberId): ProposedChange {
-  // Go writes a list that is not there as null.
+function promotion(id: MemberId): ProposedChange {
+  // Go encodes a nil slice as `null`.
   const context = `{"id":${id},"peerURLs":null,"isPromote":true}`;
   return { type: 'add-node', nodeId: id, context: Buffer.from(context) };
 }
 
-/** Go's normal form, in order. Repeated ones stay: the id is a hash over all of them. */
+/** Normalizes and sorts URLs as etcd does. Keeps duplicates, which the member ID depends on. */
 export function normalUrls(peerUrls: readonly string[]): readonly string[] {
   if (!areValid(peerUrls)) throw errors.memberBadUrls;
   return peerUrls.map((url) => checkUrl(url.trim())).sort();
@@ -297,7 +295,7 @@ function quorum(members: number): number {
   return Math.floor(members / 2) + 1;
 }
 
-/** A member has started once it has told its name. */
+/** Counts the started members. A member has started once it has published its name. */
 function started(members: readonly Member[]): number {
   return members.filter(({ name }) => name !== '').length;
 }
@@ -306,17 +304,16 @@ function activeSince({ peers }: ChangingReplica, id: MemberId): number | null {
   return peers === null ? null : peers.activeSinceMs(id);
 }
 
-function described({ id, peerUrls, isLearner }: Described): string {
+function formatMember({ id, peerUrls, isLearner }: LoggedMember): string {
   const raft = `RaftAttributes:{PeerURLs:[${peerUrls.join(' ')}] IsLearner:${isLearner}}`;
   return `{ID:${hexId(id)} ${raft} Attributes:{Name: ClientURLs:[]}}`;
 }
 
-// Several members at once: the cluster goes from one set of voters to another by joint consensus,
-// so that at no moment a set in between decides. etcd has no such request, and its members end
-// themselves when they meet the entry, so it is only proposed when every member says that it knows
-// it. Who joins later must know it too, until the entry has left the log.
+// Changes several members at once by joint consensus, so that no intermediate voter set ever
+// decides alone. etcd has no such request and crashes on the entry, so it is proposed only if every
+// member reports support. Members that join later must support it too, until it is compacted away.
 
-/** One step of a change. A promotion can only be asked of the leader. */
+/** One step of a joint change. Only the leader accepts a promotion. */
 export type MemberStep =
   | { readonly add: readonly string[]; readonly isLearner?: boolean }
   | { readonly remove: MemberId }
@@ -339,10 +336,9 @@ interface JointChangesDeps {
 }
 
 /**
- * Resolves with all members when the change is applied here. Rejects as the single changes do:
- * with the errors of their checks (which look at the set of voters that would result), with the
- * verdict on the entry, which takes effect as a whole or not at all; with `notCapable` unless every
- * member knows joint changes, or with a timeout.
+ * Resolves with the member list once the change is applied locally. The change is atomic. It
+ * rejects as single changes do, except that the checks consider the resulting voter set. It also
+ * rejects with `notCapable` unless every member supports joint consensus.
  */
 export type ChangeMembers = (steps: readonly MemberStep[]) => Promise<readonly Member[]>;
 
@@ -362,7 +358,7 @@ export function createJointChanges(deps: JointChangesDeps): ChangeMembers {
     return { type: 'add-node', nodeId: member.id, member, promote: true };
   }
 
-  async function knowsJointChanges({ id, peerUrls }: Member): Promise<boolean> {
+  async function supportsJointChanges({ id, peerUrls }: Member): Promise<boolean> {
     if (id === replica.memberId) return true;
     for (const url of peerUrls) {
       try {
@@ -383,8 +379,8 @@ export function createJointChanges(deps: JointChangesDeps): ChangeMembers {
     for (const step of steps) proposed.push(await changeOf(step));
     if (proposed.length === 0) return replica.view().members.list();
     changes.checkVoters(proposed);
-    const answers = await Promise.all(replica.view().members.list().map(knowsJointChanges));
-    if (answers.includes(false)) throw errors.notCapable;
+    const responses = await Promise.all(replica.view().members.list().map(supportsJointChanges));
+    if (responses.includes(false)) throw errors.notCapable;
     await replica.proposeEncoded('conf-change-v2', (id) => encodeJointChange(id, proposed));
     log.info('applied a joint configuration change through raft', {
       'local-member-id': hexId(replica.memberId),

@@ -16,7 +16,7 @@ function newUrls(clock = new HandClock()): PeerUrls {
   }, clock);
 }
 
-describe('the difference of peer URLs', () => {
+describe('comparing peer URLs', () => {
   it.each([
     [['http://x:1'], ['http://x:1']],
     [
@@ -26,7 +26,7 @@ describe('the difference of peer URLs', () => {
     [['http://a.example:1'], ['http://10.0.0.1:1']],
     [['https://[fd00:0:0::1]:1'], ['https://six.example:1']],
     [['http://localhost:1'], ['http://localhost:1']],
-  ])('of %j and %j is none', async (a, b) => {
+  ])('treats %j and %j as equal', async (a, b) => {
     expect(await newUrls().difference(a, b)).toBeNull();
     expect(await newUrls().difference(b, a)).toBeNull();
   });
@@ -36,18 +36,18 @@ describe('the difference of peer URLs', () => {
     [['http://a:1', 'http://b:1'], ['http://a:1'], 'len(["http://a:1" "http://b:1"]) != len(['],
     [['http://10.0.0.1:1'], ['http://10.0.0.1:2'], '"http://10.0.0.1:1" != "http://10.0.0.1:2"'],
     [['http://10.0.0.1:1'], ['https://10.0.0.1:1'], 'resolved urls: '],
-    // etcd leaves the name of the own machine as it is.
+    // etcd does not resolve `localhost`.
     [
       ['http://localhost:1'],
       ['http://127.0.0.1:1'],
       '"http://localhost:1" != "http://127.0.0.1:1"',
     ],
     [['http://10.0.0.1:1'], ['junk'], 'junk'],
-  ])('of %j and %j is told', async (a, b, text) => {
+  ])('reports how %j and %j differ', async (a, b, text) => {
     expect(await newUrls().difference(a, b)).toContain(text);
   });
 
-  it('is told after half a minute when a name stays unknown', async () => {
+  it('reports a failed DNS lookup after 30 seconds of retries', async () => {
     const clock = new HandClock();
     const urls = newUrls(clock);
     let told: string | null = null;

@@ -41,7 +41,7 @@ it('never runs without an interval', async () => {
   expect(runs).toHaveLength(0);
 });
 
-it('passes on what a run fails with', async () => {
+it('propagates the error of a run', async () => {
   const { runs, bugs, pass } = start(1000);
   await pass(1100);
   runs[0]?.fail('bug');
@@ -49,7 +49,7 @@ it('passes on what a run fails with', async () => {
   expect(bugs).toEqual(['bug']);
 });
 
-it('tells a run to stop when it is closed, and waits for its end', async () => {
+it('aborts the current run on close, and waits for it', async () => {
   const { periodic, runs, bugs, pass } = start(1000);
   await pass(1100);
   let isClosed = false;

@@ -1,37 +1,37 @@
 /**
- * Work that is due again and again, on the time of the ticks it is given. One run is under way at
- * a time: what falls due meanwhile is done once, after it.
+ * Runs a task at an interval, driven by the caller's ticks. Runs never overlap: if the task falls
+ * due during a run, it runs once afterwards.
  */
 
 import { errors } from '../base/errors.ts';
 
-/** Work by its name, to be called once per heartbeat interval; some of it takes longer. */
+/** Named background tasks, each called once per heartbeat interval. Some take longer than that. */
 export type Upkeep = Readonly<Record<string, (nowMs: number) => void | Promise<void>>>;
 
 interface PeriodicWork {
-  /** Milliseconds from one beginning to the next; 0: never. */
+  /** The time from the start of one run to the start of the next. 0 disables the task. */
   readonly intervalMs: number;
-  /** Ends soon after the signal is aborted; how it ends then does not matter. */
+  /** Must settle soon after the signal is aborted. Errors after the abort are ignored. */
   readonly run: (signal: AbortSignal) => Promise<void>;
 }
 
 export class Periodic {
   readonly #work: PeriodicWork;
   readonly #stop = new AbortController();
-  #begunMs: number | null = null;
-  #underWay: Promise<void> | null = null;
+  #startedMs: number | null = null;
+  #inFlight: Promise<void> | null = null;
 
   constructor(work: PeriodicWork) {
     this.#work = work;
   }
 
-  /** Settles as the run does that has begun; how one ends that was told to stop does not matter. */
+  /** Starts a run if one is due, and returns its promise. Errors after `close` are ignored. */
   tick(now: number): Promise<void> | undefined {
     const { intervalMs } = this.#work;
-    this.#begunMs ??= now;
+    this.#startedMs ??= now;
     if (intervalMs === 0) return;
-    if (this.#underWay !== null || now - this.#begunMs < intervalMs) return;
-    this.#begunMs = now;
+    if (this.#inFlight !== null || now - this.#startedMs < intervalMs) return;
+    this.#startedMs = now;
     return this.#run();
   }
 
@@ -39,19 +39,19 @@ export class Periodic {
     const { signal } = this.#stop;
     if (signal.aborted) return;
     const running = this.#work.run(signal);
-    this.#underWay = running;
+    this.#inFlight = running;
     try {
       await running;
     } catch (error) {
       if (!signal.aborted) throw error;
     } finally {
-      this.#underWay = null;
+      this.#inFlight = null;
     }
   }
 
-  /** Resolves when nothing is under way any more, and nothing will be. */
+  /** Aborts the current run, waits for it, and prevents further runs. */
   async close(): Promise<void> {
     this.#stop.abort(errors.stopped);
-    await this.#underWay?.catch(() => {});
+    await this.#inFlight?.catch(() => {});
   }
 }

@@ -1,8 +1,7 @@
 /**
- * The members of a first cluster, from DNS: the SRV records of a domain, of which the one that
- * leads to this member's own address is its own. etcd's names of services, lines and errors.
- *
- * It refuses to know how names are resolved.
+ * DNS discovery: builds the initial cluster from a domain's SRV records. A record that resolves to
+ * an advertised peer address is this member's. Service names, log lines and errors match etcd's.
+ * The caller provides the resolver.
  */
 
 import type { Settings } from '../config/flags.ts';
@@ -11,27 +10,27 @@ import type { Log } from '../log/log.ts';
 import { BootstrapError } from '../replica/bootstrap.ts';
 
 interface SrvRecord {
-  /** With the dot at its end. */
+  /** The target host name, with its trailing dot. */
   readonly name: string;
   readonly port: number;
   readonly priority: number;
 }
 
 export interface SrvResolver {
-  /** Of `_service._tcp.domain`; rejects with Go's text. */
+  /** Looks up `_service._tcp.domain`. Rejects with Go's error message. */
   srv(service: string, domain: string): Promise<readonly SrvRecord[]>;
-  /** The first address of a host; rejects with Go's text. */
+  /** Resolves a host name to its first address. Rejects with Go's error message. */
   host(name: string): Promise<string>;
 }
 
-/** What --initial-cluster would be. Rejects with `BootstrapError`. */
+/** Returns the cluster in the format of `--initial-cluster`. Rejects with `BootstrapError`. */
 export async function clusterFromSrv(
   config: Settings,
   resolver: SrvResolver,
   log: Log,
 ): Promise<string> {
   const suffix = config.discoverySrvName === '' ? '' : `-${config.discoverySrvName}`;
-  const say = (name: string, scheme: string, { entries, error }: Found): void =>
+  const logLookup = (name: string, scheme: string, { entries, error }: LookupResult): void =>
     log.info(`get cluster for ${name} SRV`, {
       'service-scheme': scheme,
       'service-name': `${name}${suffix}`,
@@ -42,11 +41,11 @@ export async function clusterFromSrv(
       ...(error === null ? {} : { error }),
     });
   const secure = await entriesOf(`etcd-server-ssl${suffix}`, 'https', config, resolver);
-  say('etcd-server-ssl', 'https', secure);
+  logLookup('etcd-server-ssl', 'https', secure);
   const plain = await entriesOf(`etcd-server${suffix}`, 'http', config, resolver);
   const entries = [...secure.entries, ...plain.entries];
-  // etcd: this line has what both have found.
-  say('etcd-server', 'http', { entries, error: plain.error });
+  // As in etcd, this log line lists the results of both lookups.
+  logLookup('etcd-server', 'http', { entries, error: plain.error });
   const problems = [secure.error, plain.error].filter((error) => error !== null);
   if (problems.length > 0) {
     log.warn('failed to resolve during SRV discovery', { error: problems.join('\n') });
@@ -59,7 +58,7 @@ export async function clusterFromSrv(
   return entries.join(',');
 }
 
-interface Found {
+interface LookupResult {
   readonly entries: readonly string[];
   readonly error: string | null;
 }
@@ -73,7 +72,7 @@ async function entriesOf(
   scheme: 'https' | 'http',
   config: Settings,
   resolver: SrvResolver,
-): Promise<Found> {
+): Promise<LookupResult> {
   const own = new Map<string, string>();
   try {
     for (const url of config.initialAdvertisePeerUrls) {
@@ -83,7 +82,7 @@ async function entriesOf(
   } catch (error) {
     return { entries: [], error: textOf(error) };
   }
-  const asked = `error querying DNS SRV records for _${service}`;
+  const errorPrefix = `error querying DNS SRV records for _${service}`;
   try {
     const records = await resolver.srv(service, config.discoverySrv);
     const { entries, problem } = await namedEntries(records, {
@@ -93,23 +92,23 @@ async function entriesOf(
       config,
       resolver,
     });
-    const error = entries.length > 0 || problem === null ? null : `${asked} ${problem}`;
+    const error = entries.length > 0 || problem === null ? null : `${errorPrefix} ${problem}`;
     return { entries, error };
   } catch (error) {
-    return { entries: [], error: `${asked} ${textOf(error)}` };
+    return { entries: [], error: `${errorPrefix} ${textOf(error)}` };
   }
 }
 
 interface Naming {
   readonly service: string;
   readonly scheme: string;
-  /** Of this member: its URLs by resolved address. */
+  /** This member's advertised peer URLs, keyed by resolved address. */
   readonly own: ReadonlyMap<string, string>;
   readonly config: Settings;
   readonly resolver: SrvResolver;
 }
 
-/** etcd: this member's records carry its name, and the others are numbered. */
+/** As in etcd, this member's records get its name, and the others are numbered. */
 async function namedEntries(
   records: readonly SrvRecord[],
   { service, scheme, own, config, resolver }: Naming,

@@ -89,7 +89,7 @@ function codecOf(type: protobuf.Type): Codec {
   return codec;
 }
 
-/** Whether a 64-bit field is an id, which is exact, and no count. */
+/** Whether a 64-bit field is an exact ID rather than a counter. */
 function isId(codec: Codec, field: protobuf.Field): boolean {
   if (field.repeated) return false;
   return typeof member(codec.empty, field.name) === 'bigint';
@@ -221,10 +221,10 @@ describe('random messages of every type', () => {
   });
 });
 
-describe('bytes that no encoder writes', () => {
+describe('non-canonical bytes', () => {
   const prng = new Prng(5);
 
-  it('are malformed or a message wherever they are cut, and nothing else', () => {
+  it('either decode or throw DecodeError when truncated', () => {
     for (const codec of codecs) {
       const bytes = bytesOf(codec.type, randomMessage(codec.type, prng, 2));
       for (let end = 0; end <= Math.min(bytes.length, 400); end++) {
@@ -233,7 +233,7 @@ describe('bytes that no encoder writes', () => {
     }
   });
 
-  it('are malformed or a message when some are changed', () => {
+  it('either decode or throw DecodeError when corrupted', () => {
     for (const codec of codecs) {
       for (let i = 0; i < 50; i++) {
         const bytes = bytesOf(codec.type, randomMessage(codec.type, prng, 2));
@@ -241,7 +241,7 @@ describe('bytes that no encoder writes', () => {
           bytes[prng.below(bytes.length)] = prng.below(256);
         }
         const ours = tryDecode(codec, bytes);
-        // What was understood is a message like any other.
+        // Anything that decodes must round-trip.
         if (ours !== null) {
           const again = encode(codec.encode, ours);
           expect(Buffer.from(encode(codec.encode, decode(codec.decode, again)))).toEqual(
@@ -283,7 +283,7 @@ describe('bytes that no encoder writes', () => {
     }
   });
 
-  it('are unknown fields when the wire type is another', () => {
+  it('count as unknown fields if the wire type does not match', () => {
     for (const codec of codecs) {
       for (const field of codec.type.fieldsArray) {
         const body = { 1: Buffer.alloc(8, 1), 5: Buffer.alloc(4, 1) };
@@ -306,7 +306,7 @@ describe('bytes that no encoder writes', () => {
     return field.resolvedType instanceof protobuf.Enum;
   }
 
-  it('mean the zero value when they are written out', () => {
+  it('may encode zero values explicitly', () => {
     const { decodeRangeRequest } = etcdserverpb;
     const bytes = Buffer.concat([
       tagged(1, 2, sized(Buffer.from('k'))),
@@ -324,7 +324,7 @@ describe('bytes that no encoder writes', () => {
     );
   });
 
-  it('may repeat a field, of which the last counts, and pack a list or not', () => {
+  it('may repeat a field (the last wins), and mix packed and unpacked lists', () => {
     const twice = Buffer.concat([tagged(3, 0, varint(1n)), tagged(3, 0, varint(2n))]);
     expect(decode(etcdserverpb.decodeRangeRequest, twice).limit).toBe(2);
     const filters = Buffer.concat([
@@ -347,7 +347,7 @@ describe('numbers of 64 bits', () => {
   const MIN = -(2n ** 63n);
   const MAX = 2n ** 63n - 1n;
 
-  it('saturate when they count', () => {
+  it('saturate if they are counters', () => {
     const limit = (value: bigint) =>
       decode(etcdserverpb.decodeRangeRequest, tagged(3, 0, varint(value))).limit;
     expect([limit(MAX), limit(MIN), limit(-1n)]).toEqual([SAFE, -SAFE, -1]);
@@ -411,7 +411,7 @@ describe('malformed messages', () => {
     expect(() => decode(etcdserverpb.decodeRangeRequest, bytes)).toThrow(INVALID);
   });
 
-  it('a string that is no UTF-8', () => {
+  it('a string with invalid UTF-8', () => {
     for (const text of ['\xff', '\xc0\x80', '\xed\xa0\x80', '\xe2\x82']) {
       const bytes = tagged(1, 2, sized(Buffer.from(text, 'latin1')));
       expect(() => decode(etcdserverpb.decodeAuthRoleAddRequest, bytes)).toThrow(DecodeError);
@@ -420,7 +420,7 @@ describe('malformed messages', () => {
     expect(decode(etcdserverpb.decodeAuthRoleAddRequest, marked).name).toBe('\ufeffx');
   });
 
-  it('nesting without bound', () => {
+  it('excessive nesting', () => {
     const nested = (levels: number): Buffer => {
       let bytes: Buffer = Buffer.alloc(0);
       for (let i = 0; i < levels; i++) bytes = tagged(2, 2, sized(tagged(4, 2, sized(bytes))));
@@ -434,7 +434,7 @@ describe('malformed messages', () => {
   });
 });
 
-it('encodes a long message in steps, and as every other', () => {
+it('encodes a large message in steps, with the same result', () => {
   const { encodeTxnResponse } = etcdserverpb;
   const pair = root.lookupType('mvccpb.KeyValue');
   const kvs = Array.from({ length: 3000 }, (_, i) =>

@@ -1,15 +1,15 @@
 /**
- * A scanner over JSON text that keeps numbers as text, for a reader that knows what to expect. It
- * takes exactly JSON's grammar, and positions count from the start of the first value.
+ * A strict JSON scanner for a schema-driven parser. It keeps numbers as text. Lines and columns in
+ * errors count from the start of the first value.
  *
- * The texts of its errors are protojson's. It knows no schema.
+ * Its error messages match protojson's.
  */
 
 import { DecodeError } from './wire.ts';
 
-export type TokenKind = 'string' | 'number' | 'word' | 'open';
+type TokenKind = 'string' | 'number' | 'word' | 'open';
 
-/** Nesting of brackets; etcd's own limit. */
+/** The maximum nesting depth, as in etcd. */
 const DEPTH_MAX = 10_000;
 
 const NUMBER = /-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?/y;
@@ -30,13 +30,13 @@ export class JsonScanner {
   #fresh = false;
   #depth = 0;
 
-  /** Where the last value began, and what it is; set by `scalar`. */
+  /** The offset and kind of the last token read by `scalar`. */
   tokenStart = 0;
   tokenKind: TokenKind = 'word';
   /** A string's content, or the token as written. */
   tokenText = '';
 
-  /** `hasInvalidUtf8`: a replacement character in a string stands for bytes that are no text. */
+  /** If `hasInvalidUtf8` is set, U+FFFD in a string is reported as invalid UTF-8. */
   constructor(text: string, hasInvalidUtf8 = false) {
     this.#text = text;
     this.#hasInvalidUtf8 = hasInvalidUtf8;
@@ -58,7 +58,7 @@ export class JsonScanner {
     this.#enter();
   }
 
-  /** Whether another item follows; takes the comma before it, or the closing bracket. */
+  /** Consumes a comma or the closing bracket, and returns whether another item follows. */
   more(close: '}' | ']'): boolean {
     this.#space();
     const fresh = this.#fresh;
@@ -78,14 +78,14 @@ export class JsonScanner {
     this.#pos++;
   }
 
-  /** A string, which is the name of a member. */
+  /** Reads an object key. */
   name(): string {
     this.#space();
     if (this.#text.charCodeAt(this.#pos) !== QUOTE) throw this.#unexpected();
     return this.#quoted();
   }
 
-  /** Takes a string, number or word; of an object or a list only the bracket. */
+  /** Reads a string, number or literal. For an object or array, reads only the opening bracket. */
   scalar(): void {
     this.#space();
     const start = this.#pos;
@@ -113,7 +113,7 @@ export class JsonScanner {
     return true;
   }
 
-  /** Iterative, since the depth is a client's choice. */
+  /** Skips a value without recursion, because the client controls the nesting depth. */
   skipValue(): void {
     const closes: string[] = [];
     do {
@@ -140,7 +140,7 @@ export class JsonScanner {
     this.#fresh = true;
   }
 
-  /** Closes what is complete; true when a value of an open object or list follows. */
+  /** Consumes closing brackets. Returns true if an open object or array has another value. */
   #anotherValue(closes: string[]): boolean {
     for (let close = closes.at(-1); close !== undefined; close = closes.at(-1)) {
       if (this.more(close === '}' ? '}' : ']')) {
@@ -191,7 +191,7 @@ export class JsonScanner {
     return content;
   }
 
-  /** protojson reads the six bytes after half of a pair, whatever they are. */
+  /** Builds protojson's error for a lone surrogate, which quotes the six bytes after it. */
   #loneSurrogate(start: number, end: number): DecodeError {
     ESCAPED_SURROGATE.lastIndex = start;
     for (;;) {
@@ -221,7 +221,7 @@ export class JsonScanner {
   #space(): void {
     for (;;) {
       const code = this.#text.charCodeAt(this.#pos);
-      // `!(code <= …)`: NaN at the end is no white space.
+      // The negated comparison also stops at the end of the text, where `code` is NaN.
       if (!(code <= 0x20)) return;
       if (code !== 0x20 && code !== 0x0a && code !== 0x0d && code !== 0x09) return;
       this.#pos++;
@@ -244,7 +244,7 @@ export class JsonScanner {
       if (code === 0x0a) {
         line++;
         column = 1;
-        // The second half of a pair is no character of its own.
+        // A low surrogate does not count as a column.
       } else if ((code & 0xfc00) !== 0xdc00) column++;
     }
     return `${line}:${column}`;

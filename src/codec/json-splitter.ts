@@ -1,11 +1,11 @@
 /**
- * Cuts a stream of bytes into JSON values: white space or nothing may stand between them. A value
- * is complete at its closing bracket; what is not an object or a list ends at white space.
+ * Splits a byte stream into JSON values, optionally separated by white space. An object or array
+ * ends at its closing bracket, and any other value ends at white space.
  *
- * Each byte is looked at once, however the stream is cut. It does not check the values.
+ * Each byte is scanned once, regardless of chunk boundaries. The values are not validated.
  */
 
-import type { Assembly } from '../base/memory-budget.ts';
+import type { ReassemblyBuffer } from '../base/memory-budget.ts';
 import { DecodeError } from './wire.ts';
 
 const QUOTE = 0x22;
@@ -13,15 +13,15 @@ const BACKSLASH = 0x5c;
 
 export class JsonSplitter {
   readonly #bytesMax: number;
-  /** The beginning of a value that is not complete. */
-  readonly #begun: Assembly;
-  /** What the next byte is a part of. */
-  #place: 'space' | 'scalar' | 'nested' | 'string' | 'escape' = 'space';
+  /** Buffers a value that spans chunks. */
+  readonly #partial: ReassemblyBuffer;
+  /** The scanner's state before the next byte. */
+  #state: 'space' | 'scalar' | 'nested' | 'string' | 'escape' = 'space';
   #depth = 0;
 
-  constructor(bytesMax: number, begun: Assembly) {
+  constructor(bytesMax: number, partial: ReassemblyBuffer) {
     this.#bytesMax = bytesMax;
-    this.#begun = begun;
+    this.#partial = partial;
   }
 
   /** The values that `chunk` completes. Throws `DecodeError` when one grows beyond the limit. */
@@ -30,20 +30,20 @@ export class JsonSplitter {
     let start = 0;
     const complete = (end: number): void => {
       values.push(this.#whole(chunk.subarray(start, end)));
-      this.#place = 'space';
+      this.#state = 'space';
     };
     for (let at = 0; at < chunk.length; at++) {
       const byte = chunk[at] ?? 0;
-      switch (this.#place) {
+      switch (this.#state) {
         case 'string':
-          if (byte === QUOTE) this.#place = 'nested';
-          else if (byte === BACKSLASH) this.#place = 'escape';
+          if (byte === QUOTE) this.#state = 'nested';
+          else if (byte === BACKSLASH) this.#state = 'escape';
           break;
         case 'escape':
-          this.#place = 'string';
+          this.#state = 'string';
           break;
         case 'nested':
-          if (byte === QUOTE) this.#place = 'string';
+          if (byte === QUOTE) this.#state = 'string';
           else if (opens(byte)) this.#depth++;
           else if (closes(byte) && --this.#depth === 0) complete(at + 1);
           break;
@@ -54,25 +54,25 @@ export class JsonSplitter {
           if (isSpace(byte)) break;
           start = at;
           this.#depth = 1;
-          this.#place = opens(byte) ? 'nested' : 'scalar';
+          this.#state = opens(byte) ? 'nested' : 'scalar';
       }
     }
-    if (this.#place !== 'space') {
-      this.#begun.add(chunk.subarray(start));
-      if (this.#begun.length > this.#bytesMax) throw new DecodeError('proto: value is too large');
+    if (this.#state !== 'space') {
+      this.#partial.add(chunk.subarray(start));
+      if (this.#partial.length > this.#bytesMax) throw new DecodeError('proto: value is too large');
     }
     return values;
   }
 
-  /** What is left when the stream has ended: an incomplete value, or nothing. */
+  /** Returns the unterminated value at the end of the stream, or `null` if there is none. */
   end(): Buffer | null {
-    return this.#begun.length === 0 ? null : this.#begun.take();
+    return this.#partial.length === 0 ? null : this.#partial.take();
   }
 
   #whole(last: Buffer): Buffer {
-    if (this.#begun.length === 0) return last;
-    this.#begun.add(last);
-    return this.#begun.take();
+    if (this.#partial.length === 0) return last;
+    this.#partial.add(last);
+    return this.#partial.take();
   }
 }
 

@@ -1,10 +1,10 @@
-/** How protojson reads integers and bytes: more forms than JSON suggests, and not all it allows. */
+/** Parses integers and base64 by protojson's rules, which differ from those of plain JSON. */
 
-/** A number as JSON writes it, up to something that cannot be part of one. */
+/** A JSON number followed by a delimiter or the end of the text. */
 const NUMBER = /^(-?)(0|[1-9]\d*)(?:\.(\d+))?(?:[eE]([+-]?\d+))?(?![-+._A-Za-z0-9])/;
 const DIGITS_MAX = 20;
 
-export type IntegerKind = 'int64' | 'uint64' | 'int32' | 'uint32';
+type IntegerKind = 'int64' | 'uint64' | 'int32' | 'uint32';
 
 const BOUNDS: Readonly<Record<IntegerKind, readonly [bigint, bigint]>> = {
   int64: [-(2n ** 63n), 2n ** 63n - 1n],
@@ -14,16 +14,16 @@ const BOUNDS: Readonly<Record<IntegerKind, readonly [bigint, bigint]>> = {
 };
 
 /**
- * The integer that `text` stands for, or `null`. `1e2` and `1.0` are integers too.
+ * Parses an integer, or returns `null`. `1e2` and `1.0` count as integers.
  *
- * etcd: what follows a number within a string is not looked at ("1,2" is 1), but white space at its
- * end is refused.
+ * As in etcd, text after a delimiter in a quoted number is ignored ("1,2" is 1), but trailing white
+ * space is rejected.
  */
 export function integerFromText(text: string, kind: IntegerKind): bigint | null {
   const parts = /\s$/.test(text) ? null : NUMBER.exec(text);
   if (parts === null) return null;
   const [, sign = '', whole = '', decimals = '', exponent = '0'] = parts;
-  // Not with a pattern, which would look for the end from each of a million zeros.
+  // Trim trailing zeros in a loop, because a regular expression could take quadratic time.
   let end = decimals.length;
   while (decimals[end - 1] === '0') end--;
   const digits = shifted(whole === '0' ? '' : whole, decimals.slice(0, end), Number(exponent));
@@ -54,9 +54,9 @@ const ALPHABETS = {
 } as const;
 
 /**
- * `text` without line ends when it is base64: of either alphabet, padded or not; else `null`.
+ * Returns `text` without line breaks if it is standard or URL-safe base64, otherwise `null`.
  *
- * etcd: the length with its line ends decides whether padding is due.
+ * As in etcd, the length including line breaks determines whether padding is expected.
  */
 export function base64Text(text: string): string | null {
   const padded = text.length % 4 === 0;

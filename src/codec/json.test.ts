@@ -1,11 +1,11 @@
-// protobuf's JSON form, in and out. Every error text below is what etcd 3.7.1 answered to the same
-// body; it prints one of two spaces after "proto:", here always the plain one.
+// protobuf's JSON form, in both directions. Every error message is that of etcd 3.7.1 for the same
+// body. etcd prints one of two space characters after "proto:", and we use the plain one.
 import { describe, expect, it, test } from 'vitest';
 import { Prng } from '../../test/compat/random.ts';
 import { cpuMs } from '../../test/support/cpu-time.ts';
 import { loadProtos } from '../../test/support/protos.ts';
-import { Assembly, requestMemory } from '../base/memory-budget.ts';
-import { jsonFromWire, jsonPieces, wireFromJson } from './json.ts';
+import { ReassemblyBuffer, requestMemory } from '../base/memory-budget.ts';
+import { jsonChunks, jsonFromWire, wireFromJson } from './json.ts';
 import { JsonSplitter } from './json-splitter.ts';
 import { DecodeError } from './wire.ts';
 
@@ -17,7 +17,7 @@ const ADD = 'etcdserverpb.MemberAddRequest';
 
 const root = loadProtos(['etcdserverpb/rpc.proto']);
 
-/** What a request body says, read by another decoder. */
+/** Transcodes a request body, and decodes the result with protobufjs. */
 function read(name: string, body: string | Buffer): Record<string, unknown> {
   const type = root.lookupType(name);
   const wire = wireFromJson(name, Buffer.from(body as string));
@@ -147,14 +147,14 @@ describe('a request', () => {
     );
   });
 
-  it('takes as long as the text is, however it is written', () => {
+  it('parses very long numbers in linear time', () => {
     const zeros = '0'.repeat(1_000_000);
     const startedMs = cpuMs();
     for (const text of [`1.${zeros}1`, `1${zeros}e-5`, `1${zeros}1`, `1e${zeros}.`]) {
       expect(fault(RANGE, `{"limit":"${text}"}`)).toContain('invalid value for int64');
     }
     expect(read(RANGE, `{"limit":1.${zeros}}`)).toEqual({ limit: '1' });
-    // What grows with its square takes an hour.
+    // A quadratic algorithm would take an hour.
     expect(cpuMs() - startedMs).toBeLessThan(10_000);
   });
 
@@ -168,7 +168,7 @@ describe('a request', () => {
   });
 });
 
-describe('a request whose fields do not fit', () => {
+describe('a request with invalid fields', () => {
   test.each([
     [RANGE, '{"key":5}', '(line 1:8): invalid value for bytes field key: 5'],
     [RANGE, '{"key":["YQ=="]}', '(line 1:8): invalid value for bytes field key: ['],
@@ -218,7 +218,7 @@ describe('a request whose fields do not fit', () => {
     expect(fault(name, body)).toBe(`proto: ${text}`);
   });
 
-  it('or are no UTF-8', () => {
+  it('or with invalid UTF-8', () => {
     const bytes = (text: string) => Buffer.from(text, 'latin1');
     const text = 'invalid UTF-8 in string';
     expect(fault(ROLE, bytes('{"name":"\xff"}'))).toBe(`proto: syntax error (line 1:9): ${text}`);
@@ -233,7 +233,7 @@ describe('a request whose fields do not fit', () => {
   });
 });
 
-describe('a request that is no JSON', () => {
+describe('a request with malformed JSON', () => {
   test.each([
     ['{', 'unexpected EOF'],
     ['[', 'unexpected EOF'],
@@ -267,7 +267,7 @@ describe('a request that is no JSON', () => {
     ['{"key":1e+a}', "invalid character 'a' in exponent of numeric literal"],
     ['{"key":01}', "invalid character '1' after object key:value pair"],
     ['{"key":+1}', "invalid character '+' looking for beginning of value"],
-    // Where both are wrong, the JSON is: it is read as a whole before its fields are.
+    // A syntax error takes precedence over a field error.
     ['{"key":5,"key":5,}', "invalid character '}' looking for beginning of object key string"],
   ])('%s', (body, text) => {
     expect(fault(RANGE, body)).toBe(text);
@@ -284,7 +284,7 @@ describe('a request that is no JSON', () => {
     expect(fault(TXN, nested(3000))).toBe('proto: exceeded max recursion depth');
   });
 
-  it('never is anything but a fault, however it is damaged', () => {
+  it('fails only with a decode error, however it is corrupted', () => {
     const prng = new Prng(3);
     const body =
       '{"compare":[{"key":"YQ==","result":"EQUAL","version":"1e0"}],"success":[{"request_put":' +
@@ -300,13 +300,13 @@ describe('a request that is no JSON', () => {
       } catch {
         valid = false;
       }
-      // A fault of JSON's own grammar is told in encoding/json's words, and only such a fault.
+      // Only syntax errors use the messages of encoding/json.
       if (valid) expect(said).not.toMatch(/^(invalid character|unexpected EOF)/);
     }
   });
 });
 
-describe('an answer', () => {
+describe('a response', () => {
   const type = (name: string) => root.lookupType(`etcdserverpb.${name}`);
   const print = (name: string, message: Record<string, unknown>): string => {
     const found = type(name);
@@ -336,7 +336,7 @@ describe('an answer', () => {
     expect(print('HashKVResponse', { hash: 4294967295 })).toBe('{"hash":4294967295}');
   });
 
-  it('names what it knows of an enum', () => {
+  it('prints known enum values by name, and others by number', () => {
     expect(print('AlarmMember', { alarm: 2 })).toBe('{"alarm":"CORRUPT"}');
     expect(print('AlarmMember', { alarm: 9 })).toBe('{"alarm":9}');
     expect(jsonFromWire('mvccpb.Event', Buffer.from('0801', 'hex'))).toBe('{"type":"DELETE"}');
@@ -348,7 +348,7 @@ describe('an answer', () => {
     expect(print('Compare', { value: Buffer.alloc(0) })).toBe('{"value":""}');
   });
 
-  it('is the same text in pieces, however it is nested', () => {
+  it('gives the same text in chunks, at any nesting', () => {
     const kv = { key: Buffer.alloc(90_000, 'k'), value: Buffer.alloc(100_000, 'v'), lease: 7 };
     const range = { header: { revision: 5 }, kvs: [kv, {}, kv, kv], more: true, count: 9 };
     const responses = [{ response_range: range }, { response_put: {} }, { response_range: {} }];
@@ -372,13 +372,13 @@ describe('an answer', () => {
     for (const [name, message] of messages) {
       const found = type(name);
       const bytes = found.encode(found.fromObject(message)).finish();
-      const pieces = [...jsonPieces(`etcdserverpb.${name}`, bytes)];
+      const pieces = [...jsonChunks(`etcdserverpb.${name}`, bytes)];
       expect(pieces.join('') === print(name, message), name).toBe(true);
       expect(pieces.length > 1, name).toBe(bytes.length > 300_000);
     }
   });
 
-  it('takes packed and unpacked lists, and no field of another type', () => {
+  it('accepts packed and unpacked lists, and skips mismatched wire types', () => {
     const filters = Buffer.from('2802' + '2a020001' + '2801' + '0d00000000' + '1801', 'hex');
     expect(jsonFromWire('etcdserverpb.WatchCreateRequest', filters)).toBe(
       '{"start_revision":"1","filters":[2,"NOPUT","NODELETE","NODELETE"]}',
@@ -387,11 +387,12 @@ describe('an answer', () => {
 });
 
 describe('a stream of values', () => {
-  const splitterOf = (bytesMax: number) => new JsonSplitter(bytesMax, new Assembly(requestMemory));
+  const splitterOf = (bytesMax: number) =>
+    new JsonSplitter(bytesMax, new ReassemblyBuffer(requestMemory));
   const text = ' {"a":"}\\"]"}\n[1,{"b":[]}]{} 5 true\t"x" {"c":"\\\\"}';
   const values = ['{"a":"}\\"]"}', '[1,{"b":[]}]', '{}', '5', 'true', '"x"', '{"c":"\\\\"}'];
 
-  it('is cut at the same places whatever the chunks', () => {
+  it('is split the same way for any chunk size', () => {
     for (let size = 1; size <= text.length; size++) {
       const splitter = splitterOf(1000);
       const found: Buffer[] = [];
@@ -403,26 +404,26 @@ describe('a stream of values', () => {
     }
   });
 
-  it('gives what is left at its end', () => {
+  it('returns the incomplete value at its end', () => {
     const splitter = splitterOf(1000);
     expect(splitter.push(Buffer.from('{"a":1}{"b"')).map(String)).toEqual(['{"a":1}']);
     expect(String(splitter.end())).toBe('{"b"');
     expect(splitter.end()).toBe(null);
   });
 
-  it('has no value beyond the limit', () => {
+  it('rejects a value beyond the size limit', () => {
     const splitter = splitterOf(10);
     expect(splitter.push(Buffer.from('{"a":1}{"b":2}{"c":3}'))).toHaveLength(3);
     expect(() => splitter.push(Buffer.from('{"a":"123456"'))).toThrow(DecodeError);
     splitter.end();
   });
 
-  it('costs no more when it comes byte by byte', () => {
+  it('takes linear time when it arrives byte by byte', () => {
     const splitter = splitterOf(4_000_000);
     splitter.push(Buffer.from(`{"${'a'.repeat(3_000_000)}`));
     const startedMs = cpuMs();
     const elapsedMs = () => cpuMs() - startedMs;
-    // Anything that looks at what is there already would take minutes.
+    // Rescanning the buffered bytes would take minutes.
     for (let i = 0; i < 100_000 && elapsedMs() < 5000; i++) splitter.push(Buffer.from('a'));
     expect(elapsedMs()).toBeLessThan(5000);
     expect(splitter.push(Buffer.from('"}'))).toHaveLength(1);

@@ -1,9 +1,9 @@
 /**
- * protobuf's JSON form, between text and wire bytes directly, by walking the schema tables: the
- * gateway needs no second set of encoders. Rules are those of protojson as etcd configures it
- * (proto field names out, both spellings in, zeros omitted, unknown fields ignored).
+ * Transcodes directly between JSON and protobuf bytes using the schema tables, so the gateway needs
+ * no encoders of its own. It follows protojson as etcd configures it: output uses proto field names
+ * and omits zero values, and input accepts both spellings and ignores unknown fields.
  *
- * 64-bit integers never become a JavaScript number here.
+ * 64-bit integers keep their full precision.
  */
 
 import { isUtf8 } from 'node:buffer';
@@ -21,10 +21,10 @@ interface FieldPlan extends FieldSchema {
   readonly tag: number;
   readonly tagBytes: number;
   readonly quoted: string;
-  /** Both ways; empty for all but enums. */
+  /** Maps between enum numbers and names. Both are empty unless the field is an enum. */
   readonly enumNames: ReadonlyMap<number, string>;
   readonly enumNumbers: ReadonlyMap<string, number>;
-  /** The message's plan, found on first use since messages may hold themselves. */
+  /** The nested message's plan. It is resolved lazily, because message types can be recursive. */
   plan: MessagePlan | null;
 }
 
@@ -36,7 +36,7 @@ interface MessagePlan {
 }
 
 const WIRE_TYPES: Readonly<Record<string, number>> = { string: 2, bytes: 2, message: 2 };
-/** etcd: protojson takes 10 000, of which no more than --max-txn-ops reach the state machine. */
+/** The nesting limit. protojson allows 10 000, but etcd rejects nesting beyond --max-txn-ops. */
 const DEPTH_MAX = 1000;
 const FIELDS_MAX = 31;
 
@@ -84,18 +84,18 @@ export function jsonFromWire(message: string, bytes: Uint8Array): string {
   return printMessage(planOf(message), new Reader(bytes));
 }
 
-/** Characters that a piece of a long text aims at. */
-const PIECE_LENGTH = 128 * 1024;
+/** The target length of one chunk of JSON output. */
+const CHUNK_LENGTH = 128 * 1024;
 
 /**
- * The same text in pieces, of a message in the canonical form, where fields come in the order in
- * which they are printed.
+ * Like `jsonFromWire`, but yields the text in chunks. The message must be canonically encoded,
+ * because fields are printed in wire order.
  */
-export function* jsonPieces(message: string, bytes: Uint8Array): Generator<string, void, void> {
+export function* jsonChunks(message: string, bytes: Uint8Array): Generator<string, void, void> {
   let text = '';
   for (const part of printParts(planOf(message), new Reader(bytes))) {
     text += part;
-    if (text.length < PIECE_LENGTH) continue;
+    if (text.length < CHUNK_LENGTH) continue;
     yield text;
     text = '';
   }
@@ -118,7 +118,7 @@ function* printParts(plan: MessagePlan, r: Reader): Generator<string, void, void
       yield field.repeated ? `${field.quoted}[` : field.quoted;
     }
     last = field;
-    if (field.kind === 'message' && r.nextLength > PIECE_LENGTH) {
+    if (field.kind === 'message' && r.nextLength > CHUNK_LENGTH) {
       const outer = r.enter();
       yield* printParts(planOfField(field), r);
       r.leave(outer);
@@ -195,8 +195,8 @@ function printValue(field: FieldPlan, r: Reader): string {
 const writer = new Writer();
 
 /**
- * The wire bytes of the first JSON value in `body`; an empty body is an empty message. What follows
- * the value is not looked at. Throws `DecodeError`, with the text that etcd's gateway gives.
+ * Transcodes the first JSON value in `body` to protobuf and ignores the rest. An empty body is an
+ * empty message. Throws `DecodeError` with the same message as etcd's gateway.
  */
 export function wireFromJson(message: string, body: Buffer): Uint8Array {
   const text = body.toString('utf8');
@@ -205,7 +205,7 @@ export function wireFromJson(message: string, body: Buffer): Uint8Array {
   try {
     if (!scanner.atEnd()) parseMessage(planOf(message), scanner, w, 0);
   } catch (error) {
-    // etcd: encoding/json reads the whole value before protojson looks at its fields.
+    // Syntax errors take precedence, because etcd runs encoding/json before protojson.
     const syntax = error instanceof DecodeError ? jsonSyntaxError(body.toString('latin1')) : null;
     throw syntax === null ? error : new DecodeError(syntax);
   }
@@ -229,7 +229,7 @@ function parseMessage(plan: MessagePlan, scanner: JsonScanner, w: Writer, depth:
     const bit = 1 << field.position;
     if ((seen & bit) !== 0) throw scanner.error(at, `duplicate field ${scanner.rawAt(at)}`);
     seen |= bit;
-    // `null` leaves any field as it is, so it does not take the place of a oneof's member either.
+    // `null` leaves a field unset, so it does not count as setting a oneof.
     if (scanner.skipNull()) continue;
     if (field.oneof !== '') {
       oneofs ??= new Set();
@@ -260,7 +260,7 @@ function parseField(field: FieldPlan, scanner: JsonScanner, w: Writer, depth: nu
   scanner.scalar();
   const start = w.length;
   if (parseScalar(field, scanner, w)) {
-    // The canonical form leaves out zero and empty: a tag with a single byte of 0.
+    // The canonical encoding omits default values, which appear as a tag and one zero byte.
     const isDefault = w.length === start + field.tagBytes + 1 && w.endsWithZero;
     if (isDefault && !field.repeated && field.oneof === '') w.truncate(start);
     return;

@@ -44,7 +44,7 @@ export function encodeKeyValue(kv: KeyValue): EncodedKeyValue {
   return encodeFields(kv.key, kv.createRevision, kv.modRevision, kv.version, kv.value, kv.lease);
 }
 
-/** The same, from fields: the put path makes no object only to encode it. */
+/** Like `encodeKeyValue`, but takes separate fields so that a put allocates no temporary object. */
 export function encodeFields(
   key: Key,
   createRevision: Revision,
@@ -94,12 +94,12 @@ export function encodeFields(
   return target;
 }
 
-/** What the row of a tombstone holds: the key alone. */
+/** Encodes the backend row of a tombstone, which holds only the key. */
 export function encodeTombstone(key: Key): EncodedKeyValue {
   return encodeFields(key, 0, 0, 0, EMPTY_BYTES, NO_LEASE);
 }
 
-/** What the event of a deletion carries: the key and the revision of the deletion. */
+/** Encodes the `kv` of a delete event: the key and the revision of the deletion. */
 export function encodeDeleted(key: Key, modRevision: Revision): EncodedKeyValue {
   return encodeFields(key, 0, modRevision, 0, EMPTY_BYTES, NO_LEASE);
 }
@@ -154,10 +154,10 @@ export function keyOf({ buffer, byteOffset, length }: EncodedKeyValue): Key {
   return keyWithin(Buffer.from(buffer, byteOffset, length), 0, length);
 }
 
-/** Of one that lies among others. A restored store may have one without any bytes. */
+/** Reads the key of the KeyValue in `bytes[from, to)`, which may be empty in a restored store. */
 export function keyWithin(bytes: Buffer, from: number, to: number): Key {
   const length = to - from < 2 ? 0x80 : (bytes[from + 1] as number);
-  // Canonical bytes begin with the key, and most keys have a length of one byte.
+  // Fast path: the canonical encoding starts with the key, whose length usually fits in one byte.
   if (bytes[from] === TAG_KEY && length < 0x80) {
     return bytes.toString('latin1', from + 2, from + 2 + length) as Key;
   }

@@ -1,11 +1,11 @@
 /**
- * Spans in OpenTelemetry's wire form (`opentelemetry.proto.collector.trace.v1`), as far as this
- * server writes them. It is never read here.
+ * Encodes spans in the OTLP protobuf format (`opentelemetry.proto.collector.trace.v1`). Only the
+ * fields that this server sets are supported, and there is no decoder.
  */
 
 import { encode, type Writer } from './wire.ts';
 
-export type AttributeValue = string | bigint | boolean;
+type AttributeValue = string | bigint | boolean;
 export type Attributes = readonly (readonly [name: string, value: AttributeValue])[];
 
 export interface SpanEvent {
@@ -26,7 +26,7 @@ export interface Span {
   readonly endNs: bigint;
   readonly attributes: Attributes;
   readonly events: readonly SpanEvent[];
-  /** The text of an error of the server's; `null` when it is none. */
+  /** The error message if the span failed with a server error, otherwise `null`. */
   readonly failure: string | null;
 }
 
@@ -36,7 +36,7 @@ export interface Scope {
 }
 
 const KINDS = { internal: 1, server: 2 } as const;
-/** Sampled, and known whether the parent is elsewhere. */
+/** Span flags: sampled (0x1), has is-remote (0x100), and the parent is remote (0x200). */
 const FLAGS_LOCAL = 0x101;
 const FLAGS_REMOTE = 0x301;
 const STATUS_ERROR = 2;

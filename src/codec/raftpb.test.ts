@@ -74,7 +74,7 @@ describe('entries and state', () => {
     expect(decodeEntry(bytes('1002 1802'))).toMatchObject({ type: 'normal', term: 2, index: 2 });
   });
 
-  test('an entry type that nobody knows is refused', () => {
+  test('an unknown entry type is rejected', () => {
     expect(() => decodeEntry(bytes('0803 1002 1802'))).toThrow(DecodeError);
   });
 
@@ -213,7 +213,7 @@ describe('messages', () => {
     expect(hex(encodeMessage(message))).toBe(hex(bytes(ours)));
   });
 
-  test('types that live inside a member are passed over', () => {
+  test('local and unknown message types are ignored', () => {
     for (const type of [0, 1, 10, 11, 12, 19, 20, 21, 22, 23, 99]) {
       expect(decodeMessage(Buffer.from([0x08, type]))).toBeNull();
     }

@@ -1,10 +1,10 @@
 /**
- * Raft's messages, entries and state between their protobuf bytes (`proto/raftpb/raft.proto`) and
- * the types of `raft/messages.ts`.
+ * Converts Raft messages, entries and state between protobuf (`proto/raftpb/raft.proto`) and the
+ * types in `raft/messages.ts`.
  *
- * Written is the form of etcd 3.4 to 3.6: every scalar, even when zero. All versions accept it, and
- * the tools of 3.7 need it in the log. Read are all forms: a missing scalar is zero. Terms and
- * indexes saturate at 2^53-1, ids are exact.
+ * Encoding follows etcd 3.4 to 3.6 and writes scalars even when they are zero. All versions accept
+ * that, and the 3.7 tools require it in the WAL. Decoding treats a missing scalar as zero. Terms
+ * and indexes saturate at 2^53-1, and IDs are exact.
  */
 
 import { must, unreachable } from '../base/assert.ts';
@@ -74,8 +74,8 @@ function optionalId(id: bigint): MemberId | null {
   return id === 0n ? null : (id as MemberId);
 }
 
-// Entry: sized and written by hand into a plain buffer, because it is the hot path of log and
-// stream; everything else goes through `Writer`.
+// Entries are sized and written directly into a buffer, because they are the hot path of the WAL
+// and the peer streams. Everything else goes through `Writer`.
 
 /** Bytes of a safe non-negative integer as a varint. */
 export function varintSize(value: number): number {
@@ -89,7 +89,7 @@ export function varintSize(value: number): number {
   return size;
 }
 
-/** Writes a safe non-negative integer as a varint and returns the position behind it. */
+/** Writes a safe non-negative integer as a varint and returns the offset after it. */
 export function putVarint(target: Uint8Array, at: number, value: number): number {
   let next = at;
   let rest = value;
@@ -108,7 +108,7 @@ export function entrySize(entry: Entry): number {
   return 4 + varintSize(entry.term) + varintSize(entry.index) + data;
 }
 
-/** Writes `entrySize(entry)` bytes and returns the position behind them. */
+/** Writes `entrySize(entry)` bytes and returns the offset after them. */
 export function putEntry(target: Uint8Array, at: number, entry: Entry): number {
   let next = at;
   target[next++] = 0x08;
@@ -117,7 +117,7 @@ export function putEntry(target: Uint8Array, at: number, entry: Entry): number {
   next = putVarint(target, next, entry.term);
   target[next++] = 0x18;
   next = putVarint(target, next, entry.index);
-  // etcd: a leader's opening entry has no data, and then the field is absent.
+  // As in etcd, omit the field if there is no data, as in a new leader's no-op entry.
   if (entry.data.length === 0) return next;
   target[next++] = 0x22;
   next = putVarint(target, next, entry.data.length);
@@ -136,7 +136,7 @@ export function decodeEntry(bytes: Uint8Array): Entry {
   return decode(readEntry, bytes);
 }
 
-export function readEntry(r: Reader): Entry {
+function readEntry(r: Reader): Entry {
   let type = 0;
   let term = 0;
   let index = 0;
@@ -263,7 +263,7 @@ function readPackedIds(r: Reader, into: MemberId[]): void {
 
 export function encodeConfChange(change: ConfChange): Uint8Array {
   return encode((w, c) => {
-    // Founding entries have none. etcd up to 3.6 writes a 0; both read alike.
+    // Bootstrap entries have no ID. etcd up to 3.6 writes a 0, which decodes the same way.
     if (c.id !== 0n) writeId(w, 0x08, c.id);
     writeNumber(w, 0x10, CONF_CHANGE_TYPES.indexOf(c.type));
     writeId(w, 0x18, c.nodeId);
@@ -377,7 +377,7 @@ function readSnapshotMetadata(r: Reader): SnapshotMetadata {
   return { index, term, confState };
 }
 
-/** Every field of a message, whatever its type: how it looks on the wire. */
+/** The wire form of `raftpb.Message`, which has the fields of all message types. */
 interface Fields {
   type: number;
   to: MemberId;
@@ -393,13 +393,13 @@ interface Fields {
   context: Uint8Array;
 }
 
-const NOBODY = 0n as MemberId;
+const NO_MEMBER = 0n as MemberId;
 
 function blankFields(): Fields {
   return {
     type: 0,
-    to: NOBODY,
-    from: NOBODY,
+    to: NO_MEMBER,
+    from: NO_MEMBER,
     term: 0,
     logTerm: 0,
     index: 0,
@@ -421,7 +421,7 @@ export function encodeMessage(message: Message): Uint8Array {
   return encode(writeMessage, message);
 }
 
-export function writeMessage(w: Writer, message: Message): void {
+function writeMessage(w: Writer, message: Message): void {
   const readContext =
     message.type === 'read-index' || message.type === 'read-index-resp' ? message.context : null;
   const entries =
@@ -447,8 +447,8 @@ export function writeMessage(w: Writer, message: Message): void {
 }
 
 /**
- * `null` for the types that exist only inside a member: etcd drops them silently when they come
- * from the network. Entries' data and contexts are views of `bytes`.
+ * Returns `null` for unknown and local-only message types, which etcd also drops when they arrive
+ * from the network. Entry data and contexts are views of `bytes`.
  */
 export function decodeMessage(bytes: Uint8Array): Message | null {
   const fields = blankFields();

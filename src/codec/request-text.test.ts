@@ -34,7 +34,7 @@ describe('a request in a log line', () => {
     );
   });
 
-  it('is told as protobuf tells it where there is nothing to hide', () => {
+  it('uses the protobuf text format if nothing needs redacting', () => {
     expect(raft({ case: 'compaction', value: { revision: 2, physical: true } })).toBe(
       `header:{${HEAD}} compaction:{revision:2 physical:true}`,
     );
@@ -82,7 +82,7 @@ describe('a request in a log line', () => {
     );
   });
 
-  it('of a kind that nobody knows is empty', () => {
+  it('with only unknown fields is empty', () => {
     expect(textFromWire('etcdserverpb.RangeRequest', Uint8Array.from([0xf8, 0x07, 1]))).toBe('');
   });
 });

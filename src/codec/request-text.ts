@@ -28,12 +28,12 @@ export function raftRequestText(bytes: Uint8Array): string {
   );
   const text = request === null ? null : redacted(request);
   if (text !== null) return `header:<${head}> ${text}`;
-  // The header is declared first, whatever its number is.
+  // etcd prints the header first, because it is declared first despite its field number.
   const rest = encode(encodeInternalRaftRequest, { id, header: null, request });
   return `header:{${head}} ${textFromWire('etcdserverpb.InternalRaftRequest', rest)}`;
 }
 
-/** `null`: there is nothing to hide in it. */
+/** Returns the redacted text of a request, or `null` if the generic text format applies. */
 function redacted(request: NonNullable<InternalRaftRequest['request']>): string | null {
   switch (request.case) {
     case 'leaseGrant':
@@ -55,7 +55,7 @@ function redacted(request: NonNullable<InternalRaftRequest['request']>): string 
   }
 }
 
-/** etcd: ends with a blank, unless it is empty. */
+/** Formats a put with the size of its value. As in etcd, every field is followed by a space. */
 export function putText(put: PutRequest): string {
   const { key, value, lease, prevKv, ignoreValue, ignoreLease } = put;
   let text = key === '' ? '' : `key:${octal(key)} `;

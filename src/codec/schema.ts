@@ -1,11 +1,11 @@
 /**
- * The shape of the generated tables: what the JSON transcoder knows of a message (`gen/schema.ts`),
- * and what every transport, check and log knows of a method (`gen/methods.ts`).
+ * The types of the generated tables: message schemas for the JSON transcoder (`gen/schema.ts`), and
+ * method descriptions for the transports, access checks and logs (`gen/methods.ts`).
  */
 
 import type { Reader, Writer } from './wire.ts';
 
-export type FieldKind =
+type FieldKind =
   | 'int64'
   | 'uint64'
   | 'int32'
@@ -28,7 +28,7 @@ export interface FieldSchema {
   readonly repeated: boolean;
   /** Name of the oneof; empty when outside of one. */
   readonly oneof: string;
-  /** The audit log tells it. */
+  /** Whether the field is included in the audit log. */
   readonly audited: boolean;
 }
 
@@ -37,19 +37,19 @@ export type MessageSchema = readonly FieldSchema[];
 
 export type EnumSchema = { readonly [name: string]: number };
 
-/** A message on the wire. What it holds is known where the table is used with its own types. */
+/** The type-erased encoder and decoder of a message. The generated table has the exact types. */
 interface Codec {
   readonly type: string;
   readonly encode: (w: Writer, message: never) => void;
   readonly decode: (r: Reader) => unknown;
 }
 
-/** The words of `proto/extpb/rule.proto`, which says what they mean. */
+/** Describes an RPC method. `proto/extpb/rule.proto` documents the fields of its rule. */
 export interface MethodSchema {
   /** Full name, `etcdserverpb.KV`. */
   readonly service: string;
   readonly name: string;
-  /** `/etcdserverpb.KV/Put`: by this name a call is told in the log and in the metrics. */
+  /** The gRPC path, such as `/etcdserverpb.KV/Put`. It names the method in logs and metrics. */
   readonly path: string;
   readonly kind: 'unary' | 'server-stream' | 'bidi';
   readonly callers: 'NOBODY' | 'ANYBODY' | 'USERS' | 'ROOT' | 'KEYS';

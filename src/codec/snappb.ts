@@ -1,6 +1,6 @@
 /**
- * The small file, `<term>-<index>.snap`, in which etcd keeps who the members were at a snapshot
- * mark of its log (`snappb.Snapshot` around `raftpb.Snapshot`).
+ * The `<term>-<index>.snap` file, in which etcd stores the membership at a Raft snapshot. It holds
+ * a `raftpb.Snapshot` wrapped in a `snappb.Snapshot`.
  */
 
 import { crc32c } from '../base/bytes.ts';
@@ -13,7 +13,7 @@ export function snapFile({ term, index }: Pick<SnapshotMetadata, 'term' | 'index
   return `${hex(term)}-${hex(index)}.snap`;
 }
 
-/** The file in which a state that was received waits to become the database. */
+/** The name of the file that holds a received snapshot until it is installed. */
 export function receivedFile({ index }: Pick<SnapshotMetadata, 'index'>): string {
   return `${hex(index)}.snap.db`;
 }
@@ -32,7 +32,7 @@ export function encodeSnapFile(snapshot: Snapshot): Uint8Array {
   }, null);
 }
 
-/** Throws `DecodeError` when it is not what was written. */
+/** Throws `DecodeError` if the file is malformed or its checksum does not match. */
 export function decodeSnapFile(bytes: Uint8Array): Snapshot {
   const r = new Reader(bytes);
   let crc = 0;

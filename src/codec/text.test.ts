@@ -1,4 +1,4 @@
-// How bytes that a client chooses are shown in log lines: as Go shows them, and at no great cost.
+// Client-controlled bytes are quoted in log lines as in Go, and cheaply.
 import { describe, expect, it } from 'vitest';
 import { Prng } from '../../test/compat/random.ts';
 import { cpuMs } from '../../test/support/cpu-time.ts';
@@ -52,7 +52,7 @@ describe('bytes in a log line', () => {
     expect(shown(Buffer.from('é€😀'))).toBe('"é€😀"');
   });
 
-  it('cost little, whatever they are: the member serves nobody meanwhile', () => {
+  it('are quoted quickly for any input, since quoting blocks the event loop', () => {
     for (const byte of [0xff, 0xe2, 0x00, 0x61]) {
       const started = cpuMs();
       shown(Buffer.alloc(1_000_000, byte));

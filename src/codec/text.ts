@@ -10,7 +10,7 @@ import { enumSchemas, messageSchemas } from './gen/schema.ts';
 import type { FieldSchema } from './schema.ts';
 import { Reader } from './wire.ts';
 
-/** `message`: its full name. Throws `DecodeError` when the bytes are none. */
+/** `message` is the full type name. Throws `DecodeError` if `bytes` is malformed. */
 export function textFromWire(message: string, bytes: Uint8Array): string {
   return messageText(message, new Reader(bytes));
 }
@@ -103,7 +103,7 @@ const ESCAPES: ReadonlyMap<number, string> = new Map([
   [0x22, '\\"'],
   [0x5c, '\\\\'],
 ]);
-/** By byte: what stands for it where it is no part of a character, or one that must not be seen. */
+/** The hex escape of each byte value, used for control characters and invalid UTF-8. */
 const HEX: readonly string[] = Array.from({ length: 256 }, (_, byte) => `\\x${hex(byte, 2)}`);
 
 function hex(value: number, digits: number): string {
@@ -111,8 +111,8 @@ function hex(value: number, digits: number): string {
 }
 
 /**
- * UTF-8 stays as it is; control characters and everything else are escaped. Whoever asks chooses
- * the bytes, so none of them may be dear: no exceptions, and no decoding one by one.
+ * Quotes bytes, escaping control characters and invalid UTF-8. Clients control the input, so it
+ * avoids exceptions and per-character decoding, which would make some inputs expensive.
  */
 function quoted(bytes: Uint8Array): string {
   const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
@@ -132,7 +132,7 @@ function quoted(bytes: Uint8Array): string {
   return `"${text}"`;
 }
 
-/** `null` for a character that is shown as it is; `length` is 0 where there is none. */
+/** Returns the escape for a character, or `null` if it needs none. `length` 0: invalid UTF-8. */
 function escapeOf(bytes: Uint8Array, at: number, length: number): string | null {
   const first = bytes[at] ?? 0;
   if (length === 0) return HEX[first] ?? '';
@@ -144,7 +144,7 @@ function escapeOf(bytes: Uint8Array, at: number, length: number): string | null 
   return first === 0xc2 && second < 0xa0 ? `\\u${hex(second, 4)}` : null;
 }
 
-/** Bytes of the UTF-8 character that begins there; 0 when none does. */
+/** Returns the length of the UTF-8 sequence at `at`, or 0 if it is invalid. */
 function characterBytes(bytes: Uint8Array, at: number): number {
   const first = bytes[at] ?? 0;
   if (first < 0x80) return 1;
@@ -152,7 +152,7 @@ function characterBytes(bytes: Uint8Array, at: number): number {
   const length = first >= 0xf0 ? 4 : first >= 0xe0 ? 3 : 2;
   for (let i = 1; i < length; i++) if (((bytes[at + i] ?? 0) & 0xc0) !== 0x80) return 0;
   const second = bytes[at + 1] ?? 0;
-  // Too long for what they say, surrogates, and beyond the last character.
+  // Reject overlong encodings, surrogates and code points above U+10FFFF.
   if (first === 0xe0 && second < 0xa0) return 0;
   if (first === 0xed && second > 0x9f) return 0;
   if (first === 0xf0 && second < 0x90) return 0;

@@ -12,7 +12,7 @@
 import { encodeInternalRaftRequest } from './gen/etcdserverpb.ts';
 import { decode, encode, type Reader, type Writer } from './wire.ts';
 
-export type V2Form = 'bare' | 'nested' | 'private';
+type V2Form = 'bare' | 'nested' | 'private';
 
 export interface V2Request {
   readonly id: bigint;

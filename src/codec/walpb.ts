@@ -1,6 +1,6 @@
 /**
- * What the log's records carry besides entries and hard state: the member's identity and snapshot
- * marks (`etcdserverpb.Metadata`, `walpb.Snapshot`), in the form of etcd 3.4 to 3.6.
+ * The payloads of the WAL's metadata and snapshot records (`etcdserverpb.Metadata` and
+ * `walpb.Snapshot`), encoded as in etcd 3.4 to 3.6.
  */
 
 import type { ClusterId, MemberId } from '../base/types.ts';
@@ -35,7 +35,7 @@ export function decodeWalMetadata(bytes: Uint8Array): WalMetadata {
   return { memberId: memberId as MemberId, clusterId: clusterId as ClusterId };
 }
 
-/** etcd: the mark of an empty log, at index 0, has no configuration. */
+/** As in etcd, the initial snapshot record at index 0 has no `ConfState`. */
 export function encodeWalSnapshot(metadata: SnapshotMetadata): Uint8Array {
   return encode((w, m) => {
     w.uint32(0x08);
@@ -50,7 +50,7 @@ export function encodeWalSnapshot(metadata: SnapshotMetadata): Uint8Array {
   }, metadata);
 }
 
-/** etcd: before 3.5 the configuration was not written; then it reads as an empty one. */
+/** Records written before etcd 3.5 have no `ConfState`, and decode with an empty one. */
 export function decodeWalSnapshot(bytes: Uint8Array): SnapshotMetadata {
   const r = new Reader(bytes);
   let index = 0;

@@ -26,16 +26,16 @@ function nested(levels: number): Buffer {
   return Buffer.concat(heads.reverse());
 }
 
-describe('a counted quantity', () => {
+describe('a 64-bit counter', () => {
   it.each([1e30, Number.POSITIVE_INFINITY, Number.NaN, -1e30, 2 ** 53, 0.5 + 2 ** 33])(
-    'is written only as a number of 64 bits, and %s is none',
+    'must be a safe integer, unlike %s',
     (value) => {
       expect(() => encode((w) => w.int64(value), null)).toThrow('safe integer');
     },
   );
 });
 
-it('puts long values into their places, however deep', () => {
+it('inserts deferred large values at the right offsets in nested messages', () => {
   const [one, two] = [Buffer.alloc(70_000, 1), Buffer.alloc(1_200_000, 2)];
   const field = (tag: number, value: Uint8Array) =>
     Buffer.concat([Buffer.from([tag, ...varint(value.length)]), value]);
@@ -61,21 +61,21 @@ it('puts long values into their places, however deep', () => {
   expect(encodeInSteps(write, null)).toBeInstanceOf(Uint8Array);
 });
 
-describe('malformed bytes, in the words of protobuf-go', () => {
-  it('says when messages are nested too deeply, before the stack is used up', () => {
+describe('malformed bytes, with the messages of protobuf-go', () => {
+  it('rejects deeply nested messages before the stack overflows', () => {
     expect(decode(decodeTxnRequest, nested(2500)).success).toHaveLength(1);
     const tooDeep = () => decode(decodeTxnRequest, nested(2501));
     expect(tooDeep).toThrow(new DecodeError('proto: exceeded maximum recursion depth'));
     expect(() => decode(decodeTxnRequest, nested(100_000))).toThrow(DecodeError);
   });
 
-  it('says when groups of unknown fields are nested too deeply', () => {
+  it('rejects deeply nested groups of unknown fields', () => {
     const groups = Buffer.alloc(12_000, 0x1b);
     const read = () => decode(decodeHealthCheckRequest, groups);
     expect(read).toThrow(new DecodeError('proto: exceeded maximum recursion depth'));
   });
 
-  it('says which text is not UTF-8, without naming protobuf', () => {
+  it('rejects invalid UTF-8 in a string, without the proto prefix', () => {
     const read = () => decode(decodeHealthCheckRequest, Buffer.from('0a03c328ff', 'hex'));
     expect(read).toThrow(new DecodeError('string field contains invalid UTF-8'));
   });

@@ -1,11 +1,11 @@
 /**
- * Protobuf's wire format: a reader over received bytes and a writer into one growing buffer.
+ * The protobuf wire format: a reader over received bytes, and a writer into a growing buffer.
  *
- * This pair and the code generated on top of it are the only places that touch 64-bit fields.
- * Counted quantities decode to `number`, saturating at ±(2^53-1): rounding above 2^53 is monotone,
- * so comparisons with real revisions still give etcd's answers. Ids decode to exact `bigint`.
+ * 64-bit counters decode to `number` and saturate at ±(2^53-1). That preserves their order relative
+ * to any real revision, so comparisons give the same results as in etcd. IDs decode to an exact
+ * `bigint`.
  *
- * It knows nothing of messages; `gen/` is generated from `proto/`.
+ * The message codecs in `gen/` are generated from `proto/` and build on this file.
  */
 
 import { assert } from '../base/assert.ts';
@@ -23,8 +23,8 @@ const TWO_32 = 0x1_0000_0000;
 const MAX = Number.MAX_SAFE_INTEGER;
 const TOO_DEEP = 'proto: exceeded maximum recursion depth';
 /**
- * Limit: nesting of messages. protobuf-go takes 10000, for which the stack does not suffice here;
- * etcd refuses transactions deeper than --max-txn-ops anyway.
+ * The maximum nesting of messages. protobuf-go allows 10 000, which would overflow our stack. etcd
+ * rejects transactions nested deeper than --max-txn-ops anyway.
  */
 const DEPTH_MAX = 5000;
 
@@ -55,7 +55,7 @@ export class Reader {
     return this.#pos >= this.#end;
   }
 
-  /** Of the length-delimited value that comes next. */
+  /** The length of the next length-delimited value. Reading this does not advance the reader. */
   get nextLength(): number {
     const start = this.#pos;
     const length = this.#length();
@@ -197,7 +197,7 @@ export class Reader {
     }
   }
 
-  /** Without recursion: how deep groups of unknown fields are nested is a client's choice. */
+  /** Skips a group without recursion, because the client controls the nesting depth. */
   #skipGroup(field: number): void {
     const open = [field];
     while (open.length > 0) {
@@ -260,7 +260,7 @@ interface LargeText {
   readonly text: string;
 }
 
-// Answers repeat the same few ids, and dividing them into digits is dear. One slot per hash.
+// A direct-mapped cache of IDs in decimal. Responses repeat a few IDs, and formatting is slow.
 const largeTexts: (LargeText | undefined)[] = new Array(64);
 
 function largeText(high: number, low: number): string {
@@ -284,7 +284,7 @@ export function encode<T>(encoder: (w: Writer, message: T) => void, message: T):
   return written(encoder, message, (writer) => writer.finish());
 }
 
-/** The same; a long message takes steps, between which other work may run. */
+/** Like `encode`, but returns steps for a large message, so that the caller can yield. */
 export function encodeInSteps<T>(
   encoder: (w: Writer, message: T) => void,
   message: T,
@@ -292,12 +292,12 @@ export function encodeInSteps<T>(
   return written(encoder, message, (writer) => writer.finishInSteps());
 }
 
-/** How long the message would be. */
+/** Returns the encoded size of a message. */
 export function encodedLength<T>(encoder: (w: Writer, message: T) => void, message: T): number {
   return written(encoder, message, (writer) => writer.length);
 }
 
-/** One writer is reused; an encoder that encodes another message itself gets a fresh one. */
+/** Runs `encoder` on a shared writer. A nested call gets a new writer. */
 function written<T, R>(
   encoder: (w: Writer, message: T) => void,
   message: T,
@@ -311,23 +311,23 @@ function written<T, R>(
   return taken;
 }
 
-/** Bytes that a message has before the rest of a list is put off. */
+/** Once a message reaches this size, copying the remaining items of a list is deferred. */
 const WHOLE_BYTES_MAX = 1024 * 1024;
 /** Bytes copied in one step. */
 const STEP_BYTES = 256 * 1024;
 
-/** A value so long is copied once, when the length of all around it is known. */
+/** Values of at least this size are deferred, so that they are copied only once. */
 const DEFERRED_BYTES_MIN = 64 * 1024;
 
 /** Items of a list, or a long value, that are copied when the message is complete. */
 interface Deferred {
-  /** Where they belong, among the bytes that are written. */
+  /** The offset in the writer's buffer at which the items belong. */
   at: number;
   /** Null for a value, whose tag and length are written already. */
   readonly tag: number | null;
   readonly items: readonly Uint8Array[];
   readonly from: number;
-  /** What they take, with their tags and lengths. */
+  /** The encoded size of the items, including the tags and lengths still to be written. */
   readonly bytes: number;
 }
 
@@ -339,13 +339,13 @@ function varintBytes(value: number): number {
   return bytes;
 }
 
-/** Puts what was put off into its places. `written` is everything else. */
+/** Builds the final message by inserting the deferred items into `written`. */
 function* assembled(
   written: Uint8Array,
   deferred: readonly Deferred[],
   length: number,
 ): Steps<Uint8Array> {
-  // The writer wants room for the longest varint, and would move everything for want of it.
+  // The writer reserves space for a maximal varint, so add slack to avoid a reallocation.
   const message = new Writer(length + 10);
   let from = 0;
   for (const { at, tag, items, from: first } of deferred) {
@@ -368,7 +368,7 @@ function* assembled(
   return message.view();
 }
 
-/** Between a bigint and its halves: arithmetic with bigints takes several times as long. */
+/** Scratch space to convert between a bigint and its halves, which beats bigint arithmetic. */
 const bits = new DataView(new Uint8Array(8).buffer);
 
 function joined(low: number, high: number): DataView {
@@ -380,7 +380,7 @@ function joined(low: number, high: number): DataView {
 export class Writer {
   #buffer: Buffer;
   #pos = 0;
-  /** In the order of their places. */
+  /** Sorted by offset. */
   #deferred: Deferred[] = NONE_DEFERRED;
 
   constructor(capacity = 512) {
@@ -397,7 +397,7 @@ export class Writer {
     return this;
   }
 
-  /** Takes back what was written beyond `length`. */
+  /** Discards the bytes written after `length`. */
   truncate(length: number): void {
     assert(length <= this.#pos, 'only what was written is taken back');
     this.#pos = length;
@@ -414,13 +414,13 @@ export class Writer {
     return this.#buffer.subarray(0, this.#pos);
   }
 
-  /** The bytes as a buffer of their own. */
+  /** Returns the encoded bytes in a new buffer. */
   finish(): Uint8Array {
     const steps = this.finishInSteps();
     return ArrayBuffer.isView(steps) ? steps : finish(steps);
   }
 
-  /** The same, in steps where there are very many items. */
+  /** Like `finish`, but returns steps if list items were deferred. */
   finishInSteps(): Uint8Array | Steps<Uint8Array> {
     const bytes = Buffer.allocUnsafe(this.#pos);
     copyBytes(bytes, 0, this.#buffer, 0, this.#pos);
@@ -450,7 +450,7 @@ export class Writer {
       this.uint32(value);
       return;
     }
-    // Readers saturate, so nothing larger comes from outside, and no message could hold it.
+    // Readers saturate, so an unsafe integer cannot come from input and must be a bug.
     assert(Number.isSafeInteger(value), 'a counted quantity is a safe integer');
     if (value < 0) {
       this.int64Exact(BigInt(value));
@@ -491,7 +491,7 @@ export class Writer {
     this.#pos += length;
   }
 
-  /** Bytes that come as base64 of either alphabet, without white space. */
+  /** Writes a bytes value given as standard or URL-safe base64 without white space. */
   base64(text: string): void {
     const length = Buffer.byteLength(text, 'base64');
     this.uint32(length);
@@ -548,7 +548,7 @@ export class Writer {
     this.#deferred.push(deferred);
   }
 
-  /** Of all that was put off behind `start`. */
+  /** The total size of the deferred items at or after offset `start`. */
   #deferredBytes(start: number): number {
     let bytes = 0;
     for (const deferred of this.#deferred) if (deferred.at >= start) bytes += deferred.bytes;

@@ -78,7 +78,7 @@ function deviation({ args, env = {}, file, log = [] }: Recorded): string | null 
 describe('recorded runs of etcd 3.7.1', () => {
   const compared = recorded.filter((each) => deviation(each) === null);
 
-  it('leaves little out', () => {
+  it('skips only a few recordings', () => {
     expect(recorded.length - compared.length).toBeLessThan(20);
     expect(compared.length).toBeGreaterThan(250);
   });
@@ -134,7 +134,7 @@ describe('command line', () => {
     ['discovery-fallback', 'proxy', { discoveryFallback: 'exit' }],
     ['v2-deprecation', 'not-yet', { v2Deprecation: 'write-only' }],
     ['auto-compaction-mode', '', { autoCompactionMode: 'periodic' }],
-  ])('takes --%s=%s of older releases for the default', (name, value, expected) => {
+  ])('maps the legacy value --%s=%s to the default', (name, value, expected) => {
     const warning = { level: 'warn', msg: expect.stringContaining(`--${name}=${value} is not a`) };
     expect(run([`--${name}=${value}`])).toMatchObject({
       config: expected,
@@ -146,12 +146,12 @@ describe('command line', () => {
     expect(run([`--${name}=${value}x`]).kind).not.toBe('run');
   });
 
-  it('takes both dashes, the last of repeated flags, and -- as the end', () => {
+  it('accepts - and --, uses the last of repeated flags, and stops at --', () => {
     const read = config(['-name', 'a', '--name=b', '-snapshot-count=0x10', '--pre-vote=F', '--']);
     expect(read).toMatchObject({ name: 'b', snapshotCount: 16, preVote: false });
   });
 
-  it('cuts numbers to what can be counted', () => {
+  it('clamps numbers to safe integers', () => {
     const read = config([
       '--snapshot-count=18446744073709551615',
       '--quota-backend-bytes=-0x7fffffffffffffff',
@@ -160,14 +160,14 @@ describe('command line', () => {
     expect(read.quotaBackendBytes).toBe(-Number.MAX_SAFE_INTEGER);
   });
 
-  it('lists URLs sorted and once; an empty list keeps what was there', () => {
+  it('sorts and deduplicates URLs, and ignores an empty list', () => {
     const urls = 'http://127.0.0.1:2, http://127.0.0.1:1,http://127.0.0.1:2';
     const read = config(['--listen-peer-urls', urls, '--listen-metrics-urls', '']);
     expect(read.listenPeerUrls).toEqual(['http://127.0.0.1:1', 'http://127.0.0.1:2']);
     expect(read.listenMetricsUrls).toEqual([]);
   });
 
-  it('adds up feature gates', () => {
+  it('merges repeated --feature-gates', () => {
     const args = ['--feature-gates=AllAlpha=true,LeaseCheckpointPersist=false'];
     const gates = config([...args, '--feature-gates=FastLeaseKeepAlive=false']).featureGates;
     expect(gateEnabled(gates, 'CompactHashCheck')).toBe(true);
@@ -215,7 +215,7 @@ describe('command line', () => {
     expect(gateEnabled(featureGates, 'InitialCorruptCheck')).toBe(true);
   });
 
-  it('refuses what older releases had and nobody can provide', () => {
+  it('rejects the removed v2 proxy and v2 discovery', () => {
     expect(run(['--proxy=on'])).toMatchObject({ kind: 'print', exitCode: 2 });
     expect(run(['--discovery=http://x'])).toMatchObject({ kind: 'print', exitCode: 2 });
     expect(run(['--discovery-proxy=http://x'])).toMatchObject({ kind: 'print', exitCode: 2 });
@@ -239,7 +239,7 @@ describe('command line', () => {
 });
 
 describe('environment', () => {
-  it('sets what no flag sets', () => {
+  it('supplies settings that no flag sets', () => {
     const env = { ETCD_NAME: 'n', ETCD_INITIAL_CLUSTER: 'n=http://10.0.0.1:2380', PATH: 'x' };
     expect(config(['--data-dir=d'], { env })).toMatchObject({ name: 'n', dataDir: 'd' });
   });
@@ -249,7 +249,7 @@ describe('environment', () => {
     expect(config([], { env }).corruptCheckTime).toBe(60_000);
   });
 
-  it('is not looked at when there is a file', () => {
+  it('is ignored with a configuration file', () => {
     const env = { ETCD_NAME: 'env', ETCD_ELECTION_TIMEOUT: 'x' };
     expect(config(['--name=flag'], { env, file: 'data-dir: d\n' }).name).toBe('default');
   });
@@ -321,7 +321,7 @@ peer-transport-security:
     });
   });
 
-  it('takes no boolean for a text', () => {
+  it('rejects a boolean for a string setting', () => {
     expect(run([], { file: 'name: n\n' })).toMatchObject({
       kind: 'fail',
       exitCode: 1,
@@ -359,7 +359,7 @@ peer-transport-security:
 });
 
 describe('default host', () => {
-  it('replaces default advertise hosts of a member that listens everywhere', () => {
+  it('replaces default advertise hosts of a member that listens on 0.0.0.0', () => {
     const args = ['--name=a', '--listen-peer-urls=http://0.0.0.0:3380'];
     const result = parseCommandLine(args, {}, () => '', {
       defaultHost: { host: '10.1.2.3', problem: null },

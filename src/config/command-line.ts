@@ -1,7 +1,7 @@
 /**
- * From a command line to settings, as etcd does it: Go's flag syntax, ETCD_ variables, or a
- * configuration file in place of both. Pure apart from `readFile`: what is to be printed, logged or
- * ended comes back as data.
+ * Parses settings as etcd does: from Go-style flags and ETCD_ variables, or from a configuration
+ * file that replaces both. It is pure apart from `readFile`: output, log lines and the exit code
+ * are returned as data.
  */
 
 import {
@@ -29,7 +29,7 @@ import {
 } from './flags.ts';
 import { goQuote, parseBool, ValueError } from './go-text.ts';
 import { featureGateNames, featureGateSpecs } from './kinds.ts';
-import { type LogNote, note, shownArguments, shownVariable } from './note.ts';
+import { type LogNote, note, redactedArguments, redactedVariable } from './note.ts';
 import {
   ignoredFlags,
   type RemovedFlag,
@@ -56,7 +56,7 @@ export type CommandLine =
       readonly kind: 'run';
       readonly config: Settings;
       readonly notes: readonly LogNote[];
-      /** Whether anything was said about the log. */
+      /** Whether any logging setting was given explicitly. */
       readonly isLogSet: boolean;
     }
   /** Write both texts and exit. */
@@ -78,20 +78,20 @@ export type CommandLine =
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
-export interface Surroundings {
-  /** What the process was started as; shown in the first log line. */
+interface ProcessInfo {
+  /** The program name, shown in the "Running" log line. */
   readonly program?: string;
-  /** Replaces default advertise hosts. */
+  /** The host to advertise if the member listens on 0.0.0.0 with default advertise URLs. */
   readonly defaultHost?: DefaultHost;
 }
 
-/** State of one reading. */
-interface Reading {
+/** The mutable state of one parse. */
+interface ParseState {
   readonly draft: Draft;
   readonly explicit: Set<FlagName>;
   readonly notes: LogNote[];
   readonly env: Environment;
-  /** Whatever the file has, where one is read. */
+  /** The keys present in the configuration file, or `null` if no file is used. */
   fileKeys: ReadonlySet<string> | null;
 }
 
@@ -112,41 +112,41 @@ const deprecated: readonly (readonly [FlagName, string])[] = [
 const RAFT_TIMEOUT_MS_MIN = 5000;
 const WARNING_UNARY_MS = 300;
 
-/** `argv` without the program; `readFile` throws as node:fs does. */
+/** `argv` excludes the program name. `readFile` must throw errors like those of node:fs. */
 export function parseCommandLine(
   argv: readonly string[],
   env: Environment,
   readFile: (path: string) => string,
-  surroundings: Surroundings = {},
+  processInfo: ProcessInfo = {},
 ): CommandLine {
-  const reading: Reading = {
+  const state: ParseState = {
     ...{ draft: defaultDraft(), explicit: new Set(), notes: [], env },
     fileKeys: null,
   };
-  const parsed = parseFlags(reading, argv);
+  const parsed = parseFlags(state, argv);
   if (parsed.kind === 'print') return parsed;
-  const { draft, notes } = reading;
+  const { draft, notes } = state;
   const running = (via: LogNote['via']) =>
     note(via, 'info', 'Running: ', {
-      args: [surroundings.program ?? 'etcd', ...shownArguments(argv)],
+      args: [processInfo.program ?? 'etcd', ...redactedArguments(argv)],
     });
   if (parsed.kind === 'error') {
-    return failed(reading, running, { message: parsed.message, logReady: false });
+    return failed(state, running, { message: parsed.message, logReady: false });
   }
   if (draft.version) {
     return { kind: 'print', stdout: versionText(process), stderr: '', exitCode: 0 };
   }
   const { ETCD_CONFIG_FILE: fileVariable = '' } = env;
   const path = draft.configFile || fileVariable;
-  const outcome = path === '' ? fromCommandLine(reading) : fromFile(reading, path, readFile);
+  const outcome = path === '' ? fromCommandLine(state) : fromFile(state, path, readFile);
   if (outcome.kind === 'stop') {
-    return { ...outcome, kind: 'fail', notes, log: null, isLogSet: isLogSet(reading) };
+    return { ...outcome, kind: 'fail', notes, log: null, isLogSet: isLogSet(state) };
   }
-  if (outcome.kind === 'error') return failed(reading, running, outcome);
+  if (outcome.kind === 'error') return failed(state, running, outcome);
   notes.push(running('configured'));
-  const resolved = resolveDefaults(draft, surroundings.defaultHost ?? null);
+  const resolved = resolveDefaults(draft, processInfo.defaultHost ?? null);
   const all = [...notes, ...resolved.notes];
-  return { kind: 'run', config: resolved.config, notes: all, isLogSet: isLogSet(reading) };
+  return { kind: 'run', config: resolved.config, notes: all, isLogSet: isLogSet(state) };
 }
 
 const LOG_FLAGS: readonly FlagName[] = [
@@ -158,29 +158,25 @@ const LOG_FLAGS: readonly FlagName[] = [
   'log-rotation-config-json',
 ];
 
-function isLogSet({ explicit, fileKeys }: Reading): boolean {
+function isLogSet({ explicit, fileKeys }: ParseState): boolean {
   const given: ReadonlySet<string> = fileKeys ?? explicit;
   return LOG_FLAGS.some((name) => given.has(name));
 }
 
 function failed(
-  reading: Reading,
+  state: ParseState,
   running: (via: LogNote['via']) => LogNote,
   outcome: { readonly message: string; readonly logReady: boolean },
 ): CommandLine {
   const via = outcome.logReady ? 'configured' : 'default';
   const error = { error: outcome.message };
-  const notes = [
-    ...reading.notes,
-    running(via),
-    note(via, 'warn', 'failed to verify flags', error),
-  ];
+  const notes = [...state.notes, running(via), note(via, 'warn', 'failed to verify flags', error)];
   if (outcome.message === ADVERTISE_CLIENT_URLS_ERROR) {
     notes.push(note(via, 'warn', 'advertise client URLs are not set', error));
   }
   const configured = notes.some((each) => each.via === 'configured');
-  const log = configured ? logSettings(reading.draft) : null;
-  return { kind: 'fail', stderr: '', notes, log, isLogSet: isLogSet(reading), exitCode: 1 };
+  const log = configured ? logSettings(state.draft) : null;
+  return { kind: 'fail', stderr: '', notes, log, isLogSet: isLogSet(state), exitCode: 1 };
 }
 
 const logLevels: ReadonlyMap<string, LogLevel> = new Map([
@@ -194,7 +190,7 @@ const logLevels: ReadonlyMap<string, LogLevel> = new Map([
   ['fatal', 'fatal'],
 ]);
 
-/** What the log is to be opened with; zap's spellings of a level are put into one form. */
+/** Extracts the logging settings, and normalizes zap's level names. */
 export function logSettings(config: Settings): LogSettings {
   return {
     level: logLevels.get(config.logLevel.toLowerCase()) ?? 'info',
@@ -217,7 +213,7 @@ interface FlagTarget {
 }
 
 /** Go's flag.FlagSet.Parse. */
-function parseFlags(reading: Reading, argv: readonly string[]): FlagsOutcome {
+function parseFlags(state: ParseState, argv: readonly string[]): FlagsOutcome {
   let at = 0;
   for (; at < argv.length; at++) {
     const argument = argv[at] ?? '';
@@ -228,16 +224,16 @@ function parseFlags(reading: Reading, argv: readonly string[]): FlagsOutcome {
     }
     const body = argument.replace(/^--?/, '');
     if (body === '' || body.startsWith('-') || body.startsWith('=')) {
-      return misuse(`bad flag syntax: ${argument}`);
+      return usageError(`bad flag syntax: ${argument}`);
     }
     const equals = body.indexOf('=');
     const name = equals < 0 ? body : body.slice(0, equals);
-    const target = targetOf(reading, name);
+    const target = targetOf(state, name);
     if (target === null) {
       if (name === 'help' || name === 'h') {
         return { kind: 'print', stdout: `${flagsText()}\n`, stderr: `${usageText}\n`, exitCode: 0 };
       }
-      return misuse(`flag provided but not defined: -${name}`);
+      return usageError(`flag provided but not defined: -${name}`);
     }
     let value = equals < 0 ? null : body.slice(equals + 1);
     if (value === null && target.isBool) value = 'true';
@@ -245,20 +241,20 @@ function parseFlags(reading: Reading, argv: readonly string[]): FlagsOutcome {
       at++;
       value = argv[at] ?? null;
     }
-    if (value === null) return misuse(`flag needs an argument: -${name}`);
+    if (value === null) return usageError(`flag needs an argument: -${name}`);
     const reason = trySet(target, value);
     if (reason === null) continue;
     const what = target.isBool
       ? `invalid boolean value ${goQuote(value)} for -${name}`
       : `invalid value ${goQuote(value)} for flag -${name}`;
-    return misuse(`${what}: ${reason}`);
+    return usageError(`${what}: ${reason}`);
   }
   const rest = argv[at];
   if (rest === undefined) return { kind: 'ok' };
   return { kind: 'error', message: `${goQuote(rest)} is not a valid flag` };
 }
 
-function misuse(message: string): FlagsOutcome {
+function usageError(message: string): FlagsOutcome {
   return { kind: 'print', stdout: '', stderr: `${message}\n${usageText}\n`, exitCode: 2 };
 }
 
@@ -272,7 +268,7 @@ function trySet(target: FlagTarget, value: string): string | null {
   }
 }
 
-function targetOf(reading: Reading, name: string): FlagTarget | null {
+function targetOf(state: ParseState, name: string): FlagTarget | null {
   if (isFlagName(name)) {
     const spec = specOf(name);
     if (spec.fileOnly === true) return null;
@@ -280,9 +276,9 @@ function targetOf(reading: Reading, name: string): FlagTarget | null {
       isBool: spec.kind.isBool,
       set: (value) => {
         const warning = removedValueWarning(name, value);
-        if (warning !== null) reading.notes.push(note('default', 'warn', warning));
-        readFlag(reading.draft, name, warning === null ? value : String(spec.default));
-        reading.explicit.add(name);
+        if (warning !== null) state.notes.push(note('default', 'warn', warning));
+        readFlag(state.draft, name, warning === null ? value : String(spec.default));
+        state.explicit.add(name);
       },
     };
   }
@@ -291,19 +287,19 @@ function targetOf(reading: Reading, name: string): FlagTarget | null {
   if (removed === undefined) return null;
   return {
     isBool: removed.isBool,
-    set: (value) => setRemoved(reading, `--${name}`, removed, value),
+    set: (value) => setRemoved(state, `--${name}`, removed, value),
   };
 }
 
 /** Applies a setting of an older release; `shown` is the flag or variable as the user wrote it. */
-function setRemoved(reading: Reading, shown: string, removed: RemovedFlag, value: string): void {
+function setRemoved(state: ParseState, shown: string, removed: RemovedFlag, value: string): void {
   const warn = (replacement: string) => {
     const msg = `${shown} is not a setting of etcd 3.7: ${replacement}`;
-    reading.notes.push(note('default', 'warn', msg));
+    state.notes.push(note('default', 'warn', msg));
   };
   const set = (name: FlagName, text: string) => {
-    readFlag(reading.draft, name, text);
-    reading.explicit.add(name);
+    readFlag(state.draft, name, text);
+    state.explicit.add(name);
   };
   const on = removed.isBool ? parseBool(value) : null;
   if (removed.isBool && on === null) throw new ValueError('parse error');
@@ -334,14 +330,14 @@ function variableOf(name: string): string {
   return `ETCD_${name.toUpperCase().replaceAll('-', '_')}`;
 }
 
-function fromCommandLine(reading: Reading): Outcome {
-  const { draft, notes, env, explicit } = reading;
+function fromCommandLine(state: ParseState): Outcome {
+  const { draft, notes, env, explicit } = state;
   const { ETCD_VERSION: special = '' } = env;
   if (special !== '') {
     const fields = { key: 'ETCD_VERSION', value: special };
     notes.push(note('default', 'warn', 'cannot set special environment variable', fields));
   }
-  const outcome = readEnvironment(reading);
+  const outcome = readEnvironment(state);
   if (outcome.kind !== 'ok') return outcome;
   for (const side of ['Read', 'Write'] as const) {
     if (draft[`raft${side}Timeout`] >= RAFT_TIMEOUT_MS_MIN) continue;
@@ -357,13 +353,13 @@ function fromCommandLine(reading: Reading): Outcome {
     draft.discoverySrvName !== '' ||
     draft.discoveryEndpoints.length > 0;
   if (discovers && !explicit.has('initial-cluster')) draft.initialCluster = '';
-  return verify(reading, new Set<string>(explicit), true);
+  return verify(state, new Set<string>(explicit), true);
 }
 
-/** etcd: a flag that is given shadows its variable, which is an error even when they agree. */
-function readEnvironment(reading: Reading): Outcome {
-  const { notes, env } = reading;
-  const shadowed = new Set([...reading.explicit].map(variableOf));
+/** Reads ETCD_ variables. As in etcd, setting both a flag and its variable is always fatal. */
+function readEnvironment(state: ParseState): Outcome {
+  const { notes, env } = state;
+  const shadowed = new Set([...state.explicit].map(variableOf));
   const used = new Set<string>();
   let message: string | null = null;
   const settable = flagNames.filter((name) => name !== 'version' && !specOf(name).fileOnly);
@@ -372,65 +368,65 @@ function readEnvironment(reading: Reading): Outcome {
     const value = env[key] ?? '';
     if (shadowed.has(key) || value === '') continue;
     used.add(key);
-    const reason = trySet(variableTarget(reading, name, key), value);
+    const reason = trySet(variableTarget(state, name, key), value);
     if (reason !== null) {
       message = `invalid value ${goQuote(value)} for ${key}: ${reason}`;
       continue;
     }
     if (removedFlags.has(name)) continue;
-    const fields = { 'variable-name': key, 'variable-value': shownVariable(key, value) };
+    const fields = { 'variable-name': key, 'variable-value': redactedVariable(key, value) };
     notes.push(note('default', 'info', 'recognized and used environment variable', fields));
   }
-  const conflict = checkVariables(reading, used, shadowed);
+  const conflict = checkVariables(state, used, shadowed);
   if (conflict !== null) return conflict;
   return message === null ? { kind: 'ok' } : { kind: 'error', message, logReady: false };
 }
 
-function variableTarget(reading: Reading, name: string, key: string): FlagTarget {
+function variableTarget(state: ParseState, name: string, key: string): FlagTarget {
   const removed = removedFlags.get(name);
   if (removed !== undefined) {
-    return { isBool: false, set: (value) => setRemoved(reading, key, removed, value) };
+    return { isBool: false, set: (value) => setRemoved(state, key, removed, value) };
   }
-  return targetOf(reading, name) ?? { isBool: false, set: () => undefined };
+  return targetOf(state, name) ?? { isBool: false, set: () => undefined };
 }
 
 function checkVariables(
-  reading: Reading,
+  state: ParseState,
   used: ReadonlySet<string>,
   shadowed: ReadonlySet<string>,
 ): Outcome | null {
-  for (const [key, value] of Object.entries(reading.env)) {
+  for (const [key, value] of Object.entries(state.env)) {
     if (value === undefined || used.has(key) || key === 'ETCD_VERSION') continue;
     if (shadowed.has(key)) {
       const msg =
         'conflicting environment variable is shadowed by corresponding command-line flag ' +
         '(either unset environment variable or disable flag))';
-      reading.notes.push(note('default', 'fatal', msg, { 'environment-variable': key }));
+      state.notes.push(note('default', 'fatal', msg, { 'environment-variable': key }));
       return { kind: 'stop', stderr: '', exitCode: 1 };
     }
     if (!key.startsWith('ETCD_')) continue;
-    const fields = { 'environment-variable': `${key}=${shownVariable(key, value)}` };
-    reading.notes.push(note('default', 'warn', 'unrecognized environment variable', fields));
+    const fields = { 'environment-variable': `${key}=${redactedVariable(key, value)}` };
+    state.notes.push(note('default', 'warn', 'unrecognized environment variable', fields));
   }
   return null;
 }
 
 // ---- file -----------------------------------------------------------------------------------
 
-function fromFile(reading: Reading, path: string, readFile: (path: string) => string): Outcome {
+function fromFile(state: ParseState, path: string, readFile: (path: string) => string): Outcome {
   // etcd: flags that were parsed before the file is read have no effect.
-  Object.assign(reading.draft, defaultDraft());
-  reading.notes.length = 0;
+  Object.assign(state.draft, defaultDraft());
+  state.notes.length = 0;
   let text: string;
   try {
     text = readFile(path);
   } catch (error) {
     return { kind: 'error', message: readErrorText(path, error), logReady: false };
   }
-  const { draft, notes } = reading;
+  const { draft, notes } = state;
   const initialCluster = draft.initialCluster;
   const result = readConfigFile({ name: path, text }, draft);
-  reading.fileKeys = result.keys;
+  state.fileKeys = result.keys;
   if (result.failure?.kind === 'error') {
     return { kind: 'error', message: result.failure.message, logReady: false };
   }
@@ -447,7 +443,7 @@ function fromFile(reading: Reading, path: string, readFile: (path: string) => st
   }
   if (draft.initialClusterState === '') draft.initialClusterState = 'new';
   if (draft.selfSignedCertValidity === 0) draft.selfSignedCertValidity = 1;
-  const outcome = verify(reading, result.keys, false);
+  const outcome = verify(state, result.keys, false);
   if (outcome.kind !== 'ok') return outcome;
   const msg =
     'loaded server configuration, other configuration command line flags and environment ' +
@@ -472,17 +468,17 @@ function readErrorText(path: string, error: unknown): string {
   }
 }
 
-// ---- both -----------------------------------------------------------------------------------
+// ---- validation -----------------------------------------------------------------------------
 
-function verify(reading: Reading, given: ReadonlySet<string>, fromCommandLine: boolean): Outcome {
-  const { draft, notes } = reading;
+function verify(state: ParseState, given: ReadonlySet<string>, fromCommandLine: boolean): Outcome {
+  const { draft, notes } = state;
   if (draft.logOutputs.length === 0) draft.logOutputs = ['default'];
-  const verdict = validate(draft);
-  notes.push(...verdict.notes);
-  if (verdict.panic !== null) {
-    return { kind: 'stop', stderr: `${verdict.panic}\n`, exitCode: 2 };
+  const validation = validate(draft);
+  notes.push(...validation.notes);
+  if (validation.panic !== null) {
+    return { kind: 'stop', stderr: `${validation.panic}\n`, exitCode: 2 };
   }
-  // etcd: the effect of --v2-deprecation is gone, and 0 means the default here.
+  // As in etcd, --v2-deprecation is ignored, and a warning duration of 0 means the default.
   draft.v2Deprecation = 'write-only';
   if (draft.warningUnaryRequestDuration === 0) draft.warningUnaryRequestDuration = WARNING_UNARY_MS;
   if (draft.logger === 'capnslog') {
@@ -490,11 +486,11 @@ function verify(reading: Reading, given: ReadonlySet<string>, fromCommandLine: b
     const msg = '--logger=capnslog is not a setting of etcd 3.7: use --logger=zap';
     notes.push(note('configured', 'warn', msg));
   }
-  if (fromCommandLine && verdict.logReady) warnDeprecated(notes, given);
-  if (verdict.error === null) return { kind: 'ok' };
-  // etcd: the log of a file that does not verify is forgotten again.
-  const logReady = verdict.logReady && fromCommandLine;
-  return { kind: 'error', message: verdict.error, logReady };
+  if (fromCommandLine && validation.logReady) warnDeprecated(notes, given);
+  if (validation.error === null) return { kind: 'ok' };
+  // As in etcd, the log settings of a configuration file that fails validation are discarded.
+  const logReady = validation.logReady && fromCommandLine;
+  return { kind: 'error', message: validation.error, logReady };
 }
 
 function warnDeprecated(notes: LogNote[], given: ReadonlySet<string>): void {
@@ -555,7 +551,7 @@ function gateLines(): string[] {
 }
 
 /** etcd's lines first, because scripts read them by position; then our own. */
-export function versionText(runtime: {
+function versionText(runtime: {
   readonly version: string;
   readonly platform: string;
   readonly arch: string;

@@ -25,14 +25,14 @@ const WARNINGS_MAX = 100;
 type FileFailure =
   /** Reported as a failed verification. */
   | { readonly kind: 'error'; readonly message: string }
-  /** Printed bare: etcd stops before it has a log. */
+  /** Printed directly to stderr, because etcd exits here before it has a logger. */
   | { readonly kind: 'print'; readonly message: string }
   /** etcd: a Go panic, exit code 2. */
   | { readonly kind: 'panic'; readonly message: string };
 
 interface FileResult {
   readonly failure: FileFailure | null;
-  /** The paths of all keys; those of the peer block are `peer-` and the key. */
+  /** The paths of all keys. Keys in `peer-transport-security` appear as `peer-<key>`. */
   readonly keys: ReadonlySet<string>;
   readonly notes: readonly LogNote[];
   /** Warnings about the unknown and repeated keys that etcd ignores silently. */
@@ -71,7 +71,7 @@ const flagOfPath: ReadonlyMap<string, FlagName> = new Map(
   }),
 );
 
-/** etcd: the order in which it looks at URL lists, and the name it reports for each. */
+/** The URL lists in the order that etcd checks them, with the name that its errors use for each. */
 const urlLists: readonly (readonly [FlagName, string])[] = [
   ['listen-peer-urls', 'listen-peer-urls'],
   ['listen-client-urls', 'listen-client-urls'],
@@ -85,7 +85,7 @@ interface Walk {
   readonly file: TextFile;
   readonly keys: Set<string>;
   readonly draft: Draft;
-  /** Values of the right type that their setting refuses. */
+  /** Error messages for values that have the right type but are invalid. */
   readonly refused: Map<FlagName, string>;
   readonly notes: LogNote[];
   readonly ignored: LogNote[];
@@ -196,7 +196,7 @@ function readValue(walk: Walk, name: FlagName, path: string, value: unknown): vo
   walk.typeError ??= typeText(value, path, specOf(name).kind.goType, 'value');
 }
 
-/** Settings of older releases, and the trap of TLS settings outside their block. */
+/** Handles settings of older releases, and warns about settings placed outside their block. */
 function readUnknown(walk: Walk, key: string, value: unknown): void {
   const path = isFlagName(key) ? specOf(key).yaml : undefined;
   if (typeof path === 'string') {

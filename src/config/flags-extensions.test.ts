@@ -30,7 +30,7 @@ describe('settings that etcd does not have', () => {
     for (const flag of Object.values(switches)) expect(off).toContain(flag.default);
   });
 
-  it('stand under a heading of their own in the list of flags', () => {
+  it('have their own section in --help', () => {
     const [, section = ''] = flagsText().split('Extensions that etcd does not have:\n');
     for (const [name, flag] of Object.entries(extensionFlags)) {
       const shown = name === 'ext-backup-interval' ? '1h0m0s' : flag.default;
@@ -38,7 +38,7 @@ describe('settings that etcd does not have', () => {
     }
   });
 
-  it('are refused beyond what they can mean', () => {
+  it('reject out-of-range values', () => {
     const refused = (...flags: string[]) => {
       const parsed = parse(...flags);
       return parsed.kind === 'fail' ? JSON.stringify(parsed.notes) : '';

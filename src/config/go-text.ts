@@ -1,6 +1,6 @@
 /**
- * Reading single values the way Go's standard library does, with its error texts: they reach
- * operators through `invalid value "x" for flag -name: …` and scripts match on them.
+ * Parses and quotes values like Go's standard library, with the same error messages. Operators see
+ * them in `invalid value "x" for flag -name: …`, and scripts match on them.
  */
 
 /** An invalid option, argument or setting. */
@@ -33,7 +33,7 @@ export function goQuote(text: string): string {
   return `"${body}"`;
 }
 
-/** One character of valid UTF-8, each byte as a character, or any other byte. */
+/** In a latin1 string, matches one valid UTF-8 sequence or else a single byte. */
 const UTF8 = new RegExp(
   [
     '[\\0-\\x7f]',
@@ -49,7 +49,7 @@ const UTF8 = new RegExp(
   'g',
 );
 
-/** As Go's %q of bytes, given as latin1: what is no UTF-8 is shown byte by byte. */
+/** Go's %q for bytes given as latin1. Invalid UTF-8 is escaped byte by byte. */
 export function goQuoteBytes(latin1: string): string {
   const parts = latin1.match(UTF8) ?? [];
   const isOther = (part: string): boolean => part.length === 1 && part > '\x7f';
@@ -65,9 +65,9 @@ const unescapes: ReadonlyMap<string, string> = new Map(
   [...escapes].map(([character, escaped]) => [escaped, character]),
 );
 const ESCAPE =
-  /\\(?:x([0-9a-f]{2})|([0-3][0-7]{2})|u([0-9a-f]{4})|U([0-9a-f]{8})|[abfnrtv\\"])|\\/gi;
+  /\\(?:x([\da-fA-F]{2})|([0-3][0-7]{2})|u([\da-fA-F]{4})|U([\da-fA-F]{8})|[abfnrtv\\"])|\\/g;
 
-/** The bytes that a text in Go's quotes stands for, both as latin1; null when Go refuses it. */
+/** Go's strconv.Unquote, with latin1 input and output. Returns null for invalid input. */
 export function goUnquote(quoted: string): string | null {
   const inner = quoted.slice(1, -1);
   if (quoted.startsWith('`')) return inner.replaceAll('\r', '');
@@ -75,10 +75,10 @@ export function goUnquote(quoted: string): string | null {
   const text = inner.replace(ESCAPE, (whole, hex, octal, short, long) => {
     if (hex !== undefined) return String.fromCharCode(Number.parseInt(hex, 16));
     if (octal !== undefined) return String.fromCharCode(Number.parseInt(octal, 8));
-    const point = Number.parseInt(short ?? long ?? '0', 16);
+    const point = Number.parseInt(short ?? long ?? '-1', 16);
     const known = unescapes.get(whole);
     if (known !== undefined) return known;
-    if (point === 0 || point > 0x10ffff || (point >= 0xd800 && point < 0xe000)) isWrong = true;
+    if (point < 0 || point > 0x10ffff || (point >= 0xd800 && point < 0xe000)) isWrong = true;
     return isWrong ? '' : Buffer.from(String.fromCodePoint(point), 'utf8').toString('latin1');
   });
   return isWrong ? null : text;
@@ -120,15 +120,15 @@ export function parseBool(text: string): boolean | null {
   return falseTexts.has(text) ? false : null;
 }
 
-/** Counted quantities are numbers: beyond 2^53 they all compare like 2^53 − 1. */
+/** Converts to a number, clamped to ±(2^53 − 1). */
 export function saturate(value: bigint): number {
   const limit = BigInt(Number.MAX_SAFE_INTEGER);
   if (value > limit) return Number.MAX_SAFE_INTEGER;
   return value < -limit ? -Number.MAX_SAFE_INTEGER : Number(value);
 }
 
-/** What Go's time.ParseDuration says of a text that `parseDuration` refuses. */
-export function durationFault(text: string): string {
+/** Returns the error message of Go's time.ParseDuration for text that `parseDuration` rejects. */
+export function durationErrorText(text: string): string {
   const unit = /^[+-]?[\d.]+([^\d.]+)/.exec(text)?.[1];
   if (unit !== undefined && !/^(ns|us|µs|μs|ms|s|m|h)$/.test(unit)) {
     return `time: unknown unit ${goQuote(unit)} in duration ${goQuote(text)}`;

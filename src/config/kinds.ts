@@ -1,6 +1,6 @@
 /**
- * The kinds of value a setting can have: how each is read from a flag or variable (Go's texts), how
- * from a YAML file, and how it is shown. A kind knows nothing about any particular setting.
+ * The value types of settings. Each defines how a value is parsed from a flag or variable (with
+ * Go's error messages), read from YAML, and printed.
  */
 
 import { goDuration, parseDuration } from '../go-forms/duration.ts';
@@ -25,8 +25,8 @@ const UINT64_MAX = (1n << 64n) - 1n;
 const UINT32_MAX = (1n << 32n) - 1n;
 
 /**
- * Numbers that stand where text is expected keep their spelling; files for etcd 3.4 and 3.5
- * have them. Booleans are refused: a member that is called `n` or `on` would get another name.
+ * Reads a string setting. A number keeps its spelling, since files for etcd 3.4 and 3.5 rely on
+ * that. A boolean is rejected, since a member named `n` or `on` would be silently renamed.
  */
 function yamlText(value: unknown): string | undefined {
   if (typeof value === 'string') return value;
@@ -104,7 +104,7 @@ export const durationKind: ValueKind<number> = {
     return value;
   },
   fromYaml: (value) => {
-    // etcd reads only whole nanoseconds; the text form is accepted here on top.
+    // etcd accepts only integer nanoseconds. We also accept text such as "5s".
     if (typeof value === 'string') return parseDuration(value) ?? undefined;
     const nanoseconds = yamlInteger(value);
     return nanoseconds === undefined ? undefined : Number(nanoseconds) / 1_000_000;
@@ -116,7 +116,7 @@ function listText(value: readonly string[]): string {
   return value.join(',');
 }
 
-/** etcd: an empty text leaves the list as it is; in a file it does so too. */
+/** As in etcd, an empty string keeps the previous list, both in a flag and in a file. */
 export const urlsKind: ValueKind<readonly string[]> = {
   goType: 'string',
   isBool: false,
@@ -199,7 +199,7 @@ export const textListOrOneKind: ValueKind<readonly string[]> = {
   fromYaml: (value) => (typeof value === 'string' ? value.split(',') : yamlList(value)),
 };
 
-/** One of fixed words. In a file any word is taken and judged by validation, as etcd does. */
+/** One of a fixed set of words. As in etcd, a value from a file is not checked at this stage. */
 export function choiceKind(words: readonly string[]): ValueKind<string> {
   return {
     ...textKind,
@@ -210,7 +210,7 @@ export function choiceKind(words: readonly string[]): ValueKind<string> {
   };
 }
 
-/** Several of fixed words, comma-separated. */
+/** A comma-separated list of words from a fixed set. */
 export function choicesKind(words: readonly string[]): ValueKind<string> {
   return {
     ...textKind,
@@ -262,7 +262,7 @@ export const featureGateNames = Object.keys(featureGateSpecs) as readonly Featur
 export interface FeatureGates {
   /** Only the gates that were set, directly or by AllAlpha and AllBeta. */
   readonly set: ReadonlyMap<FeatureGate, boolean>;
-  /** The same as etcd prints it: sorted, `A=true,B=false`. */
+  /** `set` in etcd's sorted text form: `A=true,B=false`. */
   readonly text: string;
 }
 

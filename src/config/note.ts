@@ -1,13 +1,13 @@
 /**
- * What is told of the settings: log records that arise while they are being read, when there may be
- * no log yet, and whoever runs the program writes them once it is open; and what may not be shown.
+ * Log records produced while settings are parsed. The log is not open yet, so the caller writes
+ * them later. This file also redacts secrets from settings.
  */
 
 import type { Log } from '../log/log.ts';
 import { isFlagName } from './flags.ts';
 
 export interface LogNote {
-  /** `default`: JSON to stderr at info, while the log settings are unknown; or the real log. */
+  /** The log to use. `default` is JSON on stderr, for when the log settings are not yet known. */
   readonly via: 'default' | 'configured';
   readonly level: 'info' | 'warn' | 'fatal';
   readonly msg: string;
@@ -23,7 +23,7 @@ export function note(
   return { via, level, msg, fields };
 }
 
-/** Writes the notes in their order. A fatal one ends the process. */
+/** Writes the notes in order. A fatal note exits the process. */
 export function writeNotes(
   notes: readonly LogNote[],
   logs: { readonly byDefault: Log; readonly configured: Log | null },
@@ -34,45 +34,45 @@ export function writeNotes(
   }
 }
 
-// What settings hold that neither the log nor a page may show. etcd prints all of it.
+// Replaces secrets in logs and HTTP responses. etcd prints them in full.
 
 const HIDDEN = '***';
 
-/** The value of a setting as others may see it. */
-function shownValue(name: string, value: string): string {
+/** Returns a setting's value with any password redacted. */
+function redactedValue(name: string, value: string): string {
   if (name === 'discovery-password' && value !== '') return HIDDEN;
-  // The password may stand behind the name of the user.
+  // The value may have the form `name:password`.
   if (name === 'discovery-user') return value.replace(/:.*/s, `:${HIDDEN}`);
   return value;
 }
 
-export function shownUser(discoveryUser: string): string {
-  return shownValue('discovery-user', discoveryUser);
+export function redactedUser(discoveryUser: string): string {
+  return redactedValue('discovery-user', discoveryUser);
 }
 
-/** A command line with its program or without. */
-export function shownArguments(argv: readonly string[]): readonly string[] {
+/** Redacts the passwords in a command line, which may include the program name. */
+export function redactedArguments(argv: readonly string[]): readonly string[] {
   let name = '';
   return argv.map((argument) => {
     if (name !== '') {
-      const value = shownValue(name, argument);
+      const value = redactedValue(name, argument);
       name = '';
       return value;
     }
     const [, flag = '', equals, value = ''] = /^(--?[^=]+)(=)?(.*)$/s.exec(argument) ?? [];
     const called = flag.replace(/^--?/, '');
-    if (equals !== undefined) return `${flag}=${shownValue(called, value)}`;
+    if (equals !== undefined) return `${flag}=${redactedValue(called, value)}`;
     if (called === 'discovery-password' || called === 'discovery-user') name = called;
     return argument;
   });
 }
 
-/** An environment variable's value. Images for containers have passwords of their own in them. */
-export function shownVariable(key: string, value: string): string {
+/** Redacts a variable's value, including the password variables that container images define. */
+export function redactedVariable(key: string, value: string): string {
   const name = key
     .replace(/^ETCD_/, '')
     .toLowerCase()
     .replaceAll('_', '-');
-  if (isFlagName(name)) return shownValue(name, value);
+  if (isFlagName(name)) return redactedValue(name, value);
   return /PASSWORD|SECRET/.test(key) ? HIDDEN : value;
 }

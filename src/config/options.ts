@@ -1,7 +1,6 @@
 /**
- * Settings from a program that embeds the server: the flags in camelCase, with ready values in
- * place of text. URL lists are checked and brought to normal form as on the command line; where
- * no advertised URLs are given, those that are listened on are advertised.
+ * Settings for an embedded server: the flags in camelCase, with typed values. URL lists are
+ * validated and normalized as on the command line. Advertised URLs default to the listen URLs.
  */
 
 import {
@@ -30,7 +29,7 @@ const urlSettings = [
   'advertiseClientUrls',
 ] as const;
 
-/** Throws `ValueError`, with etcd's text when the options do not fit together. */
+/** Throws `ValueError` for invalid options, with etcd's message where etcd has the same check. */
 export function configFromOptions(options: Options): {
   readonly config: Settings;
   readonly notes: readonly LogNote[];
@@ -52,19 +51,19 @@ export function configFromOptions(options: Options): {
       ? ''
       : initialClusterFromName(draft.name, draft.initialAdvertisePeerUrls);
   }
-  const verdict = validate(draft);
-  const problem = verdict.panic ?? verdict.error;
+  const validation = validate(draft);
+  const problem = validation.panic ?? validation.error;
   if (problem !== null) throw new ValueError(problem);
   const resolved = resolveDefaults(draft, null);
-  return { config: freeze(resolved.config), notes: verdict.notes };
+  return { config: freeze(resolved.config), notes: validation.notes };
 }
 
-/** An option given as undefined is one that was not given. */
+/** Drops options that are undefined, so that their defaults apply. */
 function definedOnly(options: Options): Options {
   return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
 }
 
-/** A program in plain JavaScript has no compiler to say that an option would have no effect. */
+/** Checks option names and types at run time, for callers in plain JavaScript. */
 function checkShapes(given: Options, defaults: Draft): void {
   for (const [name, value] of Object.entries(given)) {
     if (!Object.hasOwn(defaults, name) || NOT_OPTIONS.includes(name)) {
@@ -85,19 +84,19 @@ function checkShapes(given: Options, defaults: Draft): void {
   }
 }
 
-/** In milliseconds, which may be parts of one. */
+/** The duration settings. They are in milliseconds and may be fractional. */
 const durations: ReadonlySet<string> = new Set(
   flagNames.filter((name) => specOf(name).kind === durationKind).map(settingName),
 );
 
 const NOT_OPTIONS = ['configFile', 'version'];
 
-/** The same for `listen-client-urls`, `LISTEN_CLIENT_URLS` and `listenClientUrl`. */
+/** Normalizes an option name for suggestions, ignoring case, separators and a plural "s". */
 function lettersOf(name: string): string {
   return name.toLowerCase().replace(/[^a-z0-9]|s$/g, '');
 }
 
-/** What it is, in words. */
+/** Describes a value's type for an error message, such as "an array". */
 export function shapeOf(value: unknown): string {
   if (value === null || value === undefined) return String(value);
   if (Array.isArray(value)) return 'an array';

@@ -1,7 +1,7 @@
 /**
- * Flags of older etcd releases that real units, containers and test setups still pass. etcd 3.7
- * refuses them; here each is either translated or has no effect, always with one warning. Only what
- * asks for something that is gone for good is refused.
+ * Flags of older etcd releases that systemd units, containers and test setups still pass. etcd 3.7
+ * rejects them. We translate or ignore each with a warning, and reject only values that need a
+ * removed feature.
  */
 
 import type { FlagName } from './flags.ts';
@@ -19,7 +19,7 @@ export type RemovedFlag =
       readonly value: string;
       readonly isBool: true;
     }
-  /** No effect with these values, refused with any other; null: no effect at all. */
+  /** A removed feature. Only `harmless` values are accepted, or any value if that is null. */
   | {
       readonly kind: 'gone';
       readonly harmless: readonly string[] | null;
@@ -42,7 +42,7 @@ function ignored(hint: string, isBool = false): RemovedFlag {
 const proxyHint = 'the v2 proxy is not supported';
 const discoveryHint = 'use --discovery-token and --discovery-endpoints';
 
-/** Became ordinary flags without `experimental-`. */
+/** Flags that have lost their `experimental-` prefix. */
 const graduated: readonly FlagName[] = [
   'bootstrap-defrag-threshold-megabytes',
   'compact-hash-check-time',
@@ -92,7 +92,7 @@ export const removedFlags: ReadonlyMap<string, RemovedFlag> = new Map([
   ]),
 ] as readonly [string, RemovedFlag][]);
 
-/** Values that older releases took and 3.7 refuses. Each stands for today's default. */
+/** Values that older releases accepted and 3.7 rejects. Each is replaced by the current default. */
 const removedValues: Partial<Record<FlagName, { readonly value: string; readonly hint: string }>> =
   {
     'auto-compaction-mode': { value: '', hint: 'using "periodic"' },
@@ -100,14 +100,14 @@ const removedValues: Partial<Record<FlagName, { readonly value: string; readonly
     'v2-deprecation': { value: 'not-yet', hint: 'ignored, --enable-v2 serves the v2 API' },
   };
 
-/** The warning for such a value; null for any other. */
+/** Returns the warning for a value in `removedValues`, or null for any other value. */
 export function removedValueWarning(name: FlagName, value: unknown): string | null {
   const removed = removedValues[name];
   if (removed === undefined || removed.value !== value) return null;
   return `--${name}=${removed.value} is not a setting of etcd 3.7: ${removed.hint}`;
 }
 
-/** etcd has accepted these without a word since 2.x; boolean in form whatever they once were. */
+/** Flags that etcd has silently ignored since 2.x. They all parse as boolean flags. */
 export const ignoredFlags: ReadonlySet<string> = new Set([
   'cluster-active-size',
   'cluster-remove-delay',

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { ValueError } from './go-text.ts';
 import { parseRotation } from './validate.ts';
 
-it('fills in what is not said', () => {
+it('applies defaults for missing fields', () => {
   expect(parseRotation('{"maxsize": 1, "MaxAge": 2, "compress": true, "other": {}}')).toEqual({
     maxSize: 1,
     maxAge: 2,

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { parseCommandLine } from './command-line.ts';
-import { shownArguments } from './note.ts';
+import { redactedArguments } from './note.ts';
 
 describe('secrets in settings', () => {
   it.each([
@@ -9,14 +9,14 @@ describe('secrets in settings', () => {
     [['--discovery-user=u:hunter2']],
     [['--discovery-user', 'u:hunter2', '--no-such-flag']],
     [['--discovery-password', 'hunter2', 'stray']],
-  ])('are not in what is logged of %j', (argv) => {
+  ])('are redacted from the logged arguments %j', (argv) => {
     const parsed = parseCommandLine(argv, {}, () => '');
     const notes = parsed.kind === 'print' ? parsed.stderr : JSON.stringify(parsed.notes);
     expect(notes).not.toBe('');
     expect(notes).not.toContain('hunter2');
   });
 
-  it('are not in what is logged of the environment', () => {
+  it('are redacted from logged environment variables', () => {
     const env = {
       ETCD_DISCOVERY_PASSWORD: 'hunter2',
       ETCD_DISCOVERY_USER: 'u:hunter2',
@@ -42,6 +42,6 @@ describe('secrets in settings', () => {
       '-',
       '--pre-vote',
     ];
-    expect(shownArguments(argv)).toEqual(shown);
+    expect(redactedArguments(argv)).toEqual(shown);
   });
 });

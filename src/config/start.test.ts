@@ -24,7 +24,7 @@ function config(options: Options = {}) {
 }
 
 describe('options of an embedding program', () => {
-  it('fills in what follows from the rest', () => {
+  it('derives the advertised URLs and the initial cluster', () => {
     expect(config()).toMatchObject({
       initialCluster: 'm=http://127.0.0.1:23972',
       initialAdvertisePeerUrls: ['http://127.0.0.1:23972'],
@@ -45,7 +45,7 @@ describe('options of an embedding program', () => {
 });
 
 describe('effective values', () => {
-  it('stand behind zero', () => {
+  it('replace zero with the default', () => {
     expect(effective(config({ snapshotCount: 0, heartbeatInterval: 16 }))).toMatchObject({
       electionTicks: 62,
       requestTimeoutMs: 6984,
@@ -162,7 +162,7 @@ describe('checks of a first start', () => {
   });
 });
 
-it('takes the first advertised address that others can reach for connections to them', () => {
+it('uses the first routable advertised IP for SetMemberLocalAddr', () => {
   // etcd: lists of URLs are sorted.
   const urls = 'http://[fd00::7]:2380,http://10.0.0.7:2380,http://127.0.0.1:2380,http://0.0.0.0:1';
   const initialAdvertisePeerUrls = urls.split(',');

@@ -1,6 +1,6 @@
 /**
- * What is derived from the settings when a member starts: effective values behind a 0, the members
- * of the initial cluster, and the checks that etcd makes only then. Nothing here reads the machine.
+ * Values derived from the settings at startup: effective defaults, the initial cluster, and etcd's
+ * startup checks. Nothing here accesses the file system or the network.
  */
 
 import { isIP } from 'node:net';
@@ -8,9 +8,9 @@ import { GIT_SHA, goArch, SERVER_VERSION } from '../base/version.ts';
 import { goDuration, parseDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
 import type { Settings } from './flags.ts';
-import { durationFault, goQuote, parseInteger, ValueError } from './go-text.ts';
+import { durationErrorText, goQuote, parseInteger, ValueError } from './go-text.ts';
 import { gateEnabled } from './kinds.ts';
-import { shownUser } from './note.ts';
+import { redactedUser } from './note.ts';
 import { checkUrl, parseUrls, splitUrl } from './url.ts';
 
 const HOUR_MS = 3_600_000;
@@ -26,7 +26,7 @@ export type Compaction =
 export interface Effective {
   readonly electionTicks: number;
   readonly electionTimeoutMs: number;
-  /** etcd: how long one request may take, with room for an election. */
+  /** etcd's request timeout, which allows time for an election. */
   readonly requestTimeoutMs: number;
   readonly snapshotCount: number;
   /** null: no quota. */
@@ -36,11 +36,11 @@ export interface Effective {
   readonly progressNotifyMs: number;
   readonly walDir: string;
   readonly memberDir: string;
-  /** For states that are being received, and beside them the database. */
+  /** The directory that holds the backend and incoming snapshots. */
   readonly snapDir: string;
 }
 
-/** The values that stand behind 0 and empty. */
+/** Computes derived values, and the defaults for settings that are 0 or empty. */
 export function effective(config: Settings): Effective {
   const electionTicks = Math.floor(config.electionTimeout / config.heartbeatInterval);
   const electionTimeoutMs = electionTicks * config.heartbeatInterval;
@@ -81,7 +81,7 @@ function retentionNanoseconds(config: Settings): number {
   }
   const period = parseDuration(text);
   if (period !== null) return period * 1_000_000;
-  throw new ValueError(`error parsing CompactionRetention: ${durationFault(text)}`);
+  throw new ValueError(`error parsing CompactionRetention: ${durationErrorText(text)}`);
 }
 
 /** Peer URLs by member name; a name may repeat. Throws `ValueError`. */
@@ -113,13 +113,13 @@ function clusterText(members: ReadonlyMap<string, readonly string[]>): string {
   return pairs.sort().join(',');
 }
 
-type Founder = Pick<Settings, 'name' | 'initialCluster' | 'initialAdvertisePeerUrls'>;
+type BootstrapSettings = Pick<Settings, 'name' | 'initialCluster' | 'initialAdvertisePeerUrls'>;
 
 /**
- * The checks of a first start with state `new`. URLs are compared as text; where they differ only
- * in how they name a host, the caller resolves both sides and asks again.
+ * Validates a first start with cluster state `new`. URLs are compared as text, so if they differ
+ * only in the host, the caller resolves both sides and retries.
  */
-export function bootstrapProblem(config: Founder): string | null {
+export function bootstrapProblem(config: BootstrapSettings): string | null {
   const members = initialClusterUrls(config.initialCluster);
   return (
     localMemberProblem(config, members) ??
@@ -155,7 +155,7 @@ export function duplicateProblem(
   return `${origin} cluster ${clusterText(members)} has duplicate url`;
 }
 
-function advertiseProblem(config: Founder, listed: readonly string[]): string | null {
+function advertiseProblem(config: BootstrapSettings, listed: readonly string[]): string | null {
   const advertised = config.initialAdvertisePeerUrls;
   const name = config.name;
   const onlyListed = listed.filter((url) => !advertised.includes(url));
@@ -181,7 +181,7 @@ function goList(texts: readonly string[]): string {
   return `[${texts.map(goQuote).join(' ')}]`;
 }
 
-/** Listener settings that contradict each other or miss a certificate; etcd's texts. */
+/** Returns etcd's error message if listeners conflict or lack a certificate, otherwise `null`. */
 export function listenerProblem(config: Settings): string | null {
   const hasCert = config.certFile !== '' || config.keyFile !== '' || config.autoTls;
   const client = [...config.listenClientUrls, ...config.listenClientHttpUrls];
@@ -203,14 +203,14 @@ export function listenerProblem(config: Settings): string | null {
   return null;
 }
 
-/** The URL list of a setting, from text: for the embedding interface. */
+/** Validates and normalizes a URL list given to the embedding API. */
 export function urlList(value: string | readonly string[]): readonly string[] {
   return parseUrls(typeof value === 'string' ? value : value.join(','));
 }
 
 /**
- * etcd: with a feature gate, connections to other members come from the address that this member
- * is known by to them. Empty: from any.
+ * The source address for peer connections, or '' for any. As in etcd, `SetMemberLocalAddr` selects
+ * the first advertised peer IP that is neither loopback nor a wildcard.
  */
 export function localAddress(config: Settings): string {
   if (!gateEnabled(config.featureGates, 'SetMemberLocalAddr')) return '';
@@ -231,7 +231,7 @@ export function logLocalAddress(config: Settings, log: Log): void {
   log.warn(lack, urls);
 }
 
-/** The fields of the lines around the end of a member. */
+/** The fields of the log lines written at shutdown. */
 export function closingFields(config: Settings) {
   return {
     name: config.name,
@@ -289,7 +289,7 @@ export function startFields(
     'host-whitelist': config.hostWhitelist,
     'initial-cluster': cluster,
     'initial-cluster-state': config.initialClusterState,
-    // etcd: neither is looked at any more.
+    // As in etcd, an initialized member ignores the initial cluster and token, and logs them empty.
     'initial-cluster-token': facts.memberInitialized ? '' : config.initialClusterToken,
     'quota-backend-bytes': shownQuota(config),
     'max-request-bytes': config.maxRequestBytes,
@@ -322,11 +322,11 @@ function discoveryFields(config: Settings): Readonly<Record<string, string | boo
     'discovery-cert': config.discoveryCert,
     'discovery-key': config.discoveryKey,
     'discovery-cacert': config.discoveryCacert,
-    'discovery-user': shownUser(config.discoveryUser),
+    'discovery-user': redactedUser(config.discoveryUser),
   };
 }
 
-/** etcd: what a client and a scrape are told about the quota, also where there is none. */
+/** The quota reported in Status and metrics. As in etcd, a disabled quota stays negative. */
 export function shownQuota({ quotaBackendBytes }: Settings): number {
   return quotaBackendBytes || DEFAULT_QUOTA_BYTES;
 }

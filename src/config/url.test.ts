@@ -17,7 +17,7 @@ describe('checkUrl', () => {
 });
 
 describe('splitUrl', () => {
-  it('takes hosts and socket files apart', () => {
+  it('extracts hosts, ports and socket paths', () => {
     expect(splitUrl('https://[::1]:2379')).toEqual({
       text: 'https://[::1]:2379',
       scheme: 'https',

@@ -1,7 +1,7 @@
 /**
- * URLs of listeners and members, as etcd reads them (Go's net/url plus etcd's own checks). A URL
- * travels through the program as text in Go's normal form, because member ids are hashes over that
- * text; `splitUrl` takes it apart for those who bind or dial.
+ * Parses listener and member URLs as etcd does (Go's net/url plus etcd's own checks). URLs are
+ * passed around as text in Go's normal form, because member IDs are hashes of that text. `splitUrl`
+ * extracts the parts needed to bind or dial.
  */
 
 import { isIP } from 'node:net';
@@ -28,12 +28,12 @@ interface GoUrl {
   readonly userinfo: string;
   readonly host: string;
   readonly path: string;
-  /** Query and fragment with their marks; etcd allows and keeps them. */
+  /** The query and fragment, including `?` and `#`. etcd allows and keeps them. */
   readonly tail: string;
   readonly authority: boolean;
 }
 
-/** A comma-separated list: checked, trimmed, sorted by text, without repetitions. */
+/** Parses a comma-separated list into normalized, sorted and deduplicated URLs. */
 export function parseUrls(text: string): readonly string[] {
   const urls = text.split(',').map((part) => checkUrl(part.trim()));
   return [...new Set(urls)].sort();
@@ -74,12 +74,12 @@ export function splitUrl(text: string): EtcdUrl {
   return { text, scheme, secure, host: parts.host, port: Number(parts.port), address: url.host };
 }
 
-/** etcd binds to addresses only: a name could resolve to something else at every start. */
+/** As in etcd, a listen URL needs an IP or localhost, since a name's address may change. */
 export function bindError(urls: readonly string[]): string | null {
   for (const text of urls) {
     const url = splitUrl(text);
     if (url.scheme === 'unix' || url.scheme === 'unixs' || url.host === 'localhost') continue;
-    // Go's ParseIP knows no zones.
+    // Go's ParseIP rejects IPv6 zones.
     if (isIP(url.host) === 0 || url.host.includes('%')) {
       return `expected IP in URL for binding (${text})`;
     }

@@ -1,6 +1,6 @@
 /**
- * What etcd checks before it starts anything: relations between settings, in etcd's order and with
- * its texts. Checks that need the data directory, the network or certificates come later, at start.
+ * Validates the settings in etcd's order and with its error messages. Checks that need the data
+ * directory, the network or certificates run later, at startup.
  */
 
 import { goDuration } from '../go-forms/duration.ts';
@@ -12,9 +12,9 @@ import { gateEnabled } from './kinds.ts';
 import { type LogNote, note } from './note.ts';
 import { bindError, hostError, splitUrl } from './url.ts';
 
-export interface Verdict {
+interface ValidationResult {
   readonly error: string | null;
-  /** The log settings are sound, so notes after this point go to the configured log. */
+  /** Whether the log settings are valid, so that later notes can go to the configured log. */
   readonly logReady: boolean;
   /** etcd: a Go panic, exit code 2. */
   readonly panic: string | null;
@@ -45,7 +45,7 @@ const logLevels: ReadonlySet<string> = new Set([
   'fatal',
 ]);
 
-export function validate(config: Settings): Verdict {
+export function validate(config: Settings): ValidationResult {
   const notes: LogNote[] = [];
   const panic = logLevels.has(config.logLevel.toLowerCase())
     ? null
@@ -86,9 +86,9 @@ function defaultName(config: Settings, notes: LogNote[]): null {
   return null;
 }
 
-/** etcd: the level is judged after outputs and rotation, but before the format. */
+/** etcd validates the level after the outputs and rotation, but before the format. */
 function loggingError(config: Settings, levelIsBad: boolean): string | null {
-  // A logger that older etcds had by default; zap's form is used instead (see removed flags).
+  // capnslog was the default in older etcd releases. It is accepted and treated as zap.
   if (config.logger !== 'zap' && config.logger !== 'capnslog') {
     return `unknown logger option ${goQuote(config.logger)}`;
   }
@@ -225,7 +225,7 @@ function tlsError(config: Settings): string | null {
   return null;
 }
 
-// The JSON of --log-rotation-config-json, with the texts of Go's decoder for what is wrong.
+// Parses --log-rotation-config-json, with the error messages of Go's JSON decoder.
 
 const FIELDS = {
   maxsize: 'int',
@@ -239,7 +239,7 @@ const FIELDS = {
 export function parseRotation(json: string): LogRotation {
   const value = decode(json);
   if (typeof value !== 'object' || Array.isArray(value)) {
-    throw misfit(value, 'value of type embed.logRotationConfig');
+    throw typeMismatch(value, 'value of type embed.logRotationConfig');
   }
   const given = new Map(
     Object.entries(value ?? {}).map(([key, each]) => [key.toLowerCase(), each]),
@@ -248,7 +248,7 @@ export function parseRotation(json: string): LogRotation {
     const field: unknown = given.get(name) ?? null;
     const fits = type === 'int' ? Number.isSafeInteger(field) : typeof field === 'boolean';
     if (field === null || fits) continue;
-    throw misfit(field, `struct field logRotationConfig.Logger.${name} of type ${type}`);
+    throw typeMismatch(field, `struct field logRotationConfig.Logger.${name} of type ${type}`);
   }
   return {
     maxSize: Number(given.get('maxsize') ?? 0),
@@ -261,7 +261,7 @@ export function parseRotation(json: string): LogRotation {
 
 function decode(json: string): unknown {
   const bytes = Buffer.from(json, 'utf8').toString('latin1');
-  // In a list, what follows the first value is out of place as well.
+  // Wrapping the text in brackets also detects trailing data after the first value.
   const fault =
     jsonSyntaxError(bytes) ??
     jsonSyntaxError(`[${bytes}]`)?.replace('after array element', 'after top-level value') ??
@@ -272,7 +272,7 @@ function decode(json: string): unknown {
   throw new ValueError(`improperly formatted log rotation config: ${reason}`);
 }
 
-function misfit(value: unknown, target: string): ValueError {
+function typeMismatch(value: unknown, target: string): ValueError {
   const kind = Array.isArray(value)
     ? 'array'
     : typeof value === 'boolean'
@@ -285,7 +285,7 @@ function misfit(value: unknown, target: string): ValueError {
   );
 }
 
-// The last step to settings: what depends on other settings or on the machine is filled in.
+// The final step: fills in defaults that depend on other settings or on the machine.
 
 const defaults = defaultDraft();
 
@@ -305,8 +305,8 @@ export function initialClusterFromName(name: string, peerUrls: readonly string[]
 }
 
 /**
- * etcd: UpdateDefaultClusterFromName. A member that listens on every address and was told nothing
- * else advertises the address of its default route. `null`: nobody looked for one.
+ * etcd's UpdateDefaultClusterFromName. A member that listens on 0.0.0.0 with default advertise URLs
+ * advertises the address of its default route. `found` is `null` if that was not looked up.
  */
 export function resolveDefaults(settings: Settings, found: DefaultHost | null): Resolved {
   const config = { ...settings };
@@ -354,7 +354,7 @@ function advertised(
   return [`http://${shown}:${port}`];
 }
 
-/** Settings never change after this. */
+/** Freezes the settings and their arrays. */
 export function freeze(settings: Settings): Settings {
   for (const value of Object.values(settings)) if (Array.isArray(value)) Object.freeze(value);
   return Object.freeze(settings);

@@ -76,9 +76,9 @@ export function parseYaml(file: TextFile, version: '1.1' | '1.2'): YamlValue {
   return result;
 }
 
-/** Limit: the parser needs up to a kilobyte for each token, where the lexer keeps nothing. */
+/** The parser needs up to 1 KiB per token, so the size is first checked with the lexer alone. */
 const KEYS_MAX = 1_000_000;
-/** Beyond those that an entry can have: `? &a !!str key: &b !!str value,`. */
+/** Tokens allowed beyond `TOKENS_PER_KEY`, which covers `? &a !!str key: &b !!str value,`. */
 const SPARE_TOKENS_MAX = 50_000;
 const TOKENS_PER_KEY = 10;
 

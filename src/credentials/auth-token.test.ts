@@ -58,7 +58,7 @@ beforeAll(() => {
 
 afterAll(() => rmSync(dir, { recursive: true }));
 
-it('opens what is asked for', () => {
+it('creates the token provider that --auth-token selects', () => {
   const simple = open('simple,what=ever');
   expect(simple.prefix()).toMatch(/^[a-zA-Z]{16}$/);
   expect(lines).toEqual([['warn', 'simple token is not cryptographically signed']]);
@@ -73,7 +73,7 @@ it('opens what is asked for', () => {
   open(`jwt,sign-method=HS256,priv-key=${file('rsa.pub')}`);
 });
 
-it('refuses wrong options with the lines of etcd', () => {
+it('rejects invalid options with the log lines of etcd', () => {
   const invalid = 'auth: invalid auth options';
   const failed = ['warn', 'failed to create token provider', { error: invalid }];
   const bad = (option: string, line: unknown): void => {
@@ -104,7 +104,7 @@ it('refuses wrong options with the lines of etcd', () => {
   }
 });
 
-it('refuses wrong keys in the words of etcd', () => {
+it('rejects invalid keys with the error messages of etcd', () => {
   const cases: readonly (readonly [method: string, keys: readonly string[], text: string])[] = [
     ['none', ['rsa.key'], 'unsupported signing method: *jwt.signingMethodNone'],
     ['RS256', [], 'auth: missing key data'],

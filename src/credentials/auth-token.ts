@@ -1,6 +1,6 @@
 /**
- * What `--auth-token` asks for: simple tokens, signed ones with their options, or none. Options
- * that are wrong end the start, with etcd's log lines, before anything is written anywhere.
+ * Creates the token provider that `--auth-token` selects: simple, JWT or none. Invalid options fail
+ * startup with etcd's log lines, before any data is written.
  */
 
 import { createHash } from 'node:crypto';
@@ -9,15 +9,15 @@ import { SimpleTokens } from '../auth/simple-tokens.ts';
 import type { TokenProvider } from '../auth/token-provider.ts';
 import { errors } from '../base/errors.ts';
 import type { Clock, Random } from '../base/ports.ts';
-import { durationFault, ValueError } from '../config/go-text.ts';
+import { durationErrorText, ValueError } from '../config/go-text.ts';
 import { parseDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
-import { isSigningMethod, openSigningKey, SignedTokens, SigningKeyError } from './signed-tokens.ts';
+import { isSigningMethod, JwtTokens, openSigningKey, SigningKeyError } from './jwt.ts';
 
 interface AuthTokenOptions {
   /** The text of `--auth-token`. */
   readonly authToken: string;
-  /** Seconds that a simple token lives. */
+  /** The TTL of a simple token in seconds. */
   readonly authTokenTtl: number;
   readonly random: Random;
   readonly clock: Pick<Clock, 'now' | 'monotonic'>;
@@ -28,7 +28,7 @@ const JWT_OPTIONS: readonly string[] = ['sign-method', 'pub-key', 'priv-key', 't
 const DEFAULT_TTL_MS = 300_000;
 const INVALID_OPTIONS = 'auth: invalid auth options';
 
-/** Throws `ValueError` with etcd's text, after etcd's log lines. */
+/** For invalid options, logs what etcd logs and throws `ValueError` with etcd's message. */
 export function openTokenProvider(options: AuthTokenOptions): TokenProvider {
   try {
     return open(options);
@@ -47,7 +47,7 @@ function open(options: AuthTokenOptions): TokenProvider {
     log.warn('simple token is not cryptographically signed');
     return new SimpleTokens({ random, ttlSeconds: authTokenTtl, nowMs: clock.monotonic() });
   }
-  if (type === 'jwt') return openSigned(given, options);
+  if (type === 'jwt') return openJwt(given, options);
   if (type === '') return NO_TOKENS;
   log.warn('unknown token type', { type, error: INVALID_OPTIONS });
   throw new ValueError(INVALID_OPTIONS);
@@ -74,10 +74,7 @@ function readPairs(
   return given;
 }
 
-function openSigned(
-  given: ReadonlyMap<string, string>,
-  { clock, log }: AuthTokenOptions,
-): SignedTokens {
+function openJwt(given: ReadonlyMap<string, string>, { clock, log }: AuthTokenOptions): JwtTokens {
   const method = given.get('sign-method') ?? '';
   let ttlMs: number;
   let publicPem: Buffer;
@@ -95,18 +92,18 @@ function openSigned(
   const keys = [...given.keys()].filter((name) => !JWT_OPTIONS.includes(name));
   if (keys.length > 0) log.warn('unknown JWT options', { keys });
   const key = openSigningKey(method, publicPem, privatePem);
-  return new SignedTokens({ key, ttlMs, now: () => clock.now(), log });
+  return new JwtTokens({ key, ttlMs, now: () => clock.now(), log });
 }
 
 function readTtl(text: string): number {
   if (text === '') return DEFAULT_TTL_MS;
   const ttlMs = parseDuration(text);
-  if (ttlMs === null) throw new ValueError(durationFault(text));
+  if (ttlMs === null) throw new ValueError(durationErrorText(text));
   return ttlMs;
 }
 
-/** Go's words for the system's errors that a path can cause. */
-const FILE_FAULTS: Readonly<Record<string, string>> = {
+/** Go's messages for common file system errors. */
+const FILE_ERRORS: Readonly<Record<string, string>> = {
   EACCES: 'permission denied',
   EISDIR: 'is a directory',
   ENOENT: 'no such file or directory',
@@ -119,11 +116,11 @@ function readKeyFile(path: string): Buffer {
     return readFileSync(path);
   } catch (error) {
     const { code = '', syscall = 'open', message } = error as NodeJS.ErrnoException;
-    throw new ValueError(`${syscall} ${path}: ${FILE_FAULTS[code] ?? message}`, { cause: error });
+    throw new ValueError(`${syscall} ${path}: ${FILE_ERRORS[code] ?? message}`, { cause: error });
   }
 }
 
-/** `--auth-token ''`: who is known by a certificate needs no token, and nobody else gets in. */
+/** The provider for `--auth-token ''`. Only client certificates can authenticate. */
 const NO_TOKENS: TokenProvider = {
   prefix: () => '',
   assign: () => {
@@ -137,7 +134,7 @@ const NO_TOKENS: TokenProvider = {
   tick: () => {},
 };
 
-/** What log lines show of a token. */
+/** A short hash that identifies a token in the log without revealing it. */
 export function tokenFingerprint(token: string): string {
   return createHash('sha256').update(token).digest('hex').slice(0, 12);
 }

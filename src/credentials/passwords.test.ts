@@ -16,14 +16,14 @@ const FROM_GO = [
 ] as const;
 
 describe('bcrypt', () => {
-  it('knows the passwords that Go has hashed', async () => {
+  it('verifies hashes created by Go', async () => {
     for (const [password, hash] of FROM_GO) {
       expect(await quick().matches(password, hash)).toBe(true);
       expect(await quick().matches(`x${password}`, hash)).toBe(false);
     }
   });
 
-  it('looks at 72 bytes and takes no more', async () => {
+  it('compares only 72 bytes, and refuses to hash longer passwords', async () => {
     const longest = 'é'.repeat(36);
     const hash = await quick().hash(longest);
     expect(hash).toMatch(/^\$2a\$04\$[./A-Za-z0-9]{53}$/);
@@ -40,7 +40,7 @@ describe('bcrypt', () => {
     expect(await quick().matches('p', other)).toBe(true);
   });
 
-  it('reads what other programs write, as Go does', async () => {
+  it('accepts other hash versions, as Go does', async () => {
     const hash = await quick().hash('p');
     const others = ['$2b$', '$2y$', '$2x$', '$2$'].map((begin) => begin + hash.slice(4));
     for (const other of [...others, `${hash}junk`]) {
@@ -48,13 +48,13 @@ describe('bcrypt', () => {
     }
   });
 
-  it('refuses what is no hash', async () => {
+  it('rejects malformed hashes', async () => {
     const none = ['', 'p', '$2a$04$short', `$2a$03$${'.'.repeat(53)}`, `$2a$32$${'.'.repeat(53)}`];
     for (const hash of none) expect(await quick().matches('p', hash)).toBe(false);
     expect(await quick().matches('p', null)).toBe(false);
   });
 
-  it('falls back to cost 10, and says so', async () => {
+  it('falls back to cost 10 with a warning', async () => {
     const lines: [string, LogFields | undefined][] = [];
     const log = {
       ...silentLog(),
@@ -74,8 +74,8 @@ describe('bcrypt', () => {
 });
 
 describe('the queue', () => {
-  it('refuses what it has no room for, and works off the rest in order', async () => {
-    const passwords = quick({ atOnce: 1, queuedMax: 2 });
+  it('rejects work when full, and runs the rest in order', async () => {
+    const passwords = quick({ concurrency: 1, queuedMax: 2 });
     const done: string[] = [];
     const work = (name: string): Promise<unknown> =>
       passwords.hash(name).then(
@@ -87,8 +87,8 @@ describe('the queue', () => {
     expect(await passwords.matches('p', await passwords.hash('p'))).toBe(true);
   });
 
-  it('ends with what waits when it is closed', async () => {
-    const passwords = quick({ atOnce: 1 });
+  it('rejects queued work on close', async () => {
+    const passwords = quick({ concurrency: 1 });
     const [running, waiting] = [passwords.hash('a'), passwords.hash('b')];
     const refused = expect(waiting).rejects.toBe(errors.stopped);
     await passwords.close();

@@ -1,10 +1,9 @@
 /**
- * bcrypt as Go's golang.org/x/crypto has it, on Node's pool of threads: the loop never waits for
- * it.
+ * bcrypt, compatible with golang.org/x/crypto. It runs in Node's thread pool, except in `hashNow`.
  *
- * The same few threads sync the log, so only one or two passwords are worked on at once, and the
- * others queue here, up to a limit. Nothing here knows users. A hash with an enormous cost can be
- * stored by who may write users; it then holds up logins, and nothing else.
+ * WAL syncs use the same pool, so only one or two hashes run at once and the rest wait in a bounded
+ * queue. An administrator can store a hash with a huge cost, but that delays only other password
+ * operations.
  */
 
 import { timingSafeEqual } from 'node:crypto';
@@ -19,15 +18,15 @@ import type { Log } from '../log/log.ts';
 const COST_MIN = 4;
 const COST_MAX = 31;
 const COST_DEFAULT = 10;
-/** Bytes of a password that bcrypt looks at. */
+/** bcrypt uses only this many bytes of a password. */
 const PASSWORD_BYTES_MAX = 72;
-/** Salt and digest in bcrypt's own base64. */
+/** Captures the cost, salt and digest of a hash. The last two are in bcrypt's base64. */
 const HASH = /^\$2[^$]?\$(\d\d)\$([./A-Za-z0-9]{22})([./A-Za-z0-9]{31})/;
-/** Compared with when there is nothing to compare with; nobody's password gives this digest. */
+/** A dummy hash that matches no password. It makes a missing hash take as long as a real one. */
 const NO_SALT = '.'.repeat(22);
 const NO_DIGEST = '.'.repeat(31);
 
-/** Loaded with the first password: a member without authentication starts sooner. */
+/** Loads bcrypt on first use, so that a member without auth starts faster. */
 function bcrypt(): typeof Bcrypt {
   return createRequire(import.meta.url)('bcrypt');
 }
@@ -35,7 +34,7 @@ function bcrypt(): typeof Bcrypt {
 interface BcryptOptions {
   readonly cost: number;
   readonly log: Log;
-  readonly atOnce?: number;
+  readonly concurrency?: number;
   readonly queuedMax?: number;
 }
 
@@ -46,13 +45,13 @@ interface Waiting {
 
 export class BcryptPasswords implements Passwords {
   readonly #cost: number;
-  readonly #atOnce: number;
+  readonly #concurrency: number;
   readonly #queuedMax: number;
   readonly #queue: Waiting[] = [];
   #running = 0;
   #closed = false;
 
-  constructor({ cost, log, atOnce = threads(), queuedMax }: BcryptOptions) {
+  constructor({ cost, log, concurrency = threads(), queuedMax }: BcryptOptions) {
     this.#cost = cost >= COST_MIN && cost <= COST_MAX ? cost : COST_DEFAULT;
     if (this.#cost !== cost) {
       log.warn('use default bcrypt cost instead of the invalid given cost', {
@@ -62,14 +61,14 @@ export class BcryptPasswords implements Passwords {
         'given-cost': cost,
       });
     }
-    this.#atOnce = atOnce;
+    this.#concurrency = concurrency;
     this.#queuedMax = queuedMax ?? limits.passwordsQueuedMax;
   }
 
   async hash(password: string): Promise<string> {
     const bytes = Buffer.from(password);
     if (bytes.length > PASSWORD_BYTES_MAX) throw errors.passwordTooLong;
-    return await this.#inTurn(() => bcrypt().hash(bytes, this.#newSalt()));
+    return await this.#withSlot(() => bcrypt().hash(bytes, this.#newSalt()));
   }
 
   hashNow(password: string): string | null {
@@ -83,9 +82,9 @@ export class BcryptPasswords implements Passwords {
     const [, digits = String(this.#cost), salt = NO_SALT, digest = NO_DIGEST] = parts ?? [];
     const cost = Number(digits);
     if (cost < COST_MIN || cost > COST_MAX) return false;
-    // Go ignores what is beyond; this library would count the length in one byte.
+    // Truncate as Go does. This library would wrap a long password's length at 256.
     const bytes = Buffer.from(password).subarray(0, PASSWORD_BYTES_MAX);
-    const made = await this.#inTurn(() => bcrypt().hash(bytes, saltText(cost, salt)));
+    const made = await this.#withSlot(() => bcrypt().hash(bytes, saltText(cost, salt)));
     return timingSafeEqual(Buffer.from(made.slice(-NO_DIGEST.length)), Buffer.from(digest));
   }
 
@@ -95,11 +94,11 @@ export class BcryptPasswords implements Passwords {
     return Promise.resolve();
   }
 
-  async #inTurn(work: () => Promise<string>): Promise<string> {
+  async #withSlot(work: () => Promise<string>): Promise<string> {
     if (this.#closed) throw errors.stopped;
-    if (this.#running >= this.#atOnce) {
+    if (this.#running >= this.#concurrency) {
       if (this.#queue.length >= this.#queuedMax) throw errors.tooManyRequests;
-      // Who starts it has counted it as running.
+      // The operation that finishes hands over its slot, so `#running` stays the same.
       await new Promise<void>((start, reject) => {
         this.#queue.push({ start, stop: () => reject(errors.stopped) });
       });
@@ -120,9 +119,9 @@ export class BcryptPasswords implements Passwords {
   }
 }
 
-/** One core is the loop's. */
+/** The number of concurrent hashes. It leaves a core for the event loop where possible. */
 function threads(): number {
-  return availableParallelism() > 2 ? limits.passwordsAtOnce : 1;
+  return availableParallelism() > 2 ? limits.passwordConcurrency : 1;
 }
 
 function saltText(cost: number, salt: string): string {

@@ -1,7 +1,7 @@
 /**
- * Durations in Go's text form, which is how etcd reads them from flags and prints them in log
- * lines. In memory a duration is a number of milliseconds with nanoseconds after the point.
- * Invariant: what `goDuration` prints, `parseDuration` reads back (up to double precision).
+ * Durations in Go's text form, as etcd reads them from flags and prints them in logs. In memory a
+ * duration is a fractional number of milliseconds.
+ * Invariant: `parseDuration` reads back the output of `goDuration`, up to double precision.
  */
 
 const NS_PER_MS = 1_000_000;
@@ -40,7 +40,7 @@ export function parseDuration(text: string): number | null {
     if (fraction !== '') {
       nanoseconds += (BigInt(fraction) * scale) / 10n ** BigInt(fraction.length);
     }
-    // Go: one more is representable on the negative side.
+    // The int64 range extends one further on the negative side.
     if (nanoseconds > INT64_MAX + (negative ? 1n : 0n)) return null;
   }
   const magnitude = Number(nanoseconds) / NS_PER_MS;

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { humanBytes } from './human-bytes.ts';
 
-/** What the library gives that etcd's log lines use. */
+/** The output of the Go library that etcd uses for its log lines. */
 it.each([
   [0, '0 B'],
   [9, '9 B'],

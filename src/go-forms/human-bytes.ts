@@ -1,4 +1,4 @@
-/** Sizes as etcd's log lines show them beside the bytes: decimal units, two or three digits. */
+/** Human-readable sizes as in etcd's log lines: decimal units, and two or three digits. */
 
 const UNITS = ['B', 'kB', 'MB', 'GB', 'TB', 'PB', 'EB'];
 

@@ -1,18 +1,18 @@
 /**
- * What Go's encoding/json says of malformed JSON. etcd's gateway cuts each value out of the body
- * with that package before protojson sees it, so a client hears its texts first.
+ * Reproduces the syntax errors of Go's encoding/json. etcd's gateway splits the body into values
+ * with that package before protojson runs, so clients see its messages first.
  *
- * It runs only for input that was refused already; it knows no schema and decodes nothing.
+ * It only checks syntax. The gateway runs it only on input that has already failed to parse.
  */
 
-/** etcd: nesting that encoding/json takes. */
+/** The nesting limit of Go's encoding/json. */
 const DEPTH_MAX = 10_000;
 
 const EOF = 'unexpected EOF';
 
 /**
- * The first fault of the first JSON value in `text`, which holds one character per byte; `null`
- * when the value is well-formed or there is none. What follows the value is not looked at.
+ * Returns the first syntax error in the first JSON value of `text`, a latin1 string. Returns `null`
+ * if that value is well-formed or absent. Anything after the value is ignored.
  */
 export function jsonSyntaxError(text: string): string | null {
   const check = new SyntaxCheck(text);
@@ -31,7 +31,7 @@ class SyntaxCheck {
     return this.#next() === '';
   }
 
-  /** Iterative, since the depth is a client's choice. */
+  /** Checks one value without recursion, because the client controls the nesting depth. */
   value(): string | null {
     const closes: string[] = [];
     for (;;) {
@@ -57,7 +57,7 @@ class SyntaxCheck {
     }
   }
 
-  /** Closing brackets and commas; 'more' when another value is due. */
+  /** Consumes closing brackets and a comma. Returns 'more', an error, or `null` when done. */
   #afterValue(closes: string[]): string | null {
     for (;;) {
       const close = closes.at(-1);
@@ -142,7 +142,7 @@ class SyntaxCheck {
 
   #number(): string | null {
     if (this.#peek() === '-') this.#pos++;
-    // A number that begins with 0 ends there: what follows is no part of it.
+    // A leading 0 is the whole integer part.
     if (this.#peek() === '0') this.#pos++;
     else {
       const fault = this.#digits('in numeric literal');
@@ -161,7 +161,7 @@ class SyntaxCheck {
     return null;
   }
 
-  /** At least one. */
+  /** Consumes one or more digits. */
   #digits(place: string): string | null {
     const first = this.#take();
     if (first === '') return EOF;
@@ -178,7 +178,7 @@ class SyntaxCheck {
     return this.#text.charAt(this.#pos++);
   }
 
-  /** The character after white space; empty at the end. */
+  /** Skips white space and peeks at the next character. Returns '' at the end. */
   #next(): string {
     for (;;) {
       const code = this.#text.charCodeAt(this.#pos);
@@ -209,7 +209,7 @@ const ESCAPES: Readonly<Record<string, string>> = {
   '\r': "'\\r'",
 };
 
-/** A byte as Go's %q prints the character of that number. */
+/** Quotes a byte as Go's %q quotes the rune with the same value. */
 function goCharacter(character: string): string {
   const escaped = ESCAPES[character];
   if (escaped !== undefined) return escaped;

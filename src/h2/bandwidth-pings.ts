@@ -21,7 +21,7 @@ export class BandwidthPings {
     this.#output = output;
   }
 
-  /** Acknowledges a ping. Only one that estimates bandwidth may have to wait. */
+  /** Acknowledges a PING. Only the acknowledgement of a bandwidth probe may be delayed. */
   acknowledge(payload: Uint8Array): void {
     if (this.#isHeld || !PAYLOAD.equals(payload)) {
       this.#output.ping(Flag.ACK, payload);
@@ -35,7 +35,7 @@ export class BandwidthPings {
     if (this.#output.totalBytes - this.#acknowledgedAtBytes >= HELD_BYTES_MAX) this.release();
   }
 
-  /** The owner calls this on every tick, which bounds the wait. */
+  /** Sends the delayed acknowledgement. The connection calls it on each tick to bound the delay. */
   release(): void {
     if (!this.#isHeld) return;
     this.#isHeld = false;

@@ -12,7 +12,7 @@ import {
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { quietBoundary } from '../../test/support/unexpected.ts';
 import { Code } from '../base/errors.ts';
-import type { Hearing } from '../base/receiving.ts';
+import type { Flow } from '../base/fair-queue.ts';
 import { type Http2Connection, serveHttp2 } from './connection.ts';
 import { CLIENT_PREFACE } from './frames.ts';
 import type { GrpcCall } from './grpc-call.ts';
@@ -66,17 +66,17 @@ beforeAll(async () => {
   });
   let asked = 0;
   const options = {
-    // Hardly ever time: clients must not notice that most of what they send has to wait.
-    receiving: {
+    // The time budget is usually spent. Clients must not notice that their input is queued.
+    fairQueue: {
       waiting: 1,
-      newcomer: () => ({ doneMs: 0, tookMs: 0, asked: null }),
-      take: (_hearing: Hearing, work: () => void) => {
+      createFlow: () => ({ virtualFinishMs: 0, lastSliceMs: 0, asked: null }),
+      take: (_flow: Flow, work: () => void) => {
         const hasTime = ++asked % 3 === 0;
         if (hasTime) work();
         else setImmediate(work);
         return hasTime;
       },
-      wait: (_hearing: Hearing, work: () => void) => setImmediate(work),
+      wait: (_flow: Flow, work: () => void) => setImmediate(work),
     },
     onCall: (call: GrpcCall) => {
       call.onCancel = () => cancelledPaths.push(call.path);
@@ -136,7 +136,7 @@ async function until(condition: () => boolean): Promise<void> {
 }
 
 describe('grpc-js', () => {
-  it('calls a unary method, often and at once', async () => {
+  it('makes many concurrent unary calls', async () => {
     const sent = Array.from({ length: 500 }, (_, i) => Buffer.from(`message ${i}`));
     const paths = ['/test/Echo', '/test/Later'];
     const answers = await Promise.all(sent.map((m, i) => unary(paths[i % 2] ?? '', m)));
@@ -161,7 +161,7 @@ describe('grpc-js', () => {
     expect(got).toBe(total);
   });
 
-  it('talks in both directions', async () => {
+  it('uses a bidirectional stream', async () => {
     const call = client.makeBidiStreamRequest('/test/Bidi', same, same);
     const got: string[] = [];
     const ended = new Promise<StatusObject>((resolve) => call.on('status', resolve));
@@ -192,7 +192,7 @@ describe('grpc-js', () => {
     expect(error.code).toBe(status.DEADLINE_EXCEEDED);
   });
 
-  it('reads the texts of errors', async () => {
+  it('decodes error messages', async () => {
     const error = await failure(unary('/test/Fail', Buffer.from('x')));
     expect([error.code, error.details]).toEqual([status.FAILED_PRECONDITION, 'schön ✓ 100%\n']);
   });
@@ -207,7 +207,7 @@ describe('grpc-js', () => {
     expect(JSON.parse(answer.toString())).toEqual(['value', every, '\x00\x01\xff\xfe']);
   });
 
-  it('is told when a message is too large', async () => {
+  it('gets RESOURCE_EXHAUSTED for an oversized message', async () => {
     const error = await failure(unary('/test/Echo', Buffer.alloc(8 * MIB + 1)));
     expect([error.code, error.details]).toEqual([
       status.RESOURCE_EXHAUSTED,
@@ -215,13 +215,13 @@ describe('grpc-js', () => {
     ]);
   });
 
-  it('leaves nothing behind', async () => {
+  it('leaks no streams', async () => {
     await until(() => [...connections].every((connection) => connection.streamCount === 0));
   });
 });
 
 describe('node:http2', () => {
-  it('may do without a header table and with small windows', async () => {
+  it('works without a dynamic table and with small flow-control windows', async () => {
     const session = connectHttp2(`http://127.0.0.1:${port}`, {
       settings: { headerTableSize: 0, initialWindowSize: 7, maxFrameSize: 20_000 },
     });
@@ -249,7 +249,7 @@ describe('node:http2', () => {
     session.close();
   });
 
-  it('is told to leave and finishes its calls', async () => {
+  it('finishes its calls after GOAWAY', async () => {
     const known = new Set(connections);
     const session = connectHttp2(`http://127.0.0.1:${port}`);
     const stream = session.request({

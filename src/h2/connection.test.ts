@@ -11,15 +11,15 @@ import {
   word,
 } from '../../test/support/http2-peer.ts';
 import { Code } from '../base/errors.ts';
+import { FairQueue } from '../base/fair-queue.ts';
 import { limits } from '../base/limits.ts';
-import { Receiving } from '../base/receiving.ts';
 import { CLIENT_PREFACE, ErrorCode, Flag, FrameType, Setting } from './frames.ts';
 import type { GrpcCall } from './grpc-call.ts';
 
 const END_BOTH = Flag.END_HEADERS | Flag.END_STREAM;
 const HELLO = Buffer.from('hello');
 
-/** Answers each message with itself, as a unary method does. */
+/** A unary handler that echoes the request. */
 function echo(call: GrpcCall): void {
   call.onMessage = (message) => call.reply(message);
 }
@@ -28,8 +28,8 @@ function zeros(bytes: number): Buffer {
   return Buffer.alloc(bytes);
 }
 
-describe('the beginning', () => {
-  it('greets before the client does', async () => {
+describe('connection setup', () => {
+  it('sends SETTINGS before the client preface', async () => {
     const peer = new Http2Peer();
     const { payload } = await peer.frame(FrameType.SETTINGS, 0);
     expect(payload.readUInt16BE(0)).toBe(Setting.INITIAL_WINDOW_SIZE);
@@ -38,7 +38,7 @@ describe('the beginning', () => {
     expect(window.payload.readUInt32BE(0) + 65_535).toBe(limits.h2ConnectionWindowBytes);
   });
 
-  it('takes everything byte by byte', async () => {
+  it('accepts input one byte at a time', async () => {
     const peer = new Http2Peer(echo);
     const all = [
       CLIENT_PREFACE,
@@ -53,21 +53,21 @@ describe('the beginning', () => {
     await peer.frame(FrameType.HEADERS, 1, Flag.END_STREAM);
   });
 
-  it('reads later, and in order, what there is no time for in this turn', async () => {
+  it('defers input, in order, once the time budget is spent', async () => {
     let nowMs = 0;
     let endTurn: () => void = () => undefined;
-    const receiving = new Receiving({
+    const fairQueue = new FairQueue({
       monotonic: () => nowMs,
       defer: (fn) => {
         endTurn = fn;
       },
     });
-    receiving.take(receiving.newcomer(), () => {
+    fairQueue.take(fairQueue.createFlow(), () => {
       nowMs += limits.receiveMsPerTurn;
     });
-    const peer = new Http2Peer(echo, { receiving });
+    const peer = new Http2Peer(echo, { fairQueue });
     peer.send(CLIENT_PREFACE, settings(), request(1));
-    await expect.poll(() => receiving.waiting).toBe(1);
+    await expect.poll(() => fairQueue.waiting).toBe(1);
     peer.send(data(1, grpcMessage(HELLO)), data(1, zeros(0), Flag.END_STREAM));
     expect(peer.calls).toEqual([]);
     endTurn();
@@ -75,12 +75,12 @@ describe('the beginning', () => {
     expect(answer.payload).toEqual(grpcMessage(HELLO));
   });
 
-  it('reads a part of many calls that came together while others wait to be heard', async () => {
+  it('parses only part of a burst of calls while other connections wait', async () => {
     const deferred: (() => void)[] = [];
-    const receiving = new Receiving({ monotonic: () => 0, defer: (fn) => deferred.push(fn) });
+    const fairQueue = new FairQueue({ monotonic: () => 0, defer: (fn) => deferred.push(fn) });
     const heard: number[] = [];
-    const peer = new Http2Peer(() => undefined, { receiving, maxConcurrentStreams: 10_000 });
-    receiving.wait(receiving.newcomer(), () => heard.push(peer.calls.length));
+    const peer = new Http2Peer(() => undefined, { fairQueue, maxConcurrentStreams: 10_000 });
+    fairQueue.wait(fairQueue.createFlow(), () => heard.push(peer.calls.length));
     const calls = Array.from({ length: 1000 }, (_, i) => request(2 * i + 1));
     peer.send(CLIENT_PREFACE, settings(), ...calls);
     await peer.until(() => peer.calls.length === 1000);
@@ -88,14 +88,14 @@ describe('the beginning', () => {
     expect(heard[0]).toBeLessThan(100);
   });
 
-  it('takes what was read before as the beginning', async () => {
+  it('accepts a preface split across chunks', async () => {
     const peer = new Http2Peer();
     peer.send(CLIENT_PREFACE.subarray(0, 5));
     peer.send(CLIENT_PREFACE.subarray(5), settings());
     await peer.frame(FrameType.SETTINGS, 0, Flag.ACK);
   });
 
-  it('gives up on a client that never begins', () => {
+  it('times out a client that never sends the preface', () => {
     const peer = new Http2Peer();
     peer.connection.tick(peer.nowMs + limits.h2EstablishTimeoutMs - 1);
     expect(peer.closed).toBe(false);
@@ -105,7 +105,7 @@ describe('the beginning', () => {
 });
 
 describe('a unary call', () => {
-  it('is answered by headers, one message and trailers', async () => {
+  it('gets headers, one message and trailers', async () => {
     const peer = await Http2Peer.greeted(echo);
     peer.send(request(1, [['token', 'abc']]), data(1, grpcMessage(HELLO), Flag.END_STREAM));
     await peer.frame(FrameType.HEADERS, 1, Flag.END_STREAM);
@@ -130,7 +130,7 @@ describe('a unary call', () => {
     expect(peer.connection.streamCount).toBe(0);
   });
 
-  it('needs no reset when the client ends its side in the same turn', async () => {
+  it('needs no RST_STREAM if the client half-closes before the flush', async () => {
     const peer = await Http2Peer.greeted(echo);
     peer.send(request(1), data(1, grpcMessage(HELLO)), data(1, zeros(0), Flag.END_STREAM));
     await peer.settled();
@@ -138,7 +138,7 @@ describe('a unary call', () => {
     expect(peer.connection.streamCount).toBe(0);
   });
 
-  it('is reset after its answer when the client goes on', async () => {
+  it('is reset after its response if the client has not half-closed', async () => {
     const peer = await Http2Peer.greeted(echo);
     peer.send(request(1), data(1, grpcMessage(HELLO)));
     expect(await peer.resetCode(1)).toBe(ErrorCode.NO_ERROR);
@@ -149,7 +149,7 @@ describe('a unary call', () => {
     expect(peer.connection.streamCount).toBe(0);
   });
 
-  it('may fail at once, in one frame', async () => {
+  it('can fail with a trailers-only response', async () => {
     const peer = await Http2Peer.greeted((call) => call.end(Code.NOT_FOUND, 'nö: 100%\n'));
     peer.send(request(1, [], END_BOTH));
     const answer = await peer.frame(FrameType.HEADERS, 1, Flag.END_STREAM);
@@ -161,7 +161,7 @@ describe('a unary call', () => {
     });
   });
 
-  it('shares parsed headers between calls, which stay apart', async () => {
+  it('shares parsed headers only between calls that sent the same ones', async () => {
     const peer = await Http2Peer.greeted(echo);
     for (const id of [1, 3, 5]) {
       peer.send(request(id, [['x', 'same']]), data(id, grpcMessage(HELLO), Flag.END_STREAM));
@@ -197,14 +197,14 @@ describe('request bytes', () => {
     expect(seen).toEqual(['hello', 'world', 'half-closed']);
   });
 
-  it('may cut messages anywhere', async () => {
+  it('may split a message across frames at any offset', async () => {
     for (let cut = 1; cut < two.length; cut++) {
       const parts = [data(1, two.subarray(0, cut)), data(1, two.subarray(cut), Flag.END_STREAM)];
       expect(await receive(request(1), ...parts)).toEqual(['hello', 'world', 'half-closed']);
     }
   });
 
-  it('may be padded, prioritised and continued', async () => {
+  it('may use padding, PRIORITY and CONTINUATION', async () => {
     const block = headerBlock(REQUEST_FIELDS);
     const padded = Buffer.concat([Buffer.from([3]), zeros(5), block.subarray(0, 9), zeros(3)]);
     const seen = await receive(
@@ -219,13 +219,13 @@ describe('request bytes', () => {
     expect(seen).toEqual(['hello', 'half-closed']);
   });
 
-  it('may end within a prefix, which counts as nothing', async () => {
+  it('may end in a partial message prefix, which is ignored', async () => {
     expect(await receive(request(1), data(1, zeros(3), Flag.END_STREAM))).toEqual(['half-closed']);
   });
 });
 
-describe('the end of a call by the client', () => {
-  it('is told once, and nothing is sent after it', async () => {
+describe('cancellation of a call', () => {
+  it('is reported once, and nothing is sent after it', async () => {
     let cancelled = 0;
     const peer = await Http2Peer.greeted((call) => {
       call.onCancel = () => cancelled++;
@@ -244,7 +244,7 @@ describe('the end of a call by the client', () => {
     expect(cancelled).toBe(1);
   });
 
-  it('is not told once the call has ended', async () => {
+  it('is not reported after the call has ended', async () => {
     let cancelled = 0;
     const peer = await Http2Peer.greeted(
       (call) => {
@@ -264,7 +264,7 @@ describe('the end of a call by the client', () => {
     expect(peer.calls[0]?.bufferedBytes).toBe(0);
   });
 
-  it('comes to all calls with the end of the connection', async () => {
+  it('reaches all calls when the connection closes', async () => {
     const cancelled: number[] = [];
     const peer = await Http2Peer.greeted((call) => {
       const n = peer.calls.length;
@@ -277,7 +277,7 @@ describe('the end of a call by the client', () => {
     expect(cancelled).toEqual([1, 2]);
   });
 
-  it('comes with its deadline', async () => {
+  it('happens at the deadline', async () => {
     let cancelled = false;
     const peer = await Http2Peer.greeted((call) => {
       call.onCancel = () => {
@@ -295,8 +295,8 @@ describe('the end of a call by the client', () => {
   });
 });
 
-describe('the end of a connection by the server', () => {
-  it('lets calls finish and takes new ones until the client knows', async () => {
+describe('connection shutdown', () => {
+  it('drains calls, and accepts new ones until the PING after GOAWAY is acknowledged', async () => {
     const peer = await Http2Peer.greeted();
     peer.send(request(1));
     await peer.settled();
@@ -317,7 +317,7 @@ describe('the end of a connection by the server', () => {
     await peer.until(() => peer.closed);
   });
 
-  it('does not wait for ever for the client to know', async () => {
+  it('times out if the client never acknowledges the PING', async () => {
     const peer = await Http2Peer.greeted();
     peer.connection.goaway();
     peer.connection.tick(peer.nowMs + limits.h2DrainTimeoutMs);
@@ -325,7 +325,7 @@ describe('the end of a connection by the server', () => {
     expect(peer.frames.filter((f) => f.type === FrameType.GOAWAY).length).toBe(2);
   });
 
-  it('may be at once', async () => {
+  it('is immediate with destroy()', async () => {
     let cancelled = false;
     const peer = await Http2Peer.greeted((call) => {
       call.onCancel = () => {
@@ -343,13 +343,13 @@ describe('the end of a connection by the server', () => {
 describe('pings', () => {
   const ping = frame(FrameType.PING, 0, 0, Buffer.from('12345678'));
 
-  it('are answered with their own bytes', async () => {
+  it('are acknowledged with the same payload', async () => {
     const peer = await Http2Peer.greeted();
     peer.send(ping);
     expect((await peer.frame(FrameType.PING, 0, Flag.ACK)).payload.toString()).toBe('12345678');
   });
 
-  it('without calls may come three times', async () => {
+  it('without calls cause too_many_pings after three', async () => {
     const peer = await Http2Peer.greeted();
     peer.send(ping, ping, ping);
     await peer.until(() => peer.frames.length === 3);
@@ -359,7 +359,7 @@ describe('pings', () => {
     expect(peer.frames.filter((f) => f.type === FrameType.PING).length).toBe(4);
   });
 
-  it('with a call may come as often as allowed, or after each answer', async () => {
+  it('with a call are allowed at the minimum interval, or after each response', async () => {
     const peer = await Http2Peer.greeted((call) => {
       call.onMessage = (message) => call.send(message);
     });
@@ -379,7 +379,7 @@ describe('pings', () => {
     expect((await peer.goaway()).code).toBe(ErrorCode.ENHANCE_YOUR_CALM);
   });
 
-  it('ask a silent client, and end the connection of a dead one', async () => {
+  it('are sent to an idle client, which is disconnected on keepalive timeout', async () => {
     const peer = await Http2Peer.greeted();
     peer.connection.tick(peer.nowMs);
     peer.connection.tick(peer.nowMs + 60_000);

@@ -1,17 +1,17 @@
 /**
- * One HTTP/2 connection of the server: preface, settings, streams, flow control and its end. It
- * does at once what the peer asks for, and writes once per turn.
+ * The server side of an HTTP/2 connection: preface, settings, streams, flow control and shutdown.
+ * Frames are handled as they are parsed, and the resulting output is batched into one write.
  *
- * Invariants: a stream is in the table from its HEADERS until both sides have ended it or one has
- * reset it. Every violation of the protocol ends the connection with GOAWAY and the right code.
- * Everything a peer can make us keep is bounded (limits.h2*).
+ * Invariants: a stream is in `#streams` from its HEADERS frame until both sides have closed it or
+ * one has reset it. A connection error sends GOAWAY with the matching code and closes the
+ * connection. All memory that a peer can make us hold is bounded (`limits.h2*`).
  *
- * It keeps no timer: its owner calls `tick`. It knows nothing of services.
+ * The connection has no timers, so its owner must call `tick`. It is independent of the services.
  */
 
+import type { Flow } from '../base/fair-queue.ts';
 import { afterPromises } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
-import type { Hearing } from '../base/receiving.ts';
 import { BandwidthPings } from './bandwidth-pings.ts';
 import { FrameReader, type FrameSink } from './frame-reader.ts';
 import {
@@ -31,21 +31,21 @@ import {
 import { HeadDecoder } from './head-decoder.ts';
 import { HeaderBlock } from './header-block.ts';
 import { ResponseEncoder } from './hpack-encoder.ts';
-import { IdleWatch, PingPolicy } from './keepalive.ts';
+import { IdleMonitor, PingPolicy } from './keepalive.ts';
 import type { Http2Connection, Http2Options, Http2Socket } from './options.ts';
 import { Output } from './output.ts';
 import { peerName } from './peer-name.ts';
-import { RateBudget } from './rate-budget.ts';
 import type { CallHead, PlainHead, RefusedHead } from './request-head.ts';
 import { parseSettings } from './settings.ts';
 import { percentEncode } from './status-text.ts';
 import { Stream, type StreamHost } from './stream.ts';
+import { TokenBucket } from './token-bucket.ts';
 
 export type { Http2Connection, Http2Options } from './options.ts';
 
 /**
- * Starts to serve a connection. `head` is what was read of it already; `commonName` is the name in
- * the certificate by which the client is known, '' for none.
+ * Starts serving a connection. `head` holds the bytes already read from the socket. `commonName`
+ * comes from the client's certificate, and is '' if there is none.
  */
 export function serveHttp2(
   socket: Http2Socket,
@@ -56,16 +56,16 @@ export function serveHttp2(
   return new Connection(socket, options, head, commonName);
 }
 
-/** The payload of our ping between the two GOAWAYs of a graceful end. */
+/** The payload of the PING sent between the two GOAWAY frames of a graceful shutdown. */
 const DRAIN_PING = Buffer.from('drained?', 'latin1');
 const ALIVE_PING = Buffer.from('alive???', 'latin1');
-/** Read before the next turn of the event loop: what a socket hands over may hold 2 000 calls. */
+/** Frames parsed in one time slice. A single chunk from the socket may hold 2 000 calls. */
 const FRAMES_PER_TURN = 1000;
-/** Read of one connection while others wait to be heard. */
-const FRAMES_AMONG_OTHERS = 64;
-/** Decompressed at once, plus one frame: gzip can make a megabyte of a kilobyte. */
+/** Frames parsed in one time slice while other connections are waiting. */
+const FRAMES_WHEN_CONTENDED = 64;
+/** A time slice ends after decompressing this much, since gzip can expand 1 KiB to 1 MiB. */
 const DECOMPRESSED_BYTES_PER_TURN = 1024 * 1024;
-/** Limit: data for a stream that was reset longer ago draws one more reset. */
+/** Number of reset stream IDs remembered. DATA on a forgotten one gets another RST_STREAM. */
 const RESET_IDS_MAX = 256;
 const STREAMS_UNLIMITED = 0xffffffff;
 
@@ -90,18 +90,18 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   readonly #heads: HeadDecoder;
   readonly #pings: PingPolicy;
   readonly #bandwidthPings: BandwidthPings;
-  readonly #idle: IdleWatch;
-  readonly #hearing: Hearing;
-  readonly #faults: RateBudget;
+  readonly #idle: IdleMonitor;
+  readonly #flow: Flow;
+  readonly #resetBudget: TokenBucket;
   readonly #streamsMax: number;
   readonly #streams = new Map<number, Stream>();
-  /** Streams with an answer that waits for credit or room of the connection; the first is next. */
-  readonly #waiting = new Set<Stream>();
-  /** Streams with an answer that waits for credit of their own. */
-  readonly #poor = new Set<Stream>();
-  /** Streams answered before the peer has ended its side; reset when the turn is over. */
-  #answeredEarly: Stream[] = [];
-  /** Bytes of the preface that were seen, and whether settings followed. */
+  /** Streams blocked on the connection's window, send buffer or byte budget, in FIFO order. */
+  readonly #connectionBlocked = new Set<Stream>();
+  /** Streams blocked on their own flow-control window. */
+  readonly #windowBlocked = new Set<Stream>();
+  /** Streams whose response finished before the request did. The next flush closes them. */
+  #finishedEarly: Stream[] = [];
+  /** Bytes of the client preface received so far. `#established` is set by the first SETTINGS. */
   #prefaceBytes = 0;
   #established = false;
   #block: HeaderBlock | null = null;
@@ -109,13 +109,13 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #receiveWindow: number = limits.h2ConnectionWindowBytes;
   #uncredited = 0;
   #deadlines = 0;
-  /** Draining: the first GOAWAY is out; refusing: the last one too; closing: only bytes leave. */
+  /** 'draining' follows the first GOAWAY and 'refusing' the final one. 'closing' only flushes. */
   #phase: 'open' | 'draining' | 'refusing' | 'closing' | 'closed' = 'open';
-  /** When the phase has lasted long enough; while 'open', when the peer must have begun. */
+  /** The deadline of the current phase. In 'open', it applies only until SETTINGS arrives. */
   #phaseEndsMs: number;
   #readingPaused = false;
-  /** Something was received that waits for its time. */
-  #isLate = false;
+  /** True while received data waits for a time slice. */
+  #hasQueuedInput = false;
   #awaitsTurn = false;
 
   constructor(socket: Http2Socket, options: Http2Options, head: Uint8Array, commonName: string) {
@@ -126,23 +126,27 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.callBufferedBytesMax = options.callBufferedBytesMax;
     this.peer = peerName(socket);
     this.commonName = commonName;
-    // Promises that are settled already may answer too before the buffer leaves.
+    // Flush after pending promise callbacks, so that their responses share the write.
     this.output = new Output(socket, () => afterPromises(this.#flush));
     this.#pings = new PingPolicy(options.keepalive.minTimeMs);
     this.#bandwidthPings = new BandwidthPings(this.output);
-    this.#idle = new IdleWatch(options.keepalive, nowMs);
+    this.#idle = new IdleMonitor(options.keepalive, nowMs);
     this.#streamsMax = Math.min(options.maxConcurrentStreams, limits.h2StreamsMax);
     this.#heads = new HeadDecoder(options.headerBytesMax);
-    this.#faults = new RateBudget(limits.h2ResetsBurstMax, limits.h2ResetsPerSecondMax, nowMs);
+    this.#resetBudget = new TokenBucket(
+      limits.h2ResetsBurstMax,
+      limits.h2ResetsPerSecondMax,
+      nowMs,
+    );
     this.#phaseEndsMs = nowMs + limits.h2EstablishTimeoutMs;
-    this.#hearing = options.receiving.newcomer();
-    this.#greet();
+    this.#flow = options.fairQueue.createFlow();
+    this.#sendServerPreface();
     socket.on('data', (chunk: Buffer) => this.#onData(chunk));
     socket.on('drain', () => this.#onDrain());
-    // Thousands may end at once: Node must not close each before we have the time.
+    // Thousands of peers may disconnect at once, so close their sockets through the fair queue.
     socket.allowHalfOpen = true;
     socket.on('end', () => this.#onEnd());
-    // What went wrong with a peer's socket matters to nobody here; 'close' follows.
+    // A socket error is not worth reporting. Just close the connection.
     socket.on('error', () => this.destroy());
     socket.on('close', () => this.#onClosed());
     socket.resume();
@@ -176,40 +180,40 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     if (this.#phase === 'closed') return;
     this.#bandwidthPings.release();
     if (this.#deadlines > 0) this.#expire(nowMs);
-    if (this.#phase === 'draining' && nowMs >= this.#phaseEndsMs) this.#refuseMore();
-    const verdict = this.#idle.tick(nowMs);
-    if (verdict === 'ping') this.output.ping(0, ALIVE_PING);
-    else if (verdict === 'dead') this.destroy();
+    if (this.#phase === 'draining' && nowMs >= this.#phaseEndsMs) this.#sendFinalGoaway();
+    const action = this.#idle.tick(nowMs);
+    if (action === 'ping') this.output.ping(0, ALIVE_PING);
+    else if (action === 'dead') this.destroy();
   }
 
-  // --- for streams ---
+  // --- StreamHost ---
 
   get congested(): boolean {
     return this.output.pendingBytes > limits.h2SendBufferBytesMax;
   }
 
-  onAnswer(): void {
-    this.#pings.answered();
+  onResponseFrame(): void {
+    this.#pings.noteResponse();
   }
 
-  awaitRoom(stream: Stream): void {
-    this.#waiting.add(stream);
+  awaitConnection(stream: Stream): void {
+    this.#connectionBlocked.add(stream);
     this.#awaitTurn();
   }
 
-  awaitCredit(stream: Stream): void {
-    this.#poor.add(stream);
+  awaitStreamWindow(stream: Stream): void {
+    this.#windowBlocked.add(stream);
   }
 
   onFinished(stream: Stream): void {
     if (stream.remoteClosed) this.#remove(stream);
-    else this.#answeredEarly.push(stream);
+    else this.#finishedEarly.push(stream);
   }
 
   onReset(stream: Stream, code: ErrorCode): void {
     this.#sendReset(stream.id, code);
     this.#abandon(stream);
-    this.#countFault();
+    this.#chargeResetBudget();
   }
 
   // --- frames ---
@@ -270,9 +274,9 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     if (this.#receiveWindow < 0) {
       throw new ConnectionError(ErrorCode.FLOW_CONTROL_ERROR, 'connection window exceeded');
     }
-    // The credit of the connection does not wait for the calls, or slow ones would stop others.
+    // Replenish the connection window on receipt, so that a slow call cannot block the others.
     this.#uncredited += bytes;
-    if (this.#uncredited >= limits.h2ConnectionWindowBytes / 2) this.#credit();
+    if (this.#uncredited >= limits.h2ConnectionWindowBytes / 2) this.#replenishWindow();
     const padding = (flags & Flag.PADDED) === 0 ? -1 : paddingBytes(chunk, start, end);
     const stream = this.#streams.get(streamId);
     if (stream === undefined) {
@@ -294,7 +298,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.#resetIds.delete(oldest);
   }
 
-  #credit(): void {
+  #replenishWindow(): void {
     this.output.windowUpdate(0, this.#uncredited);
     this.#receiveWindow += this.#uncredited;
     this.#uncredited = 0;
@@ -310,7 +314,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
     if ((flags & Flag.PRIORITY) !== 0) {
       from += 5;
-      if (from <= to) judgeDependency(streamId, chunk, from - 5);
+      if (from <= to) checkDependency(streamId, chunk, from - 5);
     }
     if (from > to) throw protocolError('malformed HEADERS');
     const endStream = (flags & Flag.END_STREAM) !== 0;
@@ -363,10 +367,10 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
   }
 
-  /** For a stream that is not in the table. */
+  /** Resets a stream that is not in `#streams`. */
   #refuseStream(streamId: number, code: ErrorCode): void {
     this.#sendReset(streamId, code);
-    this.#countFault();
+    this.#chargeResetBudget();
   }
 
   #open(streamId: number, head: CallHead | PlainHead, endStream: boolean): void {
@@ -388,7 +392,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
       ['grpc-status', String(head.code)],
       ['grpc-message', percentEncode(head.message)],
     ]);
-    this.onAnswer();
+    this.onResponseFrame();
     this.output.headers(streamId, block, true);
     if (!endStream) this.#sendReset(streamId, ErrorCode.NO_ERROR);
   }
@@ -396,7 +400,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #onPriority(streamId: number, chunk: Buffer, start: number, end: number): void {
     if (streamId === 0) throw protocolError('PRIORITY without a stream');
     if (end - start !== 5) throw frameSizeError('PRIORITY');
-    judgeDependency(streamId, chunk, start);
+    checkDependency(streamId, chunk, start);
   }
 
   #onResetFrame(streamId: number, bytes: number): void {
@@ -405,7 +409,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     const stream = this.#streams.get(streamId);
     if (stream === undefined) return;
     this.#abandon(stream);
-    this.#countFault();
+    this.#chargeResetBudget();
   }
 
   #onSettings(flags: number, streamId: number, chunk: Buffer, start: number, end: number): void {
@@ -417,12 +421,12 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
     const settings = parseSettings(chunk, start, end);
     this.#established = true;
-    this.#countFault();
+    this.#chargeResetBudget();
     if (settings.headerTableBytes !== null) {
       this.encoder.setTableBytesMax(settings.headerTableBytes);
     }
     if (settings.frameBytesMax !== null) {
-      // Larger frames than the default would only make calls wait for each other.
+      // Never exceed the default frame size: larger frames only add head-of-line blocking.
       this.peerFrameBytesMax = Math.min(settings.frameBytesMax, FRAME_BYTES_DEFAULT);
     }
     this.output.settingsAck();
@@ -430,17 +434,18 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   }
 
   /**
-   * RFC 9113, 6.9.2: windows of open streams move by the difference, and may become negative. There
-   * may be 200 000 of them, and thousands of such changes, so none is looked at here.
+   * Applies SETTINGS_INITIAL_WINDOW_SIZE. The windows of open streams shift by the difference and
+   * may become negative (RFC 9113, 6.9.2). They are stored relative to `streamWindow`, so that a
+   * change need not visit up to 200 000 streams.
    *
-   * etcd: it does not end the connection when the window of a stream becomes too large by this.
+   * As in etcd, a stream window that overflows this way is not a connection error.
    */
   #setStreamWindow(bytes: number): void {
     const hasGrown = bytes > this.streamWindow;
     this.streamWindow = bytes;
-    if (!hasGrown || this.#poor.size === 0) return;
-    for (const stream of this.#poor) this.#waiting.add(stream);
-    this.#poor.clear();
+    if (!hasGrown || this.#windowBlocked.size === 0) return;
+    for (const stream of this.#windowBlocked) this.#connectionBlocked.add(stream);
+    this.#windowBlocked.clear();
     this.#pumpNextTurn();
   }
 
@@ -449,7 +454,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     if (end - start !== 8) throw frameSizeError('PING');
     const data = chunk.subarray(start, end);
     if ((flags & Flag.ACK) !== 0) {
-      if (this.#phase === 'draining' && DRAIN_PING.equals(data)) this.#refuseMore();
+      if (this.#phase === 'draining' && DRAIN_PING.equals(data)) this.#sendFinalGoaway();
       return;
     }
     this.#bandwidthPings.acknowledge(data);
@@ -475,7 +480,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
     const stream = this.#streams.get(streamId);
     if (stream === undefined) {
-      // etcd: a fault that is told even when the stream is over.
+      // As in etcd, a zero increment is an error even on a closed stream.
       if (increment === 0) this.#refuseStream(streamId, ErrorCode.PROTOCOL_ERROR);
       return;
     }
@@ -490,8 +495,8 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   #remove(stream: Stream): void {
     if (!this.#streams.delete(stream.id)) return;
-    this.#waiting.delete(stream);
-    this.#poor.delete(stream);
+    this.#connectionBlocked.delete(stream);
+    this.#windowBlocked.delete(stream);
     if (stream.timeoutMs !== null) this.#deadlines--;
     if (this.#phase === 'refusing' && this.#streams.size === 0) this.#close();
   }
@@ -509,18 +514,18 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
   }
 
-  /** Each waiting stream in turn takes what it can. */
+  /** Lets the blocked streams send, in order, until the connection is blocked again. */
   #pumpWaiting(): void {
-    for (const stream of this.#waiting) {
+    for (const stream of this.#connectionBlocked) {
       if (this.sendWindow <= 0 || this.congested || this.#awaitTurn()) return;
-      this.#waiting.delete(stream);
+      this.#connectionBlocked.delete(stream);
       stream.pump();
     }
   }
 
   /**
-   * A peer that reads as fast as it is written to leaves a long answer no reason to wait, so there
-   * is one: true when enough was sent in this turn, and the rest goes on in the next.
+   * If `turnBytes` is spent, defers sending to the next event loop iteration and returns true.
+   * Otherwise a large response to a fast reader would never yield.
    */
   #awaitTurn(): boolean {
     if (this.turnBytes > 0) return false;
@@ -538,15 +543,15 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     });
   }
 
-  /** Resets and settings are cheap to send and not so cheap to obey: an excess ends it. */
-  #countFault(): void {
-    if (this.closed || this.#faults.take(this.#options.monotonic())) return;
+  /** Rate-limits resets and SETTINGS, which are cheap to send but costly to handle. */
+  #chargeResetBudget(): void {
+    if (this.closed || this.#resetBudget.take(this.#options.monotonic())) return;
     this.#fail(ErrorCode.ENHANCE_YOUR_CALM, 'too many resets');
   }
 
   // --- socket ---
 
-  #greet(): void {
+  #sendServerPreface(): void {
     const { maxConcurrentStreams, headerBytesMax } = this.#options;
     const settings: [number, number][] = [
       [Setting.INITIAL_WINDOW_SIZE, limits.h2StreamWindowBytes],
@@ -561,41 +566,41 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   #onData(chunk: Buffer): void {
     if (this.closed) return;
-    const { receiving } = this.#options;
-    if (!receiving.take(this.#hearing, () => this.#hear(chunk))) this.#hold();
+    const { fairQueue } = this.#options;
+    if (!fairQueue.take(this.#flow, () => this.#processChunk(chunk))) this.#pauseForQueue();
   }
 
-  #hear(chunk: Buffer): void {
+  #processChunk(chunk: Buffer): void {
     const rest = this.closed ? null : this.#read(chunk);
     if (rest !== null) {
-      this.#hold();
-      this.#options.receiving.wait(this.#hearing, () => this.#hear(rest));
-    } else if (this.#isLate) {
-      this.#isLate = false;
+      this.#pauseForQueue();
+      this.#options.fairQueue.wait(this.#flow, () => this.#processChunk(rest));
+    } else if (this.#hasQueuedInput) {
+      this.#hasQueuedInput = false;
       if (!this.#readingPaused) this.#socket.resume();
     }
   }
 
-  /** What comes after this chunk, the end too, waits in the socket. */
-  #hold(): void {
-    this.#isLate = true;
+  /** Pauses the socket, so that later data and EOF wait until the current chunk is parsed. */
+  #pauseForQueue(): void {
+    this.#hasQueuedInput = true;
     this.#socket.pause();
   }
 
-  /** Returns what is left for the next time. */
+  /** Parses frames for one time slice. Returns the rest of the chunk, or `null` if it is done. */
   #read(chunk: Buffer): Buffer | null {
-    this.#idle.heard();
+    this.#idle.noteActivity();
     this.decompressedBytes = 0;
     let left: Buffer | null = null;
     try {
       const rest = this.#prefaceBytes < CLIENT_PREFACE.length ? this.#readPreface(chunk) : chunk;
-      const isAlone = this.#options.receiving.waiting === 0;
-      const framesMax = isAlone ? FRAMES_PER_TURN : FRAMES_AMONG_OTHERS;
+      const isAlone = this.#options.fairQueue.waiting === 0;
+      const framesMax = isAlone ? FRAMES_PER_TURN : FRAMES_WHEN_CONTENDED;
       if (rest.length > 0) left = this.#reader.read(rest, framesMax);
     } catch (error) {
       if (error instanceof ConnectionError) this.#fail(error.code, error.message);
       else {
-        this.#options.boundary.met('http2', error);
+        this.#options.boundary.report('http2', error);
         this.#fail(ErrorCode.INTERNAL_ERROR, 'internal error');
       }
     }
@@ -604,10 +609,10 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   }
 
   #onEnd(): void {
-    this.#options.receiving.take(this.#hearing, () => this.destroy());
+    this.#options.fairQueue.take(this.#flow, () => this.destroy());
   }
 
-  /** Takes the preface off; what follows it may be in the same chunk. */
+  /** Checks and strips the client preface, and returns the rest of the chunk. */
   #readPreface(chunk: Buffer): Buffer {
     const bytes = Math.min(chunk.length, CLIENT_PREFACE.length - this.#prefaceBytes);
     const from = this.#prefaceBytes;
@@ -618,7 +623,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     return chunk.subarray(bytes);
   }
 
-  /** A peer that does not read gets no more done: everything it asks for would have to be kept. */
+  /** Stops reading from a peer that does not read its responses, which would otherwise pile up. */
   #pauseReading(): void {
     this.#flush();
     if (this.#readingPaused || this.output.pendingBytes <= limits.h2UnreadBytesMax) return;
@@ -630,21 +635,21 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.output.drained();
     if (this.#readingPaused) {
       this.#readingPaused = false;
-      if (!this.#isLate) this.#socket.resume();
+      if (!this.#hasQueuedInput) this.#socket.resume();
     }
     this.#pumpWaiting();
   }
 
   readonly #flush = (): void => {
-    if (this.#answeredEarly.length > 0) this.#resetAnswered();
+    if (this.#finishedEarly.length > 0) this.#resetFinished();
     this.#bandwidthPings.releaseIfBusy();
     this.output.flush();
   };
 
-  /** etcd: a call that is over takes no more from its client. */
-  #resetAnswered(): void {
-    const streams = this.#answeredEarly;
-    this.#answeredEarly = [];
+  /** As in etcd, sends RST_STREAM(NO_ERROR) on finished calls whose client is still sending. */
+  #resetFinished(): void {
+    const streams = this.#finishedEarly;
+    this.#finishedEarly = [];
     for (const stream of streams) {
       if (this.#streams.get(stream.id) !== stream) continue;
       if (!stream.remoteClosed) this.#sendReset(stream.id, ErrorCode.NO_ERROR);
@@ -652,9 +657,9 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     }
   }
 
-  // --- the end ---
+  // --- shutdown ---
 
-  #refuseMore(): void {
+  #sendFinalGoaway(): void {
     this.#phase = 'refusing';
     this.output.goaway(this.#lastStreamId, ErrorCode.NO_ERROR, 'server_stop');
     if (this.#streams.size === 0) this.#close();
@@ -666,7 +671,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     this.#close();
   }
 
-  /** Sends what is there and then ends; what still arrives is thrown away. */
+  /** Cancels all streams, flushes the output and ends the socket. Further input is discarded. */
   #close(): void {
     this.#enter('closing', limits.h2LingerMs);
     this.#abandonAll();
@@ -678,9 +683,9 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #abandonAll(): void {
     const streams = [...this.#streams.values()];
     this.#streams.clear();
-    this.#waiting.clear();
-    this.#poor.clear();
-    this.#answeredEarly = [];
+    this.#connectionBlocked.clear();
+    this.#windowBlocked.clear();
+    this.#finishedEarly = [];
     this.#deadlines = 0;
     for (const stream of streams) stream.abandon();
   }
@@ -698,18 +703,18 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   }
 }
 
-/** A client's streams are odd, and open in ascending order. */
+/** Whether the client has not opened this stream yet. Its stream IDs are odd and ascending. */
 function isIdle(streamId: number, lastStreamId: number): boolean {
   return streamId === 0 || streamId % 2 === 0 || streamId > lastStreamId;
 }
 
-/** Priorities mean nothing here, but these are sent by nobody who means well. */
-function judgeDependency(streamId: number, chunk: Buffer, start: number): void {
+/** Priorities are ignored, but a stream that depends on itself is still a protocol error. */
+function checkDependency(streamId: number, chunk: Buffer, start: number): void {
   const dependsOn = chunk.readUInt32BE(start) & STREAM_ID_MAX;
   if (dependsOn === streamId) throw protocolError('a stream that depends on itself');
 }
 
-/** Padding at the end of a frame, without its length byte at the start. */
+/** Returns the Pad Length of a padded frame, which excludes the length byte itself. */
 function paddingBytes(chunk: Buffer, start: number, end: number): number {
   const padding = chunk[start] ?? 0;
   if (start + 1 + padding > end) throw protocolError('padding beyond the frame');

@@ -33,7 +33,7 @@ const TRAFFIC = Buffer.concat([
   frame(FrameType.WINDOW_UPDATE, 0, 0, word(1000)),
 ]);
 
-describe('damaged bytes', () => {
+describe('corrupted input bytes', () => {
   it('never break more than their connection', async () => {
     const below = random(20_231_010);
     let refused = 0;

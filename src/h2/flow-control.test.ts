@@ -27,8 +27,8 @@ function firstCall(peer: Http2Peer): GrpcCall {
   return must(peer.calls[0], 'a call has come');
 }
 
-describe('what is sent', () => {
-  it('leaves others their turn, though the peer would take it all at once', async () => {
+describe('outgoing data', () => {
+  it('yields to the event loop even if the peer has a huge window', async () => {
     const most = 2 ** 31 - 1;
     const peer = await Http2Peer.greeted(undefined, {}, [Setting.INITIAL_WINDOW_SIZE, most]);
     peer.send(windowUpdate(0, most - 65_535), request(1));
@@ -41,7 +41,7 @@ describe('what is sent', () => {
     expect(peer.dataBytes(1)).toBe(8 * limits.h2SendBufferBytesMax + 5);
   });
 
-  it('keeps to the window of the stream, also when it shrinks below nothing', async () => {
+  it('respects the stream window, even when it becomes negative', async () => {
     const peer = await Http2Peer.greeted(undefined, {}, [Setting.INITIAL_WINDOW_SIZE, 50]);
     peer.send(request(1));
     await peer.settled();
@@ -61,7 +61,7 @@ describe('what is sent', () => {
     expect(Buffer.concat(sent)).toEqual(grpcMessage(Buffer.alloc(195, 'x')));
   });
 
-  it('keeps to the window of the connection, which streams share in turn', async () => {
+  it('respects the connection window, which streams share in order', async () => {
     const peer = await Http2Peer.greeted(undefined, {}, [Setting.INITIAL_WINDOW_SIZE, 1_000_000]);
     peer.send(request(1), request(3));
     await peer.settled();
@@ -80,7 +80,7 @@ describe('what is sent', () => {
     expect([peer.dataBytes(1), peer.dataBytes(3)]).toEqual([100_000, 100_000]);
   });
 
-  it('is cut into frames that every peer takes', async () => {
+  it('is split into frames of the default maximum size', async () => {
     const peer = await Http2Peer.greeted();
     peer.send(request(1));
     await peer.settled();
@@ -90,7 +90,7 @@ describe('what is sent', () => {
     expect(sizes).toEqual([16_384, 16_384, 7237]);
   });
 
-  it('waits in the call, which says when it is too much and when it is gone', async () => {
+  it('is buffered in the call, which signals backpressure and drain', async () => {
     let drained = 0;
     const peer = await Http2Peer.greeted(
       (call) => {
@@ -114,7 +114,7 @@ describe('what is sent', () => {
     expect(call.bufferedBytes).toBe(0);
   });
 
-  it('stays in the calls while the client does not read', async () => {
+  it('stays buffered in the calls while the client does not read', async () => {
     const window = 0x7fffffff;
     const peer = await Http2Peer.greeted(undefined, {}, [Setting.INITIAL_WINDOW_SIZE, window]);
     peer.send(request(1), windowUpdate(0, window - 65_535));
@@ -129,7 +129,7 @@ describe('what is sent', () => {
     await peer.until(() => peer.dataBytes(1) === (sent + 1) * 100_000);
   });
 
-  it('does not grow by what a client asks for that does not read', async () => {
+  it('is bounded by pausing input from a client that does not read', async () => {
     const peer = await Http2Peer.greeted();
     peer.socket.pause();
     const count = 30_000;
@@ -143,14 +143,14 @@ describe('what is sent', () => {
   });
 });
 
-it('moves the windows of all open calls at once, however many there are', async () => {
+it('applies INITIAL_WINDOW_SIZE without visiting every open stream', async () => {
   const peer = await Http2Peer.greeted(undefined, { maxConcurrentStreams: 100_000 });
   peer.send(windowUpdate(0, 100_000));
   for (let id = 1; id < 40_000; id += 2) peer.send(request(id));
   await peer.until(() => peer.calls.length === 20_000);
   firstCall(peer).send(Buffer.alloc(100_000));
   const before = process.cpuUsage();
-  // Each of them looked at 20 000 calls once, which took two seconds.
+  // Visiting 20 000 streams for each of these would take two seconds.
   for (let i = 0; i < 2000; i++) peer.send(initialWindow(70_000 + i));
   await peer.settled();
   const { user } = process.cpuUsage(before);
@@ -158,7 +158,7 @@ it('moves the windows of all open calls at once, however many there are', async 
   await peer.until(() => peer.dataBytes(1) === 71_999);
 });
 
-describe('what is received', () => {
+describe('incoming data', () => {
   const chunk = Buffer.alloc(16_384);
 
   function chunks(peer: Http2Peer, streamId: number, bytes: number): void {
@@ -175,7 +175,7 @@ describe('what is received', () => {
 
   const window = limits.h2StreamWindowBytes;
 
-  it('is credited lazily, and not while paused', async () => {
+  it('gets a WINDOW_UPDATE at half the window, but not while paused', async () => {
     const peer = await Http2Peer.greeted((call) => call.pause());
     peer.send(request(1));
     chunks(peer, 1, window);
@@ -192,7 +192,7 @@ describe('what is received', () => {
     expect(credit(peer, 1)).toBe(window * 1.5);
   });
 
-  it('must keep to the window of the stream', async () => {
+  it('causes FLOW_CONTROL_ERROR beyond the stream window', async () => {
     const peer = await Http2Peer.greeted((call) => call.pause());
     peer.send(request(1));
     chunks(peer, 1, window + 1);
@@ -200,7 +200,7 @@ describe('what is received', () => {
     expect(firstCall(peer).cancelled).toBe(true);
   });
 
-  it('is credited to the connection even when nobody wants it', async () => {
+  it('replenishes the connection window even on a closed stream', async () => {
     const peer = await Http2Peer.greeted((call) => call.end(Code.OK, ''));
     peer.send(request(1));
     await peer.settled();
@@ -210,7 +210,7 @@ describe('what is received', () => {
     expect(credit(peer, 1)).toBe(0);
   });
 
-  it('of which only a part comes makes room for others when memory is short', async () => {
+  it('of a partial message is evicted when the memory budget is full', async () => {
     const others = requestMemory.share(() => {});
     const peer = await Http2Peer.greeted();
     const part = grpcMessage(Buffer.alloc(2 * window)).subarray(0, 10_000);

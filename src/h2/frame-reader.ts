@@ -1,18 +1,18 @@
 /**
- * Cuts what a connection receives into frames. A frame that lies whole in a chunk is handed on in
- * place; only a frame that is spread over chunks is put together in memory of its own. So a slice
- * of a frame stays as it is for ever.
+ * Splits a connection's input into frames. A frame within one chunk is passed on without copying,
+ * and a frame that spans chunks is assembled in a new buffer. Buffers are never reused, so the sink
+ * may keep slices of a frame.
  *
- * Limit: it keeps at most one frame, of at most `FRAME_BYTES_DEFAULT`.
+ * Limit: at most one partial frame is buffered, with a payload of up to `FRAME_BYTES_DEFAULT`.
  */
 
 import { EMPTY_BYTES } from '../base/types.ts';
 import { ConnectionError, ErrorCode, FRAME_BYTES_DEFAULT, FRAME_HEADER_BYTES } from './frames.ts';
 
 export interface FrameSink {
-  /** True once further frames are of no interest. */
+  /** True once the sink wants no more frames. */
   readonly closed: boolean;
-  /** True once the frames of this read have cost enough; the rest is returned. */
+  /** True once this read has used up its work budget. `read` then returns the unparsed rest. */
   readonly mustYield: boolean;
   /** The payload is `chunk` from `start` to `end`. */
   onFrame(
@@ -29,21 +29,21 @@ const NOTHING = Buffer.from(EMPTY_BYTES);
 
 export class FrameReader {
   readonly #sink: FrameSink;
-  /** The beginning of a frame: as long as the frame once its header is complete. */
-  #kept: Buffer = NOTHING;
-  #keptBytes = 0;
+  /** Buffers a partial frame. It is sized for the whole frame once the header is complete. */
+  #partial: Buffer = NOTHING;
+  #partialBytes = 0;
 
   constructor(sink: FrameSink) {
     this.#sink = sink;
   }
 
   /**
-   * Hands on at most `framesMax`, and returns what is left if there are more. Throws
-   * `ConnectionError` when a frame is too long.
+   * Passes up to `framesMax` frames of `chunk` to the sink, and returns the unparsed rest if it
+   * stops early. Throws `ConnectionError` if a frame is too large.
    */
   read(chunk: Buffer, framesMax: number): Buffer | null {
     const sink = this.#sink;
-    let pos = this.#keptBytes === 0 ? 0 : this.#complete(chunk);
+    let pos = this.#partialBytes === 0 ? 0 : this.#complete(chunk);
     for (let frames = 0; chunk.length - pos >= FRAME_HEADER_BYTES && !sink.closed; frames++) {
       const end = pos + frameBytes(chunk, pos);
       if (end > chunk.length) break;
@@ -57,34 +57,34 @@ export class FrameReader {
 
   #keep(chunk: Buffer, pos: number): void {
     const rest = chunk.length - pos;
-    this.#kept = Buffer.alloc(
+    this.#partial = Buffer.alloc(
       rest < FRAME_HEADER_BYTES ? FRAME_HEADER_BYTES : frameBytes(chunk, pos),
     );
-    this.#keptBytes = chunk.copy(this.#kept, 0, pos);
+    this.#partialBytes = chunk.copy(this.#partial, 0, pos);
   }
 
-  /** Completes the kept frame; returns where the rest of the chunk begins. */
+  /** Continues the partial frame from `chunk`, and returns the number of bytes consumed. */
   #complete(chunk: Buffer): number {
     let pos = this.#take(chunk, 0);
-    if (this.#keptBytes < this.#kept.length) return pos;
-    if (this.#kept.length === FRAME_HEADER_BYTES) {
-      const header = this.#kept;
-      this.#kept = Buffer.alloc(frameBytes(header, 0));
-      this.#keptBytes = header.copy(this.#kept);
+    if (this.#partialBytes < this.#partial.length) return pos;
+    if (this.#partial.length === FRAME_HEADER_BYTES) {
+      const header = this.#partial;
+      this.#partial = Buffer.alloc(frameBytes(header, 0));
+      this.#partialBytes = header.copy(this.#partial);
       pos = this.#take(chunk, pos);
-      if (this.#keptBytes < this.#kept.length) return pos;
+      if (this.#partialBytes < this.#partial.length) return pos;
     }
-    const frame = this.#kept;
-    this.#kept = NOTHING;
-    this.#keptBytes = 0;
+    const frame = this.#partial;
+    this.#partial = NOTHING;
+    this.#partialBytes = 0;
     emit(this.#sink, frame, 0, frame.length);
     return pos;
   }
 
   #take(chunk: Buffer, pos: number): number {
-    const wanted = this.#kept.length - this.#keptBytes;
-    const taken = chunk.copy(this.#kept, this.#keptBytes, pos, pos + wanted);
-    this.#keptBytes += taken;
+    const wanted = this.#partial.length - this.#partialBytes;
+    const taken = chunk.copy(this.#partial, this.#partialBytes, pos, pos + wanted);
+    this.#partialBytes += taken;
     return pos + taken;
   }
 }

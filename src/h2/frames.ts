@@ -1,10 +1,10 @@
-/** The numbers of HTTP/2 (RFC 9113). */
+/** HTTP/2 constants and connection errors (RFC 9113). */
 
-/** How a client begins. */
+/** The client connection preface (RFC 9113, 3.4). */
 export const CLIENT_PREFACE = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n', 'latin1');
 
 export const FRAME_HEADER_BYTES = 9;
-/** What both sides must accept, and all that we accept. */
+/** The default SETTINGS_MAX_FRAME_SIZE, which is also the largest payload that we accept. */
 export const FRAME_BYTES_DEFAULT = 16_384;
 export const WINDOW_BYTES_DEFAULT = 65_535;
 export const WINDOW_BYTES_MAX = 0x7fffffff;

@@ -1,8 +1,8 @@
-/** What the transport offers to whoever serves gRPC calls. It knows no message and no service. */
+/** The transport's interface to gRPC handlers. Messages are opaque bytes at this level. */
 
 import type { Code } from '../base/errors.ts';
 
-/** Request headers by lower-case name. Never changed; calls that sent the same ones share them. */
+/** Request headers by lower-case name. Immutable, since calls with equal headers may share them. */
 export interface Metadata {
   /** First value: latin1 text, or the decoded bytes as latin1 when the name ends in `-bin`. */
   get(name: string): string | undefined;
@@ -10,12 +10,11 @@ export interface Metadata {
 }
 
 /**
- * One call. The handlers are set in `onCall`, before anything arrives. Once `cancelled`, what is
- * sent goes nowhere and is no error.
+ * One gRPC call. Set the handlers in `onCall`, before any message arrives. Once the call is
+ * `cancelled`, sends are silently ignored.
  *
- * Bytes of a message are never changed after they were handed over, so both sides may keep them. A
- * received message may share the memory (up to 64 KiB) of the read in which it came: copy small
- * parts that live long.
+ * Neither side may modify a message after passing it on, so both may retain it. A received message
+ * may pin the socket's read buffer (up to 64 KiB), so copy small parts that are kept for long.
  */
 export interface GrpcCall {
   /** `/package.Service/Method`, as the client sent it. */
@@ -23,32 +22,32 @@ export interface GrpcCall {
   readonly metadata: Metadata;
   /** Address and port of the client, as Go prints them. */
   readonly peer: string;
-  /** Common name in the client's certificate; '' when it does not count or there is none. */
+  /** The common name of the client's certificate, or '' if it is absent or not used for auth. */
   readonly commonName: string;
-  /** From `grpc-timeout`. The transport cancels the call by itself when it is over. */
+  /** From `grpc-timeout`. The transport cancels the call when the timeout expires. */
   readonly timeoutMs: number | null;
   readonly cancelled: boolean;
-  /** Bytes sent that the connection has not taken yet. */
+  /** Response bytes queued on this call and not yet written to the connection. */
   readonly bufferedBytes: number;
-  /** etcd: unary methods say Unknown where a request ends within a message, others Internal. */
+  /** The status for a truncated request. As in etcd: Unknown if unary, otherwise Internal. */
   truncatedCode: Code;
-  /** One complete, uncompressed message. */
+  /** Called with each complete, decompressed request message. */
   onMessage: (message: Uint8Array) => void;
   onHalfClose: () => void;
   /**
-   * The call is over before its answer: reset by the client, deadline, connection lost, or a
-   * request that the transport has refused. At most once, and never after `end` or `reply`.
+   * Called if the call is aborted by a client reset, its deadline, a lost connection or an invalid
+   * request. It is called at most once, and never after `end` or `reply`.
    */
   onCancel: () => void;
-  /** `bufferedBytes` has fallen to 0 again. */
+  /** Called when `bufferedBytes` returns to 0. */
   onDrain: () => void;
-  /** One message of a stream; false when the call has buffered too much: wait for `onDrain`. */
+  /** Sends a stream message. Returns false if too much is buffered: wait for `onDrain`. */
   send(message: Uint8Array): boolean;
-  /** The only message of an answer, and success. */
+  /** Sends a unary response and ends the call with status OK. */
   reply(message: Uint8Array): void;
-  /** Ends the call, after what was sent before. */
+  /** Ends the call with this status, once the queued messages have been sent. */
   end(code: Code, message: string): void;
-  /** No more credit for request messages; what the client was allowed to send still arrives. */
+  /** Stops sending WINDOW_UPDATE for this stream. Data within the current window still arrives. */
   pause(): void;
   resume(): void;
 }

@@ -1,8 +1,8 @@
 /**
- * Request heads by their compressed bytes. A client that repeats a call sends the same few bytes,
- * which say the same as long as the decoder's table is the same: its generation is part of the key.
+ * Caches parsed request headers by their HPACK bytes. A client that repeats a call sends the same
+ * bytes. Their meaning depends on the dynamic table, so the table's generation is part of the key.
  *
- * Limit: `SLOTS` blocks of at most `BLOCK_BYTES_MAX`; a newer block replaces an older one.
+ * Limit: `SLOTS` blocks of at most `BLOCK_BYTES_MAX`. On a collision the newer block wins.
  */
 
 import type { RequestHead } from './request-head.ts';

@@ -1,6 +1,6 @@
 /**
- * From header blocks to request heads, for one connection. Blocks must pass in the order in which
- * they arrived, those of refused streams too, since they change the decoder's table.
+ * Decodes the header blocks of one connection. Every block must be decoded in arrival order, even
+ * for a refused stream, because it may change the HPACK dynamic table.
  */
 
 import { ConnectionError, ErrorCode } from './frames.ts';
@@ -8,7 +8,7 @@ import { HeadCache } from './head-cache.ts';
 import { HpackDecoder, HpackError } from './hpack-decoder.ts';
 import { parseHead, type RequestHead } from './request-head.ts';
 
-/** grpc-go's answer to headers beyond the limit. */
+/** As in grpc-go, headers over the size limit reset the stream with FRAME_SIZE_ERROR. */
 const TOO_LARGE: RequestHead = { kind: 'reset', error: ErrorCode.FRAME_SIZE_ERROR };
 
 export class HeadDecoder {
@@ -20,7 +20,7 @@ export class HeadDecoder {
     this.#headerBytesMax = headerBytesMax;
   }
 
-  /** Throws `ConnectionError`. */
+  /** Throws `ConnectionError` if the block is not valid HPACK. */
   decode(chunk: Buffer, start: number, end: number): RequestHead {
     const decoder = this.#decoder;
     const { generation } = decoder;

@@ -1,7 +1,7 @@
 /**
- * A header block that is spread over HEADERS and CONTINUATION frames, put together.
+ * Reassembles a header block from HEADERS and CONTINUATION frames.
  *
- * Limit: bytes and number of frames, beyond which the peer is told to calm down.
+ * Limit: too many bytes or frames close the connection with ENHANCE_YOUR_CALM.
  */
 
 import { limits } from '../base/limits.ts';
@@ -18,7 +18,7 @@ export class HeaderBlock {
     this.endStream = endStream;
   }
 
-  /** Throws `ConnectionError`. */
+  /** Throws `ConnectionError` if the block exceeds its limits. */
   add(part: Buffer): void {
     this.#bytes += part.length;
     if (

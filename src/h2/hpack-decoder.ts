@@ -1,31 +1,31 @@
 /**
- * Header decompression (RFC 7541) for one direction of one connection.
+ * HPACK decoding (RFC 7541) for one direction of one connection.
  *
- * Invariant: after every block the dynamic table is the one of the peer's encoder, also when the
- * block's fields were too many to keep. `generation` changes with the table, so a block that did
- * not change it decodes to the same fields for as long as the generation stays.
+ * Invariant: after every block the dynamic table matches the peer's, even if the field list was
+ * truncated. `generation` changes whenever the table does, so a block that leaves the table
+ * unchanged decodes to the same fields for as long as `generation` is the same.
  *
- * It knows nothing of what the names mean, only which characters HTTP/2 allows in them.
+ * The decoder checks the characters of names and values, but does not interpret them.
  */
 
 import { EMPTY_BYTES } from '../base/types.ts';
 import { type HeaderField, STATIC_TABLE } from './hpack-static-table.ts';
 import { decodeHuffman } from './huffman.ts';
 
-/** A malformed block: the connection is lost, since both tables may differ from now on. */
+/** A malformed block. It is fatal to the connection, since the dynamic tables may now differ. */
 export class HpackError extends Error {
   override readonly name = 'HpackError';
 }
 
 /** RFC 7541, 4.1. */
 const FIELD_OVERHEAD_BYTES = 32;
-/** What we announce (by silence): the protocol's default. */
-export const HEADER_TABLE_BYTES = 4096;
+/** The default SETTINGS_HEADER_TABLE_SIZE. We never advertise another value. */
+const HEADER_TABLE_BYTES = 4096;
 
-/** Tokens without upper case, after the colon of a pseudo header. */
+/** A field name is a lower-case token, with a leading colon if it is a pseudo-header. */
 const VALID_NAME = /^:?[-!#$%&'*+.^_`|~0-9a-z]+$/;
 
-/** Names that arrive as literals, so that comparing them later is comparing pointers. */
+/** Interns common header names, so that later string comparisons are pointer comparisons. */
 const KNOWN_NAMES = new Map(
   [
     ...STATIC_TABLE.map((field) => field.name),
@@ -35,7 +35,7 @@ const KNOWN_NAMES = new Map(
 );
 
 export class HpackDecoder {
-  /** Oldest first. */
+  /** The dynamic table, oldest entry first. */
   readonly #table: HeaderField[] = [];
   #tableBytes = 0;
   #tableBytesMax = HEADER_TABLE_BYTES;
@@ -49,12 +49,12 @@ export class HpackDecoder {
     return this.#generation;
   }
 
-  /** The last block had more than `fieldBytesMax`; the fields beyond it are lost. */
+  /** Whether the last block exceeded `fieldBytesMax`. The excess fields were dropped. */
   get truncated(): boolean {
     return this.#truncated;
   }
 
-  /** Throws `HpackError`. */
+  /** Throws `HpackError` if the block is malformed. */
   decode(block: Uint8Array, start: number, end: number, fieldBytesMax: number): HeaderField[] {
     this.#block = block;
     this.#pos = start;
@@ -124,7 +124,7 @@ export class HpackDecoder {
     this.#evict(size);
   }
 
-  /** RFC 7541, 5.1. Nothing legitimate here needs more than 28 bits. */
+  /** Reads a prefixed integer (RFC 7541, 5.1). No legitimate value needs more than 28 bits. */
   #integer(prefixBits: number): number {
     const mask = (1 << prefixBits) - 1;
     let value = this.#byte() & mask;
@@ -160,7 +160,7 @@ export class HpackDecoder {
   }
 }
 
-/** No control characters but the tab. */
+/** A field value may contain no control characters except tab. */
 function isValidValue(value: string): boolean {
   for (let i = 0; i < value.length; i++) {
     const code = value.charCodeAt(i);

@@ -1,9 +1,9 @@
 /**
- * The header blocks of answers. There are few different ones, so they are built once.
+ * HPACK encoding of response headers. The few common blocks are precomputed.
  *
- * The dynamic table gets three fields in the life of a connection: the content type with the first
- * answer, status and message of success with the first success. From then on an answer's headers
- * and trailers are two bytes each. A peer with a smaller table than the default gets none.
+ * Only three fields ever enter the dynamic table: the content type with the first response, and
+ * `grpc-status` and `grpc-message` with the first success. After that, headers and trailers take
+ * two bytes each. The table is not used if the peer's is smaller than the default.
  */
 
 import { STATIC_TABLE } from './hpack-static-table.ts';
@@ -38,30 +38,30 @@ export class ResponseEncoder {
   #success: Uint8Array = INDEXING_SUCCESS;
   #emptyTable = false;
 
-  /** Headers of an answer with the usual content type. Each result must be sent, in order. */
+  /** The standard gRPC response headers. Every returned block must be sent, in order. */
   headers(): Uint8Array {
     const block = this.#headers;
     if (block === INDEXING_HEADERS) this.#insertHeaders();
-    return this.#emptyTable ? this.#emptied(block) : block;
+    return this.#emptyTable ? this.#withSizeUpdate(block) : block;
   }
 
-  /** Trailers of success, with the same duty. */
+  /** The trailers for status OK. Every returned block must be sent, in order. */
   success(): Uint8Array {
     const block = this.#success;
     if (block === INDEXING_SUCCESS) this.#insertSuccess();
-    return this.#emptyTable ? this.#emptied(block) : block;
+    return this.#emptyTable ? this.#withSizeUpdate(block) : block;
   }
 
-  /** Any fields, without touching the table. */
+  /** Encodes arbitrary fields without adding them to the dynamic table. */
   fields(fields: readonly (readonly [name: string, value: string])[]): Uint8Array {
     const parts: Buffer[] = fields.map(([name, value]) =>
       name === ':status' && value === '200' ? STATUS_200 : literal({ name, value }),
     );
     const block = Buffer.concat(parts);
-    return this.#emptyTable ? this.#emptied(block) : block;
+    return this.#emptyTable ? this.#withSizeUpdate(block) : block;
   }
 
-  /** The peer has announced the size of its table. */
+  /** Applies the peer's SETTINGS_HEADER_TABLE_SIZE. */
   setTableBytesMax(bytes: number): void {
     if (bytes >= HEADER_TABLE_BYTES_DEFAULT) return;
     this.#headers = PLAIN_HEADERS;
@@ -69,7 +69,7 @@ export class ResponseEncoder {
     this.#emptyTable = true;
   }
 
-  // The newest field has the lowest index, so an insertion moves what is there.
+  // The newest table entry has the lowest index, so an insertion shifts the existing indexes.
 
   #insertHeaders(): void {
     this.#inserted += 1;
@@ -87,8 +87,8 @@ export class ResponseEncoder {
     }
   }
 
-  /** A smaller table must be acknowledged at the start of the next block. */
-  #emptied(block: Uint8Array): Uint8Array {
+  /** Prepends a table size update of 0, which must follow a reduced limit (RFC 7541, 4.2). */
+  #withSizeUpdate(block: Uint8Array): Uint8Array {
     this.#emptyTable = false;
     return Buffer.concat([Buffer.from([EMPTY_TABLE]), block]);
   }
@@ -112,7 +112,7 @@ function text(value: string): Buffer {
   return Buffer.concat([integer(bytes.length, 7, 0), bytes]);
 }
 
-/** RFC 7541, 5.1. */
+/** Encodes a prefixed integer (RFC 7541, 5.1). */
 function integer(value: number, prefixBits: number, pattern: number): Buffer {
   const mask = (1 << prefixBits) - 1;
   if (value < mask) return Buffer.from([pattern | value]);

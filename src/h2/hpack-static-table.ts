@@ -3,7 +3,7 @@
 export interface HeaderField {
   readonly name: string;
   readonly value: string;
-  /** Of characters that HTTP/2 allows; known from the moment the field was received. */
+  /** Whether the name and value contain only characters that HTTP/2 allows. */
   readonly valid: boolean;
 }
 

@@ -136,7 +136,7 @@ describe('decoder', () => {
     expect(() => decode(new HpackDecoder(), hex)).toThrow(HpackError);
   });
 
-  it('keeps its table right while it drops fields beyond the limit', () => {
+  it('keeps the dynamic table in sync while it drops fields beyond the limit', () => {
     const decoder = new HpackDecoder();
     const block = Buffer.from('400a637573746f6d2d6b65790d637573746f6d2d686561646572', 'hex');
     expect(decoder.decode(block, 0, block.length, 20)).toEqual([]);
@@ -189,7 +189,7 @@ describe('encoder', () => {
     'headers success headers success',
     'headers headers success success headers',
     'success headers success headers',
-  ])('says the same in every order: %s', (order) => {
+  ])('round-trips blocks in any order: %s', (order) => {
     const encoder = new ResponseEncoder();
     const decoder = new HpackDecoder();
     for (const kind of order.split(' ')) {
@@ -201,7 +201,7 @@ describe('encoder', () => {
     expect(encoder.success().length).toBe(2);
   });
 
-  it('does without the table when the peer wants a smaller one, and says so once', () => {
+  it('disables the dynamic table with one size update if the peer shrinks it', () => {
     const encoder = new ResponseEncoder();
     const decoder = new HpackDecoder();
     texts(decoder, encoder.headers());

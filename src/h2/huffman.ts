@@ -1,11 +1,11 @@
 /**
- * The Huffman code of HPACK (RFC 7541, appendix B), decoding only: answers are sent uncoded.
+ * A decoder for HPACK's Huffman code (RFC 7541, appendix B). Responses are not Huffman-coded.
  *
- * The code is canonical, so the lengths of the code words say everything. It is decoded four bits
- * at a time; the shortest code word has five, so a step yields at most one character.
+ * The code is canonical, so the code lengths determine it. It is decoded four bits at a time. The
+ * shortest code has five bits, so a step yields at most one character.
  */
 
-/** Bits of the code word of each byte, and of the end-of-string symbol, which is never sent. */
+/** The code length in bits of each byte value, and of the EOS symbol, which is never sent. */
 const CODE_LENGTHS = [
   13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28,
   28, 28, 28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5, 5,
@@ -27,8 +27,8 @@ const FAILS = 1 << 17;
 const STATES = CODE_LENGTHS.length - 1;
 const tree = buildTree();
 /**
- * `state * 16 + nibble` to a transition, or to 0 before it has first occurred: few ever do, and to
- * work out all would be part of each start.
+ * Maps `state * 16 + nibble` to a transition, or to 0 if it is not computed yet. Few transitions
+ * are ever used, and computing them all would slow down startup.
  */
 const transitions = new Int32Array(STATES * 16);
 const accepting = acceptingStates();
@@ -54,7 +54,7 @@ export function decodeHuffman(block: Uint8Array, start: number, end: number): st
 }
 
 function step(at: number): number {
-  return transitions[at] || learn(at);
+  return transitions[at] || computeTransition(at);
 }
 
 /** Inner nodes are numbered from 0, the root; a leaf is `-1 - symbol`. */
@@ -81,7 +81,7 @@ function buildTree(): Int32Array {
   return tree;
 }
 
-/** 1 for the states in which a string may end: nothing but at most seven ones is pending. */
+/** Marks the states in which a string may end: after at most seven 1 bits of padding. */
 function acceptingStates(): Uint8Array {
   const accepting = new Uint8Array(STATES);
   let node = 0;
@@ -92,7 +92,7 @@ function acceptingStates(): Uint8Array {
   return accepting;
 }
 
-function learn(at: number): number {
+function computeTransition(at: number): number {
   const nibble = at & 15;
   let node = at >>> 4;
   let result = 0;

@@ -1,15 +1,14 @@
 /**
- * Pings, as grpc-go's server has them: a client that pings too often is told to leave, and a client
- * that has been silent for long is asked whether it is alive. It keeps no timer; its owner says
- * when time has passed.
+ * Keepalive as in grpc-go's server: disconnects a client that pings too often, and pings a client
+ * that has been idle. There are no timers here. The connection passes in the current time.
  */
 
 export interface KeepaliveOptions {
-  /** Least time between pings of a client with calls open; 0 means the default of gRPC. */
+  /** The minimum interval between a client's pings while calls are open. 0 means gRPC's default. */
   readonly minTimeMs: number;
-  /** Silence after which the server pings. */
+  /** The idle time after which the server sends a ping. */
   readonly intervalMs: number;
-  /** Silence after its ping that ends the connection. 0 here or there means gRPC's defaults. */
+  /** How long to wait after that ping. If this or `intervalMs` is 0, both use gRPC's defaults. */
   readonly timeoutMs: number;
 }
 
@@ -17,32 +16,32 @@ const MIN_TIME_DEFAULT_MS = 300_000;
 const INTERVAL_DEFAULT_MS = 2 * 3600 * 1000;
 const TIMEOUT_DEFAULT_MS = 20_000;
 
-/** Least time between pings without a call open (etcd: PermitWithoutStream is false). */
+/** The minimum ping interval while no call is open (etcd sets PermitWithoutStream to false). */
 const IDLE_MIN_TIME_MS = 2 * 3600 * 1000;
 const STRIKES_MAX = 2;
 
-/** Judges the pings of the client. */
+/** Enforces the minimum interval between a client's pings. */
 export class PingPolicy {
   readonly #minTimeMs: number;
   #lastPingMs = Number.NEGATIVE_INFINITY;
   #strikes = 0;
-  #answered = false;
+  #hasResponded = false;
 
   constructor(minTimeMs: number) {
     this.#minTimeMs = minTimeMs > 0 ? minTimeMs : MIN_TIME_DEFAULT_MS;
   }
 
-  /** Headers or data were sent: the next ping is fine. */
-  answered(): void {
-    this.#answered = true;
+  /** Records that HEADERS or DATA was sent, which makes the next ping acceptable. */
+  noteResponse(): void {
+    this.#hasResponded = true;
   }
 
   /** False when the client has pinged too often. */
   admit(nowMs: number, openCalls: number): boolean {
     const passedMs = nowMs - this.#lastPingMs;
     this.#lastPingMs = nowMs;
-    if (this.#answered) {
-      this.#answered = false;
+    if (this.#hasResponded) {
+      this.#hasResponded = false;
       this.#strikes = 0;
       return true;
     }
@@ -51,33 +50,33 @@ export class PingPolicy {
   }
 }
 
-/** Decides when to ping and when to give up. */
-export class IdleWatch {
+/** Decides when to ping an idle client, and when to consider it dead. */
+export class IdleMonitor {
   readonly #intervalMs: number;
   readonly #timeoutMs: number;
-  #heard = false;
-  #silentSinceMs: number;
+  #hasActivity = false;
+  #idleSinceMs: number;
   #pinged = false;
 
   constructor({ intervalMs, timeoutMs }: KeepaliveOptions, nowMs: number) {
     const given = intervalMs > 0 && timeoutMs > 0;
     this.#intervalMs = given ? intervalMs : INTERVAL_DEFAULT_MS;
     this.#timeoutMs = given ? timeoutMs : TIMEOUT_DEFAULT_MS;
-    this.#silentSinceMs = nowMs;
+    this.#idleSinceMs = nowMs;
   }
 
-  heard(): void {
-    this.#heard = true;
+  noteActivity(): void {
+    this.#hasActivity = true;
   }
 
   tick(nowMs: number): 'wait' | 'ping' | 'dead' {
-    if (this.#heard) {
-      this.#heard = false;
+    if (this.#hasActivity) {
+      this.#hasActivity = false;
       this.#pinged = false;
-      this.#silentSinceMs = nowMs;
+      this.#idleSinceMs = nowMs;
       return 'wait';
     }
-    const silentMs = nowMs - this.#silentSinceMs;
+    const silentMs = nowMs - this.#idleSinceMs;
     if (silentMs >= this.#intervalMs + this.#timeoutMs && this.#pinged) return 'dead';
     if (silentMs < this.#intervalMs || this.#pinged) return 'wait';
     this.#pinged = true;

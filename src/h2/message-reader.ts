@@ -1,20 +1,20 @@
 /**
- * Cuts the request bytes of one call into gRPC messages and decompresses them. A message inside one
- * frame is handed on as a slice; one that is spread over frames is put together.
+ * Splits the request bytes of a call into gRPC messages and decompresses them. A message within one
+ * frame is passed on as a slice, and one that spans frames is reassembled.
  *
- * Limit: a message has at most `messageBytesMax`, and memory grows with what has arrived, not with
- * what was announced.
+ * Limit: a message has at most `messageBytesMax` bytes. Memory use follows the bytes received, not
+ * the declared length.
  */
 
 import { gunzipSync } from 'node:zlib';
 import { Code } from '../base/errors.ts';
-import { Assembly, requestMemory } from '../base/memory-budget.ts';
+import { ReassemblyBuffer, requestMemory } from '../base/memory-budget.ts';
 import { EMPTY_BYTES } from '../base/types.ts';
 
 export interface MessageSink {
   readonly closed: boolean;
   onBytes(message: Uint8Array): void;
-  /** The cost of a compressed message, whether or not it was valid. */
+  /** Reports the bytes decompressed. A failed attempt is charged as a message of maximum size. */
   onDecompressed(bytes: number): void;
   onBadMessage(code: Code, text: string): void;
 }
@@ -25,31 +25,31 @@ const GZIP_HEADER_BYTES = 10;
 export class MessageReader {
   readonly #bytesMax: number;
   readonly #encoding: string;
-  readonly #onLost: () => void;
-  /** Prefix and message as far as they are here; `null` until one comes in parts. */
-  #kept: Assembly | null = null;
+  readonly #onEvicted: () => void;
+  /** The partial message, with its prefix. `null` until a message first spans frames. */
+  #partial: ReassemblyBuffer | null = null;
 
-  /** `onLost`: there is no room for a message that has begun, and of which nothing is kept. */
-  constructor(bytesMax: number, encoding: string, onLost: () => void) {
+  /** `onEvicted` is called if the memory budget evicts a partially received message. */
+  constructor(bytesMax: number, encoding: string, onEvicted: () => void) {
     this.#bytesMax = bytesMax;
     this.#encoding = encoding;
-    this.#onLost = onLost;
+    this.#onEvicted = onEvicted;
   }
 
-  /** A message has begun and is not complete; etcd: a part of a prefix does not count. */
+  /** Whether a message is partially received. As in etcd, a partial prefix does not count. */
   get insideMessage(): boolean {
-    return this.#kept !== null && this.#kept.length >= PREFIX_BYTES;
+    return this.#partial !== null && this.#partial.length >= PREFIX_BYTES;
   }
 
   clear(): void {
-    this.#kept?.clear();
+    this.#partial?.clear();
   }
 
   read(chunk: Buffer, start: number, end: number, sink: MessageSink): void {
     let pos = start;
-    if (this.#kept !== null && this.#kept.length > 0) {
-      pos = this.#complete(this.#kept, chunk, start, end, sink);
-      if (this.#kept.length > 0) return;
+    if (this.#partial !== null && this.#partial.length > 0) {
+      pos = this.#complete(this.#partial, chunk, start, end, sink);
+      if (this.#partial.length > 0) return;
     }
     while (end - pos >= PREFIX_BYTES && !sink.closed) {
       const length = chunk.readUInt32BE(pos + 1);
@@ -60,8 +60,8 @@ export class MessageReader {
       pos = next;
     }
     if (pos >= end || sink.closed) return;
-    this.#kept ??= new Assembly(requestMemory, this.#onLost);
-    this.#kept.add(chunk.subarray(pos, end));
+    this.#partial ??= new ReassemblyBuffer(requestMemory, this.#onEvicted);
+    this.#partial.add(chunk.subarray(pos, end));
   }
 
   #admit(length: number, sink: MessageSink): boolean {
@@ -73,25 +73,31 @@ export class MessageReader {
     return false;
   }
 
-  /** Goes on with the kept message; returns where the rest begins. */
-  #complete(kept: Assembly, chunk: Buffer, start: number, end: number, sink: MessageSink): number {
+  /** Continues the partial message, and returns the offset of the first unconsumed byte. */
+  #complete(
+    partial: ReassemblyBuffer,
+    chunk: Buffer,
+    start: number,
+    end: number,
+    sink: MessageSink,
+  ): number {
     let pos = start;
     const take = (total: number): boolean => {
-      const next = Math.min(end, pos + total - kept.length);
-      kept.add(chunk.subarray(pos, next), total);
+      const next = Math.min(end, pos + total - partial.length);
+      partial.add(chunk.subarray(pos, next), total);
       pos = next;
-      return kept.length === total;
+      return partial.length === total;
     };
-    if (kept.length < PREFIX_BYTES) {
+    if (partial.length < PREFIX_BYTES) {
       if (!take(PREFIX_BYTES)) return end;
-      if (!this.#admit(kept.bytes.readUInt32BE(1), sink)) {
-        kept.clear();
+      if (!this.#admit(partial.bytes.readUInt32BE(1), sink)) {
+        partial.clear();
         return end;
       }
     }
-    const total = PREFIX_BYTES + kept.bytes.readUInt32BE(1);
-    if (kept.length < total && !take(total)) return end;
-    const message = kept.take();
+    const total = PREFIX_BYTES + partial.bytes.readUInt32BE(1);
+    if (partial.length < total && !take(total)) return end;
+    const message = partial.take();
     this.#emit(message[0] ?? 0, message, PREFIX_BYTES, total, sink);
     return pos;
   }

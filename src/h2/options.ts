@@ -1,32 +1,32 @@
-/** What the owner of a connection gives to it and gets from it. */
+/** The options and the public interface of an HTTP/2 connection. */
 
 import type { Duplex } from 'node:stream';
 import type { Boundary } from '../base/boundary.ts';
-import type { Receiving } from '../base/receiving.ts';
+import type { FairQueue } from '../base/fair-queue.ts';
 import type { GrpcCall } from './grpc-call.ts';
 import type { KeepaliveOptions } from './keepalive.ts';
 import type { Address } from './peer-name.ts';
 import type { PlainExchange } from './plain-exchange.ts';
 
-/** What the transport needs of a socket: `net.Socket` and `TLSSocket` have it. */
+/** The socket interface that the transport needs. `net.Socket` and `TLSSocket` satisfy it. */
 export interface Http2Socket extends Duplex, Address {}
 
 export interface Http2Options {
   readonly onCall: (call: GrpcCall) => void;
-  /** Requests that are no calls; without it they are refused. */
+  /** Handles non-gRPC requests. If absent, they are rejected. */
   readonly onPlain?: (exchange: PlainExchange) => void;
-  /** Once, when the connection is gone and all its calls have heard of it. */
+  /** Called once, after the connection has closed and its open calls have been cancelled. */
   readonly onClose: (connection: Http2Connection) => void;
   readonly monotonic: () => number;
-  /** Calls `fn` once sockets and timers had their turn. */
+  /** Calls `fn` after yielding to the event loop. */
   readonly defer: (fn: () => void) => void;
-  /** Says when what has come is read. */
-  readonly receiving: Pick<Receiving, 'newcomer' | 'take' | 'wait' | 'waiting'>;
+  /** Schedules the parsing of input fairly across connections. */
+  readonly fairQueue: Pick<FairQueue, 'createFlow' | 'take' | 'wait' | 'waiting'>;
   readonly boundary: Boundary;
   readonly messageBytesMax: number;
   readonly maxConcurrentStreams: number;
   readonly headerBytesMax: number;
-  /** Bytes that wait in one call from which on `send` says false. */
+  /** `send` returns false when a call has buffered more than this. */
   readonly callBufferedBytesMax: number;
   readonly keepalive: KeepaliveOptions;
 }
@@ -34,10 +34,10 @@ export interface Http2Options {
 export interface Http2Connection {
   readonly peer: string;
   readonly streamCount: number;
-  /** Ends gracefully: no new calls once the peer knows, and the end when the last one is over. */
+  /** Starts a graceful shutdown: sends GOAWAY, and closes once the last call has finished. */
   goaway(): void;
-  /** Ends at once; calls that are open are cancelled. */
+  /** Closes the connection immediately and cancels its open calls. */
   destroy(): void;
-  /** To be called a few times per second: deadlines, keepalive, and what must end. */
+  /** Drives deadlines, keepalive and shutdown timeouts. Call it a few times per second. */
   tick(nowMs: number): void;
 }

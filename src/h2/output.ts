@@ -1,10 +1,9 @@
 /**
- * What a connection sends: frames are collected in one buffer and written once when the turn that
- * produced them is over, promises included. The owner is told when the first frame comes, and
- * calls `flush` later.
+ * Serializes a connection's outgoing frames into one buffer, so that they share a socket write.
+ * `onFirst` is called when the first frame is buffered, and the connection then schedules `flush`.
  *
- * Limit: it does not refuse anything; its owner asks `pendingBytes` before it adds what can wait.
- * It knows how frames look and nothing of what they mean.
+ * This class has no limit and no protocol state. The connection applies backpressure by checking
+ * `pendingBytes` before it adds frames that can wait.
  */
 
 import { Socket } from 'node:net';
@@ -22,22 +21,22 @@ export const GRPC_PREFIX_BYTES = 5;
 /** Holds several of the largest frames that we send. */
 const BUFFER_BYTES = 65_536;
 const SPARE_BUFFERS_MAX = 16;
-/** What a connection begins with when no buffer is spare: thousands may answer in one turn. */
+/** The initial buffer size if the pool is empty. Thousands of connections may respond at once. */
 const FIRST_BYTES = 1024;
 
 const NO_BUFFER = Buffer.alloc(0);
-/** Buffers of all connections that nobody uses right now. */
+/** A pool of free buffers, shared by all connections. */
 const spares: Buffer[] = [];
 
 export class Output {
   readonly #socket: Duplex;
   readonly #onFirst: () => void;
-  /** A write that is finished when it returns leaves nobody who still reads the buffer. */
+  /** True for real sockets, which no longer reference a buffer once its write has completed. */
   readonly #writesAtOnce: boolean;
   /** `NO_BUFFER` while there is nothing to send. */
   #buffer: Buffer = NO_BUFFER;
   #length = 0;
-  /** Bytes in the socket after the last write; too high once some of them have left. */
+  /** Bytes buffered in the socket after the last write. An overestimate until the next update. */
   #backlog = 0;
   #flushedBytes = 0;
 
@@ -47,7 +46,7 @@ export class Output {
     this.#writesAtOnce = socket instanceof Socket;
   }
 
-  /** Bytes that the network has not taken yet. */
+  /** Bytes buffered here or in the socket. */
   get pendingBytes(): number {
     return this.#backlog + this.#length;
   }
@@ -57,7 +56,7 @@ export class Output {
     return this.#flushedBytes + this.#length;
   }
 
-  /** The socket has taken everything. */
+  /** Called on the socket's 'drain' event. */
   drained(): void {
     this.#backlog = 0;
   }
@@ -84,7 +83,7 @@ export class Output {
     this.#backlog = socket.writableLength;
   }
 
-  /** Where `bytes` may be written; they count as written. */
+  /** Reserves `bytes` in the buffer and returns their offset. It may replace `#buffer`. */
   #reserve(bytes: number): number {
     if (this.#length + bytes > BUFFER_BYTES) this.flush();
     if (this.#buffer === NO_BUFFER) {
@@ -101,7 +100,7 @@ export class Output {
     return pos;
   }
 
-  /** Header and first four payload bytes of a frame that has no others. */
+  /** Writes a frame whose payload is a single 32-bit word. */
   #word(type: number, streamId: number, word: number): void {
     const pos = this.#reserve(FRAME_HEADER_BYTES + 4);
     const buffer = this.#buffer;
@@ -174,8 +173,8 @@ export class Output {
   }
 
   /**
-   * One DATA frame with `bytes` of a gRPC message from `offset`, where the message counts together
-   * with its prefix.
+   * Writes one DATA frame with `bytes` bytes of a gRPC message, starting at `offset`. Offsets
+   * include the 5-byte message prefix, which is generated here.
    */
   data(streamId: number, message: Uint8Array, offset: number, bytes: number): void {
     let pos = this.#reserve(FRAME_HEADER_BYTES + bytes);

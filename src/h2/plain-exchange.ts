@@ -1,7 +1,6 @@
 /**
- * What the transport offers to whoever answers requests that are no calls, and how it reads them.
- * As with calls, the handlers are set before anything arrives, and what is sent once it is
- * `cancelled` goes nowhere.
+ * The transport's interface for non-gRPC requests, and the reader for their bodies. As with gRPC
+ * calls, handlers are set before any data arrives, and sends are ignored once `cancelled` is true.
  */
 
 import { Code } from '../base/errors.ts';
@@ -13,19 +12,19 @@ type Shared = 'peer' | 'commonName' | 'cancelled' | 'onHalfClose' | 'onCancel' |
 
 export interface PlainExchange extends Pick<GrpcCall, Shared | 'send' | 'pause' | 'resume'> {
   readonly head: PlainHead;
-  /** A piece of the body. */
-  onMessage: (piece: Uint8Array) => void;
-  /** The head of the answer, once, before anything is sent. */
+  /** Called with each chunk of the request body. */
+  onMessage: (data: Uint8Array) => void;
+  /** Sends the response headers. Call it once, before `send`. */
   respond(status: number, fields: readonly (readonly [name: string, value: string])[]): void;
-  /** The answer is complete. */
+  /** Ends the response. */
   finish(): void;
-  /** Gives it up. */
+  /** Aborts the response with RST_STREAM. */
   reset(): void;
 }
 
-/** The body, as it comes. It must be as long as its head has said. */
+/** Passes on the chunks of a request body, and checks their total against Content-Length. */
 export class BodyReader implements Pick<MessageReader, 'insideMessage' | 'clear' | 'read'> {
-  /** `null` when nothing was said. */
+  /** Bytes still expected, or `null` without a Content-Length. */
   #left: number | null;
 
   constructor({ fields }: PlainHead) {

@@ -12,8 +12,8 @@ import {
   word,
 } from '../../test/support/http2-peer.ts';
 import { Code } from '../base/errors.ts';
+import { FairQueue } from '../base/fair-queue.ts';
 import { limits } from '../base/limits.ts';
-import { Receiving } from '../base/receiving.ts';
 import { CLIENT_PREFACE, ErrorCode, Flag, FrameType, Setting } from './frames.ts';
 
 const END_BOTH = Flag.END_HEADERS | Flag.END_STREAM;
@@ -123,7 +123,7 @@ describe('a connection ends with GOAWAY after', () => {
     expect(peer.calls).toEqual([]);
   });
 
-  it('more resets than a client needs', async () => {
+  it('a flood of RST_STREAM frames (rapid reset)', async () => {
     const peer = await Http2Peer.greeted();
     const count = limits.h2ResetsBurstMax + 1;
     for (let i = 0; i < count; i++) {
@@ -135,7 +135,7 @@ describe('a connection ends with GOAWAY after', () => {
     expect(peer.calls.every((call) => call.cancelled)).toBe(true);
   });
 
-  it('but not when they come over a longer time', async () => {
+  it('but not after resets within the rate limit', async () => {
     const peer = await Http2Peer.greeted();
     for (let i = 0; i < limits.h2ResetsBurstMax * 2; i++) {
       const id = 2 * i + 1;
@@ -184,7 +184,7 @@ describe('a stream is reset after', () => {
     },
   );
 
-  it('data after it is over', async () => {
+  it('DATA after RST_STREAM', async () => {
     const peer = await Http2Peer.greeted();
     peer.send(request(1), frame(FrameType.RST_STREAM, 0, 1, word(ErrorCode.CANCEL)));
     peer.send(data(1, HELLO));
@@ -209,14 +209,14 @@ describe('a stream is reset after', () => {
     expect(peer.frames.filter(({ type }) => type === FrameType.RST_STREAM)).toHaveLength(resets);
   });
 
-  it('a pseudo header among the others', async () => {
+  it('a pseudo-header after a regular header', async () => {
     const peer = await Http2Peer.greeted();
     const block = headerBlock([...REQUEST_FIELDS, [':scheme', 'http']]);
     peer.send(frame(FrameType.HEADERS, END_BOTH, 1, block));
     expect(await peer.resetCode(1)).toBe(PROTOCOL_ERROR);
   });
 
-  it('a header bomb, which costs nothing', async () => {
+  it('an HPACK bomb', async () => {
     const peer = await Http2Peer.greeted();
     const value = Buffer.concat([
       Buffer.from('4001787fe01e', 'hex'),
@@ -228,14 +228,14 @@ describe('a stream is reset after', () => {
     expect(peer.calls).toEqual([]);
   });
 
-  it('data after its end', async () => {
+  it('DATA after END_STREAM', async () => {
     const peer = await Http2Peer.greeted();
     peer.send(request(1, [], END_BOTH), data(1, HELLO));
     expect(await peer.resetCode(1)).toBe(ErrorCode.STREAM_CLOSED);
     expect(peer.calls[0]?.cancelled).toBe(true);
   });
 
-  it('one too many at a time', async () => {
+  it('exceeding the limit on concurrent streams', async () => {
     const peer = await Http2Peer.greeted(undefined, { maxConcurrentStreams: 2 });
     peer.send(request(1), request(3), request(5));
     expect(await peer.resetCode(5)).toBe(ErrorCode.REFUSED_STREAM);
@@ -245,7 +245,7 @@ describe('a stream is reset after', () => {
     await peer.until(() => peer.calls.length === 3);
   });
 
-  it('a window update of 0, even when it is over', async () => {
+  it('a window update of 0, even on a closed stream', async () => {
     const peer = await Http2Peer.greeted((call) => {
       call.onHalfClose = () => call.end(Code.OK, '');
     });
@@ -264,7 +264,7 @@ describe('a stream is reset after', () => {
   });
 });
 
-describe('a request is refused, in the words of grpc-go,', () => {
+describe('a request is rejected with the message of grpc-go', () => {
   it.each([
     [
       [['content-type', 'application/json']],
@@ -393,7 +393,7 @@ describe('a request is refused, in the words of grpc-go,', () => {
     expect(peer.connection.streamCount).toBe(0);
   });
 
-  it('but a compressed message within the limit is taken', async () => {
+  it('but a compressed message within the limit is accepted', async () => {
     const peer = await Http2Peer.greeted(
       (call) => {
         call.onMessage = (message) => call.reply(message);
@@ -414,11 +414,11 @@ describe('a request is refused, in the words of grpc-go,', () => {
       work();
       callsPerRead.push(peer.calls.length - before);
     };
-    const receiving = new Receiving({ monotonic: () => 0, defer: setImmediate });
-    const { take, wait } = Receiving.prototype;
-    receiving.take = (hearing, work) => take.call(receiving, hearing, () => measured(work));
-    receiving.wait = (hearing, work) => wait.call(receiving, hearing, () => measured(work));
-    const peer = new Http2Peer(undefined, { receiving });
+    const fairQueue = new FairQueue({ monotonic: () => 0, defer: setImmediate });
+    const { take, wait } = FairQueue.prototype;
+    fairQueue.take = (hearing, work) => take.call(fairQueue, hearing, () => measured(work));
+    fairQueue.wait = (hearing, work) => wait.call(fairQueue, hearing, () => measured(work));
+    const peer = new Http2Peer(undefined, { fairQueue });
     const message = packed(bytes);
     const call = (id: number) => [request(id, [['grpc-encoding', 'gzip']]), data(id, message)];
     peer.send(CLIENT_PREFACE, settings(), ...[1, 3, 5, 7].flatMap(call));

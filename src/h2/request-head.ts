@@ -1,7 +1,7 @@
 /**
- * What the header fields of a request mean: a call, an answer that needs no call, or a reset. In
- * the order and with the texts of grpc-go. Nothing here depends on the connection, so a head may be
- * used again for the same fields.
+ * Classifies a request by its headers: a gRPC call, a plain HTTP request, an immediate error
+ * response or a stream reset. The order of checks and the messages are grpc-go's. The result
+ * depends only on the fields, so it can be cached.
  */
 
 import { Code } from '../base/errors.ts';
@@ -14,7 +14,7 @@ export interface CallHead {
   readonly path: string;
   readonly metadata: Metadata;
   readonly timeoutMs: number | null;
-  /** Of the request; empty when it is not compressed. */
+  /** The request's `grpc-encoding`, or '' if it has none. */
   readonly encoding: string;
   readonly responseType: string;
 }
@@ -27,18 +27,18 @@ export interface RefusedHead {
   readonly responseType: string;
 }
 
-/** A request that is no call. */
+/** The headers of a non-gRPC request. */
 export interface PlainHead {
   readonly kind: 'plain';
   readonly method: string;
   readonly path: string;
-  /** `:authority` as `host`, and all that have no colon. */
+  /** The regular header fields, plus `:authority` under the name `host`. */
   readonly fields: readonly HeaderField[];
-  /** The answer where only calls are served. */
+  /** The response to send if the listener serves only gRPC. */
   readonly refusal: RefusedHead;
 }
 
-export interface ResetHead {
+interface ResetHead {
   readonly kind: 'reset';
   readonly error: ErrorCode;
 }
@@ -66,12 +66,12 @@ class FieldList implements Metadata {
 
 const MALFORMED: ResetHead = { kind: 'reset', error: ErrorCode.PROTOCOL_ERROR };
 
-/** What the fields said so far. */
+/** The state accumulated while parsing the header fields. */
 interface Draft {
   readonly pseudo: Map<string, string>;
   readonly metadata: HeaderField[];
   contentType: string;
-  /** `null` while no content type of gRPC was seen. */
+  /** The gRPC content subtype, such as 'proto'. `null` until a gRPC content type is seen. */
   subtype: string | null;
   encoding: string;
   timeoutMs: number | null;
@@ -101,8 +101,8 @@ export function parseHead(fields: readonly HeaderField[]): RequestHead {
       takeRegular(draft, field);
     }
   }
-  const head = judge(draft);
-  // etcd: whatever names gRPC is a call, well or badly made.
+  const head = classify(draft);
+  // As in etcd, a content type that contains application/grpc means gRPC, even if it is invalid.
   if (head.kind !== 'refused' || draft.contentType.includes(CONTENT_TYPE)) return head;
   return plainHead(draft, fields, head);
 }
@@ -122,7 +122,7 @@ function plainHead(
 const COLON = 0x3a;
 const PSEUDO_NAMES: readonly string[] = [':method', ':path', ':scheme', ':authority'];
 
-/** Each may come once: of two paths, a proxy before us may have judged the other one. */
+/** Rejects unknown and duplicate pseudo-headers: a proxy may have checked the other duplicate. */
 function takePseudo({ pseudo, metadata }: Draft, field: HeaderField): boolean {
   const { name, value } = field;
   if (!PSEUDO_NAMES.includes(name) || pseudo.has(name)) return false;
@@ -161,7 +161,7 @@ function takeRegular(draft: Draft, field: HeaderField): void {
   draft.metadata.push(field);
 }
 
-function judge(draft: Draft): RequestHead {
+function classify(draft: Draft): RequestHead {
   const { pseudo, hosts, subtype, encoding } = draft;
   const method = pseudo.get(':method');
   const path = pseudo.get(':path');
@@ -201,7 +201,7 @@ function judge(draft: Draft): RequestHead {
   return { kind: 'call', path, metadata, timeoutMs, encoding, responseType };
 }
 
-/** `null` when the type is not gRPC's. */
+/** Returns the subtype of a gRPC content type ('' for none), or `null` for any other type. */
 function contentSubtype(type: string): string | null {
   if (type === CONTENT_TYPE) return '';
   if (!type.startsWith(CONTENT_TYPE)) return null;
@@ -218,9 +218,9 @@ const TIMEOUT_UNITS: Readonly<Record<string, number>> = {
   u: 1e-3,
   n: 1e-6,
 };
-/** etcd: a shorter deadline has passed before the call reaches its method. */
+/** A shorter timeout fails immediately, because in etcd it expires before the handler runs. */
 const PASSED_TIMEOUT_MS = 0.01;
-/** Eight digits and the unit. */
+/** A `grpc-timeout` has at most eight digits and a unit. */
 const TIMEOUT_LENGTH_MAX = 9;
 
 function takeTimeout(draft: Draft, text: string): void {
@@ -256,7 +256,7 @@ function takeBinary(draft: Draft, { name, value, valid }: HeaderField): void {
   draft.error = `${text}: illegal base64 data at input byte ${at}`;
 }
 
-/** As Go quotes a header value, which has no control characters but the tab. */
+/** Quotes a header value like Go's %q. The value has no control characters except tab. */
 function quote(latin1: string): string {
   return JSON.stringify(Buffer.from(latin1, 'latin1').toString('utf8'));
 }

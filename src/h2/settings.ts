@@ -1,4 +1,4 @@
-/** The SETTINGS frame of a peer, checked. */
+/** Parses and validates a peer's SETTINGS frame. */
 
 import {
   ConnectionError,
@@ -11,15 +11,15 @@ import {
 const SETTING_BYTES = 6;
 const FRAME_BYTES_MAX = 0xffffff;
 
-/** `null` where the frame says nothing. */
-export interface PeerSettings {
+/** A field is `null` if the frame does not contain that setting. */
+interface PeerSettings {
   headerTableBytes: number | null;
   initialWindow: number | null;
   frameBytesMax: number | null;
   streamsMax: number | null;
 }
 
-/** Throws `ConnectionError`. */
+/** Throws `ConnectionError` if the frame or one of its values is invalid. */
 export function parseSettings(chunk: Buffer, start: number, end: number): PeerSettings {
   if ((end - start) % SETTING_BYTES !== 0) {
     throw new ConnectionError(ErrorCode.FRAME_SIZE_ERROR, 'malformed settings');
@@ -39,7 +39,7 @@ export function parseSettings(chunk: Buffer, start: number, end: number): PeerSe
 function take(settings: PeerSettings, id: number, value: number): void {
   switch (id) {
     case Setting.HEADER_TABLE_SIZE:
-      // The least value counts, since an encoder must have honoured it in between.
+      // If the setting is repeated, the encoder must honour the smallest value (RFC 7541, 4.2).
       settings.headerTableBytes = Math.min(settings.headerTableBytes ?? value, value);
       return;
     case Setting.ENABLE_PUSH:

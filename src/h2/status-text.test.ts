@@ -6,11 +6,11 @@ it.each([
   ['100%', '100%'],
   ['%zz %4', '%zz %4'],
   ['%ff', '\ufffd'],
-])('reads any text of another server: %s', (sent, text) => {
+])('decodes the grpc-message %s', (sent, text) => {
   expect(percentDecode(sent)).toBe(text);
 });
 
-it('reads what it has written', () => {
+it('round-trips percent encoding', () => {
   const text = 'schön ✓ 100%\n';
   expect(percentDecode(percentEncode(text))).toBe(text);
 });

@@ -15,7 +15,7 @@ export function percentEncode(text: string): string {
   return encoded;
 }
 
-/** The text that another server has encoded; as with grpc-go, what is no escape stays as it is. */
+/** Decodes a `grpc-message`. As in grpc-go, an invalid escape is left unchanged. */
 export function percentDecode(encoded: string): string {
   const bytes = encoded.replace(/%([0-9a-f]{2})/gi, (_, hex: string) =>
     String.fromCharCode(Number.parseInt(hex, 16)),

@@ -1,16 +1,16 @@
 /**
- * One call, or another request, on its stream: request bytes to messages, answers to frames within
- * the flow control of stream and connection. What the network does not take yet waits here, and
- * `bufferedBytes` says how much.
+ * One HTTP/2 stream, carrying a gRPC call or a plain request. It turns request bytes into messages,
+ * and responses into frames within the stream and connection flow-control windows. Data that cannot
+ * be sent yet is queued here and counted in `bufferedBytes`.
  *
- * Invariant: `onCancel` is called at most once, and never once the answer is complete.
- * It does not parse frames and does not know which other streams exist.
+ * Invariant: `onCancel` is called at most once, and never after the handler has ended the response.
+ * Frame parsing and scheduling between streams belong to the connection.
  */
 
 import { assert, must } from '../base/assert.ts';
 import { Code, errors } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { answerMemory } from '../base/memory-budget.ts';
+import { responseMemory } from '../base/memory-budget.ts';
 import { ErrorCode } from './frames.ts';
 import type { GrpcCall, Metadata } from './grpc-call.ts';
 import type { ResponseEncoder } from './hpack-encoder.ts';
@@ -28,30 +28,30 @@ export interface StreamHost {
   readonly commonName: string;
   readonly messageBytesMax: number;
   readonly callBufferedBytesMax: number;
-  /** The peer's credit for all streams; streams take from it. */
+  /** The connection's send window. Streams decrement it as they send. */
   sendWindow: number;
-  /** The credit with which each stream begins; the peer may change it for those that are open. */
+  /** The peer's SETTINGS_INITIAL_WINDOW_SIZE. A change also applies to open streams. */
   readonly streamWindow: number;
   readonly peerFrameBytesMax: number;
-  /** True while the socket has enough to send. */
+  /** True while the connection's send buffer is full. */
   readonly congested: boolean;
-  /** Headers or data go out. */
-  onAnswer(): void;
-  /** Bytes that long answers may still send before other work has its turn. */
+  /** Called whenever the stream sends HEADERS or DATA. */
+  onResponseFrame(): void;
+  /** Bytes of queued responses that may still be sent before yielding to the event loop. */
   turnBytes: number;
   /** Request bytes decompressed in the current read; streams add to it. */
   decompressedBytes: number;
-  /** Calls `pump` when the connection takes more again. */
-  awaitRoom(stream: Stream): void;
+  /** Calls the stream's `pump` when the connection can send again. */
+  awaitConnection(stream: Stream): void;
   /** Calls `pump` when `streamWindow` has grown. */
-  awaitCredit(stream: Stream): void;
-  /** The answer is complete. */
+  awaitStreamWindow(stream: Stream): void;
+  /** Called when the last frame of the response has been written. */
   onFinished(stream: Stream): void;
-  /** The stream ends at once. */
+  /** Sends RST_STREAM and abandons the stream. */
   onReset(stream: Stream, code: ErrorCode): void;
 }
 
-/** A peer may ask for an answer in frames of one byte, and each takes as long as so many bytes. */
+/** The minimum charge to `turnBytes` per frame, since a peer can force one-byte frames. */
 const FRAME_COST_BYTES = 100;
 
 function ignore(): void {}
@@ -69,33 +69,33 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
 
   /** Monotonic time at which the call is cancelled. */
   deadlineMs = Number.POSITIVE_INFINITY;
-  /** The peer has said that it sends no more. */
+  /** True once the peer has sent END_STREAM. */
   remoteClosed: boolean;
-  /** What the peer has given to this stream alone, less what was sent. */
+  /** The sum of this stream's WINDOW_UPDATE increments, minus the bytes sent. */
   credit = 0;
 
   readonly #host: StreamHost;
   readonly #responseType: string;
   readonly #reader: Pick<MessageReader, 'insideMessage' | 'clear' | 'read'>;
-  /** `null` for a call. */
+  /** The headers of a plain HTTP request, or `null` for a gRPC call. */
   readonly #plain: PlainHead | null;
-  /** Where a message begins to be sent: only that of a call has a prefix. */
-  readonly #first: number;
+  /** The offset at which sending a message starts. Plain responses skip the gRPC prefix. */
+  readonly #startOffset: number;
   #receiveWindow: number = limits.h2StreamWindowBytes;
-  /** Received and not yet given back as credit. */
+  /** Bytes received and not yet returned to the peer in a WINDOW_UPDATE. */
   #uncredited = 0;
   #paused = false;
   #cancelled = false;
   #headersSent = false;
-  /** What `end` or `reply` asked for; sent once the queue is empty. */
+  /** The status set by `end` or `reply`. It is sent once the queue is empty. */
   #status: { readonly code: Code; readonly message: string } | null = null;
   #finished = false;
-  /** Messages that wait, of which the first is sent up to `#sent`, its prefix included. */
+  /** Unsent messages. `#sent` is the offset reached in the first one, counting its prefix. */
   #queue: Uint8Array[] = [];
   #sent: number;
   #bufferedBytes = 0;
-  /** Where they are counted; `null` until there are some. */
-  #holdAnswers: ((bytes: number) => void) | null = null;
+  /** Reports the queued bytes to `responseMemory`. Created on first use. */
+  #chargeMemory: ((bytes: number) => void) | null = null;
 
   constructor(host: StreamHost, id: number, head: CallHead | PlainHead, remoteClosed: boolean) {
     this.#host = host;
@@ -106,8 +106,8 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     this.timeoutMs = isCall ? head.timeoutMs : null;
     this.#responseType = isCall ? head.responseType : '';
     this.#plain = isCall ? null : head;
-    this.#first = isCall ? 0 : GRPC_PREFIX_BYTES;
-    this.#sent = this.#first;
+    this.#startOffset = isCall ? 0 : GRPC_PREFIX_BYTES;
+    this.#sent = this.#startOffset;
     this.#reader = isCall
       ? new MessageReader(host.messageBytesMax, head.encoding, () =>
           this.onBadMessage(errors.overloaded.code, errors.overloaded.message),
@@ -120,7 +120,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     return must(this.#plain, 'a request that is no call');
   }
 
-  /** Negative when the peer has taken back what was used already. */
+  /** The stream's send window. It can be negative after the peer lowers the initial window size. */
   get sendWindow(): number {
     return this.#host.streamWindow + this.credit;
   }
@@ -141,7 +141,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     return this.#bufferedBytes;
   }
 
-  /** No request message is of interest any more. */
+  /** True once the call has ended or been cancelled. Further request messages are ignored. */
   get closed(): boolean {
     return this.#status !== null || this.#cancelled;
   }
@@ -160,11 +160,11 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
       return;
     }
     this.#uncredited += bytes;
-    // Before the messages, so that an answer given at once is the end of the stream.
+    // Set this before delivering messages, so that a synchronous response fully closes the stream.
     if (last) this.remoteClosed = true;
     if (!this.closed) this.#reader.read(chunk, start, end, this);
     if (last) this.halfClose();
-    else this.#credit();
+    else this.#replenishWindow();
   }
 
   halfClose(): void {
@@ -182,7 +182,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     this.#host.decompressedBytes += bytes;
   }
 
-  /** etcd: the status is sent at once, whatever the handler does. */
+  /** As in etcd, an invalid message fails the call immediately, without involving the handler. */
   onBadMessage(code: Code, text: string): void {
     if (this.closed) return;
     if (this.#plain !== null) return this.#host.onReset(this, ErrorCode.PROTOCOL_ERROR);
@@ -197,10 +197,10 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
 
   resume(): void {
     this.#paused = false;
-    this.#credit();
+    this.#replenishWindow();
   }
 
-  #credit(): void {
+  #replenishWindow(): void {
     if (this.#paused || this.remoteClosed || this.closed) return;
     if (this.#uncredited < limits.h2StreamWindowBytes / 2) return;
     this.#host.output.windowUpdate(this.id, this.#uncredited);
@@ -208,13 +208,13 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     this.#uncredited = 0;
   }
 
-  // --- answer ---
+  // --- response ---
 
   respond(status: number, fields: readonly (readonly [name: string, value: string])[]): void {
     if (this.#cancelled) return;
     const { encoder, output } = this.#host;
     this.#headersSent = true;
-    this.#host.onAnswer();
+    this.#host.onResponseFrame();
     output.headers(this.id, encoder.fields([[':status', String(status)], ...fields]), false);
   }
 
@@ -230,14 +230,14 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     if (this.#cancelled) return false;
     assert(this.#status === null, 'nothing is sent after the end of a call');
     this.#sendHeaders();
-    const bytes = message.length + GRPC_PREFIX_BYTES - this.#first;
+    const bytes = message.length + GRPC_PREFIX_BYTES - this.#startOffset;
     if (this.#queue.length === 0 && this.#fits(bytes)) {
       this.#sendWhole(message);
       return true;
     }
     this.#queue.push(message);
     this.#buffered(bytes);
-    // There was no room for it.
+    // The memory budget may have evicted this stream.
     if (this.#finished) return false;
     this.#sendQueued();
     return this.#bufferedBytes <= this.#host.callBufferedBytesMax;
@@ -256,7 +256,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     if (this.#queue.length === 0) this.#finish(this.#status);
   }
 
-  /** Sends what fits now. */
+  /** Sends as much of the queue as flow control allows. */
   pump(): void {
     if (this.#queue.length === 0 || this.#finished) return;
     this.#sendQueued();
@@ -269,7 +269,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
     return this.#queue.length > 0;
   }
 
-  /** The stream is gone: by reset, deadline or the end of the connection. */
+  /** Releases the stream after a reset, an expired deadline or the close of the connection. */
   abandon(): void {
     if (this.#finished) return;
     this.#finished = true;
@@ -290,12 +290,12 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
   #sendWhole(message: Uint8Array): void {
     const total = message.length + GRPC_PREFIX_BYTES;
     const host = this.#host;
-    for (let offset = this.#first; offset < total; offset += host.peerFrameBytesMax) {
+    for (let offset = this.#startOffset; offset < total; offset += host.peerFrameBytesMax) {
       const bytes = Math.min(total - offset, host.peerFrameBytesMax);
       host.output.data(this.id, message, offset, bytes);
     }
-    this.credit -= total - this.#first;
-    host.sendWindow -= total - this.#first;
+    this.credit -= total - this.#startOffset;
+    host.sendWindow -= total - this.#startOffset;
   }
 
   #sendQueued(): void {
@@ -305,24 +305,24 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
       const message = this.#queue[done];
       if (message === undefined) break;
       if (this.sendWindow <= 0) {
-        host.awaitCredit(this);
+        host.awaitStreamWindow(this);
         break;
       }
       if (host.sendWindow <= 0 || host.congested || host.turnBytes <= 0) {
-        host.awaitRoom(this);
+        host.awaitConnection(this);
         break;
       }
       const left = message.length + GRPC_PREFIX_BYTES - this.#sent;
       const bytes = Math.min(left, this.sendWindow, host.sendWindow, host.peerFrameBytesMax);
       host.output.data(this.id, message, this.#sent, bytes);
-      host.onAnswer();
+      host.onResponseFrame();
       this.credit -= bytes;
       host.sendWindow -= bytes;
       host.turnBytes -= Math.max(bytes, FRAME_COST_BYTES);
       this.#buffered(-bytes);
       this.#sent += bytes;
       if (bytes === left) {
-        this.#sent = this.#first;
+        this.#sent = this.#startOffset;
         done++;
       }
     }
@@ -331,14 +331,14 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
 
   #buffered(bytes: number): void {
     this.#bufferedBytes += bytes;
-    this.#holdAnswers ??= answerMemory.share(() =>
+    this.#chargeMemory ??= responseMemory.share(() =>
       this.#host.onReset(this, ErrorCode.ENHANCE_YOUR_CALM),
     );
-    this.#holdAnswers(this.#bufferedBytes);
+    this.#chargeMemory(this.#bufferedBytes);
   }
 
   #sendHeaders(): void {
-    this.#host.onAnswer();
+    this.#host.onResponseFrame();
     if (this.#headersSent) return;
     this.#headersSent = true;
     const { encoder, output } = this.#host;
@@ -351,7 +351,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
 
   #finish({ code, message }: { readonly code: Code; readonly message: string }): void {
     const { encoder, output } = this.#host;
-    this.#host.onAnswer();
+    this.#host.onResponseFrame();
     if (this.#plain !== null) {
       output.endOfData(this.id);
     } else if (this.#headersSent && code === Code.OK && message === '') {

@@ -32,7 +32,7 @@ function newPrimary(): Lessor {
   return lessor;
 }
 
-/** Everything that is over and was not named before. */
+/** Drains the leases that have newly expired. */
 function expired(lessor: Lessor, nowMs: number): LeaseId[] {
   const all: LeaseId[] = [];
   for (;;) {
@@ -104,7 +104,7 @@ describe('keys', () => {
     expect(lessor.get(id(9))).toBeNull();
   });
 
-  it('are forgotten with it', () => {
+  it('are dropped when their lease is revoked', () => {
     const { lessor, rows } = newLessor();
     lessor.grant(id(1), 10);
     lessor.attach(id(1), key('a'));
@@ -125,7 +125,7 @@ describe('expiry', () => {
     expect(expired(lessor, 10_512.5)).toEqual([1n]);
   });
 
-  it('does not exist before promotion and after demotion', () => {
+  it('happens only on the primary', () => {
     const { lessor } = newLessor();
     lessor.grant(id(1), 2);
     expect(expired(lessor, 100_000)).toEqual([]);
@@ -134,7 +134,7 @@ describe('expiry', () => {
     expect(expired(lessor, 200_000)).toEqual([]);
   });
 
-  it('names the earliest first', () => {
+  it('returns the earliest lease first', () => {
     const lessor = newPrimary();
     lessor.grant(id(3), 30);
     lessor.grant(id(1), 10);
@@ -143,7 +143,7 @@ describe('expiry', () => {
     expect(expired(lessor, 100_000)).toEqual([3n]);
   });
 
-  it('is told again of a lease whose revoke has failed, as long as it is there', () => {
+  it('returns a lease again after a failed revoke, while it exists', () => {
     const lessor = newPrimary();
     lessor.grant(id(1), 2);
     expect(expired(lessor, 2000)).toEqual([1n]);
@@ -156,7 +156,7 @@ describe('expiry', () => {
     expect(expired(lessor, 200_000)).toEqual([]);
   });
 
-  it('is put off by renewal', () => {
+  it('is postponed by renewal', () => {
     const lessor = newPrimary();
     lessor.grant(id(1), 10);
     for (let now = 5000; now <= 100_000; now += 5000) {
@@ -180,7 +180,7 @@ describe('expiry', () => {
     expect(expired(lessor, 100_000)).toEqual([1n]);
   });
 
-  it('reaches the longest TTL', () => {
+  it('works for the maximum TTL', () => {
     const lessor = newPrimary();
     lessor.grant(id(1), 9_000_000_000);
     expect(expired(lessor, 8_999_999_999_999)).toEqual([]);
@@ -189,7 +189,7 @@ describe('expiry', () => {
 });
 
 describe('renewal', () => {
-  it('tells why it is impossible', async () => {
+  it('reports a non-primary lessor and a missing lease', async () => {
     const { lessor } = newLessor();
     expect(lessor.renew(id(1), 0)).toEqual({ case: 'not-primary' });
     await expect(lessor.renewed(id(1), 0)).rejects.toBe(errors.notPrimaryLessor);
@@ -210,7 +210,7 @@ describe('renewal', () => {
     expect(await renewed).toBe(0);
   });
 
-  it('of an expired lease ends at demotion', async () => {
+  it('of an expired lease is rejected on demotion', async () => {
     const lessor = newPrimary();
     lessor.grant(id(1), 10);
     const renewed = lessor.renewed(id(1), 10_000);
@@ -221,14 +221,14 @@ describe('renewal', () => {
 });
 
 describe('timeToLive', () => {
-  it('is what remains, and negative while the revoke is overdue', () => {
+  it('returns the remaining time, negative while the revoke is overdue', () => {
     const lessor = newPrimary();
     lessor.grant(id(1), 10);
     expect(lessor.timeToLive(id(1), 1)?.remainingMs).toBe(9999);
     expect(lessor.timeToLive(id(1), 10_500)?.remainingMs).toBe(-500);
   });
 
-  it('tells keys and granted TTL, and null when missing', () => {
+  it('returns keys and granted TTL, or null for a missing lease', () => {
     const { lessor } = newLessor();
     lessor.grant(id(1), 10);
     lessor.attach(id(1), key('a'));
@@ -247,14 +247,14 @@ describe('promotion', () => {
     lessor.promote(100_000, ELECTION_MS);
     expect(expired(lessor, 110_999)).toEqual([]);
     expect(expired(lessor, 111_000)).toEqual([1n]);
-    // The next term: a lease that was named before starts over.
+    // In the next term, a lease that had expired gets its full TTL again.
     lessor.demote();
     lessor.promote(112_000, ELECTION_MS);
     expect(expired(lessor, 122_999)).toEqual([]);
     expect(expired(lessor, 123_000)).toEqual([1n]);
   });
 
-  it('starts from what a checkpoint left, which a renewal clears', () => {
+  it('starts from the checkpointed TTL, which a renewal clears', () => {
     const { lessor, rows } = newLessor();
     lessor.grant(id(1), 600);
     lessor.checkpoint(id(1), 30);
@@ -269,7 +269,7 @@ describe('promotion', () => {
     expect(expired(next, 599_999)).toEqual([]);
   });
 
-  it('sorts leases by what remains', () => {
+  it('sorts leases by expiry', () => {
     const { lessor } = newLessor();
     for (const [n, ttl] of [
       [1, 30],
@@ -299,12 +299,12 @@ describe('promotion', () => {
       sum += count;
     }
     expect(sum).toBe(3000);
-    // Those that expire later are on their own and stay where they were.
+    // The crowd does not delay leases that expire much later.
     expect(expired(lessor, 600_999)).toEqual([]);
     expect(expired(lessor, 601_000)).toEqual([3001n]);
   });
 
-  it('leaves fewer leases together', () => {
+  it('does not spread fewer than 1000 leases', () => {
     const { lessor } = newLessor();
     for (let n = 1; n <= 999; n++) lessor.grant(id(n), 60);
     lessor.promote(0, 0);
@@ -313,7 +313,7 @@ describe('promotion', () => {
 });
 
 describe('restart', () => {
-  it('brings the leases back, and keys as they are attached again', () => {
+  it('reloads the leases, and lets keys be reattached', () => {
     const { lessor, rows } = newLessor();
     lessor.grant(id(1), 10);
     lessor.grant(id(-9_223_372_036_854_775_808n), 9_000_000_000);
@@ -330,7 +330,7 @@ describe('restart', () => {
 });
 
 describe('many leases', () => {
-  it('do not pile up in the heap as they come and go', () => {
+  it('do not leak heap entries when granted and revoked', () => {
     const lessor = newPrimary();
     for (let n = 1; n <= 100_000; n++) {
       lessor.grant(id(n), 9_000_000_000);
@@ -340,7 +340,7 @@ describe('many leases', () => {
     expect(lessor.heapSize).toBeLessThan(2000);
   });
 
-  it('are named once each though the heap is rebuilt in between', () => {
+  it('each expire once, even if the heap is rebuilt in between', () => {
     const lessor = newPrimary();
     for (let n = 1; n <= 5000; n++) lessor.grant(id(n), 10);
     const seen = new Set<LeaseId>();

@@ -1,16 +1,15 @@
 /**
- * Leases, the keys attached to them, and on the primary (the leader) their expiry.
+ * Tracks leases, their keys and, on the primary (the leader), their expiry.
  *
- * Time is monotonic milliseconds, told by the caller; nothing here measures it. Grants, revokes and
- * checkpoints come from applied entries and are the same on every member; renewal, promotion and
- * expiry exist on the primary only. The lessor never deletes a key, and `nextExpired` only names
- * the leases to revoke.
+ * The caller supplies the time, in monotonic milliseconds. Grants, revocations and checkpoints come
+ * from applied entries and are the same on every member; renewal and expiry happen only on the
+ * primary. The lessor never deletes a key, and `nextExpired` only returns the leases to revoke.
  *
- * Invariant: a key is attached to at most one lease, and only to an existing one. Which one it is,
- * the key's pair says, and so does the caller who detaches it.
- * Invariant: on the primary every lease that is not being revoked has an entry in the heap that is
- * not later than its expiry. Renewals only extend, so they need not touch the heap: an entry that
- * surfaces early goes back in.
+ * Invariant: a key is attached to at most one lease, which exists. The key's pair stores its ID,
+ * and the caller passes that to `detach`.
+ * Invariant: on the primary, every lease that is not being revoked has a heap entry no later than
+ * its expiry. Renewals only extend a lease, so they skip the heap; an entry that is popped early is
+ * pushed back.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -25,22 +24,22 @@ import { type Key, type LeaseId, NO_LEASE, type RowKey } from '../base/types.ts'
 import { decodeLease, encodeLease } from '../codec/gen/leasepb.ts';
 import { decode, encode } from '../codec/wire.ts';
 
-export interface LessorOptions {
+interface LessorOptions {
   readonly rows: Rows;
   readonly minTtlSeconds: number;
-  /** Granted before, by the lessor whose place this one will take. */
+  /** The renewal count of the lessor that this one replaces. */
   readonly renewals?: number;
 }
 
 export interface LeaseView {
   readonly id: LeaseId;
   readonly ttlSeconds: number;
-  /** What a checkpoint left of the TTL; 0 when there is none. */
+  /** The remaining TTL in seconds at the last checkpoint; 0 if there is none. */
   readonly remainingTtl: number;
   readonly keys: ReadonlySet<Key>;
 }
 
-export interface TimeToLive {
+interface TimeToLive {
   /** Negative when the revoke is overdue. */
   readonly remainingMs: number;
   readonly grantedTtl: number;
@@ -48,10 +47,10 @@ export interface TimeToLive {
 }
 
 /**
- * `expired`: the lease is past its expiry but not revoked yet, so only `renewed` can tell the end.
- * `checkpointed`: other members hold a shorter TTL; a checkpoint of 0 makes them forget it.
+ * `expired`: the lease has expired but is not yet revoked; `Lessor.renewed` waits for that.
+ * `checkpointed`: other members hold a shorter TTL, which a checkpoint of 0 clears.
  */
-export type Renewal =
+type Renewal =
   | { readonly case: 'renewed'; readonly ttlSeconds: number; readonly checkpointed: boolean }
   | { readonly case: 'missing' }
   | { readonly case: 'expired' }
@@ -63,19 +62,19 @@ interface Waiter {
 }
 
 interface Lease extends LeaseView {
-  /** As its entry says, so that the row does not depend on this member's minimum. */
+  /** The TTL in the grant entry, so that the row does not depend on this member's minimum. */
   readonly storedTtl: number;
   remainingTtl: number;
   /** Infinite unless this lessor is primary. */
   expiryMs: number;
   readonly keys: Set<Key>;
-  /** Renewals that wait for the revoke of the expired lease; mostly there are none. */
+  /** Renewals waiting for this expired lease to be revoked. Usually null. */
   waiters: Waiter[] | null;
 }
 
 const NO_WAITERS: readonly Waiter[] = [];
 const FOREVER = Number.POSITIVE_INFINITY;
-/** Heap entries of revoked leases that may pile up before the heap is built anew. */
+/** Stale heap entries tolerated beyond one per lease, before the heap is rebuilt. */
 const STALE_ENTRIES_MAX = 1024;
 
 export class Lessor {
@@ -99,7 +98,7 @@ export class Lessor {
     return this.#options.minTtlSeconds;
   }
 
-  /** Entries of the expiry heap: leases and what revoked ones left behind. */
+  /** Size of the expiry heap, including stale entries of revoked leases. */
   get heapSize(): number {
     return this.#heap.size;
   }
@@ -113,7 +112,7 @@ export class Lessor {
     return this.#primary;
   }
 
-  /** Takes in rows of the lease bucket at start, before keys are attached. */
+  /** Loads rows of the lease bucket at startup, before keys are attached. */
   load(rows: readonly Row[]): void {
     for (const { value } of rows) {
       const { id, ttl, remainingTtl } = decode(decodeLease, value);
@@ -122,13 +121,13 @@ export class Lessor {
     }
   }
 
-  /** What is applied from here on happens at `nowMs`. */
+  /** Sets the time from which subsequent grants count their TTL. */
   tick(nowMs: number): void {
     assert(nowMs >= this.#nowMs, 'time never goes back');
     this.#nowMs = nowMs;
   }
 
-  /** etcd: a TTL below the minimum, also 0 or negative, is raised without a word. */
+  /** etcd: a TTL below the minimum, even 0 or negative, is silently raised to it. */
   grant(id: LeaseId, ttl: number): { readonly ttlSeconds: number } | EtcdError {
     if (id === NO_LEASE) return errors.leaseNotFound;
     if (ttl > limits.leaseTtlSecondsMax) return errors.leaseTtlTooLarge;
@@ -143,7 +142,7 @@ export class Lessor {
     return { ttlSeconds: lease.ttlSeconds };
   }
 
-  /** Forgets the lease. The caller deletes the keys that go with it, before. */
+  /** Removes the lease. The caller must delete its keys first. */
   revoke(id: LeaseId): EtcdError | null {
     const lease = this.#leases.get(id);
     if (lease === undefined) return errors.leaseNotFound;
@@ -154,7 +153,7 @@ export class Lessor {
     return null;
   }
 
-  /** Notes what was left of the TTL on the primary; it counts when another one takes over. */
+  /** Stores the remaining TTL that the primary reported. The next primary starts from it. */
   checkpoint(id: LeaseId, remainingTtl: number): void {
     const lease = this.#leases.get(id);
     if (lease === undefined) return;
@@ -174,7 +173,7 @@ export class Lessor {
     return [...this.#leases.keys()];
   }
 
-  /** The same; on the primary the next to expire comes first. */
+  /** Like `leases`, but on the primary sorted by expiry, soonest first. */
   *leasesByExpiry(): Steps<readonly LeaseId[]> {
     if (!this.#primary) return this.leases();
     const leases = yield* sorted([...this.#leases.values()], (a, b) => a.expiryMs - b.expiryMs);
@@ -200,14 +199,14 @@ export class Lessor {
     this.#renewals++;
     const checkpointed = lease.remainingTtl > 0;
     lease.remainingTtl = 0;
-    // A lease that a promotion has spread out may already live longer than that.
+    // `promote` may already have set a later expiry.
     lease.expiryMs = Math.max(lease.expiryMs, nowMs + lease.ttlSeconds * 1000);
     return { case: 'renewed', ttlSeconds: lease.ttlSeconds, checkpointed };
   }
 
   /**
-   * Renews and tells the granted TTL, or 0 for a missing lease. An expired one waits for its revoke
-   * (then 0); demotion ends that wait as `notPrimaryLessor`, and so does asking a follower.
+   * Renews a lease and resolves with its TTL, or 0 if it is missing. For an expired lease it waits
+   * for the revocation and gives 0. Rejects with `notPrimaryLessor` on a follower or on demotion.
    */
   renewed(id: LeaseId, nowMs: number): Promise<number> {
     const renewal = this.renew(id, nowMs);
@@ -227,7 +226,7 @@ export class Lessor {
     }
   }
 
-  /** Null when missing. Only the primary knows the time; elsewhere the TTL looks untouched. */
+  /** Returns null for a missing lease. A lessor that is not primary reports the full TTL. */
   timeToLive(id: LeaseId, nowMs: number): TimeToLive | null {
     const lease = this.#leases.get(id);
     if (lease === undefined) return null;
@@ -235,7 +234,7 @@ export class Lessor {
     return {
       remainingMs: this.#primary ? lease.expiryMs - nowMs : lease.ttlSeconds * 1000,
       grantedTtl: lease.ttlSeconds,
-      // Copied only for who asks: a lease may hold very many.
+      // Copied lazily, because a lease may have very many keys.
       get keys() {
         return [...keys];
       },
@@ -243,14 +242,14 @@ export class Lessor {
   }
 
   /**
-   * This member keeps the time from now on. Nobody knows how long ago the leases were renewed, so
-   * each starts again with its full (or checkpointed) TTL and `extendMs` on top.
+   * Makes this lessor the primary. It does not know when leases were last renewed, so each restarts
+   * with its full (or checkpointed) TTL plus `extendMs`.
    */
   promote(nowMs: number, extendMs: number): void {
     this.#primary = true;
     this.#heap.clear();
     const startMs = nowMs + extendMs;
-    // etcd: leases that would all expire at once after a promotion are moved apart.
+    // etcd: spreads out expiries, so that many leases do not expire at once after a promotion.
     const apartMs =
       this.#leases.size < limits.leasesSpreadMin ? 0 : 1000 / limits.leaseSpreadPerSecond;
     let earliestMs = 0;
@@ -263,7 +262,7 @@ export class Lessor {
     }
   }
 
-  /** In order. Whole seconds are few, and sorted much faster than the leases. */
+  /** Groups leases by remaining TTL, ascending. Groups sort much faster than all leases. */
   #bySecondsLeft(): readonly (readonly [seconds: number, readonly Lease[]])[] {
     const groups = new Map<number, Lease[]>();
     for (const lease of this.#leases.values()) {
@@ -285,13 +284,13 @@ export class Lessor {
   }
 
   /**
-   * A lease that was over at `atMs`, for the caller to revoke; `null`: there is none. It is named
-   * once, and again only after `revokeFailed`.
+   * Returns a lease that had expired at `atMs`, for the caller to revoke, or `null`. The same lease
+   * is returned again only after `revokeFailed`, a promotion or a rebuild of the heap.
    */
   nextExpired(atMs: number): LeaseId | null {
     while ((this.#heap.first?.atMs ?? FOREVER) <= atMs) {
       const { lease } = must(this.#heap.pop(), 'what has a deadline is there');
-      // Revoked since, and perhaps granted again as another one.
+      // A stale entry: the lease was revoked, and its ID may have been granted again.
       if (this.#leases.get(lease.id) !== lease) continue;
       if (lease.expiryMs <= atMs) return lease.id;
       this.#heap.push({ atMs: lease.expiryMs, lease });
@@ -299,7 +298,7 @@ export class Lessor {
     return null;
   }
 
-  /** The lease, if it is still there, is named again as soon as one is over at `retryMs`. */
+  /** Makes `nextExpired` return the lease again from `retryMs` on, if it still exists. */
   revokeFailed(id: LeaseId, retryMs: number): void {
     const lease = this.#leases.get(id);
     if (this.#primary && lease !== undefined) this.#heap.push({ atMs: retryMs, lease });

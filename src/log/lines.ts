@@ -1,10 +1,10 @@
 /**
- * etcd's log lines: one JSON object per line with etcd's keys in etcd's order (level, ts, [logger],
- * caller, msg, fields), or the same separated by tabs for the console, or less of it for a
- * terminal. pino writes them, and is loaded by whoever imports this file.
+ * Formats log lines. The JSON format has etcd's keys in etcd's order (level, ts, [logger], caller,
+ * msg, fields). The console format is tab-separated, and the terminal format is abbreviated.
+ * Importing this file loads pino, which writes the lines.
  *
- * Invariants: logging never waits for a reader (`outputs.ts`); a line never spans two lines unless
- * it carries a console stack trace.
+ * Invariants: logging never waits for a reader (`outputs.ts`), and a record is a single line unless
+ * it has a stack trace in the console format.
  */
 
 import { pino } from 'pino';
@@ -13,7 +13,7 @@ import { openOutputs } from './outputs.ts';
 import type { LogRotation } from './rotation.ts';
 import { terminalLine } from './terminal.ts';
 
-/** Etcd's two, and ours for whoever looks on. */
+/** 'json' and 'console' are etcd's formats. 'terminal' is an extension for interactive use. */
 type LogFormat = 'json' | 'console' | 'terminal';
 
 export interface LogOptions {
@@ -21,14 +21,14 @@ export interface LogOptions {
   readonly format: LogFormat;
   /** `default`, `stderr`, `stdout`, `systemd/journal`, `/dev/null` or paths of files. */
   readonly outputs: readonly string[];
-  /** For the file among the outputs; absent: it is left to grow. */
+  /** Rotation settings for the file output. If absent, the file is not rotated. */
   readonly rotation?: LogRotation | null;
-  /** A datagram socket of the journal that the process was started with. */
+  /** The inherited file descriptor of a datagram socket connected to the systemd journal. */
   readonly journal?: number | null;
-  /** Milliseconds since the epoch with microseconds after the point. */
+  /** Returns fractional milliseconds since the epoch, with microsecond precision. */
   readonly now?: () => number;
   readonly exit?: (code: number) => never;
-  /** Replaces the outputs: each line with its newline. */
+  /** If set, receives each line, including its newline, instead of `outputs`. */
   readonly write?: (line: string) => void;
 }
 
@@ -49,7 +49,7 @@ export function createLog(options: LogOptions): Log {
       formatters: { level: (label) => ({ level: label }) },
       timestamp: () => `,"ts":"${timestamp(now())}"`,
       hooks: {
-        // etcd: the message stands before the fields, where pino puts it behind them.
+        // etcd puts the message before the fields, whereas pino would put it after them.
         logMethod([record, msg], method) {
           const { logger, caller, ...fields } = record as LogFields;
           method.call(this, { logger, caller, msg, ...fields });
@@ -68,26 +68,26 @@ export function createLog(options: LogOptions): Log {
 
 const FORMS = { console: consoleLine, terminal: terminalLine };
 
-/** A JSON line as zap writes it for people: columns, and a stack on lines of its own. */
+/** Converts a JSON line to zap's console format: tab-separated columns, then any stack trace. */
 function consoleLine(line: string): string {
   const { level, ts, logger, caller, msg, stacktrace } = JSON.parse(line);
   const head = JSON.stringify({ level, ts, logger, caller, msg });
   const stack = stacktrace === undefined ? '' : `,"stacktrace":${JSON.stringify(stacktrace)}`;
-  // As they stand in the line, since ids have more digits than a number can hold.
+  // Slice the fields from the original text, because parsing would round 64-bit IDs.
   const fields = line.slice(head.length, line.length - stack.length - '}\n'.length);
   const columns = [ts, level, ...(logger === undefined ? [] : [logger]), caller, msg];
   if (fields !== '') columns.push(`{${fields.replace(TOKEN, spaced)}}`);
   return `${columns.join('\t')}\n${stacktrace === undefined ? '' : `${stacktrace}\n`}`;
 }
 
-/** A text of JSON, or what is followed by a space. */
+/** Matches a JSON string, or a comma or colon outside of strings. */
 const TOKEN = /"(?:[^"\\]|\\.)*"|[,:]/g;
 
 function spaced(token: string): string {
   return token.length === 1 ? `${token} ` : token;
 }
 
-/** Wall time with the microseconds of the monotonic clock: lines of one burst are in order. */
+/** A wall clock that takes its microseconds from the monotonic clock, to order lines in a burst. */
 function microsecondClock(): () => number {
   let offset = Date.now() - performance.now();
   return () => {

@@ -125,7 +125,7 @@ describe('sampling', () => {
     expect(lines).toHaveLength(104);
   });
 
-  it.each([10, 1000])('writes a lasting warning at a fixed rate, with %d a second', (rate) => {
+  it.each([10, 1000])('rate-limits a warning that repeats %d times a second', (rate) => {
     let now = 0;
     const { log, lines } = memoryLog({ now: () => now, level: 'info' });
     for (let i = 0; i < 62 * rate; i++) {
@@ -143,7 +143,7 @@ describe('sampling', () => {
 });
 
 describe('a logger of the embedding program', () => {
-  it('gets fields and message, and decides by its level', () => {
+  it('receives fields and message, and controls the level', () => {
     const lines: string[] = [];
     const own = pino({ base: null, level: 'warn' }, { write: (line) => lines.push(line) });
     const log = logOn(own, { exit: () => process.exit(9) });
@@ -167,7 +167,7 @@ describe('a logger of the embedding program', () => {
     ]);
   });
 
-  it('cannot fail whoever writes a line', () => {
+  it('cannot throw into the code that logs', () => {
     const fail = (): never => {
       throw new Error('full');
     };

@@ -1,7 +1,7 @@
 /**
- * The log as all parts of a member know it: by means of a logger, which may be that of an embedding
- * program. Each line knows where it comes from; repetitions beyond `sampling.ts`'s limits are not
- * written. What lines look like is `lines.ts`'s affair.
+ * The logging interface of a member. It writes to a `Logger`, which an embedding program may
+ * supply. It adds the call site to each line and drops excess repetitions (`sampling.ts`).
+ * Formatting is in `lines.ts`.
  */
 
 import { AssertionError } from '../base/assert.ts';
@@ -9,7 +9,7 @@ import { attempt } from './outputs.ts';
 import { sampler, throttle } from './sampling.ts';
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error' | 'panic' | 'fatal';
-/** Ids that etcd prints in hex, and durations in Go's text, are turned into text by the caller. */
+/** A field value. The caller must format hex IDs and Go durations as strings itself. */
 type LogValue =
   | string
   | number
@@ -22,20 +22,20 @@ type LogValue =
 export type LogFields = Readonly<Record<string, LogValue>>;
 
 type Write = (msg: string, fields?: LogFields) => void;
-type WriteAndEnd = (msg: string, fields?: LogFields) => never;
+type WriteAndAbort = (msg: string, fields?: LogFields) => never;
 
 export interface Log {
   readonly debug: Write;
   readonly info: Write;
   readonly warn: Write;
   readonly error: Write;
-  /** Writes the line and throws: a violated expectation. */
-  readonly panic: WriteAndEnd;
-  /** Writes the line and ends the process with code 1. */
-  readonly fatal: WriteAndEnd;
-  /** Whether lines of a level are written: ask before building costly fields. */
+  /** Writes the line and throws an `AssertionError`. */
+  readonly panic: WriteAndAbort;
+  /** Writes the line and exits the process with code 1. */
+  readonly fatal: WriteAndAbort;
+  /** Whether a level is enabled. Check it before building expensive fields. */
   readonly enabled: (level: LogLevel) => boolean;
-  /** The same log with a `logger` key, as etcd has for raft. */
+  /** Returns a child log whose lines have a `logger` key, like etcd's "raft" logger. */
   readonly named: (name: string) => Log;
 }
 
@@ -50,30 +50,30 @@ export interface Logger {
   isLevelEnabled?(level: string): boolean;
 }
 
-/** Discards everything but still throws and exits. */
+/** A log that discards all lines. `panic` still throws, and `fatal` still exits. */
 export function silentLog(): Log {
-  return logOn(NOBODY);
+  return logOn(NULL_LOGGER);
 }
 
-const NOBODY: Logger = {
-  debug: goOn,
-  info: goOn,
-  warn: goOn,
-  error: goOn,
-  fatal: goOn,
+const NULL_LOGGER: Logger = {
+  debug: noop,
+  info: noop,
+  warn: noop,
+  error: noop,
+  fatal: noop,
   isLevelEnabled: () => false,
 };
 
-interface Manner {
+interface LogOnOptions {
   readonly now?: () => number;
   readonly exit?: (code: number) => never;
-  /** etcd: what goes to the journal is not sampled and carries no stack. */
+  /** Disables sampling and stack traces, as etcd does for the systemd journal. */
   readonly isPlain?: boolean;
 }
 
-/** The log by means of a logger, whose level decides what is written. */
-export function logOn(logger: Logger, manner: Manner = {}): Log {
-  const { now = Date.now, exit = process.exit, isPlain = false } = manner;
+/** Creates a `Log` that writes to `logger`, at the logger's level. */
+export function logOn(logger: Logger, options: LogOnOptions = {}): Log {
+  const { now = Date.now, exit = process.exit, isPlain = false } = options;
   const isSampled = isPlain ? () => true : sampler(now);
   const admit = throttle(now);
   const known = (level: LogLevel) =>
@@ -82,19 +82,19 @@ export function logOn(logger: Logger, manner: Manner = {}): Log {
 
   const logOf = (name: string | undefined): Log => {
     const at = <T>(level: LogLevel, end: (msg: string) => T) => {
-      const isFault = !isPlain && ['error', 'panic', 'fatal'].includes(level);
+      const hasStack = !isPlain && ['error', 'panic', 'fatal'].includes(level);
       const write = (msg: string, fields?: LogFields): T => {
         if (!enabled(level)) return end(msg);
         const isThrottled = (level === 'warn' || level === 'error') && !enabled('debug');
         const suppressed = isThrottled ? admit(msg) : 0;
         if (suppressed === null || !(isThrottled || isSampled(level, msg))) return end(msg);
-        const frames = callFrames(write, isFault ? STACK_FRAMES_MAX : 1);
+        const frames = callFrames(write, hasStack ? STACK_FRAMES_MAX : 1);
         const record = {
           logger: name,
           caller: shortCaller(frames[0] ?? ''),
           ...fields,
           ...(suppressed > 0 ? { suppressed } : {}),
-          stacktrace: isFault ? goStack(frames) : undefined,
+          stacktrace: hasStack ? goStack(frames) : undefined,
         };
         attempt(() => logger[known(level)]?.(record, msg));
         return end(msg);
@@ -102,10 +102,10 @@ export function logOn(logger: Logger, manner: Manner = {}): Log {
       return write;
     };
     return {
-      debug: at('debug', goOn),
-      info: at('info', goOn),
-      warn: at('warn', goOn),
-      error: at('error', goOn),
+      debug: at('debug', noop),
+      info: at('info', noop),
+      warn: at('warn', noop),
+      error: at('error', noop),
       panic: at('panic', (msg) => {
         throw new AssertionError(msg);
       }),
@@ -117,7 +117,7 @@ export function logOn(logger: Logger, manner: Manner = {}): Log {
   return logOf(undefined);
 }
 
-function goOn(): void {}
+function noop(): void {}
 
 /** Go's 2006-01-02T15:04:05.000000Z0700: Z in UTC, otherwise the offset as ±hhmm. */
 export function timestamp(milliseconds: number): string {
@@ -134,7 +134,7 @@ export function timestamp(milliseconds: number): string {
 
 const STACK_FRAMES_MAX = 16;
 
-/** What called the log; the frames above `below` are left out. */
+/** Returns up to `limit` stack frames, starting at the caller of `below`. */
 function callFrames(below: (msg: string) => unknown, limit: number): string[] {
   const holder: { stack?: string } = {};
   const before = Error.stackTraceLimit;
@@ -145,7 +145,7 @@ function callFrames(below: (msg: string) => unknown, limit: number): string[] {
   return stack.split('\n').slice(1);
 }
 
-/** `    at put (file:///…/server/kv.js:12:3)` as name and `…/server/kv.js:12`. */
+/** Parses `at put (file:///…/server/kv.js:12:3)` into `put` and `…/server/kv.js:12`. */
 function parseFrame(frame: string): { readonly name: string; readonly location: string } {
   const match = /^\s*at (?:(.*?) \()?(?:file:\/\/)?(.*?):(\d+):\d+\)?$/.exec(frame);
   if (match === null) return { name: frame.trim(), location: '' };
@@ -157,7 +157,7 @@ function shortCaller(frame: string): string {
   return location.split(/[\\/]/).slice(-2).join('/');
 }
 
-/** As Go prints stacks: function, then tab and position. */
+/** Formats a stack as Go does: each function, then its location on a tab-indented line. */
 function goStack(frames: readonly string[]): string {
   return frames
     .map(parseFrame)

@@ -6,7 +6,7 @@ import { Fifo } from '../../test/support/fifo.ts';
 import { createLog } from './lines.ts';
 import { journalEntry } from './outputs.ts';
 
-it('tells the length of a message that holds a newline', () => {
+it('length-prefixes a journal message that contains a newline', () => {
   const entry = journalEntry('{"msg":"é"}\n', 'warn', 'server/kv.ts:12');
   const length = Buffer.from([13, 0, 0, 0, 0, 0, 0, 0]);
   expect(entry).toEqual(
@@ -76,7 +76,7 @@ describe('outputs', () => {
     );
   });
 
-  it('may be written as URLs of files, and of nothing else', () => {
+  it('accept file URLs and reject other schemes', () => {
     const dir = mkdtempSync(join(tmpdir(), 'log-'));
     const path = join(dir, 'c.log');
     createLog({ level: 'info', format: 'json', outputs: [`file://${path}`] }).info('x');

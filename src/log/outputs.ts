@@ -1,7 +1,7 @@
 /**
- * Where lines of the log go: the standard streams, files, files that rotate, the journal. A line is
- * with the operating system when `write` returns, unless the reader of a pipe, socket or terminal
- * is behind: then it is queued, and beyond a limit dropped and counted.
+ * Log outputs: standard streams, files, rotated files and the systemd journal. Writes are
+ * synchronous unless the reader of a pipe, socket or terminal is behind. Lines are then queued up
+ * to a limit, beyond which they are dropped and counted.
  */
 
 import { closeSync, existsSync, openSync } from 'node:fs';
@@ -19,25 +19,27 @@ import {
 } from './streams.ts';
 import { WriteQueue } from './write-queue.ts';
 
-/** `record` is the line in JSON, where that is not its form. Throws when it cannot be written. */
+/** Writes a line, or throws. `record` is its JSON form, if `line` is in another format. */
 type Output = (line: string, record?: string) => void;
 
-interface Opening {
+interface OutputOptions {
   readonly outputs: readonly string[];
-  /** `null`: files grow. */
+  /** `null` disables rotation. */
   readonly rotation: LogRotation | null;
   /**
-   * Closed when no output needs it. `null`: the journal's lines go to stderr, which under systemd
-   * is the journal too.
+   * The journal's socket, which is closed if no output needs it. If `null`, journal lines go to
+   * stderr, which systemd also sends to the journal.
    */
   readonly journal: number | null;
-  /** Hears of rotated files that could not be compressed or removed. */
+  /** Called when a rotated file cannot be compressed or removed. */
   readonly onProblem: (error: unknown) => void;
-  /** Called when the reader of an output has caught up. */
+  /** Reports the number of dropped lines, once the output's reader has caught up. */
   readonly onDropped: (output: string, lines: number) => void;
+  /** Receives a function that closes each opened file, for a log that ends before its process. */
+  readonly onOpened?: (close: () => void) => void;
 }
 
-/** An output cannot be written to; the text is Go's. */
+/** An output cannot be opened. The message matches etcd's. */
 export class LogOutputError extends Error {
   override readonly name = 'LogOutputError';
 }
@@ -46,21 +48,21 @@ const JOURNAL_SOCKET = '/run/systemd/journal/socket';
 const JOURNAL = 'systemd/journal';
 const FILE_MODE = 0o666;
 
-/** All as one, which does not throw. Throws a `LogOutputError` when one cannot be opened. */
-export function openOutputs(opening: Opening): Output {
-  const outputs = openEach(opening);
+/** Opens all outputs, or throws `LogOutputError`. The returned writer never throws. */
+export function openOutputs(options: OutputOptions): Output {
+  const outputs = openEach(options);
   return (line, record) => {
     for (const output of outputs) attempt(() => output(line, record));
   };
 }
 
-/** A standard stream for other lines that may be dropped as the log's are. */
+/** Returns a writer to stdout or stderr that, like the log, drops lines if the reader is slow. */
 export function standardLog(descriptor: Standard, onDropped: (lines: number) => void): Output {
   const queue = standardQueue(descriptor);
   return queuedOutput(queue, onDropped, (line) => queue.write(Buffer.from(line), () => undefined));
 }
 
-/** A log that cannot be written must not stop the member. As zap does, stderr is told. */
+/** Runs `write`. A failure must not stop the member, so it is reported on stderr, as zap does. */
 export function attempt(write: () => void): void {
   try {
     write();
@@ -77,23 +79,23 @@ function reportFailure(error: Error | null): void {
   if (stderr.bytes < QUEUED_BYTES_MAX) stderr.write(line, () => undefined);
 }
 
-/** etcd: each output once, and /dev/null silences all of them. */
-function openEach(opening: Opening): readonly Output[] {
-  const { outputs, journal } = opening;
+/** As in etcd, duplicate outputs are opened once, and /dev/null disables all outputs. */
+function openEach(options: OutputOptions): readonly Output[] {
+  const { outputs, journal } = options;
   const isJournal = outputs.includes(JOURNAL) && !outputs.includes('/dev/null');
   if (journal !== null && !isJournal) closeSync(journal);
   if (outputs.includes('/dev/null')) return [];
   if (isJournal) {
     requireJournal();
-    const stderr = openOutput('stderr', opening);
-    return [journal === null ? stderr : journalOutput(journal, opening, stderr)];
+    const stderr = openOutput('stderr', options);
+    return [journal === null ? stderr : journalOutput(journal, options, stderr)];
   }
   const targets = new Set(outputs.map((output) => (output === 'default' ? 'stderr' : output)));
   const opened: Output[] = [];
   const problems: string[] = [];
   for (const target of [...targets].sort()) {
     try {
-      opened.push(openOutput(target, opening));
+      opened.push(openOutput(target, options));
     } catch (error) {
       problems.push(`open sink ${JSON.stringify(target)}: ${reasonOf(target, error)}`);
     }
@@ -102,19 +104,28 @@ function openEach(opening: Opening): readonly Output[] {
   return opened;
 }
 
-function openOutput(target: string, { rotation, onProblem, onDropped }: Opening): Output {
+function openOutput(target: string, options: OutputOptions): Output {
+  const { rotation, onProblem, onDropped, onOpened } = options;
   const queued = (queue: WriteQueue) => queuedOutput(queue, (lines) => onDropped(target, lines));
   if (target === 'stderr') return queued(standardQueue(STDERR));
   if (target === 'stdout') return queued(standardQueue(STDOUT));
   const path = rotation === null ? pathOf(target) : target;
   const stream = openStream(path);
-  if (stream !== null) return queued(stream.queue);
-  if (rotation === null) return queued(new WriteQueue(openSync(path, 'a', FILE_MODE)));
+  if (stream !== null) {
+    onOpened?.(() => stream.close());
+    return queued(stream.queue);
+  }
+  if (rotation === null) {
+    const descriptor = openSync(path, 'a', FILE_MODE);
+    onOpened?.(() => closeSync(descriptor));
+    return queued(new WriteQueue(descriptor));
+  }
   const file = new RotatedFile(path, rotation, onProblem);
+  onOpened?.(() => file.close());
   return (line) => file.write(Buffer.from(line, 'utf8'));
 }
 
-/** etcd: an output is a URL when it is no absolute path; files alone are known. */
+/** As in etcd, an output may be a URL, but only the file scheme is supported. */
 function pathOf(target: string): string {
   const scheme = /^([a-z][a-z0-9+.-]*):/i.exec(target)?.[1]?.toLowerCase();
   if (scheme === undefined || isAbsolute(target)) return target;
@@ -165,8 +176,8 @@ function queuedOutput(
   };
 }
 
-/** etcd: what the journal does not take goes to stderr, entries beyond one datagram among it. */
-function journalOutput(descriptor: number, { onDropped }: Opening, stderr: Output): Output {
+/** As in etcd, entries that the journal rejects, such as oversized ones, go to stderr. */
+function journalOutput(descriptor: number, { onDropped }: OutputOptions, stderr: Output): Output {
   const queue = new WriteQueue(descriptor);
   const report = (lines: number): void => onDropped(JOURNAL, lines);
   return queuedOutput(queue, report, (line, record = line) => {
@@ -177,7 +188,7 @@ function journalOutput(descriptor: number, { onDropped }: Opening, stderr: Outpu
   });
 }
 
-/** etcd: syslog's priorities, where both ways to end are critical. */
+/** The syslog priority of each level. As in etcd, panic and fatal are both critical. */
 const PRIORITIES: Readonly<Record<string, number>> = {
   debug: 7,
   info: 6,
@@ -188,9 +199,9 @@ const PRIORITIES: Readonly<Record<string, number>> = {
 };
 
 /**
- * A datagram of the journal's native protocol: fields, each `NAME=value` and a newline, or, where
- * the value holds newlines, the name, a newline, the length in 64 bits little-endian, the value and
- * a newline. `line` is the whole line, `caller` the place `folder/file:line`.
+ * Encodes a datagram of the journal's native protocol. A field is `NAME=value\n`. If the value
+ * contains newlines, it is `NAME\n`, a 64-bit little-endian length, the value and `\n`. `caller`
+ * has the form `directory/file:line`.
  */
 export function journalEntry(line: string, level: string, caller: string): Buffer {
   return Buffer.concat([

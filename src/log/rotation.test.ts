@@ -53,7 +53,7 @@ function sizes(): Record<string, number> {
   return Object.fromEntries(names.map((name) => [name, statSync(join(folder, name)).size]));
 }
 
-it('puts a file aside before a line that has no room, and names it by the time', () => {
+it('rotates before a line that does not fit, and timestamps the old file', () => {
   const file = opened();
   file.write(line(MEGABYTE - 10));
   file.write(line(10));
@@ -63,7 +63,7 @@ it('puts a file aside before a line that has no room, and names it by the time',
   file.close();
 });
 
-it('goes on in a file that has room, and puts a full one aside at once', () => {
+it('appends to an existing file, or rotates it if it is full', () => {
   writeFileSync(join(folder, 'etcd.log'), line(100));
   const first = opened();
   first.write(line(7));
@@ -79,7 +79,7 @@ it('goes on in a file that has room, and puts a full one aside at once', () => {
   expect(statSync(join(folder, 'etcd.log')).mode & 0o777).toBe(0o640);
 });
 
-it('makes a private file, and the folders to it', () => {
+it('creates the file with mode 0600, and its parent directories', () => {
   const file = opened({}, 'a/b/etcd.log');
   file.write(line(1));
   file.close();
@@ -93,7 +93,7 @@ it('refuses a line that is longer than a file may be', () => {
   expect(existsSync(join(folder, 'etcd.log'))).toBe(false);
 });
 
-it('takes 100 MB where no size is set', () => {
+it('defaults to 100 MB', () => {
   writeFileSync(join(folder, 'etcd.log'), line(1));
   const file = opened({ maxSize: 0 });
   file.write(line(99 * MEGABYTE));
@@ -110,7 +110,7 @@ it('keeps the newest files, and counts a file and its compressed form as one', a
   }
   const file = opened({ maxBackups: 2 });
   file.write(line(1));
-  await file.tidied();
+  await file.cleanupDone();
   file.close();
   expect(Object.keys(sizes())).toEqual([
     name(3),
@@ -122,24 +122,24 @@ it('keeps the newest files, and counts a file and its compressed form as one', a
   ]);
 });
 
-it('removes files by the age that their names tell', async () => {
+it('removes old files by the timestamp in their names', async () => {
   writeFileSync(join(folder, 'etcd-2026-03-02T05-06-07.088.log'), 'older than two days');
   writeFileSync(join(folder, 'etcd-2026-03-02T05-06-07.089.log'), 'not older');
   const file = opened({ maxAge: 2 });
   file.write(line(1));
-  await file.tidied();
+  await file.cleanupDone();
   file.close();
   expect(Object.keys(sizes())).toEqual(['etcd-2026-03-02T05-06-07.089.log', 'etcd.log']);
 });
 
-it('compresses what was put aside, beside the lines that are written', async () => {
+it('compresses rotated files in the background', async () => {
   const file = opened({ compress: true });
   const letters = ['a', 'b', 'c'];
   for (const letter of letters) {
     file.write(line(MEGABYTE, letter));
     now += 1000;
   }
-  await file.tidied();
+  await file.cleanupDone();
   file.close();
   const names = ['etcd-2026-03-04T05-06-08.089.log.gz', 'etcd-2026-03-04T05-06-09.089.log.gz'];
   expect(Object.keys(sizes())).toEqual([...names, 'etcd.log']);
@@ -149,13 +149,13 @@ it('compresses what was put aside, beside the lines that are written', async () 
   });
 });
 
-it('says when a file cannot be compressed, and keeps it', async () => {
+it('reports a file that cannot be compressed, and keeps it', async () => {
   const name = 'etcd-2026-03-04T05-06-07.089.log';
   mkdirSync(join(folder, `${name}.gz`));
   const file = opened({ compress: true });
   file.write(line(MEGABYTE));
   file.write(line(1));
-  await file.tidied();
+  await file.cleanupDone();
   file.close();
   // It is tried again with every rotation.
   const told = problems.splice(0).map(String);

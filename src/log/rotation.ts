@@ -1,10 +1,10 @@
 /**
- * A log file that is put aside when it would grow beyond its size, under names and by rules of
- * lumberjack, which etcd uses: `etcd.log` becomes `etcd-2026-01-02T15-04-05.000.log`, and of those
- * the oldest go and the others may be compressed.
+ * Size-based log rotation with the names and rules of lumberjack, which etcd uses. `etcd.log`
+ * becomes `etcd-2026-01-02T15-04-05.000.log`. Old backups are removed, and the rest may be
+ * compressed.
  *
- * Invariants: a line is whole in one file; what is put aside is renamed and never copied; work on
- * files that were put aside goes on beside the member and never holds up a line.
+ * Invariants: a line never spans two files. Rotation renames the file and never copies it. Backups
+ * are cleaned up in the background, which never delays a write.
  */
 
 import {
@@ -27,13 +27,13 @@ import { pipeline } from 'node:stream/promises';
 import { createGzip } from 'node:zlib';
 
 export interface LogRotation {
-  /** Megabytes of 2^20; 0 means 100. */
+  /** The maximum file size in MiB. 0 means 100. */
   readonly maxSize: number;
-  /** Days; 0 keeps files however old they are. */
+  /** The maximum age of a rotated file in days. 0 means no limit. */
   readonly maxAge: number;
-  /** Files put aside that are kept; 0 keeps all. */
+  /** The number of rotated files to keep. 0 keeps all. */
   readonly maxBackups: number;
-  /** Names tell local time instead of UTC. */
+  /** Use local time instead of UTC in file names. */
   readonly localTime: boolean;
   readonly compress: boolean;
 }
@@ -62,8 +62,8 @@ export class RotatedFile {
   /** The rest of a line whose beginning could not be removed from the file. */
   #unfinished: Uint8Array = new Uint8Array(0);
   #closed = false;
-  #tidying: Promise<void> | null = null;
-  #tidyAgain = false;
+  #cleanup: Promise<void> | null = null;
+  #cleanupAgain = false;
 
   constructor(
     path: string,
@@ -90,7 +90,7 @@ export class RotatedFile {
     try {
       this.#finishLine(descriptor);
     } catch (error) {
-      this.#takeBack(descriptor, line.length - this.#unfinished.length);
+      this.#truncatePartialLine(descriptor, line.length - this.#unfinished.length);
       throw error;
     }
   }
@@ -103,8 +103,8 @@ export class RotatedFile {
     }
   }
 
-  /** A full disk takes a part of a line, which would spoil the next one too. */
-  #takeBack(descriptor: number, bytes: number): void {
+  /** Truncates a partial line, as left by a full disk, so that it cannot corrupt the next one. */
+  #truncatePartialLine(descriptor: number, bytes: number): void {
     try {
       if (bytes > 0) ftruncateSync(descriptor, fstatSync(descriptor).size - bytes);
       this.#bytes -= bytes;
@@ -119,9 +119,9 @@ export class RotatedFile {
     this.#closeFile();
   }
 
-  /** Resolves when what was put aside is compressed and removed as far as it should be. */
-  async tidied(): Promise<void> {
-    while (this.#tidying !== null) await this.#tidying;
+  /** Resolves when the background compression and removal of rotated files has finished. */
+  async cleanupDone(): Promise<void> {
+    while (this.#cleanup !== null) await this.#cleanup;
   }
 
   #fileFor(bytes: number): number {
@@ -129,14 +129,14 @@ export class RotatedFile {
     return this.#bytes + bytes > this.#bytesMax ? this.#rotate() : this.#descriptor;
   }
 
-  /** etcd: a file that the first line would just fill is put aside already. */
+  /** As in lumberjack, an existing file is rotated even if the first line would exactly fill it. */
   #openFirst(bytes: number): number {
     const before = statOf(this.#path);
     if (before !== null && before.size + bytes >= this.#bytesMax) return this.#rotate();
     const descriptor = before === null ? this.#open(null) : openSync(this.#path, 'a');
     this.#descriptor = descriptor;
     this.#bytes = before?.size ?? 0;
-    this.#tidy();
+    this.#startCleanup();
     return descriptor;
   }
 
@@ -145,11 +145,11 @@ export class RotatedFile {
     const before = statOf(this.#path);
     if (before !== null) renameSync(this.#path, this.#backupPath());
     const descriptor = this.#open(before);
-    this.#tidy();
+    this.#startCleanup();
     return descriptor;
   }
 
-  /** A new file belongs to whom the former belonged. */
+  /** Creates the log file, with the mode and owner of the previous one if there was one. */
   #open(before: Stats | null): number {
     mkdirSync(dirname(this.#path), { recursive: true, mode: DIR_MODE });
     const descriptor = openSync(this.#path, 'a', before?.mode ?? FILE_MODE);
@@ -177,27 +177,27 @@ export class RotatedFile {
     return { prefix: `${basename(this.#path, extension)}-`, extension };
   }
 
-  /** One at a time; what is asked for meanwhile is one more time. */
-  #tidy(): void {
+  /** Starts a background cleanup. Calls during a cleanup are coalesced into one further run. */
+  #startCleanup(): void {
     const { maxAge, maxBackups, compress } = this.#rotation;
     if (maxAge === 0 && maxBackups === 0 && !compress) return;
-    if (this.#tidying !== null) {
-      this.#tidyAgain = true;
+    if (this.#cleanup !== null) {
+      this.#cleanupAgain = true;
       return;
     }
-    this.#tidying = this.#tidyBackups()
+    this.#cleanup = this.#cleanBackups()
       .catch(this.#onProblem)
       .then(() => {
-        this.#tidying = null;
-        if (!this.#tidyAgain) return;
-        this.#tidyAgain = false;
-        this.#tidy();
+        this.#cleanup = null;
+        if (!this.#cleanupAgain) return;
+        this.#cleanupAgain = false;
+        this.#startCleanup();
       });
   }
 
-  async #tidyBackups(): Promise<void> {
+  async #cleanBackups(): Promise<void> {
     const { maxAge, maxBackups, compress } = this.#rotation;
-    const folder = dirname(this.#path);
+    const directory = dirname(this.#path);
     const counted = new Set<string>();
     for (const { name, timeMs } of await this.#backups()) {
       const plain = name.endsWith(COMPRESSED) ? name.slice(0, -COMPRESSED.length) : name;
@@ -205,12 +205,12 @@ export class RotatedFile {
       counted.add(plain);
       const tooMany = maxBackups > 0 && counted.size > maxBackups;
       const tooOld = maxAge > 0 && timeMs < this.#now() - maxAge * DAY_MS;
-      if (tooMany || tooOld) await rm(join(folder, name), { force: true });
-      else if (compress && plain === name) await compressFile(join(folder, name));
+      if (tooMany || tooOld) await rm(join(directory, name), { force: true });
+      else if (compress && plain === name) await compressFile(join(directory, name));
     }
   }
 
-  /** The newest first. */
+  /** Lists the rotated files, newest first. */
   async #backups(): Promise<readonly Backup[]> {
     const { prefix, extension } = this.#nameParts();
     const found: Backup[] = [];
@@ -226,7 +226,7 @@ export class RotatedFile {
   }
 }
 
-/** etcd: a name's time is taken for UTC whatever it was written in. */
+/** As in lumberjack, the time in a file name is parsed as UTC even if it is local time. */
 function timeOf(text: string): number | null {
   const match = TIME.exec(text);
   if (match === null) return null;
@@ -235,7 +235,7 @@ function timeOf(text: string): number | null {
   return Number.isNaN(timeMs) ? null : timeMs;
 }
 
-/** What an earlier try has left is written over. */
+/** Replaces a file with its gzipped form, overwriting the output of any earlier attempt. */
 async function compressFile(path: string): Promise<void> {
   const { mode, uid, gid } = await stat(path);
   const target = path + COMPRESSED;

@@ -17,7 +17,7 @@ export const STDOUT = 1;
 export const STDERR = 2;
 export type Standard = typeof STDOUT | typeof STDERR;
 
-/** Limit: what a log keeps for a reader that is behind. */
+/** The maximum number of bytes that a log queues for a slow reader. */
 export const QUEUED_BYTES_MAX = 4 * 1024 * 1024;
 /** Lines that the logs of this process have lost. */
 export const droppedLines = { server: 0, audit: 0 };
@@ -42,7 +42,7 @@ function nonBlocking(descriptor: Standard, stats: BigIntStats): number {
   const isTerminal = isatty(descriptor);
   if (!isTerminal && !stats.isFIFO() && !stats.isSocket()) return descriptor;
   try {
-    // Opened anew, it has a blocking mode that other processes with this pipe cannot change.
+    // Reopen it to get a private O_NONBLOCK flag, which other users of the pipe cannot change.
     const path = `/proc/self/fd/${descriptor}`;
     if (!readlinkSync(path).endsWith('/ptmx')) return openSync(path, NON_BLOCKING);
   } catch {
@@ -58,7 +58,7 @@ export interface OpenStream {
   close(): void;
 }
 
-/** Null for a regular or missing file, which alone may be rotated. Throws as node:fs does. */
+/** Opens a pipe, socket or device. Returns null for a regular or missing file. May throw. */
 export function openStream(path: string): OpenStream | null {
   const stats = statSync(path, { bigint: true, throwIfNoEntry: false });
   if (stats === undefined || stats.isDirectory()) return null;
@@ -88,7 +88,7 @@ function borrowed(descriptor: Standard): OpenStream {
   return { queue: standardQueue(descriptor), close() {} };
 }
 
-/** Elsewhere, pipes need not have distinct inode numbers. */
+/** Whether both are the same file. False outside Linux, where pipes may share inode numbers. */
 function isSame({ dev, ino }: BigIntStats, descriptor: Standard): boolean {
   const other = statsOf(descriptor);
   return IS_LINUX && dev === other.dev && ino === other.ino;

@@ -1,7 +1,7 @@
 /**
- * A line of the log for somebody who looks on: the time, what happened, and as many of the fields
- * as fit on one line of the terminal; of warnings and errors all of them. Colours say how bad.
- * Where the log was called is left out: an error that is a bug has its own stack among the fields.
+ * The log format for terminals: the time, the message coloured by level, and as many fields as fit
+ * on one line. Warnings and errors show all fields. The call site and its stack are omitted,
+ * because an unexpected error has its own stack in its fields.
  */
 
 const COLUMNS = 100;
@@ -14,15 +14,15 @@ const COLOURS: Readonly<Record<string, number>> = {
   fatal: RED,
 };
 
-/** Of the terminal that lines go to; node's own stream for it in the program. */
-export interface Screen {
+/** The properties of the output terminal. `process.stderr` provides them. */
+interface Screen {
   readonly columns?: number;
   hasColors?(): boolean;
 }
 
-/** `line` is the log's JSON. */
+/** Converts a JSON log line to the terminal format. */
 export function terminalLine(line: string, screen: Screen = process.stderr): string {
-  const { level, ts, msg, ...others } = JSON.parse(exact(line));
+  const { level, ts, msg, ...others } = JSON.parse(quoteLargeIntegers(line));
   const { caller: _caller, stacktrace: _stack, ...fields } = others;
   const hasColours = screen.hasColors?.() ?? false;
   const painted = (text: string, colour: number | undefined): string =>
@@ -31,23 +31,23 @@ export function terminalLine(line: string, screen: Screen = process.stderr): str
   const time = ts.slice(11, 19);
   const message = isBad ? `${level}: ${msg}` : msg;
   const details = Object.entries(fields)
-    .map(([name, value]) => ` ${name}=${shown(value)}`)
+    .map(([name, value]) => ` ${name}=${formatValue(value)}`)
     .join('');
-  // A terminal that does not know its size says 0.
-  const room = Math.max(1, (screen.columns || COLUMNS) - `${time} ${message}`.length);
-  const part = isBad || details.length <= room ? details : `${details.slice(0, room - 1)}…`;
+  // A terminal of unknown size reports 0 columns.
+  const width = Math.max(1, (screen.columns || COLUMNS) - `${time} ${message}`.length);
+  const part = isBad || details.length <= width ? details : `${details.slice(0, width - 1)}…`;
   return `${painted(time, DIM)} ${painted(message, COLOURS[level])}${painted(part, DIM)}\n`;
 }
 
-/** Ids have more digits than a number can hold. */
-function exact(json: string): string {
+/** Quotes integers of 16 or more digits, so that `JSON.parse` does not round 64-bit IDs. */
+function quoteLargeIntegers(json: string): string {
   return json.replace(/"(?:[^"\\]|\\.)*"|-?\d{16,}/g, (token) =>
     token.startsWith('"') ? token : `"${token}"`,
   );
 }
 
-/** Whatever a client has sent, it moves no cursor: what controls terminals is escaped. */
-function shown(value: unknown): string {
+/** Formats a value with control characters escaped, so client input cannot control the terminal. */
+function formatValue(value: unknown): string {
   const isPlain = typeof value === 'string' && /^[\w./:@%+-]+$/.test(value);
   if (isPlain) return value;
   const escaped = (found: string) => `\\u${found.charCodeAt(0).toString(16).padStart(4, '0')}`;

@@ -1,4 +1,4 @@
-/** A log file that a crash or a full disk has left in the middle of a line. */
+/** Repairs a log file that ends in a partial line after a crash or a full disk. */
 
 import { closeSync, fstatSync, ftruncateSync, openSync, readSync, writeSync } from 'node:fs';
 
@@ -7,8 +7,8 @@ const LINE_BYTES_MAX = 64 * 1024;
 const NEWLINE = 0x0a;
 
 /**
- * Removes an unfinished last line that begins as `prefix` does, and returns whether there was one.
- * Other text is not the log's to delete, and only gets its newline. Throws as node:fs does.
+ * Removes a partial last line that matches `prefix`, and returns whether it did. Any other partial
+ * line was not written by this log, so it only gets a newline. Throws on file system errors.
  */
 export function removeTornLine(path: string, prefix: string): boolean {
   const descriptor = openSync(path, 'r+');

@@ -18,7 +18,7 @@ const RETRY_MS_MIN = 0.05;
 const RETRY_MS_MAX = 50;
 /** A reader that is this far behind counts as stalled. */
 const STALL_MS = 1000;
-/** Limit: the wait for each reader when the process exits. */
+/** How long to wait for each slow reader when the process exits. */
 export const EXIT_WAIT_MS = 1000;
 
 /** Called once, possibly before `write` returns; `null` means written. Must not throw. */
@@ -54,7 +54,7 @@ export class WriteQueue {
     this.#descriptor = descriptor;
   }
 
-  /** Not yet with the operating system. */
+  /** The number of queued bytes not yet written to the descriptor. */
   get bytes(): number {
     return this.#bytes;
   }

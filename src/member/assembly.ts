@@ -19,37 +19,37 @@ import { type RebuildOptions, rebuildBackend } from './rebuild.ts';
 import { openRun, type Parts } from './run.ts';
 import type { Served } from './services.ts';
 import type { AuthParts } from './storage.ts';
-import { type Ending, Supervisor } from './supervisor.ts';
+import { type StopMode, Supervisor } from './supervisor.ts';
 
-export interface AssemblyOptions extends MemberPorts {
+interface AssemblyOptions extends MemberPorts {
   readonly config: Settings;
-  /** See `chooseStart`. */
-  readonly foundsTogether: boolean;
-  /** Aborting it ends the start. Closing the member aborts it. */
+  /** All initial members start together, so the "already bootstrapped" check is skipped. */
+  readonly bootstrapsTogether: boolean;
+  /** Aborting it cancels startup. Closing the member aborts it. */
   readonly stopping: AbortController;
   /** Called when the member serves its peers and begins to wait for a quorum. */
   readonly onRunning: (member: AssembledMember) => void;
-  /** Hears that the replica has ended, by a broken disk or a bug: the member should end too. */
+  /** Called when a disk failure or a bug has stopped the replica. The member should be closed. */
   readonly onFatal: (error: unknown) => void;
-  /** The cluster has removed this member for good: it should be closed. */
+  /** Called when this member was removed from the cluster. The member should be closed. */
   readonly onRemoved: () => void;
 }
 
 export interface AssembledMember {
   readonly memberId: MemberId;
   readonly clusterId: ClusterId;
-  /** A repair replaces this, `engine` and `served`: do not keep them. */
+  /** A repair replaces `replica`, `engine` and `served`, so do not cache them. */
   readonly replica: Replica;
   readonly engine: Engine;
   readonly served: Pick<Served, 'services' | 'methods'>;
   readonly changeMembers: ChangeMembers;
   readonly metricsRegistry: () => Promise<Registry>;
-  close(ending?: Ending): Promise<void>;
+  close(stopMode?: StopMode): Promise<void>;
 }
 
 /**
- * Resolves when the member serves clients. It owns what outlives a repair: the network, the
- * directory lock and the metrics. It closes them also when it fails.
+ * Resolves when the member serves clients. The member owns the resources that outlive a repair: the
+ * network, the directory lock and the metrics. They are also closed if startup fails.
  */
 export async function assembleMember(options: AssemblyOptions): Promise<AssembledMember> {
   const { log, directory, network, observation, openAuth, stopping } = options;
@@ -69,10 +69,10 @@ export async function assembleMember(options: AssemblyOptions): Promise<Assemble
     },
     rebuild: backends && ((damage, keyIndex) => rebuild(options, backends, damage, keyIndex)),
   });
-  const close = (ending: Ending = 'alone'): Promise<void> => {
-    closed ??= closing(options, async () => {
+  const close = (stopMode: StopMode = 'alone'): Promise<void> => {
+    closed ??= closeWithLog(options, async () => {
       try {
-        await supervisor.close(ending);
+        await supervisor.close(stopMode);
       } finally {
         await observation.close();
         await network.close();
@@ -128,7 +128,8 @@ async function rebuild(
   damage: Error,
   keyIndex: KeyIndex,
 ) {
-  const { config, clock, random, breathe, log, openAuth, directory, network, stopping } = options;
+  const { config, clock, random, yieldToLoop, log, openAuth, directory, network, stopping } =
+    options;
   network.suspendClients();
   const peerClient = network.openPeerClient();
   const connect: RebuildOptions['connect'] = (ids, onRemote) => {
@@ -137,7 +138,7 @@ async function rebuild(
     transport.serve(null);
     return transport.peers;
   };
-  const ports = { clock, random, breathe, log, openAuth, disk: directory.disk, backends };
+  const ports = { clock, random, yieldToLoop, log, openAuth, disk: directory.disk, backends };
   const { signal } = stopping;
   try {
     return await rebuildBackend(
@@ -150,8 +151,8 @@ async function rebuild(
   }
 }
 
-/** etcd: these lines are also around the end of a start that has failed. */
-export async function closing(
+/** Runs `close` between etcd's two shutdown log lines, which a failed startup also logs. */
+export async function closeWithLog(
   { config, log }: { readonly config: Settings; readonly log: Log },
   close: () => Promise<void>,
 ): Promise<void> {

@@ -7,7 +7,7 @@ import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import { systemDisk, touchDir, unsyncedDisk } from '../platform/disk.ts';
 import { checkReached, digestWriter, readDigest, removeDigest } from '../repair/digest-file.ts';
-import { BootstrapError, makeFolders } from '../replica/bootstrap.ts';
+import { BootstrapError, makeMemberDirs } from '../replica/bootstrap.ts';
 import { StaleBackendError } from '../replica/bootstrap-error.ts';
 import { storedPosition } from '../replica/position.ts';
 import { DamagedBackend } from '../storage/damaged-backend.ts';
@@ -17,17 +17,17 @@ import { tryLock, type Unlock } from '../storage/lock.ts';
 import { copyIntactPrefix } from '../storage/open-copy.ts';
 import { Wal } from '../wal/wal.ts';
 import type { Backends, DataDirectory } from './ports.ts';
-import type { DataFolder, MemoryFolder } from './storage.ts';
+import type { MemoryDataDir, OpenDataDir } from './storage.ts';
 import { isDatabaseMissing, takeOver } from './take-over.ts';
 
-export function memoryDirectory(config: Settings, memory: MemoryFolder): DataDirectory {
+export function memoryDirectory(config: Settings, memory: MemoryDataDir): DataDirectory {
   return {
     disk: memory.disk,
     backends: null,
     lock: async () => null,
     async open() {
-      await makeFolders(memory.disk, config);
-      // Where all folders lie was there before them on a real disk.
+      await makeMemberDirs(memory.disk, config);
+      // Sync the root, which on a real disk would already be durable.
       await memory.disk.syncDir('');
       return memory.reopen();
     },
@@ -43,7 +43,7 @@ export function diskDirectory(config: Settings, log: Log): DataDirectory {
   const backends: Backends = {
     open: (path, onDamage) =>
       LevelEngine.open(path, onDamage === undefined ? { syncs } : { syncs, onDamage, onNotice }),
-    // That of Go's etcd is a file.
+    // The backend of Go's etcd is a file, not a directory.
     isMissing: async () =>
       statSync(`${snapDir}/db`, { throwIfNoEntry: false })?.isFile() !== true &&
       isDatabaseMissing(disk, snapDir),
@@ -65,8 +65,8 @@ export function diskDirectory(config: Settings, log: Log): DataDirectory {
 /** Creates the data directory if needed, and locks it. Rejects if it is unusable or in use. */
 async function lockDataDir(disk: Disk, config: Settings, log: Log): Promise<Unlock> {
   const { memberDir, snapDir } = effective(config);
-  touchFolders({ data: config.dataDir, member: memberDir }, log);
-  await makeFolders(disk, config);
+  touchDirectories({ data: config.dataDir, member: memberDir }, log);
+  await makeMemberDirs(disk, config);
   const unlock = await tryLock(`${memberDir}/lock`).catch((cause: unknown) => {
     throw new EngineError('unreadable', `${memberDir}/lock`, cause);
   });
@@ -80,10 +80,10 @@ export async function openBackend(
   disk: Disk,
   backends: Backends,
   onDamage: (error: Error) => void,
-): Promise<DataFolder> {
+): Promise<OpenDataDir> {
   const { snapDir, walDir } = effective(config);
   const hasWal = await Wal.exists(disk, walDir);
-  // It is created before the WAL. Replaying the WAL into a new one is a repair, and is checked.
+  // The backend is created before the WAL, so it was lost. Only a checked repair may recreate it.
   if (hasWal && (await backends.isMissing())) throw new StaleBackendError('it is missing');
   const known = await backends.takeOver();
   const engine = await backends.open(`${snapDir}/db`, onDamage);
@@ -98,8 +98,8 @@ export async function openBackend(
   }
 }
 
-function touchFolders(folders: Readonly<Record<string, string>>, log: Log): void {
-  for (const [what, dir] of Object.entries(folders)) {
+function touchDirectories(directories: Readonly<Record<string, string>>, log: Log): void {
+  for (const [what, dir] of Object.entries(directories)) {
     try {
       touchDir(dir, log);
     } catch (cause) {

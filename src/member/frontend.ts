@@ -1,4 +1,4 @@
-/** Everything that listens: client, HTTP-only, metrics and peer URLs, bound early, served late. */
+/** The client, HTTP-only, metrics and peer listeners. They are bound first and served later. */
 
 import { createServer, type Server as HttpServer } from 'node:http';
 import type { Socket } from 'node:net';
@@ -12,7 +12,7 @@ import { serveHttp2 } from '../h2/connection.ts';
 import type { Http2Connection, Http2Options } from '../h2/options.ts';
 import type { Log } from '../log/log.ts';
 import { openFilesLimit } from '../metrics/process-families.ts';
-import { receiving, systemClock } from '../platform/clock.ts';
+import { fairQueue, systemClock } from '../platform/clock.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { Caller } from '../server/calls/access.ts';
 import { audited } from '../server/calls/audit.ts';
@@ -35,7 +35,7 @@ import {
 import { createGateway, type Gateway } from '../server/http/gateway.ts';
 import { createHealth } from '../server/http/health.ts';
 import { createHttp, type HttpDeps, plainHandler, type V2Api } from '../server/http/http.ts';
-import { BUILT_PAGE, readPage } from '../server/http/page.ts';
+import { readWebUi, WEB_UI_DIRECTORY } from '../server/http/web-ui.ts';
 import { logServingStatus } from '../server/services/grpc-health.ts';
 import type { Kv } from '../server/services/kv.ts';
 import type { ServerTls } from '../tls/server-tls.ts';
@@ -44,7 +44,7 @@ import type { Security } from './security.ts';
 
 export interface Served {
   readonly methods: readonly Method[];
-  /** The name that a caller goes by; '' for none. */
+  /** Returns the caller's user name, or '' if it has none. */
   readonly nameOf: (caller: Caller) => string;
   readonly replica: Replica;
   readonly kv: Pick<Kv, 'range'>;
@@ -53,36 +53,36 @@ export interface Served {
   readonly v2: (gate: RpcGate) => V2Api;
   readonly debugVars: () => string;
   readonly monotonic: () => number;
-  /** What stands between clients and the gate. */
+  /** Wraps the gate that client calls pass through, so that tests can inject faults. */
   readonly before: (gate: RpcGate) => RpcGate;
   /** Called with each client connection before it is served. */
   readonly onClient?: ((socket: Socket) => void) | undefined;
 }
 
 export interface Frontend {
-  /** As listened on, with the ports that were chosen for port 0. */
+  /** The listen URLs, with port 0 replaced by the assigned port. */
   readonly clientUrls: readonly string[];
   readonly advertisedUrls: readonly string[];
   readonly peerUrls: readonly string[];
-  /** Other members are answered before clients: a quorum is what clients wait for. */
+  /** Peers are served before clients, because serving clients requires a quorum. */
   servePeers(http: HttpServer): void;
   serve(served: Served): void;
   /** Disconnects all clients. Until the next `serve`, `status` serves HTTP and gRPC is refused. */
   suspendClients(status: HttpServer): void;
-  /** Disconnects all peers, and turns them away until the next `servePeers`. */
+  /** Disconnects all peers, and responds with 503 until the next `servePeers`. */
   suspendPeers(): void;
-  /** Called once per heartbeat interval, until it is closed. */
+  /** Called once per heartbeat interval until the frontend is closed. */
   tick(nowMs: number): void;
   /**
-   * Accepts and starts nothing of clients any more, ends their streams, and waits for a bounded
-   * time until the requests under way are answered. Other members are still served.
+   * Stops accepting client connections and calls, closes client streams, and waits a bounded time
+   * for requests in flight. Peers are still served.
    */
   drain(): Promise<void>;
-  /** Clients, and nobody else, find the network down, or up again. */
+  /** Simulates a network outage for clients, or ends it. Peers are not affected. */
   severClients(isSevered: boolean): void;
-  /** From now on it does not keep Node alive. */
+  /** Stops the listeners from keeping the process alive. */
   unref(): void;
-  /** Ends every connection. */
+  /** Closes the listeners and all connections. */
   close(): Promise<void>;
 }
 
@@ -105,7 +105,7 @@ export async function openFrontend(
     const listeners: Listener[] = [];
     for (const url of urls) {
       const { secure } = splitUrl(url);
-      // etcd: one port may serve both, and then has two URLs.
+      // As in etcd, an address that is listed with both schemes serves TLS and plaintext.
       const isMixed = secure && urls.includes(plainUrl(url));
       if (urls.some((other) => other !== url && plainUrl(other) === url)) continue;
       const listener = await listen(url, { tls: secure ? tlsOf() : null, isMixed, limit });
@@ -116,11 +116,11 @@ export async function openFrontend(
   };
   try {
     log.info('configuring peer listeners', { 'listen-peer-urls': config.listenPeerUrls });
-    security.announcePeers();
+    security.logPeerSettings();
     peers = await open(config.listenPeerUrls, security.forPeers, peerLimit);
-    turnAway(peers);
+    rejectPeers(peers);
     log.info('configuring client listeners', { 'listen-client-urls': config.listenClientUrls });
-    security.announceClients();
+    security.logClientSettings();
     const problem = listenerProblem(config);
     if (problem !== null) throw new ListenError(problem);
     const clients = await open(config.listenClientUrls, security.forClients);
@@ -134,14 +134,14 @@ export async function openFrontend(
   }
 }
 
-interface Given {
+interface PartlyOpened {
   readonly log: Log;
   readonly opened: readonly Listener[];
-  /** `null`: it was one of these that could not be opened. */
+  /** The peer listeners, or `null` if opening one of them failed. */
   readonly peers: readonly Listener[] | null;
 }
 
-async function giveUp({ log, opened, peers }: Given, error: unknown): Promise<void> {
+async function giveUp({ log, opened, peers }: PartlyOpened, error: unknown): Promise<void> {
   const reason = { error: error instanceof Error ? error.message : String(error) };
   if (peers === null) log.error('creating peer listener failed', reason);
   for (const listener of [...opened].reverse()) {
@@ -152,12 +152,12 @@ async function giveUp({ log, opened, peers }: Given, error: unknown): Promise<vo
 }
 
 /**
- * For other members until this one knows who it is. They would wait for an answer, and with it keep
- * themselves from starting. One serves all members of a process, and is never closed.
+ * Responds to peers with 503 until this member can serve them. Without a response, their own
+ * startup would block. All members in the process share this server, which is never closed.
  */
 let notReady: HttpServer | null = null;
 
-function turnAway(peers: readonly Listener[]): void {
+function rejectPeers(peers: readonly Listener[]): void {
   notReady ??= createNotReady();
   const onHttp1 = servedBy(notReady);
   for (const listener of peers) listener.serve({ onHttp2: null, onHttp1 });
@@ -192,7 +192,7 @@ function frontendOf(given: Opened): Frontend {
   let gateway: Gateway | null = null;
   let gate: RpcGate | null = null;
   let v2: V2Api | null = null;
-  let end: Ending | null = null;
+  let end: DrainDeadline | null = null;
   let areClientsSevered = false;
   const forClients = opened.filter((listener) => !peers.includes(listener));
   return {
@@ -217,11 +217,11 @@ function frontendOf(given: Opened): Frontend {
       const clientHttp = createHttp(http, 'client');
       const metricsHttp = createHttp(http, 'metrics');
       https.push(clientHttp, metricsHttp);
-      // Node's server keeps account of its connections, and of their timeouts, once it listens;
-      // ours get their connections from elsewhere.
+      // Node's HTTP server tracks connections and their timeouts only after `listening`. These
+      // servers never listen themselves, so emit the event for them.
       for (const server of https) server.emit('listening');
       const split = httpOnly.length > 0;
-      // etcd: only within TLS, and not where HTTP has URLs of its own.
+      // As in etcd, non-gRPC HTTP/2 is served only over TLS and without separate HTTP URLs.
       const onPlain = split ? undefined : plainHandler(http);
       const onHttp2 = reported(
         served,
@@ -256,7 +256,7 @@ function frontendOf(given: Opened): Frontend {
       gateway?.tick(nowMs);
       requestMemory.tick();
       if (end === null) return;
-      // Requests that were under way have left their connections idle meanwhile.
+      // While draining, close the connections whose requests have finished.
       for (const http of https) http.closeIdleConnections();
       end.deadlineMs ??= nowMs + limits.closeGraceMs;
       if (nowMs >= end.deadlineMs) end.giveUp();
@@ -274,7 +274,7 @@ function frontendOf(given: Opened): Frontend {
       gate = null;
     },
     suspendPeers() {
-      turnAway(peers);
+      rejectPeers(peers);
       peerServer?.close();
       for (const listener of peers) {
         listener.sever(true);
@@ -304,16 +304,16 @@ function frontendOf(given: Opened): Frontend {
       });
     },
     async close() {
-      const tell = (msg: string): void => {
+      const logPerListener = (msg: string): void => {
         if (peerServer === null) return;
         for (const listener of peers) log.info(msg, { address: addressOf(listener) });
       };
-      tell('stopping serving peer traffic');
+      logPerListener('stopping serving peer traffic');
       peerServer?.close();
       for (const http of https) http.close();
       await Promise.all(opened.map((listener) => listener.close()));
       given.audit?.close();
-      tell('stopped serving peer traffic');
+      logPerListener('stopped serving peer traffic');
       peerServer = null;
     },
   };
@@ -339,19 +339,19 @@ function addressOf({ url }: Listener): string {
   return url.replace(/^\w+:\/\//, '');
 }
 
-/** What is under way when the member stops may finish until a deadline, which ticks tell. */
-interface Ending {
+/** The grace period for requests in flight at shutdown. The next tick sets the deadline. */
+interface DrainDeadline {
   deadlineMs: number | null;
   readonly giveUp: () => void;
 }
 
-/** A URL advertised with port 0 means the port that was chosen. */
+/** Replaces port 0 in an advertised URL with the port of the first client listener. */
 function withPort(url: string, clients: readonly Listener[]): string {
   const port = clients[0] === undefined ? '' : new URL(clients[0].url).port;
   return url.replace(/:0$/, `:${port}`);
 }
 
-/** The outermost sees every call: what is refused is audited too. */
+/** Builds the chain of gates. Auditing is outermost, so that it also records rejected calls. */
 function gateOf({ config, boundary, audit }: Opened, served: Served): RpcGate {
   const { nameOf, monotonic } = served;
   const { tracer } = served.observation;
@@ -367,7 +367,7 @@ interface Http2Parts {
   readonly served: Served;
   readonly calls: Calls;
   readonly connections: Set<Http2Connection>;
-  /** Requests within TLS that are no calls. */
+  /** Handles non-gRPC HTTP/2 requests on TLS connections. */
   readonly onPlain: Http2Options['onPlain'];
 }
 
@@ -380,7 +380,7 @@ function http2Handler(config: Settings, { served, calls, connections, onPlain }:
     callBufferedBytesMax: limits.streamBufferedBytesMax,
     defer: (fn: () => void) => systemClock.defer(fn),
     monotonic: calls.monotonic,
-    receiving,
+    fairQueue,
     boundary: calls.boundary,
     onClose: (connection: Http2Connection) => connections.delete(connection),
     keepalive: {
@@ -406,7 +406,7 @@ function httpDeps(config: Settings, served: Served, calls: Calls): HttpDeps {
   return {
     gateway: config.enableGrpcGateway ? gateway : null,
     health: createHealth(replica, served.kv, observation.health, served.isDamaged),
-    page: config.extUi ? readPage(BUILT_PAGE) : new Map(),
+    page: config.extUi ? readWebUi(WEB_UI_DIRECTORY) : new Map(),
     cors: config.cors,
     hostWhitelist: config.hostWhitelist,
     isAuthEnabled: () => replica.view().auth.enabled,

@@ -1,4 +1,4 @@
-/** A member of the program or the test kit: `assembleMember` with the ports of this machine. */
+/** Starts a member for the server or the test kit: `assembleMember` with real system I/O. */
 
 import { availableParallelism } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
@@ -10,12 +10,12 @@ import { inertSettings } from '../config/flags.ts';
 import { effective, logLocalAddress, startFields } from '../config/start.ts';
 import { freeze, initialClusterFromName } from '../config/validate.ts';
 import type { Log } from '../log/log.ts';
-import { breathe } from '../platform/clock.ts';
+import { yieldToLoop } from '../platform/clock.ts';
 import { systemDisk } from '../platform/disk.ts';
 import { serviceResolver } from '../platform/hosts.ts';
 import { systemRandom } from '../platform/random.ts';
 import { Wal } from '../wal/wal.ts';
-import { type AssembledMember, assembleMember, closing } from './assembly.ts';
+import { type AssembledMember, assembleMember, closeWithLog } from './assembly.ts';
 import { DamageBoundary } from './damage-boundary.ts';
 import { diskDirectory, memoryDirectory } from './directory.ts';
 import { type Frontend, openFrontend } from './frontend.ts';
@@ -23,50 +23,50 @@ import { type NetworkOptions, systemNetwork } from './network.ts';
 import { Observation } from './observation.ts';
 import type { DataDirectory } from './ports.ts';
 import { openSecurity, type Security } from './security.ts';
-import { type MemoryFolder, openAuth } from './storage.ts';
-import type { Ending } from './supervisor.ts';
+import { type MemoryDataDir, openAuth } from './storage.ts';
+import type { StopMode } from './supervisor.ts';
 
-export interface MemberOptions extends NetworkOptions {
-  /** Where a member in memory keeps its state; `null`: in its data folder. */
-  readonly memory: MemoryFolder | null;
-  /** What stands between this member's replica and its disk; mostly nothing. */
-  readonly over?: (disk: Disk) => Disk;
+interface MemberOptions extends NetworkOptions {
+  /** The storage of an in-memory member; `null` to use the data directory. */
+  readonly memory: MemoryDataDir | null;
+  /** Wraps the replica's disk, so that tests can inject faults. */
+  readonly wrapDisk?: (disk: Disk) => Disk;
   /** Called during `start`, when the member serves its peers and begins to wait for a quorum. */
   readonly onRunning?: (member: Member) => void;
-  /** See `WatchPacer`. Not where the clock may be paused. */
+  /** Enables `WatchPacer`. Must be off if the clock can be paused. */
   readonly pacesWatches?: boolean;
-  /** See `chooseStart`. */
-  readonly foundsTogether?: boolean;
-  /** Hears that the replica has ended, by a broken disk or a bug: the member should end too. */
+  /** All initial members start together, so the "already bootstrapped" check is skipped. */
+  readonly bootstrapsTogether?: boolean;
+  /** Called when a disk failure or a bug has stopped the replica. The member should be closed. */
   readonly onFatal: (error: unknown) => void;
-  /** The cluster has removed this member for good: it should be closed. */
+  /** Called when this member was removed from the cluster. The member should be closed. */
   readonly onRemoved: () => void;
 }
 
-/** A member that listens, and has not looked at its data folder yet. */
+/** A member that has bound its listeners, but has not opened its backend or WAL yet. */
 export interface OpenedMember {
-  /** As listened on, with the ports that were chosen for port 0. */
+  /** The listen URLs, with port 0 replaced by the assigned port. */
   readonly clientUrls: readonly string[];
   readonly peerUrls: readonly string[];
   /**
-   * Resolves when the member has published itself, so that the next linearizable write succeeds;
-   * a cluster of several must have a quorum for that. Closes the listeners when it fails.
+   * Resolves when the member has published itself and can serve writes, which requires a quorum.
+   * Closes the listeners if it fails.
    */
   start(config: Settings): Promise<Member>;
   close(): Promise<void>;
 }
 
 export interface Member extends AssembledMember {
-  /** As listened on, with the ports that were chosen for port 0. */
+  /** The listen URLs, with port 0 replaced by the assigned port. */
   readonly clientUrls: readonly string[];
   readonly peerUrls: readonly string[];
-  /** From now on it does not keep Node alive. */
+  /** Stops the listeners from keeping the process alive. */
   unref(): void;
-  /** Clients, and nobody else, find the network down, or up again. */
+  /** Simulates a network outage for clients, or ends it. Peers are not affected. */
   severClients(isSevered: boolean): void;
 }
 
-export type { Ending };
+export type { StopMode };
 
 export async function openMember(options: MemberOptions): Promise<OpenedMember> {
   const { clock, log } = options;
@@ -79,28 +79,30 @@ export async function openMember(options: MemberOptions): Promise<OpenedMember> 
     clientUrls: frontend.clientUrls,
     peerUrls: frontend.peerUrls,
     async start(config) {
-      const found = await foundSettings(options, config, stopping).catch(async (error: unknown) => {
-        await closing({ config, log }, () => frontend.close());
-        throw error;
-      });
-      const observation = new Observation(found, log, boundary);
-      const given = { ...options, config: found };
+      const resolved = await resolveSettings(options, config, stopping).catch(
+        async (error: unknown) => {
+          await closeWithLog({ config, log }, () => frontend.close());
+          throw error;
+        },
+      );
+      const observation = new Observation(resolved, log, boundary);
+      const given = { ...options, config: resolved };
       const { clientUrls, peerUrls, unref, severClients } = frontend;
       const listening = (member: AssembledMember): Member =>
         Object.assign(member, { clientUrls, peerUrls, unref, severClients });
       const member = await assembleMember({
-        config: found,
+        config: resolved,
         clock,
         random: systemRandom,
-        breathe,
+        yieldToLoop,
         directory: directoryOf(given),
         network: systemNetwork(given, { frontend, security, boundary, observation }),
-        openAuth: () => openAuth(found, clock, log),
+        openAuth: () => openAuth(resolved, clock, log),
         heapBytes: getHeapStatistics().heap_size_limit,
         log,
         boundary,
         observation,
-        foundsTogether: options.foundsTogether ?? false,
+        bootstrapsTogether: options.bootstrapsTogether ?? false,
         pacesWatches: options.pacesWatches ?? false,
         stopping,
         onRunning: (running) => options.onRunning?.(listening(running)),
@@ -131,7 +133,7 @@ async function openListeners(
   try {
     return await openFrontend(config, log, security, boundary);
   } catch (error) {
-    await closing({ config, log }, async () => {});
+    await closeWithLog({ config, log }, async () => {});
     throw error;
   }
 }
@@ -141,19 +143,24 @@ export async function startMember(options: MemberOptions): Promise<Member> {
   return opened.start(options.config);
 }
 
-function directoryOf({ config, log, memory, over = (disk) => disk }: MemberOptions): DataDirectory {
+function directoryOf({
+  config,
+  log,
+  memory,
+  wrapDisk = (disk) => disk,
+}: MemberOptions): DataDirectory {
   const directory = memory === null ? diskDirectory(config, log) : memoryDirectory(config, memory);
   return {
     ...directory,
     async open(onDamage) {
-      const folder = await directory.open(onDamage);
-      return { ...folder, disk: over(folder.disk) };
+      const dataDir = await directory.open(onDamage);
+      return { ...dataDir, disk: wrapDisk(dataDir.disk) };
     },
   };
 }
 
-/** The settings that the member starts with, told in the log. */
-async function foundSettings(
+/** Resolves and logs the settings that the member starts with. */
+async function resolveSettings(
   { log, memory }: MemberOptions,
   given: Settings,
   { signal }: AbortController,
@@ -186,9 +193,8 @@ async function foundSettings(
 }
 
 /**
- * Who founds the cluster, where the settings do not list them but say how to find out: the same
- * settings with --initial-cluster, and the token that goes into ids, filled in. For a member
- * without a log. Rejects with `BootstrapError`.
+ * Fills in `--initial-cluster` for a member without a WAL that uses DNS or v3 discovery. With v3
+ * discovery it also sets the cluster token, from which IDs derive. Rejects with `BootstrapError`.
  */
 async function withInitialCluster(
   config: Settings,
@@ -196,7 +202,7 @@ async function withInitialCluster(
   log: Log,
 ): Promise<Settings> {
   if (config.discoveryEndpoints.length > 0) {
-    // etcd: a cluster of this member alone, until the discovery service names the others.
+    // As in etcd, the cluster lists only this member until discovery finds the others.
     const initialCluster = initialClusterFromName(config.name, config.initialAdvertisePeerUrls);
     return freeze({ ...config, initialCluster, initialClusterToken: config.discoveryToken });
   }

@@ -1,4 +1,4 @@
-/** The real network as a member's port: its listeners, and HTTP or TLS to the other members. */
+/** Implements `MemberNetwork` with real listeners, and HTTP or HTTPS connections to peers. */
 
 import type { Socket } from 'node:net';
 import type { Boundary } from '../base/boundary.ts';
@@ -23,17 +23,17 @@ import type { Security } from './security.ts';
 export interface NetworkOptions {
   readonly config: Settings;
   readonly log: Log;
-  /** The member's time. Connections of clients live in the time of the process. */
+  /** The member's clock. Client connections use the system clock instead. */
   readonly clock: Clock;
-  /** What stands between this member and the way to the others; mostly nothing. */
-  readonly between: (peers: Peers) => Peers;
-  /** The same between its clients and this member. */
+  /** Wraps the Raft transport, so that tests can inject faults. */
+  readonly wrapPeers: (peers: Peers) => Peers;
+  /** Wraps the gate that client calls pass through, so that tests can inject faults. */
   readonly before?: (gate: RpcGate) => RpcGate;
-  /** The same around its requests to other members, which do not go through Raft. */
+  /** Wraps non-Raft requests to peers, so that tests can inject faults. */
   readonly aroundRequest?: AroundRequest | undefined;
   /** Called with each client connection, after any TLS handshake and before it is served. */
   readonly onClient?: (socket: Socket) => void;
-  /** See `Pacer`. Not where time may stand still. */
+  /** Lets `Pacer` delay messages. Must be off if the clock can be paused. */
   readonly holdsCommits?: boolean;
 }
 
@@ -44,7 +44,7 @@ interface Listening {
   readonly observation: Observation;
 }
 
-/** etcd: beside an election timeout, how long a connection to another member may take. */
+/** As in etcd, the peer dial timeout is this plus the election timeout. */
 const DIAL_BASE_MS = 1000;
 
 export function systemNetwork(options: NetworkOptions, listening: Listening): MemberNetwork {
@@ -76,7 +76,7 @@ export function systemNetwork(options: NetworkOptions, listening: Listening): Me
         onRemote,
       });
       return {
-        peers: options.between(transport),
+        peers: options.wrapPeers(transport),
         serve: (api) => frontend.servePeers(createPeerServer(transport, api)),
       };
     },

@@ -42,7 +42,7 @@ it('shows each alarm as 1, and as 0 once it is cleared', async () => {
   metrics.close();
 });
 
-it('says when a request that was applied did not fit', () => {
+it('logs when an applied request exceeds the quota', () => {
   const { log, lines } = recorded();
   logQuotaExceeded(65_536, log);
   expect(lines).toEqual([

@@ -1,6 +1,6 @@
 /**
- * What a member tells about itself while it works: metrics under etcd's names and etcd's log lines.
- * Cheap counters are kept here; gauges are read from the parts when somebody scrapes.
+ * A member's metrics and log lines, with etcd's names and messages. Counters are updated as events
+ * occur. Most gauges are read from the member's components on each scrape.
  */
 
 import type { Boundary } from '../base/boundary.ts';
@@ -11,7 +11,7 @@ import { AlarmType } from '../codec/gen/etcdserverpb.ts';
 import { methodSchemas } from '../codec/gen/methods.ts';
 import type { Settings } from '../config/flags.ts';
 import { featureGateNames, featureGateSpecs, gateEnabled } from '../config/kinds.ts';
-import { shownArguments } from '../config/note.ts';
+import { redactedArguments } from '../config/note.ts';
 import { DEFAULT_QUOTA_BYTES, effective, shownQuota } from '../config/start.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
@@ -34,7 +34,7 @@ import type { Method } from '../server/calls/rpc.ts';
 import { RequestStats, SlowRequests } from '../server/calls/slow-requests.ts';
 import { openTracer, type Tracer } from '../server/calls/tracing.ts';
 import type { HealthObserver } from '../server/http/health.ts';
-import type { KvObserver, MaintenanceObserver, WatchObserver } from '../server/services/basis.ts';
+import type { KvObserver, MaintenanceObserver, WatchObserver } from '../server/services/context.ts';
 import type { WatchService } from '../server/services/watch.ts';
 import type { DefragmentationObserver } from '../upkeep/defragmentation.ts';
 import type { DatabaseSize } from '../upkeep/space.ts';
@@ -54,7 +54,7 @@ export class Observation {
   readonly maintenance: MaintenanceObserver;
   readonly watch: WatchObserver;
   readonly defragmentation: DefragmentationObserver;
-  /** `null` unless traces are wanted. */
+  /** `null` unless tracing is enabled. */
   readonly tracer: Tracer | null;
   readonly #metrics: Metrics;
   #rendering: Promise<string> | null = null;
@@ -124,7 +124,7 @@ export class Observation {
         reason: repaired.reason,
       });
     }
-    this.#logBeginning(started, ids);
+    this.#logStart(started, ids);
     logQuota(this.#config, this.#log);
     this.#metrics.server.id.with({ server_id: hexId(memberId) }).set(1);
   }
@@ -133,7 +133,7 @@ export class Observation {
     return this.#boundary.observer('observation', peerObserver(this.#metrics, memberId));
   }
 
-  #logBeginning({ forced, restarted, raft }: Bootstrapped, ids: LogFields): void {
+  #logStart({ forced, restarted, raft }: Bootstrapped, ids: LogFields): void {
     const commit = { 'commit-index': raft.commit };
     if (forced === null) {
       if (restarted) this.#log.info('restarting local member', { ...ids, ...commit });
@@ -153,7 +153,7 @@ export class Observation {
     });
   }
 
-  /** The leader was asked to promote a learner. */
+  /** Counts the outcome of a learner promotion. */
   promoted(error: EtcdError | null): void {
     countPromotion(this.#metrics, error);
   }
@@ -162,7 +162,7 @@ export class Observation {
     showSpaceWarning(this.#metrics, isActive);
   }
 
-  /** From here on a scrape reads these parts. */
+  /** Sets the components from which scrapes read their gauges. */
   observe(parts: Observed): void {
     this.#stopObserving?.();
     this.#stopObserving = this.#metrics.onScrape(() => readGauges(this.#metrics, parts));
@@ -187,7 +187,7 @@ export class Observation {
     return this.#metrics.registry();
   }
 
-  /** Who asks while the text is made gets the same one: many who ask at once cost no more. */
+  /** Renders the metrics. Concurrent scrapes share one rendering. */
   renderMetrics(): Promise<string> {
     this.#rendering ??= this.#metrics.render().finally(() => {
       this.#rendering = null;
@@ -195,7 +195,7 @@ export class Observation {
     return this.#rendering;
   }
 
-  /** Waits for the collector of traces, as long as an export may take. */
+  /** Waits for pending traces to be exported, up to the export timeout. */
   async close(): Promise<void> {
     await this.tracer?.close();
     this.#metrics.close();
@@ -210,19 +210,19 @@ const GRPC_TYPES = {
 
 function grpcMethods(): readonly GrpcMethod[] {
   return methodSchemas.map(({ service, name, kind }) => {
-    // etcd: series of the lock and election services begin with their first calls.
+    // As in etcd, lock and election series appear only on first use. So do those of extensions.
     const preset = !/^(v3|extpb)/.test(service);
     return { service, method: name, type: GRPC_TYPES[kind], preset };
   });
 }
 
-/** etcd: an fsync beyond a second is worth a line. */
+/** An fsync that takes longer than this logs a warning, as in etcd. */
 const SLOW_SYNC_SECONDS = 1;
 
 function walObserver({ disk, snap }: Metrics, log: Log): WalObserver {
   return {
     snapshotSaved(seconds) {
-      // etcd: a file of its own; here it is the mark in the log, a write and an fsync.
+      // etcd times writing a snapshot file. Here it is the write and fsync of the WAL record.
       snap.saveTotalDurationSeconds.observe(seconds);
       snap.fsyncDurationSeconds.observe(seconds);
     },
@@ -242,7 +242,7 @@ function walObserver({ disk, snap }: Metrics, log: Log): WalObserver {
   };
 }
 
-/** One series per kind of request and outcome, looked up once; labelled as etcd does. */
+/** Caches one series per request kind and outcome, with etcd's labels. */
 function perKind<I>(make: (label: string, success: string) => I): (kind: string, ok: boolean) => I {
   const made = (ok: boolean) => {
     const known = new Map<string, I>();
@@ -259,7 +259,7 @@ function perKind<I>(make: (label: string, success: string) => I): (kind: string,
   return (kind, ok) => (ok ? succeeded : failed)(kind);
 }
 
-/** Entries that Raft itself needs are no requests. */
+/** No-op and configuration change entries do not count as requests. */
 function isRequest(kind: string): boolean {
   return kind !== 'noop' && kind !== 'confChange';
 }
@@ -272,7 +272,7 @@ function kvObserver({ server }: Metrics, slow: SlowRequests): KvObserver {
   );
   return {
     rangeRead: (seconds, ok) => (ok ? read : failed()).observe(seconds),
-    readAnswered: (kind, seconds, ok) => answered(kind, ok).observe(seconds),
+    readServed: (kind, seconds, ok) => answered(kind, ok).observe(seconds),
     rangeDone: (request, found, ms) => slow.rangeRead(request, found, ms),
     txnDone: (request, outcome, ms) => slow.txnRead(request, outcome, ms),
   };
@@ -296,7 +296,7 @@ function replicaObserver(
   return {
     rowsFlushed(seconds) {
       disk.backendCommitDurationSeconds.observe(seconds);
-      // The other phases of a commit, spill and rebalance, are those of a B+tree.
+      // etcd's other commit phases, spill and rebalance, exist only in a B+tree.
       disk.backendCommitWriteDurationSeconds.observe(seconds);
     },
     entryApplied(applied, seconds, entry) {
@@ -304,7 +304,7 @@ function replicaObserver(
       for (const { level, msg, fields } of notes ?? []) log[level](msg, fields);
       if (!isRequest(kind)) return;
       const ok = !(result instanceof EtcdError);
-      // etcd: a compaction that is too late does no harm.
+      // As in etcd, the `compacted` error counts as a success.
       applyDuration(kind, ok || result === errors.compacted).observe(seconds);
       if (ok) countLease(lease, kind, result);
       slow.applied(applied, entry, seconds);
@@ -332,13 +332,14 @@ function replicaObserver(
     readIndexFailed() {
       server.readIndexesFailedTotal.inc();
     },
-    requestAnswered(kind, seconds) {
-      // etcd: a refusal counts as a success here.
+    requestCompleted(kind, seconds) {
+      // As in etcd, a request that was applied with an error counts as a success here.
       if (isRequest(kind)) answered(kind, true).observe(seconds);
     },
     proposalFailed() {
       server.proposalsFailedTotal.inc();
     },
+    campaignRefused: (reason, term) => log.info('cannot campaign', { term, reason }),
     messageRefused({ type, from }, error) {
       log.error('refused Raft message', { type, from: hexId(from), error });
     },
@@ -378,7 +379,7 @@ function callObserver({ grpc, network, server }: Metrics, stats: RequestStats): 
     }
     return known;
   };
-  /** Clients rarely differ in version, so the last counter is kept. */
+  /** Caches the last counter, because clients rarely differ in API version. */
   const requestsOf = (type: 'unary' | 'stream') => {
     let version = 'unknown';
     let counter = server.clientRequestsTotal.with({ type, client_api_version: version });
@@ -410,8 +411,8 @@ function callObserver({ grpc, network, server }: Metrics, stats: RequestStats): 
       network.clientGrpcSentBytesTotal.value += bytes;
     },
     handled(method, code: Code, seconds) {
-      // What is counted are attempts: an answer to a call that failed too, and the one that found
-      // the end of a caller's requests.
+      // etcd counts attempts to send and receive. That includes the response to a failed unary
+      // call, and the read that finds the end of a request stream.
       if (method.kind === 'unary' && code !== Code.OK) of(method).sent++;
       if (method.kind === 'bidi') of(method).received++;
       of(method).handled(code, seconds);
@@ -450,7 +451,7 @@ function readGauges(metrics: Metrics, { replica, size, watch }: Observed): void 
   showAlarms(metrics, replica.view().alarms);
   if (clusterVersion !== '') {
     const shown = clusterVersion.split('.').slice(0, 2).join('.');
-    // etcd: the version before stays, with 0.
+    // As in etcd, the series of earlier versions remain, with the value 0.
     for (const [, version] of server.clusterVersion.entries()) version.set(0);
     server.clusterVersion.with({ cluster_version: shown }).set(1);
   }
@@ -472,7 +473,7 @@ function readGauges(metrics: Metrics, { replica, size, watch }: Observed): void 
   mvcc.dbTotalSizeInUseInBytes.set(size.inUse);
 }
 
-/** etcd's lines about elections; harnesses and operators wait for them. */
+/** Logs role and leader changes with etcd's messages, which harnesses and operators wait for. */
 function createRoleLog(log: Log): (role: Role, self: MemberId) => void {
   const raftLog = log.named('raft');
   let before: Role | null = null;
@@ -496,7 +497,7 @@ function createRoleLog(log: Log): (role: Role, self: MemberId) => void {
   };
 }
 
-/** Looks up a series once per member: bytes are counted for every message. */
+/** Caches one series per member, because bytes are counted for every message. */
 function perMember<I>(make: (id: string) => I): (id: MemberId) => I {
   const known = new Map<MemberId, I>();
   return (id) => {
@@ -509,7 +510,7 @@ function perMember<I>(make: (id: string) => I): (id: MemberId) => I {
   };
 }
 
-/** What happens between members, in etcd's `etcd_network_*` families. */
+/** Records peer traffic in etcd's `etcd_network_*` metrics. */
 function peerObserver(metrics: Metrics, local: MemberId): PeerObserver {
   const { network, server, snap } = metrics;
   const sentBytes = perMember((To) => network.peerSentBytesTotal.with({ To }));
@@ -538,7 +539,7 @@ function peerObserver(metrics: Metrics, local: MemberId): PeerObserver {
     },
     snapshotReceiveStarted(from) {
       network.snapshotReceiveInflightsTotal.with({ From: hexId(from) }).inc();
-      // A state is loaded while it arrives.
+      // A snapshot is loaded as it arrives, so receiving it counts as applying it.
       server.snapshotApplyInProgressTotal.set(1);
     },
     snapshotReceived(from, ok, seconds) {
@@ -573,18 +574,18 @@ function watchObserver({ server }: Metrics): WatchObserver {
   };
 }
 
-/** Whether the warning level below the quota has been reached. */
+/** Sets the gauge that shows whether the database has reached the space warning level. */
 function showSpaceWarning({ disk }: Metrics, isActive: boolean): void {
   disk.spaceWarning.with({}).set(Number(isActive));
 }
 
-/** etcd: the label is the text of its own error, where the one that clients see is another. */
+/** etcd labels these failures with its internal error messages, not those that clients get. */
 const REASONS: ReadonlyMap<EtcdError, string> = new Map([
   [errors.memberNotFound, 'membership: ID not found'],
   [errors.memberNotLearner, 'membership: can only promote a learner member'],
 ]);
 
-/** etcd: one who does not lead asks the leader, and counts nothing. */
+/** As in etcd, `notLeader` is not a failure, because the request is forwarded to the leader. */
 function countPromotion({ server }: Metrics, error: EtcdError | null): void {
   if (error === null) server.learnerPromoteSuccesses.inc();
   else if (error !== errors.notLeader) {
@@ -592,7 +593,7 @@ function countPromotion({ server }: Metrics, error: EtcdError | null): void {
   }
 }
 
-/** etcd: a larger quota is only warned about. */
+/** A larger quota is allowed but logs a warning, as in etcd. */
 const QUOTA_BYTES_MAX = 8 * 1024 * 1024 * 1024;
 
 function logQuota({ quotaBackendBytes: bytes }: Settings, log: Log): void {
@@ -613,7 +614,7 @@ function logQuota({ quotaBackendBytes: bytes }: Settings, log: Log): void {
   log.info('enabled backend quota', fields);
 }
 
-/** etcd: the size is shown as it was configured, and the error is not the one that clients get. */
+/** As etcd does, logs the quota as configured, and an error other than the one clients get. */
 export function logQuotaExceeded(quotaBackendBytes: number, log: Log): void {
   log.warn('message exceeded backend quota; raising alarm', {
     ...sized('quota-size', quotaBackendBytes),
@@ -700,7 +701,7 @@ function defragmentationObserver(
   };
 }
 
-/** A number of bytes, and the same for people. */
+/** Returns two log fields for a size: in bytes, and in human-readable form. */
 function sized(name: string, bytes: number): LogFields {
   return { [`${name}-bytes`]: bytes, [name]: humanBytes(bytes) };
 }
@@ -709,8 +710,8 @@ function sized(name: string, bytes: number): LogFields {
 export function debugVars(replica: Replica): string {
   const status = replica.raftStatus();
   const entries: Record<string, unknown> = {
-    cmdline: shownArguments(process.argv),
-    // etcd: 0 where the limit cannot be known.
+    cmdline: redactedArguments(process.argv),
+    // As in etcd, 0 means that the limit is unknown.
     file_descriptor_limit: openFilesLimit() ?? 0,
     'raft.status': {
       id: hexId(replica.memberId),

@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import { putRequest } from '../../test/support/put-request.ts';
 import { type Services, startServices } from '../../test/support/services.ts';
-import { NOBODY } from '../auth/identity.ts';
+import { ANONYMOUS_IDENTITY } from '../auth/identity.ts';
 import { errors } from '../base/errors.ts';
 import type { LeaseId, MemberId } from '../base/types.ts';
 import { createPrimaryLeases } from '../cluster/leases.ts';
@@ -28,7 +28,7 @@ beforeEach(async () => {
   const { replica, store, clock } = services;
   api = createPeerApi({
     replica,
-    access: { admin: async () => NOBODY },
+    access: { admin: async () => ANONYMOUS_IDENTITY },
     cluster: {
       async memberPromote({ id }, caller) {
         promoted.push([id, caller?.metadata('token') ?? null]);
@@ -48,26 +48,26 @@ beforeEach(async () => {
   await services.run(services.kv.put(putRequest('a', 'v', lease)));
 });
 
-describe('another member', () => {
-  it('learns who the members are', () => {
+describe('the peer API', () => {
+  it('returns the member list', () => {
     const { memberId } = services.replica;
     const own = `{"id":${memberId},"peerURLs":["http://127.0.0.1:2380"],"name":"one"}`;
     expect(api.members()).toBe(`[${own}]\n`);
     expect(api.clusterId).toBe(services.replica.clusterId);
   });
 
-  it('learns the versions', () => {
+  it('returns the versions', () => {
     const undecided = '{"etcdserver":"3.7.5","etcdcluster":"not_decided","storage":"unknown"}';
     expect(api.version()).toBe(undecided);
   });
 
-  it('has a learner promoted in the name of its caller', async () => {
+  it('promotes a learner with the auth token of the caller', async () => {
     const list = '[{"id":17293822569102704641,"peerURLs":["http://b:1"],"isLearner":true}]\n';
     expect(await api.promote(LEARNER.id, 'secret')).toBe(list);
     expect(promoted).toEqual([[LEARNER.id, 'secret']]);
   });
 
-  it('has leases renewed', async () => {
+  it('renews leases', async () => {
     await services.clock.advance(5000);
     expect(await api.leaseKeepAlive(lease)).toBe(10);
     expect(await api.leaseTimeToLive(lease, true)).toEqual({
@@ -78,13 +78,13 @@ describe('another member', () => {
     expect(await api.leaseTimeToLive(lease, false)).toEqual({ ttl: 10, grantedTtl: 10, keys: [] });
   });
 
-  it('is told of leases that are missing', async () => {
+  it('rejects with leaseNotFound for a missing lease', async () => {
     const none = 8n as LeaseId;
     await expect(api.leaseKeepAlive(none)).rejects.toBe(errors.leaseNotFound);
     await expect(api.leaseTimeToLive(none, true)).rejects.toBe(errors.leaseNotFound);
   });
 
-  it('is told when this member does not keep the time', async () => {
+  it('rejects lease requests unless this member is the primary lessor', async () => {
     services.member.state.lessor.demote();
     await expect(api.leaseKeepAlive(lease)).rejects.toBe(errors.notPrimaryLessor);
     await expect(api.leaseTimeToLive(lease, true)).rejects.toBe(errors.notPrimaryLessor);
@@ -92,19 +92,19 @@ describe('another member', () => {
     await expect(api.leaseTimeToLive(8n as LeaseId, true)).rejects.toBe(errors.notPrimaryLessor);
   });
 
-  it('waits until what is committed is applied, for a second', async () => {
+  it('times out if committed entries are not applied within a second', async () => {
     services.replica.whenApplied = () => Promise.reject(errors.timeoutWaitAppliedIndex);
     await expect(api.leaseKeepAlive(lease)).rejects.toBe(errors.timeoutWaitAppliedIndex);
     await expect(api.leaseTimeToLive(lease, true)).rejects.toBe(errors.timeoutWaitAppliedIndex);
   });
 
-  it('compares hashes', async () => {
+  it('serves HashKV', async () => {
     const hash = await services.run(api.hashKv(0));
     expect(hash).toMatchObject({ hashRevision: 2, compactRevision: -1 });
     await expect(services.run(api.hashKv(9))).rejects.toBe(errors.futureRev);
   });
 
-  it('learns whether there is a downgrade, from a member that is up to date', async () => {
+  it('returns the downgrade status after a linearizable read', async () => {
     expect(await services.run(api.downgradeEnabled())).toBe(false);
     const started = { enabled: true, ver: '3.6.0' };
     await services.run(services.replica.propose('downgradeInfoSet', started));

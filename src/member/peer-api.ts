@@ -1,7 +1,6 @@
 /**
- * What other members ask this one over the peer port beside Raft: who belongs to the cluster, what
- * the primary lessor knows, hashes to compare, promotions. It knows nothing of HTTP: answers are
- * values or texts, refusals are errors of the catalogue.
+ * Implements the non-Raft endpoints of the peer port: the member list, versions, leases, hashes and
+ * promotions. `peer/server.ts` handles HTTP. Failures are `EtcdError`s.
  */
 
 import { errors } from '../base/errors.ts';
@@ -15,7 +14,7 @@ import { versionText } from '../server/http/http.ts';
 import type { ClusterService } from '../server/services/cluster.ts';
 import type { Maintenance } from '../server/services/maintenance.ts';
 
-export interface PeerApiDeps {
+interface PeerApiDeps {
   readonly replica: Pick<Replica, 'clusterId' | 'readBarrier'> & {
     view(): {
       readonly members: { list(): readonly Member[] };
@@ -49,7 +48,8 @@ export function createPeerApi(deps: PeerApiDeps): PeerApi {
     },
 
     async leaseKeepAlive(id) {
-      // etcd: here it waits in any case, for it does not know whose request this is.
+      // As in etcd, a forwarded renewal always waits for committed entries, which may hold the
+      // grant.
       await primary.caughtUp();
       const ttl = await primary.renew(id);
       if (ttl === 0) throw errors.leaseNotFound;

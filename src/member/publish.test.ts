@@ -3,11 +3,11 @@ import { LoneReplica } from '../../test/support/lone-replica.ts';
 import { pause } from '../base/ports.ts';
 import { publish } from './publish.ts';
 
-it('tells again what has got no answer, but was carried out', async () => {
+it('retries a proposal that was applied without a response', async () => {
   const { replica, clock } = await LoneReplica.start();
   let attempts = 0;
   const clusterVersion = {
-    // The first entry came with a whole state: nobody hears that it was applied.
+    // The first entry arrives inside a snapshot, so its proposal never resolves.
     publish: () => (++attempts === 1 ? new Promise<void>(() => {}) : Promise.resolve()),
     publishForm: async () => 'v3' as const,
     decide: () => Promise.resolve(),
@@ -15,7 +15,7 @@ it('tells again what has got no answer, but was carried out', async () => {
   const urls = ['http://127.0.0.1:2379'];
   const published = publish({ replica, clock }, clusterVersion, { name: 'one' }, urls);
   await clock.settle();
-  // Until it is done, the member serves nobody.
+  // The member serves no clients until it has published.
   await clock.advance(1500);
   expect(attempts).toBe(2);
   await published;

@@ -1,4 +1,4 @@
-/** How a member makes itself known to its cluster, after which clients may come. */
+/** Publishes a member's name and client URLs through Raft, which precedes serving clients. */
 
 import { EtcdError, errors } from '../base/errors.ts';
 import { type Clock, pause } from '../base/ports.ts';
@@ -9,10 +9,10 @@ import type { Replica } from '../replica/replica.ts';
 
 const RETRY_MS = 100;
 /**
- * An attempt can succeed without an answer: when this member is far behind, its entry may lie in
- * the state that it receives as a whole. Telling the same again does no harm.
+ * How long to wait before proposing again. A lagging member may never see its proposal applied,
+ * because the entry can reach it inside a snapshot. Publishing is idempotent.
  */
-const ANSWER_MS_MAX = 1000;
+const RESPONSE_MS_MAX = 1000;
 
 interface Publisher {
   readonly replica: Pick<Replica, 'stopping' | 'view'>;
@@ -20,9 +20,9 @@ interface Publisher {
 }
 
 /**
- * etcd: a member tells its name and client URLs, and tries until it is stopped: without a quorum an
- * attempt times out. A cluster of one decides its version at once, so that it is there for the
- * first client.
+ * Publishes the member's name and client URLs. As in etcd, it retries until the member stops, since
+ * attempts time out without a quorum. A single-member cluster also sets its cluster version now, so
+ * that the first client sees it.
  */
 export async function publish(
   member: Publisher,
@@ -40,8 +40,8 @@ export async function publish(
     failure = error;
     isSettled = true;
   };
-  await persistently(member, async () => {
-    // Outside the retry timer, because this may wait as long for a silent member.
+  await retryUntilDone(member, async () => {
+    // This runs before the retry timer starts, since an unresponsive member would use it all up.
     const form = isSettled ? null : await clusterVersion.publishForm();
     if (form !== null && !isSettled) {
       const ended = new AbortController();
@@ -51,7 +51,7 @@ export async function publish(
           isSettled = true;
         }, onError)
         .finally(() => ended.abort());
-      await pause(clock, ANSWER_MS_MAX, ended.signal);
+      await pause(clock, RESPONSE_MS_MAX, ended.signal);
     }
     return isSettled;
   });
@@ -64,7 +64,7 @@ export async function publish(
   if (failure !== null) throw failure;
   const isAlone = replica.view().members.list().length === 1;
   if (!isAlone || replica.view().clusterVersion !== '') return;
-  await persistently(member, async () => {
+  await retryUntilDone(member, async () => {
     await clusterVersion.decide();
     return true;
   });
@@ -76,14 +76,14 @@ export async function publish(
  */
 export function whenPeersKnown(replica: Replica, clock: Clock): Promise<void> {
   const { commit } = replica;
-  return persistently({ replica, clock }, async () => {
+  return retryUntilDone({ replica, clock }, async () => {
     await replica.whenApplied(commit);
     return replica.remotes.length > 0 || replica.view().members.list().length > 0;
   });
 }
 
-/** Until an attempt says that it has succeeded. Rejects when the member is stopped. */
-async function persistently(
+/** Retries until `attempt` returns true. Rejects on a permanent error or if the member stops. */
+async function retryUntilDone(
   { replica: { stopping }, clock }: Publisher,
   attempt: () => Promise<boolean>,
 ): Promise<void> {
@@ -94,7 +94,7 @@ async function persistently(
       if (!isTransient(error)) throw error;
     }
     if (stopping.aborted) throw errors.stopped;
-    // A refusal comes at once: without a pause nothing else would get its turn.
+    // An attempt can fail immediately, so retrying without a pause would starve the event loop.
     await pause(clock, RETRY_MS, stopping);
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Rebuilds a backend with the help of peers: from the rows that it lacks if they can supply those,
- * or from a whole snapshot, whichever is there first.
+ * Rebuilds a backend from peers. It requests both the lost rows and a full snapshot, and uses
+ * whichever arrives first.
  */
 
 import { bucketRange, buckets, keyInBucket } from '../base/buckets.ts';
@@ -16,26 +16,26 @@ import type { Peers } from '../raft/peers.ts';
 import {
   compareLostRevisions,
   compareRevisions,
+  type EvidenceSources,
   Mismatch,
   type Proof,
-  type Witnesses,
 } from '../repair/evidence.ts';
-import { Gathering } from '../repair/gather.ts';
+import { RowFetcher } from '../repair/gather.ts';
 import type { KeyIndex } from '../repair/lost-rows.ts';
 import type { Merge } from '../repair/merge.ts';
-import { pageOfRemains } from '../repair/pages.ts';
+import { pageOfDamagedBackend } from '../repair/pages.ts';
 import { compareHashes } from '../repair/peer-hashes.ts';
 import { type Donors, RowExchange } from '../repair/row-exchange.ts';
 import { walReach } from '../repair/wal-reach.ts';
-import { changed } from '../replica/force-new-cluster.ts';
+import { confStateAfter } from '../replica/force-new-cluster.ts';
 import { memberOf } from '../replica/members.ts';
 import type { Rebuilding } from '../replica/replay.ts';
 import { type Fetched, fetchState } from '../replica/state-fetch.ts';
 import type { Recovered } from '../wal/wal.ts';
-import { catchUp, type Site, type SiteOptions } from './rebuild-site.ts';
+import { catchUp, type Staging, type StagingOptions } from './rebuild-site.ts';
 import { WITHOUT_QUORUM } from './repair-advice.ts';
 
-export interface PeerOptions extends SiteOptions {
+export interface PeerOptions extends StagingOptions {
   readonly keyIndex: KeyIndex;
   readonly peerClient: Pick<PeerClient, 'members' | 'hashKv'>;
   /** Creates a transport that serves the peer port. */
@@ -53,10 +53,10 @@ const REMINDER_MS = 60_000;
 const WAITING = 'waiting for a snapshot from a peer; if none is left, restore a backup';
 const GATHERED = Symbol('the lost rows are there');
 
-/** Waits for peers until it is aborted. `null`: there are none, or all have sent a wrong state. */
+/** Waits for peers until aborted. Returns `null` if there are none, or all sent bad snapshots. */
 export async function fromPeers(
   options: PeerOptions,
-  site: Site,
+  site: Staging,
   givenMerge: Merge | null,
   damage: Error,
 ): Promise<Proof | null> {
@@ -86,14 +86,14 @@ interface Cluster {
   /** The other members according to the WAL. */
   readonly named: readonly MemberId[] | null;
   readonly stored: PeerUrls;
-  /** Of those that were admitted. */
+  /** The peer URLs of the members that `connect` has admitted. */
   readonly urls: Map<MemberId, readonly string[]>;
   readonly distrusted: Set<MemberId>;
 }
 
 interface Attempt {
   readonly options: PeerOptions;
-  readonly site: Site;
+  readonly site: Staging;
   readonly cluster: Cluster;
   readonly recovered: Recovered;
   readonly merge: Merge | null;
@@ -105,14 +105,14 @@ async function attempt(
 ): Promise<Proof | typeof GATHERED | null> {
   const { options, site, cluster, recovered } = given;
   const { exchange, members } = connect(given);
-  const over = new AbortController();
-  const signal = AbortSignal.any([options.signal, over.signal]);
+  const finished = new AbortController();
+  const signal = AbortSignal.any([options.signal, finished.signal]);
   const { digest, position } = site.witnesses;
-  // If replaying this member's log has gone wrong, the state has to be beyond what it applied.
+  // After a mismatch, WAL replay is suspect, so the snapshot must cover all that was applied.
   const applied = site.mismatch === null ? 0 : Math.max(digest?.index ?? 0, position?.index ?? 0);
   const index = Math.max(1, recovered.snapshot.index, applied);
   let oldest = index;
-  const end = (reason: unknown): void => over.abort(reason);
+  const end = (reason: unknown): void => finished.abort(reason);
   const gathering = gather(given, exchange, signal, (older) => {
     oldest = Math.min(oldest, older);
   }).then(() => end(GATHERED), end);
@@ -131,7 +131,7 @@ async function attempt(
     if (error === GATHERED) return GATHERED;
     throw error;
   } finally {
-    over.abort();
+    finished.abort();
     stopReminding();
     await gathering;
     await exchange.peers.close();
@@ -140,8 +140,8 @@ async function attempt(
 }
 
 /**
- * Resolves once peers have supplied all lost rows. Meanwhile `onUsable` hears of donors' indexes
- * from which the WAL continues.
+ * Resolves once peers have supplied all lost rows. Meanwhile it calls `onUsable` with the index of
+ * any older snapshot that a donor could send and the local WAL can bring up to date.
  */
 async function gather(
   { options, site, recovered, merge }: Attempt,
@@ -151,17 +151,17 @@ async function gather(
 ): Promise<void> {
   const { clock, config, disk, keyIndex } = options;
   const walReaches = walReach(disk, effective(config).walDir, recovered.wal);
-  const patientUntilMs = clock.monotonic() + OLDER_SNAPSHOT_AFTER_MS;
+  const acceptOlderAtMs = clock.monotonic() + OLDER_SNAPSHOT_AFTER_MS;
   let usable = recovered.snapshot.index;
   for (let waitMs = GATHER_INTERVAL_MS; ; ) {
     await pause(clock, waitMs, signal);
     signal.throwIfAborted();
     if (donors.active().length === 0) continue;
-    const gathering = new Gathering(donors, signal);
-    await merge?.gather(gathering, keyIndex);
+    const gathering = new RowFetcher(donors, signal);
+    await merge?.fetchMissing(gathering, keyIndex);
     if (merge?.isComplete === true) return;
     waitMs = Math.min(2 * waitMs, GATHER_INTERVAL_MS_MAX);
-    if (site.mismatch !== null || clock.monotonic() < patientUntilMs) continue;
+    if (site.mismatch !== null || clock.monotonic() < acceptOlderAtMs) continue;
     const index = await gathering.snapshotIndex(
       async (index) => index < usable && walReaches(index, signal),
     );
@@ -172,8 +172,9 @@ async function gather(
 }
 
 /**
- * A peer's state may differ in passwords' salts and the like, so only some evidence applies. The
- * donor may have diverged, so it is verified only if something else confirms its keys and values.
+ * Checks a peer's snapshot. Members can differ in details such as password salts, so only some
+ * evidence applies. The donor may have diverged, so `isVerified` needs a second source for the
+ * keys.
  */
 async function check(
   given: Attempt,
@@ -187,7 +188,7 @@ async function check(
   const source = `member ${hexId(fetched.donor)}`;
   const { clusterId } = recovered.metadata;
   const { requestTimeoutMs, electionTimeoutMs } = effective(options.config);
-  const ask = (id: MemberId, revision: number) => {
+  const fetchHash = (id: MemberId, revision: number) => {
     const ms = connected.includes(id) ? requestTimeoutMs : electionTimeoutMs;
     const urls = cluster.urls.get(id) ?? [];
     return Promise.any(
@@ -195,30 +196,32 @@ async function check(
     );
   };
   const others = { all: [...cluster.urls.keys()], distrusted: cluster.distrusted };
-  // Most of an older snapshot's way is a replay of the WAL, and is checked like one.
+  // An older snapshot is brought up to date by WAL replay, so it gets the checks of a replay.
   const backend = state.appliedIndex < recovered.snapshot.index ? witnesses.backend : null;
-  const received = await site.unlessWrong(source, async () => {
+  const received = await site.nullOnMismatch(source, async () => {
     const count = await compareRevisions(witnesses, state.rows, state.store);
-    const hashes = await compareHashes(target, fetched, others, ask);
+    const hashes = await compareHashes(target, fetched, others, fetchHash);
     const revisions = count === 0 ? [] : [`${count} revisions of keys in the damaged backend`];
     return { ...hashes, evidence: [...hashes.evidence, ...revisions] };
   });
   if (received === null) cluster.distrusted.add(fetched.donor);
   if (received === null) return null;
-  const replayed = await site.unlessWrong(`${source} and the WAL`, async () => {
+  const replayed = await site.nullOnMismatch(`${source} and the WAL`, async () => {
     const proof = await catchUp(target, recovered, { ...witnesses, backend });
     if (proof === null) throw new Mismatch('it is older than the damaged backend');
     return proof;
   });
   if (replayed === null) return null;
-  const matches = await site.unlessWrong(source, () => compareLostRevisions(witnesses, state.rows));
+  const matches = await site.nullOnMismatch(source, () =>
+    compareLostRevisions(witnesses, state.rows),
+  );
   if (matches === null) cluster.distrusted.add(fetched.donor);
   if (matches === null) return null;
-  // An outdated backend knows nothing of the revisions that it has lost.
+  // An outdated backend has no digests for its missing revisions, so it cannot confirm them.
   const reached = Math.max(1, recovered.snapshot.index, witnesses.digest?.index ?? 0);
   const isCovered = matches && (witnesses.position?.index ?? 0) >= reached;
   const digests = isCovered ? ['the digests of the damaged backend'] : [];
-  const isConfirmed = (isCovered || received.isSeconded) && !received.isDisputed;
+  const isConfirmed = (isCovered || received.isConfirmedByOther) && !received.isDisputed;
   return {
     evidence: [...received.evidence, ...replayed.evidence, ...digests],
     isVerified: isConfirmed && replayed.isVerified,
@@ -241,7 +244,7 @@ function connect({ options, site, cluster, recovered }: Attempt) {
     cluster.urls.set(id, peerUrls);
     peers.setMembers([{ id, peerUrls }], new Set());
   };
-  const meet = (id: MemberId, urls: readonly string[]): void => {
+  const onPeerFound = (id: MemberId, urls: readonly string[]): void => {
     if (cluster.named?.includes(id) === false || id === self) return;
     admit(id, urls);
     const { requestTimeoutMs } = effective(config);
@@ -252,21 +255,24 @@ function connect({ options, site, cluster, recovered }: Attempt) {
       () => log.info('failed to get the member list of a peer', { 'remote-peer-urls': urls }),
     );
   };
-  const peers = options.connect(recovered.metadata, meet);
-  // Members that are all being repaired have nobody to dial them.
-  for (const [id, urls] of cluster.stored) meet(id, urls);
+  const peers = options.connect(recovered.metadata, onPeerFound);
+  // Dial the stored peers too: if all members are under repair, none would dial this one.
+  for (const [id, urls] of cluster.stored) onPeerFound(id, urls);
   const exchange = new RowExchange(peers, {
     self,
     clock,
     log,
     members: () => [...members],
-    read: (range) => pageOfRemains(backend, range),
+    read: (range) => pageOfDamagedBackend(backend, range),
   });
   return { exchange, members };
 }
 
-/** As far as the damaged backend tells them, unless it is outdated. */
-async function storedPeers({ backend, position }: Witnesses, wal: Recovered): Promise<PeerUrls> {
+/** Returns the peer URLs that are readable in the damaged backend; none if it is outdated. */
+async function storedPeers(
+  { backend, position }: EvidenceSources,
+  wal: Recovered,
+): Promise<PeerUrls> {
   const stored = new Map<MemberId, readonly string[]>();
   if (backend === null || (position !== null && position.index < wal.snapshot.index)) return stored;
   for await (const row of backend.rows(bucketRange(buckets.members))) {
@@ -277,24 +283,28 @@ async function storedPeers({ backend, position }: Witnesses, wal: Recovered): Pr
   return stored;
 }
 
-/** The other members; `null` if they are unknown. */
-function namedPeers(wal: Recovered, { digest }: Witnesses, stored: PeerUrls): MemberId[] | null {
+/** Returns the other members according to the WAL and digest, or `null` if they are unknown. */
+function namedPeers(
+  wal: Recovered,
+  { digest }: EvidenceSources,
+  stored: PeerUrls,
+): MemberId[] | null {
   const { snapshot, hardState, metadata } = wal;
   let { confState } = snapshot;
   let { entries } = wal;
   const recorded = digest !== null && digest.index >= snapshot.index ? digest : null;
   if (recorded !== null) {
-    // The WAL also has changes that were refused when they were applied.
+    // Prefer the digest's members, because the WAL also holds changes that failed to apply.
     const voters = recorded.memberIds.map((id) => BigInt(`0x${id}`) as MemberId);
     confState = { ...EMPTY_CONF_STATE, voters };
     entries = entries.filter(({ index }) => index > recorded.index);
   } else if (snapshot.index > 0 && confState.voters.length === 0) {
-    // etcd: 3.4 stores no configuration in its snapshot records.
+    // etcd 3.4 stores no configuration in its snapshot records.
     if (stored.size === 0) return null;
     confState = { ...confState, voters: [...stored.keys()] };
   }
   const committed = entries.filter(({ index }) => index <= hardState.commit);
   return [committed, entries]
-    .flatMap((part) => memberIds(part.reduce(changed, confState)))
+    .flatMap((part) => memberIds(part.reduce(confStateAfter, confState)))
     .filter((id) => id !== metadata.memberId);
 }

@@ -1,10 +1,10 @@
-/** Where a backend is rebuilt: a first state is put there, brought up to date, and checked. */
+/** The staging directory of a rebuild, where a base state is loaded, caught up and checked. */
 
-import type { Disk, World } from '../base/ports.ts';
+import type { Disk, RuntimePorts } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
-import { Mismatch, type Proof, ReplayCheck, type Witnesses } from '../repair/evidence.ts';
+import { type EvidenceSources, Mismatch, type Proof, ReplayCheck } from '../repair/evidence.ts';
 import type { Merge } from '../repair/merge.ts';
 import { openState } from '../replica/open-state.ts';
 import { receivedIndex } from '../replica/position.ts';
@@ -14,7 +14,7 @@ import { v2Backend } from '../v2/backend.ts';
 import { type Recovered, Wal } from '../wal/wal.ts';
 import type { Backends, MemberPorts } from './ports.ts';
 
-export interface SiteOptions extends World, Pick<MemberPorts, 'openAuth'> {
+export interface StagingOptions extends RuntimePorts, Pick<MemberPorts, 'openAuth'> {
   readonly config: Settings;
   readonly disk: Disk;
   readonly backends: Backends;
@@ -22,27 +22,27 @@ export interface SiteOptions extends World, Pick<MemberPorts, 'openAuth'> {
   readonly signal: AbortSignal;
 }
 
-export class Site {
-  readonly options: SiteOptions;
-  readonly witnesses: Witnesses;
+export class Staging {
+  readonly options: StagingOptions;
+  readonly witnesses: EvidenceSources;
   readonly path: string;
-  /** Why the last wrong result was thrown away. */
+  /** Why the last rebuilt backend was discarded. */
   mismatch: string | null = null;
 
-  constructor(options: SiteOptions, witnesses: Witnesses) {
+  constructor(options: StagingOptions, witnesses: EvidenceSources) {
     this.options = options;
     this.witnesses = witnesses;
     this.path = `${effective(options.config).snapDir}/db.rebuilding`;
   }
 
   /**
-   * `begin` puts the first state at `path`, if any, and names what vouches for it. `null`: the WAL
-   * does not continue from that state, or the result is wrong.
+   * `begin` writes the base state, if any, to `path` and returns the evidence for it. Resolves with
+   * `null` if the WAL does not continue from that state, or if the result fails a check.
    */
   async build(source: string, begin: () => Promise<readonly string[]>): Promise<Proof | null> {
     await this.options.disk.remove(this.path);
     const first = await begin();
-    const proof = await this.unlessWrong(source, () =>
+    const proof = await this.nullOnMismatch(source, () =>
       this.withWal((wal) => this.withState((target) => catchUp(target, wal, this.witnesses))),
     );
     return proof && { ...proof, evidence: [...first, ...proof.evidence] };
@@ -58,7 +58,7 @@ export class Site {
         await engine.close();
       }
       return [
-        `the digests and checksums of the damaged backend (${merge.gathered} rows from peers)`,
+        `the digests and checksums of the damaged backend (${merge.fetchedCount} rows from peers)`,
       ];
     });
     if (proof === null || merge.unchecked === 0) return proof;
@@ -66,7 +66,7 @@ export class Site {
     return { evidence: [...proof.evidence, gap], isVerified: false };
   }
 
-  async unlessWrong<T>(source: string, make: () => Promise<T>): Promise<T | null> {
+  async nullOnMismatch<T>(source: string, make: () => Promise<T>): Promise<T | null> {
     try {
       return await make();
     } catch (error) {
@@ -84,7 +84,7 @@ export class Site {
   }
 
   async withState<T>(use: (target: Rebuilding) => Promise<T>): Promise<T> {
-    // Its own token provider: replayed logins must not make expired tokens valid again.
+    // Use a separate token provider, so that replayed logins do not revive expired tokens.
     const auth = this.options.openAuth();
     const engine = await this.options.backends.open(this.path);
     try {
@@ -99,17 +99,17 @@ export class Site {
 }
 
 /**
- * Replays the WAL as far as a start needs it and the witnesses can follow, which leaves only the
- * last moments to the start. `null` if the WAL does not suffice. Rejects with a `Mismatch`.
+ * Replays the WAL up to its last snapshot record and on to the last index that can be checked.
+ * Startup applies the rest. Returns `null` if the WAL lacks entries. Rejects with a `Mismatch`.
  */
 export async function catchUp(
   given: Rebuilding,
   { snapshot, entries }: Recovered,
-  witnesses: Witnesses,
+  witnesses: EvidenceSources,
 ): Promise<Proof | null> {
   const { state } = given;
   const start = state.appliedIndex;
-  // Before its first batches, a restored backend has the index of its backup.
+  // An early state of a restored backend has the backup's index, which may be beyond this WAL.
   const isReceived = receivedIndex((key) => state.rows.get(key)) === start;
   if (start > snapshot.index + entries.length && !isReceived) return null;
   const check = new ReplayCheck(witnesses, start);

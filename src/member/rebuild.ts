@@ -1,6 +1,6 @@
 /**
- * Builds a new backend beside a damaged one: from what this member has if that suffices, else with
- * the help of peers. Each result is compared with evidence, and a wrong one is thrown away.
+ * Builds a new backend beside a damaged one: from local data if possible, otherwise from peers.
+ * Each result is checked (`repair/evidence.ts`), and discarded on a mismatch.
  *
  * Invariant: the damaged backend stays in place, unchanged, until its replacement is complete and
  * durable. It is then kept as `db.damaged`. The caller holds the directory lock.
@@ -13,14 +13,14 @@ import { Merge } from '../repair/merge.ts';
 import { BootstrapError } from '../replica/bootstrap-error.ts';
 import { Wal } from '../wal/wal.ts';
 import { fromPeers, type PeerOptions } from './rebuild-from-peers.ts';
-import { Site } from './rebuild-site.ts';
-import { exchangeDatabase, nextDatabase } from './take-over.ts';
+import { Staging } from './rebuild-site.ts';
+import { nextDatabase, replaceDatabase } from './take-over.ts';
 
 export type RebuildOptions = PeerOptions;
 
 export interface Rebuilt extends Proof {
   readonly source: 'wal' | 'peer';
-  /** Where the damaged backend is now. */
+  /** The path to which the damaged backend was moved. */
   readonly kept: string;
 }
 
@@ -38,19 +38,24 @@ export const NO_SOURCE =
 
 /** Rejects with a `BootstrapError` if there is nothing to rebuild from. */
 export async function rebuildBackend(options: RebuildOptions, damage: Error): Promise<Rebuilt> {
-  const { config, disk, backends, breathe, signal } = options;
+  const { config, disk, backends, yieldToLoop, signal } = options;
   const { walDir, snapDir } = effective(config);
   if (!(await Wal.exists(disk, walDir))) throw unrepairable(damage, `${walDir} has no WAL`);
-  // The other sources do not depend on the damaged files, whatever is wrong with them.
+  // No error in reading the damaged backend is fatal, because the WAL or a peer may suffice.
   const unreadable = (error: unknown): null => {
     signal.throwIfAborted();
     options.log.info('the damaged backend cannot be read', { error: String(error) });
     return null;
   };
-  const pace = (): Promise<void> => breathe().then(() => signal.throwIfAborted());
+  const pace = (): Promise<void> => yieldToLoop().then(() => signal.throwIfAborted());
   const backend = await backends.openDamaged(`${snapDir}/db`).catch(unreadable);
   const position = await positionOf(backend).catch(unreadable);
-  const site = new Site(options, { digest: await backends.readDigest(), backend, position, pace });
+  const site = new Staging(options, {
+    digest: await backends.readDigest(),
+    backend,
+    position,
+    pace,
+  });
   try {
     await site.withWal(async (wal) => checkWalReaches(walDir, wal, site.witnesses.digest));
     let proof = (await fromIntactPrefix(site)) ?? (await site.build('the WAL', async () => []));
@@ -65,18 +70,18 @@ export async function rebuildBackend(options: RebuildOptions, damage: Error): Pr
     }
     if (proof === null) throw unrepairable(damage, site.mismatch ?? NO_SOURCE);
     await disk.syncDir(site.path);
-    // The damage may be that the whole directory is gone.
+    // `replaceDatabase` needs a directory to rename, and the damaged one may be missing.
     await disk.makeDir(`${snapDir}/db`);
     await disk.remove(nextDatabase(snapDir));
     await disk.rename(site.path, nextDatabase(snapDir));
-    return { ...proof, source, kept: await exchangeDatabase(disk, snapDir, 'db.damaged') };
+    return { ...proof, source, kept: await replaceDatabase(disk, snapDir, 'db.damaged') };
   } finally {
     await disk.remove(site.path);
   }
 }
 
-/** Continues from an older state that the damaged backend still holds. */
-function fromIntactPrefix(site: Site): Promise<Proof | null> {
+/** Rebuilds from an older, intact state within the damaged backend, plus the WAL. */
+function fromIntactPrefix(site: Staging): Promise<Proof | null> {
   const { config, backends, log, signal } = site.options;
   return site
     .build('an older state of the backend and the WAL', async () => {

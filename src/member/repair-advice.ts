@@ -1,6 +1,6 @@
-/** What the log tells an operator about damage that cannot be repaired. Tests follow each step. */
+/** The advice logged for operators when damage cannot be repaired. Tests cover each step. */
 
-import { isInValues } from '../repair/mend.ts';
+import { isInValues } from '../repair/online-repair.ts';
 
 /** A damaged member cannot send a snapshot, so the damage itself may be what prevents a quorum. */
 export const WITHOUT_QUORUM: string =

@@ -10,7 +10,7 @@ import type { Periodic, Upkeep } from '../cluster/periodic.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
-import { Mending } from '../repair/mend.ts';
+import { OnlineRepair } from '../repair/online-repair.ts';
 import { pageOfEngine } from '../repair/pages.ts';
 import { type Donors, RowExchange } from '../repair/row-exchange.ts';
 import { walReach } from '../repair/wal-reach.ts';
@@ -28,13 +28,13 @@ import type { MemberPorts, PeerRequester, PeerTransport } from './ports.ts';
 import { publish, whenPeersKnown } from './publish.ts';
 import { createServices, type Served } from './services.ts';
 import { type AuthParts, openStorage, type Storage } from './storage.ts';
-import type { Ending, Run, RunHooks } from './supervisor.ts';
+import type { Run, RunHooks, StopMode } from './supervisor.ts';
 import { createV2, type V2Parts } from './v2.ts';
 
 interface RunOptions extends MemberPorts, RunHooks {
   readonly config: Settings;
   readonly auth: AuthParts;
-  readonly foundsTogether: boolean;
+  readonly bootstrapsTogether: boolean;
   /** Aborted when the member stops. */
   readonly signal: AbortSignal;
   readonly onRemoved: () => void;
@@ -51,7 +51,7 @@ export interface Parts {
   readonly backups: Backups;
   readonly v2: V2Parts;
   readonly donors: Donors;
-  /** `null` in memory. */
+  /** `null` for an in-memory member. */
   readonly scrub: Periodic | null;
 }
 
@@ -60,7 +60,7 @@ interface MemberRun extends Run {
 }
 
 export async function openRun(options: RunOptions): Promise<MemberRun> {
-  const { config, clock, breathe, log, boundary, network, observation } = options;
+  const { config, clock, yieldToLoop, log, boundary, network, observation } = options;
   const parts = await openParts(options);
   const { storage, transport, served, monitors } = parts;
   const { replica } = storage;
@@ -78,37 +78,37 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
     backups: (nowMs) => parts.backups.tick(nowMs),
     scrub: (nowMs) => (options.isDamaged() ? undefined : parts.scrub?.tick(nowMs)),
   };
-  const works = Object.entries(upkeep);
+  const tasks = Object.entries(upkeep);
   const tick = (): void => {
     const nowMs = clock.monotonic();
-    for (const [name, work] of works) boundary.run(name, () => work(nowMs));
+    for (const [name, work] of tasks) boundary.run(name, () => work(nowMs));
   };
   const stopTicking = clock.every(config.heartbeatInterval, tick);
-  const stop = async (ending: Ending | 'repair'): Promise<void> => {
-    if (ending === 'repair') {
+  const stop = async (stopMode: StopMode | 'repair'): Promise<void> => {
+    if (stopMode === 'repair') {
       network.suspendClients();
-      // Damage is reported from inside a read, perhaps in the middle of the replica's turn.
-      await breathe();
-      if (!replica.stopping.aborted) await handOver(served.leaderTransfer, log);
+      // Yield first: damage is reported from inside a read, possibly during the replica's turn.
+      await yieldToLoop();
+      if (!replica.stopping.aborted) await tryTransferLeadership(served.leaderTransfer, log);
       replica.abandon();
       network.suspendPeers();
       observation.replica.roleChanged(
         { state: 'follower', lead: null, term: replica.term },
         replica.memberId,
       );
-    } else if (ending === 'killed') {
+    } else if (stopMode === 'killed') {
       replica.abandon();
       await network.close();
     } else {
       await network.drain();
-      if (ending === 'alone') await handOver(served.leaderTransfer, log);
+      if (stopMode === 'alone') await tryTransferLeadership(served.leaderTransfer, log);
     }
     stopTicking();
     await closeParts(parts);
   };
   let stopped: Promise<void> | null = null;
-  const stopOnce = (ending: Ending | 'repair'): Promise<void> => {
-    stopped ??= stop(ending);
+  const stopOnce = (stopMode: StopMode | 'repair'): Promise<void> => {
+    stopped ??= stop(stopMode);
     return stopped;
   };
   logServing(options, replica);
@@ -128,33 +128,36 @@ export async function openRun(options: RunOptions): Promise<MemberRun> {
       debugVars: () => debugVars(replica),
       isDamaged: options.isDamaged,
     });
-    // The first leader decides the version of its cluster, for which others may be waiting.
+    // Tick now, so that a first leader sets the cluster version, which others may be waiting for.
     tick();
   };
-  const mending = (damage: Error): Mending | null => {
+  const onlineRepair = (damage: Error): OnlineRepair | null => {
     const { engine } = storage;
     if (!isRepairable(engine)) return null;
     const walReaches = walReach(options.directory.disk, effective(config).walDir, replica.wal);
     const index = replica.view().store;
-    return new Mending({ engine, donors: parts.donors, index, walReaches, breathe }, damage);
+    return new OnlineRepair(
+      { engine, donors: parts.donors, index, walReaches, yieldToLoop },
+      damage,
+    );
   };
-  return { parts, replica, serve, mending, stop: stopOnce };
+  return { parts, replica, serve, onlineRepair, stop: stopOnce };
 }
 
 async function openParts(options: RunOptions): Promise<Parts> {
   const { config, log, clock, boundary, observation, directory, network, probe } = options;
   const { requestTimeoutMs } = effective(config);
-  const world = { clock, random: options.random, breathe: options.breathe };
+  const runtimePorts = { clock, random: options.random, yieldToLoop: options.yieldToLoop };
   const peerClient = network.openPeerClient();
   const { auth } = options;
   const traffic = new Traffic(clock);
   let transport: PeerTransport | null = null;
   let donors: Donors | null = null;
-  const folder = await directory.open(options.onDamage);
+  const dataDir = await directory.open(options.onDamage);
   const storage: Storage = await openStorage({
-    ...world,
+    ...runtimePorts,
     config,
-    folder,
+    dataDir,
     heapBytes: options.heapBytes,
     log,
     observation: {
@@ -174,10 +177,10 @@ async function openParts(options: RunOptions): Promise<Parts> {
         log,
         members() {
           const known = storage.replica.view().members.list();
-          // A new member has no rows, but silence would make it pass for Go's etcd.
+          // A new member has no rows but must respond, or peers would take it for Go's etcd.
           return (known.length > 0 ? known : storage.replica.remotes).map(({ id }) => id);
         },
-        read: (range) => pageOfEngine(folder.engine, range),
+        read: (range) => pageOfEngine(dataDir.engine, range),
       });
       donors = exchange;
       return config.enableV2 ? traffic.observe(exchange.peers) : exchange.peers;
@@ -189,7 +192,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
     onRemoved: options.onRemoved,
   });
   const { replica, size } = storage;
-  const services = { ...world, config, log, storage, auth, observation, peers: peerClient };
+  const services = { ...runtimePorts, config, log, storage, auth, observation, peers: peerClient };
   const served = createServices({
     ...services,
     isDamaged: options.isDamaged,
@@ -214,7 +217,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
     boundary,
   });
   const { disk } = directory;
-  const { engine } = folder;
+  const { engine } = dataDir;
   const scrub = isRepairable(engine)
     ? createScrub({ config, clock, disk, engine, replica, log, metrics: observation.repair })
     : null;
@@ -223,7 +226,7 @@ async function openParts(options: RunOptions): Promise<Parts> {
     ...{ inMemory: directory.backends === null, isDamaged: options.isDamaged },
   });
   const v3 = { replica, passwords: auth.passwords, methods: served.methods };
-  const v2 = createV2({ ...world, ...v3, config, log, boundary, traffic }, peerClient);
+  const v2 = createV2({ ...runtimePorts, ...v3, config, log, boundary, traffic }, peerClient);
   const rest = { v2, scrub, backups, peerClient, served, clusterVersion, monitors };
   const parts = {
     storage,
@@ -245,9 +248,9 @@ async function openParts(options: RunOptions): Promise<Parts> {
   return parts;
 }
 
-/** How a member begins that has no log. */
+/** Decides whether a member without a WAL bootstraps or joins a cluster. */
 function startOf(
-  { config, clock, log, network, foundsTogether, signal }: RunOptions,
+  { config, clock, log, network, bootstrapsTogether, signal }: RunOptions,
   peers: PeerRequester,
 ): Promise<Start> {
   const { requestTimeoutMs } = effective(config);
@@ -255,11 +258,11 @@ function startOf(
   return untilStopped(
     signal,
     () => peers.close(),
-    () => chooseStart({ ...ports, config, requestTimeoutMs, foundsTogether }),
+    () => chooseStart({ ...ports, config, requestTimeoutMs, bootstrapsTogether }),
   );
 }
 
-/** Calls `cancel` if the member is stopped during `work`, whose result then means nothing. */
+/** Runs `work`. If the member stops meanwhile, calls `cancel` and rejects once `work` settles. */
 async function untilStopped<T>(
   signal: AbortSignal,
   cancel: () => void,
@@ -273,7 +276,7 @@ async function untilStopped<T>(
   });
 }
 
-/** Who still waits for an answer is told that the server stops, before the connections end. */
+/** Closes a run's components. Pending requests fail with `stopped`. */
 async function closeParts(parts: Parts): Promise<void> {
   const { storage, auth, peerClient, monitors, scrub } = parts;
   const scrubbed = scrub?.close();
@@ -311,10 +314,10 @@ function logPublished({ config, log, network }: RunOptions, replica: Replica): v
   });
 }
 
-/** So that the others need not wait for an election timeout. */
-async function handOver(leaderTransfer: LeaderTransfer, log: Log): Promise<void> {
+/** Transfers leadership, so that the other members need not wait for an election timeout. */
+async function tryTransferLeadership(leaderTransfer: LeaderTransfer, log: Log): Promise<void> {
   try {
-    await leaderTransfer.handOver();
+    await leaderTransfer.transferBeforeStop();
   } catch (error) {
     if (!(error instanceof EtcdError)) throw error;
     log.warn('leadership transfer failed', { error: error.message });

@@ -7,8 +7,8 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { afterEach, describe, expect, it } from 'vitest';
 import { Authority, type Certificate } from '../../test/support/certificates.ts';
-import { type Etcd, startEtcd } from '../embed/member.ts';
-import type { EtcdOptions } from '../embed/options.ts';
+import { type Etcd, startEtcd } from '../kit/embed/member.ts';
+import type { EtcdOptions } from '../kit/embed/options.ts';
 
 const HTTPS = ['https://127.0.0.1:0'];
 
@@ -40,7 +40,7 @@ function ask(url: string, path: string, as: Authority, cert: Certificate | null)
 }
 
 describe('an embedded member with certificates', () => {
-  it('serves HTTP to clients that have one too', async () => {
+  it('serves HTTPS only to clients with a certificate', async () => {
     const authority = new Authority();
     const { certFile, keyFile } = authority.issue();
     const { clientUrls } = await start({
@@ -57,7 +57,7 @@ describe('an embedded member with certificates', () => {
     await expect(ask(url, '/health', authority, new Authority().issue())).rejects.toThrow();
   });
 
-  it('serves HTTP over HTTP/2 as well, and plain connections on the same port', async () => {
+  it('serves non-gRPC HTTP/2, and plaintext on the same port', async () => {
     const authority = new Authority();
     const { certFile, keyFile } = authority.issue();
     const { clientUrls } = await start({
@@ -107,12 +107,12 @@ describe('an embedded member with certificates', () => {
       `KeyFile and CertFile must both be present[key: , cert: ${join(process.cwd(), 'x')}]`,
     ],
     [{ cipherSuites: ['x'] }, 'unexpected TLS cipher suite "x"'],
-  ])('says what is missing from %j', async (options, text) => {
+  ])('reports the missing TLS setting in %j', async (options, text) => {
     await expect(start(options)).rejects.toThrow(text);
   });
 });
 
-it('keeps the certificate that it makes for itself', async () => {
+it('reuses its auto-TLS certificate after a restart', async () => {
   const dataDir = mkdtempSync(join(tmpdir(), 'etcd-auto-tls-'));
   const options = { memory: false, dataDir, listenClientUrls: HTTPS, autoTls: true };
   const made = (name: string): string =>

@@ -1,14 +1,11 @@
-/**
- * TLS of one member: which listeners and connections are secure, by which files, and what its log
- * says about that at start.
- */
+/** A member's TLS configuration for listeners and peer connections, and its startup log lines. */
 
 import type { Boundary } from '../base/boundary.ts';
 import type { Settings } from '../config/flags.ts';
 import { goQuote } from '../config/go-text.ts';
 import { splitUrl } from '../config/url.ts';
 import type { Log } from '../log/log.ts';
-import { receiving } from '../platform/clock.ts';
+import { fairQueue } from '../platform/clock.ts';
 import { nameLookup } from '../platform/name-lookup.ts';
 import { ListenError } from '../server/front/listener.ts';
 import { realTimeMs } from '../tls/certificate.ts';
@@ -18,29 +15,29 @@ import { TlsError } from '../tls/material.ts';
 import { ServerTls } from '../tls/server-tls.ts';
 import { clientTls, describe, hasCertificate, peerTls, type TlsInfo } from '../tls/tls-info.ts';
 
-/** Each is made when it is first asked for, and throws a `TlsError` when its files do not work. */
+/** Each TLS configuration is created on first use. Unusable files throw a `TlsError`. */
 export interface Security {
   readonly forClients: () => ServerTls;
   readonly forMetrics: () => ServerTls;
   readonly forPeers: () => ServerTls;
-  /** To other members. */
+  /** The TLS configuration for dialing peers. */
   readonly toPeers: () => ClientTls;
-  /** The lines of a start, when it has come to these listeners. */
-  readonly announcePeers: () => void;
-  readonly announceClients: () => void;
+  /** These log the TLS settings at startup, just before the respective listeners open. */
+  readonly logPeerSettings: () => void;
+  readonly logClientSettings: () => void;
 }
 
-export interface SecurityOptions {
+interface SecurityOptions {
   readonly log: Log;
   readonly boundary: Boundary;
   readonly inMemory: boolean;
 }
 
-/** Makes certificates for --auto-tls where there are none. */
+/** With `--auto-tls` or `--peer-auto-tls`, missing certificates are generated on first use. */
 export function openSecurity(config: Settings, given: SecurityOptions): Security {
   const { log, boundary, inMemory } = given;
   const now = realTimeMs;
-  // etcd makes each side's certificate when it comes to that side's listeners.
+  // As in etcd, the peer and client certificates are each generated as their listeners open.
   const options = { inMemory, nowMs: now() };
   const peer = once(() => peerTls(config, log, options));
   const client = once(() => clientTls(config, log, options));
@@ -51,7 +48,7 @@ export function openSecurity(config: Settings, given: SecurityOptions): Security
       checksSource,
       log,
       boundary,
-      receiving,
+      fairQueue,
       now,
       resolver: nameLookup,
     });
@@ -63,12 +60,12 @@ export function openSecurity(config: Settings, given: SecurityOptions): Security
       return serverTls(peer(), 'peer', !peer().skipClientSanVerify);
     }),
     toPeers: once(() => new ClientTls(peer(), { log, now })),
-    announcePeers() {
+    logPeerSettings() {
       const unknown = unknownSuite(config.cipherSuites);
       if (unknown !== null) throw new TlsError(`unexpected TLS cipher suite ${goQuote(unknown)}`);
       logPeerTls(config, log, peer());
     },
-    announceClients: () => logClientTls(config, log, client()),
+    logClientSettings: () => logClientTls(config, log, client()),
   };
 }
 

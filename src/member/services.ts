@@ -1,6 +1,6 @@
-/** The services of a member, and their methods as transports find them. */
+/** Creates a member's services, and the method table that gRPC and the gateway dispatch on. */
 
-import type { World } from '../base/ports.ts';
+import type { RuntimePorts } from '../base/ports.ts';
 import { createAutoPromotion } from '../cluster/auto-promotion.ts';
 import { createLeaderTransfer, type LeaderTransfer } from '../cluster/leader.ts';
 import { createLeaderCalls } from '../cluster/leader-calls.ts';
@@ -22,13 +22,13 @@ import type { PeerApi } from '../peer/server.ts';
 import { Access, type Caller } from '../server/calls/access.ts';
 import { type Method, methodsOf } from '../server/calls/rpc.ts';
 import { type AuthService, createAuth } from '../server/services/auth.ts';
-import type { Basis } from '../server/services/basis.ts';
 import {
   type ClusterService,
   createCluster,
   type PromotePeers,
 } from '../server/services/cluster.ts';
 import { createElection, createLock } from '../server/services/concurrency.ts';
+import type { ServiceContext } from '../server/services/context.ts';
 import { createGrpcHealth, Serving } from '../server/services/grpc-health.ts';
 import { createKv, type Kv } from '../server/services/kv.ts';
 import { createLease, type LeasePeers, type LeaseService } from '../server/services/lease.ts';
@@ -51,17 +51,17 @@ export interface Services {
   readonly auth: AuthService;
 }
 
-/** What services ask of other members. */
+/** The requests that services send to peers. */
 export type PeerCalls = LeasePeers & PromotePeers & Pick<PeerRequests, 'version'>;
 
-export interface ServiceOptions extends World {
+interface ServiceOptions extends RuntimePorts {
   readonly config: Settings;
   readonly log: Log;
   readonly storage: Storage;
   readonly auth: AuthParts;
   readonly observation: Observation;
   readonly peers: PeerCalls;
-  /** See `WatchPacer`. */
+  /** Enables `WatchPacer`. */
   readonly pacesWatches?: boolean;
   readonly isDamaged?: () => boolean;
 }
@@ -70,40 +70,40 @@ export interface Served {
   readonly services: Services;
   readonly methods: readonly Method[];
   readonly leaderTransfer: LeaderTransfer;
-  /** What other members may ask. */
+  /** The non-Raft endpoints of the peer port. */
   readonly peerApi: PeerApi;
-  /** The name that a caller goes by; '' for none. */
+  /** Returns the caller's user name, or '' if it has none. */
   readonly nameOf: (caller: Caller) => string;
-  /** Several membership changes in one step. */
+  /** Applies several membership changes atomically, by joint consensus. */
   readonly changeMembers: ChangeMembers;
   readonly upkeep: Upkeep;
 }
 
 export function createServices(options: ServiceOptions): Served {
-  const { config, clock, breathe, log, storage, auth: given, peers } = options;
+  const { config, clock, yieldToLoop, log, storage, auth: given, peers } = options;
   const { replica, space } = storage;
   const { electionTimeoutMs, requestTimeoutMs } = effective(config);
   const access = new Access(replica, given.tokens, log);
-  const basis: Basis = { ...options, replica, space, access };
+  const serviceDeps: ServiceContext = { ...options, replica, space, access };
   const leaderTransfer = createLeaderTransfer({ replica, clock, log, electionTimeoutMs });
-  const askLeader = createLeaderCalls({ replica, clock, requestTimeoutMs });
+  const callLeader = createLeaderCalls({ replica, clock, requestTimeoutMs });
   const changes = new MemberChanges({ replica, strict: config.strictReconfigCheck, clock, log });
-  const tellsTimes = gateEnabled(config.featureGates, 'LeaseCheckpoint');
+  const checkpointsEnabled = gateEnabled(config.featureGates, 'LeaseCheckpoint');
   const checkpoints = new LeaseCheckpoints({ replica });
-  const primary = createPrimaryLeases({ replica, clock, checkpoints: tellsTimes });
+  const primary = createPrimaryLeases({ replica, clock, checkpoints: checkpointsEnabled });
   const serving = new Serving();
 
-  const kv = createKv(basis);
-  const watch = createWatch(basis, options.pacesWatches ?? false);
-  const lease = createLease(basis, primary, askLeader, peers);
-  const cluster = createCluster(basis, changes, askLeader, peers);
+  const kv = createKv(serviceDeps);
+  const watch = createWatch(serviceDeps, options.pacesWatches ?? false);
+  const lease = createLease(serviceDeps, primary, callLeader, peers);
+  const cluster = createCluster(serviceDeps, changes, callLeader, peers);
   const maintenance = createMaintenance(
-    basis,
+    serviceDeps,
     { ...storage, isDamaged: options.isDamaged },
     serving,
     leaderTransfer,
   );
-  const auth = createAuth(basis, given.tokens, given.passwords);
+  const auth = createAuth(serviceDeps, given.tokens, given.passwords);
   const concurrency = { kv, lease, hub: replica.view().hub };
   const election = createElection(concurrency, access);
 
@@ -118,16 +118,16 @@ export function createServices(options: ServiceOptions): Served {
   return {
     services: { kv, lease, watch, cluster, maintenance, auth },
     methods: [
-      ...methodsOf(rows.KV, kv, access, breathe),
-      ...methodsOf(WATCH, watch, access, breathe),
-      ...methodsOf(rows.Lease, lease, access, breathe),
-      ...methodsOf(rows.Cluster, cluster, access, breathe),
-      ...methodsOf(rows.Maintenance, maintenance, access, breathe),
-      ...methodsOf(rows.Auth, auth, access, breathe),
-      ...methodsOf(rows.Lock, createLock(concurrency), access, breathe),
-      ...methodsOf(rows.Election, election, access, breathe),
-      ...methodsOf(rows.Usage, createUsage(basis), access, breathe),
-      ...methodsOf(rows.Health, createGrpcHealth(serving), access, breathe),
+      ...methodsOf(rows.KV, kv, access, yieldToLoop),
+      ...methodsOf(WATCH, watch, access, yieldToLoop),
+      ...methodsOf(rows.Lease, lease, access, yieldToLoop),
+      ...methodsOf(rows.Cluster, cluster, access, yieldToLoop),
+      ...methodsOf(rows.Maintenance, maintenance, access, yieldToLoop),
+      ...methodsOf(rows.Auth, auth, access, yieldToLoop),
+      ...methodsOf(rows.Lock, createLock(concurrency), access, yieldToLoop),
+      ...methodsOf(rows.Election, election, access, yieldToLoop),
+      ...methodsOf(rows.Usage, createUsage(serviceDeps), access, yieldToLoop),
+      ...methodsOf(rows.Health, createGrpcHealth(serving), access, yieldToLoop),
     ],
     leaderTransfer,
     peerApi: createPeerApi({ replica, access, cluster, primary, maintenance }),
@@ -143,12 +143,12 @@ export function createServices(options: ServiceOptions): Served {
       ...(config.extAutoPromoteLearners
         ? { 'learner promotion': createAutoPromotion(replica, changes, log) }
         : {}),
-      'lease checkpoints': (nowMs) => (tellsTimes ? checkpoints.tick(nowMs) : undefined),
+      'lease checkpoints': (nowMs) => (checkpointsEnabled ? checkpoints.tick(nowMs) : undefined),
     },
   };
 }
 
-/** `null` where there is no quota. */
+/** Returns `null` if the quota is disabled. */
 function newSpaceWatch(options: ServiceOptions): SpaceWatch | null {
   const { config, log, storage, observation } = options;
   const { quotaBytes } = effective(config);

@@ -1,6 +1,6 @@
 /**
- * What etcd's program says and looks at before it listens: the settings a second time, and what the
- * data folder is. It changes nothing on disk and refuses to know what is inside `member`.
+ * etcd's checks and log lines before it listens: the type of the data directory, and a second
+ * validation of the settings. Nothing is written to disk, and `member/` is not read.
  */
 
 import { readdirSync } from 'node:fs';
@@ -11,7 +11,7 @@ import type { Log } from '../log/log.ts';
 
 type DirType = 'member' | 'proxy' | 'empty';
 
-/** Ends the process when the folder cannot be one of a member. */
+/** Exits the process if the data directory cannot be used for a member. */
 export function announceStart(config: Settings, log: Log): void {
   const dirType = dirTypeOf(config.dataDir, log);
   const isNew = dirType === 'empty';
@@ -20,7 +20,7 @@ export function announceStart(config: Settings, log: Log): void {
   if (dirType === 'proxy') {
     log.panic('v2 http proxy has already been deprecated in 3.6', { 'dir-type': dirType });
   }
-  // etcd: it checks the settings once more where it starts to act on them, and warns again.
+  // etcd validates its settings again at this point, and so logs the warnings twice.
   writeNotes(validate(config).notes, { byDefault: log, configured: log });
 }
 
@@ -46,7 +46,7 @@ function namesIn(dir: string, log: Log): readonly string[] {
   }
 }
 
-/** As Go words it. */
+/** Returns the error message that Go would give. */
 function reasonOf(dir: string, code: unknown, error: unknown): string {
   if (code === 'ENOTDIR') return `readdirent ${dir}: not a directory`;
   if (code === 'EACCES') return `open ${dir}: permission denied`;

@@ -1,10 +1,10 @@
 /**
- * From a data folder to a replica that can be started, and what looks after its space. Real members
- * and those of tests are opened here alike; they differ in the folder and the world that they get.
+ * Opens a replica on a data directory, with its quota and defragmentation. Real and test members
+ * share this code, and differ only in the directory and ports that they pass.
  */
 
 import type { Passwords, TokenProvider } from '../auth/token-provider.ts';
-import type { Clock, Disk, Engine, World } from '../base/ports.ts';
+import type { Clock, Disk, Engine, RuntimePorts } from '../base/ports.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import { openTokenProvider } from '../credentials/auth-token.ts';
@@ -14,7 +14,7 @@ import { copyIndex, type Index as KeyIndex } from '../mvcc/build-index.ts';
 import { systemClock } from '../platform/clock.ts';
 import { MemoryDisk } from '../platform/memory-disk.ts';
 import { systemRandom } from '../platform/random.ts';
-import { type KnownState, makeFolders, markPosition } from '../replica/bootstrap.ts';
+import { makeMemberDirs, type PreloadedState, writeSnapshotRecord } from '../replica/bootstrap.ts';
 import { storedPosition } from '../replica/position.ts';
 import { Replica, type ReplicaOptions } from '../replica/replica.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
@@ -25,13 +25,13 @@ import { Wal } from '../wal/wal.ts';
 import type { Observation } from './observation.ts';
 
 export interface StorageOptions
-  extends World,
+  extends RuntimePorts,
     Pick<
       ReplicaOptions,
       'config' | 'start' | 'connect' | 'auth' | 'v2' | 'checkpointSizes' | 'onFatal' | 'onRemoved'
     > {
-  readonly folder: DataFolder;
-  /** Of the process, as V8 was told. */
+  readonly dataDir: OpenDataDir;
+  /** V8's heap size limit. */
   readonly heapBytes: number;
   readonly log: Log;
   readonly observation: Pick<Observation, 'replica' | 'compactions' | 'defragmentation'>;
@@ -45,21 +45,21 @@ export interface Storage {
   readonly replica: Replica;
 }
 
-/** Takes over the folder, also when it fails. */
+/** Takes ownership of the directory's backend, and closes it on failure. */
 export async function openStorage(options: StorageOptions): Promise<Storage> {
   try {
     return await openReplica(options);
   } catch (error) {
-    await options.folder.engine.close();
+    await options.dataDir.engine.close();
     throw error;
   }
 }
 
 async function openReplica(options: StorageOptions): Promise<Storage> {
-  const { folder, ...given } = options;
+  const { dataDir, ...given } = options;
   const { config, clock, heapBytes, log, observation } = given;
-  const { disk, engine, recordDigest } = folder;
-  // What lies in memory is not kept there twice.
+  const { disk, engine, recordDigest } = dataDir;
+  // An in-memory backend needs no row cache.
   const rows = await RowTable.open(
     engine,
     recordDigest === undefined ? { cacheBytes: 0 } : { keepsSums: true },
@@ -84,24 +84,24 @@ async function openReplica(options: StorageOptions): Promise<Storage> {
     space: (cost: number) => space.fits(cost),
     observer: { ...observation.replica, compactions: observation.compactions(size) },
   };
-  replica = await Replica.open(parts, folder);
+  replica = await Replica.open(parts, dataDir);
   space.watch(replica);
   return { engine, size, space, defragmentation, replica };
 }
 
-/** Where a member keeps what it must not forget: a folder, or memory. */
-export interface DataFolder extends KnownState {
+/** A member's opened storage, on disk or in memory. */
+export interface OpenDataDir extends PreloadedState {
   readonly disk: Disk;
   readonly engine: Engine;
-  /** Left out in memory, where a backend is never rebuilt. */
+  /** Omitted for an in-memory member, whose backend is never rebuilt. */
   readonly recordDigest?: (digest: Uint8Array) => void;
 }
 
-/** Outlives the member, but not the process. */
-export class MemoryFolder {
+/** An in-memory data directory. It survives member restarts, but not the process. */
+export class MemoryDataDir {
   readonly disk: MemoryDisk;
   #engine: MemoryEngine;
-  /** Of the keys in the engine; `null`: the next start builds it. */
+  /** The key index for `#engine`; `null` if the next startup must build it. */
   #index: KeyIndex | null;
 
   constructor(disk = new MemoryDisk(), engine = new MemoryEngine(), index: KeyIndex | null = null) {
@@ -111,40 +111,40 @@ export class MemoryFolder {
   }
 
   /**
-   * What a member begins with that has the state of this one, and goes its own way. Its log begins
-   * behind that state, so there is nothing to read or to apply again.
+   * Creates an independent data directory with the replica's current state. Its WAL begins after
+   * that state, so a member that starts on it has nothing to replay.
    */
-  async fork(config: Settings, replica: Replica): Promise<MemoryFolder> {
+  async fork(config: Settings, replica: Replica): Promise<MemoryDataDir> {
     await replica.flush();
     const engine = this.#engine.copy();
     const position = storedPosition((key) => engine.get(key));
     const { appliedIndex, store } = replica.view();
-    // It may have gone on since, or be in the midst of an entry.
+    // The key index is reusable only if nothing was applied, even partly, since the flush.
     const index = appliedIndex === position.index ? store.copyIndex() : null;
     const disk = new MemoryDisk();
-    await makeFolders(disk, config);
+    await makeMemberDirs(disk, config);
     const { memberId, clusterId } = replica;
     const { walDir } = effective(config);
     const wal = await Wal.create(disk, walDir, { memberId, clusterId }, { clock: systemClock });
-    await markPosition({ wal, hardState: { term: 0, vote: null, commit: 0 } }, position);
-    return new MemoryFolder(disk, engine, index);
+    await writeSnapshotRecord({ wal, hardState: { term: 0, vote: null, commit: 0 } }, position);
+    return new MemoryDataDir(disk, engine, index);
   }
 
-  /** Another one with the same content. */
-  copy(): MemoryFolder {
+  /** Returns an independent copy. */
+  copy(): MemoryDataDir {
     const index = this.#index === null ? null : copyIndex(this.#index);
-    return new MemoryFolder(this.disk.copy(), this.#engine.copy(), index);
+    return new MemoryDataDir(this.disk.copy(), this.#engine.copy(), index);
   }
 
-  /** What a loss of power leaves at this moment; the member may go on writing here. */
-  afterPowerLoss(): MemoryFolder {
+  /** Returns a copy as a power loss would leave it. The member can keep using the original. */
+  afterPowerLoss(): MemoryDataDir {
     const left = this.copy();
     left.disk.crash(() => false);
     return left;
   }
 
-  /** As the last member left it. */
-  reopen(): DataFolder {
+  /** Opens the directory in the state in which the previous member left it. */
+  reopen(): OpenDataDir {
     const index = this.#index;
     this.#index = null;
     this.#engine = this.#engine.restart();
@@ -157,7 +157,7 @@ export interface AuthParts {
   readonly passwords: Passwords;
 }
 
-/** Tokens and the hashing of passwords. Throws `ValueError` when `--auth-token` makes no sense. */
+/** Creates the token provider and password hasher. Throws `ValueError` for a bad `--auth-token`. */
 export function openAuth(config: Settings, clock: Clock, log: Log): AuthParts {
   const { authToken, authTokenTtl, bcryptCost: cost } = config;
   const common = { random: systemRandom, clock, log };

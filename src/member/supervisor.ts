@@ -14,7 +14,7 @@ import { effective } from '../config/start.ts';
 import type { Log } from '../log/log.ts';
 import type { RepairMetrics } from '../metrics/repair-families.ts';
 import type { KeyIndex } from '../repair/lost-rows.ts';
-import { isInValues, type Mending } from '../repair/mend.ts';
+import { isInValues, type OnlineRepair } from '../repair/online-repair.ts';
 import { walReach } from '../repair/wal-reach.ts';
 import { BootstrapError, StaleBackendError } from '../replica/bootstrap-error.ts';
 import { LOST_WAL_REMEDY } from '../replica/lost-wal.ts';
@@ -25,20 +25,20 @@ import { NO_SOURCE, type Rebuilt, unrepairable } from './rebuild.ts';
 import { adviceFor } from './repair-advice.ts';
 
 /**
- * A leader hands over to another member, unless all stop together. A member that is killed sends no
- * response and writes nothing more.
+ * How a member stops. `alone`: a leader first transfers leadership. `together`: all members stop,
+ * so it does not. `killed`: the member sends no more responses and writes nothing more.
  */
-export type Ending = 'alone' | 'together' | 'killed';
+export type StopMode = 'alone' | 'together' | 'killed';
 
 /** A member from the opening of its backend to the closing. */
 export interface Run {
   readonly replica: Replica;
   /** Resolves when clients are served. */
   serve(): Promise<void>;
-  /** `null` for a backend without value files. */
-  mending(damage: Error): Mending | null;
-  /** Only the first call counts. `repair` keeps the listeners, and flushes nothing. */
-  stop(how: Ending | 'repair'): Promise<void>;
+  /** Begins an online repair. Returns `null` for a backend without value files. */
+  onlineRepair(damage: Error): OnlineRepair | null;
+  /** Only the first call has an effect. `repair` keeps the listeners, and flushes nothing. */
+  stop(how: StopMode | 'repair'): Promise<void>;
 }
 
 export interface RunHooks {
@@ -64,7 +64,7 @@ interface SupervisorOptions<R> {
 const REPAIRS_PER_HOUR_MAX = 3;
 const HOUR_MS = 3_600_000;
 /** How often peers are asked again for values that none of them had. */
-const MEND_INTERVAL_MS = 1000;
+const ONLINE_REPAIR_INTERVAL_MS = 1000;
 const REMINDER_MS = 60_000;
 
 export class Supervisor<R extends Run> {
@@ -74,19 +74,19 @@ export class Supervisor<R extends Run> {
   #damage: Error | null = null;
   #failure: { readonly error: unknown } | null = null;
   #repairsMs: number[] = [];
-  /** Why the last rebuild failed, while the member serves what is intact instead. */
-  #refusal: BootstrapError | null = null;
-  /** The start or the recovery in progress. */
+  /** Why the last rebuild failed. Set while the member serves its intact data instead. */
+  #rebuildError: BootstrapError | null = null;
+  /** The startup or recovery in progress. */
   #work: Promise<void> | null = null;
   #isStarting = false;
-  /** A `#mend` that began while the run was waiting for a quorum. */
-  #earlyMend: Promise<boolean> | null = null;
+  /** A `#repairOnline` that began while the run was waiting for a quorum. */
+  #startupRepair: Promise<boolean> | null = null;
 
   constructor(options: SupervisorOptions<R>) {
     this.#options = options;
   }
 
-  /** During a repair, the one that was stopped. */
+  /** The current run. During a rebuild, this is the run that was stopped. */
   get run(): R {
     return must(this.#run, 'the backend has been opened');
   }
@@ -97,10 +97,10 @@ export class Supervisor<R extends Run> {
     await this.#work;
   }
 
-  async close(ending: Ending): Promise<void> {
+  async close(stopMode: StopMode): Promise<void> {
     this.#options.stopping.abort(errors.stopped);
     try {
-      await this.#run?.stop(this.#damage === null ? ending : 'killed');
+      await this.#run?.stop(this.#damage === null ? stopMode : 'killed');
     } finally {
       await Promise.allSettled([this.#work]);
     }
@@ -111,10 +111,10 @@ export class Supervisor<R extends Run> {
     onDamage: (error) => {
       this.#noteDamage(error);
       if (this.#isServing) this.#beginRecovery();
-      // Ends the wait for a quorum.
+      // Abandoning the replica cancels startup's wait for a quorum.
       else if (this.#mustRebuild && this.#run?.replica.stopping.aborted === false) {
         this.#run.replica.abandon();
-      } else this.#mendEarly();
+      } else this.#repairDuringStartup();
     },
     onFatal: (error) => {
       const { stopping, log, onFatal } = this.#options;
@@ -145,7 +145,7 @@ export class Supervisor<R extends Run> {
     return this.#damage !== null && !isInValues(this.#damage);
   }
 
-  /** A lost record fails an assertion first. The engine reports it by the time it is closed. */
+  /** A lost record can fail an assertion before the engine reports it, at the latest on close. */
   #mayBeDamage(error: unknown): boolean {
     if (this.#options.rebuild === null) return false;
     return this.#damage !== null || error instanceof AssertionError;
@@ -159,18 +159,18 @@ export class Supervisor<R extends Run> {
         if (this.#damage !== null) await this.#repair(this.#damage);
       } while (!(await this.#tryRun(this.#run === null ? onRunning : undefined)));
     } catch (error) {
-      throw this.#explained(error);
+      throw this.#withRemedy(error);
     }
   }
 
-  #explained(error: unknown): unknown {
+  #withRemedy(error: unknown): unknown {
     if (error instanceof WalCorruptError) {
       error.message += ` (in ${effective(this.#options.config).walDir}). ${LOST_WAL_REMEDY}`;
     }
     return error;
   }
 
-  /** False if it met damage. */
+  /** Opens and serves a run. Returns false if the backend must be rebuilt first. */
   async #tryRun(onRunning?: () => void): Promise<boolean> {
     const { open, stopping } = this.#options;
     try {
@@ -187,8 +187,8 @@ export class Supervisor<R extends Run> {
       const error = this.#failure === null ? thrown : this.#failure.error;
       this.#noteDamage(error);
       await this.#run?.stop(this.#mayBeDamage(error) ? 'repair' : 'alone');
-      if (this.#earlyMend !== null) await this.#earlyMend;
-      this.#earlyMend = null;
+      if (this.#startupRepair !== null) await this.#startupRepair;
+      this.#startupRepair = null;
       if (this.#damage === null) throw error;
       return false;
     }
@@ -197,28 +197,28 @@ export class Supervisor<R extends Run> {
   async #serve(): Promise<void> {
     this.#isStarting = true;
     try {
-      this.#mendEarly();
+      this.#repairDuringStartup();
       await this.run.serve();
     } finally {
       this.#isStarting = false;
     }
   }
 
-  /** The quorum that a start waits for may need a snapshot, which a damaged value prevents. */
-  #mendEarly(): void {
-    if (!this.#isStarting || this.#damage === null || this.#earlyMend !== null) return;
+  /** Repairs values during startup: a quorum may need a snapshot, which damage would block. */
+  #repairDuringStartup(): void {
+    if (!this.#isStarting || this.#damage === null || this.#startupRepair !== null) return;
     const { clock, stopping } = this.#options;
     const { replica } = this.run;
     // The pause lets peers connect.
-    this.#earlyMend = pause(clock, MEND_INTERVAL_MS, replica.stopping)
-      .then(() => this.#mend())
+    this.#startupRepair = pause(clock, ONLINE_REPAIR_INTERVAL_MS, replica.stopping)
+      .then(() => this.#repairOnline())
       .catch((error: unknown) => {
         if (!stopping.signal.aborted) this.#hooks.onFatal(error);
         return false;
       })
-      .then((isMended) => {
-        if (!isMended && this.#isStarting) replica.abandon();
-        return isMended;
+      .then((isRepaired) => {
+        if (!isRepaired && this.#isStarting) replica.abandon();
+        return isRepaired;
       });
   }
 
@@ -230,24 +230,24 @@ export class Supervisor<R extends Run> {
     });
   }
 
-  /** True if the damage is gone, and the run goes on. */
-  async #mend(): Promise<boolean> {
-    const mending = this.#damage && this.run.mending(this.#damage);
-    const isMended = this.#damage && (await this.#repairWhileServing(this.#damage, mending));
-    if (!isMended || this.#failure !== null) return false;
-    // Safety: no wait in between. The engine reports only its first finding, which would be lost.
-    mending?.finish();
+  /** Tries to repair the damage online. Returns true if it is gone and the run continues. */
+  async #repairOnline(): Promise<boolean> {
+    const onlineRepair = this.#damage && this.run.onlineRepair(this.#damage);
+    const isRepaired = this.#damage && (await this.#repairWhileServing(this.#damage, onlineRepair));
+    if (!isRepaired || this.#failure !== null) return false;
+    // Safety: do not await below. The engine reports only its first finding, which would be lost.
+    onlineRepair?.finish();
     this.#damage = null;
-    this.#refusal = null;
-    this.#earlyMend = null;
+    this.#rebuildError = null;
+    this.#startupRepair = null;
     if (this.#isServing) this.#work = null;
     this.#options.metrics.damaged.set(0);
     return true;
   }
 
   async #recover(): Promise<void> {
-    if (await (this.#earlyMend ?? this.#mend())) return;
-    this.#earlyMend = null;
+    if (await (this.#startupRepair ?? this.#repairOnline())) return;
+    this.#startupRepair = null;
     this.#options.stopping.signal.throwIfAborted();
     const hasFailed = this.run.replica.stopping.aborted;
     await this.run.stop('repair');
@@ -257,27 +257,27 @@ export class Supervisor<R extends Run> {
     try {
       await this.#repair(damage);
     } catch (error) {
-      if (hasFailed || !(error instanceof BootstrapError) || this.#isWornOut)
-        throw this.#explained(error);
+      if (hasFailed || !(error instanceof BootstrapError) || this.#exceedsRepairLimit)
+        throw this.#withRemedy(error);
       return this.#resume(damage, error);
     }
     await this.#bringUp();
   }
 
-  /** No source gave a backend that could be trusted, so the damaged one serves again. */
-  async #resume(damage: Error, refusal: BootstrapError): Promise<void> {
+  /** Serves from the damaged backend again, after no source gave a trustworthy rebuild. */
+  async #resume(damage: Error, rebuildError: BootstrapError): Promise<void> {
     this.#damage = null;
-    this.#refusal = refusal;
-    if (!(await this.#tryRun())) throw refusal;
+    this.#rebuildError = rebuildError;
+    if (!(await this.#tryRun())) throw rebuildError;
     this.#damage ??= damage;
     this.#beginRecovery();
   }
 
   /**
-   * Keeps serving the data that is intact until the damage is gone (true), or a rebuild is possible
-   * or the replica has stopped anyway (false).
+   * Keeps serving intact data while it tries to repair. Returns true once the damage is gone, and
+   * false once a rebuild is possible or the replica has stopped.
    */
-  async #repairWhileServing(damage: Error, mending: Mending | null): Promise<boolean> {
+  async #repairWhileServing(damage: Error, onlineRepair: OnlineRepair | null): Promise<boolean> {
     const { config, clock, log, metrics, stopping } = this.#options;
     const { replica } = this.run;
     const signal = AbortSignal.any([stopping.signal, replica.stopping]);
@@ -290,28 +290,34 @@ export class Supervisor<R extends Run> {
     try {
       for (let isFirst = true; ; isFirst = false) {
         signal.throwIfAborted();
-        const outcome = (await mending?.attempt(signal)) ?? (hasPeer() ? 'rebuild' : 'waiting');
+        const outcome =
+          (await onlineRepair?.attempt(signal)) ?? (hasPeer() ? 'rebuild' : 'waiting');
         if (outcome === 'mended') break;
         if (outcome === 'rebuild') return false;
-        if (isFirst && this.#refusal === null && (await this.#hasHistory(signal))) return false;
+        if (isFirst && this.#rebuildError === null && (await this.#hasHistory(signal)))
+          return false;
         if (outcome === 'waiting' && clock.monotonic() >= remindMs) {
           remindMs = clock.monotonic() + REMINDER_MS;
-          const diverged = [...(mending?.diverged ?? [])].map(hexId).join() || undefined;
-          const { message } = this.#refusal ?? unrepairable(damage, NO_SOURCE);
+          const diverged = [...(onlineRepair?.diverged ?? [])].map(hexId).join() || undefined;
+          const { message } = this.#rebuildError ?? unrepairable(damage, NO_SOURCE);
           log.error('backend is damaged', {
             error: message,
             advice: adviceFor(damage),
             'diverged-peers': diverged,
           });
         }
-        await pause(clock, mending === null ? config.heartbeatInterval : MEND_INTERVAL_MS, signal);
+        await pause(
+          clock,
+          onlineRepair === null ? config.heartbeatInterval : ONLINE_REPAIR_INTERVAL_MS,
+          signal,
+        );
       }
     } catch (error) {
       stopping.signal.throwIfAborted();
       if (signal.aborted) return false;
       throw error;
     }
-    const values = mending?.replaced ?? 0;
+    const values = onlineRepair?.replaced ?? 0;
     if (values === 0) log.warn('the damaged values are no longer needed');
     else {
       const evidence = ['the checksums stored in the backend'];
@@ -326,7 +332,7 @@ export class Supervisor<R extends Run> {
     return walReach(disk, effective(config).walDir, this.run.replica.wal)(0, signal);
   }
 
-  get #isWornOut(): boolean {
+  get #exceedsRepairLimit(): boolean {
     return this.#repairsMs.length > REPAIRS_PER_HOUR_MAX;
   }
 
@@ -334,7 +340,7 @@ export class Supervisor<R extends Run> {
     const { clock, log, metrics, rebuild } = this.#options;
     const nowMs = clock.monotonic();
     this.#repairsMs = [...this.#repairsMs.filter((ms) => nowMs - ms < HOUR_MS), nowMs];
-    if (this.#isWornOut) {
+    if (this.#exceedsRepairLimit) {
       throw unrepairable(
         damage,
         `it was rebuilt ${REPAIRS_PER_HOUR_MAX} times within an hour, so check the disk`,
@@ -353,7 +359,7 @@ export class Supervisor<R extends Run> {
       );
       metrics.unverified.inc();
     }
-    this.#refusal = null;
+    this.#rebuildError = null;
     this.#damage = null;
     this.#failure = null;
     metrics.damaged.set(0);

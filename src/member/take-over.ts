@@ -1,12 +1,11 @@
 /**
- * The data folder of Go's etcd becomes this server's, and the member goes on as it was. The log
- * has one form for both, so only the database changes: `member/snap/db` is a bbolt file there and
- * a folder of LevelDB here. What was applied is loaded from the file, and what the log holds
- * beyond it is applied as at any start.
+ * Converts a data directory of Go's etcd in place, keeping the member's identity. The WAL format is
+ * shared, so only `member/snap/db` changes, from a bbolt file to a LevelDB directory. The applied
+ * state is loaded from the file, and later WAL entries are applied as on any startup.
  *
- * Invariant: a database leaves its place only when its successor is whole. Whatever interrupts
- * this, the next start finds the old one in its place and begins anew, or none, and puts the
- * successor there. The old one is kept as `db.old` until somebody deletes it.
+ * Invariant: the old database is moved only when its replacement is complete. After a crash,
+ * startup either finds the old one and converts it again, or finds none and renames the replacement
+ * into place. The old one is kept as `db.old` until the operator deletes it.
  */
 
 import { spawnSync } from 'node:child_process';
@@ -20,9 +19,9 @@ import { effective } from '../config/start.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log } from '../log/log.ts';
 import { IndexBuilder } from '../mvcc/build-index.ts';
-import { breathe, systemClock } from '../platform/clock.ts';
-import { BootstrapError, type KnownState } from '../replica/bootstrap.ts';
-import { settle } from '../replica/from-etcd.ts';
+import { systemClock, yieldToLoop } from '../platform/clock.ts';
+import { BootstrapError, type PreloadedState } from '../replica/bootstrap.ts';
+import { completeImport } from '../replica/from-etcd.ts';
 import { replaceRows } from '../replica/snapshot-file.ts';
 import { LevelEngine } from '../storage/level-engine.ts';
 import { isFileLocked } from '../storage/lock.ts';
@@ -32,24 +31,24 @@ import { type RecoveredLog, recoverLog } from '../wal/recover.ts';
 import { listSegments } from '../wal/scan.ts';
 import { Wal } from '../wal/wal.ts';
 
-/** Of the database, beside each other. */
-const HERE = 'db';
+/** The names of the current, replacement and previous databases in `member/snap`. */
+const CURRENT = 'db';
 const NEXT = 'db.next';
 const OLD = 'db.old';
 
 /**
- * Resolves with what it has read on the way, so that the start need not read it again: nothing
- * where the folder is this server's, or new. Rejects with a `BootstrapError`.
+ * Resolves with the key index and WAL that the conversion read, so that startup need not read them
+ * again. The result is empty if there was nothing to convert. Rejects with a `BootstrapError`.
  */
-export async function takeOver(disk: Disk, config: Settings, log: Log): Promise<KnownState> {
+export async function takeOver(disk: Disk, config: Settings, log: Log): Promise<PreloadedState> {
   const { snapDir } = effective(config);
-  await endExchange(disk, snapDir);
-  const path = `${snapDir}/${HERE}`;
+  await finishReplacement(disk, snapDir);
+  const path = `${snapDir}/${CURRENT}`;
   if (statSync(path, { throwIfNoEntry: false })?.isFile() !== true) return {};
   log.info('taking over the data directory of Go etcd', { path });
   const since = systemClock.monotonic();
   const next = nextDatabase(snapDir);
-  const made = await makeDatabase(next, disk, config).catch(async (cause: unknown) => {
+  const made = await convertDatabase(next, disk, config).catch(async (cause: unknown) => {
     await disk.remove(next);
     const reason = cause instanceof Error ? cause.message : String(cause);
     throw new BootstrapError(
@@ -71,7 +70,7 @@ export async function takeOver(disk: Disk, config: Settings, log: Log): Promise<
     'last-log-index': read.snapshot.index + read.entries.length,
     took: goDuration(systemClock.monotonic() - since),
   });
-  const kept = await exchangeDatabase(disk, snapDir);
+  const kept = await replaceDatabase(disk, snapDir);
   log.info('took over the data directory; the old database is kept until you delete it', {
     path: kept,
   });
@@ -83,10 +82,10 @@ export function nextDatabase(snapDir: string): string {
 }
 
 /**
- * Puts the next database, which is complete, in place of the current one, and returns where that is
- * kept. It replaces an earlier `keepAs`, but never a `db.old`, which may be an operator's copy.
+ * Replaces the database with the complete `db.next`, and returns the path of the old one. It
+ * overwrites an earlier `keepAs`, but never a `db.old`, which may be an operator's copy.
  */
-export async function exchangeDatabase(
+export async function replaceDatabase(
   disk: Disk,
   snapDir: string,
   keepAs?: string,
@@ -94,9 +93,9 @@ export async function exchangeDatabase(
   const kept = `${snapDir}/${keepAs ?? unusedName(await disk.list(snapDir))}`;
   await disk.remove(kept);
   await disk.syncDir(snapDir);
-  await disk.rename(`${snapDir}/${HERE}`, kept);
+  await disk.rename(`${snapDir}/${CURRENT}`, kept);
   await disk.syncDir(snapDir);
-  await endExchange(disk, snapDir);
+  await finishReplacement(disk, snapDir);
   return kept;
 }
 
@@ -106,42 +105,42 @@ function unusedName(names: readonly string[]): string {
   return name;
 }
 
-/** An empty directory is no backend, and keeps `endExchange` from putting the next one there. */
+/** An empty `db` counts as missing even beside `db.next`, which `finishReplacement` would not move. */
 export async function isDatabaseMissing(disk: Disk, snapDir: string): Promise<boolean> {
   const names = await disk.list(snapDir);
-  if (!names.includes(HERE)) return !names.includes(NEXT);
-  return (await disk.list(`${snapDir}/${HERE}`)).length === 0;
+  if (!names.includes(CURRENT)) return !names.includes(NEXT);
+  return (await disk.list(`${snapDir}/${CURRENT}`)).length === 0;
 }
 
-/** Goes on where an exchange was interrupted. */
-export async function endExchange(disk: Disk, snapDir: string): Promise<void> {
+/** Completes a database replacement: renames `db.next` to `db` if `db` is missing. */
+export async function finishReplacement(disk: Disk, snapDir: string): Promise<void> {
   const names = await disk.list(snapDir);
-  if (names.includes(HERE) || !names.includes(NEXT)) return;
-  await disk.rename(`${snapDir}/${NEXT}`, `${snapDir}/${HERE}`);
+  if (names.includes(CURRENT) || !names.includes(NEXT)) return;
+  await disk.rename(`${snapDir}/${NEXT}`, `${snapDir}/${CURRENT}`);
   await disk.syncDir(snapDir);
 }
 
-/** A running etcd holds a lock on its last WAL segment. */
-async function assureUnused(disk: Disk, config: Settings): Promise<void> {
+/** Throws if etcd is using the directory. A running etcd locks its last WAL segment. */
+async function checkNotInUse(disk: Disk, config: Settings): Promise<void> {
   const { snapDir, walDir } = effective(config);
-  // Of two, since it may be moving on to a new segment.
+  // Check the last two segments, because etcd may be cutting a new one.
   for (const { file } of (await listSegments(disk, walDir)).slice(-2)) {
     if (await isFileLocked(`${walDir}/${file}`, snapDir)) throw new Error(IN_USE);
   }
   // Go's etcdutl locks only the database. Without a flock program, that goes unnoticed.
-  if (spawnSync('flock', ['-n', `${snapDir}/${HERE}`, 'true']).status === 1)
+  if (spawnSync('flock', ['-n', `${snapDir}/${CURRENT}`, 'true']).status === 1)
     throw new Error(IN_USE);
 }
 
 const IN_USE = 'an etcd is running on it: stop that first';
 
 /**
- * etcd: one that was ended within its first moments begins anew, or with what its log holds. A log
- * that begins later goes on from a state: one that was received, or one that is lost.
+ * Whether etcd stopped before it wrote to its database, so that the WAL, if any, holds everything.
+ * A WAL with a later snapshot record depends on a received snapshot, or on state that is lost.
  */
-async function hasNotBegun(disk: Disk, config: Settings): Promise<boolean> {
+async function hasNothingToConvert(disk: Disk, config: Settings): Promise<boolean> {
   const { snapDir, walDir } = effective(config);
-  if (!(await isEmpty(disk, `${snapDir}/${HERE}`))) return false;
+  if (!(await isEmpty(disk, `${snapDir}/${CURRENT}`))) return false;
   return !(await Wal.exists(disk, walDir)) || (await readLog(disk, config)).snapshot.index === 0;
 }
 
@@ -160,14 +159,14 @@ async function isEmpty(disk: Disk, path: string): Promise<boolean> {
 }
 
 /**
- * The index, and the log, that go with it; and the last entry of which all is in it. `null`: there
- * is nothing in the one that is there.
+ * Converts the bbolt file into a backend at `path`. Returns the key index, the recovered WAL and
+ * the index of the last fully applied entry, or `null` if there is nothing to convert.
  */
-async function makeDatabase(path: string, disk: Disk, config: Settings) {
-  await assureUnused(disk, config);
-  if (await hasNotBegun(disk, config)) return null;
+async function convertDatabase(path: string, disk: Disk, config: Settings) {
+  await checkNotInUse(disk, config);
+  if (await hasNothingToConvert(disk, config)) return null;
   await disk.remove(path);
-  // LevelDB makes its files meanwhile. Whoever waits for the log hears of a failure.
+  // Read the WAL while LevelDB creates its files. `load` awaits it and reports any error.
   const reading = readLog(disk, config);
   reading.catch(() => {});
   const engine = await LevelEngine.open(path);
@@ -179,25 +178,25 @@ async function makeDatabase(path: string, disk: Disk, config: Settings) {
 async function load(engine: Engine, reading: Promise<RecoveredLog>, disk: Disk, config: Settings) {
   const { snapDir } = effective(config);
   const log = await reading;
-  // etcd: a state that was received becomes the database after its mark is in the log.
+  // etcd writes a received snapshot's WAL record before renaming its file. Finish that rename.
   const received = receivedFile(log.snapshot);
   if ((await disk.list(snapDir)).includes(received)) {
-    await disk.rename(`${snapDir}/${received}`, `${snapDir}/${HERE}`);
+    await disk.rename(`${snapDir}/${received}`, `${snapDir}/${CURRENT}`);
     await disk.syncDir(snapDir);
   }
   const index = new IndexBuilder();
-  const file = await disk.open(`${snapDir}/${HERE}`, 'read');
+  const file = await disk.open(`${snapDir}/${CURRENT}`, 'read');
   try {
     const items = (await openBboltFile(file)).all();
-    const rows = await replaceRows(engine, { items, record: (row) => index.add(row), breathe });
+    const rows = await replaceRows(engine, { items, record: (row) => index.add(row), yieldToLoop });
     await rows.commit(() => undefined);
   } finally {
     await file.close();
   }
-  const applied = await settle(await RowTable.open(engine), log, disk, config, {
+  const applied = await completeImport(await RowTable.open(engine), log, disk, config, {
     backend: v2Backend,
     clock: systemClock,
-    breathe,
+    yieldToLoop,
   });
   return { index, log, applied };
 }

@@ -11,9 +11,9 @@ import { Replication } from '../v2/replication.ts';
 
 export interface V2Parts {
   readonly api: (gate: RpcGate) => V2Api;
-  /** Called on every tick. */
+  /** Expires v2 keys. Called on every tick. */
   readonly expire: () => Promise<void>;
-  /** What other members are told about this one's store. */
+  /** Returns the status of the v2 store that is reported to peers. */
   readonly status: () => string;
 }
 

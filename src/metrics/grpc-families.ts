@@ -21,7 +21,7 @@ export interface GrpcMethod {
   readonly service: string;
   readonly method: string;
   readonly type: GrpcType;
-  /** False for methods that show up with their first use (lock, election). */
+  /** Whether the method is exported before its first call. False for lock and election. */
   readonly preset: boolean;
 }
 
@@ -61,7 +61,7 @@ export class GrpcMethodMetrics {
     this.#handling = extensive ? new Histogram(handlingBounds) : null;
   }
 
-  /** At the end of a call, for a stream at the end of the stream. */
+  /** Records a completed call or stream. */
   handled(code: number, seconds: number): void {
     const slot = code >= 0 && code < codeTexts.length ? code : UNKNOWN_CODE;
     this.#handled[slot] = (this.#handled[slot] as number) + 1;
@@ -78,7 +78,7 @@ export class GrpcMethodMetrics {
 }
 
 export interface GrpcMetrics {
-  /** A method that was passed to `createMetrics`. */
+  /** Returns the counters of a method, which must have been passed to `createMetrics`. */
   readonly method: (service: string, method: string) => GrpcMethodMetrics;
 }
 
@@ -99,7 +99,7 @@ export function grpcMetrics(
   const countsOf = (service: string, method: string): GrpcMethodMetrics =>
     must(counts.get(`${service}/${method}`), 'the method was listed');
   let rendered: readonly Entry[] | null = null;
-  // Order and texts are made at the first scrape, which most members in tests never see.
+  // Sort and render the labels on the first scrape, since most members in tests are never scraped.
   const entries = (): readonly Entry[] => {
     rendered ??= [...methods]
       .sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))

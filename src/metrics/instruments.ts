@@ -1,9 +1,9 @@
 /**
- * Counters, gauges and histograms that cost a hot path no more than a number field, and the
- * families they belong to. Nothing is formatted before a scrape; the text is in `exposition.ts`.
+ * Counters, gauges and histograms, and their metric families. An update only changes a number, and
+ * nothing is formatted until a scrape (`exposition.ts`).
  *
- * Invariant: a family with labels shows the series that were asked for, and no family without
- * series is shown, as in Go's client.
+ * As in Go's client, a labelled family exports only the series that have been created, and a family
+ * without series is omitted.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -63,7 +63,7 @@ export class Histogram {
     this.#counts = zeros(bounds.length + 1);
   }
 
-  /** In the unit of the metric's name, mostly seconds. */
+  /** Records a value in the metric's unit, usually seconds. */
   observe(value: number): void {
     const bounds = this.#bounds;
     let at = 0;
@@ -86,15 +86,15 @@ export class Histogram {
   }
 }
 
-/** Plain, since hundreds of typed arrays are a good part of what a member costs at its start. */
+/** Returns a plain array, because allocating hundreds of typed arrays would slow down startup. */
 export function zeros(count: number): number[] {
   return new Array<number>(count).fill(0);
 }
 
-/** Limit: series of one family. Label values can come from clients; more are not shown. */
+/** Series exported per family. It is capped because label values can come from clients. */
 const SERIES_MAX = 2000;
 
-/** One instrument per combination of label values. Hot paths keep what `with` returns. */
+/** One instrument per combination of label values. Hot paths should cache the result of `with`. */
 export class Vec<L extends string, I> {
   readonly #names: readonly L[];
   readonly #make: () => I;
@@ -115,7 +115,7 @@ export class Vec<L extends string, I> {
     return item;
   }
 
-  /** No longer shows this combination. */
+  /** Stops exporting the series with these labels. */
   remove(labels: Readonly<Record<L, string>>): void {
     this.#series.delete(this.#names.map((name) => labels[name]).join('\xff'));
   }
@@ -157,7 +157,7 @@ export function histogramSamples(labels: string, histogram: Histogram): Sample[]
 
 type Labels<N extends readonly string[]> = N[number];
 
-/** The families of one server, in the order in which they are made. */
+/** The registry of one server's metric families. */
 export class Families {
   readonly #families = new Map<string, Family>();
 
@@ -239,7 +239,7 @@ export function exponential(start: number, factor: number, count: number): reado
   return zeros(count).map((_, at) => start * factor ** at);
 }
 
-/** Go's shortest 'g' form: bucket labels must be equal in text to those of Go members. */
+/** Formats a float like Go's shortest 'g' form, so that bucket labels match those of etcd. */
 export function goFloat(value: number): string {
   if (Number.isNaN(value)) return 'NaN';
   if (!Number.isFinite(value)) return value > 0 ? '+Inf' : '-Inf';

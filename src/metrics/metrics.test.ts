@@ -60,7 +60,7 @@ describe('a scrape of a fresh member', () => {
       ({ name }) => !name.startsWith('etcd_ext_'),
     );
     metrics.close();
-    // Texts of go_* tell what the figure is in Node.
+    // The help texts of go_* describe Node's equivalents, so they differ.
     const comparable = (each: Shown) =>
       each.name.startsWith('go_') ? { ...each, help: '' } : each;
     // Some process figures come from /proc.
@@ -91,7 +91,7 @@ describe('a scrape of a fresh member', () => {
     expect(text).toContain('promhttp_metric_handler_requests_in_flight 1\n');
   });
 
-  it.runIf(process.platform === 'linux')('reads the process', async () => {
+  it.runIf(process.platform === 'linux')('includes process metrics', async () => {
     const metrics = fresh(false);
     const text = await metrics.render();
     metrics.close();
@@ -166,13 +166,13 @@ describe('instruments', () => {
     expect(vec.entries()).toHaveLength(1);
   });
 
-  it('bound the series that clients can cause', () => {
+  it('limit label cardinality', () => {
     const vec = new Vec(['client'], () => ({ n: 0 }));
     for (let i = 0; i < 5000; i++) vec.with({ client: String(i) }).n++;
     expect(vec.entries()).toHaveLength(2000);
   });
 
-  it('call back before a scrape until told to stop', async () => {
+  it('run onScrape callbacks until they are removed', async () => {
     const metrics = fresh(false);
     const stop = metrics.onScrape(() => metrics.mvcc.keysTotal.set(7));
     expect(await metrics.render()).toContain('etcd_debugging_mvcc_keys_total 7\n');

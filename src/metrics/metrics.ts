@@ -1,7 +1,7 @@
 /**
- * All metrics of one server, in typed groups; there is no global registry, so several servers can
- * live in one process. `server.ts` hands each module its group. Pure modules have none: whoever
- * drives them observes.
+ * All metrics of one server, in typed groups. There is no global registry, so one process can run
+ * several servers. Pure modules have no metrics of their own: the code that drives them records
+ * their metrics.
  */
 
 import { backupMetrics } from './backup-families.ts';
@@ -50,7 +50,7 @@ export function createMetrics(options: MetricsOptions) {
   const families = new Families();
   const server = serverMetrics(families);
   const os = osMetrics(families);
-  // Present in etcd for parts that this server does not have: they stay at 0.
+  // Registered only for compatibility with etcd. These metrics stay at 0.
   v2StoreMetrics(families);
   grpcProxyMetrics(families);
   addProcessFamilies(families);
@@ -78,7 +78,7 @@ export function createMetrics(options: MetricsOptions) {
     lease: leaseMetrics(families),
     auth: authMetrics(families),
     grpc: grpcMetrics(families, options.grpcMethods, options.extensive),
-    /** Runs `fn` before every scrape, to set gauges that are cheaper to read than to keep. */
+    /** Runs `fn` before every scrape, to set gauges that are cheaper to compute on demand. */
     onScrape: (fn: () => void): (() => void) => {
       beforeScrape.add(fn);
       return () => beforeScrape.delete(fn);

@@ -1,7 +1,7 @@
 /**
- * The metrics of the process, under the names of Go's client. process_* are read from /proc and are
- * absent where there is none. go_* are the nearest figures of Node's: heap of V8, garbage
- * collections, active resources in place of goroutines; what has no counterpart is 0.
+ * Process metrics with the names of Go's client. Most process_* metrics come from /proc and are
+ * omitted without it. The go_* metrics report Node's nearest equivalents, such as the V8 heap, or
+ * active resources for goroutines. Memory statistics without an equivalent are 0.
  */
 
 import { readdirSync, readFileSync } from 'node:fs';
@@ -11,7 +11,7 @@ import { getHeapStatistics, type HeapInfo } from 'node:v8';
 import { monotonicMs } from '../base/host.ts';
 import { type Families, type MetricType, renderLabels, type Sample } from './instruments.ts';
 
-/** Limit: durations of garbage collections kept for the quantiles. */
+/** The number of recent garbage collection durations used for the quantiles. */
 const COLLECTIONS_KEPT = 256;
 /** Linux reports times in hundredths of a second to user space. */
 const TICKS_PER_SECOND = 100;
@@ -84,7 +84,7 @@ export function openFiles(): number | null {
   }
 }
 
-/** A test suite starts many members per second, and reading /proc is a part of each start. */
+/** The limit is cached because each startup reads it, and tests start many members per second. */
 const LIMIT_CACHE_MS = 1000;
 let filesLimit: { readonly value: number | null; readonly readMs: number } | null = null;
 
@@ -99,7 +99,7 @@ function readProc(path: string): string | null {
   try {
     return readFileSync(`/proc/${path}`, 'latin1');
   } catch {
-    // Not Linux: what is read from here is left out.
+    // Not Linux: the metrics that need /proc are omitted.
     return null;
   }
 }
@@ -137,7 +137,7 @@ function networkBytes(column: string): number | null {
 
 // ---- go_* -----------------------------------------------------------------------------------
 
-/** Figures of Node under Go's names; null stands for "no counterpart" and is shown as 0. */
+/** V8 heap statistics under Go's names. Null means that there is no equivalent, and reports 0. */
 const memory: readonly (readonly [string, MetricType, ((heap: HeapInfo) => number) | null])[] = [
   ['alloc_bytes', 'gauge', (heap) => heap.used_heap_size],
   ['buck_hash_sys_bytes', 'gauge', null],
@@ -208,8 +208,8 @@ function heap(): HeapInfo {
 }
 
 /**
- * Garbage collections since the first scrape, with the durations of the last ones. To observe them
- * costs each start, and many a member is never scraped.
+ * Garbage collection statistics. Observation starts at the first scrape, because it would slow down
+ * startup and many members are never scraped.
  */
 class Collections {
   #observer: PerformanceObserver | null = null;

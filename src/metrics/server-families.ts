@@ -1,6 +1,6 @@
 /**
- * The metrics of the server and of what it shares with other members.
- * Names, texts, labels and buckets are etcd's, so that dashboards and rules written for etcd work.
+ * Server and peer network metrics. Names, help texts, labels and buckets are etcd's, so that
+ * dashboards and alerting rules written for etcd work.
  */
 
 import { exponential, type Families } from './instruments.ts';
@@ -105,7 +105,7 @@ function serverLabelled(make: Families) {
       'The total number of client requests per client version.',
       ['client_api_version', 'type'],
     ),
-    /** Not etcd's, and not shown until there is one. */
+    /** Not in etcd. It has no series until the first exception. */
     unexpectedErrors: make.counterVec(
       'etcd_ext_unexpected_errors_total',
       'The total number of unexpected exceptions in requests and background tasks.',

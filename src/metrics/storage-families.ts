@@ -141,7 +141,7 @@ export function diskMetrics(make: Families) {
       'The latency distribution of backend snapshots.',
       exponential(0.01, 2, 17),
     ),
-    /** Not etcd's; shown by a member that was asked to warn. */
+    /** Not in etcd. Exported only with --ext-space-warning-percent. */
     spaceWarning: make.gaugeVec(
       'etcd_ext_space_warning',
       'Whether the database has reached the warning level below its quota (1) or not (0).',

@@ -9,7 +9,7 @@ import { Tree } from './tree.ts';
 const SIZES = { blockBytesMax: 128 * 1024, slackBytes: 64 * 1024 };
 
 describe.each([1, 2, 3])('seed %d', (seed) => {
-  it('holds little more than its leaves, whatever was given up, and loses nothing', () => {
+  it('bounds fragmentation and keeps all keys through puts, compactions and deletes', () => {
     const random = seededRandom(seed);
     const arena = new Arena(SIZES);
     const tree = new Tree(new Leaf(arena));
@@ -23,7 +23,7 @@ describe.each([1, 2, 3])('seed %d', (seed) => {
       model.set(key, revision);
     };
     for (let round = 0; round < 5; round++) {
-      // Histories grow all over the tree; then they are forgotten, and many keys are deleted.
+      // Grow histories all over the tree, then compact them and delete many keys.
       for (let i = 0; i < 9000; i++) put(random.below(1500).toString(36).padStart(20, 'k'));
       const { bytes, live } = arena.usage;
       expect(bytes).toBeLessThan(2 * live + 4 * SIZES.slackBytes);

@@ -1,55 +1,51 @@
 /**
- * The memory that the leaves of one tree lie in: pieces of a few large blocks. With a buffer of its
- * own, each leaf is four objects for V8, and every twenty megabytes of them set off a collection
- * that visits all: an index that grows would cost the square of its size.
+ * Allocates the memory of one tree's leaves from a few large blocks. With its own buffer, each leaf
+ * would be four V8 objects, and every 20 MB of buffers would trigger a full garbage collection, so
+ * growing the index would take quadratic time.
  *
- * A piece is taken behind the last one and is never used again by itself. What is given up stays
- * until its whole block is free. Once that is too much, leaves move out of blocks that are mostly
- * given up, a few with each piece that is taken.
- * So blocks hold at most half as much again as their leaves, and some megabytes, but for a while
- * after much was deleted.
- *
- * It knows nothing of what leaves hold.
+ * This is a bump allocator: freed bytes are reused only when their whole block is free. Once too
+ * much is wasted, each allocation moves a few leaves out of sparse blocks. Blocks thus total at
+ * most 1.5 times the live bytes plus a few megabytes, except for a while after a mass deletion.
  */
 
 import { assert } from '../base/assert.ts';
 
-/** Bytes, the same ones in two forms. */
+/** A block of memory. `bytes` and `view` cover the same bytes. */
 export interface Block {
   readonly bytes: Buffer;
   readonly view: DataView;
-  /** Where the next piece begins. */
+  /** Offset of the next allocation. */
   end: number;
-  /** Bytes of pieces that nobody has given up. */
+  /** Bytes allocated and not yet freed. Always 0 in a dedicated block. */
   live: number;
 }
 
-/** Who has a piece, and can take another one for it. */
-export interface Tenant {
-  readonly next: Tenant | null;
+/** The owner of an allocation. The arena calls `move` to make it reallocate. */
+export interface Relocatable {
+  readonly next: Relocatable | null;
   readonly block: Block;
   readonly size: number;
   move(): void;
 }
 
-/** Tests have smaller ones. */
-export interface ArenaSizes {
+/** Configurable so that tests can use smaller sizes. */
+interface ArenaSizes {
   readonly blockBytesMax: number;
-  /** Bytes given up that nobody minds. */
+  /** Wasted bytes that are tolerated in addition to half of the live bytes. */
   readonly slackBytes: number;
 }
 
 const SIZES: ArenaSizes = { blockBytesMax: 1024 * 1024, slackBytes: 2 * 1024 * 1024 };
-/** Of a new tree, which may stay small. */
+/** The first block is small, because the tree may stay small. */
 const FIRST_BLOCK_BYTES = 8 * 1024;
-/** The part of a block from which on a piece has one of its own. */
-const OWN_BLOCK_PART = 1 / 8;
-/** The part in use below which a block is worth leaving. */
-const SPARSE_PART = 3 / 4;
-/** Bytes moved for each that is taken: enough to keep up. */
+/** An allocation larger than this fraction of a full block gets a dedicated block. */
+const DEDICATED_BLOCK_FRACTION = 1 / 8;
+/** Leaves are moved out of a block if less than this fraction of it is live. */
+const SPARSE_FRACTION = 3 / 4;
+/** Bytes moved per byte allocated, enough for defragmentation to keep up. */
 const MOVED_PER_BYTE = 4;
-/** What it costs to look at a leaf, in bytes moved. */
-const LOOK_BYTES = 64;
+/** The cost of visiting a leaf, expressed in bytes moved. */
+const VISIT_COST_BYTES = 64;
 
 const NO_BYTES = Buffer.alloc(0);
 export const NO_BLOCK: Block = {
@@ -60,30 +56,30 @@ export const NO_BLOCK: Block = {
 };
 
 export class Arena {
-  /** The first of all leaves, where there is a tree of them. */
-  first: Tenant | null = null;
+  /** The head of the linked list of leaves; null until they belong to a tree. */
+  first: Relocatable | null = null;
   readonly #sizes: ArenaSizes;
   #current = NO_BLOCK;
   #free: Block[] = [];
-  /** Of all blocks but those that have one piece. */
+  /** Total size of all blocks except dedicated ones. */
   #bytes = 0;
   #live = 0;
-  #next: Tenant | null = null;
+  #next: Relocatable | null = null;
   #isMoving = false;
 
   constructor(sizes = SIZES) {
     this.#sizes = sizes;
   }
 
-  /** Bytes of blocks, and how many of them are in use. */
+  /** The total and live bytes of all blocks except dedicated ones. */
   get usage(): { readonly bytes: number; readonly live: number } {
     return { bytes: this.#bytes, live: this.#live };
   }
 
-  /** The last `size` bytes up to the end of the block that is returned. */
-  take(size: number): Block {
+  /** Allocates `size` bytes. They begin at `end - size` in the returned block. */
+  allocate(size: number): Block {
     const { blockBytesMax } = this.#sizes;
-    if (size > blockBytesMax * OWN_BLOCK_PART) {
+    if (size > blockBytesMax * DEDICATED_BLOCK_FRACTION) {
       const bytes = Buffer.allocUnsafeSlow(size);
       return { bytes, view: new DataView(bytes.buffer), end: size, live: 0 };
     }
@@ -98,7 +94,7 @@ export class Arena {
     return this.#current;
   }
 
-  /** A copy of `bytes` as a block, in which pieces lie where they are: they have to say so. */
+  /** Copies `bytes` into a new block. Register each allocation in it with `occupy`. */
   adopt(bytes: Uint8Array): Block {
     const memory = new SharedArrayBuffer(bytes.length);
     const block = { bytes: Buffer.from(memory), view: new DataView(memory), end: 0, live: 0 };
@@ -107,7 +103,7 @@ export class Arena {
     return block;
   }
 
-  /** Tells of a piece in such a block. */
+  /** Accounts for `size` live bytes in a block from `adopt`. */
   occupy(block: Block, size: number): void {
     block.live += size;
     this.#live += size;
@@ -115,13 +111,13 @@ export class Arena {
 
   #newBlock(size: number): Block {
     const wanted = Math.max(size, FIRST_BLOCK_BYTES, this.#bytes);
-    // V8 does not count shared memory.
+    // Shared memory does not count towards V8's garbage collection threshold.
     const memory = new SharedArrayBuffer(Math.min(this.#sizes.blockBytesMax, wanted));
     this.#bytes += memory.byteLength;
     return { bytes: Buffer.from(memory), view: new DataView(memory), end: 0, live: 0 };
   }
 
-  give(block: Block, size: number): void {
+  deallocate(block: Block, size: number): void {
     if (block.live === 0) return;
     block.live -= size;
     this.#live -= size;
@@ -137,19 +133,19 @@ export class Arena {
     } else this.#bytes -= block.bytes.length;
   }
 
-  /** To be called when a piece of `size` bytes was taken, and everything is in its place. */
-  tidy(size: number): void {
+  /** Defragments incrementally. Call it after allocating `size` bytes, with all leaves valid. */
+  defragment(size: number): void {
     if (this.#isMoving || this.first === null) return;
     if (this.#bytes - this.#live <= this.#live / 2 + this.#sizes.slackBytes) return;
     this.#isMoving = true;
-    for (let left = size * MOVED_PER_BYTE; left > 0; left -= LOOK_BYTES) {
-      const tenant: Tenant = this.#next ?? this.first;
-      this.#next = tenant.next;
-      const { block } = tenant;
-      const isSparse = block.live > 0 && block.live < block.bytes.length * SPARSE_PART;
+    for (let left = size * MOVED_PER_BYTE; left > 0; left -= VISIT_COST_BYTES) {
+      const owner: Relocatable = this.#next ?? this.first;
+      this.#next = owner.next;
+      const { block } = owner;
+      const isSparse = block.live > 0 && block.live < block.bytes.length * SPARSE_FRACTION;
       if (!isSparse || block === this.#current) continue;
-      left -= tenant.size;
-      tenant.move();
+      left -= owner.size;
+      owner.move();
     }
     this.#isMoving = false;
   }

@@ -1,6 +1,6 @@
 /**
- * The index of a store, built from the rows of bucket `key` in their order: at a start from all the
- * engine has, or row by row while a whole state is being loaded.
+ * Builds the key index from the rows of bucket `key`, in revision order: from the backend at
+ * startup, or row by row while a snapshot is loaded.
  */
 
 import { bucketRange, buckets } from '../base/buckets.ts';
@@ -9,7 +9,7 @@ import type { PackedRows } from '../base/packed-rows.ts';
 import type { Row, Rows } from '../base/ports.ts';
 import type { Revision } from '../base/types.ts';
 import { decodeKeyState, type EncodedKeyValue } from '../codec/key-value.ts';
-import { type Piece, readCheckpoint, type Standing } from './index-checkpoint.ts';
+import { type CheckpointChunk, readCheckpoint, type StoreRevisions } from './index-checkpoint.ts';
 import { isLive, newEntry, recordPut } from './key-index.ts';
 import { visitPages } from './pages.ts';
 import {
@@ -25,54 +25,54 @@ export interface Index {
   readonly tree: Tree;
   /** The newest main revision among the rows; 0 if there are none. */
   readonly revision: Revision;
-  /** How many rows were read for it. */
+  /** How many rows were read to build the index. */
   readonly rowsRead: number;
-  /** Of a copy that it was made of. */
-  readonly pieces: readonly Piece[];
+  /** The chunks of the checkpoint from which the index was loaded, if any. */
+  readonly chunks: readonly CheckpointChunk[];
 }
 
-/** For a store that begins with the same rows and goes its own way. */
+/** Returns an independent copy, for a store forked from the same rows. */
 export function copyIndex(index: Index): Index {
-  return { ...index, tree: index.tree.copy(), pieces: [] };
+  return { ...index, tree: index.tree.copy(), chunks: [] };
 }
 
 export const keyRecords = { ...bucketRange(buckets.key), rowsMax: limits.scanPageRowsMax };
 
-/** Of the newest copy of the index, and the rows that came after it; or of all rows. */
+/** Loads the index from its checkpoint and the newer rows, or else builds it from all rows. */
 export async function buildIndex(
   rows: Rows,
-  compaction: Omit<Standing, 'revision'>,
-  breathe: () => Promise<void>,
+  compaction: Omit<StoreRevisions, 'revision'>,
+  yieldToLoop: () => Promise<void>,
 ): Promise<Index> {
-  const copy = await readCheckpoint(rows, compaction, breathe);
+  const copy = await readCheckpoint(rows, compaction, yieldToLoop);
   const index = copy === null ? new IndexBuilder() : new IndexBuilder(copy);
   const from = copy === null ? keyRecords.from : firstRowOf(copy.revision + 1);
   await visitPages(rows, { ...keyRecords, from, outlines: true }, (page) => {
     index.addAll(page);
-    return breathe();
+    return yieldToLoop();
   });
   return index;
 }
 
 export class IndexBuilder implements Index {
   readonly tree: Tree;
-  readonly pieces: readonly Piece[];
+  readonly chunks: readonly CheckpointChunk[];
   revision: Revision;
   rowsRead = 0;
 
-  constructor(begun: Omit<Index, 'rowsRead'> = { tree: new Tree(), revision: 0, pieces: [] }) {
+  constructor(begun: Omit<Index, 'rowsRead'> = { tree: new Tree(), revision: 0, chunks: [] }) {
     this.tree = begun.tree;
-    this.pieces = begun.pieces;
+    this.chunks = begun.chunks;
     this.revision = begun.revision;
   }
 
-  /** Rows come in order. The index may know some of them already. */
+  /** Rows must arrive in order. Revisions that the index already has are skipped. */
   add(row: Row): void {
     const { main, sub, tombstone } = parseRecordKey(row.key);
     this.#add(main, sub, tombstone, row.value);
   }
 
-  /** The same; what lies in memory side by side is read there. */
+  /** Like `add`, but parses the row keys in place. */
   addAll(rows: PackedRows): void {
     for (let at = 0; at < rows.length; at++) {
       const [main, sub] = [mainRevisionAt(rows, at), subRevisionAt(rows, at)];
@@ -82,8 +82,8 @@ export class IndexBuilder implements Index {
 
   #add(main: Revision, sub: number, tombstone: boolean, value: EncodedKeyValue): void {
     const { key, createRevision, version: stored, lease } = decodeKeyState(value);
-    // A history may begin with a tombstone: compaction has taken what was before it.
-    // etcd: a restored store whose revision was raised has a record without anything, key included.
+    // A history may begin with a tombstone if compaction removed what came before. etcd: a restore
+    // that bumps the revision writes an empty record, without even a key.
     const version = tombstone ? 0 : stored || 1;
     const state = { createRevision, modRevision: main, version, lease };
     const entry = this.tree.insert(newEntry(key, state, sub));

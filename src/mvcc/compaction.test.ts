@@ -3,7 +3,7 @@ import { MemoryRows } from '../../test/support/memory-rows.ts';
 import { bucketRange, buckets, metaRows } from '../base/buckets.ts';
 import { errors } from '../base/errors.ts';
 import { keyFromText, NO_LEASE } from '../base/types.ts';
-import { decodeRevisionMark, parseRecordKey } from './record.ts';
+import { decodeCompactRevision, parseRecordKey } from './record.ts';
 import { KvStore } from './store.ts';
 
 const k = keyFromText;
@@ -37,17 +37,17 @@ async function entries(): Promise<string[]> {
     .map(({ main, tombstone }) => `${main}${tombstone ? 't' : ''}`);
 }
 
-const mark = (key: keyof typeof metaRows) => decodeRevisionMark(rows.get(metaRows[key]));
+const mark = (key: keyof typeof metaRows) => decodeCompactRevision(rows.get(metaRows[key]));
 
-describe('which revisions may be compacted', () => {
-  it('0 on a store that never was, once', () => {
+describe('compact revision validation', () => {
+  it('accepts revision 0 once on a store that was never compacted', () => {
     expect(store.compact(-1)).toBe(errors.compacted);
     expect(store.compact(0)).toBeNull();
     expect(store.compactRevision).toBe(0);
     expect(store.compact(0)).toBe(errors.compacted);
   });
 
-  it('any from above the last to the current one', () => {
+  it('rejects compacted and future revisions', () => {
     for (const key of ['a', 'b', 'c']) put(key);
     expect(store.compact(5)).toBe(errors.futureRev);
     expect(store.compact(3)).toBeNull();
@@ -58,8 +58,8 @@ describe('which revisions may be compacted', () => {
   });
 });
 
-describe('the physical job', () => {
-  it('deletes what nobody can see, in batches, and says when it has finished', async () => {
+describe('physical compaction', () => {
+  it('deletes compacted rows in batches and records the finished revision', async () => {
     store = await KvStore.open(rows, { compactionBatchLimit: 3 });
     for (let i = 0; i < 10; i++) put('a');
     remove('a');
@@ -97,7 +97,7 @@ describe('the physical job', () => {
     expect(await entries()).toEqual(['4']);
   });
 
-  it('leaves writes alone that are made meanwhile', async () => {
+  it('keeps concurrent writes', async () => {
     store = await KvStore.open(rows, { compactionBatchLimit: 2 });
     for (let i = 0; i < 6; i++) put('a');
     expect(store.compact(7)).toBeNull();
@@ -112,7 +112,7 @@ describe('the physical job', () => {
     expect(store.at(k('a'), 7)).not.toBeNull();
   });
 
-  it('does not pause when one batch is all', async () => {
+  it('does not pause if all rows fit in one batch', async () => {
     for (let i = 0; i < 900; i++) put('a');
     expect(store.compact(901)).toBeNull();
     await store.runCompaction(() => Promise.reject(new Error('a pause')), never);
@@ -120,7 +120,7 @@ describe('the physical job', () => {
     expect(store.compactionHashes()).toMatchObject([{ revision: 901, compactRevision: -1 }]);
   });
 
-  it('runs compactions one after the other, also those that come meanwhile', async () => {
+  it('runs compactions in order, including those scheduled meanwhile', async () => {
     store = await KvStore.open(rows, { compactionBatchLimit: 2 });
     for (let i = 0; i < 10; i++) put('a');
     expect(store.compact(3)).toBeNull();
@@ -135,7 +135,7 @@ describe('the physical job', () => {
     await store.whenCompacted(never);
   });
 
-  it('begins anew after an interruption, and after a restart', async () => {
+  it('resumes after an abort and after a restart', async () => {
     store = await KvStore.open(rows, { compactionBatchLimit: 2 });
     for (let i = 0; i < 10; i++) put(i % 2 === 0 ? 'a' : 'b');
     expect(store.compact(9)).toBeNull();
@@ -166,7 +166,7 @@ describe('the physical job', () => {
     let compacting: Promise<void> | null = null;
     let hashing: Promise<unknown> | null = null;
     store = await KvStore.open(rows, {
-      breathe: () => {
+      yieldToLoop: () => {
         if (hashing !== null && store.compactRevision < 200) {
           expect(store.compact(200)).toBeNull();
           compacting = store.runCompaction(noPause, never);
@@ -182,7 +182,7 @@ describe('the physical job', () => {
   });
 });
 
-describe('a job that cannot read its rows in time', () => {
+describe('a compaction with slow or corrupt reads', () => {
   const unhurried = ['12', '13t'];
 
   function fill(): void {
@@ -200,7 +200,7 @@ describe('a job that cannot read its rows in time', () => {
     txn.end();
   }
 
-  it('has a hash when nothing is in its way', async () => {
+  it('computes a hash if all reads succeed', async () => {
     fill();
     await store.runCompaction(noPause, never);
     expect(await entries()).toEqual(unhurried);
@@ -226,17 +226,20 @@ describe('a job that cannot read its rows in time', () => {
     expect(await entries()).toEqual([...unhurried, '14', '15', '16']);
   });
 
-  it.each([0, 1, 5, 11])('deletes the rest after damage behind %i rows', async (intact) => {
-    fill();
-    const walk = rows.walk.bind(rows);
-    rows.walk = async function* (range) {
-      for await (const step of walk(range)) if (intact > 0) yield step.part(0, intact);
-      throw Object.assign(new Error('a bad value'), { kind: 'corrupt' });
-    };
-    await store.runCompaction(noPause, never);
-    expect(await entries()).toEqual(unhurried);
-    expect(store.compactionHashes()).toEqual([]);
-  });
+  it.each([0, 1, 5, 11])(
+    'deletes the remaining rows if corruption follows %i intact rows',
+    async (intact) => {
+      fill();
+      const walk = rows.walk.bind(rows);
+      rows.walk = async function* (range) {
+        for await (const step of walk(range)) if (intact > 0) yield step.part(0, intact);
+        throw Object.assign(new Error('a bad value'), { kind: 'corrupt' });
+      };
+      await store.runCompaction(noPause, never);
+      expect(await entries()).toEqual(unhurried);
+      expect(store.compactionHashes()).toEqual([]);
+    },
+  );
 
   it('fails on any other error', async () => {
     fill();
@@ -248,12 +251,12 @@ describe('a job that cannot read its rows in time', () => {
   });
 });
 
-describe('waiting for the physical job', () => {
-  it('ends at once when there is nothing to do', async () => {
+describe('whenCompacted', () => {
+  it('resolves immediately if no compaction is pending', async () => {
     await store.whenCompacted(never);
   });
 
-  it('ends when its caller gives up', async () => {
+  it('rejects when its signal aborts', async () => {
     put('a');
     expect(store.compact(2)).toBeNull();
     const caller = new AbortController();
@@ -265,7 +268,7 @@ describe('waiting for the physical job', () => {
   });
 });
 
-it('a store whose only marks are of a bumped revision opens at that revision', async () => {
+it('a store with a compact revision above all rows opens at that revision', async () => {
   put('a');
   expect(store.compact(2)).toBeNull();
   const bumped = new MemoryRows();

@@ -1,13 +1,12 @@
 /**
- * Physical compaction: forgetting, in the background, what a compaction has made unreachable. The
- * logical effect took place when the entry was applied; nothing here changes an answer.
+ * Physical compaction: deletes compacted revisions in the background. The logical compaction took
+ * effect when its entry was applied, so nothing here changes the result of a read.
  *
- * A job waits for reads that have begun before it. Then it trims the index and deletes rows
- * (`sweep.ts`). Afterwards it notes the finished revision, so that a job that was interrupted is
- * done again from the beginning.
+ * A job waits for running reads below its revision, trims the index and deletes rows (`sweep.ts`).
+ * Only then does it record the finished revision, so an interrupted job starts over.
  *
- * Invariant: jobs run one after the other in the order of their revisions; at most two wait, since
- * a later one makes one that has not begun superfluous.
+ * Invariant: jobs run one at a time, in revision order. The queue holds at most two, because a new
+ * job supersedes the second.
  */
 
 import { metaRows } from '../base/buckets.ts';
@@ -15,43 +14,43 @@ import { limits } from '../base/limits.ts';
 import { EMPTY_KEY, type Key, type Revision } from '../base/types.ts';
 import { type CompactionHashes, Hasher } from './hash.ts';
 import { KeptRecords } from './kept-records.ts';
-import { compactEntry, knows, mainAt, subAt } from './key-index.ts';
-import { encodeRevisionMark } from './record.ts';
+import { compactEntry, hasRevision, mainAt, subAt } from './key-index.ts';
+import { encodeCompactRevision } from './record.ts';
 import { Sweep, type SweepDeps } from './sweep.ts';
 import type { Tree } from './tree.ts';
 
-export interface CompactionJob {
+interface CompactionJob {
   readonly revision: Revision;
-  /** The compact revision before; -1 if none. */
+  /** The previous compact revision; -1 if none. */
   readonly previous: Revision;
-  /** It was interrupted, so the index may no longer know all the rows to delete. */
+  /** The job was interrupted, so the index may no longer list all the rows to delete. */
   readonly isResumed: boolean;
 }
 
 interface Scheduled extends CompactionJob {
-  /** Whether the compaction before had finished, so that the hash covers exactly what it should. */
+  /** Whether to compute a hash. It is only valid if the previous compaction had finished. */
   readonly keepHash: boolean;
   readonly sweep: Sweep;
 }
 
-export interface CompactorDeps extends SweepDeps {
+interface CompactorDeps extends SweepDeps {
   readonly tree: Tree;
   readonly hashes: CompactionHashes;
 }
 
-export interface CompactionRun {
+interface CompactionRun {
   /** Waits between two batches of rows (etcd: --compaction-sleep-interval). */
   readonly pause: () => Promise<void>;
-  /** Stops between two batches; the job begins anew at the next run. */
+  /** Aborts between batches. The next run restarts the job. */
   readonly signal: AbortSignal;
   readonly progress?: CompactionProgress;
 }
 
-/** What happens while a job is carried out, for whoever measures it. */
+/** Callbacks that report a job's progress, for metrics and logs. */
 export interface CompactionProgress {
   began(revision: Revision): void;
   indexTrimmed(): void;
-  /** A batch of rows was looked at, or what was left for the last one. */
+  /** Called after each batch of rows, including the final partial one. */
   rowsSeen(): void;
   finished(job: FinishedCompaction): void;
 }
@@ -59,9 +58,9 @@ export interface CompactionProgress {
 export interface FinishedCompaction {
   readonly revision: Revision;
   readonly rowsDeleted: number;
-  /** Of the rows that were there, before any was deleted; `null` if it is unavailable. */
+  /** The hash of the rows before any was deleted; `null` if it is unavailable. */
   readonly hash: number | null;
-  /** False when the compaction before had not finished, or this one was interrupted. */
+  /** False if the previous compaction had not finished, or this one was interrupted. */
   readonly hashKept: boolean;
 }
 
@@ -74,9 +73,9 @@ export class Compactor {
   readonly #deps: CompactorDeps;
   readonly #jobs: Scheduled[] = [];
   readonly #waiters = new Set<Waiter>();
-  /** What long reads look at. */
+  /** The revisions pinned by running reads; see `hold`. */
   readonly #held = new Set<{ readonly revision: Revision }>();
-  #onLetGo: (() => void) | null = null;
+  #onRelease: (() => void) | null = null;
   #finished: Revision;
   #begun: Revision;
   #running: Promise<void> | null = null;
@@ -87,12 +86,12 @@ export class Compactor {
     this.#begun = finished;
   }
 
-  /** What is visible below is being deleted, or is gone. */
+  /** Revision of the last job that started. Reads below it may find their rows deleted. */
   get begun(): Revision {
     return this.#begun;
   }
 
-  /** -1 if none. */
+  /** Revision of the last job that finished; -1 if none. */
   get finished(): Revision {
     return this.#finished;
   }
@@ -102,13 +101,13 @@ export class Compactor {
   }
 
   schedule(job: CompactionJob): void {
-    const superfluous = this.#jobs.length > 1 ? this.#jobs.pop() : undefined;
+    const superseded = this.#jobs.length > 1 ? this.#jobs.pop() : undefined;
     const keepHash = !job.isResumed && this.#finished === job.previous;
-    const sweep = superfluous?.sweep ?? new Sweep(this.#deps, this.#deps.tree.size);
+    const sweep = superseded?.sweep ?? new Sweep(this.#deps, this.#deps.tree.size);
     this.#jobs.push({ ...job, keepHash, sweep });
   }
 
-  /** Jobs keep pace with what is written while they wait or run. */
+  /** Reports a write to the queued and running jobs, which pace themselves by the writes. */
   wrote(rows: number, bytes: number): void {
     for (const { sweep } of this.#jobs) sweep.wrote(rows, bytes);
   }
@@ -146,30 +145,30 @@ export class Compactor {
   }
 
   /**
-   * Until what is returned is called, nothing is deleted that a reader at `revision` sees. A
-   * compaction takes effect at once all the same, for those who ask later.
+   * Keeps the rows visible at `revision` from being deleted until the returned function is called.
+   * A compaction still takes effect immediately for new reads.
    */
   hold(revision: Revision): () => void {
     const held = { revision };
     this.#held.add(held);
     return () => {
       this.#held.delete(held);
-      this.#onLetGo?.();
+      this.#onRelease?.();
     };
   }
 
   /** Resolves when nothing below `revision` is held, or the signal is aborted. */
   #whenFree(revision: Revision, signal: AbortSignal): Promise<void> {
     return new Promise((resolve) => {
-      const look = (): void => {
+      const check = (): void => {
         if (!signal.aborted && this.#isHeldBelow(revision)) return;
-        this.#onLetGo = null;
-        signal.removeEventListener('abort', look);
+        this.#onRelease = null;
+        signal.removeEventListener('abort', check);
         resolve();
       };
-      this.#onLetGo = look;
-      signal.addEventListener('abort', look);
-      look();
+      this.#onRelease = check;
+      signal.addEventListener('abort', check);
+      check();
     });
   }
 
@@ -185,10 +184,10 @@ export class Compactor {
       if (signal.aborted) return;
       const { revision, keepHash: hashKept, sweep } = job;
       this.#begun = revision;
-      // In case it does not come to its end.
+      // If the job is interrupted, the next run must treat it as resumed.
       this.#jobs[0] = { ...job, isResumed: true, keepHash: false };
       progress?.began(revision);
-      const hash = await this.#carryOut(job, run).catch((error: unknown) => {
+      const hash = await this.#execute(job, run).catch((error: unknown) => {
         if (signal.aborted && error === signal.reason) return undefined;
         throw error;
       });
@@ -199,15 +198,15 @@ export class Compactor {
   }
 
   /** Resolves with the hash, if there is one. */
-  async #carryOut(job: Scheduled, run: CompactionRun): Promise<number | null> {
-    const { tree, breathe } = this.#deps;
+  async #execute(job: Scheduled, run: CompactionRun): Promise<number | null> {
+    const { tree, yieldToLoop } = this.#deps;
     const { revision, sweep } = job;
     const kept = new KeptRecords(tree.size, revision, (main, sub, key) => {
       const entry = tree.get(key);
-      return entry !== null && knows(entry, main, sub);
+      return entry !== null && hasRevision(entry, main, sub);
     });
     const dropped: Float64Array[] = [];
-    const isAnyKept = await trimIndex(tree, revision, breathe, {
+    const isAnyKept = await trimIndex(tree, revision, yieldToLoop, {
       kept,
       dropped,
       signal: run.signal,
@@ -226,7 +225,7 @@ export class Compactor {
 
   #finish({ revision, previous }: CompactionJob, hash: number | null): void {
     const { rows, hashes } = this.#deps;
-    rows.put(metaRows.finishedCompactRev, encodeRevisionMark(revision));
+    rows.put(metaRows.finishedCompactRev, encodeCompactRevision(revision));
     if (hash !== null) hashes.add({ hash, revision, compactRevision: previous });
     this.#jobs.shift();
     this.#finishedAt(revision);
@@ -242,20 +241,20 @@ export class Compactor {
   }
 }
 
-interface TrimNotes {
-  /** The records at or below the revision that survive. */
+interface TrimOptions {
+  /** Receives the records at or below the compact revision that survive. */
   readonly kept: Pick<KeptRecords, 'add'>;
-  /** Those that do not, in the form of `KeyEntry.history`. */
+  /** Receives the removed revisions, encoded as in `KeyEntry.history`. */
   readonly dropped: Float64Array[];
   readonly signal: AbortSignal;
 }
 
-/** Forgets what a compaction makes unreachable. Whether a record at or below it survives. */
+/** Compacts the index at `revision`. Returns whether any record at or below it survives. */
 export async function trimIndex(
   tree: Tree,
   revision: Revision,
-  breathe: () => Promise<void>,
-  notes?: TrimNotes,
+  yieldToLoop: () => Promise<void>,
+  notes?: TrimOptions,
 ): Promise<boolean> {
   let from: Key | null = EMPTY_KEY;
   let kept = false;
@@ -280,7 +279,7 @@ export async function trimIndex(
     for (const key of empty) tree.delete(key);
     if (dropped.length > 0) notes?.dropped.push(Float64Array.from(dropped));
     from = next;
-    await breathe();
+    await yieldToLoop();
   }
   return kept;
 }

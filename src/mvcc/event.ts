@@ -30,7 +30,7 @@ export function deleteEvent(key: Key, revision: Revision): Event {
   };
 }
 
-/** The event that a stored record stands for. */
+/** Converts a row of bucket `key` to its event. */
 export function eventFromRow(rowKey: RowKey, value: EncodedKeyValue): Event {
   const { main, tombstone } = parseRecordKey(rowKey);
   if (tombstone) return deleteEvent(keyOf(value), main);

@@ -50,7 +50,7 @@ async function entries(rows: MemoryRows): Promise<string> {
     .join(' ');
 }
 
-describe('HashKV of a history worked through with a real etcd', () => {
+describe('HashKV matches values recorded from etcd', () => {
   let rows = new MemoryRows();
   let store: KvStore;
 
@@ -84,7 +84,7 @@ describe('HashKV of a history worked through with a real etcd', () => {
     expect(await entries(rows)).toBe('2_0 3_0 4_0 5_0 5_1 5_2t 6_0t');
   });
 
-  it('is the same before and after what a compaction made unreachable is deleted', async () => {
+  it('is the same before and after physical compaction', async () => {
     expect(store.compact(4)).toBeNull();
     expect(await hashOf(store)).toBe(2279845311);
     expect(await hashOf(store, 5)).toBe(2810257120);
@@ -124,10 +124,10 @@ describe('HashKV of a history worked through with a real etcd', () => {
   });
 });
 
-it('is that of its revision when a compaction passes that meanwhile', async () => {
+it('HashKV is unaffected by a concurrent compaction past its revision', async () => {
   let meanwhile = () => {};
-  const breathe = async () => meanwhile();
-  const store = await KvStore.open(new MemoryRows(), { breathe });
+  const yieldToLoop = async () => meanwhile();
+  const store = await KvStore.open(new MemoryRows(), { yieldToLoop });
   const txn = store.write();
   for (const key of ['a', 'b', 'c']) txn.put(k(key), text('1'), NO_LEASE);
   txn.end();
@@ -147,7 +147,7 @@ it('is that of its revision when a compaction passes that meanwhile', async () =
   expect(store.revision).toBe(4);
 });
 
-it('equals a real etcd over twenty thousand keys', async () => {
+it('HashKV matches etcd for 20 000 keys', async () => {
   const store = await KvStore.open(new MemoryRows());
   for (let i = 0; i < 20_000; i++) {
     put(store, `key${i}`, i % 500 === 7 ? 'x'.repeat(20_000) : `value${i}`);
@@ -156,7 +156,7 @@ it('equals a real etcd over twenty thousand keys', async () => {
 });
 
 describe('hashes computed by compactions', () => {
-  it('equal the hash just before, and are served with the compact revision before', async () => {
+  it('match HashKV before the compaction, and report the previous compact revision', async () => {
     const store = await KvStore.open(new MemoryRows());
     for (let i = 0; i < 20; i++) put(store, `k${i % 7}`, `${i}`);
     await compact(store, 5);
@@ -178,7 +178,7 @@ describe('hashes computed by compactions', () => {
     expect(revisions).toEqual([4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
   });
 
-  it('are not kept when the compaction before had not finished', async () => {
+  it('are skipped if the previous compaction had not finished', async () => {
     const rows = new MemoryRows();
     const store = await KvStore.open(rows);
     for (let i = 0; i < 5; i++) put(store, 'k', `${i}`);
@@ -190,7 +190,7 @@ describe('hashes computed by compactions', () => {
   });
 });
 
-describe('corners, worked through with etcd 3.7.1', () => {
+describe('HashKV edge cases recorded from etcd 3.7.1', () => {
   let rows = new MemoryRows();
   let store: KvStore;
 

@@ -1,7 +1,7 @@
 /**
- * HashKV: one CRC-32C over the records of bucket `key`, as etcd computes it. Equal on all members
- * with the same history and the same compact revision, even while one of them has not yet deleted
- * what it compacted: such records are left out. It is never cached, or it would not detect damage.
+ * HashKV: etcd's CRC-32C over the records of bucket `key`. It is equal on all members with the same
+ * history and compact revision, because compacted records that await deletion are skipped. Only the
+ * hashes of compactions are kept; caching others would hide corruption.
  */
 
 import { buckets } from '../base/buckets.ts';
@@ -16,7 +16,7 @@ const SEED = crc32c(Buffer.from(buckets.key.name, 'latin1'));
 
 export interface HashResult {
   readonly hash: number;
-  /** The hash covers everything up to here. */
+  /** The last revision that the hash covers. */
   readonly hashRevision: Revision;
   /** -1 on a store that was never compacted. */
   readonly compactRevision: Revision;
@@ -25,18 +25,18 @@ export interface HashResult {
 }
 
 /** etcd: the hash at a negative revision covers nothing, and is no error. */
-export const HASH_OF_NOTHING: number = SEED;
+export const EMPTY_HASH: number = SEED;
 
-export interface HasherOptions {
+interface HasherOptions {
   readonly compactRevision: Revision;
   /**
-   * The records at or below the compact revision that are still part of the history. Null when no
-   * record is: etcd then leaves none out.
+   * The records at or below the compact revision that are still part of the history. If null, no
+   * record is skipped, which is what etcd does when its set of kept revisions is empty.
    */
   readonly kept: KeptRecords | null;
 }
 
-/** Takes rows of bucket `key`, in order. */
+/** Hashes rows of bucket `key`, which must be added in order. */
 export class Hasher {
   readonly #options: HasherOptions;
   #sum = SEED;
@@ -50,14 +50,14 @@ export class Hasher {
     const { compactRevision } = this.#options;
     let from = 0;
     for (let at = 0; at < length && mainRevisionAt(rows, at) <= compactRevision; at++) {
-      if (this.#isPart(rows, at)) continue;
+      if (this.#isHashed(rows, at)) continue;
       this.#sum = crc32c(bytes, this.#sum, bounds[2 * from], bounds[2 * at]);
       from = at + 1;
     }
     this.#sum = crc32c(bytes, this.#sum, bounds[2 * from], bounds[2 * length]);
   }
 
-  #isPart(rows: PackedRows, at: number): boolean {
+  #isHashed(rows: PackedRows, at: number): boolean {
     const { compactRevision, kept } = this.#options;
     if (kept?.has(rows, at) === false) return false;
     // etcd: older versions delete the tombstone at the compacted revision, newer ones keep it;
@@ -86,8 +86,8 @@ export class CompactionHashes {
   }
 
   /**
-   * etcd: asked for revision 0, which means the current one, this finds the hash of a compaction to
-   * 0 until ten others have pushed it out.
+   * etcd: revision 0 should mean the current one, but it matches the hash of a compaction to 0
+   * until ten later compactions have evicted that.
    */
   at(revision: Revision): CompactionHash | null {
     return this.#hashes.find((hash) => hash.revision === revision) ?? null;

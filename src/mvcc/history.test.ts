@@ -44,7 +44,7 @@ describe('history', () => {
     expect(await history(store, 3, 4)).toEqual({ events: some, next: 5 });
   });
 
-  it('is cut between revisions, and tells where to go on', async () => {
+  it('is paginated at revision boundaries and returns the next revision', async () => {
     const store = await KvStore.open(new MemoryRows());
     for (let i = 0; i < 4; i++) {
       write(store, (txn) => {
@@ -59,7 +59,7 @@ describe('history', () => {
     expect(second.next).toBe(6);
   });
 
-  it('is cut when it grows large, but never inside a revision', async () => {
+  it('stops at the byte limit, but never inside a revision', async () => {
     const store = await KvStore.open(new MemoryRows());
     const half = 'x'.repeat(limits.watchCatchUpBytesMax / 2);
     for (let i = 0; i < 3; i++) {
@@ -83,7 +83,7 @@ describe('history', () => {
     expect(await store.eventsBetween(3, 7)).toBe(errors.compacted);
   });
 
-  it('is refused when a compaction overtakes the read', async () => {
+  it('fails as compacted when a compaction overtakes the read', async () => {
     const store = await KvStore.open(new MemoryRows());
     for (let i = 0; i < 5; i++) put(store, 'a');
     const reading = store.eventsBetween(2, 6);
@@ -101,7 +101,7 @@ describe('history', () => {
   });
 });
 
-it('by key, costs each watcher what concerns it and not the whole stretch', () => {
+it('EventsByKey finds a range without scanning all events', () => {
   const key = (i: number) => k(`${String(i).padStart(5, '0')}/a`);
   const all = Array.from({ length: 10_000 }, (_, i) => ({ key: key(i), revision: i }) as Event);
   let looks = 0;

@@ -9,11 +9,11 @@ import { firstRowOf } from './record.ts';
 
 export interface History {
   readonly events: readonly Event[];
-  /** Everything below is covered: the revision to ask for next. */
+  /** The first revision not covered, where the next read continues. */
   readonly next: Revision;
 }
 
-/** Read beyond the limit of bytes, to find where the last revision ends. */
+/** Bytes read beyond the size limit, to find the end of the last revision. */
 const EXTRA_BYTES = 256 * 1024;
 
 /**
@@ -33,7 +33,7 @@ export async function readHistory(
     const page = await rows.scan({
       from: start,
       to: firstRowOf(to + 1),
-      // One more row tells that the last revision is whole.
+      // One extra row shows whether the last revision is complete.
       limit: Math.min(revisionsMax + 1, limits.scanPageRowsMax),
       bytesMax: Math.max(limits.watchCatchUpBytesMax - bytes, 0) + EXTRA_BYTES,
     });
@@ -55,13 +55,13 @@ export async function readHistory(
   }
 }
 
-/** A stretch of history by key, so that each of many watchers costs only what concerns it. */
+/** Indexes a batch of history by key, so that each watcher pays only for its own events. */
 export class EventsByKey {
   readonly next: Revision;
   readonly #events: readonly Event[];
-  /** Positions of the events, by key and then in order. */
+  /** Indexes into `#events`, sorted by key and then by position. */
   readonly #sorted: readonly number[];
-  /** Many watchers have the same range. */
+  /** Caches the last lookup, because many watchers have the same range. */
   #last: { readonly range: Interval; readonly from: Revision; readonly found: Event[] } | null =
     null;
 
@@ -76,7 +76,7 @@ export class EventsByKey {
     this.#sorted = events.map((_, i) => i).sort(compare);
   }
 
-  /** In order, those of a range at or after a revision. */
+  /** Returns the events in `range` at or after revision `from`, in revision order. */
   within(range: Interval, from: Revision): readonly Event[] {
     const last = this.#last;
     if (last?.from === from && last.range.from === range.from && last.range.to === range.to) {
@@ -93,7 +93,7 @@ export class EventsByKey {
     return found;
   }
 
-  /** How many come before a key. */
+  /** The first position in `#sorted` whose key is at least `key`. */
   #firstAt(key: string): number {
     let low = 0;
     let high = this.#sorted.length;

@@ -9,10 +9,10 @@ import { type Key, type LeaseId, NO_LEASE, type RowKey } from '../base/types.ts'
 import { seededRandom } from '../platform/random.ts';
 import { buildIndex, type Index } from './build-index.ts';
 import { trimIndex } from './compaction.ts';
-import { decodeRevisionMark } from './record.ts';
+import { decodeCompactRevision } from './record.ts';
 import { KvStore } from './store.ts';
 
-const SIZES = { rowsMin: 100, pieceBytes: 1000 };
+const SIZES = { rowsMin: 100, chunkBytes: 1000 };
 const KEYS = 800;
 const noPause = () => Promise.resolve();
 const never = new AbortController().signal;
@@ -38,7 +38,7 @@ function keep(rows: MemoryRows, batch: readonly RowWrite[]): void {
   }
 }
 
-/** The rows of the copies that are there, whole or not. */
+/** The rows of all checkpoints, complete or not. */
 const copied = (rows: MemoryRows) => rows.keys().filter((key) => key.startsWith('!copy'));
 
 function withoutCopy(rows: MemoryRows): MemoryRows {
@@ -61,16 +61,16 @@ function contentOf({ tree, revision }: Index, compactRevision: number) {
   return { entries, revision: Math.max(revision, compactRevision), size, weight, keyLength };
 }
 
-/** Builds the index with the copy and without it, and answers whether the copy was of use. */
+/** Checks that the checkpoint gives the same index as the rows. Returns whether it was used. */
 async function isUsed(rows: MemoryRows): Promise<boolean> {
-  const mark = (row: RowKey): number => decodeRevisionMark(rows.get(row)) ?? -1;
+  const mark = (row: RowKey): number => decodeCompactRevision(rows.get(row)) ?? -1;
   const finished = mark(metaRows.finishedCompactRev);
   const compactRevision = Math.max(finished, mark(metaRows.scheduledCompactRev));
   const compaction = { finished, compactRevision };
   const built = await buildIndex(rows, compaction, noPause);
   const expected = await buildIndex(withoutCopy(rows), compaction, noPause);
   for (const { tree } of [built, expected]) {
-    // Of rows that an interrupted compaction has begun to delete, a copy still knows.
+    // A checkpoint still lists rows that an interrupted compaction has deleted.
     if (compactRevision > finished) await trimIndex(tree, compactRevision, noPause);
   }
   expect(contentOf(built, compactRevision)).toEqual(contentOf(expected, compactRevision));
@@ -92,7 +92,7 @@ async function copyOf(seed: number) {
 }
 
 describe.each([1, 2, 3])('seed %d', (seed) => {
-  it('gives the index that all rows give, at any moment', async () => {
+  it('loading a checkpoint always gives the same index as a full rebuild', async () => {
     let { rows, store, random } = await filled(seed);
     let used = 0;
     for (let step = 0; step < 300; step++) {
@@ -116,7 +116,7 @@ describe.each([1, 2, 3])('seed %d', (seed) => {
   });
 });
 
-describe('a copy that is damaged', () => {
+describe('a checkpoint that is damaged', () => {
   const damages: Record<string, (rows: MemoryRows, piece: RowKey) => void> = {
     'by a bit': (rows, piece) => {
       const bytes = Buffer.from(must(rows.get(piece), 'a piece'));
@@ -129,7 +129,7 @@ describe('a copy that is damaged', () => {
     'by a mark that is missing': (rows) => rows.delete(must(copied(rows)[0], 'the mark')),
   };
 
-  it.each(Object.entries(damages))('%s is not used, and replaced', async (_, damage) => {
+  it.each(Object.entries(damages))('%s is ignored and rewritten', async (_, damage) => {
     const { rows } = await copyOf(1);
     expect(await isUsed(rows)).toBe(true);
     damage(rows, must(copied(rows)[3], 'a piece'));
@@ -141,7 +141,7 @@ describe('a copy that is damaged', () => {
   });
 });
 
-it('a copy that was not finished leaves nothing behind', async () => {
+it('the chunks of an interrupted checkpoint are deleted', async () => {
   const { rows, store } = await copyOf(2);
   const whole = copied(rows).length;
   for (let i = 0; i < KEYS; i++) write(store, seededRandom(i));
@@ -155,7 +155,7 @@ it('a copy that was not finished leaves nothing behind', async () => {
   expect(copied(rows)).toHaveLength(whole);
 });
 
-it('a compaction beyond it makes another one due', async () => {
+it('a compaction past the checkpoint triggers a new one', async () => {
   const { rows, store } = await copyOf(3);
   expect(store.compact(store.revision - 1)).toBeNull();
   expect(store.isCheckpointDue).toBe(false);
@@ -170,7 +170,7 @@ it('a compaction beyond it makes another one due', async () => {
   expect(await isUsed(rows)).toBe(true);
 });
 
-it('only pieces are written again in which something has changed', async () => {
+it('a new checkpoint rewrites only the changed chunks', async () => {
   const { rows, store } = await copyOf(4);
   const pieces = copied(rows).length - 1;
   expect(pieces).toBeGreaterThan(10);
@@ -188,7 +188,7 @@ it('only pieces are written again in which something has changed', async () => {
   expect(await isUsed(rows)).toBe(true);
 });
 
-it('what is there in the layout of an earlier version goes', async () => {
+it('checkpoint rows in the obsolete layout are deleted', async () => {
   const { rows, store } = await filled(5);
   const number = (value: number) =>
     String.fromCharCode(...Buffer.from(bytesFromU64(BigInt(value))));
@@ -209,14 +209,14 @@ it('what is there in the layout of an earlier version goes', async () => {
   expect(await isUsed(rows)).toBe(true);
 });
 
-it('comes to its end however fast keys are added', async () => {
+it('a checkpoint completes however fast keys are added', async () => {
   const rows = new MemoryRows();
-  const checkpointSizes = { ...SIZES, pieceBytes: 5000 };
+  const checkpointSizes = { ...SIZES, chunkBytes: 5000 };
   const store = await KvStore.open(rows, { checkpointSizes });
   const added = 200;
   for (let flush = 0; flush < 60; flush++) {
     const txn = store.write();
-    // Several times what a piece holds.
+    // Several chunks' worth of keys.
     for (let i = 0; i < added; i++) {
       const key = `key/${String(flush * added + i).padStart(9, '0')}` as Key;
       txn.put(key, Buffer.from('v'), NO_LEASE);
@@ -230,7 +230,7 @@ it('comes to its end however fast keys are added', async () => {
   expect(rowsRead).toBeLessThan(tree.size / 2);
 });
 
-it('a small store has none', async () => {
+it('a small store writes no checkpoint', async () => {
   const rows = new MemoryRows();
   const store = await KvStore.open(rows);
   for (let i = 0; i < 1000; i++) write(store, seededRandom(i));

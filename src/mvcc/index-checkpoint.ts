@@ -1,17 +1,16 @@
 /**
- * A copy of the index among the member's own rows, so that a start reads it in one go instead of
- * every row of bucket `key`.
+ * A checkpoint of the key index, stored in member-local rows, so that startup need not read every
+ * row of bucket `key`.
  *
- * It is in pieces, each of some neighbouring leaves, and is brought up to date from the first to
- * the last while keys go on changing, some with each flush. A piece whose leaves have not changed
- * since it was made stays as it is. So pieces are of different ages, but each is in one batch with
- * all the rows that it speaks of. At a start, what has changed since the copy was begun is taken
- * from the rows: those are there one by one in the order of revisions, and the index says itself
- * which of them it knows.
+ * It consists of chunks of adjacent leaves. Each flush writes a few chunks, in key order, while
+ * writes continue; a chunk whose leaves are unchanged is reused. Chunks therefore differ in age,
+ * but none is durable before the rows that it refers to. Startup replays the rows written since the
+ * checkpoint began, and skips the revisions that the index already has.
  *
- * Invariants: the mark names pieces that are whole, since it is written with the last of them. What
- * a compaction beyond the beginning has deleted can no longer be told from the rows, so such a copy
- * is of no use. Without a mark, or with a damaged piece, the index is built from all rows.
+ * Invariant: the manifest names a complete checkpoint, because it changes in the same batch as the
+ * last chunk. A compaction past the checkpoint's revision makes it unusable, since it deletes rows
+ * that the replay needs. Without a manifest, or if a chunk is corrupt, the index is rebuilt from
+ * all rows.
  */
 
 import { readU64BE, u64Key } from '../base/bytes.ts';
@@ -22,67 +21,66 @@ import { trimIndex } from './compaction.ts';
 import { Leaf } from './leaf.ts';
 import { Tree } from './tree.ts';
 
-/** The member's own affair: below every bucket, and not counted. */
-const MARK_ROW = '!copy' as RowKey;
-/** The same of a layout that was in use for some days. */
-const FORMER_MARK_ROW = '!index' as RowKey;
+/** The manifest's row. It is member-local: it sorts below every bucket and is not counted. */
+const MANIFEST_ROW = '!copy' as RowKey;
+/** The manifest's row in an obsolete layout, whose rows are deleted when found. */
+const LEGACY_MANIFEST_ROW = '!index' as RowKey;
 
-function pieceRow(id: number): RowKey {
-  return `${MARK_ROW}${u64Key(id)}` as RowKey;
+function chunkRow(id: number): RowKey {
+  return `${MANIFEST_ROW}${u64Key(id)}` as RowKey;
 }
 
-/** Simulations and tests have smaller ones. */
+/** Configurable so that simulations and tests can use smaller sizes. */
 export interface CheckpointSizes {
-  /** Rows that are read so fast that a copy is not worth while. */
+  /** No checkpoint is started until startup would have to read more rows than this. */
   readonly rowsMin: number;
-  /** Of a piece: it is made in a few milliseconds. */
-  readonly pieceBytes: number;
+  /** Target size of a chunk, small enough to encode in a few milliseconds. */
+  readonly chunkBytes: number;
 }
 
-const SIZES: CheckpointSizes = { rowsMin: 20_000, pieceBytes: 1024 * 1024 };
+const SIZES: CheckpointSizes = { rowsMin: 20_000, chunkBytes: 1024 * 1024 };
 /**
- * Bytes that were written for the last copy, for each change after it until there is a new one: a
- * change costs as much again to copy, wherever it is. If every piece has changed, an eighth of the
- * keys has.
+ * Bounds write amplification: a new checkpoint is due after one change per this many bytes that the
+ * last one cost. If it rewrote every chunk, that is when about an eighth of the keys have changed.
  */
-const COPY_BYTES_PER_CHANGE = 640;
-/** What it costs to look at a leaf, in bytes written. */
-const LOOK_BYTES = 64;
-/** Keys copied for each change, so that a copy ends before there are many more. */
-const COPIED_PER_CHANGE = 8;
-/** Of one flush: they are made in one go, and so are looks at others. */
-const PIECES_AT_ONCE = 4;
-const LOOKS_AT_ONCE = 64;
+const CHECKPOINT_BYTES_PER_CHANGE = 640;
+/** The cost of checking an unchanged leaf, expressed in bytes written. */
+const VISIT_COST_BYTES = 64;
+/** Keys checkpointed per change, so that the checkpoint outpaces the writes. */
+const KEYS_PER_CHANGE = 8;
+/** Limits on the chunks written and examined per flush, since that work does not yield. */
+const CHUNKS_WRITTEN_PER_FLUSH = 4;
+const CHUNKS_VISITED_PER_FLUSH = 64;
 const WORD_BYTES = 4;
-/** Part of the checksum, so that pieces of an earlier layout are not taken for sound ones. */
+/** Seeds the checksum, so that chunks in an older layout fail it. */
 const LAYOUT = 2;
-/** Before the leaves of a piece: its checksum, and how many there are. */
+/** Size of a chunk's header: its checksum and its number of leaves. */
 const HEAD_BYTES = 2 * WORD_BYTES;
 
-/** Some neighbouring leaves, as they are in one row. */
-export interface Piece {
+/** A chunk of a checkpoint: adjacent leaves stored in one row. */
+export interface CheckpointChunk {
   readonly id: number;
   readonly first: Leaf;
   readonly leaves: number;
   readonly bytes: number;
 }
 
-/** A copy, whole or begun. */
-interface Copy {
-  /** The store's when it was begun: everything up to there is in it. */
+/** A checkpoint, complete or in progress. */
+interface Checkpoint {
+  /** The store's revision when the checkpoint began. It includes all changes up to this one. */
   readonly revision: Revision;
-  /** Up to where the index had been compacted by then; -1 for never. */
+  /** The last finished compaction when the checkpoint began; -1 if none. */
   readonly compacted: Revision;
-  /** Of its pieces, in order. */
+  /** The IDs of its chunks, in key order. */
   readonly ids: number[];
 }
 
-const NO_COPY: Copy = { revision: 0, compacted: 0, ids: [] };
+const NO_CHECKPOINT: Checkpoint = { revision: 0, compacted: 0, ids: [] };
 
-/** Where a store stands. */
-export interface Standing {
+/** The current revision and compaction state of a store. */
+export interface StoreRevisions {
   readonly revision: Revision;
-  /** What was compacted, and how far the index and the rows have been cleared of it. */
+  /** The logical compact revision. `finished` is how far physical compaction has completed. */
   readonly compactRevision: Revision;
   readonly finished: Revision;
 }
@@ -90,149 +88,158 @@ export interface Standing {
 export class IndexCheckpoints {
   readonly #tree: Tree;
   readonly #sizes: CheckpointSizes;
-  /** The newest pieces, by the leaf that they begin with: no leaf is whole in two of them. */
-  readonly #pieces = new Map<Leaf, Piece>();
-  /** All that have a row. */
+  /** The newest chunks, by their first leaf. No leaf is entirely in two of them. */
+  readonly #chunks = new Map<Leaf, CheckpointChunk>();
+  /** The IDs of all chunks that have a row. */
   readonly #stored: Set<number>;
-  #former: readonly RowKey[];
-  #whole: Copy;
-  #begun: Copy | null = null;
-  /** What the one that was begun has cost so far, and what the whole one has. */
-  #begunBytes = 0;
-  #wholeBytes = 0;
-  /** Where the next piece begins; null at the end. */
+  #legacyRows: readonly RowKey[];
+  #complete: Checkpoint;
+  #inProgress: Checkpoint | null = null;
+  /** The cost in bytes of the checkpoint in progress, and of the last complete one. */
+  #inProgressBytes = 0;
+  #completeBytes = 0;
+  /** The first key of the next chunk; null after the last chunk. */
   #next: Key | null = null;
-  /** Rows that a start would have to read: with the whole copy, and with the one begun. */
-  #unread: number;
-  #unreadNext = 0;
-  /** Since the last piece. */
+  /** Rows that startup would replay after the complete checkpoint, and after the next one. */
+  #rowsToReplay: number;
+  #rowsToReplayNext = 0;
+  /** Changes since the checkpoint last advanced. */
   #changes = 0;
   #lastId: number;
 
-  /** `pieces`: what the index was made of, and `rowsRead` besides. */
+  /** The index was loaded from the chunks `chunks` and from `rowsRead` further rows. */
   constructor(
     rows: Rows,
-    { tree, pieces, rowsRead }: { tree: Tree; pieces: readonly Piece[]; rowsRead: number },
+    {
+      tree,
+      chunks,
+      rowsRead,
+    }: { tree: Tree; chunks: readonly CheckpointChunk[]; rowsRead: number },
     sizes = SIZES,
   ) {
-    const { whole, stored } = readMark(rows);
+    const { whole, stored } = readManifest(rows);
     this.#tree = tree;
     this.#sizes = sizes;
-    for (const piece of pieces) this.#pieces.set(piece.first, piece);
-    this.#whole = whole;
+    for (const chunk of chunks) this.#chunks.set(chunk.first, chunk);
+    this.#complete = whole;
     this.#stored = new Set(stored);
-    this.#unread = rowsRead;
-    this.#former = formerRows(rows);
+    this.#rowsToReplay = rowsRead;
+    this.#legacyRows = legacyRows(rows);
     this.#lastId = Math.max(0, ...this.#stored);
   }
 
   changed(rows: number): void {
-    this.#unread += rows;
-    this.#unreadNext += rows;
+    this.#rowsToReplay += rows;
+    this.#rowsToReplayNext += rows;
     this.#changes += rows;
   }
 
   /** Whether `next` has something to write. */
-  isDue(standing: Standing): boolean {
-    if (this.#begun !== null || this.#isOutdated(standing)) return true;
-    // What a former life has begun, and nobody needs.
-    return this.#stored.size > this.#whole.ids.length || this.#former.length > 0;
+  isDue(revisions: StoreRevisions): boolean {
+    if (this.#inProgress !== null || this.#isOutdated(revisions)) return true;
+    // Leftover rows need deleting, such as chunks of a checkpoint that a restart interrupted.
+    return this.#stored.size > this.#complete.ids.length || this.#legacyRows.length > 0;
   }
 
-  #isOutdated({ compactRevision }: Standing): boolean {
-    const isUsable = compactRevision <= this.#whole.revision;
-    const unread = isUsable ? this.#unread : Math.max(this.#unread, this.#tree.size);
-    return unread > Math.max(this.#sizes.rowsMin, this.#wholeBytes / COPY_BYTES_PER_CHANGE);
+  #isOutdated({ compactRevision }: StoreRevisions): boolean {
+    const isUsable = compactRevision <= this.#complete.revision;
+    const unread = isUsable ? this.#rowsToReplay : Math.max(this.#rowsToReplay, this.#tree.size);
+    return (
+      unread > Math.max(this.#sizes.rowsMin, this.#completeBytes / CHECKPOINT_BYTES_PER_CHANGE)
+    );
   }
 
-  /** The next pieces, to be written in one batch with every row that the index knows of. */
-  next(standing: Standing): readonly RowWrite[] {
-    if (!this.isDue(standing)) return [];
-    if (this.#begun !== null && this.#begun.revision < standing.compactRevision) this.#begun = null;
-    if (this.#begun === null && this.#isOutdated(standing)) this.#begin(standing);
-    const rows = this.#begun === null ? [] : this.#goOn(this.#begun);
-    const needed = new Set([...this.#whole.ids, ...(this.#begun?.ids ?? [])]);
-    for (const { id } of this.#pieces.values()) needed.add(id);
+  /** Returns the next checkpoint rows. Write them in one batch with all staged rows. */
+  next(revisions: StoreRevisions): readonly RowWrite[] {
+    if (!this.isDue(revisions)) return [];
+    if (this.#inProgress !== null && this.#inProgress.revision < revisions.compactRevision)
+      this.#inProgress = null;
+    if (this.#inProgress === null && this.#isOutdated(revisions)) this.#begin(revisions);
+    const rows = this.#inProgress === null ? [] : this.#advance(this.#inProgress);
+    const needed = new Set([...this.#complete.ids, ...(this.#inProgress?.ids ?? [])]);
+    for (const { id } of this.#chunks.values()) needed.add(id);
     for (const id of this.#stored) {
       if (needed.has(id)) continue;
-      rows.push({ key: pieceRow(id), value: null });
+      rows.push({ key: chunkRow(id), value: null });
       this.#stored.delete(id);
     }
-    rows.push(...this.#former.map((key) => ({ key, value: null })));
-    this.#former = [];
-    rows.push({ key: MARK_ROW, value: encodeMark(this.#whole, this.#stored) });
+    rows.push(...this.#legacyRows.map((key) => ({ key, value: null })));
+    this.#legacyRows = [];
+    rows.push({ key: MANIFEST_ROW, value: encodeManifest(this.#complete, this.#stored) });
     return rows;
   }
 
-  #begin({ revision, finished: compacted }: Standing): void {
-    this.#begun = { revision, compacted, ids: [] };
-    this.#begunBytes = 0;
+  #begin({ revision, finished: compacted }: StoreRevisions): void {
+    this.#inProgress = { revision, compacted, ids: [] };
+    this.#inProgressBytes = 0;
     this.#next = EMPTY_KEY;
-    this.#unreadNext = 0;
-    // Those before would ask for many pieces at once.
+    this.#rowsToReplayNext = 0;
+    // Counting earlier changes would make the first step write many chunks at once.
     this.#changes = 0;
   }
 
-  #goOn(begun: Copy): RowWrite[] {
+  #advance(begun: Checkpoint): RowWrite[] {
     const rows: RowWrite[] = [];
-    const wanted = this.#changes * COPIED_PER_CHANGE;
+    const wanted = this.#changes * KEYS_PER_CHANGE;
     let copied = 0;
     this.#changes = 0;
-    for (let looks = 0; this.#next !== null && looks < LOOKS_AT_ONCE; looks++) {
+    for (let visited = 0; this.#next !== null && visited < CHUNKS_VISITED_PER_FLUSH; visited++) {
       const leaf = this.#tree.leafWith(this.#next);
-      const same = leaf.lowerBound(this.#next) === 0 ? this.#sameFrom(leaf) : null;
+      const same = leaf.lowerBound(this.#next) === 0 ? this.#unchangedChunkAt(leaf) : null;
       if (same !== null) {
-        begun.ids.push(same.piece.id);
-        this.#begunBytes += same.piece.leaves * LOOK_BYTES;
-        this.#next = same.behind?.keyAt(0) ?? null;
+        begun.ids.push(same.chunk.id);
+        this.#inProgressBytes += same.chunk.leaves * VISIT_COST_BYTES;
+        this.#next = same.nextLeaf?.keyAt(0) ?? null;
         continue;
       }
-      if (rows.length === PIECES_AT_ONCE || (rows.length > 0 && copied >= wanted)) break;
-      const { value, keys } = this.#piece(leaf, this.#next, ++this.#lastId);
-      rows.push({ key: pieceRow(this.#lastId), value });
+      if (rows.length === CHUNKS_WRITTEN_PER_FLUSH || (rows.length > 0 && copied >= wanted)) break;
+      const { value, keys } = this.#encodeChunk(leaf, this.#next, ++this.#lastId);
+      rows.push({ key: chunkRow(this.#lastId), value });
       begun.ids.push(this.#lastId);
       this.#stored.add(this.#lastId);
-      this.#begunBytes += value.length;
+      this.#inProgressBytes += value.length;
       copied += keys;
     }
     if (this.#next === null) this.#end(begun);
     return rows;
   }
 
-  #end(begun: Copy): void {
+  #end(begun: Checkpoint): void {
     const ids = new Set(begun.ids);
-    // Their leaves are no longer there, or have come into others.
-    for (const [leaf, { id }] of this.#pieces) if (!ids.has(id)) this.#pieces.delete(leaf);
-    this.#whole = begun;
-    this.#wholeBytes = this.#begunBytes;
-    this.#unread = this.#unreadNext;
-    this.#begun = null;
+    // Forget the chunks whose leaves were removed or now belong to other chunks.
+    for (const [leaf, { id }] of this.#chunks) if (!ids.has(id)) this.#chunks.delete(leaf);
+    this.#complete = begun;
+    this.#completeBytes = this.#inProgressBytes;
+    this.#rowsToReplay = this.#rowsToReplayNext;
+    this.#inProgress = null;
   }
 
-  /** The piece that begins with a leaf and is as the index is, and the leaf behind it. */
-  #sameFrom(first: Leaf): { readonly piece: Piece; readonly behind: Leaf | null } | null {
-    const piece = this.#pieces.get(first);
-    if (piece === undefined) return null;
+  /** Returns the chunk that begins at `first` and the leaf after it, if it is unchanged. */
+  #unchangedChunkAt(
+    first: Leaf,
+  ): { readonly chunk: CheckpointChunk; readonly nextLeaf: Leaf | null } | null {
+    const chunk = this.#chunks.get(first);
+    if (chunk === undefined) return null;
     let leaf: Leaf | null = first;
-    for (let left = piece.leaves; left > 0; left--) {
-      if (leaf === null || !leaf.isCopied) return null;
+    for (let left = chunk.leaves; left > 0; left--) {
+      if (leaf === null || !leaf.isCheckpointed) return null;
       leaf = leaf.next;
     }
-    return { piece, behind: leaf };
+    return { chunk, nextLeaf: leaf };
   }
 
-  /** Of the keys from `from` on, which lie in `first` and behind it. */
-  #piece(first: Leaf, from: Key, id: number): { value: Uint8Array; keys: number } {
+  /** Encodes a chunk that begins at key `from` in leaf `first`, and advances `#next`. */
+  #encodeChunk(first: Leaf, from: Key, id: number): { value: Uint8Array; keys: number } {
     const parts: Leaf[] = [];
     let leavesBytes = 0;
     let keys = 0;
     let leaf: Leaf | null = first;
-    for (; leaf !== null && leavesBytes < this.#sizes.pieceBytes; leaf = leaf.next) {
+    for (; leaf !== null && leavesBytes < this.#sizes.chunkBytes; leaf = leaf.next) {
       if (leaf !== first && this.#isWorthKeeping(leaf)) break;
       const part: Leaf = leaf === first ? partFrom(leaf, from) : leaf;
       if (part === leaf) {
-        this.#pieces.delete(leaf);
-        leaf.isCopied = true;
+        this.#chunks.delete(leaf);
+        leaf.isCheckpointed = true;
       }
       parts.push(part);
       leavesBytes += part.packedBytes;
@@ -245,21 +252,21 @@ export class IndexCheckpoints {
     for (const part of parts) at = part.pack(value, at);
     value.writeUInt32LE(parts.length, WORD_BYTES);
     value.writeUInt32LE(checksumOf(value), 0);
-    // Of a leaf that was cut, the beginning is in another piece.
+    // A chunk that begins in the middle of a leaf cannot be reused.
     if (parts[0] === first) {
-      this.#pieces.set(first, { id, first, leaves: parts.length, bytes: value.length });
+      this.#chunks.set(first, { id, first, leaves: parts.length, bytes: value.length });
     }
     return { value, keys };
   }
 
-  /** Small ones come into the one before, or there would be more and more. */
+  /** Whether to reuse the chunk at `leaf`. Small ones are merged, or they would accumulate. */
   #isWorthKeeping(leaf: Leaf): boolean {
-    const same = this.#sameFrom(leaf);
-    return same !== null && same.piece.bytes * 2 >= this.#sizes.pieceBytes;
+    const same = this.#unchangedChunkAt(leaf);
+    return same !== null && same.chunk.bytes * 2 >= this.#sizes.chunkBytes;
   }
 }
 
-/** Leaves change between two pieces, so the first keys of one may be in the last piece already. */
+/** The entries of `leaf` from `key` on. Leaves change, so a chunk may begin inside one. */
 function partFrom(leaf: Leaf, key: Key): Leaf {
   const from = leaf.lowerBound(key);
   if (from === 0) return leaf;
@@ -268,37 +275,37 @@ function partFrom(leaf: Leaf, key: Key): Leaf {
   return part;
 }
 
-/** What the copy holds, and up to which revision it has everything. Null: none is of use. */
+/** Loads the checkpoint, which is complete up to `revision`. Returns null if none is usable. */
 export async function readCheckpoint(
   rows: Rows,
-  { compactRevision, finished }: Omit<Standing, 'revision'>,
-  breathe: () => Promise<void>,
+  { compactRevision, finished }: Omit<StoreRevisions, 'revision'>,
+  yieldToLoop: () => Promise<void>,
 ): Promise<{
   readonly tree: Tree;
   readonly revision: Revision;
-  readonly pieces: readonly Piece[];
+  readonly chunks: readonly CheckpointChunk[];
 } | null> {
-  const { revision, compacted, ids } = readMark(rows).whole;
+  const { revision, compacted, ids } = readManifest(rows).whole;
   if (ids.length === 0 || revision < compactRevision) return null;
   const arena = new Arena();
   const leaves: Leaf[] = [];
-  const pieces: Piece[] = [];
+  const chunks: CheckpointChunk[] = [];
   for (const id of ids) {
-    const value = rows.get(pieceRow(id), true);
+    const value = rows.get(chunkRow(id), true);
     const from = leaves.length;
     if (value === null || !unpack(value, arena, leaves)) return null;
     const first = leaves[from];
     if (first !== undefined) {
-      pieces.push({ id, first, leaves: leaves.length - from, bytes: value.length });
+      chunks.push({ id, first, leaves: leaves.length - from, bytes: value.length });
     }
-    await breathe();
+    await yieldToLoop();
   }
   const tree = Tree.of(leaves);
-  if (compacted !== finished) await trimIndex(tree, finished, breathe);
-  return { tree, revision, pieces };
+  if (compacted !== finished) await trimIndex(tree, finished, yieldToLoop);
+  return { tree, revision, chunks };
 }
 
-/** False when the piece is damaged. */
+/** Appends a chunk's leaves to `leaves`. Returns false if the chunk is corrupt. */
 function unpack(value: Uint8Array, arena: Arena, leaves: Leaf[]): boolean {
   if (value.length < HEAD_BYTES || value.length % WORD_BYTES !== 0) return false;
   const block = arena.adopt(value);
@@ -314,11 +321,11 @@ function unpack(value: Uint8Array, arena: Arena, leaves: Leaf[]): boolean {
 }
 
 /**
- * Of all but the first word. It notices what a disk has damaged, and takes a quarter of the time of
- * the log's checksum.
+ * Checksums all but the first word of a chunk. It detects disk corruption, and is four times faster
+ * than the WAL's CRC-32C.
  */
-function checksumOf(piece: Uint8Array): number {
-  const words = new Uint32Array(piece.buffer, piece.byteOffset, piece.length / WORD_BYTES);
+function checksumOf(chunk: Uint8Array): number {
+  const words = new Uint32Array(chunk.buffer, chunk.byteOffset, chunk.length / WORD_BYTES);
   let sum = words.length ^ LAYOUT;
   for (let i = 1; i < words.length; i++) {
     sum = Math.imul(sum ^ (words[i] as number), 0x9e37_79b1);
@@ -327,29 +334,35 @@ function checksumOf(piece: Uint8Array): number {
   return sum >>> 0;
 }
 
-/** The whole copy, and then all pieces that there are. */
-function encodeMark({ revision, compacted, ids }: Copy, stored: ReadonlySet<number>): Uint8Array {
+/** Encodes the manifest: the complete checkpoint, followed by the IDs of all stored chunks. */
+function encodeManifest(
+  { revision, compacted, ids }: Checkpoint,
+  stored: ReadonlySet<number>,
+): Uint8Array {
   const numbers = [revision, compacted + 1, ids.length, ...ids, ...stored];
   return Buffer.from(numbers.map(u64Key).join(''), 'latin1');
 }
 
-function readMark(rows: Pick<Rows, 'get'>): { readonly whole: Copy; readonly stored: number[] } {
-  const text = Buffer.from(rows.get(MARK_ROW, true) ?? EMPTY_BYTES).toString('latin1');
-  if (text === '') return { whole: NO_COPY, stored: [] };
+function readManifest(rows: Pick<Rows, 'get'>): {
+  readonly whole: Checkpoint;
+  readonly stored: number[];
+} {
+  const text = Buffer.from(rows.get(MANIFEST_ROW, true) ?? EMPTY_BYTES).toString('latin1');
+  if (text === '') return { whole: NO_CHECKPOINT, stored: [] };
   const numbers = Array.from({ length: text.length / 8 }, (_, i) => readU64BE(text, i * 8));
   const [revision = 0, compacted = 0, length = 0, ...ids] = numbers;
   const whole = { revision, compacted: compacted - 1, ids: ids.slice(0, length) };
   return { whole, stored: ids.slice(length) };
 }
 
-/** The mark of the former layout, and the pieces of the two copies that it names. */
-function formerRows(rows: Pick<Rows, 'get'>): RowKey[] {
-  const mark = Buffer.from(rows.get(FORMER_MARK_ROW, true) ?? EMPTY_BYTES).toString('latin1');
-  const found: RowKey[] = mark === '' ? [] : [FORMER_MARK_ROW];
+/** The rows of the obsolete layout: its manifest and the chunks of its two checkpoints. */
+function legacyRows(rows: Pick<Rows, 'get'>): RowKey[] {
+  const mark = Buffer.from(rows.get(LEGACY_MANIFEST_ROW, true) ?? EMPTY_BYTES).toString('latin1');
+  const found: RowKey[] = mark === '' ? [] : [LEGACY_MANIFEST_ROW];
   for (let at = 0; at < mark.length; at += 32) {
     const copy = mark.slice(at, at + 8);
-    for (let piece = readU64BE(mark, at + 8) - 1; piece >= 0; piece--) {
-      found.push(`${FORMER_MARK_ROW}${copy}${u64Key(piece)}` as RowKey);
+    for (let chunk = readU64BE(mark, at + 8) - 1; chunk >= 0; chunk--) {
+      found.push(`${LEGACY_MANIFEST_ROW}${copy}${u64Key(chunk)}` as RowKey);
     }
   }
   return found;

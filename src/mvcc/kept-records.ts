@@ -1,10 +1,9 @@
 /**
- * Which records at or below a compacted revision are still of use: noted key by key from the index,
- * and asked row by row. To look for each row's key in the index would take longer than to read it.
+ * The set of records at or below a compact revision that survive. It is filled from the index and
+ * queried per row, because looking up a row's key in the index takes longer than reading the row.
  *
- * Revisions mostly lie close together, so a slot has a bit for each of 32 neighbours; slots are
- * found by hashing. Most records are the first of their revision, and only those are noted; the
- * index is asked for others.
+ * Revisions tend to cluster, so this is a hash table of bitmaps, each for 32 consecutive main
+ * revisions. It holds only the common case of sub revision 0; other records go to the index.
  */
 
 import type { PackedRows } from '../base/packed-rows.ts';
@@ -16,11 +15,11 @@ const WORD_BITS = 32;
 
 export class KeptRecords {
   readonly #isKept: (main: Revision, sub: number, key: Key) => boolean;
-  /** Which 32 neighbours, counted from 1; 0 where a slot is free. */
+  /** Each slot's key, `floor(main / 32) + 1`; 0 if the slot is free. */
   readonly #words: Float64Array;
   readonly #bits: Uint32Array;
 
-  /** For as many keys as there are, and revisions up to `revisionMax`. */
+  /** Sizes the table for `keys` records with revisions up to `revisionMax`. */
   constructor(
     keys: number,
     revisionMax: Revision,
@@ -54,7 +53,7 @@ export class KeptRecords {
     return (((this.#bits[slot] as number) >>> (main % WORD_BITS)) & 1) === 1;
   }
 
-  /** Where the word is, or would be. */
+  /** Returns the slot that holds `word`, or the free slot for it, by linear probing. */
   #slotOf(word: number): number {
     const words = this.#words;
     const last = words.length - 1;

@@ -3,9 +3,9 @@ import { keyFromText, NO_LEASE } from '../base/types.ts';
 import {
   ABSENT,
   compactEntry,
+  hasRevision,
   isNewest,
   type KeyEntry,
-  knows,
   mainAt,
   newEntry,
   recordDelete,
@@ -14,7 +14,7 @@ import {
   visibleAt,
 } from './key-index.ts';
 
-/** The example at the head of the file: `2 3 5t | 8 9 10`. */
+/** The example from the header of `key-index.ts`: `2 3 5t | 8 9 10`. */
 function example(): KeyEntry {
   const state = { createRevision: 2, modRevision: 2, version: 1, lease: NO_LEASE };
   const entry = newEntry(keyFromText('k'), state, 0);
@@ -55,10 +55,10 @@ it('the newest revision is described by the fields', () => {
 it('sub revisions are kept', () => {
   const entry = example();
   expect(subAt(entry, visibleAt(entry, 8))).toBe(4);
-  expect(knows(entry, 8, 4)).toBe(true);
-  expect(knows(entry, 8, 0)).toBe(false);
-  expect(knows(entry, 5, 0)).toBe(true);
-  expect(knows(entry, 4, 0)).toBe(false);
+  expect(hasRevision(entry, 8, 4)).toBe(true);
+  expect(hasRevision(entry, 8, 0)).toBe(false);
+  expect(hasRevision(entry, 5, 0)).toBe(true);
+  expect(hasRevision(entry, 4, 0)).toBe(false);
 });
 
 describe('compaction of the example', () => {
@@ -84,7 +84,7 @@ describe('compaction of the example', () => {
     expect(shown(entry)).toBe(left);
   });
 
-  it('leaves nothing of a key whose tombstone lies below', () => {
+  it('removes a key whose final tombstone is below the compact revision', () => {
     const entry = example();
     recordDelete(entry, 12, 0);
     expect(compactEntry(entry, 12)).toBe('kept');
@@ -101,19 +101,19 @@ describe('a key put and deleted under one revision', () => {
     return entry;
   }
 
-  it('is seen by nobody', () => {
+  it('is visible at no revision', () => {
     const entry = putAndDeleted();
     expect(visibleAt(entry, 3)).toBe(ABSENT);
     expect(visibleAt(entry, 4)).toBe(ABSENT);
-    expect(knows(entry, 4, 0)).toBe(true);
-    expect(knows(entry, 4, 1)).toBe(true);
+    expect(hasRevision(entry, 4, 0)).toBe(true);
+    expect(hasRevision(entry, 4, 1)).toBe(true);
   });
 
-  it('keeps its tombstone alone when compacted there', () => {
+  it('keeps only its tombstone when compacted at that revision', () => {
     const entry = putAndDeleted();
     expect(compactEntry(entry, 4)).toBe('kept');
-    expect(knows(entry, 4, 0)).toBe(false);
-    expect(knows(entry, 4, 1)).toBe(true);
+    expect(hasRevision(entry, 4, 0)).toBe(false);
+    expect(hasRevision(entry, 4, 1)).toBe(true);
   });
 
   it('and put again is seen with the last value', () => {

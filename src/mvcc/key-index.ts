@@ -5,15 +5,15 @@
  * generation, and the next put starts another one with version 1. Take these requests:
  *
  *   revision 2  put k        revision 5  delete k
- *   revision 3  put k        revision 8  put k, twice put again at 9 and 10
+ *   revision 3  put k        revision 8  put k, and again at 9 and 10
  *
  * Then the revisions of k, oldest first, where t marks the tombstone, are
  *
  *   2  3  5t | 8  9  10           two generations, created at 2 and at 8
  *
- * The newest one lies in the fields of the entry (modRevision 10, createRevision 8, version 3), the
+ * The newest one is in the fields of the entry (modRevision 10, createRevision 8, version 3), the
  * others in `history`, which most keys do not have. No boundaries are stored, since a generation
- * ends exactly behind each tombstone.
+ * ends exactly at each tombstone.
  *
  * What a reader at revision R sees is the newest revision <= R, or nothing if that is a tombstone:
  * at 4 the put of 3, at 5 to 7 nothing, at 8 the put of 8.
@@ -22,20 +22,19 @@
  * revision <= C. That one stays, unless it is a tombstone below C:
  *
  *   C = 4   3  5t | 8  9  10
- *   C = 5   5t | 8  9  10         etcd: a tombstone just at C stays, so that a watch from C sees it
+ *   C = 5   5t | 8  9  10         etcd: a tombstone exactly at C stays, so a watch from C sees it
  *   C = 6   8  9  10
  *   C = 9   9  10                 createRevision and version of the entry do not change
  *
- * Where one request deletes a key and puts it again, etcd 3.7.1 compacted to just that revision
- * keeps the tombstone, deletes the put that readers see, and dies at the next read. Here the put
- * stays.
+ * If one request deletes a key and puts it again, and etcd 3.7.1 compacts to that revision, it
+ * keeps the tombstone, deletes the visible put, and crashes on the next read. We keep the put.
  *
- * An entry that is left without revisions leaves the index: C = 6 on a key that was deleted at 5.
+ * An entry with no revisions left is removed from the index, as at C = 6 for a key deleted at 5.
  */
 
 import { type Key, type LeaseId, NO_LEASE, type Revision } from '../base/types.ts';
 
-/** A key as its newest change left it. `version` 0 means that this was a deletion. */
+/** The state of a key after its newest change. `version` is 0 if that was a deletion. */
 export interface KeyState {
   readonly key: Key;
   readonly createRevision: Revision;
@@ -44,16 +43,16 @@ export interface KeyState {
   readonly lease: LeaseId;
 }
 
-/** Few fields, as there is one per key. Invariant: `history` ascends and ends below the fields. */
+/** The index entry of one key. Invariant: `history` ascends and precedes the newest revision. */
 export interface KeyEntry extends KeyState {
   createRevision: Revision;
   modRevision: Revision;
   modSub: number;
   version: number;
   lease: LeaseId;
-  /** Older revisions, two numbers each: main; 2 * sub for a put, one more for a tombstone. */
+  /** Older revisions as pairs of numbers: main, then 2 * sub (plus 1 for a tombstone). */
   history: number[] | null;
-  /** Its length, 0 for none: an index may make the array each time. */
+  /** The length of `history`, or 0. Cheaper than `history`, which may allocate an array. */
   readonly historyLength: number;
   /** Adds the newest revision to the history, before another one takes its place. */
   archive(): void;
@@ -63,7 +62,7 @@ export interface KeyEntry extends KeyState {
 export type Position = number;
 export const ABSENT: Position = -1;
 
-/** One that no index has packed yet. */
+/** An entry as a plain object, before it is packed into a leaf. */
 class NewEntry implements KeyEntry {
   readonly key: Key;
   createRevision: Revision;
@@ -140,9 +139,9 @@ export function floor(entry: KeyEntry, revision: Revision): Position {
   return low - 1;
 }
 
-/** What a reader at `revision` sees, or ABSENT. */
+/** Position of the put that is visible at `revision`, or ABSENT. */
 export function visibleAt(entry: KeyEntry, revision: Revision): Position {
-  // Nearly always. To look at each field once makes a long range some percent faster.
+  // The common case. Reading each field only once makes a long range a few percent faster.
   if (entry.modRevision <= revision) return entry.version === 0 ? ABSENT : newest(entry);
   const at = floor(entry, revision);
   return at === ABSENT || isTombstoneAt(entry, at) ? ABSENT : at;
@@ -166,15 +165,15 @@ export function isTombstoneAt(entry: KeyEntry, at: Position): boolean {
   return ((entry.history?.[at * 2 + 1] as number) & 1) === 1;
 }
 
-/** Whether the entry still knows the revision: an entry compacted at C knows what survives C. */
-export function knows(entry: KeyEntry, main: Revision, sub: number): boolean {
+/** Whether the entry has this revision. After a compaction it has only the survivors. */
+export function hasRevision(entry: KeyEntry, main: Revision, sub: number): boolean {
   let at = floor(entry, main);
   for (; at >= 0 && mainAt(entry, at) === main; at--) if (subAt(entry, at) === sub) return true;
   return false;
 }
 
 /** What a compaction left of an entry. */
-export type Compacted =
+type Compacted =
   /** No revision at all: the entry must leave the index. */
   | 'empty'
   /** A revision at or below the compacted one survives. */
@@ -182,7 +181,7 @@ export type Compacted =
   /** Only newer revisions are left. */
   | 'newer';
 
-/** `dropped` gets the forgotten revisions, oldest first, in the form of `history`. */
+/** Compacts an entry. Removed revisions go to `dropped`, oldest first, encoded as `history`. */
 export function compactEntry(entry: KeyEntry, revision: Revision, dropped?: number[]): Compacted {
   const at = floor(entry, revision);
   if (at === ABSENT) return 'newer';

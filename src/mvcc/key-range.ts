@@ -19,6 +19,6 @@ export function keyBounds(key: Key, rangeEnd: Key): KeyBounds {
 }
 
 /** The smallest key above `key`. */
-export function afterKey(key: string): Key {
+function afterKey(key: string): Key {
   return `${key}\x00` as Key;
 }

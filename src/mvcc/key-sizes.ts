@@ -1,4 +1,4 @@
-/** The bytes of each key in a range: of its value at one revision, and of its history. */
+/** Measures each key in a range: its size at one revision, and the size of its history. */
 
 import { must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
@@ -35,11 +35,11 @@ export function readKeySizes(
     const row = rows.getListed === undefined ? rows.get(key, true) : rows.getListed(key, true);
     return valueBytesOf(must(row, 'every revision of the index has its row')).length;
   };
-  /** From the newest revision to the oldest. */
+  /** Sums a key's revisions from newest to oldest, until the step's budget is used up. */
   const measure = (entry: KeyEntry, key: Key): KeySize => {
     const isResumed = key === request.key && keyRevision > 0;
     const live = visibleAt(entry, revision);
-    // The index still has older ones while a compaction is running.
+    // The index still has older revisions while a compaction is running.
     const oldest = Math.max(0, floor(entry, compacted));
     const size = { key, liveBytes: 0, historyBytes: 0 };
     let last = Number.NEGATIVE_INFINITY;

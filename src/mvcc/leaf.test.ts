@@ -19,14 +19,14 @@ function fieldsOf(entry: KeyEntry): Omit<KeyEntry, 'archive'> {
 const contentOf = (leaf: Leaf) =>
   Array.from({ length: leaf.length }, (_, at) => fieldsOf(leaf.entry(at)));
 
-/** Keys of every length that begin alike, and hold every byte. */
+/** Random keys with a common prefix, varied lengths and arbitrary bytes. */
 function keyOf(random: ReturnType<typeof seededRandom>): string {
   const tail = String.fromCharCode(random.below(256)).repeat(random.below(4));
   return `/registry/${random.below(40)}${tail}`;
 }
 
 describe.each([1, 2, 3, 4, 5, 6])('seed %d', (seed) => {
-  it('holds what plain objects hold', () => {
+  it('a packed leaf matches a model of plain objects', () => {
     const random = seededRandom(seed);
     const model: KeyEntry[] = [];
     let leaf = new Leaf();
@@ -66,7 +66,7 @@ describe.each([1, 2, 3, 4, 5, 6])('seed %d', (seed) => {
           expect(compactEntry(leaf.entry(i), compacted)).toBe(compactEntry(entry, compacted));
         });
       } else if (action === 19) {
-        // Taken apart and put together again.
+        // Split the leaf and merge it again.
         const middle = random.below(model.length + 1);
         const [left, right] = [new Leaf(), new Leaf()];
         left.fill([{ leaf, from: 0, to: middle }]);
@@ -94,7 +94,7 @@ it('finds very long keys that differ in their last characters, or only in length
   expect(leaf.find(`b${long.slice(1)}`)).toBe(~1);
 });
 
-it('numbers keep their whole range', () => {
+it('stores extreme revisions, versions and lease IDs exactly', () => {
   const leaf = new Leaf();
   const lease = -(2n ** 63n) as LeaseId;
   const entry = born('k', Number.MAX_SAFE_INTEGER, lease);

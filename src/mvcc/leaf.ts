@@ -1,49 +1,46 @@
 /**
- * Up to a few dozen keys with their revisions, packed into bytes outside V8's heap (`arena.ts`).
- * There are very many keys, and as objects each would take twice the memory and be visited by every
- * garbage collection.
+ * A B+-tree leaf: up to 64 keys and their revisions, packed outside V8's heap (`arena.ts`). As
+ * objects, keys would take twice the memory and slow down every garbage collection.
  *
- * The bytes are records of a fixed size in the order of keys, a hint for each of them, and then, in
- * any order, the text of each key and its older revisions. Only of a long history the array is kept
- * as it is. The hints are what a search looks at: they lie side by side, where the texts of a few
- * keys would be as many places that the processor has to wait for.
- *
- * It knows nothing of the tree that it is a leaf of.
+ * The layout is fixed-size records in key order, then one hint per key, then the text area, which
+ * holds each key's bytes and older revisions in any order. Only long histories stay in arrays. A
+ * search compares the hints first: they are contiguous, whereas each key's bytes could cost a cache
+ * miss.
  */
 
 import { writeLatin1 } from '../base/bytes.ts';
 import type { Key, LeaseId, Revision } from '../base/types.ts';
-import { Arena, type Block, NO_BLOCK, type Tenant } from './arena.ts';
+import { Arena, type Block, NO_BLOCK, type Relocatable } from './arena.ts';
 import type { KeyEntry } from './key-index.ts';
 
-/** Limit: keys of a leaf. */
+/** Limit: keys per leaf. */
 export const LEAF_KEYS_MAX = 64;
 
-/** Where the fields of a record lie, in bytes. */
+/** Byte offsets of the fields in a record. */
 const CREATE_REVISION = 0;
 const MOD_REVISION = 8;
 const VERSION = 16;
 const LEASE = 24;
 const MOD_SUB = 32;
-/** From the beginning of the text. */
+/** This field holds the key's offset from the start of the text area. */
 const KEY_START = 36;
 const KEY_LENGTH = 40;
-/** Numbers behind the text of the key; 0 also for a history that is kept as an array. */
+/** This field counts the history numbers after the key; 0 if the history is in an array. */
 const HISTORY_LENGTH = 44;
 const RECORD_BYTES = 48;
 const NUMBER_BYTES = 8;
-/** The characters of a key behind those that all keys of the leaf begin with. */
+/** A hint is the first bytes of a key after the leaf's common prefix. */
 const HINT_BYTES = 4;
-/** All that there is room for with each key, but for its text. */
+/** Fixed bytes per key, excluding the text area. */
 const KEY_BYTES = RECORD_BYTES + HINT_BYTES;
-/** Before the records of a packed leaf. */
+/** Numbers in the header that `pack` writes before the records. */
 const HEAD_NUMBERS = 5;
 
-/** Numbers from which on a history is kept as an array, which grows in place. */
+/** A history of at least this many numbers is kept in an array, which grows in place. */
 const LONG_HISTORY = 64;
-/** Characters from which on a native call is faster than a loop: a key may have a million. */
+/** Above this length a native call is faster than a loop. A key may have a million bytes. */
 const LONG_TEXT = 256;
-/** Records for which a leaf that has run out of room gets more. */
+/** Spare record slots that a leaf gets when it is reallocated. */
 const SPARE_RECORDS = 16;
 
 /** The entries `from <= at < to` of a leaf. */
@@ -53,28 +50,28 @@ export interface Part {
   readonly to: number;
 }
 
-export class Leaf implements Tenant {
+export class Leaf implements Relocatable {
   readonly leaf = true;
   readonly arena: Arena;
   next: Leaf | null = null;
-  /** For whoever copies leaves: false again when something has changed in it. */
-  isCopied = false;
+  /** Set when the leaf is checkpointed, and cleared when it changes. */
+  isCheckpointed = false;
   #length = 0;
-  /** Its piece of memory: places below are counted from where that begins. */
+  /** The leaf occupies `size` bytes of `block` from `begin`. Offsets below are into `block`. */
   block = NO_BLOCK;
   begin = 0;
   size = 0;
-  /** Where hints begin, behind the last record that there is room for. */
+  /** Offset of the hints, which follow the last record slot. */
   #hintStart = 0;
-  /** Of text and histories. */
+  /** Offset of the text area, which holds keys and short histories. */
   #textStart = 0;
   #textEnd = 0;
-  /** Bytes among them that no key has any more. */
+  /** Bytes in the text area that no key uses any more. */
   #unused = 0;
-  /** The long ones, by position; null when there is none. */
+  /** The histories kept in arrays, by position. Null until one is needed. */
   #longHistories: (number[] | null)[] | null = null;
-  /** How many characters all keys begin with, or fewer: where those of the hints are taken from. */
-  #common = 0;
+  /** Length of a prefix shared by all keys, not always the longest. Hints start after it. */
+  #prefixLength = 0;
 
   constructor(arena = new Arena()) {
     this.arena = arena;
@@ -84,9 +81,9 @@ export class Leaf implements Tenant {
     return this.#length;
   }
 
-  /** Valid until a key comes into the leaf or leaves it. */
+  /** Returns a view of an entry, valid until a key is inserted into or removed from the leaf. */
   entry(at: number): KeyEntry {
-    return new Packed(this, at);
+    return new PackedEntry(this, at);
   }
 
   keyAt(at: number): Key {
@@ -96,7 +93,7 @@ export class Leaf implements Tenant {
     return this.block.bytes.toString('latin1', start, end) as Key;
   }
 
-  /** To be changed only by setting it, unless it is a long one. */
+  /** Returns a copy of a short history, but a long history's own array. */
   historyAt(at: number): number[] | null {
     const record = this.#recordAt(at);
     const length = this.block.view.getUint32(record + HISTORY_LENGTH, true);
@@ -117,7 +114,7 @@ export class Leaf implements Tenant {
 
   setHistory(at: number, history: number[] | null): void {
     if (history === null && this.historyLengthAt(at) === 0) return;
-    this.isCopied = false;
+    this.isCheckpointed = false;
     const isLong = history !== null && history.length >= LONG_HISTORY;
     if (this.#longHistories !== null) this.#longHistories[at] = isLong ? history : null;
     else if (isLong) {
@@ -127,7 +124,7 @@ export class Leaf implements Tenant {
     const length = history === null || isLong ? 0 : history.length;
     let record = this.#recordAt(at);
     const former = this.block.view.getUint32(record + HISTORY_LENGTH, true);
-    if (length > roomFor(former)) {
+    if (length > historyCapacity(former)) {
       this.#moveText(at, length);
       record = this.#recordAt(at);
     }
@@ -137,13 +134,13 @@ export class Leaf implements Tenant {
     for (let i = 0; i < length; i++) {
       this.block.view.setFloat64(first + i * NUMBER_BYTES, history?.[i] as number, true);
     }
-    const spared = roomFor(former) - roomFor(length);
-    if (spared > 0) this.#giveUp(spared * NUMBER_BYTES);
+    const spared = historyCapacity(former) - historyCapacity(length);
+    if (spared > 0) this.#freeText(spared * NUMBER_BYTES);
   }
 
-  /** Adds a revision to the history, which mostly has room for it. */
+  /** Appends a revision to a key's history, usually in place. */
   archive(at: number, main: Revision, kind: number): void {
-    this.isCopied = false;
+    this.isCheckpointed = false;
     const length = this.historyLengthAt(at);
     if (length + 2 >= LONG_HISTORY) {
       const history = this.historyAt(at) ?? [];
@@ -151,7 +148,7 @@ export class Leaf implements Tenant {
       if (length < LONG_HISTORY) this.setHistory(at, history);
       return;
     }
-    if (length + 2 > roomFor(length)) this.#moveText(at, length + 2);
+    if (length + 2 > historyCapacity(length)) this.#moveText(at, length + 2);
     const { view } = this.block;
     const record = this.#recordAt(at);
     const start = this.#textStart + view.getUint32(record + KEY_START, true);
@@ -161,11 +158,11 @@ export class Leaf implements Tenant {
     view.setUint32(record + HISTORY_LENGTH, length + 2, true);
   }
 
-  /** Moves a key's text and history to the end, where there is room for a longer one. */
+  /** Moves a key and its history to the end of the text area, with space for `historyLength`. */
   #moveText(at: number, historyLength: number): void {
     const moved = this.#textBytes(at);
     const keyLength = this.block.view.getUint32(this.#recordAt(at) + KEY_LENGTH, true);
-    const needed = keyLength + roomFor(historyLength) * NUMBER_BYTES;
+    const needed = keyLength + historyCapacity(historyLength) * NUMBER_BYTES;
     if (this.#textEnd + needed > this.begin + this.size) {
       this.fill([{ leaf: this, from: 0, to: this.#length }], needed);
     }
@@ -186,7 +183,7 @@ export class Leaf implements Tenant {
     return live;
   }
 
-  /** Of all keys together. */
+  /** Total length of all keys. */
   get keyLength(): number {
     let length = 0;
     for (let at = 0; at < this.#length; at++) {
@@ -199,7 +196,7 @@ export class Leaf implements Tenant {
   find(key: string): number {
     if (this.#length === 0) return ~0;
     const view = this.block.view;
-    const hint = hintOf(key, this.#common);
+    const hint = hintOf(key, this.#prefixLength);
     let low = 0;
     let high = this.#length;
     while (low < high) {
@@ -212,12 +209,12 @@ export class Leaf implements Tenant {
       if (order < 0) low = middle + 1;
       else high = middle;
     }
-    // A key that begins otherwise has no place among the others.
-    const order = this.#compare(Math.min(low, this.#length - 1), key, this.#common);
+    // Hints are meaningless for a key without the common prefix: it sorts before or after all keys.
+    const order = this.#compare(Math.min(low, this.#length - 1), key, this.#prefixLength);
     return order === 0 ? ~low : order < 0 ? ~this.#length : ~0;
   }
 
-  /** How the beginning of a key that is here compares to that of another. */
+  /** Compares the key at `at` with `key`, looking at no more than `lengthMax` bytes. */
   #compare(at: number, key: string, lengthMax: number): number {
     const { bytes, view } = this.block;
     const record = this.#recordAt(at);
@@ -236,19 +233,19 @@ export class Leaf implements Tenant {
     return order === 0 ? length - otherLength : order;
   }
 
-  /** Tells the hints of a key that came to either end. */
+  /** Sets the hint of a new key. Recomputes all hints if the key shortens the common prefix. */
   #hintAt(at: number, key: Key): void {
-    if (this.#length === 1) this.#common = key.length;
+    if (this.#length === 1) this.#prefixLength = key.length;
     else if (at === 0 || at === this.#length - 1) {
       const common = this.#sharedWith(at === 0 ? 1 : 0, key);
-      if (common < this.#common) {
-        this.#common = common;
+      if (common < this.#prefixLength) {
+        this.#prefixLength = common;
         this.#hintAll();
         return;
       }
     }
     const place = this.#hintStart + at * HINT_BYTES;
-    this.block.view.setUint32(place, hintOf(key, this.#common), true);
+    this.block.view.setUint32(place, hintOf(key, this.#prefixLength), true);
   }
 
   #sharedWith(at: number, key: Key): number {
@@ -262,7 +259,7 @@ export class Leaf implements Tenant {
 
   #hintAll(): void {
     const { bytes, view } = this.block;
-    const common = this.#common;
+    const common = this.#prefixLength;
     for (let at = 0; at < this.#length; at++) {
       const record = this.#recordAt(at);
       const start = this.#textStart + view.getUint32(record + KEY_START, true);
@@ -282,9 +279,9 @@ export class Leaf implements Tenant {
   }
 
   insert(at: number, entry: KeyEntry): void {
-    this.isCopied = false;
+    this.isCheckpointed = false;
     const { key } = entry;
-    const isFull = this.#length === this.#room();
+    const isFull = this.#length === this.#capacity();
     if (isFull || this.#textEnd + key.length > this.begin + this.size) {
       this.fill([{ leaf: this, from: 0, to: this.#length }], key.length);
     }
@@ -310,7 +307,7 @@ export class Leaf implements Tenant {
   }
 
   remove(at: number): void {
-    this.isCopied = false;
+    this.isCheckpointed = false;
     const record = this.#recordAt(at);
     const textBytes = this.#textBytes(at);
     const end = this.#recordAt(this.#length);
@@ -320,36 +317,36 @@ export class Leaf implements Tenant {
     this.block.bytes.copyWithin(hint, hint + HINT_BYTES, hintEnd);
     this.#length--;
     this.#longHistories?.splice(at, 1);
-    this.#giveUp(textBytes);
+    this.#freeText(textBytes);
   }
 
-  /** Once it is most of them, the others move closer together. */
-  #giveUp(textBytes: number): void {
+  /** Frees bytes of the text area, and repacks the leaf once more than half of it is unused. */
+  #freeText(textBytes: number): void {
     this.#unused += textBytes;
     if (this.#unused * 2 <= this.#textEnd - this.#textStart) return;
     this.fill([{ leaf: this, from: 0, to: this.#length }]);
   }
 
   /**
-   * Puts entries of leaves, also of this one, in the place of what it holds, with room for some
-   * more, and for `more` bytes of text and history.
+   * Reallocates the leaf with the entries of `parts`, which may refer to this leaf. Leaves space
+   * for some more records, and for `more` bytes of keys and history.
    */
   fill(parts: readonly Part[], more = 0): void {
-    this.isCopied = false;
+    this.isCheckpointed = false;
     let length = 0;
     let text = 0;
     for (const { leaf, from, to } of parts) {
       length += to - from;
       for (let at = from; at < to; at++) text += leaf.#textBytes(at);
     }
-    const room = Math.min(LEAF_KEYS_MAX, length + SPARE_RECORDS);
-    const textRoom = Math.ceil((text / Math.max(1, length)) * room);
-    // Where a history has grown, others will.
+    const capacity = Math.min(LEAF_KEYS_MAX, length + SPARE_RECORDS);
+    const textCapacity = Math.ceil((text / Math.max(1, length)) * capacity);
+    // Add a quarter: if one history has grown, others probably will.
     const needed = more === 0 ? text : text + (text >>> 2) + more;
-    const size = room * KEY_BYTES + Math.max(textRoom, needed);
-    const block = this.arena.take(size);
+    const size = capacity * KEY_BYTES + Math.max(textCapacity, needed);
+    const block = this.arena.allocate(size);
     const begin = block.end - size;
-    const textStart = begin + room * KEY_BYTES;
+    const textStart = begin + capacity * KEY_BYTES;
     const { bytes, view } = block;
     const hasLong = parts.some(({ leaf }) => leaf.#longHistories !== null);
     const longHistories: (number[] | null)[] | null = hasLong ? [] : null;
@@ -368,69 +365,87 @@ export class Leaf implements Tenant {
         longHistories?.push(leaf.#longHistories?.[at] ?? null);
       }
     }
-    this.arena.give(this.block, this.size);
+    this.arena.deallocate(this.block, this.size);
     this.#length = length;
-    this.#lieAt(block, begin, size, room, textEnd - textStart);
+    this.#setAllocation(block, begin, size, capacity, textEnd - textStart);
     this.#unused = 0;
     this.#longHistories = longHistories;
-    this.#common = length === 0 ? 0 : this.#sharedWith(0, this.keyAt(length - 1));
+    this.#prefixLength = length === 0 ? 0 : this.#sharedWith(0, this.keyAt(length - 1));
     this.#hintAll();
-    this.arena.tidy(size);
+    this.arena.defragment(size);
   }
 
-  /** Room in an empty leaf for as many keys as it may have, of the lengths of another one's. */
+  /** Allocates an empty leaf at full capacity, with as many key bytes as the given leaf has. */
   reserveFor({ keyLength }: Leaf): void {
     const size = LEAF_KEYS_MAX * KEY_BYTES + keyLength;
-    const block = this.arena.take(size);
-    this.#lieAt(block, block.end - size, size, LEAF_KEYS_MAX, 0);
+    const block = this.arena.allocate(size);
+    this.#setAllocation(block, block.end - size, size, LEAF_KEYS_MAX, 0);
   }
 
-  /** Lets go of what it lies in, for good. */
+  /** Frees the leaf's memory. The leaf must not be used afterwards. */
   release(): void {
-    this.arena.give(this.block, this.size);
+    this.arena.deallocate(this.block, this.size);
     this.#length = 0;
     this.#longHistories = null;
-    this.#lieAt(NO_BLOCK, 0, 0, 0, 0);
+    this.#setAllocation(NO_BLOCK, 0, 0, 0, 0);
   }
 
   move(): void {
     const { block, begin, size } = this;
-    const taken = this.arena.take(size);
+    const taken = this.arena.allocate(size);
     block.bytes.copy(taken.bytes, taken.end - size, begin, begin + size);
-    this.#lieAt(taken, taken.end - size, size, this.#room(), this.#textEnd - this.#textStart);
-    this.arena.give(block, size);
+    this.#setAllocation(
+      taken,
+      taken.end - size,
+      size,
+      this.#capacity(),
+      this.#textEnd - this.#textStart,
+    );
+    this.arena.deallocate(block, size);
   }
 
-  /** `room`: of how many keys. */
-  #lieAt(block: Block, begin: number, size: number, room: number, textBytes: number): void {
+  /** Points the leaf at an allocation with `capacity` record slots. */
+  #setAllocation(
+    block: Block,
+    begin: number,
+    size: number,
+    capacity: number,
+    textBytes: number,
+  ): void {
     this.block = block;
     this.begin = begin;
     this.size = size;
-    this.#hintStart = begin + room * RECORD_BYTES;
-    this.#textStart = begin + room * KEY_BYTES;
+    this.#hintStart = begin + capacity * RECORD_BYTES;
+    this.#textStart = begin + capacity * KEY_BYTES;
     this.#textEnd = this.#textStart + textBytes;
   }
 
-  #room(): number {
+  #capacity(): number {
     return (this.#textStart - this.begin) / KEY_BYTES;
   }
 
-  /** Another leaf with the same entries, which changes by itself. */
+  /** Returns an independent copy in `arena`. */
   copy(arena: Arena): Leaf {
     const copy = new Leaf(arena);
     const { block, begin, size } = this;
-    const taken = arena.take(size);
+    const taken = arena.allocate(size);
     block.bytes.copy(taken.bytes, taken.end - size, begin, begin + size);
-    copy.#lieAt(taken, taken.end - size, size, this.#room(), this.#textEnd - this.#textStart);
+    copy.#setAllocation(
+      taken,
+      taken.end - size,
+      size,
+      this.#capacity(),
+      this.#textEnd - this.#textStart,
+    );
     copy.#length = this.#length;
-    copy.#common = this.#common;
+    copy.#prefixLength = this.#prefixLength;
     copy.#unused = this.#unused;
-    // These are changed in place.
+    // Long histories are mutated in place, so they cannot be shared.
     copy.#longHistories = this.#longHistories?.map((history) => history?.slice() ?? null) ?? null;
     return copy;
   }
 
-  /** What `pack` writes. */
+  /** The number of bytes that `pack` writes. */
   get packedBytes(): number {
     let numbers = HEAD_NUMBERS;
     for (const history of this.#longHistories ?? []) {
@@ -440,7 +455,7 @@ export class Leaf implements Tenant {
     return numbers * NUMBER_BYTES + this.#length * KEY_BYTES + text;
   }
 
-  /** Writes all that it holds, as `unpack` takes it. Returns where that ends. */
+  /** Serializes the leaf for `unpack`. Returns the end offset. */
   pack(target: Buffer, from: number): number {
     const length = this.#length;
     const textBytes = this.#textEnd - this.#textStart;
@@ -456,13 +471,13 @@ export class Leaf implements Tenant {
       for (const number of history) at = target.writeDoubleLE(number, at);
     });
     let headAt = from;
-    for (const number of [length, textBytes, this.#unused, this.#common, at - longFrom]) {
+    for (const number of [length, textBytes, this.#unused, this.#prefixLength, at - longFrom]) {
       headAt = target.writeDoubleLE(number, headAt);
     }
     return at;
   }
 
-  /** Of what `pack` has written: the leaf lies where that does. */
+  /** Deserializes the output of `pack`. The leaf uses the bytes in `block` without copying. */
   static unpack(
     block: Block,
     from: number,
@@ -473,14 +488,14 @@ export class Leaf implements Tenant {
     const textBytes = packed.readDoubleLE(from + NUMBER_BYTES);
     const longBytes = packed.readDoubleLE(from + 4 * NUMBER_BYTES);
     const leaf = new Leaf(arena);
-    leaf.isCopied = true;
+    leaf.isCheckpointed = true;
     const begin = from + HEAD_NUMBERS * NUMBER_BYTES;
     const size = length * KEY_BYTES + textBytes;
     arena.occupy(block, size);
     leaf.#length = length;
-    leaf.#lieAt(block, begin, size, length, textBytes);
+    leaf.#setAllocation(block, begin, size, length, textBytes);
     leaf.#unused = packed.readDoubleLE(from + 2 * NUMBER_BYTES);
-    leaf.#common = packed.readDoubleLE(from + 3 * NUMBER_BYTES);
+    leaf.#prefixLength = packed.readDoubleLE(from + 3 * NUMBER_BYTES);
     let at = begin + size;
     const end = at + longBytes;
     while (at < end) {
@@ -498,17 +513,17 @@ export class Leaf implements Tenant {
     return this.begin + at * RECORD_BYTES;
   }
 
-  /** Of a key and the history behind it. */
+  /** Bytes of the text area reserved for a key and its history. */
   #textBytes(at: number): number {
     const record = this.#recordAt(at);
     const historyLength = this.block.view.getUint32(record + HISTORY_LENGTH, true);
     const keyLength = this.block.view.getUint32(record + KEY_LENGTH, true);
-    return keyLength + roomFor(historyLength) * NUMBER_BYTES;
+    return keyLength + historyCapacity(historyLength) * NUMBER_BYTES;
   }
 }
 
-/** Numbers that a history of some has room for: it moves when their count has doubled. */
-function roomFor(historyLength: number): number {
+/** Capacity of a history: its length rounded up to a power of two, so that it rarely moves. */
+function historyCapacity(historyLength: number): number {
   return historyLength <= 2 ? historyLength : 1 << (32 - Math.clz32(historyLength - 1));
 }
 
@@ -520,8 +535,8 @@ function hintOf(key: string, from: number): number {
   return hint;
 }
 
-/** An entry where it lies: what is assigned here is changed there. */
-class Packed implements KeyEntry {
+/** A view of an entry in a leaf. Its setters write through to the leaf's bytes. */
+class PackedEntry implements KeyEntry {
   readonly #leaf: Leaf;
   readonly #at: number;
 

@@ -1,7 +1,6 @@
 /**
- * Random requests against the store and against the plainest model there is: a list of all changes
- * ever made, searched from the end. Includes compaction, interruption and restart, which finds
- * copies of the index of any age.
+ * Compares the store with a naive model, a list of all changes, under random requests. Includes
+ * compactions, aborts, and restarts from index checkpoints of any age.
  */
 
 import { describe, expect, it } from 'vitest';
@@ -93,7 +92,7 @@ class Model {
 const KEYS = ['a', 'a\x00', 'ab', 'abc', 'b', 'ba', 'c', 'c\xff', '\xff'] as Key[];
 const ENDS = [NONE, NONE, FROM_KEY, ...KEYS];
 
-const OPTIONS = { compactionBatchLimit: 7, checkpointSizes: { rowsMin: 3, pieceBytes: 1 } };
+const OPTIONS = { compactionBatchLimit: 7, checkpointSizes: { rowsMin: 3, chunkBytes: 1 } };
 
 interface Bench {
   readonly random: Random;
@@ -154,7 +153,7 @@ function read({ random, model, store }: Bench): void {
     return;
   }
   expect(result).toMatchObject({ count: expected.count, more: expected.more });
-  // Keys created by one request have equal create revisions, whose order is open.
+  // Keys created by one request have equal create revisions, so their order is unspecified.
   const order = (pairs: readonly KeyValue[]) => pairs.map((pair) => pair.createRevision);
   const kvs = result.kvs.map(decodeKeyValue);
   if (sortTarget === SortTarget.KEY) expect(kvs).toEqual(expected.kvs);
@@ -184,7 +183,7 @@ async function compact(bench: Bench): Promise<void> {
   if (store.keyCount > 0) expect(await store.hashKv(0)).toEqual(before);
 }
 
-/** As a flush does. */
+/** Writes the checkpoint rows, as a flush does. */
 function checkpoint({ store, rows }: Bench): void {
   for (const { key, value } of store.checkpointRows()) {
     if (value === null) rows.delete(key);

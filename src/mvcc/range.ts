@@ -1,15 +1,15 @@
 /**
- * Reading a key range at one revision: etcd's order of work is fetch, filter, sort, cut.
+ * Reads a key range at one revision, in etcd's order: fetch, filter, sort, truncate.
  *
- * A read is pinned to a revision when it begins and may be advanced in slices with writes in
- * between; it stays consistent as long as no compaction goes above that revision, which the caller
- * checks. Rows are only read for pairs that are part of the answer, as far as the index can decide.
+ * A read is pinned to a revision and runs in steps, with writes in between. It stays consistent
+ * unless a compaction passes that revision, which the caller checks. Where the index suffices to
+ * filter and sort, only the rows in the response are read.
  */
 
 import { must } from '../base/assert.ts';
 import { limits } from '../base/limits.ts';
 import type { Rows } from '../base/ports.ts';
-import { Sorting, type Steps } from '../base/steps.ts';
+import { BatchSorter, type Steps } from '../base/steps.ts';
 import {
   EMPTY_BYTES,
   EMPTY_KEY,
@@ -45,9 +45,9 @@ export interface ReadOptions {
   readonly key: Key;
   /** Empty: the single key. A zero byte: every key from `key` on. */
   readonly rangeEnd: Key;
-  /** 0 or below: the current one. */
+  /** 0 or below means the current revision. */
   readonly revision: Revision;
-  /** 0 or below: none. */
+  /** 0 or below means no limit. */
   readonly limit: number;
   /** A `SortOrder`. */
   readonly sortOrder: number;
@@ -62,7 +62,7 @@ export interface ReadOptions {
   readonly maxCreateRevision: Revision;
 }
 
-/** Reads one key, or with `rangeEnd` a range, at the current revision; spread to change more. */
+/** Default options for reading a key, or a range with `rangeEnd`, at the current revision. */
 export function readOptions(key: Key, rangeEnd: Key = EMPTY_KEY): ReadOptions {
   return {
     key,
@@ -82,7 +82,7 @@ export function readOptions(key: Key, rangeEnd: Key = EMPTY_KEY): ReadOptions {
 
 export interface RangeResult {
   readonly kvs: EncodedKeyValue[];
-  /** Keys in the range at that revision, whatever limit and filters say. */
+  /** The number of keys in the range at the requested revision, ignoring limit and filters. */
   readonly count: number;
   readonly more: boolean;
   /** The store's revision when the read began, not the requested one. */
@@ -92,12 +92,12 @@ export interface RangeResult {
 /** Where a range is read from. */
 export interface RangeSource {
   readonly tree: Tree;
-  /** The newest change in the index, which readers may not see yet. Its weights are of then. */
+  /** The index's newest revision, perhaps of an open transaction. Tree weights reflect it. */
   readonly newest: Revision;
   readonly rows: Rows;
 }
 
-/** Where the pairs of one read come from. */
+/** The source of key-value pairs for one read. */
 type Pairs = { readonly rows: Pick<Rows, 'get'> };
 
 function listedPairs(rows: Rows, isOnce: boolean): Pairs {
@@ -106,10 +106,10 @@ function listedPairs(rows: Rows, isOnce: boolean): Pairs {
   return { rows: { get } };
 }
 
-/** A pair that filters and sorting look at. */
+/** A candidate for the response, with the fields needed to filter and sort it. */
 interface Hit {
   readonly key: Key;
-  /** Its position, which need not be the key's newest any more when the answer is assembled. */
+  /** The revision that was read. The key may change before the response is assembled. */
   readonly main: Revision;
   readonly sub: number;
   readonly createRevision: Revision;
@@ -117,11 +117,11 @@ interface Hit {
   /** Only when sorting by value. */
   readonly row: EncodedKeyValue | null;
   readonly value: Uint8Array;
-  /** Its first bytes: strings are compared several times as fast. */
+  /** The first bytes of `value`. Strings compare several times faster than buffers. */
   readonly valueStart: string;
 }
 
-/** The answer of a range at `pinned`, as the store was at `current`. */
+/** Reads a range at revision `pinned`. `current` is the revision to report in the result. */
 export function* readRange(
   source: RangeSource,
   options: ReadOptions,
@@ -166,8 +166,8 @@ export function* readRange(
         }
       }
     }
-    // Without a total the rest is counted.
-    return total === null || (fetched < max && counted < total) ? bytes : ENOUGH;
+    // If the tree's weights gave no total, scan on to count the remaining keys.
+    return total === null || (fetched < max && counted < total) ? bytes : STOP_SCAN;
   };
   const sortHits = (): void => {
     if (sorting === null) return;
@@ -176,7 +176,7 @@ export function* readRange(
   };
   const scan = scanSteps(source, { from, to }, visit, stepKeysMax);
   while (scan.next().done !== true) {
-    // At once, so that not all rows are kept where few are answered.
+    // Sort after each step, so that hits beyond the limit release their rows early.
     sortHits();
     yield;
   }
@@ -184,10 +184,10 @@ export function* readRange(
   const count = total ?? counted;
   if (countOnly) return { kvs, count, more: false, revision: current };
   if (plain) return { kvs, count, more: limit > 0 && count > limit, revision: current };
-  const answered = sorting === null ? byKey(hits, options) : yield* sorting.end();
+  const selected = sorting === null ? byKey(hits, options) : yield* sorting.end();
   const more = limit > 0 && passed > limit;
   let bytes = 0;
-  for (const hit of answered) {
+  for (const hit of selected) {
     const kv = pairOf(pairs, options, hit);
     kvs.push(kv);
     bytes += kv.length;
@@ -198,12 +198,12 @@ export function* readRange(
   return { kvs, count, more, revision: current };
 }
 
-/** What a visitor returns that wants no more. */
-export const ENOUGH = -1;
+/** A visitor of `scanSteps` returns this to stop the scan. */
+export const STOP_SCAN = -1;
 
 /**
- * Visits the keys of a range in order, those included that have no value any more. `visit` returns
- * how many bytes it has read. Keys may come and go between the steps.
+ * Visits the index entries of a range in order, including deleted keys. `visit` returns how many
+ * bytes it read. Keys may be added and removed between steps.
  */
 export function* scanSteps(
   source: Pick<RangeSource, 'tree'>,
@@ -225,7 +225,7 @@ export function* scanSteps(
       keys++;
       const read = visit(entry);
       bytes += read;
-      return read !== ENOUGH;
+      return read !== STOP_SCAN;
     });
     if (next !== null) yield;
   }
@@ -259,7 +259,7 @@ function fetchMax(options: ReadOptions, plain: boolean): number {
   return limit + 1;
 }
 
-/** The pair of one key at a revision, for the commonest read of all. */
+/** Fast path for the most common read: a single key. */
 export function readPoint(
   source: RangeSource,
   options: ReadOptions,
@@ -273,7 +273,7 @@ export function readPoint(
   return { kvs, count: 1, more: false, revision: current };
 }
 
-/** Whether `readPoint` gives the answer that the longer way would. */
+/** Whether `readPoint` gives the same result as `readRange`. */
 export function isPointRead(options: ReadOptions): boolean {
   return options.rangeEnd === '' && !options.keysOnly && !isFiltered(options);
 }
@@ -289,15 +289,15 @@ function loadRow(rows: Pairs['rows'], main: Revision, sub: number): EncodedKeyVa
 
 export interface RangeChunk {
   readonly kvs: EncodedKeyValue[];
-  /** Where to go on; `null` at the end of the range. */
+  /** The key at which to continue; `null` at the end of the range. */
   readonly next: Key | null;
-  /** There are as many pairs as were asked for, and `next` is one more. */
+  /** True if `pairsMax` was reached and `next` is another visible key. */
   readonly isFull: boolean;
 }
 
 /**
- * A piece of a range in key order, without counting what follows: up to `pairsMax` pairs, and a
- * bounded number of keys looked at, so that it may be empty before the end.
+ * Reads up to `pairsMax` pairs in key order, without counting the rest of the range. It visits at
+ * most `keysMax` index entries, so a chunk may be empty before the range ends.
  */
 export function readChunk(
   source: RangeSource,
@@ -360,8 +360,8 @@ function pairOf(source: Pairs, options: ReadOptions, hit: Hit): EncodedKeyValue 
   return options.keysOnly ? withoutValue(row) : row;
 }
 
-// etcd: since 3.7 a keys_only answer comes from the index, which knows no lease, except when the
-// values had to be fetched for sorting.
+// etcd: since 3.7 a keys_only response comes from its index and so has no lease, unless the values
+// had to be fetched for sorting.
 function withoutValueAndLease(row: EncodedKeyValue): EncodedKeyValue {
   return encodeKeyValue({ ...decodeKeyValue(row), value: EMPTY_BYTES, lease: NO_LEASE });
 }
@@ -380,12 +380,12 @@ function passes(options: ReadOptions, hit: Hit): boolean {
   );
 }
 
-/** `null`: by key, as they are found. Equal ones come in the order of their keys. */
-function sortingOf(options: ReadOptions): Sorting<Hit> | null {
+/** Returns `null` for sorting by key, which the scan already does. Ties stay in key order. */
+function sortingOf(options: ReadOptions): BatchSorter<Hit> | null {
   const sign = isDescending(options) ? -1 : 1;
   const max = options.limit > 0 ? options.limit : Number.POSITIVE_INFINITY;
-  const by = (compare: (a: Hit, b: Hit) => number): Sorting<Hit> =>
-    new Sorting((a, b) => sign * compare(a, b), max);
+  const by = (compare: (a: Hit, b: Hit) => number): BatchSorter<Hit> =>
+    new BatchSorter((a, b) => sign * compare(a, b), max);
   switch (options.sortTarget) {
     case SortTarget.VERSION:
       return by((a, b) => a.version - b.version);

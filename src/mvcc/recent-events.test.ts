@@ -6,7 +6,7 @@ import { deleteEvent, type Event } from './event.ts';
 import { RecentEvents } from './recent-events.ts';
 
 const event = (revision: number, key = 'k'): Event => deleteEvent(keyFromText(key), revision);
-/** What one small event counts. */
+/** The accounted size of one small event. */
 const ONE = filled(1_000_000, 300, 300).bytes;
 
 function filled(bytesMax: number, first: number, last: number): RecentEvents {
@@ -20,11 +20,11 @@ function revisions(recent: RecentEvents, from: number, to: number): number[] | n
 }
 
 describe('recent events', () => {
-  it('know nothing at first', () => {
+  it('start empty', () => {
     expect(new RecentEvents(1000).between(2, 3)).toBeNull();
   });
 
-  it('answer any stretch that they hold', () => {
+  it('return any cached range of revisions', () => {
     const recent = filled(100_000, 300, 320);
     expect(revisions(recent, 300, 302)).toEqual([300, 301, 302]);
     expect(revisions(recent, 319, 320)).toEqual([319, 320]);
@@ -32,11 +32,11 @@ describe('recent events', () => {
     expect(recent.between(310, 311)?.next).toBe(312);
   });
 
-  it('have no answer for what is older', () => {
+  it('return null for revisions older than the cache', () => {
     expect(filled(100_000, 300, 320).between(299, 320)).toBeNull();
   });
 
-  it('hold as much as fits, always the newest', () => {
+  it('evict the oldest at the byte limit', () => {
     const recent = filled(10 * ONE, 300, 1000);
     expect(recent.bytes).toBe(10 * ONE);
     expect(recent.between(990, 1000)).toBeNull();
@@ -45,7 +45,7 @@ describe('recent events', () => {
     ]);
   });
 
-  it('hold nothing of one that is too large by itself, and go on after it', () => {
+  it('drop an oversized revision and cache later ones', () => {
     const recent = new RecentEvents(3 * ONE);
     recent.add(300, [event(300)]);
     recent.add(301, [event(301, 'k'.repeat(1000))]);

@@ -1,9 +1,8 @@
 /**
- * The newest events in memory, bounded in bytes and age, so that watchers that lag a little catch
- * up without reading the engine.
+ * Caches the newest events, bounded by size and age, so that slightly lagging watchers catch up
+ * without reading the backend.
  *
- * Invariant: what it holds is dense, from its first revision to the newest one that changed
- * anything.
+ * Invariant: the cached revisions are consecutive, and end at the store's newest revision.
  */
 
 import { assert } from '../base/assert.ts';
@@ -12,10 +11,10 @@ import type { Revision } from '../base/types.ts';
 import type { Event } from './event.ts';
 import type { History } from './history.ts';
 
-/** The events of one revision. Mostly there is one, and each array around it would be kept too. */
+/** The events of one revision. A single event, the usual case, has no array, to save memory. */
 type Change = Event | readonly Event[];
 
-/** What an event costs beyond its bytes: the objects around them. */
+/** Estimated memory of an event's objects, in addition to its key and value. */
 const EVENT_OVERHEAD_BYTES = 250;
 /**
  * Limit: an event is kept for one or two such periods. On a quiet member each one holds a whole
@@ -25,11 +24,11 @@ const PERIOD_MS = 60_000;
 
 export class RecentEvents {
   readonly #bytesMax: number;
-  // A queue as an array with a moving head; the dead part holds nothing and is cut when it outgrows
-  // the live one.
+  // A queue that starts at `#head`. Evicted slots are null, and are dropped once they outnumber the
+  // live ones.
   #changes: (Change | null)[] = [];
   #head = 0;
-  /** Of the last change. */
+  /** The last revision added. */
   #newest: Revision = 0;
   #bytes = 0;
   /** The current period: when it ends, and its first revision. */
@@ -76,7 +75,7 @@ export class RecentEvents {
     this.#bytes = 0;
   }
 
-  /** `null` when `from` is older than what is kept. */
+  /** Returns a bounded batch of events starting at `from`; `null` if `from` is not cached. */
   between(from: Revision, to: Revision): History | null {
     const { length } = this.#changes;
     const first = this.#newest - (length - this.#head) + 1;
@@ -100,7 +99,7 @@ function isOne(change: Change): change is Event {
   return !Array.isArray(change);
 }
 
-/** About the memory that the events take. */
+/** Estimates the memory that the events use. */
 export function bytesOf(change: Change): number {
   if (isOne(change)) return change.kv.length + change.key.length + EVENT_OVERHEAD_BYTES;
   return change.reduce((bytes, event) => bytes + bytesOf(event), 0);

@@ -15,7 +15,7 @@ const TOMBSTONE = 0x74;
 const LENGTH = 18;
 
 /** Position of a change: which request (main), and which change inside the request (sub). */
-export interface RecordKey {
+interface RecordKey {
   readonly main: Revision;
   readonly sub: number;
   readonly tombstone: boolean;
@@ -47,7 +47,7 @@ export function recordRowKey(main: Revision, sub: number): RowKey {
   ) as RowKey;
 }
 
-/** The same, with the mark of a deletion. */
+/** Like `recordRowKey`, with the tombstone suffix. */
 export function tombstoneRowKey(main: Revision, sub: number): RowKey {
   const high = Math.floor(main / 0x1_0000_0000);
   const low = main >>> 0;
@@ -88,7 +88,7 @@ export function parseRecordKey(key: RowKey): RecordKey {
   };
 }
 
-// The same of one of packed rows, part by part.
+// This and the next two functions parse one field of a packed row's key in place.
 
 export function mainRevisionAt({ bytes, bounds }: PackedRows, at: number): Revision {
   return u64At(bytes, bounds[2 * at] as number);
@@ -107,12 +107,12 @@ export function firstRowOf(main: Revision): RowKey {
   return rowKey(buckets.key, u64Key(main));
 }
 
-/** A compaction mark of bucket `meta`: a revision key with sub 0. */
-export function encodeRevisionMark(main: Revision): Uint8Array {
+/** Encodes a compact revision for bucket `meta`: a revision key with sub revision 0. */
+export function encodeCompactRevision(main: Revision): Uint8Array {
   return Buffer.from(recordRowKey(main, 0).slice(1), 'latin1');
 }
 
-export function decodeRevisionMark(bytes: Uint8Array | null): Revision | null {
+export function decodeCompactRevision(bytes: Uint8Array | null): Revision | null {
   if (bytes === null) return null;
   assert(bytes.length === LENGTH - 1, 'a compaction mark is a revision key');
   return readU64BE(Buffer.from(bytes).toString('latin1'), 0);

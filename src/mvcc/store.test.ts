@@ -123,7 +123,7 @@ describe('a write transaction', () => {
     txn.end();
   });
 
-  it('tells the pair and the lease before a put', () => {
+  it('returns the previous pair and lease from a put', () => {
     put('a', 'one', LEASE);
     const txn = store.write();
     const first = txn.put(k('a'), Buffer.from('two'), NO_LEASE);
@@ -148,7 +148,7 @@ describe('a write transaction', () => {
     expect(deleteEvent).toMatchObject({ revision: 2, createRevision: 0, version: 0 });
   });
 
-  it('is the only one, and ends once', () => {
+  it('is exclusive and can end only once', () => {
     const txn = store.write();
     expect(() => store.write()).toThrow('one write transaction');
     expect(() => store.compact(1)).toThrow('a request of its own');
@@ -159,7 +159,7 @@ describe('a write transaction', () => {
 });
 
 describe('between the steps of a transaction', () => {
-  it('readers see the revision before, in every way of reading', async () => {
+  it('every kind of read sees the previous revision', async () => {
     for (let i = 0; i < 9; i++) put(`k${i}`, `${i}`, i < 2 ? LEASE : NO_LEASE);
     const all = readOptions(k('k'), FROM_KEY);
     const view = async () => {
@@ -234,7 +234,7 @@ describe('reads at a revision', () => {
     remove('a');
   });
 
-  it('see what was there', () => {
+  it('return the historical values', () => {
     const seen = [1, 2, 3, 4, 5].map((revision) => {
       const result = range('a', FROM_KEY, { revision });
       return result.kvs.map((kv) => `${keyOf(kv)}=${valueOf1(kv)}`).join(' ');
@@ -244,16 +244,16 @@ describe('reads at a revision', () => {
     expect(range('a', FROM_KEY, { revision: 4, countOnly: true }).count).toBe(2);
   });
 
-  it('read the current one for 0 and below', () => {
+  it('use the current revision for 0 and below', () => {
     expect(keysOf(range('a', FROM_KEY, { revision: -7 }))).toBe('b');
   });
 
-  it('refuse the future', () => {
+  it('reject a future revision', () => {
     expect(refusal('a', { revision: 6 })).toBe(errors.futureRev);
     expect(refusal('a', { revision: Number.MAX_SAFE_INTEGER })).toBe(errors.futureRev);
   });
 
-  it('refuse what lies below the compacted revision, at once', () => {
+  it('reject a compacted revision before its rows are deleted', () => {
     expect(store.compact(4)).toBeNull();
     expect(refusal('a', { revision: 3 })).toBe(errors.compacted);
     expect(keysOf(range('a', FROM_KEY, { revision: 4 }))).toBe('a b');
@@ -273,7 +273,7 @@ describe('limit, filters and sorting', () => {
     put('c', 'value of c');
   });
 
-  it('limit cuts, and count ignores it', () => {
+  it('limit truncates the result, and count ignores it', () => {
     const result = range(...all, { limit: 2 });
     expect(keysOf(result)).toBe('a b');
     expect(result).toMatchObject({ more: true, count: 5 });
@@ -342,7 +342,7 @@ describe('limit, filters and sorting', () => {
     );
   });
 
-  it('sorts an older revision by what was true then', () => {
+  it('sorts a historical read by the metadata at that revision', () => {
     const options = { sortTarget: SortTarget.MOD, sortOrder: SortOrder.DESCEND, revision: 7 };
     expect(keysOf(range(...all, options))).toBe('b d e a c');
     const byVersion = { ...options, sortTarget: SortTarget.VERSION, limit: 1 };
@@ -358,7 +358,7 @@ describe('limit, filters and sorting', () => {
     expect(keysOf(created)).toBe('c a');
   });
 
-  it('reads only the rows that it answers with', () => {
+  it('reads only the rows that it returns', () => {
     rows.gets = 0;
     range(...all, { sortTarget: SortTarget.CREATE, sortOrder: SortOrder.ASCEND, limit: 1 });
     expect(rows.gets).toBe(1);
@@ -376,7 +376,7 @@ describe('keys only', () => {
   const first = (more: Partial<ReadOptions>) =>
     decodeKeyValue(must(range('a', FROM_KEY, { keysOnly: true, ...more }).kvs[0], 'a'));
 
-  it('comes from the index, which knows no lease', () => {
+  it('omits values and leases', () => {
     const empty = { value: new Uint8Array(0), lease: NO_LEASE };
     expect(first({})).toEqual({ ...stripped, ...empty });
     expect(first({ sortTarget: SortTarget.MOD })).toEqual({ ...stripped, ...empty });
@@ -404,7 +404,7 @@ describe('reading in steps', () => {
     }
   };
 
-  it.each([0, 40])('gives the answer of the beginning, at revision %d', (revision) => {
+  it.each([0, 40])('is isolated from concurrent writes, at revision %d', (revision) => {
     for (let i = 0; i < 50; i++) put(`k${String(i).padStart(3, '0')}`);
     const options = { ...readOptions(k('k'), FROM_KEY), revision };
     const expected = store.range(options);
@@ -419,7 +419,7 @@ describe('reading in steps', () => {
     expect(result).toEqual(expected);
   });
 
-  it('stays right when a compaction passes its revision, as long as that is held', async () => {
+  it('survives a compaction past its revision while that is held', async () => {
     for (let i = 0; i < 20; i++) put(`k${i}`);
     const options = readOptions(k('k'), FROM_KEY);
     const expected = store.range(options);
@@ -437,7 +437,7 @@ describe('reading in steps', () => {
     expect(rows.get(recordRowKey(2, 0))).toBeNull();
   });
 
-  it('ends with the member though somebody holds a revision', async () => {
+  it('aborts a compaction that is waiting for a held revision', async () => {
     put('a');
     put('a');
     store.hold(2);
@@ -449,7 +449,7 @@ describe('reading in steps', () => {
     expect(store.compactionPending).toBe(true);
   });
 
-  it('stays right when a compaction reaches its revision, ends when one passes it', async () => {
+  it('survives a compaction at its revision, and fails after one past it', async () => {
     for (let i = 0; i < 20; i++) put(`k${i}`);
     const options = readOptions(k('k'), FROM_KEY);
     const expected = store.range(options);
@@ -466,7 +466,7 @@ describe('reading in steps', () => {
     expect(drain(overtaken, () => {})).toBe(errors.compacted);
   });
 
-  it('refuses as a plain read does', () => {
+  it('rejects a future revision', () => {
     expect(drain(store.rangeSteps({ ...readOptions(k('a')), revision: 9 }), () => {})).toBe(
       errors.futureRev,
     );
@@ -496,7 +496,7 @@ describe('leases', () => {
   });
 });
 
-it('visits live keys of a range until told to stop', () => {
+it('visitRange visits live keys until the visitor returns false', () => {
   for (const key of ['a', 'b', 'c']) put(key);
   remove('b');
   const seen: Key[] = [];

@@ -1,13 +1,13 @@
 /**
- * The multi-version store: every change of every key under its revision, and an index in memory
- * that knows which revisions a key has.
+ * The MVCC store: every change of every key under its revision, and an in-memory index of each
+ * key's revisions.
  *
- * Invariants: `revision` only grows, by one per write transaction that changed something; every
- * revision of the index has its row; nothing below `compactRevision` is ever answered. Writing is
- * synchronous and happens in one transaction at a time.
+ * Invariants: `revision` grows by one per write transaction that changes something; every revision
+ * in the index has its row; a new read below `compactRevision` fails. Only one write transaction is
+ * open at a time, and it never waits for I/O.
  *
- * It knows nothing of Raft, leases (beyond the id in a pair), permissions or watchers, and never
- * looks at time.
+ * The store is independent of Raft, permissions, watchers and time. Of a lease it knows only the
+ * ID.
  */
 
 import { assert } from '../base/assert.ts';
@@ -25,19 +25,19 @@ import { type CompactionProgress, Compactor } from './compaction.ts';
 import {
   type CompactionHash,
   CompactionHashes,
-  HASH_OF_NOTHING,
+  EMPTY_HASH,
   Hasher,
   type HashResult,
 } from './hash.ts';
 import { type History, readHistory } from './history.ts';
-import { type CheckpointSizes, IndexCheckpoints, type Standing } from './index-checkpoint.ts';
+import { type CheckpointSizes, IndexCheckpoints, type StoreRevisions } from './index-checkpoint.ts';
 import { KeptRecords } from './kept-records.ts';
 import {
   ABSENT,
+  hasRevision,
   isLive,
   type KeyEntry,
   type KeyState,
-  knows,
   mainAt,
   subAt,
   visibleAt,
@@ -46,7 +46,6 @@ import { keyBounds } from './key-range.ts';
 import { type KeySizesStep, readKeySizes } from './key-sizes.ts';
 import { visitPages } from './pages.ts';
 import {
-  ENOUGH,
   isPointRead,
   type RangeChunk,
   type RangeResult,
@@ -55,26 +54,32 @@ import {
   readPoint,
   readRange,
   rowAt,
+  STOP_SCAN,
   scanSteps,
 } from './range.ts';
-import { decodeRevisionMark, encodeRevisionMark, firstRowOf, parseRecordKey } from './record.ts';
+import {
+  decodeCompactRevision,
+  encodeCompactRevision,
+  firstRowOf,
+  parseRecordKey,
+} from './record.ts';
 import type { Tree } from './tree.ts';
 import { WriteTxn } from './write-txn.ts';
 
 export interface StoreOptions {
   /** etcd: --compaction-batch-limit. */
   readonly compactionBatchLimit?: number;
-  /** Lets other work run; awaited between the slices of long scans. */
-  readonly breathe?: () => Promise<void>;
-  /** Of the rows, where whoever wrote them has built it on the way; null: it is built now. */
+  /** Yields to the event loop. Awaited between the steps of long scans. */
+  readonly yieldToLoop?: () => Promise<void>;
+  /** An index that was built while the rows were written. If absent, `open` builds one. */
   readonly index?: Index | null;
   readonly checkpointSizes?: CheckpointSizes | undefined;
-  /** The store whose place this one will take: hashes of the last compactions stay known. */
+  /** The store that this one replaces. Its compaction hashes are carried over. */
   readonly former?: KvStore | null;
 }
 
-/** What the rows say of the last compaction. */
-interface CompactionMarks {
+/** The compact revisions stored in bucket `meta`. */
+interface CompactRevisions {
   readonly finished: Revision;
   readonly scheduled: Revision;
 }
@@ -85,7 +90,7 @@ const NEVER = -1;
 export class KvStore {
   readonly #rows: Rows;
   readonly #source: { readonly tree: Tree; newest: Revision; readonly rows: Rows };
-  readonly #breathe: () => Promise<void>;
+  readonly #yieldToLoop: () => Promise<void>;
   readonly #exclusive = new Exclusive();
   readonly #hashes: CompactionHashes;
   readonly #compactor: Compactor;
@@ -97,15 +102,15 @@ export class KvStore {
   private constructor(
     rows: Rows,
     index: Index,
-    { scheduled, finished }: CompactionMarks,
+    { scheduled, finished }: CompactRevisions,
     options: Required<Omit<StoreOptions, 'index'>>,
   ) {
     this.#hashes = options.former === null ? new CompactionHashes() : options.former.#hashes;
     this.#rows = rows;
-    this.#breathe = options.breathe;
+    this.#yieldToLoop = options.yieldToLoop;
     this.#revision = index.revision;
     this.#compactRevision = Math.max(finished, scheduled);
-    // etcd: a store restored with a bumped revision may only have marks that reach so far.
+    // etcd: after a restore that bumps the revision, the compact revision may exceed all rows.
     this.#revision = Math.max(this.#revision, this.#compactRevision, FIRST_REVISION);
     this.#source = { tree: index.tree, newest: this.#revision, rows };
     this.#compactor = new Compactor(
@@ -115,7 +120,7 @@ export class KvStore {
         exclusive: this.#exclusive,
         hashes: this.#hashes,
         batchRowsMax: options.compactionBatchLimit,
-        breathe: options.breathe,
+        yieldToLoop: options.yieldToLoop,
       },
       finished,
     );
@@ -125,20 +130,20 @@ export class KvStore {
     }
   }
 
-  /** An interrupted compaction waits for `runCompaction`. */
+  /** Opens the store. An interrupted compaction resumes at the next `runCompaction`. */
   static async open(rows: Rows, options: StoreOptions = {}): Promise<KvStore> {
     const {
       compactionBatchLimit = 1000,
-      breathe = () => Promise.resolve(),
+      yieldToLoop = () => Promise.resolve(),
       former = null,
       checkpointSizes,
     } = options;
-    const finished = decodeRevisionMark(rows.get(metaRows.finishedCompactRev)) ?? NEVER;
-    const scheduled = decodeRevisionMark(rows.get(metaRows.scheduledCompactRev)) ?? NEVER;
+    const finished = decodeCompactRevision(rows.get(metaRows.finishedCompactRev)) ?? NEVER;
+    const scheduled = decodeCompactRevision(rows.get(metaRows.scheduledCompactRev)) ?? NEVER;
     const marks = { finished, scheduled };
     const compaction = { finished, compactRevision: Math.max(finished, scheduled) };
-    const index = options.index ?? (await buildIndex(rows, compaction, breathe));
-    const given = { compactionBatchLimit, breathe, former, checkpointSizes };
+    const index = options.index ?? (await buildIndex(rows, compaction, yieldToLoop));
+    const given = { compactionBatchLimit, yieldToLoop, former, checkpointSizes };
     return new KvStore(rows, index, marks, given);
   }
 
@@ -160,7 +165,7 @@ export class KvStore {
     return this.#tree().weight;
   }
 
-  /** Keys in the index, deleted ones included as long as they have a history, and their length. */
+  /** The number and total length of indexed keys, including deleted keys not yet compacted. */
   get indexed(): { readonly keys: number; readonly keyLength: number } {
     return { keys: this.#tree().size, keyLength: this.#tree().keyLength };
   }
@@ -169,13 +174,13 @@ export class KvStore {
   isIndexed({ key, value }: Row): boolean {
     const { main, sub } = parseRecordKey(key);
     const entry = this.#tree().get(decodeKeyState(value).key);
-    return entry !== null && knows(entry, main, sub);
+    return entry !== null && hasRevision(entry, main, sub);
   }
 
-  /** Of the rows as they are, for another store; `null` while they are being changed. */
+  /** Copies the index for another store. Returns `null` during a write or a compaction. */
   copyIndex(): Index | null {
     if (this.#writing || this.#compactor.pending) return null;
-    return copyIndex({ tree: this.#tree(), revision: this.#revision, rowsRead: 0, pieces: [] });
+    return copyIndex({ tree: this.#tree(), revision: this.#revision, rowsRead: 0, chunks: [] });
   }
 
   range(options: ReadOptions): RangeResult | EtcdError {
@@ -183,16 +188,16 @@ export class KvStore {
   }
 
   /**
-   * A long read at `revision`, 0 or below for the current one, finds what it needs until what is
-   * returned is called, also when that is compacted meanwhile.
+   * Pins `revision` (0 or below: the current one) for a long read. Its rows are kept until the
+   * returned function is called, even if it is compacted meanwhile.
    */
   hold(revision: Revision): () => void {
     return this.#compactor.hold(revision <= 0 ? this.#revision : revision);
   }
 
   /**
-   * The same as `range` in steps, as the store was at `current`. A read whose revision nobody holds
-   * is `compacted` when a compaction overtakes it.
+   * Like `range`, but in steps, with `current` as the store's revision. Unless the caller uses
+   * `hold`, the read fails with `compacted` if a compaction overtakes it.
    */
   *rangeSteps(
     options: ReadOptions,
@@ -211,7 +216,7 @@ export class KvStore {
     }
   }
 
-  /** The next piece of a plain range at a revision; filters, order and limit are left aside. */
+  /** Reads the next chunk of a range in key order, without filters, sorting or a count. */
   chunk(
     options: Pick<ReadOptions, 'key' | 'rangeEnd' | 'keysOnly' | 'revision'>,
     pairsMax: number,
@@ -229,8 +234,8 @@ export class KvStore {
   }
 
   /**
-   * What a reader at `revision`, which is held or not compacted, sees of a key, without value. The
-   * object may belong to the index and change with the next write: it is not to be kept.
+   * Returns a key's metadata at `revision`, which must be held or not compacted. Do not keep the
+   * result: it may be a view of the index, which the next write changes.
    */
   get(key: Key, revision: Revision = this.#revision): KeyState | null {
     const entry = this.#tree().get(key);
@@ -248,7 +253,7 @@ export class KvStore {
     return this.at(key, this.#revision);
   }
 
-  /** Visits what `get` tells of the keys of a range, in order, until `visit` returns false. */
+  /** Visits the metadata of each key in a range, in order, until `visit` returns false. */
   visitRange(
     key: Key,
     rangeEnd: Key,
@@ -257,7 +262,7 @@ export class KvStore {
   ): Steps<void> {
     return scanSteps(this.#source, keyBounds(key, rangeEnd), (entry) => {
       const state = this.#stateAt(entry, revision);
-      return state === null || visit(state) ? 0 : ENOUGH;
+      return state === null || visit(state) ? 0 : STOP_SCAN;
     });
   }
 
@@ -269,12 +274,12 @@ export class KvStore {
     });
   }
 
-  /** What a reader at `revision` sees of a key; null when that is nothing, or compacted. */
+  /** Returns a key's pair at `revision`; null if it had none, or `revision` is compacted. */
   at(key: Key, revision: Revision): EncodedKeyValue | null {
     return revision < this.#compactRevision ? null : this.pair(key, revision);
   }
 
-  /** What `get` tells of a key, with its value. */
+  /** Like `get`, but returns the encoded pair, including the value. */
   pair(key: Key, revision: Revision): EncodedKeyValue | null {
     const entry = this.#tree().get(key);
     if (entry === null) return null;
@@ -299,33 +304,33 @@ export class KvStore {
     },
   };
 
-  /** Takes effect at once for readers. What it made unreachable is deleted by `runCompaction`. */
+  /** Compacts logically, which affects reads at once. `runCompaction` deletes the rows. */
   compact(revision: Revision): EtcdError | null {
     assert(!this.#writing, 'a compaction is a request of its own');
     if (revision <= this.#compactRevision) return errors.compacted;
     if (revision > this.#revision) return errors.futureRev;
     const previous = this.#compactRevision;
-    this.#rows.put(metaRows.scheduledCompactRev, encodeRevisionMark(revision));
+    this.#rows.put(metaRows.scheduledCompactRev, encodeCompactRevision(revision));
     this.#compactRevision = revision;
     this.#compactor.schedule({ revision, previous, isResumed: false });
     return null;
   }
 
-  /** Whether `checkpointRows` has some. */
+  /** Whether `checkpointRows` has rows to write. */
   get isCheckpointDue(): boolean {
-    return this.#checkpoints.isDue(this.#standing());
+    return this.#checkpoints.isDue(this.#revisions());
   }
 
   /**
-   * A piece of a copy of the index, which makes the next start faster. To be written in one batch
-   * with all rows that are staged now, between two entries.
+   * Returns the next rows of the index checkpoint, which speeds up startup. Call it between two
+   * entries, and write the result in one batch with all staged rows.
    */
   checkpointRows(): readonly RowWrite[] {
     assert(!this.#writing, 'a transaction has not ended');
-    return this.#checkpoints.next(this.#standing());
+    return this.#checkpoints.next(this.#revisions());
   }
 
-  #standing(): Standing {
+  #revisions(): StoreRevisions {
     const { finished } = this.#compactor;
     return { revision: this.#revision, compactRevision: this.#compactRevision, finished };
   }
@@ -335,7 +340,7 @@ export class KvStore {
     return this.#compactor.pending;
   }
 
-  /** Deletes what compactions have made unreachable, until nothing of it is left. */
+  /** Runs the pending physical compactions until all have finished or `signal` aborts. */
   runCompaction(
     pause: () => Promise<void>,
     signal: AbortSignal,
@@ -344,7 +349,7 @@ export class KvStore {
     return this.#compactor.run({ pause, signal, ...(progress && { progress }) });
   }
 
-  /** Resolves when the newest compaction has been carried out physically; rejects when aborted. */
+  /** Resolves when the newest compaction has deleted its rows; rejects when aborted. */
   whenCompacted(signal: AbortSignal): Promise<void> {
     return this.#compactor.whenFinished(this.#compactRevision, signal);
   }
@@ -356,14 +361,14 @@ export class KvStore {
 
   /** etcd's HashKV at a revision, 0 for the current one. Rejects when aborted. */
   hashKv(revision: Revision, signal: AbortSignal | null = null): Promise<HashResult | EtcdError> {
-    // Deletions of a compaction in between would change what is hashed.
+    // A compaction must not delete rows while they are being hashed.
     return this.#exclusive.run(async () => {
       signal?.throwIfAborted();
       return this.#hashKv(revision, signal);
     });
   }
 
-  /** Resolves when every hash that was asked for before has come to its end. */
+  /** Resolves when all earlier `hashKv` calls have finished. */
   whenHashed(): Promise<void> {
     return this.#exclusive.run(async () => {});
   }
@@ -395,10 +400,10 @@ export class KvStore {
     if (revision > currentRevision) return errors.futureRev;
     const hashRevision = revision === 0 ? currentRevision : revision;
     if (hashRevision < 0) {
-      return { hash: HASH_OF_NOTHING, hashRevision, compactRevision, currentRevision };
+      return { hash: EMPTY_HASH, hashRevision, compactRevision, currentRevision };
     }
-    // etcd: it is answered, also when the revision is compacted meanwhile.
-    const letGo = this.#compactor.hold(hashRevision);
+    // etcd: the hash succeeds even if its revision is compacted meanwhile.
+    const release = this.#compactor.hold(hashRevision);
     try {
       const kept = await this.#keptAt(hashRevision, compactRevision);
       const hasher = new Hasher({ compactRevision, kept });
@@ -407,17 +412,17 @@ export class KvStore {
       await visitPages(this.#rows, range, (rows) => {
         signal?.throwIfAborted();
         hasher.add(rows);
-        return this.#breathe();
+        return this.#yieldToLoop();
       });
       return { hash: hasher.sum(), hashRevision, compactRevision, currentRevision };
     } finally {
-      letGo();
+      release();
     }
   }
 
-  /** Of the records up to a compaction, those that a reader sees; null: it sees nothing at all. */
+  /** The records up to `compactRevision` visible at `revision`; null if no key is visible. */
   async #keptAt(revision: Revision, compactRevision: Revision): Promise<KeptRecords | null> {
-    // Nobody asks for them.
+    // Without a compaction, the hasher never consults the set.
     if (compactRevision < 0) return null;
     const kept = new KeptRecords(this.#tree().size, compactRevision, (main, sub, key) =>
       this.#isVisibleAt(revision, main, sub, key),
@@ -431,7 +436,7 @@ export class KvStore {
       if (main <= compactRevision) kept.add(main, subAt(entry, at));
       return 0;
     });
-    while (steps.next().done !== true) await this.#breathe();
+    while (steps.next().done !== true) await this.#yieldToLoop();
     return isAnyVisible ? kept : null;
   }
 
@@ -451,7 +456,7 @@ export class KvStore {
 
   #pin(revision: Revision, current: Revision): Revision | EtcdError {
     if (revision > current) return errors.futureRev;
-    // The current one may be that of the beginning of a transaction, which is held.
+    // `current` may be a transaction's held start revision, readable until deletion begins.
     if (revision <= 0) return current < this.#compactor.begun ? errors.compacted : current;
     return revision < this.#compactRevision ? errors.compacted : revision;
   }

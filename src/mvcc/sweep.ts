@@ -23,21 +23,21 @@ export interface SweepDeps {
   /** Keeps deletions apart from hashing. */
   readonly exclusive: Exclusive;
   readonly batchRowsMax: number;
-  /** Lets other work run between slices of the index. */
-  readonly breathe: () => Promise<void>;
+  /** Yields to the event loop between steps. */
+  readonly yieldToLoop: () => Promise<void>;
 }
 
-/** Each way to sweep rejects with the reason of the signal, once that is aborted. */
+/** Controls a sweep. Every sweep method rejects with the signal's reason once it aborts. */
 interface Run {
   readonly pause: () => Promise<void>;
   readonly signal: AbortSignal;
   readonly progress?: { rowsSeen(): void };
 }
 
-/** Bytes that may be written before a sweep has to show progress, and more for each key to trim. */
+/** Bytes of writes allowed before a sweep must keep pace, plus an allowance per indexed key. */
 const HEAD_START_BYTES = 2 * 1024 * 1024;
 const HEAD_START_BYTES_PER_KEY = 16;
-/** How many times as fast as the writes it has to be. */
+/** A sweep must be this many times faster than the writes. */
 const LEAD = 4;
 
 export class Sweep {
@@ -47,7 +47,7 @@ export class Sweep {
   readonly #written = { rows: 0, bytes: 0 };
   readonly #seen = { rows: 0, bytes: 0 };
   #batchRows = 0;
-  /** Rows up to this one have been dealt with. */
+  /** Key of the last row that a scan has processed. `byIndex` skips rows up to it. */
   #lastRow = '';
   #onOutrun: (() => void) | null = null;
 
@@ -66,7 +66,7 @@ export class Sweep {
     return this.#written.bytes > this.#headStartBytes + this.#seen.bytes / LEAD;
   }
 
-  /** False if it gave up; `byIndex` then deletes the rest. */
+  /** Hashes and deletes rows. Returns false if it gave up; `byIndex` then deletes the rest. */
   async hashing(revision: Revision, kept: KeptRecords, hasher: Hasher, run: Run): Promise<boolean> {
     if (this.#isOutrun) return false;
     const steps = this.#deps.rows.walk(upTo(revision));
@@ -87,7 +87,7 @@ export class Sweep {
       throw error;
     } finally {
       const closing = steps.return(undefined);
-      // That waits for the read in flight, whose result no longer matters.
+      // Closing waits for the read in flight, whose result no longer matters.
       if (isReading) closing.catch(() => {});
       else await closing;
     }
@@ -95,7 +95,7 @@ export class Sweep {
     return true;
   }
 
-  /** For rows that the index has already forgotten. */
+  /** Scans rows without their values. For a resumed job, whose index may be trimmed already. */
   async byOutlines(revision: Revision, kept: KeptRecords, run: Run): Promise<void> {
     for await (const step of this.#deps.rows.walk({ ...upTo(revision), outlines: true })) {
       await this.#sweep(step, kept, null, run);
@@ -103,11 +103,11 @@ export class Sweep {
     run.progress?.rowsSeen();
   }
 
-  /** `dropped`: revisions in the form of `KeyEntry.history`. */
+  /** Deletes the rows of the `dropped` revisions, encoded as in `KeyEntry.history`. */
   async byIndex(dropped: readonly Float64Array[], run: Run): Promise<void> {
-    const { rows, breathe } = this.#deps;
+    const { rows, yieldToLoop } = this.#deps;
     for (const revisions of dropped) {
-      await this.#inBatches(revisions.length / 2, run, breathe, (from, to) => {
+      await this.#inBatches(revisions.length / 2, run, yieldToLoop, (from, to) => {
         for (let at = from; at < to; at++) {
           const [main, sub] = [revisions[2 * at] as number, revisions[2 * at + 1] as number];
           const key = (sub % 2 === 1 ? tombstoneRowKey : recordRowKey)(main, Math.floor(sub / 2));
@@ -122,13 +122,13 @@ export class Sweep {
 
   /** Only a compaction changes rows at or below its revision, so `step` is up to date. */
   async #sweep(step: PackedRows, kept: KeptRecords, hasher: Hasher | null, run: Run) {
-    const { rows, breathe } = this.#deps;
-    await this.#inBatches(step.length, run, hasher === null ? breathe : null, (from, to) => {
+    const { rows, yieldToLoop } = this.#deps;
+    await this.#inBatches(step.length, run, hasher === null ? yieldToLoop : null, (from, to) => {
       const part = step.part(from, to);
       hasher?.add(part);
       for (let at = 0; at < part.length; at++) {
         if (kept.has(part, at)) continue;
-        // An outline does not tell the size or the checksum of its row.
+        // An outline (a row without its value) does not give the row's size or checksum.
         rows.delete(part.keyAt(at), hasher === null ? undefined : part.valueAt(at));
         this.rowsDeleted++;
       }
@@ -137,15 +137,15 @@ export class Sweep {
     });
   }
 
-  /** With `breathe`, for work that looks rows up, other work also runs within a batch. */
+  /** Runs `work` in batches. Work that looks up rows passes `yieldToLoop` to yield more often. */
   async #inBatches(
     length: number,
     run: Run,
-    breathe: (() => Promise<void>) | null,
+    yieldToLoop: (() => Promise<void>) | null,
     work: (from: number, to: number) => void,
   ): Promise<void> {
     const { exclusive, batchRowsMax } = this.#deps;
-    const stepRowsMax = breathe === null ? batchRowsMax : limits.stepKeysMax;
+    const stepRowsMax = yieldToLoop === null ? batchRowsMax : limits.stepKeysMax;
     for (let at = 0; at < length; ) {
       run.signal.throwIfAborted();
       const count = Math.min(length - at, batchRowsMax - this.#batchRows, stepRowsMax);
@@ -153,15 +153,15 @@ export class Sweep {
       at += count;
       this.#seen.rows += count;
       this.#batchRows += count;
-      if (breathe !== null) await breathe();
-      // etcd: the pause comes after whole batches, so a small compaction has finished, and its
-      // hash is known, as soon as it was asked for.
+      if (yieldToLoop !== null) await yieldToLoop();
+      // etcd: pauses only after a full batch, so a small compaction finishes, and has its hash,
+      // right after it is requested.
       if (this.#batchRows < batchRowsMax) continue;
       this.#batchRows = 0;
       run.progress?.rowsSeen();
       const { rows, bytes } = this.#written;
       const isBehind = bytes > HEAD_START_BYTES && this.#seen.rows < LEAD * rows;
-      await (isBehind ? this.#deps.breathe() : run.pause());
+      await (isBehind ? this.#deps.yieldToLoop() : run.pause());
     }
   }
 }

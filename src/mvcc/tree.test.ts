@@ -90,7 +90,7 @@ describe.each([1, 2, 3, 4])('seed %d: against a map', (seed) => {
   });
 });
 
-it.each(['ascending', 'descending'])('takes thousands of %s keys', (order) => {
+it.each(['ascending', 'descending'])('inserts and deletes thousands of %s keys', (order) => {
   const tree = new Tree();
   const keys = Array.from({ length: 20_000 }, (_, i) => String(i).padStart(8, '0'));
   for (const key of order === 'ascending' ? keys : keys.toReversed()) tree.insert(entryOf(key));
@@ -125,7 +125,7 @@ it('deleting a key that is absent changes nothing', () => {
   expect(tree.size).toBe(1);
 });
 
-it('inserting a key again changes nothing, and tells what is there', () => {
+it('inserting an existing key returns its entry unchanged', () => {
   const tree = new Tree();
   for (let i = 0; i < 200; i++) tree.insert(entryOf(`${i}`));
   expect(tree.insert(entryOf('70', 0))?.version).toBe(1);
@@ -134,7 +134,7 @@ it('inserting a key again changes nothing, and tells what is there', () => {
   tree.assertInvariants();
 });
 
-it('a copy changes by itself, and so does the tree it was made of', () => {
+it('a copy is independent of the original tree', () => {
   const random = seededRandom(7);
   const tree = new Tree();
   const insertSome = (into: Tree, count: number): void => {

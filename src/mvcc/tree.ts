@@ -1,16 +1,15 @@
 /**
- * A B+-tree of keys and their revisions, in the order of the keys' bytes.
+ * A B+-tree of keys and their revisions, in byte order.
  *
- * A key weighs 1 while it has a value, else 0, and inner nodes keep the sum of each subtree: how
- * much lies in a range is known without walking it. Whoever changes that in an entry must say so
- * through `reweigh`.
+ * A live key has weight 1 and a deleted key 0. Inner nodes store the weight of each subtree, so a
+ * range is counted without a scan. A caller that deletes or revives an entry must call `reweigh`.
  *
  * Invariant: keys ascend strictly inside a node and across the chain of leaves; child i of an inner
  * node holds the keys k with `keys[i - 1] <= k < keys[i]`; all leaves have the same depth.
  *
- * Leaves that fill up at the right end of the tree are left full, since ascending insertion is
- * common; others split in halves. Entries lie where they are stored (`leaf.ts`), so what `get` and
- * `scan` hand out is valid until the next insertion or deletion. There is none during a scan.
+ * Appending to a full last leaf leaves it full, since ascending insertion is common; other leaves
+ * split in half. `get` and `scan` return views into leaves (`leaf.ts`), valid until the next
+ * insertion or deletion. Do not insert or delete during a scan.
  */
 
 import { assert } from '../base/assert.ts';
@@ -21,12 +20,12 @@ import { LEAF_KEYS_MAX, Leaf, type Part } from './leaf.ts';
 /** Limit: entries of a leaf and children of an inner node. */
 const NODE_MAX = LEAF_KEYS_MAX;
 const NODE_MIN = 20;
-/** Children of an inner node that is made at once: there is room for some more. */
+/** Children per inner node in a bulk-built tree, which leaves space for insertions. */
 const NODE_FILLED = 48;
 
 interface Inner {
   readonly leaf: false;
-  /** One fewer than children. */
+  /** Separator keys, one fewer than `children`. */
   keys: string[];
   children: Node[];
   weights: number[];
@@ -44,16 +43,16 @@ export class Tree {
   #size = 0;
   #keyLength = 0;
   #weight = 0;
-  /** What the insertion under way found to be present. */
+  /** The existing entry, if the current `insert` found its key in the tree. */
   #present: KeyEntry | null = null;
 
-  /** `first` stays the first leaf, whatever comes and goes. */
+  /** `first` remains the leftmost leaf through all splits and merges. */
   constructor(first = new Leaf()) {
     this.#root = first;
     first.arena.first = first;
   }
 
-  /** Of leaves in the order of their keys, none of them empty, in one arena. */
+  /** Builds a tree from non-empty leaves that are in key order and share an arena. */
   static of(leaves: readonly Leaf[]): Tree {
     const tree = new Tree(leaves[0]);
     let nodes: { readonly node: Node; readonly first: string; readonly weight: number }[] = [];
@@ -67,7 +66,7 @@ export class Tree {
     });
     while (nodes.length > 1) {
       const parents: typeof nodes = [];
-      // Even shares, so that none is too small.
+      // Distribute the children evenly, so that no parent is underfull.
       const count = Math.ceil(nodes.length / NODE_FILLED);
       for (let i = 0; i < count; i++) {
         const from = Math.floor((i * nodes.length) / count);
@@ -91,12 +90,12 @@ export class Tree {
     return this.#size;
   }
 
-  /** Of all keys together. */
+  /** Total length of all keys. */
   get keyLength(): number {
     return this.#keyLength;
   }
 
-  /** The weight of all keys. */
+  /** The number of live keys. */
   get weight(): number {
     return this.#weight;
   }
@@ -107,7 +106,7 @@ export class Tree {
     return at < 0 ? null : leaf.entry(at);
   }
 
-  /** An entry that is present already stays, and is returned. */
+  /** Inserts an entry and returns null. If the key exists, returns its entry unchanged. */
   insert(entry: KeyEntry): KeyEntry | null {
     const weight = weightOf(entry);
     this.#present = null;
@@ -145,7 +144,7 @@ export class Tree {
     return true;
   }
 
-  /** Tells that the weight of `key`, which must be present, has grown by `delta`. */
+  /** Adds `delta` to the weights on the path to `key`, which must be in the tree. */
   reweigh(key: string, delta: number): void {
     this.#weight += delta;
     let node = this.#root;
@@ -156,7 +155,7 @@ export class Tree {
     }
   }
 
-  /** Tells that the weights of the keys from `first` to `last` may have changed. */
+  /** Recomputes the weights after changes to the keys from `first` to `last`, inclusive. */
   reweighBetween(first: string, last: string): void {
     this.#weight = this.#recount(this.#root, first, last);
   }
@@ -188,7 +187,7 @@ export class Tree {
     }
   }
 
-  /** Another tree with the same entries, which changes by itself. */
+  /** Returns an independent copy. */
   copy(): Tree {
     const arena = new Arena();
     let first: Leaf | undefined;
@@ -213,7 +212,7 @@ export class Tree {
     return copy;
   }
 
-  /** The leaf that holds the first key at or after `from`, if any does. */
+  /** Returns the leaf that holds `from`, or into which it would be inserted. */
   leafWith(from: string): Leaf {
     return this.#leafFor(from);
   }
@@ -222,12 +221,12 @@ export class Tree {
   assertInvariants(): void {
     assert(this.#sum(this.#root) === this.#weight, 'the weight of the tree is the sum');
     let size = 0;
-    let pieces = 0;
+    let chunks = 0;
     let previous: string | null = null;
     let leaf: Leaf | null = this.#leafFor('');
     const { arena } = leaf;
     for (; leaf !== null; leaf = leaf.next) {
-      if (leaf.block.live > 0) pieces += leaf.size;
+      if (leaf.block.live > 0) chunks += leaf.size;
       for (const key of keysOf(leaf)) {
         assert(previous === null || previous < key, 'keys ascend strictly');
         previous = key;
@@ -235,7 +234,7 @@ export class Tree {
       }
     }
     assert(size === this.#size, 'the chain of leaves holds every key');
-    assert(pieces === arena.usage.live, 'what no leaf holds is given up');
+    assert(chunks === arena.usage.live, 'what no leaf holds is given up');
     this.#assertNode(this.#root, '', null);
   }
 
@@ -322,20 +321,20 @@ export class Tree {
     this.#delete(child, key, weight);
     node.weights[at] = (node.weights[at] as number) - weight;
     if (lengthOf(child) < NODE_MIN && node.children.length > 1) {
-      this.#level(node, at === 0 ? 0 : at - 1);
+      this.#rebalance(node, at === 0 ? 0 : at - 1);
     }
   }
 
   /** Merges the children `at` and `at + 1`, or shares their entries evenly if they are too many. */
-  #level(parent: Inner, at: number): void {
+  #rebalance(parent: Inner, at: number): void {
     const left = parent.children[at] as Node;
     const right = parent.children[at + 1] as Node;
     const separator = parent.keys[at] as string;
     const merge = lengthOf(left) + lengthOf(right) <= NODE_MAX;
     if (left.leaf && right.leaf) {
-      parent.keys[at] = levelLeaves(left, right, merge);
+      parent.keys[at] = rebalanceLeaves(left, right, merge);
     } else if (!left.leaf && !right.leaf) {
-      parent.keys[at] = levelInners(left, right, separator, merge);
+      parent.keys[at] = rebalanceInners(left, right, separator, merge);
     }
     if (merge) {
       removeAt(parent.keys, at);
@@ -367,7 +366,7 @@ function splitLeaf(leaf: Leaf, at: number, entry: KeyEntry): Split {
   return { key: right.keyAt(0), right };
 }
 
-/** Takes the upper part of an overfull node off; the key between the parts moves up. */
+/** Splits off the upper part of an overfull node. The separator moves up to the parent. */
 function splitInner(node: Inner, atEnd: boolean): Split {
   const { keys, children, weights } = node;
   const middle = atEnd ? children.length - 2 : children.length >>> 1;
@@ -385,7 +384,7 @@ function splitInner(node: Inner, atEnd: boolean): Split {
 }
 
 /** Returns the new separator. */
-function levelLeaves(left: Leaf, right: Leaf, merge: boolean): string {
+function rebalanceLeaves(left: Leaf, right: Leaf, merge: boolean): string {
   if (merge) {
     left.fill([wholeOf(left), wholeOf(right)]);
     left.next = right.next;
@@ -409,7 +408,7 @@ function wholeOf(leaf: Leaf): Part {
 }
 
 /** Returns the new separator. */
-function levelInners(left: Inner, right: Inner, separator: string, merge: boolean): string {
+function rebalanceInners(left: Inner, right: Inner, separator: string, merge: boolean): string {
   const keys = [...left.keys, separator, ...right.keys];
   const children = left.children.concat(right.children);
   const weights = left.weights.concat(right.weights);

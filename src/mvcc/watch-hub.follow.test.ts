@@ -1,5 +1,5 @@
-// Watchers while the store that they follow is replaced by that of a member that is ahead: they get
-// every change of the one history once, or hear that it is compacted.
+// When a snapshot replaces the store, each watcher gets every event exactly once, or is cancelled
+// as compacted.
 import { beforeEach, describe, expect, it } from 'vitest';
 import { settle } from '../../test/support/gate.ts';
 import { EtcdError } from '../base/errors.ts';
@@ -35,7 +35,7 @@ class Side {
     let pages = 0;
     side.rows.scan = async (range: RowRange) => {
       const { interrupt } = side;
-      // Not before the first page: it shows what was there before.
+      // Let the first page come from the old store.
       if (interrupt !== null && ++pages > 1) {
         side.interrupt = null;
         await interrupt();
@@ -43,7 +43,7 @@ class Side {
       return scan(range);
     };
     side.store = await KvStore.open(side.rows);
-    side.hub = new WatchHub(side.store, { breathe: noPause, monotonic: () => 0 });
+    side.hub = new WatchHub(side.store, { yieldToLoop: noPause, monotonic: () => 0 });
     return side;
   }
 
@@ -67,7 +67,7 @@ class Side {
     await this.store.runCompaction(noPause, never);
   }
 
-  /** Replaces this side's content by the other's, as a received state does. */
+  /** Replaces this side's content with the other's, as installing a snapshot does. */
   async become(other: Side): Promise<void> {
     await other.rows.flush([]);
     const replacement = await this.engine.beginReplacement();
@@ -99,7 +99,7 @@ beforeEach(async () => {
   for (let i = 0; i < KEYS; i += 3) ahead.remove(key(i));
 });
 
-describe('watchers when their store is replaced', () => {
+describe('watchers when a snapshot replaces the store', () => {
   class Sink implements WatchSink {
     readonly seen: string[] = [];
     readonly ended: Revision[] = [];
@@ -136,7 +136,7 @@ describe('watchers when their store is replaced', () => {
     expect(behind.failures).toEqual([]);
   };
 
-  it('get what happened between, and then what happens', async () => {
+  it('receive the skipped events, then live ones', async () => {
     const [one, all, single, future] = [new Sink(), new Sink(), new Sink(), new Sink()];
     behind.hub.watch(k('key'), FROM_KEY, 0, one);
     behind.hub.watch(k('key'), FROM_KEY, 2, all);
@@ -159,10 +159,10 @@ describe('watchers when their store is replaced', () => {
     expect(behind.hub.watcherCount).toBe(4);
   });
 
-  it('that read history get the rest of it', async () => {
+  it('continue a catch-up that was in progress', async () => {
     const all = new Sink();
     // Nothing recent in memory, so that history is read from rows.
-    behind.hub = new WatchHub(behind.store, { breathe: noPause, monotonic: () => 0 });
+    behind.hub = new WatchHub(behind.store, { yieldToLoop: noPause, monotonic: () => 0 });
     behind.interrupt = () => behind.become(ahead);
     behind.hub.watch(k('key'), FROM_KEY, 2, all);
     await quiet();
@@ -170,7 +170,7 @@ describe('watchers when their store is replaced', () => {
     expect(all.seen).toEqual(await history(2));
   });
 
-  it('are told that it is compacted when they needed what is gone', async () => {
+  it('are cancelled as compacted if the snapshot lacks their revisions', async () => {
     const [live, blocked] = [new Sink(), new Sink()];
     behind.hub.watch(k('key'), FROM_KEY, 0, live);
     blocked.hasRoom = false;
@@ -189,7 +189,7 @@ describe('watchers when their store is replaced', () => {
     expect(blocked.seen).toEqual([]);
   });
 
-  it('get every change once when there was none between', async () => {
+  it('get no duplicates if the snapshot has no new revisions', async () => {
     const sink = new Sink();
     behind.hub.watch(k('key'), FROM_KEY, 0, sink);
     await ahead.become(behind);

@@ -19,10 +19,10 @@ const KEYS = ['a', 'a\x00', 'ab', 'b', 'ba', 'c', '\xff'] as Key[];
 const ENDS = ['' as Key, '' as Key, FROM_KEY, ...KEYS];
 const never = new AbortController().signal;
 
-// So that a short history has many stretches, and some revisions are too much at once.
+// Small limits, so that a short history needs many batches and some revisions are too large.
 Object.assign(limits, { watchCatchUpRevisionsMax: 10, watchEventsAtOnceMax: 5 });
 
-/** What deliveries have thrown: expectations that did not hold. */
+/** Failed expectations thrown inside deliveries. */
 const failures: unknown[] = [];
 
 class Client implements WatchSink {
@@ -34,7 +34,7 @@ class Client implements WatchSink {
   isFull = false;
   cancelled = false;
   compactedAt: Revision | null = null;
-  /** Cancels by itself with the delivery that reaches so many events. */
+  /** The client cancels its watcher once it has received this many events. */
   leavesAfter = Number.POSITIVE_INFINITY;
   readonly #hub: WatchHub;
 
@@ -100,8 +100,8 @@ class Bench {
 
   newHub(): WatchHub {
     return new WatchHub(this.store, {
-      breathe: this.breath.pass,
-      // Now and then a turn is over before everybody was reached.
+      yieldToLoop: this.breath.pass,
+      // Sometimes the time slice ends before all watchers are served.
       monotonic: () => {
         this.nowMs += this.random.below(4);
         return this.nowMs;
@@ -127,7 +127,7 @@ class Bench {
     else this.hub.publish(revision, events);
   }
 
-  /** As they come from one entry, or from several that are applied together. */
+  /** Publishes one revision, or a batch as when several entries are applied together. */
   writeSome(): void {
     if (this.random.below(3) > 0) return this.write(true);
     this.hub.gather();
@@ -200,7 +200,7 @@ class Bench {
     expect(client.watcher?.state).toBe(isWhole ? 'live' : 'ended');
   }
 
-  /** What changed again within a revision that became a compact revision may be forgotten. */
+  /** Drops events superseded within their own revision, which a compaction may remove. */
   #lasting(events: readonly Event[]): Event[] {
     const last = new Map(events.map((event) => [`${event.key}@${event.revision}`, event]));
     return events.filter(

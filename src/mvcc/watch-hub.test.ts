@@ -45,7 +45,7 @@ let store: KvStore;
 let hub: WatchHub;
 let breath = new Gate();
 let errors: unknown[] = [];
-/** How long each look at the clock takes. */
+/** How far the clock advances each time it is read. */
 let msPerLook = 0;
 let nowMs = 0;
 let sink = new Sink();
@@ -62,7 +62,7 @@ beforeEach(async () => {
 
 function newHub(): WatchHub {
   return new WatchHub(store, {
-    breathe: breath.pass,
+    yieldToLoop: breath.pass,
     monotonic: () => {
       nowMs += msPerLook;
       return nowMs;
@@ -88,7 +88,7 @@ async function compact(revision: number): Promise<void> {
 }
 
 describe('a live watcher', () => {
-  it('gets what changes in its range, each revision at once', () => {
+  it('receives the events in its range, one delivery per revision', () => {
     hub.watch(k('b'), k('d'), 0, sink);
     write('+a');
     write('+b');
@@ -114,7 +114,7 @@ describe('a live watcher', () => {
     expect(single.seen).toEqual(['+b@2', '-b@2']);
   });
 
-  it('gets nothing from before a start in the future', () => {
+  it('with a future start revision receives no earlier events', () => {
     hub.watch(k('a'), NONE, 4, sink);
     write('+a');
     write('+a');
@@ -125,7 +125,7 @@ describe('a live watcher', () => {
     expect(hub.laggingCount).toBe(0);
   });
 
-  it('gets as one list what is published together, under the last of its revisions', () => {
+  it('receives a batch in one delivery, with the revision of its last event', () => {
     hub.watch(k('a'), NONE, 0, sink);
     hub.gather();
     write('+a');
@@ -138,16 +138,16 @@ describe('a live watcher', () => {
     expect(sink.headers).toEqual([3, 5]);
   });
 
-  it('gets much that is published together in several lists', () => {
+  it('receives a large batch in several deliveries', () => {
     hub.watch(k('a'), FROM_KEY, 0, sink);
-    const key = 'a'.repeat(limits.watchGatheredBytesMax / 2);
+    const key = 'a'.repeat(limits.watchBatchBytesMax / 2);
     hub.gather();
     for (let i = 0; i < 5; i++) write(`+${key}`);
     hub.release();
     expect(sink.headers).toEqual([3, 5, 6]);
   });
 
-  it('gets later all that was published together and found no room', async () => {
+  it('catches up on a batch that its full sink refused', async () => {
     const watcher = hub.watch(k('a'), NONE, 0, sink);
     sink.isFull = true;
     hub.gather();
@@ -160,7 +160,7 @@ describe('a live watcher', () => {
     expect(sink.seen).toEqual(['+a@2', '+a@3']);
   });
 
-  it('gets the later part of what is published together when it starts in between', async () => {
+  it('that starts inside a batch receives only the later events', async () => {
     hub.watch(k('a'), NONE, 3, sink);
     hub.gather();
     write('+a');
@@ -196,7 +196,7 @@ describe('a live watcher', () => {
 });
 
 describe('many watchers', () => {
-  it('are served in slices of time, and those of one range get one list', async () => {
+  it('are served in time slices, and share an event array per range', async () => {
     const lists: (readonly Event[])[] = [];
     const sinks = Array.from({ length: 100 }, () => new Sink());
     for (const each of sinks) {
@@ -222,12 +222,12 @@ describe('many watchers', () => {
     expect(new Set(lists).size).toBeLessThan(50);
   });
 
-  it('may be there while one comes or goes with each put', () => {
+  it('do not slow down adding or cancelling a watcher', () => {
     const watch = (i: number) => hub.watch(k(`${i}/`), k(`${i}0`), 0, sink);
     const watchers = Array.from({ length: 30_000 }, (_, i) => watch(i));
     const startedMs = cpuMs();
     const elapsedMs = () => cpuMs() - startedMs;
-    // Whatever goes through all of them each time would take a minute.
+    // A linear scan per operation would take a minute.
     for (let i = 0; i < 3000 && elapsedMs() < 10_000; i++) {
       hub.cancel(watchers[i] as Watcher);
       write(`+${i}/`);
@@ -238,7 +238,7 @@ describe('many watchers', () => {
     expect(sink.seen).toHaveLength(3000);
   });
 
-  it('all catch up with a revision that changes very much', async () => {
+  it('all catch up on a revision with very many events', async () => {
     const other = new Sink();
     hub.watch(k('a'), NONE, 0, sink);
     hub.watch(k('b'), FROM_KEY, 0, other);
@@ -251,8 +251,8 @@ describe('many watchers', () => {
   });
 });
 
-describe('a watcher of the past', () => {
-  it('does not wait for another one that needs all history', async () => {
+describe('an unsynced watcher', () => {
+  it('is not delayed by another that is far behind', async () => {
     const far = new Sink();
     const length = 5 * limits.watchCatchUpRevisionsMax;
     for (let i = 0; i < length; i++) write('+a');
@@ -265,7 +265,7 @@ describe('a watcher of the past', () => {
     expect(far.seen).toHaveLength(length);
   });
 
-  it.each(['memory', 'engine'])('gets history from %s, then what happens', async (source) => {
+  it.each(['memory', 'engine'])('receives history from %s, then live events', async (source) => {
     write('+a');
     write('+b');
     write('+a');
@@ -279,7 +279,7 @@ describe('a watcher of the past', () => {
     expect(sink.seen).toEqual(['+a@2', '+a@4', '+a@5']);
   });
 
-  it('misses nothing of what happens while it catches up', async () => {
+  it('misses no concurrent writes while it catches up', async () => {
     write('+a');
     hub = newHub();
     hub.watch(k('a'), NONE, 2, sink);
@@ -291,7 +291,7 @@ describe('a watcher of the past', () => {
     expect(sink.seen).toEqual(['+a@2', '+a@3', '+a@4', '+a@5']);
   });
 
-  it('joins during the read for a younger one without a gap', async () => {
+  it('misses nothing if it is added during a read of newer history', async () => {
     for (let i = 0; i < 5; i++) write('+a');
     hub = newHub();
     const older = new Sink();
@@ -308,7 +308,7 @@ describe('a watcher of the past', () => {
     expect(older.seen).toEqual(['+a@2', '+a@3', '+a@4', '+a@5', '+a@6']);
   });
 
-  it('stays away when its sink cancels it at the first delivery', async () => {
+  it('stays cancelled when its sink cancels it at the first delivery', async () => {
     write('+a');
     write('+a');
     sink.onDeliver = (watcher) => hub.cancel(watcher);
@@ -320,7 +320,7 @@ describe('a watcher of the past', () => {
     expect(errors).toEqual([]);
   });
 
-  it('is told when its history is gone', async () => {
+  it('is cancelled if its start revision is compacted', async () => {
     for (let i = 0; i < 5; i++) write('+a');
     await compact(4);
     hub.watch(k('a'), NONE, 3, sink);
@@ -334,7 +334,7 @@ describe('a watcher of the past', () => {
     expect(hub.watcherCount).toBe(1);
   });
 
-  it('is told when a compaction overtakes the read', async () => {
+  it('is cancelled when a compaction overtakes the read', async () => {
     for (let i = 0; i < 5; i++) write('+a');
     hub = newHub();
     rows.gate = new Gate();
@@ -348,7 +348,7 @@ describe('a watcher of the past', () => {
     expect(sink.ended).toEqual([5]);
   });
 
-  it('passes on what the engine fails with', async () => {
+  it('reports a backend read error to its sink', async () => {
     write('+a');
     hub = newHub();
     const broken = new Error('disk');
@@ -358,7 +358,7 @@ describe('a watcher of the past', () => {
     expect(errors).toEqual([broken]);
   });
 
-  it('hears nothing more once the hub is closed', async () => {
+  it('stops catching up when the hub is closed', async () => {
     write('+a');
     hub = newHub();
     rows.gate = new Gate();
@@ -411,7 +411,7 @@ describe('a watcher whose sink is full', () => {
     expect(sink.seen).toEqual(['+a@2']);
   });
 
-  it('is told of a compaction when it resumes', async () => {
+  it('is cancelled as compacted when it resumes too late', async () => {
     const watcher = hub.watch(k('a'), NONE, 0, sink);
     sink.isFull = true;
     for (let i = 0; i < 4; i++) write('+a');
@@ -424,7 +424,7 @@ describe('a watcher whose sink is full', () => {
     expect(hub.watcherCount).toBe(0);
   });
 
-  it('can be resumed in the moment in which catching up ends', async () => {
+  it('can be resumed just as the catch-up loop exits', async () => {
     const watcher = hub.watch(k('a'), NONE, 0, sink);
     const other = new Sink();
     sink.isFull = true;
@@ -432,7 +432,7 @@ describe('a watcher whose sink is full', () => {
     sink.isFull = false;
     hub.watch(k('a'), NONE, 2, other);
     await breath.open();
-    // The last breath of the round, and within its microtasks a resume.
+    // Resume within the microtasks that follow the loop's last yield.
     const last = breath.open();
     queueMicrotask(() => queueMicrotask(() => hub.resume(watcher)));
     await last;
@@ -449,7 +449,7 @@ describe('watchers that resume one after the other', () => {
     return own;
   }
 
-  it('keep a large read only for as long as one of them has no room for it', async () => {
+  it('cache a large read only while one of them is blocked', async () => {
     const reads = vi.spyOn(store, 'eventsBetween');
     const txn = store.write();
     txn.put(k('a'), Buffer.alloc(limits.watchCatchUpBytesMax), NO_LEASE);

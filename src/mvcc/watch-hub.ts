@@ -1,17 +1,17 @@
 /**
- * Brings changes to watchers: every change in its range from its start revision on, whole revisions
- * in order, none lost and none twice.
+ * Delivers to each watcher every event in its range from its start revision on: in order, exactly
+ * once, and in whole revisions.
  *
- * A watcher is a cursor, `nextRevision`, that is either live (it gets each change as it is applied)
- * or catching up (it reads history until it has reached the present). A live watcher falls back to
- * catching up when its sink has no room, or when there are too many to reach all of them at once.
- * So a slow client costs a cursor and nothing else, and no put waits for thousands of deliveries.
+ * A watcher is a cursor, `nextRevision`. It is either live (etcd: synced) and gets events as they
+ * are applied, or catching up (etcd: unsynced) from history. A live watcher falls behind when its
+ * sink is full, or when delivery to all watchers takes too long. So a slow client costs only a
+ * cursor, and no put waits for thousands of deliveries.
  *
- * Those who catch up do so in groups, by the stretch of history that they need next. The groups
- * take turns, so that one who needs old history does not hold up those who lag a little.
+ * Lagging watchers are grouped by the span of revisions that they need next. Groups are served
+ * round-robin, so a watcher far behind does not delay those that lag a little.
  *
- * Invariant: a live watcher has been given everything below the store's current revision + 1.
- * It knows nothing of streams, ids, filters or responses.
+ * Invariant: a live watcher has received all its events up to the store's revision, except between
+ * `gather` and `release`. Streams, watch IDs, filters and responses belong to the caller.
  */
 
 import { must } from '../base/assert.ts';
@@ -28,16 +28,16 @@ import type { KvStore } from './store.ts';
 /** Where a watcher's events go. */
 export interface WatchSink {
   /**
-   * Events of whole revisions, in order. `revision` goes into the header: that of the last of them
-   * when live, the store's when catching up. False: no room, nothing was taken, try again on
-   * `resume`. It may cancel the watcher. Watchers of the same range are often given the same array.
+   * Takes the events of whole revisions, in order; the array may be shared among watchers.
+   * `revision` is for the header: the last event's if live, else the store's. A full sink takes
+   * nothing, returns false and later calls `resume`. The sink may cancel the watcher.
    */
   deliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean;
-  /** The history that the watcher still needed is gone; it gets nothing more. */
+  /** The watcher was cancelled because the history that it needs is compacted. */
   compacted(watcher: Watcher, compactRevision: Revision): void;
   /**
-   * `deliver` has thrown, or history could not be read; it gets nothing more. The hub may be in the
-   * middle of an entry that concerns others too, so this must not throw.
+   * The watcher was cancelled because `deliver` threw or history could not be read. Must not throw:
+   * the hub may be in the middle of delivering to other watchers.
    */
   failed(watcher: Watcher, error: unknown): void;
 }
@@ -45,44 +45,44 @@ export interface WatchSink {
 export interface Watcher {
   readonly range: Interval;
   readonly sink: WatchSink;
-  /** While it is live, what it was when it became so. */
+  /** The next revision to deliver. It is not advanced while the watcher is live. */
   nextRevision: Revision;
   state: 'live' | 'catching-up' | 'blocked' | 'ended';
 }
 
-export interface WatchHubOptions {
-  /** Lets other work run between slices of a long one. */
-  readonly breathe: () => Promise<void>;
+interface WatchHubOptions {
+  /** Yields to the event loop during a long catch-up. */
+  readonly yieldToLoop: () => Promise<void>;
   readonly monotonic: () => number;
 }
 
-/** Watchers that are reached between two looks at the clock. */
-const WATCHERS_PER_LOOK = 32;
-/** Limit: of the last backend read that is kept while a watcher lags, and while none does. */
+/** Watchers served between two reads of the clock. */
+const WATCHERS_PER_CLOCK_READ = 32;
+/** Limits on the size of the cached backend read: while a watcher lags, and while none does. */
 const LAST_READ_BYTES_MAX = 2 * limits.watchCatchUpBytesMax;
 const IDLE_READ_BYTES_MAX = 1024 * 1024;
 
 export class WatchHub {
   #store: KvStore;
   readonly #options: WatchHubOptions;
-  /** Live watchers, together with others of the same range. */
+  /** Live watchers, grouped by key range. */
   #live = new IntervalTree<Set<Watcher>>();
   /**
-   * Watchers that catch up, by the stretch of revisions that they need next; the first group is
-   * served next. Who was cancelled is dropped when its group is served.
+   * Lagging watchers, grouped by the span of revisions that they need next. The first group is
+   * served next. Cancelled watchers are dropped when their group is served.
    */
-  readonly #behind = new Map<number, Set<Watcher>>();
+  readonly #lagging = new Map<number, Set<Watcher>>();
   readonly #recent = new RecentEvents(limits.watchRecentBytesMax);
-  /** For a watcher that had no room for it, and the next that resumes from the same revision. */
+  /** The last backend read, cached for blocked watchers and others that resume within it. */
   #lastRead: {
     readonly from: Revision;
     readonly events: EventsByKey;
     readonly bytes: number;
   } | null = null;
   #catchUp: Promise<void> | null = null;
-  /** Between `gather` and `release`. */
-  #gathered: Event[] | null = null;
-  #gatheredBytes = 0;
+  /** The events buffered between `gather` and `release`; otherwise null. */
+  #batch: Event[] | null = null;
+  #batchBytes = 0;
   #closed = false;
   #count = 0;
   #liveCount = 0;
@@ -105,7 +105,7 @@ export class WatchHub {
     return this.#eventsSent;
   }
 
-  /** `startRevision` 0: from the next change on. */
+  /** Adds a watcher. A `startRevision` of 0 starts at the next revision. */
   watch(key: Key, rangeEnd: Key, startRevision: Revision, sink: WatchSink): Watcher {
     const { from, to } = keyBounds(key, rangeEnd);
     const watcher: Watcher = {
@@ -126,17 +126,17 @@ export class WatchHub {
     this.#count--;
   }
 
-  /** A sink has room again for a watcher that it could not take events for. */
+  /** Unblocks a watcher once its full sink can take events again. */
   resume(watcher: Watcher): void {
     if (watcher.state === 'blocked') this.#place(watcher);
   }
 
   /**
-   * The changes of one revision, at the moment when they become visible. They are delivered at
-   * once, or with others where `gather` was called.
+   * Publishes the events of one revision as they become visible. They are delivered immediately, or
+   * batched if `gather` was called.
    */
   publish(revision: Revision, events: readonly Event[]): void {
-    // What is kept for a while is what costs V8 most, and the first watcher can read history.
+    // Medium-lived objects are the costliest to collect, and a new watcher can read the backend.
     if (this.#count === 0) return this.#recent.clear();
     this.#recent.add(revision, events, this.#options.monotonic());
     if (this.#liveCount === 0) return;
@@ -144,54 +144,54 @@ export class WatchHub {
       this.deliverGathered();
       return this.#allFallBehind(revision);
     }
-    const gathered = this.#gathered;
+    const gathered = this.#batch;
     if (gathered === null) return this.#deliver(events);
     for (const event of events) {
       gathered.push(event);
-      this.#gatheredBytes += event.kv.length;
+      this.#batchBytes += event.kv.length;
     }
-    if (this.#gatheredBytes >= limits.watchGatheredBytesMax) this.deliverGathered();
+    if (this.#batchBytes >= limits.watchBatchBytesMax) this.deliverGathered();
   }
 
   /**
-   * What is published until `release` may reach each watcher as one list. In between there is no
-   * wait, and nobody comes or asks how far a watcher is.
+   * Batches published events until `release`. In between, the caller must not await, add a watcher
+   * or query a watcher's progress.
    */
   gather(): void {
-    this.#gathered = [];
+    this.#batch = [];
   }
 
   release(): void {
     this.deliverGathered();
-    this.#gathered = null;
+    this.#batch = null;
   }
 
-  /** What was gathered so far, for those who also need the history that is about to go. */
+  /** Delivers the batch so far, for example before a compaction removes history it needs. */
   deliverGathered(): void {
-    const events = this.#gathered ?? [];
+    const events = this.#batch ?? [];
     if (events.length === 0) return;
-    this.#gathered = [];
-    this.#gatheredBytes = 0;
+    this.#batch = [];
+    this.#batchBytes = 0;
     this.#deliver(events);
   }
 
   /**
-   * Events of whole revisions, the last there are. It takes some milliseconds at most, however many
-   * events and watchers there are: who is not reached catches up.
+   * Delivers the events of the newest revisions to live watchers. It stops after a few
+   * milliseconds, and the remaining watchers catch up later.
    */
   #deliver(events: readonly Event[]): void {
     const endsMs = this.#options.monotonic() + limits.watchTurnMs;
     let reached = 0;
     let isOver = false;
-    for (const [watchers, own] of this.#concerned(events)) {
+    for (const [watchers, own] of this.#affectedWatchers(events)) {
       const first = must(own[0], 'who is concerned has events').revision;
       const revision = must(own.at(-1), 'and so a last one').revision;
       for (const watcher of watchers) {
-        // A start in the future: what happens until then is not for this watcher.
+        // The watcher starts at a future revision.
         if (watcher.nextRevision > revision) continue;
-        // Looking at the clock costs a good part of what a delivery does.
-        isOver ||= ++reached % WATCHERS_PER_LOOK === 0 && this.#options.monotonic() >= endsMs;
-        // The start may also lie between the revisions; history tells them apart.
+        // Read the clock rarely: it costs a good part of a delivery.
+        isOver ||= ++reached % WATCHERS_PER_CLOCK_READ === 0 && this.#options.monotonic() >= endsMs;
+        // A watcher that starts inside the batch also catches up, which skips the earlier events.
         if (isOver || watcher.nextRevision > first) {
           this.#fallBehind(watcher, Math.max(watcher.nextRevision, first));
         } else this.#deliverLive(watcher, own, { first, revision });
@@ -199,7 +199,7 @@ export class WatchHub {
     }
   }
 
-  /** The same for a revision with too many changes to keep: everybody reads it from history. */
+  /** Publishes a revision with too many events to keep. Watchers read it from the backend. */
   publishUnread(revision: Revision): void {
     this.deliverGathered();
     this.#recent.clear();
@@ -207,9 +207,9 @@ export class WatchHub {
   }
 
   /**
-   * From here on changes come from another store, which has the same history and is ahead: what has
-   * happened between was not published. Everybody catches up; who needs what is compacted there is
-   * told so.
+   * Switches to a store that is further along the same history, as after a snapshot. The revisions
+   * in between were not published, so all watchers catch up. Those that need compacted revisions
+   * are cancelled.
    */
   follow(store: KvStore): void {
     const { revision } = this.#store;
@@ -219,14 +219,14 @@ export class WatchHub {
     this.#allFallBehind(revision + 1);
   }
 
-  /** No watcher is told anything any more. Resolves when history is no longer read. */
+  /** Stops catching up. Resolves when history is no longer being read. */
   async close(): Promise<void> {
     this.#closed = true;
     await this.#catchUp;
   }
 
-  /** Live watchers that share a range, and what changed in it. */
-  #concerned(events: readonly Event[]): Iterable<[Set<Watcher>, readonly Event[]]> {
+  /** Pairs each affected group of live watchers with the events in its range. */
+  #affectedWatchers(events: readonly Event[]): Iterable<[Set<Watcher>, readonly Event[]]> {
     const [first] = events;
     if (events.length === 1 && first !== undefined) {
       return this.#live.at(first.key).map((watchers) => [watchers, events]);
@@ -247,7 +247,7 @@ export class WatchHub {
     events: readonly Event[],
     { first, revision }: { readonly first: Revision; readonly revision: Revision },
   ): void {
-    if (this.#give(watcher, events, revision)) {
+    if (this.#tryDeliver(watcher, events, revision)) {
       this.#eventsSent += events.length;
     } else if (!hasEnded(watcher)) {
       this.#leaveLive(watcher);
@@ -256,7 +256,7 @@ export class WatchHub {
     }
   }
 
-  #give(watcher: Watcher, events: readonly Event[], revision: Revision): boolean {
+  #tryDeliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean {
     try {
       return watcher.sink.deliver(watcher, events, revision);
     } catch (error) {
@@ -270,13 +270,13 @@ export class WatchHub {
     watcher.sink.failed(watcher, error);
   }
 
-  /** To the live ones, or to those who need the same stretch of history next. */
+  /** Makes a watcher live if it is up to date, and otherwise queues it to catch up. */
   #place(watcher: Watcher): void {
     if (watcher.nextRevision > this.#store.revision) return this.#goLive(watcher);
     watcher.state = 'catching-up';
-    const stretch = Math.floor(watcher.nextRevision / limits.watchCatchUpRevisionsMax);
-    const group = this.#behind.get(stretch);
-    if (group === undefined) this.#behind.set(stretch, new Set([watcher]));
+    const span = Math.floor(watcher.nextRevision / limits.watchCatchUpRevisionsMax);
+    const group = this.#lagging.get(span);
+    if (group === undefined) this.#lagging.set(span, new Set([watcher]));
     else group.add(watcher);
     this.#startCatchUp();
   }
@@ -319,13 +319,13 @@ export class WatchHub {
     this.#catchUp = this.#catchUpAll();
   }
 
-  /** One group after the other reads a stretch of history, until nobody lags unblocked. */
+  /** Serves the lagging groups in turn, until every watcher is live or blocked. */
   async #catchUpAll(): Promise<void> {
-    // The answer to the creation goes out before any event.
-    await this.#options.breathe();
-    for (const [stretch, group] of this.#behind) {
+    // Yield first, so that the response to the create request precedes any event.
+    await this.#options.yieldToLoop();
+    for (const [span, group] of this.#lagging) {
       if (this.#closed) break;
-      this.#behind.delete(stretch);
+      this.#lagging.delete(span);
       try {
         await this.#advance(group);
       } catch (error) {
@@ -333,15 +333,15 @@ export class WatchHub {
           if (watcher.state === 'catching-up') this.#fail(watcher, error);
         }
       }
-      await this.#options.breathe();
+      await this.#options.yieldToLoop();
     }
     const isLarge = (this.#lastRead?.bytes ?? 0) > IDLE_READ_BYTES_MAX;
     if (isLarge && this.laggingCount === 0) this.#lastRead = null;
-    // Not when the promise settles, which is later: who lags from now on must start anew.
+    // Reset now, not when the promise settles: a watcher that lags in between needs a new loop.
     this.#catchUp = null;
   }
 
-  /** Gives a group its next stretch of history. Who joins meanwhile waits for the next round. */
+  /** Delivers a group's next batch of history. Watchers queued meanwhile wait a round. */
   async #advance(group: ReadonlySet<Watcher>): Promise<void> {
     const from = this.#oldestNeeded(group);
     if (from === null) return;
@@ -349,7 +349,7 @@ export class WatchHub {
     let endsMs = this.#options.monotonic() + limits.watchTurnMs;
     for (const watcher of group) {
       if (this.#options.monotonic() >= endsMs) {
-        await this.#options.breathe();
+        await this.#options.yieldToLoop();
         endsMs = this.#options.monotonic() + limits.watchTurnMs;
       }
       if (this.#closed) return;
@@ -368,8 +368,8 @@ export class WatchHub {
   async #read(from: Revision): Promise<EventsByKey | null> {
     const store = this.#store;
     const history = await store.eventsBetween(from, store.revision);
-    // Compacted meanwhile: the next round ends those that needed it. Or the store was replaced, and
-    // with it the rows that were read.
+    // After a compaction, the next round cancels the watchers that needed these revisions. If the
+    // store was replaced, so were the rows being read.
     if (history instanceof EtcdError || store !== this.#store) return null;
     const events = new EventsByKey(history);
     const bytes = bytesOf(history.events);
@@ -377,7 +377,7 @@ export class WatchHub {
     return events;
   }
 
-  /** `null` when nobody is left: who needs what is compacted is ended. */
+  /** Cancels compacted watchers. Returns the oldest revision that the rest need, if any. */
   #oldestNeeded(group: ReadonlySet<Watcher>): Revision | null {
     const { compactRevision } = this.#store;
     let oldest: Revision | null = null;
@@ -394,13 +394,13 @@ export class WatchHub {
     return oldest;
   }
 
-  /** False when the watcher has no room, or has ended. */
+  /** Returns false if the watcher is now blocked or cancelled. */
   #deliverHistory(watcher: Watcher, events: EventsByKey): boolean {
     const own = events.within(watcher.range, watcher.nextRevision);
     const [first] = own;
     if (first !== undefined) {
-      const isTaken = this.#give(watcher, own, this.#store.revision);
-      // A sink may cancel its watcher as soon as it has seen what it wanted.
+      const isTaken = this.#tryDeliver(watcher, own, this.#store.revision);
+      // The sink may have cancelled the watcher during `deliver`.
       if (hasEnded(watcher)) return false;
       if (!isTaken) {
         watcher.nextRevision = first.revision;

@@ -1,10 +1,10 @@
 /**
- * One applied request's changes. All of them share one main revision, the next after the store's,
- * and take sub revisions 0, 1, 2, ... in the order in which they are made.
+ * The write transaction of one applied request. Its changes share the store's next main revision,
+ * and take sub revisions 0, 1, 2, ... in order.
  *
- * Invariant: rows and index change at once, the store's revision only at the end. So others may
- * read between the steps of a long transaction, at the revision before; rows must not become
- * durable then.
+ * Invariant: rows and index change immediately, but the store's revision only in `end`. Reads
+ * between the steps of a long transaction thus see the previous revision. No flush may begin while
+ * the transaction is open.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -20,8 +20,8 @@ import { keyBounds } from './key-range.ts';
 import { type RangeResult, type RangeSource, type ReadOptions, scanSteps } from './range.ts';
 import { recordRowKey, tombstoneRowKey } from './record.ts';
 
-export interface PutResult {
-  /** The pair before, when asked for and there was one. */
+interface PutResult {
+  /** The previous pair, if it was requested and the key existed. */
   readonly prev: EncodedKeyValue | null;
   /** The lease that the key was attached to before. */
   readonly prevLease: LeaseId;
@@ -33,7 +33,7 @@ export interface DeletedKey {
   readonly prevLease: LeaseId;
 }
 
-export interface WriteResult {
+interface WriteResult {
   /** The revision of the changes, or the store's when there were none. */
   readonly revision: Revision;
   readonly events: readonly Event[];
@@ -47,7 +47,7 @@ interface Owner {
 }
 
 export class WriteTxn {
-  /** A pair that only the response needs is damaged. The changes do not depend on it. */
+  /** Set if a pair needed only for the response is corrupt. The writes are unaffected. */
   lacksPair = false;
   readonly #source: RangeSource & { newest: Revision };
   readonly #owner: Owner;
@@ -63,28 +63,28 @@ export class WriteTxn {
     this.#base = base;
   }
 
-  /** The store's revision, or the one after it as soon as something has changed. */
+  /** The store's revision, plus one once the transaction has changed something. */
   get revision(): Revision {
     return this.#changes > 0 ? this.#base + 1 : this.#base;
   }
 
-  /** With a revision of 0 or below it sees the changes made so far. */
+  /** A read at revision 0 or below sees the transaction's own writes. */
   *range(options: ReadOptions): Steps<RangeResult | EtcdError> {
     try {
       return yield* this.#owner.read(options, this.revision);
     } catch (error) {
-      this.#goWithout(error);
+      this.#tolerateDamage(error);
       return { kvs: [], count: 0, more: false, revision: this.revision };
     }
   }
 
-  /** The newest pair of a key, as the changes made so far have left it. */
+  /** Returns a key's newest pair, including the transaction's own writes. */
   latest(key: Key): EncodedKeyValue | null {
     const entry = this.#source.tree.get(key);
     return entry !== null && isLive(entry) ? this.#row(entry) : null;
   }
 
-  /** `wantPrev` false saves reading the row of the pair before. */
+  /** If `wantPrev` is false, the previous pair is not read. */
   put(key: Key, value: Uint8Array, lease: LeaseId, wantPrev = true): PutResult {
     assert(!this.#ended, 'a transaction that has ended takes no changes');
     const { tree, rows } = this.#source;
@@ -109,13 +109,21 @@ export class WriteTxn {
       if (!live) tree.reweigh(key, 1);
     }
     const revision = main;
-    this.#tell({ type: 'put', key, revision, createRevision, version, lease: heldLease, kv });
+    this.#recordEvent({
+      type: 'put',
+      key,
+      revision,
+      createRevision,
+      version,
+      lease: heldLease,
+      kv,
+    });
     return { prev, prevLease };
   }
 
   /**
-   * Deletes in key order, and tells `visit` each key that it has deleted. `wantPrev` false saves
-   * reading the rows of the pairs before. Returns how many there were.
+   * Deletes a range in key order, calls `visit` for each deleted key, and returns their number. If
+   * `wantPrev` is false, the previous pairs are not read.
    */
   *deleteRange(
     key: Key,
@@ -161,15 +169,15 @@ export class WriteTxn {
     return { revision: this.revision, events: this.#events, hasAllEvents };
   }
 
-  /** Of more changes than anybody should be told at once none is kept. */
-  #tell(event: Event): void {
+  /** Records an event. Beyond `limits.txnEventsMax` changes, all events are discarded. */
+  #recordEvent(event: Event): void {
     if (this.#changes > limits.txnEventsMax) this.#events = [];
-    // An array that grows has room for sixteen more, and these are kept.
+    // `push` would allocate 16 spare slots, which stay allocated as long as the array does.
     else if (this.#changes === 1) this.#events = [event];
     else this.#events.push(event);
   }
 
-  /** All but its weight in the tree. Returns its key. */
+  /** Writes a tombstone and returns the key. The caller updates the tree's weights. */
   #delete(entry: KeyEntry): Key {
     assert(!this.#ended, 'a transaction that has ended takes no changes');
     const main = this.#base + 1;
@@ -178,7 +186,7 @@ export class WriteTxn {
     const { key } = entry;
     this.#source.rows.put(tombstoneRowKey(main, sub), encodeTombstone(key));
     recordDelete(entry, main, sub);
-    this.#tell(deleteEvent(key, main));
+    this.#recordEvent(deleteEvent(key, main));
     return key;
   }
 
@@ -186,12 +194,12 @@ export class WriteTxn {
     try {
       return this.#row(entry);
     } catch (error) {
-      this.#goWithout(error);
+      this.#tolerateDamage(error);
       return null;
     }
   }
 
-  #goWithout(error: unknown): void {
+  #tolerateDamage(error: unknown): void {
     if (!isDamage(error)) throw error;
     this.lacksPair = true;
   }

@@ -1,5 +1,5 @@
-// The questions of members beside Raft, both ends of them: what the client makes of an answer, and
-// what is answered byte by byte. Statuses and texts are etcd's.
+// Tests the client and the server of the non-Raft peer endpoints, including the exact response
+// bodies. Status codes and messages match etcd's.
 import { createServer, request as httpRequest, type IncomingHttpHeaders } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
@@ -84,8 +84,8 @@ function ask(
   });
 }
 
-describe('the list of members', () => {
-  it('is understood with exact ids', async () => {
+describe('/members', () => {
+  it('parses 64-bit member IDs exactly', async () => {
     const { clusterId, members } = await client.members(node.url, 1000);
     expect(clusterId).toBe(CLUSTER);
     expect(members).toEqual([
@@ -106,7 +106,7 @@ describe('the list of members', () => {
     ]);
   });
 
-  it('comes with the id of the cluster', async () => {
+  it('includes the cluster ID header', async () => {
     const { status, headers, text } = await ask('GET', '/members');
     expect([status, text]).toEqual([200, MEMBERS]);
     expect(headers).toMatchObject({
@@ -120,12 +120,12 @@ describe('the list of members', () => {
     ['GET', '/members/', 404, '404 page not found\n'],
     ['GET', '/members/x', 404, '404 page not found\n'],
     ['POST', '/version', 405, 'Method Not Allowed\n'],
-  ])('%s %s is refused', async (method, path, status, text) => {
+  ])('rejects %s %s', async (method, path, status, text) => {
     expect(await ask(method, path)).toMatchObject({ status, text });
   });
 
   it.each(['null', '[]', '[{"id":1,"peerURLs":null,"unknown":{"a":[1,{}]}}]'])(
-    'may be %s',
+    'parses the member list %s',
     (text) => {
       expect(parseMembers(text).length).toBe(text.includes('id') ? 1 : 0);
     },
@@ -143,13 +143,13 @@ describe('the list of members', () => {
     '[{"id":1,"name":2}]',
     '[{"id":1}] x',
     '[{"id":1}',
-  ])('must not be %s', (text) => {
+  ])('rejects the malformed member list %s', (text) => {
     expect(() => parseMembers(text)).toThrow();
   });
 });
 
-describe('versions', () => {
-  it('are those of server and cluster', async () => {
+describe('/version', () => {
+  it('returns the server and cluster versions', async () => {
     const text = '{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}';
     answering({ version: () => text });
     const versions = { server: '3.4.23', cluster: '3.4.0', jointChanges: true };
@@ -159,7 +159,7 @@ describe('versions', () => {
     expect(answered.headers['content-type']).toBe('application/json');
   });
 
-  it('of etcd do not come with joint changes', async () => {
+  it('reports no joint consensus support for Go etcd', async () => {
     const etcd = createServer((_, response) => {
       response.end('{"etcdserver":"3.7.1","etcdcluster":"3.7.0","storage":"3.7.0"}');
     });
@@ -175,7 +175,7 @@ describe('versions', () => {
   });
 
   it.each(['', 'null', '[]', '{}', '{"etcdserver":3}', '{"etcdserver":"3.4.0"}'])(
-    'are not in %s',
+    'rejects the malformed response %s',
     async (text) => {
       answering({ version: () => text });
       await expect(client.version(node.url, 1000)).rejects.toThrow();
@@ -183,8 +183,8 @@ describe('versions', () => {
   );
 });
 
-describe('a promotion', () => {
-  it('passes on the id in decimal and the token', async () => {
+describe('learner promotion', () => {
+  it('forwards the decimal member ID and the auth token', async () => {
     answering({
       promote: async (id, token) => {
         promoted.push([id, token]);
@@ -208,7 +208,7 @@ describe('a promotion', () => {
       412,
       'etcdserver: can only promote a learner member which is in sync with leader\n',
     ],
-  ])('ends with %s', async (error, status, text) => {
+  ])('propagates %s', async (error, status, text) => {
     answering({ promote: () => Promise.reject(error) });
     await expect(client.promote(node.url, ID, null, never)).rejects.toBe(error);
     const answered = await ask('POST', `/members/promote/${ID}`);
@@ -216,7 +216,7 @@ describe('a promotion', () => {
     expect(answered.headers['x-etcd-cluster-id']).toBe(CLUSTER.toString(16));
   });
 
-  it('that ends otherwise is an error of the server', async () => {
+  it('reports other failures as an internal server error', async () => {
     answering({ promote: () => Promise.reject(errors.notLeader) });
     await expect(client.promote(node.url, ID, null, never)).rejects.toThrow(
       'member promote: unknown error({"message":"Internal Server Error"})',
@@ -226,30 +226,30 @@ describe('a promotion', () => {
     expect(headers['content-type']).toBe('application/json');
   });
 
-  it.each(['', 'x', '-1', '1x', '18446744073709551616', 'ff'])('of %j finds none', async (id) => {
+  it.each(['', 'x', '-1', '1x', '18446744073709551616', 'ff'])('rejects ID %j', async (id) => {
     expect(await ask('POST', `/members/promote/${id}`)).toMatchObject({
       status: 404,
       text: `member ${id} not found in cluster\n`,
     });
   });
 
-  it('is only to be posted', async () => {
+  it('allows only POST', async () => {
     const { status, headers } = await ask('GET', '/members/promote/1');
     expect([status, headers['allow']]).toEqual([405, 'POST']);
   });
 });
 
-describe('a lease', () => {
-  it('is renewed', async () => {
+describe('lease forwarding', () => {
+  it('renews a lease', async () => {
     answering({ leaseKeepAlive: async (id) => (id === LEASE ? 60 : 0) });
     expect(await client.leaseKeepAlive(node.url, LEASE, never)).toBe(60);
     const { headers, text } = await ask('POST', '/leases', Buffer.from('0805', 'hex'));
     expect(headers['content-type']).toBe('application/protobuf');
-    // Only the id: a TTL of 0 and the header are left out.
+    // The response holds only the ID. A zero TTL and the header are omitted.
     expect(Buffer.from(text, 'latin1').toString('hex')).toBe('1005');
   });
 
-  it('tells its times', async () => {
+  it('returns the TTL, with or without keys', async () => {
     const keys = ['a' as Key, '\xff' as Key];
     const times = { ttl: 12, grantedTtl: 60, keys };
     answering({
@@ -269,7 +269,7 @@ describe('a lease', () => {
       408,
     ],
     [errors.notPrimaryLessor, 400, 'not a primary lessor\n', 500],
-  ])('ends with %s', async (error, status, text, statusForTimes) => {
+  ])('propagates %s', async (error, status, text, statusForTimes) => {
     const leaseKeepAlive = () => Promise.reject(error);
     answering({ leaseKeepAlive, leaseTimeToLive: leaseKeepAlive });
     const id = Buffer.from('0805', 'hex');
@@ -290,7 +290,7 @@ describe('a lease', () => {
     }
   });
 
-  it.each(['/leases', '/leases/internal'])('%s: bad requests', async (path) => {
+  it.each(['/leases', '/leases/internal'])('%s rejects bad requests', async (path) => {
     expect((await ask('GET', path)).status).toBe(405);
     expect(await ask('POST', path, Buffer.from('0aff', 'hex'))).toMatchObject({
       status: 400,
@@ -303,18 +303,18 @@ describe('a lease', () => {
     });
   });
 
-  it('of another id than the one asked for is no answer', async () => {
+  it('renews a lease by ID, and disconnects on an empty TTL request', async () => {
     answering({ leaseKeepAlive: async () => 5 });
     expect(await client.leaseKeepAlive(node.url, 1n as LeaseId, never)).toBe(5);
     await expect(ask('POST', '/leases/internal', '')).rejects.toThrow();
   });
 });
 
-describe('a hash', () => {
+describe('peer HashKV', () => {
   const hashed = { header: null, hash: 77, compactRevision: 3, hashRevision: 9 };
   const header = { clusterId: CLUSTER, memberId: ID, revision: 12, raftTerm: 4 };
 
-  it('is that of a revision', async () => {
+  it('returns the hash at a revision', async () => {
     const asked: number[] = [];
     answering({
       hashKv: async (revision) => {
@@ -333,7 +333,7 @@ describe('a hash', () => {
     expect(headers['x-etcd-cluster-id']).toBe(CLUSTER.toString(16));
   });
 
-  it('leaves out what is zero', async () => {
+  it('omits zero fields', async () => {
     const none = { hash: 0, compactRevision: 0, hashRevision: 0 };
     answering({ hashKv: async () => ({ ...none, header: { ...header, revision: 1 } }) });
     const { text } = await ask('GET', '/members/hashkv', '{}');
@@ -344,13 +344,13 @@ describe('a hash', () => {
   it.each<[EtcdError, string]>([
     [errors.compacted, 'mvcc: required revision has been compacted\n'],
     [errors.futureRev, 'mvcc: required revision is a future revision\n'],
-  ])('ends with %s', async (error, text) => {
+  ])('propagates %s', async (error, text) => {
     answering({ hashKv: () => Promise.reject(error) });
     await expect(client.hashKv(node.url, 5, CLUSTER, 1000)).rejects.toBe(error);
     expect(await ask('GET', '/members/hashkv', '{}')).toMatchObject({ status: 400, text });
   });
 
-  it('of another cluster is not told', async () => {
+  it('rejects a cluster ID mismatch', async () => {
     await expect(client.hashKv(node.url, 5, 1n as ClusterId, 1000)).rejects.toBe(
       errors.clusterIdMismatch,
     );
@@ -361,7 +361,7 @@ describe('a hash', () => {
   });
 
   it.each(['', 'x', '[]', '{"revision":"5"}', '{"revision":1.5}'])(
-    'is not asked for by %j',
+    'rejects the malformed request %j',
     async (body) => {
       expect(await ask('GET', '/members/hashkv', body)).toMatchObject({
         status: 400,
@@ -371,15 +371,15 @@ describe('a hash', () => {
   );
 });
 
-describe('a downgrade', () => {
-  it('is under way or not', async () => {
+describe('/downgrade/enabled', () => {
+  it('reports whether a downgrade is enabled', async () => {
     expect(await client.downgradeEnabled(node.url, 1000)).toBe(false);
     expect(await ask('GET', '/downgrade/enabled')).toMatchObject({ status: 200, text: 'false' });
     answering({ downgradeEnabled: async () => true });
     expect(await client.downgradeEnabled(node.url, 1000)).toBe(true);
   });
 
-  it('cannot be told without a leader', async () => {
+  it('fails without a leader', async () => {
     answering({ downgradeEnabled: () => Promise.reject(errors.timeout) });
     expect(await ask('GET', '/downgrade/enabled')).toMatchObject({
       status: 500,
@@ -389,8 +389,8 @@ describe('a downgrade', () => {
   });
 });
 
-describe('a question', () => {
-  it('without an answer ends in its time', async () => {
+describe('a peer request', () => {
+  it('times out without a response', async () => {
     answering({ downgradeEnabled: () => new Promise(() => {}) });
     const clock = new HandClock();
     const patient = new PeerClient({ clock });
@@ -404,7 +404,7 @@ describe('a question', () => {
     patient.close();
   });
 
-  it('ends with its signal', async () => {
+  it('is cancelled by its abort signal', async () => {
     answering({ leaseKeepAlive: () => new Promise(() => {}) });
     const stop = new AbortController();
     const asked = client.leaseKeepAlive(node.url, LEASE, stop.signal);
@@ -415,7 +415,7 @@ describe('a question', () => {
   });
 
   it.each(['http://127.0.0.1:9', 'https://127.0.0.1:9', 'nowhere'])(
-    'to %s rejects',
+    'rejects for the unreachable or invalid URL %s',
     async (url) => {
       await expect(client.version(url, 1000)).rejects.toThrow();
     },

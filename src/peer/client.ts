@@ -1,6 +1,7 @@
 /**
- * What a member asks others at their peer URLs, one URL at a time. An answer that is an error of
- * the catalogue rejects with it; no answer in time, or one that makes no sense, with another error.
+ * The client for non-Raft requests to another member's peer URL. A response that stands for an
+ * error in the catalogue rejects with that `EtcdError`. A timeout or a malformed response rejects
+ * with another kind of error.
  */
 
 import { errors } from '../base/errors.ts';
@@ -24,7 +25,7 @@ import { JsonScanner } from '../codec/json-scanner.ts';
 import { DecodeError, decode, encode } from '../codec/wire.ts';
 import type { Member } from '../replica/members.ts';
 import { Dialer, type DialOptions } from './dialer.ts';
-import { type Answer, exchange } from './exchange.ts';
+import { exchange, type PeerResponse } from './exchange.ts';
 import {
   CLUSTER_ID_MISMATCH,
   headerOf,
@@ -41,33 +42,33 @@ export interface PeerMembers {
 
 export interface PeerVersions {
   readonly server: string;
-  /** `not_decided` until it is. */
+  /** The cluster version, or `not_decided` until the leader has set one. */
   readonly cluster: string;
   /**
-   * The member knows joint membership changes, which only ours do: they say `true` in the header
-   * `X-Etcd-Joint-Changes`, since the text is etcd's.
+   * Whether the member supports joint consensus, which only etcd-node does. It is sent in the
+   * `X-Etcd-Joint-Changes` header, so that the response body stays the same as etcd's.
    */
   readonly jointChanges?: boolean;
-  /** See `V2_STORE_HEADER`. */
+  /** The status of the member's v2 store, from `V2_STORE_HEADER`. */
   readonly v2Store?: string | undefined;
 }
 
 export interface PeerHash {
-  /** At which the other member stands. */
+  /** The peer's current revision. */
   readonly revision: Revision;
   readonly hash: number;
   readonly compactRevision: Revision;
-  /** At which was hashed; 0 from members before 3.6. */
+  /** The revision that was hashed. Members older than 3.6 omit it, which gives 0. */
   readonly hashRevision: Revision;
 }
 
-/** What is asked of members that may not be of this cluster. */
+/** The requests that can be sent to a member without knowing its cluster ID. */
 export type PeerRequests = Pick<PeerClient, 'members' | 'version' | 'downgradeEnabled'>;
 
-/** For questions that are ended by a signal. */
+/** The timeout of requests that specify none and rely on an abort signal. */
 const TIMEOUT_MS_MAX = 60_000;
 
-interface Question {
+interface PeerRequestOptions {
   readonly method?: 'GET' | 'POST';
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: Uint8Array;
@@ -97,14 +98,14 @@ export class PeerClient {
   }
 
   async members(url: string, timeoutMs: number): Promise<PeerMembers> {
-    const { headers, body } = await this.#askOk(url, '/members', { timeoutMs });
+    const { headers, body } = await this.#requestOk(url, '/members', { timeoutMs });
     const clusterId = parseClusterId(headerOf(headers, 'x-etcd-cluster-id'));
     if (clusterId === null) throw new Error('response has no cluster ID');
     return { clusterId, members: parseMembers(body.toString()) };
   }
 
   async version(url: string, timeoutMs: number): Promise<PeerVersions> {
-    const { headers, body } = await this.#askOk(url, '/version', { timeoutMs });
+    const { headers, body } = await this.#requestOk(url, '/version', { timeoutMs });
     const { etcdserver, etcdcluster } = fieldsOf(body);
     if (typeof etcdserver !== 'string' || typeof etcdcluster !== 'string') {
       throw new Error('response has no version fields');
@@ -114,9 +115,9 @@ export class PeerClient {
     return { server: etcdserver, cluster: etcdcluster, jointChanges, v2Store };
   }
 
-  /** etcd: members before 3.5 do not know the question, and are taken as not having answered. */
+  /** Rejects for members older than etcd 3.5, which do not have this endpoint. */
   async downgradeEnabled(url: string, timeoutMs: number): Promise<boolean> {
-    const { body } = await this.#askOk(url, '/downgrade/enabled', { timeoutMs });
+    const { body } = await this.#requestOk(url, '/downgrade/enabled', { timeoutMs });
     const text = body.toString();
     if (/^(1|t|T|true|TRUE|True)$/.test(text)) return true;
     if (/^(0|f|F|false|FALSE|False)$/.test(text)) return false;
@@ -124,8 +125,8 @@ export class PeerClient {
   }
 
   /**
-   * The members afterwards. Rejects with `memberNotFound`, `memberNotLearner`, `learnerNotReady` or
-   * `timeout`.
+   * Promotes a learner and returns the new member list. Rejects with `memberNotFound`,
+   * `memberNotLearner`, `learnerNotReady` or `timeout`.
    */
   async promote(
     url: string,
@@ -133,45 +134,45 @@ export class PeerClient {
     token: string | null,
     signal: AbortSignal,
   ): Promise<readonly Member[]> {
-    const answer = await this.#ask(url, `/members/promote/${id}`, {
+    const response = await this.#request(url, `/members/promote/${id}`, {
       method: 'POST',
       headers: token === null ? {} : { Authorization: token },
-      // Asked again, it would have another answer; a connection of its own is not asked again.
+      // Promotion is not idempotent, and `exchange` never retries on a dedicated connection.
       connection: 'own',
       signal,
     });
-    const text = answer.body.toString();
-    if (answer.status === 408) throw errors.timeout;
-    if (answer.status === 404) throw errors.memberNotFound;
-    if (answer.status === 412) {
+    const text = response.body.toString();
+    if (response.status === 408) throw errors.timeout;
+    if (response.status === 404) throw errors.memberNotFound;
+    if (response.status === 412) {
       if (text.includes(errors.learnerNotReady.message)) throw errors.learnerNotReady;
       if (text.includes('can only promote a learner member')) throw errors.memberNotLearner;
     }
-    if (answer.status !== 200) throw new Error(`member promote: unknown error(${text})`);
+    if (response.status !== 200) throw new Error(`member promote: unknown error(${text})`);
     return parseMembers(text);
   }
 
-  /** The granted TTL. Rejects with `leaseNotFound`, `timeoutWaitAppliedIndex`. */
+  /** Returns the granted TTL. Rejects with `leaseNotFound` or `timeoutWaitAppliedIndex`. */
   async leaseKeepAlive(url: string, id: LeaseId, signal: AbortSignal): Promise<number> {
-    const asked = encode(encodeLeaseKeepAliveRequest, { id });
-    const body = await this.#askLease(url, '/leases', asked, signal);
-    const answer = decode(decodeLeaseKeepAliveResponse, body);
-    if (answer.id !== id) throw new Error('lease: renew id mismatch');
-    return answer.ttl;
+    const request = encode(encodeLeaseKeepAliveRequest, { id });
+    const body = await this.#requestLease(url, '/leases', request, signal);
+    const response = decode(decodeLeaseKeepAliveResponse, body);
+    if (response.id !== id) throw new Error('lease: renew id mismatch');
+    return response.ttl;
   }
 
-  /** Rejects with `leaseNotFound`, `timeoutWaitAppliedIndex`. */
+  /** Rejects with `leaseNotFound` or `timeoutWaitAppliedIndex`. */
   async leaseTimeToLive(
     url: string,
     id: LeaseId,
     keys: boolean,
     signal: AbortSignal,
   ): Promise<LeaseTimes> {
-    const asked = encode(encodeLeaseInternalRequest, { leaseTimeToLiveRequest: { id, keys } });
-    const body = await this.#askLease(url, '/leases/internal', asked, signal);
-    const answer = decode(decodeLeaseInternalResponse, body).leaseTimeToLiveResponse;
-    if (answer?.id !== id) throw new Error('lease: TTL id mismatch');
-    return { ttl: answer.ttl, grantedTtl: answer.grantedTtl, keys: answer.keys };
+    const request = encode(encodeLeaseInternalRequest, { leaseTimeToLiveRequest: { id, keys } });
+    const body = await this.#requestLease(url, '/leases/internal', request, signal);
+    const response = decode(decodeLeaseInternalResponse, body).leaseTimeToLiveResponse;
+    if (response?.id !== id) throw new Error('lease: TTL id mismatch');
+    return { ttl: response.ttl, grantedTtl: response.grantedTtl, keys: response.keys };
   }
 
   /** Rejects with `compacted`, `futureRev` or `clusterIdMismatch`. */
@@ -182,7 +183,7 @@ export class PeerClient {
     timeoutMs: number,
     signal: AbortSignal | null = null,
   ): Promise<PeerHash> {
-    const { status, body } = await this.#ask(url, '/members/hashkv', {
+    const { status, body } = await this.#request(url, '/members/hashkv', {
       headers: { 'Content-Type': 'application/json', 'X-Etcd-Cluster-ID': hexId(clusterId) },
       body: Buffer.from(revision === 0 ? '{}' : `{"revision":${revision}}`),
       timeoutMs,
@@ -200,10 +201,10 @@ export class PeerClient {
     const fields = fieldsOf(body);
     const header = objectOf(fields['header']);
     return {
-      revision: countOf(header['revision']),
-      hash: countOf(fields['hash']),
-      compactRevision: countOf(fields['compact_revision']),
-      hashRevision: countOf(fields['hash_revision']),
+      revision: numberOrZero(header['revision']),
+      hash: numberOrZero(fields['hash']),
+      compactRevision: numberOrZero(fields['compact_revision']),
+      hashRevision: numberOrZero(fields['hash_revision']),
     };
   }
 
@@ -213,43 +214,44 @@ export class PeerClient {
     this.#dialer.close();
   }
 
-  async #askLease(
+  async #requestLease(
     url: string,
     path: string,
     body: Uint8Array,
     signal: AbortSignal,
   ): Promise<Buffer> {
     const headers = { 'Content-Type': 'application/protobuf' };
-    const answer = await this.#ask(url, path, { method: 'POST', headers, body, signal });
-    if (answer.status === 408) throw errors.timeoutWaitAppliedIndex;
-    if (answer.status === 404) throw errors.leaseNotFound;
-    if (answer.status !== 200) throw new Error(`lease: unknown error(${answer.body.toString()})`);
-    return answer.body;
+    const response = await this.#request(url, path, { method: 'POST', headers, body, signal });
+    if (response.status === 408) throw errors.timeoutWaitAppliedIndex;
+    if (response.status === 404) throw errors.leaseNotFound;
+    if (response.status !== 200)
+      throw new Error(`lease: unknown error(${response.body.toString()})`);
+    return response.body;
   }
 
-  async #askOk(url: string, path: string, question: Question): Promise<Answer> {
-    const answer = await this.#ask(url, path, question);
-    if (answer.status === 200) return answer;
-    throw new Error(`unexpected status ${answer.status} from ${url}${path}`);
+  async #requestOk(url: string, path: string, options: PeerRequestOptions): Promise<PeerResponse> {
+    const response = await this.#request(url, path, options);
+    if (response.status === 200) return response;
+    throw new Error(`unexpected status ${response.status} from ${url}${path}`);
   }
 
-  #ask(url: string, path: string, question: Question): Promise<Answer> {
-    return this.#around(url, () => this.#send(url, path, question));
+  #request(url: string, path: string, options: PeerRequestOptions): Promise<PeerResponse> {
+    return this.#around(url, () => this.#send(url, path, options));
   }
 
-  #send(url: string, path: string, question: Question): Promise<Answer> {
+  #send(url: string, path: string, options: PeerRequestOptions): Promise<PeerResponse> {
     return exchange(
       { dialer: this.#dialer, clock: this.#clock },
       {
         url,
         path,
-        method: question.method ?? 'GET',
-        headers: question.headers ?? {},
-        body: question.body ?? EMPTY_BYTES,
-        connection: question.connection ?? 'kept',
-        timeoutMs: question.timeoutMs ?? TIMEOUT_MS_MAX,
-        answerBytesMax: limits.peerAnswerBytesMax,
-        signal: question.signal ?? this.#closing.signal,
+        method: options.method ?? 'GET',
+        headers: options.headers ?? {},
+        body: options.body ?? EMPTY_BYTES,
+        connection: options.connection ?? 'kept',
+        timeoutMs: options.timeoutMs ?? TIMEOUT_MS_MAX,
+        responseBytesMax: limits.peerResponseBytesMax,
+        signal: options.signal ?? this.#closing.signal,
       },
     );
   }
@@ -264,16 +266,16 @@ function objectOf(value: unknown): Readonly<Record<string, unknown>> {
   return value as Readonly<Record<string, unknown>>;
 }
 
-/** Go leaves out what is zero. */
-function countOf(value: unknown): number {
+/** Reads a numeric JSON field. A missing field is 0, because Go omits zero values. */
+function numberOrZero(value: unknown): number {
   if (value === undefined) return 0;
   if (typeof value !== 'number') throw new Error('not a number');
   return value;
 }
 
-// etcd's JSON list of members, read with exact ids: they are numbers beyond 2^53.
+// Parses etcd's JSON member list. `JSON.parse` would round member IDs, which can exceed 2^53.
 
-/** Throws `DecodeError`. Unknown fields are passed over. */
+/** Throws `DecodeError` for malformed input. Skips unknown fields. */
 export function parseMembers(text: string): readonly Member[] {
   const scanner = new JsonScanner(text);
   const members = listOf(scanner, () => readMember(scanner));
@@ -281,7 +283,7 @@ export function parseMembers(text: string): readonly Member[] {
   return members;
 }
 
-/** Go writes an empty list as null. */
+/** Reads a JSON array, or the `null` that Go writes for a nil slice. */
 function listOf<T>(scanner: JsonScanner, read: () => T): readonly T[] {
   const items: T[] = [];
   if (scanner.skipNull()) return items;

@@ -1,6 +1,6 @@
 /**
- * What the parts of a member's transport share: what they know of the member, where they report,
- * and how another member can be reached.
+ * State shared by the parts of the transport: the local member's identity, callbacks and metrics,
+ * and each peer's status and URLs.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -14,56 +14,56 @@ import type { Dialer } from './dialer.ts';
 export interface PeerContext {
   readonly memberId: MemberId;
   readonly clusterId: ClusterId;
-  /** Where this member can be reached, as it tells the others. */
+  /** This member's advertised peer URLs. */
   readonly peerUrls: readonly string[];
   readonly serverVersion: string;
   readonly minClusterVersion: string;
-  /** How long a connection may take to come about. */
+  /** The timeout for establishing a connection. */
   readonly dialTimeoutMs: number;
-  /** See `Pacer`. */
+  /** Whether `Pacer` may delay messages by a few milliseconds to merge them. */
   readonly holdsCommits: boolean;
   readonly clock: Clock;
   readonly log: PeerLog;
   readonly observer: PeerObserver;
   readonly dialer: Dialer;
-  /** Takes what has arrived. */
+  /** Passes a received message to the replica. */
   readonly deliver: (message: Message) => void;
-  /** Tells Raft, and never from within a call of Raft's owner. */
+  /** Reports an unreachable peer to Raft in a microtask, so the replica is not re-entered. */
   readonly unreachable: (id: MemberId) => void;
-  /** A stream has to be dialed again, which needs frequent ticks. */
+  /** Called when an inbound stream closes, because redialing needs the short tick interval. */
   readonly streamEnded: () => void;
-  /** Another member says that this one was removed. */
+  /** Called when a peer responds that this member was removed from the cluster. */
   readonly removed: () => void;
   readonly boundary: Boundary;
 }
 
 export type PeerLog = Pick<Log, 'debug' | 'info' | 'warn' | 'error'>;
 
-/** etcd: how long a socket may take to read or write something. */
+/** The read and write timeout of peer connections, as in etcd. */
 export const SOCKET_TIMEOUT_MS = 5000;
 
-// What happens between members, for whoever counts it (etcd's `etcd_network_*` families).
+// Hooks for the peer metrics (etcd's `etcd_network_*` families).
 
 export interface PeerObserver {
   sent(to: MemberId, bytes: number): void;
   /** A message could not be sent. */
   sendFailed(to: MemberId): void;
-  /** `from` is 0 for signs of life. */
+  /** `from` is 0 for link heartbeats. */
   received(from: MemberId, bytes: number): void;
-  /** `from`: a member's id, or an address where nothing else is known. */
+  /** `from` is the sender's member ID, or its IP address if the ID is unknown. */
   receiveFailed(from: string): void;
-  /** A heartbeat left later than it should. */
+  /** A Raft heartbeat was sent late. */
   heartbeatLate(): void;
-  /** Smoothed, as etcd's prober does it. */
+  /** Reports the smoothed round-trip time, as etcd's prober does. */
   roundTrip(to: MemberId, seconds: number): void;
-  /** Messages to and from the member get through, or have ceased to. */
+  /** The peer became reachable or unreachable. */
   activeChanged(peer: MemberId, isActive: boolean): void;
   snapshotSendStarted(to: MemberId): void;
-  /** `seconds`: since it was started. */
+  /** `seconds` is the duration of the transfer. */
   snapshotSent(to: MemberId, ok: boolean, seconds: number): void;
   snapshotReceiveStarted(from: MemberId): void;
   snapshotReceived(from: MemberId, ok: boolean, seconds: number): void;
-  /** Before it was known what was to be received. */
+  /** A snapshot request was rejected before the transfer of its database began. */
   snapshotRefused(from: string): void;
 }
 
@@ -82,9 +82,9 @@ export const silentObserver: PeerObserver = {
   snapshotRefused() {},
 };
 
-// Whether messages to and from one member get through, and since when.
+// Tracks whether a peer is reachable, and since when.
 
-/** What did not work, and over which way. */
+/** A failed operation (`action`), and the stream or pipeline that it used (`source`). */
 export interface Failure {
   readonly action: string;
   readonly source: string;
@@ -101,7 +101,7 @@ export class PeerStatus {
     this.#peer = peer;
   }
 
-  /** Monotonic milliseconds. */
+  /** The monotonic time at which the peer became active, or `null` while it is inactive. */
   get activeSinceMs(): number | null {
     return this.#sinceMs;
   }
@@ -129,7 +129,7 @@ export class PeerStatus {
   }
 }
 
-// The URLs of one member: the one that worked last, until it does not.
+// Picks one of a peer's URLs, and keeps using it until it fails.
 
 export class UrlPicker {
   #urls: readonly string[];
@@ -154,7 +154,7 @@ export class UrlPicker {
     return must(this.#urls[this.#picked], 'one of the URLs is picked');
   }
 
-  /** The next one is picked, unless that has happened already. */
+  /** Moves on to the next URL, unless `url` is no longer the current one. */
   unreachable(url: string): void {
     if (url === this.pick()) this.#picked = (this.#picked + 1) % this.#urls.length;
   }

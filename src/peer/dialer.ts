@@ -14,12 +14,16 @@ import { forwardedBy, openTunnel } from '../platform/http-tunnel.ts';
 import { socketLookup } from '../platform/name-lookup.ts';
 import type { ClientTls, Target } from '../tls/client-tls.ts';
 
-/** etcd's, with the default election timeout. */
+/** etcd's dial timeout when the election timeout has its default value. */
 const CONNECT_TIMEOUT_MS = 2000;
 const TCP_KEEP_ALIVE_MS = 5000;
-const KEPT_IDLE_MS = 4000;
-const KEPT_MAX = 16;
-const KEPT = { keepAlive: true, maxFreeSockets: KEPT_MAX, timeout: KEPT_IDLE_MS };
+const POOL_IDLE_MS = 4000;
+const POOL_IDLE_SOCKETS_MAX = 16;
+const POOL_OPTIONS = {
+  keepAlive: true,
+  maxFreeSockets: POOL_IDLE_SOCKETS_MAX,
+  timeout: POOL_IDLE_MS,
+};
 
 export interface DialOptions {
   readonly url: string;
@@ -30,22 +34,22 @@ export interface DialOptions {
 }
 
 interface DialerOptions {
-  /** For secure URLs; without it they cannot be dialled. */
+  /** Required to dial `https` and `unixs` URLs. */
   readonly tls?: ClientTls | null;
-  /** Where connections come from. Empty: the system chooses. */
+  /** The source address of outgoing connections. If empty, the system chooses. */
   readonly localAddress?: string;
-  /** For the name lookup and the TCP handshake. The TLS handshake has a timeout of its own. */
+  /** Covers the DNS lookup and the TCP handshake. The TLS handshake has its own timeout. */
   readonly connectTimeoutMs?: number;
 }
 
 export class Dialer {
   readonly #tls: ClientTls | null;
-  readonly #from: Pick<Target, 'localAddress' | 'family' | 'lookup'>;
+  readonly #socketOptions: Pick<Target, 'localAddress' | 'family' | 'lookup'>;
   readonly #connectTimeoutMs: number;
-  /** For TLS connections, until the handshake is done: no request can destroy them before. */
+  /** Sockets with an unfinished TLS handshake. No request owns them; `close` destroys them. */
   readonly #opening = new Set<Socket>();
-  readonly #kept = new Agent(KEPT);
-  readonly #keptSecure = new Agent(KEPT);
+  readonly #agent = new Agent(POOL_OPTIONS);
+  readonly #tlsAgent = new Agent(POOL_OPTIONS);
 
   constructor({
     tls = null,
@@ -55,18 +59,20 @@ export class Dialer {
     this.#connectTimeoutMs = connectTimeoutMs;
     this.#tls = tls;
     const local = localAddress === '' ? {} : { localAddress, family: isIP(localAddress) };
-    this.#from = { ...local, lookup: socketLookup };
-    // Node's agents ask a method of their own for connections; it may be replaced.
-    Object.assign(this.#keptSecure, { createConnection: this.#connect });
+    this.#socketOptions = { ...local, lookup: socketLookup };
+    // An `Agent` opens its sockets with `createConnection`, which Node allows overriding.
+    Object.assign(this.#tlsAgent, { createConnection: this.#connect });
   }
 
-  /** Nothing is sent before the request is written to or ended. Throws for a URL that is none. */
+  /** Creates a request, which is sent on `write` or `end`. Throws for an invalid URL. */
   open({ url, method, path, headers, connection }: DialOptions): ClientRequest {
     const { secure, address, host, port, scheme } = splitUrl(url);
     const isUnix = scheme === 'unix' || scheme === 'unixs';
-    const target = isUnix ? { socketPath: address } : { hostname: host, port, ...this.#from };
+    const target = isUnix
+      ? { socketPath: address }
+      : { hostname: host, port, ...this.#socketOptions };
     const proxy = scheme === 'http' ? proxyFor(memberProxies.env, 'http', { host, port }) : null;
-    // A connection of its own is not announced as such: etcd's are not.
+    // Node would send `Connection: close` on a dedicated connection. etcd does not.
     const all = connection === 'kept' ? headers : { ...headers, Connection: 'keep-alive' };
     const opened = request({
       ...target,
@@ -74,27 +80,27 @@ export class Dialer {
       ...(proxy === null ? { path, headers: all } : forwardedBy(proxy, address, path, all)),
       ...(secure ? { defaultPort: 443 } : {}),
       ...(connection === 'kept'
-        ? { agent: secure ? this.#keptSecure : this.#kept }
-        : this.#ownConnection(secure)),
+        ? { agent: secure ? this.#tlsAgent : this.#agent }
+        : this.#dedicatedConnection(secure)),
     });
     opened.setNoDelay(true);
-    // A snapshot waits minutes for its response, also from a host that has crashed or rebooted.
+    // A snapshot may wait minutes for its response. TCP keepalive detects a crashed host sooner.
     if (connection === 'own') opened.setSocketKeepAlive(true, TCP_KEEP_ALIVE_MS);
     if (secure) opened.once('error', (error) => explainClose(opened, error));
-    // A member lives as long as it can be reached, and not because it knows others.
-    opened.once('socket', (socket) => this.#limitConnect(socket).unref());
+    // Only the listeners keep the process alive, not outgoing connections.
+    opened.once('socket', (socket) => this.#setConnectTimeout(socket).unref());
     return opened;
   }
 
-  /** Ends the connections that are kept, or still being opened. */
+  /** Destroys pooled connections, and TLS connections that are still being established. */
   close(): void {
     for (const socket of this.#opening) socket.destroy(new Error('dial was cancelled'));
-    this.#kept.destroy();
-    this.#keptSecure.destroy();
+    this.#agent.destroy();
+    this.#tlsAgent.destroy();
   }
 
-  #ownConnection(secure: boolean): RequestOptions {
-    // The types know only connections that are there at once.
+  #dedicatedConnection(secure: boolean): RequestOptions {
+    // The cast is needed because Node's types allow only a synchronous `createConnection`.
     return secure
       ? { createConnection: this.#connect as RequestOptions['createConnection'] }
       : { agent: false };
@@ -105,13 +111,16 @@ export class Dialer {
     this.connectSecure(target, onConnected);
   };
 
-  /** The caller destroys the socket if it takes too long. */
+  /** Opens a connection without TLS. The caller must enforce the connect timeout. */
   connectPlain({ host, port, path }: Address, onread: OnReadOpts): Socket {
-    return connect({ ...(path === null ? { host, port, ...this.#from } : { path }), onread });
+    return connect({
+      ...(path === null ? { host, port, ...this.#socketOptions } : { path }),
+      onread,
+    });
   }
 
-  /** A host that is off or firewalled sends no reset, and the system would wait for minutes. */
-  #limitConnect(socket: Socket): Socket {
+  /** Sets the connect timeout. Without it, dialing a dead or firewalled host takes minutes. */
+  #setConnectTimeout(socket: Socket): Socket {
     if (!socket.connecting) return socket;
     const stop = after(memberClock, this.#connectTimeoutMs, () =>
       socket.destroy(new Error('dial tcp: i/o timeout')),
@@ -119,7 +128,7 @@ export class Dialer {
     return socket.once('connect', stop).once('close', stop);
   }
 
-  /** Through the proxy for HTTPS, if there is one. Throws when peer TLS is not configured. */
+  /** Connects with TLS, through the HTTPS proxy if set. Throws without a TLS configuration. */
   connectSecure(target: Address, onConnected: OnSocket): void {
     const tls = this.#tls;
     if (tls === null) throw new Error('peer TLS is not configured');
@@ -139,15 +148,15 @@ export class Dialer {
     const proxy = proxyFor(memberProxies.env, 'https', { host, port });
     const socket =
       proxy === null
-        ? connect({ host, port, noDelay: true, ...this.#from })
+        ? connect({ host, port, noDelay: true, ...this.#socketOptions })
         : await openTunnel(proxy, joinHostPort(host, port), {
-            ...this.#from,
+            ...this.#socketOptions,
             timeout: this.#connectTimeoutMs,
           });
     this.#opening.add(socket);
     return new Promise((resolve, reject) => {
       socket.on('error', reject).once('close', () => this.#opening.delete(socket));
-      if (socket.connecting) this.#limitConnect(socket).once('connect', () => resolve(socket));
+      if (socket.connecting) this.#setConnectTimeout(socket).once('connect', () => resolve(socket));
       else resolve(socket);
     });
   }

@@ -15,7 +15,7 @@ const { cert, key, certFile, keyFile } = authority.issue({ commonName: 'member' 
 // Only Linux is sure to have loopback addresses other than 127.0.0.1.
 const source = process.platform === 'linux' ? '127.0.0.9' : '127.0.0.1';
 
-it.each(['http', 'https'])('has connections come from one address, over %s', async (scheme) => {
+it.each(['http', 'https'])('dials from the configured local address over %s', async (scheme) => {
   const seen: (string | undefined)[] = [];
   const server = scheme === 'http' ? createServer() : createSecureServer({ cert, key });
   server.on('request', ({ socket }, response) => {

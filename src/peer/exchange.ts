@@ -1,6 +1,6 @@
 /**
- * One request to another member and its whole answer, within a bounded time and with a bounded
- * body. Redirects are answers like any other.
+ * Sends one HTTP request to a peer and buffers the response, with a timeout and a size limit.
+ * Redirects are not followed.
  */
 
 import type { IncomingHttpHeaders } from 'node:http';
@@ -11,12 +11,12 @@ import type { Dialer, DialOptions } from './dialer.ts';
 interface ExchangeOptions extends DialOptions {
   readonly body: Uint8Array;
   readonly timeoutMs: number;
-  readonly answerBytesMax: number;
-  /** Ends the exchange early. */
+  readonly responseBytesMax: number;
+  /** Cancels the request. */
   readonly signal: AbortSignal | null;
 }
 
-export interface Answer {
+export interface PeerResponse {
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
   readonly body: Buffer;
@@ -27,30 +27,34 @@ interface ExchangePorts {
   readonly clock: Pick<Clock, 'every'>;
 }
 
-/** Rejects when there is no whole answer, with the reason of the connection's end. */
-export function exchange(ports: ExchangePorts, options: ExchangeOptions): Promise<Answer> {
+/** Resolves with a response of any status. Rejects if no complete response arrives. */
+export function exchange(ports: ExchangePorts, options: ExchangeOptions): Promise<PeerResponse> {
   return attempt(ports, options, options.connection === 'own');
 }
 
 /**
- * A kept connection may have been closed by the other end while the request was on its way to it;
- * then nothing is known of the other end yet, and a second attempt tells.
+ * The peer may close a pooled connection just as a request is sent on it. That reset says nothing
+ * about the peer's health, so the request is retried once.
  */
-function attempt(ports: ExchangePorts, options: ExchangeOptions, isLast: boolean): Promise<Answer> {
+function attempt(
+  ports: ExchangePorts,
+  options: ExchangeOptions,
+  isLast: boolean,
+): Promise<PeerResponse> {
   const { method, headers, body, timeoutMs, signal } = options;
   if (signal?.aborted === true) return Promise.reject(new Error(ABORTED));
   const length =
     method === 'GET' && body.length === 0 ? {} : { 'Content-Length': String(body.length) };
   return new Promise((resolve, reject) => {
     const request = ports.dialer.open({ ...options, headers: { ...headers, ...length } });
-    const stopClock = ports.clock.every(timeoutMs, () => fail(new Error(TIMEOUT)));
+    const stopTimer = ports.clock.every(timeoutMs, () => fail(new Error(TIMEOUT)));
     const abort = (): void => fail(new Error(ABORTED));
     let isSettled = false;
-    /** False the second time: ending a request makes it report an error of its own. */
+    /** Returns false if already settled: destroying a request makes it emit another error. */
     const settle = (): boolean => {
       if (isSettled) return false;
       isSettled = true;
-      stopClock();
+      stopTimer();
       signal?.removeEventListener('abort', abort);
       return true;
     };
@@ -65,25 +69,25 @@ function attempt(ports: ExchangePorts, options: ExchangeOptions, isLast: boolean
       if (settle()) attempt(ports, options, true).then(resolve, reject);
     });
     request.on('response', (response) => {
-      const pieces: Buffer[] = [];
+      const chunks: Buffer[] = [];
       let bytes = 0;
       response.on('error', fail);
-      response.on('data', (piece: Buffer) => {
-        bytes += piece.length;
-        if (bytes > options.answerBytesMax) fail(new Error(TOO_LONG));
-        else pieces.push(piece);
+      response.on('data', (chunk: Buffer) => {
+        bytes += chunk.length;
+        if (bytes > options.responseBytesMax) fail(new Error(TOO_LONG));
+        else chunks.push(chunk);
       });
       response.on('end', () => {
         if (!settle()) return;
-        const { statusCode = 0, headers: answered } = response;
-        resolve({ status: statusCode, headers: answered, body: Buffer.concat(pieces) });
+        const { statusCode = 0, headers: responseHeaders } = response;
+        resolve({ status: statusCode, headers: responseHeaders, body: Buffer.concat(chunks) });
       });
     });
     request.end(body);
   });
 }
 
-/** Why something did not work. A broken invariant is no such reason. */
+/** Returns the error's message. Rethrows an `AssertionError`, which indicates a bug. */
 export function reasonOf(error: unknown): string {
   if (error instanceof AssertionError) throw error;
   return error instanceof Error ? error.message : String(error);

@@ -1,5 +1,5 @@
-// The frames of both streams, against what etcd 3.4.23 sent (m1 and m3 of a cluster of three), and
-// against bytes that nobody should send.
+// Tests both stream codecs against traffic captured from etcd 3.4.23 (members m1 and m3 of three),
+// and against malformed input.
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { limits } from '../base/limits.ts';
@@ -31,7 +31,7 @@ function fixture(name: string): Buffer {
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
 const bytesOf = (text: string): Buffer => Buffer.from(text.replaceAll(/\s/g, ''), 'hex');
 
-/** Everything that comes out when `bytes` arrive in pieces of `step`. */
+/** Decodes `bytes` in chunks of `step` bytes, and returns all messages. */
 function decoded(
   make: (onFrame: OnFrame) => FrameDecoder,
   bytes: Buffer,
@@ -53,7 +53,7 @@ function encoded(encoder: FrameEncoder, messages: readonly (Message | null)[]): 
   return payload(frames.finish());
 }
 
-/** The one chunk's content, as HTTP/1.1 frames it. */
+/** Returns the payload of a single HTTP/1.1 chunk. */
 function payload(chunk: Buffer): Buffer {
   const head = /^([0-9a-f]+)\r\n/.exec(chunk.toString('latin1', 0, 20));
   const length = Number.parseInt(head?.[1] ?? '', 16);
@@ -69,7 +69,7 @@ const appendDecoder = (from: MemberId, to: MemberId) => (onFrame: OnFrame) =>
 /** etcd 3.4 puts an empty snapshot into every message, which later versions leave out. */
 const EMPTY_SNAPSHOT = bytesOf('4a0a 1208 0a02 2800 1000 1800');
 
-/** What 3.4 sent, as a version sends it that leaves out the empty snapshot. */
+/** Rewrites a 3.4 stream as later versions send it, without the empty snapshots. */
 function withoutEmptySnapshots(stream: Buffer, kind: 'message' | 'msgapp'): Buffer {
   const parts: Buffer[] = [];
   let at = 0;
@@ -85,7 +85,7 @@ function withoutEmptySnapshots(stream: Buffer, kind: 'message' | 'msgapp'): Buff
     const found = body.lastIndexOf(EMPTY_SNAPSHOT);
     expect(found).toBeGreaterThan(0);
     const rest = [body.subarray(0, found), body.subarray(found + EMPTY_SNAPSHOT.length)];
-    // The connection's sign of life has the shortest form that every version reads.
+    // The link heartbeat uses the shortest encoding that every version accepts.
     const bytes = isSignOfLife(body) ? bytesOf('0808') : Buffer.concat(rest);
     parts.push(length(bytes.length), bytes);
   };
@@ -117,7 +117,7 @@ describe('streams of etcd 3.4.23', () => {
   it.each([
     ['stream-msgapp-m1-to-m3', M1, M3],
     ['stream-msgapp-m3-to-m1', M3, M1],
-  ] as const)('%s: read in any pieces, and written again', (name, from, to) => {
+  ] as const)('%s round-trips at any chunk size', (name, from, to) => {
     const bytes = fixture(name);
     const whole = decoded(appendDecoder(from, to), bytes);
     expect(whole.length).toBeGreaterThan(3);
@@ -131,7 +131,7 @@ describe('streams of etcd 3.4.23', () => {
   it.each([
     ['stream-message-m1-to-m3', M1, M3],
     ['stream-message-m3-to-m1', M3, M1],
-  ] as const)('%s: read in any pieces, and written again', (name, from, to) => {
+  ] as const)('%s round-trips at any chunk size', (name, from, to) => {
     const bytes = fixture(name);
     const whole = decoded(messageDecoder, bytes);
     expect(whole.length).toBeGreaterThan(100);
@@ -144,7 +144,7 @@ describe('streams of etcd 3.4.23', () => {
     expect(hex(again)).toBe(hex(withoutEmptySnapshots(bytes, 'message')));
   });
 
-  it('say on a msgapp stream what the reference says', () => {
+  it('decode to the expected msgapp messages', () => {
     const stream = bytesOf(`
       02 0000000000000036 0803 10d3f19788a0febdde32 1895968d829dcea79476 2003 2802 300b
       3a06 0800 1003 180c 400b 4a0a12080a0228001000180050005800
@@ -178,7 +178,7 @@ describe('streams of etcd 3.4.23', () => {
     ],
     ['3.6', '0000000000000014 0808100018002000280030004000500058006800'],
     ['3.7', '0000000000000002 0808'],
-  ])('have a sign of life of their own in %s', (_, text) => {
+  ])('have a recognized link heartbeat in %s', (_, text) => {
     const [message] = decoded(messageDecoder, bytesOf(text));
     expect(message !== null && message !== undefined && isLinkHeartbeat(message)).toBe(true);
   });
@@ -202,7 +202,7 @@ const entriesFrom = (index: number, sizes: readonly number[]): readonly Entry[] 
   });
 
 describe('a msgapp stream', () => {
-  it('falls back to whole messages whenever the position or the term changes', () => {
+  it('falls back to full messages when the index or term changes', () => {
     const messages = [
       app({ entries: entriesFrom(11, [10, 0, 300, 70_000]) }),
       app({ index: 14, entries: entriesFrom(15, [1]) }),
@@ -230,7 +230,7 @@ describe('a msgapp stream', () => {
     ['an entry that does not follow', '01 0000000000000001 0000000000000004 10051802'],
     ['an empty entry', '01 0000000000000001 0000000000000000'],
     ['an entry that is no protobuf', '01 0000000000000001 0000000000000002 0aff'],
-  ])('is given up for %s', (_, text) => {
+  ])('fails to decode %s', (_, text) => {
     expect(() => decoded(appendDecoder(M1, M3), bytesOf(text))).toThrow(
       /FrameError|DecodeError|rafthttp|msgappv2|proto|raftpb/,
     );
@@ -244,16 +244,16 @@ describe('a message stream', () => {
     ['a message that is no protobuf', '0000000000000002 0aff'],
     ['a snapshot without one', '0000000000000002 0807'],
     ['a read without its context', '0000000000000002 080f'],
-  ])('is given up for %s', (_, text) => {
+  ])('fails to decode %s', (_, text) => {
     expect(() => decoded(messageDecoder, bytesOf(text))).toThrow();
   });
 
-  it('passes over types that do not travel', () => {
+  it('skips local-only message types', () => {
     const local = bytesOf('0000000000000002 0800 0000000000000002 080c');
     expect(decoded(messageDecoder, local)).toEqual([null, null]);
   });
 
-  it('takes a message of the largest size that is announced only as it arrives', () => {
+  it('does not preallocate the announced frame length', () => {
     const length = bytesOf(limits.peerFrameBytesMax.toString(16).padStart(16, '0'));
     const before = process.memoryUsage().arrayBuffers;
     const decoders = Array.from({ length: 50 }, () => {
@@ -266,7 +266,7 @@ describe('a message stream', () => {
     expect(decoders).toHaveLength(50);
   });
 
-  it('costs no more in small pieces than in large ones', () => {
+  it('decodes a large message from small chunks', () => {
     const entries = entriesFrom(11, [8 * 1024 * 1024]);
     const bytes = encoded(new MessageEncoder(), [app({ entries })]);
     const [message] = decoded(messageDecoder, bytes, 512);
@@ -274,8 +274,8 @@ describe('a message stream', () => {
   });
 });
 
-describe('a sized message', () => {
-  it('takes no more than was set aside for it', () => {
+describe('messageBytesMax', () => {
+  it('is an upper bound on the encoded size', () => {
     const largest = Number.MAX_SAFE_INTEGER;
     const entries: Entry[] = [
       { type: 'conf-change-v2', term: largest, index: largest, data: Buffer.alloc(300) },
@@ -291,7 +291,7 @@ describe('a sized message', () => {
   });
 });
 
-/** A small generator with a seed, so that a failure can be repeated. */
+/** A seeded random generator, so that failures are reproducible. */
 function randomBytes(seed: number): (length: number) => Buffer {
   let state = seed;
   const next = (): number => {
@@ -301,7 +301,7 @@ function randomBytes(seed: number): (length: number) => Buffer {
   return (length) => Buffer.from(Array.from({ length }, () => next() & 0xff));
 }
 
-describe('random bytes', () => {
+describe('fuzzing', () => {
   const streams: Readonly<Record<string, Buffer>> = {
     message: fixture('stream-message-m1-to-m3').subarray(0, 600),
     msgapp: fixture('stream-msgapp-m3-to-m1'),
@@ -311,7 +311,7 @@ describe('random bytes', () => {
     msgapp: appendDecoder(M3, M1),
   };
 
-  it.each(['message', 'msgapp'])('on a %s stream: nothing worse than its end', (kind) => {
+  it.each(['message', 'msgapp'])('a %s stream throws only decoding errors', (kind) => {
     const good = streams[kind] as Buffer;
     const make = makers[kind] as (onFrame: OnFrame) => FrameDecoder;
     for (let seed = 1; seed <= 3000; seed++) {

@@ -1,9 +1,9 @@
 /**
- * The two kinds of streams between members, written and read. A frame is a message or a sign of
- * life.
+ * Encoders and decoders for rafthttp's two stream types. A frame holds a Raft message or a link
+ * heartbeat.
  *
- * Whatever bytes arrive, a decoder either hands out messages or throws `FrameError` or
- * `DecodeError`, after which its connection is of no use.
+ * For any input, a decoder either emits messages or throws `FrameError` or `DecodeError`. After an
+ * error, the connection must be closed.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -22,19 +22,19 @@ export type StreamKind = 'message' | 'msgapp';
 
 export interface FrameEncoder {
   encode(message: Message, frames: FrameWriter): void;
-  /** A sign of life, for a connection on which nothing else is said. */
+  /** Writes a link heartbeat, which keeps an idle connection from timing out. */
   heartbeat(frames: FrameWriter): void;
 }
 
-/** `null` for what a member drops: types of messages that do not travel. */
+/** `message` is `null` for a message type that is not valid between members and is dropped. */
 export type OnFrame = (message: Message | null, bytes: number) => void;
 
 export interface FrameDecoder {
-  /** Hands out what has become complete. Entries' data and contexts are views of `bytes`. */
+  /** Emits every frame that `bytes` completes. Entry data and contexts may alias `bytes`. */
   push(bytes: Buffer): void;
 }
 
-/** etcd: raft's own heartbeats have a sender and a receiver, those of the connection do not. */
+/** As in etcd, a link heartbeat is a heartbeat message without a sender or a recipient. */
 export function isLinkHeartbeat(message: Message): boolean {
   return message.type === 'heartbeat' && message.from === 0n && message.to === 0n;
 }
@@ -42,7 +42,7 @@ export function isLinkHeartbeat(message: Message): boolean {
 const FIELDS_BYTES_MAX = 128;
 const ENTRY_FIELDS_BYTES_MAX = 48;
 
-/** At least what a message takes on a stream, unless it carries a snapshot; cheap to tell. */
+/** A cheap upper bound on a message's encoded size. It does not count snapshot metadata. */
 export function messageBytesMax(message: Message): number {
   let bytes = FIELDS_BYTES_MAX;
   if ('entries' in message) for (const entry of message.entries) bytes += entryBytesMax(entry);
@@ -55,10 +55,10 @@ function entryBytesMax({ data }: Entry): number {
   return data.length + ENTRY_FIELDS_BYTES_MAX;
 }
 
-// Frames on their way to a stream, written one after the other into one buffer, which is at the
-// same time one chunk of an HTTP/1.1 body: a batch of messages is one write to the socket.
+// Collects outgoing frames in one buffer, laid out as one chunk of a chunked HTTP/1.1 body, so that
+// a batch of messages takes one socket write.
 
-/** Eight hex digits and a line's end: a chunk's length may have leading zeros. */
+/** The chunk header: the size as eight hex digits (leading zeros are allowed), then CRLF. */
 const HEAD_BYTES = 10;
 const TAIL_BYTES = 2;
 const CR = 0x0d;
@@ -68,12 +68,12 @@ export class FrameWriter {
   #buffer: Buffer;
   #at = HEAD_BYTES;
 
-  /** `bytes` is what the frames will probably take. */
+  /** `bytes` is the expected size of the frames. The buffer grows if needed. */
   constructor(bytes: number) {
     this.#buffer = Buffer.allocUnsafe(HEAD_BYTES + bytes + TAIL_BYTES);
   }
 
-  /** Bytes of the frames so far. */
+  /** The number of frame bytes written so far. */
   get bytes(): number {
     return this.#at - HEAD_BYTES;
   }
@@ -95,7 +95,7 @@ export class FrameWriter {
     this.#at += bytes.length;
   }
 
-  /** The entry behind its length. */
+  /** Writes a length-prefixed entry. */
   entry(entry: Entry): void {
     const size = entrySize(entry);
     this.u64(size);
@@ -103,7 +103,7 @@ export class FrameWriter {
     this.#at = putEntry(this.#buffer, this.#at, entry);
   }
 
-  /** The whole chunk. The writer must not be used afterwards. */
+  /** Returns the complete chunk. The writer must not be used afterwards. */
   finish(): Buffer {
     this.#reserve(0);
     writeLatin1(this.#buffer, 0, this.bytes.toString(16).padStart(8, '0'));
@@ -123,48 +123,48 @@ export class FrameWriter {
   }
 }
 
-// Received bytes that wait until what they are part of is complete. Each byte is copied at most
-// twice, however many pieces it came in, and nothing is set aside before it has arrived: a length
-// that somebody announces costs no memory. Nor do many tiny pieces cost an object each.
+// Buffers received bytes until a frame is complete. Each byte is copied at most twice, however the
+// input is split. Memory is allocated only for bytes that have arrived, never for a length that the
+// sender announces. Small chunks are coalesced, so they do not each cost an object.
 
-/** Pieces that wait as they are; tiny ones after them are joined. */
-const PIECES_APART = 16;
-const JOINED_BYTES = 16_384;
+/** Once more than this many chunks are queued, further small chunks are coalesced. */
+const COALESCE_AFTER_CHUNKS = 16;
+const COALESCED_BYTES = 16_384;
 
 export class ByteQueue {
-  readonly #pieces: Buffer[] = [];
-  /** Where the first piece goes on. */
+  readonly #chunks: Buffer[] = [];
+  /** The read offset in the first chunk. */
   #at = 0;
   #available = 0;
-  /** Where tiny pieces are joined: the last of `pieces` is a view of its beginning. */
-  #joined: Buffer | null = null;
+  /** The buffer that small chunks are copied into. The last of `#chunks` is a prefix of it. */
+  #coalesced: Buffer | null = null;
 
   get available(): number {
     return this.#available;
   }
 
-  push(piece: Buffer): void {
-    if (piece.length === 0) return;
-    this.#available += piece.length;
-    if (this.#pieces.length <= PIECES_APART || piece.length > JOINED_BYTES / 2) {
-      this.#pieces.push(piece);
-      this.#joined = null;
+  push(chunk: Buffer): void {
+    if (chunk.length === 0) return;
+    this.#available += chunk.length;
+    if (this.#chunks.length <= COALESCE_AFTER_CHUNKS || chunk.length > COALESCED_BYTES / 2) {
+      this.#chunks.push(chunk);
+      this.#coalesced = null;
       return;
     }
-    let length = this.#joined === null ? 0 : (this.#pieces.pop()?.length ?? 0);
-    if (this.#joined === null || length + piece.length > JOINED_BYTES) {
-      if (this.#joined !== null) this.#pieces.push(this.#joined.subarray(0, length));
-      this.#joined = Buffer.allocUnsafe(JOINED_BYTES);
+    let length = this.#coalesced === null ? 0 : (this.#chunks.pop()?.length ?? 0);
+    if (this.#coalesced === null || length + chunk.length > COALESCED_BYTES) {
+      if (this.#coalesced !== null) this.#chunks.push(this.#coalesced.subarray(0, length));
+      this.#coalesced = Buffer.allocUnsafe(COALESCED_BYTES);
       length = 0;
     }
-    this.#joined.set(piece, length);
-    this.#pieces.push(this.#joined.subarray(0, length + piece.length));
+    this.#coalesced.set(chunk, length);
+    this.#chunks.push(this.#coalesced.subarray(0, length + chunk.length));
   }
 
-  /** The next `count` bytes, which must be there: a view of a piece where one holds them all. */
+  /** Consumes `count` bytes, which must be available. Copies only if they span chunks. */
   take(count: number): Buffer {
     assert(count <= this.#available, 'what is taken has arrived');
-    const first = this.#pieces[0];
+    const first = this.#chunks[0];
     if (first !== undefined && first.length - this.#at >= count) {
       const bytes = first.subarray(this.#at, this.#at + count);
       this.#skip(count);
@@ -172,8 +172,8 @@ export class ByteQueue {
     }
     const bytes = Buffer.allocUnsafe(count);
     for (let filled = 0; filled < count; ) {
-      const piece = must(this.#pieces[0], 'bytes that are available are in a piece');
-      const copied = piece.copy(bytes, filled, this.#at, this.#at + count - filled);
+      const chunk = must(this.#chunks[0], 'bytes that are available are in a piece');
+      const copied = chunk.copy(bytes, filled, this.#at, this.#at + count - filled);
       filled += copied;
       this.#skip(copied);
     }
@@ -181,44 +181,44 @@ export class ByteQueue {
   }
 
   u8(): number {
-    const value = must(this.#pieces[0]?.[this.#at], 'what is taken has arrived');
+    const value = must(this.#chunks[0]?.[this.#at], 'what is taken has arrived');
     this.#skip(1);
     return value;
   }
 
-  /** Big-endian; numbers beyond 2^53 come out rounded, and still as larger than any limit. */
+  /** Reads a big-endian integer. Values above 2^53 are rounded, but still exceed any limit. */
   u64(): number {
-    const first = this.#pieces[0];
+    const first = this.#chunks[0];
     if (first === undefined || first.length - this.#at < 8) return u64At(this.take(8), 0);
     const value = u64At(first, this.#at);
     this.#skip(8);
     return value;
   }
 
-  /** Everything that is there, in pieces. */
+  /** Consumes all buffered chunks. */
   takeAll(): Buffer[] {
-    const pieces = this.#pieces.splice(0);
-    const [first] = pieces;
-    if (first !== undefined) pieces[0] = first.subarray(this.#at);
+    const chunks = this.#chunks.splice(0);
+    const [first] = chunks;
+    if (first !== undefined) chunks[0] = first.subarray(this.#at);
     this.#at = 0;
     this.#available = 0;
-    return pieces;
+    return chunks;
   }
 
   #skip(count: number): void {
     this.#available -= count;
     this.#at += count;
-    if (this.#pieces[0] !== undefined && this.#at >= this.#pieces[0].length) {
-      this.#pieces.shift();
+    if (this.#chunks[0] !== undefined && this.#at >= this.#chunks[0].length) {
+      this.#chunks.shift();
       this.#at = 0;
     }
   }
 }
 
-// The message stream: each message behind its length, 8 bytes, big-endian.
+// The message stream: each message is prefixed with its length as 8 big-endian bytes.
 
 const LENGTH_BYTES = 8;
-/** A heartbeat with nothing in it but its type. */
+/** An encoded heartbeat message with only its type set. */
 const HEARTBEAT = Uint8Array.of(0x08, 0x08);
 
 export class MessageEncoder implements FrameEncoder {
@@ -237,7 +237,7 @@ export class MessageEncoder implements FrameEncoder {
 export class MessageDecoder implements FrameDecoder {
   readonly #queue = new ByteQueue();
   readonly #onFrame: OnFrame;
-  /** `null` between two frames. */
+  /** The length of the frame being read, or `null` between frames. */
   #length: number | null = null;
 
   constructor(onFrame: OnFrame) {
@@ -263,26 +263,26 @@ export class MessageDecoder implements FrameDecoder {
 
 const TOO_LONG = 'rafthttp: error limit exceeded';
 
-// The msgapp stream (etcd's version 2 of it): appends, of which most only carry entries, since both
-// ends know after which position and in which term the next ones follow.
+// The msgappv2 stream carries only appends. Most frames hold just entries and a commit index,
+// because both sides track the index and term that the next entries follow.
 //
-// Invariant: encoder and decoder of one connection hold the same position and term after the same
-// frames. A term travels only with a whole message.
+// Invariant: after the same frames, a connection's encoder and decoder hold the same index and
+// term. Only a frame with a full message changes the term.
 
-const SIGN_OF_LIFE = 0;
+const HEARTBEAT_FRAME = 0;
 const ENTRIES = 1;
 const MESSAGE = 2;
 const U64_BYTES = 8;
 
 type Append = Extract<Message, { readonly type: 'app' }>;
 
-/** Where the next entries are expected to follow. */
+/** The term and last index of the previous append on this stream. */
 interface Position {
   term: number;
   index: number;
 }
 
-function follow(position: Position, { term, index, entries }: Append): void {
+function advancePosition(position: Position, { term, index, entries }: Append): void {
   position.term = term;
   position.index = entries.at(-1)?.index ?? index;
 }
@@ -301,11 +301,11 @@ export class AppendEncoder implements FrameEncoder {
     frames.u8(MESSAGE);
     frames.u64(bytes.length);
     frames.raw(bytes);
-    follow(this.#position, message);
+    advancePosition(this.#position, message);
   }
 
   heartbeat(frames: FrameWriter): void {
-    frames.u8(SIGN_OF_LIFE);
+    frames.u8(HEARTBEAT_FRAME);
   }
 
   #entries({ entries, commit }: Append, frames: FrameWriter): void {
@@ -332,15 +332,15 @@ export class AppendDecoder implements FrameDecoder {
   readonly #ends: { readonly from: MemberId; readonly to: MemberId };
   readonly #onFrame: OnFrame;
   readonly #position: Position = { term: 0, index: 0 };
-  /** What comes next, and how many bytes it has. */
+  /** The next part of the frame to read. `#need` is its size in bytes. */
   #part: Part = 'kind';
   #need = 1;
-  // Of the frame that is being read.
+  // State of the frame being read.
   #entries: Entry[] = [];
   #entriesLeft = 0;
   #bytes = 0;
 
-  /** `ends`: who sends on this stream, and who this member is. */
+  /** `ends` holds the stream's sender and recipient, which entry-only frames omit. */
   constructor(ends: { readonly from: MemberId; readonly to: MemberId }, onFrame: OnFrame) {
     this.#ends = ends;
     this.#onFrame = onFrame;
@@ -392,12 +392,12 @@ export class AppendDecoder implements FrameDecoder {
   #begin(kind: number): void {
     if (kind === ENTRIES) this.#expectFixed('count');
     else if (kind === MESSAGE) this.#expectFixed('message-length');
-    else if (kind === SIGN_OF_LIFE) this.#finish(LINK_HEARTBEAT);
+    else if (kind === HEARTBEAT_FRAME) this.#finish(LINK_HEARTBEAT);
     else throw new FrameError(`failed to parse type ${kind} in msgappv2 stream`);
   }
 
   #entry(entry: Entry): void {
-    // A position that does not follow means that the ends no longer agree.
+    // An unexpected index means that the encoder and the decoder are out of sync.
     if (entry.index !== this.#position.index + this.#entries.length + 1) {
       throw new FrameError('entries in msgappv2 stream are not consecutive');
     }
@@ -415,7 +415,7 @@ export class AppendDecoder implements FrameDecoder {
 
   #message(message: Message | null): void {
     if (message?.type !== 'app') throw new FrameError('not an append in msgappv2 stream');
-    follow(this.#position, message);
+    advancePosition(this.#position, message);
     this.#finish(message);
   }
 
@@ -427,11 +427,11 @@ export class AppendDecoder implements FrameDecoder {
   }
 }
 
-const NOBODY = 0n as MemberId;
+const NO_MEMBER = 0n as MemberId;
 const LINK_HEARTBEAT: Message = {
   type: 'heartbeat',
-  from: NOBODY,
-  to: NOBODY,
+  from: NO_MEMBER,
+  to: NO_MEMBER,
   term: 0,
   commit: 0,
   context: new Uint8Array(0),

@@ -1,4 +1,4 @@
-/** What members say of themselves in requests to each other, and how that is judged. */
+/** The HTTP headers that identify a member in peer requests, and their validation. */
 
 import type { IncomingHttpHeaders } from 'node:http';
 import { must } from '../base/assert.ts';
@@ -6,7 +6,7 @@ import { type ClusterId, hexId, type MemberId } from '../base/types.ts';
 import { compareMinor, parseVersion, type Version } from '../base/version.ts';
 import type { PeerContext } from './context.ts';
 
-export type Identity = Pick<
+type Identity = Pick<
   PeerContext,
   'memberId' | 'clusterId' | 'peerUrls' | 'serverVersion' | 'minClusterVersion'
 >;
@@ -21,21 +21,21 @@ export function requestHeaders(self: Identity): Record<string, string> {
   };
 }
 
-/** etcd: who says nothing is of a time when nobody did. */
-const UNSAID = '2.0.0';
+/** The version that etcd assumes for a peer that sends no version header. */
+const DEFAULT_VERSION = '2.0.0';
 
 export const INCOMPATIBLE_VERSION = 'incompatible version';
 export const CLUSTER_ID_MISMATCH = 'cluster ID mismatch';
 export const MEMBER_REMOVED = 'the member has been permanently removed from the cluster';
 
-/** Said with the versions by members that know joint membership changes; only ours do. */
+/** Set on `/version` responses by members that support joint consensus (only etcd-node). */
 export const JOINT_CHANGES_HEADER = 'X-Etcd-Joint-Changes';
-/** Sent with the versions by members of ours that keep the v2 store: the status of that store. */
+/** Set on `/version` responses by etcd-node members with a v2 store. Holds its status. */
 export const V2_STORE_HEADER = 'X-Etcd-V2-Store';
-/** `true` in the stream requests of members that drop a proposal bound to another term. */
+/** Set to `true` on stream requests by members that drop proposals bound to another term. */
 export const PROPOSAL_TERMS_HEADER = 'X-Etcd-Proposal-Terms';
 
-/** A single header; repeated ones are not what etcd sends. */
+/** Returns a header's value, or '' if it is missing. etcd does not send repeated headers. */
 export function headerOf(headers: IncomingHttpHeaders, name: string): string {
   const value = headers[name];
   return (Array.isArray(value) ? value[0] : value) ?? '';
@@ -46,14 +46,14 @@ interface RemoteVersions {
   readonly minCluster: Version;
 }
 
-/** `null` when one of them is no version, for which etcd cuts the connection. */
+/** Returns `null` if either version is malformed. etcd closes the connection in that case. */
 export function remoteVersions(headers: IncomingHttpHeaders): RemoteVersions | null {
-  const server = parseVersion(headerOf(headers, 'x-server-version') || UNSAID);
-  const minCluster = parseVersion(headerOf(headers, 'x-min-cluster-version') || UNSAID);
+  const server = parseVersion(headerOf(headers, 'x-server-version') || DEFAULT_VERSION);
+  const minCluster = parseVersion(headerOf(headers, 'x-min-cluster-version') || DEFAULT_VERSION);
   return server === null || minCluster === null ? null : { server, minCluster };
 }
 
-/** Why these members cannot talk; `null` when they can. Patches do not count. */
+/** Returns why the versions are incompatible, or `null`. Patch versions are ignored. */
 export function versionProblem(
   self: Pick<Identity, 'serverVersion' | 'minClusterVersion'>,
   remote: RemoteVersions,
@@ -68,13 +68,13 @@ export function versionProblem(
 /** The first version that has both kinds of streams. */
 const STREAMS_SINCE: Version = { major: 2, minor: 1, patch: 0 };
 
-/** Whether a member whose answer has these headers serves the streams of today. */
+/** Whether the member that sent these response headers supports both stream types. */
 export function hasStreams(headers: IncomingHttpHeaders): boolean {
-  const version = parseVersion(headerOf(headers, 'x-server-version') || UNSAID);
+  const version = parseVersion(headerOf(headers, 'x-server-version') || DEFAULT_VERSION);
   return version !== null && compareMinor(version, STREAMS_SINCE) >= 0;
 }
 
-/** As Go's ParseUint to base 16; `null`: not an id. */
+/** Parses like Go's `ParseUint` with base 16. Returns `null` for invalid input. */
 export function parseHexId(text: string): MemberId | null {
   if (!/^[0-9a-fA-F]+$/.test(text)) return null;
   const digits = text.replace(/^0+(?=.)/, '');
@@ -85,7 +85,7 @@ export function parseClusterId(text: string): ClusterId | null {
   return parseHexId(text) as bigint | null as ClusterId | null;
 }
 
-/** Whether all of them can be dialled. */
+/** Whether every URL is valid, has a supported scheme and has no path. */
 export function arePeerUrls(urls: readonly string[]): boolean {
   return urls.every((url) => /^(https?|unixs?):\/\/[^/\s]+$/.test(url) && URL.canParse(url));
 }

@@ -4,7 +4,7 @@ import { HeartbeatWatch } from './transport.ts';
 
 const to = (id: number, term = 2) => ({ to: BigInt(id) as MemberId, term });
 
-it('finds a heartbeat late after twice its interval, for each member', () => {
+it('reports a heartbeat as late after twice its interval, per peer', () => {
   const watch = new HeartbeatWatch(100);
   expect(watch.sent(to(2), 1000)).toBe(0);
   expect(watch.sent(to(2), 1200)).toBe(0);
@@ -13,7 +13,7 @@ it('finds a heartbeat late after twice its interval, for each member', () => {
   expect(watch.sent(to(2), 1550)).toBe(0);
 });
 
-it('does not count the time before a term', () => {
+it('ignores the gap between terms', () => {
   const watch = new HeartbeatWatch(100);
   watch.sent(to(2), 1000);
   expect(watch.sent(to(2, 5), 9000)).toBe(0);

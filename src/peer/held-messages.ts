@@ -11,13 +11,13 @@ import type { Message } from '../raft/messages.ts';
 import type { PeerContext } from './context.ts';
 import { messageBytesMax } from './frames.ts';
 
-export type Holdable = Extract<Message, { readonly type: 'app' | 'heartbeat' | 'app-resp' }>;
+type Holdable = Extract<Message, { readonly type: 'app' | 'heartbeat' | 'app-resp' }>;
 
-/** Limit: with more, the cost of a message is small beside the cost of its entries. */
+/** Beyond this size merging gains little, because the entries cost far more than a message. */
 export const HELD_BYTES_MAX = 32 * 1024;
 
 export interface Outlet {
-  /** The message leaves with the next `flush`. */
+  /** Queues the message until the next `flush`. */
   send(message: Message): void;
   flush(): void;
 }
@@ -47,14 +47,14 @@ export class HeldMessages {
     if (this.#bytes > HELD_BYTES_MAX) this.release();
   }
 
-  /** What is held now leaves within `ms`, unless it has a deadline already. */
+  /** Schedules a flush of the held messages in `ms`, unless one is already scheduled. */
   startTimer(ms: number): void {
     if (this.#messages.length === 0 || this.#stopTimer !== null) return;
     const { clock, boundary } = this.#context;
     this.#stopTimer = clock.every(ms, () => boundary.run('peers', () => this.flush()));
   }
 
-  /** Hands the messages to the outlet. */
+  /** Passes the held messages to the outlet without flushing it. */
   release(): void {
     const messages = this.#messages;
     if (messages.length === 0) return;
@@ -71,7 +71,7 @@ export class HeldMessages {
   }
 }
 
-/** `null` when both have to be sent. */
+/** Merges two messages of the same type. Returns `null` if both must be sent. */
 function merge(earlier: Holdable, later: Holdable): Holdable | null {
   if (earlier.term !== later.term) return null;
   if (earlier.type !== 'app' || later.type !== 'app') return later;

@@ -1,13 +1,13 @@
-// Bodies that other members send: what is kept of all of them is bounded and given back.
+// The memory that buffers peer request bodies is bounded and released.
 import type { IncomingMessage } from 'node:http';
 import { PassThrough } from 'node:stream';
 import { afterEach, describe, expect, it } from 'vitest';
 import { limits } from '../base/limits.ts';
-import { postMemory } from '../base/memory-budget.ts';
+import { peerRequestMemory } from '../base/memory-budget.ts';
 import { IncomingBody, TooLongError } from './incoming.ts';
 
 const ticks = { everyTick: () => () => undefined };
-const others = postMemory.share(() => {});
+const others = peerRequestMemory.share(() => {});
 
 afterEach(() => others(0));
 
@@ -16,21 +16,21 @@ function bodyOf(): { stream: PassThrough; body: IncomingBody } {
   return { stream, body: new IncomingBody(stream as unknown as IncomingMessage, ticks) };
 }
 
-describe('a body', () => {
-  it('counts while it is kept, and no longer', async () => {
+describe('a peer request body', () => {
+  it('counts against the memory budget only while buffered', async () => {
     const { stream, body } = bodyOf();
     stream.write('0123456789');
     expect(String(await body.take(4))).toBe('0123');
-    expect(postMemory.bytes).toBe(10);
+    expect(peerRequestMemory.bytes).toBe(10);
     stream.destroy();
-    await expect.poll(() => postMemory.bytes).toBe(0);
+    await expect.poll(() => peerRequestMemory.bytes).toBe(0);
   });
 
-  it('is given up when it stands still and others need the room', async () => {
+  it('is dropped when it stalls and others need the memory', async () => {
     const { stream, body } = bodyOf();
     stream.write('a beginning');
     const whole = body.all(1000);
-    await expect.poll(() => postMemory.bytes).toBe(11);
+    await expect.poll(() => peerRequestMemory.bytes).toBe(11);
     others(limits.peerPostsBytesMax + 1);
     const newcomer = bodyOf();
     newcomer.stream.end('in one piece');
@@ -38,11 +38,11 @@ describe('a body', () => {
     await expect(whole).rejects.toThrow(TooLongError);
   });
 
-  it('that is too long by itself is given up too', async () => {
+  it('is rejected when it alone exceeds the limit', async () => {
     const { stream, body } = bodyOf();
     stream.end('x'.repeat(1001));
     await expect(body.all(1000)).rejects.toThrow(TooLongError);
     stream.destroy();
-    await expect.poll(() => postMemory.bytes).toBe(0);
+    await expect.poll(() => peerRequestMemory.bytes).toBe(0);
   });
 });

@@ -1,89 +1,91 @@
 /**
- * A request of another member, as the peer port reads it piece by piece and answers it. A sender
- * that stops in the middle, without a word, is given up after as long as etcd waits for it.
+ * Reads request bodies on the peer port, and writes responses. A sender that stalls in the middle
+ * of a body is disconnected after etcd's read timeout.
  *
- * Limit: what is kept of all bodies at once, limits.peerPostsBytesMax; streamed parts do not count.
+ * Limit: all buffered bodies share `limits.peerPostsBytesMax`. Streamed bytes do not count.
  */
 
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { postMemory } from '../base/memory-budget.ts';
+import { peerRequestMemory } from '../base/memory-budget.ts';
 import type { Stop } from '../base/ports.ts';
 import { SOCKET_TIMEOUT_MS } from './context.ts';
 import { ByteQueue } from './frames.ts';
 
 export interface Ticks {
-  /** Calls `check` with every tick. */
+  /** Calls `check` on every tick of the transport. */
   everyTick(check: (nowMs: number) => void): Stop;
 }
 
-/** The body is longer than it may be. */
+/** The body exceeds its size limit, or the memory budget that all bodies share. */
 export class TooLongError extends Error {
   override readonly name = 'TooLongError';
 }
 
 export class IncomingBody {
   readonly #request: IncomingMessage;
-  readonly #pieces: AsyncIterator<Buffer>;
+  readonly #chunks: AsyncIterator<Buffer>;
   readonly #queue = new ByteQueue();
   readonly #stop: Stop;
-  readonly #hold: (bytes: number) => void;
-  /** Since when a piece is awaited; `null`: none is. `undefined` until a tick tells the time. */
+  readonly #chargeMemory: (bytes: number) => void;
+  /** When the pending read began: `null` if there is none, `undefined` until the next tick. */
   #waitingSinceMs: number | null | undefined = null;
-  /** What waits here to become whole, as far as it is counted with that of all others. */
-  #keptBytes = 0;
+  /** The bytes that this body has charged to the shared memory budget. */
+  #chargedBytes = 0;
 
   constructor(request: IncomingMessage, ticks: Ticks) {
     this.#request = request;
-    this.#pieces = request[Symbol.asyncIterator]() as AsyncIterator<Buffer>;
+    this.#chunks = request[Symbol.asyncIterator]() as AsyncIterator<Buffer>;
     this.#stop = ticks.everyTick((nowMs) => {
       if (this.#waitingSinceMs === null) return;
       this.#waitingSinceMs ??= nowMs;
       if (nowMs - this.#waitingSinceMs >= SOCKET_TIMEOUT_MS) request.destroy(new Error(TIMEOUT));
     });
-    this.#hold = postMemory.share(() => request.destroy(new TooLongError('too many requests')));
+    this.#chargeMemory = peerRequestMemory.share(() =>
+      request.destroy(new TooLongError('too many requests')),
+    );
     request.once('close', () => {
       this.#stop();
-      this.#hold(0);
+      this.#chargeMemory(0);
     });
   }
 
-  #push(piece: Buffer): void {
-    this.#queue.push(piece);
-    this.#keptBytes += piece.length;
-    if (!this.#request.closed) this.#hold(this.#keptBytes);
+  #push(chunk: Buffer): void {
+    this.#queue.push(chunk);
+    this.#chargedBytes += chunk.length;
+    if (!this.#request.closed) this.#chargeMemory(this.#chargedBytes);
   }
 
-  /** Exactly `count` bytes. Rejects when the body ends before. */
+  /** Reads exactly `count` bytes. Rejects if the body is shorter. */
   async take(count: number): Promise<Buffer> {
     while (this.#queue.available < count) {
-      const piece = await this.#next();
-      // In Go's words: nothing at all, or less than was to come.
-      if (piece === null) throw new Error(this.#queue.available === 0 ? 'EOF' : 'unexpected EOF');
-      this.#push(piece);
+      const chunk = await this.#next();
+      // These are the error messages of Go's `io.ReadFull`.
+      if (chunk === null) throw new Error(this.#queue.available === 0 ? 'EOF' : 'unexpected EOF');
+      this.#push(chunk);
     }
     return this.#queue.take(count);
   }
 
-  /** The whole body. Rejects with `TooLongError` when it has more than `bytesMax`. */
+  /** Reads the whole body. Rejects with `TooLongError` if it exceeds `bytesMax`. */
   async all(bytesMax: number): Promise<Buffer> {
     for (;;) {
-      const piece = await this.#next();
-      if (piece === null) return this.#queue.take(this.#queue.available);
-      this.#push(piece);
+      const chunk = await this.#next();
+      if (chunk === null) return this.#queue.take(this.#queue.available);
+      this.#push(chunk);
       if (this.#queue.available > bytesMax) throw new TooLongError('request body too large');
     }
   }
 
-  /** What was not taken. Throws when the sender breaks off. */
+  /** Streams the unread part of the body. Throws if the sender disconnects or stalls. */
   async *rest(): AsyncGenerator<Uint8Array, void, void> {
     yield* this.#queue.takeAll();
-    for (let piece = await this.#next(); piece !== null; piece = await this.#next()) yield piece;
+    for (let chunk = await this.#next(); chunk !== null; chunk = await this.#next()) yield chunk;
   }
 
   async #next(): Promise<Buffer | null> {
     this.#waitingSinceMs = undefined;
     try {
-      const next = await this.#pieces.next();
+      const next = await this.#chunks.next();
       return next.done === true ? null : next.value;
     } finally {
       this.#waitingSinceMs = null;
@@ -97,22 +99,22 @@ export class IncomingBody {
 
 const TIMEOUT = 'i/o timeout';
 
-// Answers: Go's `http.Error` and the few other forms.
+// Response helpers.
 
 export const JSON_TYPE = 'application/json';
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 
-/** As Go's http.Error: the text and a line's end. */
-export function answerError(response: ServerResponse, status: number, text: string): void {
+/** Sends the text and a newline, like Go's `http.Error`. */
+export function respondError(response: ServerResponse, status: number, text: string): void {
   response.setHeader('X-Content-Type-Options', 'nosniff');
-  answer(response, { status, type: TEXT_TYPE, body: `${text}\n` });
+  respond(response, { status, type: TEXT_TYPE, body: `${text}\n` });
 }
 
-export function answerText(response: ServerResponse, text: string): void {
-  answer(response, { status: 200, type: TEXT_TYPE, body: text });
+export function respondText(response: ServerResponse, text: string): void {
+  respond(response, { status: 200, type: TEXT_TYPE, body: text });
 }
 
-export function answer(
+export function respond(
   response: ServerResponse,
   {
     status,
@@ -126,23 +128,23 @@ export function answer(
   response.writeHead(status).end(body);
 }
 
-/** Answers and closes the connection: what follows on it would not be understood. */
-export function answerLast(response: ServerResponse, status: number, text: string): void {
+/** Sends an error and closes the connection, which may still hold an unread request body. */
+export function respondAndClose(response: ServerResponse, status: number, text: string): void {
   response.setHeader('Connection', 'close');
-  answerError(response, status, text);
+  respondError(response, status, text);
   const { req } = response;
-  // The sender may not have read the answer yet; it sees it before the end.
+  // Close only after the response is written, so that the sender can still read it.
   response.once('finish', () => req.destroy());
 }
 
 export function notFound(response: ServerResponse): void {
-  answerError(response, 404, '404 page not found');
+  respondError(response, 404, '404 page not found');
 }
 
-/** False when the method is another, which is answered. */
+/** Responds with 405 and returns false if the request uses another method. */
 export function allowMethod(response: ServerResponse, method: 'GET' | 'POST'): boolean {
   if (response.req.method === method) return true;
   response.setHeader('Allow', method);
-  answerError(response, 405, 'Method Not Allowed');
+  respondError(response, 405, 'Method Not Allowed');
   return false;
 }

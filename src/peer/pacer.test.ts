@@ -5,7 +5,7 @@ import { bytesFromU64 } from '../base/bytes.ts';
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
 import type { Message } from '../raft/messages.ts';
 import { HELD_BYTES_MAX } from './held-messages.ts';
-import { HOLD_MS, Pacer, PROMPT_MS, RUN_MIN, SPARE_HOLD_MS } from './pacer.ts';
+import { HOLD_MS, Pacer, PROMPT_MS, SPARE_HOLD_MS, STREAK_MIN } from './pacer.ts';
 
 const [SELF, A, B, C, D] = [1n, 2n, 3n, 4n, 5n] as [
   MemberId,
@@ -14,7 +14,7 @@ const [SELF, A, B, C, D] = [1n, 2n, 3n, 4n, 5n] as [
   MemberId,
   MemberId,
 ];
-const RUN = 3 * RUN_MIN;
+const RUN = 3 * STREAK_MIN;
 const SHORT_MS = PROMPT_MS / 16;
 
 /** A leader whose followers respond to what reaches them, in the order of `followers`. */
@@ -79,7 +79,7 @@ function leader({ followers = [A, B], learners = [] as MemberId[], holdsCommits 
     ...{ clock, pacer, stalled, ends, append, propose, commit, put, read, to, appends },
     /** The indexes of the entries that the follower got. */
     log: (id: MemberId) => appends(id).flatMap(({ entries }) => entries.map((e) => e.index)),
-    /** Commit indexes that it got in messages of their own. */
+    /** The commit indexes that the follower got in appends without entries. */
     told: (id: MemberId) => appends(id).flatMap((m) => (m.entries.length === 0 ? m.commit : [])),
     /** The followers that get the next entry at once. */
     prompt(): MemberId[] {
@@ -97,32 +97,32 @@ function acknowledgement(index: number, ends = { from: SELF, to: A, term: 1 }): 
 const upTo = (last: number) => Array.from({ length: last }, (_, i) => i + 1);
 
 describe('a commit index', () => {
-  it('travels with the next entries in a run of puts, and the last one follows soon', async () => {
+  it('is merged into the next append in a burst of puts, and flushed after it', async () => {
     const { clock, told, put } = leader();
     await put(RUN);
-    expect(told(A)).toHaveLength(RUN_MIN);
+    expect(told(A)).toHaveLength(STREAK_MIN);
     await clock.advance(HOLD_MS);
-    expect(told(A).slice(RUN_MIN)).toEqual([RUN]);
+    expect(told(A).slice(STREAK_MIN)).toEqual([RUN]);
     await clock.advance(SPARE_HOLD_MS);
     expect(clock.timerCount).toBe(0);
     await put(1);
     expect(told(A).at(-1)).toBe(RUN + 1);
   });
 
-  it('does not wait after puts that lie apart', async () => {
+  it('is not delayed after infrequent puts', async () => {
     const { told, put } = leader();
     await put(RUN, { apartMs: HOLD_MS });
     expect([told(A), told(B)]).toEqual([upTo(RUN), upTo(RUN)]);
   });
 
-  it('does not wait where time may stand still', async () => {
+  it('is not delayed when pacing is off', async () => {
     const { clock, told, put } = leader({ holdsCommits: false });
     await put(RUN, { apartMs: 0, takesMs: 0 });
     expect([told(A), told(B)]).toEqual([upTo(RUN), upTo(RUN)]);
     expect(clock.timerCount).toBe(0);
   });
 
-  it('does not wait while the follower has a proposal in flight', async () => {
+  it('is not delayed while the follower has a proposal in flight', async () => {
     const { pacer, told, put, prompt, commit } = leader();
     await put(RUN);
     pacer.received({ type: 'prop', from: B, to: SELF, entries: [] });
@@ -133,7 +133,7 @@ describe('a commit index', () => {
     expect(told(B).at(-1)).toBe(RUN + 1);
   });
 
-  it('does not wait when a read at the follower needs it', async () => {
+  it('is not delayed when a follower read needs it', async () => {
     const { pacer, ends, append, told, put, propose } = leader();
     await put(RUN);
     propose();
@@ -142,7 +142,7 @@ describe('a commit index', () => {
     expect(told(B).at(-1)).toBe(RUN + 1);
   });
 
-  it('goes before any other message', async () => {
+  it('is flushed before any other message', async () => {
     const { pacer, ends, to, put } = leader();
     await put(RUN);
     pacer.send([{ type: 'timeout-now', ...ends(B) }]);
@@ -151,7 +151,7 @@ describe('a commit index', () => {
 });
 
 describe('a spare follower', () => {
-  it('gets every entry of a run, in fewer appends that follow each other', async () => {
+  it('gets every entry of a burst, merged into fewer consecutive appends', async () => {
     const { clock, appends, log, put } = leader();
     await put(10 * RUN);
     expect(log(A)).toEqual(upTo(10 * RUN));
@@ -166,7 +166,7 @@ describe('a spare follower', () => {
     expect(appends(B).at(-1)?.commit).toBe(10 * RUN);
   });
 
-  it('gets fewer heartbeats in a run of reads, and the last one', async () => {
+  it('gets fewer heartbeats in a burst of reads, including the last', async () => {
     const { clock, to, read } = leader();
     await read(10 * RUN);
     expect(to(A)).toHaveLength(10 * RUN);
@@ -211,7 +211,7 @@ describe('a spare follower', () => {
     }
   });
 
-  it('stays one after a slow round, but not after a pause', async () => {
+  it('stays spare after a slow round, but not after a pause', async () => {
     for (const [apartMs, quorum] of [
       [PROMPT_MS, [A]],
       [100, [A, B]],
@@ -230,7 +230,7 @@ describe('a spare follower', () => {
     expect(log(B)).toEqual(upTo(RUN + 1));
   });
 
-  it('gets appends of another term or position unmerged', async () => {
+  it('gets non-consecutive appends and those of another term unmerged', async () => {
     for (const change of [{ term: 2 }, { index: 3 }]) {
       const { clock, pacer, append, appends, log, put, propose } = leader();
       await put(RUN);
@@ -242,7 +242,7 @@ describe('a spare follower', () => {
     }
   });
 
-  it('gets what is held when it is removed', async () => {
+  it('gets its held messages when it is removed', async () => {
     const { pacer, log, put, propose } = leader();
     await put(RUN);
     propose();
@@ -251,7 +251,7 @@ describe('a spare follower', () => {
   });
 });
 
-it('delays only an acknowledgement that repeats the previous one', async () => {
+it('delays only duplicate acknowledgements', async () => {
   const { clock, pacer, to } = leader();
   for (const index of [1, 1, 2, 2]) pacer.send([acknowledgement(index)]);
   expect(to(A)).toEqual([1, 2].map((index) => acknowledgement(index)));

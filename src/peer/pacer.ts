@@ -1,16 +1,15 @@
 /**
- * Holds back, for a few milliseconds, the messages that no client waits for, so that they merge.
- * Each message costs a system call and a wake-up on both sides, and entries cost a sync.
+ * Delays messages that no client is waiting for by a few milliseconds, so that they can be merged.
+ * Each message costs a system call and a wake-up on both sides, and entries cost an fsync.
  *
- * - A commit index without entries waits for the next entries while writes follow each other.
- * - While rounds (entries, or heartbeats that confirm reads) follow each other and the fastest
- *   quorum responds promptly, only that quorum gets each round at once. The spare followers get
- *   several rounds in one message. If the quorum stalls, the held messages complete the round.
- * - An acknowledgement that repeats the previous one waits for the next message.
+ * - During back-to-back writes, an append with only a commit index waits for the next entries.
+ * - A round is an append with entries, or a heartbeat that confirms reads. While rounds are
+ *   frequent and a quorum responds quickly, only that quorum gets each round at once. The other
+ *   (spare) followers get merged rounds, which complete the round if the quorum stalls.
+ * - A duplicate acknowledgement waits for the next message.
  *
- * Nothing waits for a follower whose own proposal is in flight, or behind any other message.
- *
- * Safety: to Raft this is a network that delays messages, or loses one that a later one follows.
+ * Nothing is held for a follower whose own proposal is in flight. Any other message releases what
+ * is held. Safety: to Raft, this is a network that delays messages or drops superseded ones.
  */
 
 import type { Index, MemberId } from '../base/types.ts';
@@ -18,18 +17,21 @@ import type { Message } from '../raft/messages.ts';
 import type { PeerContext } from './context.ts';
 import { HeldMessages, type Outlet } from './held-messages.ts';
 
-/** Limit: by so much a follower's watchers may lag during a run of writes. */
+/** How long a commit index may be held, which adds to the watch latency on a follower. */
 export const HOLD_MS = 2;
-/** Limit: the same for a spare follower, and what a stalled quorum adds to one round. */
+/** The hold time for a spare follower. A stalled quorum delays a round by this much. */
 export const SPARE_HOLD_MS = 5;
-/** Rounds that are further apart, or take longer, would hardly merge within `SPARE_HOLD_MS`. */
+/**
+ * A round qualifies if the time since the last one and the quorum's latency are below this. Slower
+ * rounds would rarely merge within `SPARE_HOLD_MS`.
+ */
 export const PROMPT_MS = 2;
-/** How many rounds must qualify before anything is held. */
-export const RUN_MIN = 8;
-/** A round that does not qualify only shortens the run, so a garbage collection does not end it. */
-const RUN_MAX = 4 * RUN_MIN;
-/** A pause that does end it. */
-const RUN_GAP_MS = 10 * HOLD_MS;
+/** The number of qualifying rounds after which the pacer starts to hold appends. */
+export const STREAK_MIN = 8;
+/** Caps the streak of qualifying rounds. A slow round, as in a GC pause, only subtracts one. */
+const STREAK_MAX = 4 * STREAK_MIN;
+/** A gap of this length between two rounds resets the streak. */
+const STREAK_GAP_MS = 10 * HOLD_MS;
 
 type Context = Pick<PeerContext, 'clock' | 'boundary' | 'holdsCommits'>;
 type Append = Extract<Message, { readonly type: 'app' }>;
@@ -41,17 +43,17 @@ class Lane {
   readonly held: HeldMessages;
   isVoter = false;
   isSpare = false;
-  /** The round whose response is being timed, and when it was due to leave. */
+  /** The round whose response is being timed. `timedSinceMs` is when the pacer got it. */
   timed: Round | null = null;
   timedSinceMs = 0;
   latencyMs = Number.POSITIVE_INFINITY;
-  /** When the first commit index without entries came since the last entries. */
+  /** When the first commit-only append since the last entries reached the pacer. */
   commitSinceMs: number | null = null;
-  /** How often in a row entries followed it within `HOLD_MS`. */
-  writeRun = 0;
-  /** It forwarded a proposal, which the next entries contain. */
+  /** How many times in a row entries followed a commit-only append within `HOLD_MS`. */
+  writeStreak = 0;
+  /** The follower has forwarded a proposal, which the next entries should contain. */
   hasProposed = false;
-  /** A client of the follower waits until it learns that this index is committed. */
+  /** A client of the follower is blocked until the follower learns this index is committed. */
   awaitedIndex: Index = 0;
   /** The highest commit index that was sent or is held. */
   commit: Index = 0;
@@ -76,7 +78,7 @@ export class Pacer {
   readonly #context: Context;
   readonly #lanes = new Map<MemberId, Lane>();
   #roundMs = Number.NEGATIVE_INFINITY;
-  #roundRun = 0;
+  #roundStreak = 0;
 
   constructor(context: Context) {
     this.#context = context;
@@ -95,7 +97,7 @@ export class Pacer {
     this.#lanes.delete(id);
   }
 
-  /** Sends or holds the messages to peers, and ignores the others. */
+  /** Sends or holds each message. Ignores messages whose recipient is not a known peer. */
   send(messages: readonly Message[]): void {
     const { clock, holdsCommits } = this.#context;
     const nowMs = clock.monotonic();
@@ -119,7 +121,7 @@ export class Pacer {
     lane.latencyMs = this.#context.clock.monotonic() - lane.timedSinceMs;
   }
 
-  /** With the leader, half of the other voters, rounded up, are a quorum. */
+  /** Marks followers that a quorum does not need. It needs half the other voters, rounded up. */
   #chooseSpares(nowMs: number): void {
     let voters = 0;
     const prompt: Lane[] = [];
@@ -131,25 +133,26 @@ export class Pacer {
     const gapMs = nowMs - this.#roundMs;
     const qualifies = gapMs < PROMPT_MS && prompt.length >= needed;
     this.#roundMs = nowMs;
-    if (qualifies) this.#roundRun = Math.min(this.#roundRun + 1, RUN_MAX);
-    else this.#roundRun = gapMs < RUN_GAP_MS ? Math.max(0, this.#roundRun - 1) : 0;
+    if (qualifies) this.#roundStreak = Math.min(this.#roundStreak + 1, STREAK_MAX);
+    else this.#roundStreak = gapMs < STREAK_GAP_MS ? Math.max(0, this.#roundStreak - 1) : 0;
     if (prompt.length > needed) prompt.sort(byPreference).length = needed;
     for (const lane of this.#lanes.values()) {
-      lane.isSpare = qualifies && this.#roundRun >= RUN_MIN && !prompt.includes(lane);
+      lane.isSpare = qualifies && this.#roundStreak >= STREAK_MIN && !prompt.includes(lane);
     }
   }
 
   #route(lane: Lane, message: Message, nowMs: number): void {
-    if (isRound(message)) time(lane, message, nowMs);
+    if (isRound(message)) startTiming(lane, message, nowMs);
     if (message.type === 'read-index-resp')
       lane.awaitedIndex = Math.max(lane.awaitedIndex, message.index);
     if (message.type === 'app') this.#routeAppend(lane, message, nowMs);
     else if (message.type === 'app-resp' && !message.reject) {
       const { acknowledged } = lane;
-      const isRepeat = acknowledged?.index === message.index && acknowledged.term === message.term;
+      const isDuplicate =
+        acknowledged?.index === message.index && acknowledged.term === message.term;
       lane.acknowledged = message;
       lane.held.add(message);
-      if (!isRepeat || !this.#context.holdsCommits) lane.held.release();
+      if (!isDuplicate || !this.#context.holdsCommits) lane.held.release();
     } else if (isRound(message) && lane.isSpare && !lane.isAwaited) lane.held.add(message);
     else {
       lane.held.release();
@@ -169,13 +172,17 @@ export class Pacer {
       if (lane.hasProposed) lane.awaitedIndex = last.index;
       lane.hasProposed = false;
       if (lane.commitSinceMs !== null) {
-        lane.writeRun = nowMs - lane.commitSinceMs < HOLD_MS ? lane.writeRun + 1 : 0;
+        lane.writeStreak = nowMs - lane.commitSinceMs < HOLD_MS ? lane.writeStreak + 1 : 0;
       }
       lane.commitSinceMs = null;
     }
     if (isAwaited || (last !== undefined && !lane.isSpare)) lane.held.release();
-    else if (last === undefined && !lane.isSpare && !(holdsCommits && lane.writeRun >= RUN_MIN)) {
-      // The client whose write it was gets its response first.
+    else if (
+      last === undefined &&
+      !lane.isSpare &&
+      !(holdsCommits && lane.writeStreak >= STREAK_MIN)
+    ) {
+      // Defer the flush, so that the writing client gets its response first.
       clock.defer(() => boundary.run('peers', () => lane.held.flush()));
     }
   }
@@ -186,8 +193,8 @@ function isRound(message: Message): message is Round {
   return message.type === 'heartbeat' && message.context.length > 0;
 }
 
-/** A round that was lost, or merged into a later one, may never get a response of its own. */
-function time(lane: Lane, round: Round, nowMs: number): void {
+/** Starts timing a round. Gives up on an overdue one, which may have been lost or merged. */
+function startTiming(lane: Lane, round: Round, nowMs: number): void {
   if (lane.timed !== null) {
     if (nowMs - lane.timedSinceMs < PROMPT_MS) return;
     lane.latencyMs = Number.POSITIVE_INFINITY;
@@ -205,7 +212,7 @@ function respondsTo(round: Round, response: Message): boolean {
   );
 }
 
-/** A follower that has to get the round anyway comes first. A quorum that works is kept. */
+/** Prefers followers that need the round anyway, then the current quorum, then low latency. */
 function byPreference(a: Lane, b: Lane): number {
   return +b.isAwaited - +a.isAwaited || +a.isSpare - +b.isSpare || a.latencyMs - b.latencyMs;
 }

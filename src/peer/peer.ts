@@ -1,6 +1,6 @@
 /**
- * Another member as the transport sees it: its streams in both directions, the requests that stand
- * in for them, and the probes. A `Remote` is a member of which only its URLs are known.
+ * The transport's state for one other member: streams in both directions, the pipeline that is used
+ * while there is no stream, and the prober. A `Remote` has only a pipeline.
  */
 
 import type { ServerResponse } from 'node:http';
@@ -17,7 +17,7 @@ import {
   SOCKET_TIMEOUT_MS,
   UrlPicker,
 } from './context.ts';
-import { type Answer, exchange, reasonOf } from './exchange.ts';
+import { exchange, type PeerResponse, reasonOf } from './exchange.ts';
 import { messageBytesMax, type StreamKind } from './frames.ts';
 import {
   CLUSTER_ID_MISMATCH,
@@ -27,7 +27,7 @@ import {
   requestHeaders,
 } from './headers.ts';
 import { Prober } from './prober.ts';
-import { postSnapshot, type Sending } from './snapshot-sender.ts';
+import { postSnapshot, type SnapshotSendOptions } from './snapshot-sender.ts';
 import { StreamReader } from './stream-reader.ts';
 import { StreamWriter } from './stream-writer.ts';
 
@@ -63,7 +63,7 @@ export class Peer {
     this.#prober = new Prober(context, id, urls);
   }
 
-  /** A stream ends with the process that opened it. A post could reach another program. */
+  /** False without a stream: a stream is tied to one process, but a POST may reach another. */
   get checksProposalTerms(): boolean {
     return this.#writers.message.checksProposalTerms;
   }
@@ -89,8 +89,8 @@ export class Peer {
   }
 
   /**
-   * The message leaves with the next `flush`. Appends have a stream of their own; without streams
-   * everything is posted.
+   * Queues the message on a stream until the next `flush`. Appends prefer the msgapp stream.
+   * Without a suitable stream, the message goes through the pipeline.
    */
   send(message: Message): void {
     const { message: messages, msgapp } = this.#writers;
@@ -109,10 +109,10 @@ export class Peer {
     });
   }
 
-  /** True when the member has taken the state. Rejects only for a bug. */
+  /** Resolves with true if the peer accepted the snapshot. Rejects only on a bug. */
   async sendSnapshot(
     message: SnapMessage,
-    sending: Pick<Sending, 'image' | 'ticks' | 'signal'>,
+    sending: Pick<SnapshotSendOptions, 'image' | 'ticks' | 'signal'>,
   ): Promise<boolean> {
     const { clock, log, observer, unreachable } = this.#context;
     const { bytes } = sending.image;
@@ -127,8 +127,8 @@ export class Peer {
     observer.snapshotSendStarted(this.id);
     let reason: string | null;
     try {
-      const answer = await postSnapshot({ ...sending, context: this.#context, url, message });
-      reason = postProblem(this.#context, { to: this.id, url: `${url}/raft/snapshot`, answer });
+      const response = await postSnapshot({ ...sending, context: this.#context, url, message });
+      reason = postProblem(this.#context, { to: this.id, url: `${url}/raft/snapshot`, response });
     } catch (error) {
       reason = reasonOf(error);
     }
@@ -148,8 +148,8 @@ export class Peer {
   }
 
   /**
-   * An open stream has its own timeouts, and activates the peer only when it connects. If a failed
-   * post overruled it, the peer would stay inactive for as long as the stream works.
+   * A failed POST does not deactivate a peer with an open stream, which has its own timeouts. A
+   * stream activates the peer only on connecting, so the peer would stay inactive while it works.
    */
   #postFailed(failure: Failure): void {
     if (!this.#writers.message.isAttached) this.status.deactivate(failure);
@@ -166,22 +166,22 @@ export class Peer {
     this.#prober.tick(nowMs);
   }
 
-  /** It was removed: nothing of it is heard any more. `close` follows. */
-  ignore(): void {
+  /** Stops reading from and probing a removed member. Sending works until `close`. */
+  stopReceiving(): void {
     for (const reader of this.#readers) reader.close();
     this.#prober.close();
   }
 
   close(): void {
     this.#closing.abort();
-    this.ignore();
+    this.stopReceiving();
     this.#writers.message.close();
     this.#writers.msgapp.close();
     this.#pipeline.close();
   }
 }
 
-/** Somebody who wrote to us before we heard that it is a member: posts are all it gets. */
+/** A sender that is not yet in this member's membership. It is reached only by pipeline. */
 export class Remote {
   readonly #context: PeerContext;
   readonly #id: MemberId;
@@ -210,14 +210,14 @@ export class Remote {
   }
 }
 
-// The way out to a member that has not dialled us: each message in a request of its own. etcd: four
-// of them at once, and a short queue, since this is only for the time until the streams stand.
+// Sends each message in its own POST to a peer that has not opened a stream. As in etcd, four
+// requests run at once. The queue is short, since it is needed only until the streams connect.
 
 const SOURCE = 'pipeline';
 
 type PostStatus = Pick<PeerStatus, 'activate' | 'deactivate'>;
 
-export class Pipeline {
+class Pipeline {
   readonly #context: PeerContext;
   readonly #peer: MemberId;
   readonly #picker: UrlPicker;
@@ -237,13 +237,13 @@ export class Pipeline {
     this.#status = peer.status;
   }
 
-  /** False when there is no room: the message is not taken. */
+  /** Returns false, and drops the message, if the queue is full. */
   enqueue(message: Message): boolean {
     if (this.#queue.length >= limits.peerPipelineQueueMax) return false;
     if (this.#queuedBytes >= limits.peerPipelineQueueBytesMax) return false;
     this.#queue.push(message);
     this.#queuedBytes += messageBytesMax(message);
-    this.#work();
+    this.#drainQueue();
     return true;
   }
 
@@ -253,7 +253,7 @@ export class Pipeline {
     this.#closing.abort();
   }
 
-  #work(): void {
+  #drainQueue(): void {
     while (this.#posts < limits.peerPipelinePostsMax && !this.#closing.signal.aborted) {
       const message = this.#queue.shift();
       if (message === undefined) return;
@@ -261,7 +261,7 @@ export class Pipeline {
       this.#posts++;
       const done = (): void => {
         this.#posts--;
-        this.#work();
+        this.#drainQueue();
       };
       this.#context.boundary.run('peers', () => this.#post(message).finally(done));
     }
@@ -273,7 +273,7 @@ export class Pipeline {
     const body = encodeMessage(message);
     let reason: string | null;
     try {
-      const answer = await exchange(this.#context, {
+      const response = await exchange(this.#context, {
         url,
         method: 'POST',
         path: '/raft',
@@ -281,10 +281,10 @@ export class Pipeline {
         connection: 'kept',
         body,
         timeoutMs: dialTimeoutMs + SOCKET_TIMEOUT_MS,
-        answerBytesMax: limits.peerRefusalBytesMax,
+        responseBytesMax: limits.peerErrorBodyBytesMax,
         signal: this.#closing.signal,
       });
-      reason = postProblem(this.#context, { to: this.#peer, url: `${url}/raft`, answer });
+      reason = postProblem(this.#context, { to: this.#peer, url: `${url}/raft`, response });
     } catch (error) {
       reason = reasonOf(error);
     }
@@ -301,17 +301,21 @@ export class Pipeline {
   }
 }
 
-// What another member's answer to a posted message or snapshot means.
+// Interprets the response to a posted message or snapshot.
 
-/** Why it was not taken; `null`: it was. Reports that this member was removed. */
+/** Returns why the peer rejected the request, or `null`. Calls `removed` on status 403. */
 function postProblem(
   context: Pick<PeerContext, 'log' | 'clusterId' | 'removed'>,
-  { to, url, answer }: { readonly to: MemberId; readonly url: string; readonly answer: Answer },
+  {
+    to,
+    url,
+    response,
+  }: { readonly to: MemberId; readonly url: string; readonly response: PeerResponse },
 ): string | null {
   const { log, clusterId, removed } = context;
-  const body = answer.body.toString();
+  const body = response.body.toString();
   const remote = hexId(to);
-  switch (answer.status) {
+  switch (response.status) {
     case 204:
       return null;
     case 403:
@@ -325,7 +329,7 @@ function postProblem(
         case CLUSTER_ID_MISMATCH:
           log.error('request sent was ignored due to cluster ID mismatch', {
             'remote-peer-id': remote,
-            'remote-peer-cluster-id': headerOf(answer.headers, 'x-etcd-cluster-id'),
+            'remote-peer-cluster-id': headerOf(response.headers, 'x-etcd-cluster-id'),
             'local-member-cluster-id': hexId(clusterId),
           });
           return CLUSTER_ID_MISMATCH;
@@ -333,6 +337,6 @@ function postProblem(
           return `unhandled error ${JSON.stringify(body)} when precondition failed`;
       }
     default:
-      return `unexpected http status ${answer.status} while posting to "${url}"`;
+      return `unexpected http status ${response.status} while posting to "${url}"`;
   }
 }

@@ -12,13 +12,13 @@ import { goDuration } from '../go-forms/duration.ts';
 import { type PeerContext, SOCKET_TIMEOUT_MS, UrlPicker } from './context.ts';
 import { exchange, reasonOf } from './exchange.ts';
 
-/** Below the time after which the dialer closes an idle connection. */
+/** Shorter than the dialer's idle timeout, so that probes reuse their connection. */
 const PROBE_MS = 3000;
 const NEW_CONNECTION_MS = 300_000;
 const REPORT_MS = 30_000;
-const REPORT_TROUBLE_MS = 5000;
+const REPORT_UNHEALTHY_MS = 5000;
 const CLOCK_DRIFT_MS_MAX = 1000;
-/** Weight of a new round trip in the smoothed one. */
+/** The weight of a new sample in the smoothed round-trip time. */
 const ALPHA = 0.125;
 
 /** etcd has a prober for each of these, and dashboards and log filters expect both. */
@@ -30,13 +30,13 @@ export class Prober {
   readonly #picker: UrlPicker;
   readonly #closing = new AbortController();
   #probedMs: number;
-  /** From then on each probe opens a connection, until one succeeds. */
+  /** From this time on, each probe opens a new connection until one succeeds. */
   #connectDueMs: number;
   #reportDueMs: number;
-  #isAsking = false;
+  #isProbing = false;
   #isHealthy = false;
   #error: string | undefined;
-  /** Smoothed; 0 before the first answer. */
+  /** The smoothed round-trip time; 0 before the first response. */
   #roundTripMs = 0;
   #clockDriftMs = 0;
 
@@ -46,16 +46,16 @@ export class Prober {
     this.#picker = new UrlPicker(urls);
     this.#probedMs = context.clock.monotonic();
     this.#connectDueMs = this.#probedMs + NEW_CONNECTION_MS;
-    this.#reportDueMs = this.#probedMs + REPORT_TROUBLE_MS;
+    this.#reportDueMs = this.#probedMs + REPORT_UNHEALTHY_MS;
   }
 
   tick(nowMs: number): void {
     if (nowMs >= this.#reportDueMs) for (const name of ROUND_TRIPPERS) this.#report(name, nowMs);
-    if (this.#isAsking || nowMs - this.#probedMs < PROBE_MS) return;
+    if (this.#isProbing || nowMs - this.#probedMs < PROBE_MS) return;
     this.#probedMs = nowMs;
-    this.#isAsking = true;
+    this.#isProbing = true;
     const done = (): void => {
-      this.#isAsking = false;
+      this.#isProbing = false;
     };
     this.#context.boundary.run('peers', () => this.#probe().finally(done));
   }
@@ -78,7 +78,7 @@ export class Prober {
         connection,
         body: NO_BODY,
         timeoutMs: dialTimeoutMs + SOCKET_TIMEOUT_MS,
-        answerBytesMax: limits.peerRefusalBytesMax,
+        responseBytesMax: limits.peerErrorBodyBytesMax,
         signal: this.#closing.signal,
       });
       if (status !== 200) throw new Error(`got unexpected HTTP status code ${status} from ${url}`);
@@ -112,13 +112,13 @@ export class Prober {
       log.warn('prober found high clock drift', { ...names, ...drift, ...trip });
     }
     observer.roundTrip(this.#peer, this.#roundTripMs / 1000);
-    this.#reportDueMs = nowMs + (this.#isHealthy ? REPORT_MS : REPORT_TROUBLE_MS);
+    this.#reportDueMs = nowMs + (this.#isHealthy ? REPORT_MS : REPORT_UNHEALTHY_MS);
   }
 }
 
 const NO_BODY = new Uint8Array(0);
 
-/** Milliseconds since the epoch. Throws for an answer that is none. */
+/** Returns the peer's Unix time in milliseconds. Throws for a malformed or unhealthy response. */
 function remoteTime(text: string): number {
   const health = JSON.parse(text) as { readonly OK?: unknown; readonly Now?: unknown } | null;
   const now = typeof health?.Now === 'string' ? Date.parse(health.Now) : Number.NaN;

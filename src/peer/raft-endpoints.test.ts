@@ -1,4 +1,4 @@
-// What a member answers under /raft, row by row. Statuses and texts are etcd's.
+// Tests the HTTP endpoints under /raft. Status codes and messages match etcd's.
 import { request as httpRequest, type IncomingHttpHeaders } from 'node:http';
 import { connect } from 'node:net';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
@@ -39,7 +39,7 @@ beforeAll(async () => {
       states.push({ message, bytes: Buffer.concat(pieces) });
     },
   });
-  // Nobody listens there: only what is asked of this member matters.
+  // Nothing listens at that URL. These tests only send requests to this member.
   const members = [{ id: PEER, peerUrls: ['http://127.0.0.1:9'] }];
   node.transport.setMembers(members, new Set([GONE]));
 });
@@ -59,7 +59,7 @@ const HEADERS: Readonly<Record<string, string>> = {
   'X-Raft-To': SELF.toString(16),
 };
 
-/** Rejects when the connection is cut without an answer. Only the head of an endless one. */
+/** Rejects if the connection closes without a response. Reads only the headers of a stream. */
 function ask({ method = 'GET', path, headers = {}, body }: Asked): Promise<Answered> {
   const all = { ...HEADERS, ...headers };
   const sent = Object.fromEntries(Object.entries(all).filter(([, value]) => value !== undefined));
@@ -112,7 +112,7 @@ const CHECKS: readonly (readonly [string, Asked['headers'], number, string])[] =
 describe('a stream', () => {
   const stream = `/raft/stream/message/${PEER.toString(16)}`;
 
-  it.each(['message', 'msgapp'])('of kind %s begins at once and does not end', async (kind) => {
+  it.each(['message', 'msgapp'])('of type %s opens immediately and stays open', async (kind) => {
     const { status, headers } = await ask({ path: `/raft/stream/${kind}/b2` });
     expect(status).toBe(200);
     expect(headers).toMatchObject({
@@ -122,19 +122,19 @@ describe('a stream', () => {
     });
   });
 
-  it('may be asked for by any 3.x that this one reaches', async () => {
+  it('accepts any compatible 3.x peer version', async () => {
     const later = { 'X-Server-Version': '9.9.9', 'X-Min-Cluster-Version': '3.7.0' };
     expect((await ask({ path: stream, headers: later })).status).toBe(200);
     const early = { 'X-Server-Version': '3.0.0', 'X-Min-Cluster-Version': undefined };
     expect((await ask({ path: stream, headers: early })).status).toBe(200);
   });
 
-  it('is only to be got', async () => {
+  it('allows only GET', async () => {
     const { status, headers, text } = await ask({ method: 'POST', path: stream });
     expect([status, headers['allow'], text]).toEqual([405, 'GET', 'Method Not Allowed\n']);
   });
 
-  it.each(CHECKS)('is refused for %s', async (_, headers, status, text) => {
+  it.each(CHECKS)('is rejected for %s', async (_, headers, status, text) => {
     const answered = await ask({ path: stream, headers: headers ?? {} });
     expect([answered.status, answered.text]).toEqual([status, text]);
     expect(answered.headers).toMatchObject({
@@ -156,12 +156,12 @@ describe('a stream', () => {
     ['to another', stream, { 'X-Raft-To': 'a2' }, 412, 'to field mismatch\n'],
     ['to this one, padded', stream, { 'X-Raft-To': '00a1' }, 412, 'to field mismatch\n'],
     ['to nobody', stream, { 'X-Raft-To': undefined }, 412, 'to field mismatch\n'],
-  ])('%s is refused', async (_, path, headers, status, text) => {
+  ])('%s is rejected', async (_, path, headers, status, text) => {
     const answered = await ask({ path, headers: headers ?? {} });
     expect([answered.status, answered.text]).toEqual([status, text]);
   });
 
-  it('is refused by the first check that fails', async () => {
+  it('is rejected by the first check that fails', async () => {
     const all = { 'X-Server-Version': '2.0.0', 'X-Etcd-Cluster-ID': '1', 'X-Raft-To': '1' };
     const ask2 = async (headers: Asked['headers'], path: string) =>
       (await ask({ path, headers: headers ?? {} })).text;
@@ -180,18 +180,18 @@ describe('a stream', () => {
     ['a version that is none', { 'X-Server-Version': 'new' }, stream],
     ['a lowest version that is none', { 'X-Min-Cluster-Version': '3' }, stream],
     ['a stranger with URLs that are none', { 'X-PeerURLs': 'nowhere' }, '/raft/stream/message/d4'],
-  ])('is cut for %s', async (_, headers, path) => {
+  ])('is disconnected for %s', async (_, headers, path) => {
     await expect(ask({ path, headers: headers ?? {} })).rejects.toThrow(/hang up|ECONNRESET/);
   });
 
-  it('of a stranger makes its URLs known', async () => {
+  it('from an unknown member registers it as a remote', async () => {
     const path = `/raft/stream/message/${STRANGER.toString(16)}`;
     await ask({ path, headers: { 'X-PeerURLs': 'http://127.0.0.1:9,http://127.0.0.1:10' } });
     const added = node.lines.filter(({ msg }) => msg === 'added new remote peer');
     expect(added.map(({ fields }) => fields['remote-peer-id'])).toContain('d4');
   });
 
-  it('of strangers without end does not fill the memory', async () => {
+  it('from unknown members registers a bounded number of remotes', async () => {
     for (let id = 0x1000; id < 0x1000 + limits.peerRemotesMax + 10; id++) {
       const path = `/raft/stream/message/${id.toString(16)}`;
       await ask({ path, headers: { 'X-PeerURLs': 'http://127.0.0.1:9' } });
@@ -205,18 +205,18 @@ describe('a posted message', () => {
   const post = (over: Partial<Asked> = {}): Promise<Answered> =>
     ask({ method: 'POST', path: '/raft', body: encodeMessage(message), ...over });
 
-  it('reaches this member', async () => {
+  it('is delivered', async () => {
     const { status, text, headers } = await post();
     expect([status, text, headers['x-etcd-cluster-id']]).toEqual([204, '', CLUSTER.toString(16)]);
     expect(node.received).toEqual([message]);
   });
 
-  it('is only to be posted', async () => {
+  it('allows only POST', async () => {
     const { status, headers, text } = await ask({ path: '/raft' });
     expect([status, headers['allow'], text]).toEqual([405, 'POST', 'Method Not Allowed\n']);
   });
 
-  it.each(CHECKS)('is refused for %s', async (_, headers, status, text) => {
+  it.each(CHECKS)('is rejected for %s', async (_, headers, status, text) => {
     const answered = await post({ headers: headers ?? {} });
     expect([answered.status, answered.text]).toEqual([status, text]);
     expect(node.received).toEqual([]);
@@ -225,7 +225,7 @@ describe('a posted message', () => {
   it.each<[string, Message]>([
     ['of a removed member', { ...message, from: GONE }],
     ['to another member', { ...message, to: PEER }],
-  ])('%s is refused, and the connection cut', async (_, other) => {
+  ])('%s is rejected, and the connection closed', async (_, other) => {
     const { status, text, headers } = await post({ body: encodeMessage(other) });
     expect([status, text]).toEqual([500, 'error processing raft message\n']);
     expect(headers['connection']).toBe('close');
@@ -235,23 +235,23 @@ describe('a posted message', () => {
   it.each([
     ['no protobuf', Buffer.from('0aff', 'hex')],
     ['half of one', encodeMessage(message).subarray(0, 9)],
-  ])('that is %s is refused', async (_, body) => {
+  ])('that is %s is rejected', async (_, body) => {
     const { status, text } = await post({ body });
     expect([status, text]).toEqual([400, 'error unmarshalling raft message\n']);
   });
 
-  it('of a type that does not travel is passed over', async () => {
+  it('of a local-only type is ignored', async () => {
     expect((await post({ body: Buffer.from('0800', 'hex') })).status).toBe(204);
     expect(node.received).toEqual([]);
   });
 
-  it('may not bring a snapshot: that comes with its database', async () => {
+  it('is dropped if it is a snapshot message without a database', async () => {
     expect((await post({ body: encodeMessage(snapshotMessage(5)) })).status).toBe(204);
     expect(node.received).toEqual([]);
     expect(states).toEqual([]);
   });
 
-  it('that breaks off changes nothing', async () => {
+  it('is not delivered if truncated', async () => {
     const socket = connect(node.port, '127.0.0.1');
     const head = Object.entries(HEADERS).map(([name, value]) => `${name}: ${value}\r\n`);
     socket.write(`POST /raft HTTP/1.1\r\nHost: x\r\nContent-Length: 30\r\n${head.join('')}\r\nabc`);
@@ -291,18 +291,18 @@ describe('a posted snapshot', () => {
     return ask({ method: 'POST', path: '/raft/snapshot', body, ...over });
   };
 
-  it('reaches this member, message and database', async () => {
+  it('is delivered with its message and database', async () => {
     expect(await post()).toMatchObject({ status: 204, text: '' });
-    // Compared in one piece: a look at each of 300 000 bytes takes seconds.
+    // `Buffer.equals`, because `toEqual` takes seconds for 300 000 bytes.
     expect(states).toEqual([{ message: snapshotMessage(12), bytes: expect.any(Buffer) }]);
     expect(states[0]?.bytes.equals(database)).toBe(true);
   });
 
-  it('is only to be posted', async () => {
+  it('allows only POST', async () => {
     expect((await ask({ path: '/raft/snapshot' })).status).toBe(405);
   });
 
-  it.each(CHECKS)('is refused for %s', async (_, headers, status, text) => {
+  it.each(CHECKS)('is rejected for %s', async (_, headers, status, text) => {
     const answered = await post({ headers: headers ?? {}, body: framed(snapshotMessage(12)) });
     expect([answered.status, answered.text]).toEqual([status, text]);
     expect(states).toEqual([]);
@@ -335,15 +335,15 @@ describe('a posted snapshot', () => {
       500,
       'failed to save KV snapshot (cannot process message to mismatch member)\n',
     ],
-  ])('is refused for %s', async (_, body, status, text) => {
+  ])('is rejected for %s', async (_, body, status, text) => {
     const answered = await post({ body });
     expect([answered.status, answered.text]).toEqual([status, text]);
     expect(states).toEqual([]);
   });
 });
 
-describe('everything else', () => {
-  it('a probe tells the time', async () => {
+describe('other paths', () => {
+  it('/raft/probing returns the current time', async () => {
     const { status, text, headers } = await ask({ path: '/raft/probing' });
     expect([status, headers['content-type']]).toEqual([200, 'text/plain; charset=utf-8']);
     const { OK, Now } = JSON.parse(text) as { OK: boolean; Now: string };
@@ -353,7 +353,7 @@ describe('everything else', () => {
   });
 
   it.each(['/raft/', '/raft/stream', '/raft/snapshot/x', '/raft/probing/x', '/raftx', '/'])(
-    '%s is not there',
+    '%s responds with 404',
     async (path) => {
       expect(await ask({ path })).toMatchObject({ status: 404, text: '404 page not found\n' });
     },

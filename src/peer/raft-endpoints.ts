@@ -1,7 +1,6 @@
 /**
- * What other members ask of this one's transport, everything under `/raft`: streams, posted
- * messages, snapshots and probes. Checks, their order and their texts are etcd's, because the
- * callers compare them.
+ * HTTP handlers under `/raft`: streams, posted messages, snapshots and probes. The checks, their
+ * order and their error messages match etcd's, because peers compare the messages.
  */
 
 import type { IncomingMessage, ServerResponse } from 'node:http';
@@ -24,11 +23,11 @@ import {
 } from './headers.ts';
 import {
   allowMethod,
-  answerError,
-  answerLast,
-  answerText,
   IncomingBody,
   notFound,
+  respondAndClose,
+  respondError,
+  respondText,
 } from './incoming.ts';
 import type { Transport } from './transport.ts';
 
@@ -37,7 +36,7 @@ const STREAM_PATHS: ReadonlyMap<string, StreamKind> = new Map([
   ['/raft/stream/msgapp', 'msgapp'],
 ]);
 
-/** `path`: of the URL, without its query. Rejects only for a bug. */
+/** `path` is the URL path without the query. Rejects only on a bug. */
 export async function serveRaft(
   transport: Transport,
   path: string,
@@ -49,7 +48,7 @@ export async function serveRaft(
   if (path === '/raft/snapshot') return serveSnapshot(transport, request, response);
   if (path === '/raft/probing') {
     const now = new Date(transport.context.clock.now()).toISOString();
-    return answerText(response, `{"OK":true,"Now":"${now}"}\n`);
+    return respondText(response, `{"OK":true,"Now":"${now}"}\n`);
   }
   notFound(response);
 }
@@ -67,30 +66,30 @@ function serveStream(
   if (!isCompatible(transport, request, response)) return;
   const slash = path.lastIndexOf('/');
   const kind = STREAM_PATHS.get(path.slice(0, slash));
-  if (kind === undefined) return answerError(response, 404, 'invalid path');
+  if (kind === undefined) return respondError(response, 404, 'invalid path');
   const from = parseHexId(path.slice(slash + 1));
-  if (from === null) return answerError(response, 404, 'invalid from');
+  if (from === null) return respondError(response, 404, 'invalid from');
   const fields = { 'local-member-id': hexId(memberId), 'remote-peer-id-from': hexId(from) };
   if (transport.isRemoved(from)) {
     log.warn('rejected stream from remote peer because it was removed', fields);
-    return answerError(response, 410, 'removed member');
+    return respondError(response, 410, 'removed member');
   }
   if (!transport.isPeer(from)) {
     const urls = headerOf(request.headers, 'x-peerurls');
-    if (urls !== '' && !addRemote(transport, hexId(from), urls)) return cut(request);
+    if (urls !== '' && !addRemote(transport, hexId(from), urls)) return disconnect(request);
     log.warn('failed to find remote peer in cluster', {
       ...fields,
       'cluster-id': hexId(clusterId),
     });
-    return answerError(response, 404, 'error sender not found');
+    return respondError(response, 404, 'error sender not found');
   }
   const to = headerOf(request.headers, 'x-raft-to');
   if (to !== hexId(memberId)) {
     log.warn('ignored streaming request; ID mismatch', { ...fields, 'remote-peer-id-header': to });
-    return answerError(response, 412, 'to field mismatch');
+    return respondError(response, 412, 'to field mismatch');
   }
-  // Somebody who has sent another request before this one is not a member.
-  if (response.socket === null) return cut(request);
+  // A pipelined HTTP request has no socket yet. Members never pipeline HTTP requests.
+  if (response.socket === null) return disconnect(request);
   response.writeHead(200);
   response.flushHeaders();
   transport.attach(from, kind, response, response.socket);
@@ -105,13 +104,13 @@ async function servePost(
   if (!allowMethod(response, 'POST')) return;
   response.setHeader('X-Etcd-Cluster-ID', hexId(clusterId));
   if (!isCompatible(transport, request, response)) return;
-  if (!addRemoteFrom(transport, request)) return cut(request);
+  if (!addRemoteFrom(transport, request)) return disconnect(request);
   const address = sourceAddress(request);
   const local = { 'local-member-id': hexId(memberId) };
   const refuse = (msg: string, error: string, text: string): void => {
     log.warn(msg, { ...local, error });
     observer.receiveFailed(address);
-    answerLast(response, 400, text);
+    respondAndClose(response, 400, text);
   };
   let bytes: Buffer;
   try {
@@ -123,11 +122,11 @@ async function servePost(
     const message = decodeMessage(bytes);
     if (message !== null) {
       observer.received(message.from, bytes.length);
-      const problem = transport.problemOf(message);
+      const problem = transport.rejectionReason(message);
       if (problem !== null) {
         log.warn('failed to process Raft message', { ...local, error: problem });
-        // etcd cuts the connection too.
-        return answerLast(response, 500, 'error processing raft message');
+        // etcd also closes the connection.
+        return respondAndClose(response, 500, 'error processing raft message');
       }
       deliver(message);
     }
@@ -150,13 +149,13 @@ async function serveSnapshot(
   if (!allowMethod(response, 'POST')) return refused();
   response.setHeader('X-Etcd-Cluster-ID', hexId(clusterId));
   if (!isCompatible(transport, request, response)) return refused();
-  if (!addRemoteFrom(transport, request)) return cut(request);
+  if (!addRemoteFrom(transport, request)) return disconnect(request);
   const problem = await receiveSnapshot(transport, request);
   if (problem === null) response.writeHead(204).end();
-  else answerLast(response, problem.status, problem.text);
+  else respondAndClose(response, problem.status, problem.text);
 }
 
-/** False when it is not, which is answered. */
+/** Checks the sender's versions and cluster ID. Rejects the request if it returns false. */
 function isCompatible(
   { context }: Transport,
   request: IncomingMessage,
@@ -165,8 +164,8 @@ function isCompatible(
   const { memberId, clusterId, log } = context;
   const remote = remoteVersions(request.headers);
   if (remote === null) {
-    // etcd's handler panics there.
-    cut(request);
+    // etcd's handler panics on a malformed version, which closes the connection.
+    disconnect(request);
     return false;
   }
   const fields = {
@@ -184,17 +183,17 @@ function isCompatible(
   const problem = versionProblem(context, remote);
   if (problem !== null) {
     log.warn('failed version compatibility check', { ...fields, error: problem });
-    answerError(response, 412, INCOMPATIBLE_VERSION);
+    respondError(response, 412, INCOMPATIBLE_VERSION);
     return false;
   }
   const cluster = headerOf(request.headers, 'x-etcd-cluster-id');
   if (cluster === hexId(clusterId)) return true;
   log.warn('request cluster ID mismatch', { ...fields, 'remote-peer-cluster-id': cluster });
-  answerError(response, 412, CLUSTER_ID_MISMATCH);
+  respondError(response, 412, CLUSTER_ID_MISMATCH);
   return false;
 }
 
-/** False when the sender names URLs that are none: etcd's handler panics there. */
+/** Adds the sender as a remote. Returns false for invalid URLs, where etcd's handler panics. */
 function addRemoteFrom(transport: Transport, request: IncomingMessage): boolean {
   const from = headerOf(request.headers, 'x-server-from');
   const urls = headerOf(request.headers, 'x-peerurls');
@@ -210,12 +209,11 @@ function addRemote(transport: Transport, from: string, text: string): boolean {
   return true;
 }
 
-function cut(request: IncomingMessage): void {
+function disconnect(request: IncomingMessage): void {
   request.socket.destroy();
 }
 
-// A whole state arrives: the message that announces it, and behind it, to the end of the request,
-// the bytes of the database.
+// A snapshot request's body is a length-prefixed Raft message, followed by the database.
 
 interface SnapshotProblem {
   readonly status: 400 | 500;
@@ -225,7 +223,7 @@ interface SnapshotProblem {
 const LENGTH_BYTES = 8;
 const TWO_32 = 0x1_0000_0000;
 
-/** `null`: Raft has had the message. */
+/** Resolves with `null` once the snapshot is accepted, or with the error to respond with. */
 async function receiveSnapshot(
   transport: Transport,
   request: IncomingMessage,
@@ -254,7 +252,7 @@ async function receiveSnapshot(
     return { status: 400, text: 'wrong raft message type' };
   }
   observer.received(message.from, bytes);
-  const done = transport.snapshotBegins(message.term, () => cut(request));
+  const done = transport.registerIncomingSnapshot(message.term, () => disconnect(request));
   return receiveDatabase(transport, message, { body, bytes }).finally(done);
 }
 
@@ -278,16 +276,16 @@ async function receiveDatabase(
   });
   let received = 0;
   async function* counted(): AsyncGenerator<Uint8Array, void, void> {
-    for await (const piece of body.rest()) {
-      received += piece.length;
-      observer.received(from, piece.length);
-      yield piece;
+    for await (const chunk of body.rest()) {
+      received += chunk.length;
+      observer.received(from, chunk.length);
+      yield chunk;
     }
   }
   const seconds = (): number => (clock.monotonic() - startMs) / 1000;
   try {
     const { events } = transport;
-    const refusal = transport.problemOf(message);
+    const refusal = transport.rejectionReason(message);
     if (events === null) throw new Error('the member is not ready');
     if (refusal !== null) throw new Error(refusal);
     await events.snapshot(message, counted());

@@ -5,7 +5,7 @@ import { type ResponseHead, ResponseParser } from './response-parser.ts';
 
 const CHUNKED = 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n';
 
-function parse(text: string, pieceBytes = text.length, closes = false) {
+function parse(text: string, chunkBytes = text.length, closes = false) {
   const seen = { heads: [] as ResponseHead[], body: '', ends: 0 };
   const parser = new ResponseParser({
     head: (head) => seen.heads.push(head),
@@ -15,8 +15,8 @@ function parse(text: string, pieceBytes = text.length, closes = false) {
     end: () => seen.ends++,
   });
   const bytes = Buffer.from(text, 'latin1');
-  for (let at = 0; at < bytes.length; at += pieceBytes) {
-    parser.push(bytes.subarray(at, at + pieceBytes));
+  for (let at = 0; at < bytes.length; at += chunkBytes) {
+    parser.push(bytes.subarray(at, at + chunkBytes));
   }
   if (closes) parser.close();
   return seen;
@@ -49,7 +49,7 @@ it.each([
   `${CHUNKED}3\r\nab`,
   `${CHUNKED}1\r\na\r\n`,
   'HTTP/1.1 410 Gone\r\nContent-Length: 3\r\n\r\nab',
-])('does not take the truncated %j for complete', (text) => {
+])('does not treat the truncated %j as complete', (text) => {
   expect(parse(text, text.length, true).ends).toBe(0);
 });
 
@@ -69,7 +69,7 @@ it.each([
   }
 });
 
-it('limits the head', () => {
+it('limits the header size', () => {
   const text = `HTTP/1.1 200 OK\r\nX: ${'x'.repeat(maxHeaderSize)}\r\n\r\n`;
   for (const bytes of [1000, text.length]) expect(() => parse(text, bytes)).toThrow('too long');
 });

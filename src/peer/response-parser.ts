@@ -10,13 +10,13 @@ import { FrameError } from './frames.ts';
 
 export interface ResponseHead {
   readonly status: number;
-  /** By lowercase name; the first of repeated ones. */
+  /** Keyed by lowercase name. A repeated header keeps its first value. */
   readonly headers: Readonly<Record<string, string>>;
 }
 
 export interface ResponseEvents {
   head(head: ResponseHead): void;
-  /** A view of the pushed bytes. */
+  /** `bytes` aliases the buffer that was passed to `push`. */
   body(bytes: Buffer): void;
   end(): void;
 }
@@ -25,7 +25,7 @@ const CR = 0x0d;
 const LF = 0x0a;
 const SEMICOLON = 0x3b;
 const HEAD_END = '\r\n\r\n';
-/** Limit: hex digits of a chunk's size, so that it is a safe integer. */
+/** Limits the hex digits of a chunk size, so that the size is a safe integer. */
 const SIZE_DIGITS_MAX = 13;
 const MALFORMED_CHUNK = 'malformed chunked encoding';
 
@@ -37,7 +37,7 @@ export class ResponseParser {
   #head = '';
   #isChunked = false;
   #digits = 0;
-  /** Of the chunk or the body; infinite for a body that ends with its connection. */
+  /** Bytes left in the chunk or body. Infinite if the body lasts until the connection closes. */
   #bytesLeft = 0;
 
   constructor(events: ResponseEvents) {
@@ -53,7 +53,7 @@ export class ResponseParser {
     }
   }
 
-  /** The peer has closed the connection. */
+  /** Called when the peer has closed the connection. */
   close(): void {
     if (this.#part === 'data' && this.#bytesLeft === Number.POSITIVE_INFINITY) this.#end();
   }
@@ -109,7 +109,7 @@ export class ResponseParser {
       case 'size-lf':
         this.#expect(byte, LF, 'data');
         this.#digits = 0;
-        // Nothing follows on this connection, so trailers are not read.
+        // The connection is not reused after the last chunk, so trailers are not read.
         if (this.#bytesLeft === 0) this.#end();
         return;
       case 'data-cr':
@@ -154,7 +154,7 @@ function parseHead(text: string): ResponseHead {
   return { status: Number(status), headers };
 }
 
-/** -1 for a byte that is none. */
+/** Returns -1 if the byte is not a hex digit. */
 function hexDigit(byte: number): number {
   if (byte >= 0x30 && byte <= 0x39) return byte - 0x30;
   const lower = byte | 0x20;

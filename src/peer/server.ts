@@ -1,7 +1,7 @@
 /**
- * The peer port: an HTTP server, and what it answers beside Raft, which members ask each other
- * before they join, and followers the leader. Statuses and texts are etcd's, because the callers
- * tell errors apart by them. Its connections come from whoever listens.
+ * The HTTP server of the peer port, and its non-Raft endpoints, which serve joining members and
+ * requests forwarded to the leader. Status codes and messages match etcd's, because callers
+ * identify errors by them. The server does not listen: the frontend passes it connections.
  */
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
@@ -27,19 +27,19 @@ import { reasonOf } from './exchange.ts';
 import { CLUSTER_ID_MISMATCH, headerOf, JOINT_CHANGES_HEADER, V2_STORE_HEADER } from './headers.ts';
 import {
   allowMethod,
-  answer,
-  answerError,
-  answerLast,
   IncomingBody,
   JSON_TYPE,
   notFound,
+  respond,
+  respondAndClose,
+  respondError,
   type Ticks,
   TooLongError,
 } from './incoming.ts';
 import { serveRaft } from './raft-endpoints.ts';
 import type { Transport } from './transport.ts';
 
-/** Longer than etcd's members keep a connection on which nothing is said. */
+/** Longer than etcd members keep an idle connection open. */
 const KEEP_ALIVE_MS = 10_000;
 
 /** Without `api`, only Raft traffic is served. */
@@ -48,7 +48,7 @@ export function createPeerServer(transport: Transport, api: PeerApi | null): Ser
   const server = createServer(
     {
       keepAliveTimeout: KEEP_ALIVE_MS,
-      // Streams last, and a state takes as long as it takes; both have deadlines of their own.
+      // Streams and snapshots have no maximum duration. Both have their own stall timeouts.
       requestTimeout: 0,
       headersTimeout: limits.httpHeadersTimeoutMs,
       maxHeaderSize: limits.httpHeaderBytesMax,
@@ -59,12 +59,12 @@ export function createPeerServer(transport: Transport, api: PeerApi | null): Ser
       const serve = (): Promise<void> | void => {
         if (path === '/raft' || path.startsWith('/raft/'))
           return serveRaft(transport, path, request, response);
-        if (api === null) return answerLast(response, 503, 'member is repairing its storage');
+        if (api === null) return respondAndClose(response, 503, 'member is repairing its storage');
         return serveApi({ transport, api }, path, request, response);
       };
       boundary.call('peers', serve, ({ message }) => {
         if (response.headersSent) response.destroy();
-        else answerLast(response, 500, message);
+        else respondAndClose(response, 500, message);
       });
     },
   );
@@ -73,23 +73,23 @@ export function createPeerServer(transport: Transport, api: PeerApi | null): Ser
   return server;
 }
 
-/** What the member answers: values and texts. Refusals are errors of the catalogue. */
+/** The member's implementation of the non-Raft endpoints. Failures are `EtcdError`s. */
 export interface PeerApi {
   readonly clusterId: ClusterId;
-  /** etcd's JSON list of all members, with the newline that Go ends it with. */
+  /** Returns the member list in etcd's JSON format, including Go's trailing newline. */
   members(): string;
-  /** The text of `/version`. */
+  /** Returns the response body of `/version`. */
   version(): string;
   /** The value of `V2_STORE_HEADER`. */
   v2Store?(): string;
   /**
-   * The list of members afterwards. Rejects with `memberNotFound`, `memberNotLearner`,
-   * `learnerNotReady`, or anything else that a promotion may end with.
+   * Promotes a learner and returns the new member list as JSON. Rejects with `memberNotFound`,
+   * `memberNotLearner`, `learnerNotReady`, or any other error of a promotion.
    */
   promote(id: MemberId, token: string | null): Promise<string>;
-  /** The granted TTL. Rejects as `leaseTimeToLive` does. */
+  /** Renews the lease and returns its granted TTL. Rejects as `leaseTimeToLive` does. */
   leaseKeepAlive(id: LeaseId): Promise<number>;
-  /** Rejects with `leaseNotFound`, `notPrimaryLessor`, `timeoutWaitAppliedIndex`. */
+  /** Rejects with `leaseNotFound`, `notPrimaryLessor` or `timeoutWaitAppliedIndex`. */
   leaseTimeToLive(id: LeaseId, keys: boolean): Promise<LeaseTimes>;
   /** Rejects with `compacted` or `futureRev`. */
   hashKv(revision: Revision): Promise<HashKVResponse>;
@@ -125,7 +125,7 @@ const ENDPOINTS: ReadonlyMap<string, Serve> = new Map<string, Serve>([
 ]);
 const PROMOTE_PREFIX = '/members/promote/';
 
-/** `path`: of the URL, without its query. Rejects only for a bug. */
+/** `path` is the URL path without the query. Rejects only on a bug. */
 async function serveApi(
   deps: ApiDeps,
   path: string,
@@ -142,18 +142,18 @@ async function serveApi(
 
 function serveMembers({ api }: ApiDeps, _request: IncomingMessage, response: ServerResponse): void {
   if (!allowMethod(response, 'GET')) return;
-  tellCluster(api, response);
-  answer(response, { status: 200, type: JSON_TYPE, body: api.members() });
+  setClusterIdHeader(api, response);
+  respond(response, { status: 200, type: JSON_TYPE, body: api.members() });
 }
 
 function serveVersion({ api }: ApiDeps, _request: IncomingMessage, response: ServerResponse): void {
   if (!allowMethod(response, 'GET')) return;
   response.setHeader(JOINT_CHANGES_HEADER, 'true');
   if (api.v2Store !== undefined) response.setHeader(V2_STORE_HEADER, api.v2Store());
-  answer(response, { status: 200, type: JSON_TYPE, body: api.version() });
+  respond(response, { status: 200, type: JSON_TYPE, body: api.version() });
 }
 
-// etcd: these reach a caller as texts of other packages than those that clients see.
+// etcd sends peers the messages of its internal errors, which differ from those that clients get.
 const NOT_FOUND_TEXT = 'membership: ID not found';
 const NOT_LEARNER_TEXT = 'membership: can only promote a learner member';
 const LEASE_NOT_FOUND_TEXT = 'lease not found';
@@ -165,26 +165,26 @@ async function servePromote(
   response: ServerResponse,
 ): Promise<void> {
   if (!allowMethod(response, 'POST')) return;
-  tellCluster(api, response);
+  setClusterIdHeader(api, response);
   const id = parseDecimalId(text);
-  if (id === null) return answerError(response, 404, `member ${text} not found in cluster`);
+  if (id === null) return respondError(response, 404, `member ${text} not found in cluster`);
   const token = headerOf(response.req.headers, 'authorization');
   let members: string;
   try {
     members = await api.promote(id, token === '' ? null : token);
   } catch (error) {
-    const { message } = expected(error);
+    const { message } = asEtcdError(error);
     transport.context.log.warn('failed to promote a member', {
       'member-id': hexId(id),
       error: message,
     });
-    if (error === errors.memberNotFound) return answerError(response, 404, NOT_FOUND_TEXT);
-    if (error === errors.memberNotLearner) return answerError(response, 412, NOT_LEARNER_TEXT);
-    if (error === errors.learnerNotReady) return answerError(response, 412, message);
+    if (error === errors.memberNotFound) return respondError(response, 404, NOT_FOUND_TEXT);
+    if (error === errors.memberNotLearner) return respondError(response, 412, NOT_LEARNER_TEXT);
+    if (error === errors.learnerNotReady) return respondError(response, 412, message);
     const body = '{"message":"Internal Server Error"}';
-    return answer(response, { status: 500, type: JSON_TYPE, body });
+    return respond(response, { status: 500, type: JSON_TYPE, body });
   }
-  answer(response, { status: 200, type: JSON_TYPE, body: members });
+  respond(response, { status: 200, type: JSON_TYPE, body: members });
 }
 
 async function serveKeepAlive(
@@ -192,14 +192,14 @@ async function serveKeepAlive(
   request: IncomingMessage,
   response: ServerResponse,
 ): Promise<void> {
-  const asked = await readLeaseRequest(deps, request, response, decodeLeaseKeepAliveRequest);
-  if (asked === null) return;
+  const parsed = await readLeaseRequest(deps, request, response, decodeLeaseKeepAliveRequest);
+  if (parsed === null) return;
   try {
-    const ttl = await deps.api.leaseKeepAlive(asked.id);
-    const body = encode(encodeLeaseKeepAliveResponse, { header: null, id: asked.id, ttl });
-    answer(response, { status: 200, type: PROTOBUF_TYPE, body });
+    const ttl = await deps.api.leaseKeepAlive(parsed.id);
+    const body = encode(encodeLeaseKeepAliveResponse, { header: null, id: parsed.id, ttl });
+    respond(response, { status: 200, type: PROTOBUF_TYPE, body });
   } catch (error) {
-    answerLeaseError(response, expected(error), 400);
+    respondLeaseError(response, asEtcdError(error), 400);
   }
 }
 
@@ -208,10 +208,10 @@ async function serveTimeToLive(
   request: IncomingMessage,
   response: ServerResponse,
 ): Promise<void> {
-  const asked = await readLeaseRequest(deps, request, response, decodeLeaseInternalRequest);
-  if (asked === null) return;
-  const { leaseTimeToLiveRequest } = asked;
-  // etcd's handler panics there.
+  const parsed = await readLeaseRequest(deps, request, response, decodeLeaseInternalRequest);
+  if (parsed === null) return;
+  const { leaseTimeToLiveRequest } = parsed;
+  // etcd's handler panics on a missing request, which closes the connection.
   if (leaseTimeToLiveRequest === null) return void request.socket.destroy();
   const { id, keys } = leaseTimeToLiveRequest;
   try {
@@ -219,9 +219,9 @@ async function serveTimeToLive(
     const body = encode(encodeLeaseInternalResponse, {
       leaseTimeToLiveResponse: { ...times, header: EMPTY_HEADER, id },
     });
-    answer(response, { status: 200, type: PROTOBUF_TYPE, body });
+    respond(response, { status: 200, type: PROTOBUF_TYPE, body });
   } catch (error) {
-    answerLeaseError(response, expected(error), 500);
+    respondLeaseError(response, asEtcdError(error), 500);
   }
 }
 
@@ -233,7 +233,7 @@ const EMPTY_HEADER = {
 };
 const PROTOBUF_TYPE = 'application/protobuf';
 
-/** `null`: the request was refused. */
+/** Returns `null` if the request is invalid, after sending the error response. */
 async function readLeaseRequest<T>(
   { transport }: ApiDeps,
   request: IncomingMessage,
@@ -241,7 +241,7 @@ async function readLeaseRequest<T>(
   decoder: (r: Reader) => T,
 ): Promise<T | null> {
   if (request.method !== 'POST') {
-    answerError(response, 405, 'Method Not Allowed');
+    respondError(response, 405, 'Method Not Allowed');
     return null;
   }
   try {
@@ -249,24 +249,24 @@ async function readLeaseRequest<T>(
     return decode(decoder, body);
   } catch (error) {
     reasonOf(error);
-    if (error instanceof TooLongError) answerLast(response, 413, error.message);
+    if (error instanceof TooLongError) respondAndClose(response, 413, error.message);
     else if (error instanceof DecodeError) {
-      answerError(response, 400, 'error unmarshalling request');
-    } else answerLast(response, 400, 'error reading body');
+      respondError(response, 400, 'error unmarshalling request');
+    } else respondAndClose(response, 400, 'error reading body');
     return null;
   }
 }
 
-function answerLeaseError(
+function respondLeaseError(
   response: ServerResponse,
   error: EtcdError,
   otherStatus: 400 | 500,
 ): void {
-  if (error === errors.leaseNotFound) return answerError(response, 404, LEASE_NOT_FOUND_TEXT);
+  if (error === errors.leaseNotFound) return respondError(response, 404, LEASE_NOT_FOUND_TEXT);
   if (error === errors.timeoutWaitAppliedIndex) {
-    return answerError(response, 408, NOT_CAUGHT_UP_TEXT);
+    return respondError(response, 408, NOT_CAUGHT_UP_TEXT);
   }
-  answerError(response, otherStatus, error.message);
+  respondError(response, otherStatus, error.message);
 }
 
 async function serveHashKv(
@@ -278,46 +278,46 @@ async function serveHashKv(
   if (!allowMethod(response, 'GET')) return;
   const cluster = headerOf(request.headers, 'x-etcd-cluster-id');
   if (cluster !== '' && cluster !== hexId(api.clusterId)) {
-    return answerError(response, 412, CLUSTER_ID_MISMATCH);
+    return respondError(response, 412, CLUSTER_ID_MISMATCH);
   }
   let body: Buffer;
   try {
     body = await new IncomingBody(request, transport).all(limits.peerRequestBytesMax);
   } catch (error) {
     reasonOf(error);
-    return answerLast(response, 400, 'error reading body');
+    return respondAndClose(response, 400, 'error reading body');
   }
   const revision = revisionOf(body.toString());
   if (revision === null) {
     log.warn('failed to unmarshal request');
-    return answerError(response, 400, 'error unmarshalling request');
+    return respondError(response, 400, 'error unmarshalling request');
   }
   try {
     const hashed = await api.hashKv(revision);
-    tellCluster(api, response);
-    answer(response, { status: 200, type: JSON_TYPE, body: hashText(hashed) });
+    setClusterIdHeader(api, response);
+    respond(response, { status: 200, type: JSON_TYPE, body: hashText(hashed) });
   } catch (error) {
-    const { message } = expected(error);
+    const { message } = asEtcdError(error);
     log.warn('failed to get hashKV', { 'requested-revision': revision, error: message });
-    answerError(response, 400, message.replace(/^etcdserver: /, ''));
+    respondError(response, 400, message.replace(/^etcdserver: /, ''));
   }
 }
 
-/** `null` for what Go would not read as a request. */
+/** Parses the revision of a HashKV request. Returns `null` if the request is malformed. */
 function revisionOf(text: string): number | null {
-  let asked: unknown;
+  let parsed: unknown;
   try {
-    asked = JSON.parse(text);
+    parsed = JSON.parse(text);
   } catch {
     return null;
   }
-  if (asked === null) return 0;
-  if (typeof asked !== 'object' || Array.isArray(asked)) return null;
-  const revision: unknown = 'revision' in asked ? asked.revision : 0;
+  if (parsed === null) return 0;
+  if (typeof parsed !== 'object' || Array.isArray(parsed)) return null;
+  const revision: unknown = 'revision' in parsed ? parsed.revision : 0;
   return Number.isInteger(revision) ? (revision as number) : null;
 }
 
-/** As Go prints the message: what is zero is left out. */
+/** Encodes the response as Go's JSON encoder does, which omits zero values. */
 function hashText({ header, hash, compactRevision, hashRevision }: HashKVResponse): string {
   const parts = [`"header":{"revision":${header?.revision ?? 0}}`];
   if (hash !== 0) parts.push(`"hash":${hash}`);
@@ -332,26 +332,26 @@ async function serveDowngradeEnabled(
   response: ServerResponse,
 ): Promise<void> {
   if (!allowMethod(response, 'GET')) return;
-  tellCluster(api, response);
+  setClusterIdHeader(api, response);
   try {
     const isEnabled = await api.downgradeEnabled();
-    answer(response, { status: 200, type: 'text/plain', body: String(isEnabled) });
+    respond(response, { status: 200, type: 'text/plain', body: String(isEnabled) });
   } catch (error) {
-    answerError(response, 500, `failed linearized read: ${expected(error).message}`);
+    respondError(response, 500, `failed linearized read: ${asEtcdError(error).message}`);
   }
 }
 
-function tellCluster({ clusterId }: PeerApi, response: ServerResponse): void {
+function setClusterIdHeader({ clusterId }: PeerApi, response: ServerResponse): void {
   response.setHeader('X-Etcd-Cluster-ID', hexId(clusterId));
 }
 
-/** Anything else is a bug. */
-function expected(error: unknown): EtcdError {
+/** Returns an `EtcdError`, and rethrows any other error, which indicates a bug. */
+function asEtcdError(error: unknown): EtcdError {
   if (error instanceof EtcdError) return error;
   throw error;
 }
 
-/** As Go's ParseUint to base 10. */
+/** Parses like Go's `ParseUint` with base 10. Returns `null` for invalid input. */
 function parseDecimalId(text: string): MemberId | null {
   if (!/^\d+$/.test(text)) return null;
   const id = BigInt(text);

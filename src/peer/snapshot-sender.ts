@@ -1,38 +1,36 @@
 /**
- * A whole state on its way to another member: one request whose body is the message that announces
- * it and behind it the bytes of the database, as fast as the other end takes them and not faster
- * than the limit.
+ * Sends a snapshot to a peer in one request, whose body is the Raft message followed by the
+ * database. The transfer respects backpressure and a rate limit.
  *
- * It ends in a bounded time: when the other end takes nothing for long, when it does not say
- * whether it has the state, or when it is called off.
+ * It fails if the peer stops reading or does not respond in time, or if the signal is aborted.
  */
 
 import type { ClientRequest, IncomingMessage } from 'node:http';
 import { writeU64BE } from '../base/bytes.ts';
 import { limits } from '../base/limits.ts';
-import type { StateImage, Stop } from '../base/ports.ts';
+import type { SnapshotImage, Stop } from '../base/ports.ts';
 import { encodeMessage } from '../codec/raftpb.ts';
 import type { SnapMessage } from '../raft/peers.ts';
 import type { PeerContext } from './context.ts';
-import type { Answer } from './exchange.ts';
+import type { PeerResponse } from './exchange.ts';
 import { requestHeaders } from './headers.ts';
 import type { Ticks } from './incoming.ts';
 
 const LENGTH_BYTES = 8;
 const RATE_MS = 1000;
 
-export interface Sending {
+export interface SnapshotSendOptions {
   readonly context: PeerContext;
   readonly ticks: Ticks;
   readonly url: string;
   readonly message: SnapMessage;
-  readonly image: StateImage;
+  readonly image: SnapshotImage;
   readonly signal: AbortSignal;
 }
 
-/** The other end's answer. Rejects when there is none, or the image cannot be read. */
-export async function postSnapshot(sending: Sending): Promise<Answer> {
-  const post = new SnapshotPost(sending);
+/** Resolves with the peer's response. Rejects if none arrives or the image cannot be read. */
+export async function postSnapshot(options: SnapshotSendOptions): Promise<PeerResponse> {
+  const post = new SnapshotPost(options);
   try {
     return await post.run();
   } finally {
@@ -41,25 +39,25 @@ export async function postSnapshot(sending: Sending): Promise<Answer> {
 }
 
 class SnapshotPost {
-  readonly #sending: Sending;
+  readonly #options: SnapshotSendOptions;
   readonly #request: ClientRequest;
   readonly #stopTicks: Stop;
-  readonly #answer: Promise<Answer>;
+  readonly #response: Promise<PeerResponse>;
   #fail: (error: Error) => void = () => {};
   #failure: Error | null = null;
-  #isAnswered = false;
-  /** Of the other end, there must be something until then. */
+  #hasResponse = false;
+  /** The transfer times out unless the peer reads more data or responds by this time. */
   #deadlineMs: number;
-  /** Bytes that may still be sent, refilled as time passes. */
+  /** The rate limiter's token bucket, in bytes. */
   #budget: number = limits.peerSnapshotBytesPerSecondMax;
   #refilledMs: number;
-  /** Wakes whoever waits for room, time or the end. */
+  /** Wakes `#write` when the socket drains, the budget is refilled or the request finishes. */
   #wake: () => void = () => {};
 
-  constructor(sending: Sending) {
-    const { context, ticks, url, signal } = sending;
+  constructor(options: SnapshotSendOptions) {
+    const { context, ticks, url, signal } = options;
     const now = context.clock.monotonic();
-    this.#sending = sending;
+    this.#options = options;
     this.#deadlineMs = now + limits.peerSnapshotStallMsMax;
     this.#refilledMs = now;
     this.#request = context.dialer.open({
@@ -69,7 +67,7 @@ class SnapshotPost {
       headers: { ...requestHeaders(context), 'Content-Type': 'application/octet-stream' },
       connection: 'own',
     });
-    this.#answer = new Promise((resolve, reject) => {
+    this.#response = new Promise((resolve, reject) => {
       this.#fail = (error) => {
         this.#failure ??= error;
         this.#request.destroy();
@@ -79,18 +77,18 @@ class SnapshotPost {
       this.#request.on('response', (response) => {
         collect(
           response,
-          (answer) => {
-            // A refusal comes before everything was sent: the rest is of no use.
-            this.#isAnswered = true;
-            resolve(answer);
+          (result) => {
+            // A rejection can arrive before the whole body is sent. Sending then stops.
+            this.#hasResponse = true;
+            resolve(result);
             this.#wake();
           },
           this.#fail,
         );
       });
     });
-    // Whoever reads the image hears of it first; `run` passes it on.
-    this.#answer.catch(() => {});
+    // Avoids an unhandled rejection while `run` is still writing. `run` reports the error.
+    this.#response.catch(() => {});
     this.#request.on('error', this.#fail);
     this.#request.on('close', () => this.#fail(new Error('connection closed')));
     this.#request.on('drain', () => {
@@ -102,24 +100,24 @@ class SnapshotPost {
     if (signal.aborted) this.#abort();
   }
 
-  async run(): Promise<Answer> {
-    const { message, image, context } = this.#sending;
+  async run(): Promise<PeerResponse> {
+    const { message, image, context } = this.#options;
     const head = encodeMessage(message);
     const length = Buffer.allocUnsafe(LENGTH_BYTES);
     writeU64BE(length, 0, head.length);
     await this.#write(Buffer.concat([length, head]));
     for await (const bytes of image.read()) {
-      if (this.#isAnswered) return this.#answer;
+      if (this.#hasResponse) return this.#response;
       await this.#write(bytes);
     }
     this.#request.end();
-    this.#deadlineMs = context.clock.monotonic() + limits.peerSnapshotAnswerMsMax;
-    return this.#answer;
+    this.#deadlineMs = context.clock.monotonic() + limits.peerSnapshotResponseMsMax;
+    return this.#response;
   }
 
   end(): void {
     this.#stopTicks();
-    this.#sending.signal.removeEventListener('abort', this.#abort);
+    this.#options.signal.removeEventListener('abort', this.#abort);
     this.#request.destroy();
   }
 
@@ -135,23 +133,23 @@ class SnapshotPost {
 
   async #write(bytes: Uint8Array): Promise<void> {
     while (this.#isOpen && this.#budget <= 0) {
-      // Nothing is expected of the other end while nothing is sent to it.
-      this.#deadlineMs = this.#sending.context.clock.monotonic() + limits.peerSnapshotStallMsMax;
-      await this.#woken();
+      // Time spent waiting for the rate limiter is not a stall of the peer.
+      this.#deadlineMs = this.#options.context.clock.monotonic() + limits.peerSnapshotStallMsMax;
+      await this.#waitForWake();
     }
     if (this.#isOpen) {
       this.#budget -= bytes.length;
       this.#request.write(bytes);
     }
-    while (this.#isOpen && this.#request.writableNeedDrain) await this.#woken();
-    if (this.#failure !== null && !this.#isAnswered) throw this.#failure;
+    while (this.#isOpen && this.#request.writableNeedDrain) await this.#waitForWake();
+    if (this.#failure !== null && !this.#hasResponse) throw this.#failure;
   }
 
   get #isOpen(): boolean {
-    return this.#failure === null && !this.#isAnswered;
+    return this.#failure === null && !this.#hasResponse;
   }
 
-  #woken(): Promise<void> {
+  #waitForWake(): Promise<void> {
     return new Promise((resolve) => {
       this.#wake = resolve;
     });
@@ -160,19 +158,19 @@ class SnapshotPost {
 
 function collect(
   response: IncomingMessage,
-  done: (answer: Answer) => void,
+  done: (result: PeerResponse) => void,
   fail: (error: Error) => void,
 ): void {
-  const pieces: Buffer[] = [];
+  const chunks: Buffer[] = [];
   let bytes = 0;
   response.on('error', fail);
-  response.on('data', (piece: Buffer) => {
-    bytes += piece.length;
-    if (bytes > limits.peerRefusalBytesMax) fail(new Error('response is too long'));
-    else pieces.push(piece);
+  response.on('data', (chunk: Buffer) => {
+    bytes += chunk.length;
+    if (bytes > limits.peerErrorBodyBytesMax) fail(new Error('response is too long'));
+    else chunks.push(chunk);
   });
   response.on('end', () => {
     const { statusCode: status = 0, headers } = response;
-    done({ status, headers, body: Buffer.concat(pieces) });
+    done({ status, headers, body: Buffer.concat(chunks) });
   });
 }

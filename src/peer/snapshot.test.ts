@@ -1,5 +1,4 @@
-// Whole states between transports: that they arrive, and that one that breaks off is not taken for
-// one.
+// Snapshot transfers between transports. A truncated snapshot must never be accepted.
 import { type AddressInfo, createServer as createNetServer } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import { afterEach, describe, expect, it } from 'vitest';
@@ -13,16 +12,16 @@ import {
   start,
   type TransportNode,
 } from '../../test/support/transports.ts';
-import type { StateImage } from '../base/ports.ts';
+import type { SnapshotImage } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import type { SnapMessage } from '../raft/peers.ts';
 
 afterEach(closeAll);
 
-describe('a state', () => {
+describe('a snapshot transfer', () => {
   const MIB = 1024 * 1024;
 
-  function image(pieces: number, failAt = -1): StateImage & { closed: number } {
+  function image(pieces: number, failAt = -1): SnapshotImage & { closed: number } {
     return {
       bytes: pieces * MIB,
       closed: 0,
@@ -48,7 +47,7 @@ describe('a state', () => {
 
   const never = new AbortController().signal;
 
-  it('arrives whole', async () => {
+  it('delivers all bytes', async () => {
     const sizes: number[] = [];
     const a = await start({ id: 0xa1n });
     const b = await start({
@@ -66,7 +65,7 @@ describe('a state', () => {
     expect([sizes, state.closed]).toEqual([[40 * MIB], 1]);
   });
 
-  it('that cannot be read to its end is not taken for one', async () => {
+  it('fails on both sides if the snapshot cannot be read to the end', async () => {
     const ends: unknown[] = [];
     const a = await start({ id: 0xa1n });
     const b = await start({
@@ -74,7 +73,7 @@ describe('a state', () => {
       snapshot: async (_, body) => {
         try {
           for await (const _piece of body) {
-            // Goes on until it breaks off.
+            // Read until the transfer fails.
           }
           ends.push('whole');
         } catch (error) {
@@ -106,7 +105,7 @@ describe('a state', () => {
         }
       },
     ],
-  ])('that the other end refuses %s is given up', async (_, snapshot) => {
+  ])('fails if the receiver rejects it %s', async (_, snapshot) => {
     const a = await start({ id: 0xa1n });
     const b = await start({ id: 0xb2n, ...(snapshot === undefined ? {} : { snapshot }) });
     await meet(a, b);
@@ -114,7 +113,6 @@ describe('a state', () => {
     expect(await a.transport.sendSnapshot(snap(a, b), state, never)).toBe(false);
     expect(state.closed).toBe(1);
     expect(a.transport.activeSinceMs(b.id)).not.toBeNull();
-    // And the next one gets through.
     expect(b.received).toEqual([]);
   });
 
@@ -123,7 +121,7 @@ describe('a state', () => {
     const a = await start({ id: 0xa1n });
     const b = await start({
       id: 0xb2n,
-      // Its time stands still, so no timeout ends a transfer.
+      // Its clock is paused, so no transfer times out.
       clock: new HandClock(),
       async snapshot({ term }, body) {
         seen.push(`${term} begins`);
@@ -131,7 +129,7 @@ describe('a state', () => {
       },
     });
     a.knows(b);
-    const send = (term: number, state: StateImage) =>
+    const send = (term: number, state: SnapshotImage) =>
       a.transport.sendSnapshot({ ...snap(a, b), term }, state, never);
     async function* read() {
       yield Buffer.alloc(MIB);
@@ -145,7 +143,7 @@ describe('a state', () => {
     await eventually(() => seen.includes('8 is cancelled'));
   });
 
-  it('is given up when its silent receiver is removed', async () => {
+  it('is cancelled when its unresponsive receiver is removed', async () => {
     let hasArrived = false;
     const a = await start({ id: 0xa1n });
     const b = await start({
@@ -163,7 +161,7 @@ describe('a state', () => {
     expect(await sent).toBe(false);
   });
 
-  it('goes no further when it is called off, or the member ends', async () => {
+  it('is cancelled by its abort signal, or when the transport closes', async () => {
     const reading = { pieces: 0 };
     const a = await start({ id: 0xa1n });
     const b = await start({
@@ -190,7 +188,7 @@ describe('a state', () => {
     expect(await a.transport.sendSnapshot(snap(a, b), image(1), never)).toBe(false);
   });
 
-  it('is given up when the other end takes nothing more', async () => {
+  it('times out when the receiver stops reading', async () => {
     const clock = new HandClock();
     const a = await start({ id: 0xa1n, clock });
     const silent = createNetServer((socket) => {
@@ -212,7 +210,7 @@ describe('a state', () => {
     expect(outcome).toBe(false);
   });
 
-  it('whose sender falls silent is given up by the receiver', async () => {
+  it('times out at the receiver when the sender stalls', async () => {
     const clock = new HandClock();
     let end: unknown = null;
     const a = await start({

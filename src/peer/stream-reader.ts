@@ -1,8 +1,8 @@
 /**
- * One way in from another member: dials it, reads the endless answer, and dials again whenever that
- * ends, at most ten times a second, at its next URL if it was not reached.
+ * An inbound stream from a peer. The reader dials the peer and decodes the long-lived response.
+ * When that ends it redials, at most ten times a second, and at the next URL if the dial failed.
  *
- * Whatever the other end sends, at worst the connection is given up.
+ * Malformed input can do no more than close the connection.
  */
 
 import { limits } from '../base/limits.ts';
@@ -39,7 +39,7 @@ const DIAL_INTERVAL_MS = 100;
 interface Attempt {
   readonly url: string;
   disconnect: Stop | null;
-  /** Something must happen until then. */
+  /** The attempt times out unless it connects or receives data by this time. */
   deadlineMs: number;
   isEstablished: boolean;
 }
@@ -105,8 +105,8 @@ export class StreamReader {
       body: (bytes) => body?.body(bytes),
       end: () => body?.end(),
     });
-    // An exception that nobody expected costs the connection.
-    const giveUp = ({ message }: Error): void => this.#fail(attempt, message);
+    // An unexpected exception closes the connection.
+    const onError = ({ message }: Error): void => this.#fail(attempt, message);
     const path = `/raft/stream/${this.kind}/${hexId(memberId)}`;
     const headers = {
       ...requestHeaders(this.#context),
@@ -122,8 +122,8 @@ export class StreamReader {
             attempt.deadlineMs = clock.monotonic() + SOCKET_TIMEOUT_MS;
           },
           data: (bytes) =>
-            boundary.call('peers', () => this.#onBytes(attempt, parser, bytes), giveUp),
-          end: () => boundary.call('peers', () => parser.close(), giveUp),
+            boundary.call('peers', () => this.#onBytes(attempt, parser, bytes), onError),
+          end: () => boundary.call('peers', () => parser.close(), onError),
           failed: (reason) => this.#fail(attempt, reason),
         },
       );
@@ -143,11 +143,11 @@ export class StreamReader {
     }
   }
 
-  /** `null`: the body is of no interest. */
+  /** Returns the handler for the response body, or `null` to ignore the body. */
   #onHead(attempt: Attempt, head: ResponseHead): Body | null {
     attempt.deadlineMs = this.#context.clock.monotonic() + SOCKET_TIMEOUT_MS;
     if (hasStreams(head.headers)) {
-      return head.status === 200 ? this.#read(attempt) : this.#readRefusal(attempt, head);
+      return head.status === 200 ? this.#read(attempt) : this.#readErrorResponse(attempt, head);
     }
     this.#end(attempt);
     this.#picker.unreachable(attempt.url);
@@ -165,7 +165,7 @@ export class StreamReader {
         attempt.deadlineMs = clock.monotonic() + SOCKET_TIMEOUT_MS;
         decoder.push(bytes);
       },
-      // A proper end: the other member has let go of this stream, for example for a newer one.
+      // The peer closed the stream cleanly, for example to replace it with a newer one.
       end: () => {
         if (!this.#end(attempt)) return;
         log.warn('lost TCP streaming connection with remote peer', this.#fields('EOF'));
@@ -186,21 +186,21 @@ export class StreamReader {
       : new MessageDecoder(onFrame);
   }
 
-  /** Reads why, as far as that is of a reasonable length. */
-  #readRefusal(attempt: Attempt, head: ResponseHead): Body {
-    const pieces: Buffer[] = [];
+  /** Reads the body of an error response, up to `limits.peerErrorBodyBytesMax`. */
+  #readErrorResponse(attempt: Attempt, head: ResponseHead): Body {
+    const chunks: Buffer[] = [];
     let bytes = 0;
     return {
-      body: (piece) => {
-        bytes += piece.length;
-        if (bytes <= limits.peerRefusalBytesMax) pieces.push(piece);
-        else this.#refused(attempt, head, '');
+      body: (chunk) => {
+        bytes += chunk.length;
+        if (bytes <= limits.peerErrorBodyBytesMax) chunks.push(chunk);
+        else this.#onErrorResponse(attempt, head, '');
       },
-      end: () => this.#refused(attempt, head, Buffer.concat(pieces).toString()),
+      end: () => this.#onErrorResponse(attempt, head, Buffer.concat(chunks).toString()),
     };
   }
 
-  #refused(attempt: Attempt, response: ResponseHead, body: string): void {
+  #onErrorResponse(attempt: Attempt, response: ResponseHead, body: string): void {
     if (attempt !== this.#attempt) return;
     const { log, removed, memberId, clusterId } = this.#context;
     const reason = body.replace(/\n$/, '');
@@ -241,7 +241,7 @@ export class StreamReader {
     }
   }
 
-  /** The first failure of an attempt ends it; what it reports later is of no interest. */
+  /** Handles an attempt's first failure. Later failures of the same attempt are ignored. */
   #fail(attempt: Attempt, reason: string): void {
     if (!this.#end(attempt)) return;
     const { clock, log } = this.#context;
@@ -259,7 +259,7 @@ export class StreamReader {
     this.#maybeDial(clock.monotonic());
   }
 
-  /** False when the attempt had ended before. */
+  /** Disconnects the attempt. Returns false if it had already ended. */
   #end(attempt: Attempt): boolean {
     if (attempt !== this.#attempt) return false;
     this.#attempt = null;

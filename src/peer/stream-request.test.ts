@@ -47,6 +47,6 @@ it.skipIf(process.platform === 'win32')(
   },
 );
 
-it('refuses a header that would end its line', () => {
+it('rejects a header value that contains CRLF', () => {
   expect(() => collect(`unix://${socketPath()}`, { 'X-A': 'b\r\nX-C: d' })).toThrow('X-A');
 });

@@ -1,4 +1,4 @@
-/** The GET of a stream, over a connection of its own and without `node:http`. */
+/** Sends the GET request for a stream on a dedicated socket, bypassing Node's HTTP client. */
 
 import { validateHeaderValue } from 'node:http';
 import type { Socket } from 'node:net';
@@ -9,7 +9,7 @@ import { memberProxies, proxyFor } from '../platform/http-proxy.ts';
 import { forwardedBy } from '../platform/http-tunnel.ts';
 import { CLOSED_AFTER_HANDSHAKE, type Dialer, type DialOptions, isReset } from './dialer.ts';
 
-export interface StreamEvents {
+interface StreamEvents {
   connected(): void;
   /** Bytes of the response, which the receiver may keep. */
   data(bytes: Buffer): void;
@@ -21,7 +21,7 @@ export interface StreamEvents {
 
 const READ_BYTES = 64 * 1024;
 
-/** Returns what closes the connection. Throws for a URL or a header that cannot be sent. */
+/** Returns a function that closes the connection. Throws for an invalid URL or header. */
 export function requestStream(
   dialer: Dialer,
   { url, path, headers }: Pick<DialOptions, 'url' | 'path' | 'headers'>,
@@ -50,7 +50,7 @@ export function requestStream(
     opened.on('error', (error) => fail(error.message, isReset(error)));
     opened.on('end', () => events.end());
     opened.on('close', () => fail('connection closed', true));
-    // A member lives as long as it can be reached, and not because it knows others.
+    // Only the listeners keep the process alive, not outgoing connections.
     opened.unref();
     opened.setNoDelay(true);
     opened.write(head, 'latin1');
@@ -64,7 +64,7 @@ export function requestStream(
       opened.on('data', (bytes: Buffer) => events.data(bytes));
     });
   } else {
-    // One buffer takes every read. Otherwise Node allocates 64 KiB for each.
+    // All reads reuse one buffer. Otherwise Node allocates 64 KiB for each.
     const buffer = Buffer.allocUnsafeSlow(READ_BYTES);
     const pool = new CopyPool();
     const callback = (length: number): boolean => {

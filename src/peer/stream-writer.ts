@@ -1,10 +1,10 @@
 /**
- * One way out to another member: a queue of messages and, while that member has dialled us for it,
- * a connection that takes them. What is queued between two flushes leaves in one write.
+ * An outbound stream to a peer: a message queue, and the connection that the peer has dialed to
+ * read it. Messages queued between two flushes are written in batches.
  *
- * Invariants: nothing waits for more than the queue's limits; of a connection that ends, what was
- * not handed over is given up and reported, since Raft sends again what matters. The connection's
- * head was written by `node:http`; the chunks of its body are written here.
+ * The queue is bounded. When the connection closes, unsent messages are dropped and the peer is
+ * reported unreachable, so that Raft resends what it needs. `node:http` writes the response
+ * headers; this class writes the body's chunks directly to the socket.
  */
 
 import type { ServerResponse } from 'node:http';
@@ -38,7 +38,7 @@ interface Connection {
   readonly socket: Socket;
   readonly encoder: FrameEncoder;
   readonly checksProposalTerms: boolean;
-  /** Writes that the socket has not finished, and when it last finished one. */
+  /** The number of socket writes in flight. `progressMs` is when they last made progress. */
   writes: number;
   progressMs: number;
 }
@@ -64,12 +64,12 @@ export class StreamWriter {
     return this.#connection !== null;
   }
 
-  /** Whether the process that reads this stream has said so. */
+  /** Whether the peer set `PROPOSAL_TERMS_HEADER` when it opened the current connection. */
   get checksProposalTerms(): boolean {
     return this.#connection?.checksProposalTerms ?? false;
   }
 
-  /** Takes over a request that was answered with a head and nothing else. */
+  /** Takes over a stream request whose response headers, and no body, have been sent. */
   attach(response: ServerResponse, socket: Socket): void {
     const { clock, log, memberId } = this.#context;
     const encoder = this.kind === 'msgapp' ? new AppendEncoder() : new MessageEncoder();
@@ -87,7 +87,7 @@ export class StreamWriter {
     const isReplaced = this.#close();
     socket.setNoDelay(true);
     response.on('close', () => {
-      if (connection === this.#connection) this.#lose('write', 'connection closed by the remote');
+      if (connection === this.#connection) this.#fail('write', 'connection closed by the remote');
     });
     this.#connection = connection;
     this.#heartbeatMs = now;
@@ -101,7 +101,7 @@ export class StreamWriter {
     log.info('established TCP streaming connection with remote peer', this.#fields());
   }
 
-  /** False when there is no room: the message is not taken. */
+  /** Returns false, and drops the message, if the queue is full. */
   enqueue(message: Message): boolean {
     if (this.#queue.length >= limits.peerStreamQueueMax) return false;
     if (this.#queuedBytes >= limits.peerStreamQueueBytesMax) return false;
@@ -114,12 +114,12 @@ export class StreamWriter {
     const connection = this.#connection;
     if (connection === null) return;
     if (connection.writes > 0 && nowMs - connection.progressMs >= SOCKET_TIMEOUT_MS) {
-      this.#lose('write', 'i/o timeout');
+      this.#fail('write', 'i/o timeout');
       return;
     }
     if (nowMs - this.#heartbeatMs < HEARTBEAT_MS) return;
     this.#heartbeatMs = nowMs;
-    // What is still on its way in the socket is a sign of life too.
+    // A write in flight already shows the peer that the connection is alive.
     if (connection.writes > 0) return;
     const frames = new FrameWriter(HEARTBEAT_BYTES_MAX);
     connection.encoder.heartbeat(frames);
@@ -131,11 +131,11 @@ export class StreamWriter {
     this.#context.log.warn('closed TCP streaming connection with remote peer', this.#fields());
   }
 
-  /** Also called by sockets, above which nobody waits. */
+  /** Writes queued messages. It catches exceptions, because socket callbacks also call it. */
   flush(): void {
     if (this.#queue.length === 0) return;
-    const giveUp = ({ message }: Error): void => this.#lose('write', message);
-    this.#context.boundary.call('peers', () => this.#send(), giveUp);
+    const onError = ({ message }: Error): void => this.#fail('write', message);
+    this.#context.boundary.call('peers', () => this.#send(), onError);
   }
 
   #send(): void {
@@ -154,7 +154,7 @@ export class StreamWriter {
     for (const message of queue.splice(0, taken)) this.#queuedBytes -= messageBytesMax(message);
   }
 
-  /** Writes messages from `first` on and returns the first that is left. */
+  /** Writes one batch, starting at queue index `first`. Returns the index after the batch. */
   #writeBatch(connection: Connection, first: number): number {
     let next = first;
     let bytes = 0;
@@ -181,18 +181,18 @@ export class StreamWriter {
     });
   }
 
-  #lose(action: string, reason: string): void {
+  #fail(action: string, reason: string): void {
     const { log, observer } = this.#context;
     const source = STREAM_NAMES[this.kind];
     this.#status.deactivate({ action, source, reason });
     observer.sendFailed(this.#peer);
-    // Of what the socket has taken, nobody knows what arrived.
+    // Even completed writes may not have arrived, so report the peer as unreachable.
     if (!this.#close()) return;
     this.#context.unreachable(this.#peer);
     log.warn('lost TCP streaming connection with remote peer', this.#fields());
   }
 
-  /** Lets go of the connection and of what waits for it. False when there is none. */
+  /** Closes the connection and drops the queue. Returns false if there was no connection. */
   #close(): boolean {
     const connection = this.#connection;
     if (connection === null) return false;
@@ -200,7 +200,7 @@ export class StreamWriter {
     if (this.#queue.length > 0 || connection.writes > 0) this.#context.unreachable(this.#peer);
     this.#queue = [];
     this.#queuedBytes = 0;
-    // A proper end of the body, unless the connection is stuck.
+    // End the body cleanly, unless writes are pending on a possibly stalled socket.
     if (connection.writes === 0) connection.response.end();
     else connection.socket.destroy();
     return true;

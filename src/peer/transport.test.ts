@@ -1,5 +1,5 @@
-// Two and three transports over sockets of this machine: what arrives, and what is noticed when it
-// does not. Where time matters it is a clock that the test moves.
+// Tests message delivery and failure detection between transports over loopback sockets. Tests that
+// depend on time use a manual clock.
 import { createServer } from 'node:http';
 import { type AddressInfo, connect, type Socket } from 'node:net';
 import { afterEach, describe, expect, it } from 'vitest';
@@ -79,7 +79,7 @@ describe('members', () => {
     expect(sent).toBeGreaterThan(1000);
   });
 
-  it('send what does not fit into a socket bit by bit, in order', async () => {
+  it('keep messages in order under socket backpressure', async () => {
     const [a, b] = await two();
     const appends = Array.from({ length: 60 }, (_, i) => append(a, b, i, 1024 * 1024));
     a.transport.send(appends);
@@ -90,7 +90,7 @@ describe('members', () => {
     expect(a.unreachable).toEqual([]);
   });
 
-  it('of a cluster of three send each what is meant for it', async () => {
+  it('route each message to its recipient in a cluster of three', async () => {
     const nodes = [
       await start({ id: 1n }),
       await start({ id: 2n }),
@@ -108,19 +108,19 @@ describe('members', () => {
     expect(c.received).toMatchObject([{ to: 3n, commit: 3 }]);
   });
 
-  it('post messages to whom has not dialled them', async () => {
+  it('use the pipeline for a peer that has not opened a stream', async () => {
     const [a, b] = [await start({ id: 0xa1n }), await start({ id: 0xb2n })];
-    // Only one of them knows the other, so that one is not let in, and has no stream either.
+    // `b` does not know `a`, so it rejects its streams and opens none itself.
     a.knows(b);
     a.transport.send([heartbeat(a, b, 1), append(a, b, 5)]);
     await eventually(() => b.received.length === 2);
     expect(a.streamsTo(b)).toBe(0);
-    // The other has heard of it by then, and can answer.
+    // `b` has now registered `a` as a remote, and can respond.
     b.transport.send([heartbeat(b, a, 2)]);
     await eventually(() => a.received.length === 1);
   });
 
-  it('know since when they reach each other', async () => {
+  it('track since when a peer is active', async () => {
     const clock = new HandClock();
     await clock.advance(1000);
     const [a, b] = [await start({ id: 0xa1n, clock }), await start({ id: 0xb2n, clock })];
@@ -138,8 +138,8 @@ describe('members', () => {
   });
 });
 
-describe('a member that was away', () => {
-  it('is reached again at the same address', async () => {
+describe('a peer that was down', () => {
+  it('reconnects at the same address', async () => {
     const [a, b] = await two();
     await b.close();
     await eventually(() => !a.isActive(b));
@@ -152,7 +152,7 @@ describe('a member that was away', () => {
     expect(a.isActive(again)).toBe(true);
   });
 
-  it('is reached at its other URL, and where it has moved to', async () => {
+  it('is reached at its second URL, and at an updated URL', async () => {
     const [a, b] = [await start({ id: 0xa1n }), await start({ id: 0xb2n })];
     b.knows(a);
     const dead = 'http://127.0.0.1:9';
@@ -166,7 +166,7 @@ describe('a member that was away', () => {
     await eventually(() => a.streamsTo(b) === 4 && moved.streamsTo(a) >= 2);
   });
 
-  it('misses messages, of which Raft hears', async () => {
+  it('is reported to Raft as unreachable when messages are lost', async () => {
     const [a, b] = await two();
     await b.close();
     await eventually(() => !a.isActive(b));
@@ -181,7 +181,7 @@ describe('a stream', () => {
     const socket = await dialled(a, b.id, 'message');
     await eventually(() => a.streamsTo(b) === 3);
     a.transport.send([heartbeat(a, b, 9)]);
-    // The member notices the end of its stream, dials again and takes the place back.
+    // The member sees its stream close, redials, and replaces the newer stream in turn.
     await eventually(() => a.streamsTo(b) === 4);
     await eventually(() => socket.text().includes('\r\n0\r\n\r\n'));
     expect(socket.text()).toMatch(/^HTTP\/1.1 200 OK\r\n/);
@@ -189,7 +189,7 @@ describe('a stream', () => {
     await eventually(() => b.received.some((m) => m.type === 'heartbeat' && m.commit === 10));
   });
 
-  it('carries a sign of life every 5/3 seconds', async () => {
+  it('carries a link heartbeat every 5/3 seconds', async () => {
     const clock = new HandClock();
     const a = await start({ id: 0xa1n, clock });
     const id = 0xb2n as MemberId;
@@ -205,7 +205,7 @@ describe('a stream', () => {
     expect(appends.body()).toBe('00000001\r\n\0\r\n');
   });
 
-  it('on which nothing is heard for five seconds is given up', async () => {
+  it('is closed after a read timeout of five seconds', async () => {
     const clock = new HandClock();
     const deaf = await halfOpen();
     const a = await start({ id: 0xa1n, clock });
@@ -220,7 +220,7 @@ describe('a stream', () => {
     await eventually(() => deaf.answered() >= 3);
   });
 
-  it('that takes nothing for five seconds is given up, and what waits for it', async () => {
+  it('is closed, and its queue dropped, after a write timeout of five seconds', async () => {
     const clock = new HandClock();
     const a = await start({ id: 0xa1n, clock });
     const id = 0xb2n as MemberId;
@@ -237,7 +237,7 @@ describe('a stream', () => {
     await eventually(() => lost(a).length === 1 && a.unreachable.includes(id));
   });
 
-  it('whose queue is full drops, and Raft hears of it', async () => {
+  it('drops messages when its queue is full, and reports the peer unreachable', async () => {
     const clock = new HandClock();
     const a = await start({ id: 0xa1n, clock });
     const id = 0xb2n as MemberId;
@@ -246,14 +246,14 @@ describe('a stream', () => {
     await eventually(() => a.streamsTo({ id }) === 1);
     stuck.socket.pause();
     a.unreachable.length = 0;
-    // So that the socket is full, and nothing leaves the queue any more.
+    // Fill the socket buffer, so that the queue stops draining.
     for (let i = 0; i < 32; i++) a.transport.send([append(a, { id }, i, 1024 * 1024)]);
     await clock.settle();
     const small = Array.from({ length: limits.peerStreamQueueMax + 1 }, (_, i) =>
       append(a, { id }, i),
     );
     a.transport.send(small);
-    // Not from within the call, but right after it.
+    // The report comes right after the call, not during it.
     expect(a.unreachable).toEqual([]);
     await clock.settle();
     expect(a.unreachable).toEqual([id]);
@@ -261,7 +261,7 @@ describe('a stream', () => {
     expect(a.lines.some(({ msg }) => msg === dropped)).toBe(true);
   });
 
-  it('with noise on it is given up without harm', async () => {
+  it('is closed on malformed data', async () => {
     const clock = new HandClock();
     const noisy = await halfOpen(Buffer.from('000000000000000a0affffffffffffffffff', 'hex'));
     const a = await start({ id: 0xa1n, clock });
@@ -273,7 +273,7 @@ describe('a stream', () => {
     expect(a.received).toEqual([]);
   });
 
-  it('on which something unexpected happens is given up, told and dialled again', async () => {
+  it('is closed and redialed after an unexpected exception, which is reported', async () => {
     let fails = true;
     const received = (): void => {
       if (!fails) return;
@@ -299,7 +299,7 @@ describe('a stream', () => {
     for (let ms = 0; ms < 2000; ms += 50) {
       await clock.advance(50);
       const open = refusing.answered();
-      // Lets an attempt come back before the next tick.
+      // Let the dial attempt finish before the next tick.
       for (let i = 0; i < 20; i++) await clock.settle();
       expect(refusing.answered()).toBeGreaterThanOrEqual(open);
     }
@@ -320,7 +320,7 @@ interface Dialled {
   body(): string;
 }
 
-/** A stream as a member with that id would dial it, byte by byte. */
+/** Opens a stream over a raw socket, as the member with this ID would. */
 async function dialled(node: TransportNode, id: MemberId, kind: string): Promise<Dialled> {
   const socket = connect(node.port, '127.0.0.1');
   let text = '';
@@ -346,8 +346,8 @@ async function dialled(node: TransportNode, id: MemberId, kind: string): Promise
 }
 
 /**
- * Something that answers streams, says `first` on them and then nothing more; `null`: it does not
- * know who asks.
+ * Starts a server that accepts streams, writes `first` and then stalls. If `first` is `null`, it
+ * rejects the sender as unknown.
  */
 async function halfOpen(first: Buffer | null = Buffer.alloc(0)) {
   let answered = 0;
@@ -371,8 +371,8 @@ async function halfOpen(first: Buffer | null = Buffer.alloc(0)) {
   return { url: `http://127.0.0.1:${port}`, answered: () => answered };
 }
 
-describe('a member that does not belong', () => {
-  it('of another cluster is refused, and says so', async () => {
+describe('a peer outside the cluster', () => {
+  it('is rejected for a cluster ID mismatch, which is logged', async () => {
     const a = await start({ id: 0xa1n });
     const b = await start({ id: 0xb2n, clusterId: 5n as ClusterId });
     a.knows(b);
@@ -385,7 +385,7 @@ describe('a member that does not belong', () => {
     expect([a.received, a.isActive(b), b.isActive(a)]).toEqual([[], false, false]);
   });
 
-  it('that was removed hears of it, and is heard no more', async () => {
+  it('learns that it was removed, and its messages are dropped', async () => {
     const [a, b] = await two();
     a.transport.setMembers([], new Set([b.id]));
     await eventually(() => b.removed > 0);
@@ -395,7 +395,7 @@ describe('a member that does not belong', () => {
     expect(a.isActive(b)).toBe(false);
   });
 
-  it('under the address of another is not taken for it', async () => {
+  it('is not mistaken for the member whose address it has', async () => {
     const a = await start({ id: 0xa1n });
     const b = await start({ id: 0xb2n });
     b.knows(a);
@@ -412,7 +412,7 @@ describe('a member that does not belong', () => {
 });
 
 describe('an observer', () => {
-  it('hears of bytes, connections and round trips', async () => {
+  it('is notified of bytes, connections and round-trip times', async () => {
     const seen: string[] = [];
     let sent = 0;
     let received = 0;
@@ -446,7 +446,7 @@ describe('an observer', () => {
   });
 });
 
-it('tells of heartbeats that leave late', async () => {
+it('reports late heartbeats', async () => {
   const clock = new HandClock();
   let late = 0;
   const observer = { ...silentObserver, heartbeatLate: () => void late++ };
@@ -469,7 +469,7 @@ it('tells of heartbeats that leave late', async () => {
   });
 });
 
-it('leaves nothing behind when it is closed', async () => {
+it('leaks no resources after close', async () => {
   const [a, b] = await two();
   a.transport.send([heartbeat(a, b, 1)]);
   await eventually(() => b.received.length === 1);

@@ -1,9 +1,9 @@
 /**
- * The other members, over etcd's peer protocol (rafthttp): who they are, what goes to whom and
- * which way, and what comes in. A member of any etcd 3.x can be at the other end.
+ * The transport for etcd's peer protocol (rafthttp). It tracks peers, routes outgoing messages and
+ * delivers incoming ones. A peer may run any etcd 3.x.
  *
- * Messages may get lost, and Raft copes; so every queue is short, a full one drops, and nothing
- * here waits for anybody. One timer drives all deadlines and repetitions.
+ * Raft tolerates message loss, so queues are short, a full queue drops messages, and `send` never
+ * blocks. One timer drives the stream and snapshot timeouts, redials and probes.
  */
 
 import type { ServerResponse } from 'node:http';
@@ -12,7 +12,7 @@ import { assert } from '../base/assert.ts';
 import type { Boundary } from '../base/boundary.ts';
 import { microtask } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
-import type { Clock, StateImage, Stop } from '../base/ports.ts';
+import type { Clock, SnapshotImage, Stop } from '../base/ports.ts';
 import { type ClusterId, hexId, type MemberId, type Term } from '../base/types.ts';
 import { MIN_CLUSTER_VERSION, SERVER_VERSION } from '../base/version.ts';
 import { goDuration } from '../go-forms/duration.ts';
@@ -28,13 +28,13 @@ import { Peer, Remote } from './peer.ts';
 interface TransportOptions {
   readonly memberId: MemberId;
   readonly clusterId: ClusterId;
-  /** As this member advertises them. */
+  /** This member's advertised peer URLs. */
   readonly peerUrls: readonly string[];
-  /** How long a connection to another member may take to come about. */
+  /** The timeout for establishing a connection to a peer. */
   readonly dialTimeoutMs: number;
-  /** etcd: --heartbeat-interval. */
+  /** The value of `--heartbeat-interval`. */
   readonly heartbeatMs: number;
-  /** See `Pacer`. */
+  /** Whether `Pacer` may delay messages by a few milliseconds to merge them. */
   readonly holdsCommits: boolean;
   readonly clock: Clock;
   readonly log: PeerLog;
@@ -45,23 +45,23 @@ interface TransportOptions {
   readonly onRemote?: ((id: MemberId, urls: readonly string[]) => void) | undefined;
 }
 
-/** Twice as often as the shortest interval that is to be kept. */
+/** Half of the shortest interval that ticks drive, which is the redial interval. */
 const TICK_MS = 50;
-/** While all streams are open, every interval is over a second, and a wake-up costs CPU time. */
+/** Used while all streams are open, to save CPU time. Every interval is then over a second. */
 const IDLE_TICK_MS = 500;
-/** How long what a removed member is told may take to leave. */
-const FAREWELL_MS = 200;
+/** How long the outbound streams to a removed member stay open for its last messages. */
+const REMOVED_PEER_LINGER_MS = 200;
 
 export class Transport implements Peers {
   readonly context: PeerContext;
   readonly #peers = new Map<MemberId, Peer>();
   readonly #remotes = new Map<MemberId, Remote>();
-  readonly #deadlines = new Set<(nowMs: number) => void>();
+  readonly #tickListeners = new Set<(nowMs: number) => void>();
   readonly #incomingSnapshots = new Map<() => void, Term>();
-  /** Removed members, which are still sent what was for them: that they were removed. */
+  /** Removed members whose queued messages are still sent, so they learn of their removal. */
   #leaving: { readonly peer: Peer; readonly untilMs: number }[] = [];
   #removed: ReadonlySet<MemberId> = new Set();
-  #lost = new Set<MemberId>();
+  #unreachableIds = new Set<MemberId>();
   #events: PeerEvents | null = null;
   #stopTicking: Stop | null = null;
   #tickMs = 0;
@@ -83,7 +83,7 @@ export class Transport implements Peers {
       observer,
       dialer,
       deliver: (message) => this.#deliver(message),
-      unreachable: (id) => this.#report(id),
+      unreachable: (id) => this.#reportUnreachable(id),
       streamEnded: () => this.#tickEvery(TICK_MS),
       removed: () => this.#events?.removed(),
     };
@@ -106,17 +106,17 @@ export class Transport implements Peers {
   #tick(): void {
     const { clock, boundary } = this.context;
     const nowMs = clock.monotonic();
-    let isIdle = this.#deadlines.size === 0 && this.#leaving.length === 0;
+    let isIdle = this.#tickListeners.size === 0 && this.#leaving.length === 0;
     for (const peer of this.#peers.values()) {
       boundary.run('peers', () => peer.tick(nowMs));
       isIdle &&= !peer.isDialing;
     }
-    for (const check of this.#deadlines) boundary.run('peers', () => check(nowMs));
+    for (const check of this.#tickListeners) boundary.run('peers', () => check(nowMs));
     boundary.run('peers', () => this.#closeLeaving(nowMs));
     this.#tickEvery(isIdle ? IDLE_TICK_MS : TICK_MS);
   }
 
-  /** `null` before it is started and after it is closed. */
+  /** `null` before `start` and after `close`. */
   get events(): PeerEvents | null {
     return this.#events;
   }
@@ -124,14 +124,14 @@ export class Transport implements Peers {
   send(messages: readonly Message[]): void {
     for (const message of messages) {
       assert(message.type !== 'snap', 'a state has its own way');
-      if (message.type === 'heartbeat') this.#watch(message);
+      if (message.type === 'heartbeat') this.#checkHeartbeat(message);
       this.#remotes.get(message.to)?.send(message);
     }
-    // Now: a leader syncs its log next, perhaps in this thread, and the others can do so meanwhile.
+    // Send now, so followers work during the leader's WAL fsync, which may block this thread.
     this.#pacer.send(messages);
   }
 
-  #watch(heartbeat: Extract<Message, { readonly type: 'heartbeat' }>): void {
+  #checkHeartbeat(heartbeat: Extract<Message, { readonly type: 'heartbeat' }>): void {
     const { clock, log, observer } = this.context;
     const lateMs = this.#heartbeats.sent(heartbeat, clock.monotonic());
     if (lateMs === 0) return;
@@ -150,7 +150,7 @@ export class Transport implements Peers {
 
   async sendSnapshot(
     message: SnapMessage,
-    image: StateImage,
+    image: SnapshotImage,
     signal: AbortSignal,
   ): Promise<boolean> {
     try {
@@ -190,7 +190,7 @@ export class Transport implements Peers {
     return this.#removed.has(id);
   }
 
-  /** Somebody writes to us whom we do not know yet. `urls` must be ones that can be dialled. */
+  /** Registers a sender that is not yet a known member. `urls` must be valid peer URLs. */
   addRemote(id: MemberId, urls: readonly string[]): void {
     const { log, memberId } = this.context;
     if (this.#isClosed || id === memberId || this.#removed.has(id)) return;
@@ -201,8 +201,8 @@ export class Transport implements Peers {
     this.#onRemote?.(id, urls);
   }
 
-  /** Why a message is not taken, which is logged; `null`: it is. */
-  problemOf({ from, to }: Message): string | null {
+  /** Logs and returns the reason to reject a message, or returns `null` to accept it. */
+  rejectionReason({ from, to }: Message): string | null {
     const { log, memberId } = this.context;
     const local = hexId(memberId);
     if (this.#removed.has(from)) {
@@ -222,7 +222,7 @@ export class Transport implements Peers {
     return this.#peers.has(id);
   }
 
-  /** A member that is known has dialled us for its messages. */
+  /** Passes a stream that a known peer has dialed to that peer's stream writer. */
   attach(id: MemberId, kind: StreamKind, response: ServerResponse, socket: Socket): void {
     this.#peers.get(id)?.attach(kind, response, socket);
   }
@@ -231,17 +231,17 @@ export class Transport implements Peers {
    * Registers an incoming snapshot, and cancels those of earlier leaders. Only one is received at a
    * time, so a leader that went silent halfway would block its successor's until the timeout.
    */
-  snapshotBegins(term: Term, cancel: () => void): Stop {
+  registerIncomingSnapshot(term: Term, cancel: () => void): Stop {
     for (const [cancelOther, other] of this.#incomingSnapshots) if (other < term) cancelOther();
     if (term !== REQUEST_TERM) this.#incomingSnapshots.set(cancel, term);
     return () => this.#incomingSnapshots.delete(cancel);
   }
 
-  /** Calls `check` with every tick. */
+  /** Calls `check` on every tick, until the returned function is called. */
   everyTick(check: (nowMs: number) => void): Stop {
-    this.#deadlines.add(check);
+    this.#tickListeners.add(check);
     this.#tickEvery(TICK_MS);
-    return () => this.#deadlines.delete(check);
+    return () => this.#tickListeners.delete(check);
   }
 
   async close(): Promise<void> {
@@ -268,7 +268,7 @@ export class Transport implements Peers {
       this.#remotes.delete(id);
       const peer = new Peer(this.context, id, urls);
       this.#peers.set(id, peer);
-      // Not to lose the time until the next tick.
+      // Dial now instead of on the next tick.
       if (this.#events !== null) peer.tick(clock.monotonic());
       log.info('added remote peer', this.#fields(id, urls));
     } else if (known.picker.urls.join() !== urls.join()) {
@@ -293,8 +293,8 @@ export class Transport implements Peers {
     this.#remotes.delete(id);
     if (peer === undefined) return;
     this.#pacer.remove(id);
-    peer.ignore();
-    const untilMs = this.context.clock.monotonic() + FAREWELL_MS;
+    peer.stopReceiving();
+    const untilMs = this.context.clock.monotonic() + REMOVED_PEER_LINGER_MS;
     this.#leaving.push({ peer, untilMs });
     this.#peers.delete(id);
     this.context.log.info('removed remote peer', {
@@ -309,21 +309,21 @@ export class Transport implements Peers {
       this.context.log.warn('rejected Raft message; snapshot has no database', {
         'local-member-id': hexId(this.context.memberId),
       });
-    } else if (this.problemOf(message) === null) {
+    } else if (this.rejectionReason(message) === null) {
       this.#events?.message(message);
     }
   }
 
-  /** Once for all that was lost in this turn, and after whoever lost it has returned. */
-  #report(id: MemberId): void {
-    if (this.#lost.size === 0) {
+  /** Reports an unreachable peer in a microtask, once for all failures until then. */
+  #reportUnreachable(id: MemberId): void {
+    if (this.#unreachableIds.size === 0) {
       microtask(() => {
-        const lost = this.#lost;
-        this.#lost = new Set();
+        const lost = this.#unreachableIds;
+        this.#unreachableIds = new Set();
         for (const one of lost) this.#events?.unreachable(one);
       });
     }
-    this.#lost.add(id);
+    this.#unreachableIds.add(id);
   }
 
   #fields(id: MemberId, urls: readonly string[]) {
@@ -335,8 +335,8 @@ export class Transport implements Peers {
   }
 }
 
-// Whether a leader's heartbeats leave on time. etcd takes a late one as a sign that the member is
-// overloaded, most often by its disk.
+// Detects late heartbeats of a leader. As in etcd, they indicate that the member is overloaded,
+// usually by a slow disk.
 
 interface Heartbeat {
   readonly to: MemberId;
@@ -348,7 +348,7 @@ export class HeartbeatWatch {
   readonly #sentMs = new Map<MemberId, number>();
   #term: Term = 0;
 
-  /** etcd: a heartbeat is late after twice its interval. */
+  /** As in etcd, a heartbeat is late after twice the heartbeat interval. */
   constructor(heartbeatMs: number) {
     this.#maxMs = 2 * heartbeatMs;
   }
@@ -357,10 +357,10 @@ export class HeartbeatWatch {
     return this.#maxMs;
   }
 
-  /** By how many milliseconds a heartbeat that leaves now is late; 0: it is not. */
+  /** Records a heartbeat. Returns how many milliseconds late it is, or 0 if it is on time. */
   sent({ to, term }: Heartbeat, nowMs: number): number {
     if (term !== this.#term) {
-      // What lies between two terms of office is no delay.
+      // The gap between two terms as leader is not a delay.
       this.#term = term;
       this.#sentMs.clear();
     }

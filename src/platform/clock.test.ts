@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
 import { limits } from '../base/limits.ts';
-import { after, breathe, systemClock, timeoutSignal } from './clock.ts';
+import { after, systemClock, timeoutSignal, yieldToLoop } from './clock.ts';
 
-/** Turns of the event loop that the process has begun. */
+/** Counts iterations of the event loop. */
 function countTurns(): { readonly count: () => number; readonly stop: () => void } {
   let turns = 0;
   let next = setImmediate(function turn() {
@@ -17,12 +17,12 @@ function work(ms: number): void {
   while (performance.now() < endsMs);
 }
 
-it('lets all long work have a share of each turn, one after the other', async () => {
+it('resumes long-running tasks round-robin, yielding to the event loop', async () => {
   const turns = countTurns();
   const taken: string[] = [];
   const worker = async (name: string): Promise<void> => {
     for (let step = 0; step < 5; step++) {
-      await breathe();
+      await yieldToLoop();
       work(limits.longWorkMsPerTurn);
       taken.push(`${name} ${turns.count()}`);
     }
@@ -30,18 +30,18 @@ it('lets all long work have a share of each turn, one after the other', async ()
   await Promise.all(['a', 'b', 'c'].map(worker));
   turns.stop();
   expect(taken.map((step) => step[0]).join('')).toBe('abcabcabcabcabc');
-  // No turn had the steps of two.
+  // No iteration ran more than one step.
   expect(new Set(taken.map((step) => step.slice(2))).size).toBe(taken.length);
 });
 
-it('counts what is done when several promises have settled after a step', async () => {
+it('charges work in later microtasks to the time budget of the step', async () => {
   const turns = countTurns();
   const taken: number[] = [];
   const settled = async (hops: number): Promise<void> => {
     if (hops > 0) await settled(hops - 1);
   };
   const worker = async (): Promise<void> => {
-    await breathe();
+    await yieldToLoop();
     await settled(5);
     work(limits.longWorkMsPerTurn);
     taken.push(turns.count());
@@ -51,9 +51,9 @@ it('counts what is done when several promises have settled after a step', async 
   expect(new Set(taken).size).toBe(10);
 });
 
-it('does not wait for the next turn after each short step', async () => {
+it('does not yield to the event loop after every short step', async () => {
   const turns = countTurns();
-  for (let step = 0; step < 1000; step++) await breathe();
+  for (let step = 0; step < 1000; step++) await yieldToLoop();
   turns.stop();
   expect(turns.count()).toBeLessThan(500);
 });

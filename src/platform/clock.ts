@@ -1,15 +1,15 @@
 /**
  * The real clock. The only place that reads time or sets timers for the member's core.
  *
- * After a long turn or a sleep the event loop runs timers first and reads its sockets then. Whoever
- * is called by this clock judges others by their silence, so it is called after that reading.
+ * After a pause, the event loop runs timers before it polls sockets. Timer callbacks treat silence
+ * as failure, so this clock defers them until pending input has been read.
  */
 
 import timers from 'node:timers';
+import { FairQueue } from '../base/fair-queue.ts';
 import { afterPromises, monotonicMs, wallMs } from '../base/host.ts';
 import { limits } from '../base/limits.ts';
 import type { Clock, Stop } from '../base/ports.ts';
-import { Receiving } from '../base/receiving.ts';
 import type { Steps } from '../base/steps.ts';
 
 // Captured at load, and not from the globals: fake timers and DOM environments replace those.
@@ -57,7 +57,7 @@ export const systemClock: Clock = {
   },
 };
 
-/** For members, which live as long as somebody can reach them: their listeners keep Node alive. */
+/** A clock with unref'd timers, so that only a member's listeners keep Node alive. */
 export const memberClock: Clock = { ...systemClock, every: (ms, fn) => every(ms, fn, false) };
 
 /** Calls `fn` once after `ms`, unless it is stopped first. */
@@ -69,8 +69,8 @@ export function after(clock: Pick<Clock, 'every'>, ms: number, fn: () => void): 
   return stop;
 }
 
-/** Keeps Node alive until `work` has settled, where nothing else may. */
-export async function awake<T>(work: Promise<T>): Promise<T> {
+/** Keeps Node alive until `work` has settled. */
+export async function keepingAlive<T>(work: Promise<T>): Promise<T> {
   const stop = systemClock.every(LONG_MS, () => undefined);
   try {
     return await work;
@@ -81,26 +81,26 @@ export async function awake<T>(work: Promise<T>): Promise<T> {
 
 const LONG_MS = 1_000_000_000;
 
-/** Long work that waits for its next turn, in the order of asking. */
-const breathless: (() => void)[] = [];
-let isBreathDue = false;
-let breathsBeganMs = Number.NEGATIVE_INFINITY;
+/** FIFO queue of long-running tasks that wait to resume. */
+const yieldQueue: (() => void)[] = [];
+let isResumeScheduled = false;
+let sliceStartMs = Number.NEGATIVE_INFINITY;
 
 /**
- * Awaited between the steps of long reads, scans, hashes: goes on at once while all such work has
- * used less than its share of this turn of the event loop. Otherwise sockets and timers come first,
- * and then whoever has waited longest.
+ * Await this between the steps of long reads, scans and hashes. It resolves immediately while their
+ * shared time budget for this event loop iteration lasts. Otherwise it yields to sockets and
+ * timers, and tasks resume in FIFO order.
  */
-export function breathe(): Promise<void> {
-  if (monotonicMs() - breathsBeganMs < limits.longWorkMsPerTurn) return Promise.resolve();
+export function yieldToLoop(): Promise<void> {
+  if (monotonicMs() - sliceStartMs < limits.longWorkMsPerTurn) return Promise.resolve();
   return new Promise((resolve) => {
-    breathless.push(resolve);
-    breatheNextTurn();
+    yieldQueue.push(resolve);
+    scheduleResume();
   });
 }
 
-/** Takes all steps, and lets others go on between them. */
-export async function inTurns<T>(steps: Steps<T>, pause = breathe): Promise<T> {
+/** Runs `steps` to completion, awaiting `pause` before each step. */
+export async function inTurns<T>(steps: Steps<T>, pause = yieldToLoop): Promise<T> {
   for (;;) {
     await pause();
     const step = steps.next();
@@ -108,27 +108,27 @@ export async function inTurns<T>(steps: Steps<T>, pause = breathe): Promise<T> {
   }
 }
 
-function breatheNextTurn(): void {
-  if (isBreathDue) return;
-  isBreathDue = true;
+function scheduleResume(): void {
+  if (isResumeScheduled) return;
+  isResumeScheduled = true;
   setImmediate(() => {
-    isBreathDue = false;
-    breathsBeganMs = monotonicMs();
-    letBreathe();
+    isResumeScheduled = false;
+    sliceStartMs = monotonicMs();
+    resumeFirst();
   });
 }
 
-function letBreathe(): void {
-  breathless.shift()?.();
-  // After the step that is taken now, and all that settles with it: the answer may be made there.
-  afterPromises(letNextBreathe);
+function resumeFirst(): void {
+  yieldQueue.shift()?.();
+  // Wait for this step and its microtasks, which may build the response and so use up time.
+  afterPromises(resumeNext);
 }
 
-function letNextBreathe(): void {
-  if (breathless.length === 0) return;
-  if (monotonicMs() - breathsBeganMs < limits.longWorkMsPerTurn) letBreathe();
-  else breatheNextTurn();
+function resumeNext(): void {
+  if (yieldQueue.length === 0) return;
+  if (monotonicMs() - sliceStartMs < limits.longWorkMsPerTurn) resumeFirst();
+  else scheduleResume();
 }
 
-/** Shared by all connections, of clients and of members. */
-export const receiving = new Receiving(systemClock);
+/** The fair queue for parse time, shared by all client and peer connections. */
+export const fairQueue = new FairQueue(systemClock);

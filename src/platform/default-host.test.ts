@@ -43,12 +43,12 @@ describe('default host', () => {
     expect(found).toEqual({ host: '192.0.2.2', problem: null });
   });
 
-  it('is of IPv6 where IPv4 has no default route', () => {
+  it('falls back to IPv6 if IPv4 has no default route', () => {
     const found = defaultHost(machine(HEAD + LOCAL_NET, REJECT_V6 + DEFAULT_V6));
     expect(found).toEqual({ host: '2001:db8::2', problem: null });
   });
 
-  it('says why there is none', () => {
+  it('reports why none was found', () => {
     const problem = (routes: Routes) => defaultHost(routes).problem;
     expect(problem(machine(HEAD + LOCAL_NET, REJECT_V6))).toBe('could not find default route');
     const away = DEFAULT_V4.replace('eth1', 'tun0');

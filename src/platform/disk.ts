@@ -1,11 +1,10 @@
 /**
- * The real disk. Files belong to their owner alone (0600, directories 0700), as etcd keeps them.
+ * The real disk. As in etcd, files are private to their owner (0600, directories 0700).
  *
- * A small write is one system call into the page cache, made in the event loop, and so is a
- * question about names, which the system mostly has at hand: the way to a thread takes longer.
- * Everything else that may wait for the device goes through the thread pool, except `syncNow`. An
- * error is thrown as it comes: the owner ends the member, since after a failed fsync nobody knows
- * what the device holds.
+ * Small writes and directory lookups run on the event loop: they usually hit the kernel's caches,
+ * which is faster than using a thread. Reads, syncs and large writes use the thread pool, except
+ * `syncNow`. Errors are never retried. The owner stops the member, because the contents of the
+ * device are unknown after a failed fsync.
  */
 
 import fs, { constants } from 'node:fs';
@@ -19,9 +18,9 @@ import type { Log } from '../log/log.ts';
 const FILE_MODE = 0o600;
 const DIR_MODE = 0o700;
 const FLAGS: Readonly<Record<OpenMode, string>> = { read: 'r', write: 'r+', create: 'wx+' };
-/** Small steps, so that an append's sync meanwhile finds few foreign pages to write. */
+/** Preallocation syncs in small steps, so a concurrent append's sync has few zeros to write. */
 const ALLOCATE_STEP_BYTES = 256 * 1024;
-/** Made once: the more buffers come and go, the more often V8 looks through all of its heap. */
+/** Allocated once, because every new buffer brings V8's next full collection closer. */
 const ZEROS = Buffer.alloc(ALLOCATE_STEP_BYTES);
 
 const open = promisify(fs.open);
@@ -35,10 +34,7 @@ const write = promisify(fs.write);
 
 export const systemDisk = createDisk({ syncs: true });
 
-/**
- * For --unsafe-no-fsync: what was written outlives the process, but not the machine. Nobody waits
- * for the device.
- */
+/** For --unsafe-no-fsync: never syncs, so writes survive a process crash but not a power loss. */
 export const unsyncedDisk = createDisk({ syncs: false });
 
 function createDisk({ syncs }: { readonly syncs: boolean }): Disk {
@@ -76,7 +72,7 @@ function createDisk({ syncs }: { readonly syncs: boolean }): Disk {
   };
 }
 
-/** Node's own way never ends where a file system takes no folders, as /proc does. */
+/** Node's recursive mkdir loops forever on a file system that refuses directories, like /proc. */
 function makeDirs(path: string): void {
   if (isDir(path)) return;
   const parent = dirname(path);
@@ -84,7 +80,7 @@ function makeDirs(path: string): void {
   try {
     fs.mkdirSync(path, { mode: DIR_MODE });
   } catch (cause) {
-    // Another process may have been faster.
+    // Another process may have created it first.
     if (!isDir(path)) throw cause;
   }
 }
@@ -101,12 +97,12 @@ function isMissing(cause: unknown): boolean {
 class SystemFile implements DiskFile {
   readonly #fd: number;
   /**
-   * Allocation has a descriptor of its own: Linux tells each one once of a write that has failed,
-   * and `sync` must not miss what a sync of zeros was told.
+   * A separate descriptor for preallocation. Linux reports a writeback error once per open file, so
+   * a sync of the zeros could otherwise consume an error that `sync` must see.
    */
   readonly #zeroingFd: number;
   readonly #syncs: boolean;
-  /** Where an allocation in progress writes zeros; nothing else may be written there. */
+  /** The offset from which `allocate` is writing zeros. Other writes must stay below it. */
   #zeroingFrom = Number.POSITIVE_INFINITY;
 
   constructor(fd: number, zeroingFd: number, syncs: boolean) {
@@ -170,7 +166,7 @@ class SystemFile implements DiskFile {
    */
   async allocate(size: number): Promise<void> {
     assert(this.#zeroingFrom === Number.POSITIVE_INFINITY, 'one allocation at a time');
-    // At once, so that no write can lengthen the file before zeroing begins at its end.
+    // Synchronous, so that no write can extend the file before zeroing starts at its end.
     let at = fs.fstatSync(this.#fd).size;
     if (at >= size) return;
     this.#zeroingFrom = at;
@@ -192,9 +188,8 @@ class SystemFile implements DiskFile {
   }
 }
 
-// A folder that only its owner may enter and that can be written to, as etcd asks of its data
-// folder: one that is missing is made so, one with other permissions is warned about and left as it
-// is.
+// Like etcd, `touchDir` checks that a data directory is private and writable. It creates a missing
+// one with mode 0700, and only warns about other permissions.
 
 const PERMISSIONS = 0o777;
 const PRIVATE = 0o700;
@@ -208,24 +203,24 @@ const KINDS = [
   ['t', 0o1000, 0o1000],
 ] as const;
 
-/** Throws an error in Go's words when the folder cannot be made or written to. */
+/** Throws an error with Go's text if the directory cannot be created or written. */
 export function touchDir(dir: string, log: Log): void {
   const mode = modeOf(dir);
   if (mode === null) {
-    inGoWords('mkdir', dir, () => makeDirs(dir));
+    withGoError('mkdir', dir, () => makeDirs(dir));
   } else if (process.platform !== 'win32' && (mode & PERMISSIONS) !== PRIVATE) {
     log.warn('check file permission', { error: advice(dir, mode) });
   }
   const file = resolve(dir, '.touch');
-  inGoWords('open', file, () => fs.writeFileSync(file, '', { mode: PRIVATE_FILE }));
-  inGoWords('remove', file, () => fs.unlinkSync(file));
+  withGoError('open', file, () => fs.writeFileSync(file, '', { mode: PRIVATE_FILE }));
+  withGoError('remove', file, () => fs.unlinkSync(file));
 }
 
 function modeOf(dir: string): number | null {
   try {
     return fs.statSync(dir).mode;
   } catch {
-    // etcd: whatever keeps it from looking shows when it makes the folder.
+    // etcd: ignores the stat error, since mkdir then reports the problem.
     return null;
   }
 }
@@ -237,7 +232,7 @@ function advice(dir: string, mode: number): string {
   );
 }
 
-/** As Go writes it: what kind of file first, then the permissions. */
+/** Formats a mode like Go's `FileMode.String`: type letters, then permissions. */
 function goMode(mode: number): string {
   const kinds = [...KINDS].flatMap(([letter, mask, kind]) =>
     (mode & mask) === kind ? letter : [],
@@ -255,7 +250,7 @@ const REASONS: Readonly<Record<string, string>> = {
   ENOSPC: 'no space left on device',
 };
 
-function inGoWords(call: string, path: string, act: () => unknown): void {
+function withGoError(call: string, path: string, act: () => unknown): void {
   try {
     act();
   } catch (cause) {

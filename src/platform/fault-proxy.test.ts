@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { expect, it, onTestFinished } from 'vitest';
-import { openTime } from '../embed/time/time.ts';
+import { openTime } from '../kit/embed/time/time.ts';
 import { FaultProxy } from './fault-proxy.ts';
 
 async function proxiedEcho() {

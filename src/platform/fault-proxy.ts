@@ -14,8 +14,10 @@ import { peerName } from '../h2/peer-name.ts';
 import { after, memberClock } from './clock.ts';
 
 interface Rule {
-  readonly kind: 'cut' | 'black hole' | 'delay';
+  readonly kind: 'cut' | 'black hole' | 'delay' | 'silence';
   readonly delayMs: number;
+  /** The only ones that it affects. Default: all, including those of later connections. */
+  readonly pipes?: ReadonlySet<Pipe>;
 }
 
 const isCut = ({ kind }: Rule): boolean => kind === 'cut';
@@ -25,7 +27,7 @@ const isBlackHole = ({ kind }: Rule): boolean => kind === 'black hole';
 const QUEUED_BYTES_MAX = 4 * 1024 * 1024;
 const QUEUED_CHUNKS_MAX = 4096;
 
-/** It does not keep the process alive. */
+/** The proxy's sockets do not keep the process alive. */
 export class FaultProxy {
   readonly #clock: Clock;
   readonly #host: string;
@@ -33,7 +35,8 @@ export class FaultProxy {
   readonly #servers: Server[] = [];
   /** Both directions of each open connection. */
   readonly #connections = new Set<readonly Pipe[]>();
-  readonly #outgoing = new Set<Socket>();
+  /** The connections to the servers, each with the address at which its server sees it. */
+  readonly #outgoing = new Set<{ readonly address: string; readonly target: string }>();
   #isClosed = false;
 
   /** Delays are measured on `clock`. It listens on `host`. */
@@ -51,7 +54,7 @@ export class FaultProxy {
     const options = { allowHalfOpen: true, noDelay: true };
     const server = createServer(options, (client) => {
       if (this.#faults.hit(isCut).length > 0) client.destroy();
-      else this.#join(client, connect({ ...address, ...options }));
+      else this.#join(client, connect({ ...address, ...options }), target);
     });
     this.#servers.push(server);
     await once(server.listen(port, this.#host).unref(), 'listening');
@@ -86,12 +89,30 @@ export class FaultProxy {
     return this.#faults.add({ kind: 'black hole', delayMs: 0 });
   }
 
-  /** Whether a server that sees a client at `address`, as `host:port`, sees this proxy. */
-  carries(address: string): boolean {
-    return [...this.#outgoing].some(
-      (socket) =>
-        peerName({ remoteAddress: socket.localAddress, remotePort: socket.localPort }) === address,
-    );
+  /**
+   * The open connections lose all traffic from now on, and neither side is told, while new ones
+   * work. Clearing the fault closes them. Each chunk of data is a hit.
+   */
+  silenceConnections(): Fault {
+    this.#checkOpen();
+    const pipes = new Set([...this.#connections].flat());
+    const fault = this.#faults.add({ kind: 'silence', delayMs: 0, pipes });
+    for (const pipe of pipes) pipe.silence();
+    fault.onClear(() => {
+      for (const pipe of pipes) pipe.destroy();
+    });
+    return fault;
+  }
+
+  /**
+   * Whether the server at `targets` sees this proxy when it sees a client at `address`
+   * (`host:port`). Connections to different servers can have the same local port.
+   */
+  carries(address: string, targets: readonly string[]): boolean {
+    for (const each of this.#outgoing) {
+      if (each.address === address && targets.includes(each.target)) return true;
+    }
+    return false;
   }
 
   /** Clears all faults. */
@@ -111,13 +132,21 @@ export class FaultProxy {
     if (this.#isClosed) throw new ValueError('this link is closed');
   }
 
-  #join(client: Socket, server: Socket): void {
+  #join(client: Socket, server: Socket, target: string): void {
     const pipes = [
       new Pipe(client, server, this.#faults, this.#clock),
       new Pipe(server, client, this.#faults, this.#clock),
     ];
     this.#connections.add(pipes);
-    this.#outgoing.add(server.once('close', () => this.#outgoing.delete(server)));
+    server.once('connect', () => {
+      const address = peerName({
+        remoteAddress: server.localAddress,
+        remotePort: server.localPort,
+      });
+      const outgoing = { address, target };
+      this.#outgoing.add(outgoing);
+      server.once('close', () => this.#outgoing.delete(outgoing));
+    });
     for (const socket of [client, server]) {
       socket.unref().on('close', () => {
         if (!client.destroyed || !server.destroyed) return;
@@ -147,6 +176,7 @@ class Pipe {
   readonly #clock: Clock;
   readonly #queue: { readonly packet: Packet; readonly sentMs: number }[] = [];
   #queuedBytes = 0;
+  #isSilent = false;
   #stopTimer: Stop | null = null;
 
   constructor(from: Socket, to: Socket, faults: FaultSet<Rule>, clock: Clock) {
@@ -155,7 +185,8 @@ class Pipe {
     this.#faults = faults;
     this.#clock = clock;
     from.on('data', (chunk: Buffer) => {
-      faults.hit(() => true);
+      faults.hit(({ pipes }) => pipes?.has(this) ?? !this.#isSilent);
+      if (this.#isSilent) return;
       this.#queuedBytes += chunk.length;
       this.#send(chunk);
     });
@@ -176,6 +207,13 @@ class Pipe {
     else this.#from.resume();
   }
 
+  silence(): void {
+    this.#isSilent = true;
+    this.#queue.length = 0;
+    this.#queuedBytes = 0;
+    this.flush();
+  }
+
   destroy(): void {
     this.#stopTimer?.();
     this.#queue.length = 0;
@@ -183,6 +221,7 @@ class Pipe {
   }
 
   #send(packet: Packet): void {
+    if (this.#isSilent) return;
     this.#queue.push({ packet, sentMs: this.#clock.monotonic() });
     this.flush();
   }

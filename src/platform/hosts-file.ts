@@ -18,7 +18,7 @@ export class HostsFile {
     this.#text = text;
   }
 
-  /** In file order; empty for a name that is not listed. */
+  /** The addresses of a name, in file order; empty if it is not listed. */
   addresses(given: string): readonly string[] {
     const name = canonical(given);
     return this.#cached(`name ${name}`, () => {
@@ -30,7 +30,7 @@ export class HostsFile {
     });
   }
 
-  /** In file order and in lower case. */
+  /** The names of an address, in file order and lower case. */
   names(address: string): readonly string[] {
     return this.#cached(`address ${address}`, () => {
       const found: string[] = [];

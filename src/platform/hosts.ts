@@ -1,6 +1,4 @@
-/**
- * Names and addresses of hosts, as the machine's own configuration has them.
- */
+/** Resolves host names and SRV records, and finds this machine's default address. */
 
 import { Resolver } from 'node:dns/promises';
 import { readFileSync } from 'node:fs';
@@ -16,17 +14,17 @@ export async function resolveHost(host: string): Promise<string> {
 }
 
 interface ServiceRecord {
-  /** With the dot at its end. */
+  /** The target host, with a trailing dot. */
   readonly name: string;
   readonly port: number;
   readonly priority: number;
 }
 
-/** As resolv.conf has them when it says nothing: each server is asked twice. */
+/** The defaults of resolv.conf: a 5-second timeout, and two attempts per server. */
 const QUERY_MS = 5000;
 const QUERY_TRIES = 2;
 
-/** Errors have Go's texts. Both questions end, with an error, when the signal is aborted. */
+/** Resolves hosts and SRV records, with Go's error texts. Both reject when `signal` aborts. */
 export function serviceResolver(signal: AbortSignal) {
   return {
     async host(name: string): Promise<string> {
@@ -82,10 +80,10 @@ function lookupError(name: string, resolver: Resolver, error: unknown): Error {
   return new Error(`lookup ${name}${on}: ${reason}`, { cause: error });
 }
 
-// The address of the interface that the default route goes through. etcd asks netlink; the same
-// table is read here as text. It refuses to know what the address is for.
+// The default host is the address of the default route's interface. etcd queries netlink; we read
+// the same routing table from /proc.
 
-/** The machine, as far as it is asked. `readFile` throws as node:fs does. */
+/** What `defaultHost` needs from the system. `readFile` throws as node:fs does. */
 export interface Routes {
   readonly platform: string;
   readonly arch: string;
@@ -95,7 +93,7 @@ export interface Routes {
 
 const REJECTS = 0x200;
 
-/** IPv4 goes before IPv6. */
+/** Prefers IPv4 to IPv6. */
 export function defaultHost(machine: Routes = thisMachine()): DefaultHost {
   const { platform, arch } = machine;
   if (platform !== 'linux') {
@@ -124,7 +122,7 @@ function thisMachine(): Routes {
   };
 }
 
-/** A kernel without the protocol, or a sandbox, has no such file. */
+/** Returns '' if the file is missing, as in a sandbox or a kernel without the protocol. */
 function textOf({ readFile }: Routes, path: string): string {
   try {
     return readFile(path);
@@ -133,7 +131,7 @@ function textOf({ readFile }: Routes, path: string): string {
   }
 }
 
-/** etcd: of several default routes the last. Columns: name, destination, …, mask. */
+/** etcd: the last default route wins. Columns: name, destination, …, mask. */
 function interfaceV4(table: string): string | null {
   let name: string | null = null;
   for (const line of table.split('\n')) {
@@ -144,7 +142,7 @@ function interfaceV4(table: string): string | null {
   return name;
 }
 
-/** Columns: destination, its length, …, flags, name. */
+/** Columns: destination, prefix length, …, flags, name. */
 function interfaceV6(table: string): string | null {
   let name: string | null = null;
   for (const line of table.split('\n')) {

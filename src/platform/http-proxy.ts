@@ -6,18 +6,18 @@ import { domainToASCII } from 'node:url';
 
 export type ProxyEnv = Readonly<Record<string, string | undefined>>;
 
-export interface Address {
+interface Address {
   readonly host: string;
   readonly port: number;
 }
 
 export interface HttpProxy extends Address {
   readonly scheme: string;
-  /** Its credentials, if it has any. */
+  /** The `Proxy-Authorization` header, if the proxy URL has credentials. */
   readonly headers: Readonly<Record<string, string>>;
 }
 
-/** What members follow. Only the server program sets it: an embedded member connects directly. */
+/** Members' proxy variables. Only the server program sets them; embedded members use no proxy. */
 export const memberProxies: { env: ProxyEnv } = { env: {} };
 
 /** Null for a direct connection. As in Go, a variable that is not a URL counts as unset. */

@@ -79,7 +79,7 @@ export function tunnelOn(
       .on('error', ({ message }) => fail(message))
       .on('connect', ({ statusCode, statusMessage }, _socket, head) => {
         if (statusCode !== 200) return fail(`CONNECT ${to} got ${statusCode} ${statusMessage}`);
-        // A gRPC server speaks first.
+        // A gRPC server sends first, so its bytes may arrive with the CONNECT response.
         if (head.length > 0) socket.unshift(head);
         resolve();
       })

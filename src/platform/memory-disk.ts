@@ -1,10 +1,10 @@
 /**
- * A disk in memory, for embedded members without a data directory, tests and simulation. Same
- * contract as the real one, and a crash on demand: what was synced survives, every 4 KiB block and
- * every directory that was changed since survives or not as the caller decides.
+ * An in-memory `Disk` for embedded members without a data directory, tests and simulation. It can
+ * simulate a power loss: synced data survives, and the caller decides for each unsynced 4 KiB block
+ * and each unsynced directory.
  *
- * A file keeps the former content of its unsynced blocks until the next sync, so the price of being
- * able to crash is small enough to pay always.
+ * A file keeps the previous content of its unsynced blocks only until the next sync, which is cheap
+ * enough to be always on.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -20,12 +20,12 @@ type Unsynced =
 
 type DiskOperation = 'write' | 'sync' | 'read' | 'allocate' | 'truncate' | 'directory';
 
-/** Called before an operation takes effect; what it throws is what the operation fails with. */
+/** Called before each operation. Throw to make the operation fail with that error. */
 type DiskFault = (operation: DiskOperation, path: string) => void;
 
 type Node = FileNode | DirNode;
 
-/** The copy of a node, the same one each time. */
+/** Copies a node. It is memoized, so shared nodes stay shared. */
 type CopyOf = (node: Node) => Node;
 
 class DirNode {
@@ -47,14 +47,14 @@ class DirNode {
 
 class FileNode {
   readonly kind = 'file';
-  /** What was written; behind it, up to `size`, are zeros. */
+  /** The written bytes. Beyond this buffer, the file reads as zeros up to `size`. */
   bytes: Buffer = Buffer.alloc(0);
   size = 0;
   durableSize = 0;
-  /** Durable content of every block that was changed since. */
+  /** The durable content of each block that has changed since its last sync. */
   readonly undo: Map<number, Buffer> = new Map();
-  /** Changed blocks that a failed sync has tried: no later one does, unless they change again. */
-  readonly #forgotten = new Set<number>();
+  /** Dirty blocks of a failed sync. As on Linux, later syncs skip them unless rewritten. */
+  readonly #failedBlocks = new Set<number>();
 
   copy(): FileNode {
     const copy = new FileNode();
@@ -62,14 +62,14 @@ class FileNode {
     copy.size = this.size;
     copy.durableSize = this.durableSize;
     for (const [block, before] of this.undo) copy.undo.set(block, before);
-    for (const block of this.#forgotten) copy.#forgotten.add(block);
+    for (const block of this.#failedBlocks) copy.#failedBlocks.add(block);
     return copy;
   }
 
-  /** Notes what the blocks of [start, end) hold before they change. */
+  /** Saves the blocks of [start, end) in `undo` before they change. */
   remember(start: number, end: number): void {
     for (let b = Math.floor(start / BLOCK_BYTES); b * BLOCK_BYTES < end; b++) {
-      this.#forgotten.delete(b);
+      this.#failedBlocks.delete(b);
       if (this.undo.has(b)) continue;
       const held = this.bytes.subarray(b * BLOCK_BYTES, Math.min((b + 1) * BLOCK_BYTES, this.size));
       if (held.length === 0) {
@@ -107,12 +107,13 @@ class FileNode {
   }
 
   sync(): void {
-    for (const block of this.undo.keys()) if (!this.#forgotten.has(block)) this.undo.delete(block);
+    for (const block of this.undo.keys())
+      if (!this.#failedBlocks.has(block)) this.undo.delete(block);
     this.durableSize = this.size;
   }
 
   failSync(): void {
-    for (const block of this.undo.keys()) this.#forgotten.add(block);
+    for (const block of this.undo.keys()) this.#failedBlocks.add(block);
   }
 
   crash(survives: (block: number) => boolean): void {
@@ -130,15 +131,15 @@ class FileNode {
       }
     }
     this.size = size;
-    this.#forgotten.clear();
+    this.#failedBlocks.clear();
     this.sync();
   }
 }
 
 export interface MemoryFile extends DiskFile {
   /**
-   * Does what a sync does that fails: what it should have written can be read and survives a crash
-   * or not, whatever is synced afterwards.
+   * Simulates a failed fsync: the dirty blocks stay readable, but later syncs do not make them
+   * durable, so a crash may still lose them.
    */
   failSync(): void;
 }
@@ -146,8 +147,8 @@ export interface MemoryFile extends DiskFile {
 export class MemoryDisk implements Disk {
   readonly #root: DirNode;
   #fault: DiskFault | null = null;
-  /** Handles of an earlier life are dead. */
-  #life = 0;
+  /** Incremented by `crash` and `abandon`, which invalidates all open handles. */
+  #epoch = 0;
 
   constructor(root = new DirNode()) {
     this.#root = root;
@@ -174,15 +175,15 @@ export class MemoryDisk implements Disk {
     this.#fault = fault;
   }
 
-  /** Loses power: `survives` is asked once for everything that was not synced. */
+  /** Simulates a power loss. `survives` decides for each unsynced block and directory. */
   crash(survives: (what: Unsynced) => boolean): void {
-    this.#life++;
+    this.#epoch++;
     crashDir(this.#root, '', survives);
   }
 
-  /** Its process ends: open handles are dead, what was written stays, synced or not. */
+  /** Simulates a process exit: open handles become invalid, but unsynced writes remain. */
   abandon(): void {
-    this.#life++;
+    this.#epoch++;
   }
 
   async makeDir(path: string): Promise<void> {
@@ -215,9 +216,9 @@ export class MemoryDisk implements Disk {
     }
     if (node === undefined) throw failure('ENOENT', path);
     if (node.kind !== 'file') throw failure('EISDIR', path);
-    const life = this.#life;
+    const epoch = this.#epoch;
     return memoryFile(node, mode !== 'read', (operation) => {
-      if (life !== this.#life) throw failure('EBADF', path);
+      if (epoch !== this.#epoch) throw failure('EBADF', path);
       this.#check(operation, path);
     });
   }

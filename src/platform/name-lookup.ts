@@ -18,7 +18,7 @@ const SYSTEM_QUEUE_MAX = 64;
 
 type Found = Promise<readonly string[]>;
 
-export interface NameSources {
+interface NameSources {
   readonly config: () => NameConfig;
   readonly dns: () => Record<'resolve4' | 'resolve6' | 'reverse', (subject: string) => Found>;
   /** Maps a name to its addresses, or an address to its names. */

@@ -9,7 +9,7 @@ import { socketLookup } from './name-lookup.ts';
 const PATH = '/opentelemetry.proto.collector.trace.v1.TraceService/Export';
 
 export interface SpanExporter {
-  /** `request` is an encoded ExportTraceServiceRequest. Rejects when it was not taken in time. */
+  /** Sends an encoded ExportTraceServiceRequest. Rejects on an error or a timeout. */
   export(request: Uint8Array): Promise<void>;
   close(): void;
 }
@@ -19,7 +19,7 @@ export function createOtlpExporter(address: string, timeoutMs: number): SpanExpo
   let session: ClientHttp2Session | null = null;
   const open = async (): Promise<ClientHttp2Session> => {
     if (session !== null && !session.closed && !session.destroyed) return session;
-    // Loading it takes several milliseconds of a start, and few members are traced.
+    // Loaded lazily: it adds milliseconds to startup, and few members use tracing.
     const { connect } = process.getBuiltinModule('node:http2');
     const url = `http://${address}`;
     const proxy = proxyFor(memberProxies.env, 'grpc', addressOf(new URL(url)));
@@ -28,7 +28,7 @@ export function createOtlpExporter(address: string, timeoutMs: number): SpanExpo
       url,
       tunnel ? { createConnection: () => tunnel } : { lookup: socketLookup },
     );
-    // What goes wrong with the connection is told by the call on it.
+    // Connection errors are reported by the call in flight.
     opened.on('error', () => {});
     opened.on('close', () => {
       if (session === opened) session = null;

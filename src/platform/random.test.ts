@@ -6,7 +6,7 @@ describe.each<[string, () => Random]>([
   ['system', () => systemRandom],
   ['seeded', () => seededRandom(42)],
 ])('%s random', (_, make) => {
-  test('reaches every outcome about equally often, and none else', () => {
+  test('is uniform and stays in range', () => {
     const random = make();
     const counts = new Array<number>(7).fill(0);
     for (let i = 0; i < 7000; i++) {
@@ -29,7 +29,7 @@ describe.each<[string, () => Random]>([
   });
 });
 
-test('a seed gives one sequence, another seed another one', () => {
+test('the seed determines the sequence', () => {
   const take = (seed: number | bigint) => {
     const random = seededRandom(seed);
     return Array.from({ length: 20 }, () => random.below(1_000_000));

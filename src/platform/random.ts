@@ -30,7 +30,7 @@ export const systemRandom: Random = {
   u64: systemU64,
 };
 
-/** One sequence per seed, on every machine (splitmix64 spreads it, xoshiro128** runs). */
+/** A reproducible generator: xoshiro128**, seeded through splitmix64. */
 export function seededRandom(seed: number | bigint): Random {
   const [a, b] = [splitmix(BigInt(seed), 1n), splitmix(BigInt(seed), 2n)];
   let s0 = Number(a & 0xffff_ffffn);

@@ -1,6 +1,5 @@
 /**
- * The program as a service: what it was started with, whom it tells that it is ready, and what
- * signals do.
+ * Running as a system service: signals, descriptors from the launcher, and readiness notification.
  */
 
 import { execFile } from 'node:child_process';
@@ -10,31 +9,31 @@ import { promisify } from 'node:util';
 import type { Log } from '../log/log.ts';
 import { drainQueues } from '../log/write-queue.ts';
 
-// As in etcd, SIGTERM and SIGINT stop the program in good order once it is ready, and it then ends
-// by that same signal, which systemd takes for a success. Until then they end it at once.
+// As in etcd, SIGTERM and SIGINT shut a ready server down gracefully. It then re-raises the signal,
+// which systemd counts as a clean exit. Before it is ready, they kill it immediately.
 
-/** As Go names them. */
+/** The shutdown signals, with Go's names for them. */
 const STOPPING = { SIGTERM: 'terminated', SIGINT: 'interrupt' } as const;
-/** etcd: Go's runtime ends so on SIGQUIT, and where process 1 does not die of a signal. */
+/** etcd: Go's exit code on SIGQUIT, and on a fatal signal that cannot kill PID 1. */
 const EXIT_GO = 2;
 
 type StopSignal = keyof typeof STOPPING;
 
 /** Called before anything else is done. */
 export function prepareForSignals(): void {
-  // etcd: of no effect. Node would open its debugger to the machine, or end.
+  // etcd: ignores these. Node would start its inspector on SIGUSR1 and exit on SIGUSR2.
   for (const signal of ['SIGUSR1', 'SIGUSR2'] as const) process.on(signal, () => undefined);
   process.on('SIGQUIT', () => process.exit(EXIT_GO));
   if (process.pid !== 1) return;
-  // The kernel keeps signals from process 1 that it does not handle.
+  // The kernel drops signals to PID 1 unless it has a handler for them.
   for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP'] as const) {
     process.on(signal, () => process.exit(EXIT_GO));
   }
 }
 
 /**
- * From now on the first signal calls `stop` with Go's name for it, and the process ends when that
- * resolves; more signals meanwhile change nothing. `stop` must not reject.
+ * The first SIGTERM or SIGINT calls `stop` with Go's name for the signal, and the process exits
+ * when that resolves. Further ones are ignored. `stop` must not reject.
  */
 export function stopOnSignals(stop: (name: string) => Promise<void>): void {
   let isStopping = false;
@@ -43,26 +42,26 @@ export function stopOnSignals(stop: (name: string) => Promise<void>): void {
     process.on(signal, () => {
       if (isStopping) return;
       isStopping = true;
-      void stop(STOPPING[signal]).then(() => endBy(signal));
+      void stop(STOPPING[signal]).then(() => exitBySignal(signal));
     });
   }
 }
 
-function endBy(signal: StopSignal): void {
+function exitBySignal(signal: StopSignal): void {
   if (process.pid === 1) process.exit(0);
   for (const each of Object.keys(STOPPING)) process.removeAllListeners(each);
   drainQueues();
   process.kill(process.pid, signal);
 }
 
-// What the packaged `/usr/bin/etcd` leaves to the program that it becomes: sockets that Node cannot
-// open, each as `process:descriptor` in a variable of its own. The process is named because a child
-// would inherit the variable; reading takes the variable away.
+// The packaged `/usr/bin/etcd` opens sockets that Node cannot, then execs Node. It passes each as
+// `pid:descriptor` in an environment variable. The PID guards against a child inheriting the
+// variable, which is also deleted once read.
 
 export interface Launched {
-  /** As the program was called, for the log. */
+  /** The path by which the program was invoked, for the log. */
   readonly program: string;
-  /** Datagram sockets, connected; `null`: not opened. */
+  /** Descriptors of connected datagram sockets; `null` if the launcher opened none. */
   readonly notify: number | null;
   readonly journal: number | null;
 }
@@ -71,7 +70,7 @@ export function takeLaunched(env: NodeJS.ProcessEnv, pid: number): Launched {
   const notify = take(env, 'NOTIFY_FD', pid);
   const journal = take(env, 'JOURNAL_FD', pid);
   const isLaunched = basename(process.argv0) === 'etcd';
-  // So that the process has etcd's name where processes are listed by name.
+  // Makes `ps` and `pgrep` show the process as etcd.
   if (isLaunched && process.platform === 'linux') writeFileSync('/proc/self/comm', 'etcd');
   const program = isLaunched ? process.argv0 : (process.argv[1] ?? 'etcd');
   return { program, notify, journal };
@@ -83,16 +82,15 @@ function take(env: NodeJS.ProcessEnv, name: string, pid: number): number | null 
   return match !== null && Number(match[1]) === pid ? Number(match[2]) : null;
 }
 
-// Tells systemd that the program is ready. The message is one datagram from the main process; Node
-// cannot open such a socket, so either the launcher has, or `systemd-notify` sends it, which the
-// unit must then allow by `NotifyAccess=all`. Without NOTIFY_SOCKET nothing is sent, and that is no
-// error.
+// systemd expects readiness as a datagram from the main process. Node cannot open a Unix datagram
+// socket, so we use the launcher's, or else run `systemd-notify`, which requires `NotifyAccess=all`
+// in the unit. Without NOTIFY_SOCKET nothing is sent, and that is not an error.
 
 const READY = 'READY=1';
-/** It waits until systemd has read the message. */
+/** Timeout for `systemd-notify`, which blocks until systemd has read the message. */
 const SENDER_MS_MAX = 10_000;
 
-/** Never rejects: a member that nobody waits for is still a member. `socket` is closed. */
+/** Notifies systemd and closes `socket`. A failure is only logged; the member keeps serving. */
 export async function notifyReady(socket: number | null, log: Log): Promise<void> {
   log.info('notifying init daemon');
   try {

@@ -1,19 +1,19 @@
 /**
- * Virtual time, for the simulation and for embedded members whose time a test holds: one queue of
- * events, ordered by time and then by the order of asking. Between two events everything that they
- * have made runnable runs to its end.
+ * Virtual time, for the simulator and for embedded members with a test-controlled clock. Events are
+ * ordered by time, then by when they were scheduled. All work that one event makes runnable
+ * finishes before the next event.
  */
 
 import { Heap } from '../base/heap.ts';
 
-interface Due {
+interface ScheduledEvent {
   readonly atMs: number;
   readonly order: number;
   readonly run: () => void;
 }
 
-/** Events in a row at one moment. */
-const STILL_MAX = 100_000;
+/** Limit: consecutive events at the same time, beyond which an endless loop is assumed. */
+const SAME_TIME_EVENTS_MAX = 100_000;
 
 export class Timeline {
   readonly #settled: () => Promise<void>;
@@ -21,9 +21,9 @@ export class Timeline {
   #order = 0;
   #nowMs = 0;
   #step = 0;
-  #still = 0;
+  #sameTimeEvents = 0;
 
-  /** `settled` resolves when nothing moves any more; by default, when no promise has work left. */
+  /** `settled` resolves once an event's work is done; by default, after pending microtasks. */
   constructor(settled: () => Promise<void> = nextTurn) {
     this.#settled = settled;
   }
@@ -58,8 +58,8 @@ export class Timeline {
   }
 
   /**
-   * Runs events until `isOver`, or until none is left before `untilMs`. With `leapMs`, what falls
-   * due within so long runs together, at its end: as after a short sleep, and far cheaper.
+   * Runs events until `isOver`, or until none is due by `untilMs`. With `leapMs`, the events within
+   * that interval run together at its end, as after a short pause, which is far cheaper.
    */
   async run(untilMs: number, isOver: () => boolean, leapMs = 0): Promise<void> {
     while (!isOver() && this.runNext(untilMs, leapMs)) await this.#settled();
@@ -72,8 +72,9 @@ export class Timeline {
       this.#nowMs = Math.max(this.#nowMs, untilMs);
       return false;
     }
-    this.#still = next.atMs > this.#nowMs ? 0 : this.#still + 1;
-    if (this.#still > STILL_MAX) throw new Error('endless loop: simulated time is not advancing');
+    this.#sameTimeEvents = next.atMs > this.#nowMs ? 0 : this.#sameTimeEvents + 1;
+    if (this.#sameTimeEvents > SAME_TIME_EVENTS_MAX)
+      throw new Error('endless loop: simulated time is not advancing');
     this.#nowMs = Math.max(next.atMs, Math.min(this.#nowMs + leapMs, untilMs));
     do {
       this.#heap.pop();
@@ -85,7 +86,7 @@ export class Timeline {
   }
 }
 
-function isBefore(a: Due, b: Due): boolean {
+function isBefore(a: ScheduledEvent, b: ScheduledEvent): boolean {
   return a.atMs < b.atMs || (a.atMs === b.atMs && a.order < b.order);
 }
 

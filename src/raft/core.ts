@@ -1,10 +1,10 @@
 /**
- * The state of one Raft member as one plain object, and the outputs that gather in it. The step
- * functions in this folder read and change it; `Raft` is the only one that holds it for long.
+ * The state of one Raft member and its pending outputs, as one plain object. `Raft` owns it, and
+ * the functions in this directory operate on it.
  *
- * Safety: an output goes either to `now` or to `afterPersist`. What promises something to others
- * (votes, acknowledgements) or is judged by the length of our log (requests for votes) waits until
- * the state behind it is durable. Thesis 3.8.
+ * Safety: a message is queued in either `now` or `afterPersist`. Votes and acknowledgements are
+ * promises, and vote requests cite the end of the log, so all three wait until the state that they
+ * depend on is durable (thesis 3.8).
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -30,8 +30,8 @@ export interface ReadState {
   readonly index: Index;
 }
 
-/** What does not change while the member runs. */
-export interface Settings {
+/** Parameters that are fixed while the member runs. */
+interface Settings {
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
   readonly preVote: boolean;
@@ -42,28 +42,29 @@ export interface Settings {
   readonly uncommittedBytesMax: number;
   readonly readsPendingMax: number;
   readonly window: InflightLimits;
-  /** Reads the bytes of a conf-change entry; `null` when they are malformed. */
+  /** Decodes a conf-change entry. Returns `null` if it is malformed. */
   readonly decodeConfChange: (entry: Entry) => ConfChange | ConfChangeV2 | null;
-  /** Why an entry of another member must not enter the log; `null`: it may. */
+  /** Returns the reason to reject an entry received from a peer, or `null` if it is valid. */
   readonly entryProblem: (entry: Entry) => string | null;
+  readonly onCampaignRefused: (reason: string, term: Term) => void;
 }
 
-export interface Outbox {
+interface Outbox {
   now: Message[];
   afterPersist: Message[];
   reads: ReadState[];
-  /** Proposals for the leader, gathered into as few messages as their bytes allow. */
+  /** Proposals to forward to the leader, batched into messages of up to `appendBytesMax`. */
   forward: Entry[];
-  /** Followers may have something to receive; looked at once per `takeReady`. */
+  /** Followers may need new entries or a new commit index. Checked once per `takeReady`. */
   appendsDue: boolean;
   /** A read waits for a heartbeat round that started after it. */
   readsDue: boolean;
-  /** The commit mark moved and a tick went by: worth writing even on its own. */
+  /** A tick has passed since the last `Persist`, so a new commit index alone is written too. */
   commitDue: boolean;
 }
 
-/** What the disk holds and what is on its way there. At most one hand-out is in flight. */
-export interface Durability {
+/** The durable hard state and the one being written. At most one `Persist` is in flight. */
+interface PersistState {
   inFlight: HardState | null;
   inFlightTicks: number;
   durable: HardState;
@@ -74,7 +75,7 @@ export interface Core {
   readonly settings: Settings;
   readonly log: RaftLog;
   readonly outbox: Outbox;
-  readonly durability: Durability;
+  readonly durability: PersistState;
   term: Term;
   vote: MemberId | null;
   /** The log may lack entries that this member acknowledged: it neither votes nor campaigns. */
@@ -82,19 +83,21 @@ export interface Core {
   lead: MemberId | null;
   state: StateName;
   config: ConfState;
-  /** Ids that take part in replication, ascending: the order in which members are served. */
+  /** IDs of all voters and learners, ascending. Broadcasts are sent in this order. */
   members: readonly MemberId[];
   readonly progress: Map<MemberId, Progress>;
   readonly votes: Map<MemberId, boolean>;
   reads: ReadQueue;
   electionElapsed: number;
   heartbeatElapsed: number;
-  /** In [electionTicks, 2 * electionTicks), drawn again at every change of role. */
+  /** Random in [electionTicks, 2 * electionTicks). `resetForTerm` draws a new value. */
   electionTimeout: number;
   transferee: MemberId | null;
-  /** A second conf change is refused until everything up to here is applied. */
+  /** The leader accepts no conf change until this index is applied. */
   pendingConfIndex: Index;
   uncommittedBytes: number;
+  /** The last refusal to campaign that was reported. */
+  refusedCampaign: { readonly reason: string; readonly term: Term } | null;
 }
 
 export function sendNow(core: Core, message: Message): void {
@@ -102,7 +105,7 @@ export function sendNow(core: Core, message: Message): void {
   core.outbox.now.push(message);
 }
 
-/** Leaves when everything decided so far is durable. */
+/** Queues a message that is sent once the current term, vote and log are durable. */
 export function sendAfterPersist(core: Core, message: Message): void {
   assert(message.to !== core.id, 'a member does not write to itself');
   core.outbox.afterPersist.push(message);
@@ -116,29 +119,31 @@ export function progressOf(core: Core, id: MemberId): Progress {
   return must(core.progress.get(id), 'a member has progress');
 }
 
-/** Whether anybody else's vote counts. */
+/** Whether the configuration has a voter other than this member. */
 export function hasOtherVoters(core: Core): boolean {
   const { voters, votersOutgoing } = core.config;
   return voters.some((id) => id !== core.id) || votersOutgoing.some((id) => id !== core.id);
 }
 
-/** A voter that is not about to be replaced by a snapshot, on a disk that keeps up. */
-export function isPromotable(core: Core): boolean {
-  if (core.abstains) return false;
-  return isVoter(core.config, core.id) && !core.log.snapshotPending && !diskStalled(core);
+/** Why this member cannot become the leader now, or `null` if it can. */
+export function unpromotableReason(core: Core): string | null {
+  if (core.abstains) return 'the member has lost its WAL';
+  if (!isVoter(core.config, core.id)) return 'the member is not a voter';
+  if (core.log.snapshotPending) return 'a snapshot is being installed';
+  return diskStalled(core) ? 'a WAL write has stalled' : null;
 }
 
-/** The hand-out in flight has taken longer than a whole election: this disk cannot lead. */
+/** Whether the `Persist` in flight has taken longer than an election timeout. */
 export function diskStalled(core: Core): boolean {
   return core.durability.inFlightTicks > core.settings.electionTicks;
 }
 
-/** Brings the progress map in line with the configuration; who stays keeps what is known of it. */
+/** Updates the progress map to match the configuration. Remaining members keep their progress. */
 export function syncProgress(core: Core): void {
   core.members = memberIds(core.config);
-  const staying = new Set(core.members);
+  const remaining = new Set(core.members);
   for (const id of [...core.progress.keys()]) {
-    if (!staying.has(id)) core.progress.delete(id);
+    if (!remaining.has(id)) core.progress.delete(id);
   }
   for (const id of core.members) {
     const learner = core.config.learners.includes(id);
@@ -147,13 +152,13 @@ export function syncProgress(core: Core): void {
       known.learner = learner;
       continue;
     }
-    // A new member starts as active, or the next quorum check could depose us before it spoke.
+    // A new member starts as active, or a quorum check could fail before its first response.
     const next = Math.max(core.log.last, 1);
     core.progress.set(id, newProgress({ match: 0, next, learner, recentActive: true }));
   }
 }
 
-/** Forgets everything that belonged to a role or a term of office. */
+/** Moves to `term`, and resets the leader, timers, tallied votes, progress and pending reads. */
 export function resetForTerm(core: Core, term: Term): void {
   assert(term >= core.term, 'terms never go back');
   if (core.term !== term) {
@@ -163,7 +168,7 @@ export function resetForTerm(core: Core, term: Term): void {
   core.lead = null;
   core.electionElapsed = 0;
   core.heartbeatElapsed = 0;
-  redrawElectionTimeout(core);
+  resetRandomizedElectionTimeout(core);
   core.transferee = null;
   core.votes.clear();
   for (const [id, progress] of core.progress) {
@@ -180,12 +185,12 @@ export function resetForTerm(core: Core, term: Term): void {
   }
   core.pendingConfIndex = 0;
   core.uncommittedBytes = 0;
-  core.reads = core.reads.successor();
+  core.reads = core.reads.cleared();
   core.outbox.appendsDue = false;
   core.outbox.readsDue = false;
 }
 
-export function redrawElectionTimeout(core: Core): void {
+function resetRandomizedElectionTimeout(core: Core): void {
   const { electionTicks, random } = core.settings;
   core.electionTimeout = electionTicks + random.below(electionTicks);
 }
@@ -196,7 +201,7 @@ export function becomeFollower(core: Core, term: Term, lead: MemberId | null): v
   core.state = 'follower';
 }
 
-/** Only the state changes: neither term nor vote, so a failed pre-vote leaves no trace. */
+/** Leaves the term and vote unchanged, so a failed pre-vote does not disrupt the cluster. */
 export function becomePreCandidate(core: Core): void {
   assert(core.state !== 'leader', 'a leader does not campaign');
   core.votes.clear();

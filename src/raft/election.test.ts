@@ -1,4 +1,4 @@
-/** Elections from every state and in groups of every size, as tables. */
+/** Table-driven election tests, for every role and several cluster sizes. */
 
 import { describe, expect, test } from 'vitest';
 import type { Random } from '../base/ports.ts';
@@ -45,7 +45,7 @@ function memberOne(size: number, more: Partial<RaftOptions> = {}): Raft {
   return raft;
 }
 
-/** Completes everything that waits for the disk, and returns what was sent. */
+/** Completes all pending writes, and returns the messages sent. */
 function settle(raft: Raft): readonly Message[] {
   const sent: Message[] = [];
   while (raft.hasReady()) {
@@ -73,7 +73,7 @@ function memberIn(state: StateName): Raft {
   return raft;
 }
 
-describe('an election in one round', () => {
+describe('vote counting', () => {
   test.each<[number, number, number, StateName]>([
     // size, others that grant, others that reject, state
     [1, 0, 0, 'leader'],
@@ -92,7 +92,7 @@ describe('an election in one round', () => {
     [7, 3, 0, 'leader'],
     [7, 2, 3, 'candidate'],
     [7, 0, 4, 'follower'],
-  ])('of %i with %i for and %i against makes a %3$s', (size, granted, rejected, state) => {
+  ])('%i voters, %i grants and %i rejections: %s', (size, granted, rejected, state) => {
     const raft = memberOne(size);
     raft.campaign();
     const asked = settle(raft).filter((message) => message.type === 'vote');
@@ -103,7 +103,7 @@ describe('an election in one round', () => {
     expect([raft.state, raft.term]).toEqual([state, 2]);
   });
 
-  test('counts the first answer of each', () => {
+  test('counts only the first response of each voter', () => {
     const raft = memberOne(5);
     raft.campaign();
     settle(raft);
@@ -114,8 +114,8 @@ describe('an election in one round', () => {
   });
 });
 
-describe('patience', () => {
-  test.each([0, 1, 5, ELECTION_TICKS - 1])('with %i drawn lasts as much longer', (drawn) => {
+describe('the election timeout', () => {
+  test.each([0, 1, 5, ELECTION_TICKS - 1])('includes a jitter of %i ticks', (drawn) => {
     const raft = memberOne(3, { random: drawing(drawn) });
     for (const term of [2, 3, 4]) {
       for (let tick = 1; tick < ELECTION_TICKS + drawn; tick++) raft.tick();
@@ -125,7 +125,7 @@ describe('patience', () => {
     }
   });
 
-  test('is drawn from as many values as an election has ticks', () => {
+  test('has a jitter below electionTicks', () => {
     const asked: number[] = [];
     const random: Random = { below: (n) => asked.push(n) * 0, u64: () => 0n };
     memberOne(3, { random }).campaign();
@@ -133,7 +133,7 @@ describe('patience', () => {
     expect(asked.length).toBeGreaterThan(1);
   });
 
-  test.each(['app', 'heartbeat', 'vote'] as const)('begins anew with a %s', (type) => {
+  test.each(['app', 'heartbeat', 'vote'] as const)('is reset by a %s message', (type) => {
     const raft = memberOne(3);
     for (let tick = 1; tick < ELECTION_TICKS; tick++) raft.tick();
     const head = { from: TWO, to: ONE, term: 1, index: 0, logTerm: 0, context: EMPTY_BYTES };
@@ -148,14 +148,14 @@ describe('patience', () => {
 describe('in every state', () => {
   const log = { index: 5, logTerm: 3, context: EMPTY_BYTES } as const;
 
-  test.each(states)('a %s grants a vote of a later term, and follows nobody yet', (state) => {
+  test.each(states)('a %s grants a vote for a higher term and steps down', (state) => {
     const raft = memberIn(state);
     raft.step({ type: 'vote', from: TWO, to: ONE, term: 7, ...log });
     expect([raft.state, raft.term, raft.vote, raft.lead]).toEqual(['follower', 7, TWO, null]);
     expect(settle(raft)).toMatchObject([{ type: 'vote-resp', term: 7, reject: false }]);
   });
 
-  test.each(states)('a %s grants a pre-vote of a later term, and stays what it is', (state) => {
+  test.each(states)('a %s grants a pre-vote for a higher term and keeps its state', (state) => {
     const raft = memberIn(state);
     const before = [raft.state, raft.term, raft.vote, raft.lead];
     raft.step({ type: 'pre-vote', from: TWO, to: ONE, term: 7, ...log });
@@ -170,14 +170,14 @@ describe('in every state', () => {
     expect([raft.state, raft.term, raft.lead]).toEqual(['follower', 7, TWO]);
   });
 
-  test.each(['pre-candidate', 'candidate'] as const)('a %s gives up for its term', (state) => {
+  test.each(['pre-candidate', 'candidate'] as const)('a %s follows a heartbeat', (state) => {
     const raft = memberIn(state);
     const { term } = raft;
     raft.step({ type: 'heartbeat', from: TWO, to: ONE, term, commit: 0, context: EMPTY_BYTES });
     expect([raft.state, raft.term, raft.lead]).toEqual(['follower', term, TWO]);
   });
 
-  test.each(states)('a %s does nothing about an answer of an earlier term', (state) => {
+  test.each(states)('a %s ignores responses from a stale term', (state) => {
     const raft = memberIn(state);
     const before = raft.status();
     raft.step(voteOf(TWO, 0));
@@ -187,10 +187,10 @@ describe('in every state', () => {
   });
 });
 
-describe('asked to take over', () => {
+describe('timeout-now (leadership transfer)', () => {
   const timeoutNow: Message = { type: 'timeout-now', from: TWO, to: ONE, term: 1 };
 
-  test('a voter campaigns at once, past pre-votes', () => {
+  test('a voter campaigns immediately, skipping the pre-vote', () => {
     const raft = memberOne(3, { preVote: true });
     raft.step(timeoutNow);
     expect([raft.state, raft.term]).toEqual(['candidate', 2]);
@@ -198,8 +198,8 @@ describe('asked to take over', () => {
 
   test.each([
     ['a learner', { ...EMPTY_CONF_STATE, voters: [TWO, THREE], learners: [ONE] }],
-    ['who is not of the group', { ...EMPTY_CONF_STATE, voters: [TWO, THREE] }],
-  ])('%s does not', (_name, confState) => {
+    ['a non-member', { ...EMPTY_CONF_STATE, voters: [TWO, THREE] }],
+  ])('%s does not campaign', (_name, confState) => {
     const hardState = { term: 1, vote: null, commit: 0 };
     const snapshot = { index: 0, term: 0, confState: EMPTY_CONF_STATE };
     const restored = { hardState, snapshot, confState, entries: [], applied: 0 };
@@ -209,7 +209,7 @@ describe('asked to take over', () => {
     expect([raft.state, raft.term]).toEqual(['follower', 1]);
   });
 
-  test('a candidate goes on as it is', () => {
+  test('a candidate ignores it', () => {
     const raft = memberIn('candidate');
     raft.step({ ...timeoutNow, term: 2 });
     expect([raft.state, raft.term]).toEqual(['candidate', 2]);
@@ -231,11 +231,11 @@ test('a leader sends heartbeats at its interval, whatever else it sends', () => 
   expect(ticks).toEqual([3, 6, 9]);
 });
 
-describe('a member that slept', () => {
+describe('a member after a long pause', () => {
   const LONG = 1000;
   const other = { from: TWO, to: ONE, term: 2 } as const;
 
-  test('does not campaign on waking, and still does when it hears nothing', () => {
+  test('does not campaign immediately, but does if the leader stays silent', () => {
     const raft = memberOne(3, { checkQuorum: true });
     raft.step({ type: 'heartbeat', ...other, commit: 0, context: EMPTY_BYTES });
     raft.tick(LONG);
@@ -244,7 +244,7 @@ describe('a member that slept', () => {
     expect(raft.state).toBe('candidate');
   });
 
-  test('goes on leading when a quorum answers, and heartbeats once', () => {
+  test('stays leader while a quorum responds, and sends one heartbeat per pause', () => {
     const raft = memberOne(3, { checkQuorum: true });
     raft.campaign();
     settle(raft);

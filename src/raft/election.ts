@@ -1,9 +1,9 @@
 /**
- * Elections (thesis 3.4, 9.6): campaigning with or without a pre-vote, judging requests for votes,
- * counting, and the checks by which a leader finds out that it should not be one.
+ * Elections (thesis 3.4, 9.6): campaigning with or without pre-vote, granting and counting votes,
+ * and the checks that make a leader step down.
  *
- * Safety: the own vote counts when it is durable, see `countOwnVote`; that of a pre-candidate
- * counts at once, for a pre-vote promises nothing.
+ * Safety: a candidate counts its own vote only once it is durable (`countOwnVote`). A pre-candidate
+ * counts its own immediately, because a pre-vote promises nothing.
  */
 
 import { assert } from '../base/assert.ts';
@@ -15,35 +15,41 @@ import {
   type Core,
   diskStalled,
   hasOtherVoters,
-  isPromotable,
   ownProgress,
   resetForTerm,
   sendAfterPersist,
+  unpromotableReason,
 } from './core.ts';
 import type { Message } from './messages.ts';
 import { becomeReplicate } from './progress.ts';
 import { jointVote } from './quorum.ts';
-import { appendOwn, broadcastHeartbeat } from './replication.ts';
+import { appendAsLeader, broadcastHeartbeat } from './replication.ts';
 
-export type CampaignKind = 'pre-election' | 'election' | 'transfer';
+type CampaignKind = 'pre-election' | 'election' | 'transfer';
 type VoteRequest = Extract<Message, { type: 'vote' | 'pre-vote' }>;
 
-/** etcd: the context that lets a request for votes pass the leader's lease. */
+/** As in etcd, a vote request with this context bypasses the leader lease. */
 const TRANSFER_CONTEXT: Uint8Array = Buffer.from('CampaignTransfer', 'latin1');
 
-export function isTransfer(context: Uint8Array): boolean {
+function isTransfer(context: Uint8Array): boolean {
   return (
     TRANSFER_CONTEXT.length === context.length && Buffer.compare(TRANSFER_CONTEXT, context) === 0
   );
 }
 
-/** Starts an election unless this member must not lead now. */
+/** Starts an election. Returns false if this member is the leader or may not campaign now. */
 export function maybeCampaign(core: Core, kind: CampaignKind): boolean {
-  if (core.state === 'leader' || !isPromotable(core)) return false;
+  if (core.state === 'leader') return false;
+  let reason = unpromotableReason(core);
   // The configuration is about to change; counting votes by the old one would not be safe.
-  if (core.log.hasUnappliedConfChange) return false;
-  campaign(core, kind);
-  return true;
+  if (core.log.hasUnappliedConfChange)
+    reason ??= 'there are still pending configuration changes to apply';
+  if (reason === null) campaign(core, kind);
+  else if (core.refusedCampaign?.reason !== reason || core.refusedCampaign.term !== core.term) {
+    core.refusedCampaign = { reason, term: core.term };
+    core.settings.onCampaignRefused(reason, core.term);
+  }
+  return reason === null;
 }
 
 function campaign(core: Core, kind: CampaignKind): void {
@@ -53,8 +59,8 @@ function campaign(core: Core, kind: CampaignKind): void {
   const term = pre ? core.term + 1 : core.term;
   for (const id of voterIds(core)) {
     if (id === core.id) continue;
-    // Waits for the disk because it names the end of our log: a vote given for entries that a
-    // crash then takes away, counted after the restart, would elect a leader that lacks them.
+    // The request cites our last entry, so that must be durable first. Otherwise a crash could lose
+    // it, and a vote counted after the restart could elect a leader that lacks it.
     sendAfterPersist(core, {
       type: pre ? 'pre-vote' : 'vote',
       from: core.id,
@@ -73,7 +79,7 @@ function voterIds(core: Core): readonly MemberId[] {
   return core.members.filter((id) => voters.includes(id) || votersOutgoing.includes(id));
 }
 
-/** Counts one vote, the first of each member, and acts on the result. */
+/** Records a member's vote, ignoring duplicates, and acts if the election is decided. */
 export function recordVote(core: Core, from: MemberId, granted: boolean): void {
   assert(
     core.state === 'candidate' || core.state === 'pre-candidate',
@@ -93,14 +99,14 @@ export function recordVote(core: Core, from: MemberId, granted: boolean): void {
   }
 }
 
-/** Called when a hand-out became durable: perhaps it held our vote for ourselves. */
+/** Counts a candidate's vote for itself once it is durable. Called after each `Persist`. */
 export function countOwnVote(core: Core): void {
   const { term, vote } = core.durability.durable;
   if (core.state !== 'candidate' || term !== core.term || vote !== core.id) return;
   if (!core.votes.has(core.id)) recordVote(core, core.id, true);
 }
 
-/** Opens the term with an empty entry: committing it commits everything before (thesis 3.6.2). */
+/** A new leader appends an empty entry, whose commit commits all earlier ones (thesis 3.6.2). */
 function becomeLeader(core: Core): void {
   assert(core.state === 'candidate', 'only a candidate becomes leader');
   assert(core.durability.durable.term === core.term, 'a leader has its term on disk');
@@ -114,25 +120,25 @@ function becomeLeader(core: Core): void {
   }
   // The tail of the log may hold a conf change; waiting for all of it is cheaper than a scan.
   core.pendingConfIndex = core.log.last;
-  appendOwn(core, 'normal', EMPTY_BYTES);
+  appendAsLeader(core, 'normal', EMPTY_BYTES);
 }
 
 /**
- * Learners vote when asked: a member may have been made a voter without having learned of it, and
- * the group may depend on its vote.
+ * Grants or rejects a vote. Learners vote too: a learner may not know yet that it was promoted, and
+ * the election may depend on its vote.
  */
 export function handleVoteRequest(core: Core, message: VoteRequest): void {
   const pre = message.type === 'pre-vote';
-  const free =
+  const canVote =
     core.vote === message.from ||
     (core.vote === null && core.lead === null) ||
     (pre && message.term > core.term);
-  const granted = free && !core.abstains && core.log.isUpToDate(message.index, message.logTerm);
+  const granted = canVote && !core.abstains && core.log.isUpToDate(message.index, message.logTerm);
   sendAfterPersist(core, {
     type: pre ? 'pre-vote-resp' : 'vote-resp',
     from: core.id,
     to: message.from,
-    // A granted pre-vote echoes the future term, or the asker would take the answer for an old one.
+    // A granted pre-vote echoes the future term, or the candidate could drop it as stale.
     term: granted ? message.term : core.term,
     reject: !granted,
   });
@@ -142,8 +148,8 @@ export function handleVoteRequest(core: Core, message: VoteRequest): void {
   }
 }
 
-/** Whether a request for votes must be ignored because a leader was heard of a moment ago. */
-export function leaseHolds(core: Core, message: VoteRequest): boolean {
+/** Whether to ignore a vote request because a leader was heard within the election timeout. */
+export function inLeaderLease(core: Core, message: VoteRequest): boolean {
   return (
     core.settings.checkQuorum &&
     core.lead !== null &&
@@ -152,17 +158,17 @@ export function leaseHolds(core: Core, message: VoteRequest): boolean {
   );
 }
 
-/** Time passes for a follower or candidate. */
+/** Advances the election timer of a follower or candidate, and campaigns when it expires. */
 export function tickElection(core: Core, ticks: number): void {
   core.electionElapsed += ticks;
-  if (core.electionElapsed < core.electionTimeout || !isPromotable(core)) return;
-  core.electionElapsed = 0;
+  if (core.electionElapsed < core.electionTimeout) return;
+  if (unpromotableReason(core) === null) core.electionElapsed = 0;
   maybeCampaign(core, core.settings.preVote ? 'pre-election' : 'election');
 }
 
 export function tickLeader(core: Core, ticks: number): void {
   if (diskStalled(core) && hasOtherVoters(core)) {
-    // Heartbeats would keep the others from electing a leader whose disk works.
+    // Step down, because our heartbeats would prevent the election of a member with a working disk.
     becomeFollower(core, core.term, null);
     return;
   }
@@ -171,7 +177,7 @@ export function tickLeader(core: Core, ticks: number): void {
   if (core.electionElapsed >= core.settings.electionTicks) {
     core.electionElapsed = 0;
     if (core.settings.checkQuorum && !checkQuorum(core)) return;
-    // A transfer that did not finish within an election timeout is given up.
+    // Abort a leadership transfer that has not finished within an election timeout.
     core.transferee = null;
   }
   if (core.heartbeatElapsed >= core.settings.heartbeatTicks) {
@@ -180,7 +186,7 @@ export function tickLeader(core: Core, ticks: number): void {
   }
 }
 
-/** Thesis 6.2: a leader that a quorum has not answered for an election timeout steps down. */
+/** Steps down and returns false if no quorum has responded since the last check (thesis 6.2). */
 function checkQuorum(core: Core): boolean {
   const active = new Map<MemberId, boolean>();
   for (const [id, progress] of core.progress) {

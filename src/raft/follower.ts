@@ -1,7 +1,7 @@
 /**
- * The follower's side: taking appends, heartbeats and snapshots from the leader of the term.
- * Acknowledgements of appends and snapshots wait for the disk; an answer to a heartbeat claims
- * nothing about the log and leaves at once.
+ * The follower's handling of appends, heartbeats and snapshots from the current leader. Appends and
+ * snapshots are acknowledged once they are durable. A heartbeat response claims nothing about the
+ * log, so it is sent immediately.
  */
 
 import type { Index, MemberId } from '../base/types.ts';
@@ -12,7 +12,7 @@ import type { Message, Snapshot } from './messages.ts';
 type App = Extract<Message, { type: 'app' }>;
 type Heartbeat = Extract<Message, { type: 'heartbeat' }>;
 
-/** A message from the leader of the term: whoever else we were, we follow it now. */
+/** Becomes a follower of `lead`, the leader of the current term, and resets the election timer. */
 export function followLeader(core: Core, lead: MemberId): void {
   if (core.state !== 'follower') becomeFollower(core, core.term, lead);
   core.electionElapsed = 0;
@@ -31,7 +31,7 @@ export function handleApp(core: Core, message: App): void {
     acknowledge(core, from, matched);
     return;
   }
-  // Everything in our log with a later term than the leader has at this index is certain to differ.
+  // The hint skips our entries with a term above `logTerm`, which cannot match the leader's.
   const guess = core.log.findConflictByTerm(Math.min(index, core.log.last), logTerm);
   sendAfterPersist(core, {
     type: 'app-resp',
@@ -46,8 +46,8 @@ export function handleApp(core: Core, message: App): void {
 }
 
 /**
- * Acknowledgements are cumulative, so one that still waits for the disk gives way to the next. A
- * follower whose disk is slow answers a whole window of appends with one message.
+ * Queues an acknowledgement of `index`. Acknowledgements are cumulative, so it is merged with the
+ * previous one if that is still queued. On a slow disk, one response thus covers many appends.
  */
 export function acknowledge(core: Core, to: MemberId, index: Index): void {
   const waiting = core.outbox.afterPersist;
@@ -85,14 +85,14 @@ export function handleSnapshot(core: Core, from: MemberId, snapshot: Snapshot): 
   acknowledge(core, from, restored ? core.log.last : core.log.commit);
 }
 
-/** False when the snapshot says nothing new, or is not meant for a group with this member. */
+/** Returns false if the log already covers the snapshot, or this member is not in its config. */
 function maybeRestore(core: Core, snapshot: Snapshot): boolean {
   const { index, term, confState } = snapshot.metadata;
   if (index <= core.log.commit) return false;
   const { voters, learners, votersOutgoing } = confState;
   if (![...voters, ...learners, ...votersOutgoing].includes(core.id)) return false;
   if (core.log.matches(index, term)) {
-    // The log holds all of it already: only its being committed is news.
+    // The log already has the snapshot's entries, so only the commit index advances.
     core.log.commitTo(index);
     return false;
   }

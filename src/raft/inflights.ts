@@ -1,9 +1,9 @@
 /**
- * The window of append messages that a follower has not acknowledged yet, bounded by their number
- * and by their bytes. A ring that grows on demand, since most windows stay nearly empty.
+ * The window of appends that a follower has not acknowledged yet, bounded by count and by bytes.
+ * The ring buffer grows on demand, because most windows stay nearly empty.
  *
- * Invariant: indexes in the ring ascend; `count <= countMax`. The byte limit is soft: the message
- * that crosses it is still accepted, so an entry larger than the limit can travel.
+ * Invariant: indexes in the ring ascend, and `count <= countMax`. The byte limit is soft: the
+ * message that crosses it is accepted, so an entry larger than the limit can still be sent.
  */
 
 import { assert } from '../base/assert.ts';
@@ -50,7 +50,7 @@ export class Inflights {
     this.#bytes += bytes;
   }
 
-  /** Forgets every message that ends at or below `index`. */
+  /** Frees every message whose last entry is at or below `index`. */
   freeThrough(index: Index): void {
     while (this.#count > 0) {
       const oldest = this.#indexes[this.#start];

@@ -1,24 +1,24 @@
 /**
- * What must hold among all members of a group at every moment, checked from outside by tests and
- * the simulator (thesis figure 3.2):
+ * Checks Raft's safety properties (thesis figure 3.2) across all members, for tests and the
+ * simulator:
  *
- * - election safety: one leader per term;
- * - log matching: an index and a term name one entry, and one entry before it;
- * - leader completeness: a new leader holds everything that was committed in earlier terms;
- * - state machine safety: members agree on every committed entry;
- * - within a member: term and commit do not fall, applied <= commit <= last, applied <= durable.
+ * - Election safety: a term has at most one leader.
+ * - Log matching: an index and a term identify an entry and its predecessor.
+ * - Leader completeness: a new leader has every entry committed in earlier terms.
+ * - State machine safety: members agree on every committed entry.
+ * - Per member: term and commit never decrease, applied <= commit <= last, applied <= durable.
  *
- * Log matching is checked by induction (what precedes an entry is fixed when the entry is first
- * seen), so a check costs as much as what changed since the last one. Checking a member after each
- * of its steps is enough; leader completeness relies on not missing an election.
+ * Log matching is checked by induction: an entry's predecessor is recorded when the entry is first
+ * seen, so a check only visits new entries. Check a member after each of its steps, because the
+ * leader completeness check must not miss an election.
  */
 
 import { assert } from '../base/assert.ts';
 import type { Index, MemberId, Term } from '../base/types.ts';
 import type { Entry } from './messages.ts';
 
-/** What the checker looks at; a `Raft` is one. */
-export interface MemberView {
+/** The member state that the checker reads. `Raft` implements it. */
+interface MemberView {
   readonly id: MemberId;
   readonly term: Term;
   readonly state: string;
@@ -33,11 +33,11 @@ export interface MemberView {
 
 interface Committed {
   readonly entry: Entry;
-  /** The term in which it was first known to be committed. */
+  /** The term of the member on which the entry was first seen committed. */
   readonly inTerm: Term;
 }
 
-interface Seen {
+interface MemberHistory {
   term: Term;
   commit: Index;
   last: Index;
@@ -46,11 +46,11 @@ interface Seen {
 
 export class InvariantChecker {
   readonly #leaders = new Map<Term, MemberId>();
-  /** Every entry ever seen, by index and term, with the term before it. */
+  /** Every entry seen so far, by index and term, with the term of its predecessor. */
   readonly #entries = new Map<Index, Map<Term, { entry: Entry; before: Term | null }>>();
   readonly #committed = new Map<Index, Committed>();
   #committedLast: Index = 0;
-  readonly #members = new Map<MemberId, Seen>();
+  readonly #members = new Map<MemberId, MemberHistory>();
 
   /** The highest index that any member has known to be committed. */
   get committedLast(): Index {
@@ -61,13 +61,13 @@ export class InvariantChecker {
     for (const member of members) this.#checkMember(member);
   }
 
-  /** The member was restarted from disk: what it had only in memory is gone. */
+  /** Resets the history of a restarted member, which has lost its volatile state. */
   restarted(id: MemberId): void {
     this.#members.delete(id);
   }
 
   #checkMember(member: MemberView): void {
-    const seen = this.#seenOf(member.id);
+    const seen = this.#historyOf(member.id);
     assert(member.term >= seen.term, 'the term of a member does not fall');
     assert(member.commit >= seen.commit, 'the commit index of a member does not fall');
     assert(member.appliedIndex <= member.commit, 'what is applied is committed');
@@ -75,7 +75,7 @@ export class InvariantChecker {
     assert(member.appliedIndex <= member.durableIndex, 'what is applied is durable here');
     assert(member.durableIndex <= member.lastIndex, 'what is durable is in the log');
     this.#checkLog(member, seen);
-    // Before the commits: a leader must hold what was committed before it was elected.
+    // Check the leader before recording its commits: it must have all earlier committed entries.
     if (member.state === 'leader') this.#checkLeader(member);
     this.#checkCommitted(member, seen);
     seen.term = member.term;
@@ -83,20 +83,20 @@ export class InvariantChecker {
     seen.last = member.lastIndex;
   }
 
-  #seenOf(id: MemberId): Seen {
+  #historyOf(id: MemberId): MemberHistory {
     const known = this.#members.get(id);
     if (known !== undefined) return known;
-    const seen: Seen = { term: 0, commit: 0, last: 0, entries: new Map() };
+    const seen: MemberHistory = { term: 0, commit: 0, last: 0, entries: new Map() };
     this.#members.set(id, seen);
     return seen;
   }
 
-  #checkLog(member: MemberView, seen: Seen): void {
+  #checkLog(member: MemberView, seen: MemberHistory): void {
     for (let index = seen.last; index > member.lastIndex; index--) seen.entries.delete(index);
     for (let index = member.lastIndex; index >= member.firstIndex; index--) {
       const entry = member.entryAt(index);
       assert(entry !== null && entry.index === index, 'the log has no holes');
-      // Logs change at their end, so everything before a known entry is known as well.
+      // A log changes only at its tail, so the entries before a checked one were checked too.
       if (seen.entries.get(index) === entry) return;
       seen.entries.set(index, entry);
       this.#checkEntry(entry, member.termAt(index - 1));
@@ -128,14 +128,14 @@ export class InvariantChecker {
     this.#leaders.set(member.term, member.id);
     for (let index = member.firstIndex; index <= this.#committedLast; index++) {
       const committed = this.#committed.get(index);
-      // Who was held up and learns late that it has won a term need not have what came after it.
+      // A delayed leader may lack entries that were committed in later terms.
       if (committed === undefined || committed.inTerm >= member.term) continue;
       const { term } = committed.entry;
       assert(member.termAt(index) === term, 'a new leader has all that is committed');
     }
   }
 
-  #checkCommitted(member: MemberView, seen: Seen): void {
+  #checkCommitted(member: MemberView, seen: MemberHistory): void {
     const base = member.firstIndex - 1;
     const atBase = this.#committed.get(base);
     if (atBase !== undefined) {

@@ -16,7 +16,7 @@ function ids(...numbers: readonly number[]): readonly MemberId[] {
   return numbers.map((n) => BigInt(n) as MemberId);
 }
 
-/** `+1 -2 l3 u4`, and `+0` for a change that was found invalid. */
+/** Parses changes such as `+1 -2 l3 u4`. Node ID 0 makes a no-op. */
 function changes(text: string): readonly MemberChange[] {
   const types = { '+': 'add-node', '-': 'remove-node', l: 'add-learner-node' } as const;
   return text
@@ -42,7 +42,7 @@ function show(result: ChangeResult): string {
 
 const three: ConfState = { ...EMPTY_CONF_STATE, voters: ids(1, 2, 3) };
 
-describe('simple', () => {
+describe('a simple conf change', () => {
   test.each([
     ['+4', '(1 2 3 4)'],
     ['-1', '(2 3)'],
@@ -67,7 +67,7 @@ describe('simple', () => {
     expect(show(simpleChange(three, changes(text)))).toBe(expected);
   });
 
-  test('the first voter joins an empty group, but nobody leaves it empty', () => {
+  test('can add the first voter, but cannot remove the last', () => {
     expect(show(simpleChange(EMPTY_CONF_STATE, changes('+1')))).toBe('(1)');
     const one: ConfState = { ...EMPTY_CONF_STATE, voters: ids(1) };
     expect(show(simpleChange(one, changes('-1')))).toBe('removed all voters');
@@ -79,7 +79,7 @@ describe('simple', () => {
   });
 });
 
-describe('joint', () => {
+describe('a joint configuration', () => {
   test.each([
     ['', '(1 2 3) && (1 2 3)', '(1 2 3)'],
     ['-1 -2 +4', '(3 4) && (1 2 3)', '(3 4)'],
@@ -95,7 +95,7 @@ describe('joint', () => {
     if (entered.ok) expect(show(leaveJoint(entered.config))).toBe(after);
   });
 
-  test('is not entered twice, not left when not in it, and takes no simple change', () => {
+  test('rejects entering twice, leaving when not joint, and simple changes', () => {
     const entered = enterJoint(three, changes('+4'), true);
     expect(show(entered)).toBe('(1 2 3 4) && (1 2 3) auto');
     if (!entered.ok) return;
@@ -110,7 +110,7 @@ describe('joint', () => {
   });
 });
 
-describe('a change decides by its form', () => {
+describe('changeMembership chooses a simple or joint change', () => {
   const context = new Uint8Array(0);
   const add = (n: number) => ({ type: 'add-node', nodeId: BigInt(n) as MemberId }) as const;
 
@@ -125,13 +125,13 @@ describe('a change decides by its form', () => {
     expect(show(changeMembership(three, change))).toBe(expected);
   });
 
-  test('the older form is always simple, and null changes nothing', () => {
+  test('a ConfChange with a null node ID is a no-op', () => {
     const change = { id: 1n, type: 'remove-node', nodeId: null, context } as const;
     expect(show(changeMembership(three, change))).toBe('(1 2 3)');
   });
 });
 
-/** Numbers that are spread out and the same each time. */
+/** A deterministic pseudo-random generator. */
 function seeded(seed: number): (n: number) => number {
   let state = seed + 1;
   return (n) => {
@@ -140,7 +140,7 @@ function seeded(seed: number): (n: number) => number {
   };
 }
 
-test('a joint change comes to the same as its parts one by one', () => {
+test('a joint change equals its parts applied as simple changes', () => {
   let compared = 0;
   for (let seed = 0; seed < 500; seed++) {
     const below = seeded(seed);
@@ -151,7 +151,7 @@ test('a joint change comes to the same as its parts one by one', () => {
     for (const word of words) {
       if (single.ok) single = simpleChange(single.config, changes(word));
     }
-    // On the way a group may lose its last voter and win another; a joint change does not.
+    // Skip sequences that remove the last voter at some step, which simple changes reject.
     if (!single.ok || !joint.ok) continue;
     expect([words, show(leaveJoint(joint.config))]).toEqual([words, show(single)]);
     compared++;
@@ -159,7 +159,7 @@ test('a joint change comes to the same as its parts one by one', () => {
   expect(compared).toBeGreaterThan(400);
 });
 
-test('a configuration read back is the same, in whatever order its lists were written', () => {
+test('normalize sorts the ID lists and is idempotent', () => {
   const written: ConfState = {
     voters: ids(3, 1, 2),
     votersOutgoing: ids(4, 2, 1),
@@ -174,10 +174,10 @@ test('a configuration read back is the same, in whatever order its lists were wr
 
 test.each([
   ['a learner that votes', { learners: ids(1) }],
-  ['a learner that votes in the old half', { votersOutgoing: ids(4), learners: ids(4) }],
+  ['a learner that is an outgoing voter', { votersOutgoing: ids(4), learners: ids(4) }],
   ['a staged learner that does not vote yet', { votersOutgoing: ids(1), learnersNext: ids(4) }],
   ['a staged learner outside a joint configuration', { learnersNext: ids(4) }],
-  ['leaving where there is nothing to leave', { autoLeave: true }],
-])('%s is not a configuration', (_name, wrong) => {
+  ['autoLeave outside a joint configuration', { autoLeave: true }],
+])('rejects a configuration with %s', (_name, wrong) => {
   expect(() => normalize({ ...three, ...wrong })).toThrow('keeps its invariants');
 });

@@ -1,11 +1,11 @@
 /**
- * The group's configuration and how a change turns one into the next (thesis chapter 4): simple
- * changes of one voter, and joint consensus for more. Pure: a configuration is a `ConfState` whose
- * lists ascend and never change; a change yields a new one or the reason why it is refused.
+ * Configuration changes (thesis chapter 4): simple changes of one voter, and joint consensus for
+ * more. The functions are pure. A configuration is an immutable `ConfState` with sorted lists, and
+ * a change returns either a new one or the reason for its rejection.
  *
- * Invariants of a configuration: learners are not voters in either half; a staged learner
- * (`learnersNext`) is an outgoing voter; outside a joint configuration there are no outgoing
- * voters, no staged learners, and nothing to leave automatically.
+ * Invariants: a learner is neither an incoming nor an outgoing voter. A staged learner
+ * (`learnersNext`) is an outgoing voter. A configuration that is not joint has no outgoing voters,
+ * no staged learners and no `autoLeave`.
  */
 
 import { assert } from '../base/assert.ts';
@@ -14,7 +14,7 @@ import type { ConfChange, ConfChangeType, ConfChangeV2, ConfState } from './mess
 
 export interface MemberChange {
   readonly type: ConfChangeType;
-  /** `null`: a change that was found invalid and changes nothing. */
+  /** `null` makes the change a no-op. */
   readonly nodeId: MemberId | null;
 }
 
@@ -38,12 +38,12 @@ export function isVoter(config: ConfState, id: MemberId): boolean {
   return config.voters.includes(id) || config.votersOutgoing.includes(id);
 }
 
-/** Every id that takes part in replication, ascending. */
+/** Returns the IDs of all voters and learners, ascending. */
 export function memberIds(config: ConfState): readonly MemberId[] {
   return ascending(new Set([...config.voters, ...config.votersOutgoing, ...config.learners]));
 }
 
-/** The configuration with its lists in order, as everything here expects it. */
+/** Sorts and deduplicates the ID lists, and asserts the configuration's invariants. */
 export function normalize(config: ConfState): ConfState {
   const result: ConfState = {
     voters: ascending(new Set(config.voters)),
@@ -63,8 +63,8 @@ export function isConsistent(config: ConfState): boolean {
   return isJoint(config) || (config.learnersNext.length === 0 && !config.autoLeave);
 }
 
-/** A change that asks only to leave the joint configuration. */
-export function asksToLeave(change: ConfChange | ConfChangeV2): boolean {
+/** Whether the change is an empty `ConfChangeV2`, which requests leaving a joint configuration. */
+export function wantsLeaveJoint(change: ConfChange | ConfChangeV2): boolean {
   return 'changes' in change && change.changes.length === 0;
 }
 
@@ -81,10 +81,10 @@ export function changeMembership(
 
 export function simpleChange(config: ConfState, changes: readonly MemberChange[]): ChangeResult {
   if (isJoint(config)) return refused("can't apply simple config change in joint config");
-  const draft = draftOf(config);
+  const draft = mutableCopy(config);
   applyChanges(draft, changes);
   if (draft.voters.size === 0) return refused('removed all voters');
-  if (differing(config.voters, draft.voters) > 1) {
+  if (symmetricDifferenceSize(config.voters, draft.voters) > 1) {
     return refused('more than one voter changed without entering joint config');
   }
   return accepted(draft, false);
@@ -96,9 +96,9 @@ export function enterJoint(
   autoLeave: boolean,
 ): ChangeResult {
   if (isJoint(config)) return refused('config is already joint');
-  // An empty group is founded one by one: there is no majority that could agree to leave it.
+  // A configuration without outgoing voters is not joint, so the first voter needs a simple change.
   if (config.voters.length === 0) return refused("can't make a zero-voter config joint");
-  const draft = draftOf(config);
+  const draft = mutableCopy(config);
   draft.outgoing = new Set(config.voters);
   applyChanges(draft, changes);
   if (draft.voters.size === 0) return refused('removed all voters');
@@ -107,21 +107,21 @@ export function enterJoint(
 
 export function leaveJoint(config: ConfState): ChangeResult {
   if (!isJoint(config)) return refused("can't leave a non-joint config");
-  const draft = draftOf(config);
+  const draft = mutableCopy(config);
   for (const id of draft.learnersNext) draft.learners.add(id);
   draft.learnersNext.clear();
   draft.outgoing.clear();
   return accepted(draft, false);
 }
 
-interface Draft {
+interface MutableConfig {
   readonly voters: Set<MemberId>;
   outgoing: Set<MemberId>;
   readonly learners: Set<MemberId>;
   readonly learnersNext: Set<MemberId>;
 }
 
-function draftOf(config: ConfState): Draft {
+function mutableCopy(config: ConfState): MutableConfig {
   return {
     voters: new Set(config.voters),
     outgoing: new Set(config.votersOutgoing),
@@ -130,20 +130,20 @@ function draftOf(config: ConfState): Draft {
   };
 }
 
-function applyChanges(draft: Draft, changes: readonly MemberChange[]): void {
+function applyChanges(draft: MutableConfig, changes: readonly MemberChange[]): void {
   for (const { type, nodeId } of changes) {
-    // etcd: a change that failed validation at apply keeps its place in the log with node id 0.
+    // etcd cancels a change that fails validation at apply by setting its node ID to 0.
     if (nodeId === null) continue;
     switch (type) {
       case 'add-node':
-        forget(draft, nodeId);
+        removeId(draft, nodeId);
         draft.voters.add(nodeId);
         break;
       case 'add-learner-node':
         addLearner(draft, nodeId);
         break;
       case 'remove-node':
-        forget(draft, nodeId);
+        removeId(draft, nodeId);
         break;
       case 'update-node':
         break;
@@ -151,24 +151,24 @@ function applyChanges(draft: Draft, changes: readonly MemberChange[]): void {
   }
 }
 
-function forget(draft: Draft, id: MemberId): void {
+function removeId(draft: MutableConfig, id: MemberId): void {
   draft.voters.delete(id);
   draft.learners.delete(id);
   draft.learnersNext.delete(id);
 }
 
 /**
- * A voter of the outgoing half cannot be a learner as well, so it is only staged here and becomes
- * a learner when the joint configuration is left.
+ * An outgoing voter cannot also be a learner, so it is staged in `learnersNext` and becomes a
+ * learner when the joint configuration is left.
  */
-function addLearner(draft: Draft, id: MemberId): void {
+function addLearner(draft: MutableConfig, id: MemberId): void {
   if (draft.learners.has(id)) return;
-  forget(draft, id);
+  removeId(draft, id);
   if (draft.outgoing.has(id)) draft.learnersNext.add(id);
   else draft.learners.add(id);
 }
 
-function accepted(draft: Draft, autoLeave: boolean): ChangeResult {
+function accepted(draft: MutableConfig, autoLeave: boolean): ChangeResult {
   const config = normalize({
     voters: [...draft.voters],
     learners: [...draft.learners],
@@ -183,7 +183,10 @@ function refused(reason: string): ChangeResult {
   return { ok: false, reason };
 }
 
-function differing(before: readonly MemberId[], after: ReadonlySet<MemberId>): number {
+function symmetricDifferenceSize(
+  before: readonly MemberId[],
+  after: ReadonlySet<MemberId>,
+): number {
   const kept = before.filter((id) => after.has(id)).length;
   return before.length - kept + (after.size - kept);
 }

@@ -1,9 +1,9 @@
 /**
- * The data that Raft exchanges, stores and hands out: entries, hard state, membership and
- * messages. Shapes only; the wire form is `codec/raftpb.ts`, the log file form is `wal/`.
+ * Raft's data types: entries, hard state, membership and messages. `codec/raftpb.ts` has their wire
+ * format, and `wal/` has their format on disk.
  *
- * Messages are a discriminated union, so a reader sees which fields matter for which kind. Local
- * inputs (ticks, proposals) are methods of `Raft` and therefore cannot be spoofed from the wire.
+ * `Message` is a discriminated union, so each type has only the fields that it uses. Local inputs
+ * such as ticks are methods of `Raft`, so a peer cannot spoof them.
  */
 
 import type { Index, MemberId, Term } from '../base/types.ts';
@@ -14,11 +14,11 @@ export interface Entry {
   readonly type: EntryType;
   readonly term: Term;
   readonly index: Index;
-  /** Empty for the entry with which a new leader opens its term. */
+  /** Empty in a no-op entry, such as the first entry of a new leader. */
   readonly data: Uint8Array;
 }
 
-/** What must be durable before a vote or an acknowledgement leaves this member. */
+/** Persistent state. The term and vote must be durable before a vote or an ack is sent. */
 export interface HardState {
   readonly term: Term;
   readonly vote: MemberId | null;
@@ -38,7 +38,7 @@ export type ConfChangeType = 'add-node' | 'remove-node' | 'update-node' | 'add-l
 export interface ConfChange {
   readonly id: bigint;
   readonly type: ConfChangeType;
-  /** `null` (0 on the wire): a change that failed validation at apply and changes nothing. */
+  /** `null` (0 on the wire) makes the change a no-op. */
   readonly nodeId: MemberId | null;
   readonly context: Uint8Array;
 }
@@ -67,14 +67,14 @@ interface Envelope {
   readonly to: MemberId;
 }
 
-/** Everything that travels between members; field names follow raftpb. */
+/** A message between members. Field names follow raftpb. */
 export type Message = Envelope &
   (
     | { readonly type: 'prop'; readonly entries: readonly Entry[] }
     | {
         readonly type: 'app';
         readonly term: Term;
-        /** Position of the entry before `entries`. */
+        /** Index of the entry that precedes `entries`. */
         readonly index: Index;
         readonly logTerm: Term;
         readonly entries: readonly Entry[];

@@ -1,22 +1,22 @@
 /** The port through which a member exchanges Raft messages and snapshots with the others. */
 
-import type { StateImage } from '../base/ports.ts';
+import type { SnapshotImage } from '../base/ports.ts';
 import type { MemberId } from '../base/types.ts';
 import type { Message } from './messages.ts';
 
 export type SnapMessage = Extract<Message, { readonly type: 'snap' }>;
 
-/** What reaches this member from the others. */
+/** Callbacks through which the transport delivers input from peers. */
 export interface PeerEvents {
   message(message: Message): void;
-  /** Messages to this member were lost, or may have been. */
+  /** Messages to peer `id` may have been lost. */
   unreachable(id: MemberId): void;
   /**
-   * A whole state arrives: the message, and the bytes of a bbolt file. Resolves once Raft has had
-   * the message. Rejects, with nothing changed, when the state cannot be used.
+   * Delivers a snapshot, whose `body` is a bbolt file. Resolves once Raft has stepped the message.
+   * Rejects without changing anything if the snapshot is unusable.
    */
   snapshot(message: SnapMessage, body: AsyncIterable<Uint8Array>): Promise<void>;
-  /** Another member says that this one was removed from the cluster for good. */
+  /** A peer reports that this member was permanently removed from the cluster. */
   removed(): void;
 }
 
@@ -27,26 +27,26 @@ export interface PeerAddress {
 }
 
 /**
- * The other members. Sending may drop, delay, repeat or reorder, and never waits. Only `prop` is
- * not repeated: what is proposed twice is carried out twice.
+ * The transport to the other members. It never blocks, and may drop, delay, duplicate or reorder
+ * messages. It must not duplicate a `prop`, because the proposal would be applied twice.
  */
 export interface Peers {
   /** Called once, before anything is sent. */
   start(events: PeerEvents): void;
-  /** Anything but `snap`; messages to members that are not known are dropped. */
+  /** Sends messages of any type except `snap`. Messages to unknown members are dropped. */
   send(messages: readonly Message[]): void;
-  /** True when the member has taken the state. Closes the image. */
-  sendSnapshot(message: SnapMessage, image: StateImage, signal: AbortSignal): Promise<boolean>;
+  /** Resolves to true if the peer accepted the snapshot. Closes `image`. */
+  sendSnapshot(message: SnapMessage, image: SnapshotImage, signal: AbortSignal): Promise<boolean>;
   /**
-   * Who is there, and who was removed for good. Members named in neither stay as they are: a
-   * joiner learns the others' addresses before it has applied the entries that added them.
+   * Adds or updates `members`, and drops `removed`. Peers in neither list are kept, because a
+   * joining member learns their addresses before it applies the entries that added them.
    */
   setMembers(members: readonly PeerAddress[], removed: ReadonlySet<MemberId>): void;
-  /** Monotonic milliseconds since when messages have been getting through; `null`: they do not. */
+  /** Monotonic time at which the connection to the peer became active, or `null` if it is down. */
   activeSinceMs(id: MemberId): number | null;
   /**
-   * Whether a proposal that is sent to this member now can only reach a process that drops it if it
-   * is bound to another term (`proposals.ts`).
+   * Whether a proposal sent to peer `id` now is certain to be dropped there if it is bound to a
+   * term other than the peer's (see `proposals.ts`).
    */
   checksProposalTerms(id: MemberId): boolean;
   close(): Promise<void>;

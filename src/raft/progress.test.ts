@@ -1,12 +1,12 @@
 import { describe, expect, test } from 'vitest';
 import { Inflights } from './inflights.ts';
 import {
-  acknowledged,
   becomeProbe,
   becomeReplicate,
   becomeSnapshot,
   canBumpCommit,
-  hasRoom,
+  canSendEntries,
+  freeInflights,
   isPaused,
   maybeAdvance,
   maybeDecrease,
@@ -34,7 +34,7 @@ function sent(progress: Progress, count: number, bytes = 1): void {
 }
 
 describe('probe', () => {
-  test('waits after one append with entries, not after an empty one', () => {
+  test('pauses after an append with entries, but not after an empty one', () => {
     const progress = probing(1, 5);
     sent(progress, 0);
     expect(isPaused(progress)).toBe(false);
@@ -62,7 +62,7 @@ describe('probe', () => {
 });
 
 describe('replicate', () => {
-  test('sends ahead until the window is full, and one more after a sign of life', () => {
+  test('pipelines until the inflight window is full, then sends one probe per response', () => {
     const progress = replicating(3);
     sent(progress, 2);
     expect(progress.next).toBe(6);
@@ -71,30 +71,30 @@ describe('replicate', () => {
     expect(isPaused(progress)).toBe(true);
     resume(progress);
     expect(isPaused(progress)).toBe(false);
-    expect(hasRoom(progress)).toBe(false);
+    expect(canSendEntries(progress)).toBe(false);
     sent(progress, 0);
     expect(isPaused(progress)).toBe(true);
   });
 
-  test('an acknowledgement frees what it covers', () => {
+  test('an acknowledgement frees inflight messages up to its index', () => {
     const progress = replicating(3);
     sent(progress, 2);
     sent(progress, 1);
     expect(maybeAdvance(progress, 5)).toBe(true);
-    acknowledged(progress, 5);
-    expect(hasRoom(progress)).toBe(true);
+    freeInflights(progress, 5);
+    expect(canSendEntries(progress)).toBe(true);
     expect(isPaused(progress)).toBe(false);
     expect(progress.next).toBe(7);
     expect(maybeAdvance(progress, 5)).toBe(false);
   });
 
-  test('the window is bounded in bytes as well, and takes the one that crosses', () => {
+  test('the inflight window has a soft byte limit', () => {
     const progress = replicating(3);
     sent(progress, 1, 500);
-    expect(hasRoom(progress)).toBe(false);
+    expect(canSendEntries(progress)).toBe(false);
   });
 
-  test('a rejection starts again behind what is known to match, unless it is stale', () => {
+  test('a rejection resets next to match + 1, unless it is stale', () => {
     const progress = replicating(3);
     sent(progress, 4);
     expect(maybeDecrease(progress, 3, 0)).toBe(false);
@@ -102,7 +102,7 @@ describe('replicate', () => {
     expect(progress.next).toBe(4);
   });
 
-  test('falls back to probing behind the match', () => {
+  test('falls back to probing at match + 1', () => {
     const progress = replicating(3);
     sent(progress, 4);
     becomeProbe(progress);
@@ -110,7 +110,7 @@ describe('replicate', () => {
     expect(progress.next).toBe(4);
   });
 
-  test('a commit index is worth sending once, and only for what was sent', () => {
+  test('sends a commit index only if it can advance the follower', () => {
     const progress = replicating(3);
     expect(canBumpCommit(progress, 3)).toBe(true);
     sentAppend(progress, { count: 0, bytes: 0, commit: 3 });
@@ -122,7 +122,7 @@ describe('replicate', () => {
 });
 
 describe('snapshot', () => {
-  test('nothing is sent, and signs of life do not change that', () => {
+  test('stays paused despite responses', () => {
     const progress = probing(1, 2);
     becomeSnapshot(progress, 10);
     expect(progress.next).toBe(11);
@@ -133,7 +133,7 @@ describe('snapshot', () => {
   test.each([
     [true, 11],
     [false, 2],
-  ])('reported %s: probes from %i after a sign of life', (ok, next) => {
+  ])('delivered=%s: pauses and then probes from index %i', (ok, next) => {
     const progress = probing(1, 2);
     becomeSnapshot(progress, 10);
     snapshotReported(progress, ok);
@@ -141,14 +141,14 @@ describe('snapshot', () => {
     expect(progress.next).toBe(next);
   });
 
-  test('a report outside of it changes nothing', () => {
+  test('a snapshot report is ignored in the replicate state', () => {
     const progress = replicating(3);
     snapshotReported(progress, false);
     expect(progress.flow.kind).toBe('replicate');
   });
 });
 
-test('the window keeps its order while it wraps around and grows', () => {
+test('the inflights ring buffer keeps its order as it wraps and grows', () => {
   const inflights = new Inflights({ countMax: 10, bytesMax: 1000 });
   for (let index = 1; index <= 100; index++) {
     inflights.add(index, 7);

@@ -1,32 +1,32 @@
 /**
- * What a leader believes about one member, and every transition of that belief. Nothing outside
- * this file assigns to a field of `Progress` except `recentActive`.
+ * The leader's view of one member's replication progress, and its state transitions. Other files
+ * assign only to `recentActive` and `learner`.
  *
- * - probe: the end of the follower's log is not known; one append at a time finds it.
- * - replicate: it is known; appends are sent optimistically, within the inflight window.
- * - snapshot: the entries it needs are compacted; nothing is sent until the snapshot has arrived.
+ * - probe: the last matching index is unknown. The leader sends one append at a time to find it.
+ * - replicate: appends are pipelined, up to the inflight window.
+ * - snapshot: the follower needs compacted entries. Appends pause while a snapshot is sent.
  *
- * Invariant: `match < next`. Entries in (match, next) are in flight. In the snapshot state
- * `next == pending + 1`.
+ * Invariant: `match < next`. In the replicate state, entries in (match, next) are in flight. The
+ * snapshot state begins with `next == pending + 1`.
  */
 
 import { assert } from '../base/assert.ts';
 import type { Index } from '../base/types.ts';
 import { type InflightLimits, Inflights } from './inflights.ts';
 
-export type Flow =
+type Flow =
   | { readonly kind: 'probe'; paused: boolean }
   | { readonly kind: 'replicate'; paused: boolean; readonly inflights: Inflights }
   | { readonly kind: 'snapshot'; readonly pending: Index };
 
 export interface Progress {
-  /** The follower's log is known to equal ours up to here. */
+  /** The highest index at which the follower's log is known to match the leader's. */
   match: Index;
-  /** The first entry to send next. */
+  /** Index of the next entry to send. */
   next: Index;
-  /** The highest commit index on its way to the follower. */
+  /** The commit index last sent to the follower. Lowered when that message may have been lost. */
   sentCommit: Index;
-  /** It was heard from since the last quorum check. */
+  /** Whether the follower has responded since the last quorum check. */
   recentActive: boolean;
   learner: boolean;
   flow: Flow;
@@ -42,7 +42,7 @@ export function newProgress(options: {
   return { ...options, sentCommit: 0, flow: { kind: 'probe', paused: false } };
 }
 
-/** After a snapshot, probing starts right behind it, for it is presumed to have arrived. */
+/** Probes after `match`, or after the pending snapshot, which is assumed to have arrived. */
 export function becomeProbe(progress: Progress): void {
   const floor = progress.flow.kind === 'snapshot' ? progress.flow.pending + 1 : 0;
   progress.flow = { kind: 'probe', paused: false };
@@ -63,8 +63,8 @@ export function becomeSnapshot(progress: Progress, index: Index): void {
 }
 
 /**
- * A report about the snapshot that was being sent. Whether it arrived or not, nothing is sent
- * before the follower speaks: its answer says where it stands, a heartbeat answer that it is there.
+ * Handles the result of sending a snapshot. After either success or failure, appends stay paused
+ * until the follower sends an append response or a heartbeat response.
  */
 export function snapshotReported(progress: Progress, ok: boolean): void {
   if (progress.flow.kind !== 'snapshot') return;
@@ -85,7 +85,7 @@ export function sentAppend(
       progress.next += sent.count;
       flow.inflights.add(progress.next - 1, sent.bytes);
     }
-    // With a full window this message is a probe: the next one waits for a sign of life.
+    // If the window is full, pause until the follower responds.
     flow.paused = flow.inflights.full;
   } else if (sent.count > 0) {
     flow.paused = true;
@@ -97,7 +97,7 @@ export function sentCommit(progress: Progress, commit: Index): void {
   progress.sentCommit = commit;
 }
 
-/** The follower acknowledged `index`. False when the message says nothing new. */
+/** Records an acknowledgement of `index`. Returns false if it does not advance `match`. */
 export function maybeAdvance(progress: Progress, index: Index): boolean {
   if (index <= progress.match) return false;
   progress.match = index;
@@ -107,20 +107,20 @@ export function maybeAdvance(progress: Progress, index: Index): boolean {
 }
 
 /** Frees the part of the window that the follower has acknowledged. */
-export function acknowledged(progress: Progress, index: Index): void {
+export function freeInflights(progress: Progress, index: Index): void {
   if (progress.flow.kind === 'replicate') progress.flow.inflights.freeThrough(index);
 }
 
 /**
- * The follower rejected the append behind `rejected` and its log may match ours at `hint`. False
- * when the rejection is stale: messages may be repeated and overtake each other.
+ * Lowers `next` after the follower rejected the append that follows index `rejected`. The logs may
+ * match at `hint`. Returns false if the rejection is stale (duplicated or reordered).
  */
 export function maybeDecrease(progress: Progress, rejected: Index, hint: Index): boolean {
   if (progress.flow.kind === 'replicate') {
     if (rejected <= progress.match) return false;
     progress.next = progress.match + 1;
   } else {
-    // One probe is in flight at a time, so a genuine rejection names exactly that one.
+    // Only one probe is in flight at a time, so a rejection of any other index is stale.
     if (progress.next - 1 !== rejected) return false;
     progress.next = Math.max(Math.min(rejected, hint + 1), progress.match + 1);
     resume(progress);
@@ -129,7 +129,7 @@ export function maybeDecrease(progress: Progress, rejected: Index, hint: Index):
   return true;
 }
 
-/** The follower gave a sign of life: one more message may be risked. */
+/** Unpauses appends after a response from the follower, unless a snapshot is pending. */
 export function resume(progress: Progress): void {
   if (progress.flow.kind !== 'snapshot') progress.flow.paused = false;
 }
@@ -138,12 +138,12 @@ export function isPaused(progress: Progress): boolean {
   return progress.flow.kind === 'snapshot' || progress.flow.paused;
 }
 
-/** In replicate with a full window only empty appends may leave. */
-export function hasRoom(progress: Progress): boolean {
+/** False if the inflight window is full, in which case only empty appends may be sent. */
+export function canSendEntries(progress: Progress): boolean {
   return progress.flow.kind !== 'replicate' || !progress.flow.inflights.full;
 }
 
-/** Whether telling the follower this commit index could move its own. */
+/** Whether sending `commit` could advance the follower's commit index. */
 export function canBumpCommit(progress: Progress, commit: Index): boolean {
   return commit > progress.sentCommit && progress.sentCommit < progress.next - 1;
 }

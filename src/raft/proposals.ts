@@ -1,23 +1,22 @@
 /**
- * Proposals: appended by the leader, forwarded by a follower that knows one, dropped otherwise.
+ * A proposal is appended by a leader, forwarded by a follower that has one, and otherwise dropped.
  *
- * A conf change that may not enter the log now (another one is pending, or the rules of joint
- * consensus forbid it) is replaced by an empty entry, as etcd does: the place in the log is taken
- * and whoever proposed it finds out by waiting in vain.
+ * As in etcd, the leader replaces a conf change with an empty entry if another one is pending or
+ * the rules of joint consensus forbid it. Its proposer times out.
  *
- * Unlike in etcd, a follower can bind a proposal to the current term. The term travels in the
- * entry's term field, which etcd leaves at 0. A bound proposal is appended by the leader of that
- * term or dropped, and is never passed on, so its proposer can tell when it is lost for good.
+ * Unlike in etcd, a follower can bind a proposal to the current term by setting the entry's term
+ * field, which etcd leaves at 0. A bound proposal is either appended by the leader of that term or
+ * dropped. It is never forwarded again, so its proposer can prove that it was lost.
  */
 
 import { EMPTY_BYTES, type MemberId } from '../base/types.ts';
 import { type Core, ownProgress, sendNow } from './core.ts';
-import { asksToLeave, changeMembership, isJoint } from './membership.ts';
+import { changeMembership, isJoint, wantsLeaveJoint } from './membership.ts';
 import type { Entry, EntryType } from './messages.ts';
 import { entryBytes } from './raft-log.ts';
-import { appendOwn } from './replication.ts';
+import { appendAsLeader } from './replication.ts';
 
-/** False when the proposal was dropped and nothing will come of it. */
+/** Returns false if the proposal was dropped. */
 export function propose(core: Core, type: EntryType, data: Uint8Array, isBound = false): boolean {
   if (core.state === 'leader') return proposeAsLeader(core, type, data);
   if (core.state !== 'follower' || core.lead === null) return false;
@@ -26,17 +25,17 @@ export function propose(core: Core, type: EntryType, data: Uint8Array, isBound =
 }
 
 function proposeAsLeader(core: Core, type: EntryType, data: Uint8Array): boolean {
-  // A leader that was removed, or is handing over, must not promise anything any more.
+  // A leader that is transferring leadership, or has been removed, accepts no proposals.
   if (core.transferee !== null || ownProgress(core) === null) return false;
   if (exceedsUncommitted(core, data.length)) return false;
-  if (type === 'normal') appendOwn(core, type, data);
+  if (type === 'normal') appendAsLeader(core, type, data);
   else appendConfChange(core, type, data);
   return true;
 }
 
 /**
- * The first one may be of any size, or it could never be made. Empty ones always find room, or a
- * joint configuration could not be left while the log behind it is full.
+ * Checks the limit on uncommitted bytes. The first proposal is exempt, or an oversized one could
+ * never succeed. So are empty ones, or a full log could prevent leaving a joint configuration.
  */
 function exceedsUncommitted(core: Core, bytes: number): boolean {
   if (bytes === 0 || core.uncommittedBytes === 0) return false;
@@ -44,26 +43,26 @@ function exceedsUncommitted(core: Core, bytes: number): boolean {
 }
 
 function appendConfChange(core: Core, type: EntryType, data: Uint8Array): void {
-  if (mayChange(core, { type, term: 0, index: 0, data })) {
+  if (canAppendConfChange(core, { type, term: 0, index: 0, data })) {
     core.pendingConfIndex = core.log.last + 1;
-    appendOwn(core, type, data);
+    appendAsLeader(core, type, data);
   } else {
-    appendOwn(core, 'normal', EMPTY_BYTES);
+    appendAsLeader(core, 'normal', EMPTY_BYTES);
   }
 }
 
 /**
- * With nothing pending the active configuration is the latest one in the log, so a change that can
- * be made to it now can still be made when the entry is applied.
+ * Whether a conf change may be appended. If none is pending, the active configuration is the latest
+ * in the log, so a change that is valid now is still valid when it is applied.
  */
-function mayChange(core: Core, entry: Entry): boolean {
+function canAppendConfChange(core: Core, entry: Entry): boolean {
   if (core.pendingConfIndex > core.log.applied) return false;
   const change = core.settings.decodeConfChange(entry);
-  if (change === null || isJoint(core.config) !== asksToLeave(change)) return false;
+  if (change === null || isJoint(core.config) !== wantsLeaveJoint(change)) return false;
   return changeMembership(core.config, change).ok;
 }
 
-/** Proposals of another member. A former leader passes the unbound ones on to the current one. */
+/** Handles forwarded proposals. A follower forwards the unbound ones to its own leader. */
 export function handleProp(core: Core, from: MemberId, entries: readonly Entry[]): void {
   if (core.state === 'leader') {
     for (const entry of entries) if (isCurrent(core, entry)) propose(core, entry.type, entry.data);
@@ -77,21 +76,21 @@ function isCurrent(core: Core, { term }: Entry): boolean {
   return term === 0 || term === core.term;
 }
 
-/** Sends the gathered proposals to the leader. */
+/** Sends the queued proposals to the leader, or appends them if this member now leads. */
 export function flushForwarded(core: Core): void {
   if (core.outbox.forward.length === 0) return;
-  const gathered = core.outbox.forward.filter((entry) => isCurrent(core, entry));
+  const queued = core.outbox.forward.filter((entry) => isCurrent(core, entry));
   core.outbox.forward = [];
-  if (gathered.length === 0) return;
+  if (queued.length === 0) return;
   if (core.state === 'leader') {
-    for (const { type, data } of gathered) proposeAsLeader(core, type, data);
+    for (const { type, data } of queued) proposeAsLeader(core, type, data);
     return;
   }
-  // Without a leader they are lost like any message; the proposer's wait is bounded.
+  // Without a leader the proposals are dropped, and their proposers retry or time out.
   if (core.state !== 'follower' || core.lead === null) return;
   let batch: Entry[] = [];
   let bytes = 0;
-  for (const entry of gathered) {
+  for (const entry of queued) {
     const size = entryBytes(entry);
     if (batch.length > 0 && bytes + size > core.settings.appendBytesMax) {
       sendNow(core, { type: 'prop', from: core.id, to: core.lead, entries: batch });
@@ -105,8 +104,8 @@ export function flushForwarded(core: Core): void {
 }
 
 /**
- * A joint configuration that asked for it is left as soon as it is applied: the leader proposes an
- * empty change. Tried again at every apply, for a transfer of leadership may have got in between.
+ * Proposes the empty change that leaves an `autoLeave` joint configuration once that is applied.
+ * Called after every apply, because a leadership transfer may have dropped the last attempt.
  */
 export function maybeLeaveJoint(core: Core): void {
   if (core.state !== 'leader' || !core.config.autoLeave) return;

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import type { Index, MemberId } from '../base/types.ts';
-import { EVERYTHING, jointIndex, jointVote, majorityIndex } from './quorum.ts';
+import { jointIndex, jointVote, MAX_INDEX, majorityIndex } from './quorum.ts';
 
 /** Voters 1, 2, ... with what each has acknowledged. */
 function acknowledging(indexes: readonly Index[]): {
@@ -17,7 +17,7 @@ function ids(...numbers: readonly number[]): readonly MemberId[] {
 
 describe('majorityIndex', () => {
   test.each([
-    [[], EVERYTHING],
+    [[], MAX_INDEX],
     [[7], 7],
     [[0, 9], 0],
     [[5, 9], 5],
@@ -53,7 +53,7 @@ describe('jointIndex', () => {
     [[4, 5, 6], [1, 2, 3], 20],
     [[1], [6], 10],
     [[1, 2, 3], [3, 4, 5], 20],
-    [[], [], EVERYTHING],
+    [[], [], MAX_INDEX],
   ])('of %j and %j is %i', (incoming, outgoing, expected) => {
     const index = jointIndex(ids(...incoming), ids(...outgoing), (id) => Number(id) * 10);
     expect(index).toBe(expected);
@@ -118,7 +118,7 @@ describe('jointVote', () => {
   const no = (id: number): [MemberId, boolean] => [BigInt(id) as MemberId, false];
 
   test.each([
-    ['nobody to ask', ids(), ids(), [], 'won'],
+    ['no voters', ids(), ids(), [], 'won'],
     ['a lone voter, not asked', ids(1), ids(), [], 'pending'],
     ['a lone voter for', ids(1), ids(), [yes(1)], 'won'],
     ['a lone voter against', ids(1), ids(), [no(1)], 'lost'],
@@ -129,7 +129,7 @@ describe('jointVote', () => {
     ['one each of three', ids(1, 2, 3), ids(), [yes(1), no(3)], 'pending'],
     ['two of four for', ids(1, 2, 3, 4), ids(), [yes(1), yes(3)], 'pending'],
     ['two of four against', ids(1, 2, 3, 4), ids(), [no(1), no(3)], 'lost'],
-    ['a vote of a stranger', ids(1, 2, 3), ids(), [yes(1), yes(9)], 'pending'],
+    ['a vote from a non-member', ids(1, 2, 3), ids(), [yes(1), yes(9)], 'pending'],
     ['both halves for', ids(1, 2, 3), ids(3, 4, 5), [yes(1), yes(3), yes(4)], 'won'],
     ['only the new half for', ids(1, 2, 3), ids(4, 5, 6), [yes(1), yes(2)], 'pending'],
     ['the old half against', ids(1, 2, 3), ids(4, 5), [yes(1), yes(2), no(4)], 'lost'],

@@ -1,17 +1,17 @@
 /**
- * The arithmetic of majorities and of joint majorities (thesis 4.3): which index a quorum has
- * acknowledged, and how an election stands. Knows ids and numbers, nothing of logs or terms.
+ * Majority and joint quorums (thesis 4.3): computes the index that a quorum has acknowledged, and
+ * the result of a vote.
  *
- * An empty set of voters commits everything and wins every vote. That makes it the neutral element
- * of a joint quorum, so a configuration that is not joint needs no special case.
+ * An empty set of voters commits everything and wins every vote. It is thus the neutral element of
+ * a joint quorum, and a configuration that is not joint needs no special case.
  */
 
 import type { Index, MemberId } from '../base/types.ts';
 
-export type VoteResult = 'won' | 'lost' | 'pending';
+type VoteResult = 'won' | 'lost' | 'pending';
 
-/** What an empty majority has acknowledged: more than any real index. */
-export const EVERYTHING: Index = Number.MAX_SAFE_INTEGER;
+/** The quorum index of an empty set of voters. It exceeds every real index. */
+export const MAX_INDEX: Index = Number.MAX_SAFE_INTEGER;
 
 /** The largest index that more than half of the voters have acknowledged. */
 export function majorityIndex(
@@ -19,7 +19,7 @@ export function majorityIndex(
   acknowledged: (id: MemberId) => Index,
 ): Index {
   const size = voters.length;
-  if (size === 0) return EVERYTHING;
+  if (size === 0) return MAX_INDEX;
   const sorted: Index[] = [];
   for (const id of voters) {
     const index = acknowledged(id);
@@ -27,11 +27,11 @@ export function majorityIndex(
     while (at > 0 && (sorted[at - 1] ?? 0) > index) at--;
     sorted.splice(at, 0, index);
   }
-  // Ascending: everyone from this position on, a majority, has acknowledged at least this much.
+  // The list ascends, so the voters from this position on are a majority with at least this index.
   return sorted[size - (Math.floor(size / 2) + 1)] ?? 0;
 }
 
-/** A joint decision needs both majorities. */
+/** The largest index that both the incoming and the outgoing majority have acknowledged. */
 export function jointIndex(
   incoming: readonly MemberId[],
   outgoing: readonly MemberId[],
@@ -41,7 +41,7 @@ export function jointIndex(
   return outgoing.length === 0 ? index : Math.min(index, majorityIndex(outgoing, acknowledged));
 }
 
-export function majorityVote(
+function majorityVote(
   voters: readonly MemberId[],
   votes: ReadonlyMap<MemberId, boolean>,
 ): VoteResult {

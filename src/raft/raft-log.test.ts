@@ -47,7 +47,7 @@ describe('maybeAppend', () => {
     expect(terms(log)).toEqual(after);
   });
 
-  test('refuses to overwrite what is committed', () => {
+  test('throws instead of overwriting committed entries', () => {
     expect(() => logOf([1, 1, 2], 3).maybeAppend(2, 1, entries(3, [3]))).toThrow('committed');
   });
 
@@ -68,15 +68,15 @@ describe('findConflictByTerm', () => {
     expect(logOf(before).findConflictByTerm(index, term)).toEqual(expected);
   });
 
-  test('stops at what is compacted', () => {
+  test('stops at compacted entries', () => {
     const log = logOf([5, 5], 0, { index: 10, term: 4 });
     expect(log.findConflictByTerm(12, 3)).toEqual({ index: 9, term: 0 });
     expect(log.findConflictByTerm(12, 4)).toEqual({ index: 10, term: 4 });
   });
 });
 
-describe('marks', () => {
-  test('counting copies commits only entries of the current term (figure 8)', () => {
+describe('commit, durable and applied indexes', () => {
+  test('a quorum commits only entries of the current term (figure 8)', () => {
     const log = logOf([1, 2, 2, 4]);
     expect(log.maybeCommit(3, 4)).toBe(false);
     expect(log.commit).toBe(0);
@@ -84,15 +84,15 @@ describe('marks', () => {
     expect(log.commit).toBe(4);
   });
 
-  test('a commit beyond the log is a lost log', () => {
+  test('committing beyond the last index throws', () => {
     expect(() => logOf([1]).commitTo(2)).toThrow('beyond the log');
   });
 
-  test('an overwritten entry takes the durable mark back', () => {
+  test('overwriting an entry lowers the durable index', () => {
     const log = logOf([1, 1, 1]);
     log.maybeAppend(1, 1, entries(2, [2]));
     expect(log.durable).toBe(1);
-    expect(log.handOut().entries.map((e) => e.index)).toEqual([2]);
+    expect(log.takeUnstable().entries.map((e) => e.index)).toEqual([2]);
     log.persisted();
     expect(log.durable).toBe(2);
   });
@@ -101,12 +101,12 @@ describe('marks', () => {
     const log = logOf([1]);
     for (const entry of entries(2, [1, 1])) log.append(entry);
     log.commitTo(3);
-    expect(log.handOutApplicable(1).map((e) => e.index)).toEqual([1]);
+    expect(log.takeCommitted(1).map((e) => e.index)).toEqual([1]);
     log.appliedTo(1);
     expect(log.hasApplicable).toBe(false);
-    log.handOut();
+    log.takeUnstable();
     log.persisted();
-    expect(log.handOutApplicable(1000).map((e) => e.index)).toEqual([2, 3]);
+    expect(log.takeCommitted(1000).map((e) => e.index)).toEqual([2, 3]);
     expect(log.hasApplicable).toBe(false);
   });
 
@@ -117,16 +117,16 @@ describe('marks', () => {
     log.maybeAppend(8, 3, entries(9, [3]));
     log.commitTo(9);
     expect(log.hasApplicable).toBe(false);
-    expect(log.handOut().snapshot?.metadata).toBe(metadata);
+    expect(log.takeUnstable().snapshot?.metadata).toBe(metadata);
     log.persisted();
     expect(log.applied).toBe(8);
-    expect(log.handOutApplicable(1000).map((e) => e.index)).toEqual([9]);
+    expect(log.takeCommitted(1000).map((e) => e.index)).toEqual([9]);
   });
 
-  test('a snapshot that arrives during a write is not done with that write', () => {
+  test('a snapshot received during a write stays pending after that write', () => {
     const log = logOf([]);
     log.append({ type: 'normal', term: 1, index: 1, data: new Uint8Array(0) });
-    log.handOut();
+    log.takeUnstable();
     const metadata = { index: 8, term: 3, confState: EMPTY_CONF_STATE };
     log.restore({ metadata, data: new Uint8Array(0) });
     log.persisted();
@@ -134,10 +134,10 @@ describe('marks', () => {
     expect(log.applied).toBe(0);
   });
 
-  test('compacting keeps the term of the last entry dropped, and nothing unapplied goes', () => {
+  test('compaction keeps the base term and all unapplied entries', () => {
     const log = logOf([1, 2, 3], 2);
     expect(() => log.compact(1)).toThrow('applied');
-    log.handOutApplicable(1000);
+    log.takeCommitted(1000);
     log.appliedTo(2);
     log.compact(2);
     expect([log.first, log.last, log.termAt(2), log.termAt(1)]).toEqual([3, 3, 2, null]);
@@ -145,10 +145,10 @@ describe('marks', () => {
     expect(() => log.entriesFrom(2, 1000)).toThrow('compacted');
   });
 
-  test('trimming counts entries and bytes, and nothing unapplied goes', () => {
+  test('trimming bounds entries and bytes, and keeps unapplied entries', () => {
     const log = logOf([1, 1, 1, 1, 1, 1], 4);
     const one = log.bytes / 6;
-    log.handOutApplicable(1000);
+    log.takeCommitted(1000);
     log.appliedTo(4);
     log.trim(3, 1000);
     expect([log.first, log.bytes]).toEqual([2, 5 * one]);
@@ -160,7 +160,7 @@ describe('marks', () => {
     expect([log.first, log.last, log.bytes]).toEqual([5, 7, 3 * one]);
   });
 
-  test('a conf change between applied and commit is seen', () => {
+  test('detects a committed but unapplied conf change', () => {
     const [first, second] = entries(1, [1, 1]);
     const log = logOf([]);
     if (first !== undefined) log.append(first);
@@ -173,7 +173,7 @@ describe('marks', () => {
 });
 
 describe('entriesFrom', () => {
-  test('keeps to the bytes allowed, but gives at least one', () => {
+  test('respects the byte limit, but returns at least one entry', () => {
     const log = logOf([1, 1, 1, 1]);
     const one = entryBytes(must(log.entryAt(1), 'the log has entries'));
     expect(log.entriesFrom(1, 0).length).toBe(1);

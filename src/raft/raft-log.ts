@@ -1,14 +1,14 @@
 /**
- * The log of one member: an array of entries behind a base position, and the marks on it.
+ * The in-memory Raft log: an array of the entries after a compacted base position.
  *
- *   base < first .. applied <= applying <= min(commit, durable) .. last
+ * Unless a snapshot is pending: base <= applied <= applying <= min(commit, durable) <= last.
  *
- * `durable` is what this member's disk is known to hold of exactly this log; an entry that gets
- * overwritten takes the mark back with it. Entries are handed out for persisting once, at most one
- * hand-out at a time, so an acknowledgement can only name entries that are still there.
+ * `durable` is the index up to which the disk is known to match this log. Overwriting an entry
+ * lowers it. Only one `Persist` is in flight at a time, and its completion never marks an entry as
+ * durable that was overwritten in the meantime.
  *
- * Invariants: indexes are dense, terms do not fall, nothing committed is ever overwritten, `commit`
- * never falls. Refuses to know terms of office, votes, members and bytes on disk.
+ * Invariants: indexes are consecutive, terms never decrease, committed entries are never
+ * overwritten, and `commit` never decreases.
  */
 
 import { assert } from '../base/assert.ts';
@@ -22,9 +22,9 @@ export function entryBytes(entry: Entry): number {
   return entry.data.length + ENTRY_OVERHEAD_BYTES;
 }
 
-export interface Position {
+interface Position {
   readonly index: Index;
-  /** 0 when it is not known: compacted, or the position before the first entry. */
+  /** 0 if the term is unknown, or at index 0. */
   readonly term: Term;
 }
 
@@ -37,11 +37,11 @@ export class RaftLog {
   #applying: Index;
   #applied: Index;
   #durable: Index;
-  /** Last index of the hand-out in flight that has not been overwritten since. */
-  #handedTo: Index;
+  /** The last index of the `Persist` in flight, lowered if its entries are overwritten. */
+  #persistingTo: Index;
   /** A snapshot that replaced the log and is not durable yet. */
   #snapshot: Snapshot | null = null;
-  #handedSnapshot: Snapshot | null = null;
+  #persistingSnapshot: Snapshot | null = null;
 
   constructor(restored: {
     readonly base: Position;
@@ -52,17 +52,17 @@ export class RaftLog {
     this.#baseIndex = restored.base.index;
     this.#baseTerm = restored.base.term;
     this.#entries = [...restored.entries];
-    assertDense(this.#entries, this.#baseIndex);
+    assertConsecutive(this.#entries, this.#baseIndex);
     this.#bytes = bytesOf(this.#entries);
     assert(restored.applied >= this.#baseIndex, 'what is compacted has been applied');
     assert(restored.applied <= this.last, 'what is applied is in the log');
     assert(restored.commit <= this.last, 'what is committed is in the log');
-    // The commit mark is written without a sync, so it may trail what is known to be committed.
+    // The commit index is written without an fsync, so it may lag behind the applied index.
     this.#commit = Math.max(restored.commit, restored.applied);
     this.#applied = restored.applied;
     this.#applying = restored.applied;
     this.#durable = this.last;
-    this.#handedTo = this.last;
+    this.#persistingTo = this.last;
   }
 
   get first(): Index {
@@ -73,7 +73,7 @@ export class RaftLog {
     return this.#baseIndex + this.#entries.length;
   }
 
-  /** Memory that the entries take. */
+  /** The total size of the entries, as `entryBytes` estimates it. */
   get bytes(): number {
     return this.#bytes;
   }
@@ -98,7 +98,7 @@ export class RaftLog {
     return this.#snapshot !== null;
   }
 
-  /** `null` outside [base, last]. The base's own term is known though its entry is gone. */
+  /** Returns `null` outside [base, last]. The term at the base is kept after compaction. */
   termAt(index: Index): Term | null {
     if (index === this.#baseIndex) return this.#baseTerm;
     return this.#entries[index - this.#baseIndex - 1]?.term ?? null;
@@ -112,12 +112,12 @@ export class RaftLog {
     return this.termAt(index) === term;
   }
 
-  /** Thesis 3.6.1: the later last term wins, then the longer log. */
+  /** Whether a log ending at (index, term) is at least as up to date as ours (thesis 3.6.1). */
   isUpToDate(index: Index, term: Term): boolean {
     return term > this.lastTerm || (term === this.lastTerm && index >= this.last);
   }
 
-  /** A leader's own entry. */
+  /** Appends an entry that this member created as leader. */
   append(entry: Entry): void {
     assert(entry.index === this.last + 1, 'a leader appends at the end of its log');
     assert(entry.term >= this.lastTerm, 'terms do not fall along the log');
@@ -126,13 +126,13 @@ export class RaftLog {
   }
 
   /**
-   * A leader's entries behind (prevIndex, prevTerm). Returns the last index now known to equal the
-   * leader's log, or `null` when the logs differ at `prevIndex`. What is already there is kept:
-   * the message may be old and the log may have grown since.
+   * Appends the leader's entries after (prevIndex, prevTerm). Returns the last index now known to
+   * match the leader's log, or `null` if the logs differ at `prevIndex`. The log is truncated only
+   * at a conflict, because the message may be stale and the log may have grown since.
    */
   maybeAppend(prevIndex: Index, prevTerm: Term, entries: readonly Entry[]): Index | null {
     if (!this.matches(prevIndex, prevTerm)) return null;
-    assertDense(entries, prevIndex);
+    assertConsecutive(entries, prevIndex);
     let known = 0;
     for (const entry of entries) {
       if (!this.matches(entry.index, entry.term)) break;
@@ -150,12 +150,12 @@ export class RaftLog {
       this.#bytes += entryBytes(entry);
     }
     this.#durable = Math.min(this.#durable, from - 1);
-    this.#handedTo = Math.min(this.#handedTo, from - 1);
+    this.#persistingTo = Math.min(this.#persistingTo, from - 1);
   }
 
   /**
-   * The largest position at or below `index` whose term is at most `term`: the best guess at where
-   * this log stops to differ from one that has `term` there. The term is 0 where it is unknown.
+   * Returns the last position at or below `index` whose term is at most `term` or unknown (0). This
+   * is the best guess at the last match with a log that has `term` at `index`.
    */
   findConflictByTerm(index: Index, term: Term): Position {
     for (let at = index; at > 0; at--) {
@@ -166,7 +166,7 @@ export class RaftLog {
     return { index: 0, term: 0 };
   }
 
-  /** Entries from `from` on, up to `bytesMax` but at least one if there is one. */
+  /** Returns entries starting at `from`, up to `bytesMax`. The first may exceed that limit. */
   entriesFrom(from: Index, bytesMax: number): readonly Entry[] {
     return this.#slice(from, this.last, bytesMax);
   }
@@ -191,14 +191,14 @@ export class RaftLog {
     this.#commit = index;
   }
 
-  /** Thesis 3.6.2: counting copies commits entries of the current term only. */
+  /** Commits up to `index` only if that entry is from the leader's `term` (thesis 3.6.2). */
   maybeCommit(index: Index, term: Term): boolean {
     if (index <= this.#commit || !this.matches(index, term)) return false;
     this.commitTo(index);
     return true;
   }
 
-  /** A snapshot replaces the whole log. It counts as applied when it is durable. */
+  /** Replaces the whole log with a snapshot, which counts as applied once it is durable. */
   restore(snapshot: Snapshot): void {
     const { index, term } = snapshot.metadata;
     assert(index > this.#commit, 'a snapshot brings the log forward');
@@ -208,7 +208,7 @@ export class RaftLog {
     this.#bytes = 0;
     this.#commit = index;
     this.#durable = index;
-    this.#handedTo = index;
+    this.#persistingTo = index;
     this.#snapshot = snapshot;
   }
 
@@ -216,19 +216,19 @@ export class RaftLog {
     return this.#snapshot !== null || this.last > this.#durable;
   }
 
-  /** Everything that is not durable; must not be called while a hand-out is in flight. */
-  handOut(): { readonly snapshot: Snapshot | null; readonly entries: readonly Entry[] } {
+  /** Returns what is not durable yet. Must not be called while a `Persist` is in flight. */
+  takeUnstable(): { readonly snapshot: Snapshot | null; readonly entries: readonly Entry[] } {
     const entries = this.#entries.slice(this.#durable - this.#baseIndex);
-    this.#handedTo = this.last;
-    this.#handedSnapshot = this.#snapshot;
+    this.#persistingTo = this.last;
+    this.#persistingSnapshot = this.#snapshot;
     return { snapshot: this.#snapshot, entries };
   }
 
-  /** The hand-out is durable, and if it held a snapshot, the state machine stands at it. */
+  /** Marks the `Persist` in flight as durable, and its snapshot, if any, as applied. */
   persisted(): void {
-    this.#durable = Math.max(this.#durable, this.#handedTo);
-    const snapshot = this.#handedSnapshot;
-    this.#handedSnapshot = null;
+    this.#durable = Math.max(this.#durable, this.#persistingTo);
+    const snapshot = this.#persistingSnapshot;
+    this.#persistingSnapshot = null;
     if (snapshot === null) return;
     if (this.#snapshot === snapshot) this.#snapshot = null;
     this.#applied = Math.max(this.#applied, snapshot.metadata.index);
@@ -236,7 +236,7 @@ export class RaftLog {
   }
 
   get hasApplicable(): boolean {
-    // One batch at a time bounds what is handed out, and keeps conf changes in step with `applied`.
+    // Applying one batch at a time bounds memory, and keeps conf changes in step with `applied`.
     return (
       this.#snapshot === null &&
       this.#applying === this.#applied &&
@@ -244,7 +244,7 @@ export class RaftLog {
     );
   }
 
-  handOutApplicable(bytesMax: number): readonly Entry[] {
+  takeCommitted(bytesMax: number): readonly Entry[] {
     if (!this.hasApplicable) return [];
     const through = Math.min(this.#commit, this.#durable);
     const entries = this.#slice(this.#applying + 1, through, bytesMax);
@@ -266,7 +266,7 @@ export class RaftLog {
     return false;
   }
 
-  /** Forgets entries up to `index`; what is not applied and durable stays. */
+  /** Discards entries up to and including `index`, which must be applied and durable. */
   compact(index: Index): void {
     if (index <= this.#baseIndex) return;
     assert(index <= Math.min(this.#applied, this.#durable), 'only what is applied is compacted');
@@ -276,8 +276,8 @@ export class RaftLog {
   }
 
   /**
-   * Keeps the last `entriesMax` of the applied entries, and fewer as long as all entries together
-   * take more than `bytesMax`.
+   * Compacts the log to at most `entriesMax` applied entries, and further while it exceeds
+   * `bytesMax`. Unapplied entries are always kept.
    */
   trim(entriesMax: number, bytesMax: number): void {
     const last = Math.min(this.#applied, this.#durable);
@@ -298,7 +298,7 @@ function bytesOf(entries: readonly Entry[]): number {
   return bytes;
 }
 
-function assertDense(entries: readonly Entry[], before: Index): void {
+function assertConsecutive(entries: readonly Entry[], before: Index): void {
   let index = before;
   for (const entry of entries) {
     index++;

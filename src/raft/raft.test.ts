@@ -70,7 +70,7 @@ function leaderOfThree(more: Partial<RaftOptions> = {}): Raft {
   return raft;
 }
 
-describe('a group of one voter', () => {
+describe('a single voter', () => {
   test('elects itself in two writes: its vote, then the entry that opens the term', () => {
     const raft = raftOf([ONE]);
     expect(raft.campaign()).toBe(true);
@@ -103,7 +103,7 @@ describe('a group of one voter', () => {
     expect(raft.hasReady()).toBe(false);
   });
 
-  test('gathers proposals while a write is in flight into the next one', () => {
+  test('batches proposals made during a write into the next write', () => {
     const raft = loneLeader();
     raft.propose(bytes('a'));
     raft.takeReady();
@@ -117,7 +117,7 @@ describe('a group of one voter', () => {
     expect(next.persist?.hardState?.commit).toBe(2);
   });
 
-  test('writes a commit mark on its own only at a tick, and without a sync', () => {
+  test('writes a commit index alone only after a tick, without fsync', () => {
     const raft = loneLeader();
     expect(raft.takeReady().persist).toBeNull();
     raft.tick();
@@ -133,7 +133,7 @@ describe('a group of one voter', () => {
     expect(raft.takeReady().persist).toBeNull();
   });
 
-  test('hands out what to apply in batches of bounded bytes, one at a time', () => {
+  test('returns committed entries in size-limited batches, one at a time', () => {
     const raft = loneLeader({ applyBytesMax: 60 });
     for (const text of ['a', 'b', 'c']) raft.propose(bytes(text));
     raft.takeReady();
@@ -145,7 +145,7 @@ describe('a group of one voter', () => {
     expect(texts(raft.takeReady().apply)).toEqual(['c']);
   });
 
-  test('does not answer a read before it has committed in its term', () => {
+  test('postpones ReadIndex until it has committed in its term', () => {
     const entries: Entry[] = [{ type: 'normal', term: 1, index: 1, data: bytes('a') }];
     const restored = restoredWith([ONE], {
       hardState: { term: 1, vote: ONE, commit: 0 },
@@ -163,7 +163,7 @@ describe('a group of one voter', () => {
     expect(raft.takeReady().reads).toEqual([{ context: bytes('s'), index: 2 }]);
   });
 
-  test('a slow disk does not cost it its leadership', () => {
+  test('does not step down on a stalled disk', () => {
     const raft = loneLeader();
     raft.propose(bytes('a'));
     raft.takeReady();
@@ -171,7 +171,7 @@ describe('a group of one voter', () => {
     expect(raft.state).toBe('leader');
   });
 
-  test('refuses proposals beyond the bytes it may keep uncommitted, but never the first', () => {
+  test('drops proposals beyond the uncommitted size limit, except the first', () => {
     const raft = loneLeader({ uncommittedBytesMax: 4 });
     expect(raft.propose(bytes('12345'))).toBe(true);
     expect(raft.propose(bytes('6'))).toBe(false);
@@ -189,7 +189,7 @@ describe('recovery', () => {
     { type: 'normal', term: 1, index: 2, data: bytes('b') },
   ];
 
-  test('a commit mark behind the state machine is raised to it', () => {
+  test('raises a stale commit index to the applied index', () => {
     const restored = restoredWith([ONE], {
       hardState: { term: 1, vote: ONE, commit: 0 },
       entries,
@@ -200,7 +200,7 @@ describe('recovery', () => {
     expect(raft.takeReady().apply).toEqual([]);
   });
 
-  test('what was committed but not applied is handed out at once', () => {
+  test('returns committed but unapplied entries immediately', () => {
     const restored = restoredWith([ONE], {
       hardState: { term: 1, vote: ONE, commit: 2 },
       entries,
@@ -209,13 +209,13 @@ describe('recovery', () => {
     expect(texts(raftOf([ONE], { restored }).takeReady().apply)).toEqual(['b']);
   });
 
-  test('a log that does not reach what was applied is not accepted', () => {
+  test('rejects a log that ends before the applied index', () => {
     const restored = restoredWith([ONE], { entries, applied: 3 });
     expect(() => raftOf([ONE], { restored })).toThrow('what is applied is in the log');
   });
 });
 
-describe('what waits for the disk', () => {
+describe('ordering of messages and disk writes', () => {
   test('a vote is sent after it is durable', () => {
     const raft = raftOf([ONE, TWO, THREE]);
     const none = new Uint8Array(0);
@@ -308,7 +308,7 @@ describe('what waits for the disk', () => {
 });
 
 describe('proposals on a follower', () => {
-  test('go to the leader in one message, and are dropped without one', () => {
+  test('are forwarded in one message, or dropped if there is no leader', () => {
     const raft = raftOf([ONE, TWO, THREE]);
     expect(raft.propose(bytes('a'))).toBe(false);
     const none = new Uint8Array(0);

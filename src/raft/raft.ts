@@ -1,15 +1,15 @@
 /**
- * One member of a Raft group as a pure calculator: inputs are method calls, outputs are moved out
- * by `takeReady`. No I/O, no clock, no promises, no logging; the only chance is `random`, for
- * election timeouts. Wire behaviour is etcd's, so Go members can share the group.
+ * One Raft member as a pure state machine: inputs are method calls, and `takeReady` returns the
+ * outputs. It uses no I/O, clock, promises or logging, and `random` only for election timeouts. It
+ * is wire-compatible with etcd, so a cluster can include Go members. See docs/raft.md.
  *
- * The caller's side of the contract:
- * - send `ready.send` at once, or lose it; never wait for the disk with it;
- * - write `ready.persist` in the order handed out, sync if it says so, send its `thenSend`, then
- *   call `persisted()`;
- * - apply `ready.apply` in order, calling `applyConfChange` at each conf-change entry, then
- *   `applied()` with the last index;
- * - when `ready.role` comes, reads and forwarded proposals asked of the former leader may be lost.
+ * The caller must:
+ * - send or drop `ready.send` without waiting for the disk;
+ * - write `ready.persist`, sync it if `mustSync` is set, and only then call `persisted()` and send
+ *   its `thenSend`;
+ * - apply `ready.apply` in order, calling `applyConfChange` for each valid conf change, and then
+ *   call `applied()` with the last index;
+ * - assume on `ready.role` that reads and proposals sent to the previous leader may be lost.
  */
 
 import { assert } from '../base/assert.ts';
@@ -31,14 +31,14 @@ import type {
 import { becomeProbe, snapshotReported } from './progress.ts';
 import { maybeLeaveJoint, propose } from './proposals.ts';
 import { RaftLog } from './raft-log.ts';
-import { answerConfirmedReads, requestRead } from './read-index.ts';
+import { requestRead, respondToConfirmedReads } from './read-index.ts';
 import { ReadQueue } from './reads.ts';
 import { hasReady, persisted, type Ready, takeReady } from './ready.ts';
-import { refusalOf } from './refusal.ts';
 import { maybeCommit } from './replication.ts';
 import { type RaftStatus, statusOf } from './status.ts';
 import { step } from './step.ts';
 import { abortTransferToNonVoter, transferLeadership } from './transfer.ts';
+import { validateMessage } from './validation.ts';
 
 export type { Role, StateName } from './core.ts';
 export type { Persist, Ready } from './ready.ts';
@@ -58,13 +58,15 @@ export interface RaftOptions {
   readonly uncommittedBytesMax?: number;
   readonly readsPendingMax?: number;
   /**
-   * The change in an entry of type conf-change or conf-change-v2; `null` when its bytes are
-   * malformed. Empty data of a conf-change-v2 is the empty change, which leaves a joint
-   * configuration. Passed in so that this folder does not know the encoding.
+   * Decodes a conf-change or conf-change-v2 entry, or returns `null` if it is malformed. A
+   * conf-change-v2 without data is the empty change, which leaves a joint configuration. It is
+   * injected so that this module does not depend on the codec.
    */
   readonly decodeConfChange: (entry: Entry) => ConfChange | ConfChangeV2 | null;
-  /** Why an entry that another member sends could not be applied here; nothing, unless given. */
+  /** Returns the reason to reject a peer's entry, or `null`. By default all are accepted. */
   readonly entryProblem?: (entry: Entry) => string | null;
+  /** For the log. Repeats of a reason within one term are not reported. */
+  readonly onCampaignRefused?: (reason: string, term: Term) => void;
   /** Neither vote nor campaign until `resumeVoting`. */
   readonly abstains?: boolean;
   readonly restored: RestoredState;
@@ -72,7 +74,7 @@ export interface RaftOptions {
 
 export interface RestoredState {
   readonly hardState: HardState;
-  /** Where the log begins: index and term 0 when nothing was ever compacted. */
+  /** The position before the first entry. Index and term are 0 if the log was never compacted. */
   readonly snapshot: SnapshotMetadata;
   /** The configuration as of `applied`. */
   readonly confState: ConfState;
@@ -87,7 +89,7 @@ export class Raft {
   #reported: Role | null = null;
 
   constructor(options: RaftOptions) {
-    this.#core = coreOf(options);
+    this.#core = createCore(options);
     syncProgress(this.#core);
     becomeFollower(this.#core, options.restored.hardState.term, null);
   }
@@ -108,7 +110,7 @@ export class Raft {
     return this.#core.abstains;
   }
 
-  /** The log is complete again. A vote in this term may have been lost, so it counts as cast. */
+  /** Stops abstaining. A vote in this term may have been lost, so the vote counts as cast. */
   resumeVoting(): void {
     this.#core.abstains = false;
     this.#core.vote ??= this.#core.lead ?? this.id;
@@ -122,7 +124,7 @@ export class Raft {
     return this.#core.state;
   }
 
-  /** This leader is handing over, and drops proposals. */
+  /** Whether this leader is transferring leadership, during which it drops proposals. */
   get isTransferring(): boolean {
     return this.#core.transferee !== null;
   }
@@ -135,7 +137,7 @@ export class Raft {
     return this.#core.log.applied;
   }
 
-  /** Up to here this member's disk is known to hold the log. */
+  /** The index up to which the log is durable on this member. */
   get durableIndex(): Index {
     return this.#core.log.durable;
   }
@@ -148,7 +150,7 @@ export class Raft {
     return this.#core.log.last;
   }
 
-  /** Memory that the log takes. */
+  /** The estimated size of the in-memory log. */
   get logBytes(): number {
     return this.#core.log.bytes;
   }
@@ -158,22 +160,22 @@ export class Raft {
   }
 
   /** Whether this member alone is a quorum. */
-  get isLoneVoter(): boolean {
+  get isSingleVoter(): boolean {
     const { voters, votersOutgoing } = this.#core.config;
     return voters.length === 1 && voters[0] === this.id && votersOutgoing.length === 0;
   }
 
-  /** Whether there is nobody else, not even a learner. */
-  get isAlone(): boolean {
-    return this.isLoneVoter && this.#core.config.learners.length === 0;
+  /** Whether this member is the only voter and there are no learners. */
+  get isSingleMember(): boolean {
+    return this.isSingleVoter && this.#core.config.learners.length === 0;
   }
 
-  /** A snapshot was taken and waits to be persisted. */
+  /** Whether a received snapshot has replaced the log and is not durable yet. */
   get snapshotPending(): boolean {
     return this.#core.log.snapshotPending;
   }
 
-  /** `null` when it is compacted or not there yet. */
+  /** Returns `null` if `index` is compacted or beyond the end of the log. */
   termAt(index: Index): Term | null {
     return this.#core.log.termAt(index);
   }
@@ -187,11 +189,11 @@ export class Raft {
   }
 
   /**
-   * Time passes. Its unit is one heartbeat interval, as etcd configures it.
+   * Advances the logical clock. As in etcd, one tick is one heartbeat interval.
    *
-   * At most half an election timeout passes at once, however long the caller was held up or asleep.
-   * So no timeout runs out before what the others have said meanwhile could be heard: nobody
-   * campaigns on waking, and no leader takes its own silence for that of a quorum.
+   * One call advances it by at most half an election timeout, however long the process was paused.
+   * Messages sent during the pause can then arrive before a timeout expires, so the pause alone
+   * neither starts an election nor fails a leader's quorum check.
    */
   tick(ticks = 1): void {
     const core = this.#core;
@@ -202,22 +204,22 @@ export class Raft {
     else tickElection(core, passed);
   }
 
-  /** `null`, or why the message was refused: no member that keeps to the protocol sends it. */
+  /** Processes a message from a peer. Returns the reason if it is invalid, otherwise `null`. */
   step(message: Message): string | null {
-    const refusal = refusalOf(this.#core, message);
+    const refusal = validateMessage(this.#core, message);
     if (refusal === null) step(this.#core, message);
     return refusal;
   }
 
   /**
-   * False: dropped, nothing will come of it. True says only that it was not dropped here.
-   * `isBound` asks the leader to append it in the current term or not at all.
+   * Proposes an entry. Returns false if it was dropped; true does not guarantee that it commits.
+   * With `isBound`, the leader appends it in the current term or not at all.
    */
   propose(data: Uint8Array, isBound = false): boolean {
     return propose(this.#core, 'normal', data, isBound);
   }
 
-  /** How many of `datas`, from the first on, were not dropped. */
+  /** Proposes `datas` in order until one is dropped. Returns how many were accepted. */
   proposeBatch(datas: readonly Uint8Array[]): number {
     let taken = 0;
     for (const data of datas) {
@@ -228,8 +230,8 @@ export class Raft {
   }
 
   /**
-   * Proposes an encoded conf change. The leader judges it when it appends it: while another one is
-   * pending, or when it cannot be made to the configuration, an empty entry takes its place.
+   * Proposes an encoded conf change. The leader appends an empty entry instead if another change is
+   * pending or this one is invalid for the current configuration.
    */
   proposeMembership(
     type: 'conf-change' | 'conf-change-v2',
@@ -239,12 +241,12 @@ export class Raft {
     return propose(this.#core, type, data, isBound);
   }
 
-  /** Comes back in `ready.reads` with the same context, or never: ask again after a while. */
+  /** Requests a read index, returned in `ready.reads`. It can be lost, so callers must retry. */
   requestRead(context: Uint8Array): boolean {
     return requestRead(this.#core, this.#core.id, context);
   }
 
-  /** Starts an election now; false when this member must not or need not. */
+  /** Starts an election. Returns false if this member is the leader or may not campaign now. */
   campaign(): boolean {
     return maybeCampaign(this.#core, this.#core.settings.preVote ? 'pre-election' : 'election');
   }
@@ -253,7 +255,7 @@ export class Raft {
     transferLeadership(this.#core, to);
   }
 
-  /** The last `ready.persist` is durable, and a snapshot in it installed. */
+  /** Reports that the last `ready.persist` is durable and its snapshot, if any, is installed. */
   persisted(): void {
     persisted(this.#core);
   }
@@ -269,9 +271,9 @@ export class Raft {
   }
 
   /**
-   * Called when a conf-change entry is applied, with `null` for one that was found invalid.
-   * Returns the configuration from here on. A leader only appends changes that can be made; one
-   * that cannot is a broken leader's, and changes nothing on any member.
+   * Applies a committed conf change and returns the new configuration. `null` stands for a change
+   * that failed validation. A change that is invalid for the configuration is ignored, whereas
+   * etcd-io/raft panics.
    */
   applyConfChange(change: ConfChange | ConfChangeV2 | null): ConfState {
     const core = this.#core;
@@ -280,23 +282,23 @@ export class Raft {
     if (!result.ok) return core.config;
     core.config = result.config;
     syncProgress(core);
-    // etcd: a leader that was removed or demoted goes on until it stops itself.
+    // As in etcd, a leader that was removed or demoted does not step down here.
     if (core.state !== 'leader') return core.config;
-    // The new quorum may have everything already, and new members have something to receive.
+    // The new quorum may already commit entries or confirm reads, and new members need appends.
     maybeCommit(core);
-    answerConfirmedReads(core);
+    respondToConfirmedReads(core);
     core.outbox.appendsDue = true;
     abortTransferToNonVoter(core);
     return core.config;
   }
 
-  /** The snapshot for a member was delivered, or could not be. */
+  /** Reports whether the snapshot for member `to` was delivered. */
   snapshotSent(to: MemberId, ok: boolean): void {
     const progress = this.#core.progress.get(to);
     if (this.#core.state === 'leader' && progress !== undefined) snapshotReported(progress, ok);
   }
 
-  /** Messages to a member were lost: what is in flight to it may be lost, too. */
+  /** Reports that messages to `id` may be lost. The leader stops pipelining and probes. */
   unreachable(id: MemberId): void {
     const progress = this.#core.progress.get(id);
     if (this.#core.state !== 'leader' || progress === undefined) return;
@@ -304,24 +306,24 @@ export class Raft {
   }
 
   /**
-   * Drops entries up to `index`, which must be applied. A member that still needs them gets a
-   * snapshot; how many to keep for stragglers is the caller's choice.
+   * Discards entries up to `index`, which must be applied. A follower that still needs them gets a
+   * snapshot, so the caller decides how many to keep for slow followers.
    */
   compactLog(index: Index): void {
     this.#core.log.compact(index);
   }
 
-  /** The same by number and size: see `RaftLog.trim`. */
+  /** Compacts the log by entry count and size. See `RaftLog.trim`. */
   trimLog(entriesMax: number, bytesMax: number): void {
     this.#core.log.trim(entriesMax, bytesMax);
   }
 
-  /** Whether `takeReady` would hand out anything. */
+  /** Whether `takeReady` has work to do. */
   hasReady(): boolean {
     return hasReady(this.#core, this.#reported);
   }
 
-  /** Moves the outputs out; the caller owns them and must act on them. */
+  /** Removes and returns the pending outputs. The caller must act on all of them. */
   takeReady(): Ready {
     const ready = takeReady(this.#core, this.#reported);
     if (ready.role !== null) this.#reported = ready.role;
@@ -329,7 +331,7 @@ export class Raft {
   }
 }
 
-function coreOf(options: RaftOptions): Core {
+function createCore(options: RaftOptions): Core {
   const { id, restored, electionTicks, heartbeatTicks } = options;
   assert(heartbeatTicks > 0, 'heartbeats take at least a tick');
   assert(electionTicks > heartbeatTicks, 'an election takes longer than a heartbeat');
@@ -353,6 +355,7 @@ function coreOf(options: RaftOptions): Core {
       },
       decodeConfChange: options.decodeConfChange,
       entryProblem: options.entryProblem ?? (() => null),
+      onCampaignRefused: options.onCampaignRefused ?? (() => undefined),
     },
     log: new RaftLog({
       base: { index: restored.snapshot.index, term: restored.snapshot.term },
@@ -386,5 +389,6 @@ function coreOf(options: RaftOptions): Core {
     transferee: null,
     pendingConfIndex: 0,
     uncommittedBytes: 0,
+    refusedCampaign: null,
   };
 }

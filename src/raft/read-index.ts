@@ -1,10 +1,10 @@
 /**
- * The road of a linearizable read through the core: asked here or forwarded by a follower, held
- * until this leader knows the commit index of its term, numbered, confirmed by a heartbeat round,
- * answered. Reads that arrive between two `takeReady` share one round; a follower's may need none.
+ * ReadIndex requests, local or forwarded by a follower. The leader postpones them until it has
+ * committed an entry in its term, confirms them with a heartbeat round, and responds. Requests
+ * between two `takeReady` calls share one round, and a follower's request may need none.
  *
- * etcd answers a group of one voter at once. Here even it waits for the first commit of its term:
- * the commit mark on disk may trail, so right after a restart it is not the commit index yet.
+ * Unlike in etcd, a single voter also waits for the first commit of its term, because the commit
+ * index that it restored from disk may be stale.
  */
 
 import type { MemberId } from '../base/types.ts';
@@ -12,7 +12,7 @@ import { type Core, sendNow } from './core.ts';
 import { jointIndex } from './quorum.ts';
 import type { ConfirmedRead, PendingRead } from './reads.ts';
 
-/** False when it was dropped: no leader is known, or too many reads wait already. */
+/** Returns false if the request was dropped because there is no leader or the queue is full. */
 export function requestRead(core: Core, from: MemberId, context: Uint8Array): boolean {
   if (core.state !== 'leader') {
     if (core.state !== 'follower' || core.lead === null) return false;
@@ -21,7 +21,7 @@ export function requestRead(core: Core, from: MemberId, context: Uint8Array): bo
   }
   if (core.reads.full) return false;
   if (core.log.termAt(core.log.commit) === core.term) addRead(core, { from, context });
-  else core.reads.addEarly({ from, context });
+  else core.reads.postpone({ from, context });
   return true;
 }
 
@@ -36,11 +36,11 @@ function addRead(core: Core, read: PendingRead): void {
 }
 
 /**
- * Whether this leader and the follower that asks are a quorum, as they are among three voters.
+ * Whether this leader and the requesting follower form a quorum, as they do among three voters.
  * Such a read needs no heartbeat round.
  *
- * Safety: a follower drops a response from an earlier term, in etcd too. By accepting this one it
- * confirms what a heartbeat response would: it had voted in no later term when the read began.
+ * Safety: a follower, Go's included, drops a response from an earlier term. If it accepts this one,
+ * it had voted in no later term when the read began, which is all that a heartbeat would prove.
  */
 function isQuorumWith(core: Core, from: MemberId): boolean {
   if (from === core.id) return false;
@@ -48,14 +48,14 @@ function isQuorumWith(core: Core, from: MemberId): boolean {
   return jointIndex(voters, votersOutgoing, (id) => (id === core.id || id === from ? 1 : 0)) > 0;
 }
 
-/** The first commit of a term has told this leader where the group stands. */
-export function releaseEarlyReads(core: Core): void {
+/** Starts the postponed reads once this leader has committed an entry in its term. */
+export function releasePostponedReads(core: Core): void {
   if (core.reads.pending === 0 || core.log.termAt(core.log.commit) !== core.term) return;
-  for (const read of core.reads.takeEarly()) addRead(core, read);
+  for (const read of core.reads.takePostponed()) addRead(core, read);
 }
 
-/** Answers every read that a quorum has confirmed by now. */
-export function answerConfirmedReads(core: Core): void {
+/** Responds to every read that a quorum has confirmed. */
+export function respondToConfirmedReads(core: Core): void {
   const { voters, votersOutgoing } = core.config;
   for (const read of core.reads.takeConfirmed(core.id, voters, votersOutgoing)) respond(core, read);
 }

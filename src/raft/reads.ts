@@ -1,19 +1,19 @@
 /**
- * ReadIndex on the leader (thesis 6.4): a read may be served at the commit index of the moment it
- * was asked, once a quorum has confirmed that this leader was still the leader afterwards.
+ * The leader's ReadIndex queue (thesis 6.4). A read may be served at the commit index recorded when
+ * it was queued, once a quorum has confirmed the leadership after that moment.
  *
- * Reads are numbered; a heartbeat carries the number of the newest one as 8 little-endian bytes,
- * and an answer that echoes n confirms every read up to n. Followers echo the bytes unseen, so
- * members of any version confirm for each other.
+ * Reads are numbered. A heartbeat carries the latest number as 8 little-endian bytes, and a
+ * response that echoes n acknowledges every read up to n. Followers do not interpret the bytes, so
+ * this works with followers of any version.
  *
- * Limit: `pendingMax` unconfirmed reads; beyond that they are dropped, and the asker asks again.
+ * Limit: `pendingMax` unconfirmed reads. Further ones are dropped, and the requester retries.
  */
 
 import { EMPTY_BYTES, type Index, type MemberId } from '../base/types.ts';
 import { jointIndex } from './quorum.ts';
 
 export interface PendingRead {
-  /** Who asked: this member itself or the one that forwarded it. */
+  /** The member that requested the read: the leader itself or a follower. */
   readonly from: MemberId;
   readonly context: Uint8Array;
 }
@@ -24,37 +24,37 @@ export interface ConfirmedRead extends PendingRead {
 
 export class ReadQueue {
   readonly #pendingMax: number;
-  /** Asked before this leader committed in its term, so before it knows the commit index. */
-  #early: PendingRead[] = [];
+  /** Reads postponed until this leader has committed an entry in its term. */
+  #postponed: PendingRead[] = [];
   #unconfirmed: ConfirmedRead[] = [];
   /** How many reads of this term are confirmed. */
   #confirmed = 0;
-  readonly #echoes = new Map<MemberId, number>();
+  readonly #acks = new Map<MemberId, number>();
 
   constructor(pendingMax: number) {
     this.#pendingMax = pendingMax;
   }
 
-  /** An empty queue with the same limit: reads do not outlive the term they were asked in. */
-  successor(): ReadQueue {
+  /** Returns an empty queue with the same limit, for use after a change of term or role. */
+  cleared(): ReadQueue {
     return this.pending === 0 && this.#confirmed === 0 ? this : new ReadQueue(this.#pendingMax);
   }
 
   get pending(): number {
-    return this.#early.length + this.#unconfirmed.length;
+    return this.#postponed.length + this.#unconfirmed.length;
   }
 
   get full(): boolean {
     return this.pending >= this.#pendingMax;
   }
 
-  addEarly(read: PendingRead): void {
-    this.#early.push(read);
+  postpone(read: PendingRead): void {
+    this.#postponed.push(read);
   }
 
-  takeEarly(): readonly PendingRead[] {
-    const early = this.#early;
-    this.#early = [];
+  takePostponed(): readonly PendingRead[] {
+    const early = this.#postponed;
+    this.#postponed = [];
     return early;
   }
 
@@ -62,29 +62,29 @@ export class ReadQueue {
     this.#unconfirmed.push(read);
   }
 
-  /** What a heartbeat carries to have every pending read confirmed; empty when there is none. */
+  /** The heartbeat context that covers all unconfirmed reads. Empty if there are none. */
   heartbeatContext(): Uint8Array {
     if (this.#unconfirmed.length === 0) return EMPTY_BYTES;
     return encodeCount(this.#confirmed + this.#unconfirmed.length);
   }
 
-  echoed(from: MemberId, context: Uint8Array): void {
+  recordAck(from: MemberId, context: Uint8Array): void {
     const count = decodeCount(context);
-    if (count > (this.#echoes.get(from) ?? 0)) this.#echoes.set(from, count);
+    if (count > (this.#acks.get(from) ?? 0)) this.#acks.set(from, count);
   }
 
-  /** Removes and returns the reads that a quorum has confirmed. The leader confirms all its own. */
+  /** Removes and returns the reads that a quorum has confirmed. `self` acknowledges all reads. */
   takeConfirmed(
     self: MemberId,
     voters: readonly MemberId[],
     outgoing: readonly MemberId[],
   ): readonly ConfirmedRead[] {
-    const asked = this.#confirmed + this.#unconfirmed.length;
+    const requested = this.#confirmed + this.#unconfirmed.length;
     const quorum = jointIndex(voters, outgoing, (id) =>
-      id === self ? asked : (this.#echoes.get(id) ?? 0),
+      id === self ? requested : (this.#acks.get(id) ?? 0),
     );
-    // A malformed echo must not confirm what was never asked.
-    const confirmed = Math.min(quorum, asked);
+    // Clamp the count, because a malformed response could exceed the number of reads.
+    const confirmed = Math.min(quorum, requested);
     if (confirmed <= this.#confirmed) return [];
     const reads = this.#unconfirmed.slice(0, confirmed - this.#confirmed);
     this.#unconfirmed = this.#unconfirmed.slice(reads.length);
@@ -103,7 +103,7 @@ function encodeCount(count: number): Uint8Array {
   return bytes;
 }
 
-/** 0, which confirms nothing, for anything that this leader cannot have sent. */
+/** Returns 0, which confirms nothing, if the context is malformed. */
 function decodeCount(bytes: Uint8Array): number {
   if (bytes.length !== 8) return 0;
   let count = 0;

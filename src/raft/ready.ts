@@ -1,12 +1,12 @@
 /**
- * What the outside has to do, taken out of the core, and the books on what the disk holds.
+ * Builds a `Ready` from the core's pending outputs, and tracks which state is durable.
  *
- * One hand-out for persisting is in flight at a time. While it is, everything that waits for the
- * disk gathers and becomes the next one: that is where batching comes from.
+ * Only one `Persist` is in flight at a time. Everything that needs the disk in the meantime
+ * accumulates into the next one, which is how writes are batched.
  *
- * The commit mark alone never makes a hand-out: it rides on the next one, and if there is none, on
- * one of its own at the next tick that needs no sync. Recovery does not need it (a new leader finds
- * the commit index again), tools that read a member's files do.
+ * A new commit index is written with the next `Persist` or, after a tick, on its own without an
+ * fsync. Raft's recovery does not need it, because a new leader determines the commit index again.
+ * Tools that read a member's files do.
  */
 
 import { assert } from '../base/assert.ts';
@@ -14,34 +14,34 @@ import type { Core, ReadState, Role } from './core.ts';
 import { countOwnVote } from './election.ts';
 import type { Entry, HardState, Message, Snapshot } from './messages.ts';
 import { flushForwarded } from './proposals.ts';
-import { answerConfirmedReads } from './read-index.ts';
-import { acknowledgeOwn, broadcastAppends, broadcastHeartbeat } from './replication.ts';
+import { respondToConfirmedReads } from './read-index.ts';
+import { acknowledgeSelf, broadcastAppends, broadcastHeartbeat } from './replication.ts';
 
 export interface Persist {
-  /** `null`: as last written. */
+  /** `null` if unchanged since the last `Persist`. */
   readonly hardState: HardState | null;
-  /** Replace everything in the log from the first one's index on. */
+  /** Entries to append. They replace any stored entries at or after the first one's index. */
   readonly entries: readonly Entry[];
   /**
-   * Replaces the whole log and comes before `entries`. `persisted()` then also says that the state
-   * machine stands at it.
+   * A snapshot that replaces the whole log and precedes `entries`. The caller must install it in
+   * the state machine before calling `persisted()`.
    */
   readonly snapshot: Snapshot | null;
-  /** False when only the commit mark moved: write it, do not wait for the disk. */
+  /** False if only the commit index changed, which needs no fsync. */
   readonly mustSync: boolean;
-  /** Leave after this is durable. */
+  /** Messages to send once this write is durable. */
   readonly thenSend: readonly Message[];
 }
 
 export interface Ready {
-  /** May leave now, even before `persist`. */
+  /** Messages that may be sent immediately, before `persist` is durable. */
   readonly send: readonly Message[];
   readonly persist: Persist | null;
-  /** Committed, and durable on this member; in order, each entry exactly once. */
+  /** Entries that are committed and locally durable, in order. Each is returned only once. */
   readonly apply: readonly Entry[];
-  /** May be served once `index` is applied. */
+  /** Confirmed reads. Each may be served once its `index` is applied. */
   readonly reads: readonly ReadState[];
-  /** `null` when it did not change. */
+  /** The state, leader and term, or `null` if none changed since the last `Ready`. */
   readonly role: Role | null;
 }
 
@@ -55,7 +55,7 @@ export function takeReady(core: Core, reported: Role | null): Ready {
   const send = outbox.now;
   outbox.now = [];
   if (persist === null && core.durability.inFlight === null) {
-    // Everything these wait for is durable already.
+    // The state that these messages depend on is already durable.
     for (const message of outbox.afterPersist) send.push(message);
     outbox.afterPersist = [];
   }
@@ -64,7 +64,7 @@ export function takeReady(core: Core, reported: Role | null): Ready {
   return {
     send,
     persist,
-    apply: core.log.handOutApplicable(core.settings.applyBytesMax),
+    apply: core.log.takeCommitted(core.settings.applyBytesMax),
     reads: reads.length > 0 ? reads : NOTHING,
     role: changedRole(core, reported),
   };
@@ -74,7 +74,7 @@ function flushLeader(core: Core): void {
   const { outbox } = core;
   if (outbox.readsDue) {
     outbox.readsDue = false;
-    answerConfirmedReads(core);
+    respondToConfirmedReads(core);
     if (core.reads.heartbeatContext().length > 0) broadcastHeartbeat(core);
   }
   if (outbox.appendsDue) {
@@ -87,11 +87,11 @@ function nextPersist(core: Core): Persist | null {
   const { durability, outbox, log } = core;
   if (durability.inFlight !== null) return null;
   const { durable } = durability;
-  const voteMoved = durable.term !== core.term || durable.vote !== core.vote;
-  const commitMoved = durable.commit !== log.commit;
-  const mustSync = voteMoved || log.hasUnpersisted;
-  if (!mustSync && !(commitMoved && outbox.commitDue)) return null;
-  const { snapshot, entries } = log.handOut();
+  const termOrVoteChanged = durable.term !== core.term || durable.vote !== core.vote;
+  const commitChanged = durable.commit !== log.commit;
+  const mustSync = termOrVoteChanged || log.hasUnpersisted;
+  if (!mustSync && !(commitChanged && outbox.commitDue)) return null;
+  const { snapshot, entries } = log.takeUnstable();
   const hardState: HardState = { term: core.term, vote: core.vote, commit: log.commit };
   const thenSend = outbox.afterPersist;
   outbox.afterPersist = [];
@@ -99,7 +99,7 @@ function nextPersist(core: Core): Persist | null {
   durability.inFlight = hardState;
   durability.inFlightTicks = 0;
   return {
-    hardState: voteMoved || commitMoved ? hardState : null,
+    hardState: termOrVoteChanged || commitChanged ? hardState : null,
     entries,
     snapshot,
     mustSync,
@@ -107,17 +107,17 @@ function nextPersist(core: Core): Persist | null {
   };
 }
 
-/** The hand-out in flight is durable. */
+/** Marks the `Persist` in flight as durable, and counts this member's own vote or entries. */
 export function persisted(core: Core): void {
   const { durability } = core;
-  const handed = durability.inFlight;
-  assert(handed !== null, 'a hand-out is in flight');
-  durability.durable = handed;
+  const written = durability.inFlight;
+  assert(written !== null, 'a hand-out is in flight');
+  durability.durable = written;
   durability.inFlight = null;
   durability.inFlightTicks = 0;
   core.log.persisted();
   countOwnVote(core);
-  if (core.state === 'leader') acknowledgeOwn(core);
+  if (core.state === 'leader') acknowledgeSelf(core);
 }
 
 export function hasReady(core: Core, reported: Role | null): boolean {
@@ -144,7 +144,7 @@ function changedRole(core: Core, reported: Role | null): Role | null {
   return { state, lead, term };
 }
 
-/** Whether it leads to nothing that could make another one; messages that leave do not. */
+/** Whether the `Ready` has at most messages to send, so handling it cannot produce another. */
 export function isIdle({ persist, apply, reads, role }: Ready): boolean {
   return persist === null && apply.length === 0 && reads.length === 0 && role === null;
 }

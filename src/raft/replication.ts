@@ -1,7 +1,7 @@
 /**
- * The leader's side of log replication (thesis 3.5, 10.2): what to send to whom, and what the
- * answers mean. Sending new entries is put off until `takeReady`, so that everything proposed in
- * one turn leaves in one message per follower.
+ * The leader's side of log replication (thesis 3.5, 10.2): sends appends, heartbeats and snapshots,
+ * and handles the responses. New entries are broadcast in `takeReady`, so the proposals of one turn
+ * are batched for each follower.
  */
 
 import { assert } from '../base/assert.ts';
@@ -10,12 +10,12 @@ import { EMPTY_BYTES } from '../base/types.ts';
 import { type Core, ownProgress, progressOf, sendNow } from './core.ts';
 import type { EntryType, Message, SnapshotMetadata } from './messages.ts';
 import {
-  acknowledged,
   becomeProbe,
   becomeReplicate,
   becomeSnapshot,
   canBumpCommit,
-  hasRoom,
+  canSendEntries,
+  freeInflights,
   isPaused,
   maybeAdvance,
   maybeDecrease,
@@ -26,32 +26,32 @@ import {
 } from './progress.ts';
 import { jointIndex } from './quorum.ts';
 import { entryBytes } from './raft-log.ts';
-import { answerConfirmedReads, releaseEarlyReads } from './read-index.ts';
+import { releasePostponedReads, respondToConfirmedReads } from './read-index.ts';
 
 type AppResp = Extract<Message, { type: 'app-resp' }>;
 type HeartbeatResp = Extract<Message, { type: 'heartbeat-resp' }>;
 
 /** Adds an entry of the current term to the leader's log. */
-export function appendOwn(core: Core, type: EntryType, data: Uint8Array): void {
+export function appendAsLeader(core: Core, type: EntryType, data: Uint8Array): void {
   core.log.append({ type, term: core.term, index: core.log.last + 1, data });
   core.uncommittedBytes += data.length;
   core.outbox.appendsDue = true;
 }
 
-/** The leader's own entries became durable: its disk is one more copy. */
-export function acknowledgeOwn(core: Core): void {
+/** Counts the leader's own durable entries towards the commit quorum. */
+export function acknowledgeSelf(core: Core): void {
   const own = ownProgress(core);
   if (own === null) return;
   if (maybeAdvance(own, core.log.durable)) maybeCommit(core);
 }
 
-/** Moves the commit index to what a quorum holds, if that is an entry of this term. */
+/** Commits the highest index that a quorum has acknowledged, if its entry is from this term. */
 export function maybeCommit(core: Core): boolean {
   const { voters, votersOutgoing } = core.config;
   const index = jointIndex(voters, votersOutgoing, (id) => core.progress.get(id)?.match ?? 0);
   if (!core.log.maybeCommit(index, core.term)) return false;
   core.outbox.appendsDue = true;
-  releaseEarlyReads(core);
+  releasePostponedReads(core);
   return true;
 }
 
@@ -66,7 +66,7 @@ export function broadcastAppends(core: Core): void {
   }
 }
 
-/** One append, empty if need be: a probe, or news of the commit index. */
+/** Like `maybeSendAppend`, but also sends an empty append, to probe or carry the commit index. */
 export function sendAppend(core: Core, id: MemberId, progress: Progress): void {
   maybeSendAppend(core, id, progress, true);
 }
@@ -81,9 +81,11 @@ function maybeSendAppend(
   const index = progress.next - 1;
   const logTerm = core.log.termAt(index);
   if (logTerm === null) return maybeSendSnapshot(core, id, progress);
-  const lacks = progress.next <= core.log.last && hasRoom(progress);
-  if (!lacks && !sendIfEmpty) return false;
-  const entries = lacks ? core.log.entriesFrom(progress.next, core.settings.appendBytesMax) : [];
+  const hasEntriesToSend = progress.next <= core.log.last && canSendEntries(progress);
+  if (!hasEntriesToSend && !sendIfEmpty) return false;
+  const entries = hasEntriesToSend
+    ? core.log.entriesFrom(progress.next, core.settings.appendBytesMax)
+    : [];
   let bytes = 0;
   for (const entry of entries) bytes += entryBytes(entry);
   const commit = core.log.commit;
@@ -102,8 +104,8 @@ function maybeSendAppend(
 }
 
 /**
- * Offers the state as applied here. The message carries only the metadata: the state itself is
- * streamed by whoever takes the message, at this index or a later one.
+ * Sends a snapshot at the applied index, unless the follower is inactive. The message has only the
+ * metadata. The replica streams the data, at this index or a later one.
  */
 function maybeSendSnapshot(core: Core, id: MemberId, progress: Progress): boolean {
   if (!progress.recentActive) return false;
@@ -119,7 +121,7 @@ function maybeSendSnapshot(core: Core, id: MemberId, progress: Progress): boolea
   return true;
 }
 
-/** What a snapshot of the state machine, taken now, has to say about the log. */
+/** Returns the metadata of a snapshot at the applied index. */
 function appliedMetadata(core: Core): SnapshotMetadata {
   const index = core.log.applied;
   const term = core.log.termAt(index);
@@ -128,7 +130,7 @@ function appliedMetadata(core: Core): SnapshotMetadata {
 }
 
 /**
- * Safety: the commit index sent is one the follower is known to hold, for a heartbeat, unlike an
+ * Safety: the commit index is capped at the follower's `match`, because a heartbeat, unlike an
  * append, does not check that the logs match.
  */
 export function broadcastHeartbeat(core: Core): void {
@@ -151,9 +153,9 @@ export function handleAppResp(core: Core, message: AppResp): void {
 }
 
 /**
- * Both sides skip whole terms (thesis 3.5, end): the follower has named the last position that can
- * match what we sent; the leader goes on from there to the last own one that can match that. A
- * 3.4 follower names no term, and its hint is simply the end of its log.
+ * Backtracks by whole terms (end of thesis 3.5). The follower's hint is its last position that
+ * could match, and the leader probes at its own last position that could match the hint. An etcd
+ * 3.4 follower sends no term, and its hint is its last index.
  */
 function handleRejection(core: Core, message: AppResp, progress: Progress): void {
   const { rejectHint, logTerm } = message;
@@ -164,7 +166,7 @@ function handleRejection(core: Core, message: AppResp, progress: Progress): void
 }
 
 function handleAcknowledgement(core: Core, from: MemberId, index: Index, progress: Progress): void {
-  // Nobody can have what the leader has not: a peer that says so must not make anything committed.
+  // An acknowledgement beyond the leader's log is bogus and must not count towards a commit.
   if (index > core.log.last) return;
   const probed = progress.flow.kind === 'probe' && progress.match === index;
   if (!maybeAdvance(progress, index) && !probed) return;
@@ -173,13 +175,13 @@ function handleAcknowledgement(core: Core, from: MemberId, index: Index, progres
       becomeReplicate(progress, core.settings.window);
       break;
     case 'snapshot':
-      // Whatever snapshot it got, from wherever: what counts is that our log can take it from here.
+      // Resume if our log continues from `match`, regardless of which snapshot the follower got.
       if (progress.match + 1 >= core.log.first) {
         becomeReplicate(progress, core.settings.window);
       }
       break;
     case 'replicate':
-      acknowledged(progress, index);
+      freeInflights(progress, index);
       break;
   }
   maybeCommit(core);
@@ -192,13 +194,13 @@ export function handleHeartbeatResp(core: Core, message: HeartbeatResp): void {
   if (progress === undefined) return;
   progress.recentActive = true;
   resume(progress);
-  // A full window gets an empty append here: if all that filled it was lost, its answer says so.
+  // With a full window this append is empty. Its response shows whether earlier ones were lost.
   if (progress.match < core.log.last || progress.flow.kind === 'probe') {
     sendAppend(core, message.from, progress);
   }
   if (message.context.length === 0) return;
-  core.reads.echoed(message.from, message.context);
-  answerConfirmedReads(core);
+  core.reads.recordAck(message.from, message.context);
+  respondToConfirmedReads(core);
 }
 
 export function sendTimeoutNow(core: Core, to: MemberId): void {

@@ -1,11 +1,11 @@
-/** A copy of what one member knows, for debugging pages, metrics and tests. */
+/** A copy of a member's Raft state, for debug endpoints, metrics and tests. */
 
 import type { Index, MemberId, Term } from '../base/types.ts';
 import type { Core, StateName } from './core.ts';
 import type { ConfState } from './messages.ts';
 import { isPaused, type Progress } from './progress.ts';
 
-export interface ProgressStatus {
+interface ProgressStatus {
   readonly id: MemberId;
   readonly state: Progress['flow']['kind'];
   readonly match: Index;
@@ -31,7 +31,7 @@ export interface RaftStatus {
   readonly transferee: MemberId | null;
   readonly confState: ConfState;
   readonly readsPending: number;
-  /** Only a leader has it. Ascending by id. */
+  /** Sorted by member ID. Empty unless this member is the leader. */
   readonly progress: readonly ProgressStatus[];
 }
 

@@ -1,4 +1,4 @@
-/** The rules by which a member takes or refuses a message, as tables. */
+/** Table-driven tests of how a member handles each message. */
 
 import { describe, expect, test } from 'vitest';
 import type { Random } from '../base/ports.ts';
@@ -53,7 +53,7 @@ function memberOne(options: {
   return raft;
 }
 
-/** Everything sent, whether it waits for the disk or not. */
+/** Returns the messages of the next `Ready`, including `thenSend`. */
 function answers(raft: Raft): readonly Message[] {
   const { send, persist } = raft.takeReady();
   return [...send, ...(persist?.thenSend ?? [])];
@@ -75,14 +75,14 @@ const older = { index: 9, logTerm: 3 };
 
 describe('votes', () => {
   test.each([
-    ['a free vote', {}, 5, same, 'yes'],
+    ['not voted yet', {}, 5, same, 'yes'],
     ['a longer log', {}, 5, longer, 'yes'],
     ['a shorter log', {}, 5, shorter, 'no'],
     ['a longer log of an older term', {}, 5, older, 'no'],
     ['the same vote again', { vote: TWO }, 5, same, 'yes'],
-    ['a vote that was given away', { vote: THREE }, 5, same, 'no'],
+    ['already voted for another member', { vote: THREE }, 5, same, 'no'],
     ['a leader of the term is known', { lead: THREE }, 5, same, 'no'],
-    ['a vote given away in an earlier term', { vote: THREE }, 6, same, 'yes'],
+    ['voted for another member in an earlier term', { vote: THREE }, 6, same, 'yes'],
     ['a later term but a shorter log', {}, 6, shorter, 'no'],
     ['an earlier term', {}, 4, longer, 'silence'],
   ] as const)('%s', (_name, options, term, log, expected) => {
@@ -95,11 +95,11 @@ describe('votes', () => {
   });
 
   test.each([
-    // name, options, term, log, term of the answer, granted
+    // name, options, term, log, term of the response, granted
     ['a future term', {}, 6, same, 6, true],
-    ['a future term though the vote is given away', { vote: THREE }, 6, same, 6, true],
+    ['a future term, already voted', { vote: THREE }, 6, same, 6, true],
     ['a shorter log', {}, 6, shorter, 5, false],
-    ['the own term, vote given away', { vote: THREE }, 5, same, 5, false],
+    ['the current term, already voted', { vote: THREE }, 5, same, 5, false],
     ['an earlier term', {}, 4, longer, 5, false],
   ] as const)('pre-vote: %s', (_name, options, term, log, answerTerm, granted) => {
     const raft = memberOne(options);
@@ -112,22 +112,22 @@ describe('votes', () => {
   });
 });
 
-describe('the lease', () => {
+describe('the leader lease', () => {
   const settings = { checkQuorum: true };
 
-  test.each(['vote', 'pre-vote'] as const)('ignores a %s while a leader is heard of', (type) => {
+  test.each(['vote', 'pre-vote'] as const)('ignores a %s while the leader is active', (type) => {
     const raft = memberOne({ lead: THREE, settings });
     raft.step(request(type, 6, longer));
     expect(answers(raft)).toEqual([]);
     expect(raft.term).toBe(5);
   });
 
-  test('yields to a transfer, and when it has run out', () => {
+  test('allows a vote for a leadership transfer, or after it expires', () => {
     const transferred = memberOne({ lead: THREE, settings });
     transferred.step(request('vote', 6, longer, TRANSFER));
     expect(transferred.vote).toBe(TWO);
     const patient = new Array(10).fill(0);
-    // The own election would come at the same tick, so this member draws a longer timeout.
+    // Use the longest election timeout, or this member would campaign as the lease expires.
     const late = memberOne({ lead: THREE, settings: { ...settings, random: lateRandom } });
     for (const _ of patient) late.tick();
     late.step(request('vote', 6, longer));
@@ -156,13 +156,13 @@ describe('terms', () => {
       { type: 'pre-vote-resp', from: TWO, to: ONE, term: 7, reject: true },
       null,
     ],
-  ] as const)('a later %s makes a follower of its term', (_name, message, lead) => {
+  ] as const)('steps down on a %s with a higher term', (_name, message, lead) => {
     const raft = memberOne({ lead: THREE });
     raft.step(message);
     expect([raft.term, raft.lead, raft.state]).toEqual([7, lead, 'follower']);
   });
 
-  test('a granted pre-vote does not move the term, however late', () => {
+  test('a granted pre-vote with a higher term does not change the term', () => {
     const raft = memberOne({});
     raft.step({ type: 'pre-vote-resp', from: TWO, to: ONE, term: 9, reject: false });
     expect(raft.term).toBe(5);
@@ -172,7 +172,7 @@ describe('terms', () => {
     [{}, 0],
     [{ checkQuorum: true }, 1],
     [{ preVote: true }, 1],
-  ])('a leader of an earlier term is told of ours with %j', (settings, count) => {
+  ])('responds to a stale leader only with checkQuorum or preVote: %j', (settings, count) => {
     const raft = memberOne({ settings });
     raft.step({ ...heartbeat, context: EMPTY_BYTES, term: 4 });
     raft.step({ ...app, logTerm: 4, term: 3 });
@@ -180,7 +180,7 @@ describe('terms', () => {
     expect(answers(raft)).toMatchObject(new Array(count).fill(answer));
   });
 
-  test('what is addressed to another, or answers from a stranger, changes nothing', () => {
+  test('ignores misaddressed messages and responses from non-members', () => {
     const raft = memberOne({});
     raft.step({ ...heartbeat, to: THREE, context: EMPTY_BYTES, term: 9 });
     const stranger = 9n as MemberId;
@@ -195,8 +195,8 @@ describe('appends', () => {
   }
 
   test.each([
-    ['below the commit: names the commit', append(0, 0, 0), { index: 1, reject: false }],
-    ['matching: names what matches', append(2, 4, 0), { index: 2, reject: false }],
+    ['stale: acks the commit index', append(0, 0, 0), { index: 1, reject: false }],
+    ['matching: acks the matched index', append(2, 4, 0), { index: 2, reject: false }],
     ['too far: hints at the end', append(9, 5, 0), { index: 9, reject: true, rejectHint: 2 }],
     [
       'another term: hints below it',
@@ -209,7 +209,7 @@ describe('appends', () => {
     expect(answers(raft)).toMatchObject([expected]);
   });
 
-  test('what waits for the disk is acknowledged once', () => {
+  test('merges consecutive acknowledgements that wait for the disk', () => {
     const raft = memberOne({});
     const entry: Entry = { type: 'normal', term: 5, index: 3, data: EMPTY_BYTES };
     const head = { type: 'app', from: TWO, to: ONE, term: 5, commit: 0 } as const;
@@ -232,7 +232,7 @@ describe('appends', () => {
     expect(raft.commit).toBe(2);
   });
 
-  test('a snapshot of what the log has only moves the commit', () => {
+  test('a snapshot that the log covers only advances the commit index', () => {
     const raft = memberOne({});
     const confState = { ...EMPTY_CONF_STATE, voters: [ONE, TWO, THREE] };
     const metadata = { index: 2, term: 4, confState };
@@ -252,7 +252,7 @@ describe('appends', () => {
   });
 });
 
-test('a follower hands a proposal on even to its proposer, when that one leads now', () => {
+test('a follower forwards a proposal back to its proposer if that is the leader', () => {
   const raft = memberOne({ lead: TWO });
   const entry: Entry = { type: 'normal', term: 0, index: 0, data: EMPTY_BYTES };
   raft.step({ type: 'prop', from: TWO, to: ONE, entries: [entry] });
@@ -279,8 +279,8 @@ describe('a leader', () => {
 
   test.each([
     // Our log is 1/1 2/4 3/6.
-    ['a hint with a term skips what is certain to differ', 2, 3, 1],
-    ['a hint of 3.4 without a term is where its log ends', 1, 0, 1],
+    ['a reject hint with a term skips conflicting entries', 2, 3, 1],
+    ['a reject hint without a term (etcd 3.4) is the last index', 1, 0, 1],
     ['an empty log is filled from the start', 0, 0, 0],
   ])('%s', (_name, hint, logTerm, index) => {
     const raft = leader();
@@ -288,7 +288,7 @@ describe('a leader', () => {
     expect(answers(raft)).toMatchObject([{ type: 'app', to: TWO, index }]);
   });
 
-  test('believes nobody who has more than there is', () => {
+  test('ignores an acknowledgement beyond its last index', () => {
     const raft = leader();
     const head = { type: 'app-resp', from: TWO, to: ONE, term: 6, rejectHint: 0, logTerm: 0 };
     const before = raft.commit;
@@ -299,7 +299,7 @@ describe('a leader', () => {
     expect(before).toBeLessThan(3);
   });
 
-  test('takes any acknowledgement that its log can continue for the end of a snapshot', () => {
+  test('leaves the snapshot state on any acknowledgement that its log continues', () => {
     const raft = leader();
     const ack = {
       type: 'app-resp',
@@ -325,7 +325,7 @@ describe('a leader', () => {
     expect(answers(raft)).toMatchObject([{ type: 'app', to: TWO, index: 2, entries: [{}] }]);
   });
 
-  test('answers what it asked of the leader before it, which hands that back', () => {
+  test('handles its own requests that the previous leader forwards back', () => {
     const raft = leader();
     const ack = { type: 'app-resp', from: TWO, to: ONE, term: 6, index: 3 } as const;
     raft.step({ ...ack, reject: false, rejectHint: 0, logTerm: 0 });
@@ -341,7 +341,7 @@ describe('a leader', () => {
     expect(raft.entryAt(4)).toMatchObject({ term: 6, data: Buffer.from('p') });
   });
 
-  test('does not campaign, nor does one with a conf change to apply', () => {
+  test('does not campaign, nor does a follower with an unapplied conf change', () => {
     expect(leader().campaign()).toBe(false);
     const raft = memberOne({ lead: TWO });
     const entry: Entry = { type: 'conf-change', term: 5, index: 3, data: EMPTY_BYTES };
@@ -358,13 +358,29 @@ describe('a leader', () => {
     expect(raft.campaign()).toBe(true);
   });
 
+  test('reports why it does not campaign, once for each term and reason', () => {
+    const reasons: string[] = [];
+    const onCampaignRefused = (reason: string) => void reasons.push(reason);
+    const raft = memberOne({ lead: TWO, settings: { abstains: true, onCampaignRefused } });
+    for (let i = 0; i < 30; i++) raft.tick();
+    raft.resumeVoting();
+    const entry: Entry = { type: 'conf-change', term: 5, index: 3, data: EMPTY_BYTES };
+    const head = { type: 'app', from: TWO, to: ONE, term: 5, index: 2, logTerm: 4 } as const;
+    raft.step({ ...head, entries: [entry], commit: 3 });
+    raft.campaign();
+    expect(reasons).toEqual([
+      'the member has lost its WAL',
+      'there are still pending configuration changes to apply',
+    ]);
+  });
+
   test('malformed and impossible conf changes become empty entries', () => {
     const raft = leader();
     expect(raft.proposeMembership('conf-change', Buffer.from('garbage'))).toBe(true);
     expect(raft.entryAt(4)).toMatchObject({ type: 'normal', data: EMPTY_BYTES });
   });
 
-  test('echoes that it cannot have asked for confirm nothing', () => {
+  test('confirms no read for a malformed heartbeat context', () => {
     const raft = leader();
     const ack = { type: 'app-resp', from: TWO, to: ONE, term: 6, index: 3 } as const;
     raft.step({ ...ack, reject: false, rejectHint: 0, logTerm: 0 });

@@ -1,14 +1,14 @@
 /**
- * One message in. First the term of the message against ours, which is the same for every kind and
- * may make a follower of us or end the matter; then one small function per role.
+ * Processes one incoming message. The term check comes first, and may drop the message or make this
+ * member a follower. The message is then dispatched by role.
  *
- * Messages come from the network: what does not belong here (another addressee, an answer from a
- * member we do not count) is dropped without a word, for delayed messages are ordinary.
+ * Messages addressed to another member and responses from non-members are dropped silently, because
+ * delayed messages are normal.
  */
 
 import type { Term } from '../base/types.ts';
 import { becomeFollower, type Core, sendAfterPersist } from './core.ts';
-import { handleVoteRequest, leaseHolds, maybeCampaign, recordVote } from './election.ts';
+import { handleVoteRequest, inLeaderLease, maybeCampaign, recordVote } from './election.ts';
 import {
   acknowledge,
   followLeader,
@@ -23,8 +23,8 @@ import { handleAppResp, handleHeartbeatResp } from './replication.ts';
 import { transferLeadership } from './transfer.ts';
 
 export function step(core: Core, message: Message): void {
-  if (message.to !== core.id || isFromStranger(core, message)) return;
-  if (!passesTerm(core, message)) return;
+  if (message.to !== core.id || isResponseFromNonMember(core, message)) return;
+  if (!checkTerm(core, message)) return;
   if (message.type === 'vote' || message.type === 'pre-vote') {
     handleVoteRequest(core, message);
     return;
@@ -43,8 +43,8 @@ export function step(core: Core, message: Message): void {
   }
 }
 
-/** etcd: answers count only from members with progress; requests are taken from anyone. */
-function isFromStranger(core: Core, message: Message): boolean {
+/** As in etcd, responses are accepted only from known members, and requests from any sender. */
+function isResponseFromNonMember(core: Core, message: Message): boolean {
   switch (message.type) {
     case 'app-resp':
     case 'vote-resp':
@@ -57,27 +57,27 @@ function isFromStranger(core: Core, message: Message): boolean {
   }
 }
 
-/** Whether the message is to be looked at any further. */
-function passesTerm(core: Core, message: Message): boolean {
-  // What is forwarded to a leader carries no term: it is as good as asked there.
+/** Compares the message's term with ours, and may step down. Returns false to drop the message. */
+function checkTerm(core: Core, message: Message): boolean {
+  // Forwarded requests carry no term, and are treated like local ones.
   if (message.type === 'prop' || message.type === 'read-index') return true;
   const { term } = message;
   if (term === core.term) return true;
   if (message.type === 'transfer-leader' && term === 0) return true;
-  return term > core.term ? passesLaterTerm(core, message, term) : passesEarlierTerm(core, message);
+  return term > core.term ? handleHigherTerm(core, message, term) : handleLowerTerm(core, message);
 }
 
-function passesLaterTerm(core: Core, message: Message, term: Term): boolean {
+function handleHigherTerm(core: Core, message: Message, term: Term): boolean {
   switch (message.type) {
     case 'pre-vote':
-      // A pre-vote asks about a future term; it does not start it.
-      return !leaseHolds(core, message);
+      // A pre-vote request carries a future term, and does not change ours.
+      return !inLeaderLease(core, message);
     case 'pre-vote-resp':
-      // A granted one echoes the term we asked about; a rejection tells of a real later term.
+      // A grant echoes the future term that we requested. A rejection carries the sender's term.
       if (message.reject) becomeFollower(core, term, null);
       return true;
     case 'vote':
-      if (leaseHolds(core, message)) return false;
+      if (inLeaderLease(core, message)) return false;
       becomeFollower(core, term, null);
       return true;
     case 'app':
@@ -91,11 +91,11 @@ function passesLaterTerm(core: Core, message: Message, term: Term): boolean {
   }
 }
 
-function passesEarlierTerm(core: Core, message: Message): false {
+function handleLowerTerm(core: Core, message: Message): false {
   const { checkQuorum, preVote } = core.settings;
   if (message.type === 'app' || message.type === 'heartbeat') {
-    // Leases and pre-votes keep our later term from reaching the leader through an election, so
-    // without this answer a member that came back with a later term would stay outside for good.
+    // With leader leases or pre-vote, our vote requests cannot raise the stale leader's term. This
+    // response does. Without it, a member that returns with a higher term could never rejoin.
     if (checkQuorum || preVote) acknowledge(core, message.from, 0);
   } else if (message.type === 'pre-vote') {
     sendAfterPersist(core, {
@@ -131,7 +131,7 @@ function stepLeader(core: Core, message: Message): void {
   }
 }
 
-/** Votes of the other kind are stale: they answer the pre-vote before this vote, or the reverse. */
+/** A candidate ignores pre-vote responses and a pre-candidate ignores vote responses, as stale. */
 function stepCandidate(core: Core, message: Message): void {
   switch (message.type) {
     case 'vote-resp':
@@ -161,7 +161,7 @@ function stepFollower(core: Core, message: Message): void {
       transferLeadership(core, message.from);
       break;
     case 'timeout-now':
-      // The leader itself asks for it, so there is nothing that a pre-vote could protect.
+      // Skip the pre-vote, because the leader itself requested this election.
       maybeCampaign(core, 'transfer');
       break;
     default:

@@ -1,7 +1,7 @@
 /**
- * Handing leadership over (thesis 3.10): the leader stops taking proposals, brings the chosen voter
- * up to date and tells it to campaign at once, past everybody's lease. Given up after an election
- * timeout, or when the chosen one leaves the voters.
+ * Leadership transfer (thesis 3.10). The leader stops accepting proposals, catches the transferee
+ * up, and tells it to campaign immediately, bypassing the leader lease. The transfer is aborted
+ * after an election timeout, or if the transferee stops being a voter.
  */
 
 import type { MemberId } from '../base/types.ts';
@@ -13,7 +13,7 @@ export function transferLeadership(core: Core, to: MemberId): void {
   if (core.state === 'leader') {
     startTransfer(core, to);
   } else if (core.state === 'follower' && core.lead !== null) {
-    // etcd: the one that is to lead stands in `from`, whoever sends this.
+    // As in etcd, `from` holds the transferee rather than the sender.
     sendNow(core, { type: 'transfer-leader', from: to, to: core.lead, term: core.term });
   }
 }
@@ -21,7 +21,7 @@ export function transferLeadership(core: Core, to: MemberId): void {
 function startTransfer(core: Core, to: MemberId): void {
   const progress = core.progress.get(to);
   if (progress === undefined || progress.learner || core.transferee === to) return;
-  // A request to hand over to itself takes back the one before.
+  // Abort any transfer in progress. A transfer to the leader itself does only that.
   core.transferee = null;
   if (to === core.id) return;
   core.electionElapsed = 0;

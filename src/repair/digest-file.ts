@@ -1,8 +1,8 @@
 /**
- * The latest state digest, in a file beside the backend, where it outlives the backend's loss.
+ * Stores the latest state digest in a file beside the backend, so it survives the backend's loss.
  *
- * It is written after the flush that it describes and is never synced. Whatever a power loss leaves
- * of it is true of an earlier index, or fails its checksum and is ignored.
+ * The file is written after the flush that it describes, and is never synced. After a power loss,
+ * it either holds a valid, possibly older digest, or fails its checksum and is ignored.
  */
 
 import { closeSync, constants, openSync, writeSync } from 'node:fs';
@@ -19,7 +19,7 @@ function pathIn(snapDir: string): string {
   return `${snapDir}/db.digest`;
 }
 
-/** A member that cannot write the file goes on; its next repair has less evidence. */
+/** A failed write is only logged. It leaves the next repair with less evidence. */
 export function digestWriter(snapDir: string, log: Log): (digest: Uint8Array) => void {
   const path = pathIn(snapDir);
   let hasFailed = false;
@@ -39,18 +39,18 @@ export function digestWriter(snapDir: string, log: Log): (digest: Uint8Array) =>
   };
 }
 
-/** `null` if it is missing, unreadable or damaged. */
+/** Returns `null` if the file is missing, unreadable or corrupt. */
 export function readDigest(snapDir: string): Promise<StateDigest | null> {
   return readFile(pathIn(snapDir), 'utf8').then(parseDigest, () => null);
 }
 
-/** Throws if a backend at `index` has lost flushes that the digest knows of. */
+/** Throws if the backend's `index` is behind the digest, which means that it lost flushes. */
 export function checkReached(index: Index, digest: StateDigest | null): void {
   if (digest === null || index >= digest.index) return;
   throw new StaleBackendError(`database is at index ${index}, but had reached ${digest.index}`);
 }
 
-/** Throws if the WAL has lost entries that the digest knows of. */
+/** Throws if the WAL ends before the digest's index, which means that it lost entries. */
 export function checkWalReaches(
   walDir: string,
   { snapshot, entries }: Pick<RecoveredLog, 'snapshot' | 'entries'>,

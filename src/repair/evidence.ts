@@ -1,82 +1,82 @@
 /**
- * Compares a rebuilt state with what did not come from the rebuild: the digest that the member
- * recorded while it was healthy, and the rows that can still be read in the damaged backend.
+ * Checks a rebuilt state against independent evidence: the digest that the member recorded while it
+ * was healthy, and the rows that are still readable in the damaged backend.
  */
 
 import { bucketRange, buckets, metaRows } from '../base/buckets.ts';
 import type { Rows } from '../base/ports.ts';
 import type { Index, RowKey } from '../base/types.ts';
 import { type Part, partOf } from '../base/write-sums.ts';
-import { decodeRevisionMark, parseRecordKey } from '../mvcc/record.ts';
+import { decodeCompactRevision, parseRecordKey } from '../mvcc/record.ts';
 import { type GetRow, storedNumber } from '../replica/position.ts';
 import type { Rebuilding } from '../replica/replay.ts';
 import { digestOf, type StateDigest } from '../replica/state-digest.ts';
-import type { DamagedBackend, Remnant, Stretch } from '../storage/damaged-backend.ts';
+import type { DamagedBackend, DigestRange, IntactRow } from '../storage/damaged-backend.ts';
 import { compareWith, type Share, shareOfRow } from '../storage/digests.ts';
 import { payloadOf } from '../storage/record.ts';
 import { isValueOf } from '../storage/value-reader.ts';
 
-/** One that is being rebuilt, outside any replica. */
+/** A state machine that is being rebuilt, outside any replica. */
 type State = Rebuilding['state'];
 
 /** The rebuilt state is wrong, and must not be served. */
 export class Mismatch extends Error {}
 
-/** What a rebuilt state was found to agree with. */
+/** The evidence that a rebuilt state was checked against. */
 export interface Proof {
   readonly evidence: readonly string[];
-  /** False if some of the state, or some of the entries behind it, was compared with nothing. */
+  /** False if part of the state, or some of the replayed entries, could not be checked. */
   readonly isVerified: boolean;
 }
 
-/** What survived the damage. */
-export interface Witnesses {
+/** The surviving data that a rebuilt state can be checked against. */
+export interface EvidenceSources {
   readonly digest: StateDigest | null;
   readonly backend: DamagedBackend | null;
-  /** Where the damaged backend stands; `null` if that is lost. */
+  /** The damaged backend's applied index and compaction status; `null` if unreadable. */
   readonly position: Position | null;
   readonly pace: () => Promise<void>;
 }
 
 interface Position {
   readonly index: Index;
-  /** No compaction is under way. */
+  /** No compaction is in progress. */
   readonly isCompacted: boolean;
 }
 
 export async function positionOf(backend: DamagedBackend | null): Promise<Position | null> {
-  for await (const { rows, isComplete } of backend?.stretches(bucketRange(buckets.meta)) ?? []) {
+  for await (const { rows, isComplete } of backend?.digestRanges(bucketRange(buckets.meta)) ?? []) {
     if (!isComplete) return null;
     const values = new Map(rows.map(({ key, record }) => [key, payloadOf(record)]));
     const get: GetRow = (key) => values.get(key) ?? null;
     const isCompacted =
-      decodeRevisionMark(get(metaRows.scheduledCompactRev)) ===
-      decodeRevisionMark(get(metaRows.finishedCompactRev));
+      decodeCompactRevision(get(metaRows.scheduledCompactRev)) ===
+      decodeCompactRevision(get(metaRows.finishedCompactRev));
     return { index: storedNumber(get, metaRows.consistentIndex), isCompacted };
   }
   return null;
 }
 
-/** Follows a replay, and compares at each index that a witness can speak for. */
+/** Checks a WAL replay as it reaches the digest's index and the damaged backend's index. */
 export class ReplayCheck {
-  readonly #witnesses: Witnesses;
+  readonly #witnesses: EvidenceSources;
   readonly #evidence: string[] = [];
-  /** All entries from the start up to here are confirmed. */
+  /** The index up to which the replayed entries are verified. */
   #confirmed: Index;
 
-  /** The state at `start` is not in doubt: it is empty, or was checked otherwise. */
-  constructor(witnesses: Witnesses, start: Index) {
+  /** The state at index `start` is trusted: it is empty, or was checked elsewhere. */
+  constructor(witnesses: EvidenceSources, start: Index) {
     this.#witnesses = witnesses;
     this.#confirmed = start;
   }
 
-  /** How far the replay has to go. */
+  /** The last index that can be checked, which the replay must reach. */
   get lastIndex(): Index {
     const { digest, position } = this.#witnesses;
     return Math.max(digest?.index ?? 0, position?.index ?? 0);
   }
 
-  /** After each entry and its compaction. Rejects with a `Mismatch`. */
+  /** Called after each entry and any compaction that it starts. Rejects with a `Mismatch`. */
   async applied(state: State): Promise<void> {
     const { digest, backend, position, pace } = this.#witnesses;
     const index = state.appliedIndex;
@@ -86,7 +86,7 @@ export class ReplayCheck {
     const { rows, gaps } = await compareStates(backend, position, state, pace);
     const lost = gaps.size === 0 ? '' : `, where some ${[...gaps].join(' and ')} are lost`;
     this.#evidence.push(`${rows} rows of the damaged backend at index ${index}${lost}`);
-    // A wrong or missing key would shift the revisions of those that can be read.
+    // Gaps in the keys are tolerated: a wrong or missing write would shift the readable revisions.
     if ([...gaps].every((part) => part === 'keys')) this.#confirmed = index;
   }
 
@@ -115,7 +115,7 @@ export class ReplayCheck {
   }
 }
 
-/** Both stand at the same index. */
+/** Compares the rows of the damaged backend and the rebuilt state at the same applied index. */
 async function compareStates(
   backend: DamagedBackend,
   position: Position,
@@ -127,20 +127,20 @@ async function compareStates(
   const others = new RowCursor(state.rows);
   const surplus = (key: RowKey): void => {
     if (partOf(key) === null) return;
-    // etcd: older versions delete the tombstone at the compacted revision.
+    // Older etcd versions delete the tombstone at the compacted revision.
     const record = partOf(key) === 'keys' ? parseRecordKey(key) : null;
     if (record?.tombstone === true && record.main === compactRevision) return;
     throw new Mismatch(`it has ${nameOf(key)}, which the damaged backend does not have`);
   };
   let count = 0;
   try {
-    for await (const stretch of backend.stretches()) {
+    for await (const stretch of backend.digestRanges()) {
       const part = partIn(stretch);
       if (part !== null && !stretch.isComplete) gaps.add(part);
-      for (const key of await others.passTo(stretch.from)) surplus(key);
+      for (const key of await others.skipTo(stretch.from)) surplus(key);
       for (const row of stretch.rows) {
         if (partOf(row.key) === null || (!stretch.isComplete && part !== 'keys')) continue;
-        for (const key of await others.passTo(row.key)) if (stretch.isComplete) surplus(key);
+        for (const key of await others.skipTo(row.key)) if (stretch.isComplete) surplus(key);
         const value = await others.take(row.key);
         const mayBeGone =
           part === 'keys' &&
@@ -150,26 +150,27 @@ async function compareStates(
         compareRow(row, value);
         count++;
       }
-      for (const key of await others.passTo(stretch.to)) if (stretch.isComplete) surplus(key);
+      for (const key of await others.skipTo(stretch.to)) if (stretch.isComplete) surplus(key);
       await pace();
     }
-    for (const key of await others.passTo('\xff')) surplus(key);
+    for (const key of await others.skipTo('\xff')) surplus(key);
   } finally {
     await others.close();
   }
   return { rows: count, gaps };
 }
 
-function partIn({ from }: Stretch): Part | null {
+function partIn({ from }: DigestRange): Part | null {
   return partOf((from.startsWith('v') ? 'vn' : from) as RowKey);
 }
 
 /**
- * For a state from a peer, which may stand at another index. A revision of a key is the same on all
- * members for good. Resolves with the number of revisions compared.
+ * Compares a peer's snapshot with the damaged backend's readable revisions, and returns how many it
+ * compared. Their applied indexes may differ, since a revision is immutable and the same
+ * everywhere.
  */
 export async function compareRevisions(
-  { backend, pace }: Witnesses,
+  { backend, pace }: EvidenceSources,
   rebuilt: Pick<Rows, 'walk'>,
   { revision, compactRevision }: { readonly revision: number; readonly compactRevision: number },
 ): Promise<number> {
@@ -179,7 +180,7 @@ export async function compareRevisions(
     for await (const row of backend?.rows(bucketRange(buckets.key)) ?? []) {
       const { main } = parseRecordKey(row.key);
       if (main > revision) break;
-      await others.passTo(row.key);
+      await others.skipTo(row.key);
       const value = await others.take(row.key);
       if (value === null && main <= compactRevision) continue;
       compareRow(row, value);
@@ -192,15 +193,15 @@ export async function compareRevisions(
 }
 
 /**
- * Compares a state from a peer with the digests of the ranges in which the damaged backend has lost
- * revisions. False if some could not be compared, for example after a later compaction.
+ * Compares a peer's snapshot with the digests of the ranges in which the damaged backend has lost
+ * revisions. Returns false if some could not be compared, for example after a later compaction.
  */
 export async function compareLostRevisions(
-  { backend, pace }: Witnesses,
+  { backend, pace }: EvidenceSources,
   rebuilt: Pick<Rows, 'walk'>,
 ): Promise<boolean> {
   let isAll = backend?.hasDigests === true;
-  for await (const stretch of backend?.stretches(bucketRange(buckets.key)) ?? []) {
+  for await (const stretch of backend?.digestRanges(bucketRange(buckets.key)) ?? []) {
     await pace();
     if (stretch.isComplete) continue;
     const shares: Share[] = [];
@@ -222,7 +223,7 @@ export async function compareLostRevisions(
 }
 
 /** A large value is compared by its checksum, so it need not be readable. */
-function compareRow({ key, record, pointer }: Remnant, value: Uint8Array | null): void {
+function compareRow({ key, record, pointer }: IntactRow, value: Uint8Array | null): void {
   if (value === null) throw new Mismatch(`it lacks ${nameOf(key)}, which the damaged backend has`);
   if (pointer === null ? payloadOf(record).equals(value) : isValueOf(pointer, value)) return;
   throw new Mismatch(`${nameOf(key)} differs from the damaged backend's`);
@@ -233,7 +234,7 @@ function nameOf(key: RowKey): string {
   return part === 'keys' ? `revision ${parseRecordKey(key).main}` : `a record of ${part}`;
 }
 
-/** Goes through rows in order. */
+/** Iterates over rows in key order. */
 class RowCursor {
   readonly #steps: ReturnType<Rows['walk']>;
   #rows: readonly { readonly key: RowKey; readonly value: Uint8Array }[] = [];
@@ -243,8 +244,8 @@ class RowCursor {
     this.#steps = rows.walk(range);
   }
 
-  /** The keys of the rows that it passes. */
-  async passTo(key: string): Promise<readonly RowKey[]> {
+  /** Advances to the first row at or after `key`. Returns the keys of the skipped rows. */
+  async skipTo(key: string): Promise<readonly RowKey[]> {
     const passed: RowKey[] = [];
     for (
       let row = await this.#peek();
@@ -257,7 +258,7 @@ class RowCursor {
     return passed;
   }
 
-  /** The value of the next row, if that has this key. */
+  /** Consumes the next row and returns its value if it has this key; otherwise returns `null`. */
   async take(key: RowKey): Promise<Uint8Array | null> {
     const row = await this.#peek();
     if (row?.key !== key) return null;

@@ -9,27 +9,27 @@ import { withinMemory } from '../base/memory-limit.ts';
 import type { Row } from '../base/ports.ts';
 import type { Index, MemberId, RowKey } from '../base/types.ts';
 import { storedNumber } from '../replica/position.ts';
-import type { Stretch } from '../storage/damaged-backend.ts';
+import type { DigestRange } from '../storage/damaged-backend.ts';
 import { isWriteOnce, type KeyRange } from '../storage/digests.ts';
 import { isValueOf } from '../storage/value-reader.ts';
 import type { LostValue } from '../storage/view.ts';
 import { type KeyIndex, type Picked, pickLostRows } from './lost-rows.ts';
 import type { Donors, Page } from './row-exchange.ts';
 
-/** Limit: what is gathered stays in memory. A member that has lost more needs a snapshot. */
-export const GATHERED_BYTES_MAX: number = withinMemory(256 * 1024 * 1024, 1 / 8);
+/** Limit: fetched rows are held in memory. A member that has lost more needs a snapshot. */
+export const FETCHED_BYTES_MAX: number = withinMemory(256 * 1024 * 1024, 1 / 8);
 
 const POSITION: KeyRange = { from: metaRows.consistentIndex, to: `${metaRows.consistentIndex}\0` };
 
 /**
- * One attempt. All donors are first asked for their position at once, and then for rows in the
- * order of their responses, so a silent one delays no other. It is not asked again.
+ * One attempt to fetch rows. It asks all donors for their applied index in parallel, then for rows
+ * in the order they responded, so an unresponsive donor delays no other and is not asked again.
  */
-export class Gathering {
-  /** Connected, but of another implementation or release, or too slow. */
+export class RowFetcher {
+  /** Connected donors that did not respond: Go's etcd, an earlier release, or too slow. */
   readonly silent = new Set<MemberId>();
   readonly responsive = new Set<MemberId>();
-  /** They hold another value under the same revision. */
+  /** Donors that hold a different value for the same revision. */
   readonly diverged = new Set<MemberId>();
   readonly #damaged = new Set<MemberId>();
   /** The applied index of each donor, in the order of their responses. */
@@ -43,7 +43,7 @@ export class Gathering {
     this.#signal = signal;
   }
 
-  /** Those of the values, which are in key order, that some donor has. */
+  /** Returns the lost values that some donor can supply. `lost` must be in key order. */
   async values(lost: readonly LostValue[]): Promise<Row[]> {
     const found: Row[] = [];
     if (lost.length === 0) return found;
@@ -51,12 +51,12 @@ export class Gathering {
     for await (const [donor] of this.#responders()) {
       const left: LostValue[] = [];
       let page = new Map<RowKey, Uint8Array>();
-      /** The donor has shown all that it has below this key. */
+      /** The key at which the donor's next page begins; `null` if there are no more pages. */
       let seen: string | null = '';
       for (const wanted of missing) {
         if (seen !== null && wanted.key >= seen) {
           const to = `${missing.at(-1)?.key}\0`;
-          const response = await this.#ask(donor, { from: wanted.key, to });
+          const response = await this.#fetchPage(donor, { from: wanted.key, to });
           page = new Map(response?.rows.map(({ key, value }) => [key, value]));
           seen = response?.next ?? null;
         }
@@ -74,17 +74,18 @@ export class Gathering {
     return found;
   }
 
-  /** The rows that complete a stretch; `null` if the donors' rows do not. */
-  async missingRows(stretch: Stretch, index: KeyIndex): Promise<Picked | null> {
+  /** Returns the rows missing from a range, or `null` if the donors cannot supply them all. */
+  async missingRows(stretch: DigestRange, index: KeyIndex): Promise<Picked | null> {
     const own = new Set(stretch.rows.map(({ key }) => key));
-    const ofAll = new Map<RowKey, Row>();
+    const combined = new Map<RowKey, Row>();
     for await (const [donor] of this.#responders()) {
-      const rows = await this.#rowsBut(donor, stretch, own);
+      const rows = await this.#fetchRowsExcept(donor, stretch, own);
       let picked = pickLostRows(stretch, rows, index);
       if (picked.match === 'other values') this.diverged.add(donor);
       if (picked.match === 'other rows') {
-        for (const row of rows) ofAll.set(row.key, row);
-        if (ofAll.size > rows.length) picked = pickLostRows(stretch, [...ofAll.values()], index);
+        for (const row of rows) combined.set(row.key, row);
+        if (combined.size > rows.length)
+          picked = pickLostRows(stretch, [...combined.values()], index);
       }
       if (picked.match === 'same' || picked.match === 'same keys') return picked;
     }
@@ -92,8 +93,8 @@ export class Gathering {
   }
 
   /**
-   * The applied index of a donor that could send a snapshot of use; `null` if there is none. To be
-   * called last: a donor finds its own damage when it is asked for rows.
+   * Returns the applied index of a donor that could send a usable snapshot, or `null`. Call this
+   * last, because a donor may detect its own damage only when it is asked for rows.
    */
   async snapshotIndex(isUsable: (index: Index) => Promise<boolean>): Promise<Index | null> {
     for await (const [donor, index] of this.#responders()) {
@@ -116,7 +117,7 @@ export class Gathering {
   }
 
   #probe(donor: MemberId): Promise<void> {
-    const probe: Promise<void> = this.#ask(donor, POSITION).then((page) => {
+    const probe: Promise<void> = this.#fetchPage(donor, POSITION).then((page) => {
       const get = (key: RowKey) => page?.rows.find((row) => row.key === key)?.value ?? null;
       if (page !== null) this.#positions.push([donor, storedNumber(get, metaRows.consistentIndex)]);
       this.#probes?.delete(probe);
@@ -124,11 +125,15 @@ export class Gathering {
     return probe;
   }
 
-  async #rowsBut(donor: MemberId, range: KeyRange, own: ReadonlySet<RowKey>): Promise<Row[]> {
+  async #fetchRowsExcept(
+    donor: MemberId,
+    range: KeyRange,
+    own: ReadonlySet<RowKey>,
+  ): Promise<Row[]> {
     const rows: Row[] = [];
     let bytes = 0;
-    for (let from: string | null = range.from; from !== null && bytes < GATHERED_BYTES_MAX; ) {
-      const page: Page | null = await this.#ask(donor, { from, to: range.to });
+    for (let from: string | null = range.from; from !== null && bytes < FETCHED_BYTES_MAX; ) {
+      const page: Page | null = await this.#fetchPage(donor, { from, to: range.to });
       for (const { key, value } of page?.rows ?? []) {
         if (own.has(key)) continue;
         rows.push({ key, value: Buffer.from(value) });
@@ -139,9 +144,9 @@ export class Gathering {
     return rows;
   }
 
-  async #ask(donor: MemberId, range: KeyRange): Promise<Page | null> {
+  async #fetchPage(donor: MemberId, range: KeyRange): Promise<Page | null> {
     if (this.silent.has(donor) || range.from >= range.to) return null;
-    const page = await this.#donors.ask(donor, range, this.#signal);
+    const page = await this.#donors.fetchPage(donor, range, this.#signal);
     (page === null ? this.silent : this.responsive).add(donor);
     if (page?.isDamaged === true) this.#damaged.add(donor);
     return page;

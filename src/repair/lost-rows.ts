@@ -1,11 +1,11 @@
 /**
- * Picks the rows that a range has lost from those that peers offer. A peer that is behind also has
- * rows that this member has deleted since. However rows are picked, the range's digest decides.
+ * Picks a range's lost rows from those that peers offer. A lagging peer also offers rows that this
+ * member has since deleted. Every selection is checked against the range's digest.
  */
 
 import type { Row } from '../base/ports.ts';
 import type { StoreView } from '../replica/state-machine.ts';
-import type { Stretch } from '../storage/damaged-backend.ts';
+import type { DigestRange } from '../storage/damaged-backend.ts';
 import {
   compareWith,
   isWriteOnce,
@@ -23,12 +23,16 @@ export interface Picked {
   readonly match: Match;
 }
 
-/** Limit: a few milliseconds, which is enough for any two rows of a full range. */
+/** Limits the subset search to a few milliseconds, enough to find any two rows in a range. */
 const SEARCH_STEPS_MAX = 200_000;
 const SEARCH_DEPTH_MAX = 16;
 
-/** `offered` has none of the rows that the stretch still has. */
-export function pickLostRows(stretch: Stretch, offered: readonly Row[], index: KeyIndex): Picked {
+/** `offered` must exclude the rows that are still intact in `stretch`. */
+export function pickLostRows(
+  stretch: DigestRange,
+  offered: readonly Row[],
+  index: KeyIndex,
+): Picked {
   const { digest } = stretch;
   const own = stretch.rows.map(shareOfRecord);
   const picked = (rows: readonly Row[]): Picked => ({
@@ -41,8 +45,8 @@ export function pickLostRows(stretch: Stretch, offered: readonly Row[], index: K
     const indexed = picked(offered.filter((row) => index.isIndexed(row)));
     if (indexed.match !== 'other rows') return indexed;
   }
-  // Safety: among so many subsets, one may have the right sum by chance. The content sum has to
-  // confirm it.
+  // Safety: one of the many subsets may have the right sum by chance, so search only if there is a
+  // content sum to confirm the result.
   if (digest.content === null) return picked(offered);
   const shares = offered.map(shareOfRow);
   const sum = (digest.sum - sumOf(own)) | 0;
@@ -58,7 +62,7 @@ function sumOf(shares: readonly Share[]): number {
   return shares.reduce((all, { sum }) => (all + sum) | 0, 0);
 }
 
-/** The positions of `count` shares that add up to `sum`. Empty if none were found. */
+/** Returns the indexes of `count` of the `shares` that add up to `sum`, or an empty set. */
 function findSubset(shares: readonly Share[], count: number, sum: number): ReadonlySet<number> {
   const found = new Set<number>();
   let steps = 0;

@@ -1,4 +1,4 @@
-/** The rows that a member gives to a peer: whatever is intact, even if its own backend is not. */
+/** Reads pages of rows for a peer under repair. A damaged backend supplies its intact rows. */
 
 import { type Engine, isDamage, type Row } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
@@ -7,7 +7,7 @@ import type { KeyRange } from '../storage/digests.ts';
 import { isRepairable } from '../storage/repairable.ts';
 import { PAGE_BYTES, PAGE_ROWS, type Page } from './row-exchange.ts';
 
-/** Of a running member. */
+/** Reads a page from a running member's backend, or its intact rows if the scan hits damage. */
 export async function pageOfEngine(engine: Engine, range: KeyRange): Promise<Page> {
   const [from, to] = [range.from as RowKey, range.to as RowKey];
   try {
@@ -17,11 +17,11 @@ export async function pageOfEngine(engine: Engine, range: KeyRange): Promise<Pag
     return { rows, next: last === undefined ? null : `${last.key}\0`, isDamaged };
   } catch (error) {
     if (!isDamage(error) || !isRepairable(engine)) throw error;
-    return pageOfRemains(await engine.remains(), range);
+    return pageOfDamagedBackend(await engine.remains(), range);
   }
 }
 
-export async function pageOfRemains(
+export async function pageOfDamagedBackend(
   backend: DamagedBackend | null,
   range: KeyRange,
 ): Promise<Page> {

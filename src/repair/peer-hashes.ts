@@ -1,4 +1,4 @@
-/** Compares a state that came from a peer with the hashes that peers compute of their own. */
+/** Checks a peer's snapshot against the hashes that peers compute over their own data. */
 
 import { EtcdError } from '../base/errors.ts';
 import { hexId, type MemberId, type Revision } from '../base/types.ts';
@@ -8,40 +8,40 @@ import type { Fetched } from '../replica/state-fetch.ts';
 import { hashDatabase } from '../replica/state-hash.ts';
 import { Mismatch } from './evidence.ts';
 
-export interface Agreement {
+interface Agreement {
   readonly evidence: readonly string[];
   /** A member other than the donor has the same keys and values. */
-  readonly isSeconded: boolean;
-  /** Some member has different ones. */
+  readonly isConfirmedByOther: boolean;
+  /** Some trusted member has different keys or values. */
   readonly isDisputed: boolean;
 }
 
 /** The donor's own hash shows only that the transfer changed nothing. Rejects with a `Mismatch`. */
 export async function compareHashes(
-  { state, engine, breathe, signal }: Rebuilding,
+  { state, engine, yieldToLoop, signal }: Rebuilding,
   { donor, hash }: Fetched,
   peers: { readonly all: readonly MemberId[]; readonly distrusted: ReadonlySet<MemberId> },
-  askHashKv: (peer: MemberId, revision: Revision) => Promise<PeerHash>,
+  fetchHashKv: (peer: MemberId, revision: Revision) => Promise<PeerHash>,
 ): Promise<Agreement> {
   const evidence: string[] = [];
-  // Go's etcd tells other members only a hash of its keys.
+  // Only an etcd-node donor sends a hash of its whole backend. Go's etcd offers only HashKV.
   if (hash !== null) {
     const name = `the hash of the whole backend of member ${hexId(donor)}`;
-    if ((await hashDatabase(engine, breathe)) !== hash)
+    if ((await hashDatabase(engine, yieldToLoop)) !== hash)
       throw new Mismatch(`it differs from ${name}`);
     evidence.push(name);
   }
-  const asked = peers.all.filter((id) => hash === null || id !== donor);
-  if (asked.length === 0) return { evidence, isSeconded: false, isDisputed: false };
+  const queried = peers.all.filter((id) => hash === null || id !== donor);
+  if (queried.length === 0) return { evidence, isConfirmedByOther: false, isDisputed: false };
   const own = await state.store.hashKv(0, signal);
   if (own instanceof EtcdError) throw own;
   const hashes = await Promise.all(
-    asked.map((id) => askHashKv(id, own.hashRevision).catch(() => null)),
+    queried.map((id) => fetchHashKv(id, own.hashRevision).catch(() => null)),
   );
   signal.throwIfAborted();
   const agreeing: MemberId[] = [];
   const differing: MemberId[] = [];
-  for (const [at, id] of asked.entries()) {
+  for (const [at, id] of queried.entries()) {
     const theirs = hashes[at];
     if (theirs?.compactRevision !== own.compactRevision) continue;
     if (theirs.hash === own.hash) agreeing.push(id);
@@ -56,7 +56,7 @@ export async function compareHashes(
   if (differing.length > 0) evidence.push(`but it differs from ${nameOf(differing)}`);
   return {
     evidence,
-    isSeconded: agreeing.some((id) => id !== donor),
+    isConfirmedByOther: agreeing.some((id) => id !== donor),
     isDisputed: differing.length > 0,
   };
 }

@@ -39,7 +39,7 @@ async function requestsTo(
   });
   const results: boolean[] = [];
   for (let i = 0; i < 4; i++) {
-    const page = asker?.ask(DONOR, { from: 'a', to: 'z' }, signal);
+    const page = asker?.fetchPage(DONOR, { from: 'a', to: 'z' }, signal);
     await clock.advance(20_000);
     results.push((await page) !== null);
   }

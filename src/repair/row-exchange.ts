@@ -1,7 +1,7 @@
 /**
- * How members ask each other for rows that they have lost. Like a request for a snapshot
- * (`replica/snapshot-request.ts`), requests and responses are heartbeat responses of term 1: other
- * implementations ignore them, and rows go only to a member's registered peer URL.
+ * The protocol for fetching lost rows from peers. As in `replica/snapshot-request.ts`, requests and
+ * responses are sent as heartbeat responses of term 1. Other implementations ignore those, and rows
+ * go only to a member's registered peer URL.
  */
 
 import { crc32c } from '../base/bytes.ts';
@@ -13,7 +13,7 @@ import type { Peers } from '../raft/peers.ts';
 import { REQUEST_TERM } from '../replica/snapshot-request.ts';
 import type { KeyRange } from '../storage/digests.ts';
 
-/** The intact rows of a range, or the first of them. */
+/** One page of the intact rows in a key range. */
 export interface Page {
   readonly rows: readonly Row[];
   /** Where the next page begins; `null` after the last. */
@@ -24,17 +24,17 @@ export interface Page {
 
 /** The other members, as a source of rows. */
 export interface Donors {
-  /** Those that are connected. */
+  /** Returns the connected members. */
   active(): readonly MemberId[];
-  /** `null`: no response in time, or the connection was lost. */
-  ask(donor: MemberId, range: KeyRange, signal: AbortSignal): Promise<Page | null>;
+  /** Requests one page. Returns `null` on a timeout or if the connection is lost. */
+  fetchPage(donor: MemberId, range: KeyRange, signal: AbortSignal): Promise<Page | null>;
 }
 
 interface RowExchangeOptions {
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
-  /** Messages from anybody else are ignored. */
+  /** Returns the members whose row requests and responses are accepted. */
   readonly members: () => readonly MemberId[];
   readonly read: (range: KeyRange) => Promise<Page>;
 }
@@ -42,21 +42,21 @@ interface RowExchangeOptions {
 const REQUEST = 'rows?';
 const RESPONSE = 'rows!';
 const HEALTHY = 'healthy';
-/** Of a response: its kind, the range, the start of the next page and the donor's health. */
+/** A response begins with its kind, both range bounds, the next page's key and donor health. */
 const HEADER_FIELDS = 5;
-/** Doubles with each response that comes too late: a damaged donor can take long for every page. */
+/** The initial timeout. Each late response doubles it, since a damaged donor can be slow. */
 const RESPONSE_TIMEOUT_MS = 3000;
 const RESPONSE_TIMEOUT_MS_MAX = 60_000;
 const CONNECTION_CHECK_MS = 250;
 const LENGTH_BYTES = 4;
 
 export class RowExchange implements Donors {
-  /** To be used in place of the given ones. */
+  /** Wraps the given transport and intercepts row messages. Use it instead of the original. */
   readonly peers: Peers;
   readonly #options: RowExchangeOptions;
-  /** By donor and range. */
+  /** The callbacks of pending requests, keyed by donor and range. */
   readonly #waiting = new Map<string, (page: Page) => void>();
-  /** Limit: one request of each member is served at a time. */
+  /** The members whose request is being served. Limit: one request per member at a time. */
   readonly #serving = new Set<MemberId>();
   readonly #timeoutsMs = new Map<MemberId, number>();
 
@@ -67,7 +67,7 @@ export class RowExchange implements Donors {
         peers.start({
           ...events,
           message: (message) => {
-            if (!this.#take(message)) events.message(message);
+            if (!this.#handle(message)) events.message(message);
           },
         }),
       send: (messages) => peers.send(messages),
@@ -83,23 +83,27 @@ export class RowExchange implements Donors {
     return this.#options.members().filter((id) => this.peers.activeSinceMs(id) !== null);
   }
 
-  async ask(donor: MemberId, { from, to }: KeyRange, signal: AbortSignal): Promise<Page | null> {
+  async fetchPage(
+    donor: MemberId,
+    { from, to }: KeyRange,
+    signal: AbortSignal,
+  ): Promise<Page | null> {
     const name = JSON.stringify([String(donor), from, to]);
-    const answered = new AbortController();
+    const settled = new AbortController();
     let page: Page | null = null;
     const take = (received: Page): void => {
       page = received;
-      answered.abort();
+      settled.abort();
     };
     const { clock } = this.#options;
     this.#waiting.set(name, take);
     this.#send(donor, [REQUEST, from, to]);
     const stopChecking = clock.every(CONNECTION_CHECK_MS, () => {
-      if (this.peers.activeSinceMs(donor) === null) answered.abort();
+      if (this.peers.activeSinceMs(donor) === null) settled.abort();
     });
-    await pause(clock, this.#timeoutMs(donor), AbortSignal.any([signal, answered.signal]));
+    await pause(clock, this.#timeoutMs(donor), AbortSignal.any([signal, settled.signal]));
     stopChecking();
-    // The next attempt may have asked the same by now.
+    // A later attempt may have registered a request for the same range.
     if (this.#waiting.get(name) === take) this.#waiting.delete(name);
     signal.throwIfAborted();
     return page;
@@ -109,8 +113,8 @@ export class RowExchange implements Donors {
     return this.#timeoutsMs.get(donor) ?? RESPONSE_TIMEOUT_MS;
   }
 
-  /** False for a message of Raft's. */
-  #take(message: Message): boolean {
+  /** Handles a row request or response. Returns false for an ordinary Raft message. */
+  #handle(message: Message): boolean {
     if (message.type !== 'heartbeat-resp' || message.term !== REQUEST_TERM) return false;
     const fields = decodeFields(Buffer.from(message.context));
     if (fields === null) return false;
@@ -130,13 +134,13 @@ export class RowExchange implements Donors {
     return true;
   }
 
-  async #serve(asker: MemberId, range: KeyRange): Promise<void> {
-    if (this.#serving.has(asker)) return;
-    this.#serving.add(asker);
+  async #serve(requester: MemberId, range: KeyRange): Promise<void> {
+    if (this.#serving.has(requester)) return;
+    this.#serving.add(requester);
     try {
       const { rows, next, isDamaged } = await this.#options.read(range);
       const pairs = rows.flatMap(({ key, value }) => [key, value]);
-      this.#send(asker, [
+      this.#send(requester, [
         RESPONSE,
         range.from,
         range.to,
@@ -147,7 +151,7 @@ export class RowExchange implements Donors {
     } catch (error) {
       this.#options.log.warn('failed to read rows for a peer', { error: String(error) });
     } finally {
-      this.#serving.delete(asker);
+      this.#serving.delete(requester);
     }
   }
 
@@ -162,7 +166,7 @@ function text(bytes: Buffer): string {
   return bytes.toString('latin1');
 }
 
-/** A checksum, then each field behind its length. */
+/** Encodes a CRC-32C followed by the length-prefixed fields. */
 function encodeFields(fields: readonly (string | Uint8Array)[]): Buffer {
   const parts: Uint8Array[] = [Buffer.alloc(LENGTH_BYTES)];
   for (const field of fields) {
@@ -175,7 +179,7 @@ function encodeFields(fields: readonly (string | Uint8Array)[]): Buffer {
   return bytes;
 }
 
-/** `null` for anything else. */
+/** Reverses `encodeFields`. Returns `null` for a wrong checksum or malformed fields. */
 function decodeFields(bytes: Buffer): Buffer[] | null {
   if (bytes.length <= LENGTH_BYTES) return null;
   if (bytes.readUInt32LE(0) !== crc32c(bytes, 0, LENGTH_BYTES)) return null;

@@ -1,4 +1,4 @@
-/** How old a state may be for this member's WAL to bring it up to date. */
+/** Checks whether the WAL reaches back far enough to replay from a given applied index. */
 
 import type { Disk } from '../base/ports.ts';
 import type { Index } from '../base/types.ts';
@@ -8,7 +8,7 @@ import type { Wal } from '../wal/wal.ts';
 export type WalReach = (index: Index, signal: AbortSignal) => Promise<boolean>;
 
 export function walReach(disk: Disk, walDir: string, wal: Pick<Wal, 'snapshotIndex'>): WalReach {
-  /** Each check may read the whole WAL, and what is out of reach stays so. */
+  /** The highest index known to be too old. Cached, because a check may read the whole WAL. */
   let tooOld = -1;
   return async (index, signal) => {
     if (index <= tooOld) return false;

@@ -50,7 +50,7 @@ export class Alarms {
     return false;
   }
 
-  /** Applies an `AlarmRequest`; the answer lists the alarms that it concerned. */
+  /** Applies an `AlarmRequest`. Returns the alarms that it listed, activated or cleared. */
   apply(request: AlarmRequest): readonly AlarmMember[] {
     const entry: AlarmMember = { memberId: request.memberId, alarm: request.alarm };
     const row = rowOf(entry);

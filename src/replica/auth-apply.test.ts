@@ -32,7 +32,7 @@ const putOp = (key: string, more = {}): RequestOp => ({
   request: { case: 'requestPut', value: putRequest(key, 'v', undefined, more) },
 });
 
-/** Users w, r and rw may do with keys from k to l what their names say. */
+/** Users r, w and rw have read, write and read-write permission on the range [k, l). */
 beforeEach(async () => {
   lone = await LoneReplica.start();
   const access = { r: Type.READ, w: Type.WRITE, rw: Type.READWRITE };
@@ -49,8 +49,8 @@ beforeEach(async () => {
   await propose('authEnable', {});
 });
 
-describe('an entry', () => {
-  it('is refused to who may not write its keys, and leaves no trace', async () => {
+describe('authorization at apply', () => {
+  it('denies a write without permission and consumes no revision', async () => {
     const { store } = lone.state;
     await expect(put('k', '')).rejects.toBe(errors.userEmpty);
     await expect(put('k', 'r')).rejects.toBe(errors.permissionDenied);
@@ -62,14 +62,14 @@ describe('an entry', () => {
     expect(store.revision).toBe(3);
   });
 
-  it('is judged by what counts when it is applied', async () => {
+  it('rejects a stale auth revision', async () => {
     const before = as('rw');
     await propose('authRoleAdd', { name: 'another' }, 'root');
     const late = lone.replica.propose('put', putRequest('k', 'v'), before);
     await expect(lone.whileRunning(late)).rejects.toBe(errors.authOldRevision);
   });
 
-  it('that shows previous values needs to read them', async () => {
+  it('requires read permission for prevKv', async () => {
     await expect(put('k', 'w', { prevKv: true })).rejects.toBe(errors.permissionDenied);
     await put('k', 'rw', { prevKv: true });
     await expect(remove('k', 'w', { prevKv: true })).rejects.toBe(errors.permissionDenied);
@@ -77,7 +77,7 @@ describe('an entry', () => {
     await expect(remove('k', 'rw', range)).resolves.toMatchObject({ deleted: 1 });
   });
 
-  it('with a transaction needs all that any of its branches may touch', async () => {
+  it('checks the compares and all branches of a transaction', async () => {
     const compare: Compare = {
       key: k('x'),
       rangeEnd: EMPTY_KEY,
@@ -101,7 +101,7 @@ describe('an entry', () => {
     expect(lone.state.store.revision).toBe(2);
   });
 
-  it('needs to write what its lease holds already', async () => {
+  it('requires write permission on all keys attached to a lease', async () => {
     await propose('leaseGrant', { id: LEASE, ttl: 60 }, 'rw');
     await put('k', 'rw', { lease: LEASE });
     await put('x', 'root', { lease: LEASE });
@@ -113,7 +113,7 @@ describe('an entry', () => {
     expect(lone.state.store.get(k('k'))).toBeNull();
   });
 
-  it('of the member itself lets leases expire, whatever they hold', async () => {
+  it('allows lease expiry regardless of the attached keys', async () => {
     await propose('leaseGrant', { id: LEASE, ttl: 2 }, 'rw');
     await put('k', 'rw', { lease: LEASE });
     await lone.clock.advance(5000);
@@ -122,7 +122,7 @@ describe('an entry', () => {
 });
 
 describe('users and roles', () => {
-  it('are for administrators, but everybody sees himself', async () => {
+  it("require admin permission, except to get one's own user and roles", async () => {
     await expect(propose('authUserList', {}, 'rw')).rejects.toBe(errors.permissionDenied);
     await expect(propose('authUserList', {})).rejects.toBe(errors.userEmpty);
     await expect(propose('authUserList', {}, 'root')).resolves.toEqual({
@@ -139,7 +139,7 @@ describe('users and roles', () => {
     await expect(propose('authStatus', {})).resolves.toMatchObject({ enabled: true });
   });
 
-  it('shows of a role named root what root may do', async () => {
+  it('report full access for the root role', async () => {
     await propose('authRoleAdd', { name: 'root' }, 'root');
     const perm = { permType: Type.READ, key: k('a'), rangeEnd: EMPTY_KEY };
     await propose('authRoleGrantPermission', { name: 'root', perm }, 'root');
@@ -148,13 +148,13 @@ describe('users and roles', () => {
     });
   });
 
-  it('makes a token of the index that was applied before', async () => {
+  it('get simple tokens that end in the previous applied index', async () => {
     const before = lone.replica.applied;
     const value = { name: 'rw', password: '', simpleToken: 'letters' };
     await expect(propose('authenticate', value)).resolves.toEqual({ token: `letters.${before}` });
   });
 
-  it('outlive the process', async () => {
+  it('survive a restart', async () => {
     const { revision } = auth();
     await lone.restart();
     expect([auth().enabled, auth().revision]).toEqual([true, revision]);

@@ -1,6 +1,6 @@
 /**
- * What authentication says to entries of the log when they are applied: whether who proposed them
- * may do so by now, and the entries that change users and roles. Every member answers the same.
+ * Auth at apply time: checks that an entry's user still has the permissions for it, and applies the
+ * commands that manage users and roles. Every member reaches the same decision.
  */
 
 import { type AuthStore, ROOT } from '../auth/auth-store.ts';
@@ -17,12 +17,12 @@ import type {
 import type { Lessor } from '../lease/lessor.ts';
 import type { AuthOutcomes, Command } from './entry.ts';
 
-export interface AuthState {
+interface AuthState {
   readonly auth: Pick<AuthStore, 'enabled' | 'check' | 'checkAdmin' | 'hasRole'>;
   readonly lessor: Pick<Lessor, 'get'>;
 }
 
-/** `null`, or why this command may not be applied for `who`. */
+/** Returns the error if `who` is not authorized to run the command, otherwise `null`. */
 export function checkCommand(command: Command, who: Identity, state: AuthState): EtcdError | null {
   const { auth } = state;
   if (!auth.enabled) return null;
@@ -53,8 +53,8 @@ export function checkCommand(command: Command, who: Identity, state: AuthState):
     case 'authRoleRevokePermission':
     case 'authRoleList':
       return auth.checkAdmin(who);
-    // Judged where they are proposed, or proposed by members themselves. All are named, so that a
-    // new command does not compile before somebody has thought of who may.
+    // These are authorized before they are proposed, or are internal. There is no default case, so
+    // a new command does not compile until it has an access rule.
     case 'range':
     case 'compaction':
     case 'leaseGrant':
@@ -70,7 +70,7 @@ export function checkCommand(command: Command, who: Identity, state: AuthState):
   }
 }
 
-/** Both branches and the comparisons, whichever will be taken. */
+/** Authorizes the compares and both branches, regardless of which branch will run. */
 export function checkTxnAccess(
   request: TxnRequest,
   who: Identity,
@@ -103,8 +103,8 @@ function checkOp({ request }: RequestOp, who: Identity, state: AuthState): EtcdE
 }
 
 /**
- * etcd: with its lease the key dies, so who attaches one must be allowed to write what is attached
- * to it already.
+ * As in etcd, a put with a lease also needs write permission on every key attached to that lease,
+ * because those keys are deleted together.
  */
 function checkPut(
   { key, lease, prevKv }: PutRequest,
@@ -137,7 +137,7 @@ function checkLeaseKeys(id: LeaseId, who: Identity, { auth, lessor }: AuthState)
 }
 
 type AuthCommand = Extract<Command, { readonly case: keyof AuthOutcomes }>;
-export type AuthResult = AuthOutcomes[keyof AuthOutcomes] | EtcdError;
+type AuthResult = AuthOutcomes[keyof AuthOutcomes] | EtcdError;
 
 /** `previous` is the index of the entry before this one. */
 export function applyAuth(command: AuthCommand, auth: AuthStore, previous: Index): AuthResult {
@@ -149,7 +149,7 @@ export function applyAuth(command: AuthCommand, auth: AuthStore, previous: Index
     case 'authStatus':
       return { enabled: auth.enabled, revision: auth.revision };
     case 'authenticate':
-      // etcd: since 3.5, what makes a token unique is the index that was applied last.
+      // As in etcd since 3.5, the last applied index makes the token unique.
       return auth.authenticate(command.value, previous);
     case 'authUserAdd':
       return auth.addUser(command.value);
@@ -177,18 +177,18 @@ export function applyAuth(command: AuthCommand, auth: AuthStore, previous: Index
       return auth.revokePermission(command.value);
     case 'authRoleGet': {
       const role = auth.role(command.value.role);
-      return role === null ? errors.roleNotFound : { permissions: permissionsShown(role) };
+      return role === null ? errors.roleNotFound : { permissions: reportedPermissions(role) };
     }
     case 'authRoleList':
       return { names: auth.roleNames() };
   }
 }
 
-const EVERYTHING: readonly Permission[] = [
+const FULL_ACCESS: readonly Permission[] = [
   { permType: Type.READWRITE, key: EMPTY_KEY, rangeEnd: '\x00' as Key },
 ];
 
-/** etcd: a role named root shows what root may do, whatever was granted to it. */
-function permissionsShown({ name, keyPermission }: Role): readonly Permission[] {
-  return keyFromBytes(name) === ROOT ? EVERYTHING : keyPermission;
+/** As in etcd, the root role is reported with full access, regardless of its grants. */
+function reportedPermissions({ name, keyPermission }: Role): readonly Permission[] {
+  return keyFromBytes(name) === ROOT ? FULL_ACCESS : keyPermission;
 }

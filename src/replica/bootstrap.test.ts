@@ -8,8 +8,8 @@ import type { ConfState, Entry } from '../raft/messages.ts';
 import type { Peers } from '../raft/peers.ts';
 import { BootstrapError } from './bootstrap-error.ts';
 import { encodeJointChange } from './entry.ts';
-import { forceAlone } from './force-new-cluster.ts';
-import { foundingLog } from './founding.ts';
+import { forcedLogOf } from './force-new-cluster.ts';
+import { bootstrapLog } from './new-cluster.ts';
 
 /** One URL each; ids as etcd gives them for the token `etcd-cluster`. */
 const three = {
@@ -22,9 +22,9 @@ const three = {
   ],
 };
 
-describe('foundingLog', () => {
+describe('the initial log of a new cluster', () => {
   it('begins with one committed entry per member, in order of ids', () => {
-    const { metadata, entries, hardState } = foundingLog(three);
+    const { metadata, entries, hardState } = bootstrapLog(three);
     expect(hexId(metadata.clusterId)).toBe('cd11e86392339c47');
     expect(hexId(metadata.memberId)).toBe('ee274cacce804b21');
     expect(hardState).toEqual({ term: 1, vote: null, commit: 3 });
@@ -44,10 +44,10 @@ describe('foundingLog', () => {
     );
   });
 
-  it('is the same on every member, in whatever order the flags name them', () => {
+  it('is identical on every member, regardless of the order in --initial-cluster', () => {
     const other = { ...three, name: 'm1', initialCluster: [...three.initialCluster].reverse() };
-    expect(foundingLog(other).entries).toEqual(foundingLog(three).entries);
-    expect(foundingLog(other).metadata.clusterId).toBe(foundingLog(three).metadata.clusterId);
+    expect(bootstrapLog(other).entries).toEqual(bootstrapLog(three).entries);
+    expect(bootstrapLog(other).metadata.clusterId).toBe(bootstrapLog(three).metadata.clusterId);
   });
 
   it.each([
@@ -55,30 +55,30 @@ describe('foundingLog', () => {
     ['etcd', 'https://127.0.0.1:45280', '79ee2c53d8a9fdc2', 'ae00a80b8eb48387'],
   ])('has the ids of etcd for token %s and %s', (clusterToken, url, memberId, clusterId) => {
     const initialCluster = [{ name: 'one', peerUrls: [url] }];
-    const { metadata } = foundingLog({ name: 'one', clusterToken, initialCluster });
+    const { metadata } = bootstrapLog({ name: 'one', clusterToken, initialCluster });
     expect(hexId(metadata.memberId)).toBe(memberId);
     expect(hexId(metadata.clusterId)).toBe(clusterId);
   });
 
-  it('refuses a local name that is not among the founders', () => {
+  it('rejects a local name that is not in the initial cluster', () => {
     const nameless = { ...three, name: 'm4' };
-    expect(() => foundingLog(nameless)).toThrow(
+    expect(() => bootstrapLog(nameless)).toThrow(
       'couldn\'t find local name "m4" in the initial cluster configuration',
     );
   });
 
-  it('refuses two founders with the same id', () => {
+  it('rejects duplicate member IDs', () => {
     const twice = [...three.initialCluster, { name: 'm4', peerUrls: ['http://10.0.0.1:2380'] }];
-    expect(() => foundingLog({ ...three, initialCluster: twice })).toThrow('identical ID');
+    expect(() => bootstrapLog({ ...three, initialCluster: twice })).toThrow('identical ID');
   });
 });
 
-describe('the log of a member of 3.7.1', () => {
+describe('the WAL of etcd 3.7.1', () => {
   it('begins with the same entries, byte for byte', () => {
     const segment = readFileSync(
       'test/fixtures/wal/founding/0000000000000000-0000000000000000.wal',
     );
-    const { entries, metadata } = foundingLog({
+    const { entries, metadata } = bootstrapLog({
       name: 'a&b',
       clusterToken: 'tok',
       initialCluster: [
@@ -104,7 +104,7 @@ const metadata = { memberId: A, clusterId: 1n as never };
 const config = (more: Partial<ConfState>): ConfState => ({ ...EMPTY_CONF_STATE, ...more });
 const normal = (index: number): Entry => ({ type: 'normal', term: 2, index, data: EMPTY_BYTES });
 const force = (entries: Entry[], commit: number, applied: number, confState: ConfState) =>
-  forceAlone({ metadata, entries, hardState: { term: 4, vote: B, commit } }, applied, confState);
+  forcedLogOf({ metadata, entries, hardState: { term: 4, vote: B, commit } }, applied, confState);
 const told = (entries: readonly Entry[]): string[] =>
   entries.map(({ type, term, index, data }) => {
     if (type !== 'conf-change') return `${index}: ${type} of term ${term}`;
@@ -112,8 +112,8 @@ const told = (entries: readonly Entry[]): string[] =>
     return `${index}: ${kind} ${nodeId?.toString(16)} of term ${term}`;
   });
 
-describe('forceAlone', () => {
-  it('drops what was not committed and removes the others', () => {
+describe('the log rewrite of --force-new-cluster', () => {
+  it('drops uncommitted entries and removes the other members', () => {
     const entries = [normal(5), normal(6), normal(7), normal(8)];
     const forced = force(entries, 6, 4, config({ voters: [A, B], learners: [C] }));
     expect(told(forced.added)).toEqual([
@@ -128,13 +128,13 @@ describe('forceAlone', () => {
     expect(forced.hardState).toEqual({ term: 4, vote: B, commit: 8 });
   });
 
-  it('counts as committed what the database has applied', () => {
+  it('treats applied entries as committed', () => {
     const forced = force([normal(5), normal(6), normal(7)], 5, 7, config({ voters: [A, B] }));
     expect(told(forced.added)).toEqual(['8: remove-node b of term 4']);
     expect(forced.discarded).toBe(0);
   });
 
-  it('sees members that only the log knows', () => {
+  it('removes members added by unapplied entries', () => {
     const data = encodeJointChange(1n, [
       {
         type: 'add-node',
@@ -164,7 +164,7 @@ describe('forceAlone', () => {
     ]);
   });
 
-  it('makes itself a voter before the last other one goes', () => {
+  it('makes the local member a voter before removing the others', () => {
     const learning = force([], 4, 4, config({ voters: [B], learners: [A] }));
     expect(told(learning.added)).toEqual(['5: add-node a of term 4', '6: remove-node b of term 4']);
     const context = Buffer.from(decodeConfChange(learning.added[0]?.data ?? EMPTY_BYTES).context);
@@ -173,7 +173,7 @@ describe('forceAlone', () => {
     expect(told(unknown.added)).toEqual(['5: add-node a of term 4', '6: remove-node b of term 4']);
   });
 
-  it('adds nothing to who is alone', () => {
+  it('adds no entries in a single-member cluster', () => {
     expect(force([normal(5)], 5, 4, config({ voters: [A] })).added).toEqual([]);
   });
 });
@@ -195,8 +195,8 @@ const ofThree = {
   initialCluster: [1, 2, 3].map((i) => ({ name: `m${i}`, peerUrls: [`http://10.0.0.${i}:2380`] })),
 } as const;
 
-describe('a member of three', () => {
-  it('that lost the others goes on alone, and stays alone', async () => {
+describe('--force-new-cluster', () => {
+  it('recovers from quorum loss as a single member, and persists across a restart', async () => {
     const options = { start: ofThree, peers: silent };
     const lone = await LoneReplica.start(options);
     await lone.clock.advance(5000);
@@ -217,7 +217,7 @@ describe('a member of three', () => {
   });
 });
 
-describe('a joiner', () => {
+describe('a joining member', () => {
   const joining = {
     kind: 'existing',
     clusterId: 0xcd11_e863_9233_9c47n as never,
@@ -225,7 +225,7 @@ describe('a joiner', () => {
     remotes: [{ id: A, peerUrls: ['http://10.0.0.1:2380'] }],
   } as const;
 
-  it('founds nothing, and is a joiner again after a restart', async () => {
+  it('keeps an empty log and its IDs across a restart', async () => {
     const lone = await LoneReplica.start({ start: joining, peers: silent });
     await lone.clock.advance(5000);
     expect(lone.started).toMatchObject({ memberId: B, remotes: joining.remotes, restarted: false });
@@ -237,7 +237,7 @@ describe('a joiner', () => {
     await lone.close();
   });
 
-  it('has nothing to go on alone from', async () => {
+  it('rejects --force-new-cluster before it has received anything', async () => {
     const lone = await LoneReplica.start({ start: joining, peers: silent });
     const alone = lone.restart({ settings: { forceNewCluster: true } });
     await expect(alone).rejects.toThrow(BootstrapError);

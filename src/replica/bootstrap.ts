@@ -1,11 +1,11 @@
 /**
- * From a data folder to a running replica: found a new cluster, begin as a joiner of one that is
- * there, or recover what was there.
+ * Builds a replica's Raft, WAL and state machine: bootstraps a new cluster, joins an existing one,
+ * or recovers from the data directory.
  *
- * Recovery has one case. The engine knows how far it has applied (a); the WAL holds the entries
- * after its last snapshot mark, which is at or below a, because a mark is only written once the
- * engine is flushed. Raft starts at a and hands out (a, commit] to be applied again. Only a state
- * that was received as a whole may be ahead of the log, which then gets its mark first.
+ * A WAL snapshot record is written only after a flush, so the WAL has every entry after the
+ * backend's applied index. Recovery starts Raft at that index and applies the entries up to the
+ * commit index again. The backend can be ahead of the WAL only after a snapshot was received, in
+ * which case recovery first writes the missing snapshot record.
  */
 
 import { must } from '../base/assert.ts';
@@ -25,43 +25,46 @@ import type { RecoveredLog } from '../wal/recover.ts';
 import { type Recovered, Wal, type WalObserver, type WalOptions } from '../wal/wal.ts';
 import { BootstrapError, StaleBackendError } from './bootstrap-error.ts';
 import { entryProblem } from './entry.ts';
-import { type ForcedLog, goAlone } from './force-new-cluster.ts';
-import { type Founding, foundingLog } from './founding.ts';
+import { type ForcedLog, forceSingleMember } from './force-new-cluster.ts';
 import { clearLostWal, hasLostWal, lostWalError, markLostWal } from './lost-wal.ts';
+import { bootstrapLog, type NewCluster } from './new-cluster.ts';
 import { openState, type StateOptions } from './open-state.ts';
 import { receivedIndex, storedPosition } from './position.ts';
 import type { StateMachine } from './state-machine.ts';
 
 export { BootstrapError } from './bootstrap-error.ts';
 export {
-  type Founding,
-  type FoundingMember,
-  foundingMembers,
+  type BootstrapMember,
+  bootstrapMembers,
   type NamedMember,
-} from './founding.ts';
+  type NewCluster,
+} from './new-cluster.ts';
 
-/** How a member begins that has no log. What a log and a database say comes before this. */
+/** How a member without a WAL starts. Not used if the data directory has one. */
 export type Start =
-  | ({ readonly kind: 'new' } & Founding)
+  | ({ readonly kind: 'new' } & NewCluster)
   | {
-      /** The cluster is there and knows this member; it sends everything. */
+      /** Join a running cluster that has already added this member. The leader sends the data. */
       readonly kind: 'existing';
       readonly clusterId: ClusterId;
       readonly memberId: MemberId;
-      /** All members with their addresses, as the cluster itself told them. */
+      /** The members and their peer URLs, as reported by the cluster. */
       readonly remotes: readonly PeerAddress[];
       /** The member has run before, and other members may rely on the log that it had. */
       readonly hasLostWal?: boolean;
     };
 
-/** What a member's replica lives on: its settings, the world around it, and what is its own. */
+/** The configuration, ports and storage that a replica is built from. */
 export interface BootstrapOptions extends StateOptions {
   readonly disk: Disk;
   readonly engine: Engine;
   readonly rows: StagedRows;
-  /** How to begin; only asked where there is no log. */
+  /** Decides whether to bootstrap or join a cluster. Called only if there is no WAL. */
   readonly start: () => Promise<Start>;
-  readonly observer: { readonly wal: WalObserver };
+  readonly observer: {
+    readonly wal: WalObserver;
+    campaignRefused?(reason: string, term: number): void;
+  };
 }
 
 export interface Bootstrapped {
@@ -71,23 +74,23 @@ export interface Bootstrapped {
   readonly wal: Wal;
   readonly state: StateMachine;
   readonly snapshotIndex: Index;
-  /** False when this start made the log. */
+  /** Whether the WAL existed before this start. */
   readonly restarted: boolean;
-  /** Addresses for a joiner, until it has applied the entries that name its members. */
+  /** Peer addresses that a joining member uses until it has applied the membership entries. */
   readonly remotes: readonly PeerAddress[];
   readonly repaired: Recovered['repaired'];
-  /** Set when the other members were removed by this start. */
+  /** Set if this start applied `--force-new-cluster`. */
   readonly forced: Pick<ForcedLog, 'foundCommit' | 'discarded'> | null;
 }
 
 /** Where `snapshot restore` builds the member directory. */
 export const RESTORING_DIR = 'member.restoring';
 
-/** The folders of a member, made where they are missing. */
-export async function makeFolders(disk: Disk, config: Settings): Promise<void> {
+/** Creates the member's directories if they are missing. */
+export async function makeMemberDirs(disk: Disk, config: Settings): Promise<void> {
   const { memberDir, snapDir } = effective(config);
   const isRestoring = (await disk.list(config.dataDir)).includes(RESTORING_DIR);
-  // Safety: it would start as a new, empty member.
+  // Safety: after an unfinished restore, the member would otherwise start as a new, empty one.
   if (isRestoring && (await disk.list(snapDir)).length === 0) {
     throw new BootstrapError(
       `a snapshot restore has not finished in ${config.dataDir}; if none is running, empty that ` +
@@ -98,20 +101,19 @@ export async function makeFolders(disk: Disk, config: Settings): Promise<void> {
   await disk.syncDir(config.dataDir);
 }
 
-/** What has been read already by whoever made the folder, or took it over. */
-export interface KnownState {
-  /** Of the keys. */
+/** Data that the caller loaded while creating or converting the directory, to avoid rereading. */
+export interface PreloadedState {
   readonly index?: KeyIndex | null;
   readonly log?: RecoveredLog | null;
 }
 
 export async function bootstrap(
   options: BootstrapOptions,
-  { index = null, log: read = null }: KnownState = {},
+  { index = null, log: read = null }: PreloadedState = {},
 ): Promise<Bootstrapped> {
   const recovered = await recover(options, read);
   const start = recovered === null ? await options.start() : null;
-  const log = recovered ?? (await begin(options, must(start, 'a log or a way to start')));
+  const log = recovered ?? (await createWal(options, must(start, 'a log or a way to start')));
   try {
     return await assemble(options, log, start, index);
   } catch (error) {
@@ -134,7 +136,9 @@ async function assemble(
   if (problem !== null) throw new BootstrapError(problem);
   const { memberId, clusterId } = recovered.metadata;
   const forced =
-    start === null && config.forceNewCluster ? await goAlone(state, recovered, confState) : null;
+    start === null && config.forceNewCluster
+      ? await forceSingleMember(state, recovered, confState)
+      : null;
   if (forced !== null) await clearLostWal(options);
   const log = { ...recovered, ...forced };
   const raft = await restoreRaft(options, memberId, { ...log, confState, applied });
@@ -153,7 +157,8 @@ async function assemble(
 }
 
 export async function restoreRaft(
-  options: Pick<BootstrapOptions, 'config' | 'random' | 'disk'>,
+  options: Pick<BootstrapOptions, 'config' | 'random' | 'disk'> &
+    Partial<Pick<BootstrapOptions, 'observer'>>,
   id: MemberId,
   restored: RestoredState,
 ): Promise<Raft> {
@@ -171,14 +176,15 @@ export async function restoreRaft(
     decodeConfChange: ({ type, data }) =>
       type === 'conf-change' ? decodeConfChange(data) : decodeConfChangeV2(data),
     entryProblem,
+    onCampaignRefused: (reason, term) => options.observer?.campaignRefused?.(reason, term),
     abstains: await hasLostWal(options),
     restored,
   });
 }
 
 /**
- * Whether database and log belong together. A database that was deleted is built again from the
- * log, as long as the log still begins at its first entry.
+ * Throws unless the WAL covers the backend's applied index. An empty backend passes if `snapshot`
+ * is at index 0, because the entries then rebuild it.
  */
 export function checkPosition(
   applied: Index,
@@ -199,7 +205,7 @@ export function checkPosition(
   }
 }
 
-/** `null` when there is no log yet. */
+/** Opens the WAL and completes an interrupted snapshot install. Returns `null` without a WAL. */
 async function recover(
   options: BootstrapOptions,
   read: RecoveredLog | null,
@@ -217,17 +223,17 @@ async function recover(
   const log = await Wal.open(disk, walDir, walOptions(options), read);
   const received = receivedIndex((key) => options.rows.get(key));
   if (received !== position.index || received <= log.snapshot.index) return log;
-  await markPosition(log, position);
+  await writeSnapshotRecord(log, position);
   return { ...(await Wal.open(disk, walDir, walOptions(options))), repaired: log.repaired };
 }
 
 /**
- * Writes into the log that the database stands at `position`, and closes it. A state that was
- * received is the engine's before the log hears of it. When the last life ended in between, the log
- * lacks the mark, and what it holds may be of another history. A term may always be raised; no vote
- * was cast in it, for that would be in the log.
+ * Writes a snapshot record for `position` and closes the WAL. A received snapshot is installed in
+ * the backend before its record is written. After a crash in between, the WAL lacks the record and
+ * may hold conflicting entries. Raising the term and clearing the vote is safe, because a vote in
+ * the higher term would be in the WAL.
  */
-export async function markPosition(
+export async function writeSnapshotRecord(
   { wal, hardState }: Pick<Recovered, 'wal' | 'hardState'>,
   position: SnapshotMetadata,
 ): Promise<void> {
@@ -250,10 +256,10 @@ function walOptions(options: BootstrapOptions): WalOptions {
   return { clock, walsMax: config.maxWals, observer: observer.wal };
 }
 
-/** The log appears as a whole or not at all, so one without entries is a joiner's. */
-async function begin(options: BootstrapOptions, start: Start): Promise<Recovered> {
+/** Creates the WAL atomically, so a WAL without entries always belongs to a joining member. */
+async function createWal(options: BootstrapOptions, start: Start): Promise<Recovered> {
   const { metadata, entries, hardState } =
-    start.kind === 'new' ? foundingLog(start) : joining(start);
+    start.kind === 'new' ? bootstrapLog(start) : joiningLog(start);
   const { disk, config } = options;
   if (start.kind === 'existing' && start.hasLostWal === true) await markLostWal(options);
   const first = { entries, hardState };
@@ -268,7 +274,7 @@ async function begin(options: BootstrapOptions, start: Start): Promise<Recovered
   return { metadata, snapshot, wal, repaired: null, entries, hardState };
 }
 
-function joining({ memberId, clusterId }: Extract<Start, { readonly kind: 'existing' }>) {
+function joiningLog({ memberId, clusterId }: Extract<Start, { readonly kind: 'existing' }>) {
   const hardState: HardState = { term: 0, vote: null, commit: 0 };
   const metadata: WalMetadata = { memberId, clusterId };
   return { metadata, entries: [] as Entry[], hardState };

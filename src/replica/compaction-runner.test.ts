@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { LoneReplica } from '../../test/support/lone-replica.ts';
 import type { CompactionObserver } from './compaction-runner.ts';
 
-/** Pauses of 10 ms come after every 10 rows there. */
+/** Returns the observer's events. The test replica pauses for 10 ms after every 10 rows. */
 async function compacted(puts: number): Promise<string[]> {
   const told: string[] = [];
   const compactions: CompactionObserver = {
@@ -22,7 +22,7 @@ async function compacted(puts: number): Promise<string[]> {
   return told;
 }
 
-it('tells what a compaction did, and how long its steps took without the pauses', async () => {
+it('reports the result of a compaction, and batch durations that exclude pauses', async () => {
   expect(await compacted(25)).toEqual([
     'began 26',
     'index 0 ms',

@@ -1,4 +1,4 @@
-/** Carries out the compactions that were scheduled, one at a time, with pauses for other work. */
+/** Runs scheduled MVCC compactions one at a time, pausing between batches. */
 
 import type { Clock } from '../base/ports.ts';
 import { isDamage, pause } from '../base/ports.ts';
@@ -6,18 +6,18 @@ import type { Revision } from '../base/types.ts';
 import type { CompactionProgress, FinishedCompaction } from '../mvcc/compaction.ts';
 import type { KvStore } from '../mvcc/store.ts';
 
-/** What compactions cost and did. */
+/** Receives the timings and results of compactions. */
 export interface CompactionObserver {
   began(revision: Revision): void;
-  /** Milliseconds for which the index was trimmed. */
+  /** Reports how long the compaction of the key index took. */
   indexTrimmed(milliseconds: number): void;
-  /** Milliseconds that one step over the rows took. */
+  /** Reports how long one batch of rows took. */
   rowsSeen(milliseconds: number): void;
-  /** Milliseconds since the index was trimmed, pauses included. */
+  /** Reports the result and the time since `indexTrimmed`, including pauses. */
   finished(compaction: FinishedCompaction, milliseconds: number): void;
 }
 
-export interface CompactionRunnerOptions {
+interface CompactionRunnerOptions {
   readonly clock: Clock;
   readonly pauseMs: number;
   readonly stopping: AbortSignal;
@@ -29,7 +29,7 @@ const DAMAGE_RETRY_MS = 10_000;
 
 export class CompactionRunner {
   readonly #options: CompactionRunnerOptions;
-  #underWay: Promise<void> | null = null;
+  #running: Promise<void> | null = null;
   #stop = new AbortController();
 
   constructor(options: CompactionRunnerOptions) {
@@ -39,10 +39,10 @@ export class CompactionRunner {
     stopping.addEventListener('abort', () => this.#stop.abort(stopping.reason), { once: true });
   }
 
-  /** Begins if there is something to do and nothing under way. */
+  /** Starts the pending compaction, if there is one and none is running. */
   start(store: KvStore): void {
     const { clock, pauseMs, stopping, failed } = this.#options;
-    if (this.#underWay !== null || stopping.aborted || !store.compactionPending) return;
+    if (this.#running !== null || stopping.aborted || !store.compactionPending) return;
     this.#stop = new AbortController();
     const { signal } = this.#stop;
     const stopwatch = new Stopwatch(this.#options);
@@ -50,31 +50,31 @@ export class CompactionRunner {
       await pause(clock, pauseMs, signal);
       stopwatch.paused();
     };
-    // The engine has reported the damage. Until it is repaired, only space is lost.
+    // Retry later on corruption, which the backend has reported. The delay only costs disk space.
     const postpone = (error: unknown): Promise<void> =>
       isDamage(error) ? pause(clock, DAMAGE_RETRY_MS, signal) : Promise.reject(error);
     const running = store.runCompaction(between, signal, stopwatch).catch(postpone);
-    this.#underWay = running.then(
+    this.#running = running.then(
       () => {
-        this.#underWay = null;
-        // One that was scheduled while the last one was ending.
+        this.#running = null;
+        // Another compaction may have been scheduled while this one was finishing.
         if (!signal.aborted) this.start(store);
       },
       (error: unknown) => {
-        this.#underWay = null;
+        this.#running = null;
         failed(error);
       },
     );
   }
 
-  /** What is left is done after the next `start`. */
+  /** Interrupts the running compaction. The next `start` resumes it. */
   async stop(): Promise<void> {
     this.#stop.abort();
-    await this.#underWay;
+    await this.#running;
   }
 }
 
-/** Measures one run. */
+/** Times the phases of a compaction and reports them to the observer. */
 class Stopwatch implements CompactionProgress {
   readonly #clock: Clock;
   readonly #observer: CompactionObserver;

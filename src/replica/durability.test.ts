@@ -10,12 +10,12 @@ import { storedPosition } from './position.ts';
 
 const SMALL = {
   ...{ raftLogBytesMax: 1_000_000, raftLogBytesAloneMax: 500_000 },
-  ...{ walUnmarkedBytesMax: 2_000_000, walUnmarkedBytesAloneMax: 1_000_000 },
+  ...{ walBytesPerSnapshotMax: 2_000_000, walBytesPerSnapshotAloneMax: 1_000_000 },
   stepKeysMax: 20,
 };
 Object.assign(limits, SMALL);
 
-it('installs a state while rows are flushed, and starts on it again', async () => {
+it('installs a snapshot received during a flush, and recovers it after a restart', async () => {
   const leader = await startLeader();
   const first = await stateOf(leader);
   const { index, term } = first.message.snapshot.metadata;
@@ -73,7 +73,7 @@ it('installs a state while rows are flushed, and starts on it again', async () =
   await leader.close();
 });
 
-it('does not answer a request for a flush with one that began before it', async () => {
+it('does not resolve flush() with a flush that was already running', async () => {
   const lone = await LoneReplica.start();
   const gate = new Gate();
   const write = lone.engine.write.bind(lone.engine);
@@ -92,7 +92,7 @@ it('does not answer a request for a flush with one that began before it', async 
   await lone.close();
 });
 
-it('ends a member at rest whose log could not write ahead', async () => {
+it('stops an idle member when WAL preallocation fails', async () => {
   const lone = await LoneReplica.start();
   let hasFailed = false;
   lone.disk.setFault((operation) => {
@@ -100,7 +100,7 @@ it('ends a member at rest whose log could not write ahead', async () => {
     hasFailed = true;
     throw new Error('EIO');
   });
-  // Until the log wants more room, which comes while nobody appends.
+  // Write until the WAL preallocates, which happens between appends.
   const value = 'v'.repeat(limits.walLoopSyncBytesMax / 2);
   for (let bytes = 0; !hasFailed && bytes < limits.walReserveBytes; bytes += value.length) {
     await lone.whileRunning(lone.put('key', value));
@@ -109,7 +109,7 @@ it('ends a member at rest whose log could not write ahead', async () => {
   expect(lone.fatal.map(String)).toEqual(['Error: EIO']);
 });
 
-it('flushes between two long entries, though no turn ends there', async () => {
+it('flushes between two long entries in the middle of a turn', async () => {
   const story: string[] = [];
   const observer = {
     entryApplied: ({ kind }: { readonly kind: string }) => story.push(kind),
@@ -131,9 +131,9 @@ it('flushes between two long entries, though no turn ends there', async () => {
   await lone.close();
 });
 
-it('writes a copy of the index with pauses', async () => {
+it('paces the writes of a key index checkpoint', async () => {
   const flushed: number[] = [];
-  const checkpointSizes = { rowsMin: 100, pieceBytes: 200 };
+  const checkpointSizes = { rowsMin: 100, chunkBytes: 200 };
   const observer = { rowsFlushed: () => flushed.push(lone.clock.monotonic()) };
   const lone: LoneReplica = await LoneReplica.start({ observer, checkpointSizes });
   const puts = Array.from({ length: 500 }, (_, i) => lone.put(`key${i}`));
@@ -147,8 +147,8 @@ it('writes a copy of the index with pauses', async () => {
   await lone.close();
 });
 
-describe('the log', () => {
-  /** What a member keeps of its log after so many puts. */
+describe('log compaction', () => {
+  /** Measures the in-memory log after `puts` writes, and the entries that a restart reads. */
   async function kept(puts: number, valueBytes: number, start = LoneReplica.start) {
     const lone = await start({ settings: { snapshotCatchupEntries: 50 } });
     const value = 'v'.repeat(valueBytes);
@@ -162,29 +162,29 @@ describe('the log', () => {
     return { entries: applied - raft.firstIndex + 1, bytes: raft.logBytes, applied, read };
   }
 
-  it('keeps as many entries in memory as slow followers are promised, and some more', async () => {
+  it('keeps the catch-up entries for slow followers, plus at most one batch', async () => {
     const { entries, applied, read } = await kept(400, 1);
     expect(entries).toBeGreaterThanOrEqual(50);
     expect(entries).toBeLessThanOrEqual(50 + limits.raftLogStepEntries);
-    // No mark was due.
+    // No snapshot record was due.
     expect(read).toBeGreaterThanOrEqual(applied);
   });
 
-  it('is truncated as often as a small --snapshot-count asks', async () => {
+  it('runs more often with a small --snapshot-count', async () => {
     const settings = { snapshotCount: 10, snapshotCatchupEntries: 10 };
     const { entries } = await kept(40, 1, () => LoneReplica.start({ settings }));
     expect(entries).toBeGreaterThanOrEqual(10);
     expect(entries).toBeLessThanOrEqual(20);
   });
 
-  it('keeps few that are large where nobody lags, and a start reads few', async () => {
+  it('bounds the log and WAL replay by bytes on a single member', async () => {
     const { entries, bytes, read } = await kept(40, 100_000);
     expect(bytes).toBeLessThanOrEqual(SMALL.raftLogBytesAloneMax);
     expect(entries).toBe(4);
     expect(read).toBeLessThan(13);
   });
 
-  it('keeps fewer when they are large, and is marked so that a start reads fewer', async () => {
+  it('bounds the log and WAL replay by larger byte limits in a cluster', async () => {
     const { entries, bytes, read } = await kept(40, 100_000, startLeader);
     expect(bytes).toBeLessThanOrEqual(SMALL.raftLogBytesMax);
     expect(entries).toBe(9);

@@ -1,19 +1,17 @@
 /**
- * The one way to the disk. The log and the state behind it each do one thing at a time:
+ * Orders the replica's writes to the WAL and the backend. Each runs one operation at a time.
  *
- *   log:    idle → append → idle
- *   state:  idle → flush → mark → release → idle
- *           idle → install → idle
+ * Clients wait for WAL appends, so an append waits only for another WAL write. The backend goes
+ * through these stages concurrently:
+ * - flush: writes the staged rows and the applied index in one synced batch.
+ * - mark: after a flush, writes a WAL snapshot record, from which the next start replays. This
+ *   happens every --snapshot-count entries, or when the WAL has grown too much.
+ * - release: releases the WAL segments before that record.
+ * - install: replaces the state with a received snapshot, and writes its snapshot record.
  *
- * Clients wait for appends, so an append waits for nothing but another write of the log. Meanwhile
- * rows are flushed to the engine, in one synced batch with the position up to which entries are
- * applied. Every --snapshot-count entries, or when it has grown long, the log then gets a mark of
- * that position, from which the next start reads it, and lets go of what lies before. An install
- * puts another member's state in the place of this one's, and a mark of it in the log.
- *
- * Invariants: only what is durable in the log is flushed; marks ascend and never pass what the
- * engine holds; nothing is flushed, marked or appended during an install; only what a mark covers
- * is released. After a failure nothing is begun any more, and the owner ends the member.
+ * Invariants: only entries that are durable in the WAL are flushed. Snapshot records ascend and
+ * never pass the backend. No other write runs during an install. Only segments covered by a
+ * snapshot record are released. After a failure no stage starts, and the owner stops the member.
  */
 
 import { assert } from '../base/assert.ts';
@@ -34,23 +32,23 @@ export interface DurabilityObserver {
   snapshotSaved(index: Index): void;
 }
 
-/** A state that was received, checked and loaded, but is not this member's yet. */
-export interface IncomingState {
+/** A snapshot that is received, validated and loaded, but not installed yet. */
+export interface ReceivedSnapshot {
   readonly state: StateMachine;
-  /** Its rows, which are not the engine's yet. */
+  /** The snapshot's rows, which replace the backend's on `commit`. */
   readonly replacement: Replacement;
 }
 
-export interface DurabilityOptions {
+interface DurabilityOptions {
   readonly clock: Pick<Clock, 'monotonic' | 'defer'>;
-  readonly raft: Pick<Raft, 'durableIndex' | 'isAlone'>;
+  readonly raft: Pick<Raft, 'durableIndex' | 'isSingleMember'>;
   readonly wal: Wal;
   readonly state: StateMachine;
-  /** Of the newest mark in the log. */
+  /** Index of the latest snapshot record in the WAL. */
   readonly snapshotIndex: Index;
   readonly snapshotEntries: number;
   readonly observer: DurabilityObserver;
-  /** Changes rows beside the applying of entries, and must not while they are replaced. */
+  /** Compaction deletes rows in the background, so an install must stop it first. */
   readonly compaction: Pick<CompactionRunner, 'stop'>;
   readonly failed: (error: unknown) => void;
   readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
@@ -58,7 +56,7 @@ export interface DurabilityOptions {
 
 interface Install {
   readonly persist: Persist;
-  readonly incoming: IncomingState;
+  readonly incoming: ReceivedSnapshot;
   readonly resolve: () => void;
 }
 
@@ -67,21 +65,21 @@ export class Durability {
   #state: StateMachine;
   #isReplaced = new AbortController();
   #stage: 'idle' | 'flush' | 'mark' | 'release' | 'install' = 'idle';
-  /** The stages under way, up to the next 'idle'. */
+  /** Settles when the running stages have finished or failed. */
   #stages: Promise<void> | null = null;
-  /** The last write of the log that was asked for, until it is done. */
+  /** The last queued WAL write, or `null` if none is pending. */
   #write: Promise<void> | null = null;
-  /** Who waits for a flush; the one under way is for the first of them. */
-  #asked: {
-    readonly marks: boolean;
+  /** Callers waiting for a flush. A running flush serves only those queued before it began. */
+  #flushWaiters: {
+    readonly withSnapshotRecord: boolean;
     readonly resolve: () => void;
     readonly reject: (error: unknown) => void;
   }[] = [];
-  /** What waits for 'idle', and is then installed. */
+  /** The snapshot install that is running, or waiting for the 'idle' stage. */
   #install: Install | null = null;
   #flushedIndex: Index;
   #flushedMs: number;
-  #markedIndex: Index;
+  #snapshotRecordIndex: Index;
   #isAbandoned = false;
   #isStagingDue = false;
 
@@ -91,31 +89,31 @@ export class Durability {
     this.#state.v2?.backlog.allow();
     this.#flushedIndex = options.state.appliedIndex;
     this.#flushedMs = options.clock.monotonic();
-    this.#markedIndex = options.snapshotIndex;
-    // A state that another program has written has no digest yet.
+    this.#snapshotRecordIndex = options.snapshotIndex;
+    // Record the digest now, because a backend that another program wrote has none yet.
     const digest = digestRow(options.state);
     if (digest !== null) options.recordDigest?.(digest.value);
   }
 
-  /** This member's state: the one pointer to it, which an install swaps. */
+  /** The current state machine. Installing a snapshot replaces it. */
   get state(): StateMachine {
     return this.#state;
   }
 
-  /** Aborted when another state takes the place of the present one. */
+  /** Aborted when a snapshot replaces the current state machine. */
   get replaced(): AbortSignal {
     return this.#isReplaced.signal;
   }
 
-  /** Null: it is durable already. Throws, or rejects, when the disk fails. */
+  /** Appends to the WAL. Returns `null` if already done. Throws or rejects on a disk error. */
   append(persist: Persist): Promise<void> | null {
     assert(persist.snapshot === null, 'a state is not appended but installed');
     assert(this.#install === null, 'nothing is appended during an install');
-    return this.#inLog(() => this.#options.wal.append(persist));
+    return this.#enqueueWalWrite(() => this.#options.wal.append(persist));
   }
 
-  /** Puts a received state, and what Raft has to say with it, in the place of state and log. */
-  install(persist: Persist, incoming: IncomingState): Promise<void> {
+  /** Replaces the state machine with a received snapshot, then writes `persist` to the WAL. */
+  install(persist: Persist, incoming: ReceivedSnapshot): Promise<void> {
     assert(this.#install === null, 'one state is installed at a time');
     return new Promise((resolve) => {
       this.#install = { persist, incoming, resolve };
@@ -124,39 +122,39 @@ export class Durability {
   }
 
   /**
-   * Makes everything applied so far durable in the engine, and with `marks` writes a snapshot
+   * Makes everything applied so far durable in the engine, and with `withSnapshotRecord` writes a snapshot
    * record to the WAL. Rejects when the member fails.
    */
-  flush(marks = false): Promise<void> {
+  flush(withSnapshotRecord = false): Promise<void> {
     if (this.#isAbandoned) return Promise.reject(errors.stopped);
     return new Promise((resolve, reject) => {
-      this.#asked.push({ marks, resolve, reject });
+      this.#flushWaiters.push({ withSnapshotRecord, resolve, reject });
       this.advance();
     });
   }
 
   /**
-   * Begins what is due. Called after each turn, and whenever something has come to its end. What
-   * begins here takes or replaces the state as it is: it has to stand between two entries.
+   * Starts an install or a flush if one is due. Called after each turn and when the stages finish.
+   * Both need a consistent state, so neither starts while an entry is partly applied.
    */
   advance(): void {
     const { wal, failed } = this.#options;
-    // The log also writes ahead of its appends, and may fail while nobody appends.
+    // The WAL preallocates in the background, so it can fail between appends.
     if (wal.failure !== null) failed(wal.failure);
     if (this.#state.v2?.backlog.isEmpty === false) return this.#stageSoon(this.#state.v2.backlog);
     if (this.#stage !== 'idle' || this.#isAbandoned) return;
     if (this.#state.isApplying) return;
-    if (this.#install !== null) this.#begin(this.#replace(this.#install));
+    if (this.#install !== null) this.#begin(this.#installSnapshot(this.#install));
     else if (this.#isFlushDue()) this.#begin(this.#checkpoint());
   }
 
-  /** Nothing is begun any more. */
+  /** Prevents further flushes and installs, and rejects the callers waiting for a flush. */
   abandon(): void {
     this.#isAbandoned = true;
-    for (const { reject } of this.#asked.splice(0)) reject(errors.stopped);
+    for (const { reject } of this.#flushWaiters.splice(0)) reject(errors.stopped);
   }
 
-  /** Everything applied is durable, unless the member has failed, and nothing is under way. */
+  /** Flushes the applied state unless the member has failed, and waits for writes in flight. */
   async close(): Promise<void> {
     try {
       if (!this.#isAbandoned) await this.flush();
@@ -196,23 +194,25 @@ export class Durability {
 
   #isFlushDue(): boolean {
     const { rows, appliedIndex, store } = this.#state;
-    if (this.#asked.length > 0) return true;
+    if (this.#flushWaiters.length > 0) return true;
     const pastMs = this.#options.clock.monotonic() - this.#flushedMs;
     if (store.isCheckpointDue && pastMs >= limits.checkpointIntervalMs) return true;
     if (rows.stagedRows === 0 && appliedIndex === this.#flushedIndex) return false;
     return (
-      this.#isMarkDue(appliedIndex) ||
+      this.#isSnapshotRecordDue(appliedIndex) ||
       rows.stagedRows >= limits.stagedRowsFlush ||
       rows.stagedBytes >= limits.stagedBytesFlush ||
       pastMs >= limits.flushIntervalMs
     );
   }
 
-  /** Whether a start would have too much of the log to read behind its last mark. */
-  #isMarkDue(index: Index): boolean {
+  /** Whether enough entries or bytes follow the last WAL snapshot record to write a new one. */
+  #isSnapshotRecordDue(index: Index): boolean {
     const { raft, wal, snapshotEntries } = this.#options;
-    const bytesMax = raft.isAlone ? limits.walUnmarkedBytesAloneMax : limits.walUnmarkedBytesMax;
-    return index - this.#markedIndex > snapshotEntries || wal.unmarkedBytes > bytesMax;
+    const bytesMax = raft.isSingleMember
+      ? limits.walBytesPerSnapshotAloneMax
+      : limits.walBytesPerSnapshotMax;
+    return index - this.#snapshotRecordIndex > snapshotEntries || wal.bytesSinceSnapshot > bytesMax;
   }
 
   async #checkpoint(): Promise<void> {
@@ -220,31 +220,33 @@ export class Durability {
     this.#stage = 'flush';
     const { position, rows, store } = this.#state;
     assert(position.index <= raft.durableIndex, 'what is applied is durable in the log');
-    const asked = this.#asked.length;
+    const waiterCount = this.#flushWaiters.length;
     this.#flushedMs = clock.monotonic();
     const digest = digestRow(this.#state);
     await rows.flush(positionRows(position), store.checkpointRows().concat(digest ?? []));
     if (digest !== null) this.#options.recordDigest?.(digest.value);
     this.#flushedIndex = position.index;
     observer.rowsFlushed((clock.monotonic() - this.#flushedMs) / 1000);
-    const mustMark = this.#asked.slice(0, asked).some(({ marks }) => marks);
-    const answer = (): void => {
-      for (const { resolve } of this.#asked.splice(0, asked)) resolve();
+    const needsSnapshotRecord = this.#flushWaiters
+      .slice(0, waiterCount)
+      .some(({ withSnapshotRecord }) => withSnapshotRecord);
+    const resolveWaiters = (): void => {
+      for (const { resolve } of this.#flushWaiters.splice(0, waiterCount)) resolve();
     };
-    if (!mustMark) answer();
-    if (!mustMark && !this.#isMarkDue(position.index)) return;
+    if (!needsSnapshotRecord) resolveWaiters();
+    if (!needsSnapshotRecord && !this.#isSnapshotRecordDue(position.index)) return;
 
     this.#stage = 'mark';
-    await this.#inLog(() => wal.saveSnapshot(position));
-    this.#markedIndex = position.index;
-    if (mustMark) answer();
+    await this.#enqueueWalWrite(() => wal.saveSnapshot(position));
+    this.#snapshotRecordIndex = position.index;
+    if (needsSnapshotRecord) resolveWaiters();
 
     this.#stage = 'release';
     await wal.release(position.index);
     observer.snapshotSaved(position.index);
   }
 
-  async #replace({ persist, incoming, resolve }: Install): Promise<void> {
+  async #installSnapshot({ persist, incoming, resolve }: Install): Promise<void> {
     const { wal, compaction } = this.#options;
     const { state, replacement } = incoming;
     const { position } = state;
@@ -259,20 +261,20 @@ export class Durability {
       this.#isReplaced.abort();
       this.#isReplaced = new AbortController();
     });
-    // From here on the log can only be read from this mark.
+    // The snapshot replaces the log, so recovery must start from this record.
     await wal.saveSnapshot(position, persist.hardState);
     await wal.append(persist);
     await wal.release(position.index);
-    // It has been told to stop.
+    // Wait for hashes of the old store, which the install has already cancelled.
     await former.store.whenHashed();
     this.#flushedIndex = position.index;
-    this.#markedIndex = position.index;
+    this.#snapshotRecordIndex = position.index;
     this.#install = null;
     resolve();
   }
 
-  /** One write of the log at a time, in the order of asking. */
-  #inLog(write: () => Promise<void> | null): Promise<void> | null {
+  /** Serializes WAL writes in call order. */
+  #enqueueWalWrite(write: () => Promise<void> | null): Promise<void> | null {
     const pending = this.#write === null ? write() : this.#write.then(() => write() ?? undefined);
     this.#write = pending;
     const done = (): void => {

@@ -1,4 +1,4 @@
-// Entries in each of their forms, and what another member's must be for this one to take them.
+// The encodings of log entries, and the validation of entries from peers.
 
 import { readFileSync } from 'node:fs';
 import { beforeEach, describe, expect, it } from 'vitest';
@@ -45,12 +45,12 @@ function change(context: string): Uint8Array {
   return encodeConfChange(made);
 }
 
-describe('taken', () => {
+describe('entry validation accepts', () => {
   it.each([
-    ['the entry that opens a term', 'normal', new Uint8Array(0)],
+    ['an empty entry', 'normal', new Uint8Array(0)],
     ['a request', 'normal', clusterVersion('3.6.0')],
-    ['a request of the older form', 'normal', encodeV2ClusterVersion(1n, '3.4.0')],
-    ['a change of members', 'conf-change', change('{"id":7,"peerURLs":["http://a:1"]}')],
+    ['a v2 request', 'normal', encodeV2ClusterVersion(1n, '3.4.0')],
+    ['a conf change', 'conf-change', change('{"id":7,"peerURLs":["http://a:1"]}')],
     ['the change that leaves a joint configuration', 'conf-change-v2', new Uint8Array(0)],
     [
       'several changes',
@@ -62,19 +62,19 @@ describe('taken', () => {
   });
 });
 
-describe('not taken', () => {
+describe('entry validation rejects', () => {
   it.each([
-    ['bytes that are no message', 'normal', Buffer.from('ffffff', 'hex')],
+    ['malformed protobuf', 'normal', Buffer.from('ffffff', 'hex')],
     ['a message without a request', 'normal', Buffer.from('a2060208 01'.replace(' ', ''), 'hex')],
-    ['a cluster version beyond this program', 'normal', clusterVersion('9.9.0')],
-    ['a cluster version that is none', 'normal', clusterVersion('nonsense')],
-    ['the same in the older form', 'normal', encodeV2ClusterVersion(1n, '9.9.0')],
-    ['a change that is no message', 'conf-change', Buffer.from('0a', 'hex')],
+    ['an unsupported cluster version', 'normal', clusterVersion('9.9.0')],
+    ['a malformed cluster version', 'normal', clusterVersion('nonsense')],
+    ['an unsupported v2 cluster version', 'normal', encodeV2ClusterVersion(1n, '9.9.0')],
+    ['a malformed conf change', 'conf-change', Buffer.from('0a', 'hex')],
     ['a change of an unknown kind', 'conf-change', Buffer.from('1009', 'hex')],
     ['a change whose member is not JSON', 'conf-change', change('{')],
-    ['a change whose member is nothing', 'conf-change', change('null')],
+    ['a change whose member is null', 'conf-change', change('null')],
     [
-      'several changes that name no members',
+      'a joint change without members',
       'conf-change-v2',
       encodeConfChangeV2({
         transition: 'auto',
@@ -107,7 +107,7 @@ describe('a v2 request', () => {
     expect(hex(encodeV2ClusterVersion(request.id, '3.4.0'))).toBe(VERSION);
   });
 
-  it('says the name and the client URLs of a member', () => {
+  it('encodes the name and client URLs of a member', () => {
     const data = encodeV2Attributes(7n, { memberId: SELF, memberAttributes });
     const path = '/0/members/76289e71d0434b15/attributes';
     const value = '{"name":"m1","clientURLs":["http://127.0.0.1:21491"]}';
@@ -139,8 +139,8 @@ describe('a v2 request', () => {
   });
 });
 
-describe('telling the forms apart', () => {
-  it('takes every method of the v2 store, behind an id of any length', () => {
+describe('isV2Request', () => {
+  it('detects every v2 method after an ID of any length', () => {
     for (const id of ['00', '07', 'ffffffffffffffffff01']) {
       for (const method of ['PUT', 'POST', 'DELETE', 'QGET', 'SYNC']) {
         const length = method.length.toString(16).padStart(2, '0');
@@ -149,7 +149,7 @@ describe('telling the forms apart', () => {
     }
   });
 
-  it('takes no request of today for one, whatever its id', () => {
+  it('is false for v3 requests with any ID', () => {
     const put = {
       case: 'put',
       value: {
@@ -168,13 +168,13 @@ describe('telling the forms apart', () => {
     expect(isV2Request(bytes('22 0a 0a03666f6f'.replaceAll(' ', '')))).toBe(false);
     expect(isV2Request(bytes(''))).toBe(false);
     expect(isV2Request(bytes('08'))).toBe(false);
-    // The second field as a nested message: an id, then whatever.
+    // Field 2 is a nested message here, not a method name.
     expect(isV2Request(bytes('080112030801ff'))).toBe(false);
   });
 });
 
-describe('the log of a member of 3.4.23', () => {
-  it('holds both requests, and encoding makes the same bytes', () => {
+describe('the WAL of etcd 3.4.23', () => {
+  it('has v2 attribute and version requests that round-trip byte for byte', () => {
     const path = 'test/fixtures/wal/single/0000000000000000-0000000000000000.wal';
     const entries = walEntries(readFileSync(path));
     const old = entries.filter(({ data }) => isV2Request(data));
@@ -223,7 +223,7 @@ beforeEach(async () => {
 });
 
 describe('a joint change', () => {
-  it('keeps ids exact, its own too', () => {
+  it('preserves 64-bit member and request IDs', () => {
     const requestId = (1n << 64n) - 1n;
     const change = read(encodeJointChange(requestId, [remove(OLD), add(NEW, 'http://b:1')]));
     expect(change.requestId).toBe(requestId);
@@ -247,14 +247,14 @@ describe('a joint change', () => {
     expect(members.validateAll([])).toBeNull();
   });
 
-  it('is judged as a whole: an address may pass from one member to another', () => {
+  it('is validated in order, so the peer URL of a removed member can be reused', () => {
     const { changes } = read(encodeJointChange(1n, [remove(OLD), add(NEW, 'http://a:1')]));
     expect(members.validateAll(changes)).toBeNull();
     expect(members.validateAll([...changes].reverse())).toBe(errors.peerUrlExist);
     expect(members.list().map((each) => each.id)).toEqual([OLD]);
   });
 
-  it('counts learners over all of its changes', () => {
+  it('enforces the learner limit across its changes', () => {
     const learner = (of: bigint, url: string): MemberChange => ({
       type: 'add-learner-node',
       nodeId: id(of),
@@ -270,7 +270,7 @@ describe('a joint change', () => {
     expect(members.get(id(7n))).toMatchObject({ isLearner: false, peerUrls: ['http://c:1'] });
   });
 
-  it('refuses what was removed, before or within it', () => {
+  it('rejects adding a member that it has just removed', () => {
     const { changes } = read(encodeJointChange(1n, [remove(OLD), add(OLD, 'http://b:1')]));
     expect(members.validateAll(changes)).toBe(errors.memberNotFound);
   });

@@ -1,10 +1,11 @@
 /**
- * What stands in an entry of the log: a command and what applying it yields, the older form of
- * commands, several membership changes at once, and whether this member could apply an entry.
+ * The payloads of log entries: commands and their result types, quota costs, the v2 encoding of
+ * cluster commands, joint membership changes, and validation of received entries.
  *
- * It says nothing about what an entry will do: that depends on the state it meets.
+ * Nothing here depends on the state. `state-machine.ts` applies the entries.
  */
 
+import { ANONYMOUS_IDENTITY, type Identity } from '../auth/identity.ts';
 import { must } from '../base/assert.ts';
 import type { EtcdError } from '../base/errors.ts';
 import { EMPTY_BYTES, hexId, type LeaseId, type MemberId, type Revision } from '../base/types.ts';
@@ -35,8 +36,8 @@ import { goJson, type Member, memberJson, memberOf } from './members.ts';
 import type { V2Outcome } from './v2-port.ts';
 
 /**
- * What applying a command yields for the member that proposed it: the answer without its header,
- * which the service adds, or an error from the catalogue.
+ * The result of an applied put. Like the other outcomes, it is the response without the header,
+ * which the service on the proposing member adds.
  */
 export interface PutOutcome {
   readonly revision: Revision;
@@ -55,17 +56,17 @@ export interface TxnOutcome {
   readonly responses: readonly ResponseOp[];
 }
 
-export interface CompactOutcome {
+interface CompactOutcome {
   readonly revision: Revision;
 }
 
 export interface LeaseRevokeOutcome {
-  /** That in which its keys were deleted. */
+  /** The store's revision after the lease's keys were deleted. */
   readonly revision: Revision;
 }
 
-export interface LeaseGrantOutcome {
-  /** The store's when the lease was granted. */
+interface LeaseGrantOutcome {
+  /** The store's revision when the lease was granted. */
   readonly revision: Revision;
   readonly id: LeaseId;
   readonly ttlSeconds: number;
@@ -75,12 +76,12 @@ export interface AlarmOutcome {
   readonly alarms: readonly AlarmMember[];
 }
 
-export interface AuthStatusOutcome {
+interface AuthStatusOutcome {
   readonly enabled: boolean;
   readonly revision: number;
 }
 
-export interface NamesOutcome {
+interface NamesOutcome {
   readonly names: readonly string[];
 }
 
@@ -104,7 +105,7 @@ export interface AuthOutcomes {
   readonly authRoleList: NamesOutcome;
 }
 
-/** Request kinds of the log and what applying them answers. */
+/** Maps each kind of proposal to the result of applying it. */
 export interface Outcomes extends AuthOutcomes {
   readonly put: PutOutcome;
   readonly deleteRange: DeleteRangeOutcome;
@@ -122,15 +123,15 @@ export interface Outcomes extends AuthOutcomes {
 export type Command = NonNullable<InternalRaftRequest['request']>;
 export type CommandOf<C extends Command['case']> = Extract<Command, { readonly case: C }>['value'];
 export type ProposalKind = keyof Outcomes;
-export type Outcome = Outcomes[ProposalKind];
+type Outcome = Outcomes[ProposalKind];
 export type Result = Outcome | V2Outcome | EtcdError;
 
-/** etcd: bytes allowed for the metadata of one pair. */
+/** etcd's quota estimate for the metadata of one key-value pair. */
 const PAIR_OVERHEAD_BYTES = 256;
-/** etcd: bytes allowed for one lease. */
+/** etcd's quota estimate for one lease. */
 const LEASE_BYTES = 64;
 
-/** What a request may add to the database, in bytes, as etcd's quota counts it. */
+/** The bytes that a put may add to the backend, as etcd's quota estimates them. */
 export function putCost(request: PutRequest): number {
   return PAIR_OVERHEAD_BYTES + request.key.length + request.value.length;
 }
@@ -139,7 +140,7 @@ export function leaseGrantCost(_request: LeaseGrantRequest): number {
   return LEASE_BYTES;
 }
 
-/** The dearer of the two branches, nested transactions included. */
+/** The quota cost of the more expensive branch, including nested transactions. */
 export function txnCost(request: TxnRequest): number {
   return Math.max(opsCost(request.success), opsCost(request.failure));
 }
@@ -154,12 +155,12 @@ function opsCost(ops: readonly RequestOp[]): number {
 }
 
 /**
- * Whether this member could apply an entry, told before the entry enters its log; `null`: it could.
- * An entry that cannot be understood ends the member when it is applied, since skipping it would
- * let its state drift away from the others'; so it is not taken from others in the first place.
+ * Returns why this member could not apply the entry, or `null` if it could. Applying such an entry
+ * stops the member, because skipping it would make the state diverge. Entries from peers are
+ * therefore checked before they enter the log.
  */
 export function entryProblem({ type, data }: Entry): string | null {
-  // A leader opens its term with an empty one.
+  // An empty entry is a no-op, such as the first entry of a new leader.
   if (type === 'normal' && data.length === 0) return null;
   try {
     switch (type) {
@@ -173,9 +174,30 @@ export function entryProblem({ type, data }: Entry): string | null {
         return null;
     }
   } catch (error) {
-    // Whatever reading it throws, applying it would throw too.
+    // Applying the entry would throw the same decoding error.
     return `an entry cannot be read: ${error instanceof Error ? error.message : error}`;
   }
+}
+
+/** The content of a normal entry: a command and its caller, or a request to the v2 store. */
+export function decodeCommand(data: Uint8Array): {
+  readonly command: Command | null;
+  readonly who: Identity;
+  readonly v2: V2Request | null;
+} {
+  if (isV2Request(data)) {
+    const request = decodeV2Request(data);
+    const command = commandOf(request);
+    return { command, who: ANONYMOUS_IDENTITY, v2: command === null ? request : null };
+  }
+  const { header, request: command } = decode(decodeInternalRaftRequest, data);
+  const who =
+    header === null ? ANONYMOUS_IDENTITY : { user: header.username, revision: header.authRevision };
+  return { command, who, v2: null };
+}
+
+export function storesV2Data({ method }: V2Request): boolean {
+  return method === 'PUT' || method === 'POST';
 }
 
 function commandProblem(data: Uint8Array): string | null {
@@ -222,7 +244,7 @@ export function commandOf({
   };
 }
 
-/** Go matches keys without regard to case. */
+/** Parses member attributes. JSON keys are matched case-insensitively, as in Go. */
 function attributesOf(json: string): { name: string; clientUrls: string[] } {
   const attributes = { name: '', clientUrls: [] as string[] };
   const parsed: unknown = parseJson(json);
@@ -246,7 +268,7 @@ function parseJson(json: string): unknown {
   }
 }
 
-/** A member's own name and client URLs, as leaders and members up to 3.5 say it. */
+/** Encodes a member's name and client URLs as the v2 request that etcd up to 3.5 uses. */
 export function encodeV2Attributes(
   id: bigint,
   { memberId, memberAttributes }: CommandOf<'clusterMemberAttrSet'>,
@@ -266,29 +288,29 @@ function encodePut(id: bigint, path: string, value: string): Uint8Array {
   return encodeV2Request({ ...EMPTY_V2_REQUEST, id, method: 'PUT', path, value }, 'bare');
 }
 
-/** One of several in one step; `member: null` removes. */
+/** One part of a joint membership change. `member` is `null` for a removal. */
 export interface MemberChange {
   readonly type: Exclude<ConfChange['type'], 'update-node'>;
   readonly nodeId: MemberId;
   readonly member: Member | null;
-  /** A learner that is there becomes a voter. */
+  /** Promotes an existing learner to a voter. */
   readonly promote?: boolean;
   readonly learnersMax?: number | undefined;
 }
 
-export interface JointChange {
+interface JointChange {
   readonly requestId: bigint | null;
   readonly changes: readonly ConfChange[];
 }
 
 /**
- * The data of the entry that makes `changes` at once (joint consensus). Only this implementation's
- * members may meet it: etcd's end themselves.
+ * Encodes an entry that makes all `changes` atomically (joint consensus). Every member must be an
+ * etcd-node, because Go's etcd exits on such an entry.
  *
- * The entry is etcd's `ConfChangeV2`. It has no room for a request id nor for one context per
- * change, so its own context holds both, as JSON: `{"requestId":"<decimal>","members":[…]}`, where
- * `members` names, change by change, the member as etcd's JSON, or null for a removal. An entry
- * without changes leaves the joint configuration and carries nothing.
+ * The entry is a `ConfChangeV2`, which has no request ID and no context per change. Its own context
+ * therefore holds both as JSON: `{"requestId":"<decimal>","members":[…]}`. For each change,
+ * `members` has the member in etcd's JSON format, or null for a removal. The entry that leaves the
+ * joint configuration has no changes and no context.
  */
 export function encodeJointChange(
   requestId: bigint,
@@ -305,14 +327,14 @@ export function encodeJointChange(
   });
 }
 
-/** The changes one by one, each with the context that it would have in an entry of its own. */
+/** Splits a joint change into single `ConfChange`s, each with its own member context. */
 export function jointChangeOf({ changes, context }: ConfChangeV2): JointChange {
   if (changes.length === 0) return { requestId: null, changes: [] };
   const parsed = JSON.parse(Buffer.from(context).toString('utf8')) as {
     requestId: string;
     members: readonly (object | null)[];
   };
-  // The ids in `members` are rounded here; they count for nothing beside `nodeId`.
+  // `JSON.parse` rounds the 64-bit IDs in `members`. That is harmless, as only `nodeId` is used.
   const contextOf = (member: object | null): Uint8Array =>
     member === null ? EMPTY_BYTES : Buffer.from(JSON.stringify(member));
   return {

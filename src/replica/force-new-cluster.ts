@@ -10,41 +10,40 @@ import { BootstrapError } from './bootstrap-error.ts';
 import { memberJson } from './members.ts';
 import type { StateMachine } from './state-machine.ts';
 
-/** etcd: where a member listens that its own database does not know. */
+/** As in etcd, the peer URL given to this member if it is missing from its own configuration. */
 const DEFAULT_PEER_URL = 'http://localhost:2380';
 
 export interface ForcedLog {
-  /** What was committed, then `added`. */
+  /** The committed entries, followed by `added`. */
   readonly entries: Entry[];
-  /** To be appended to the log, with `hardState`. */
+  /** The new conf changes, which the caller appends to the WAL with `hardState`. */
   readonly added: readonly Entry[];
   readonly hardState: HardState;
-  /** The commit index of the log as it was found. */
+  /** The WAL's commit index before the rewrite. */
   readonly foundCommit: Index;
   readonly discarded: number;
 }
 
 /**
- * A member that goes on alone (`--force-new-cluster`): for when the others are lost for good. What
- * was not committed is dropped, and committed membership entries remove everybody else, so the
- * ordinary apply makes the member table and Raft's configuration agree with that. `confState` is
- * the configuration as of `applied`, which the database says.
+ * Computes the log for `--force-new-cluster`, used when the other members are permanently lost. It
+ * drops uncommitted entries and adds committed conf changes that remove all other members. Applying
+ * them updates the member table and Raft as usual. `confState` is the configuration at `applied`.
  *
- * Invariants: the ids of member and cluster stay; this member is a voter before others are removed,
- * since a configuration without voters does not exist; nothing acknowledged is lost that reached
- * this member's log as committed, or its database.
+ * Invariants: the member and cluster IDs are kept. This member becomes a voter before the others
+ * are removed, because a configuration needs a voter. Every entry is kept that the local WAL
+ * records as committed or the backend has applied.
  */
-export function forceAlone(
+export function forcedLogOf(
   log: Pick<Recovered, 'metadata' | 'entries' | 'hardState'>,
   applied: Index,
   confState: ConfState,
 ): ForcedLog {
   const { hardState } = log;
-  // etcd: a commit index is written lazily, so the database can know of more.
+  // As in etcd, the commit index is written lazily, so the applied index may be ahead of it.
   const commit = Math.max(hardState.commit, applied);
   const kept = log.entries.filter(({ index }) => index <= commit);
-  const config = kept.filter(({ index }) => index > applied).reduce(changed, confState);
-  const added = aloneFrom(config, log.metadata.memberId).map(
+  const config = kept.filter(({ index }) => index > applied).reduce(confStateAfter, confState);
+  const added = singleMemberChanges(config, log.metadata.memberId).map(
     ({ type, data }, position): Entry => ({
       type,
       term: hardState.term,
@@ -62,10 +61,10 @@ export function forceAlone(
 }
 
 /**
- * A change that apply will refuse is counted here as made. That does no harm: to remove a member
- * that was never added is refused in turn.
+ * Returns the configuration after `entry`, even if the member table will reject the change at
+ * apply. A rejected addition is harmless, because the removal of that member is rejected too.
  */
-export function changed(config: ConfState, entry: Entry): ConfState {
+export function confStateAfter(config: ConfState, entry: Entry): ConfState {
   if (entry.type === 'normal') return config;
   const change =
     entry.type === 'conf-change' ? decodeConfChange(entry.data) : decodeConfChangeV2(entry.data);
@@ -73,7 +72,7 @@ export function changed(config: ConfState, entry: Entry): ConfState {
   return result.ok ? result.config : config;
 }
 
-function aloneFrom(joint: ConfState, self: MemberId): Pick<Entry, 'type' | 'data'>[] {
+function singleMemberChanges(joint: ConfState, self: MemberId): Pick<Entry, 'type' | 'data'>[] {
   const steps: Pick<Entry, 'type' | 'data'>[] = [];
   let config = joint;
   if (isJoint(config)) {
@@ -102,7 +101,7 @@ function entryOf(change: Omit<ConfChange, 'id'>): Pick<Entry, 'type' | 'data'> {
   return { type: 'conf-change', data: encodeConfChange({ id: 0n, ...change }) };
 }
 
-export async function goAlone(
+export async function forceSingleMember(
   { members, appliedIndex }: StateMachine,
   recovered: Recovered,
   confState: ConfState,
@@ -113,7 +112,7 @@ export async function goAlone(
   if (recovered.hardState.term === 0) {
     throw new BootstrapError('the member has not received anything from its cluster yet');
   }
-  const forced = forceAlone(recovered, appliedIndex, confState);
+  const forced = forcedLogOf(recovered, appliedIndex, confState);
   const { added, hardState } = forced;
   await recovered.wal.append({ entries: added, hardState, mustSync: true });
   return forced;

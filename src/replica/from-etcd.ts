@@ -1,43 +1,40 @@
 /**
- * What the database of Go's etcd does not say, or not right, and its log does: at which entry it
- * stands, who the members were there, and what the v2 store held.
+ * Completes a backend taken over from Go's etcd, using its WAL. That backend may lack the applied
+ * term, may have wrong members, and never contains the v2 store.
  */
 
-import { buckets, metaRows, rowKey } from '../base/buckets.ts';
-import type { Disk, StagedRows, World } from '../base/ports.ts';
+import { clusterVersionRow, metaRows } from '../base/buckets.ts';
+import type { Disk, RuntimePorts, StagedRows } from '../base/ports.ts';
 import { finish } from '../base/steps.ts';
 import type { Index } from '../base/types.ts';
 import { clusterVersionProblem } from '../base/version.ts';
-import { decodeInternalRaftRequest } from '../codec/gen/etcdserverpb.ts';
 import { decodeConfChange, EMPTY_CONF_STATE } from '../codec/raftpb.ts';
 import { decodeSnapFile, snapFile } from '../codec/snappb.ts';
-import { decodeV2Request, isV2Request } from '../codec/v2-request.ts';
-import { decode } from '../codec/wire.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
 import type { ConfState, Entry, SnapshotMetadata } from '../raft/messages.ts';
 import type { RecoveredLog } from '../wal/recover.ts';
-import { type Command, commandOf } from './entry.ts';
+import { decodeCommand } from './entry.ts';
 import { Members, type Membership, parseMembershipStore } from './members.ts';
 import { ambiguousEntry } from './older-rules.ts';
 import { positionRows, storedNumber, storedText } from './position.ts';
 import type { V2Backend, V2State } from './v2-port.ts';
 
-/** `rows` hold the database as it is. Rejects when this server cannot go on with it. */
-export async function settle(
+/** Completes the imported `rows` and returns their applied index. Rejects if they are unusable. */
+export async function completeImport(
   rows: StagedRows,
   log: RecoveredLog,
   disk: Disk,
   config: Settings,
-  v2: { readonly backend: V2Backend } & Pick<World, 'clock' | 'breathe'>,
+  v2: { readonly backend: V2Backend } & Pick<RuntimePorts, 'clock' | 'yieldToLoop'>,
 ): Promise<Index> {
   const { index, term } = positionIn(rows, log);
   const snapshot = log.snapshot.index === 0 ? null : await readSnapshot(disk, config, log.snapshot);
-  const told = snapshot === null ? null : parseMembershipStore(snapshot.data);
-  if (snapshot !== null) await v2.backend.restore(rows, snapshot, v2.breathe);
+  const snapshotMembers = snapshot === null ? null : parseMembershipStore(snapshot.data);
+  if (snapshot !== null) await v2.backend.restore(rows, snapshot, v2.yieldToLoop);
   const store = await v2.backend.open(rows, log.snapshot.index, v2);
   const table = await Members.open(rows, { learnersMax: config.maxLearners });
-  const confState = membersAt(index, table, told, log, store);
+  const confState = membersAt(index, table, snapshotMembers, log, store);
   await rows.flush(positionRows({ index, term, confState }));
   const rest = log.entries.filter((entry) => entry.index > index);
   const ambiguous = await ambiguousEntry({ ...v2, config }, rows, rest);
@@ -50,10 +47,10 @@ export async function settle(
   return index;
 }
 
-/** etcd: 3.4 does not store the term. The log knows it. */
+/** Returns the applied index and its term. The term is from the WAL, as etcd 3.4 stores none. */
 function positionIn(rows: StagedRows, log: RecoveredLog): Pick<SnapshotMetadata, 'index' | 'term'> {
   const get = rows.get.bind(rows);
-  const problem = clusterVersionProblem(storedText(get, rowKey(buckets.cluster, 'clusterVersion')));
+  const problem = clusterVersionProblem(storedText(get, clusterVersionRow));
   if (problem !== null) throw new Error(problem);
   const index = storedNumber(get, metaRows.consistentIndex);
   const { snapshot, entries } = log;
@@ -64,9 +61,9 @@ function positionIn(rows: StagedRows, log: RecoveredLog): Pick<SnapshotMetadata,
 }
 
 /** Reads the `.snap` file that belongs to a snapshot record of the WAL. */
-async function readSnapshot(disk: Disk, config: Settings, mark: SnapshotMetadata) {
+async function readSnapshot(disk: Disk, config: Settings, snapshotRecord: SnapshotMetadata) {
   const { snapDir } = effective(config);
-  const file = await disk.open(`${snapDir}/${snapFile(mark)}`, 'read');
+  const file = await disk.open(`${snapDir}/${snapFile(snapshotRecord)}`, 'read');
   try {
     return decodeSnapFile(await file.read(0, await file.size()));
   } finally {
@@ -75,22 +72,22 @@ async function readSnapshot(disk: Disk, config: Settings, mark: SnapshotMetadata
 }
 
 /**
- * Makes the table say who the members were when the entry at `applied` had been applied, so that
- * what follows it in the log is judged as everywhere. The file's own table may be ahead of that,
- * and up to 3.5 it may be wrong: it can hold members of a cluster that it was restored from, and
- * have promoted ones as learners. So members come from the last mark and the log behind it; only
- * names and client URLs, which every member tells anew, are the file's. The same replay brings the
- * v2 store up to `applied`, because etcd saves that only in snapshots.
+ * Rebuilds the member table as of `applied`, so that later entries are validated as on the other
+ * members. The imported table may be ahead of that index. Up to etcd 3.5 it may also be wrong: it
+ * can list members from before a restore, or promoted members as learners. Members therefore come
+ * from the last snapshot and the entries after it. Only names and client URLs, which members
+ * republish, come from the imported table. The same replay brings the v2 store up to `applied`,
+ * because etcd saves that only in snapshots.
  */
 function membersAt(
   applied: Index,
   table: Members,
-  told: Pick<Membership, 'members' | 'removed'> | null,
+  snapshotMembers: Pick<Membership, 'members' | 'removed'> | null,
   { entries }: RecoveredLog,
   v2: V2State | undefined,
 ): ConfState {
   const stored = table.list();
-  table.replace(told?.members ?? [], told?.removed ?? new Set());
+  table.replace(snapshotMembers?.members ?? [], snapshotMembers?.removed ?? new Set());
   for (const entry of entries) {
     if (entry.index > applied) break;
     if (entry.type === 'normal' && v2 !== undefined) replayV2(entry, v2, table);
@@ -107,14 +104,8 @@ function membersAt(
 }
 
 function replayV2({ data, index }: Entry, v2: V2State, members: Members): void {
-  let command: Command | null;
-  if (isV2Request(data)) {
-    const request = decodeV2Request(data);
-    command = commandOf(request);
-    if (command === null) finish(v2.apply(request, index));
-  } else {
-    command = decode(decodeInternalRaftRequest, data).request;
-  }
+  const { command, v2: request } = decodeCommand(data);
+  if (request !== null) finish(v2.apply(request, index));
   if (command?.case === 'clusterVersionSet') v2.clusterChanged('version');
   if (command?.case === 'clusterMemberAttrSet' && members.get(command.value.memberId) !== null) {
     v2.clusterChanged('attributes');

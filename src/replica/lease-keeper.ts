@@ -1,9 +1,9 @@
 /**
- * The leader's duty to leases: to let them expire. It begins with the first applied entry of the
- * leader's own term, since only then is it known which leases there are, and ends with leadership.
+ * Revokes expired leases while this member is the leader. It starts when the leader has applied an
+ * entry of its own term, because only then is the set of leases up to date.
  *
- * As long as leases are over, a few revokes are always under way: they share the log's writes with
- * the requests of clients and never crowd them out.
+ * The number of revocations in flight is bounded, so they share WAL writes with client requests
+ * without starving them.
  */
 
 import { limits } from '../base/limits.ts';
@@ -12,22 +12,22 @@ import type { LeaseId, Term } from '../base/types.ts';
 import type { Lessor } from '../lease/lessor.ts';
 
 /**
- * How long a lease is left alone that is over, so that it does not seem to end early to a client
- * that counts from a late answer. etcd looks every 500 ms, which comes to the same on average.
+ * The delay between a lease's expiry and its revocation, so that it does not seem to expire early
+ * to a client that counts from a late response. etcd's 500 ms poll has the same average delay.
  */
 const GRACE_MS = 250;
-/** How long after a failed revoke the lease waits for the next one. */
+/** The delay before a failed revocation is retried. */
 const RETRY_MS = 500;
 
 export class LeaseKeeper {
   readonly #clock: Pick<Clock, 'monotonic'>;
   readonly #electionTimeoutMs: number;
   readonly #revoke: (id: LeaseId) => Promise<void>;
-  /** While this member keeps the time. */
+  /** Set while this member is the primary lessor, which tracks expiry. */
   #primary: { readonly lessor: Lessor; readonly term: Term } | null = null;
   #revokes = 0;
 
-  /** `revoke` puts the end of a lease into the log. */
+  /** `revoke` proposes the revocation of a lease. */
   constructor(
     clock: Pick<Clock, 'monotonic'>,
     electionTimeoutMs: number,
@@ -38,25 +38,25 @@ export class LeaseKeeper {
     this.#revoke = revoke;
   }
 
-  /** An entry of its own term was applied by the leader. */
-  lead(lessor: Lessor, term: Term): void {
+  /** Promotes the lessor, once per term. Called when the leader applies an entry of its term. */
+  promote(lessor: Lessor, term: Term): void {
     if (this.#primary?.term === term) return;
     this.#primary = { lessor, term };
     lessor.promote(this.#clock.monotonic(), this.#electionTimeoutMs);
   }
 
-  follow(): void {
+  demote(): void {
     this.#primary?.lessor.demote();
     this.#primary = null;
   }
 
-  /** Revokes leases that are over, as many at once as may be. */
+  /** Revokes expired leases, with at most `leaseRevokesInflightMax` in flight. */
   revokeExpired(): void {
     if (this.#primary === null) return;
     const { lessor } = this.#primary;
-    const overSinceMs = this.#clock.monotonic() - GRACE_MS;
+    const expiredBeforeMs = this.#clock.monotonic() - GRACE_MS;
     while (this.#revokes < limits.leaseRevokesInflightMax) {
-      const id = lessor.nextExpired(overSinceMs);
+      const id = lessor.nextExpired(expiredBeforeMs);
       if (id === null) return;
       this.#revokes++;
       this.#revoke(id).then(
@@ -65,7 +65,7 @@ export class LeaseKeeper {
           this.revokeExpired();
         },
         () => {
-          // The next turn goes on: now the others might be refused for the same reason.
+          // Leave other leases to the next turn, because they might now fail for the same reason.
           this.#revokes--;
           lessor.revokeFailed(id, this.#clock.monotonic() + RETRY_MS);
         },

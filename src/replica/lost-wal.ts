@@ -1,7 +1,7 @@
 /**
- * A member that has lost entries it acknowledged could elect a leader that lacks them too. A marker
- * file keeps it from voting, across restarts, until it has applied a new proposal of its own: its
- * log then holds everything that was committed before the loss.
+ * A member that has lost acknowledged entries could help elect a leader that lacks them too. A
+ * marker file stops it from voting, across restarts, until it has applied a new proposal of its
+ * own, which shows that it has caught up with the leader. See docs/raft.md for the limits.
  */
 
 import type { Disk } from '../base/ports.ts';

@@ -34,7 +34,7 @@ describe('ids', () => {
     expect(hexId(clusterIdOf([BIG]))).toBe('1f54c1f77ec83c13');
   });
 
-  it('do not depend on the order of URLs, but on the second of an addition', () => {
+  it('depend on the timestamp of an addition, but not on the order of URLs', () => {
     const [a, b] = ['http://b:2380', 'http://a:2380'];
     expect(memberIdOf([a, b], '', 5)).toBe(memberIdOf([b, a], '', 5));
     expect(memberIdOf([a], '', 5)).not.toBe(memberIdOf([a], '', 6));
@@ -51,7 +51,7 @@ describe('the JSON of a member', () => {
     isLearner: false,
   };
 
-  it('keeps ids exact and leaves out what is empty', () => {
+  it('preserves 64-bit IDs and omits empty fields', () => {
     expect(memberJson(member)).toBe('{"id":11583820367526004304,"peerURLs":["http://a:1"]}');
     const full = { ...member, name: 'n"1', clientUrls: ['http://c'], isLearner: true };
     expect(memberJson(full, { promote: true })).toBe(
@@ -61,7 +61,7 @@ describe('the JSON of a member', () => {
   });
 });
 
-describe('the table', () => {
+describe('the member table', () => {
   let rows: MemoryRows;
   let members: Members;
 
@@ -91,7 +91,7 @@ describe('the table', () => {
     return refused;
   }
 
-  it("refuses what does not fit, in etcd's order", () => {
+  it("rejects invalid conf changes with etcd's errors", () => {
     expect(change('add-node', id(1n))).toBeNull();
     expect(change('add-node', id(1n))).toBe(errors.memberExist);
     expect(change('add-node', id(2n), { peerUrls: ['http://1:1'] })).toBe(errors.peerUrlExist);
@@ -107,7 +107,7 @@ describe('the table', () => {
     expect(members.isRemoved(id(1n))).toBe(true);
   });
 
-  it('keeps the learner flag over an update, and loses it by promotion', () => {
+  it('keeps the learner flag on update and clears it on promotion', () => {
     change('add-learner-node', BIG);
     change('update-node', BIG, { peerUrls: ['http://new:1'] });
     expect(members.get(BIG)).toMatchObject({ isLearner: true, peerUrls: ['http://new:1'] });
@@ -143,7 +143,7 @@ function pathsOf(node: Record<string, unknown>): string[] {
   return [`${Path}/`, ...Object.values(Children).flatMap(pathsOf)];
 }
 
-it('has the nodes that etcd 3.4 makes for the same members', () => {
+it('encodes members as the same v2 store nodes as etcd 3.4', () => {
   const json = membershipStoreJson({
     members: [
       {

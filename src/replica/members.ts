@@ -1,9 +1,9 @@
 /**
- * The membership table: who belongs to the cluster, with which URLs and names, and who was removed
- * for good. Rows are etcd's (`members`, `members_removed`), entry contexts are etcd's JSON.
+ * The member table: current members with their names and URLs, and the IDs of removed members. It
+ * uses etcd's buckets (`members`, `members_removed`) and etcd's JSON for conf change contexts.
  *
- * Validation at apply is deterministic: every member reaches the same verdict for the same entry.
- * It knows nothing of Raft's configuration, which the `Raft` object keeps.
+ * Validation at apply is deterministic, so all members accept or reject the same entries. Raft's
+ * configuration is kept separately, in `Raft`.
  */
 
 import { createHash } from 'node:crypto';
@@ -23,7 +23,7 @@ export interface Member {
   readonly isLearner: boolean;
 }
 
-/** What a membership entry carries beside the id. */
+/** The decoded context of a conf change. */
 interface MemberContext {
   readonly id: MemberId;
   readonly name: string;
@@ -31,13 +31,13 @@ interface MemberContext {
   readonly clientUrls: readonly string[];
   readonly isLearner: boolean;
   readonly isPromote: boolean;
-  /** `null`: the entry does not say. */
+  /** The proposer's learner limit, or `null` if the entry has none. */
   readonly learnersMax: number | null;
 }
 
 interface ContextOptions {
   readonly promote?: boolean;
-  /** The proposer's limit, so that no later or other setting changes the verdict. etcd skips it. */
+  /** The proposer's learner limit, so that local flags cannot affect apply. etcd ignores it. */
   readonly learnersMax?: number | undefined;
 }
 
@@ -73,7 +73,7 @@ export function compareIds(a: MemberId, b: MemberId): number {
   return a < b ? -1 : a > b ? 1 : 0;
 }
 
-/** As Go writes it: what could end a script tag or a line of JavaScript is escaped. */
+/** Encodes JSON as Go does, escaping `<`, `>`, `&`, U+2028 and U+2029. */
 export function goJson(value: string | readonly string[]): string {
   return JSON.stringify(value).replace(
     /[<>&\u2028\u2029]/g,
@@ -81,7 +81,7 @@ export function goJson(value: string | readonly string[]): string {
   );
 }
 
-/** etcd's JSON of a member. Ids exceed 2^53, so `JSON.stringify` must not see them as numbers. */
+/** Encodes a member in etcd's JSON. The text is built by hand, because IDs can exceed 2^53. */
 export function memberJson(member: Member, options: ContextOptions = {}): string {
   const parts = [`"id":${member.id}`, `"peerURLs":${goJson(member.peerUrls)}`];
   if (member.isLearner) parts.push('"isLearner":true');
@@ -116,20 +116,20 @@ function parseMember(text: string, id: MemberId): MemberContext {
   };
 }
 
-/** A member from its JSON. */
+/** Parses a member from etcd's JSON. */
 export function memberOf(text: string, id: MemberId): Member {
   const { isPromote: _, learnersMax: __, ...member } = parseMember(text, id);
   return member;
 }
 
-/** For a table that is only a draft. */
-const UNWRITTEN: Pick<Rows, 'put' | 'delete'> = { put() {}, delete() {} };
+/** Discards writes, for scratch and read-only tables. */
+const DISCARD_WRITES: Pick<Rows, 'put' | 'delete'> = { put() {}, delete() {} };
 
 export class Members {
   readonly #rows: Pick<Rows, 'put' | 'delete'>;
   readonly #members = new Map<MemberId, Member>();
   readonly #removed = new Set<MemberId>();
-  /** Of this member. It counts only for entries that do not name their own. */
+  /** The local `--max-learners`. At apply it is used only for entries that carry no limit. */
   readonly learnersMax: number;
 
   private constructor(rows: Pick<Rows, 'put' | 'delete'>, learnersMax: number) {
@@ -141,9 +141,9 @@ export class Members {
     return Members.#read(rows, new Members(rows, options.learnersMax));
   }
 
-  /** The table as the rows of a view say it; it cannot be changed. */
+  /** Loads the table from a backend view. Changes to it are not stored. */
   static view(rows: Pick<Rows, 'scan'>): Promise<Members> {
-    return Members.#read(rows, new Members(UNWRITTEN, 0));
+    return Members.#read(rows, new Members(DISCARD_WRITES, 0));
   }
 
   static async #read(rows: Pick<Rows, 'scan'>, members: Members): Promise<Members> {
@@ -163,15 +163,15 @@ export class Members {
     return members;
   }
 
-  /** Says this from now on, and nothing else. */
+  /** Replaces all members and removed IDs. */
   replace(members: readonly Member[], removed: ReadonlySet<MemberId>): void {
     for (const id of this.#members.keys()) this.#rows.delete(rowKey(buckets.members, hexId(id)));
     for (const id of this.#removed) this.#rows.delete(rowKey(buckets.membersRemoved, hexId(id)));
-    const stays = [...removed];
+    const removedIds = [...removed];
     this.#members.clear();
     this.#removed.clear();
     for (const member of members) this.#store(member);
-    for (const id of stays) this.#forget(id);
+    for (const id of removedIds) this.#markRemoved(id);
   }
 
   get(id: MemberId): Member | null {
@@ -182,7 +182,7 @@ export class Members {
     return this.#removed.has(id);
   }
 
-  /** For good: an id never comes back. */
+  /** The IDs of removed members, which can never be added again. */
   removed(): ReadonlySet<MemberId> {
     return this.#removed;
   }
@@ -192,7 +192,7 @@ export class Members {
     return [...this.#members.values()].sort((a, b) => compareIds(a.id, b.id));
   }
 
-  /** The verdict on a membership entry; `null` when it may take effect. */
+  /** Returns the error that rejects a conf change, or `null` if it is valid. */
   validate(change: ConfChange): EtcdError | null {
     const id = change.nodeId;
     if (id === null) return null;
@@ -217,9 +217,9 @@ export class Members {
     return null;
   }
 
-  /** The verdict on changes made in one step: each is judged as if those before it were made. */
+  /** Validates a joint change, checking each part as if the previous ones had been applied. */
   validateAll(changes: readonly ConfChange[]): EtcdError | null {
-    const draft = new Members(UNWRITTEN, this.learnersMax);
+    const draft = new Members(DISCARD_WRITES, this.learnersMax);
     for (const [id, member] of this.#members) draft.#members.set(id, member);
     for (const id of this.#removed) draft.#removed.add(id);
     for (const change of changes) {
@@ -230,14 +230,14 @@ export class Members {
     return null;
   }
 
-  /** Carries out a change that `validate` let pass. */
+  /** Applies a change that has passed `validate`. */
   apply(change: ConfChange): void {
     const id = change.nodeId;
     if (id === null) return;
     if (change.type === 'remove-node') {
       this.#members.delete(id);
       this.#rows.delete(rowKey(buckets.members, hexId(id)));
-      this.#forget(id);
+      this.#markRemoved(id);
       return;
     }
     const context = parseMember(Buffer.from(change.context).toString('utf8'), id);
@@ -252,7 +252,7 @@ export class Members {
     }
   }
 
-  /** A member tells its name and client URLs; entries for members that were removed are ignored. */
+  /** Sets a member's name and client URLs. Ignores unknown and removed members. */
   publish(id: MemberId, name: string, clientUrls: readonly string[]): void {
     const existing = this.get(id);
     if (existing !== null) this.#store({ ...existing, name, clientUrls });
@@ -263,7 +263,7 @@ export class Members {
     this.#rows.put(rowKey(buckets.members, hexId(member.id)), Buffer.from(memberJson(member)));
   }
 
-  #forget(id: MemberId): void {
+  #markRemoved(id: MemberId): void {
     this.#removed.add(id);
     this.#rows.put(rowKey(buckets.membersRemoved, hexId(id)), Buffer.from('removed'));
   }
@@ -277,9 +277,8 @@ export class Members {
 }
 
 /**
- * The members as they stand in a snapshot message: the JSON of etcd's v2 store, which 3.4 and 3.5
- * believe and later versions only look at. Children of the root are the store's namespaces, of
- * which 0 is the cluster's.
+ * The membership in a snapshot message, where it is encoded as the JSON of etcd's v2 store, under
+ * the directory `/0`. etcd 3.4 and 3.5 treat it as authoritative; later versions do not.
  */
 export interface Membership {
   readonly members: readonly Member[];
@@ -311,15 +310,15 @@ export function membershipStoreJson(membership: Membership): Uint8Array {
   return Buffer.from(JSON.stringify({ Root: root, CurrentIndex: 1, CurrentVersion: 2 }));
 }
 
-/** Reads what etcd, or `membershipStoreJson`, has made. Throws when it is something else. */
+/** Parses the v2 store JSON of etcd or `membershipStoreJson`. Throws on malformed JSON or IDs. */
 export function parseMembershipStore(json: Uint8Array): Omit<Membership, 'clusterVersion'> {
   const { Root } = JSON.parse(Buffer.from(json).toString('utf8')) as { Root?: StoredNode };
   const cluster = childrenOf(childrenOf(Root).get('0'));
   const members: Member[] = [];
   for (const [name, node] of childrenOf(cluster.get('members'))) {
     const parts = childrenOf(node);
-    const say = (part: string): object => JSON.parse(parts.get(part)?.Value ?? '{}');
-    const both = { ...say('raftAttributes'), ...say('attributes') };
+    const parsePart = (part: string): object => JSON.parse(parts.get(part)?.Value ?? '{}');
+    const both = { ...parsePart('raftAttributes'), ...parsePart('attributes') };
     members.push(memberOf(JSON.stringify(both), idOf(name)));
   }
   const removed = [...childrenOf(cluster.get('removed_members')).keys()].map(idOf);
@@ -347,7 +346,7 @@ function memberNode(member: Member): [string, Node] {
   const own: string[] = [];
   if (member.name !== '') own.push(`"name":${goJson(member.name)}`);
   if (member.clientUrls.length > 0) own.push(`"clientURLs":${goJson(member.clientUrls)}`);
-  // etcd: a member that has not published itself has none.
+  // As in etcd, a member has no `attributes` node until it has published itself.
   if (own.length > 0) nodes.push(['attributes', file(`${path}/attributes`, `{${own.join(',')}}`)]);
   nodes.push(['raftAttributes', file(`${path}/raftAttributes`, `{${raft.join(',')}}`)]);
   return [hexId(member.id), dir(path, nodes)];

@@ -23,7 +23,7 @@ const learner = (id: bigint, url: string): MemberChange => ({
 });
 
 describe('a joint change', () => {
-  it('reaches table and configuration in one step, and survives', async () => {
+  it('updates the member table and Raft configuration, and survives a restart', async () => {
     const lone = await LoneReplica.start({ settings: { maxLearners: 2 } });
     const changes = [learner(7n, 'http://c:1'), learner(8n, 'http://d:1')];
     await lone.whileRunning(
@@ -43,7 +43,7 @@ describe('a joint change', () => {
     await lone.close();
   });
 
-  it('that is refused changes neither, and says why', async () => {
+  it('changes nothing and returns the error if it is invalid', async () => {
     const lone = await LoneReplica.start();
     const changes = [learner(7n, 'http://c:1'), learner(8n, 'http://c:1')];
     const refused = lone.whileRunning(
@@ -58,8 +58,8 @@ describe('a joint change', () => {
   });
 });
 
-describe('a request in the form of 3.4', () => {
-  it('names a member and sets the cluster version, and answers who proposed it', async () => {
+describe('a v2 request of etcd 3.4', () => {
+  it('sets member attributes or the cluster version, and resolves its proposal', async () => {
     const lone = await LoneReplica.start();
     const { replica } = lone;
     const { memberId } = replica;
@@ -79,7 +79,7 @@ describe('a request in the form of 3.4', () => {
 });
 
 describe('the cluster version', () => {
-  it('of a later line ends the member, and keeps it from starting', async () => {
+  it('stops the member and prevents startup if it is newer than the server', async () => {
     const lone = await LoneReplica.start();
     const setting = lone.replica.propose('clusterVersionSet', { ver: '3.8.0' });
     await expect(lone.whileRunning(setting)).rejects.toBe(errors.stopped);

@@ -1,9 +1,9 @@
 /** Loads the state machine from backend rows. */
 
 import { AuthStore, type AuthStoreOptions } from '../auth/auth-store.ts';
-import { type Bucket, bucketRange, buckets, rowKey } from '../base/buckets.ts';
+import { type Bucket, bucketRange, buckets, clusterVersionRow } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
-import type { Row, StagedRows, World } from '../base/ports.ts';
+import type { Row, RuntimePorts, StagedRows } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 import type { Settings } from '../config/flags.ts';
 import { effective } from '../config/start.ts';
@@ -18,18 +18,18 @@ import { resumeSums } from './state-digest.ts';
 import { StateMachine } from './state-machine.ts';
 import type { V2Backend } from './v2-port.ts';
 
-export interface StateOptions extends World {
+export interface StateOptions extends RuntimePorts {
   readonly config: Settings;
   readonly v2?: V2Backend;
   readonly auth: Omit<AuthStoreOptions, 'rows'>;
   readonly checkpointSizes?: StoreOptions['checkpointSizes'];
-  /** Whether so many more bytes fit below the quota. */
+  /** Whether `cost` more bytes fit within the quota. */
   readonly space: (cost: number) => boolean;
 }
 
 /**
- * From rows to a state: at a start, and when another member's was received. That one will take the
- * place of `former`, and goes on with what outlives a state. Of its rows there is an index already.
+ * Loads a state machine at startup or from a received snapshot. The snapshot replaces `former`,
+ * whose watchers and counters carry over. `index` is the key index, if it is already built.
  */
 export async function openState(
   options: Omit<StateOptions, 'random'>,
@@ -37,12 +37,12 @@ export async function openState(
   index: KeyIndex | null = null,
   former: StateMachine | null = null,
 ): Promise<StateMachine> {
-  const { config, clock, breathe, checkpointSizes } = options;
+  const { config, clock, yieldToLoop, checkpointSizes } = options;
   const { compactionBatchLimit, electionTicks } = effective(config);
   resumeSums(rows);
   const store = await KvStore.open(rows, {
     compactionBatchLimit,
-    breathe,
+    yieldToLoop,
     index,
     checkpointSizes,
     former: former?.store ?? null,
@@ -65,14 +65,14 @@ export async function openState(
       rows,
       store,
       lessor,
-      hub: former?.hub ?? new WatchHub(store, { breathe, monotonic: clock.monotonic }),
+      hub: former?.hub ?? new WatchHub(store, { yieldToLoop, monotonic: clock.monotonic }),
       counts: former?.counts ?? { puts: 0, deletes: 0, txns: 0, ranges: 0, putBytes: 0 },
       alarms: await Alarms.open(rows),
       auth,
       members: await Members.open(rows, { learnersMax: config.maxLearners }),
       v2: await options.v2?.open(rows, storedPosition(get).index, options),
       position: storedPosition(get),
-      clusterVersion: storedText(get, rowKey(buckets.cluster, 'clusterVersion')),
+      clusterVersion: storedText(get, clusterVersionRow),
       downgradeInfo: storedDowngrade(get),
     },
     options.space,

@@ -1,7 +1,7 @@
 /**
- * Where a state stands, as rows of its own say it: the index and term of the last entry in it, and
- * Raft's configuration there. They are written in the same batch as what they speak of. Beside
- * them, whether the cluster is on its way to an older version.
+ * The backend's metadata rows: the index and term of the last applied entry, and Raft's
+ * configuration at that entry. They are written in the same batch as the data that they describe.
+ * The downgrade status is also encoded here.
  */
 
 import { assert } from '../base/assert.ts';
@@ -23,7 +23,7 @@ export function positionRows({ index, term, confState }: SnapshotMetadata): read
   ];
 }
 
-/** Index 0: nothing was ever applied. */
+/** Reads the applied position. Its index is 0 if nothing was ever applied. */
 export function storedPosition(get: GetRow): SnapshotMetadata {
   const index = storedNumber(get, metaRows.consistentIndex);
   if (index === 0) return { index, term: 0, confState: EMPTY_CONF_STATE };
@@ -42,8 +42,8 @@ export function storedText(get: GetRow, key: RowKey): string {
 }
 
 /**
- * The index of a state that was received as a whole; 0 when there was none. While it is the index
- * of the state as well, the log may not have heard of it yet.
+ * Returns the index of the last received snapshot, or 0 if there was none. If it equals the applied
+ * index, the WAL may still lack that snapshot's record.
  */
 export function receivedIndex(get: GetRow): Index {
   return storedNumber(get, RECEIVED_ROW);
@@ -53,11 +53,11 @@ export function receivedRow(index: Index): RowWrite {
   return { key: RECEIVED_ROW, value: Buffer.from(u64Key(index), 'latin1') };
 }
 
-/** The member's own affair: below every bucket, and not counted. */
+/** A member-local row. It sorts before all buckets and is excluded from the row totals. */
 const RECEIVED_ROW = '!receivedIndex' as RowKey;
 
 /** etcd's JSON of the configuration. */
-export function confStateJson(state: ConfState): string {
+function confStateJson(state: ConfState): string {
   const ids = (list: ConfState['voters']): string => `[${list.join(',')}]`;
   const parts = [`"voters":${ids(state.voters)}`];
   if (state.learners.length > 0) parts.push(`"learners":${ids(state.learners)}`);
@@ -67,7 +67,7 @@ export function confStateJson(state: ConfState): string {
   return `{${parts.join(',')}}`;
 }
 
-/** Ids are above 2^53, so they are read as text. */
+/** Parses the stored configuration without `JSON.parse`, which would round IDs above 2^53. */
 function storedConfState(get: GetRow): ConfState {
   const text = storedText(get, metaRows.confState);
   assert(text !== '', 'a database that has applied entries knows its configuration');
@@ -84,10 +84,10 @@ function storedConfState(get: GetRow): ConfState {
   };
 }
 
-/** As every member stores it: etcd's JSON in a row of bucket `cluster`. */
+/** The cluster's downgrade status, stored as etcd's JSON in the `cluster` bucket. */
 export interface DowngradeInfo {
   readonly enabled: boolean;
-  /** `3.6.0`; empty when there is no downgrade. */
+  /** A version such as `3.6.0`, or empty if no downgrade is enabled. */
   readonly targetVersion: string;
 }
 
@@ -99,7 +99,7 @@ export function downgradeJson({ enabled, targetVersion }: DowngradeInfo): string
   return `{"target-version":${goJson(targetVersion)},"enabled":${enabled}}`;
 }
 
-/** Throws when the row is not what etcd writes. */
+/** Reads the downgrade status. Throws if the row is malformed. */
 export function storedDowngrade(get: GetRow): DowngradeInfo {
   const text = storedText(get, downgradeRow);
   if (text === '') return NO_DOWNGRADE;

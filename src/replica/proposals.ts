@@ -16,54 +16,54 @@ import type { MemberId, Term } from '../base/types.ts';
 import type { Raft } from '../raft/raft.ts';
 import { Waiters } from './waiting.ts';
 
-/** An encoded entry that waits for Raft to take it. */
-export interface Offer {
+/** An encoded proposal that Raft has not accepted yet. */
+export interface QueuedProposal {
   readonly kind: 'normal' | 'conf-change' | 'conf-change-v2';
   readonly data: Uint8Array;
-  /** Only this member may append it, as the leader of this term; any other leader must not. */
+  /** If set, the proposal is never forwarded, and fails unless this member leads in this term. */
   readonly onlyInTerm?: Term | undefined;
 }
 
-/** A proposal that Raft has taken. */
+/** A proposal that Raft has accepted. */
 interface InFlight {
   readonly term: Term;
-  /** What to propose again if the term ends without it; `null` where that is not safe. */
-  retry: Offer | null;
+  /** The proposal to retry if it does not commit in `term`, or `null` if a retry is unsafe. */
+  retry: QueuedProposal | null;
 }
 
 type Proposer = Pick<Raft, 'propose' | 'proposeMembership' | 'state' | 'term'>;
 
 export class Proposals {
-  /** By request id. One that timed out may still be applied: that outcome finds nobody waiting. */
+  /** Waiters by request ID. A proposal may be applied after its timeout; its result is dropped. */
   readonly outcomes = new Waiters<bigint, unknown>();
   readonly #graceMs: number;
-  #unaccepted = new Map<bigint, Offer>();
+  #unaccepted = new Map<bigint, QueuedProposal>();
   readonly #inFlight = new Map<bigint, InFlight>();
   #appliedTerm: Term;
-  /** The latest term to which a proposal was bound; `null` once that term has ended in the log. */
+  /** The latest term that a proposal was bound to. `null` once a later term's entry is applied. */
   #boundTerm: Term | null = null;
 
-  /** `graceMs`: how long a proposal that the former leader may pass on is still waited for. */
+  /** `graceMs` is the extra wait for a proposal that the previous leader may still forward. */
   constructor(appliedTerm: Term, graceMs: number) {
     this.#appliedTerm = appliedTerm;
     this.#graceMs = graceMs;
   }
 
-  /** How many Raft has not taken yet. */
+  /** The number of proposals that Raft has not accepted yet. */
   get unaccepted(): number {
     return this.#unaccepted.size;
   }
 
-  add<T>(id: bigint, offer: Offer, sinceMs: number, timeoutMs: number): Promise<T> {
+  add<T>(id: bigint, offer: QueuedProposal, sinceMs: number, timeoutMs: number): Promise<T> {
     this.#unaccepted.set(id, offer);
     return this.outcomes.add(id, sinceMs, timeoutMs) as Promise<T>;
   }
 
   /**
-   * Hands over what waits for Raft, in order, until it refuses one. `isBound`: this member is a
-   * follower, and its leader checks terms.
+   * Submits the queued proposals to Raft in order, until it drops one. `isBound` is true if this
+   * member is a follower whose leader checks proposal terms.
    */
-  offerTo(raft: Proposer, isBound: boolean): void {
+  submitTo(raft: Proposer, isBound: boolean): void {
     const { term } = raft;
     // A later request must not overtake one that is about to be proposed again.
     if (this.#inFlight.size > 0 && (this.#boundTerm ?? term) < term) return;
@@ -76,33 +76,33 @@ export class Proposals {
       }
       // A new leader discards membership changes until it has applied the log that it inherited.
       if (kind !== 'normal' && this.#appliedTerm < term) return;
-      const isTaken =
+      const isAccepted =
         kind === 'normal'
           ? raft.propose(data, isBound)
           : raft.proposeMembership(kind, data, isBound);
-      if (!isTaken) return;
+      if (!isAccepted) return;
       this.#unaccepted.delete(id);
       this.#inFlight.set(id, { term, retry: isBound ? offer : null });
       if (isBound) this.#boundTerm = term;
     }
   }
 
-  /** The proposal's entry was applied. Its outcome may be reported later. */
+  /** Records that the proposal's entry was applied. Its result may be reported later. */
   applied(id: bigint): void {
     this.#inFlight.delete(id);
   }
 
-  /** The snapshot may contain any proposal in flight. */
+  /** Disables retries of the proposals in flight, because the snapshot may contain them. */
   snapshotInstalled(): void {
     for (const proposal of this.#inFlight.values()) proposal.retry = null;
   }
 
-  /** The log is applied up to an entry of `term`. True if that is the first of its term. */
+  /** If the applied `term` is new, retries or times out older proposals, and returns true. */
   reachedTerm(term: Term, nowMs: number): boolean {
     if (term <= this.#appliedTerm) return false;
     this.#appliedTerm = term;
     if ((this.#boundTerm ?? term) < term) this.#boundTerm = null;
-    const retries: [bigint, Offer][] = [];
+    const retries: [bigint, QueuedProposal][] = [];
     for (const [id, proposal] of this.#inFlight) {
       if (proposal.term >= term) continue;
       if (proposal.retry === null) this.outcomes.shorten(id, nowMs + this.#graceMs);
@@ -113,9 +113,9 @@ export class Proposals {
     return true;
   }
 
-  /** Forgets a proposal whose time is up. Returns its error, or `null` if the cause is unknown. */
+  /** Removes a timed-out proposal. Returns its error, or `null` if the cause is unknown. */
   withdraw(id: bigint): EtcdError | null {
-    // etcd: a proposal that no leader took ends as a deadline.
+    // As in etcd, a proposal that Raft never accepted fails with "deadline exceeded".
     if (this.#unaccepted.delete(id)) return errors.deadlineExceeded;
     const term = this.#inFlight.get(id)?.term ?? this.#appliedTerm;
     this.#inFlight.delete(id);
@@ -124,9 +124,9 @@ export class Proposals {
 }
 
 export interface LostProposal {
-  /** When it was proposed. */
+  /** When the proposal was made. */
   readonly sinceMs: number;
-  /** When the present leader, or the last one, came to be known. */
+  /** When this member last learned of a new leader. */
   readonly electedMs: number;
   readonly electionTimeoutMs: number;
   readonly self: MemberId;
@@ -136,8 +136,8 @@ export interface LostProposal {
 }
 
 /**
- * What the client of a request is told that was proposed and then not heard of again. etcd: a
- * timeout that names the likely reason, as far as this member can know it.
+ * Chooses the error for a proposal that timed out. As in etcd, it names the likely cause if there
+ * is one: a leader failure or a lost connection.
  */
 export function lostProposalError(lost: LostProposal): EtcdError {
   const { sinceMs, electedMs, electionTimeoutMs, self, lead, members } = lost;

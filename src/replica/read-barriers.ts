@@ -12,37 +12,37 @@ import { type RequestIds, Waiters } from './waiting.ts';
 
 /** All reads of one turn. They share one request and one promise. */
 interface Round {
-  /** The number of its first request. A response to that or a later one confirms it. */
+  /** Sequence number of the round's first request. A response to it or a later one confirms it. */
   readonly request: number;
-  /** Set once a quorum has confirmed the leader: the read may run when this much is applied. */
+  /** The read index, or `null` until confirmed. The reads may run once it is applied. */
   index: Index | null;
 }
 
 export interface ReadObserver {
-  /** No response came for a while: the request is sent again. */
+  /** A ReadIndex request got no response within `retryMs`, and is being retried. */
   readIndexRetried(id: bigint, retryMs: number): void;
   /** Reads timed out without a response. */
   readIndexTimedOut(): void;
-  /** A response came that no read waits for any more. */
+  /** A ReadIndex response arrived that no read is waiting for. */
   readIndexOutdated(id: bigint): void;
-  /** A request was lost with its leader, and is sent to the new one. */
+  /** The leader changed while a ReadIndex request was pending, so the request is retried. */
   readIndexFailed(): void;
 }
 
-/** etcd: how long a response is waited for before the request is sent again. */
+/** etcd's retry interval for ReadIndex requests. */
 const RETRY_MS = 500;
 
 export class ReadBarriers {
   readonly #ids: Pick<RequestIds, 'next'>;
   readonly #timeoutMs: number;
   readonly #observer: ReadObserver;
-  /** Oldest first, so the confirmed ones come before the others. */
+  /** The waiting rounds, oldest first, so confirmed rounds precede unconfirmed ones. */
   readonly #rounds = new Waiters<Round>();
-  /** The round that the next turn opens. */
+  /** The promise shared by new reads, until the next turn sends their request. */
   #joining: Promise<void> | null = null;
   /** The newest round, while it waits for a response. */
   #unconfirmed: Round | null = null;
-  /** The number of each request that a round still waits for, by ID, oldest first. */
+  /** Maps the ID of each outstanding request to its sequence number, oldest first. */
   readonly #requests = new Map<bigint, number>();
   #sent = 0;
   #lastId = 0n;
@@ -80,6 +80,7 @@ export class ReadBarriers {
   }
 
   confirm(context: Uint8Array, index: Index, nowMs: number): void {
+    if (context.length !== 8) return;
     const id = Buffer.from(context).readBigUInt64BE(0);
     const request = this.#requests.get(id);
     if (request === undefined) return this.#observer.readIndexOutdated(id);
@@ -99,7 +100,7 @@ export class ReadBarriers {
     }
   }
 
-  /** The next `open` asks the new leader. An index that was confirmed stays valid. */
+  /** Makes the next `open` retry with the new leader. Confirmed read indexes stay valid. */
   leaderChanged(): void {
     if (this.#requests.size === 0) return;
     this.#hasNewLeader = true;
@@ -118,7 +119,7 @@ export class ReadBarriers {
     this.#rounds.rejectAll(error);
   }
 
-  /** The rounds up to `request` need no response any more. */
+  /** Stops tracking requests up to `request`, or all of them if no round is left unconfirmed. */
   #forgetUpTo(request: number): void {
     if (this.#unconfirmed !== null && this.#unconfirmed.request <= request) {
       this.#unconfirmed = null;

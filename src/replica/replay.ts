@@ -27,14 +27,14 @@ export async function replayWal(target: Rebuilding, upTo: Index): Promise<boolea
   return readHistory(disk, walDir, range, (entries) => replay(target, entries));
 }
 
-/** The last rows stay staged until `flushState`. */
+/** Applies `entries`, flushing periodically. The caller must call `flushState` at the end. */
 export async function replay(target: Rebuilding, entries: readonly Entry[]): Promise<void> {
-  const { state, clock, breathe, signal } = target;
+  const { state, clock, yieldToLoop, signal } = target;
   let untilMs = clock.monotonic() + limits.turnMsMax;
   const pace = async (): Promise<void> => {
     signal.throwIfAborted();
     if (clock.monotonic() < untilMs) return;
-    await breathe();
+    await yieldToLoop();
     untilMs = clock.monotonic() + limits.turnMsMax;
   };
   for (const entry of entries) {

@@ -1,6 +1,6 @@
 /**
- * Power cuts at any operation of the disk, with every unsynced block surviving or not: whatever was
- * acknowledged in one of the lives is there in the next.
+ * Injects power failures at random disk operations, keeping or losing unsynced blocks. Every
+ * acknowledged write must survive the restart.
  */
 
 import { describe, expect, it } from 'vitest';
@@ -15,7 +15,7 @@ const KEYS = 8;
 interface Expected {
   /** Newest acknowledged value of each key. */
   readonly acknowledged: Map<string, number>;
-  /** Newest value that was asked for: it may have been written without an answer. */
+  /** The latest value proposed. It may have been written without being acknowledged. */
   asked: number;
 }
 
@@ -24,7 +24,7 @@ function storedValue(lone: LoneReplica, key: string): number {
   return kv === null ? 0 : Number(Buffer.from(decodeKeyValue(kv).value).toString());
 }
 
-/** Writes until the power goes. */
+/** Writes until the power fails. */
 async function live(lone: LoneReplica, random: Random, expected: Expected): Promise<void> {
   const dies = 1 + random.below(60);
   let operations = 0;
@@ -54,22 +54,22 @@ function check(lone: LoneReplica, expected: Expected): void {
     const value = storedValue(lone, key);
     expect(value).toBeGreaterThanOrEqual(expected.acknowledged.get(key) ?? 0);
     expect(value).toBeLessThanOrEqual(expected.asked);
-    // Without an acknowledgement it may come to light, but it then stays.
+    // An unacknowledged write may survive. Once it has been seen, it must not be lost.
     if (value > 0) expected.acknowledged.set(key, value);
   }
 }
 
 describe.each(Array.from({ length: 30 }, (_, i) => i + 1))('seed %d', (seed) => {
-  it('loses nothing that was acknowledged', async () => {
+  it('loses no acknowledged write in a power failure', async () => {
     const random = seededRandom(seed);
     const lone = new LoneReplica();
     const options = {
       settings: { snapshotCount: 20, snapshotCatchupEntries: 5 },
-      checkpointSizes: { rowsMin: 5, pieceBytes: 1 },
+      checkpointSizes: { rowsMin: 5, chunkBytes: 1 },
     };
     const expected: Expected = { acknowledged: new Map(), asked: 0 };
     for (let life = 0; life < 12; life++) {
-      // The power may also go while it starts.
+      // The power may also fail during startup.
       const starts = random.below(4) > 0;
       let operations = random.below(20);
       lone.disk.setFault(

@@ -15,7 +15,7 @@ import { storedPosition } from './position.ts';
 const LEASE = 0x77n as LeaseId;
 const OTHER = 2n as MemberId;
 
-/** What a promise has come to so far. */
+/** Tracks a promise's state: 'pending', 'done' or its error. */
 function outcomeOf(promise: Promise<unknown>): { value: unknown } {
   const outcome = { value: 'pending' as unknown };
   promise.then(
@@ -55,7 +55,7 @@ class SilentPeers implements Peers {
   }
 }
 
-/** A leader whose second voter never answers. */
+/** A leader whose second voter never responds. */
 async function withDeafPeer(): Promise<{ lone: LoneReplica; peers: SilentPeers }> {
   const peers = new SilentPeers();
   const lone = await LoneReplica.start({ peers });
@@ -80,7 +80,7 @@ async function withDeafPeer(): Promise<{ lone: LoneReplica; peers: SilentPeers }
 }
 
 describe('proposals', () => {
-  it('of one turn share one write and one sync', async () => {
+  it('are batched into one WAL write and fsync per turn', async () => {
     const lone = await LoneReplica.start();
     const before = lone.syncs;
     const puts = Array.from({ length: 50 }, (_, i) => lone.put(`k${i}`));
@@ -92,7 +92,7 @@ describe('proposals', () => {
     expect(lone.replica.pendingProposals).toBe(0);
   });
 
-  it('are answered only after the sync', async () => {
+  it('are acknowledged only after the fsync', async () => {
     const lone = await LoneReplica.start();
     let release = (): void => {};
     const file = lone.started.wal;
@@ -112,19 +112,19 @@ describe('proposals', () => {
     expect(put.value).toBe('done');
   });
 
-  it('that are too large are refused at once', async () => {
+  it('are rejected if they exceed --max-request-bytes', async () => {
     const lone = await LoneReplica.start({ settings: { maxRequestBytes: 1000 } });
     await expect(lone.put('a', 'x'.repeat(1000))).rejects.toBe(errors.requestTooLarge);
     await expect(lone.whileRunning(lone.put('a', 'x'.repeat(900)))).resolves.toBeTruthy();
   });
 
-  it('are refused while the engine is far behind', async () => {
+  it('are rejected while too many bytes are unflushed (backpressure)', async () => {
     const lone = await LoneReplica.start();
     Object.defineProperty(lone.rows, 'stagedBytes', { value: limits.stagedBytesMax + 1 });
     await expect(lone.put('a')).rejects.toBe(errors.tooManyRequests);
   });
 
-  it('carry the outcome of applying them', async () => {
+  it('reject with the error from apply', async () => {
     const lone = await LoneReplica.start();
     const put = lone.replica.propose('put', putRequest('a', 'v', LEASE));
     await expect(lone.whileRunning(put)).rejects.toBe(errors.leaseNotFound);
@@ -132,7 +132,7 @@ describe('proposals', () => {
 });
 
 describe('without a quorum', () => {
-  it('what was accepted and lost ends as a timeout, what nobody took as a deadline', async () => {
+  it('an accepted proposal times out, and a queued one exceeds its deadline', async () => {
     const { lone } = await withDeafPeer();
     const accepted = outcomeOf(lone.put('a'));
     await lone.clock.advance(3000);
@@ -146,7 +146,7 @@ describe('without a quorum', () => {
     expect(lone.replica.pendingProposals).toBe(0);
   });
 
-  it('a read moves to the next leader, or times out', async () => {
+  it('a read is retried with the next leader, or times out', async () => {
     const { lone, peers } = await withDeafPeer();
     const early = outcomeOf(lone.replica.readBarrier());
     await lone.clock.advance(3000);
@@ -174,7 +174,7 @@ describe('without a quorum', () => {
     expect(late.value).toBe('done');
   });
 
-  it('a request from shortly before an election blames the former leader', async () => {
+  it('a proposal from just before an election times out due to leader failure', async () => {
     const { lone, peers } = await withDeafPeer();
     await lone.clock.advance(3000);
     const before = outcomeOf(lone.put('b'));
@@ -207,7 +207,7 @@ describe('without a quorum', () => {
     expect(after.value).toBe(errors.timeout);
   });
 
-  it('forwards nothing to a leader that is unreachable, until it proves alive', async () => {
+  it('withholds proposals from an unreachable leader until it sends a heartbeat', async () => {
     const { lone, peers } = await withDeafPeer();
     const envelope = { from: OTHER, to: lone.replica.memberId, term: lone.replica.term + 1 };
     const forwardedAfterHeartbeat = async (): Promise<number> => {
@@ -227,7 +227,7 @@ describe('without a quorum', () => {
     expect(withheld.value).toBe(errors.timeout);
   });
 
-  it('takes no more than so many messages in one turn', async () => {
+  it('drops messages beyond the queue limit', async () => {
     const { lone, peers } = await withDeafPeer();
     const heartbeat: Message = {
       type: 'heartbeat',
@@ -243,7 +243,7 @@ describe('without a quorum', () => {
     expect(answers).toHaveLength(limits.messagesQueuedMax);
   });
 
-  it('refuses more than so many waiting proposals', async () => {
+  it('rejects proposals beyond the queue limit', async () => {
     const { lone } = await withDeafPeer();
     await lone.clock.advance(3000);
     const waiting = Array.from({ length: limits.proposalsQueuedMax + 1 }, () => lone.put('a'));
@@ -251,7 +251,7 @@ describe('without a quorum', () => {
     await expect(lone.put('a')).rejects.toBe(errors.tooManyRequests);
   });
 
-  it('a wait for applying is bounded by a second', async () => {
+  it('whenApplied times out after one second', async () => {
     const { lone } = await withDeafPeer();
     const wait = outcomeOf(lone.replica.whenApplied(lone.replica.applied + 1));
     await lone.clock.advance(900);
@@ -269,7 +269,7 @@ describe('a read barrier', () => {
     expect(lone.value('a')).toContain('one');
   });
 
-  it('waits for applying that is under way', async () => {
+  it('resolves alongside a concurrent write', async () => {
     const lone = await LoneReplica.start();
     const order: string[] = [];
     const put = lone.put('a').then(() => order.push('put'));
@@ -280,8 +280,8 @@ describe('a read barrier', () => {
   });
 });
 
-describe('the end', () => {
-  it('rejects what waits and writes what is applied', async () => {
+describe('shutdown', () => {
+  it('rejects pending requests and flushes the applied state', async () => {
     const lone = await LoneReplica.start();
     await lone.whileRunning(lone.put('a'));
     const put = outcomeOf(lone.put('b'));
@@ -318,7 +318,7 @@ describe('the end', () => {
     expect(lone.fatal).toEqual([]);
   });
 
-  it('waits for who reads rows for a hash, and lets nobody begin with one', async () => {
+  it('waits for a running HashKV and rejects new ones', async () => {
     const lone = await LoneReplica.start();
     await lone.whileRunning(lone.put('a'));
     const { engine, replica } = lone;
@@ -346,7 +346,7 @@ describe('the end', () => {
     await expect(replica.hashKv(0)).rejects.toBe(errors.stopped);
   });
 
-  it('comes once, however often it is asked for', async () => {
+  it('is idempotent', async () => {
     const lone = await LoneReplica.start();
     const [one, two] = [lone.replica.close(), lone.replica.close()];
     expect(one).toBe(two);
@@ -354,8 +354,8 @@ describe('the end', () => {
   });
 });
 
-describe('a broken disk', () => {
-  it('ends the member, and nothing is acknowledged any more', async () => {
+describe('fatal errors', () => {
+  it('a failed fsync stops the member, and nothing more is acknowledged', async () => {
     const lone = await LoneReplica.start();
     await lone.whileRunning(lone.put('a'));
     const broken = new Error('EIO');
@@ -374,7 +374,7 @@ describe('a broken disk', () => {
     await lone.close();
   });
 
-  it('ends the member when the engine cannot be written', async () => {
+  it('a failed backend write stops the member', async () => {
     const lone = new LoneReplica();
     const broken = new Error('EIO');
     let isBroken = false;
@@ -392,7 +392,7 @@ describe('a broken disk', () => {
     await lone.close();
   });
 
-  it('ends the member when its bug does', async () => {
+  it('an exception during apply stops the member', async () => {
     const lone = await LoneReplica.start();
     const bug = new Error('bug');
     lone.state.apply = () => {
@@ -406,7 +406,7 @@ describe('a broken disk', () => {
 });
 
 describe('leases', () => {
-  it('expire in time and take their keys along in one revision', async () => {
+  it('expire on time and delete their keys in one revision', async () => {
     const lone = await LoneReplica.start();
     void lone.replica.propose('leaseGrant', { id: LEASE, ttl: 3 });
     for (const key of ['b', 'a', 'c']) void lone.put(key, 'v', LEASE);
@@ -424,7 +424,7 @@ describe('leases', () => {
     expect(lone.leasesExpired).toBe(1);
   });
 
-  it('end in time though the timer is hardly ever called', async () => {
+  it('expire on time despite event loop stalls', async () => {
     const lone = await LoneReplica.start();
     await lone.whileRunning(lone.replica.propose('leaseGrant', { id: LEASE, ttl: 10 }));
     const { lessor } = lone.state;
@@ -438,7 +438,7 @@ describe('leases', () => {
     expect(lessor.has(LEASE)).toBe(false);
   });
 
-  it('that end together are gone at once, a few revokes at a time', async () => {
+  it('expire in bulk with a bounded number of revocations in flight', async () => {
     const lone = await LoneReplica.start();
     const ids = Array.from({ length: 1000 }, (_, i) => BigInt(i + 1) as LeaseId);
     await lone.whileRunning(
@@ -456,7 +456,7 @@ describe('leases', () => {
     expect(most).toBe(limits.leaseRevokesInflightMax);
   });
 
-  it('begin their time anew after a restart', async () => {
+  it('get their full TTL again after a restart', async () => {
     const lone = await LoneReplica.start();
     void lone.replica.propose('leaseGrant', { id: LEASE, ttl: 3 });
     void lone.put('a', 'v', LEASE);
@@ -468,7 +468,7 @@ describe('leases', () => {
     expect(lone.value('a')).toBeNull();
   });
 
-  it('make a renewal that waits for a revoke end with the member', async () => {
+  it('reject a renewal that is waiting for a revocation at shutdown', async () => {
     const lone = await LoneReplica.start();
     void lone.replica.propose('leaseGrant', { id: LEASE, ttl: 3 });
     await lone.clock.settle();
@@ -481,7 +481,7 @@ describe('leases', () => {
 });
 
 describe('the quota', () => {
-  it('lets the request that crosses it take effect, refuses it, and raises the alarm', async () => {
+  it('applies the request that exceeds it, returns noSpace and raises the alarm', async () => {
     const lone = await LoneReplica.start();
     const { space } = lone.storage;
     const fits = space.fits.bind(space);
@@ -504,7 +504,7 @@ describe('the quota', () => {
 });
 
 describe('snapshots', () => {
-  it('mark the WAL every so many entries, and a restart begins there', async () => {
+  it('are recorded in the WAL every --snapshot-count entries, for recovery', async () => {
     const options = { settings: { snapshotCount: 20, snapshotCatchupEntries: 5 } };
     const lone = await LoneReplica.start(options);
     for (let i = 0; i < 100; i++) {
@@ -531,7 +531,7 @@ describe('bootstrap', () => {
     await expect(start).rejects.toThrow('couldn\'t find local name "two"');
   });
 
-  it('builds a deleted database again from a whole log', async () => {
+  it('rebuilds a deleted backend from a complete WAL', async () => {
     const lone = await LoneReplica.start();
     await lone.whileRunning(lone.put('a', 'kept'));
     await lone.close();
@@ -541,7 +541,7 @@ describe('bootstrap', () => {
     expect(lone.state.members.list()).toHaveLength(1);
   });
 
-  it('refuses a deleted database when the log begins later', async () => {
+  it('rejects a deleted backend if the WAL has a later snapshot record', async () => {
     const lone = await LoneReplica.start({ settings: { snapshotCount: 2 } });
     for (let i = 0; i < 10; i++) {
       void lone.put('a');
@@ -552,7 +552,7 @@ describe('bootstrap', () => {
     await expect(lone.open()).rejects.toThrow(/^database is at index 0, before the snapshot at/);
   });
 
-  it('refuses a log that was cut off behind the database', async () => {
+  it('rejects a WAL that ends before the applied index', async () => {
     const lone = await LoneReplica.start();
     await lone.whileRunning(lone.put('a'));
     await lone.close();
@@ -562,7 +562,7 @@ describe('bootstrap', () => {
     await expect(other.open()).rejects.toThrow(/database is at index \d+, beyond the last entry/);
   });
 
-  it('leaves nothing open that would keep the next start from working', async () => {
+  it('releases its resources after a failed start', async () => {
     const lone = await LoneReplica.start();
     await lone.close();
     const { engine } = lone;
@@ -574,7 +574,7 @@ describe('bootstrap', () => {
     await expect(lone.whileRunning(lone.put('a'))).resolves.toBeTruthy();
   });
 
-  it('founds again when the power went before the founding entries were durable', async () => {
+  it('starts over after a power failure before the initial entries were durable', async () => {
     const lone = new LoneReplica();
     lone.disk.setFault((operation, path) => {
       if (operation === 'sync' && path === 'data') throw new Error('power');

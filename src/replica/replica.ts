@@ -1,23 +1,22 @@
 /**
- * The only loop of a member. Everything that happens (proposals, reads, messages, a finished disk
- * write, the passing of time) is an input; one turn takes in all that is waiting, so a burst of
- * proposals becomes one WAL write and one fsync without anybody deciding to batch. A turn gives way
- * to sockets and timers when its time is up, in the middle of a long entry if need be.
+ * The loop that drives Raft, the WAL and the state machine. Each turn consumes all pending input
+ * (proposals, reads, messages, completed writes and elapsed time), so a burst of proposals becomes
+ * one WAL write and one fsync without a batching timer. A turn yields to the event loop when its
+ * time budget is spent, even in the middle of a long entry.
  *
- * A turn happens at one moment: it looks at the clock when it begins. The timer only sees to it
- * that there are turns, so it does not matter how late it is, or how often it was missed. How much
- * time has passed, Raft hears after what was said meanwhile; deadlines come last.
+ * Ticks and deadlines use the time at which the turn began. The timer only triggers turns, so it
+ * may fire late or be skipped. Queued messages are stepped before ticking, so that a long pause
+ * does not start an election. Deadlines are checked last.
  *
- * Invariant: entries are fsynced before they are applied or acknowledged. Rows reach the engine
- * later, in one synced batch with the applied index, and only then is the WAL released. So recovery
- * has one case: replay what lies between the engine's applied index and the WAL's commit.
+ * Invariant: entries are fsynced before they are applied or acknowledged. Rows reach the backend
+ * later, in one synced batch with the applied index, and only then is the WAL released. Recovery
+ * therefore replays the entries between the backend's applied index and the WAL's commit index.
  *
- * An error of the disk or a failed assertion ends the member through `onFatal`: from then on
- * nothing is acknowledged, and whoever waits is told that the server stopped, so that the outcome
- * is unknown. It knows nothing of transports.
+ * A disk error or a failed assertion stops the member through `onFatal`. Nothing is acknowledged
+ * after that, and pending requests fail with `stopped`, which leaves their outcome unknown.
  */
 
-import { type Identity, NOBODY } from '../auth/identity.ts';
+import { ANONYMOUS_IDENTITY, type Identity } from '../auth/identity.ts';
 import { CopyPool } from '../base/copy-pool.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import { allowManyListeners } from '../base/host.ts';
@@ -41,13 +40,13 @@ import type { ConfChange, ConfChangeV2, ConfState, Entry, Message } from '../raf
 import type { PeerAddress, Peers, SnapMessage } from '../raft/peers.ts';
 import type { Persist, Raft, RaftStatus, Ready, Role } from '../raft/raft.ts';
 import { isIdle } from '../raft/ready.ts';
-import { LOST_LOG } from '../raft/refusal.ts';
+import { LOST_LOG } from '../raft/validation.ts';
 import type { Wal, WalObserver } from '../wal/wal.ts';
 import {
   type BootstrapOptions,
   type Bootstrapped,
   bootstrap,
-  type KnownState,
+  type PreloadedState,
 } from './bootstrap.ts';
 import { type CompactionObserver, CompactionRunner } from './compaction-runner.ts';
 import { Durability, type DurabilityObserver } from './durability.ts';
@@ -55,48 +54,49 @@ import type { CommandOf, Outcomes, ProposalKind, Result } from './entry.ts';
 import { FirstElection } from './first-election.ts';
 import { LeaseKeeper } from './lease-keeper.ts';
 import { clearLostWal, lostWalError, markLostWal } from './lost-wal.ts';
-import { lostProposalError, type Offer, Proposals } from './proposals.ts';
+import { lostProposalError, Proposals, type QueuedProposal } from './proposals.ts';
 import { ReadBarriers, type ReadObserver } from './read-barriers.ts';
 import { removeReceived, Snapshots } from './snapshot.ts';
 import { REQUEST_TERM, requestedIndex } from './snapshot-request.ts';
 import type { Applied, StateMachine, View } from './state-machine.ts';
 import { RequestIds, Waiters } from './waiting.ts';
 
-/** What the replica reports while it works; everything else is read from it when asked. */
+/** Events for logs and metrics. Other values are read from the replica on demand. */
 export interface ReplicaObserver extends ReadObserver, DurabilityObserver {
   readonly wal: WalObserver;
   readonly compactions: CompactionObserver;
-  /** The disk was read: it is known who this member is. */
+  /** Recovery or bootstrap has finished, so the member and cluster IDs are known. */
   bootstrapped(started: Bootstrapped): void;
   entryApplied(applied: Applied, seconds: number, entry: Entry): void;
-  /** A request proposed here was answered, so long after it began. */
-  requestAnswered(kind: string, seconds: number): void;
+  /** A local proposal was applied, `seconds` after it was made. */
+  requestCompleted(kind: string, seconds: number): void;
   proposalFailed(): void;
-  /** Another member sent what none should. */
+  /** Raft dropped an invalid message from a peer. */
+  campaignRefused(reason: string, term: Term): void;
   messageRefused(message: Message, reason: string): void;
   roleChanged(role: Role, self: MemberId): void;
-  /** The state was replaced by another member's, which stands at `index`. */
+  /** A received snapshot at `index` has replaced the state machine. */
   snapshotInstalled(index: Index): void;
   leaseExpired(): void;
-  /** A request that was applied did not fit; this member raises its alarm. */
+  /** An applied request exceeded the quota, and this member is raising its NOSPACE alarm. */
   quotaExceeded(): void;
 }
 
 export interface ReplicaOptions extends BootstrapOptions {
   readonly observer: ReplicaObserver;
-  /** The way to the other members, once it is known who this one is. */
+  /** Creates the peer transport, once the member and cluster IDs are known. */
   readonly connect: (ids: Pick<Bootstrapped, 'memberId' | 'clusterId'>) => Peers;
-  /** The replica has ended, by a broken disk or a bug, and with it the member. */
+  /** Called when a disk error or a bug has stopped the replica. The owner must stop the run. */
   readonly onFatal: (error: unknown) => void;
-  /** This member was removed from the cluster for good, and has to end. */
+  /** Called when this member was permanently removed from the cluster and must stop. */
   readonly onRemoved: () => void;
   /** Gets the digest of the state after each flush. */
   readonly recordDigest?: ((digest: Uint8Array) => void) | undefined;
 }
 
-/** etcd: how long the leader waits for its own applying before it answers about leases. */
+/** The timeout of `whenApplied`. etcd's leader waits as long before it serves a lease request. */
 const WAIT_APPLIED_MS = 1000;
-/** etcd: how long a removed member goes on, so that the others hear of the commit. */
+/** As in etcd, a removed member keeps running this long, so that its peers learn of the commit. */
 const REMOVED_GRACE_MS = 1000;
 
 export class Replica {
@@ -124,37 +124,37 @@ export class Replica {
   readonly #heldProposals: Message[] = [];
   readonly #leaderListeners: (() => void)[] = [];
   #turnDue = false;
-  /** What Raft has handed out to apply, from the next entry on. */
+  /** The committed entries from the last `ready.apply` that are not fully applied yet. */
   #committed: readonly Entry[] = [];
-  /** Of the first of them, once it has begun. */
+  /** The generator that is applying `#committed[0]`, or `null` between entries. */
   #steps: Steps<Applied> | null = null;
   #stepsBeganMs = 0;
-  /** The moment of this turn, or of the last one. */
+  /** The monotonic time at which the current or last turn began. */
   #nowMs: number;
-  /** Up to then Raft knows that time has passed. */
+  /** The monotonic time up to which Raft has been ticked. */
   #tickedMs: number;
-  /** Set when this member was removed from the cluster. */
-  #endMs: number | null = null;
+  /** When to call `onRemoved`, or `null` if this member has not been removed. */
+  #shutdownAtMs: number | null = null;
   #lead: MemberId | null = null;
   #leadElectedMs = Number.NEGATIVE_INFINITY;
-  /** When sending to the leader failed, unless it has been heard from well after that. */
+  /** When the leader became unreachable. A message from it a heartbeat later clears this. */
   #leadUnreachableMs: number | null = null;
-  /** When proposals last waited for that reason. */
+  /** When proposals were last withheld because the leader was unreachable. */
   #withheldMs = Number.NEGATIVE_INFINITY;
   readonly #stopping = new AbortController();
   #stopTicking: Stop | null = null;
   #phase: 'running' | 'closing' | 'failed' = 'running';
   #closed: Promise<void> | null = null;
-  /** Whether the log is known to hold all that was committed before this start: `lost-wal.ts`. */
+  /** Whether the log is known to have all entries committed before this start (`lost-wal.ts`). */
   #isLogComplete: boolean;
   #hasLostWalMarker: boolean;
   #markerWrite: Promise<void> | null = null;
 
   /**
-   * Reads what is on the disk, or founds or joins a cluster: the one way to a replica. `start` sets
-   * it going, `close` ends it, also one that was never started.
+   * Creates a replica by recovering from disk, or by bootstrapping or joining a cluster. Call
+   * `start` to run it. Call `close` even if it was never started.
    */
-  static async open(options: ReplicaOptions, known: KnownState = {}): Promise<Replica> {
+  static async open(options: ReplicaOptions, known: PreloadedState = {}): Promise<Replica> {
     await removeReceived(options);
     const started = await bootstrap(options, known);
     options.observer.bootstrapped(started);
@@ -171,7 +171,7 @@ export class Replica {
     this.#options = options;
     this.#started = started;
     this.#times = effective(config);
-    allowManyListeners(this.stopping); // Every call that waits for something listens.
+    allowManyListeners(this.stopping); // Every pending call adds a listener.
     this.memberId = started.memberId;
     this.clusterId = started.clusterId;
     this.peers = peers;
@@ -185,7 +185,7 @@ export class Replica {
     this.#reads = new ReadBarriers(this.requestIds, this.#times.requestTimeoutMs, observer);
     const failed = (error: unknown): void => this.#fail(error);
     this.#leases = new LeaseKeeper(clock, this.#times.electionTimeoutMs, async (id) => {
-      // A later leader may have renewed the lease.
+      // Propose only in this term, because a later leader may have renewed the lease.
       await this.propose('leaseRevoke', { id }, this.view().auth.root, this.term);
       observer.leaseExpired();
     });
@@ -212,8 +212,8 @@ export class Replica {
   }
 
   /**
-   * The replicated state as it is now. Whoever waits for something asks again afterwards: an
-   * install puts another member's state in its place.
+   * Returns the current replicated state. Call it again after each `await`, because installing a
+   * snapshot replaces the state.
    */
   view(): View {
     return this.#durability.state;
@@ -260,12 +260,12 @@ export class Replica {
     return this.confState.learners.includes(this.memberId);
   }
 
-  /** It had a log already when it was opened. */
+  /** Whether the WAL existed before this replica was opened. */
   get restarted(): boolean {
     return this.#started.restarted;
   }
 
-  /** Addresses for a joiner, until it has applied the entries that name its members. */
+  /** Peer addresses that a joining member uses until it has applied the membership entries. */
   get remotes(): readonly PeerAddress[] {
     return this.#started.remotes;
   }
@@ -274,21 +274,21 @@ export class Replica {
     const { clock, config } = this.#options;
     const turn = (): void => this.#guard(() => this.#turn());
     this.#stopTicking = clock.every(config.heartbeatInterval, turn);
-    this.#joinPeers();
-    this.#campaignAlone();
-    // A compaction that the last life did not finish goes on.
+    this.#startPeers();
+    this.#campaignIfSingleVoter();
+    // Resume any compaction that the previous run left unfinished.
     this.#compaction.start(this.#durability.state.store);
     this.#schedule();
   }
 
   /**
-   * Puts a command into the log and waits until it is applied here. Rejects with the outcome's
-   * error, `tooManyRequests`, `requestTooLarge`, `stopped`, a timeout, or `leaderChanged` (a term).
+   * Proposes a command and waits until it is applied locally. Rejects with the command's error,
+   * `tooManyRequests`, `requestTooLarge`, `stopped`, a timeout, or `leaderChanged` (`onlyInTerm`).
    */
   propose<C extends ProposalKind>(
     kind: C,
     value: CommandOf<C>,
-    { user: username, revision: authRevision }: Identity = NOBODY,
+    { user: username, revision: authRevision }: Identity = ANONYMOUS_IDENTITY,
     onlyInTerm?: Term,
   ): Promise<Outcomes[C]> {
     if (this.#phase !== 'running') return Promise.reject(errors.stopped);
@@ -307,39 +307,43 @@ export class Replica {
     });
     if (data.length > this.#options.config.maxRequestBytes)
       return Promise.reject(errors.requestTooLarge);
-    return this.#offer(id, { kind: 'normal', data: this.#entryPool.keep(data), onlyInTerm });
+    return this.#enqueueProposal(id, {
+      kind: 'normal',
+      data: this.#entryPool.keep(data),
+      onlyInTerm,
+    });
   }
 
   /**
-   * Puts an entry into the log that is not an `InternalRaftRequest`, and waits as `propose` does.
-   * What `encode` makes carries the id that it is given.
+   * Proposes an entry that is not an `InternalRaftRequest`, and waits until it is applied locally.
+   * `encode` must embed the given request ID in the entry.
    */
   proposeEncoded<R extends Result>(
-    kind: Offer['kind'],
+    kind: QueuedProposal['kind'],
     encode: (requestId: bigint) => Uint8Array,
   ): Promise<R> {
     if (this.#phase !== 'running') return Promise.reject(errors.stopped);
     const id = this.requestIds.next();
-    return this.#offer(id, { kind, data: this.#entryPool.keep(encode(id)) });
+    return this.#enqueueProposal(id, { kind, data: this.#entryPool.keep(encode(id)) });
   }
 
   /**
-   * Resolves when the change is applied here; rejects with the verdict of the membership table, as
-   * `timeout` when Raft would not have it (another change is pending), or as `propose` does.
+   * Proposes a conf change and waits until it is applied locally. Rejects with a validation error,
+   * `stopped` or a timeout. It also times out if Raft discards it because another one is pending.
    */
   async changeMembership(change: Omit<ConfChange, 'id'>): Promise<void> {
     await this.proposeEncoded('conf-change', (id) => encodeConfChange({ ...change, id }));
   }
 
-  #offer<T>(id: bigint, offer: Offer): Promise<T> {
+  #enqueueProposal<T>(id: bigint, offer: QueuedProposal): Promise<T> {
     this.#schedule();
     const nowMs = this.#options.clock.monotonic();
     return this.#proposals.add<T>(id, offer, nowMs, this.#times.requestTimeoutMs);
   }
 
   /**
-   * Gives the leadership of this member to another one. Resolves when that one leads; rejects with
-   * `timeoutLeaderTransfer`, or `stopped`.
+   * Transfers leadership, and resolves when `to` is the leader. Rejects with
+   * `timeoutLeaderTransfer` or `stopped`.
    */
   transferLeadership(to: MemberId, timeoutMs = this.#times.requestTimeoutMs): Promise<void> {
     if (this.#phase !== 'running') return Promise.reject(errors.stopped);
@@ -354,7 +358,7 @@ export class Replica {
     this.#leaderListeners.push(listener);
   }
 
-  /** Resolves when everything acknowledged before the call, anywhere, is visible here. */
+  /** Resolves when every write that any member acknowledged before the call is applied locally. */
   readBarrier(): Promise<void> {
     if (this.#phase !== 'running') return Promise.reject(errors.stopped);
     this.#schedule();
@@ -370,18 +374,18 @@ export class Replica {
 
   /** etcd's HashKV at a revision, 0 for the current one. Rejects when aborted. */
   hashKv(revision: Revision, signal = this.stopping): Promise<HashResult | EtcdError> {
-    return this.#onState(signal, ({ store }, isOver) => store.hashKv(revision, isOver));
+    return this.#withState(signal, ({ store }, cancelled) => store.hashKv(revision, cancelled));
   }
 
-  /** Resolves when what is compacted by now is deleted; rejects when the member stops. */
+  /** Resolves when scheduled compactions have deleted their rows. Rejects if the member stops. */
   whenCompacted(): Promise<void> {
-    return this.#onState(this.stopping, ({ store }, isOver) => store.whenCompacted(isOver));
+    return this.#withState(this.stopping, ({ store }, cancelled) => store.whenCompacted(cancelled));
   }
 
-  /** Work that an install interrupts begins again, on the state that has come. */
-  async #onState<T>(
+  /** Runs `work` on the state machine, and restarts it if a snapshot replaces that meanwhile. */
+  async #withState<T>(
     stopped: AbortSignal,
-    work: (state: StateMachine, isOver: AbortSignal) => Promise<T>,
+    work: (state: StateMachine, cancelled: AbortSignal) => Promise<T>,
   ): Promise<T> {
     for (;;) {
       const { state, replaced } = this.#durability;
@@ -405,8 +409,8 @@ export class Replica {
   }
 
   /**
-   * Activates this member's NOSPACE alarm, once for all who meet the quota at the same time. etcd:
-   * they are answered after this, and in the same way whether it was possible or not.
+   * Activates this member's NOSPACE alarm. Concurrent callers share one proposal. It never rejects:
+   * as in etcd, the client then gets the same error whether or not the alarm was raised.
    */
   raiseNoSpace(): Promise<void> {
     const { memberId } = this;
@@ -433,8 +437,8 @@ export class Replica {
   }
 
   /**
-   * Rejects what waits, writes what is applied, and leaves disk and engine to their owner, with
-   * nothing of the replica's under way. After a failure nothing is written.
+   * Rejects pending requests, flushes the applied state unless the replica has failed, and waits
+   * for background work. The caller remains responsible for closing the backend.
    */
   close(): Promise<void> {
     this.#closed ??= this.#close();
@@ -461,7 +465,7 @@ export class Replica {
     }
   }
 
-  /** Nothing new begins; everybody who waits is told. */
+  /** Stops the timer and lease expiry, and rejects all pending requests. */
   #stop(): void {
     this.#stopTicking?.();
     this.#stopping.abort(errors.stopped);
@@ -469,10 +473,10 @@ export class Replica {
     this.#reads.rejectAll(errors.stopped);
     this.#appliedWaiters.rejectAll(errors.stopped);
     this.#transfers.rejectAll(errors.stopped);
-    this.#leases.follow();
+    this.#leases.demote();
   }
 
-  /** Raft survives the loss of what finds no room. */
+  /** Queues a message for the next turn. Drops it if the queue is full, which Raft tolerates. */
   #receive(message: Message): void {
     if (this.#leadUnreachableMs !== null && message.from === this.lead) {
       // The last messages of a dead leader may arrive just after its stream has closed.
@@ -491,7 +495,7 @@ export class Replica {
     this.#options.clock.defer(() => this.#guard(() => this.#turn()));
   }
 
-  /** Runs `step`; whatever escapes it is a bug or a broken disk, and ends the member. */
+  /** Runs `step`. Any exception is a bug or a storage failure, and is fatal to the replica. */
   #guard(step: () => void): void {
     if (this.#phase === 'failed') return;
     try {
@@ -507,7 +511,7 @@ export class Replica {
     this.#options.onFatal(error);
   }
 
-  /** Nothing more is sent, applied or written, as when its process is killed. */
+  /** Stops the replica without flushing, as if its process had been killed. */
   abandon(): void {
     this.#phase = 'failed';
     this.#durability.abandon();
@@ -522,8 +526,8 @@ export class Replica {
     this.#messages = [];
     for (const message of messages) this.#step(message);
     if (this.stopping.aborted) return;
-    this.#passTime();
-    if (this.#heldProposals.length > 0 && !this.#isHandingOver) {
+    this.#tick();
+    if (this.#heldProposals.length > 0 && !this.#isTransferringLeadership) {
       for (const message of this.#heldProposals.splice(0)) this.#step(message);
     }
     this.#requestRead();
@@ -536,21 +540,21 @@ export class Replica {
     if (context !== null) this.#raft.requestRead(context);
   }
 
-  get #isHandingOver(): boolean {
+  get #isTransferringLeadership(): boolean {
     return this.#transfers.size > 0 && (this.#raft.isTransferring || this.lead === null);
   }
 
-  #passTime(): void {
+  #tick(): void {
     this.#durability.state.lessor.tick(this.#nowMs);
     const { heartbeatInterval: tickMs } = this.#options.config;
     const ticks = Math.floor((this.#nowMs - this.#tickedMs) / tickMs);
     if (ticks === 0) return;
     this.#tickedMs += ticks * tickMs;
     this.#raft.tick(ticks);
-    this.#firstElection?.maybeHurry(this.#raft, this.peers, this.confState.voters);
+    this.#firstElection?.maybeAdvanceTicks(this.#raft, this.peers, this.confState.voters);
   }
 
-  /** Ends what lasts no longer than until now. */
+  /** Expires leases and timed-out requests, and stops a removed member after its grace period. */
   #expire(): void {
     const nowMs = this.#nowMs;
     this.#leases.revokeExpired();
@@ -558,13 +562,13 @@ export class Replica {
     this.#reads.expire(nowMs);
     this.#appliedWaiters.expire(nowMs, () => errors.timeoutWaitAppliedIndex);
     this.#transfers.expire(nowMs, () => errors.timeoutLeaderTransfer);
-    if (this.#endMs === null || nowMs < this.#endMs) return;
-    this.#endMs = Number.POSITIVE_INFINITY;
+    if (this.#shutdownAtMs === null || nowMs < this.#shutdownAtMs) return;
+    this.#shutdownAtMs = Number.POSITIVE_INFINITY;
     this.#options.onRemoved();
   }
 
   #step(message: Message): void {
-    if (message.type === 'prop' && this.#isHandingOver) {
+    if (message.type === 'prop' && this.#isTransferringLeadership) {
       if (this.#heldProposals.length < limits.messagesQueuedMax) this.#heldProposals.push(message);
       return;
     }
@@ -572,7 +576,7 @@ export class Replica {
     if (wanted !== null) this.#sendRequestedSnapshot(message.from, wanted);
     const refusal = wanted === null ? this.#raft.step(message) : null;
     if (refusal === null) {
-      if (message.type === 'heartbeat' && message.commit === 0) this.#tellCommit(message);
+      if (message.type === 'heartbeat' && message.commit === 0) this.#reportCommit(message);
       return;
     }
     this.#options.observer.messageRefused(message, refusal);
@@ -580,16 +584,16 @@ export class Replica {
   }
 
   /**
-   * A leader that was told of an empty log (`state-fetch.ts`) offers nothing but snapshots, which
-   * it may be too damaged to send. Raft responds to an outdated append with its commit index.
+   * Reports our commit index by stepping a stale append. After `state-fetch.ts`, the leader may
+   * think our log is empty and offer only snapshots, which it may be too damaged to send.
    */
-  #tellCommit({ from, to, term }: Extract<Message, { type: 'heartbeat' }>): void {
+  #reportCommit({ from, to, term }: Extract<Message, { type: 'heartbeat' }>): void {
     if (term !== this.#raft.term || this.#raft.commit === 0) return;
     this.#raft.step({ type: 'app', from, to, term, index: 0, logTerm: 0, entries: [], commit: 0 });
   }
 
   #failWithLostWal(): void {
-    if (this.#phase === 'failed' || this.#raft.isAlone) return;
+    if (this.#phase === 'failed' || this.#raft.isSingleMember) return;
     this.#markerWrite = markLostWal(this.#options).catch(this.#options.onFatal);
     const evidence = `it ends at entry ${this.#raft.lastIndex}, but more was acknowledged`;
     this.#fail(lostWalError(this.#times.walDir, evidence));
@@ -602,19 +606,19 @@ export class Replica {
     this.#snapshots
       .send({ type: 'snap', from: this.memberId, to, term: REQUEST_TERM, snapshot })
       ?.then(
-        // Raft may have asked for one meanwhile, and waits for a report.
+        // Raft may have requested a snapshot for this peer meanwhile. A failure makes it retry.
         () => this.#guard(() => this.#raft.snapshotSent(to, false)),
         (error: unknown) => this.#fail(error),
       );
   }
 
-  /** Until nothing is left to do, or the time of one turn is up. */
+  /** Handles `Ready`s until Raft is idle or the turn's time budget is spent. */
   #drainReady(): void {
     const { clock } = this.#options;
     const untilMs = this.#nowMs + limits.turnMsMax;
     for (;;) {
-      // In every round: the one before may have made somebody leader.
-      if (this.#proposals.unaccepted > 0) this.#offerProposals();
+      // Try in every iteration, because the previous one may have completed an election.
+      if (this.#proposals.unaccepted > 0) this.#submitProposals();
       const ready = this.#raft.takeReady();
       if (ready.role !== null) this.#onRole(ready.role);
       if (ready.send.length > 0) this.#send(ready.send);
@@ -632,12 +636,12 @@ export class Replica {
     this.#durability.advance();
   }
 
-  #offerProposals(): void {
+  #submitProposals(): void {
     const { lead } = this;
     if (lead === null) return;
     const isBound = !this.isLeader && this.peers.checksProposalTerms(lead);
-    // If the leader has died, an unbound proposal would fail. One that waits goes to its successor.
-    if (isBound || this.#leadUnreachableMs === null) this.#proposals.offerTo(this.#raft, isBound);
+    // Withhold unbound proposals from an unreachable leader, because they cannot be retried.
+    if (isBound || this.#leadUnreachableMs === null) this.#proposals.submitTo(this.#raft, isBound);
     else this.#withheldMs = this.#nowMs;
   }
 
@@ -647,16 +651,16 @@ export class Replica {
   }
 
   #send(messages: readonly Message[]): void {
-    const states = messages.filter((message) => message.type === 'snap');
-    for (const message of states) this.#sendState(message);
+    const snapMessages = messages.filter((message) => message.type === 'snap');
+    for (const message of snapMessages) this.#sendSnapshot(message);
     const others = messages.filter(({ type }) => type !== 'snap');
-    this.peers.send(states.length === 0 ? messages : others);
+    this.peers.send(snapMessages.length === 0 ? messages : others);
   }
 
-  /** Clients wait for exactly this, so a turn follows at once. */
+  /** Writes `persist`. Clients are waiting, so a turn runs as soon as an async write completes. */
   #persist(persist: Persist): void {
     const { snapshot } = persist;
-    // The state has what is left to apply, but for an entry that has begun.
+    // The snapshot covers the unapplied entries, so drop them. A partly applied one must finish.
     if (snapshot !== null) this.#committed = this.#committed.slice(0, this.#steps === null ? 0 : 1);
     const written =
       snapshot === null
@@ -690,7 +694,7 @@ export class Replica {
     this.#snapshots.installed();
     this.#proposals.snapshotInstalled();
     this.#options.observer.snapshotInstalled(this.applied);
-    this.#tellPeers();
+    this.#updatePeers();
     this.#reads.release(this.applied);
     this.#releaseApplied();
     this.#compaction.start(this.#durability.state.store);
@@ -714,7 +718,7 @@ export class Replica {
         this.#steps = null;
         done++;
         this.#entryApplied(entry, step.value, nowMs);
-        // Of many long entries, hardly one ends with its turn; their rows have to get to the disk.
+        // Allow a flush here: with many long entries, a turn rarely ends between two of them.
         if (this.#stepsBeganMs < this.#nowMs) this.#durability.advance();
       }
       if (nowMs >= untilMs) break;
@@ -724,7 +728,7 @@ export class Replica {
     this.#committed = entries.slice(done);
     this.#raft.applied(this.applied);
     this.#trimLog();
-    this.#campaignAlone();
+    this.#campaignIfSingleVoter();
     this.#compaction.start(this.#durability.state.store);
     this.#releaseApplied();
   }
@@ -742,22 +746,22 @@ export class Replica {
     const { observer } = this.#options;
     if (applied.confChange !== null) this.#reconfigure(applied.confChange);
     observer.entryApplied(applied, (nowMs - this.#stepsBeganMs) / 1000, entry);
-    // Not before: it is now known which leases there are.
+    // The set of leases is up to date only once the leader has applied an entry of its own term.
     if (this.isLeader && entry.term === this.term) {
-      this.#leases.lead(this.#durability.state.lessor, this.term);
+      this.#leases.promote(this.#durability.state.lessor, this.term);
     }
     if (applied.requestId === null) return;
-    const asked = this.#proposals.outcomes.sinceMs(applied.requestId);
-    if (asked !== null) {
+    const proposedMs = this.#proposals.outcomes.sinceMs(applied.requestId);
+    if (proposedMs !== null) {
       this.#proposals.applied(applied.requestId);
-      observer.requestAnswered(applied.kind, (nowMs - asked) / 1000);
+      observer.requestCompleted(applied.kind, (nowMs - proposedMs) / 1000);
       this.#isLogComplete = true;
       if (this.#raft.abstains) this.#raft.resumeVoting();
     }
-    this.#answer(applied.requestId, applied.result);
+    this.#settleProposal(applied.requestId, applied.result);
   }
 
-  /** Turns have ended, perhaps in the middle of an entry, which then cannot be flushed. */
+  /** Finishes a partly applied entry at shutdown, because a flush cannot start mid-entry. */
   async #finishEntry(): Promise<void> {
     const { clock } = this.#options;
     while (this.#steps !== null && this.#phase !== 'failed') {
@@ -766,11 +770,11 @@ export class Replica {
     }
   }
 
-  #answer(requestId: bigint, result: Result): void {
+  #settleProposal(requestId: bigint, result: Result): void {
     if (!(result instanceof EtcdError)) {
       this.#proposals.outcomes.resolve(requestId, result);
     } else if (result === errors.noSpace && !this.view().alarms.has(AlarmType.NOSPACE)) {
-      // etcd: the request that crossed the quota was applied; each member tells of itself.
+      // As in etcd, the request that exceeded the quota was applied. Each member raises its alarm.
       this.#options.observer.quotaExceeded();
       this.raiseNoSpace().then(
         () => this.#proposals.outcomes.reject(requestId, result),
@@ -781,45 +785,45 @@ export class Replica {
     }
   }
 
-  /** A lone voter has nobody to wait for. */
-  #campaignAlone(): void {
-    const { isLoneVoter, lead, state } = this.#raft;
-    if (isLoneVoter && lead === null && state === 'follower') this.#raft.campaign();
+  /** A single voter campaigns without waiting for the election timeout. */
+  #campaignIfSingleVoter(): void {
+    const { isSingleVoter, lead, state } = this.#raft;
+    if (isSingleVoter && lead === null && state === 'follower') this.#raft.campaign();
   }
 
   #reconfigure(change: ConfChange | ConfChangeV2): void {
     this.#durability.state.confState = this.#raft.applyConfChange(change);
-    this.#tellPeers();
+    this.#updatePeers();
     if (this.view().members.isRemoved(this.memberId)) this.#removed();
   }
 
-  #joinPeers(): void {
+  #startPeers(): void {
     this.peers.start({
       message: (message) => this.#receive(message),
       unreachable: (id) => this.#guard(() => this.#unreachable(id)),
       snapshot: (message, body) =>
-        this.#snapshots.receive(message, body, () => this.#takeSnapshot(message)),
+        this.#snapshots.receive(message, body, () => this.#stepSnapshot(message)),
       removed: () => this.#removed(),
     });
     this.peers.setMembers(this.remotes, new Set());
-    this.#tellPeers();
+    this.#updatePeers();
     if (this.view().members.isRemoved(this.memberId)) this.#removed();
   }
 
-  #tellPeers(): void {
+  #updatePeers(): void {
     const { members } = this.view();
     this.peers.setMembers(members.list(), members.removed());
   }
 
-  /** etcd: the others may still have to hear that the entry is committed; then the member ends. */
+  /** Schedules the shutdown of this removed member after `REMOVED_GRACE_MS`. */
   #removed(): void {
-    this.#endMs ??= this.#options.clock.monotonic() + REMOVED_GRACE_MS;
+    this.#shutdownAtMs ??= this.#options.clock.monotonic() + REMOVED_GRACE_MS;
   }
 
   #onRole(role: NonNullable<Ready['role']>): void {
     this.#options.observer.roleChanged(role, this.memberId);
     if (role.lead !== null) {
-      // Also if the same member leads in a new term: it has forgotten the reads of the old one.
+      // Retry reads even if the same member was re-elected, because it has dropped its read queue.
       this.#reads.leaderChanged();
       this.#requestRead();
       this.#leadElectedMs = this.#nowMs;
@@ -827,7 +831,7 @@ export class Replica {
     }
     this.#lead = role.lead;
     this.#leadUnreachableMs = null;
-    if (role.state !== 'leader') this.#leases.follow();
+    if (role.state !== 'leader') this.#leases.demote();
     for (const wait of this.#transfers.all()) {
       if (wait.to === role.lead) this.#transfers.resolve(wait);
     }
@@ -852,24 +856,24 @@ export class Replica {
     });
   }
 
-  #sendState(message: SnapMessage): void {
+  #sendSnapshot(message: SnapMessage): void {
     this.#snapshots.send(message)?.then(
-      (isSent) => this.#guard(() => this.#stateSent(message.to, isSent)),
+      (isSent) => this.#guard(() => this.#snapshotSent(message.to, isSent)),
       (error: unknown) => this.#fail(error),
     );
   }
 
   /**
-   * etcd: how far it has applied a member learns from entries alone. With a state beyond 5000 of
-   * them it refuses every proposal, that of its own name too, until one comes; so one does.
+   * Reports the result to Raft. A no-op follows a success, because Go's etcd advances its applied
+   * index only on entries, and rejects even its own publish while that index lags by over 5000.
    */
-  #stateSent(to: MemberId, ok: boolean): void {
+  #snapshotSent(to: MemberId, ok: boolean): void {
     this.#raft.snapshotSent(to, ok);
     if (ok && this.isLeader) this.#raft.propose(EMPTY_BYTES);
     this.#schedule();
   }
 
-  #takeSnapshot(message: SnapMessage): boolean {
+  #stepSnapshot(message: SnapMessage): boolean {
     if (this.#phase !== 'running') return false;
     this.#guard(() => this.#step(message));
     this.#schedule();
@@ -877,13 +881,15 @@ export class Replica {
   }
 
   /**
-   * etcd: the log in memory keeps the last entries for members that lag a little, and lets go of
-   * others a hundred at a time, but not while a member that was sent a state needs what follows it.
+   * Compacts the in-memory log in batches, keeping recent entries for slow followers, as etcd does.
+   * While a snapshot's receiver needs the entries after it, only a larger byte limit applies.
    */
   #trimLog(): void {
     const { snapshotCatchupEntries: catchUpEntries, snapshotCount } = this.#options.config;
     const { raftLogBytesAwaitedMax, raftLogStepEntries } = limits;
-    const bytesMax = this.#raft.isAlone ? limits.raftLogBytesAloneMax : limits.raftLogBytesMax;
+    const bytesMax = this.#raft.isSingleMember
+      ? limits.raftLogBytesAloneMax
+      : limits.raftLogBytesMax;
     const kept = this.applied - this.#raft.firstIndex;
     // etcd also truncates at every snapshot, which matters with a small --snapshot-count.
     const step = Math.min(raftLogStepEntries, snapshotCount || raftLogStepEntries);

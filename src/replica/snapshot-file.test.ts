@@ -6,7 +6,7 @@ import type { EngineSnapshot, RowWrite } from '../base/ports.ts';
 import { hexId, type RowKey } from '../base/types.ts';
 import { BboltReader } from '../bbolt/reader.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
-import { IMAGE_PIECE_BYTES, openImage, openStateImage } from './snapshot-file.ts';
+import { CLIENT_CHUNK_BYTES, openImage, openPeerSnapshot } from './snapshot-file.ts';
 
 const noPause = () => Promise.resolve();
 
@@ -34,7 +34,7 @@ class CountedEngine extends MemoryEngine {
   }
 }
 
-it('says where the state stands, with the members of just that moment', async () => {
+it('takes snapshot metadata and membership from one consistent view', async () => {
   const lone = await LoneReplica.start();
   await lone.whileRunning(lone.put('a'));
   const memberAttributes = { name: 'one', clientUrls: ['http://127.0.0.1:2379'] };
@@ -45,8 +45,8 @@ it('says where the state stands, with the members of just that moment', async ()
   await lone.whileRunning(lone.replica.propose('clusterVersionSet', { ver: '3.6.0' }));
   await lone.whileRunning(lone.replica.flush());
   const { applied, confState, term } = lone.replica;
-  const opened = openStateImage(lone.engine, noPause);
-  // What is applied after the view was opened is in neither part of it.
+  const opened = openPeerSnapshot(lone.engine, noPause);
+  // Entries applied after the view was opened are not in the snapshot.
   await lone.whileRunning(lone.replica.propose('clusterVersionSet', { ver: '3.7.0' }));
   await lone.whileRunning(lone.replica.flush());
   const { metadata, membership, image } = await opened;
@@ -67,7 +67,7 @@ it('says where the state stands, with the members of just that moment', async ()
   await lone.close();
 });
 
-it('comes in full pieces, as many bytes as were promised, again when read again', async () => {
+it('streams fixed-size chunks that add up to the announced size, and can be reread', async () => {
   const engine = new CountedEngine();
   const rows: RowWrite[] = [];
   for (let i = 0; i < 5000; i++) {
@@ -79,7 +79,7 @@ it('comes in full pieces, as many bytes as were promised, again when read again'
   const image = await openImage(engine, noPause);
   const sizes: number[] = [];
   for await (const piece of image.read()) sizes.push(piece.length);
-  expect(new Set(sizes.slice(0, -1))).toEqual(new Set([IMAGE_PIECE_BYTES]));
+  expect(new Set(sizes.slice(0, -1))).toEqual(new Set([CLIENT_CHUNK_BYTES]));
   expect(sizes.reduce((sum, size) => sum + size)).toBe(image.bytes);
   await engine.write([{ key: 'k9' as RowKey, value: null }]);
   const [first, second] = [await bytesOf(image.read()), await bytesOf(image.read())];
@@ -98,11 +98,11 @@ it('comes in full pieces, as many bytes as were promised, again when read again'
   expect(engine.views).toBe(0);
 });
 
-it('closes its view when it is given up before it is made', async () => {
+it('closes its view if it is cancelled while opening', async () => {
   const engine = new CountedEngine();
   await engine.write([{ key: 'kx' as RowKey, value: Buffer.alloc(1) }]);
   const givenUp = () => Promise.reject(new Error('nobody wants it'));
   await expect(openImage(engine, givenUp)).rejects.toThrow('nobody wants it');
-  await expect(openStateImage(engine, givenUp)).rejects.toThrow('nobody wants it');
+  await expect(openPeerSnapshot(engine, givenUp)).rejects.toThrow('nobody wants it');
   expect(engine.views).toBe(0);
 });

@@ -1,13 +1,13 @@
 /**
- * A whole state as a bbolt file, the form in which etcd, its tools and its members take it: made of
- * the engine's rows, and loaded into an engine that has none.
+ * Converts between backend rows and a bbolt file, the snapshot format of etcd and its tools.
  *
- * To make one, a view of the engine is read once, from front to back. A bbolt file begins with its
- * number of pages, which follows, up to a few that stay free, from the number and size of the rows.
- * Writes go on meanwhile and are not in it. Memory holds one page of rows, and pieces made of it.
+ * The file is streamed in one pass over a backend view, so it excludes concurrent writes. A bbolt
+ * file starts with its page count, which is computed in advance from the number and size of the
+ * rows. That is an upper bound, so a few pages stay free. Only one batch of rows and its output
+ * chunks are held in memory.
  *
- * It knows nothing of what rows mean beyond where a state stands and who the members are: rows lie
- * in the engine under etcd's keys, with etcd's values.
+ * The backend uses etcd's keys and values, so rows are copied unchanged. Only the applied position,
+ * the members and the cluster version are interpreted.
  */
 
 import {
@@ -15,16 +15,16 @@ import {
   type Bucket,
   bucketRange,
   buckets,
+  clusterVersionRow,
   decodeTotals,
   encodeTotals,
   type RowTotals,
-  rowKey,
   TOTALS_ROW,
   TOTALS_ROW_END,
 } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
 import { PackedRows } from '../base/packed-rows.ts';
-import type { Engine, EngineSnapshot, Replacement, Row, StateImage } from '../base/ports.ts';
+import type { Engine, EngineSnapshot, Replacement, Row, SnapshotImage } from '../base/ports.ts';
 import type { BucketItems } from '../bbolt/reader.ts';
 import {
   type BboltTotals,
@@ -40,40 +40,43 @@ import { hashView, withHash } from './state-hash.ts';
 import { hasV2Data, V2_BUCKET, writeV2Bucket } from './v2-bucket.ts';
 import { V2_ROWS, type V2Backend } from './v2-port.ts';
 
-/** etcd: bytes of the image in one message to a client. */
-export const IMAGE_PIECE_BYTES: number = 32 * 1024;
-/** The same between members, where nobody minds its size. */
-const STATE_PIECE_BYTES = 256 * 1024;
+/** etcd's chunk size for streaming a snapshot to a client. */
+export const CLIENT_CHUNK_BYTES: number = 32 * 1024;
+/** The chunk size for streaming a snapshot to a peer, which need not match etcd's. */
+const PEER_CHUNK_BYTES = 256 * 1024;
 
-export interface OpenedState {
-  /** Where the state stands. */
+export interface OpenedSnapshot {
+  /** The applied index, term and configuration of the snapshot. */
   readonly metadata: SnapshotMetadata;
   /** The `data` of the Raft snapshot: the members as 3.4 and 3.5 read them, and the v2 store. */
   readonly membership: Uint8Array;
-  readonly image: StateImage;
+  readonly image: SnapshotImage;
 }
 
-/** Gives way to other work, and to who takes the bytes; rejects when nobody wants them any more. */
+/** Yields to the event loop and the consumer. Rejects if the transfer was cancelled. */
 export type Pace = () => Promise<void>;
 
-/** A backup of the engine at the moment of the call. Every piece read but the last one is full. */
-export async function openImage(engine: Pick<Engine, 'snapshot'>, pace: Pace): Promise<StateImage> {
+/** Opens a backup of the backend as of this call. All chunks but the last have the full size. */
+export async function openImage(
+  engine: Pick<Engine, 'snapshot'>,
+  pace: Pace,
+): Promise<SnapshotImage> {
   const view = engine.snapshot();
   return closingOnError(view, async () =>
-    imageOf(view, IMAGE_PIECE_BYTES, pace, await hasV2Data(view)),
+    imageOf(view, CLIENT_CHUNK_BYTES, pace, await hasV2Data(view)),
   );
 }
 
 /**
- * The same as one member sends it to another. Everything comes from one view, which `isHashed`
- * reads twice.
+ * Opens a snapshot to send to a peer. Its metadata and data come from one view. `isHashed` adds a
+ * hash of the backend, which costs a second pass.
  */
-export async function openStateImage(
+export async function openPeerSnapshot(
   engine: Pick<Engine, 'snapshot'>,
   pace: Pace,
   v2?: V2Backend,
   isHashed = false,
-): Promise<OpenedState> {
+): Promise<OpenedSnapshot> {
   const view = engine.snapshot();
   return closingOnError(view, async () => {
     const metadata = await positionOf(view);
@@ -85,7 +88,7 @@ export async function openStateImage(
     };
     const json = (await v2?.save(view, cluster, pace)) ?? membershipStoreJson(cluster);
     const membership = isHashed ? withHash(json, await hashView(view, pace)) : json;
-    return { metadata, membership, image: await imageOf(view, STATE_PIECE_BYTES, pace) };
+    return { metadata, membership, image: await imageOf(view, PEER_CHUNK_BYTES, pace) };
   });
 }
 
@@ -106,9 +109,7 @@ async function clusterVersionOf(view: EngineSnapshot): Promise<string> {
   return storedText(await rowsOf(view, buckets.cluster), clusterVersionRow);
 }
 
-const clusterVersionRow = rowKey(buckets.cluster, 'clusterVersion');
-
-/** Of a bucket that has a handful. */
+/** Loads a small bucket (at most one scan page) and returns a lookup function. */
 async function rowsOf(view: EngineSnapshot, bucket: Bucket): Promise<GetRow> {
   const rows = await view.scan({ ...bucketRange(bucket), limit: limits.scanPageRowsMax });
   const values = new Map(rows.map(({ key, value }) => [key, value]));
@@ -117,15 +118,15 @@ async function rowsOf(view: EngineSnapshot, bucket: Bucket): Promise<GetRow> {
 
 async function imageOf(
   view: EngineSnapshot,
-  pieceBytes: number,
+  chunkBytes: number,
   pace: Pace,
   withV2 = false,
-): Promise<StateImage> {
+): Promise<SnapshotImage> {
   const totals = await totalsOf(view, pace, withV2);
   let isOpen = true;
   return {
     bytes: totals.pages * PAGE_BYTES,
-    read: () => piecesOf(view, totals, pieceBytes, pace, withV2),
+    read: () => chunksOf(view, totals, chunkBytes, pace, withV2),
     async close() {
       if (!isOpen) return;
       isOpen = false;
@@ -134,7 +135,7 @@ async function imageOf(
   };
 }
 
-/** Buckets that may be large have short keys; all others are looked through beforehand. */
+/** These buckets have short keys, so the row totals bound their pages. The others are scanned. */
 const LARGE: readonly Bucket[] = [buckets.key, buckets.lease];
 
 async function totalsOf(view: EngineSnapshot, pace: Pace, withV2: boolean): Promise<BboltTotals> {
@@ -167,7 +168,7 @@ async function storedTotals(view: EngineSnapshot): Promise<RowTotals | null> {
   return decodeTotals(row?.value ?? null);
 }
 
-/** The engine was filled by something else than a table of rows, or by an earlier version. */
+/** Counts the rows of the large buckets by scanning, for a backend without stored totals. */
 async function countLarge(view: EngineSnapshot, pace: Pace): Promise<Counted> {
   const totals: Counted = { rows: 0, bytes: 0 };
   for (const bucket of LARGE) {
@@ -189,55 +190,55 @@ function count(totals: Counted, rows: PackedRows): void {
   totals.bytes += rows.length * rows.prefix.length + rows.end - rows.start;
 }
 
-/** Rows outside of buckets are the engine's own affair. */
-async function* piecesOf(
+/** Generates the bbolt file in chunks. Member-local rows, which are in no bucket, are omitted. */
+async function* chunksOf(
   view: EngineSnapshot,
   totals: BboltTotals,
-  pieceBytes: number,
+  chunkBytes: number,
   pace: Pace,
   withV2: boolean,
 ): AsyncGenerator<Uint8Array> {
-  const pieces = new Pieces(pieceBytes);
-  const writer = new BboltWriter({ totals, write: (bytes) => pieces.add(bytes) });
+  const chunker = new Chunker(chunkBytes);
+  const writer = new BboltWriter({ totals, write: (bytes) => chunker.add(bytes) });
   for (const bucket of allBuckets) {
     writer.bucket(bucket.name);
     for await (const rows of view.walk(bucketRange(bucket))) {
       writer.putRows(rows);
-      yield* pieces.takeFull();
+      yield* chunker.takeFull();
       await pace();
     }
   }
   if (withV2) {
     for await (const _ of writeV2Bucket(writer, view, await positionOf(view))) {
-      yield* pieces.takeFull();
+      yield* chunker.takeFull();
       await pace();
     }
   }
   writer.finish();
-  yield* pieces.takeAll();
+  yield* chunker.takeAll();
 }
 
-/** Cuts what is written into pieces of one size. */
-class Pieces {
-  readonly #pieceBytes: number;
+/** Splits a byte stream into fixed-size chunks. */
+class Chunker {
+  readonly #chunkBytes: number;
   #full: Uint8Array[] = [];
-  #piece: Buffer;
+  #chunk: Buffer;
   #filled = 0;
 
-  constructor(pieceBytes: number) {
-    this.#pieceBytes = pieceBytes;
-    this.#piece = Buffer.allocUnsafe(pieceBytes);
+  constructor(chunkBytes: number) {
+    this.#chunkBytes = chunkBytes;
+    this.#chunk = Buffer.allocUnsafe(chunkBytes);
   }
 
   add(bytes: Uint8Array): void {
     for (let at = 0; at < bytes.length; ) {
-      const part = bytes.subarray(at, at + this.#pieceBytes - this.#filled);
-      this.#piece.set(part, this.#filled);
+      const part = bytes.subarray(at, at + this.#chunkBytes - this.#filled);
+      this.#chunk.set(part, this.#filled);
       this.#filled += part.length;
       at += part.length;
-      if (this.#filled < this.#pieceBytes) return;
-      this.#full.push(this.#piece);
-      this.#piece = Buffer.allocUnsafe(this.#pieceBytes);
+      if (this.#filled < this.#chunkBytes) return;
+      this.#full.push(this.#chunk);
+      this.#chunk = Buffer.allocUnsafe(this.#chunkBytes);
       this.#filled = 0;
     }
   }
@@ -249,29 +250,28 @@ class Pieces {
   }
 
   takeAll(): readonly Uint8Array[] {
-    const rest = this.#filled === 0 ? [] : [this.#piece.subarray(0, this.#filled)];
+    const rest = this.#filled === 0 ? [] : [this.#chunk.subarray(0, this.#filled)];
     return [...this.takeFull(), ...rest];
   }
 }
 
 export interface RowLoad {
-  /** Of all buckets of a file, in order. */
+  /** The items of all buckets in the file, in order. */
   readonly items: AsyncIterable<BucketItems>;
-  /** Left out. */
+  /** Buckets to skip. */
   readonly without?: readonly Bucket[];
-  /** Sees the rows of bucket `key` in order. */
+  /** Called for each row of the `key` bucket, in order. */
   readonly record?: (row: Row) => void;
-  /** Gives way to other work after so many more bytes. */
-  readonly breathe: (bytes: number) => Promise<void>;
+  /** Called with the size of each loaded batch, to yield to the event loop. */
+  readonly yieldToLoop: (bytes: number) => Promise<void>;
 }
 
-/** Without these there is nothing to go on with; all versions of etcd make them at their start. */
+/** Buckets that a snapshot must have. Every etcd version creates them at startup. */
 const REQUIRED = [buckets.key, buckets.lease, buckets.members, buckets.meta];
 
 /**
- * A replacement of all rows of an engine by those of a file that another member sent, or that an
- * operator restores. Rejects, with nothing left behind, when the file is broken, or lacks what
- * every state has.
+ * Loads a received or restored snapshot file into a `Replacement` for the backend's rows. Rejects,
+ * leaving nothing behind, if the file is corrupt or lacks a required bucket.
  */
 export async function replaceRows(
   engine: Pick<Engine, 'beginReplacement'>,
@@ -300,19 +300,19 @@ async function* countedRows(
   }
 }
 
-/** All rows of a file, in their order. */
+/** Yields the rows of a snapshot file in order. Throws if a required bucket is missing. */
 export async function* rowsIn(load: RowLoad): AsyncGenerator<PackedRows> {
-  const { items: all, without = [], breathe } = load;
+  const { items: all, without = [], yieldToLoop } = load;
   const found = new Set<string>();
   for await (const { name, items } of all) {
     found.add(name);
     const bucket = allBuckets.find((known) => known.name === name);
-    // etcd: names that are not known are those of older versions.
+    // Skip unknown buckets, such as those left by older etcd versions.
     if (bucket === undefined || without.includes(bucket)) continue;
     const rows = new PackedRows(bucket.letter, items.bytes, items.bounds);
     if (bucket === buckets.key) for (const row of rows) load.record?.(row);
     yield rows;
-    await breathe(rows.end - rows.start);
+    await yieldToLoop(rows.end - rows.start);
   }
   for (const { name } of REQUIRED) {
     if (!found.has(name)) throw new Error(`it has no bucket ${name}`);

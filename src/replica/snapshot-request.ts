@@ -7,7 +7,7 @@
 import type { Index, MemberId } from '../base/types.ts';
 import type { Message } from '../raft/messages.ts';
 
-/** Of the request and of the response, so that a late response cannot pass for a leader's. */
+/** The term of both request and response, so a late response is not mistaken for a leader's. */
 export const REQUEST_TERM = 1;
 
 /** Asks for a snapshot at `index` or later. */
@@ -16,7 +16,7 @@ export function snapshotRequest(from: MemberId, to: MemberId, index: Index): Mes
   return { type: 'heartbeat-resp', from, to, term: REQUEST_TERM, context };
 }
 
-/** `null` for every other message. */
+/** Returns the index in a snapshot request, or `null` for any other message. */
 export function requestedIndex(message: Message): Index | null {
   if (message.type !== 'heartbeat-resp' || message.term !== REQUEST_TERM) return null;
   const match = /^snapshot (\d{1,15})$/.exec(Buffer.from(message.context).toString('latin1'));

@@ -1,11 +1,11 @@
-// How often a snapshot that keeps failing is attempted, while Raft asks with every heartbeat.
+// The backoff for a snapshot that keeps failing while Raft requests it with every heartbeat.
 import { expect, it } from 'vitest';
 import { FOLLOWER, startLeader, stateOf } from '../../test/support/follower.ts';
 import { HandClock } from '../../test/support/hand-clock.ts';
 import type { Peers } from '../raft/peers.ts';
 import { Snapshots } from './snapshot.ts';
 
-it('tries five times at once, then every five seconds, until one succeeds', async () => {
+it('backs off to one snapshot retry every five seconds after five failures', async () => {
   const leader = await startLeader();
   const { message } = await stateOf(leader);
   const clock = new HandClock();
@@ -15,7 +15,7 @@ it('tries five times at once, then every five seconds, until one succeeds', asyn
     return attemptsMs.push(clock.monotonic()) === 8;
   };
   const snapshots = new Snapshots(
-    { engine: leader.engine, clock, breathe: async () => {} } as never,
+    { engine: leader.engine, clock, yieldToLoop: async () => {} } as never,
     { sendSnapshot },
     { flush: async () => {} } as never,
     new AbortController().signal,

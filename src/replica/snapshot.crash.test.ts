@@ -1,7 +1,7 @@
 /**
- * Power cuts at every operation of disk and engine while another member's state is received and
- * installed, in a log that holds entries of a leader that nobody followed: afterwards the member
- * has the state before or the new one, as a whole, with a log that belongs to it.
+ * Injects a power failure at every disk and backend operation while a member with uncommitted
+ * entries receives and installs a snapshot. After recovery it must have exactly the old state or
+ * the new one, with a matching log.
  */
 
 import { expect, it } from 'vitest';
@@ -20,11 +20,11 @@ import { seededRandom } from '../platform/random.ts';
 import type { Message } from '../raft/messages.ts';
 import { MemoryEngine } from '../storage/memory-engine.ts';
 
-/** Lets operations pass until its last one, which may take effect, and none after that. */
+/** Fails every operation from `lastOperation` on. That one may still take effect. */
 class Power {
   operations = 0;
   isOn = true;
-  /** Null: measures. */
+  /** `null` only counts operations. */
   lastOperation: number | null = null;
   landsLast = false;
 
@@ -71,13 +71,13 @@ async function tell(): Promise<Story> {
   }
   const [first, second] = states.map((sent, round) => ({
     ...sent,
-    // The second one comes from the leader after the one that nobody followed.
+    // The second snapshot comes from the successor of the leader that sent the stale entries.
     message: { ...sent.message, term: sent.message.term + 2 * round },
   }));
   return { leader, first: must(first, 'two'), second: must(second, 'two'), hashes };
 }
 
-/** Entries that a leader without followers has sent: they were never committed. */
+/** An append of entries that are never committed. */
 function staleAppend({ message }: Sent, count: number): Message {
   const { index, term } = message.snapshot.metadata;
   return {
@@ -97,7 +97,7 @@ function staleAppend({ message }: Sent, count: number): Message {
   };
 }
 
-/** A member with the first state and a stale log, which then receives the second state. */
+/** A member with the first snapshot and stale entries, which then receives the second snapshot. */
 async function live(story: Story, stale: number, power: Power): Promise<Follower> {
   const follower = new Follower(story.leader);
   const { lone } = follower;
@@ -121,9 +121,9 @@ async function live(story: Story, stale: number, power: Power): Promise<Follower
   return follower;
 }
 
-// The log ends before the new state, or beyond it.
+// The stale log ends either before or after the second snapshot's index.
 it.each([3, 60])(
-  'never leaves a member between two states, with %d stale entries',
+  'installs a snapshot atomically across power failures, with %d stale entries',
   async (stale) => {
     const story = await tell();
     const { leader, second, hashes } = story;
@@ -155,7 +155,7 @@ it.each([3, 60])(
         const { last, term } = lone.started.raft.status();
         if (applied === secondIndex) expect(last).toBe(secondIndex);
         expect(term).toBeGreaterThanOrEqual(second.message.snapshot.metadata.term);
-        // It goes on from there: with the state again, and with entries behind it.
+        // The recovered member accepts the snapshot again, and keeps it across a restart.
         await follower.receive(second);
         await follower.settle();
         expect(lone.fatal).toEqual([]);
@@ -169,7 +169,7 @@ it.each([3, 60])(
         await lone.close();
       }
     }
-    // Both outcomes are met, and no other.
+    // Both the old and the new state occur, and no other.
     expect([...outcomes.keys()].sort((a, b) => a - b)).toEqual([...hashes.keys()]);
     await unharmed.lone.close();
     await leader.close();

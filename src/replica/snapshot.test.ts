@@ -28,7 +28,7 @@ import { RowTable } from '../storage/rows.ts';
 import type { CommandOf, ProposalKind } from './entry.ts';
 import { type Member, Members, membershipStoreJson, parseMembershipStore } from './members.ts';
 import { positionRows } from './position.ts';
-import { receiveState, reconcileMembers, Snapshots } from './snapshot.ts';
+import { loadReceivedSnapshot, reconcileMembers, Snapshots } from './snapshot.ts';
 
 const LEASE = 0x77n as LeaseId;
 const never = new AbortController().signal;
@@ -51,12 +51,12 @@ async function busyLeader(): Promise<LoneReplica> {
   const range = { key: keyFromText('key101'), rangeEnd: keyFromText('key102'), prevKv: false };
   await done(replica.propose('deleteRange', range));
   await done(replica.propose('clusterVersionSet', { ver: '3.7.0' }));
-  // Compactions go on in pauses.
+  // Advance through the compaction's pauses.
   for (let i = 0; i < 50; i++) await leader.clock.advance(10);
   return leader;
 }
 
-/** Short enough to be compared quickly. */
+/** Returns each key with a checksum, which is faster to compare than its value. */
 function pairsOf({ replica }: LoneReplica): readonly string[] {
   const found = replica.view().store.range(readOptions(keyFromText('\0'), FROM_KEY));
   if (found instanceof EtcdError) throw found;
@@ -85,8 +85,8 @@ async function expectSame(follower: LoneReplica, leader: LoneReplica): Promise<v
   expect(follower.replica.confState).toEqual(leader.replica.confState);
 }
 
-describe('a member that receives a state', () => {
-  it('has it at once, and after a restart', async () => {
+describe('a member that receives a snapshot', () => {
+  it('installs it and keeps it across a restart', async () => {
     const leader = await busyLeader();
     const alarm = { memberId: FOLLOWER, alarm: AlarmType.NOSPACE, action: AlarmAction.ACTIVATE };
     await leader.whileRunning(leader.replica.propose('alarm', alarm));
@@ -106,7 +106,7 @@ describe('a member that receives a state', () => {
     await leader.close();
   });
 
-  it('tells its commit index to a leader that believes its log to be empty', async () => {
+  it('reports its commit index to a leader that believes its log is empty', async () => {
     const leader = await busyLeader();
     const follower = await Follower.start(leader);
     const sent = await stateOf(leader);
@@ -129,7 +129,7 @@ describe('a member that receives a state', () => {
     await leader.close();
   });
 
-  it('takes a later one over it, but none that it does not need', async () => {
+  it('installs a newer snapshot and ignores a stale one', async () => {
     const leader = await busyLeader();
     const first = await stateOf(leader);
     const follower = await Follower.start(leader);
@@ -147,7 +147,7 @@ describe('a member that receives a state', () => {
     await leader.close();
   });
 
-  it('takes one that passed through a member that stores no terms', async () => {
+  it('accepts a file with an outdated term row, as etcd 3.4 sends', async () => {
     const leader = await busyLeader();
     const { message, body } = await stateOf(leader);
     const { snapshot } = message;
@@ -167,7 +167,7 @@ describe('a member that receives a state', () => {
     await leader.close();
   });
 
-  it('lets nobody in with the token of a former user of the same name', async () => {
+  it('invalidates the tokens of a user that was deleted and recreated', async () => {
     const leader = await busyLeader();
     const propose = <C extends ProposalKind>(kind: C, value: CommandOf<C>) =>
       leader.whileRunning(leader.replica.propose(kind, value, leader.state.auth.root));
@@ -194,7 +194,7 @@ describe('a member that receives a state', () => {
     await leader.close();
   });
 
-  it('shows it to who was watching', async () => {
+  it('delivers the missed events to existing watchers', async () => {
     const leader = await busyLeader();
     const follower = await Follower.start(leader);
     await follower.receive(await stateOf(leader));
@@ -219,8 +219,8 @@ describe('a member that receives a state', () => {
   });
 });
 
-describe('what is under way when a state is installed', () => {
-  it('is begun again on that state: a hash, and the wait for a compaction', async () => {
+describe('installing a snapshot', () => {
+  it('restarts HashKV and compaction waits that are in flight', async () => {
     const leader = await busyLeader();
     const follower = await Follower.start(leader);
     const { lone } = follower;
@@ -230,13 +230,13 @@ describe('what is under way when a state is installed', () => {
     for (const key of ['later', 'last']) await leader.whileRunning(leader.put(key));
     const { revision } = leader.state.store;
     await leader.whileRunning(leader.replica.propose('compaction', { revision, physical: true }));
-    // Compactions go on in pauses.
+    // Advance through the compaction's pauses.
     while (leader.state.store.compactionPending) await leader.clock.advance(10);
     const later = await stateOf(leader);
-    // Scheduled, and not carried out: nothing is applied here that would begin it.
+    // The compaction stays pending, because no entry is applied that would start it.
     expect(store.compact(store.revision)).toBeNull();
     const compacted = lone.replica.whenCompacted();
-    // It begins last, so that it is still under way.
+    // Start the hash just before the commit, so that it is still running.
     const begin = lone.engine.beginReplacement.bind(lone.engine);
     const hash = new Promise((resolve) => {
       lone.engine.beginReplacement = async (rows) => {
@@ -261,7 +261,7 @@ describe('what is under way when a state is installed', () => {
   });
 });
 
-describe('a state that cannot be used', () => {
+describe('an unusable snapshot', () => {
   const metaRow = (name: string, value: number): [string, Buffer] => {
     const bytes = Buffer.alloc(8);
     bytes.writeBigUInt64BE(BigInt(value));
@@ -302,7 +302,7 @@ describe('a state that cannot be used', () => {
     );
 
   const broken: Record<string, { make: (sent: Sent) => Sent; reason: RegExp }> = {
-    'is cut off': {
+    'is truncated': {
       make: ({ message, body }) => ({ message, body: body.subarray(0, body.length - 4096) }),
       reason: /it ends after \d+ bytes/,
     },
@@ -322,7 +322,7 @@ describe('a state that cannot be used', () => {
       },
       reason: /page 3/,
     },
-    'stands elsewhere than it says': {
+    'has the wrong applied index': {
       make: ({ message, body }) => {
         const { snapshot } = message;
         const metadata = { ...snapshot.metadata, index: snapshot.metadata.index + 1 };
@@ -352,7 +352,7 @@ describe('a state that cannot be used', () => {
       }),
       reason: /its members are \[\], but Raft expects \[[0-9a-f]+ 5a6c8ce0aa5376d1\]/,
     },
-    'has no such position': {
+    'has no applied index': {
       make: ({ message }) => ({ message, body: fileOf(message.snapshot.metadata, { meta: [] }) }),
       reason: /its applied index is 0/,
     },
@@ -363,14 +363,14 @@ describe('a state that cannot be used', () => {
       }),
       reason: /named by a revision/,
     },
-    'has records that are not pairs': {
+    'has malformed key-value records': {
       make: ({ message }) => ({
         message,
         body: fileOf(message.snapshot.metadata, { key: [[revision(2), Buffer.alloc(40, 0xff)]] }),
       }),
       reason: /./,
     },
-    'has leases that are not leases': {
+    'has malformed leases': {
       make: ({ message }) => ({
         message,
         body: fileOf(message.snapshot.metadata, { lease: [['12345678', Buffer.alloc(9, 0xff)]] }),
@@ -380,7 +380,7 @@ describe('a state that cannot be used', () => {
   };
 
   for (const [name, { make, reason }] of Object.entries(broken)) {
-    it(`because it ${name} changes nothing and leaves nothing`, async () => {
+    it(`is rejected and cleaned up if it ${name}`, async () => {
       const leader = await busyLeader();
       const follower = await Follower.start(leader);
       const { lone } = follower;
@@ -405,7 +405,7 @@ describe('a state that cannot be used', () => {
     });
   }
 
-  it('because its sender went away, or nobody waits for it, leaves nothing', async () => {
+  it('is cleaned up if the sender disconnects or the transfer is aborted', async () => {
     const leader = await busyLeader();
     const follower = await Follower.start(leader);
     const { message, body } = await stateOf(leader);
@@ -421,13 +421,13 @@ describe('a state that cannot be used', () => {
     }
     const { options, lone } = follower;
     const { state } = lone;
-    await expect(receiveState(options, state, message, cutOff(), never)).rejects.toThrow(
+    await expect(loadReceivedSnapshot(options, state, message, cutOff(), never)).rejects.toThrow(
       'cannot be used: socket hang up',
     );
-    const stopped = receiveState(options, state, message, stuck(), stop.signal);
+    const stopped = loadReceivedSnapshot(options, state, message, stuck(), stop.signal);
     await expect(stopped).rejects.toThrow('the member stops');
     expect(await follower.lone.disk.list(DIR)).toEqual([]);
-    const received = await receiveState(options, state, message, piecesOf(body), never);
+    const received = await loadReceivedSnapshot(options, state, message, piecesOf(body), never);
     await received.replacement.discard();
     expect(follower.lone.replica.applied).toBe(0);
     await follower.lone.close();
@@ -435,7 +435,7 @@ describe('a state that cannot be used', () => {
   });
 });
 
-describe('a state that etcd 3.4.23 made', () => {
+describe('a snapshot from etcd 3.4.23', () => {
   const fixture = (path: string): Buffer =>
     readFileSync(new URL(`../../test/fixtures/${path}`, import.meta.url));
 
@@ -443,7 +443,7 @@ describe('a state that etcd 3.4.23 made', () => {
     return Follower.start(await startLeader());
   }
 
-  /** What the leader would have said of a database that was saved from a lone member. */
+  /** Builds the snapshot message for a file saved from a single member. */
   function messageFor(metadata: SnapshotMetadata, data: Uint8Array): SnapMessage {
     return {
       type: 'snap',
@@ -462,14 +462,20 @@ describe('a state that etcd 3.4.23 made', () => {
     autoLeave: false,
   });
 
-  it('as it was sent to a new member', async () => {
+  it('loads from a captured peer request', async () => {
     const request = fixture('peer/post-raft-snapshot-body.bin');
     const length = Number(request.readBigUInt64BE(0));
     const message = decodeMessage(request.subarray(8, 8 + length));
     if (message?.type !== 'snap') throw new Error('not a snapshot');
     const { lone, options } = await emptyFollower();
     const body = request.subarray(8 + length);
-    const { state } = await receiveState(options, lone.state, message, piecesOf(body), never);
+    const { state } = await loadReceivedSnapshot(
+      options,
+      lone.state,
+      message,
+      piecesOf(body),
+      never,
+    );
     expect(state.appliedIndex).toBe(21);
     expect(state.appliedTerm).toBe(2);
     expect(state.clusterVersion).toBe('3.4.0');
@@ -482,12 +488,18 @@ describe('a state that etcd 3.4.23 made', () => {
     lone.crash(() => true);
   });
 
-  it('with the hash that it had there', async () => {
+  it('has the same HashKV as in etcd', async () => {
     const { lone, options } = await emptyFollower();
     const body = fixture('bbolt/snapshot-3keys.db');
     const metadata = { index: 7, term: 2, confState: alone(0x93c4a4ed5e77f1c2n) };
     const message = messageFor(metadata, Buffer.alloc(0));
-    const { state } = await receiveState(options, lone.state, message, piecesOf(body), never);
+    const { state } = await loadReceivedSnapshot(
+      options,
+      lone.state,
+      message,
+      piecesOf(body),
+      never,
+    );
     const { store, members } = state;
     expect(await lone.whileRunning(store.hashKv(0))).toMatchObject({
       hash: 1789617539,
@@ -532,7 +544,7 @@ function snapshotOf(
 
 const NOTHING = Buffer.alloc(0);
 
-it('believes the file when its members are of the configuration', async () => {
+it("keeps a snapshot's member table if it matches the configuration", async () => {
   const members = [member(1n), member(2n, { isLearner: true })];
   const rows = await rowsWith(members, [9n]);
   await reconcileMembers(rows, snapshotOf([1n], [2n], NOTHING));
@@ -541,13 +553,13 @@ it('believes the file when its members are of the configuration', async () => {
   expect([...table.removed()]).toEqual([9n]);
 });
 
-it('lets the configuration say who is a learner', async () => {
+it("takes learner flags from the snapshot's configuration", async () => {
   const rows = await rowsWith([member(1n), member(2n, { isLearner: true })], []);
   await reconcileMembers(rows, snapshotOf([1n, 2n], [], NOTHING));
   expect((await Members.view(rows)).list()).toEqual([member(1n), member(2n)]);
 });
 
-it('believes the message when the file has members of another cluster', async () => {
+it('takes members from the v2 store if the file has those of another cluster', async () => {
   const rows = await rowsWith([member(7n), member(1n, { name: 'old' })], [8n]);
   const data = membershipStoreJson({
     members: [member(1n), member(2n)],
@@ -560,7 +572,7 @@ it('believes the message when the file has members of another cluster', async ()
   expect([...table.removed()]).toEqual([9n]);
 });
 
-it('refuses when neither has them', async () => {
+it('rejects a snapshot whose file and v2 store both have the wrong members', async () => {
   const rows = await rowsWith([member(7n)], []);
   const data = membershipStoreJson({
     members: [member(1n), member(2n)],
@@ -572,7 +584,7 @@ it('refuses when neither has them', async () => {
   await expect(reconcileMembers(rows, snapshotOf([1n], [], NOTHING))).rejects.toThrow(expected);
 });
 
-it('reads the store as etcd 3.4.23 sends it', () => {
+it('parses the v2 membership store of etcd 3.4.23', () => {
   const folder = new URL('../../test/fixtures/peer/', import.meta.url);
   const { members, removed } = parseMembershipStore(
     readFileSync(new URL('v2store-from-go-3.4.23.json', folder)),
@@ -598,7 +610,7 @@ it('reads the store as etcd 3.4.23 sends it', () => {
 it.each([
   ['of its own term', 5, true],
   ['of a later leader, whose entries it has applied meanwhile', 6, false],
-])('a leader sends a state %s: %s', async (_whose, term, isSent) => {
+])('a leader sends a snapshot %s: %s', async (_whose, term, isSent) => {
   const [from, to] = [1n as MemberId, 2n as MemberId];
   const metadata = { index: 9, term: 5, confState: EMPTY_CONF_STATE };
   const message: SnapMessage = {

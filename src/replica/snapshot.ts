@@ -1,9 +1,9 @@
 /**
- * Whole states on their way between members, in both directions. A member that lacks entries which
- * its leader has dropped gets the leader's state as a file; it loads the file aside, and only when
- * nothing can be wrong with it any more does its Raft hear of it.
+ * Sends and receives snapshots. A follower that needs compacted entries gets the leader's state as
+ * a file. It loads and validates the file next to its current state, and only then passes the
+ * message to Raft.
  *
- * It refuses to know how a state looks (`snapshot-file.ts`), and how it travels (`peers`).
+ * `snapshot-file.ts` has the file format, and `Peers` is the transport.
  */
 
 import { assert } from '../base/assert.ts';
@@ -11,7 +11,7 @@ import { metaRows } from '../base/buckets.ts';
 import { limits } from '../base/limits.ts';
 import { type Disk, isDamage, type Replacement, type Row, type StagedRows } from '../base/ports.ts';
 import { hexId, type MemberId } from '../base/types.ts';
-import { beginOf, isInOrder, readInOrder } from '../bbolt/in-order.ts';
+import { isInOrder, peekHead, readInOrder } from '../bbolt/in-order.ts';
 import { openBboltFile } from '../bbolt/source.ts';
 import { receivedFile } from '../codec/snappb.ts';
 import { effective } from '../config/start.ts';
@@ -19,21 +19,26 @@ import { IndexBuilder } from '../mvcc/build-index.ts';
 import type { Snapshot, SnapshotMetadata } from '../raft/messages.ts';
 import type { Peers, SnapMessage } from '../raft/peers.ts';
 import type { BootstrapOptions } from './bootstrap.ts';
-import type { Durability, IncomingState } from './durability.ts';
+import type { Durability, ReceivedSnapshot } from './durability.ts';
 import { type Member, Members, parseMembershipStore } from './members.ts';
 import { openState } from './open-state.ts';
 import { type GetRow, positionRows, receivedRow, storedNumber } from './position.ts';
-import { type OpenedState, openStateImage, type RowLoad, replaceRows } from './snapshot-file.ts';
+import {
+  type OpenedSnapshot,
+  openPeerSnapshot,
+  type RowLoad,
+  replaceRows,
+} from './snapshot-file.ts';
 import { REQUEST_TERM } from './snapshot-request.ts';
 import type { StateMachine } from './state-machine.ts';
 
-/** etcd: how long after a state was sent the entries behind it are kept. */
+/** As in etcd, the entries after a snapshot are kept this long after it was sent. */
 const KEEP_LOG_MS = 30_000;
-/** After so many failures in a row, a member gets a snapshot only once per `RETRY_MS`. */
-const PROMPT_ATTEMPTS = 5;
+/** After this many consecutive failures, a peer is sent a snapshot only once per `RETRY_MS`. */
+const ATTEMPTS_BEFORE_BACKOFF = 5;
 const RETRY_MS = 5000;
-/** A failure that long ago no longer counts. */
-const FORGET_MS = 60_000;
+/** A peer's failure count is reset this long after its last failure. */
+const FAILURE_RESET_MS = 60_000;
 
 export class Snapshots {
   readonly #options: BootstrapOptions;
@@ -41,11 +46,11 @@ export class Snapshots {
   readonly #durability: Pick<Durability, 'state' | 'flush'>;
   readonly #stopping: AbortSignal;
   readonly #sending = new Set<MemberId>();
-  readonly #underWay = new Set<Promise<void>>();
+  readonly #transfers = new Set<Promise<void>>();
   readonly #failures = new Map<MemberId, { readonly count: number; readonly atMs: number }>();
   #keepLogUntilMs = 0;
   #receiving = false;
-  #incoming: IncomingState | null = null;
+  #incoming: ReceivedSnapshot | null = null;
 
   constructor(
     options: BootstrapOptions,
@@ -59,29 +64,29 @@ export class Snapshots {
     this.#stopping = stopping;
   }
 
-  /** etcd: a member that takes a state, or has just done so, will need the entries behind it. */
+  /** Whether a snapshot is being sent or was just sent, so its receiver needs later entries. */
   get needsLog(): boolean {
     return this.#sending.size > 0 || this.#options.clock.monotonic() < this.#keepLogUntilMs;
   }
 
   /**
-   * Sends the state at `message`'s position or a later one; false: it did not arrive. `null`: one
-   * is on its way there already. Rejects when the disk fails.
+   * Sends a snapshot at `message`'s index or later, and resolves to whether it was delivered.
+   * Returns `null` if one is already being sent to that peer. Rejects on a disk error.
    */
   send(message: SnapMessage): Promise<boolean> | null {
     const { to } = message;
     if (this.#sending.has(to)) return null;
-    if (this.#sending.size >= limits.statesSentMax) return Promise.resolve(false);
+    if (this.#sending.size >= limits.snapshotsInflightMax) return Promise.resolve(false);
     const { clock } = this.#options;
     const nowMs = clock.monotonic();
     for (const [id, { atMs }] of this.#failures)
-      if (nowMs - atMs > FORGET_MS) this.#failures.delete(id);
-    // Raft asks again with every heartbeat, and each attempt may read the whole backend.
+      if (nowMs - atMs > FAILURE_RESET_MS) this.#failures.delete(id);
+    // Back off, as Raft retries with every heartbeat and each attempt may read the whole backend.
     const { count = 0, atMs = 0 } = this.#failures.get(to) ?? {};
-    if (count >= PROMPT_ATTEMPTS && nowMs - atMs < RETRY_MS) return Promise.resolve(false);
+    if (count >= ATTEMPTS_BEFORE_BACKOFF && nowMs - atMs < RETRY_MS) return Promise.resolve(false);
     this.#sending.add(to);
     const sent = this.#send(message).finally(() => this.#sending.delete(to));
-    this.#keep(
+    this.#track(
       sent.then((isSent) => {
         if (isSent) this.#failures.delete(to);
         else this.#failures.set(to, { count: count + 1, atMs: clock.monotonic() });
@@ -91,8 +96,8 @@ export class Snapshots {
   }
 
   /**
-   * For `PeerEvents.snapshot`. `offer` gives the message to Raft once nothing can be wrong with the
-   * state any more; true: Raft wants it.
+   * Implements `PeerEvents.snapshot`. Once the snapshot is loaded and validated, `offer` passes the
+   * message to Raft and returns whether Raft accepted it.
    */
   receive(
     message: SnapMessage,
@@ -102,7 +107,7 @@ export class Snapshots {
     if (this.#receiving) return Promise.reject(new Error('another snapshot is being received'));
     this.#receiving = true;
     const received = this.#receive(message, body, offer);
-    this.#keep(received);
+    this.#track(received);
     return received;
   }
 
@@ -113,7 +118,13 @@ export class Snapshots {
   ): Promise<void> {
     const { state } = this.#durability;
     try {
-      const incoming = await receiveState(this.#options, state, message, body, this.#stopping);
+      const incoming = await loadReceivedSnapshot(
+        this.#options,
+        state,
+        message,
+        body,
+        this.#stopping,
+      );
       this.#incoming = incoming;
       if (!this.#stopping.aborted && offer()) return;
       this.#incoming = null;
@@ -123,8 +134,8 @@ export class Snapshots {
     }
   }
 
-  /** Raft wants the state at `metadata` installed: it is the one that was offered. */
-  take(metadata: SnapshotMetadata): IncomingState {
+  /** Returns the received snapshot for installation. It must be the one at `metadata`. */
+  take(metadata: SnapshotMetadata): ReceivedSnapshot {
     const incoming = this.#incoming;
     assert(incoming !== null, 'Raft only takes a snapshot that was received');
     assert(
@@ -135,36 +146,41 @@ export class Snapshots {
     return incoming;
   }
 
-  /** What was taken is this member's state; the next one may come. */
+  /** Reports that the snapshot is installed, so that another can be received. */
   installed(): void {
     this.#receiving = false;
   }
 
-  /** Everything that was under way has ended. */
+  /** Waits for all transfers, and discards a received snapshot that was not installed. */
   async close(): Promise<void> {
-    while (this.#underWay.size > 0) await Promise.all(this.#underWay);
+    while (this.#transfers.size > 0) await Promise.all(this.#transfers);
     await this.#incoming?.replacement.discard();
   }
 
   async #send(message: SnapMessage): Promise<boolean> {
-    const { engine, clock, breathe } = this.#options;
+    const { engine, clock, yieldToLoop } = this.#options;
     const stopping = this.#stopping;
     const pace = async (): Promise<void> => {
-      await breathe();
+      await yieldToLoop();
       stopping.throwIfAborted();
     };
-    let opened: OpenedState;
+    let opened: OpenedSnapshot;
     try {
       await this.#durability.flush();
-      opened = await openStateImage(engine, pace, this.#options.v2, message.term === REQUEST_TERM);
+      opened = await openPeerSnapshot(
+        engine,
+        pace,
+        this.#options.v2,
+        message.term === REQUEST_TERM,
+      );
     } catch (error) {
-      // The engine has reported its damage, and the member may be able to keep serving.
+      // Corruption is not fatal here: the backend has reported it, and may be able to keep serving.
       if (stopping.aborted || isDamage(error)) return false;
       throw error;
     }
     const { metadata, membership, image } = opened;
-    // The member is ending, and the flush was not carried out; or it took so long that another
-    // leader's entries were applied, and a state of that term is not this member's to send.
+    // Give up if the backend is behind the requested index, or if it contains entries of a later
+    // term, which means that this leader was deposed during the flush.
     const isDeposed = message.term !== REQUEST_TERM && metadata.term > message.term;
     if (metadata.index < message.snapshot.metadata.index || isDeposed) {
       await image.close();
@@ -176,69 +192,67 @@ export class Snapshots {
     return isSent;
   }
 
-  /** Who asked hears of what fails; `close` only has to know that it is over. */
-  #keep(work: Promise<unknown>): void {
+  /** Tracks `work` so that `close` can wait for it. Its errors are left to the caller. */
+  #track(work: Promise<unknown>): void {
     const over = work.then(
-      () => void this.#underWay.delete(over),
-      () => void this.#underWay.delete(over),
+      () => void this.#transfers.delete(over),
+      () => void this.#transfers.delete(over),
     );
-    this.#underWay.add(over);
+    this.#transfers.add(over);
   }
 }
 
 export type ReceiveOptions = Omit<BootstrapOptions, 'rows' | 'start' | 'observer'>;
 
-/** Of the names of such files. */
+/** Matches the names of temporary files for received snapshots. */
 const RECEIVED_FILE = /^[0-9a-f]{16}\.snap\.db$/;
 
 /**
- * A state that another member sends is stored, looked into, and loaded into a replacement of the
- * engine's rows, with a state machine over it, before this member changes in any way. So everything
- * that can be wrong with it is found first; then the switch is one small synced write, and an
- * exchange of what lies in memory, in one step.
+ * Loads a received snapshot into a `Replacement`, validates it and opens a state machine over it,
+ * without changing the current state. Installing it then takes only one small synced write and a
+ * pointer swap.
  *
- * Invariants: a state that cannot be used leaves neither file nor rows behind, and one that a crash
- * interrupted leaves nothing that the next start does not remove; memory holds the new index beside
- * the old one and a few MiB of rows, however large the file is.
+ * Invariants: an unusable snapshot leaves no file or rows behind, and the next start removes what a
+ * crash leaves. Memory holds both key indexes and a few MiB of rows, however large the file is.
  *
- * Rejects when the state cannot be used; the error says why. One at a time. Whoever gave the body
- * ends it then.
+ * Rejects with the reason if the snapshot is unusable, and the caller must then close `body`. Calls
+ * must not overlap.
  */
-export async function receiveState(
+export async function loadReceivedSnapshot(
   options: ReceiveOptions,
   former: StateMachine,
   message: SnapMessage,
   body: AsyncIterable<Uint8Array>,
   signal: AbortSignal,
-): Promise<IncomingState> {
+): Promise<ReceivedSnapshot> {
   const { disk, engine } = options;
   const { metadata } = message.snapshot;
   await removeReceived(options);
   let replacement: Replacement | null = null;
   let isReceived = false;
   try {
-    // The state keeps this, and outlives the signal.
-    const breathe = async (): Promise<void> => {
-      await options.breathe();
+    // The state machine keeps this function, so it must ignore `signal` after the transfer.
+    const yieldToLoop = async (): Promise<void> => {
+      await options.yieldToLoop();
       if (!isReceived) signal.throwIfAborted();
     };
     const index = new IndexBuilder();
-    const load = { record: (row: Row) => index.add(row), breathe };
-    const { head, all } = await beginOf(untilAborted(body, signal));
+    const load = { record: (row: Row) => index.add(row), yieldToLoop };
+    const { head, all } = await peekHead(untilAborted(body, signal));
     if (isInOrder(head))
       replacement = await replaceRows(engine, { ...load, items: readInOrder(all) });
     else {
-      const path = `${folderOf(options)}/${receivedFile(metadata)}`;
+      const path = `${snapDirOf(options)}/${receivedFile(metadata)}`;
       await store(disk, path, all);
       replacement = await loadFile(options, path, load);
     }
     checkPosition((key) => replacement?.get(key) ?? null, metadata);
     const rows = await former.rows.over(replacement);
     await reconcileMembers(rows, message.snapshot);
-    await options.v2?.restore(rows, message.snapshot, breathe);
+    await options.v2?.restore(rows, message.snapshot, yieldToLoop);
     await rows.flush(positionRows(metadata));
     await replacement.write([receivedRow(metadata.index)]);
-    const state = await openState({ ...options, breathe }, rows, index, former);
+    const state = await openState({ ...options, yieldToLoop }, rows, index, former);
     await removeReceived(options);
     isReceived = true;
     return { state, replacement };
@@ -251,28 +265,28 @@ export async function receiveState(
   }
 }
 
-/** What a life that was interrupted has left in the folder. */
+/** Deletes the temporary files of received snapshots, including any left by a crash. */
 export async function removeReceived(options: ReceiveOptions): Promise<void> {
   const { disk } = options;
-  const dir = folderOf(options);
+  const dir = snapDirOf(options);
   for (const name of await disk.list(dir)) {
     if (RECEIVED_FILE.test(name)) await disk.remove(`${dir}/${name}`);
   }
 }
 
 /**
- * Nothing relies on the file after a crash. It is synced all the same, as a device that fails tells
- * of it there, and in portions, so that the log's own syncs need not wait for the whole of it.
+ * Writes `body` to a temporary file. It need not survive a crash, but fsync reveals device errors.
+ * It is synced incrementally, so that WAL syncs do not wait behind one large fsync.
  */
 async function store(disk: Disk, path: string, body: AsyncIterable<Uint8Array>): Promise<void> {
   const file = await disk.open(path, 'create');
   try {
     let bytes = 0;
     let synced = 0;
-    for await (const piece of body) {
-      file.write(bytes, piece);
-      bytes += piece.length;
-      if (bytes - synced < limits.stateUnsyncedBytesMax) continue;
+    for await (const chunk of body) {
+      file.write(bytes, chunk);
+      bytes += chunk.length;
+      if (bytes - synced < limits.snapshotUnsyncedBytesMax) continue;
       await file.sync();
       synced = bytes;
     }
@@ -286,11 +300,11 @@ async function* untilAborted(
   body: AsyncIterable<Uint8Array>,
   signal: AbortSignal,
 ): AsyncGenerator<Uint8Array> {
-  const pieces = body[Symbol.asyncIterator]();
+  const chunks = body[Symbol.asyncIterator]();
   for (;;) {
-    const piece = await orAborted(pieces.next(), signal);
-    if (piece.done === true) return;
-    yield piece.value;
+    const chunk = await orAborted(chunks.next(), signal);
+    if (chunk.done === true) return;
+    yield chunk.value;
   }
 }
 
@@ -303,7 +317,7 @@ function orAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
   });
 }
 
-function folderOf({ config }: ReceiveOptions): string {
+function snapDirOf({ config }: ReceiveOptions): string {
   return effective(config).snapDir;
 }
 
@@ -323,18 +337,17 @@ async function loadFile(
 function checkPosition(get: GetRow, { index, term }: SnapshotMetadata): void {
   const found = storedNumber(get, metaRows.consistentIndex);
   if (found !== index) throw new Error(`its applied index is ${found}`);
-  // etcd: 3.4 stores no term, and for good keeps the one of a state that it was sent itself.
+  // An older term is valid: etcd 3.4 never updates this row, but keeps one from a snapshot.
   const foundTerm = storedNumber(get, metaRows.term);
   if (foundTerm > term) throw new Error(`its last entry has term ${foundTerm}, not ${term}`);
 }
 
 /**
- * Who the members are in a state that was received. Raft's configuration in the message decides;
- * the file says what their URLs and names are. etcd: files of 3.4 may still hold members of a
- * cluster that they were once restored from, and up to 3.5 a learner that was promoted may have
- * stayed one in the file; the message then says it right, in the v2 store's JSON.
+ * Makes a received snapshot's member table match the Raft configuration in its metadata. A file
+ * from etcd 3.4 may list members from before a restore, in which case the members come from the v2
+ * store JSON in `data`. Up to 3.5, the file may also list a promoted member as a learner.
  *
- * Throws when neither the file nor the message knows the members of the configuration.
+ * Throws if neither the file nor `data` has exactly the members of the configuration.
  */
 export async function reconcileMembers(
   rows: StagedRows,
@@ -347,21 +360,21 @@ export async function reconcileMembers(
     ...member,
     isLearner: learners.has(member.id),
   });
-  if (agree(table.list(), ids)) {
+  if (hasExactly(table.list(), ids)) {
     const members = table.list();
     if (members.every(({ id, isLearner }) => isLearner === learners.has(id))) return;
     table.replace(members.map(asConfigured), table.removed());
     return;
   }
-  const told = data.length === 0 ? null : parseMembershipStore(data);
-  if (told === null || !agree(told.members, ids)) {
+  const v2Membership = data.length === 0 ? null : parseMembershipStore(data);
+  if (v2Membership === null || !hasExactly(v2Membership.members, ids)) {
     const found = namesOf(table.list());
     throw new Error(`its members are ${found}, but Raft expects ${namesIn(ids)}`);
   }
-  table.replace(told.members.map(asConfigured), told.removed);
+  table.replace(v2Membership.members.map(asConfigured), v2Membership.removed);
 }
 
-function agree(members: readonly Member[], ids: ReadonlySet<MemberId>): boolean {
+function hasExactly(members: readonly Member[], ids: ReadonlySet<MemberId>): boolean {
   return members.length === ids.size && members.every(({ id }) => ids.has(id));
 }
 

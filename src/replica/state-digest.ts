@@ -1,6 +1,6 @@
 /**
- * What a state amounts to at one index, in a few hundred bytes. A healthy member records it with
- * each flush, so that a state which is rebuilt from the log can be checked against it.
+ * A summary of the state at one index, in a few hundred bytes. A healthy member records it with
+ * each flush, so that a backend rebuilt from the WAL can be verified against it.
  */
 
 import { crc32c } from '../base/bytes.ts';
@@ -12,16 +12,16 @@ import type { StateMachine } from './state-machine.ts';
 
 export interface StateDigest {
   readonly index: Index;
-  /** Of the whole state, however it came about. */
+  /** Values such as the revision and key count. Unlike `sums`, they cover the whole state. */
   readonly totals: Readonly<Record<string, number | string>>;
-  /** In hexadecimal. */
+  /** Member IDs in hexadecimal. */
   readonly memberIds: readonly string[];
-  /** 0, or the index at which the state came from a restore, a peer or another program. */
+  /** The index at which `sums` start: 0, or that of a restore, snapshot, takeover or upgrade. */
   readonly since: Index;
   readonly sums: Sums;
 }
 
-/** The member's own affair: below every bucket, and not counted. */
+/** A member-local row. It sorts before all buckets and is excluded from the row totals. */
 const DIGEST_ROW = '!digest' as RowKey;
 
 export function digestOf(state: StateMachine, { since, sums }: WriteSums): StateDigest {
@@ -40,7 +40,7 @@ export function digestOf(state: StateMachine, { since, sums }: WriteSums): State
   return { index, totals, memberIds: members.list().map(({ id }) => hexId(id)), since, sums };
 }
 
-/** For the batch that flushes `state`. `null` for rows that keep no sums. */
+/** Returns the digest row to flush with `state`, or `null` if its rows track no checksums. */
 export function digestRow(state: StateMachine): (RowWrite & { value: Buffer }) | null {
   const { writes } = state.rows;
   if (writes === null) return null;
@@ -48,7 +48,7 @@ export function digestRow(state: StateMachine): (RowWrite & { value: Buffer }) |
   return { key: DIGEST_ROW, value: Buffer.from(`${line}\n${checksumText(line)}\n`) };
 }
 
-/** `null` if it is damaged. What follows the digest is ignored. */
+/** Returns `null` if the digest is corrupt. Text after the checksum line is ignored. */
 export function parseDigest(text: string): StateDigest | null {
   const [line = '', checksum] = text.split('\n');
   return line !== '' && checksum === checksumText(line) ? JSON.parse(line) : null;
@@ -58,7 +58,7 @@ function checksumText(line: string): string {
   return crc32c(Buffer.from(line)).toString(16);
 }
 
-/** Continues the stored sums, unless something that keeps none has written the rows since. */
+/** Resumes the stored checksums, or restarts them if there is no digest for the applied index. */
 export function resumeSums(rows: StagedRows): void {
   if (rows.writes === null) return;
   const get = rows.get.bind(rows);

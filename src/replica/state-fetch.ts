@@ -1,14 +1,14 @@
 /**
- * Gets state from the cluster for a member whose WAL is intact but whose backend is gone. Any state
- * at or after the WAL's last snapshot record will do; ordinary recovery continues from there.
+ * Fetches state from the cluster for a member with an intact WAL but no usable backend. Any state
+ * at or after the WAL's last snapshot record suffices; normal recovery continues from there.
  *
- * Each peer is asked for a snapshot first (`snapshot-request.ts`). Go's etcd sends one only as the
- * leader of a follower that lags, so appends are rejected as if the log were empty. A leader never
- * goes back behind what was acknowledged in its term, so this can take one change of leader.
+ * Each peer is first asked for a snapshot (`snapshot-request.ts`). Go's etcd sends one only from a
+ * leader to a lagging follower, so appends are rejected as if the log were empty. A leader never
+ * lowers a follower's match index within its term, so this may require a leader change.
  *
- * Safety: the log stays untouched, and only entries that it knows as committed are acknowledged.
- * Terms and votes go through an ordinary Raft instance over that log, which has no configuration
- * and so never campaigns.
+ * Safety: the log's entries are not modified, and only indexes known to be committed are
+ * acknowledged. Terms and votes go through a normal Raft instance over that log, which has no
+ * configuration and so never campaigns.
  */
 
 import { must } from '../base/assert.ts';
@@ -20,41 +20,41 @@ import { effective } from '../config/start.ts';
 import type { Message } from '../raft/messages.ts';
 import type { Peers, SnapMessage } from '../raft/peers.ts';
 import type { Raft } from '../raft/raft.ts';
-import { LOST_LOG } from '../raft/refusal.ts';
+import { LOST_LOG } from '../raft/validation.ts';
 import type { Recovered } from '../wal/wal.ts';
 import { restoreRaft } from './bootstrap.ts';
 import { BootstrapError } from './bootstrap-error.ts';
-import type { IncomingState } from './durability.ts';
+import type { ReceivedSnapshot } from './durability.ts';
 import { lostWalError, markLostWal } from './lost-wal.ts';
 import { flushState, type Rebuilding, replay } from './replay.ts';
-import { receiveState } from './snapshot.ts';
+import { loadReceivedSnapshot } from './snapshot.ts';
 import { snapshotRequest } from './snapshot-request.ts';
 import { hashIn } from './state-hash.ts';
 import type { StateMachine } from './state-machine.ts';
 
-export interface FetchOptions extends Rebuilding {
+interface FetchOptions extends Rebuilding {
   readonly recovered: Recovered;
-  /** The least index that the state must have. The WAL knows that it is committed. */
+  /** The minimum index that the state must reach. The WAL records it as committed. */
   readonly index: Index;
-  /** The same for a snapshot. It is lower once an older one, which the WAL continues, has to do. */
+  /** The minimum index of a snapshot. Below `index` if WAL replay is to cover the difference. */
   readonly snapshotIndex: () => Index;
   readonly peers: Peers;
-  /** The other members, as far as they are known by now. All other senders are ignored. */
+  /** The peers known so far. Messages from other senders are ignored. */
   readonly members: ReadonlySet<MemberId>;
-  /** Members whose state has turned out to be wrong. */
+  /** Peers whose state has failed verification. */
   readonly distrusted: ReadonlySet<MemberId>;
 }
 
 export interface Fetched {
   readonly state: StateMachine;
   readonly donor: MemberId;
-  /** Of the donor's whole backend, if it told it. */
+  /** The hash of the sender's whole backend, or `null` if it sent none. */
   readonly hash: number | null;
 }
 
 const POLL_MS = 10;
 const REQUEST_INTERVAL_MS = 500;
-/** How often each peer is asked in vain before a change of leader. Doubles after each attempt. */
+/** Snapshot requests per peer before a leader change is forced. Doubles with each attempt. */
 const ROUNDS = 3;
 
 /** Resolves when the state is durable in the engine. Waits for peers until it is aborted. */
@@ -71,8 +71,8 @@ class StateFetch {
   readonly #stop = new AbortController();
   readonly #messages: Message[] = [];
   #receiving: Promise<void> | null = null;
-  #incoming: IncomingState | null = null;
-  /** The last term whose leader knew that this member has more entries than it now asks for. */
+  #incoming: ReceivedSnapshot | null = null;
+  /** The last term whose leader had a match index for us beyond the rebuilt state. */
   #stuckTerm: number | null = null;
   #fetched: Fetched | null = null;
   #requests = 0;
@@ -126,7 +126,7 @@ class StateFetch {
     if (message.snapshot.metadata.index < index) {
       throw new Error(`the WAL needs a snapshot at index ${index} or later`);
     }
-    this.#receiving = receiveState(this.#options, state, message, body, signal).then(
+    this.#receiving = loadReceivedSnapshot(this.#options, state, message, body, signal).then(
       (incoming) => {
         this.#incoming = incoming;
         this.#fetched = {
@@ -174,12 +174,12 @@ class StateFetch {
     entries,
   }: Extract<Message, { type: 'app' }>): Promise<void> {
     const { peers, state } = this.#options;
-    // The leader's heartbeats bring its term, and make it send again.
+    // Ignore appends from other terms. A new leader's heartbeat updates our term, and it resends.
     if (term !== this.#raft.term || this.#options.distrusted.has(from)) return;
     const response = { type: 'app-resp', from: to, to: from, term, logTerm: 0 } as const;
     const applied = state.appliedIndex;
     if (index > applied) {
-      // A leader that cannot go back would resend at once, in a busy loop.
+      // This leader cannot lower our match index, so a rejection could cause a busy resend loop.
       if (term === this.#stuckTerm) return;
       return peers.send([{ ...response, index, reject: true, rejectHint: applied }]);
     }
@@ -203,7 +203,7 @@ class StateFetch {
       this.#changeLeader(active);
   }
 
-  /** By a transfer if a peer can take over, else by showing the leader a later term. */
+  /** Requests a transfer to each other peer in turn, then deposes the leader with a higher term. */
   #changeLeader(active: readonly MemberId[]): void {
     const { id, lead: to, term } = this.#raft;
     if (to === null || term !== this.#stuckTerm) return;

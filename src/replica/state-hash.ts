@@ -5,22 +5,22 @@ import { crc32c } from '../base/bytes.ts';
 import type { Engine, EngineSnapshot } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
 
-/** Depends on when the member last wrote; etcd 3.7 leaves it out too. */
-const LEFT_OUT: ReadonlySet<RowKey> = new Set([
+/** Rows that depend on when the member last flushed. etcd 3.7 also omits them from the hash. */
+const EXCLUDED_ROWS: ReadonlySet<RowKey> = new Set([
   metaRows.consistentIndex,
   metaRows.term,
   metaRows.storageVersion,
 ]);
 
-export function hashDatabase(engine: Engine, breathe: () => Promise<void>): Promise<number> {
+export function hashDatabase(engine: Engine, yieldToLoop: () => Promise<void>): Promise<number> {
   const view = engine.snapshot();
-  return hashView(view, breathe).finally(() => view.close());
+  return hashView(view, yieldToLoop).finally(() => view.close());
 }
 
 /** CRC-32C over every bucket's name, keys and values in order. */
 export async function hashView(
   view: EngineSnapshot,
-  breathe: () => Promise<void>,
+  yieldToLoop: () => Promise<void>,
 ): Promise<number> {
   let crc = 0;
   for (const bucket of allBuckets) {
@@ -29,12 +29,12 @@ export async function hashView(
       if (bucket !== buckets.meta) crc = crc32c(rows.bytes, crc, rows.start, rows.end);
       else {
         for (let at = 0; at < rows.length; at++) {
-          if (LEFT_OUT.has(rows.keyAt(at))) continue;
+          if (EXCLUDED_ROWS.has(rows.keyAt(at))) continue;
           const { bytes, start, end } = rows.part(at, at + 1);
           crc = crc32c(bytes, crc, start, end);
         }
       }
-      await breathe();
+      await yieldToLoop();
     }
   }
   return crc;
@@ -45,7 +45,7 @@ export function withHash(data: Uint8Array, hash: number): Uint8Array {
   return Buffer.concat([Buffer.from(`{"BackendHash":${hash},`), data.subarray(1)]);
 }
 
-/** `null` if the sender added none. */
+/** Returns the hash that `withHash` added to a snapshot's `data`, or `null` if there is none. */
 export function hashIn(data: Uint8Array): number | null {
   const match = /^\{"BackendHash":(\d+),/.exec(Buffer.from(data.subarray(0, 32)).toString());
   return match === null ? null : Number(match[1]);

@@ -102,7 +102,7 @@ const current = (key: string): string | null => {
   return kv === null ? null : pair(kv);
 };
 
-/** What an operation answered: its header's revision, and what it found. */
+/** Summarizes a response as its type, header revision and result. */
 function told({ response }: ResponseOp): unknown {
   switch (response?.case) {
     case 'responseRange':
@@ -130,7 +130,7 @@ describe('puts and deletions', () => {
     expect(current('a')).toBe('a=2 5/5/1');
   });
 
-  it('return the pairs before when asked', async () => {
+  it('return the previous values with prevKv', async () => {
     expect(await put('a', '1', undefined, { prevKv: true })).toMatchObject({ prevKv: null });
     const { prevKv } = await put('a', '2', undefined, { prevKv: true });
     expect(pair(prevKv)).toBe('a=1 2/2/1');
@@ -139,7 +139,7 @@ describe('puts and deletions', () => {
     expect(prevKvs.map(pair)).toEqual(['a=2 2/3/2', 'b=3 4/4/1']);
   });
 
-  it('keep value or lease of what is there', async () => {
+  it('keep the value with ignoreValue and the lease with ignoreLease', async () => {
     const missing = put('a', '', undefined, { ignoreValue: true });
     await expect(missing).rejects.toBe(errors.keyNotFound);
     await expect(put('a', 'v', undefined, { ignoreLease: true })).rejects.toBe(errors.keyNotFound);
@@ -158,14 +158,14 @@ describe('puts and deletions', () => {
     expect(keys()).toEqual([[], []]);
   });
 
-  it('need an existing lease, which is looked for before the key', async () => {
+  it('report leaseNotFound before keyNotFound', async () => {
     const both = put('a', '', LEASE, { ignoreValue: true });
     await expect(both).rejects.toBe(errors.leaseNotFound);
   });
 });
 
 describe('leases', () => {
-  it('move with their keys, and take them along in one revision', async () => {
+  it('delete only their currently attached keys on revoke, in one revision', async () => {
     await grant(LEASE);
     await grant(OTHER_LEASE);
     for (const key of ['b', 'a', 'c', 'd']) await put(key, 'v', LEASE);
@@ -186,19 +186,19 @@ describe('leases', () => {
     await expect(revoke(LEASE)).rejects.toBe(errors.leaseNotFound);
   });
 
-  it('without keys cost no revision', async () => {
+  it('consume no revision if they have no keys', async () => {
     await grant(LEASE);
     await revoke(LEASE);
     expect(store().revision).toBe(1);
   });
 
-  it('are refused when they exist or live too long', async () => {
+  it('are rejected if the ID exists or the TTL is too large', async () => {
     expect(await grant(LEASE, 1)).toEqual({ revision: 1, id: LEASE, ttlSeconds: 2 });
     await expect(grant(LEASE)).rejects.toBe(errors.leaseExist);
     await expect(grant(OTHER_LEASE, 9_000_000_001)).rejects.toBe(errors.leaseTtlTooLarge);
   });
 
-  it('lose keys that are deleted', async () => {
+  it('detach deleted keys', async () => {
     await grant(LEASE);
     await put('a', 'v', LEASE);
     await remove('a');
@@ -215,7 +215,7 @@ describe('transactions', () => {
     expect([current('a'), current('b')]).toEqual(['a=v 2/2/1', 'b=v 2/2/1']);
   });
 
-  it('that change nothing cost no revision', async () => {
+  it('consume no revision if they change nothing', async () => {
     expect(await txn([delOp('a'), delOp('a')])).toMatchObject({ revision: 1 });
     expect(await txn([txnOp([getOp('a')])])).toMatchObject({ revision: 1 });
   });
@@ -229,7 +229,7 @@ describe('transactions', () => {
     ]);
   });
 
-  it('tell the revision as it was at each operation', async () => {
+  it('report the current revision in the header of each operation', async () => {
     const later = await txn([putOp('a', '1'), getOp('a')]);
     expect(later.responses.map(told)).toEqual([
       ['put', 2],
@@ -263,7 +263,7 @@ describe('transactions', () => {
     ]);
   });
 
-  it('compare with the state before, also inside', async () => {
+  it('evaluate nested compares against the state before the transaction', async () => {
     const isNew = compareOf('a', CompareTarget.VERSION, { case: 'version', value: 0 });
     const { responses } = await txn([
       putOp('a', '1'),
@@ -273,13 +273,13 @@ describe('transactions', () => {
     expect(current('b')).toContain('new');
   });
 
-  it('delete from a key on, after a put in the same revision', async () => {
+  it('apply an open-ended delete to a key put in the same transaction', async () => {
     await txn([putOp('b'), delOp('a', FROM_KEY)]);
     expect(current('b')).toBeNull();
     expect(store().revision).toBe(2);
   });
 
-  it('keep nothing of a key that they have deleted before', async () => {
+  it('keep nothing with ignoreValue or ignoreLease after deleting the key', async () => {
     await grant(LEASE);
     await put('b', 'old', LEASE);
     await txn([delOp('a', FROM_KEY), putOp('b', '', undefined, { ignoreValue: true })]);
@@ -309,7 +309,7 @@ describe('transactions', () => {
     await expect(txn([putOp('x'), ...ops])).rejects.toBe(expected);
     expect(store().revision).toBe(3);
     expect(current('x')).toBeNull();
-    // The branch that is not taken is not looked at.
+    // The branch that is not taken is not validated.
     const isNew = compareOf('a', CompareTarget.VERSION, { case: 'version', value: 0 });
     expect(await txn(ops, { compare: [isNew] })).toMatchObject({ succeeded: false });
   });
@@ -397,7 +397,7 @@ describe('comparisons', () => {
 });
 
 describe('alarms', () => {
-  it('for space refuse what needs space, and nothing else', async () => {
+  it('NOSPACE rejects puts and lease grants, but not reads or deletes', async () => {
     await grant(LEASE);
     await put('a', 'v', LEASE);
     await alarm(AlarmAction.ACTIVATE, AlarmType.NOSPACE);
@@ -411,7 +411,7 @@ describe('alarms', () => {
     await revoke(LEASE);
   });
 
-  it('for corruption refuse every change, before anything else', async () => {
+  it('CORRUPT rejects every write and takes precedence over NOSPACE', async () => {
     await alarm(AlarmAction.ACTIVATE, AlarmType.NOSPACE);
     await alarm(AlarmAction.ACTIVATE, AlarmType.CORRUPT, 5n as MemberId);
     await expect(put('a')).rejects.toBe(errors.corrupt);
@@ -425,7 +425,7 @@ describe('alarms', () => {
     await expect(put('a')).rejects.toBe(errors.noSpace);
   });
 
-  it('are listed, activated once and deactivated exactly', async () => {
+  it('are listed, activated idempotently and deactivated per member', async () => {
     const entry = { memberId: 5n as MemberId, alarm: AlarmType.NOSPACE };
     expect(await alarm(AlarmAction.ACTIVATE, AlarmType.NONE)).toEqual({ alarms: [] });
     for (let i = 0; i < 2; i++) {
@@ -446,7 +446,7 @@ describe('alarms', () => {
 });
 
 describe('a restart', () => {
-  it('finds what was applied, flushed or not', async () => {
+  it('recovers applied entries, flushed or not', async () => {
     await grant(LEASE);
     await put('a', '1', LEASE);
     await lone.clock.advance(200);
@@ -460,7 +460,7 @@ describe('a restart', () => {
   });
 });
 
-it('shows others a view with which nothing can be written', () => {
+it('exposes no write methods in View', () => {
   type Writes =
     | Extract<keyof View['store'], 'write' | 'compact' | 'runCompaction'>
     | Extract<keyof View['lessor'], 'grant' | 'revoke' | 'attach' | 'detach' | 'checkpoint'>
@@ -468,7 +468,7 @@ it('shows others a view with which nothing can be written', () => {
     | Extract<keyof View['alarms'], 'apply'>
     | Extract<keyof View['rows'], 'put' | 'delete' | 'flush'>
     | Extract<keyof View, 'apply' | 'succeed'>;
-  // The compiler refuses this line as soon as there is one of them.
+  // This line does not compile if `View` exposes any of them.
   const hasNone: [Writes] extends [never] ? true : never = true;
   expect(hasNone).toBe(true);
 });

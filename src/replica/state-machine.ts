@@ -1,17 +1,17 @@
 /**
- * Applies committed entries to the replicated state: the store, leases, alarms, users, membership
- * and the cluster version. One entry at a time, without clock or randomness, so that every member
- * reaches the same state and the same verdict. Most take one step. What touches many keys takes
- * more, and others read between them what was there before.
+ * Applies committed entries to the replicated state: the store, leases, alarms, auth, membership
+ * and the cluster version. Entries are applied one at a time, without a clock or randomness, so all
+ * members reach the same state. An entry that touches many keys takes several steps, between which
+ * readers see the previous revision.
  *
- * Expected refusals are outcomes, not exceptions. An entry that cannot be understood ends the
- * member: skipping it would let its state drift away from the others'.
+ * Expected errors are returned as results, not thrown. An entry that cannot be decoded stops the
+ * member, because skipping it would make the state diverge.
  */
 
-import type { AuthNote, AuthStore } from '../auth/auth-store.ts';
-import { type Identity, NOBODY } from '../auth/identity.ts';
+import type { AuthLogEntry, AuthStore } from '../auth/auth-store.ts';
+import { ANONYMOUS_IDENTITY, type Identity } from '../auth/identity.ts';
 import { assert } from '../base/assert.ts';
-import { buckets, metaRows, rowKey } from '../base/buckets.ts';
+import { clusterVersionRow, metaRows } from '../base/buckets.ts';
 import { EtcdError, errors } from '../base/errors.ts';
 import type { StagedRows } from '../base/ports.ts';
 import { type Steps, sorted } from '../base/steps.ts';
@@ -44,27 +44,28 @@ import {
   type Result,
   txnCost,
 } from './entry.ts';
+import { CHANGES } from './footprint.ts';
 import type { Members } from './members.ts';
 import { type DowngradeInfo, downgradeJson, downgradeRow, NO_DOWNGRADE } from './position.ts';
 import { applyDeleteRange, applyPut, applyTxn, deleteKeys, type MvccCounts } from './txn.ts';
 import type { V2State } from './v2-port.ts';
 
-/** What one entry did. */
+/** The result of applying one entry. */
 export interface Applied {
-  /** `null` for entries that nobody proposed through a request id. */
+  /** `null` for entries without a request ID, such as a leader's no-op. */
   readonly requestId: bigint | null;
   /** The request's name in metrics and log lines. */
   readonly kind: string;
   readonly result: Result;
-  /** Set for membership entries that take effect; one that was refused changes nothing. */
+  /** The conf change to pass to Raft. `null` for other entries and for rejected changes. */
   readonly confChange: ConfChange | ConfChangeV2 | null;
-  /** What users and roles have to tell about it. */
-  readonly notes?: readonly AuthNote[];
+  /** Events that the auth store produced for this entry, to be logged. */
+  readonly notes?: readonly AuthLogEntry[];
 }
 
 /**
- * The replicated state as everybody sees it who is not the replica: to be read, and to be asked for
- * anew after each wait, since an install puts another one in its place. Changes go through the log.
+ * Read access to the replicated state for code outside the replica. Changes go through the log.
+ * Call `replica.view()` again after each `await`, because installing a snapshot replaces the state.
  */
 export interface View {
   readonly store: StoreView;
@@ -72,7 +73,7 @@ export interface View {
   readonly alarms: Pick<Alarms, 'has' | 'list'>;
   readonly auth: AuthView;
   readonly members: MembersView;
-  /** The same in all states of a member, as watchers outlive them. */
+  /** The hub is kept when a snapshot is installed, so watchers survive. */
   readonly hub: Pick<
     WatchHub,
     'watch' | 'cancel' | 'resume' | 'watcherCount' | 'laggingCount' | 'eventsSent'
@@ -102,12 +103,13 @@ export type StoreView = Pick<
   | 'hold'
   | 'pair'
   | 'visitRange'
+  | 'eventsBetween'
   | 'compactionHashes'
   | 'copyIndex'
   | 'isIndexed'
 >;
-/** Renewals change no lease but when it ends, which only the leader knows. */
-export type LessorView = Pick<
+/** Includes renewal, which changes only the expiry time on the leader and is not replicated. */
+type LessorView = Pick<
   Lessor,
   | 'isPrimary'
   | 'size'
@@ -125,9 +127,9 @@ export type AuthView = Pick<
   AuthStore,
   'enabled' | 'revision' | 'root' | 'user' | 'hasRole' | 'check' | 'checkAdmin'
 >;
-export type MembersView = Pick<Members, 'get' | 'list' | 'isRemoved' | 'removed' | 'learnersMax'>;
+type MembersView = Pick<Members, 'get' | 'list' | 'isRemoved' | 'removed' | 'learnersMax'>;
 
-export interface StateMachineParts {
+interface StateMachineParts {
   readonly rows: StagedRows;
   readonly store: KvStore;
   readonly lessor: Lessor;
@@ -142,11 +144,10 @@ export interface StateMachineParts {
   readonly v2?: V2State | undefined;
 }
 
-const clusterVersionRow = rowKey(buckets.cluster, 'clusterVersion');
-/** etcd: a database says its version, which follows the cluster's, from 3.6 on. */
+/** etcd stores a storage version, which follows the cluster version, only since 3.6. */
 const BEFORE_3_6 = /^3\.[0-5]\./;
 
-/** The entry with which a leader opens its term. */
+/** The result of a no-op entry, such as the first entry of a new leader. */
 const EMPTY_ENTRY: Applied = { requestId: null, kind: 'noop', result: null, confChange: null };
 
 export class StateMachine implements View {
@@ -159,7 +160,7 @@ export class StateMachine implements View {
   readonly members: Members;
   readonly counts: MvccCounts;
   readonly v2: V2State | undefined;
-  /** Raft's configuration as of the applied index. Raft makes it of the changes applied here. */
+  /** Raft's configuration at the applied index. The caller of `apply` keeps it up to date. */
   confState: ConfState;
   #isApplying = false;
   #appliedIndex: Index;
@@ -168,7 +169,7 @@ export class StateMachine implements View {
   #downgradeInfo: DowngradeInfo;
   #space: (cost: number) => boolean;
 
-  /** `space` says whether this member has room for that many more bytes (a local matter). */
+  /** `space` returns whether `cost` more bytes fit within this member's local quota. */
   constructor(parts: StateMachineParts, space: (cost: number) => boolean) {
     this.rows = parts.rows;
     this.store = parts.store;
@@ -195,12 +196,12 @@ export class StateMachine implements View {
     return this.#appliedTerm;
   }
 
-  /** Where the state stands, between two entries. */
+  /** The index, term and configuration as of the last fully applied entry. */
   get position(): SnapshotMetadata {
     return { index: this.#appliedIndex, term: this.#appliedTerm, confState: this.confState };
   }
 
-  /** Whether an entry has begun and not ended: its rows must not become durable. */
+  /** Whether an entry is partly applied, in which case the rows must not be flushed. */
   get isApplying(): boolean {
     return this.#isApplying;
   }
@@ -214,7 +215,7 @@ export class StateMachine implements View {
     return this.#downgradeInfo;
   }
 
-  /** Between two steps readers see the state before the entry. */
+  /** Applies one entry in steps. Between steps, readers see the state before the entry. */
   *apply(entry: Entry): Steps<Applied> {
     assert(!this.#isApplying, 'one entry is applied at a time');
     assert(entry.index === this.#appliedIndex + 1, 'entries are applied without gaps');
@@ -228,36 +229,37 @@ export class StateMachine implements View {
     return applied;
   }
 
-  /** `null`: the entry is a request, as nearly all are. */
+  /** Applies a conf change or a no-op. Returns `null` if the entry is a request instead. */
   #applyOther(entry: Entry): Applied | null {
     if (entry.type === 'conf-change') return this.#applyMembership(entry);
     if (entry.type === 'conf-change-v2') return this.#applyJointMembership(entry);
     return entry.data.length === 0 ? EMPTY_ENTRY : null;
   }
 
-  // etcd: corrupt, then no-space, then auth, then quota; each refuses only its own requests.
+  // Checks run in etcd's order: CORRUPT alarm, NOSPACE alarm, auth, quota.
   *#applyRequest({ data }: Entry): Steps<Applied> {
     const { header, request } = decode(decodeInternalRaftRequest, data);
     assert(header !== null && request !== null, 'an entry holds a header and a request');
     const { id: requestId, username: user, authRevision } = header;
-    const who = user === '' && authRevision === 0 ? NOBODY : { user, revision: authRevision };
+    const who =
+      user === '' && authRevision === 0 ? ANONYMOUS_IDENTITY : { user, revision: authRevision };
     const cost = costOf(request);
-    const refused = this.#refusal(request, cost, who);
+    const refused = this.refusal(request, who, cost);
     let result: Result = refused;
     if (refused === null) {
       const fits = cost === 0 || this.#space(cost);
       result = isLong(request) ? yield* this.#runInSteps(request) : this.#run(request);
-      // etcd: a request that crosses the quota is applied all the same, so that members whose files
-      // differ in size do not drift apart; its client is told that there is no space.
+      // As in etcd, a request that exceeds the quota is still applied, so that members with
+      // different backend sizes do not diverge. Its client gets `noSpace`.
       if (!fits && !(result instanceof EtcdError)) result = errors.noSpace;
     }
-    const notes = this.auth.takeNotes();
+    const notes = this.auth.takeLogEntries();
     return { requestId, kind: request.case, result, confChange: null, notes };
   }
 
   /**
-   * Takes the place of another state, in the step in which its rows become the engine's. Watchers
-   * and tokens outlive a state: they go on with this one, as far as that is right.
+   * Takes over the watchers and still-valid tokens of `former`. Called at the moment when this
+   * snapshot's rows replace the backend's.
    */
   succeed(former: StateMachine): void {
     assert(!former.#isApplying, 'a state is replaced between two entries');
@@ -267,8 +269,9 @@ export class StateMachine implements View {
     if (former.v2 !== undefined) this.v2?.succeed(former.v2);
   }
 
-  #refusal(command: Command, cost: number, who: Identity): EtcdError | null {
-    if (changesData(command) && this.alarms.has(AlarmType.CORRUPT)) return errors.corrupt;
+  /** The error with which an alarm or a missing permission rejects the command, if any. */
+  refusal(command: Command, who: Identity, cost = costOf(command)): EtcdError | null {
+    if (this.alarms.has(AlarmType.CORRUPT) && changesData(command)) return errors.corrupt;
     if (cost > 0 && this.alarms.has(AlarmType.NOSPACE)) return errors.noSpace;
     return checkCommand(command, who, this);
   }
@@ -289,7 +292,7 @@ export class StateMachine implements View {
       case 'put':
         return applyPut(command.value, this);
       case 'compaction':
-        // A watcher may be told what its keys were before.
+        // Deliver pending events first, because their `prev_kv` may be about to be compacted.
         this.hub.deliverGathered();
         return this.store.compact(command.value.revision) ?? { revision: this.store.revision };
       case 'leaseGrant': {
@@ -343,7 +346,7 @@ export class StateMachine implements View {
     }
   }
 
-  /** The lease is there until its keys are gone. */
+  /** Deletes the lease's keys, then the lease, so readers see it until its keys are gone. */
   *#revoke(id: LeaseId): Steps<LeaseRevokeOutcome | EtcdError> {
     const lease = this.lessor.get(id);
     if (lease === null) return errors.leaseNotFound;
@@ -358,7 +361,7 @@ export class StateMachine implements View {
     return { alarms: this.alarms.apply(request) };
   }
 
-  /** Members up to 3.5 publish themselves and set the cluster version in the older form. */
+  /** Applies a v2 request. etcd up to 3.5 also uses these for attributes and cluster versions. */
   *#applyV2(entry: Entry): Steps<Applied> {
     const request = decodeV2Request(entry.data);
     const command = commandOf(request);
@@ -385,7 +388,7 @@ export class StateMachine implements View {
     if (change.nodeId !== null) this.v2?.clusterChanged(change.type);
   }
 
-  /** All of the changes or none. */
+  /** Applies a joint change atomically: one invalid part rejects all of it. */
   #applyJointMembership(entry: Entry): Applied {
     const confChange = decodeConfChangeV2(entry.data);
     const { requestId, changes } = jointChangeOf(confChange);
@@ -409,17 +412,8 @@ function isLong(command: Command): command is LongCommand {
 }
 
 function changesData(command: Command): boolean {
-  switch (command.case) {
-    case 'put':
-    case 'deleteRange':
-    case 'txn':
-    case 'compaction':
-    case 'leaseGrant':
-    case 'leaseRevoke':
-      return true;
-    default:
-      return false;
-  }
+  const kind = CHANGES[command.case];
+  return kind === 'key' || kind === 'compaction' || kind === 'lease';
 }
 
 function costOf(command: Command): number {

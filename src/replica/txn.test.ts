@@ -23,7 +23,7 @@ beforeEach(async () => {
   const rows = new MemoryRows();
   const store = await KvStore.open(rows);
   const lessor = new Lessor({ rows, minTtlSeconds: 1 });
-  const hub = new WatchHub(store, { breathe: () => Promise.resolve(), monotonic: () => 0 });
+  const hub = new WatchHub(store, { yieldToLoop: () => Promise.resolve(), monotonic: () => 0 });
   const counts = { puts: 0, deletes: 0, txns: 0, ranges: 0, putBytes: 0 };
   state = { store, lessor, hub, counts };
 });
@@ -57,7 +57,7 @@ function stored(key: string): string | null {
   return found === null ? null : `${Buffer.from(valueBytesOf(found))} lease ${leaseOf(found)}`;
 }
 
-describe('a put that keeps what the same transaction has deleted', () => {
+describe('ignoreValue or ignoreLease after a delete in the same transaction', () => {
   // etcd 3.7.1 panics: an open-ended delete does not count as overlapping the put.
   it('has no value to keep', () => {
     apply(put('a', 'old'));
@@ -75,12 +75,12 @@ describe('a put that keeps what the same transaction has deleted', () => {
     expect(stored('a')).toBe('new lease 0');
   });
 
-  it('is refused when the key was missing before', () => {
+  it('fails with keyNotFound if the key did not exist before', () => {
     expect(apply(deleteFrom('a'), put('a', '', { ignoreValue: true }))).toBe(errors.keyNotFound);
   });
 });
 
-describe('a transaction with operations that must fail', () => {
+describe('a transaction with invalid operations', () => {
   const failing = {
     lease: [leasedPut('x', UNKNOWN_LEASE), errors.leaseNotFound],
     key: [put('nope', '', { ignoreValue: true }), errors.keyNotFound],
@@ -88,7 +88,7 @@ describe('a transaction with operations that must fail', () => {
     compacted: [range('a', 1), errors.compacted],
   } as const;
 
-  it('fails with the first of them, in their order', () => {
+  it('returns the error of the first one', () => {
     for (const value of ['1', '2', '3']) apply(put('a', value));
     expect(state.store.compact(3)).toBeNull();
     for (const [first, error] of Object.values(failing)) {
@@ -115,7 +115,7 @@ describe('a transaction with operations that must fail', () => {
   });
 });
 
-it('with too many changes to keep tells watchers of them all the same', async () => {
+it('notifies watchers of a transaction with more than txnEventsMax events', async () => {
   const keys = Array.from({ length: limits.txnEventsMax + 1 }, (_, i) => `k${i}`).sort();
   const before = state.store.write();
   for (const key of keys) before.put(k(key), Buffer.alloc(0), NO_LEASE);
@@ -137,7 +137,7 @@ it('with too many changes to keep tells watchers of them all the same', async ()
   expect(seen).toEqual(keys.map((key) => `delete ${key} 3`));
 });
 
-it('may be nested as deeply as a member lets it', () => {
+it('applies a transaction nested to the maximum depth', () => {
   const nested = (levels: number): TxnRequest => {
     let request: TxnRequest = { compare: [], success: [put('a', 'deep')], failure: [] };
     for (let depth = 1; depth < levels; depth++) {

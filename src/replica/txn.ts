@@ -1,10 +1,10 @@
 /**
- * Transactions at apply, as etcd runs them: every compare along the chosen path sees the state
- * before the transaction, then every operation of that path is checked, and only then is anything
- * written. A failing check rejects the whole transaction without using up a revision.
+ * Applies transactions as etcd does. All compares on the chosen path see the state before the
+ * transaction. All operations on that path are then validated before anything is written. A failed
+ * check rejects the whole transaction without consuming a revision.
  *
- * What may touch many keys runs in steps. Nobody else writes between them, and readers see the
- * revision before until the last one is done.
+ * Work on many keys runs in steps. No other write runs between them, and readers see the previous
+ * revision until the last step is done.
  */
 
 import { must } from '../base/assert.ts';
@@ -41,8 +41,9 @@ import type { KvStore } from '../mvcc/store.ts';
 import type { WatchHub } from '../mvcc/watch-hub.ts';
 import type { WriteTxn } from '../mvcc/write-txn.ts';
 import type { DeleteRangeOutcome, PutOutcome, TxnOutcome } from './entry.ts';
+import { keepsPrevious, readsHistory } from './footprint.ts';
 
-/** Operations of a transaction carried out in one step, where each is small. */
+/** A transaction yields after this many compares or operations. */
 const OPS_PER_STEP = 50;
 
 export interface TxnState {
@@ -52,8 +53,8 @@ export interface TxnState {
   readonly counts: MvccCounts;
 }
 
-/** The part of it that reading takes. */
-export interface ReadState {
+/** The subset of `TxnState` that reads need. */
+interface ReadState {
   readonly store: Pick<
     KvStore,
     'revision' | 'compactRevision' | 'get' | 'pair' | 'visitRange' | 'rangeSteps'
@@ -62,20 +63,20 @@ export interface ReadState {
   readonly counts: MvccCounts;
 }
 
-/** What was done to the store since the start; metrics read it. */
+/** Counters of store operations since startup, for metrics. */
 export interface MvccCounts {
   puts: number;
-  /** Requests to delete, however many keys each took. */
+  /** Delete operations. A range delete counts once, however many keys it removes. */
   deletes: number;
-  /** Accesses to the store with more than one operation. */
+  /** Store transactions with more than one operation. */
   txns: number;
-  /** Reads, also those of compares and of previous values. */
+  /** Reads, including those for compares and previous values. */
   ranges: number;
-  /** Of keys and values. */
+  /** The total size of the keys and values put. */
   putBytes: number;
 }
 
-/** Which branch each transaction of the tree takes, in the order in which they run. */
+/** The branch that a transaction takes, and the branches of its nested transactions. */
 interface Path {
   readonly succeeded: boolean;
   readonly ops: readonly RequestOp[];
@@ -87,7 +88,7 @@ export function* applyTxn(request: TxnRequest, state: TxnState): Steps<TxnOutcom
   const before = operations(counts);
   const path = yield* choosePath(request, state, store.revision);
   const refused = checkOps(path, state, store.revision);
-  // etcd: what is compared and checked before a write is an access of its own.
+  // As in etcd's metrics, the compares and checks count as a separate store transaction.
   countTxn(counts, before);
   if (refused !== null) return refused;
   const change = begin(state);
@@ -96,8 +97,8 @@ export function* applyTxn(request: TxnRequest, state: TxnState): Steps<TxnOutcom
 }
 
 /**
- * A transaction that only reads, and needs no log. All of its answers are of the moment at which it
- * begins, so that revision has to be held until it is done.
+ * Runs a read-only transaction without going through the log. It reads at the revision at which it
+ * starts, so the caller must protect that revision from compaction until it finishes.
  */
 export function* readTxn(request: TxnRequest, state: ReadState): Steps<TxnOutcome | EtcdError> {
   const { store, counts } = state;
@@ -131,7 +132,7 @@ export function* applyDeleteRange(
   return unlessDamaged(change, { revision: finish(change), ...deleted });
 }
 
-/** Deletes the keys of a lease, which then goes as a whole. */
+/** Deletes a revoked lease's keys in one revision. They are not detached: the lease goes next. */
 export function* deleteKeys(keys: readonly Key[], state: TxnState): Steps<void> {
   const change = begin(state);
   let deleted = 0;
@@ -143,11 +144,11 @@ export function* deleteKeys(keys: readonly Key[], state: TxnState): Steps<void> 
   finish(change);
 }
 
-/** A change of the store under way. */
+/** A write transaction in progress. */
 interface Change {
   readonly write: WriteTxn;
   readonly state: TxnState;
-  /** Operations counted before it. */
+  /** The operation count when the write began, for `countTxn`. */
   readonly before: number;
 }
 
@@ -155,7 +156,7 @@ function begin(state: TxnState, before = operations(state.counts)): Change {
   return { write: state.store.write(), state, before };
 }
 
-/** Ends a write and tells watchers, with nothing in between. Returns the store revision. */
+/** Ends the write and notifies watchers in the same step. Returns the store's revision. */
 function finish({ write, state, before }: Change): Revision {
   const { revision, events, hasAllEvents } = write.end();
   countTxn(state.counts, before);
@@ -164,7 +165,7 @@ function finish({ write, state, before }: Change): Revision {
   return revision;
 }
 
-/** The request is applied all the same. Its client is told no more than after a timeout. */
+/** Returns `storageDamaged` if a value for the response was unreadable. The write still applies. */
 function unlessDamaged<T>({ write }: Change, outcome: T): T | EtcdError {
   return write.lacksPair ? errors.storageDamaged : outcome;
 }
@@ -182,7 +183,7 @@ function* choosePath(request: TxnRequest, state: ReadState, revision: Revision):
   for (const [i, compare] of request.compare.entries()) {
     if (i % OPS_PER_STEP === OPS_PER_STEP - 1) yield;
     state.counts.ranges++;
-    succeeded = yield* holds(compare, state.store, revision);
+    succeeded = yield* evaluateCompare(compare, state.store, revision);
     if (!succeeded) break;
   }
   const ops = succeeded ? request.success : request.failure;
@@ -195,32 +196,38 @@ function* choosePath(request: TxnRequest, state: ReadState, revision: Revision):
   return { succeeded, ops, nested };
 }
 
-function* holds(compare: Compare, store: ReadState['store'], revision: Revision): Steps<boolean> {
+function* evaluateCompare(
+  compare: Compare,
+  store: ReadState['store'],
+  revision: Revision,
+): Steps<boolean> {
   if (compare.rangeEnd === EMPTY_KEY) {
     const state = store.get(compare.key, revision);
-    return state === null ? holdsForMissing(compare) : holdsFor(compare, state, store, revision);
+    return state === null
+      ? compareMissing(compare)
+      : compareExisting(compare, state, store, revision);
   }
   let found = false;
   let all = true;
   const visit = (state: KeyState): boolean => {
     found = true;
-    all = holdsFor(compare, state, store, revision);
+    all = compareExisting(compare, state, store, revision);
     return all;
   };
   yield* store.visitRange(compare.key, compare.rangeEnd, visit, revision);
-  return found ? all : holdsForMissing(compare);
+  return found ? all : compareMissing(compare);
 }
 
-// etcd: a missing key has version, revisions and lease 0, but no value that anything could equal
-// or differ from.
-function holdsForMissing(compare: Compare): boolean {
+// As in etcd, a missing key has version, revisions and lease 0, and every compare of its value
+// fails, even NOT_EQUAL.
+function compareMissing(compare: Compare): boolean {
   if (compare.target === CompareTarget.VALUE) return false;
   if (compare.target === CompareTarget.LEASE)
-    return judge(compare, order(NO_LEASE, lease(compare)));
-  return judge(compare, order(0, given(compare)));
+    return matchesOperator(compare, order(NO_LEASE, lease(compare)));
+  return matchesOperator(compare, order(0, numericOperand(compare)));
 }
 
-function holdsFor(
+function compareExisting(
   compare: Compare,
   state: KeyState,
   store: ReadState['store'],
@@ -231,24 +238,24 @@ function holdsFor(
       const union = compare.targetUnion;
       const wanted = union?.case === 'value' ? union.value : EMPTY_BYTES;
       const value = valueBytesOf(must(store.pair(state.key, revision), 'a live key has a pair'));
-      return judge(compare, Buffer.compare(value, wanted));
+      return matchesOperator(compare, Buffer.compare(value, wanted));
     }
     case CompareTarget.CREATE:
-      return judge(compare, order(state.createRevision, given(compare)));
+      return matchesOperator(compare, order(state.createRevision, numericOperand(compare)));
     case CompareTarget.MOD:
-      return judge(compare, order(state.modRevision, given(compare)));
+      return matchesOperator(compare, order(state.modRevision, numericOperand(compare)));
     case CompareTarget.LEASE:
-      return judge(compare, order(state.lease, lease(compare)));
+      return matchesOperator(compare, order(state.lease, lease(compare)));
     case CompareTarget.VERSION:
-      return judge(compare, order(state.version, given(compare)));
+      return matchesOperator(compare, order(state.version, numericOperand(compare)));
     default:
-      // etcd: an unknown target compares nothing with nothing.
-      return judge(compare, 0);
+      // As in etcd, an unknown target compares as equal.
+      return matchesOperator(compare, 0);
   }
 }
 
-/** The number to compare with; 0 when the union's member that belongs to the target is unset. */
-function given(compare: Compare): number {
+/** Returns the compare's numeric operand, or 0 if `targetUnion` does not match `target`. */
+function numericOperand(compare: Compare): number {
   const union = compare.targetUnion;
   const wanted = ['version', 'createRevision', 'modRevision'][compare.target];
   if (union === null || union.case !== wanted) return 0;
@@ -263,7 +270,7 @@ function order<T extends number | bigint>(a: T, b: T): number {
   return a < b ? -1 : a > b ? 1 : 0;
 }
 
-function judge(compare: Compare, sign: number): boolean {
+function matchesOperator(compare: Compare, sign: number): boolean {
   switch (compare.result) {
     case CompareResult.EQUAL:
       return sign === 0;
@@ -274,7 +281,7 @@ function judge(compare: Compare, sign: number): boolean {
     case CompareResult.LESS:
       return sign < 0;
     default:
-      // etcd: an unknown result is taken as true.
+      // As in etcd, a compare with an unknown operator succeeds.
       return true;
   }
 }
@@ -307,36 +314,36 @@ function checkOp(
   }
 }
 
-// etcd: unlike a plain Range, only exactly 0 means "current" here, so a negative revision is
-// compacted as soon as anything has been.
+// As in etcd, and unlike in a plain Range, only revision 0 means "current". A negative revision
+// therefore fails as compacted after the first compaction.
 function checkRange(
   request: RangeRequest,
   store: ReadState['store'],
   current: Revision,
 ): EtcdError | null {
-  if (request.revision === 0) return null;
+  if (!readsHistory(request)) return null;
   if (request.revision > current) return errors.futureRev;
   return request.revision < store.compactRevision ? errors.compacted : null;
 }
 
-/** etcd: reads the pair before once when it checks, and within a transaction again when it puts. */
+/** Validates a put. etcd reads the previous value here, so that read is counted in the metrics. */
 function checkPut(request: PutRequest, { store, lessor, counts }: ReadState): EtcdError | null {
   if (request.lease !== NO_LEASE && !lessor.has(request.lease)) return errors.leaseNotFound;
-  if (readsBefore(request)) counts.ranges++;
-  if (request.ignoreValue || request.ignoreLease) {
+  if (readsPrevious(request)) counts.ranges++;
+  if (keepsPrevious(request)) {
     if (store.get(request.key) === null) return errors.keyNotFound;
   }
   return null;
 }
 
-function readsBefore({ prevKv, ignoreValue, ignoreLease }: PutRequest): boolean {
-  return prevKv || ignoreValue || ignoreLease;
+function readsPrevious(request: PutRequest): boolean {
+  return request.prevKv || keepsPrevious(request);
 }
 
 function* runOps(path: Path, change: Change): Steps<ResponseOp[]> {
   const responses: ResponseOp[] = [];
   for (const op of path.ops) {
-    // A put is one step, and a generator would cost as much again.
+    // A put takes one step, so it skips the generator, which would double its cost.
     const response =
       op.request?.case === 'requestPut'
         ? runPut(op.request.value, change)
@@ -348,7 +355,7 @@ function* runOps(path: Path, change: Change): Steps<ResponseOp[]> {
 }
 
 function runPut(request: PutRequest, change: Change): ResponseOp['response'] {
-  if (readsBefore(request)) change.state.counts.ranges++;
+  if (readsPrevious(request)) change.state.counts.ranges++;
   const prevKv = put(request, change);
   return { case: 'responsePut', value: { header: nestedHeader(change.write.revision), prevKv } };
 }
@@ -394,10 +401,10 @@ function rangeResponse(found: RangeResult | EtcdError, { counts }: ReadState): R
 function put(request: PutRequest, { write, state }: Change): EncodedKeyValue | null {
   const { lessor, counts } = state;
   let { value, lease: leaseId } = request;
-  if (request.ignoreValue || request.ignoreLease) {
+  if (keepsPrevious(request)) {
     const kv = write.latest(request.key);
-    // The key existed when it was checked, but a deletion without end in the same transaction may
-    // have taken it: then there is nothing to keep. (etcd 3.7.1 panics here.)
+    // The key existed when it was checked, but an open-ended range delete in the same transaction
+    // may have removed it. There is then nothing to keep. (etcd 3.7.1 panics here.)
     if (kv !== null && request.ignoreValue) value = valueBytesOf(kv);
     if (kv !== null && request.ignoreLease) leaseId = leaseOf(kv);
   }

@@ -41,7 +41,7 @@ export async function* writeV2Bucket(
   }
 }
 
-/** Limit: holds the whole store, as a member does. */
+/** Reads the v2 bucket of a backup. It holds the whole v2 store in memory, as a member does. */
 export class V2BucketReader {
   readonly #items: Buffer[] = [];
 
@@ -49,7 +49,7 @@ export class V2BucketReader {
     return this.#items.length > 0;
   }
 
-  /** Passes on the other buckets. */
+  /** Collects the items of the v2 bucket, and yields those of all other buckets. */
   async *filter(all: AsyncIterable<BucketItems>): AsyncGenerator<BucketItems> {
     for await (const part of all) {
       if (part.name !== V2_BUCKET) yield part;
@@ -58,8 +58,8 @@ export class V2BucketReader {
   }
 
   /**
-   * False, with nothing staged, if the bucket was not written at the file's `position`: Go's etcd
-   * keeps it after a restore, and copies it unchanged into its own snapshots.
+   * Stages the v2 rows. Returns false instead if the bucket is stale, that is, not written at
+   * `position`: Go's etcd keeps it after a restore and copies it unchanged into its own snapshots.
    */
   stage(rows: Pick<Rows, 'put'>, position: SnapshotMetadata): boolean {
     const stamp = String(this.#items[0]);

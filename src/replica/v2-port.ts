@@ -3,7 +3,7 @@
  * v3 code does not import v2. A replica without it skips v2 entries.
  */
 
-import type { EngineSnapshot, Rows, World } from '../base/ports.ts';
+import type { EngineSnapshot, Rows, RuntimePorts } from '../base/ports.ts';
 import type { Steps } from '../base/steps.ts';
 import type { Index, RowKey } from '../base/types.ts';
 import type { V2Request } from '../codec/v2-request.ts';
@@ -21,9 +21,9 @@ export interface V2Outcome {
 /** Rows of applied entries that are not staged yet. Nothing may be flushed while there are any. */
 export interface RowBacklog {
   readonly isEmpty: boolean;
-  /** Until this is called, each entry stages all its rows. */
+  /** Enables the backlog. Until then, each entry stages all its rows while it is applied. */
   allow(): void;
-  /** Stages a few of them. */
+  /** Stages a small batch of rows from the backlog. */
   step(): void;
 }
 
@@ -42,9 +42,17 @@ export interface V2State {
 
 export interface V2Backend {
   /** Loads the store from rows that reflect the log up to `applied`. */
-  open(rows: Rows, applied: Index, world: Pick<World, 'clock' | 'breathe'>): Promise<V2State>;
+  open(
+    rows: Rows,
+    applied: Index,
+    world: Pick<RuntimePorts, 'clock' | 'yieldToLoop'>,
+  ): Promise<V2State>;
   /** Stages the store that a Raft snapshot carries, in rows that have no v2 store yet. */
-  restore(rows: Rows, snapshot: Snapshot, breathe: World['breathe']): Promise<void>;
+  restore(rows: Rows, snapshot: Snapshot, yieldToLoop: RuntimePorts['yieldToLoop']): Promise<void>;
   /** The `data` of a Raft snapshot: the members and the v2 store, in etcd 3.4's JSON format. */
-  save(view: EngineSnapshot, members: Membership, breathe: World['breathe']): Promise<Uint8Array>;
+  save(
+    view: EngineSnapshot,
+    members: Membership,
+    yieldToLoop: RuntimePorts['yieldToLoop'],
+  ): Promise<Uint8Array>;
 }

@@ -7,8 +7,8 @@ import { type LostProposal, lostProposalError, Proposals } from './proposals.ts'
 import { ReadBarriers } from './read-barriers.ts';
 import { RequestIds, Waiters } from './waiting.ts';
 
-describe('who waits', () => {
-  it('waits no longer than its deadline, whenever others began', async () => {
+describe('Waiters', () => {
+  it('times out each waiter at its own deadline', async () => {
     const waiters = new Waiters<string>();
     const late = waiters.add('late', 0, 100);
     const soon = waiters.add('soon', 50, 10);
@@ -41,12 +41,12 @@ function fakeRaft(state: 'leader' | 'follower', term: number) {
   return { state, term, taken, propose, proposeMembership };
 }
 
-describe('what only the leader of one term may append', () => {
-  it('is taken by that leader', async () => {
+describe('a proposal with onlyInTerm', () => {
+  it('is accepted by the leader of that term', async () => {
     const proposals = new Proposals(3, 100);
     const outcome = proposals.add(1n, { kind: 'normal', data, onlyInTerm: 3 }, 0, 10);
     const raft = fakeRaft('leader', 3);
-    proposals.offerTo(raft, false);
+    proposals.submitTo(raft, false);
     expect(raft.taken).toEqual([data]);
     proposals.outcomes.resolve(1n, 'done');
     await expect(outcome).resolves.toBe('done');
@@ -59,7 +59,7 @@ describe('what only the leader of one term may append', () => {
     const proposals = new Proposals(3, 100);
     const outcome = proposals.add(1n, { kind: 'normal', data, onlyInTerm: 3 }, 0, 10);
     const other = proposals.add(2n, { kind: 'normal', data }, 0, 10);
-    proposals.offerTo(raft, false);
+    proposals.submitTo(raft, false);
     expect(raft.taken).toHaveLength(1);
     expect(proposals.unaccepted).toBe(0);
     await expect(outcome).rejects.toBe(errors.leaderChanged);
@@ -72,26 +72,26 @@ describe('a forwarded proposal whose term has ended', () => {
   function forwarded(isBound: boolean) {
     const proposals = new Proposals(3, 100);
     const outcome = proposals.add(1n, { kind: 'normal', data }, 0, 7000);
-    proposals.offerTo(fakeRaft('follower', 3), isBound);
+    proposals.submitTo(fakeRaft('follower', 3), isBound);
     return { proposals, outcome, next: fakeRaft('follower', 4) };
   }
 
-  it('is proposed again once the log shows that it is lost, ahead of later ones', () => {
+  it('is retried ahead of later proposals once the log proves it lost', () => {
     const { proposals, next } = forwarded(true);
     const later = Buffer.from('later');
     void proposals.add(2n, { kind: 'normal', data: later }, 0, 7000);
-    proposals.offerTo(next, true);
+    proposals.submitTo(next, true);
     expect(next.taken).toEqual([]);
     proposals.reachedTerm(4, 1000);
-    proposals.offerTo(next, true);
+    proposals.submitTo(next, true);
     expect(next.taken).toEqual([data, later]);
   });
 
-  it('is not proposed again if it was applied, even while its outcome is pending', () => {
+  it('is not retried if it was applied, even while its result is pending', () => {
     const { proposals, next } = forwarded(true);
     proposals.applied(1n);
     proposals.reachedTerm(4, 1000);
-    proposals.offerTo(next, true);
+    proposals.submitTo(next, true);
     expect(next.taken).toEqual([]);
   });
 
@@ -102,7 +102,7 @@ describe('a forwarded proposal whose term has ended', () => {
     const { proposals, outcome, next } = forwarded(isBound);
     if (isBound) proposals.snapshotInstalled();
     proposals.reachedTerm(4, 1000);
-    proposals.offerTo(next, true);
+    proposals.submitTo(next, true);
     expect(next.taken).toEqual([]);
     proposals.outcomes.expire(1099, (id) => proposals.withdraw(id) ?? errors.timeout);
     expect(proposals.outcomes.size).toBe(1);
@@ -111,14 +111,14 @@ describe('a forwarded proposal whose term has ended', () => {
   });
 });
 
-it('holds a membership change until the new leader can take it', () => {
+it('holds a conf change until an entry of the new term is applied', () => {
   const proposals = new Proposals(3, 100);
   const raft = fakeRaft('follower', 4);
   void proposals.add(1n, { kind: 'conf-change', data }, 0, 7000);
-  proposals.offerTo(raft, true);
+  proposals.submitTo(raft, true);
   expect(raft.taken).toEqual([]);
   proposals.reachedTerm(4, 0);
-  proposals.offerTo(raft, true);
+  proposals.submitTo(raft, true);
   expect(raft.taken).toEqual([data]);
 });
 
@@ -139,7 +139,7 @@ beforeEach(() => {
   });
 });
 
-/** Looks every 100 ms, up to then. */
+/** Advances the time to `ms`, with a turn every 100 ms. */
 function until(ms: number): void {
   while (nowMs < ms) {
     nowMs += 100;
@@ -148,8 +148,8 @@ function until(ms: number): void {
   }
 }
 
-describe('reads', () => {
-  it('asks again every half second, and tells of it, until the time is up', async () => {
+describe('ReadBarriers', () => {
+  it('retries ReadIndex every 500 ms until the timeout, and reports each retry', async () => {
     const read = reads.join(nowMs);
     reads.open(nowMs);
     until(400);
@@ -163,7 +163,7 @@ describe('reads', () => {
     await expect(read).rejects.toBe(errors.timeout);
   });
 
-  it('takes the answer to any request of a round, and tells of one that comes after', async () => {
+  it('accepts a response to any request of a round, and reports late ones', async () => {
     const read = reads.join(nowMs);
     reads.open(nowMs);
     until(500);
@@ -175,7 +175,7 @@ describe('reads', () => {
     expect(told).toEqual(['outdated 11']);
   });
 
-  it('does not blame the leader for what is only slow to apply', async () => {
+  it('reports no ReadIndex timeout if only apply is slow', async () => {
     const read = reads.join(nowMs);
     reads.open(nowMs);
     reads.confirm(bytesFromU64(10n), 9, nowMs);
@@ -184,7 +184,7 @@ describe('reads', () => {
     expect(told).toEqual([]);
   });
 
-  it('asks a new leader at once, with one request for all that wait', async () => {
+  it('retries immediately after a leader change, with one request for all reads', async () => {
     const waiting = [1, 2, 3].map(() => {
       const read = reads.join(nowMs);
       reads.open(nowMs);
@@ -234,22 +234,22 @@ function verdict(lost: Partial<LostProposal>) {
   });
 }
 
-describe('a request that was lost', () => {
-  it('shortly before the leader was elected blames the former one', () => {
+describe('the timeout error of a lost proposal', () => {
+  it('is "leader failure" shortly before an election', () => {
     expect(verdict({ electedMs: 5001 })).toBe(errors.timeoutDueToLeaderFail);
     expect(verdict({ electedMs: 6999 })).toBe(errors.timeoutDueToLeaderFail);
     expect(verdict({ electedMs: 7000 })).toBe(errors.timeout);
     expect(verdict({ electedMs: 5000 })).toBe(errors.timeout);
   });
 
-  it('blames the connections of a leader that had no quorum all the time', () => {
+  it('is "connection lost" on a leader that was disconnected from its quorum', () => {
     const onlyOther = (id: MemberId) => (id === OTHER ? 4000 : null);
     expect(verdict({ activeSinceMs: onlyOther })).toBe(errors.timeout);
     expect(verdict({ activeSinceMs: () => 5001 })).toBe(errors.timeoutDueToConnectionLost);
     expect(verdict({ activeSinceMs: () => null })).toBe(errors.timeoutDueToConnectionLost);
   });
 
-  it('blames the connection to the leader that was not there all the time', () => {
+  it('is "connection lost" on a follower that was disconnected from the leader', () => {
     const since = (ms: number | null) => (id: MemberId) => (id === OTHER ? ms : null);
     expect(verdict({ lead: OTHER, activeSinceMs: since(5000) })).toBe(errors.timeout);
     expect(verdict({ lead: OTHER, activeSinceMs: since(5001) })).toBe(
@@ -260,7 +260,7 @@ describe('a request that was lost', () => {
     );
   });
 
-  it('names no reason where nobody leads', () => {
+  it('is a plain timeout if there is no leader', () => {
     expect(verdict({ lead: null, activeSinceMs: () => null })).toBe(errors.timeout);
   });
 });
@@ -277,11 +277,11 @@ describe('request ids', () => {
     expect(ids.next()).toBe(first + 1n);
   });
 
-  it('of a later life do not meet those of a busy one', () => {
+  it('are not reused after a restart', () => {
     const before = new RequestIds(MEMBER, NOW_MS);
     let last = 0n;
     for (let i = 0; i < 1000; i++) last = before.next();
-    // 256 per millisecond: more than a member takes.
+    // Each millisecond allows 256 IDs, which exceeds a member's request rate.
     expect(new RequestIds(MEMBER, NOW_MS + 4).next() > last).toBe(true);
   });
 

@@ -1,79 +1,78 @@
 /**
- * Everybody who waits for something to happen in the replica: requests on their way through the
- * log, linearizable reads, those who need an entry applied or another member to lead.
+ * Request IDs, and promises with deadlines for callers that wait on the replica: for a proposal, a
+ * linearizable read, an applied index or a leadership transfer.
  *
- * Each waits until a deadline at the latest. Nobody has a timer: the replica says what time it is,
- * after it has looked at what has happened, so that an outcome that is there counts before the
- * deadline, however late that is looked at.
+ * Waiters have no timers. The replica calls `expire` at the end of each turn, so a result that is
+ * available wins over its deadline, however late the turn runs.
  */
 
 import type { EtcdError } from '../base/errors.ts';
 import type { LeaseId, MemberId } from '../base/types.ts';
 
-interface Waiter<Answer> {
-  readonly resolve: (answer: Answer) => void;
+interface Waiter<Value> {
+  readonly resolve: (value: Value) => void;
   readonly reject: (error: EtcdError) => void;
   readonly sinceMs: number;
   deadlineMs: number;
 }
 
-/** Promises by what they wait for. */
-export class Waiters<What, Answer = void> {
-  readonly #waiters = new Map<What, Waiter<Answer>>();
-  /** No deadline is earlier, so that most looks at the time cost nothing. */
+/** Pending promises, keyed by what they wait for. */
+export class Waiters<WaitKey, Value = void> {
+  readonly #waiters = new Map<WaitKey, Waiter<Value>>();
+  /** A lower bound on all deadlines, which lets most `expire` calls return immediately. */
   #earliestMs = Number.POSITIVE_INFINITY;
 
   get size(): number {
     return this.#waiters.size;
   }
 
-  all(): Iterable<What> {
+  all(): Iterable<WaitKey> {
     return this.#waiters.keys();
   }
 
-  add(what: What, sinceMs: number, timeoutMs: number): Promise<Answer> {
+  add(key: WaitKey, sinceMs: number, timeoutMs: number): Promise<Value> {
     const deadlineMs = sinceMs + timeoutMs;
     this.#earliestMs = Math.min(this.#earliestMs, deadlineMs);
     return new Promise((resolve, reject) => {
-      this.#waiters.set(what, { resolve, reject, sinceMs, deadlineMs });
+      this.#waiters.set(key, { resolve, reject, sinceMs, deadlineMs });
     });
   }
 
-  /** Since when `what` is waited for; `null`: nobody does. */
-  sinceMs(what: What): number | null {
-    return this.#waiters.get(what)?.sinceMs ?? null;
+  /** Returns when the wait for `key` began, or `null` if there is no such waiter. */
+  sinceMs(key: WaitKey): number | null {
+    return this.#waiters.get(key)?.sinceMs ?? null;
   }
 
   /** Makes the wait end by `deadlineMs` at the latest. */
-  shorten(what: What, deadlineMs: number): void {
-    const waiter = this.#waiters.get(what);
+  shorten(key: WaitKey, deadlineMs: number): void {
+    const waiter = this.#waiters.get(key);
     if (waiter === undefined) return;
     waiter.deadlineMs = Math.min(waiter.deadlineMs, deadlineMs);
     this.#earliestMs = Math.min(this.#earliestMs, deadlineMs);
   }
 
-  resolve(what: What, answer: Answer): void {
-    const waiter = this.#waiters.get(what);
-    this.#waiters.delete(what);
-    waiter?.resolve(answer);
+  resolve(key: WaitKey, value: Value): void {
+    const waiter = this.#waiters.get(key);
+    this.#waiters.delete(key);
+    waiter?.resolve(value);
   }
 
-  reject(what: What, error: EtcdError): void {
-    const waiter = this.#waiters.get(what);
-    this.#waiters.delete(what);
+  reject(key: WaitKey, error: EtcdError): void {
+    const waiter = this.#waiters.get(key);
+    this.#waiters.delete(key);
     waiter?.reject(error);
   }
 
   rejectAll(error: EtcdError): void {
-    for (const what of this.#waiters.keys()) this.reject(what, error);
+    for (const key of this.#waiters.keys()) this.reject(key, error);
   }
 
-  /** Ends the wait of those whose time is up, with the error that `verdict` names. */
-  expire(nowMs: number, verdict: (what: What, sinceMs: number) => EtcdError): void {
+  /** Rejects each waiter whose deadline has passed, with the error that `errorFor` returns. */
+  expire(nowMs: number, errorFor: (key: WaitKey, sinceMs: number) => EtcdError): void {
     if (nowMs < this.#earliestMs) return;
     this.#earliestMs = Number.POSITIVE_INFINITY;
-    for (const [what, { sinceMs, deadlineMs }] of this.#waiters) {
-      if (deadlineMs <= nowMs) this.reject(what, verdict(what, sinceMs));
+    for (const [key, { sinceMs, deadlineMs }] of this.#waiters) {
+      if (deadlineMs <= nowMs) this.reject(key, errorFor(key, sinceMs));
       else this.#earliestMs = Math.min(this.#earliestMs, deadlineMs);
     }
   }
@@ -84,9 +83,9 @@ const SUFFIX_MASK = (1n << SUFFIX_BITS) - 1n;
 const MILLIS_MASK = (1n << 40n) - 1n;
 
 /**
- * Ids of requests, and of leases when the client leaves the choice to us, made as etcd makes them
- * (`pkg/idutil`): the low 16 bits of the member id, then 48 bits that start from the wall clock in
- * milliseconds shifted by 8, so that a restarted member does not repeat the ids of its last life.
+ * Generates request IDs and server-chosen lease IDs as etcd's `pkg/idutil` does: the low 16 bits of
+ * the member ID, then a 48-bit counter. The counter starts at the wall clock in milliseconds,
+ * shifted left by 8, so that a restarted member does not reuse IDs.
  */
 export class RequestIds {
   readonly #prefix: bigint;

@@ -33,7 +33,7 @@ function decode(bytes: Buffer): number | null {
   return encodeBatchNumber(number).equals(bytes) ? number : null;
 }
 
-export function noteLastBatch(directory: string, number: number): void {
+export function writeLastBatch(directory: string, number: number): void {
   const flags = constants.O_WRONLY | constants.O_CREAT;
   const file = openSync(join(directory, LAST_BATCH_FILE), flags, FILE_MODE);
   try {

@@ -1,12 +1,12 @@
 /**
- * One atomic change to a database: rows, their values in files, and the metadata. The metadata in
- * memory changes along the way, so the database takes no more writes if a batch fails.
+ * One atomic write of rows, their value files and the metadata. The in-memory metadata is updated
+ * before the commit, so the database accepts no more writes after a batch fails.
  */
 
 import { crc32c } from '../base/bytes.ts';
 import { limits } from '../base/limits.ts';
 import type { RowWrite } from '../base/ports.ts';
-import { breathe } from '../platform/clock.ts';
+import { yieldToLoop } from '../platform/clock.ts';
 import { type EngineError, isCorrupt } from './errors.ts';
 import type { Level, LevelBatch } from './level.ts';
 import { type Metadata, metadataChanges } from './metadata.ts';
@@ -36,7 +36,7 @@ export class Batch {
   readonly #level: Level;
   readonly #metadata: Metadata;
   readonly #chain: LevelBatch;
-  /** Records of this batch whose keys may come again. */
+  /** The records in this batch whose keys may be written again; null for a deletion. */
   readonly #written = new Map<string, Buffer | null>();
   #work = 0;
   #turnEnd = WORK_PER_TURN;
@@ -55,7 +55,7 @@ export class Batch {
     }
   }
 
-  /** Moves the live values out of a file. Returns the damage that it met, if any data is lost. */
+  /** Moves the live values out of a file. Returns the corruption error if data was lost. */
   async collect(file: ValueFile): Promise<EngineError | null> {
     const reader = new SequentialReader(this.#level.path);
     /** The live row that is being read. */
@@ -122,7 +122,7 @@ export class Batch {
     return record;
   }
 
-  /** Takes the current record of a key out of the metadata. */
+  /** Subtracts a key's current record from the digests and the value file accounting. */
   #release(key: string, stored: Buffer, keySum: number): void {
     const record = this.#current(key, stored, keySum);
     if (record === null) return;
@@ -146,7 +146,7 @@ export class Batch {
 
   async #wait(): Promise<void> {
     const { values } = this.#metadata;
-    await (values.needsDrain ? values.drain() : breathe());
+    await (values.needsDrain ? values.drain() : yieldToLoop());
     // A busy member has long turns. A large batch takes larger steps, or it would fall behind.
     const step = Math.min(WORK_PER_TURN_MAX, Math.max(WORK_PER_TURN, this.#work >>> 2));
     this.#turnEnd = this.#work + step;

@@ -47,7 +47,7 @@ async function* allRecords(source: RowSource, metadata: Metadata): AsyncGenerato
 }
 
 function recordsOf(rows: PackedRows, { digests, values }: Metadata): PackedRows {
-  /** Of the large rows. */
+  /** The outlines of the large rows, by position. */
   const outlines = new Map<number, Uint8Array>();
   let length = rows.end - rows.start + rows.length * TRAILER_BYTES;
   for (let row = 0; row < rows.length; row++) {

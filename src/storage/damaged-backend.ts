@@ -1,4 +1,4 @@
-/** Reads the intact rows of a damaged backend from its files, without LevelDB or any change. */
+/** Reads the intact rows of a damaged backend directly from its files, which it never modifies. */
 
 import { crc32c } from '../base/bytes.ts';
 import type { RowKey } from '../base/types.ts';
@@ -16,27 +16,27 @@ import { SequentialReader } from './value-reader.ts';
 import { ALL_ROWS } from './view.ts';
 
 /** A row whose record matches its checksum. */
-export interface Remnant {
+export interface IntactRow {
   readonly key: RowKey;
   readonly record: Buffer;
   /** Set if the value is in a value file, where it may be damaged. */
   readonly pointer: Pointer | null;
 }
 
-/** The rows of one digest. */
-export interface Stretch extends KeyRange {
+/** The surviving rows in the key range of one digest. */
+export interface DigestRange extends KeyRange {
   readonly digest: Digest;
-  readonly rows: readonly Remnant[];
+  readonly rows: readonly IntactRow[];
   /** No row is missing, outdated or resurrected. */
   readonly isComplete: boolean;
 }
 
-/** Where the remains are: in files, or in the simulator's memory. */
+/** Access to the damaged data: files, or memory in the simulator. */
 interface Source {
   readonly digests: Digests | null;
-  /** The intact ones in a range of LevelDB keys, in order. */
+  /** Yields the intact records in a range of LevelDB keys, in order. */
   records(from: Buffer, to: Buffer): AsyncIterable<StoredRecord> | Iterable<StoredRecord>;
-  /** `null` if it is damaged. */
+  /** Reads a value from its value file; `null` if it is damaged. */
   value(pointer: Pointer): Promise<Buffer | null>;
 }
 
@@ -47,7 +47,7 @@ export class DamagedBackend {
     this.#source = source;
   }
 
-  /** `null` if the files that list its tables are lost, or it has an older format. */
+  /** Returns `null` if the files that list the tables are lost, or the format is older. */
   static async open(path: string): Promise<DamagedBackend | null> {
     try {
       const directory = generationPath(path, await readGeneration(path));
@@ -71,26 +71,26 @@ export class DamagedBackend {
     }
   }
 
-  /** Without them, nothing tells which rows are missing. */
+  /** Without digests, missing rows cannot be detected. */
   get hasDigests(): boolean {
     return this.#source.digests !== null;
   }
 
-  /** In order. Rows of bucket `key` may have been compacted, and others may be outdated. */
-  async *rows({ from, to }: KeyRange): AsyncGenerator<Remnant> {
+  /** Yields intact rows in order. They may be outdated or, in bucket `key`, compacted. */
+  async *rows({ from, to }: KeyRange): AsyncGenerator<IntactRow> {
     for await (const [key, record] of this.#source.records(storedKey(from), storedKey(to))) {
       yield { key: key.slice(1) as RowKey, record, pointer: pointerOf(record) };
     }
   }
 
-  /** Those of whole buckets. None without digests. */
-  async *stretches(range: KeyRange = ALL_ROWS): AsyncGenerator<Stretch> {
+  /** Yields the rows grouped by digest, if digests exist. `range` must span whole buckets. */
+  async *digestRanges(range: KeyRange = ALL_ROWS): AsyncGenerator<DigestRange> {
     const all = this.rows(range);
     try {
       let next = await all.next();
       for (const digest of this.#source.digests?.within(range) ?? []) {
         const [from, to] = [digest.from, `${digest.last}\0`];
-        const rows: Remnant[] = [];
+        const rows: IntactRow[] = [];
         for (; next.done !== true && next.value.key < to; next = await all.next()) {
           if (next.value.key >= from) rows.push(next.value);
         }
@@ -102,8 +102,8 @@ export class DamagedBackend {
     }
   }
 
-  /** `null` if it is damaged. */
-  async valueOf({ record, pointer }: Remnant): Promise<Buffer | null> {
+  /** Returns a row's value; `null` if it is damaged. */
+  async valueOf({ record, pointer }: IntactRow): Promise<Buffer | null> {
     return pointer === null ? payloadOf(record) : this.#source.value(pointer);
   }
 }
@@ -120,7 +120,7 @@ async function* intactRecords(
     for (let at = 0; at < entries.length; at++) {
       const [stored, record] = [entries.keyAt(at), entries.valueAt(at)];
       const key = stored.toString('latin1');
-      // The key of a damaged deletion can upset the order.
+      // A deletion has no checksum, so a corrupt key in one can break the merge order.
       if (entries.isDeletedAt(at) || key <= last || !isIntact(crc32c(stored), record)) continue;
       last = key;
       yield [key, record];

@@ -1,8 +1,8 @@
 /**
  * The rows in one LevelDB directory and its value files. Nothing is returned unverified.
  *
- * Batches, scans and the opening of views take turns in the order of their calls, as `level.ts`
- * requires. `get` and open views do not wait.
+ * Batches, scans and the opening of views run one at a time, in call order, as `level.ts` requires.
+ * `get` and open views do not wait.
  */
 
 import { assert } from '../base/assert.ts';
@@ -21,7 +21,7 @@ import type {
   WalkRange,
 } from '../base/ports.ts';
 import type { RowKey } from '../base/types.ts';
-import { breathe } from '../platform/clock.ts';
+import { yieldToLoop } from '../platform/clock.ts';
 import { Batch } from './batch.ts';
 import {
   DIGEST_ROWS,
@@ -50,7 +50,7 @@ import type { ValueFile } from './value-files.ts';
 import { isValueOf, SequentialReader } from './value-reader.ts';
 import { ALL_ROWS, type LostValue, type OnLost, type Pace, View, type ViewFiles } from './view.ts';
 
-/** Free space that the garbage collector leaves to others. */
+/** Free disk space that garbage collection of value files must leave unused. */
 const SPARE_BYTES = 4 * 1024 * 1024;
 /** Fraction of garbage at which a value file is collected: after a batch, and in a defrag. */
 const GARBAGE_AFTER_BATCH = 0.5;
@@ -71,11 +71,11 @@ export class Database implements DurableRows {
   readonly #metadata: Metadata;
   readonly #readAhead: ReadAhead;
   readonly #onDamage: DatabaseOptions['onDamage'];
-  readonly #turns = new Exclusive();
+  readonly #mutex = new Exclusive();
   #isWriting = false;
   #failure: Error | null = null;
   #checkingMiss: Promise<void> | null = null;
-  /** Scans, views and whatever else needs the files. */
+  /** The number of scans, views and other operations that still need the files. */
   #readers = 0;
   #isRetired = false;
   #onIdle: () => void = () => {};
@@ -88,7 +88,7 @@ export class Database implements DurableRows {
     this.#onDamage = options.onDamage;
   }
 
-  /** `isNew`: the files were written just now. */
+  /** `isNew` skips validation, for files that were just written. */
   static async open(path: string, options: DatabaseOptions, isNew = false): Promise<Database> {
     const level = await Level.open(path, options, isNew);
     let database: Database | undefined;
@@ -103,14 +103,14 @@ export class Database implements DurableRows {
   }
 
   async #validate(): Promise<void> {
-    // `get` cannot tell that a record is missing or outdated. Keys have their index for that, and
-    // leases are read by scans.
+    // `get` cannot detect a missing or outdated record, so check the digests now. Two buckets are
+    // exempt: the index detects missing keys, and leases are read by scans.
     await this.#visit({ ...ALL_ROWS, to: buckets.key.letter }, () => true);
     await this.#visit({ ...ALL_ROWS, from: bucketRange(buckets.lease).to }, () => true);
     const { values } = this.#metadata;
     const incomplete = values.incomplete();
     if (incomplete.size > 0) {
-      // What is gone may be garbage or disposable.
+      // Fail only if a needed value is gone. The missing bytes may be garbage or disposable.
       await this.#visit(ALL_ROWS, (key, record) => {
         const pointer = isDisposable(key) ? null : pointerOf(record);
         if (pointer !== null && incomplete.has(pointer.file)) values.reader.value(pointer);
@@ -135,7 +135,7 @@ export class Database implements DurableRows {
       }
       verifyRecord(this.path, crc32c(stored), record);
       const pointer = pointerOf(record);
-      // A buffer from the addon costs 500 bytes while it is kept, a copy in Node's pool 150.
+      // Copy: a retained addon buffer has 500 bytes of overhead, one from Node's pool 150.
       return pointer === null
         ? Buffer.from(payloadOf(record))
         : this.#metadata.values.reader.value(pointer);
@@ -173,7 +173,7 @@ export class Database implements DurableRows {
     const done = (): void => {
       this.#checkingMiss = null;
     };
-    // The scan reports what it finds.
+    // The scan checks the digest and reports any damage itself.
     this.#checkingMiss ??= this.scan({ from: key, to: `${key}\0` as RowKey, limit: 1 }).then(
       done,
       done,
@@ -202,7 +202,7 @@ export class Database implements DurableRows {
   }
 
   #commit(fill: (batch: Batch) => void | Promise<void>): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#serialized(async () => {
       try {
         const batch = new Batch(this.#level, this.#metadata);
         await fill(batch);
@@ -214,9 +214,9 @@ export class Database implements DurableRows {
     });
   }
 
-  /** After a failed batch the metadata in memory no longer describes the files. */
-  #inTurn<T>(work: () => Promise<T>): Promise<T> {
-    return this.#turns.run(async () => {
+  /** Serializes `work`. Rejects after a failed batch, which leaves the in-memory metadata wrong. */
+  #serialized<T>(work: () => Promise<T>): Promise<T> {
+    return this.#mutex.run(async () => {
       try {
         if (this.#failure !== null) throw this.#failure;
         return await work();
@@ -229,12 +229,12 @@ export class Database implements DurableRows {
   async scan(range: RowRange): Promise<readonly Row[]> {
     if (range.limit <= 0 || range.from >= range.to || this.#isRetired) return [];
     const endReading = this.#beginReading();
-    return this.#inTurn(() => this.#scan(range)).finally(endReading);
+    return this.#serialized(() => this.#scan(range)).finally(endReading);
   }
 
   async #scan(range: RowRange): Promise<readonly Row[]> {
-    // Keys that do not arrive in order grow one digest, which every page would read in full.
-    await this.#renewDigest(range.from, ({ count }) => count > 2 * DIGEST_ROWS);
+    // Split a digest that out-of-order keys have inflated, or every page would read all of it.
+    await this.#recomputeDigest(range.from, ({ count }) => count > 2 * DIGEST_ROWS);
     const { limit, bytesMax = Number.POSITIVE_INFINITY } = range;
     const rows: { readonly key: RowKey; value: Buffer }[] = [];
     let bytes = 0;
@@ -251,8 +251,8 @@ export class Database implements DurableRows {
     return rows;
   }
 
-  /** Computes the digest that covers a key anew, in parts. Resolves with the bytes read. */
-  async #renewDigest(from: string, isDue: (digest: Digest) => boolean): Promise<number> {
+  /** Recomputes and splits the digest that covers `from`, if due. Returns the bytes read. */
+  async #recomputeDigest(from: string, isDue: (digest: Digest) => boolean): Promise<number> {
     const { digests } = this.#metadata;
     const [digest] = digests.within({ from, to: `${from}\0` });
     if (digest === undefined || !isDue(digest)) return 0;
@@ -275,7 +275,7 @@ export class Database implements DurableRows {
     const endReading = this.#beginReading();
     try {
       for (const { from } of due)
-        await pace(await this.#inTurn(() => this.#renewDigest(from, isDue)));
+        await pace(await this.#serialized(() => this.#recomputeDigest(from, isDue)));
       await this.#commit(() => {});
     } finally {
       endReading();
@@ -327,7 +327,7 @@ export class Database implements DurableRows {
 
   #openView(): { readonly opening: Promise<View>; readonly close: () => Promise<void> } {
     const endReading = this.#beginReading();
-    const opening = this.#inTurn(() => View.open(this.#level, this.#metadata));
+    const opening = this.#serialized(() => View.open(this.#level, this.#metadata));
     // A failure reaches the readers of the view, if it has any.
     const opened = opening.catch(() => null);
     let closing: Promise<void> | undefined;
@@ -351,7 +351,7 @@ export class Database implements DurableRows {
 
   async scrub(pace: Pace, onLost?: OnLost): Promise<void> {
     // The damaged file may be the one that takes new values.
-    if (onLost !== undefined) await this.#inTurn(() => this.#metadata.values.endTail());
+    if (onLost !== undefined) await this.#serialized(() => this.#metadata.values.endTail());
     const { opening, close } = this.#openView();
     try {
       await (await opening).verify(pace, onLost);
@@ -363,19 +363,19 @@ export class Database implements DurableRows {
     }
   }
 
-  /** Those whose rows still point to the same place. */
+  /** Filters `lost` to the values that have not been deleted or rewritten since. */
   async stillLost(lost: readonly LostValue[]): Promise<readonly LostValue[]> {
     const left: LostValue[] = [];
     for (const value of lost) {
       const pointer = this.#pointerAt(value.key);
       const { file, offset } = value.pointer;
       if (pointer?.file === file && pointer.offset === offset) left.push(value);
-      await breathe();
+      await yieldToLoop();
     }
     return left;
   }
 
-  /** Writes large values anew. A value that is not, or no longer, that of its row is skipped. */
+  /** Rewrites large values. Skips any that does not match its row's current pointer. */
   replaceValues(rows: readonly Row[]): Promise<void> {
     const isOfRow = ({ key, value }: Row): boolean => {
       const pointer = this.#pointerAt(key);
@@ -405,7 +405,7 @@ export class Database implements DurableRows {
     const { values } = this.#metadata;
     const endReading = this.#beginReading();
     try {
-      await this.#inTurn(() => values.endTail().then(() => values.removeUnused()));
+      await this.#serialized(() => values.endTail().then(() => values.removeUnused()));
       await this.#requireSpace(0);
       for (const file of values.sparse(GARBAGE_IN_DEFRAG)) {
         await this.#requireSpace(file.liveBytes + SPARE_BYTES);
@@ -437,7 +437,7 @@ export class Database implements DurableRows {
     this.#onIdle = () => {};
     if (this.#checkingMiss !== null) await this.#checkingMiss;
     await this.#level.close();
-    await this.#turns.run(() => this.#metadata.values.close());
+    await this.#mutex.run(() => this.#metadata.values.close());
   }
 
   /** Another database has replaced this one. `onIdle` is called once no view of it is open. */
@@ -454,7 +454,7 @@ export class Database implements DurableRows {
     };
   }
 
-  /** The error to throw. Long reads may still be in flight when the member closes. */
+  /** Reports damage and returns the error to throw: `stopped` if the database has closed. */
   #report(cause: unknown): Error {
     if (!this.#level.isOpen) return errors.stopped;
     const error = engineError(this.path, cause, 'failed');

@@ -1,13 +1,13 @@
 /**
- * Detects rows that were lost, brought back or replaced by an older version. A record's own
- * checksum cannot show that, and LevelDB's compactions give damaged blocks new checksums.
+ * Detects rows that were lost, resurrected or replaced by an older version. A record's own checksum
+ * cannot show that, and LevelDB's compactions give damaged blocks new checksums.
  *
  * The rows are divided into ranges of a few hundred. A digest holds the number of rows in its range
- * and the sum of their checksums, and is written in the same batch as they are. Readers always
- * cover whole ranges and compare.
+ * and the sum of their checksums, and is written in the same batch as they are. Readers always read
+ * whole ranges and compare them with the digests.
  *
- * Rows of bucket `key` never change, so in that sum the checksum of their key stands for them. It
- * says nothing of a value that comes from elsewhere. For that, a digest also has a content sum.
+ * Rows of bucket `key` never change, so only the checksums of their keys are summed. That cannot
+ * verify a value from another source, such as a peer, so a digest also has a content sum.
  */
 
 import { must } from '../base/assert.ts';
@@ -20,7 +20,7 @@ import { corrupt } from './errors.ts';
 import { checksumOf, contentOf, INLINE, latin1, storedKey } from './record.ts';
 import { valueChecksum } from './value-reader.ts';
 
-/** A range takes no further rows at its end once it has this many. */
+/** Once a range has this many rows, a row after its last key starts a new range. */
 export const DIGEST_ROWS = 512;
 const KEY_BUCKET = buckets.key.letter.charCodeAt(0);
 
@@ -30,9 +30,9 @@ export interface Digest {
   /** No row of the range has a greater key. */
   last: string;
   count: number;
-  /** Modulo 2^32. */
+  /** The sum of the rows' checksums, modulo 2^32. */
   sum: number;
-  /** Covers keys and values. `null` if a release up to 0.4.0 was the last to change the range. */
+  /** A sum over keys and values. `null` if a release up to 0.4.0 last changed the range. */
   content: number | null;
 }
 
@@ -53,13 +53,13 @@ export function isWriteOnce(key: string): boolean {
 
 const INLINE_KIND = Uint8Array.of(INLINE);
 
-/** `contentOf` the record that a row has, or would have. */
+/** Computes `contentOf` from a row's value, without encoding its record. */
 export function contentOfValue(keySum: number, value: Uint8Array): number {
   if (value.length >= limits.largeValueBytesMin) return keySum ^ valueChecksum(value);
   return crc32c(INLINE_KIND, crc32c(value, keySum)) | 0;
 }
 
-/** Outside bucket `key`, the `sum` of a large value depends on its place, and is wrong here. */
+/** `sum` is wrong for a large value outside bucket `key`, where it depends on the pointer. */
 export function shareOfRow({ key, value }: Row): Share {
   const keySum = crc32c(storedKey(key));
   const content = contentOfValue(keySum, value);
@@ -95,20 +95,20 @@ export function compareWith(digest: Digest, shares: readonly Share[]): Match {
 
 export class Digests {
   readonly #list: Digest[];
-  /** Not stored yet, by `from`; `null` for one that was removed. */
+  /** Digests changed since the last batch, by `from`; `null` for a removed one. */
   readonly #changed = new Map<string, Digest | null>();
   #total = 0;
   /** The position that the last search found. */
   #recent = 0;
 
-  /** `removed`: ranges that no longer exist, of which something is still stored. */
+  /** `removed` lists obsolete ranges whose leftover records the next batch deletes. */
   constructor(list: Digest[] = [], removed: Iterable<string> = []) {
     for (const from of removed) this.#changed.set(from, null);
     this.#list = list;
     for (const { sum } of list) this.#total = (this.#total + sum) >>> 0;
   }
 
-  /** Of all sums. It is stored too, so that a lost or outdated digest shows. */
+  /** The total of all sums. It is stored too, to detect a lost or outdated digest. */
   get total(): number {
     return this.#total;
   }
@@ -127,7 +127,7 @@ export class Digests {
     return digest !== undefined && key <= digest.last;
   }
 
-  /** The row's record ends at `end`. */
+  /** Adds a row, whose record ends at offset `end` of `bytes`. */
   add(key: string, keySum: number, bytes: Buffer, end: number = bytes.length): void {
     const at = this.#indexOf(key);
     let digest = this.#list[at];
@@ -161,14 +161,14 @@ export class Digests {
     return this.#list.slice(start, this.#list[last]?.from === to ? last : last + 1);
   }
 
-  /** Replaces a digest by one or more new ones of the same rows. */
+  /** Replaces a digest with `parts`, which cover the same rows. */
   split(digest: Digest, parts: Digests): void {
     const list = parts.#list.map((part, i) => (i === 0 ? { ...part, from: digest.from } : part));
     this.#list.splice(this.#indexOf(digest.from), 1, ...list);
     for (const part of list) this.#changed.set(part.from, part);
   }
 
-  /** What the next batch has to store. Ranges that have shrunk are merged first. */
+  /** Returns and clears the changes for the next batch, after merging small ranges. */
   takeChanges(): readonly (readonly [from: string, digest: Digest | null])[] {
     for (const [from, digest] of [...this.#changed]) {
       const at = this.#indexOf(from);
@@ -187,10 +187,10 @@ export class Digests {
     return changes;
   }
 
-  /** Of the last digest that begins at or before a key; -1 if there is none. */
+  /** Index of the last digest that begins at or before `key`; -1 if there is none. */
   #indexOf(key: string): number {
     const list = this.#list;
-    // A batch mostly adds to one digest after another.
+    // Consecutive rows of a batch usually belong to the same digest.
     const recent = this.#recent;
     if (recent + 1 < list.length) {
       if ((list[recent] as Digest).from <= key && key < (list[recent + 1] as Digest).from) {
@@ -244,7 +244,7 @@ export class DigestCheck {
     return true;
   }
 
-  /** The reader has reached the end of the range. */
+  /** Call at the end of the range. Throws if rows are missing. */
   end(): void {
     if (this.#at < this.#digests.length) throw this.#mismatch();
   }
@@ -262,8 +262,8 @@ export function encodeDigest({ last, count, sum }: Digest): Buffer {
 }
 
 /**
- * The content sum is a record of its own, which releases up to 0.4.0 ignore. It repeats its digest,
- * so that it stops counting if such a release changes the range.
+ * The content sum is a separate record, which releases up to 0.4.0 ignore. It embeds a copy of its
+ * digest, so it becomes invalid if such a release changes the range.
  */
 export function encodeContent(digest: Digest): Buffer | null {
   if (digest.content === null) return null;

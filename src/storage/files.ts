@@ -10,7 +10,7 @@ export const FILE_MODE = 0o600;
 
 const UPPER_CASE_NAME = /^(format|creating|current|lock|log|last-batch|manifest-\d+)(?=(\.old)?$)/;
 
-/** The names as they were created: some case-insensitive file systems list them in lower case. */
+/** Lists a directory, restoring the upper-case names that some file systems fold to lower case. */
 export async function listBackend(path: string): Promise<readonly string[]> {
   const names = await systemDisk.list(path);
   return names.map((name) => {
@@ -24,7 +24,7 @@ export async function syncDirectory(path: string, syncs: boolean): Promise<void>
   if (syncs) await systemDisk.syncDir(path);
 }
 
-/** The content is durable afterwards; the name is once the directory has been synced. */
+/** Creates a file and syncs its content. The caller must sync the directory. */
 export async function createFile(
   path: string,
   parts: readonly Buffer[],
@@ -41,7 +41,7 @@ export async function createFile(
   }
 }
 
-/** Atomic and durable. */
+/** Replaces a file atomically and durably. */
 export async function replaceFile(path: string, text: string, syncs: boolean): Promise<void> {
   const temporary = `${path}.tmp`;
   await rm(temporary, { force: true });

@@ -16,11 +16,11 @@ export const FORMAT_FILE = 'FORMAT';
 /** Exists while generation 0 is first written, and is then renamed to FORMAT. */
 export const CREATING_FILE = 'CREATING';
 /**
- * The content of CURRENT once generation 0 is gone. Earlier releases would take the directory for
- * a new one and delete the subdirectories. With this they fail to open a file of this name.
+ * Written to CURRENT when generation 0 is removed. Earlier releases would treat the directory as
+ * new and delete the subdirectories. Instead they fail to open a MANIFEST of this name.
  */
 const GUARD = `storage-format-${FORMAT}-needs-a-newer-etcd-node\n`;
-/** The files of a generation, in any format. Others are not ours to remove. */
+/** Matches the files of a generation, in any format. Other files are never removed. */
 const GENERATION_FILE =
   /^(\d+\.(ldb|log|dbtmp)|MANIFEST-\d+|LOCK|LOG(\.old)?|LAST-BATCH|large|values)$/;
 
@@ -39,7 +39,7 @@ export async function generationsIn(path: string): Promise<readonly number[]> {
   return names.map(Number).sort((a, b) => a - b);
 }
 
-/** Every format keeps this frame: a line of JSON with `format`, and a line with its CRC-32C. */
+/** The text of FORMAT. In every format it is a JSON line with `format`, then its CRC-32C. */
 export function formatText(generation: number, format: number = FORMAT): string {
   return withChecksum(JSON.stringify({ format, generation }));
 }
@@ -82,7 +82,7 @@ export async function removeGeneration(
   await removeGenerationFiles(path);
 }
 
-/** All of them but CURRENT. */
+/** Removes the files of the generation in `path`, except CURRENT. */
 export async function removeGenerationFiles(path: string): Promise<void> {
   for (const name of await listBackend(path)) {
     if (GENERATION_FILE.test(name)) await systemDisk.remove(join(path, name));

@@ -119,7 +119,7 @@ async function migrate(path: string, options: GenerationOptions): Promise<Genera
   await removeGeneration(path, number, options.syncs);
   const next = await buildGeneration(path, number, legacy.rows(), options);
   try {
-    // Without totals, the rows are counted again.
+    // Deleting the totals makes `RowTable.open` recount the rows.
     if (legacy.findings.length > 0) await next.database.write([{ key: TOTALS_ROW, value: null }]);
     await next.database.scrub(async () => {});
     for (const error of legacy.findings) options.onNotice?.('error', OLD_DAMAGE, { path, error });

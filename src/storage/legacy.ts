@@ -1,9 +1,9 @@
 /**
- * Reads a backend of format 1 or 2 for its migration, from the files and without changing them.
+ * Reads a backend of format 1 or 2 for migration, directly from its files and read-only.
  *
  * Format 1 is one LevelDB database. Its keys begin with the four bytes that `PREFIX_KEY` holds.
- * Format 2 adds value files, and generations that an empty file `current` makes the valid one.
- * Neither has checksums of its own, so a flipped bit in a value file cannot be found.
+ * Format 2 adds value files and generations; an empty file `current` marks the valid generation.
+ * Neither has checksums of its own, so a flipped bit in a value file cannot be detected.
  */
 
 import { join } from 'node:path';
@@ -26,7 +26,7 @@ import { SequentialReader, valueFilePath } from './value-reader.ts';
 
 const PREFIX_KEY = '\xffgeneration';
 const VALUE_FILES_KEY = '\xffvalues';
-/** What a record holds in place of a value that is part of a file, or a file of its own. */
+/** Prefixes of records that point to a value: in part of a shared file, or in its own file. */
 const PART = '\xff\xffpart:';
 const WHOLE = '\xff\xfffile:';
 const BYTES_PER_STEP = 256 * 1024;
@@ -39,7 +39,7 @@ export async function legacyGeneration(path: string): Promise<number> {
     if ((await systemDisk.list(generationPath(path, generation))).includes('current'))
       return generation;
   }
-  // A generation was removed only after its successor was complete, so the oldest one left is.
+  // The oldest remaining generation is complete, or its predecessor would not have been removed.
   const hasFirst = (await systemDisk.list(path)).some((name) =>
     /^MANIFEST-|\.(ldb|log)$/.test(name),
   );
@@ -57,7 +57,7 @@ export function readLegacyLogs(directory: string, manifest: Manifest): Promise<L
 }
 
 export class LegacyDatabase {
-  /** Damage that the earlier release has already served. Complete once `rows` has ended. */
+  /** Damage that went unnoticed under the earlier release. Complete once `rows` has finished. */
   readonly findings: string[] = [];
   readonly #directory: string;
   readonly #manifest: Manifest;
@@ -125,7 +125,7 @@ export class LegacyDatabase {
     }
   }
 
-  /** `null`: the row is to be left out. */
+  /** Resolves a record that may point to a value file. Returns `null` to drop the row. */
   async #valueOf(
     prefix: string,
     key: RowKey,

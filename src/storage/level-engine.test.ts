@@ -6,7 +6,7 @@ import { expect, it, vi } from 'vitest';
 import { keyFromText, type RowKey } from '../base/types.ts';
 import { LevelEngine } from './level-engine.ts';
 
-it('compacts where there is room, and where nobody says how much there is', async () => {
+it('defragmentation fails on a full disk, but runs if the disk size is unknown', async () => {
   const path = await mkdtemp(join(tmpdir(), 'level-engine-'));
   const engine = await LevelEngine.open(path);
   const statfs = vi.spyOn(fs, 'statfs');
@@ -18,7 +18,7 @@ it('compacts where there is room, and where nobody says how much there is', asyn
     await engine.write([{ key, value: Buffer.from('b') }]);
     fileSystem(100);
     await expect(engine.compact()).rejects.toThrow('no space left on device');
-    // As ramfs and a tmpfs without a limit answer.
+    // This is what ramfs and an unlimited tmpfs report.
     fileSystem(0);
     await engine.compact();
     expect(engine.get(key)).toEqual(Buffer.from('b'));

@@ -31,7 +31,7 @@ import type { LostValue, OnLost, Pace, ViewFiles } from './view.ts';
 export { hasDatabase } from './format.ts';
 
 export interface LevelEngineOptions extends Partial<GenerationOptions> {
-  /** Called for the first damage after opening or `forgetDamage`. Its read throws too. */
+  /** Called for the first damage after opening or `forgetDamage`. The read also throws. */
   readonly onDamage?: (error: EngineError) => void;
   readonly onClosed?: () => Promise<void>;
 }
@@ -39,7 +39,7 @@ export interface LevelEngineOptions extends Partial<GenerationOptions> {
 type Options = LevelEngineOptions &
   GenerationOptions & { readonly findings: Map<string, EngineError> };
 
-/** Limit: different findings of damage that are remembered. */
+/** Limit: distinct corruption errors that are remembered. */
 const FINDINGS_MAX = 1000;
 
 export class LevelEngine implements RepairableEngine {
@@ -48,7 +48,7 @@ export class LevelEngine implements RepairableEngine {
   #current: Generation;
   #lastNumber: number;
   #isReplacing = false;
-  /** Includes a database that is being filled, and replaced ones that views still read. */
+  /** All open databases, including one being loaded and replaced ones that views still read. */
   readonly #open: Set<Database>;
   #removing: Promise<void> = Promise.resolve();
   #failure: Error | null = null;
@@ -107,7 +107,7 @@ export class LevelEngine implements RepairableEngine {
     return this.#current.database.snapshot();
   }
 
-  /** A snapshot for another thread, until `read` settles. Damage that it finds is reported. */
+  /** Pins a view for another process until `read` settles. Reports damage that it finds. */
   withView<T>(read: (files: ViewFiles) => Promise<T>): Promise<T> {
     return this.#current.database.withView(read);
   }

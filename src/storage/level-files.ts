@@ -26,8 +26,8 @@ const LEVELS = 7;
 /** Tables verified at once, so that one is read while another is checked. */
 const VERIFIERS = 2;
 
-/** A file and the length of its intact beginning. */
-export interface IntactPart {
+/** A file and the length of its intact prefix. */
+interface IntactPart {
   readonly path: string;
   readonly bytes: number;
 }
@@ -42,7 +42,7 @@ export interface Manifest {
 }
 
 interface ListedTable extends TableFile {
-  /** Its first and last key, each followed by eight bytes of version. */
+  /** The table's first and last internal key: the key plus 8 bytes of sequence and type. */
   readonly first: Buffer;
   readonly last: Buffer;
 }
@@ -64,8 +64,8 @@ export async function readManifest(directory: string): Promise<Manifest> {
     names.has(logPath('', logNumber)) && runs.flat().every((table) => names.has(tableName(table)));
   // LevelDB writes the first two records when it opens the database.
   if (hasFiles(manifest) || records.length <= 2) return manifest;
-  // It appends a record before it syncs the names of the new files, so after a power loss they can
-  // be missing. The files that they replace are still there in that case.
+  // LevelDB appends a record before it syncs the directory, so the new files can be missing after a
+  // power loss. In that case the files that they replace still exist.
   const before = replay(path, records.slice(0, -1), file.length);
   return hasFiles(before) ? before : manifest;
 }
@@ -106,8 +106,8 @@ function replay(path: string, records: readonly LogRecord[], fileBytes: number):
   if (logNumber === undefined || lastSequence === undefined) {
     throw corrupt(path, 'a record is missing or does not match its checksum');
   }
-  const [young = [], ...older] = levels.map((level) => [...level.values()].sort(byFirstKey));
-  const runs = [...young.map((table) => [table]), ...older].filter((run) => run.length > 0);
+  const [levelZero = [], ...older] = levels.map((level) => [...level.values()].sort(byFirstKey));
+  const runs = [...levelZero.map((table) => [table]), ...older].filter((run) => run.length > 0);
   const bytes = records.at(-1)?.end ?? 0;
   return { runs, logNumber, lastSequence, torn: bytes < fileBytes ? { path, bytes } : null };
 }
@@ -131,7 +131,7 @@ export async function verifyTables(directory: string, runs: readonly Run[]): Pro
 export interface Logs {
   /** The batches before the first one that is damaged or missing. */
   readonly batches: readonly Buffer[];
-  /** The part of each log that holds them. */
+  /** The prefix of each log that holds `batches`. */
   readonly parts: readonly IntactPart[];
   readonly damage: EngineError | null;
 }
@@ -166,7 +166,7 @@ export async function readLogs(
   return { batches, parts, damage };
 }
 
-/** The logs from a number on, oldest first. */
+/** Paths of the logs numbered `from` or higher, oldest first. */
 export async function logPaths(directory: string, from: number): Promise<readonly string[]> {
   return (await systemDisk.list(directory))
     .map((name) => Number(/^(\d+)\.log$/.exec(name)?.[1]))

@@ -3,27 +3,27 @@
  * LevelDB skips a damaged record and continues with the next. This reader stops there.
  */
 
-import { breathe } from '../platform/clock.ts';
+import { yieldToLoop } from '../platform/clock.ts';
 import { Entries, type EntryRange, maskedSum, memoryOf, Varints } from './level-tables.ts';
 
 export const LOG_BLOCK_BYTES: number = 32 * 1024;
-/** Checksum, length and type of a fragment. */
+/** Size of a fragment's header: checksum, length and type. */
 export const LOG_HEADER_BYTES = 7;
 const [FULL, FIRST, LAST] = [1, 2, 4];
-/** Sequence number and count of a batch. */
+/** Size of a batch's header: sequence number and entry count. */
 const BATCH_HEADER_BYTES = 12;
 const ENTRIES_PER_TURN = 4096;
 
 export interface LogRecord {
   readonly bytes: Buffer;
-  /** The offset in the file behind it. */
+  /** File offset just past the record. */
   readonly end: number;
 }
 
-export interface ParsedLog {
+interface ParsedLog {
   /** The records before the first one that is damaged or incomplete. */
   readonly records: readonly LogRecord[];
-  /** Another record begins after that one, so it is not a write that a crash interrupted. */
+  /** True if a record follows the invalid one, which therefore is not a torn write. */
   readonly hasHole: boolean;
 }
 
@@ -58,13 +58,13 @@ export function parseLog(file: Buffer, from = 0): ParsedLog {
   return { records, hasHole: false };
 }
 
-/** LevelDB numbers the entries of a batch from `first` up to, but without, `next`. */
+/** The sequence numbers of a batch's entries: `first` inclusive to `next` exclusive. */
 export function sequencesOf(batch: Buffer): { readonly first: number; readonly next: number } {
   const first = Number(batch.readBigUInt64LE(0));
   return { first, next: first + batch.readUInt32LE(8) };
 }
 
-/** The newest version of each key of a range in some batches, in key order. */
+/** Yields the newest version in `batches` of each key in `range`, in key order. */
 export async function* loggedEntries(
   batches: readonly Buffer[],
   range: EntryRange,
@@ -79,7 +79,7 @@ export async function* loggedEntries(
       const value = isPut ? reader.slice() : PADDING.subarray(0, 0);
       if (key >= from && key < to)
         newest.set(key, { value, version: isPut ? sequence : -1 - sequence });
-      if (sequence % ENTRIES_PER_TURN === 0) await breathe();
+      if (sequence % ENTRIES_PER_TURN === 0) await yieldToLoop();
     }
   }
   let entries = new Entries();
@@ -97,10 +97,10 @@ export async function* loggedEntries(
     if (!entries.isFull) continue;
     yield entries;
     entries = new Entries();
-    await breathe();
+    await yieldToLoop();
   }
   if (entries.length > 0) yield entries;
 }
 
-/** `Entries` copies whole words. */
+/** `Entries` copies four bytes at a time, and may read past the end of a value. */
 const PADDING = Buffer.alloc(4);

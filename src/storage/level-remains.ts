@@ -17,10 +17,10 @@ import {
 } from './level-tables.ts';
 import { isIntact } from './record.ts';
 
-/** Snappy's longest copy takes three bytes and gives 64. */
+/** Snappy's maximum expansion: a 3-byte copy element produces at most 64 bytes. */
 const EXPANSION_MAX = 22;
 
-/** The newest versions within one run. `range` leaves out no prefix. */
+/** Yields each key's newest readable version in a run. `range.prefixBytes` must be 0. */
 export async function* remainsOf(
   directory: string,
   run: Run,
@@ -45,7 +45,7 @@ export async function* remainsOf(
     } finally {
       await table?.close();
     }
-    if (decoder.isOver) break;
+    if (decoder.isPastRange) break;
   }
   if (decoder.entries.length > 0) yield decoder.take();
 }
@@ -60,7 +60,7 @@ function rescue(block: Buffer, range: EntryRange, target: Entries): void {
     if (block[end - 1] !== 0 && new Varints(block, 0).next() > EXPANSION_MAX * end) return;
     decoder.read({ bytes: block, isInside: false });
   } catch {
-    // Whatever stops the decoder here is the damage. The entries before it may be intact.
+    // Any error here comes from the corruption. The entries decoded so far may be intact.
   }
   const { entries } = decoder;
   for (let at = 0; at < entries.length; at++) {
@@ -70,15 +70,15 @@ function rescue(block: Buffer, range: EntryRange, target: Entries): void {
   }
 }
 
-/** LevelDB stores a CRC-32C rotated and with a constant added. */
+/** Reads and unmasks a CRC-32C, which LevelDB stores rotated and with a constant added. */
 export function storedSum(bytes: Buffer, at: number): number {
   const rotated = (bytes.readUInt32LE(at) - 0xa282_ead8) >>> 0;
   return ((rotated >>> 17) | (rotated << 15)) >>> 0;
 }
 
 /**
- * Each flipped bit changes a CRC by a value of its own, which locates it. The block still counts as
- * damaged: only the checksums of its records, and their digests, prove that this was all.
+ * Corrects a single flipped bit, located by the unique way in which it changes the CRC. The block
+ * still counts as damaged: only its records' checksums and digests can confirm the correction.
  */
 export function undoBitFlip(block: Buffer, sumAt: number): void {
   const difference = (storedSum(block, sumAt) ^ crc32c(block, 0, 0, sumAt)) >>> 0;
@@ -91,5 +91,5 @@ export function undoBitFlip(block: Buffer, sumAt: number): void {
   }
 }
 
-/** Of CRC-32C, with the lowest bit first. */
+/** The CRC-32C polynomial, bit-reversed. */
 const POLYNOMIAL = 0x82f6_3b78;

@@ -16,7 +16,7 @@ let engine: LevelEngine;
 
 beforeEach(async () => {
   path = await mkdtemp(join(tmpdir(), 'level-tables-'));
-  // So small that there soon are tables on several levels.
+  // A small write buffer quickly creates tables on several levels.
   engine = await LevelEngine.open(path, { writeBufferBytes: 64 * 1024, syncs: false });
 });
 
@@ -34,15 +34,15 @@ async function walked(view: EngineSnapshot, range = ALL): Promise<readonly strin
   return shown(rows);
 }
 
-/** As LevelDB itself tells it. */
+/** Reads the rows through LevelDB itself, for comparison. */
 async function scanned(range = ALL): Promise<readonly string[]> {
   return shown(await engine.scan({ ...range, limit: Number.POSITIVE_INFINITY }));
 }
 
 describe('rows from tables', () => {
-  it.each([1, 2, 3])('are those that LevelDB shows, seed %i', async (seed) => {
+  it.each([1, 2, 3])('match a LevelDB scan, seed %i', async (seed) => {
     const random = seededRandom(seed);
-    // Noise, and what can be compressed, near and far.
+    // Incompressible and compressible data, for near and far back-references.
     const sources = [256, 2, 1].map((kind) =>
       Buffer.from(Array.from({ length: 30_000 }, () => random.below(kind))),
     );
@@ -72,7 +72,7 @@ describe('rows from tables', () => {
     }
   });
 
-  it('are the same when the reader lets their memory be reused', async () => {
+  it('are the same with buffer reuse (isTransient)', async () => {
     // Layers that interleave closely, in long stretches, and not at all.
     for (const [layer, stretch] of [20_000, 1, 700, 3000].entries()) {
       const rows = Array.from({ length: layer === 0 ? 20_000 : 10_000 }, (_, i) => ({
@@ -93,7 +93,7 @@ describe('rows from tables', () => {
     await view.close();
   });
 
-  it('stay there while LevelDB writes and merges', async () => {
+  it('stay readable during LevelDB writes and compactions', async () => {
     const rows = (of: number) =>
       Array.from({ length: 4000 }, (_, i) => ({
         key: `k${100_000 + i}` as RowKey,
@@ -114,7 +114,7 @@ describe('rows from tables', () => {
     await view.close();
   });
 
-  it('come from the log where the disk has no room for another table', async () => {
+  it('come from the log if the disk is too full for another table', async () => {
     const keys = Array.from({ length: 1000 }, (_, i) => `k${1000 + i}` as RowKey);
     await engine.write(keys.map((key) => ({ key, value: Buffer.from('1') })));
     const statfs = vi.spyOn(fs, 'statfs');
@@ -131,7 +131,7 @@ describe('rows from tables', () => {
     }
   });
 
-  it('are found at once, however many batches there were', async () => {
+  it('need few file opens, however many batches were written', async () => {
     const keys = Array.from({ length: 1000 }, (_, i) => `k${1000 + i}` as RowKey);
     for (const key of keys) await engine.write([{ key, value: Buffer.alloc(100) }]);
     const open = vi.spyOn(fs, 'open');
@@ -139,7 +139,7 @@ describe('rows from tables', () => {
     const view = engine.snapshot();
     try {
       expect(await walked(view)).toHaveLength(1000);
-      // Two tables and more, each for their list of blocks and for their rows.
+      // Each table may be opened twice: for its index and for its rows.
       expect(open.mock.calls.length).toBeGreaterThan(1);
       expect(open.mock.calls.length).toBeLessThan(50);
     } finally {
@@ -149,7 +149,7 @@ describe('rows from tables', () => {
     }
   });
 
-  it('are refused when a bit of them has changed', async () => {
+  it('fail as corrupt after a bit flip', async () => {
     const random = seededRandom(1);
     const noise = Buffer.from(Array.from({ length: 1000 }, () => random.below(256)));
     const keys = Array.from({ length: 1000 }, (_, i) => `k${1000 + i}` as RowKey);
@@ -167,7 +167,7 @@ describe('rows from tables', () => {
     await view.close();
   });
 
-  it('are refused when a table is damaged', async () => {
+  it('fail as corrupt if a table is zeroed', async () => {
     const folder = await mkdtemp(join(path, 'damaged-'));
     await fs.writeFile(join(folder, '000007.ldb'), Buffer.alloc(1000));
     const range = {

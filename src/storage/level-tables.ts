@@ -1,15 +1,13 @@
 /**
- * Reads rows from LevelDB's table files, without LevelDB: its binding makes two buffers of each row
- * that it hands over, which takes ten times as long as to find the row. So whoever wants them all
- * comes here.
+ * Reads LevelDB's table files directly, for bulk reads. LevelDB's binding allocates two buffers per
+ * row, which takes ten times as long as finding the row.
  *
- * A table is a list of blocks, each a list of entries in order, and an index of these blocks
- * (LevelDB's doc/table_format.md). An entry is one version of a row, numbered in the order of
- * writing. Tables of one level follow each other; those of level 0, and the levels, lie above each
- * other, and the highest number counts.
+ * A table consists of blocks of sorted entries and an index of those blocks (LevelDB's
+ * doc/table_format.md). An entry is one version of a row, with a sequence number. Above level 0,
+ * the tables of a level do not overlap. Where tables do overlap, the highest sequence number wins.
  *
- * Safety: whoever calls sees to it that the files stay, and that all versions are in them. It knows
- * nothing of how that is done, nor of what rows mean.
+ * Safety: the caller must keep the files from being deleted, and supply any newer entries that are
+ * not in tables yet.
  */
 
 import { type FileHandle, open } from 'node:fs/promises';
@@ -26,29 +24,29 @@ export function tableName({ number }: TableFile): string {
   return `${number.padStart(6, '0')}.ldb`;
 }
 
-/** Tables whose keys ascend from one to the next. */
+/** A sorted run: non-overlapping tables in key order. */
 export type Run = readonly TableFile[];
 
-/** Its bounds are keys as LevelDB has them. */
+/** A range of LevelDB keys, `from <= key < to`. */
 export interface EntryRange {
   readonly from: Buffer;
   readonly to: Buffer;
-  /** Bytes that all its keys begin with; they are left out of the entries. */
+  /** Length of a prefix shared by all keys in the range, which is stripped from the entries. */
   readonly prefixBytes: number;
-  /** Entries are valid only until the next ones are asked for. */
+  /** If true, buffers are reused: entries are valid only until the next are requested. */
   readonly isTransient?: boolean;
 }
 
-/** LevelDB's property `leveldb.sstables`: a headline for each level, and a line for each table. */
+/** Parses the property `leveldb.sstables`: a heading per level, then a line per table. */
 export function runsOf(listing: string): readonly Run[] {
   const [, ...levels] = listing.split(/^--- level \d+ ---$/m);
-  const [young = [], ...older] = levels.map((level) =>
+  const [levelZero = [], ...older] = levels.map((level) =>
     [...level.matchAll(/^ (\d+):(\d+)\[/gm)].map(([, number = '', bytes]) => ({
       number,
       bytes: Number(bytes),
     })),
   );
-  return [...young.map((file) => [file]), ...older].filter((run) => run.length > 0);
+  return [...levelZero.map((file) => [file]), ...older].filter((run) => run.length > 0);
 }
 
 /**
@@ -56,32 +54,32 @@ export function runsOf(listing: string): readonly Run[] {
  * entries of the range that are not in a table yet.
  */
 export function newestEntries(
-  folder: string,
+  directory: string,
   runs: readonly Run[],
   range: EntryRange,
   logged?: AsyncGenerator<Entries>,
 ): AsyncGenerator<Entries> {
-  const sources = runs.map((run) => entriesOf(folder, run, range));
+  const sources = runs.map((run) => entriesOf(directory, run, range));
   return mergeNewest(logged === undefined ? sources : [...sources, logged]);
 }
 
-/** Each source is in order. */
+/** Merges sorted sources, keeping the newest version of each key. */
 export async function* mergeNewest(
   sources: readonly AsyncGenerator<Entries>[],
 ): AsyncGenerator<Entries> {
-  const heads = sources.map((source) => new Head(source));
+  const cursors = sources.map((source) => new MergeCursor(source));
   try {
-    await Promise.all(heads.map((head) => head.fill()));
+    await Promise.all(cursors.map((cursor) => cursor.fill()));
     let merged = new Entries();
     for (;;) {
-      const next = firstOf(heads, null);
+      const next = firstOf(cursors, null);
       if (next === null) break;
       const { entries, at } = next;
-      const other = firstOf(heads, next);
+      const other = firstOf(cursors, next);
       if (other === null) next.at = entries.length;
       else if (compare(next, other) < 0) next.at = next.endBelow(other);
-      else next.passWith(heads);
-      if (merged.length === 0 && next.at - at >= LONG_STRETCH) {
+      else next.skipKey(cursors);
+      if (merged.length === 0 && next.at - at >= ZERO_COPY_ENTRIES_MIN) {
         yield entries.part(at, next.at);
       } else {
         merged.append(entries, at, next.at);
@@ -90,21 +88,21 @@ export async function* mergeNewest(
           merged = new Entries();
         }
       }
-      for (const head of heads) if (head.isPassed) await head.fill();
+      for (const cursor of cursors) if (cursor.needsFill) await cursor.fill();
     }
     if (merged.length > 0) yield merged;
   } finally {
-    await Promise.all(heads.map((head) => head.close()));
+    await Promise.all(cursors.map((cursor) => cursor.close()));
   }
 }
 
 /** Checks every block of a table against its checksum, which LevelDB's binding never does. */
 export async function verifyTable(
-  folder: string,
+  directory: string,
   file: TableFile,
   pace?: (bytes: number) => Promise<void>,
 ): Promise<void> {
-  const table = await Table.open(folder, file);
+  const table = await Table.open(directory, file);
   try {
     await table.verify();
   } catch (error) {
@@ -115,31 +113,31 @@ export async function verifyTable(
   await pace?.(file.bytes);
 }
 
-/** Entries of one run in a row that are handed on as they are; fewer are put together. */
-const LONG_STRETCH = 256;
+/** This many consecutive entries from one source are yielded without copying. */
+const ZERO_COPY_ENTRIES_MIN = 256;
 
-/** The head that goes on first; of several at the same row, the one with the newest version. */
-function firstOf(heads: readonly Head[], except: Head | null): Head | null {
-  let first: Head | null = null;
-  for (const head of heads) {
-    if (head === except || head.at >= head.entries.length) continue;
-    const order = first === null ? -1 : compare(head, first);
-    if (order < 0 || (order === 0 && first !== null && head.sequence > first.sequence)) {
-      first = head;
+/** The cursor with the smallest key. Among equal keys, the newest version wins. */
+function firstOf(cursors: readonly MergeCursor[], except: MergeCursor | null): MergeCursor | null {
+  let first: MergeCursor | null = null;
+  for (const cursor of cursors) {
+    if (cursor === except || cursor.at >= cursor.entries.length) continue;
+    const order = first === null ? -1 : compare(cursor, first);
+    if (order < 0 || (order === 0 && first !== null && cursor.sequence > first.sequence)) {
+      first = cursor;
     }
   }
   return first;
 }
 
-/** By the rows that they have come to. */
-function compare(a: Head, b: Head): number {
+/** Compares two cursors by their current keys. */
+function compare(a: MergeCursor, b: MergeCursor): number {
   return compareKeys(a.entries, a.at, b.entries, b.at);
 }
 
-/** Where the reading of a run has come to. */
-class Head {
+/** A cursor over one sorted source of the merge. */
+class MergeCursor {
   readonly #source: AsyncGenerator<Entries>;
-  #isOver = false;
+  #isDone = false;
   entries: Entries = new Entries();
   at = 0;
 
@@ -151,34 +149,35 @@ class Head {
     return this.entries.sequenceAt(this.at);
   }
 
-  /** What was at hand is used up, and more may come. */
-  get isPassed(): boolean {
-    return this.at >= this.entries.length && !this.#isOver;
+  /** Whether the buffered entries are used up and the source may have more. */
+  get needsFill(): boolean {
+    return this.at >= this.entries.length && !this.#isDone;
   }
 
-  /** The end of what is at hand and below the row that `other` has come to. */
-  endBelow(other: Head): number {
+  /** The end of the buffered entries that sort before the current key of `other`. */
+  endBelow(other: MergeCursor): number {
     const { length } = this.entries;
     const isBelow = (i: number): boolean =>
       compareKeys(this.entries, i, other.entries, other.at) < 0;
-    // Either all that is at hand, or not far.
+    // Usually all entries qualify or only a few: try the last, then search exponentially.
     if (isBelow(length - 1)) return length;
     let step = 1;
     while (this.at + step < length && isBelow(this.at + step)) step *= 2;
-    return lowest(this.at + (step >>> 1), this.at + step, (i) => i >= length || !isBelow(i));
+    return binarySearch(this.at + (step >>> 1), this.at + step, (i) => i >= length || !isBelow(i));
   }
 
-  /** Passes this row, and older versions of it. */
-  passWith(heads: readonly Head[]): void {
-    for (const head of heads) {
-      if (head !== this && head.at < head.entries.length && compare(head, this) === 0) head.at++;
+  /** Advances this cursor, and all others that are at an older version of the same key. */
+  skipKey(cursors: readonly MergeCursor[]): void {
+    for (const cursor of cursors) {
+      if (cursor !== this && cursor.at < cursor.entries.length && compare(cursor, this) === 0)
+        cursor.at++;
     }
     this.at++;
   }
 
   async fill(): Promise<void> {
     const { done, value } = await this.#source.next();
-    this.#isOver = done === true;
+    this.#isDone = done === true;
     this.entries = done === true ? new Entries() : value;
     this.at = 0;
   }
@@ -188,11 +187,11 @@ class Head {
   }
 }
 
-/** The newest versions within one run. */
-async function* entriesOf(folder: string, run: Run, range: EntryRange): AsyncGenerator<Entries> {
+/** Yields the newest version of each key within one run. */
+async function* entriesOf(directory: string, run: Run, range: EntryRange): AsyncGenerator<Entries> {
   const decoder = new Decoder(range);
-  for (let i = await firstTable(folder, run, range); i < run.length; i++) {
-    const table = await Table.open(folder, run[i] as TableFile);
+  for (let i = await firstTable(directory, run, range); i < run.length; i++) {
+    const table = await Table.open(directory, run[i] as TableFile);
     try {
       for await (const blocks of table.blocksFrom(range)) {
         for (const block of blocks) {
@@ -201,24 +200,24 @@ async function* entriesOf(folder: string, run: Run, range: EntryRange): AsyncGen
           yield range.isTransient ? decoder.entries : decoder.take();
           decoder.clear();
         }
-        if (decoder.isOver) break;
+        if (decoder.isPastRange) break;
       }
     } catch (error) {
       throw readError(table.path, error);
     } finally {
       await table.close();
     }
-    if (decoder.isOver) break;
+    if (decoder.isPastRange) break;
   }
   if (decoder.entries.length > 0) yield decoder.take();
 }
 
-/** The first one that may have rows of the range. */
-async function firstTable(folder: string, run: Run, range: EntryRange): Promise<number> {
+/** Index of the first table in `run` that may have keys in `range`. */
+async function firstTable(directory: string, run: Run, range: EntryRange): Promise<number> {
   let [low, high] = [0, run.length - 1];
   while (low < high) {
     const middle = (low + high) >>> 1;
-    const table = await Table.open(folder, run[middle] as TableFile);
+    const table = await Table.open(directory, run[middle] as TableFile);
     await table.close();
     if (table.endsBefore(range)) low = middle + 1;
     else high = middle;
@@ -226,8 +225,8 @@ async function firstTable(folder: string, run: Run, range: EntryRange): Promise<
   return low;
 }
 
-/** The first index from `low` on where `holds` is true, if it is so from there on. */
-export function lowest(low: number, high: number, holds: (i: number) => boolean): number {
+/** Binary search: the first index in [`low`, `high`) where `holds` is true, or else `high`. */
+export function binarySearch(low: number, high: number, holds: (i: number) => boolean): number {
   let [from, to] = [low, high];
   while (from < to) {
     const middle = (from + to) >>> 1;
@@ -237,7 +236,7 @@ export function lowest(low: number, high: number, holds: (i: number) => boolean)
   return from;
 }
 
-/** The blocks of a table. It has thousands and is often opened for one, so none gets an object. */
+/** A table's block index. It stays packed: there are thousands of blocks, and few are read. */
 export class BlockIndex {
   readonly #entries: Entries;
 
@@ -258,10 +257,10 @@ export class BlockIndex {
   }
 
   countBelow(key: Buffer): number {
-    return lowest(0, this.length, (at) => !this.isBelow(at, key));
+    return binarySearch(0, this.length, (at) => !this.isBelow(at, key));
   }
 
-  /** Where a block lies in the file, with its trailer. */
+  /** The byte range of a block in the file, including its trailer. */
   place(at: number): { readonly start: number; readonly end: number } {
     const { memory, bounds } = this.#entries;
     const numbers = new Varints(memory.bytes, bounds[2 * at + 1] as number);
@@ -270,22 +269,22 @@ export class BlockIndex {
   }
 }
 
-/** As it lies in the file. */
+/** A raw block, possibly compressed, with its trailer. */
 interface Block {
   readonly bytes: Buffer;
-  /** It is known that all its keys lie in the range. */
+  /** True if all its keys are known to be in the range, so they need no bounds check. */
   readonly isInside: boolean;
 }
 
 export const FOOTER_BYTES = 48;
 export const MAGIC = Buffer.from('57fb808b247547db', 'hex');
-/** After a block: how it is compressed, and a checksum. */
+/** Size of a block's trailer: compression type and checksum. */
 export const TRAILER_BYTES = 5;
-/** After a key: the kind and the number of its version. */
+/** Size of an internal key's suffix: entry type and sequence number. */
 const VERSION_BYTES = 8;
 const READ_BYTES = 256 * 1024;
 
-/** Where the index of filters starts, and that of blocks. `end` is the offset of the footer. */
+/** Returns the offsets of the metaindex (`start`) and index (`middle`). The footer is at `end`. */
 export function parseFooter(footer: Buffer, end: number): { start: number; middle: number } {
   const numbers = new Varints(footer, 0);
   const start = numbers.next();
@@ -309,8 +308,8 @@ export class Table {
     this.#blocks = new BlockIndex(index);
   }
 
-  static async open(folder: string, file: TableFile): Promise<Table> {
-    const path = join(folder, tableName(file));
+  static async open(directory: string, file: TableFile): Promise<Table> {
+    const path = join(directory, tableName(file));
     let handle: FileHandle | undefined;
     try {
       handle = await open(path);
@@ -349,11 +348,11 @@ export class Table {
     return this.#blocks.isBelow(this.#blocks.length - 1, range.from);
   }
 
-  /** The blocks that may have keys of the range, as many at once as one read brings. */
+  /** Yields the blocks that may have keys in `range`, in batches of one file read. */
   async *blocksFrom(range: EntryRange): AsyncGenerator<readonly Block[]> {
     const first = this.#blocks.countBelow(range.from);
     const last = this.#blocks.countBelow(range.to);
-    // One more, so that the reader meets a key beyond the range and stops.
+    // Include one more block, so that the decoder sees a key beyond the range and stops.
     const end = Math.min(last + 2, this.#blocks.length);
     let ahead = this.#read(first, end);
     for (let at = first; at < end; ) {
@@ -361,7 +360,7 @@ export class Table {
       const from = at;
       at += blocks.length;
       ahead = this.#read(at, end);
-      // Whoever waits for it hears of a failure; it may come before somebody does.
+      // Avoids an unhandled rejection if the read fails before it is awaited.
       ahead.catch(() => {});
       yield blocks.map((bytes, i) => ({ bytes, isInside: from + i > first && from + i < last }));
     }
@@ -424,7 +423,7 @@ function damaged(text: string): Error {
   return Object.assign(new Error(text), { code: 'LEVEL_CORRUPTION' });
 }
 
-/** Numbers of seven bits a byte, the lowest first. */
+/** Reads consecutive base-128 varints. */
 export class Varints {
   readonly #bytes: Buffer;
   at: number;
@@ -454,20 +453,20 @@ export class Varints {
   }
 }
 
-/** Entries handed out at once, so that what is done with them takes about a millisecond. */
+/** Limits on the entries per step, so that processing them takes about a millisecond. */
 const ENTRIES_PER_STEP = 2048;
 const BYTES_PER_STEP = 128 * 1024;
 const SPARE_BYTES = 8 * 1024;
 
 /**
- * Neighbouring entries one after the other in memory: key, value, key, value. To make an object of
- * each would take longer than all the rest.
+ * Consecutive entries packed into one buffer: key, value, key, value. Creating an object per entry
+ * would take longer than all the other work.
  */
 export class Entries {
   memory: Memory = NO_MEMORY;
-  /** Where each key and its value begin, by turns, and where the last value ends. */
+  /** Alternating start offsets of keys and values, then the end of the last value. */
   bounds: Uint32Array = NO_BOUNDS;
-  /** Their numbers; of a deletion it is `-1 - number`. */
+  /** Each entry's sequence number; `-1 - sequence` for a deletion. */
   versions: Float64Array = NO_VERSIONS;
   length = 0;
   deletions = 0;
@@ -506,7 +505,7 @@ export class Entries {
     return rows;
   }
 
-  /** The entries `from <= at < to`, where they lie. */
+  /** A view of the entries `from <= at < to`, without copying. */
   part(from: number, to: number): Entries {
     if (from === 0 && to === this.length) return this;
     const part = new Entries();
@@ -519,7 +518,7 @@ export class Entries {
     return part;
   }
 
-  /** Adds one of parts of a key and of a block. */
+  /** Appends an entry, copying its key from `key` and its value from `block`. */
   add(
     key: Memory,
     keyFrom: number,
@@ -533,7 +532,7 @@ export class Entries {
     let at = this.bounds[2 * length] as number;
     const bytes = keyTo - keyFrom + valueTo - valueFrom;
     if (length === this.versions.length || at + bytes + WORD_BYTES > this.memory.bytes.length) {
-      this.assureRoom(1, bytes);
+      this.ensureCapacity(1, bytes);
     }
     copy(key, keyFrom, keyTo, this.memory, at);
     at += keyTo - keyFrom;
@@ -545,11 +544,11 @@ export class Entries {
     this.length++;
   }
 
-  /** Copies entries `from <= at < to` of others behind its own. */
+  /** Appends copies of the entries `from <= at < to` of `others`. */
   append(others: Entries, from: number, to: number): void {
     const start = others.bounds[2 * from] as number;
     const end = others.bounds[2 * to] as number;
-    this.assureRoom(to - from, end - start);
+    this.ensureCapacity(to - from, end - start);
     const shift = (this.bounds[2 * this.length] as number) - start;
     copy(others.memory, start, end, this.memory, start + shift);
     for (let i = from; i < to; i++) {
@@ -561,21 +560,21 @@ export class Entries {
     }
   }
 
-  assureRoom(entries: number, bytes: number): void {
+  ensureCapacity(entries: number, bytes: number): void {
     const { length } = this;
     const filled = this.bounds[2 * length] as number;
     if (length + entries > this.versions.length) {
-      const room = Math.max(2 * this.versions.length, length + entries, ENTRIES_PER_STEP + 512);
-      const bounds = new Uint32Array(2 * room + 1);
-      const versions = new Float64Array(room);
+      const capacity = Math.max(2 * this.versions.length, length + entries, ENTRIES_PER_STEP + 512);
+      const bounds = new Uint32Array(2 * capacity + 1);
+      const versions = new Float64Array(capacity);
       bounds.set(this.bounds.subarray(0, 2 * length + 1));
       versions.set(this.versions.subarray(0, length));
       this.bounds = bounds;
       this.versions = versions;
     }
     if (filled + bytes + WORD_BYTES > this.memory.bytes.length) {
-      const room = Math.max(filled + (filled >>> 1) + bytes, BYTES_PER_STEP) + SPARE_BYTES;
-      const larger = Buffer.allocUnsafeSlow(room);
+      const capacity = Math.max(filled + (filled >>> 1) + bytes, BYTES_PER_STEP) + SPARE_BYTES;
+      const larger = Buffer.allocUnsafeSlow(capacity);
       larger.set(this.memory.bytes.subarray(0, filled));
       this.memory = memoryOf(larger);
     }
@@ -597,13 +596,13 @@ function compareKeys(a: Entries, i: number, b: Entries, j: number): number {
   return aTo - aFrom - (bTo - bFrom);
 }
 
-/** Below it a loop is faster than a call into the runtime. */
+/** Up to this size, a copy loop is faster than a call into the runtime. */
 const LOOP_BYTES_MAX = 256;
 const WORD_BYTES = 4;
 
 /**
- * Four bytes at a time: most pieces are short, and byte by byte they take three times as long.
- * Up to three bytes behind the last one are copied as well, so both sides must have them.
+ * Copies short ranges four bytes at a time, which is three times faster than bytewise. It may copy
+ * up to three extra bytes, so both buffers need that much padding.
  */
 function copy(source: Memory, from: number, to: number, target: Memory, at: number): void {
   if (to - from > LOOP_BYTES_MAX) {
@@ -616,8 +615,8 @@ function copy(source: Memory, from: number, to: number, target: Memory, at: numb
   }
 }
 
-/** The same bytes in two ways. */
-export interface Memory {
+/** A `Buffer` and a `DataView` of the same bytes. */
+interface Memory {
   readonly bytes: Buffer;
   readonly view: DataView;
 }
@@ -626,21 +625,21 @@ export function memoryOf(bytes: Buffer): Memory {
   return { bytes, view: new DataView(bytes.buffer, bytes.byteOffset, bytes.length) };
 }
 
-/** Makes entries of a run's blocks, in their order: of a row, the newest version that is seen. */
+/** Decodes the blocks of a run, in order, keeping the newest version of each key. */
 export class Decoder {
   readonly #range: EntryRange | null;
-  readonly #unpacker = new Unpacker();
+  readonly #decompressor = new Decompressor();
   entries: Entries = new Entries();
-  /** The key that was read last, with its version; the next often begins in the same way. */
-  #key: Memory = memoryOf(Buffer.alloc(KEY_ROOM_BYTES));
-  /** Without its version. */
+  /** The last internal key read. The next key is prefix-compressed against it. */
+  #key: Memory = memoryOf(Buffer.alloc(KEY_BUFFER_BYTES));
+  /** Length of that key without its 8-byte suffix. */
   #keyBytes = -1;
-  /** Of that row a version is among the entries. */
+  /** Whether a version of the current key was already added, so older ones are skipped. */
   #isTaken = false;
-  /** What comes now lies behind the range. */
-  isOver = false;
+  /** Set once the decoder has passed the end of the range. */
+  isPastRange = false;
 
-  /** `null`: all versions of all rows, as for the list of a table's blocks. */
+  /** A `null` range keeps every version of every key, as an index block requires. */
   constructor(range: EntryRange | null) {
     this.#range = range;
   }
@@ -658,7 +657,7 @@ export class Decoder {
   }
 
   read({ bytes, isInside }: Block): void {
-    const memory = this.#unpacker.unpack(bytes);
+    const memory = this.#decompressor.unpack(bytes);
     const block = memory.bytes;
     const restarts = block.length < 4 ? -1 : block.readUInt32LE(block.length - 4);
     const dataEnd = block.length - 4 - restarts * 4;
@@ -701,8 +700,8 @@ export class Decoder {
       if (this.#isTaken && this.#range !== null) continue;
       if (!isInside && this.#range !== null) {
         if (compareBytes(key, keyBytes, this.#range.from) < 0) continue;
-        this.isOver = compareBytes(key, keyBytes, this.#range.to) >= 0;
-        if (this.isOver) return;
+        this.isPastRange = compareBytes(key, keyBytes, this.#range.to) >= 0;
+        if (this.isPastRange) return;
       }
       this.#isTaken = true;
       const version = key[keyBytes] === 0 ? -1 - sequence : sequence;
@@ -711,7 +710,7 @@ export class Decoder {
   }
 }
 
-const KEY_ROOM_BYTES = 256;
+const KEY_BUFFER_BYTES = 256;
 
 function sequenceIn(key: Uint8Array, keyBytes: number): number {
   const low =
@@ -736,9 +735,9 @@ function compareBytes(key: Uint8Array, keyBytes: number, bound: Buffer): number 
   return keyBytes - bound.length;
 }
 
-/** Blocks as they were before they were compressed, in the same memory each time. */
-class Unpacker {
-  #room: Memory = memoryOf(Buffer.allocUnsafeSlow(UNPACKED_BYTES));
+/** Verifies and decompresses blocks. Each result is valid until the next call. */
+class Decompressor {
+  #buffer: Memory = memoryOf(Buffer.allocUnsafeSlow(UNPACKED_BYTES));
 
   unpack(block: Buffer): Memory {
     const end = block.length - TRAILER_BYTES;
@@ -749,11 +748,11 @@ class Unpacker {
       case 1: {
         const sizes = new Varints(block, 0);
         const length = sizes.next();
-        if (length + WORD_BYTES > this.#room.bytes.length) {
-          this.#room = memoryOf(Buffer.allocUnsafeSlow(length + WORD_BYTES));
+        if (length + WORD_BYTES > this.#buffer.bytes.length) {
+          this.#buffer = memoryOf(Buffer.allocUnsafeSlow(length + WORD_BYTES));
         }
-        unsnap(memoryOf(block), sizes.at, end, this.#room, length);
-        return memoryOf(this.#room.bytes.subarray(0, length));
+        decompressSnappy(memoryOf(block), sizes.at, end, this.#buffer, length);
+        return memoryOf(this.#buffer.bytes.subarray(0, length));
       }
       default:
         throw damaged('unknown block type');
@@ -763,14 +762,20 @@ class Unpacker {
 
 const UNPACKED_BYTES = 8 * 1024;
 
-/** LevelDB stores no plain checksum, since one of bytes that hold their own is worth little. */
+/** LevelDB's masked CRC-32C. It is masked because a CRC over data with embedded CRCs is weak. */
 export function maskedSum(bytes: Buffer, start: number, end: number): number {
   const sum = crc32c(bytes, 0, start, end);
   return (((sum >>> 15) | (sum << 17)) + 0xa282_ead8) >>> 0;
 }
 
-/** Snappy: pieces that are there, and references to what came before. */
-function unsnap(packed: Memory, start: number, end: number, out: Memory, length: number): void {
+/** Decompresses Snappy data, a sequence of literals and back-references. */
+function decompressSnappy(
+  packed: Memory,
+  start: number,
+  end: number,
+  out: Memory,
+  length: number,
+): void {
   const [source, target] = [packed.bytes, out.bytes];
   let at = start;
   let filled = 0;
@@ -805,14 +810,14 @@ function unsnap(packed: Memory, start: number, end: number, out: Memory, length:
       throw damaged('invalid compressed block');
     const next = filled + bytes;
     if (back >= WORD_BYTES) copyBack(out.view, filled - back, filled, next);
-    // What is copied is what this copy writes.
+    // Source and target overlap within a word, so copy bytewise.
     else for (; filled < next; filled++) target[filled] = target[filled - back] as number;
     filled = next;
   }
   if (filled !== length) throw damaged('wrong block length');
 }
 
-/** A word is whole before it is read, if that is at least a word behind. */
+/** Copies a back-reference by words. `from` must be at least a word before `at`. */
 function copyBack(memory: DataView, from: number, at: number, end: number): void {
   for (let i = from, j = at; j < end; i += WORD_BYTES, j += WORD_BYTES) {
     memory.setInt32(j, memory.getInt32(i, true), true);

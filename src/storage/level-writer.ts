@@ -1,12 +1,12 @@
 /**
- * Makes a database for LevelDB of rows that come in their order, without LevelDB. That would write
- * each row to a log, to a table, and again in merges; here each is written once.
+ * Writes a LevelDB database directly from sorted rows. LevelDB would write each row to a log, to a
+ * table, and again in compactions; here each is written once.
  *
- * What is made is what `level-tables.ts` reads: tables that follow each other, in one level, and a
- * manifest that names them (LevelDB's doc/table_format.md, doc/log_format.md, db/version_edit.cc).
+ * The output is non-overlapping tables in one level, as `level-tables.ts` reads them, and a
+ * MANIFEST (LevelDB's doc/table_format.md, doc/log_format.md, db/version_edit.cc).
  *
- * Invariant: the file that makes a database of the folder comes last, once all others are durable.
- * It knows nothing of what rows mean.
+ * Invariant: CURRENT, which makes the directory a database, is written after all other files have
+ * been synced.
  */
 
 import { join } from 'node:path';
@@ -18,22 +18,22 @@ import { Tag } from './level-files.ts';
 import { LOG_BLOCK_BYTES, LOG_HEADER_BYTES } from './level-log.ts';
 import { FOOTER_BYTES, MAGIC, maskedSum, TRAILER_BYTES } from './level-tables.ts';
 
-/** Bytes after which a table takes no more blocks. LevelDB merges whole tables. */
+/** Target size of a table. LevelDB compacts whole tables. */
 const TABLE_BYTES = 8 * 1024 * 1024;
-/** Bytes after which a block takes no more rows. Who reads one row reads and checks its block. */
+/** Target size of a block. Reading one row costs reading its whole block. */
 const BLOCK_BYTES = 8 * 1024;
-/** Tables on their way to the disk; the syncs of the log stand in line behind them. */
+/** Limit: table writes in flight, because WAL syncs queue behind them. */
 const TABLES_AT_ONCE = 2;
-/** Entries among which LevelDB looks one after the other. */
+/** Entries between two restart points, which LevelDB searches linearly. */
 const RESTART_ENTRIES = 16;
 
-/** The folder is there, and empty. `rows` have the keys that LevelDB is to have, ascending. */
+/** The directory must exist and hold no database. `rows` have LevelDB keys, ascending. */
 export async function makeDatabase(
-  folder: string,
+  directory: string,
   rows: AsyncIterable<PackedRows>,
   syncs: boolean,
 ): Promise<void> {
-  const tables = new Tables(folder, syncs);
+  const tables = new TableWriter(directory, syncs);
   try {
     for await (const some of rows) {
       for (let at = 0; at < some.length; ) {
@@ -46,26 +46,26 @@ export async function makeDatabase(
     await tables.settled();
   }
   const manifest = `MANIFEST-${fileNumber(MANIFEST_NUMBER)}`;
-  await createFile(join(folder, manifest), [manifestOf(tables.made)], syncs);
-  await createFile(join(folder, 'CURRENT'), [Buffer.from(`${manifest}\n`)], syncs);
+  await createFile(join(directory, manifest), [manifestOf(tables.made)], syncs);
+  await createFile(join(directory, 'CURRENT'), [Buffer.from(`${manifest}\n`)], syncs);
 }
 
-interface MadeTable {
+interface WrittenTable {
   readonly bytes: number;
-  /** As LevelDB has them, with their versions. */
+  /** The first and last internal key, including the 8-byte suffix. */
   readonly first: Buffer;
   readonly last: Buffer;
 }
 
-/** Behind each key: its kind, a value, and below that the number of its version, 1. */
+/** The suffix of every internal key: type 1 (a put) and sequence number 1. */
 const VERSION = Buffer.from([1, 1, 0, 0, 0, 0, 0, 0]);
-/** Of three numbers below 2^32. */
+/** Maximum size of an entry's header: three 32-bit varints. */
 const HEAD_BYTES_MAX = 15;
 
-class Tables {
-  readonly #folder: string;
+class TableWriter {
+  readonly #directory: string;
   readonly #syncs: boolean;
-  readonly made: MadeTable[] = [];
+  readonly made: WrittenTable[] = [];
   readonly #writing: Promise<Buffer>[] = [];
   #bytes: Buffer = Buffer.allocUnsafeSlow(4 * BLOCK_BYTES);
   #at = 0;
@@ -76,8 +76,8 @@ class Tables {
   #first: Buffer | null = null;
   #last: Buffer = Buffer.alloc(0);
 
-  constructor(folder: string, syncs: boolean) {
-    this.#folder = folder;
+  constructor(directory: string, syncs: boolean) {
+    this.#directory = directory;
     this.#syncs = syncs;
   }
 
@@ -89,12 +89,12 @@ class Tables {
     return this.#at >= TABLE_BYTES;
   }
 
-  /** Takes rows from this one on, up to the end of a block. Returns the first that it left. */
+  /** Adds rows from `from` on until the block is full. Returns the first row not added. */
   add(rows: PackedRows, from: number): number {
     const { prefix, bytes, bounds, length } = rows;
     const head = Buffer.from(prefix, 'latin1');
     const first = keyOf(rows, from);
-    // LevelDB would not find what lies elsewhere.
+    // LevelDB would not find a key that is out of order.
     assert(isBefore(this.#last, first), 'rows come in their order');
     this.#first ??= first;
     let at = from;
@@ -103,10 +103,10 @@ class Tables {
       const value = bounds[2 * at + 1] as number;
       const end = bounds[2 * at + 2] as number;
       const keyBytes = head.length + value - key + VERSION.length;
-      this.#assureRoom(HEAD_BYTES_MAX + keyBytes + end - value);
+      this.#ensureCapacity(HEAD_BYTES_MAX + keyBytes + end - value);
       const target = this.#bytes;
       if (this.#entries++ % RESTART_ENTRIES === 0) this.#restarts.push(this.#at - this.#blockStart);
-      // Nothing is shared with the key before.
+      // The shared prefix length is always 0: keys are not prefix-compressed.
       target[this.#at++] = 0;
       this.#at = putVarint(target, this.#at, keyBytes);
       this.#at = putVarint(target, this.#at, end - value);
@@ -126,7 +126,7 @@ class Tables {
     this.#at += to - from;
   }
 
-  #assureRoom(bytes: number): void {
+  #ensureCapacity(bytes: number): void {
     const needed = this.#at + bytes + BLOCK_BYTES;
     if (needed <= this.#bytes.length) return;
     const larger = Buffer.allocUnsafeSlow(needed + TABLE_BYTES);
@@ -144,7 +144,7 @@ class Tables {
     this.#restarts = [];
   }
 
-  /** Writes the table, while the next one is filled. */
+  /** Finishes the table, and writes it in the background while the next one is filled. */
   async end(): Promise<void> {
     this.#endBlock();
     assert(this.#first !== null, 'a table has rows');
@@ -152,10 +152,10 @@ class Tables {
     const tail = this.#index.end(this.#at);
     this.made.push({ bytes: data.length + tail.length, first: this.#first, last: this.#last });
     const number = MANIFEST_NUMBER + this.made.length;
-    const path = join(this.#folder, `${fileNumber(number)}.ldb`);
+    const path = join(this.#directory, `${fileNumber(number)}.ldb`);
     const room = this.#bytes;
     const written = createFile(path, [data, tail], this.#syncs).then(() => room);
-    // Whoever waits for it hears of a failure; it may come before somebody does.
+    // Avoids an unhandled rejection if the write fails before it is awaited.
     written.catch(() => {});
     this.#writing.push(written);
     const isBusy = this.#writing.length === TABLES_AT_ONCE;
@@ -166,7 +166,7 @@ class Tables {
     this.#first = null;
   }
 
-  /** Nothing is written any more, also when something has failed. */
+  /** Waits for all writes to finish, and only then rejects if one failed. */
   async settled(): Promise<void> {
     await Promise.allSettled(this.#writing);
     await Promise.all(this.#writing);
@@ -178,13 +178,13 @@ function keyOf({ prefix, bytes, bounds }: PackedRows, at: number): Buffer {
   return Buffer.concat([Buffer.from(prefix, 'latin1'), rest, VERSION]);
 }
 
-/** Without their versions: those would put "a" behind "a\0". */
+/** Compares internal keys without their suffixes, which would sort "a" after "a\0". */
 function isBefore(key: Buffer, next: Buffer): boolean {
   const plain = next.subarray(0, -VERSION.length);
   return key.length === 0 || key.subarray(0, -VERSION.length).compare(plain) < 0;
 }
 
-/** Where each block of a table lies, by its last key. */
+/** Builds a table's index, which maps each block's last key to its offset and size. */
 class IndexBlock {
   readonly #parts: Buffer[] = [];
   readonly #restarts: number[] = [];
@@ -200,7 +200,7 @@ class IndexBlock {
     this.#bytes += headEnd + last.length + placeEnd;
   }
 
-  /** All that comes behind the blocks: an empty one for filters, this one, and the footer. */
+  /** Returns the rest of the table: an empty metaindex block, this index, and the footer. */
   end(offset: number): Buffer {
     const empty = blockOf(Buffer.alloc(0), [0]);
     const index = blockOf(Buffer.concat(this.#parts), this.#restarts);
@@ -244,12 +244,12 @@ function putVarint(target: Uint8Array, from: number, value: number): number {
   return at;
 }
 
-// The manifest: a log of changes, of which this one is the first and says all.
+// The MANIFEST is a log of edits. We write a single edit that lists all tables.
 
 const MANIFEST_NUMBER = 1;
 const COMPARATOR = Buffer.from('leveldb.BytewiseComparator');
 
-function manifestOf(tables: readonly MadeTable[]): Buffer {
+function manifestOf(tables: readonly WrittenTable[]): Buffer {
   const parts: Buffer[] = [];
   const numbers = (...values: readonly number[]): void => {
     const bytes = Buffer.alloc(values.length * 8);
@@ -274,8 +274,8 @@ function manifestOf(tables: readonly MadeTable[]): Buffer {
   return logOf(Buffer.concat(parts));
 }
 
-/** The highest one that LevelDB does not find too full, with room for as much again. */
-function levelFor(tables: readonly MadeTable[]): number {
+/** The first level from 2 on whose size limit in LevelDB is twice the data or more. */
+function levelFor(tables: readonly WrittenTable[]): number {
   let bytes = 0;
   for (const table of tables) bytes += table.bytes;
   let level = 2;
@@ -283,21 +283,24 @@ function levelFor(tables: readonly MadeTable[]): number {
   return level;
 }
 
-/** One record, in as many pieces as there are blocks that it lies in. */
+/** Encodes one record in LevelDB's log format, with one fragment per block. */
 function logOf(record: Buffer): Buffer {
-  const pieces: Buffer[] = [];
+  const fragments: Buffer[] = [];
   const room = LOG_BLOCK_BYTES - LOG_HEADER_BYTES;
   for (let at = 0; at < record.length; at += room) {
     const isLast = at + room >= record.length;
-    // Whole, first, middle, last.
+    // The fragment types are 1 FULL, 2 FIRST, 3 MIDDLE and 4 LAST.
     const kind = at === 0 ? (isLast ? 1 : 2) : isLast ? 4 : 3;
-    const piece = Buffer.concat([Buffer.alloc(LOG_HEADER_BYTES), record.subarray(at, at + room)]);
-    piece[6] = kind;
-    piece.writeUInt16LE(piece.length - LOG_HEADER_BYTES, 4);
-    piece.writeUInt32LE(maskedSum(piece, 6, piece.length), 0);
-    pieces.push(piece);
+    const fragment = Buffer.concat([
+      Buffer.alloc(LOG_HEADER_BYTES),
+      record.subarray(at, at + room),
+    ]);
+    fragment[6] = kind;
+    fragment.writeUInt16LE(fragment.length - LOG_HEADER_BYTES, 4);
+    fragment.writeUInt32LE(maskedSum(fragment, 6, fragment.length), 0);
+    fragments.push(fragment);
   }
-  return Buffer.concat(pieces);
+  return Buffer.concat(fragments);
 }
 
 function fileNumber(number: number): string {

@@ -31,9 +31,9 @@ import { systemDisk } from '../platform/disk.ts';
 import {
   encodeBatchNumber,
   lastBatchInTables,
-  noteLastBatch,
   numberOfBatch,
   readNumberedLogs,
+  writeLastBatch,
 } from './batch-numbers.ts';
 import { corrupt, engineError, isMissing } from './errors.ts';
 import { hasSpace, syncDirectory } from './files.ts';
@@ -50,14 +50,14 @@ export const COMPACTION_BYTES_MAX: number = 64 * 1024 * 1024;
 /** The binding keeps a copy of the last entries until the closed iterator is garbage collected. */
 const ENTRIES_PER_READ = 128;
 const READ_BYTES_MAX = 1024 * 1024;
-/** Up to this size, reading the logs costs a view less than turning them into a table. */
+/** Up to this size, reading the logs for a view is cheaper than flushing the memtable. */
 const LOG_READ_BYTES_MAX = 128 * 1024;
 /** Above every key, and above `Keys.END`, which a defragmentation deletes. */
 const BEYOND = latin1(`${Keys.END}\0`);
 
 export interface LevelOptions {
   readonly writeBufferBytes?: number;
-  /** False for --unsafe-no-fsync: a batch then survives the process, but not the machine. */
+  /** False for --unsafe-no-fsync: a batch survives a process crash, but not a power loss. */
   readonly syncs: boolean;
 }
 
@@ -129,7 +129,7 @@ export class Level {
       this.#lastBatch++;
       // LevelDB may have begun a new log, and does not sync the directory when it does.
       await syncDirectory(this.path, this.#syncs);
-      noteLastBatch(this.path, this.#lastBatch);
+      writeLastBatch(this.path, this.#lastBatch);
     } finally {
       this.#isBusy = false;
     }
@@ -177,7 +177,7 @@ export class Level {
 
   /** The logs are short unless the disk was too full for another table. */
   async #pinWithLogs(): Promise<Pinned> {
-    // Logs come first: one that LevelDB removes meanwhile is in the tables by then.
+    // Read the logs first: if LevelDB removes one meanwhile, its batches are in the tables.
     const logged: Buffer[] = [];
     for (const path of await logPaths(this.path, 0)) {
       const file = (await sizeOf(path)) === 0 ? null : await readFile(path).catch(nullIfMissing);
@@ -240,13 +240,13 @@ async function validate(path: string): Promise<number> {
     const { damage, lastBatch } = await readNumberedLogs(path, manifest);
     if (damage !== null) throw damage;
     if (manifest.torn !== null) {
-      // Everything is there without the torn record, but LevelDB may refuse the file for it.
+      // No data depends on the torn record, but LevelDB may reject the MANIFEST because of it.
       await assertUnlocked(path);
       await truncate(manifest.torn.path, manifest.torn.bytes);
     }
     return lastBatch;
   } catch (error) {
-    // The files of a database in use change while they are read.
+    // Report a lock first: the files of a database in use change, and can look corrupt.
     await assertUnlocked(path);
     throw error;
   }
@@ -263,7 +263,7 @@ export async function assertUnlocked(path: string): Promise<void> {
 }
 
 async function bindingFor(path: string, options: object): Promise<Binding> {
-  // In-memory members do not need it, and loading it takes longer than their start.
+  // Loaded lazily: in-memory members do not need it, and it takes longer than their startup.
   const { ClassicLevel } =
     unsandboxed<typeof import('classic-level')>('classic-level') ?? (await import('classic-level'));
   const encodings = { keyEncoding: 'buffer', valueEncoding: 'buffer' };

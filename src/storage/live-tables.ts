@@ -1,6 +1,6 @@
 /**
- * The tables of an open database, from its MANIFEST. LevelDB starts a new one when it opens the
- * database and only appends to it (doc/impl.md), so each call reads just what was added.
+ * Lists the tables of an open database from its MANIFEST. LevelDB starts a new MANIFEST on open and
+ * only appends to it (doc/impl.md), so each call reads just the new records.
  */
 
 import { closeSync, fstatSync, openSync, readFileSync, readSync } from 'node:fs';
@@ -9,10 +9,10 @@ import { applyEdit, emptyLevels } from './level-files.ts';
 import { LOG_BLOCK_BYTES, parseLog } from './level-log.ts';
 import type { TableFile } from './level-tables.ts';
 
-/** Limit: per call. A larger record, which lists some 10 000 tables, is never read. */
+/** Limit: bytes read per call. A larger record, listing some 10 000 tables, is never read. */
 const READ_BYTES_MAX = 1024 * 1024;
 
-/** With its first and last key, in latin1. */
+/** A table with its first and last key, in latin1. */
 export interface BoundedTable extends TableFile {
   readonly first: string;
   readonly last: string;
@@ -55,7 +55,7 @@ export class LiveTables {
   }
 }
 
-/** Drops the eight bytes of version. */
+/** Strips the 8-byte suffix from an internal key. */
 function keyOf(bound: Buffer): string {
   return bound.toString('latin1', 0, bound.length - 8);
 }

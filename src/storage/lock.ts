@@ -1,10 +1,10 @@
 /**
- * An exclusive lock on a directory, which ends with its thread or process.
+ * An exclusive lock on a directory, released when its thread or process exits.
  *
- * Node has no file locks, so other processes are kept out by the lock of an empty LevelDB. On POSIX
- * that lock belongs to the whole process, and a second attempt from inside it would release it. So
- * a claim comes first: an open file whose name holds its own descriptor. All threads and module
- * copies share descriptors, so each of them can tell whether a claim is held in this process.
+ * Node has no file locks, so the lock of an empty LevelDB keeps other processes out. On POSIX that
+ * lock belongs to the whole process, and a second attempt from inside it would release it. So we
+ * first create a claim: an open file with its own descriptor in its name. All threads and module
+ * copies share descriptors, so each can check whether this process holds a claim.
  */
 
 import { randomUUID } from 'node:crypto';

@@ -1,9 +1,9 @@
 /**
- * An ordered engine in memory, for embedding and simulation. It keeps no promise of durability
- * beyond the life of the process; `restart` plays a crash of the member within it.
+ * An ordered in-memory engine, for embedding and simulation. Its data lasts only as long as the
+ * process; `restart` simulates a crash of the member.
  *
- * Rows live in sorted chunks that are never changed: a batch replaces the chunks it touches and
- * then the list of chunks, in one assignment. That makes a batch atomic and a snapshot free.
+ * Rows are stored in sorted, immutable chunks. A batch copies the chunks that it touches, then
+ * swaps the list of chunks in one assignment. That makes a batch atomic and a snapshot free.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -27,7 +27,7 @@ interface Chunk {
 /** Ascending and without empty chunks. */
 type Chunks = readonly Chunk[];
 
-/** What outlives a crash of the member. */
+/** The state that survives a simulated crash. */
 interface Storage {
   chunks: Chunks;
   bytes: number;
@@ -45,7 +45,7 @@ type Commit = (land: () => void) => Promise<void>;
 
 const CHUNK_ROWS_MAX = 512;
 
-/** Rows of one step of a walk. */
+/** Rows yielded per step of a walk. */
 const WALK_ROWS = 100;
 
 export class MemoryEngine implements Engine {
@@ -65,19 +65,19 @@ export class MemoryEngine implements Engine {
     this.#rows = new MemoryRows(storage, this.#commit, () => this.#closed);
   }
 
-  /** A new handle on what is durable. This one is closed; a batch still on its way is lost. */
+  /** Closes this engine and reopens its durable rows. A batch in flight is lost. */
   restart(options: MemoryEngineOptions = {}): MemoryEngine {
     this.#closed = true;
     return new MemoryEngine(options, this.#storage);
   }
 
-  /** Of the durable rows in a range, also after the engine was closed. */
+  /** Returns the keys of the durable rows in a range, even after the engine is closed. */
   keysIn(range: Pick<RowRange, 'from' | 'to'>): readonly RowKey[] {
     const limit = Number.POSITIVE_INFINITY;
     return scanChunks(this.#storage.chunks, { ...range, limit }).map(({ key }) => key);
   }
 
-  /** Another engine with the rows that are durable now. */
+  /** Returns an independent engine with the rows that are durable now. */
   copy(): MemoryEngine {
     return new MemoryEngine({}, { ...this.#storage });
   }
@@ -157,7 +157,7 @@ export class MemoryEngine implements Engine {
 }
 
 class MemoryRows implements DurableRows {
-  /** That of the engine, from when these rows are its own. */
+  /** Switched to the engine's own storage when a replacement commits. */
   storage: Storage;
   readonly #commit: Commit;
   readonly #isClosed: () => boolean;
@@ -282,10 +282,10 @@ function replaceChunk(chunk: Chunk, writes: readonly Write[], target: Chunk[]): 
     push(key, value);
   }
   keep(null);
-  // Even pieces: cutting off full chunks would leave ever more chunks of one row behind.
-  const pieces = Math.ceil(keys.length / CHUNK_ROWS_MAX);
-  const size = Math.ceil(keys.length / pieces);
-  for (let i = 0; i < pieces; i++) {
+  // Split evenly: cutting off full chunks would accumulate chunks of a single row.
+  const chunkCount = Math.ceil(keys.length / CHUNK_ROWS_MAX);
+  const size = Math.ceil(keys.length / chunkCount);
+  for (let i = 0; i < chunkCount; i++) {
     const from = i * size;
     target.push({ keys: keys.slice(from, from + size), values: values.slice(from, from + size) });
   }

@@ -37,7 +37,7 @@ export async function readMetadata(level: Level, syncs: boolean): Promise<Metada
   return { digests: parsed.digests, values: new ValueFiles(level.path, syncs, parsed.head) };
 }
 
-/** Of intact records in key order. `null` if a digest is missing or outdated. */
+/** Parses intact records in key order. Returns `null` if a digest is missing or outdated. */
 export function parseMetadata(
   records: readonly StoredRecord[],
 ): { readonly digests: Digests; readonly head: Head } | null {
@@ -56,7 +56,7 @@ export function parseMetadata(
   return head?.total === digests.total ? { digests, head } : null;
 }
 
-/** LevelDB keys and their records; `null` deletes one. */
+/** Yields the metadata writes for the next batch. A `null` record deletes its key. */
 export function* metadataChanges({
   digests,
   values,

@@ -26,7 +26,7 @@ export interface CopyOptions extends Pick<LevelEngineOptions, 'onNotice'> {
   readonly scratch?: string;
 }
 
-/** Closes the copy after `use`. Errors name the files of the original. */
+/** Opens a temporary copy for `use`. Corruption errors name the files of the original. */
 export async function withCopy<T>(
   path: string,
   options: CopyOptions,
@@ -40,7 +40,7 @@ export async function withCopy<T>(
     return await use(engine).finally(() => engine.close());
   } catch (error) {
     await onClosed();
-    // Only what was read from the files says something about the original.
+    // Only errors about the files' content also apply to the original.
     const isRead = error instanceof EngineError && ['corrupt', 'format'].includes(error.kind);
     if (!isRead || !error.path.startsWith(copy)) throw error;
     throw new EngineError(error.kind, join(path, relative(copy, error.path)), error.cause);
@@ -87,7 +87,7 @@ async function copyTree(from: string, to: string): Promise<void> {
 
 async function copyWritable(source: string, target: string): Promise<void> {
   await copyFile(source, target).catch(async (error: unknown) => {
-    // The error does not say which of the two files is at fault.
+    // The error does not say which file is at fault, so check whether the source is readable.
     await readRequired(source);
     throw error;
   });

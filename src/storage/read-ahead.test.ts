@@ -5,6 +5,7 @@ import { noise, scratch } from '../../test/storage/rows.ts';
 import { recordRowKey } from '../mvcc/record.ts';
 import { seededRandom } from '../platform/random.ts';
 import { LevelEngine } from './level-engine.ts';
+import { ReadAhead } from './read-ahead.ts';
 import { RowTable } from './rows.ts';
 
 function revisions(from: number, count: number, bytesOf: (i: number) => number = () => 60) {
@@ -78,7 +79,7 @@ it('serves nothing from a damaged block', async () => {
   expect(() => table.getListed(victim.key, false)).toThrow('checksum');
 });
 
-it('takes a removed table for a miss, but reports a table that cannot be read', async () => {
+it('treats a removed table as a miss, but reports an unreadable one', async () => {
   const rows = revisions(1, 3000);
   const { engine, path } = await engineWith(rows);
   const names = await readdir(path, { recursive: true });
@@ -87,6 +88,20 @@ it('takes a removed table for a miss, but reports a table that cannot be read', 
   expect(hits(engine, rows)).toBe(0);
   for (const table of tables) await mkdir(table);
   expect(() => hits(engine, rows)).toThrow('EISDIR');
+});
+
+it('drops the block index of a table that LevelDB has deleted', async () => {
+  const rows = revisions(1, 1000);
+  const { engine, path } = await engineWith();
+  const names = await readdir(path, { recursive: true });
+  const manifest = String(names.find((name) => name.includes('MANIFEST')));
+  const readAhead = new ReadAhead(join(path, manifest, '..'));
+  for (let round = 0; round < 3; round++) {
+    await engine.write(rows);
+    await engine.compact();
+    expect(rows.filter(({ key }) => readAhead.get(key) !== null).length).toBeGreaterThan(400);
+    expect(readAhead.cachedIndexes).toBe(1);
+  }
 });
 
 it('agrees with a model while tables are written and compacted away', async () => {

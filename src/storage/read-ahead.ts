@@ -1,12 +1,12 @@
 /**
- * Reads neighbouring rows of bucket `key` a table block at a time, which costs a fraction of one
- * LevelDB lookup per row. Keys that were written in order, as by an import, are listed that way.
+ * Reads adjacent rows of bucket `key` a table block at a time, which costs a fraction of one
+ * LevelDB lookup per row. It speeds up ranges over keys written in order, as by an import.
  *
  * Gain: listing 300 000 such keys of 200 bytes after a start takes 30 to 40 % less CPU time.
  *
- * Safety: these rows never change, so any table that has one has it right, and nothing is pinned.
- * But a newer table may have deleted it, so the caller must know that the row exists. After a miss
- * the caller asks LevelDB, which finds the row or the damage.
+ * Safety: these rows never change, so a copy in any table is correct, and no table is pinned. A
+ * newer table may have deleted the row, so the caller must know that it exists. After a miss the
+ * caller falls back to LevelDB, which finds the row or reports the damage.
  */
 
 import { closeSync, openSync, readSync } from 'node:fs';
@@ -26,11 +26,11 @@ import {
 import { type BoundedTable, LiveTables } from './live-tables.ts';
 import { INLINE, Keys, storedKey, TRAILER_BYTES, verifyRecord } from './record.ts';
 
-/** Ascending reads of nearby rows after which a block is read. */
+/** Read-ahead starts after this many ascending reads of nearby rows. */
 const STREAK_MIN = 4;
-/** Further reads to wait after an attempt failed, as it does for rows in LevelDB's memtable. */
+/** Reads to skip after a failed attempt, such as for rows still in LevelDB's memtable. */
 const BACKOFF_READS = 500;
-/** The bucket's letter and all but the last byte of the revision. */
+/** Rows are nearby if they share the bucket letter and 7 of the main revision's 8 bytes. */
 const NEARBY_PREFIX = 8;
 /** Roughly what the block index of one table takes in memory. */
 const INDEX_BYTES = 256 * 1024;
@@ -52,6 +52,10 @@ export class ReadAhead {
   constructor(path: string) {
     this.#path = path;
     this.#live = new LiveTables(path);
+  }
+
+  get cachedIndexes(): number {
+    return this.#indexes.size;
   }
 
   /** The verified value, or `null` if the caller has to look it up. */
@@ -85,6 +89,10 @@ export class ReadAhead {
     let value = this.#search(key);
     if (value === null) {
       this.#tables = this.#live.list();
+      const live = new Set(this.#tables.map(({ number }) => number));
+      for (const number of this.#indexes.keys()) {
+        if (!live.has(number)) this.#indexes.delete(number);
+      }
       value = this.#search(key);
     }
     this.#streak = value === null ? -BACKOFF_READS : 0;
@@ -136,13 +144,13 @@ export class ReadAhead {
     if (this.#decoder === null) return null;
     const { entries } = this.#decoder;
     const { bytes } = entries.memory;
-    // The position stays on a miss: an overwritten key has its row far from its neighbours'.
+    // Keep the position on a miss: an overwritten key's row is far from those of its neighbours.
     const at = findRow(entries, this.#next, key);
     if (at < 0 || entries.isDeletedAt(at)) return null;
     const keyStart = entries.bounds[2 * at] as number;
     const start = entries.bounds[2 * at + 1] as number;
     const end = entries.bounds[2 * at + 2] as number;
-    // A pointer does change, when the garbage collector moves its value.
+    // A pointer may be stale, because garbage collection moves large values.
     if (bytes[end - TRAILER_BYTES] !== INLINE) return null;
     verifyRecord(this.#path, crc32c(bytes, 0, keyStart, start), bytes, start, end);
     const value = Buffer.allocUnsafe(end - TRAILER_BYTES - start);
@@ -173,8 +181,8 @@ function compareRowKey(bytes: Buffer, start: number, end: number, key: string): 
 }
 
 /**
- * Whether LevelDB may still find the row: it has removed the table, the damage may be elsewhere in
- * the block, or there is no descriptor for a file that it has open already.
+ * Whether to fall back to LevelDB, which may still find the row: the table was compacted away, the
+ * damage may be elsewhere in the block, or we ran out of file descriptors.
  */
 function isMiss(path: string, error: unknown): boolean {
   const { code } = error as NodeJS.ErrnoException;

@@ -19,7 +19,7 @@ export const Keys = {
   DIGEST: '\x02',
   HEAD: '\x03',
   BATCH: '\x04',
-  /** Releases up to 0.4.0 do not read these. */
+  /** Prefix of the content sums, which releases up to 0.4.0 do not read. */
   CONTENT: '\x04c',
   END: '\x05',
 } as const;
@@ -60,7 +60,7 @@ export function encodeRecord(keySum: number, payload: Uint8Array, kind: number =
   return record;
 }
 
-/** Writes the trailer behind a payload, and returns the end of the record. */
+/** Writes the trailer after a payload, and returns the end of the record. */
 export function sealRecord(
   keySum: number,
   bytes: Buffer,
@@ -118,9 +118,9 @@ export function encodePointer({ file, offset, length, checksum }: Pointer): Buff
 }
 
 /**
- * A large pair of bucket `key` without its value. With it, the index can be built and the history
- * compacted without the value files, so a damaged value concerns only those who read it. Empty for
- * other rows and for long keys.
+ * Returns the outline of a large row in bucket `key`: its pair without the value. Outlines let
+ * index builds and compactions skip the value files, so a damaged value fails only reads of that
+ * value. Empty for other buckets and for long keys.
  */
 export function outlineOf(rowKey: string, value: Uint8Array): Uint8Array {
   if (rowKey[0] !== buckets.key.letter) return EMPTY_BYTES;
@@ -134,7 +134,7 @@ export function outlineOf(rowKey: string, value: Uint8Array): Uint8Array {
   }
 }
 
-/** `null` if the record holds its value itself. */
+/** Decodes a record's value pointer. Returns `null` if the value is inline. */
 export function pointerOf(bytes: Buffer, end: number = bytes.length): Pointer | null {
   if (bytes[end - TRAILER_BYTES] !== POINTER) return null;
   const at = end - TRAILER_BYTES - POINTER_BYTES;

@@ -1,4 +1,4 @@
-/** An engine that can be damaged in places: what the scrub and a repair need of it. */
+/** The engine operations that the scrub and a repair need to find and fix damage. */
 
 import type { Engine, Row } from '../base/ports.ts';
 import type { DamagedBackend } from './damaged-backend.ts';
@@ -6,7 +6,7 @@ import type { EngineError } from './errors.ts';
 import type { LostValue, OnLost, Pace } from './view.ts';
 
 export interface RepairableEngine extends Engine {
-  /** The different kinds of damage that reads have met since `forgetDamage`. */
+  /** The distinct corruption errors found since the last `forgetDamage`. */
   readonly findings: readonly EngineError[];
   forgetDamage(): void;
   /**
@@ -16,10 +16,10 @@ export interface RepairableEngine extends Engine {
   scrub(pace: Pace, onLost?: OnLost): Promise<void>;
   /** Adds the content sums that an earlier release did not write. */
   completeDigests?(pace: Pace): Promise<void>;
-  /** Those that have not been deleted or rewritten since. */
+  /** Filters `lost` to the values that have not been deleted or rewritten since. */
   stillLost(lost: readonly LostValue[]): Promise<readonly LostValue[]>;
   replaceValues(rows: readonly Row[]): Promise<void>;
-  /** What can still be read, past the damage. */
+  /** Opens a reader for the rows that are still intact; `null` if that is impossible. */
   remains(): Promise<DamagedBackend | null>;
 }
 

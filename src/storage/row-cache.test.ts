@@ -14,7 +14,7 @@ describe('RowCache', () => {
     ['less than a chunk', 40],
     ['a few chunks', 400],
     ['more than all rows', 32 * KIB],
-  ])('with room for %s: the newest value or none, against a map', (_, kib) => {
+  ])('sized for %s: returns the newest value or misses', (_, kib) => {
     const random = seededRandom(kib);
     const cache = new RowCache(kib * KIB);
     const model = new Map<RowKey, string>();
@@ -55,11 +55,11 @@ describe('RowCache', () => {
     }
     if (kib === 32 * KIB) expect(misses).toBe(0);
     if (kib > 1) expect(hits).toBeGreaterThan(misses / 20);
-    // Whoever was given one may keep it, whatever has become of the row.
+    // A returned value stays valid after its row changes or is evicted.
     for (const { value, was } of kept) expect(text(value)).toBe(was);
   });
 
-  it('keeps what came within half its budget, and never takes much more than all of it', () => {
+  it('retains the newest half budget of rows and stays near its budget', () => {
     const budget = 4 * KIB * KIB;
     const cache = new RowCache(budget);
     const value = Buffer.alloc(80);
@@ -76,7 +76,7 @@ describe('RowCache', () => {
     expect(cache.get(row('k0'))).toBeUndefined();
   });
 
-  it('does not give all its room to one row', () => {
+  it('does not cache an oversized row', () => {
     const cache = new RowCache(1024 * KIB);
     cache.set(row('a'), Buffer.from('short'));
     cache.set(row('b'), Buffer.from('former'));
@@ -85,7 +85,7 @@ describe('RowCache', () => {
     expect(text(cache.get(row('a')))).toBe('short');
   });
 
-  it('takes nothing before there is a row, and little for a few', () => {
+  it('uses no memory when empty, and little for a few rows', () => {
     const cache = new RowCache(1024 * KIB * KIB);
     expect(cache.get(row('a'))).toBeUndefined();
     cache.delete(row('a'));
@@ -94,14 +94,14 @@ describe('RowCache', () => {
     expect(cache.bytes).toBeLessThan(16 * KIB);
   });
 
-  it('does not fill up with former revisions of a few rows', () => {
+  it('reclaims the memory of deleted revisions', () => {
     const cache = new RowCache(1024 * KIB * KIB);
     const alive = 2000;
     const value = Buffer.alloc(500);
     let mostBytes = 0;
     for (let i = 0; i < 400_000; i++) {
       cache.set(row(`revision ${i}`), value);
-      // One in a hundred stays, and no chunk may be kept for its sake alone.
+      // One row in a hundred stays, and must not keep its whole chunk alive.
       if (i >= alive && i % 100 !== 0) cache.delete(row(`revision ${i - alive}`));
       mostBytes = Math.max(mostBytes, cache.bytes);
     }
@@ -112,7 +112,7 @@ describe('RowCache', () => {
     expect(mostBytes).toBeLessThan(5 * liveBytes);
   });
 
-  it('holds very many rows at a few bytes beside their own', () => {
+  it('has little overhead per row', () => {
     const cache = new RowCache(1024 * KIB * KIB);
     const count = 600_000;
     const value = Buffer.alloc(40);

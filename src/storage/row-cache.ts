@@ -1,17 +1,17 @@
 /**
- * A bounded cache of clean rows: those that the engine holds with the same value.
+ * A bounded cache of clean rows, which the engine holds with the same value.
  *
- * Two generations, and no bookkeeping per row: rows enter the young one. When that has half the
- * budget it becomes the old one, and the former old one goes as a whole. Who still reads a row of
- * that one gets it from the engine, once for half a budget of others, and it enters anew.
+ * It has two generations and no per-row LRU state. Rows enter the young generation. When that
+ * reaches half the budget it becomes the old one, and the previous old one is dropped. A row that
+ * is still in use is then read from the engine and cached again.
  *
- * There may be many millions of rows. As objects, every garbage collection would visit them all; so
- * they lie packed in chunks outside V8's heap, found by hash tables of plain numbers. A few long
- * rows are kept as they are; the system keeps the others, which lie in files of their own.
+ * There may be millions of rows, and as objects they would slow down every garbage collection. So
+ * they are packed into chunks outside V8's heap, indexed by hash tables of integers. A few long
+ * rows are kept as buffers; the rest are left to the operating system's page cache.
  *
- * Most revisions are read once or never, so a row that was read enters only at its second read.
+ * Most revisions are read once or never, so a row is admitted only on its second read.
  *
- * Invariant: when both generations hold a key, the young one is right.
+ * Invariant: if both generations hold a key, the young one has the current value.
  */
 
 import { totalmem } from 'node:os';
@@ -23,17 +23,17 @@ const MIB = 1024 * 1024;
 
 const memoryBytes = Math.min(totalmem(), memoryLimitBytes);
 
-/** What the cache of a member may take: an eighth of what the process may have, within bounds. */
+/** A member's cache budget: an eighth of the available memory, from 32 MiB to 1 GiB. */
 export const rowCacheBytes = Math.min(1024 * MIB, Math.max(32 * MIB, memoryBytes / 8));
 
 export class RowCache {
   readonly #generationBytesMax: number;
   #young: Generation;
   #old: Generation;
-  readonly #offered: Offered;
+  readonly #offered: AdmissionFilter;
 
   constructor(bytesMax: number) {
-    this.#offered = new Offered(bytesMax);
+    this.#offered = new AdmissionFilter(bytesMax);
     this.#generationBytesMax = bytesMax / 2;
     this.#young = this.#newGeneration();
     this.#old = this.#newGeneration();
@@ -47,7 +47,7 @@ export class RowCache {
     return this.#young.bytes + this.#old.bytes;
   }
 
-  /** Whatever came is still there, and nothing goes for the next one. */
+  /** True while the old generation is empty, so a rotation would evict nothing. */
   get hasRoom(): boolean {
     return this.#old.bytes === 0;
   }
@@ -63,13 +63,13 @@ export class RowCache {
   }
 
   set(key: RowKey, value: Uint8Array): void {
-    // One row may not push out everything else.
+    // A single row must not evict everything else.
     if (key.length + value.length > this.#generationBytesMax / 4) {
       this.delete(key);
       return;
     }
     const hash = hashOf(key);
-    // Long ones may leave the young one before its end, and must not bring an older value back.
+    // A long row can be evicted from the young generation early, which would expose an old value.
     if (isLong(key, value)) this.#old.delete(key, hash);
     this.#young.set(key, hash, value);
     if (this.#young.bytes < this.#generationBytesMax) return;
@@ -88,7 +88,7 @@ export class RowCache {
 const OFFERED_BITS_MAX = 2 ** 23;
 
 /** One bit for the hash of each row that was offered recently. A collision caches a row early. */
-class Offered {
+class AdmissionFilter {
   readonly #length: number;
   #bits: Uint8Array | null = null;
   #count = 0;
@@ -114,35 +114,35 @@ class Offered {
   }
 }
 
-/** Key and value of a packed row. To copy a longer one would cost more than an object. */
+/** Maximum size of a packed row's key and value. Copying more costs more than an object. */
 const PACKED_BYTES_MAX = 4096;
-/** Of all longer ones in a generation, at most. */
+/** Limit: total bytes of the long (unpacked) rows in a generation. */
 const LONG_BYTES_MAX = 16 * MIB;
 
 function isLong(key: RowKey, value: Uint8Array): boolean {
   return key.length + value.length > PACKED_BYTES_MAX;
 }
 
-/** The position of a row is the number of its chunk and, in these lower bits, its place there. */
-const PLACE_BITS = 20;
-const CHUNK_BYTES_MAX = 2 ** PLACE_BITS;
-/** The first chunks are small, as most stores are. */
+/** A row's position is its chunk number, with its offset in the chunk in this many low bits. */
+const OFFSET_BITS = 20;
+const CHUNK_BYTES_MAX = 2 ** OFFSET_BITS;
+/** The first chunks are small, because most stores are small. */
 const CHUNK_BYTES_MIN = 2 * PACKED_BYTES_MAX;
-/** Before the place, where the key begins: the lengths of key and value, two bytes each. */
+/** The header before a packed row's key: the lengths of key and value, two bytes each. */
 const HEAD_BYTES = 4;
-/** Beside the value's length, of a row that was replaced or deleted. */
+/** Flag in the value length of a row that was replaced or deleted. */
 const DEAD = 0x8000;
-/** A chunk of which less than this part is in use gives its other rows away, and goes. */
-const USE_MIN = 1 / 4;
+/** A chunk is freed, and its rows are repacked, once less than this fraction is live. */
+const LIVE_FRACTION_MIN = 1 / 4;
 const NO_ROWS = new Uint8Array();
 
-/** So many that nobody feels a single one grow. */
+/** The hash table is split into 256 shards, so that growing one causes no noticeable pause. */
 const TABLE_BITS = 8;
 const SLOTS_MIN = 8;
 
 /**
- * With open addressing. A slot is two numbers: the hash of a key and the position of its row, or 0
- * where there is none, which no position is, as there is a head before it.
+ * An open-addressing hash table. A slot is two numbers: the key's hash and its row's position.
+ * Position 0 marks a free slot; no row has it, because a header precedes every key.
  */
 interface Table {
   slots: Int32Array;
@@ -150,20 +150,20 @@ interface Table {
 }
 
 /**
- * What is replaced or deleted in one keeps its bytes until most of its chunk is of that kind. So a
- * few rows that change all the time, whose former revisions are compacted, do not fill the cache.
+ * One generation of the cache. The bytes of replaced and deleted rows are reclaimed once they make
+ * up most of their chunk, so a few frequently changing keys do not fill the cache.
  */
 class Generation {
-  /** Of rows and tables. */
+  /** Bytes used by packed rows and hash tables. */
   bytes = 0;
   readonly #tables: (Table | undefined)[] = [];
   readonly #chunks: Uint8Array[] = [];
   /** Bytes of each chunk that are in use. */
   readonly #used: number[] = [];
   #newest = -1;
-  /** Of the rows in the newest chunk. */
+  /** Offset of the next row in the newest chunk. */
   #end = 0;
-  /** Invariant: a key in here is not packed. */
+  /** Rows too long to pack. Invariant: no key is both here and in a chunk. */
   readonly #long = new Map<RowKey, Uint8Array>();
   readonly #longBytesMax: number;
   #longBytes = 0;
@@ -176,11 +176,11 @@ class Generation {
     const position = this.#find(key, hash);
     if (position === 0) return this.#long.size === 0 ? undefined : this.#long.get(key);
     const chunk = this.#chunkOf(position);
-    const place = placeOf(position);
-    const length = readU16(chunk, place - 2);
-    // A view would keep the whole chunk.
+    const offset = offsetOf(position);
+    const length = readU16(chunk, offset - 2);
+    // Copy, because a view would keep the whole chunk alive.
     const value = Buffer.allocUnsafe(length);
-    const start = place + key.length;
+    const start = offset + key.length;
     value.set(chunk.subarray(start, start + length));
     return value;
   }
@@ -196,7 +196,7 @@ class Generation {
       this.#long.set(key, value);
       return;
     }
-    // A lookup would hash the key once more.
+    // Skip an empty map, which would hash the key again.
     if (this.#long.size > 0) this.#long.delete(key);
     const table = this.#tableOf(hash);
     const { slots } = table;
@@ -220,12 +220,12 @@ class Generation {
     if (position === 0) return;
     free(table, slot);
     const chunk = this.#chunkOf(position);
-    const place = placeOf(position);
-    const length = readU16(chunk, place - 2);
-    writeU16(chunk, place - 2, length | DEAD);
-    const number = position >>> PLACE_BITS;
+    const offset = offsetOf(position);
+    const length = readU16(chunk, offset - 2);
+    writeU16(chunk, offset - 2, length | DEAD);
+    const number = position >>> OFFSET_BITS;
     this.#used[number] = (this.#used[number] as number) - HEAD_BYTES - key.length - length;
-    this.#maybeEmpty(number);
+    this.#repackIfSparse(number);
   }
 
   /** The position of a packed row, or 0. */
@@ -234,7 +234,7 @@ class Generation {
     return slots === undefined ? 0 : (slots[this.#slotOf(slots, key, hash) + 1] as number);
   }
 
-  /** Where a key is, or the free slot that it would take. */
+  /** Returns the slot that holds `key`, or the free slot that it would take. */
   #slotOf(slots: Int32Array, key: RowKey, hash: number): number {
     const last = slots.length - 2;
     for (let slot = (hash << 1) & last; ; slot = (slot + 2) & last) {
@@ -245,10 +245,10 @@ class Generation {
 
   #isAt(position: number, key: RowKey): boolean {
     const chunk = this.#chunkOf(position);
-    const place = placeOf(position);
-    if (readU16(chunk, place - HEAD_BYTES) !== key.length) return false;
+    const offset = offsetOf(position);
+    if (readU16(chunk, offset - HEAD_BYTES) !== key.length) return false;
     for (let i = 0; i < key.length; i++) {
-      if (chunk[place + i] !== key.charCodeAt(i)) return false;
+      if (chunk[offset + i] !== key.charCodeAt(i)) return false;
     }
     return true;
   }
@@ -280,44 +280,44 @@ class Generation {
     this.bytes += slots.byteLength;
   }
 
-  /** Returns the position. */
+  /** Appends a row to the newest chunk and returns its position. */
   #pack(key: RowKey, value: Uint8Array): number {
     const size = HEAD_BYTES + key.length + value.length;
     while (this.#end + size > (this.#chunks[this.#newest] ?? NO_ROWS).length) this.#addChunk();
     const chunk = this.#chunks[this.#newest] as Uint8Array;
-    const place = this.#end + HEAD_BYTES;
-    writeU16(chunk, place - HEAD_BYTES, key.length);
-    writeU16(chunk, place - 2, value.length);
-    for (let i = 0; i < key.length; i++) chunk[place + i] = key.charCodeAt(i);
-    chunk.set(value, place + key.length);
+    const offset = this.#end + HEAD_BYTES;
+    writeU16(chunk, offset - HEAD_BYTES, key.length);
+    writeU16(chunk, offset - 2, value.length);
+    for (let i = 0; i < key.length; i++) chunk[offset + i] = key.charCodeAt(i);
+    chunk.set(value, offset + key.length);
     this.#end += size;
     this.bytes += size;
     this.#used[this.#newest] = (this.#used[this.#newest] as number) + size;
-    return this.#newest * CHUNK_BYTES_MAX + place;
+    return this.#newest * CHUNK_BYTES_MAX + offset;
   }
 
   #addChunk(): void {
     const former = this.#newest;
     const free = this.#chunks.indexOf(NO_ROWS);
     this.#newest = free === -1 ? this.#chunks.length : free;
-    // Parts of a plain array are made faster than those of a `Buffer`.
+    // `subarray` is faster on a plain `Uint8Array` than on a `Buffer`.
     const length = Math.min(CHUNK_BYTES_MAX, Math.max(CHUNK_BYTES_MIN, this.bytes));
     this.#chunks[this.#newest] = new Uint8Array(length);
     this.#used[this.#newest] = 0;
     this.#end = 0;
-    if (former !== -1) this.#maybeEmpty(former);
+    if (former !== -1) this.#repackIfSparse(former);
   }
 
-  /** Packs the rows of a chunk once more when they are few. */
-  #maybeEmpty(number: number): void {
+  /** Frees a sparse chunk, after moving its live rows to the newest one. */
+  #repackIfSparse(number: number): void {
     const chunk = this.#chunks[number] as Uint8Array;
     const used = this.#used[number] as number;
-    if (number === this.#newest || used >= chunk.length * USE_MIN) return;
+    if (number === this.#newest || used >= chunk.length * LIVE_FRACTION_MIN) return;
     const text = Buffer.from(chunk.buffer);
     let at = 0;
     while (at + HEAD_BYTES < chunk.length) {
       const keyLength = readU16(chunk, at);
-      // No key is empty: here the rows end.
+      // Keys are never empty, so this is the end of the chunk's rows.
       if (keyLength === 0) break;
       const length = readU16(chunk, at + 2);
       const valueAt = at + HEAD_BYTES + keyLength;
@@ -333,11 +333,11 @@ class Generation {
   }
 
   #chunkOf(position: number): Uint8Array {
-    return this.#chunks[position >>> PLACE_BITS] as Uint8Array;
+    return this.#chunks[position >>> OFFSET_BITS] as Uint8Array;
   }
 }
 
-/** Whoever looks for a key stops at the first free slot, so those behind it move up. */
+/** Frees a slot and shifts later entries back, since a lookup stops at the first free slot. */
 function free(table: Table, slot: number): void {
   const { slots } = table;
   const last = slots.length - 2;
@@ -353,17 +353,17 @@ function free(table: Table, slot: number): void {
   table.used--;
 }
 
-function placeOf(position: number): number {
+function offsetOf(position: number): number {
   return position & (CHUNK_BYTES_MAX - 1);
 }
 
-/** Odd. Clients choose the ids of leases, and must not know which of them would share a slot. */
+/** A random odd multiplier. Clients choose lease IDs, and must not predict hash collisions. */
 const FACTOR = 2 * systemRandom.below(2 ** 30) + 1;
 
 function hashOf(key: RowKey): number {
   let hash = key.length;
   for (let i = 0; i < key.length; i++) hash = Math.imul(hash ^ key.charCodeAt(i), FACTOR);
-  // Lower bits know nothing of the upper ones yet.
+  // Mix the high bits into the low ones, which select the slot.
   hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
   hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);
   return hash ^ (hash >>> 16);

@@ -15,7 +15,7 @@ async function dump(table: RowTable, limit = 1000): Promise<readonly string[]> {
   return rows.map((r) => `${r.key}=${text(r.value)}`);
 }
 
-/** An engine whose batches land when the test says so. */
+/** An engine whose batches the test commits or fails explicitly. */
 function heldEngine(): { engine: MemoryEngine; landed: () => void; failed: (e: Error) => void } {
   const held: { land: () => void; resolve: () => void; reject: (e: Error) => void }[] = [];
   const engine = new MemoryEngine({
@@ -36,7 +36,7 @@ function heldEngine(): { engine: MemoryEngine; landed: () => void; failed: (e: E
 }
 
 describe('RowTable', () => {
-  it('answers from what is staged before anything is flushed', async () => {
+  it('reads staged rows before they are flushed', async () => {
     const engine = new MemoryEngine();
     const table = await RowTable.open(engine);
     table.put(row('a1'), bytes('x'));
@@ -52,7 +52,7 @@ describe('RowTable', () => {
     expect(table.stagedBytes).toBe(2 + 1 + 2 + 2);
   });
 
-  it('remembers how many bytes there were at most, after a restart too', async () => {
+  it('persists the peak size across restarts', async () => {
     const engine = new MemoryEngine();
     const table = await RowTable.open(engine);
     table.put(row('a1'), bytes('12345678'));
@@ -115,7 +115,7 @@ describe('RowTable', () => {
     expect(table.get(row('a2'))).toBeNull();
   });
 
-  it('finds its way among very many rows, in flight, staged and deleted', async () => {
+  it('reads and scans very many in-flight, staged and deleted rows', async () => {
     const { engine, landed } = heldEngine();
     const table = await RowTable.open(engine);
     const name = (i: number): RowKey =>
@@ -208,7 +208,7 @@ describe('RowTable', () => {
     for (let i = 0; i < 1000; i++) expect(text(table.get(row(`a${i}`)))).toBe(String(i));
   });
 
-  it('lets the rows of a long read into the cache as long as no others go for them', async () => {
+  it('caches the rows of a large range only if that evicts nothing', async () => {
     const engine = new MemoryEngine();
     const value = Buffer.alloc(100);
     await engine.write(Array.from({ length: 2000 }, (_, i) => ({ key: row(`b${i}`), value })));
@@ -291,7 +291,7 @@ describe('RowTable.liveBytes', () => {
     expect((await RowTable.open(engine.restart())).liveBytes).toBe(8);
   });
 
-  it('is that of the flushed rows after a crash', async () => {
+  it('counts only the flushed rows after a crash', async () => {
     const { engine, landed } = heldEngine();
     const table = await RowTable.open(engine);
     table.put(row('a1'), bytes('x'));
@@ -303,7 +303,7 @@ describe('RowTable.liveBytes', () => {
     expect((await RowTable.open(engine.restart())).liveBytes).toBe(3);
   });
 
-  it('is counted when something else filled the engine', async () => {
+  it('is recomputed if the engine has no stored totals', async () => {
     const engine = new MemoryEngine();
     const batch: RowWrite[] = [];
     for (let i = 0; i < 2500; i++) batch.push({ key: row(`k${i + 1000}`), value: bytes('v') });

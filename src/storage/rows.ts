@@ -1,17 +1,16 @@
 /**
- * The write-behind table: rows are staged in memory while entries are applied and reach the engine
+ * The write-behind table: rows are staged in memory while entries are applied, and reach the engine
  * in one synced batch per flush, off the acknowledgement path.
  *
- * A row is looked for in the staged rows, then in the batch that is on its way to the engine, then
- * in the cache of clean rows, then in the engine; the first one that knows it is right.
+ * A lookup tries the staged rows, the batch in flight, the cache and the engine, in that order.
  *
- * Invariant: `liveBytes` is the sum of key and value bytes of all rows as a reader sees them, and
- * `peakBytes` the most there were since `forgetPeak`. They are stored in a row of the table's own,
- * with their number, in the same batch as the rows they count.
- * Invariant: one flush at a time. After a failed one the table only answers reads: what reached the
- * disk is unknown, so the owner ends the member.
+ * Invariant: `liveBytes` is the total size of all keys and values visible to readers, and
+ * `peakBytes` its highest observed value since `forgetPeak`. Both are stored in `TOTALS_ROW` with
+ * the row count, in the same batch as the rows that they count.
+ * Invariant: only one flush runs at a time. After a failed flush the table only serves reads: the
+ * state on disk is unknown, so the owner stops the member.
  *
- * It knows nothing of what rows mean, except that rows of the append-only bucket are written once.
+ * Rows are opaque here, except that those of the append-only bucket are written only once.
  */
 
 import { assert } from '../base/assert.ts';
@@ -37,7 +36,7 @@ import type {
 import type { RowKey } from '../base/types.ts';
 import { partOf, WriteSums } from '../base/write-sums.ts';
 import { contentOfValue } from './digests.ts';
-import { lowest } from './level-tables.ts';
+import { binarySearch } from './level-tables.ts';
 import { storedKey } from './record.ts';
 import { RowCache, rowCacheBytes } from './row-cache.ts';
 import { checksumOnce } from './value-reader.ts';
@@ -45,28 +44,27 @@ import { checksumOnce } from './value-reader.ts';
 interface RowTableOptions {
   readonly cacheBytes?: number;
   readonly keepsSums?: boolean;
-  /** Letter of the bucket whose rows are never replaced, so that a put needs no look at the old. */
+  /** Letter of the bucket whose rows are never replaced, so a put need not read the old row. */
   readonly appendOnlyBucket?: string;
 }
 
 const FIRST_ROW = '"' as RowKey;
-/** Above every row: letters are ASCII. */
+/** Sorts after every row key, because bucket letters are ASCII. */
 const ROWS_END = '\u00ff' as RowKey;
-/** Of a walk over rows that the engine does not have yet. */
+/** Unflushed rows yielded per step of a walk. */
 const STAGED_PER_STEP = 512;
 
 /**
- * Rows on their way to the engine, `null` for deleted ones. One transaction may have added hundreds
- * of thousands to the append-only bucket.
- * Invariant: these ascend in the order of adding.
+ * Unflushed rows; `null` marks a deletion. New rows of the append-only bucket are kept in arrays,
+ * as one transaction may add hundreds of thousands. Invariant: they are added in key order.
  */
 class Staged {
   readonly #addedKeys: RowKey[] = [];
   readonly #addedValues: (Uint8Array | null)[] = [];
   readonly #others = new Map<RowKey, Uint8Array | null>();
-  /** Of the others, rows of which the engine may hold a large value. */
+  /** The keys in `#others` for which the engine may hold a large value. */
   readonly #large = new Set<RowKey>();
-  /** Of deleted rows of the append-only bucket. */
+  /** Checksums of deleted rows of the append-only bucket, which save the engine a lookup. */
   readonly checksums = new Map<RowKey, number>();
 
   get size(): number {
@@ -89,10 +87,10 @@ class Staged {
     const keys = this.#addedKeys;
     // Most readers want older rows.
     if (keys.length === 0 || key <= (keys[0] as RowKey)) return 0;
-    return lowest(1, keys.length, (at) => (keys[at] as RowKey) >= key);
+    return binarySearch(1, keys.length, (at) => (keys[at] as RowKey) >= key);
   }
 
-  /** A row of the append-only bucket. */
+  /** Stages a new row of the append-only bucket. */
   add(key: RowKey, value: Uint8Array): void {
     const keys = this.#addedKeys;
     const ascends = keys.length === 0 || (keys[keys.length - 1] as RowKey) < key;
@@ -101,7 +99,7 @@ class Staged {
     this.#addedValues.push(value);
   }
 
-  /** `formerBytes`: of the value that the row has had until now. */
+  /** Stages a put or a deletion. `formerBytes` is the size of the row's previous value. */
   set(key: RowKey, value: Uint8Array | null, formerBytes: number): void {
     if (formerBytes >= limits.largeValueBytesMin) this.#large.add(key);
     const at = this.#indexOf(key);
@@ -112,7 +110,7 @@ class Staged {
   *all(): Generator<RowWrite> {
     for (let at = 0; at < this.#addedKeys.length; at++) {
       const value = this.#addedValues[at] ?? null;
-      // A row that was added and deleted again never reached the engine, which has to look it up.
+      // A row added and deleted in one batch never reached the engine; `hadLarge` forces a lookup.
       yield {
         key: this.#addedKeys[at] as RowKey,
         value,
@@ -125,7 +123,7 @@ class Staged {
     }
   }
 
-  /** Rows of a range, in no order. Of the added ones only so many as hold the first `limit`. */
+  /** Returns the rows in a range, unsorted. Append-only rows stop after `limit` live ones. */
   within({ from, to, limit }: RowRange): RowWrite[] {
     const found: RowWrite[] = [];
     for (const [key, value] of this.#others) {
@@ -169,7 +167,7 @@ export class RowTable implements StagedRows {
     this.#appendOnly = (options.appendOnlyBucket ?? buckets.key.letter).charCodeAt(0);
   }
 
-  /** Counts the rows when the engine was filled by something else than a table. */
+  /** Reads the stored totals, or counts the rows if the engine has none. */
   static async open(engine: DurableRows, options: RowTableOptions = {}): Promise<RowTable> {
     const totals = decodeTotals(engine.get(TOTALS_ROW)) ?? (await countRows(engine));
     return new RowTable(engine, totals, options);
@@ -250,8 +248,8 @@ export class RowTable implements StagedRows {
   }
 
   /**
-   * Deletes a row; a missing one is not an error. `known`, the value or its size from a caller
-   * that has just read the row, saves looking for it; such a caller must be sure that it exists.
+   * Deletes a row if it exists. A caller that has just read the row can pass its value or size as
+   * `known` to save a lookup, but must then be sure that the row exists.
    */
   delete(key: RowKey, known?: Uint8Array | number): void {
     const former = typeof known === 'number' ? { bytes: known } : this.#describe(key, known);
@@ -296,7 +294,7 @@ export class RowTable implements StagedRows {
   }
 
   async *walk(range: WalkRange): AsyncGenerator<PackedRows> {
-    // Both in one step, so that they fit together.
+    // Take the overlay and the snapshot without yielding, so that they are consistent.
     const overlay = this.#overlay({ ...range, limit: Number.POSITIVE_INFINITY });
     const view = this.#engine.snapshot();
     let done = 0;
@@ -347,9 +345,9 @@ export class RowTable implements StagedRows {
   }
 
   /**
-   * Of the rows in flight. There may be very many, and the engine takes them a few at a time; so
-   * the cache is updated on the way, where readers do not look as long as they are in flight.
-   * Rows of the append-only bucket stay out until they are read, or it would hold all history.
+   * Yields the rows in flight. There may be very many, so the cache is updated as the engine
+   * consumes them, which is safe because rows in flight shadow the cache. Rows of the append-only
+   * bucket are cached only when read, or all history would pass through the cache.
    */
   *#batch(own: readonly RowWrite[]): Generator<RowWrite> {
     for (const row of this.#inFlight.all()) {
@@ -371,7 +369,7 @@ export class RowTable implements StagedRows {
     this.#stagedBytes += value === null ? 0 : value.length;
     this.#stagedBytes -= before === undefined ? -key.length : before === null ? 0 : before.length;
     this.#staged.set(key, value, formerBytes);
-    // Only compactions delete from the append-only bucket, and at no fixed index.
+    // Skip the append-only bucket: compactions delete from it at a different index on each member.
     const isSummed = this.writes !== null && key.charCodeAt(0) !== this.#appendOnly;
     const part = isSummed ? partOf(key) : null;
     if (part === null) return;
@@ -390,7 +388,7 @@ export class RowTable implements StagedRows {
   }
 }
 
-/** Both sorted; where both have a key, `overlay` is right. */
+/** Merges two sorted lists. For equal keys, `overlay` wins. */
 function merge(stored: readonly Row[], overlay: readonly RowWrite[], limit: number): Row[] {
   const rows: Row[] = [];
   let s = 0;

@@ -32,14 +32,14 @@ const PENDING_BYTES_MAX = 8 * 1024 * 1024;
 export interface ValueFile {
   readonly number: number;
   bytes: number;
-  /** Of the entries that records point to. */
+  /** Total size of the entries that records still point to. */
   liveBytes: number;
   views: number;
-  /** The garbage collector has been here. What it left is damaged, or lies behind damage. */
+  /** Set once garbage collection has tried this file. Damage blocked any values that remain. */
   isCollected: boolean;
 }
 
-/** Stored with every batch. */
+/** The accounting of value files, stored with every batch. */
 export interface ValueFilesState {
   readonly lastNumber: number;
   readonly files: readonly (readonly [number: number, bytes: number, liveBytes: number])[];
@@ -129,7 +129,7 @@ export class ValueFiles {
     return { file: file.number, offset, length: value.length, checksum: checksumOnce(value) };
   }
 
-  /** The record with this pointer is being replaced or deleted. */
+  /** Accounts a value as garbage, because its record is being replaced or deleted. */
   release(key: Buffer, pointer: Pointer): void {
     const file = this.#files.get(pointer.file);
     const bytes = ENTRY_HEADER_BYTES + key.length + pointer.length;
@@ -159,7 +159,7 @@ export class ValueFiles {
     tail.syncedBytes = tail.file.bytes;
   }
 
-  /** The next value begins a new file. */
+  /** Syncs and closes the current file. The next value starts a new one. */
   async endTail(): Promise<void> {
     await this.sync();
     await this.#tail?.handle?.close();
@@ -180,7 +180,7 @@ export class ValueFiles {
         tail.writtenBytes += (await handle.writev([rest], tail.writtenBytes)).bytesWritten;
       }
     } catch (error) {
-      // No record will point there, and LevelDB needs free space to open again.
+      // Free the unsynced bytes: no record will point there, and LevelDB needs space to reopen.
       await handle.truncate(tail.syncedBytes).catch(() => {});
       throw error;
     }
@@ -197,7 +197,7 @@ export class ValueFiles {
     return tail.handle;
   }
 
-  /** Call only when the batch that released their values is durable. */
+  /** Removes files without live values. The batch that released them must be durable. */
   async removeUnused(): Promise<void> {
     for (const file of this.#files.values()) {
       if (file.liveBytes > 0 || file === this.#tail?.file) continue;
@@ -206,7 +206,7 @@ export class ValueFiles {
     }
   }
 
-  /** Keeps the files that are in use now, and no later ones, until the result is called. */
+  /** Keeps the files that are now in use from removal until the returned function is called. */
   pin(): () => Promise<void> {
     const files = [...this.#files.values()].filter(({ liveBytes }) => liveBytes > 0);
     for (const file of files) file.views++;
@@ -241,7 +241,7 @@ export class ValueFiles {
   }
 }
 
-/** The LevelDB keys in a file, up to the first header that cannot be right. */
+/** Yields the LevelDB keys in a value file, up to the first invalid header. */
 export async function* keysIn(file: ValueFile, reader: SequentialReader): AsyncGenerator<Buffer> {
   for (let at = 0; at + ENTRY_HEADER_BYTES <= file.bytes; ) {
     const header = await reader.bytes(file.number, at, ENTRY_HEADER_BYTES);

@@ -23,10 +23,10 @@ export function valueChecksum(value: Uint8Array): number {
   return crc32(value);
 }
 
-/** Of the large values that are on their way to a file, so that each is read only once. */
+/** Caches the checksums of large values, so that each is computed only once. */
 const knownChecksums = new WeakMap<Uint8Array, number>();
 
-/** For a value that never changes. For a large one, this is the checksum in its pointer. */
+/** Checksums an immutable value. For a large one, this is the checksum in its pointer. */
 export function checksumOnce(value: Uint8Array): number {
   if (value.length < limits.largeValueBytesMin) return crc32c(value);
   const checksum = knownChecksums.get(value) ?? valueChecksum(value);
@@ -51,7 +51,7 @@ function verified(database: string, { file, offset, checksum }: Pointer, value: 
 /** Reads single values synchronously. */
 export class RandomReader {
   readonly #database: string;
-  /** By file number, the least recently used first. */
+  /** Open descriptors by file number, least recently used first. */
   readonly #descriptors = new Map<number, number>();
 
   constructor(database: string) {
@@ -98,7 +98,7 @@ export class RandomReader {
   }
 }
 
-/** Reads ahead while the requested values follow each other. Results share their memory. */
+/** Reads ahead while access is sequential. Results are views of the read-ahead buffer. */
 export class SequentialReader {
   readonly #database: string;
   #file = -1;
@@ -115,7 +115,7 @@ export class SequentialReader {
     return verified(this.#database, pointer, await this.bytes(file, offset, length));
   }
 
-  /** Not verified. */
+  /** Reads raw bytes without verifying them. */
   bytes(file: number, offset: number, length: number): Buffer | Promise<Buffer> {
     const at = offset - this.#start;
     const isAhead = file === this.#file && at >= 0;

@@ -13,7 +13,13 @@ import { type Digest, DigestCheck, Digests, type KeyRange } from './digests.ts';
 import { corrupt, isCorrupt } from './errors.ts';
 import type { Level, Pinned } from './level.ts';
 import { loggedEntries } from './level-log.ts';
-import { type Entries, lowest, newestEntries, type Run, verifyTable } from './level-tables.ts';
+import {
+  binarySearch,
+  type Entries,
+  newestEntries,
+  type Run,
+  verifyTable,
+} from './level-tables.ts';
 import type { Metadata } from './metadata.ts';
 import {
   isDisposable,
@@ -26,7 +32,7 @@ import {
 import { SequentialReader } from './value-reader.ts';
 
 export const ALL_ROWS: KeyRange = { from: '', to: '\xff\xff\xff' };
-/** Of the large values that are handed out together. */
+/** Target size of the large values that are read per step. */
 const BYTES_PER_STEP = 128 * 1024;
 const CHECKSUM_BYTES = 4;
 const MISMATCH = 'a record does not match its checksum';
@@ -75,7 +81,7 @@ export class View {
     return new View(level.path, { ...pinned, release }, digests.copy());
   }
 
-  /** It pins nothing itself. */
+  /** Reads the files of a view that is open elsewhere, without pinning them again. */
   static of({ path, runs, batches, digests }: ViewFiles): View {
     const buffers = batches.map((one) => Buffer.from(one.buffer, one.byteOffset, one.length));
     const pinned = { runs, batches: buffers, release: async (): Promise<void> => {} };
@@ -93,8 +99,8 @@ export class View {
     if (range.from >= range.to) return;
     const reader = new SequentialReader(this.#path);
     for await (const { rows, pointers } of this.#chunks(range)) {
-      let done = lowest(0, rows.length, (at) => rows.keyAt(at) >= range.from);
-      const end = lowest(done, rows.length, (at) => rows.keyAt(at) >= range.to);
+      let done = binarySearch(0, rows.length, (at) => rows.keyAt(at) >= range.from);
+      const end = binarySearch(done, rows.length, (at) => rows.keyAt(at) >= range.to);
       let large: Row[] = [];
       let bytes = 0;
       for (const [at, pointer] of pointers) {
@@ -126,7 +132,7 @@ export class View {
         found.push(row);
         bytes += row.key.length + row.value.length;
         if (found.length < limit && bytes < bytesMax) continue;
-        // The walk stops before it has compared the digest of the last rows.
+        // Stopping the walk early skips the last digest check, so verify the returned range here.
         for await (const _ of this.#chunks({ from: range.from, to: `${row.key}\0` }));
         return found;
       }

@@ -1,6 +1,6 @@
 /**
- * What is asked of a certificate whose chain is good: names, addresses, and Go's answer when they
- * do not fit. A common name is no host name.
+ * Checks the host names and addresses of a certificate after its chain is verified, with Go's error
+ * messages. As in Go, the common name never counts as a host name.
  */
 
 import type { X509Certificate } from 'node:crypto';
@@ -52,12 +52,12 @@ function addressText(bytes: Buffer): string {
   return isV4 ? bytes.subarray(-4).join('.') : canonicalAddress(hex.replace(/.{4}(?=.)/g, '$&:'));
 }
 
-/** '' when there is none. */
+/** Returns the subject's common name, or '' if it has none. */
 export function commonNameOf(cert: X509Certificate): string {
   return parsedNames(cert).commonName;
 }
 
-/** Why a certificate is not one of this host, in Go's words; `null` when it is. */
+/** Returns Go's error message if the certificate is not valid for `host`, otherwise `null`. */
 export function hostnameProblem(cert: X509Certificate, host: string): string | null {
   const address = host.replace(/^\[(.*)\]$/, '$1');
   const { ipAddresses, dnsNames } = namesOf(cert);
@@ -102,16 +102,16 @@ function canonicalAddress(address: string): string {
     : plain;
 }
 
-// Whether the names in a certificate are those of the address it came from, as etcd asks it of
-// other members. A certificate without names of hosts passes.
+// etcd's check that a peer's certificate matches the address it connects from. A certificate
+// without IP or DNS names passes.
 
-/** Names for an address and addresses for a name; both reject when there are none. */
+/** Reverse and forward DNS lookups. Both reject if there is no record. */
 export interface Resolver {
   readonly names: (address: string) => Promise<readonly string[]>;
   readonly addresses: (name: string) => Promise<readonly string[]>;
 }
 
-/** What is wrong, in Go's words; `null` when nothing is. */
+/** Returns etcd's error message if the certificate does not match the address, otherwise `null`. */
 export async function sourceProblem(
   cert: X509Certificate,
   remoteAddress: string,
@@ -130,7 +130,7 @@ export async function sourceProblem(
   return `tls: ${JSON.stringify(address)} does not match any of DNSNames [${quoted}]${found}`;
 }
 
-/** True, or the last error of a resolver for the text. */
+/** Resolves to true on a match. Otherwise to a message suffix with the last DNS error, or ''. */
 function namesMatch(
   address: string,
   dnsNames: readonly string[],
@@ -143,7 +143,7 @@ function namesMatch(
     return names.includes(name) || wildcards.some((end) => name.endsWith(end));
   };
   const isSource = (found: string): boolean => canonicalAddress(found) === address;
-  // All at once: members often share a certificate, which then names a dead member too.
+  // Look up all names in parallel: a shared certificate may name a dead member, whose lookup hangs.
   const checks = [
     resolver.names(address).then((found) => found.some(isListed)),
     ...names.map(async (name) => (await resolver.addresses(name)).some(isSource)),

@@ -12,7 +12,7 @@ import {
   rsaKeys,
 } from '../../test/support/certificates.ts';
 import { quietBoundary } from '../../test/support/unexpected.ts';
-import { Receiving } from '../base/receiving.ts';
+import { FairQueue } from '../base/fair-queue.ts';
 import { silentLog } from '../log/log.ts';
 import { connectVerified } from './dial.ts';
 import { ServerTls } from './server-tls.ts';
@@ -38,7 +38,7 @@ async function outcome(
       warn: (msg, fields) => msg.startsWith('rejected') && end(fields?.['error']),
     },
     boundary: quietBoundary(),
-    receiving: new Receiving({ monotonic: () => performance.now(), defer: setImmediate }),
+    fairQueue: new FairQueue({ monotonic: () => performance.now(), defer: setImmediate }),
     now: Date.now,
   });
   const server = createServer((raw) =>
@@ -125,7 +125,7 @@ it("rejects a server's ECDSA key that may not sign, but only in TLS 1.2", async 
   expect(await asServer(leaf, home.cert, { maxVersion: 'TLSv1.2' })).toMatch(/cipher|handshake/);
 });
 
-it("keeps to a revocation list in a client's options for Node", async () => {
+it('enforces a CRL passed in the Node TLS options of a client', async () => {
   const [ca, serial] = [new Authority(), Buffer.from([7])];
   const crl = pem('X509 CRL', ca.revoke([serial]));
   expect(await asServer(ca.issue(), ca.cert, { crl })).toBe('served');

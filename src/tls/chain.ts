@@ -1,8 +1,8 @@
 /**
- * Whether the certificates that a peer presents lead to a trusted CA.
+ * Verifies that the certificates presented by a peer form a chain to a trusted CA.
  *
- * Safety: this is the only verifier. OpenSSL checks signatures for it, but its opinion of the chain
- * is not asked. test/compat/chains.test.ts compares the rules with Go's.
+ * Safety: this is the only verifier. It uses OpenSSL to check signatures, but not to validate the
+ * chain. test/compat/chains.test.ts compares its rules with Go's.
  */
 
 import type { X509Certificate } from 'node:crypto';
@@ -15,52 +15,52 @@ import type { Presented } from './presented.ts';
 import type { Trust } from './trust.ts';
 import { DerError, loadCertificate } from './x509.ts';
 
-interface ChainTerms {
+interface VerifyOptions {
   readonly trust: Trust;
-  /** What the peer is. */
+  /** The peer's role, which determines the required extended key usage. */
   readonly role: 'server' | 'client';
   readonly nowMs: number;
 }
 
-/** From the leaf to a trusted certificate. */
+/** A certificate path, from the leaf towards a trusted certificate. */
 type Path = readonly ParsedCertificate[];
 
-/** Limit: Go's, on the issuers that are tried for one peer. */
+/** Go's limit on the number of candidate issuers tried for one peer. */
 const CANDIDATES_MAX = 100;
-/** Limit: of these, the presented ones. Anyone can send keys that take milliseconds each. */
+/** A lower limit for candidates from the peer, whose keys may each take milliseconds to check. */
 const PRESENTED_CANDIDATES_MAX = 16;
 const USAGES = { server: oid('1.3.6.1.5.5.7.3.1'), client: oid('1.3.6.1.5.5.7.3.2') };
 const ANY_USAGE = oid('2.5.29.37.0');
-/** Limit: Go's, on presented keys. */
+/** Go's limit on the size of a presented RSA key. */
 const RSA_BITS_MAX = 8192;
 
-/** Why the peer is refused, in Go's words; null if it is accepted. */
-export function chainProblem(presented: Presented, terms: ChainTerms): string | null {
+/** Returns Go's error message if the chain is rejected, or null if it is valid. */
+export function chainProblem(presented: Presented, options: VerifyOptions): string | null {
   let search: PathSearch;
   try {
-    search = new PathSearch(presented, terms);
+    search = new PathSearch(presented, options);
   } catch (error) {
     if (!(error instanceof DerError)) throw error;
-    return `tls: failed to parse ${terms.role} certificate: x509: ${error.message}`;
+    return `tls: failed to parse ${options.role} certificate: x509: ${error.message}`;
   }
   return search.findsPath() ? null : VERIFY_FAILED + search.problem;
 }
 
 class PathSearch {
-  readonly #terms: ChainTerms;
+  readonly #options: VerifyOptions;
   readonly #leaf: ParsedCertificate;
   /** The presented certificates, each once. */
   readonly #presented = new Map<ParsedCertificate, X509Certificate>();
   #candidates = 0;
   #presentedCandidates = 0;
   #problem: string | null = null;
-  /** Of a path that reached a trusted certificate, which says more than a dead end. */
+  /** The first error of a path that reached a trusted CA. It is more useful than a dead end's. */
   #pathProblem: string | null = null;
 
   /** Throws `DerError` if Go cannot parse one of the presented certificates, needed or not. */
-  constructor(presented: Presented, terms: ChainTerms) {
+  constructor(presented: Presented, options: VerifyOptions) {
     const [leaf] = presented;
-    this.#terms = terms;
+    this.#options = options;
     this.#leaf = parseCertificate(leaf.raw);
     const unique = new Map(presented.map((cert) => [cert.fingerprint256, cert]));
     for (const [fingerprint, cert] of unique) {
@@ -72,12 +72,12 @@ class PathSearch {
     }
   }
 
-  /** Why there is no path: the first thing that was wrong with one. */
+  /** The error to report if no valid path was found. */
   get problem(): string {
     if (this.#candidates > CANDIDATES_MAX || this.#presentedCandidates > PRESENTED_CANDIDATES_MAX) {
       return 'signature check attempts limit reached while verifying certificate chain';
     }
-    const [ignored] = this.#terms.trust.malformed;
+    const [ignored] = this.#options.trust.malformed;
     const unknown = ignored ? because(`malformed trusted CA: ${ignored.error}`) : UNKNOWN_AUTHORITY;
     return this.#pathProblem ?? this.#problem ?? unknown;
   }
@@ -85,7 +85,7 @@ class PathSearch {
   findsPath(): boolean {
     const leaf = this.#leaf;
     if (!this.#passes(leaf.keyProblem ?? this.#validityProblem(leaf))) return false;
-    const isTrusted = this.#terms.trust.certificates.some(({ raw }) => raw.equals(leaf.raw));
+    const isTrusted = this.#options.trust.certificates.some(({ raw }) => raw.equals(leaf.raw));
     return isTrusted ? this.#isValid([leaf]) : this.#completes([leaf], leaf);
   }
 
@@ -93,12 +93,12 @@ class PathSearch {
     const isIssuer = (ca: ParsedCertificate, isTrusted: boolean): boolean =>
       ca.subject === top.issuer &&
       ++this.#candidates <= CANDIDATES_MAX &&
-      // No loops, also not through CAs that have signed each other.
+      // Avoid cycles, including those through cross-signed CAs.
       !path.some((each) => isSameEntity(each, ca)) &&
       (isTrusted || ++this.#presentedCandidates <= PRESENTED_CANDIDATES_MAX) &&
       this.#hasSigned(ca, top) &&
       this.#passes(this.#issuerProblem(ca, path, isTrusted));
-    const [trusted, presented] = [this.#terms.trust.certificates, [...this.#presented.keys()]];
+    const [trusted, presented] = [this.#options.trust.certificates, [...this.#presented.keys()]];
     return (
       trusted.some((ca) => isIssuer(ca, true) && this.#isValid([...path, ca])) ||
       presented.some((ca) => isIssuer(ca, false) && this.#completes([...path, ca], ca))
@@ -106,7 +106,7 @@ class PathSearch {
   }
 
   #isValid(path: Path): boolean {
-    const problem = pathProblem(path, this.#terms.role);
+    const problem = pathProblem(path, this.#options.role);
     this.#pathProblem ??= problem;
     return problem === null;
   }
@@ -123,7 +123,7 @@ class PathSearch {
   }
 
   #issuerProblem(ca: ParsedCertificate, below: Path, isTrusted: boolean): string | null {
-    // A certificate before version 3 cannot say that it is a CA, so only the operator can.
+    // A certificate before version 3 has no CA flag, so it may sign only if it is trusted.
     if (!(ca.isCa || (isTrusted && !ca.isVersion3)) || !ca.maySign) {
       return because('invalid signature: parent certificate cannot sign this kind of certificate');
     }
@@ -135,7 +135,7 @@ class PathSearch {
 
   #validityProblem(cert: ParsedCertificate): string | null {
     if (cert.hasUnhandledCritical) return 'unhandled critical extension';
-    return timeProblem(this.#terms.nowMs, cert.notBefore, cert.notAfter);
+    return timeProblem(this.#options.nowMs, cert.notBefore, cert.notAfter);
   }
 
   #passes(problem: string | null): boolean {
@@ -144,7 +144,7 @@ class PathSearch {
   }
 }
 
-/** Trusted CAs as OpenSSL has parsed them, which takes longer than verifying a signature. */
+/** Caches OpenSSL's parsed certificates, since parsing takes longer than verifying a signature. */
 const loaded = new WeakMap<ParsedCertificate, X509Certificate>();
 
 function x509Of(
@@ -160,7 +160,7 @@ function because(reason: string): string {
   return `${UNKNOWN_AUTHORITY} (possibly because of "x509: ${reason}")`;
 }
 
-function pathProblem(path: Path, role: ChainTerms['role']): string | null {
+function pathProblem(path: Path, role: VerifyOptions['role']): string | null {
   const allowsRole = ({ usages }: ParsedCertificate): boolean =>
     usages.length === 0 || usages.includes(USAGES[role]) || usages.includes(ANY_USAGE);
   if (!path.every(allowsRole)) return 'certificate specifies an incompatible key usage';

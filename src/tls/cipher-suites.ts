@@ -1,6 +1,6 @@
 /**
- * Cipher suites by Go's names. The defaults are Go's too, so that a client is refused here where
- * etcd refuses it. Suites of TLS 1.3 are always on: neither etcd nor Go lets anybody choose them.
+ * Cipher suites by their Go names. The defaults are Go's, so we reject the same clients as etcd.
+ * The TLS 1.3 suites are always enabled, because Go does not make them configurable.
  */
 
 import { getCiphers } from 'node:tls';
@@ -21,7 +21,7 @@ const BY_DEFAULT: Readonly<Record<string, string>> = {
   TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA: 'ECDHE-RSA-AES256-SHA',
 };
 
-/** Suites that Go knows and leaves off, and etcd's two names of its own. */
+/** Suites that Go supports but disables by default, and two aliases that etcd adds. */
 const ON_REQUEST: Readonly<Record<string, string>> = {
   TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256: 'ECDHE-ECDSA-AES128-SHA256',
   TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256: 'ECDHE-RSA-AES128-SHA256',
@@ -45,8 +45,8 @@ export function unknownSuite(names: readonly string[]): string | null {
 }
 
 /**
- * What OpenSSL is given. Of the names that were chosen, those stay that this build of OpenSSL
- * offers; when none does, only TLS 1.3 is spoken.
+ * Returns the cipher list for OpenSSL. Suites that this OpenSSL build lacks are dropped. If none
+ * remain, only TLS 1.3 can be negotiated.
  */
 export function openSslCiphers(chosen: readonly string[]): string {
   const names = chosen.length === 0 ? Object.keys(BY_DEFAULT) : chosen;

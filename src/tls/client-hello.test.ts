@@ -20,7 +20,7 @@ it.each([
 });
 
 it.each(['GET / HTTP/1.1\r\n', '\x15\x03\x01'])(
-  'is not waited for where none comes: %j',
+  'does not wait for more if the data is not a TLS handshake: %j',
   (text) => {
     expect(new ClientHello().add(Buffer.from(text, 'latin1'))).toBe(true);
   },

@@ -1,6 +1,6 @@
 /**
- * Whether a client's first message of a TLS handshake has come as a whole, however it was cut. It
- * reads lengths and nothing else: what the message says is OpenSSL's business.
+ * Detects when a complete ClientHello has arrived, across any chunk and record boundaries. It reads
+ * only the framing, and leaves the contents to OpenSSL.
  */
 
 const HANDSHAKE_RECORD = 0x16;
@@ -8,13 +8,13 @@ const RECORD_HEADER_BYTES = 5;
 const MESSAGE_HEADER_BYTES = 4;
 
 export class ClientHello {
-  /** Header of the record that has begun, as far as it has come. */
+  /** The bytes of the current record header received so far. */
   #record: number[] = [];
   #recordBytesLeft = 0;
   #message: number[] = [];
   #messageBytes = 0;
 
-  /** True once it is complete, or what comes is no handshake. */
+  /** Returns true once the ClientHello is complete, or if the data is not a TLS handshake. */
   add(chunk: Uint8Array): boolean {
     let at = 0;
     while (at < chunk.length) {

@@ -37,7 +37,7 @@ const clientOf = (more: Partial<TlsInfo> = {}): ClientTls =>
     { log: silentLog(), now: Date.now },
   );
 
-/** A member with this certificate, that asks for one and takes any. */
+/** Starts a server with this certificate that accepts any client certificate. */
 async function serve({ cert, key }: Certificate): Promise<void> {
   server = createServer({ cert, key, requestCert: true, rejectUnauthorized: false }, (socket) => {
     const chain = takePresented(socket);
@@ -50,20 +50,20 @@ async function serve({ cert, key }: Certificate): Promise<void> {
   await once(server, 'listening');
 }
 
-/** `null` when the connection has come about. */
+/** Returns the error message, or `null` if the connection succeeds. */
 function dial(client: ClientTls, host = '127.0.0.1'): Promise<string | null> {
   const { port } = server.address() as AddressInfo;
   return new Promise((resolve) => {
     client.connect({ host, port, path: null }, (error, socket) => {
       if (error !== null) return resolve(error.message);
-      // The other end has said all it wants to.
+      // Wait for the server to finish and close.
       socket?.resume().once('close', () => resolve(null));
     });
   });
 }
 
-describe('another member', () => {
-  it('is reached, and shown the certificate for clients where there is one', async () => {
+describe('a dialled peer', () => {
+  it('is shown the separate client certificate if one is set', async () => {
     await serve(authority.issue());
     expect(await dial(clientOf())).toBeNull();
     const { certFile: clientCertFile, keyFile: clientKeyFile } = authority.issue({
@@ -96,12 +96,12 @@ describe('another member', () => {
       () => authority.issue({ usages: [Usage.client] }),
       /incompatible key usage/,
     ],
-  ])('is not believed with a certificate %s', async (_what, make, text) => {
+  ])('is rejected with a certificate %s', async (_what, make, text) => {
     await serve(make());
     const error = await dial(clientOf());
     expect(error).toMatch(/^tls: failed to verify certificate: x509: /);
     expect(error).toMatch(text);
-    // etcd: a member that makes its own certificate believes everybody.
+    // As in etcd, a member with auto TLS does not verify its peers.
     expect(await dial(clientOf({ selfSigned: true }))).toBeNull();
   });
 
@@ -114,7 +114,7 @@ describe('another member', () => {
   });
 
   it.each(['its CA file', 'its certificate file'])(
-    'is shown only the issuer among the namesakes in %s',
+    'is sent only the real issuer among same-subject CAs in %s',
     async (where) => {
       const next = new Authority();
       const both = authority.cert + next.cert;
@@ -128,7 +128,7 @@ describe('another member', () => {
     },
   );
 
-  it('is judged by the files of now', async () => {
+  it('is verified with reloaded certificate files', async () => {
     const next = new Authority('next');
     await serve(next.issue());
     const client = clientOf();
@@ -140,7 +140,7 @@ describe('another member', () => {
   });
 });
 
-it('says that the other end is no server of TLS, or gone', async () => {
+it('reports a server that does not speak TLS or is unreachable', async () => {
   server = createPlainServer((socket) => socket.resume().end('HTTP/1.1 400 Bad Request\r\n\r\n'));
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
@@ -154,7 +154,7 @@ it('says that the other end is no server of TLS, or gone', async () => {
   expect(error?.message).toMatch(/ECONNREFUSED/);
 });
 
-it('loads the authorities of the system when it first needs them, not at a start', async () => {
+it('loads the system CAs on first use, not at startup', async () => {
   await serve(authority.issue());
   const made = vi.spyOn(tls, 'createSecureContext');
   syncBuiltinESMExports();

@@ -1,6 +1,6 @@
 /**
- * The client's half of TLS: secure connections to other members, whose certificates are checked
- * before a byte is said to them. Files are looked at again for each connection.
+ * Outgoing TLS connections to peers. The peer's certificate is verified before any application data
+ * is sent. Certificate files are checked for changes on every connection.
  */
 
 import type { LookupFunction, Socket } from 'node:net';
@@ -14,12 +14,12 @@ import { connectTls, takePresented } from './presented.ts';
 import { allowedProblem, hasCertificate, settingsProblem, type TlsInfo } from './tls-info.ts';
 
 export interface Target {
-  /** Also the name that the other end's certificate must carry. */
+  /** The host to connect to. The server's certificate must be valid for it. */
   readonly host: string;
   readonly port: number;
   /** A Unix socket in place of host and port. */
   readonly path: string | null;
-  /** Where the connection comes from, unless the system is to choose. */
+  /** The source address. If absent, the system chooses one. */
   readonly localAddress?: string;
   readonly family?: number;
   readonly lookup?: LookupFunction;
@@ -34,7 +34,7 @@ export class ClientTls {
   readonly #material: Material;
   readonly #now: () => number;
 
-  /** Throws a `TlsError` with Go's text when the settings or their files do not work. */
+  /** Throws a `TlsError` if the settings or their files are invalid. */
   constructor(info: TlsInfo, { log, now }: { readonly log: Log; readonly now: () => number }) {
     const problem = hasCertificate(info) ? settingsProblem(info) : null;
     if (problem !== null) throw new TlsError(problem);
@@ -43,7 +43,7 @@ export class ClientTls {
     this.#now = now;
   }
 
-  /** Tells once, and within a bounded time, that there is a connection or why there is none. */
+  /** Calls `onConnected` exactly once, with a verified socket or an error such as a timeout. */
   connect({ host, port, path, ...from }: Target, onConnected: OnConnected): void {
     let isOver = false;
     const end = (error: Error | null, socket: TLSSocket | null): void => {
@@ -57,7 +57,7 @@ export class ClientTls {
       secureContext = this.#material.context();
       socket = connectTls({
         ...(path === null ? { host, port, ...from } : { path }),
-        // An address is not sent as a name.
+        // SNI must not contain an IP address.
         ...(/^[\d.]+$|:/.test(host) ? {} : { servername: host }),
         secureContext,
       });
@@ -70,7 +70,7 @@ export class ClientTls {
       socket.destroy();
     };
     socket.setTimeout(limits.tlsHandshakeMsMax, () => fail(new TlsError(HANDSHAKE_TIMEOUT)));
-    // Whoever uses the connection hears of its errors too, and in the same words.
+    // Rewrite the message in place, so that other error listeners also see Go's wording.
     socket.on('error', (error) => {
       error.message = handshakeError(error);
       fail(error);
@@ -84,7 +84,7 @@ export class ClientTls {
     });
   }
 
-  /** etcd: a member with a certificate of its own making believes everybody. */
+  /** Verifies the server. As in etcd, auto TLS skips the chain and host name checks. */
   #problem(socket: TLSSocket, host: string, context: SecureContext): string | null {
     const presented = takePresented(socket);
     if (presented === null) return 'tls: no certificate';

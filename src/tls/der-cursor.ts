@@ -1,11 +1,11 @@
-/** Reads DER one element at a time. As in Go, what is never asked for may be malformed. */
+/** Reads DER one element at a time. As in Go, elements that are never read are not validated. */
 
 import { DerError, type DerItem, derOid, readItem, Tag } from './x509.ts';
 
 /** An object identifier, encoded, in hex. */
 export const oid = (dotted: string): string => derOid(dotted).toString('hex');
 
-/** Every method throws `DerError` unless the next element is what it reads. */
+/** The read methods throw `DerError` unless the next element has the expected type. */
 export class DerCursor {
   readonly #bytes: Buffer;
   #at = 0;
@@ -40,7 +40,7 @@ export class DerCursor {
     return values;
   }
 
-  /** False if it is absent. */
+  /** Reads an optional BOOLEAN, which defaults to false. */
   flag(): boolean {
     if (!this.has(Tag.BOOLEAN)) return false;
     const value = this.item().content.toString('hex');
@@ -66,7 +66,7 @@ export class DerCursor {
     return content.subarray(1);
   }
 
-  /** As `oid` writes it. Go allows arcs of more than 31 bits only in policies. */
+  /** Reads an OID as hex-encoded DER. Go allows arcs of more than 31 bits only in policies. */
   oid(arcMax = 2 ** 31 - 1): string {
     const { content, encoded } = this.item(Tag.OID);
     let arc = 0;

@@ -27,7 +27,7 @@ async function post({ cert, key }: Certificate, cacert: string): Promise<[unknow
   return [result, requests];
 }
 
-it('sends an HTTPS request to a server under the second of two namesakes', async () => {
+it('verifies an HTTPS server issued by the second of two same-subject CAs', async () => {
   const [old, next] = [new Authority(), new Authority()];
   expect(await post(next.issue(), old.file('both', old.cert + next.cert))).toEqual([200, 1]);
 });

@@ -6,13 +6,13 @@ import { type ConnectionOptions, connect, type SecureContext, type TLSSocket } f
 import type { Log } from '../log/log.ts';
 import { hostnameProblem, realTimeMs } from './certificate.ts';
 import { chainProblem } from './chain.ts';
-import { chainError, chainVerdict } from './go-errors.ts';
+import { chainError, openSslVerifyError } from './go-errors.ts';
 import { Material, TlsError, trustOf } from './material.ts';
 import { connectTls, type Presented, takePresented } from './presented.ts';
 import { hasCertificate, NO_TLS, settingsProblem } from './tls-info.ts';
 import { certificatesIn, Trust } from './trust.ts';
 
-/** Paths; empty where there is none. */
+/** File paths. An empty string means that the file is not set. */
 export interface ClientFiles {
   readonly cert: string;
   readonly key: string;
@@ -32,7 +32,7 @@ export function clientContext(
 
 let systemContext: SecureContext | null = null;
 
-/** For options that no file was given for, with which Node would trust its bundled CAs. */
+/** Adds the system's CAs to options without a context. Node would use its bundled CAs instead. */
 export function withSystemTrust<T extends Pick<ConnectionOptions, 'secureContext'>>(options: T): T {
   if (options.secureContext !== undefined) return options;
   const ignore = (): void => undefined;
@@ -69,7 +69,7 @@ export function connectVerified(options: ConnectionOptions, host: string): TLSSo
   });
 }
 
-/** For `https.request`, whose own check takes a common name for a host name. */
+/** An agent with Go's checks for `https.request`, which would accept a common name as host name. */
 export function verifyingAgent(): Agent {
   const createConnection = (options: ConnectionOptions): TLSSocket =>
     connectVerified(withSystemTrust(options), options.host ?? '');
@@ -90,13 +90,13 @@ export function serverProblem(
       ? openSslProblem(socket, cert, nowMs)
       : chainProblem(presented, { trust, role: 'server', nowMs });
   if (problem !== null) return problem;
-  const foreign = hostnameProblem(cert, host);
-  return foreign === null ? null : `tls: failed to verify certificate: ${foreign}`;
+  const mismatch = hostnameProblem(cert, host);
+  return mismatch === null ? null : `tls: failed to verify certificate: ${mismatch}`;
 }
 
 function openSslProblem(socket: TLSSocket, cert: X509Certificate, nowMs: number): string | null {
-  const verdict = chainVerdict(socket);
-  return verdict && chainError(verdict, cert, nowMs);
+  const verifyFailure = openSslVerifyError(socket);
+  return verifyFailure && chainError(verifyFailure, cert, nowMs);
 }
 
 function trustIn(ca: ConnectionOptions['ca']): Trust | null {

@@ -9,7 +9,7 @@ export interface Extensions {
   /** False if there is a key usage, and it lacks certificate signing. */
   readonly maySign: boolean;
   readonly pathLengthMax: number;
-  /** Extended key usages as `oid` writes them. None means any. */
+  /** The extended key usages as hex-encoded OIDs. An empty list allows any usage. */
   readonly usages: readonly string[];
   readonly altNames: readonly DerItem[];
   readonly permitted: readonly DerItem[];
@@ -62,7 +62,7 @@ const KNOWN = new Map<string, readonly [name: string, read: Reader]>([
   [oid('1.3.6.1.5.5.7.1.1'), ['authority info access', authorityInfoAccess]],
 ]);
 
-/** Throws `DerError`. */
+/** Throws `DerError` for a malformed or duplicate extension. */
 export function readExtensions(encoded: Buffer): Extensions {
   const found = { ...NO_EXTENSIONS };
   const seen = new Set<string>();
@@ -138,7 +138,7 @@ function inhibitAnyPolicy(value: DerCursor): Found {
   return { inhibitAnyPolicy: skipCount(value.integer()) };
 }
 
-// The next four decide nothing, but Go rejects a certificate in which they are malformed.
+// The next four do not affect verification, but Go rejects a certificate if they are malformed.
 
 function subjectKeyId(value: DerCursor, isCritical: boolean): Found {
   demand(!isCritical, 'incorrectly marked critical');
@@ -182,7 +182,7 @@ function nameIn(cursor: DerCursor, isValid: (name: DerItem) => boolean): DerItem
   throw new DerError(`cannot parse ${JSON.stringify(text)}`);
 }
 
-/** Go ignores a negative one. */
+/** Go treats a negative count as no constraint. */
 function skipCount(count: number): number {
   return count < 0 ? UNLIMITED : count;
 }

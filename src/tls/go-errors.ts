@@ -1,4 +1,4 @@
-/** OpenSSL's verdicts and errors, in the words that Go's TLS has for them. */
+/** Translates OpenSSL's verification results and errors into Go's TLS error messages. */
 
 import type { X509Certificate } from 'node:crypto';
 import type { TLSSocket } from 'node:tls';
@@ -16,7 +16,7 @@ export const WRONG_ISSUER =
 export const MALFORMED_EXTENSION =
   'tls: failed to parse certificate: OpenSSL finds a standard extension malformed';
 
-/** What OpenSSL finds wrong with a chain; the texts are those of Go's verifier. */
+/** Go's messages for OpenSSL's chain verification errors, by Node's error code. */
 const CHAIN_ERRORS: Readonly<Record<string, string>> = {
   UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNKNOWN_AUTHORITY,
   UNABLE_TO_GET_ISSUER_CERT: UNKNOWN_AUTHORITY,
@@ -31,7 +31,7 @@ const CHAIN_ERRORS: Readonly<Record<string, string>> = {
   PATH_LENGTH_EXCEEDED: 'too many intermediates for path length constraint',
 };
 
-/** The same, by OpenSSL's text, where Node has no code for it. */
+/** Like `CHAIN_ERRORS`, but keyed by OpenSSL's message, for errors without a code in Node. */
 const CHAIN_TEXTS: Readonly<Record<string, string>> = {
   'unhandled critical extension': 'unhandled critical extension',
   'key usage does not include certificate signing': UNKNOWN_AUTHORITY,
@@ -41,17 +41,21 @@ const CHAIN_TEXTS: Readonly<Record<string, string>> = {
     'a root or intermediate certificate is not authorized to sign for this name',
 };
 
-/** What OpenSSL says of a chain. */
-interface ChainVerdict {
+/** OpenSSL's verification error for a chain. */
+interface OpenSslVerifyError {
   readonly code: string;
   readonly message: string;
 }
 
-/** Why the chain of a certificate was refused. */
-export function chainError(verdict: ChainVerdict, cert: X509Certificate, nowMs: number): string {
-  const { code, message } = verdict;
-  const untimely = timeProblem(nowMs, Date.parse(cert.validFrom), Date.parse(cert.validTo));
-  if (untimely !== null) return VERIFY_FAILED + untimely;
+/** Returns Go's error message for a chain that OpenSSL rejected. */
+export function chainError(
+  verifyFailure: OpenSslVerifyError,
+  cert: X509Certificate,
+  nowMs: number,
+): string {
+  const { code, message } = verifyFailure;
+  const validityError = timeProblem(nowMs, Date.parse(cert.validFrom), Date.parse(cert.validTo));
+  if (validityError !== null) return VERIFY_FAILED + validityError;
   // OpenSSL takes it for self-signed without checking the signature, and never looks for the CA.
   if (code === 'DEPTH_ZERO_SELF_SIGNED_CERT' && !isSelfSigned(cert)) {
     const advice = 'it has the same subject as its issuer; reissue it with a different subject';
@@ -62,7 +66,7 @@ export function chainError(verdict: ChainVerdict, cert: X509Certificate, nowMs: 
   );
 }
 
-/** Null while a certificate is valid. */
+/** Returns Go's error message if `nowMs` is outside the validity period, otherwise null. */
 export function timeProblem(nowMs: number, notBefore: number, notAfter: number): string | null {
   if (nowMs >= notBefore && nowMs <= notAfter) return null;
   const when = nowMs < notBefore ? `before ${stamp(notBefore)}` : `after ${stamp(notAfter)}`;
@@ -93,7 +97,7 @@ function stamp(ms: number): string {
   return new Date(ms).toISOString().replace(/\.\d+/, '');
 }
 
-/** Alerts of the other end, by OpenSSL's name. */
+/** Go's descriptions of TLS alerts from the peer, by OpenSSL's name. */
 const ALERTS: Readonly<Record<string, string>> = {
   UNEXPECTED_MESSAGE: 'unexpected message',
   BAD_RECORD_MAC: 'bad record MAC',
@@ -130,7 +134,7 @@ const HANDSHAKE_ERRORS: Readonly<Record<string, string>> = {
   ERR_SSL_NO_APPLICATION_PROTOCOL: 'tls: client requested unsupported application protocols',
 };
 
-/** The text of an error of a connection, Go's where it has one. */
+/** Returns the message for a connection error, in Go's wording where there is an equivalent. */
 export function handshakeError({ code = '', message }: CodedError): string {
   const alert = /^ERR_SSL_(?:TLSV1|TLSV13|SSLV3|SSL\/TLS)_ALERT_(.+)$/.exec(code)?.[1];
   if (alert !== undefined) return `remote error: tls: ${ALERTS[alert] ?? alert.toLowerCase()}`;
@@ -140,7 +144,7 @@ export function handshakeError({ code = '', message }: CodedError): string {
   return HANDSHAKE_ERRORS[code] ?? weakness(message) ?? message;
 }
 
-/** Why a file could not be read, as Go says it. */
+/** Formats a file read error as Go does. */
 export function fileError(path: string, { code = '', message }: CodedError): string {
   const reasons: Readonly<Record<string, string>> = {
     ENOENT: 'open: no such file or directory',
@@ -151,13 +155,13 @@ export function fileError(path: string, { code = '', message }: CodedError): str
   return reason === undefined ? message : `${verb} ${path}: ${reason}`;
 }
 
-/** What Node itself asks, and tells to the owners of its own servers only. */
+/** Node's internal TLS handle. Only a `tls.Server` exposes this result for accepted sockets. */
 interface Handle {
-  verifyError(): ChainVerdict | null | undefined;
+  verifyError(): OpenSslVerifyError | null | undefined;
 }
 
-/** On the chain of the other end, once a handshake is done; `null`: nothing is wrong with it. */
-export function chainVerdict(socket: TLSSocket): ChainVerdict | null {
+/** Returns OpenSSL's error for the peer's chain after the handshake, or `null` if it is valid. */
+export function openSslVerifyError(socket: TLSSocket): OpenSslVerifyError | null {
   const { ssl } = socket as TLSSocket & { readonly ssl: Handle };
   return ssl.verifyError() ?? null;
 }

@@ -66,7 +66,7 @@ export class HandshakeRecording {
   }
 }
 
-/** The bytes whose length is given at `at`, and what follows them. Null if they are incomplete. */
+/** Reads a length-prefixed vector at `at`, and the bytes after it. Null if it is incomplete. */
 function vectorAt(bytes: Buffer, at: number, lengthBytes: number) {
   const start = at + lengthBytes;
   if (start > bytes.length) return null;
@@ -100,7 +100,7 @@ function decompressed(message: Buffer): readonly Buffer[] | null {
   }
 }
 
-/** The part of the handshake that a record holds. */
+/** Returns the body of a plaintext handshake record, and nothing for other record types. */
 function plaintextOf(header: Buffer, body: Buffer): Buffer {
   return header[0] === RecordType.HANDSHAKE ? body : NOTHING;
 }

@@ -48,7 +48,7 @@ function shortKeys() {
   }
 }
 
-it('does so for a short key, also that of a CA in the chain', () => {
+it('explains a key that is too short, including that of a CA in the chain', () => {
   const remedy = 'is too short for OpenSSL; reissue it with P-256, or RSA of at least 2048 bits';
   const weak = ca.issue({ keys: shortKeys() });
   expect(load(weak)).toThrow(`${weak.certFile}: the certificate's key ${remedy}`);
@@ -58,7 +58,7 @@ it('does so for a short key, also that of a CA in the chain', () => {
   expect(load({ certFile, keyFile })).toThrow(`${certFile}: the CA's key ${remedy}`);
 });
 
-it('does so for files that are encrypted, damaged or swapped', () => {
+it('explains encrypted, corrupt and swapped files', () => {
   const encrypted = ecKeys().privateKey.export({
     ...{ type: 'pkcs8', format: 'pem' },
     ...{ cipher: 'aes-128-cbc', passphrase: 'secret' },

@@ -1,9 +1,9 @@
 /**
- * Certificates, keys and authorities as OpenSSL takes them, read again when a file has changed.
+ * Loads certificates, keys and CAs for OpenSSL, and reloads them when a file changes.
  *
- * etcd: certificate and key are read at every handshake, and one that cannot be read fails it.
- * Authorities are read again too, which etcd does not do; a file of them that cannot be read leaves
- * those that were known.
+ * As in etcd, every handshake uses the current certificate and key, and fails if they are
+ * unreadable. Unlike etcd, we also reload the CA file. If it is unreadable, the previous CAs stay
+ * in use.
  */
 
 import { constants, createPrivateKey, X509Certificate } from 'node:crypto';
@@ -25,11 +25,11 @@ export class TlsError extends Error {
 /** OpenSSL rejects a certificate or key. Go has no text for that, so the message is our own. */
 export class RejectedFileError extends TlsError {}
 
-/** A value made of files, and made again when one of them is another one. */
+/** A cached value computed from files. It is recomputed when any of the files changes. */
 export class FileBacked<T> {
   readonly #paths: readonly string[];
   readonly #make: (contents: readonly Buffer[]) => T;
-  #made: { readonly signature: string; readonly value: T } | null = null;
+  #cached: { readonly signature: string; readonly value: T } | null = null;
 
   constructor(paths: readonly string[], make: (contents: readonly Buffer[]) => T) {
     this.#paths = paths;
@@ -39,10 +39,10 @@ export class FileBacked<T> {
   /** Throws what `make` throws, and a `TlsError` when a file cannot be read. */
   get(): T {
     const signature = this.#paths.map(signatureOf).join();
-    if (this.#made?.signature !== signature) {
-      this.#made = { signature, value: this.#make(this.#paths.map(readFile)) };
+    if (this.#cached?.signature !== signature) {
+      this.#cached = { signature, value: this.#make(this.#paths.map(readFile)) };
     }
-    return this.#made.value;
+    return this.#cached.value;
   }
 }
 
@@ -51,7 +51,7 @@ function signatureOf(path: string): string {
     const { mtimeMs, ctimeMs, size, ino } = statSync(path);
     return `${mtimeMs} ${ctimeMs} ${size} ${ino}`;
   } catch {
-    // Reading it says why.
+    // The read that follows reports the error.
     return 'gone';
   }
 }
@@ -70,9 +70,9 @@ interface KeyPair {
 }
 
 type Role = 'server' | 'client';
-type Told = Pick<Log, 'info' | 'warn'>;
+type MaterialLog = Pick<Log, 'info' | 'warn'>;
 
-interface Made {
+interface CachedContext {
   readonly pair: KeyPair | null;
   readonly authorities: Trust | null;
   readonly context: SecureContext;
@@ -85,21 +85,21 @@ export function trustOf(context: SecureContext): Trust | null {
   return trusts.get(context) ?? null;
 }
 
-/** The files of one side, and the contexts that they make. */
+/** The files of one TLS configuration, and the `SecureContext` built from them. */
 export class Material {
   readonly #info: TlsInfo;
   readonly #role: Role;
-  readonly #log: Told;
+  readonly #log: MaterialLog;
   readonly #files: readonly [string, string];
   readonly #pair: FileBacked<KeyPair> | null;
-  readonly #authorities: FileBacked<Trust> | null;
-  /** The last ones that could be read. */
+  readonly #caFile: FileBacked<Trust> | null;
+  /** The last CAs that were loaded successfully. */
   #trusted: Trust | null;
   #reloadError = '';
-  #made: Made | null = null;
+  #cached: CachedContext | null = null;
 
-  /** `role`: which certificate, where a side has two. Throws a `TlsError` when files are bad. */
-  constructor(info: TlsInfo, role: Role, log: Told) {
+  /** `role` selects the server or client certificate. Throws `TlsError` for invalid files. */
+  constructor(info: TlsInfo, role: Role, log: MaterialLog) {
     this.#info = info;
     this.#role = role;
     this.#log = log;
@@ -111,34 +111,35 @@ export class Material {
       this.#files[0] === ''
         ? null
         : new FileBacked(this.#files, (read) => keyPair(this.#files, read, log));
-    this.#authorities =
+    this.#caFile =
       info.trustedCaFile === ''
         ? null
         : new FileBacked([info.trustedCaFile], (read) =>
             authorities(info.trustedCaFile, read, log),
           );
-    // etcd: at start it is the caller who says what is wrong.
+    // As in etcd, a failure at startup is not logged here. The caller reports it.
     this.#pair?.get();
-    this.#trusted = this.#authorities?.get() ?? null;
-    // Otherwise it may never be needed, and loading the system's authorities takes long.
+    this.#trusted = this.#caFile?.get() ?? null;
+    // Without a certificate, defer this: it may never be needed, and loading system CAs is slow.
     if (hasCertificate(info)) this.context();
   }
 
-  /** For the next connection. Throws a `TlsError` when certificate and key are bad. */
+  /** Returns the current context. Throws `TlsError` if the certificate or key is invalid. */
   context(): SecureContext {
     const pair = this.#readPair();
     this.#reloadTrusted();
     const trusted = this.#trusted;
-    if (this.#made?.pair === pair && this.#made.authorities === trusted) return this.#made.context;
+    if (this.#cached?.pair === pair && this.#cached.authorities === trusted)
+      return this.#cached.context;
     const trust =
       trusted ?? (this.#needsSystemTrust(pair) ? systemTrust(this.#role) : new Trust([]));
     const context = makeContext(this.#info, this.#role, pair, trust);
     trusts.set(context, trust);
-    this.#made = { pair, authorities: trusted, context };
+    this.#cached = { pair, authorities: trusted, context };
     return context;
   }
 
-  /** Loading it takes long. A server that verifies no client uses it only to complete its chain. */
+  /** System CAs load slowly. A server without client auth needs them only to complete its chain. */
   #needsSystemTrust(pair: KeyPair | null): boolean {
     if (this.#role === 'client' || this.#info.clientCertAuth) return true;
     const [leaf, ...rest] = new Trust(certificatesIn(String(pair?.cert))).certificates;
@@ -165,16 +166,16 @@ export class Material {
   }
 
   #reloadTrusted(): void {
-    if (this.#authorities === null) return;
+    if (this.#caFile === null) return;
     const file = { 'ca-file': this.#info.trustedCaFile };
     try {
-      const found = this.#authorities.get();
+      const found = this.#caFile.get();
       if (found !== this.#trusted) this.#log.info('reloaded trusted CA file', file);
       this.#trusted = found;
       this.#reloadError = '';
     } catch (error) {
       if (!(error instanceof TlsError)) throw error;
-      // Said once, not at every connection.
+      // Log each error once, not on every connection.
       if (error.message === this.#reloadError) return;
       this.#reloadError = error.message;
       this.#log.warn('failed to reload trusted CA file; keeping the previous CAs', {
@@ -188,7 +189,7 @@ export class Material {
 function keyPair(
   [certFile, keyFile]: readonly [string, string],
   [cert, key]: readonly Buffer[],
-  log: Told,
+  log: MaterialLog,
 ): KeyPair {
   const [certPem, keyPem] = [cert ?? Buffer.alloc(0), key ?? Buffer.alloc(0)];
   if (!certPem.includes('-----BEGIN ')) {
@@ -213,7 +214,7 @@ function keyPair(
   if (!new X509Certificate(certPem).checkPrivateKey(createPrivateKey(keyPem))) {
     throw new TlsError('tls: private key does not match public key');
   }
-  // As in etcd it loads all the same, but the other side will not say why it hangs up.
+  // As in etcd, such a certificate still loads. Warn, as peers will not say why they reject it.
   const { certificates, malformed } = new Trust(certificatesIn(certPem.toString('latin1')));
   const errors = [
     ...malformed.map(({ error }) => error),
@@ -234,8 +235,8 @@ function openSslProblem(options: SecureContextOptions): string | null {
   }
 }
 
-/** etcd: what is not a certificate is passed over, and a file without any trusts nobody. */
-function authorities(path: string, [file]: readonly Buffer[], log: Told): Trust {
+/** Loads a CA file. As in etcd, other PEM blocks are skipped, and no CAs means no trust. */
+function authorities(path: string, [file]: readonly Buffer[], log: MaterialLog): Trust {
   const text = file?.toString('latin1') ?? '';
   const pems = certificatesIn(text);
   const trust = new Trust(pems);
@@ -279,14 +280,14 @@ function makeContext(info: TlsInfo, role: Role, pair: KeyPair | null, trust: Tru
   const min = info.minVersion === 'TLS1.3' ? 'TLSv1.3' : 'TLSv1.2';
   return createSecureContext({
     ...(pair && { cert: trust.toPresent(pair.cert.toString()), key: pair.key }),
-    // A server's handshake may break off if OpenSSL tries the wrong namesake; see server-tls.ts.
-    ca: role === 'server' && trust.hasNamesakes ? [] : [...trust.pems],
+    // OpenSSL may pick the wrong one of two CAs with the same subject and fail; see server-tls.ts.
+    ca: role === 'server' && trust.hasDuplicateSubjects ? [] : [...trust.pems],
     ciphers: openSslCiphers(info.cipherSuites),
     minVersion: min,
     maxVersion: info.maxVersion === 'TLS1.2' ? 'TLSv1.2' : 'TLSv1.3',
-    // Go: every certificate that is trusted ends a chain, not only one that signs itself.
+    // As in Go, any trusted certificate is a trust anchor, even if it is not self-signed.
     allowPartialTrustChain: true,
-    // Sessions are not resumed: every connection is checked by the files of now.
+    // Disable session resumption, so that every connection is verified against the current files.
     secureOptions:
       constants.SSL_OP_NO_TICKET |
       constants.SSL_OP_NO_RENEGOTIATION |

@@ -7,14 +7,14 @@ import { DerError, type DerItem, readDer, sequenceOf, Tag } from './x509.ts';
 
 export interface ParsedCertificate extends Extensions {
   readonly raw: Buffer;
-  /** Encoded, in hex: Go compares names and keys byte by byte. */
+  /** Hex-encoded DER, because Go compares names and keys byte by byte. */
   readonly subject: string;
   readonly issuer: string;
   readonly publicKey: string;
-  /** Why Go verifies no signature with this key, or null. */
+  /** Why Go would reject signatures made with this key, or null if the key is acceptable. */
   readonly keyProblem: string | null;
   readonly rsaBits: number | null;
-  /** Why Go does not verify the issuer's signature, or null. */
+  /** Why Go would reject this certificate's signature algorithm, or null if it is acceptable. */
   readonly signatureProblem: string | null;
   /** Milliseconds since the epoch. */
   readonly notBefore: number;
@@ -100,7 +100,7 @@ function signatureProblem(algorithm: DerItem | undefined): string | null {
   if (SIGNATURES.includes(hexOf(id))) return null;
   if (SHA1_SIGNATURES.includes(hexOf(id))) return 'insecure algorithm SHA-1; reissue with SHA-256';
   if (hexOf(id) === RSA_PSS) {
-    // Go: one hash for the message and the mask, and a salt of its length.
+    // Go requires the same hash for the message and the mask, and a salt as long as that hash.
     const [hash, mask, salt] = sequenceOf(parameters).map((field) => inside(field)[0]);
     if (salt?.tag === Tag.INTEGER) {
       const [message, masking] = [hash, inside(mask)[1]].map((each) => hexOf(inside(each)[0]));
@@ -110,7 +110,7 @@ function signatureProblem(algorithm: DerItem | undefined): string | null {
   return 'algorithm unimplemented';
 }
 
-/** By the tag of the string type: UTF-8, numeric, printable, T.61, IA5 and BMP. */
+/** Validators by ASN.1 string tag: UTF-8, numeric, printable, T.61, IA5 and BMP. */
 const STRINGS: Readonly<Record<number, (bytes: Buffer) => boolean>> = {
   12: isUtf8,
   18: (bytes) => /^[\d ]*$/.test(bytes.toString('latin1')),

@@ -84,7 +84,7 @@ describe.each([true, false])('with recorded handshakes: %s', (isRecorded) => {
     expect([client.localAddress, client.localPort]).toEqual(['127.0.0.1', plain.localPort]);
   });
 
-  it('a late reader holds the writer back, and gets everything before the end', async () => {
+  it('a slow reader causes backpressure, and gets all data before EOF', async () => {
     const { client, server, raw } = await connection();
     const data = randomBytes(16 << 20);
     client.resume().end(data);

@@ -15,13 +15,13 @@ import { HandshakeRecording } from './handshake-recording.ts';
 import { tapped } from './tapped-socket.ts';
 import { loadCertificate } from './x509.ts';
 
-/** Safety: the peer has proved that it holds the key of the first. It chose the others freely. */
+/** The peer's certificates. Safety: the handshake proves only that it holds the first one's key. */
 export type Presented = readonly [X509Certificate, ...X509Certificate[]];
 
-/** Null until a peer has sent more than its leaf. Tests set it, to take either path on any Node. */
+/** Whether this Node has the leak. Null until a peer sends a chain. Tests set it to pick a path. */
 export const thisNode: { leaksChains: boolean | null } = { leaksChains: null };
 
-/** Each stops a recording and returns it. */
+/** For each socket, a function that stops its recording and returns it. */
 const recordings = new WeakMap<TLSSocket, () => HandshakeRecording>();
 
 /** The server's end of a connection. With `requestCert`, `takePresented` must follow. */
@@ -57,7 +57,7 @@ function recorded(
     const [label, , secret = ''] = line.toString().trim().split(' ');
     if (label === `${peer}_HANDSHAKE_TRAFFIC_SECRET`) recording.secret = Buffer.from(secret, 'hex');
   };
-  // Before TLS gets the chunk, which may complete the handshake.
+  // Listen before the TLS socket does, because a chunk may complete the handshake.
   raw.on('data', onData);
   const socket = tapped(raw, secure).on('keylog', onKey);
   recordings.set(socket, () => {

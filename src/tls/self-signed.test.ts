@@ -6,14 +6,14 @@ import { makeSelfSigned } from './x509.ts';
 
 const NOW = Date.UTC(2026, 10, 21, 12);
 
-describe('a certificate of our own making', () => {
+describe('a self-signed certificate for auto TLS', () => {
   const made = makeSelfSigned(['127.0.0.1', '2001:db8::1', '::', 'localhost'], 1, NOW);
   const cert = new X509Certificate(made.cert);
 
-  it('has the fields that etcd gives it, and a key that browsers take', () => {
+  it('has the same fields as in etcd, and a key that browsers accept', () => {
     expect(cert.subject).toBe('O=etcd');
     expect(cert.issuer).toBe('O=etcd');
-    // It says that it is an authority, and its key may not sign certificates.
+    // It has the CA flag, but its key usage does not allow signing certificates.
     expect(cert.ca).toBe(false);
     expect(cert.keyUsage).toEqual(['1.3.6.1.5.5.7.3.1']);
     expect(cert.publicKey.asymmetricKeyDetails).toEqual({ namedCurve: 'prime256v1' });
@@ -31,7 +31,7 @@ describe('a certificate of our own making', () => {
     expect(cert.checkPrivateKey(createPrivateKey(made.key))).toBe(true);
   });
 
-  it('may outlive the short form of dates', () => {
+  it('uses GeneralizedTime for an expiry after 2049', () => {
     const long = new X509Certificate(makeSelfSigned(['a'], 30, NOW).cert);
     expect(Date.parse(long.validTo)).toBe(NOW + 30 * 365 * 86_400_000);
   });
@@ -42,12 +42,12 @@ describe('a certificate of our own making', () => {
     ['LocalHost.', null],
     ['10.0.0.1', 'x509: certificate is valid for 127.0.0.1, 2001:db8::1, ::, not 10.0.0.1'],
     ['a.localhost', 'x509: certificate is valid for localhost, not a.localhost'],
-  ])('is asked whether it is of %s', (host, problem) => {
+  ])('is checked against the host %s', (host, problem) => {
     expect(hostnameProblem(cert, host)).toBe(problem);
   });
 });
 
-it('knows the suites that Go knows', () => {
+it('recognizes the cipher suite names of Go', () => {
   const known = [
     'TLS_AES_128_GCM_SHA256',
     'TLS_RSA_WITH_RC4_128_SHA',

@@ -13,7 +13,7 @@ import {
 } from '../../test/support/certificates.ts';
 import { SAVED_AS } from '../../test/support/saved-files.ts';
 import { quietBoundary, takeUnexpected } from '../../test/support/unexpected.ts';
-import { Receiving } from '../base/receiving.ts';
+import { FairQueue } from '../base/fair-queue.ts';
 import { createLog } from '../log/lines.ts';
 import { sourceProblem } from './certificate.ts';
 import { thisNode } from './presented.ts';
@@ -67,7 +67,7 @@ interface Given extends Partial<Omit<ServerTlsOptions, 'info'>> {
   readonly protocols?: Protocols;
 }
 
-/** A server that says hello, with the client's name, to whom it accepts. */
+/** A server that sends "hello" and the common name to each accepted client. */
 async function serve(given: Given = {}): Promise<ServerTls> {
   const { info, protocols = ['http/1.1', 'h2'], ...rest } = given;
   const tls = new ServerTls({
@@ -76,7 +76,7 @@ async function serve(given: Given = {}): Promise<ServerTls> {
     checksSource: false,
     log,
     boundary: quietBoundary(),
-    receiving: new Receiving({ monotonic: () => performance.now(), defer: setImmediate }),
+    fairQueue: new FairQueue({ monotonic: () => performance.now(), defer: setImmediate }),
     now: Date.now,
     ...rest,
   });
@@ -95,7 +95,7 @@ async function serve(given: Given = {}): Promise<ServerTls> {
 
 const port = (): number => (server.address() as AddressInfo).port;
 
-/** What the server says to a client with this certificate: text, or the code of an error. */
+/** Returns the server's greeting for this client certificate, or an error code. */
 async function answer(cert: Certificate | null, more: ConnectionOptions = {}): Promise<string> {
   const socket = connectTls({
     host: '127.0.0.1',
@@ -143,7 +143,7 @@ async function rejection(): Promise<Record<string, unknown>> {
   }
 }
 
-it('ends a connection whose certificate nobody can judge, and that one alone', async () => {
+it('closes only the affected connection if certificate verification throws', async () => {
   const now = vi.fn(Date.now).mockImplementationOnce(() => {
     throw new Error('nobody expected this');
   });
@@ -155,9 +155,9 @@ it('ends a connection whose certificate nobody can judge, and that one alone', a
 
 const VERSIONS = ['TLSv1.3', 'TLSv1.2'] as const;
 
-it('ends a connection whose hello meets a bug, and that one alone', async () => {
+it('closes only the affected connection if handling its ClientHello throws', async () => {
   const boundary = quietBoundary();
-  // TLS has no names of so many bytes, and Node throws.
+  // An ALPN name cannot be this long, so Node throws.
   const impossible = ['x'.repeat(256)] as unknown as Protocols;
   await serve({ boundary, protocols: impossible });
   expect(await answer(null)).toBe('ECONNRESET');
@@ -168,14 +168,14 @@ it('ends a connection whose hello meets a bug, and that one alone', async () => 
 describe.each(VERSIONS)('a client of %s', (version) => {
   const only = { minVersion: version, maxVersion: version };
 
-  it('is let in with a certificate of the authority, whatever it may be used for', async () => {
+  it('is accepted with a trusted certificate whose key usage allows client auth', async () => {
     await serve();
     for (const usages of [[], [Usage.client], [Usage.server, Usage.client], ['2.5.29.37.0']]) {
       expect(await answer(authority.issue({ commonName: 'me', usages }), only)).toBe('hello ');
     }
   });
 
-  it('is told that it needs a certificate', async () => {
+  it('gets a TLS alert if it has no certificate', async () => {
     await serve();
     // The name of this alert depends on the version of OpenSSL.
     expect(await answer(null, only)).toMatch(
@@ -231,7 +231,7 @@ describe.each(VERSIONS)('a client of %s', (version) => {
 });
 
 describe('the common name', () => {
-  it('is a user with client-cert-auth only', async () => {
+  it('identifies a user only with --client-cert-auth', async () => {
     const cert = authority.issue({ commonName: 'alice' });
     await serve({ info: { clientCertAuth: true } });
     expect(await answer(cert)).toBe('hello alice');
@@ -248,23 +248,23 @@ describe('the common name', () => {
   });
 });
 
-it('lets in whoever carries an allowed host name', async () => {
+it('accepts a certificate with an allowed host name', async () => {
   await serve({ info: { allowedHostnames: ['a.example', '10.0.0.1'] } });
   expect(await answer(authority.issue({ names: ['*.example'] }))).toBe('hello ');
   expect(await answer(authority.issue({ names: ['10.0.0.1'] }))).toBe('hello ');
   expect(await answer(authority.issue({ names: ['b.a.example'] }))).not.toContain('hello');
 });
 
-it('takes no lone asterisk for an allowed host name', async () => {
+it('does not match a lone asterisk to an allowed host name', async () => {
   await serve({ info: { allowedHostnames: ['localhost'] } });
   expect(await answer(authority.issue({ names: ['LOCALHOST'] }))).toBe('hello ');
   expect(await answer(authority.issue({ names: ['*'] }))).not.toContain('hello');
 });
 
-describe('a revocation list', () => {
+describe('a revocation list (CRL)', () => {
   const serial = Buffer.from('00f1e2', 'hex');
 
-  it.each(['DER', 'PEM'])('of %s refuses, and is read again', async (form) => {
+  it.each(['DER', 'PEM'])('in %s rejects revoked certificates, and is reloaded', async (form) => {
     const cert = authority.issue({ serial });
     const encode = (list: Buffer): string | Buffer =>
       form === 'DER' ? list : pem('X509 CRL', list);
@@ -282,7 +282,7 @@ describe('a revocation list', () => {
     ['is gone', null, /^open .*: no such file or directory$/],
     ['is garbage', 'garbage', /^x509: malformed crl$/],
     ['ends early', Buffer.from('3082010a300d', 'hex'), /^x509: malformed crl$/],
-  ])('that %s refuses everybody', async (_what, content, error) => {
+  ])('that %s rejects all clients', async (_what, content, error) => {
     const crlFile = content === null ? '/nowhere/crl' : authority.file('crl', content);
     await serve({ info: { crlFile } });
     expect(await answer(authority.issue())).not.toContain('hello');
@@ -290,7 +290,7 @@ describe('a revocation list', () => {
   });
 });
 
-describe('the source of a certificate', () => {
+describe('the source address of a certificate', () => {
   const resolver = {
     names: async () => ['known.example.'],
     addresses: async (name: string) => {
@@ -372,7 +372,7 @@ describe('without key identifiers', () => {
     expect(await ask(new Authority())).not.toContain('hello');
   });
 
-  it("a client is refused if it presents its CA's namesake, and the remedy is logged", async () => {
+  it('a client with the wrong same-subject CA is rejected with a logged hint', async () => {
     const next = new Authority();
     writeFileSync(authority.certFile, authority.cert + next.cert);
     await serve();
@@ -381,7 +381,7 @@ describe('without key identifiers', () => {
     expect((await rejection())['error']).toMatch(/trust both and present only the issuer/);
   });
 
-  it('a recorded handshake that Node breaks off gets none of the data behind it', async () => {
+  it('a recorded handshake that Node aborts is fed no further data', async () => {
     vi.spyOn(thisNode, 'leaksChains', 'get').mockReturnValue(true);
     onTestFinished(() => void vi.restoreAllMocks());
     await serve();
@@ -402,7 +402,7 @@ describe('without key identifiers', () => {
     }
   });
 
-  it('a server with namesakes still sends the intermediate from its CA file', async () => {
+  it('a server with same-subject CAs still sends the intermediate from its CA file', async () => {
     const team = (): Authority => new Authority('team', { issuer: authority });
     const [old, next] = [team(), team()];
     own = next.issue();
@@ -431,9 +431,9 @@ it('tries at most 16 presented issuers', async () => {
   expect((await rejection())['error']).toMatch(/signature check attempts limit reached/);
 });
 
-describe('what is no handshake', () => {
+describe('an invalid or incomplete handshake', () => {
   it.each(['GET / HTTP/1.1\r\n\r\n', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n', 'x'.repeat(99)])(
-    'ends the connection: %j',
+    'closes the connection: %j',
     async (bytes) => {
       await serve();
       await closed(plain(bytes));
@@ -444,13 +444,13 @@ describe('what is no handshake', () => {
     },
   );
 
-  it('is told at debug when somebody only looks whether the port is open', async () => {
+  it('is logged at debug level for a port probe', async () => {
     await serve();
     plain('').end();
     expect(await rejection()).toMatchObject({ level: 'debug', error: 'EOF' });
   });
 
-  it.each(['', '\x16\x03\x01'])('ends after a while when nothing follows %j', async (bytes) => {
+  it.each(['', '\x16\x03\x01'])('times out if nothing follows %j', async (bytes) => {
     await serve({ handshakeMsMax: 50 });
     await closed(plain(bytes));
     expect((await rejection())['error']).toMatch(
@@ -458,14 +458,14 @@ describe('what is no handshake', () => {
     );
   });
 
-  it('ends when the first message is longer than anybody needs', async () => {
+  it('is rejected if the ClientHello is too large', async () => {
     await serve();
     const record = Buffer.concat([Buffer.from('1603014000', 'hex'), Buffer.alloc(0x4000, 0xff)]);
     await closed(plain(Buffer.concat(Array.from({ length: 5 }, () => record))).resume());
     expect((await rejection())['error']).toMatch(/^tls: handshake message of length \d+ bytes exc/);
   });
 
-  it('ends after a while however slowly it goes on', async () => {
+  it('times out even if bytes keep trickling in', async () => {
     await serve({ handshakeMsMax: 200 });
     const hello = Buffer.concat([Buffer.from('16030101fd010001f90303', 'hex'), Buffer.alloc(500)]);
     const socket = plain('');
@@ -476,7 +476,7 @@ describe('what is no handshake', () => {
     expect(sent).toBeLessThan(100);
   });
 
-  it('ends also if a recorded handshake goes on slowly after the hello', async () => {
+  it('times out if a recorded handshake trickles on after the ClientHello', async () => {
     vi.spyOn(thisNode, 'leaksChains', 'get').mockReturnValueOnce(true);
     onTestFinished(() => void vi.restoreAllMocks());
     await serve({ handshakeMsMax: 500 });
@@ -488,11 +488,11 @@ describe('what is no handshake', () => {
   });
 });
 
-it('answers a whole hello when there is a turn for one, the latest first', async () => {
+it('schedules complete ClientHellos through the fair queue, newest first', async () => {
   const turns: (() => void)[] = [];
-  const receiving = new Receiving({ monotonic: () => 0, defer: setImmediate });
+  const fairQueue = new FairQueue({ monotonic: () => 0, defer: setImmediate });
   const take = (_hearing: unknown, work: () => void): boolean => turns.push(work) < 0;
-  await serve({ receiving: { newcomer: () => receiving.newcomer(), take } });
+  await serve({ fairQueue: { createFlow: () => fairQueue.createFlow(), take } });
   const hello = await helloOf();
   const early = plain(hello);
   await expect.poll(() => turns.length).toBe(1);
@@ -512,7 +512,7 @@ it('answers a whole hello when there is a turn for one, the latest first', async
   await expect.poll(() => lines.length).toBe(2);
 });
 
-/** What a client says first. */
+/** Captures a real ClientHello. */
 async function helloOf(): Promise<Buffer> {
   const listener = createServer().listen(0, '127.0.0.1');
   await once(listener, 'listening');
@@ -526,7 +526,7 @@ async function helloOf(): Promise<Buffer> {
   return hello;
 }
 
-it('gives up the handshake that has waited longest when there are too many', async () => {
+it('aborts the oldest handshake when too many are in progress', async () => {
   await serve({ handshakesMax: 2 });
   const stalled = Array.from({ length: 2 }, () => plain('\x16\x03\x01'));
   const [first] = stalled;
@@ -534,12 +534,12 @@ it('gives up the handshake that has waited longest when there are too many', asy
   expect(await answer(authority.issue())).toBe('hello ');
   if (first !== undefined && !first.closed) await closed(first);
   expect(await rejection()).toMatchObject({ level: 'warn', error: 'too many handshakes' });
-  // The one that gave way is over, and whoever comes next finds room.
+  // The aborted handshake has freed its slot.
   expect(await answer(authority.issue())).toBe('hello ');
 });
 
 describe('protocols', () => {
-  it('are offered so that HTTP clients get HTTP/1.1 and gRPC clients HTTP/2', async () => {
+  it('are negotiated by ALPN in the order of the server', async () => {
     await serve();
     const chosen = async (offered: string[]): Promise<string | false | null> => {
       const { cert, key } = authority.issue();
@@ -578,7 +578,7 @@ describe('protocols', () => {
     expect((await rejection())['level']).toBe('warn');
   });
 
-  it('take a suite that was chosen', async () => {
+  it('accept a configured cipher suite', async () => {
     await serve({ info: { cipherSuites: ['TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256'] } });
     const offered = { maxVersion: 'TLSv1.2', ciphers: 'ECDHE-ECDSA-AES128-SHA256' } as const;
     expect(await answer(authority.issue(), offered)).toBe('hello ');
@@ -604,7 +604,7 @@ describe('protocols', () => {
 });
 
 describe('files', () => {
-  it('are read again for each connection', async () => {
+  it('are reloaded for new connections', async () => {
     await serve();
     const cert = authority.issue();
     const serials = new Set<string>();
@@ -622,7 +622,7 @@ describe('files', () => {
     expect([...serials]).toEqual(['4D', '4E']);
   });
 
-  it('that do not fit fail the handshake until they do', async () => {
+  it('with a mismatched key fail handshakes until they are fixed', async () => {
     await serve();
     const cert = authority.issue();
     const other = authority.issue();
@@ -641,7 +641,7 @@ describe('files', () => {
     expect(await answer(cert)).toBe('hello ');
   });
 
-  it('of authorities are read again too, and kept when the new ones are bad', async () => {
+  it('of CAs are reloaded, and the old CAs are kept if the new file is invalid', async () => {
     await serve();
     const [former, next] = [authority.issue(), new Authority('next')];
     const newcomer = next.issue();
@@ -667,7 +667,7 @@ describe('files', () => {
       { allowedCns: ['a'], allowedHostnames: ['b'] },
       /^AllowedCNs and AllowedHostnames are mutually exclusive \(cns=\["a"\], hostnames=\["b"\]\)$/,
     ],
-  ])('that do not work are told at start: %j', (info, text) => {
+  ])('that are invalid fail startup: %j', (info, text) => {
     server = createServer();
     const make = (): ServerTls =>
       new ServerTls({
@@ -676,7 +676,7 @@ describe('files', () => {
         checksSource: false,
         log,
         boundary: quietBoundary(),
-        receiving: new Receiving({ monotonic: () => 0, defer: setImmediate }),
+        fairQueue: new FairQueue({ monotonic: () => 0, defer: setImmediate }),
         now: Date.now,
       });
     expect(make).toThrow(text);

@@ -1,12 +1,12 @@
 /**
- * The server's half of TLS: turns accepted connections into secure ones, and says no.
+ * The server side of TLS: performs the handshake on accepted connections and verifies clients.
  *
- * Node has no hook for verifying a certificate during the handshake, so that is done after it, and
- * nothing is read from a connection until then. The number and the time of handshakes are bounded.
+ * Node has no hook for verifying a certificate during the handshake, so that happens afterwards,
+ * before any application data is read. The number and duration of handshakes are bounded.
  *
- * Safety: the answer to a client's first message takes a millisecond, with a long key five, and
- * OpenSSL gives it as soon as it has the message. So it gets that only when it is the connection's
- * turn: a thousand clients may have said hello at once.
+ * Safety: responding to a ClientHello takes 1 ms, or 5 ms with a large key, and OpenSSL does it as
+ * soon as it has the message. A thousand may arrive at once, so each is withheld from OpenSSL until
+ * the fair queue grants it a time slice.
  */
 
 import type { X509Certificate } from 'node:crypto';
@@ -14,14 +14,14 @@ import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 import { must } from '../base/assert.ts';
 import type { Boundary } from '../base/boundary.ts';
+import type { FairQueue } from '../base/fair-queue.ts';
 import { limits } from '../base/limits.ts';
-import type { Receiving } from '../base/receiving.ts';
 import { peerName } from '../h2/peer-name.ts';
 import type { Log, LogFields } from '../log/log.ts';
 import { commonNameOf, namesOf, type Resolver, sourceProblem } from './certificate.ts';
 import { chainProblem } from './chain.ts';
 import { ClientHello } from './client-hello.ts';
-import { chainVerdict, handshakeError, WRONG_ISSUER } from './go-errors.ts';
+import { handshakeError, openSslVerifyError, WRONG_ISSUER } from './go-errors.ts';
 import { FileBacked, Material, TlsError, trustOf } from './material.ts';
 import { acceptTls, type Presented, takePresented } from './presented.ts';
 import { allowedProblem, settingsProblem, type TlsInfo } from './tls-info.ts';
@@ -31,11 +31,11 @@ import { DerError, revokedSerials, serialKey } from './x509.ts';
 export interface ServerTlsOptions {
   readonly info: TlsInfo;
   readonly endpoint: 'client' | 'peer';
-  /** Whether certificates must be of the address from which they come. */
+  /** Whether a client's certificate must match the address it connects from. */
   readonly checksSource: boolean;
   readonly log: Log;
   readonly boundary: Boundary;
-  readonly receiving: Pick<Receiving, 'newcomer' | 'take'>;
+  readonly fairQueue: Pick<FairQueue, 'createFlow' | 'take'>;
   /** Milliseconds since the epoch. */
   readonly now: () => number;
   /** For `checksSource`. Without it, only the IP addresses in a certificate can match. */
@@ -44,10 +44,10 @@ export interface ServerTlsOptions {
   readonly handshakesMax?: number;
 }
 
-/** What a protocol is offered to clients that ask which there are, the first one they know. */
+/** The ALPN protocols to offer, in order of preference. */
 export type Protocols = readonly ('http/1.1' | 'h2')[];
 
-/** `commonName` is that of the client's certificate where it makes a user, otherwise ''. */
+/** `commonName` is the client certificate's if client cert auth is enabled, and otherwise ''. */
 type OnSecure = (socket: TLSSocket, commonName: string) => void;
 
 const NO_RESOLVER: Resolver = { names: async () => [], addresses: async () => [] };
@@ -56,61 +56,61 @@ export class ServerTls {
   readonly #options: ServerTlsOptions;
   readonly #material: Material;
   readonly #revoked: FileBacked<ReadonlySet<string>> | null;
-  readonly #demandsCertificate: boolean;
-  /** The one that has waited longest is the first. */
-  readonly #underWay = new Set<Handshake>();
+  readonly #requiresCertificate: boolean;
+  /** The handshakes in progress, oldest first. */
+  readonly #inFlight = new Set<Handshake>();
   /**
-   * Clients that wait for an answer to their hello. The latest is answered first: among a thousand
-   * it is the one that still has patience, and all would lose theirs if they were served in order.
+   * Pending ClientHellos, served newest first. Under overload the newest client is the least likely
+   * to have timed out, whereas in FIFO order they all would.
    */
   readonly #hellos: (() => void)[] = [];
 
-  /** Throws a `TlsError` with Go's text when the settings or their files do not work. */
+  /** Throws a `TlsError` if the settings or their files are invalid. */
   constructor(options: ServerTlsOptions) {
     const { info, log } = options;
     const problem = settingsProblem(info);
     if (problem !== null) throw new TlsError(problem);
     this.#options = options;
     this.#material = new Material(info, 'server', log);
-    // Their files are looked at before anybody connects, as in etcd.
+    // As in etcd, also validate the certificate and key for outgoing connections at startup.
     if (info.clientCertFile !== '') new Material(info, 'client', log);
-    this.#demandsCertificate = info.trustedCaFile !== '' || info.clientCertAuth;
+    this.#requiresCertificate = info.trustedCaFile !== '' || info.clientCertAuth;
     this.#revoked =
       info.crlFile === ''
         ? null
         : new FileBacked([info.crlFile], ([file]) => revokedSerials(file ?? Buffer.alloc(0)));
   }
 
-  /** Takes over an accepted connection; ends it when it does not become secure. */
+  /** Performs the handshake on an accepted connection, and closes the connection if it fails. */
   accept(raw: Socket, protocols: Protocols, onSecure: OnSecure): void {
     const remoteName = peerName(raw);
     const handshake = new Handshake(raw, remoteName, {
       log: this.#options.log,
       endpoint: this.#options.endpoint,
-      onEnd: () => this.#underWay.delete(handshake),
+      onEnd: () => this.#inFlight.delete(handshake),
     });
-    this.#underWay.add(handshake);
-    const [oldest] = this.#underWay;
+    this.#inFlight.add(handshake);
+    const [oldest] = this.#inFlight;
     const atOnceMax = this.#options.handshakesMax ?? limits.tlsHandshakesMax;
-    if (this.#underWay.size > atOnceMax) oldest?.refuse('too many handshakes');
-    const { receiving, handshakeMsMax = limits.tlsHandshakeMsMax } = this.#options;
+    if (this.#inFlight.size > atOnceMax) oldest?.refuse('too many handshakes');
+    const { fairQueue, handshakeMsMax = limits.tlsHandshakeMsMax } = this.#options;
     handshake.awaitHello(handshakeMsMax, () => {
       const begin = (): void => this.#begin(handshake, protocols, onSecure);
       const { boundary } = this.#options;
       this.#hellos.push(() =>
         boundary.call('tls', begin, ({ message }) => handshake.refuse(message)),
       );
-      receiving.take(receiving.newcomer(), () => this.#hellos.pop()?.());
+      fairQueue.take(fairQueue.createFlow(), () => this.#hellos.pop()?.());
     });
   }
 
   #begin(handshake: Handshake, protocols: Protocols, onSecure: OnSecure): void {
-    if (handshake.isOver) return;
+    if (handshake.isFinished) return;
     let trust: Trust;
     try {
       const secureContext = this.#material.context();
       trust = must(trustOf(secureContext), 'the CAs of our own context');
-      handshake.begin({ secureContext, demandsCertificate: this.#demandsCertificate, protocols });
+      handshake.begin({ secureContext, requiresCertificate: this.#requiresCertificate, protocols });
     } catch (error) {
       if (!(error instanceof TlsError)) throw error;
       handshake.refuse(error.message);
@@ -119,21 +119,21 @@ export class ServerTls {
     handshake.onSecure((socket) =>
       this.#options.boundary.call(
         'tls',
-        () => this.#judge(handshake, socket, trust, onSecure),
+        () => this.#verifyClient(handshake, socket, trust, onSecure),
         () => socket.destroy(),
       ),
     );
   }
 
-  async #judge(
+  async #verifyClient(
     handshake: Handshake,
     socket: TLSSocket,
     trust: Trust,
     onSecure: OnSecure,
   ): Promise<void> {
-    const presented = this.#demandsCertificate ? takePresented(socket) : null;
+    const presented = this.#requiresCertificate ? takePresented(socket) : null;
     const cert = presented?.[0];
-    if (this.#demandsCertificate) {
+    if (this.#requiresCertificate) {
       if (presented === null) return handshake.refuse("tls: client didn't provide a certificate");
       const problem = await this.#problem(presented, trust, socket);
       if (problem !== null) return handshake.refuse(problem, cert);
@@ -143,7 +143,7 @@ export class ServerTls {
     onSecure(socket, isUser ? commonNameOf(cert) : '');
   }
 
-  /** What is wrong with a client's certificate, in etcd's order. */
+  /** Checks a client's certificate in etcd's order. Returns the first error, or `null`. */
   async #problem(presented: Presented, trust: Trust, socket: TLSSocket): Promise<string | null> {
     const { info, checksSource, now, resolver = NO_RESOLVER } = this.#options;
     const [cert] = presented;
@@ -151,17 +151,17 @@ export class ServerTls {
     if (invalid !== null) return invalid;
     // After OpenSSL has tried a wrong issuer, Node fails the handshake unless its remainder has
     // already arrived. Always refusing is better than refusing at random.
-    if (chainVerdict(socket)?.code === 'CERT_SIGNATURE_FAILURE') return WRONG_ISSUER;
+    if (openSslVerifyError(socket)?.code === 'CERT_SIGNATURE_FAILURE') return WRONG_ISSUER;
     const notAllowed = allowedProblem(info, cert);
     if (notAllowed !== null) return notAllowed;
     if (checksSource && socket.remoteAddress !== undefined) {
-      const foreign = await sourceProblem(cert, socket.remoteAddress, resolver);
-      if (foreign !== null) return foreign;
+      const mismatch = await sourceProblem(cert, socket.remoteAddress, resolver);
+      if (mismatch !== null) return mismatch;
     }
     return this.#revocation(presented);
   }
 
-  /** etcd: every presented certificate counts, and an unreadable list refuses everybody. */
+  /** Checks every presented certificate. As in etcd, an unreadable CRL rejects all clients. */
   #revocation(presented: Presented): string | null {
     if (this.#revoked === null) return null;
     let revoked: ReadonlySet<string>;
@@ -185,23 +185,23 @@ interface HandshakeOptions {
   readonly onEnd: () => void;
 }
 
-interface HandshakeTerms {
+interface HandshakeSettings {
   readonly secureContext: ReturnType<Material['context']>;
-  readonly demandsCertificate: boolean;
+  readonly requiresCertificate: boolean;
   readonly protocols: Protocols;
 }
 
-/** etcd: bytes of a message in a handshake; nobody's first one comes near it. */
+/** Go's size limit for a handshake message. A real ClientHello is far smaller. */
 const HELLO_BYTES_MAX = 65_536;
 
-/** One connection from its first byte to its verdict, of which there is exactly one. */
+/** One server handshake, from its first byte until it either succeeds or is refused. */
 class Handshake {
   readonly #raw: Socket;
   readonly #remoteName: string;
   readonly #options: HandshakeOptions;
   #socket: TLSSocket | null = null;
   #endsMs = Number.POSITIVE_INFINITY;
-  #isOver = false;
+  #isFinished = false;
 
   constructor(raw: Socket, remoteName: string, options: HandshakeOptions) {
     this.#raw = raw;
@@ -209,11 +209,11 @@ class Handshake {
     this.#options = options;
   }
 
-  get isOver(): boolean {
-    return this.#isOver;
+  get isFinished(): boolean {
+    return this.#isFinished;
   }
 
-  /** Calls `onHello` when there is something to answer, which is then unread again. */
+  /** Waits for a complete ClientHello, pushes it back onto the socket, and calls `onHello`. */
   awaitHello(msMax: number, onHello: () => void): void {
     const raw = this.#raw;
     const hello = new ClientHello();
@@ -246,11 +246,11 @@ class Handshake {
     this.#raw.setTimeout(Math.max(1, this.#endsMs - performance.now()));
   };
 
-  begin({ secureContext, demandsCertificate, protocols }: HandshakeTerms): void {
+  begin({ secureContext, requiresCertificate, protocols }: HandshakeSettings): void {
     const socket = acceptTls(this.#raw, {
       secureContext,
-      requestCert: demandsCertificate,
-      rejectUnauthorized: demandsCertificate,
+      requestCert: requiresCertificate,
+      rejectUnauthorized: requiresCertificate,
       ALPNProtocols: [...protocols],
     });
     this.#socket = socket;
@@ -259,26 +259,26 @@ class Handshake {
       socket.destroy();
     };
     socket.on('error', onError);
-    // Errors of a connection that no TLS server owns are told by this event only.
+    // A socket without a `tls.Server` reports handshake errors only through this internal event.
     socket.on('_tlsError', onError);
   }
 
-  onSecure(judge: (socket: TLSSocket) => void): void {
+  onSecure(verify: (socket: TLSSocket) => void): void {
     const socket = this.#socket;
-    // `secure` is when the handshake is done; its owner would be told by `secureConnection`.
-    socket?.once('secure', () => judge(socket));
+    // Without a `tls.Server` there is no `secureConnection` event, so listen for `secure`.
+    socket?.once('secure', () => verify(socket));
   }
 
-  /** False when it had been refused before. */
+  /** Marks the handshake as successful. Returns false if it was already refused. */
   succeed(): boolean {
-    if (this.#isOver) return false;
+    if (this.#isFinished) return false;
     this.#end();
     this.#raw.off('data', this.#keepDeadline).setTimeout(0);
     return true;
   }
 
   refuse(error: string, cert: X509Certificate | null = null): void {
-    if (this.#isOver) return;
+    if (this.#isFinished) return;
     this.#end();
     const { log, endpoint } = this.#options;
     const fields: LogFields = {
@@ -288,7 +288,7 @@ class Handshake {
       error,
     };
     const msg = `rejected connection on ${endpoint} endpoint`;
-    // Who looks whether a port is open says nothing.
+    // Port probes disconnect without sending anything, and do not deserve a warning.
     if (error === 'EOF') log.debug(msg, fields);
     else log.warn(msg, fields);
     this.#socket?.destroy();
@@ -296,12 +296,12 @@ class Handshake {
   }
 
   #end(): void {
-    this.#isOver = true;
+    this.#isFinished = true;
     this.#options.onEnd();
   }
 }
 
-/** etcd: Go's words. */
+/** Go's error message for an oversized handshake message. */
 function tooLong(bytes: number): string {
   const most = `maximum of ${HELLO_BYTES_MAX} bytes`;
   return `tls: handshake message of length ${bytes} bytes exceeds ${most}`;

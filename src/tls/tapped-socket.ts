@@ -9,7 +9,7 @@ import type { TLSSocket } from 'node:tls';
 
 const transports = new WeakMap<Socket, Socket>();
 
-/** What a TLS socket over a stream lacks. Shared, so that all such sockets have one shape. */
+/** Socket members forwarded to the raw socket. Shared, so all tapped sockets have one V8 shape. */
 const FORWARDED: PropertyDescriptorMap = {};
 for (const side of ['local', 'remote'] as const) {
   for (const name of [`${side}Address`, `${side}Port`, `${side}Family`] as const) {
@@ -50,8 +50,8 @@ export function tapped(raw: Socket, secure: (transport: Duplex) => TLSSocket): T
   transports.set(socket, raw);
   socket.allowHalfOpen = raw.allowHalfOpen;
   raw.allowHalfOpen = true;
-  // Safety: Node goes on with a chunk after an error in the handshake, and throws if that yields
-  // data. So it gets one record at a time until then, and none after an error.
+  // Safety: after a handshake error Node keeps processing the chunk, and throws if that yields
+  // data. So feed it one record at a time during the handshake, and nothing after an error.
   let split = recordSplitter();
   socket.once('secure', () => {
     split = (chunk) => [chunk];
@@ -74,7 +74,7 @@ function recordSplitter(): (chunk: Buffer) => Iterable<Buffer> {
   return function* (chunk) {
     for (let at = 0; at < chunk.length; ) {
       if (seen < header.length) chunk.copy(header, seen, at);
-      // If the header is incomplete, the chunk ends before any length that it may give.
+      // With an incomplete header this length is wrong, but harmless: the chunk ends before it.
       const length = header.length + header.readUInt16BE(3);
       const part = chunk.subarray(at, at + length - seen);
       at += part.length;

@@ -1,6 +1,6 @@
 /**
- * The TLS settings of one side, clients or peers, as etcd puts them together, and what a member
- * without certificates makes for itself.
+ * The TLS settings for client or peer traffic (etcd's TLSInfo), including the self-signed
+ * certificates of auto TLS.
  */
 
 import type { X509Certificate } from 'node:crypto';
@@ -15,7 +15,7 @@ import { makeSelfSigned } from './x509.ts';
 export interface TlsInfo {
   readonly certFile: string;
   readonly keyFile: string;
-  /** For connections that the member opens; empty: the same as above. */
+  /** The certificate for outgoing connections. If empty, `certFile` is used. */
   readonly clientCertFile: string;
   readonly clientKeyFile: string;
   readonly trustedCaFile: string;
@@ -27,9 +27,9 @@ export interface TlsInfo {
   readonly cipherSuites: readonly string[];
   readonly minVersion: TlsVersion | '';
   readonly maxVersion: TlsVersion | '';
-  /** Made by the member itself: nobody can verify it, and the member does not verify others. */
+  /** Whether auto TLS generated the certificate. If so, peers' chains are not verified. */
   readonly selfSigned: boolean;
-  /** Certificate and key (PEM) that lie in no file: those of a member in memory. */
+  /** The PEM certificate and key of an in-memory member, which has no files. */
   readonly inMemory: { readonly cert: string; readonly key: string } | null;
 }
 
@@ -57,18 +57,18 @@ export function hasCertificate(info: TlsInfo): boolean {
   return info.certFile !== '' || info.keyFile !== '' || info.inMemory !== null;
 }
 
-/** Of a member that makes its own certificates. */
-interface MakeOptions {
-  /** Nothing is written. */
+/** Options for generating a certificate with auto TLS. */
+interface GenerateOptions {
+  /** Keep the certificate in memory instead of writing it to the data directory. */
   readonly inMemory: boolean;
   readonly nowMs: number;
 }
 
-/** The side of other members. Throws the system's error when what it makes cannot be written. */
-export function peerTls(config: Settings, log: Log, options: MakeOptions): TlsInfo {
+/** Returns the peer TLS settings. Throws if a generated certificate cannot be written. */
+export function peerTls(config: Settings, log: Log, options: GenerateOptions): TlsInfo {
   const info = peerInfo(config);
   if (!config.peerAutoTls) return info;
-  return madeUnlessGiven(config, log, {
+  return autoTlsInfo(config, log, {
     ...options,
     info,
     side: 'peer',
@@ -76,21 +76,21 @@ export function peerTls(config: Settings, log: Log, options: MakeOptions): TlsIn
   });
 }
 
-/** The side of clients, as above. */
-export function clientTls(config: Settings, log: Log, options: MakeOptions): TlsInfo {
+/** Like `peerTls`, for client traffic. */
+export function clientTls(config: Settings, log: Log, options: GenerateOptions): TlsInfo {
   const info = clientInfo(config);
   if (!config.autoTls) return info;
   const urls = [...config.listenClientUrls, ...config.listenClientHttpUrls];
-  return madeUnlessGiven(config, log, { ...options, info, side: 'client', urls });
+  return autoTlsInfo(config, log, { ...options, info, side: 'client', urls });
 }
 
-interface AutoOptions extends MakeOptions {
+interface AutoOptions extends GenerateOptions {
   readonly info: TlsInfo;
   readonly side: 'client' | 'peer';
   readonly urls: readonly string[];
 }
 
-function madeUnlessGiven(config: Settings, log: Log, options: AutoOptions): TlsInfo {
+function autoTlsInfo(config: Settings, log: Log, options: AutoOptions): TlsInfo {
   const { info, side, urls, inMemory, nowMs } = options;
   if (hasCertificate(info)) {
     log.warn(`ignoring ${side} auto TLS since certs given`);
@@ -99,7 +99,7 @@ function madeUnlessGiven(config: Settings, log: Log, options: AutoOptions): TlsI
   return selfSignedInfo(config, log, { side, hosts: hostsOf(urls), inMemory, nowMs });
 }
 
-/** The names that a member demands of certificates, of clients as of those whom it dials. */
+/** Checks a client's or dialled peer's certificate against the allowed CNs or host names. */
 export function allowedProblem(info: TlsInfo, cert: X509Certificate): string | null {
   const { allowedCns, allowedHostnames } = info;
   const allowed =
@@ -110,7 +110,7 @@ export function allowedProblem(info: TlsInfo, cert: X509Certificate): string | n
   return allowed ? null : 'client certificate authentication failed';
 }
 
-/** What of the settings contradicts itself; `null` for nothing. */
+/** Returns an error message if the settings are incomplete or conflicting, otherwise `null`. */
 export function settingsProblem(info: TlsInfo): string | null {
   const { certFile, keyFile, clientCertFile, clientKeyFile, allowedCns, allowedHostnames } = info;
   if (info.inMemory === null && (certFile === '' || keyFile === '')) {
@@ -129,7 +129,7 @@ export function settingsProblem(info: TlsInfo): string | null {
   return hasCertificate(info) ? null : 'no certificate';
 }
 
-/** As etcd logs it. */
+/** Formats the settings as etcd logs them. */
 export function describe(info: TlsInfo): string {
   return [
     `cert = ${info.certFile}`,
@@ -184,22 +184,22 @@ function peerInfo(config: Settings): TlsInfo {
   };
 }
 
-interface SelfSignedOptions extends MakeOptions {
+interface SelfSignedOptions extends GenerateOptions {
   readonly side: 'client' | 'peer';
   readonly hosts: readonly string[];
 }
 
-/** etcd: what was set beside --auto-tls, like authorities, is forgotten. */
+/** As in etcd, auto TLS discards related settings such as the trusted CA file. */
 function selfSignedInfo(config: Settings, log: Log, options: SelfSignedOptions): TlsInfo {
   const { side, hosts, inMemory, nowMs } = options;
   const nothing = { ...NO_TLS, ...common(config), selfSigned: true };
   const years = config.selfSignedCertValidity;
   if (inMemory) return { ...nothing, inMemory: makeSelfSigned(hosts, years, nowMs) };
-  const folder = resolve(join(config.dataDir, 'fixtures', side));
-  const certFile = join(folder, 'cert.pem');
-  const keyFile = join(folder, 'key.pem');
+  const directory = resolve(join(config.dataDir, 'fixtures', side));
+  const certFile = join(directory, 'cert.pem');
+  const keyFile = join(directory, 'key.pem');
   if (!existsSync(certFile) || !existsSync(keyFile)) {
-    mkdirSync(folder, { recursive: true, mode: 0o700 });
+    mkdirSync(directory, { recursive: true, mode: 0o700 });
     const made = makeSelfSigned(hosts, years, nowMs);
     log.warn('automatically generate certificates', {
       'certificate-validity-bound-not-after': new Date(made.notAfterMs).toISOString(),

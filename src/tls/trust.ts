@@ -15,7 +15,7 @@ interface Parsed {
 }
 
 export class Trust {
-  /** PEM. */
+  /** The certificates in PEM, without duplicates. */
   readonly pems: readonly string[];
   #parsed: Parsed | null = null;
 
@@ -23,7 +23,7 @@ export class Trust {
     this.pems = [...new Set(pems)];
   }
 
-  /** Without those that are malformed, which therefore end no chain. */
+  /** The parsed certificates. Malformed ones are omitted, so they are never trust anchors. */
   get certificates(): readonly ParsedCertificate[] {
     return this.#parse().certificates;
   }
@@ -49,19 +49,19 @@ export class Trust {
   }
 
   /** Whether two CAs have the same subject and different keys, as they may during a rotation. */
-  get hasNamesakes(): boolean {
+  get hasDuplicateSubjects(): boolean {
     const keys = new Map(this.certificates.map(({ subject, publicKey }) => [subject, publicKey]));
     return this.certificates.some(({ subject, publicKey }) => keys.get(subject) !== publicKey);
   }
 
   /**
-   * Our own certificate file as it is to be sent. OpenSSL sends the whole file, or completes a lone
-   * certificate with trusted CAs by their subject. Of namesakes, only those that signed are sent.
+   * Returns the chain to send for `cert`. OpenSSL sends the whole file, or completes a lone leaf by
+   * matching CA subjects. If several CAs share a subject, this selects the actual signers.
    */
   toPresent(cert: string): string {
     const [leaf, ...rest] = certificatesIn(cert);
     const source = rest.length > 0 ? new Trust(rest) : this;
-    if (leaf === undefined || !source.hasNamesakes) return cert;
+    if (leaf === undefined || !source.hasDuplicateSubjects) return cert;
     const cas = source.certificates
       .filter(({ keyProblem, notAfter }) => !keyProblem && notAfter > realTimeMs())
       .map(({ raw }) => loadCertificate(raw));
@@ -81,7 +81,7 @@ export function certificatesIn(text: string): readonly string[] {
   return text.match(CERTIFICATE) ?? [];
 }
 
-/** Go's lists. The first file that can be read counts, and every file of every directory. */
+/** Go's search paths. It uses the first readable file, and all files in all the directories. */
 const SYSTEM_FILES = [
   '/etc/ssl/certs/ca-certificates.crt',
   '/etc/pki/tls/certs/ca-bundle.crt',
@@ -94,7 +94,7 @@ const SYSTEM_DIRECTORIES = ['/etc/ssl/certs', '/etc/pki/tls/certs'];
 
 const system: { server?: Trust; client?: Trust } = {};
 
-/** For a side that has no CA file. Read once, as in Go. */
+/** The system's CAs, used when no CA file is set. As in Go, they are read only once. */
 export function systemTrust(role: 'server' | 'client'): Trust {
   system[role] ??= new Trust(systemCertificates(role));
   return system[role];
@@ -132,7 +132,7 @@ function filesOf(directory: string): readonly string[] {
   }
 }
 
-/** Go skips what it cannot read. */
+/** Returns the certificates in a file. As in Go, an unreadable file is skipped. */
 function readable(path: string): readonly string[] {
   try {
     return certificatesIn(normalizePem(readFileSync(path)).toString('latin1'));

@@ -1,26 +1,24 @@
-/**
- * Of X.509 what Node has not: revocation lists, and the certificate that a member makes for itself.
- */
+/** The parts of X.509 that Node lacks: CRL parsing and self-signed certificate generation. */
 
 import { createHash, generateKeyPairSync, randomBytes, sign, X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 import { must } from '../base/assert.ts';
 
-// As much of DER as this module needs.
+// A minimal DER reader and writer.
 
 export interface DerItem {
   readonly tag: number;
   readonly content: Buffer;
-  /** With its tag and length. */
+  /** The whole element, including its tag and length. */
   readonly encoded: Buffer;
 }
 
-/** Bytes that are not what they should be. */
+/** The input is not valid DER, or does not have the expected structure. */
 export class DerError extends Error {
   override readonly name = 'DerError';
 }
 
-/** All items of one level, in their order. Throws `DerError`. */
+/** Reads consecutive elements without descending into them. Throws `DerError`. */
 export function readDer(bytes: Buffer): readonly DerItem[] {
   const items: DerItem[] = [];
   let at = 0;
@@ -32,7 +30,7 @@ export function readDer(bytes: Buffer): readonly DerItem[] {
   return items;
 }
 
-/** Throws `DerError`. */
+/** Reads the element at offset `at`. Throws `DerError` if it is malformed. */
 export function readItem(bytes: Buffer, at: number): DerItem {
   const tag = byteAt(bytes, at);
   if ((tag & 0x1f) === 0x1f) throw new DerError('unsupported DER tag');
@@ -85,7 +83,7 @@ function lengthOf(length: number): Buffer {
   return Buffer.concat([Buffer.from([0x80 | bytes.length]), bytes]);
 }
 
-/** A number that is not negative, from its bytes. */
+/** Encodes a non-negative INTEGER from its big-endian bytes. */
 export function derInteger(bytes: Uint8Array): Buffer {
   let start = 0;
   while (start < bytes.length - 1 && bytes[start] === 0) start++;
@@ -105,8 +103,8 @@ export function derOid(dotted: string): Buffer {
   return der(Tag.OID, Buffer.from(bytes));
 }
 
-// Revocation lists, read for their serial numbers. etcd: neither signature, issuer nor age of the
-// list is looked at.
+// Revocation lists (CRLs). As in etcd, only the serial numbers are used, and a list's signature,
+// issuer and age are not checked.
 
 const CRL = /-----BEGIN X509 CRL-----([^-]*)-----END X509 CRL-----/g;
 
@@ -116,7 +114,7 @@ export function revokedSerials(file: Buffer): ReadonlySet<string> {
   const blocks = [...text.matchAll(CRL)].map(([, body = '']) => Buffer.from(body, 'base64'));
   try {
     const lists = blocks.length === 0 ? readDer(file) : blocks.flatMap(readDer);
-    // Safety: a file that is being written must not pass for one that revokes less.
+    // Safety: reject a partially written file, which would revoke too few certificates.
     const begun = text.split('-----BEGIN X509 CRL').length - 1;
     if (lists.length < Math.max(1, begun)) throw new DerError('truncated file');
     return new Set(lists.flatMap(serialsOf));
@@ -135,7 +133,7 @@ export function serialKey(hex: string): string {
 function serialsOf(signedList: DerItem): readonly string[] {
   const [list] = sequenceOf(signedList);
   const fields = [...sequenceOf(list)];
-  // version, signature, issuer, thisUpdate, and nextUpdate where it is given.
+  // Skip version (optional), signature, issuer, thisUpdate and nextUpdate (optional).
   if (fields[0]?.tag === Tag.INTEGER) fields.shift();
   const [algorithm, issuer, updated] = fields.splice(0, 3);
   sequenceOf(algorithm);
@@ -143,7 +141,7 @@ function serialsOf(signedList: DerItem): readonly string[] {
   if (!isTime(updated)) throw new DerError('missing thisUpdate field');
   if (isTime(fields[0])) fields.shift();
   const [revoked] = fields;
-  // The list may be missing; what follows then is marked as extensions.
+  // revokedCertificates is optional, and the extensions after it have a different tag.
   if (revoked?.tag !== Tag.SEQUENCE) return [];
   return readDer(revoked.content).map((entry) => {
     const [serial] = sequenceOf(entry);
@@ -161,14 +159,14 @@ export function sequenceOf(item: DerItem | undefined): readonly DerItem[] {
   return readDer(item.content);
 }
 
-// The certificate that a member makes for itself, for --auto-tls and --peer-auto-tls: the fields
-// and the key that etcd gives it.
+// The self-signed certificate for --auto-tls and --peer-auto-tls. It has the same fields as etcd's,
+// but a key on a different curve.
 
 const DAY_MS = 86_400_000;
 const ECDSA_WITH_SHA512 = '1.2.840.10045.4.3.4';
 
 interface SelfSigned {
-  /** PEM. */
+  /** The certificate and key in PEM. */
   readonly cert: string;
   readonly key: string;
   readonly notAfterMs: number;
@@ -176,7 +174,7 @@ interface SelfSigned {
 
 /** `hosts` are names and addresses without ports. */
 export function makeSelfSigned(hosts: readonly string[], years: number, nowMs: number): SelfSigned {
-  // etcd takes P-521, with which no browser goes on.
+  // etcd uses P-521, which browsers reject.
   const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
   const notAfterMs = nowMs + years * 365 * DAY_MS;
   const spki = publicKey.export({ type: 'spki', format: 'der' });
@@ -218,7 +216,7 @@ function extensions(hosts: readonly string[], spki: Buffer): readonly Buffer[] {
   ];
 }
 
-/** Go: the beginning of a hash of the key's bits, without how they are used. */
+/** The subject key ID as Go computes it: the first 20 bytes of the SHA-256 of the key's bits. */
 function keyId(spki: Buffer): Buffer {
   const [, bits] = readDer(must(readDer(spki)[0], 'a key').content);
   const key = must(bits, 'a key').content.subarray(1);
@@ -241,10 +239,10 @@ function time(ms: number): Buffer {
   return der(Tag.UTC_TIME, Buffer.from(digits.slice(2), 'latin1'));
 }
 
-/** Four bytes, or sixteen. */
+/** Converts an IP address to 4 bytes (IPv4) or 16 bytes (IPv6). */
 function addressBytes(address: string): Buffer {
   if (isIP(address) === 4) return Buffer.from(address.split('.').map(Number));
-  // The URL parser writes an address in one way only.
+  // The URL parser normalizes the IPv6 address.
   const [head = '', tail = ''] = new URL(`http://[${address}]`).hostname.slice(1, -1).split('::');
   const groups = (part: string): string[] => (part === '' ? [] : part.split(':'));
   const [left, right] = [groups(head), groups(tail)];

@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
 import {
-  behind,
   bytesOf,
   EVERYTHING,
   merged,
   only,
+  prefixEnd,
   shown,
   spanOf,
   textOf,
@@ -13,19 +13,19 @@ import {
 import { indented } from './json.ts';
 
 describe('bytes', () => {
-  it('are text where they can be read, and escaped where not', () => {
+  it('are shown as text if printable, and escaped otherwise', () => {
     expect(bytesOf('ключ')).toBe('\xd0\xba\xd0\xbb\xd1\x8e\xd1\x87');
     expect(textOf(bytesOf('ключ\n'))).toBe('ключ\n');
     expect(textOf('\xff')).toBe(null);
     expect(textOf('a\0b')).toBe(null);
     expect(shown(bytesOf('ключ'))).toBe('ключ');
     expect(shown('a\0\xff')).toBe('a\\x00\\xff');
-    // An override of the direction of writing would show another key than there is.
+    // A bidirectional override would make the key look like a different one.
     expect(shown(bytesOf('a\u202eb'))).toBe('a\\u{202e}b');
   });
 
-  it('begin a span that ends behind them', () => {
-    expect([behind('ab'), behind('a\xff'), behind('\xff')]).toEqual(['ac', 'b', '\0']);
+  it('give the range of a prefix', () => {
+    expect([prefixEnd('ab'), prefixEnd('a\xff'), prefixEnd('\xff')]).toEqual(['ac', 'b', '\0']);
     expect(within([spanOf('a'), spanOf('c/')], spanOf('c/d'))).toEqual([
       { from: 'c/d', to: 'c/e' },
     ]);

@@ -1,14 +1,14 @@
 /**
- * Keys and values as the page holds them: strings with one character per byte. They are ordered as
- * etcd orders bytes, and are base64 by way of `btoa`.
+ * The web UI holds keys and values as strings with one character per byte. Such strings sort in
+ * etcd's byte order, and `btoa` converts them to base64.
  */
 
 export type Bytes = string;
 
 const TEXT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const ASCII = /^[\t\n\r -~]*$/;
-/** Characters that show nothing, or change how others are shown. */
-const UNSEEN = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/u;
+/** Matches characters that are invisible or that change how others are rendered. */
+const INVISIBLE = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/u;
 
 export function bytesOf(text: string): Bytes {
   if (ASCII.test(text)) return text;
@@ -17,27 +17,27 @@ export function bytesOf(text: string): Bytes {
   return bytes;
 }
 
-/** `null`: these bytes are no text. */
+/** Decodes UTF-8. Returns null if invalid, or for control characters other than tab, CR and LF. */
 export function textOf(bytes: Bytes): string | null {
   if (ASCII.test(bytes)) return bytes;
   try {
     const text = TEXT.decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
     return /[^\P{Cc}\t\n\r]/u.test(text) ? null : text;
   } catch {
-    // What is no UTF-8 is shown as bytes.
+    // Invalid UTF-8 is shown as bytes.
     return null;
   }
 }
 
-/** On one line, whatever the bytes are: what cannot be read is escaped. */
+/** Formats any bytes as a single line, escaping unprintable characters. */
 export function shown(bytes: Bytes): string {
   const text = textOf(bytes);
-  if (text !== null && !UNSEEN.test(text)) return text;
+  if (text !== null && !INVISIBLE.test(text)) return text;
   return [...(text ?? bytes)].map((one) => (mustEscape(one, text) ? escaped(one) : one)).join('');
 }
 
 function mustEscape(character: string, text: string | null): boolean {
-  return text === null ? !/[ -~]/.test(character) : UNSEEN.test(character);
+  return text === null ? !/[ -~]/.test(character) : INVISIBLE.test(character);
 }
 
 function escaped(character: string): string {
@@ -45,7 +45,7 @@ function escaped(character: string): string {
   return code < 0x100 ? `\\x${code.toString(16).padStart(2, '0')}` : `\\u{${code.toString(16)}}`;
 }
 
-/** From `from` on, up to `to`; like etcd, a `to` of one zero byte means that there is no end. */
+/** The key range [from, to). As in etcd, a `to` of one zero byte means no upper bound. */
 export interface Span {
   readonly from: Bytes;
   readonly to: Bytes;
@@ -55,16 +55,16 @@ const NO_END = '\0';
 export const EVERYTHING: Span = { from: NO_END, to: NO_END };
 
 export function spanOf(prefix: Bytes): Span {
-  return prefix === '' ? EVERYTHING : { from: prefix, to: behind(prefix) };
+  return prefix === '' ? EVERYTHING : { from: prefix, to: prefixEnd(prefix) };
 }
 
-/** Of one key. */
+/** Returns the range that contains only `key`. */
 export function only(key: Bytes): Span {
   return { from: key, to: `${key}\0` };
 }
 
-/** Where keys begin that come after all with this prefix. */
-export function behind(prefix: Bytes): Bytes {
+/** Returns the range end for `prefix`: the first key after all keys with that prefix. */
+export function prefixEnd(prefix: Bytes): Bytes {
   for (let end = prefix.length - 1; end >= 0; end--) {
     const last = prefix.charCodeAt(end);
     if (last < 0xff) return prefix.slice(0, end) + String.fromCharCode(last + 1);
@@ -76,7 +76,7 @@ export function isBefore(key: Bytes, to: Bytes): boolean {
   return to === NO_END || key < to;
 }
 
-/** The part of each span that lies within another one. */
+/** Intersects each of `spans` with the given range, and drops empty results. */
 export function within(spans: readonly Span[], { from, to }: Span): readonly Span[] {
   return spans.flatMap((span) => {
     const begin = span.from > from ? span.from : from;
@@ -85,7 +85,7 @@ export function within(spans: readonly Span[], { from, to }: Span): readonly Spa
   });
 }
 
-/** In order, and none touches another. */
+/** Sorts the spans and merges those that overlap or touch. */
 export function merged(spans: readonly Span[]): readonly Span[] {
   const result: Span[] = [];
   for (const span of [...spans].sort((a, b) => (a.from < b.from ? -1 : a.from > b.from ? 1 : 0))) {

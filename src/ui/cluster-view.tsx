@@ -1,13 +1,13 @@
-/** The cluster as this member sees it: who is there, who leads, how full it is, how busy. */
+/** The cluster view: members, leader, database size and request rates, as this member sees them. */
 
 import { useRef } from 'preact/hooks';
 import type { Gateway, Status } from './gateway.ts';
 import { hexOf } from './key-pane.tsx';
-import { Fact, Trouble, useAnswer } from './parts.tsx';
+import { ErrorMessage, Fact, useQuery } from './parts.tsx';
 import { sizeOf } from './value.tsx';
 
 const EVERY_MS = 3000;
-/** Limit: those that are asked for most. */
+/** Limit: the number of methods shown, busiest first. */
 const METHODS_MAX = 8;
 const [CHART_WIDTH, CHART_HEIGHT] = [600, 80];
 
@@ -16,7 +16,7 @@ export interface Sample {
   readonly status: Status;
 }
 
-/** Limit: how many are kept, a second apart. */
+/** Limit: the number of status samples kept. One is taken every second. */
 export const SAMPLES_MAX = 120;
 
 interface ClusterViewProps {
@@ -25,12 +25,12 @@ interface ClusterViewProps {
 }
 
 export function ClusterView({ gateway, samples }: ClusterViewProps) {
-  const { answer: members, trouble } = useAnswer(() => gateway.members(), gateway, EVERY_MS);
+  const { data: members, errorText } = useQuery(() => gateway.members(), gateway, EVERY_MS);
   const status = samples.at(-1)?.status;
   if (status === undefined) return null;
   return (
     <section class="pane wide" aria-label="Cluster">
-      <Trouble text={trouble} />
+      <ErrorMessage text={errorText} />
       <h2>Members</h2>
       <table>
         <thead>
@@ -83,7 +83,7 @@ export function ClusterView({ gateway, samples }: ClusterViewProps) {
   );
 }
 
-/** What clients have asked for since the last look, this page among them. */
+/** Shows the request rate per method since the last poll, including the web UI's own requests. */
 function Requests({ gateway }: { gateway: Gateway }) {
   const last = useRef<{ atMs: number; counts: ReadonlyMap<string, number> } | null>(null);
   const ask = async (): Promise<readonly (readonly [string, number])[]> => {
@@ -101,7 +101,7 @@ function Requests({ gateway }: { gateway: Gateway }) {
       .sort(([, a], [, b]) => b - a)
       .slice(0, METHODS_MAX);
   };
-  const { answer: rates } = useAnswer(ask, gateway, EVERY_MS);
+  const { data: rates } = useQuery(ask, gateway, EVERY_MS);
   if (rates === null || rates.length === 0) return null;
   return (
     <>
@@ -126,7 +126,7 @@ function Space({ status: { bytes, bytesInUse, bytesMax } }: { status: Status }) 
   );
 }
 
-/** Revisions per second between neighbours. */
+/** Returns the revisions per second between consecutive samples. */
 export function ratesOf(samples: readonly Sample[]): readonly number[] {
   return samples.slice(1).map(({ atMs, status }, i) => {
     const before = samples[i] ?? { atMs, status };

@@ -1,15 +1,15 @@
 /**
- * What the page asks of its member, all of it over etcd's JSON gateway. Numbers of 64 bits stay the
- * text that they are there, unless they count something.
+ * The web UI's client for etcd's JSON gateway. 64-bit IDs stay decimal strings, as on the wire;
+ * revisions, counts and sizes are converted to numbers.
  */
 
 import { type Bytes, EVERYTHING, merged, only, type Span } from './bytes.ts';
 
 const CALL_MS_MAX = 15_000;
 const RECONNECT_MS = 1000;
-const KEPT_AS = 'etcd user';
+const STORAGE_KEY = 'etcd user';
 const UNAUTHENTICATED = 16;
-/** A line of the member's metrics for each method and outcome. */
+/** Matches the request counters in /metrics, which has one line per method and status code. */
 const HANDLED = /^grpc_server_handled_total\{.*grpc_method="(\w+)".*\} (\S+)$/gm;
 
 export interface KeyValue {
@@ -18,7 +18,7 @@ export interface KeyValue {
   readonly created: number;
   readonly revision: number;
   readonly version: number;
-  /** '0': none. */
+  /** The lease ID, or '0' for none. */
   readonly lease: string;
 }
 
@@ -46,7 +46,7 @@ export interface Status {
   readonly bytesMax: number;
 }
 
-export interface Member {
+interface Member {
   readonly id: string;
   readonly name: string;
   readonly isLearner: boolean;
@@ -59,16 +59,16 @@ export interface Alarm {
   readonly kind: string;
 }
 
-export interface Lease {
+interface Lease {
   readonly id: string;
-  /** Seconds; below 0 when it is over. */
+  /** The remaining TTL in seconds; negative if the lease has expired. */
   readonly left: number;
   readonly granted: number;
   readonly keys: readonly Bytes[];
 }
 
-/** The member has answered, and does not do it. */
-export class Refusal extends Error {
+/** An error response from the member, with its gRPC status code. */
+class GatewayError extends Error {
   override readonly name = 'Refusal';
   readonly code: number;
 
@@ -79,32 +79,32 @@ export class Refusal extends Error {
 }
 
 export class Gateway {
-  /** `null`: nobody. */
+  /** The logged-in user, or null. */
   user: string | null = null;
   #token: string | null = null;
-  /** Called when the member no longer knows who asks. */
-  onStranger: () => void = () => undefined;
+  /** Called on logout, and when the member rejects a request as unauthenticated. */
+  onLoggedOut: () => void = () => undefined;
 
   constructor() {
-    const kept = sessionStorage.getItem(KEPT_AS);
+    const kept = sessionStorage.getItem(STORAGE_KEY);
     if (kept !== null) ({ user: this.user, token: this.#token } = JSON.parse(kept));
   }
 
-  /** Whether somebody has to log in first. */
+  /** Whether authentication is enabled and there is no token yet. */
   async needsLogin(): Promise<boolean> {
     const { enabled = false } = await this.#call('auth/status');
-    if (!enabled) this.#remember(null, null);
+    if (!enabled) this.#storeLogin(null, null);
     return enabled && this.#token === null;
   }
 
   async login(user: string, password: string): Promise<void> {
     const { token } = await this.#call('auth/authenticate', { name: user, password });
-    this.#remember(user, token);
+    this.#storeLogin(user, token);
   }
 
   logout(): void {
-    this.#remember(null, null);
-    this.onStranger();
+    this.#storeLogin(null, null);
+    this.onLoggedOut();
   }
 
   async status(): Promise<Status> {
@@ -139,9 +139,9 @@ export class Gateway {
     return alarms.map((alarm) => ({ memberId: alarm.memberID ?? '0', kind: alarm.alarm }));
   }
 
-  /** How many requests of clients the member has answered, by their method. */
+  /** Returns the number of client requests that the member has handled, by method. */
   async requests(): Promise<ReadonlyMap<string, number>> {
-    const response = await fetch(new URL('../metrics', document.baseURI), this.#bounded());
+    const response = await fetch(new URL('../metrics', document.baseURI), this.#timeoutOptions());
     const counts = new Map<string, number>();
     for (const [, method = '', count = ''] of (await response.text()).matchAll(HANDLED)) {
       counts.set(method, (counts.get(method) ?? 0) + Number(count));
@@ -149,7 +149,7 @@ export class Gateway {
     return counts;
   }
 
-  /** What the user may read: etcd refuses a range of which a part is not allowed. */
+  /** Returns the ranges that the user may read. etcd rejects a range that is partly forbidden. */
   async readable(): Promise<readonly Span[]> {
     if (this.user === null || this.user === 'root') return [EVERYTHING];
     const { roles = [] } = await this.#call('auth/user/get', { name: this.user });
@@ -166,7 +166,7 @@ export class Gateway {
     return merged(spans);
   }
 
-  /** The first keys of a span, without their values. */
+  /** Returns the first `limit` keys of a span, without values, and the span's total key count. */
   async keys({ from, to }: Span, limit: number) {
     const request = { key: btoa(from), range_end: btoa(to), limit, keys_only: true };
     const { header, kvs = [], count = 0 } = await this.#call('kv/range', request);
@@ -180,22 +180,22 @@ export class Gateway {
   }
 
   /**
-   * Puts a value where the key still is as it was at `revision`, 0 for a new key. False: somebody
-   * was there before.
+   * Puts the value if the key's mod revision is still `revision` (0 for a new key). Returns false
+   * if the key has been modified since.
    */
   async put(key: Bytes, value: Bytes, revision: number, ttl = 0): Promise<boolean> {
     const lease = ttl === 0 ? '0' : (await this.#call('lease/grant', { TTL: ttl })).ID;
     const put = { key: btoa(key), value: btoa(value) };
-    // A lease stays when the value changes.
+    // An update keeps the key's lease.
     const how = revision === 0 ? { lease } : { ignore_lease: true };
-    return this.#when(key, revision, { request_put: { ...put, ...how } });
+    return this.#ifUnmodified(key, revision, { request_put: { ...put, ...how } });
   }
 
   async remove(key: Bytes, revision: number): Promise<boolean> {
-    return this.#when(key, revision, { request_delete_range: { key: btoa(key) } });
+    return this.#ifUnmodified(key, revision, { request_delete_range: { key: btoa(key) } });
   }
 
-  async #when(key: Bytes, revision: number, request: object): Promise<boolean> {
+  async #ifUnmodified(key: Bytes, revision: number, request: object): Promise<boolean> {
     const compare = { key: btoa(key), target: 'MOD', result: 'EQUAL', mod_revision: revision };
     const answer = await this.#call('kv/txn', { compare: [compare], success: [request] });
     return answer.succeeded ?? false;
@@ -221,10 +221,10 @@ export class Gateway {
   }
 
   /**
-   * Hears of all changes from a revision on, 0 for those to come, as far as they are not compacted.
-   * Connects again when the member was away. Returns what ends it.
+   * Watches `span` from `fromRevision` (0 means now), skipping compacted revisions. Reconnects if
+   * the connection drops. Returns a function that cancels the watch.
    */
-  watch(span: Span, fromRevision: number, hear: Hearing): () => void {
+  watch(span: Span, fromRevision: number, listener: WatchListener): () => void {
     let next = fromRevision;
     let socket: WebSocket | null = null;
     let timer = 0;
@@ -241,30 +241,30 @@ export class Gateway {
       socket.onmessage = ({ data }) => receive(JSON.parse(data));
       socket.onclose = () => {
         if (isOver) return;
-        hear.trouble('no connection; retrying');
+        listener.onError('no connection; retrying');
         timer = window.setTimeout(connect, RECONNECT_MS);
       };
     };
-    const receive = ({ result, error }: WatchAnswer): void => {
+    const receive = ({ result, error }: WatchResponse): void => {
       if (result === undefined) return end(error?.message ?? 'the watch was canceled');
       if (result.created === true) {
         // A reconnection resumes here, even if no event has arrived yet.
         next ||= Number(result.header.revision) + 1;
-        hear.trouble(null);
-        hear.created?.();
+        listener.onError(null);
+        listener.created?.();
       }
       const compacted = Number(result.compact_revision ?? 0);
       if (compacted > 0) {
         next = compacted;
         ask();
-        return hear.gap?.();
+        return listener.onCompacted?.();
       }
       if (result.canceled === true) return end(result.cancel_reason ?? 'the watch was canceled');
       const { events = [] } = result;
       if (events.length === 0) return;
       // While a watch catches up, the header is ahead of the events.
       next = Number(events.at(-1)?.kv.mod_revision) + 1;
-      hear.changes(
+      listener.changes(
         events.map(({ type, kv }) => ({
           kind: type === 'DELETE' ? 'delete' : 'put',
           at: keyValueOf(kv),
@@ -273,7 +273,7 @@ export class Gateway {
     };
     const end = (reason: string): void => {
       stop();
-      hear.trouble(reason.replace(/^etcdserver: /, ''));
+      listener.onError(reason.replace(/^etcdserver: /, ''));
     };
     const stop = (): void => {
       isOver = true;
@@ -284,46 +284,47 @@ export class Gateway {
     return stop;
   }
 
-  #bounded(): RequestInit {
+  #timeoutOptions(): RequestInit {
     return { signal: AbortSignal.timeout(CALL_MS_MAX) };
   }
 
-  async #call<M extends keyof Answers>(method: M, request: object = {}): Promise<Answers[M]> {
+  async #call<M extends keyof Responses>(method: M, request: object = {}): Promise<Responses[M]> {
     const response = await fetch(new URL(`../v3/${method}`, document.baseURI), {
       method: 'POST',
       body: JSON.stringify(request),
       headers: this.#token === null ? {} : { authorization: this.#token },
-      ...this.#bounded(),
+      ...this.#timeoutOptions(),
     });
     const answer = await response.json();
     if (response.ok) return answer;
-    const refusal = new Refusal(answer.message ?? response.statusText, answer.code ?? 0);
-    // The second is what nobody hears once authentication is on.
-    if (refusal.code === UNAUTHENTICATED || refusal.message === 'user name is empty') this.logout();
-    throw refusal;
+    const gatewayError = new GatewayError(answer.message ?? response.statusText, answer.code ?? 0);
+    // A request without a token gets "user name is empty" once authentication is enabled.
+    if (gatewayError.code === UNAUTHENTICATED || gatewayError.message === 'user name is empty')
+      this.logout();
+    throw gatewayError;
   }
 
-  /** For this tab alone, and not as a cookie, which other pages' requests would carry too. */
-  #remember(user: string | null, token: string | null): void {
+  /** Stores the login for this tab only. A cookie would also be sent with other pages' requests. */
+  #storeLogin(user: string | null, token: string | null): void {
     this.user = user;
     this.#token = token;
-    if (token === null) sessionStorage.removeItem(KEPT_AS);
-    else sessionStorage.setItem(KEPT_AS, JSON.stringify({ user, token }));
+    if (token === null) sessionStorage.removeItem(STORAGE_KEY);
+    else sessionStorage.setItem(STORAGE_KEY, JSON.stringify({ user, token }));
   }
 }
 
-export interface Hearing {
+interface WatchListener {
   changes(changes: readonly Change[]): void;
-  /** What is wrong; `null`: nothing any more. */
-  trouble(text: string | null): void;
+  /** Reports an error message, or null once the error has cleared. */
+  onError(text: string | null): void;
   /** The member has created the watch. Called again after each reconnection. */
   created?(): void;
-  /** Changes were compacted before they could be heard of. */
-  gap?(): void;
+  /** Called when events were missed because they had been compacted. */
+  onCompacted?(): void;
 }
 
-/** Answers as they come: what is 0, empty or false is not there. */
-interface Answers {
+/** The gateway's JSON responses by path. Fields that are 0, empty or false are omitted. */
+interface Responses {
   'auth/status': { enabled?: boolean };
   'auth/authenticate': { token: string };
   'auth/user/get': { roles?: string[] };
@@ -371,7 +372,7 @@ interface WireKeyValue {
   lease?: string;
 }
 
-interface WatchAnswer {
+interface WatchResponse {
   result?: {
     header: Header;
     created?: boolean;

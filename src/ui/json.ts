@@ -1,12 +1,12 @@
 /**
- * JSON for reading: only the space between its tokens changes, so a number of 64 bits keeps its
- * digits, and a name that is there twice stays so.
+ * Pretty-prints JSON by changing only the whitespace between tokens, so that 64-bit numbers keep
+ * their digits and duplicate names are preserved.
  */
 
 const TOKEN = /"(?:[^"\\]|\\.)*"|[[\]{},:]|[^\s[\]{},:"]+/g;
 const STEP = '  ';
 
-/** `null`: the text is no JSON, or none that gains by it. */
+/** Returns the indented text, or null if it is not a JSON object or array. */
 export function indented(text: string): string | null {
   if (!/^\s*[[{]/.test(text) || !isJson(text)) return null;
   let depth = 0;
@@ -31,17 +31,16 @@ function isJson(text: string): boolean {
     JSON.parse(text);
     return true;
   } catch {
-    // Then it is text.
     return false;
   }
 }
 
-export interface Token {
+interface Token {
   readonly kind: 'name' | 'text' | 'other' | null;
   readonly text: string;
 }
 
-/** For colours; `null` is for what needs none. */
+/** Splits JSON into tokens for syntax highlighting. Uncoloured text has the kind `null`. */
 export function tokensOf(json: string): readonly Token[] {
   const tokens: Token[] = [];
   let at = 0;

@@ -1,20 +1,28 @@
-/** One key: its value as it is now, all that it was, and a way to change it. */
+/** The pane for one key: its current value, its history and an editor. */
 
 import { useEffect, useMemo, useState } from 'preact/hooks';
 import { type Bytes, bytesOf, only, shown, textOf } from './bytes.ts';
 import type { Change, Gateway, KeyValue, Lookup } from './gateway.ts';
 import { indented } from './json.ts';
-import { Fact, focused, Sure, Trouble, textOfError, useAnswer, useShortcuts } from './parts.tsx';
+import {
+  ConfirmButton,
+  ErrorMessage,
+  Fact,
+  focused,
+  textOfError,
+  useQuery,
+  useShortcuts,
+} from './parts.tsx';
 import { Difference, type Form, formsOf, sizeOf, Value } from './value.tsx';
 
-/** Limit: versions that are kept of one key. */
+/** Limit: the number of versions kept in the history view. */
 const VERSIONS_MAX = 1000;
 const LEASE_EVERY_MS = 1000;
 
 interface KeyPaneProps {
   readonly gateway: Gateway;
   readonly path: Bytes;
-  /** Something was changed here. */
+  /** Called after the key was saved or deleted in this pane. */
   readonly onChange: () => void;
   readonly onClose: () => void;
 }
@@ -30,9 +38,9 @@ type Current = KeyValue | 'reading' | 'gone';
 
 export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
   const [current, setCurrent] = useState<Current>('reading');
-  const [trouble, setTrouble] = useState<string | null>(null);
+  const [trouble, setErrorText] = useState<string | null>(null);
   const [view, setView] = useState<View>('value');
-  /** What was begun there stays while somebody looks at the value or its history. */
+  /** Keeps the editor mounted, so that a draft survives a switch to the value or history tab. */
   const [isEdited, setEdited] = useState(false);
   const see = (next: View): void => {
     setView(next);
@@ -43,7 +51,7 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
     let isOver = false;
     const begin = (): void => {
       stop();
-      gateway.get(path).then(follow, (error) => setTrouble(textOfError(error)));
+      gateway.get(path).then(follow, (error) => setErrorText(textOfError(error)));
     };
     const changes = (all: readonly Change[]): void => {
       const last = all.at(-1);
@@ -53,7 +61,11 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
       if (isOver) return;
       setCurrent(found ?? 'gone');
       const next = revision + 1;
-      stop = gateway.watch(only(path), next, { changes, trouble: setTrouble, gap: begin });
+      stop = gateway.watch(only(path), next, {
+        changes,
+        onError: setErrorText,
+        onCompacted: begin,
+      });
     };
     begin();
     return () => {
@@ -67,10 +79,10 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
     if (typeof current === 'string') return;
     try {
       const isDone = await gateway.remove(path, current.revision);
-      setTrouble(isDone ? null : 'not deleted: the key was just modified');
+      setErrorText(isDone ? null : 'not deleted: the key was just modified');
       if (isDone) onChange();
     } catch (error) {
-      setTrouble(textOfError(error));
+      setErrorText(textOfError(error));
     }
   };
   const isThere = typeof current !== 'string';
@@ -96,12 +108,12 @@ export function KeyPane({ gateway, path, onChange, onClose }: KeyPaneProps) {
           ))}
         </span>
         {isThere && (
-          <Sure question="Really?" onSure={remove}>
+          <ConfirmButton question="Really?" onConfirm={remove}>
             Delete
-          </Sure>
+          </ConfirmButton>
         )}
       </nav>
-      <Trouble text={trouble} />
+      <ErrorMessage text={trouble} />
       {isThere && <Facts gateway={gateway} at={current} />}
       {current === 'gone' && <p class="dim">This key does not exist.</p>}
       {view === 'value' && isThere && <Forms value={current.value} />}
@@ -138,12 +150,12 @@ function Facts({ gateway, at }: { gateway: Gateway; at: KeyValue }) {
 }
 
 function LeaseFact({ gateway, id }: { gateway: Gateway; id: string }) {
-  const { answer: lease } = useAnswer(() => gateway.lease(id), id, LEASE_EVERY_MS);
+  const { data: lease } = useQuery(() => gateway.lease(id), id, LEASE_EVERY_MS);
   const end = lease === null ? '' : `, expires in ${lease.left} s`;
   return <Fact name="lease">{`${hexOf(id)}${end}`}</Fact>;
 }
 
-/** As etcdctl prints it. */
+/** Formats a decimal ID in hexadecimal, the base that etcdctl uses. */
 export function hexOf(id: string): string {
   return BigInt.asUintN(64, BigInt(id)).toString(16);
 }
@@ -168,16 +180,16 @@ function Forms({ value }: { value: Bytes }) {
   );
 }
 
-/** What the member still has of it, the newest first. */
+/** Lists the key's uncompacted versions, newest first, with a diff for the selected one. */
 function History({ gateway, path, current }: { gateway: Gateway; path: Bytes; current: Current }) {
   const [past, setPast] = useState<readonly Change[]>([]);
   const [chosen, setChosen] = useState<number | null>(null);
-  const [trouble, setTrouble] = useState<string | null>(null);
+  const [trouble, setErrorText] = useState<string | null>(null);
   useEffect(
     () =>
       gateway.watch(only(path), 1, {
         changes: (more) => setPast((last) => [...last, ...more].slice(-VERSIONS_MAX)),
-        trouble: setTrouble,
+        onError: setErrorText,
       }),
     [path],
   );
@@ -189,7 +201,7 @@ function History({ gateway, path, current }: { gateway: Gateway; path: Bytes; cu
   const [from, to] = after === undefined || index === 0 ? [undefined, before] : [before, after];
   return (
     <>
-      <Trouble text={trouble} />
+      <ErrorMessage text={trouble} />
       <ol class="versions">
         {all.toReversed().map(({ kind, at }) => (
           <li key={at.revision}>
@@ -212,14 +224,14 @@ function History({ gateway, path, current }: { gateway: Gateway; path: Bytes; cu
 interface EditorProps {
   readonly gateway: Gateway;
   readonly path: Bytes;
-  /** `null`: it is not there yet. */
+  /** Null if the key does not exist. */
   readonly current: KeyValue | null;
   readonly onDone: (isChanged: boolean) => void;
 }
 
 /**
- * How a value is written down for an editor, and read from it. Browsers have one kind of line break
- * there: text with another one gets it back, and text that mixes them is edited as bytes.
+ * Converts a value to and from editor text. A textarea normalizes line breaks to LF, so CRLF is
+ * restored on saving, and a value with mixed line breaks is edited as base64.
  */
 interface Notation {
   readonly name: string;
@@ -249,21 +261,23 @@ function notationOf(value: Bytes): Notation {
   return DOS_LINES.read(DOS_LINES.write(value)) === value ? DOS_LINES : BASE64;
 }
 
-/** It never overwrites what nobody has seen. */
+/** Saves with a compare-and-swap, so a concurrent change is overwritten only after confirmation. */
 export function Editor({ gateway, path, current, onDone }: EditorProps) {
   const [seen, setSeen] = useState(current);
   const [notation] = useState(() => notationOf(current?.value ?? ''));
   const [text, setText] = useState(() => notation.write(current?.value ?? ''));
   const [ttl, setTtl] = useState(0);
-  const [trouble, setTrouble] = useState<string | null>(null);
-  const isOvertaken = (current?.revision ?? 0) !== (seen?.revision ?? 0);
+  const [trouble, setErrorText] = useState<string | null>(null);
+  const hasConflict = (current?.revision ?? 0) !== (seen?.revision ?? 0);
   const save = async (): Promise<void> => {
     try {
       const isDone = await gateway.put(path, notation.read(text), seen?.revision ?? 0, ttl);
       if (isDone) return onDone(true);
-      setTrouble(`not saved: ${seen === null ? 'the key already exists' : 'the key was modified'}`);
+      setErrorText(
+        `not saved: ${seen === null ? 'the key already exists' : 'the key was modified'}`,
+      );
     } catch (error) {
-      setTrouble(textOfError(error));
+      setErrorText(textOfError(error));
     }
   };
   const pretty = useMemo(() => (notation === BASE64 ? null : indented(text)), [notation, text]);
@@ -300,8 +314,8 @@ export function Editor({ gateway, path, current, onDone }: EditorProps) {
           seconds (0 = never)
         </label>
       )}
-      <Trouble text={trouble} />
-      {isOvertaken && (
+      <ErrorMessage text={trouble} />
+      {hasConflict && (
         <p class="trouble">
           The key was modified while you were editing.{' '}
           <button type="button" onClick={() => setSeen(current)}>

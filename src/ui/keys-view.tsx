@@ -1,27 +1,27 @@
-/** All keys that the user may read, and beside them the one that is looked at. */
+/** The keys view: a tree of the keys that the user may read, next to the selected key's pane. */
 
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { type Bytes, bytesOf, type Span, textOf } from './bytes.ts';
 import type { Gateway } from './gateway.ts';
 import { Editor, KeyPane } from './key-pane.tsx';
-import { Trouble, textOfError, useAnswer, useShortcuts } from './parts.tsx';
+import { ErrorMessage, textOfError, useQuery, useShortcuts } from './parts.tsx';
 import { type Folder, type ReadKeys, Tree } from './tree.ts';
 import { TreeView } from './tree-view.tsx';
 
-/** Up to here the tree follows changes by itself; beyond it somebody has to ask. */
-const ROWS_FOLLOWED_MAX = 2000;
+/** The tree refreshes automatically up to this many rows. A larger one shows a reload button. */
+const AUTO_REFRESH_ROWS_MAX = 2000;
 
 interface KeysViewProps {
   readonly gateway: Gateway;
-  /** Of the member; the tree is read anew when it grows. */
+  /** The member's current revision. A change triggers a refresh of the tree. */
   readonly revision: number;
   readonly selected: Bytes | null;
   readonly onSelect: (key: Bytes | null) => void;
 }
 
 export function KeysView(props: KeysViewProps) {
-  const { answer: spans, trouble } = useAnswer(() => props.gateway.readable(), props.gateway);
-  if (spans === null) return <Trouble text={trouble} />;
+  const { data: spans, errorText } = useQuery(() => props.gateway.readable(), props.gateway);
+  if (spans === null) return <ErrorMessage text={errorText} />;
   if (spans.length === 0) return <p class="empty">You do not have permission to read any keys.</p>;
   return <Keys {...props} spans={spans} />;
 }
@@ -43,7 +43,7 @@ function Keys({
   };
   const [tree, setTree] = useState(() => new Tree(readKeys, spans));
   const [, redraw] = useState({});
-  const [trouble, setTrouble] = useState<string | null>(null);
+  const [trouble, setErrorText] = useState<string | null>(null);
   const [folder, setFolder] = useState<Bytes>('');
   const [isNew, setNew] = useState(false);
   const search = useRef<HTMLInputElement>(null);
@@ -54,9 +54,9 @@ function Keys({
     isReading.current = true;
     try {
       await tree.refresh();
-      setTrouble(null);
+      setErrorText(null);
     } catch (error) {
-      setTrouble(textOfError(error));
+      setErrorText(textOfError(error));
     }
     isReading.current = false;
     setReadAt(revision);
@@ -65,11 +65,11 @@ function Keys({
   useEffect(() => {
     if (revision === 0) return;
     if (readAt === 0) setReadAt((last) => last || revision);
-    else if (revision !== readAt && tree.rows.length <= ROWS_FOLLOWED_MAX) void refresh();
-    // It may have grown while the tree was read.
+    else if (revision !== readAt && tree.rows.length <= AUTO_REFRESH_ROWS_MAX) void refresh();
+    // `readAt` is a dependency because the revision may have advanced during a refresh.
   }, [revision, readAt]);
   useShortcuts({ '/': () => search.current?.focus(), n: () => setNew(true) });
-  const isStale = readAt !== 0 && revision > readAt && tree.rows.length > ROWS_FOLLOWED_MAX;
+  const isStale = readAt !== 0 && revision > readAt && tree.rows.length > AUTO_REFRESH_ROWS_MAX;
   return (
     <div class={`split ${selected !== null || isNew ? 'with-pane' : ''}`}>
       <section class="list" aria-label="Keys">
@@ -91,7 +91,7 @@ function Keys({
             New
           </button>
         </header>
-        <Trouble text={trouble} />
+        <ErrorMessage text={trouble} />
         {(isStale || trouble !== null) && (
           <button type="button" class="stale" onClick={refresh}>
             {isStale ? 'Keys have changed: reload' : 'Try again'}
@@ -100,7 +100,7 @@ function Keys({
         <TreeView
           tree={tree}
           selected={selected}
-          onTrouble={(error) => setTrouble(textOfError(error))}
+          onError={(error) => setErrorText(textOfError(error))}
           onSelect={(node) => {
             if (node.kind === 'folder') return setFolder((node as Folder).path);
             setNew(false);
@@ -159,7 +159,7 @@ function Hints() {
 
 interface NewKeyProps {
   readonly gateway: Gateway;
-  /** Where it is proposed to be. */
+  /** The prefix with which the key field is prefilled. */
   readonly folder: Bytes;
   readonly onDone: (key: Bytes | null) => void;
 }
@@ -167,7 +167,7 @@ interface NewKeyProps {
 function NewKey({ gateway, folder, onDone }: NewKeyProps) {
   const [key, setKey] = useState(textOf(folder) ?? '');
   const input = useRef<HTMLInputElement>(null);
-  // After the editor, which takes the focus for itself.
+  // This runs after the editor has focused itself, so the key field ends up with the focus.
   useLayoutEffect(() => input.current?.focus(), []);
   return (
     <section class="pane" aria-label="New key">

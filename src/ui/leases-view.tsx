@@ -1,11 +1,11 @@
-/** Leases, how long they still last, and the keys that end with them. */
+/** The leases view: each lease with its remaining TTL and attached keys. */
 
 import { type Bytes, shown } from './bytes.ts';
 import type { Gateway } from './gateway.ts';
 import { hexOf } from './key-pane.tsx';
-import { Sure, Trouble, useAnswer } from './parts.tsx';
+import { ConfirmButton, ErrorMessage, useQuery } from './parts.tsx';
 
-/** Limit: leases that are asked about one by one, and keys shown of each. */
+/** Limit: the leases fetched (one request each), and the keys shown per lease. */
 const LEASES_MAX = 100;
 const KEYS_MAX = 5;
 const EVERY_MS = 3000;
@@ -21,12 +21,12 @@ export function LeasesView({ gateway, onSelect }: LeasesViewProps) {
     const some = await Promise.all(ids.slice(0, LEASES_MAX).map((id) => gateway.lease(id)));
     return { leases: some.filter(({ left }) => left >= 0), all: ids.length };
   };
-  const { answer, trouble, again } = useAnswer(ask, gateway, EVERY_MS);
-  const leases = answer?.leases ?? [];
+  const { data, errorText, refetch } = useQuery(ask, gateway, EVERY_MS);
+  const leases = data?.leases ?? [];
   return (
     <section class="pane wide" aria-label="Leases">
-      <Trouble text={trouble} />
-      {answer !== null && leases.length === 0 && <p class="empty">There are no leases.</p>}
+      <ErrorMessage text={errorText} />
+      {data !== null && leases.length === 0 && <p class="empty">There are no leases.</p>}
       {leases.length > 0 && (
         <table>
           <thead>
@@ -55,21 +55,21 @@ export function LeasesView({ gateway, onSelect }: LeasesViewProps) {
                   {keys.length > KEYS_MAX && <span class="dim">and {keys.length - KEYS_MAX}</span>}
                 </td>
                 <td>
-                  <Sure
+                  <ConfirmButton
                     question={`Deletes ${keys.length} ${keys.length === 1 ? 'key' : 'keys'}.`}
-                    onSure={() => gateway.revoke(id).then(again, again)}
+                    onConfirm={() => gateway.revoke(id).then(refetch, refetch)}
                   >
                     Revoke
-                  </Sure>
+                  </ConfirmButton>
                 </td>
               </tr>
             ))}
           </tbody>
         </table>
       )}
-      {answer !== null && answer.all > LEASES_MAX && (
+      {data !== null && data.all > LEASES_MAX && (
         <p class="dim">
-          {LEASES_MAX} of {answer.all.toLocaleString()} leases.
+          {LEASES_MAX} of {data.all.toLocaleString()} leases.
         </p>
       )}
     </section>

@@ -1,18 +1,18 @@
-/** Names and passwords are those of etcd's users. */
+/** The login form, which authenticates as an etcd user. */
 
 import { useState } from 'preact/hooks';
 import type { Gateway } from './gateway.ts';
-import { focused, Trouble, textOfError } from './parts.tsx';
+import { ErrorMessage, focused, textOfError } from './parts.tsx';
 
 export function Login({ gateway, onDone }: { gateway: Gateway; onDone: () => void }) {
-  const [trouble, setTrouble] = useState<string | null>(null);
+  const [errorText, setErrorText] = useState<string | null>(null);
   const login = async (form: HTMLFormElement): Promise<void> => {
     const given = new FormData(form);
     try {
       await gateway.login(String(given.get('name')), String(given.get('password')));
       onDone();
     } catch (error) {
-      setTrouble(textOfError(error));
+      setErrorText(textOfError(error));
     }
   };
   return (
@@ -32,7 +32,7 @@ export function Login({ gateway, onDone }: { gateway: Gateway; onDone: () => voi
         Password
         <input name="password" type="password" autocomplete="current-password" required />
       </label>
-      <Trouble text={trouble} />
+      <ErrorMessage text={errorText} />
       <button type="submit" class="main">
         Log in
       </button>

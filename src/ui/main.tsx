@@ -1,6 +1,6 @@
 /**
- * The page at /ui/: looks at a cluster by way of one member, with the rights of whoever logs in. It
- * knows etcd's JSON gateway, and nothing of the server that it comes from.
+ * Entry point of the web UI at /ui/. It accesses the cluster through one member's JSON gateway,
+ * with the logged-in user's permissions, and does not depend on the server's internals.
  */
 
 import { render } from 'preact';
@@ -11,7 +11,7 @@ import { type Alarm, Gateway } from './gateway.ts';
 import { KeysView } from './keys-view.tsx';
 import { LeasesView } from './leases-view.tsx';
 import { Login } from './login.tsx';
-import { Trouble, useAnswer } from './parts.tsx';
+import { ErrorMessage, useQuery } from './parts.tsx';
 import { sizeOf } from './value.tsx';
 import { WatchView } from './watch-view.tsx';
 
@@ -19,19 +19,19 @@ const VIEWS = ['keys', 'watch', 'leases', 'cluster'] as const;
 type View = (typeof VIEWS)[number];
 const EVERY_MS = 1000;
 
-/** The address says what is looked at, so that the browser's own buttons work. */
-interface Place {
+/** The current view and key. They are kept in the URL fragment so that Back and Forward work. */
+interface Route {
   readonly view: View;
   readonly key: Bytes | null;
 }
 
-function placeOf(hash: string): Place {
+function routeOf(hash: string): Route {
   const [, name = '', key = ''] = /^#(\w*)(?:\/(.*))?$/.exec(hash) ?? [];
   const view = VIEWS.find((one) => one === name) ?? 'keys';
   try {
     return { view, key: key === '' ? null : decodeURIComponent(key) };
   } catch {
-    // Somebody has typed it.
+    // A hand-edited URL may have invalid percent-encoding.
     return { view, key: null };
   }
 }
@@ -40,40 +40,40 @@ function goTo(view: View, key: Bytes | null = null): void {
   location.hash = key === null ? view : `${view}/${encodeURIComponent(key)}`;
 }
 
-function usePlace(): Place {
-  const [place, setPlace] = useState(() => placeOf(location.hash));
+function useRoute(): Route {
+  const [route, setRoute] = useState(() => routeOf(location.hash));
   useLayoutEffect(() => {
-    const follow = (): void => setPlace(placeOf(location.hash));
+    const follow = (): void => setRoute(routeOf(location.hash));
     window.addEventListener('hashchange', follow);
     return () => window.removeEventListener('hashchange', follow);
   }, []);
-  return place;
+  return route;
 }
 
 function App({ gateway }: { gateway: Gateway }) {
-  const [isStranger, setStranger] = useState<boolean | null>(null);
-  const { answer: needsLogin, trouble } = useAnswer(() => gateway.needsLogin(), gateway);
+  const [isLoggedOut, setLoggedOut] = useState<boolean | null>(null);
+  const { data: needsLogin, errorText } = useQuery(() => gateway.needsLogin(), gateway);
   useEffect(() => {
-    gateway.onStranger = () => setStranger(true);
+    gateway.onLoggedOut = () => setLoggedOut(true);
   }, [gateway]);
-  if (needsLogin === null) return <Trouble text={trouble} />;
-  if (isStranger ?? needsLogin) {
-    return <Login gateway={gateway} onDone={() => setStranger(false)} />;
+  if (needsLogin === null) return <ErrorMessage text={errorText} />;
+  if (isLoggedOut ?? needsLogin) {
+    return <Login gateway={gateway} onDone={() => setLoggedOut(false)} />;
   }
   return <Cluster gateway={gateway} />;
 }
 
 function Cluster({ gateway }: { gateway: Gateway }) {
-  const place = usePlace();
+  const route = useRoute();
   const [samples, setSamples] = useState<readonly Sample[]>([]);
   const ask = async (): Promise<readonly Alarm[]> => {
     const status = await gateway.status();
     setSamples((last) => [...last, { atMs: performance.now(), status }].slice(-SAMPLES_MAX));
     return gateway.alarms();
   };
-  const { answer: alarms, trouble } = useAnswer(ask, gateway, EVERY_MS);
+  const { data: alarms, errorText } = useQuery(ask, gateway, EVERY_MS);
   const status = samples.at(-1)?.status;
-  const problem = problemOf(status?.leader !== '0', trouble === null, alarms ?? []);
+  const problem = problemOf(status?.leader !== '0', errorText === null, alarms ?? []);
   const open = (key: Bytes): void => goTo('keys', key);
   return (
     <>
@@ -81,7 +81,7 @@ function Cluster({ gateway }: { gateway: Gateway }) {
         <b>etcd</b>
         <nav aria-label="Views">
           {VIEWS.map((view) => (
-            <a href={`#${view}`} aria-current={view === place.view ? 'page' : undefined}>
+            <a href={`#${view}`} aria-current={view === route.view ? 'page' : undefined}>
               {view}
             </a>
           ))}
@@ -105,32 +105,32 @@ function Cluster({ gateway }: { gateway: Gateway }) {
           Alarm {kind} on member {BigInt(memberId).toString(16)}
         </p>
       ))}
-      <Trouble text={trouble} />
+      <ErrorMessage text={errorText} />
       <main>
-        {place.view === 'keys' && (
+        {route.view === 'keys' && (
           <KeysView
             gateway={gateway}
             revision={status?.revision ?? 0}
-            selected={place.key}
+            selected={route.key}
             onSelect={(key) => goTo('keys', key)}
           />
         )}
-        {place.view === 'watch' && <WatchView gateway={gateway} onSelect={open} />}
-        {place.view === 'leases' && <LeasesView gateway={gateway} onSelect={open} />}
-        {place.view === 'cluster' && <ClusterView gateway={gateway} samples={samples} />}
+        {route.view === 'watch' && <WatchView gateway={gateway} onSelect={open} />}
+        {route.view === 'leases' && <LeasesView gateway={gateway} onSelect={open} />}
+        {route.view === 'cluster' && <ClusterView gateway={gateway} samples={samples} />}
       </main>
     </>
   );
 }
 
-/** The worst of what is wrong; `null`: nothing. */
+/** Returns the most severe problem, or null if the cluster is healthy. */
 function problemOf(
   hasLeader: boolean,
-  hasAnswer: boolean,
+  isReachable: boolean,
   alarms: readonly Alarm[],
 ): string | null {
   if (!hasLeader) return 'no leader';
-  if (!hasAnswer) return 'unreachable';
+  if (!isReachable) return 'unreachable';
   return alarms.length > 0 ? 'alarm' : null;
 }
 

@@ -1,38 +1,42 @@
-/** Small things that all views have: answers that are awaited, and what to do about a refusal. */
+/** Hooks and small components that the views share: data fetching, shortcuts and error display. */
 
 import type { ComponentChildren } from 'preact';
 import { useCallback, useEffect, useLayoutEffect, useState } from 'preact/hooks';
 
-export interface Asked<T> {
-  readonly answer: T | null;
-  readonly trouble: string | null;
-  readonly again: () => void;
+interface QueryResult<T> {
+  readonly data: T | null;
+  readonly errorText: string | null;
+  readonly refetch: () => void;
 }
 
-/** Between an error and the next try, where nothing else says when to ask again. */
+/** The delay before a failed request is retried, if there is no polling interval. */
 const RETRY_MS = 3000;
 
-/** Asks when it appears, when `about` changes, after an error, and every so often. */
-export function useAnswer<T>(ask: () => Promise<T>, about: unknown, everyMs = 0): Asked<T> {
-  const [state, setState] = useState<{ answer: T | null; trouble: string | null; about: unknown }>({
-    answer: null,
-    trouble: null,
-    about,
+/** Calls `ask` on mount, when `queryKey` changes, after an error, and every `everyMs` if not 0. */
+export function useQuery<T>(ask: () => Promise<T>, queryKey: unknown, everyMs = 0): QueryResult<T> {
+  const [state, setState] = useState<{
+    data: T | null;
+    errorText: string | null;
+    queryKey: unknown;
+  }>({
+    data: null,
+    errorText: null,
+    queryKey,
   });
   const [round, setRound] = useState(0);
-  const again = useCallback(() => setRound((last) => last + 1), []);
+  const refetch = useCallback(() => setRound((last) => last + 1), []);
   useEffect(() => {
     let isCurrent = true;
     let timer = 0;
     const run = async (): Promise<void> => {
       let waitMs = everyMs;
       try {
-        // Nobody looks at a page in the background.
-        const answer = document.hidden && everyMs > 0 ? null : await ask();
-        if (isCurrent && answer !== null) setState({ answer, trouble: null, about });
+        // Skip polling while the tab is hidden.
+        const data = document.hidden && everyMs > 0 ? null : await ask();
+        if (isCurrent && data !== null) setState({ data, errorText: null, queryKey });
       } catch (error) {
         waitMs ||= RETRY_MS;
-        if (isCurrent) setState((last) => ({ ...last, trouble: textOfError(error) }));
+        if (isCurrent) setState((last) => ({ ...last, errorText: textOfError(error) }));
       }
       if (isCurrent && waitMs > 0) timer = window.setTimeout(run, waitMs);
     };
@@ -41,16 +45,18 @@ export function useAnswer<T>(ask: () => Promise<T>, about: unknown, everyMs = 0)
       isCurrent = false;
       window.clearTimeout(timer);
     };
-  }, [about, round]);
-  return state.about === about ? { ...state, again } : { answer: null, trouble: null, again };
+  }, [queryKey, round]);
+  return state.queryKey === queryKey
+    ? { ...state, refetch }
+    : { data: null, errorText: null, refetch };
 }
 
-/** As `ref` of what somebody wants to write into as soon as it is there. */
+/** A `ref` callback that focuses the element when it mounts. */
 export function focused(element: HTMLElement | null): void {
   element?.focus();
 }
 
-/** Keys that do something while nobody types. */
+/** Registers keyboard shortcuts. They are ignored while an input field has the focus. */
 export function useShortcuts(shortcuts: Readonly<Record<string, () => void>>): void {
   // An ordinary effect runs after the paint, and would miss a key pressed in between.
   useLayoutEffect(() => {
@@ -73,7 +79,7 @@ export function textOfError(error: unknown): string {
   return error.name === 'TypeError' ? 'cannot reach the member' : error.message;
 }
 
-export function Trouble({ text }: { text: string | null }) {
+export function ErrorMessage({ text }: { text: string | null }) {
   return text === null ? null : (
     <p class="trouble" role="alert">
       {text}
@@ -81,7 +87,7 @@ export function Trouble({ text }: { text: string | null }) {
   );
 }
 
-/** One of several in a `dl`. */
+/** A name and its value in a `dl` list. */
 export function Fact({ name, children }: { name: string; children: ComponentChildren }) {
   return (
     <div>
@@ -91,14 +97,14 @@ export function Fact({ name, children }: { name: string; children: ComponentChil
   );
 }
 
-interface SureProps {
+interface ConfirmButtonProps {
   readonly question: string;
-  readonly onSure: () => void;
+  readonly onConfirm: () => void;
   readonly children: ComponentChildren;
 }
 
-/** A button that asks once more. */
-export function Sure({ question, onSure, children }: SureProps) {
+/** A button that asks for confirmation. */
+export function ConfirmButton({ question, onConfirm, children }: ConfirmButtonProps) {
   const [isAsked, setAsked] = useState(false);
   if (!isAsked) {
     return (
@@ -110,7 +116,7 @@ export function Sure({ question, onSure, children }: SureProps) {
   return (
     <span class="sure">
       {question}{' '}
-      <button type="button" class="danger" onClick={onSure}>
+      <button type="button" class="danger" onClick={onConfirm}>
         {children}
       </button>{' '}
       <button type="button" onClick={() => setAsked(false)}>

@@ -1,32 +1,32 @@
 /**
- * The tree on the screen: only rows that can be seen are drawn, and what is not there yet is read
- * when its place comes into view.
+ * Renders the key tree as a virtual list: only rows near the viewport are drawn, and more keys are
+ * loaded when their placeholder row scrolls into view.
  */
 
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { type Bytes, shown } from './bytes.ts';
 import type { Folder, Leaf, Row, Tree } from './tree.ts';
 
-/** As in the style sheet. */
+/** Must match the row height in style.css. */
 const ROW_PX = window.matchMedia('(pointer: coarse)').matches ? 44 : 26;
-const ROWS_BEYOND = 8;
+const OVERSCAN_ROWS = 8;
 
 interface TreeViewProps {
   readonly tree: Tree;
   /** The key that is shown beside the tree. */
   readonly selected: Bytes | null;
   readonly onSelect: (node: Leaf | Folder) => void;
-  readonly onTrouble: (error: unknown) => void;
+  readonly onError: (error: unknown) => void;
 }
 
-export function TreeView({ tree, selected, onSelect, onTrouble }: TreeViewProps) {
+export function TreeView({ tree, selected, onSelect, onError }: TreeViewProps) {
   const box = useRef<HTMLDivElement>(null);
   const [, redraw] = useState({});
   const [view, setView] = useState({ top: 0, height: 800 });
   const [cursor, setCursor] = useState<Cursor | null>(null);
   const { rows } = tree;
-  const first = Math.max(0, Math.floor(view.top / ROW_PX) - ROWS_BEYOND);
-  const drawn = rows.slice(first, Math.ceil((view.top + view.height) / ROW_PX) + ROWS_BEYOND);
+  const first = Math.max(0, Math.floor(view.top / ROW_PX) - OVERSCAN_ROWS);
+  const drawn = rows.slice(first, Math.ceil((view.top + view.height) / ROW_PX) + OVERSCAN_ROWS);
   const at = rows.findIndex(({ node, isMore }) => !isMore && isAt(node, cursor));
 
   useEffect(() => {
@@ -38,7 +38,7 @@ export function TreeView({ tree, selected, onSelect, onTrouble }: TreeViewProps)
       redraw({});
       bringIntoView(tree.rows.findIndex(({ node }) => isAt(node, key)));
     };
-    tree.reveal(selected).then(showIt, onTrouble);
+    tree.reveal(selected).then(showIt, onError);
   }, [selected]);
   const bringIntoView = (index: number): void => {
     if (index < 0 || box.current === null) return;
@@ -46,7 +46,7 @@ export function TreeView({ tree, selected, onSelect, onTrouble }: TreeViewProps)
     const { scrollTop, clientHeight } = box.current;
     if (top < scrollTop) box.current.scrollTop = top;
     if (top + ROW_PX > scrollTop + clientHeight) {
-      // The rows may not have grown to it yet.
+      // Wait a frame, because the list may not have been rendered at its new height yet.
       requestAnimationFrame(() => box.current?.scrollTo({ top: top + ROW_PX - clientHeight }));
     }
   };
@@ -63,14 +63,14 @@ export function TreeView({ tree, selected, onSelect, onTrouble }: TreeViewProps)
     const missing = drawn.filter(({ isMore }) => isMore).map(({ node }) => node);
     for (const folder of missing) {
       if (folder.kind === 'folder' && folder.reading === null && !folder.hasFailed) {
-        tree.more(folder).then(() => redraw({}), onTrouble);
+        tree.more(folder).then(() => redraw({}), onError);
       }
     }
   });
 
   const toggle = (folder: Folder): void => {
     if (folder.isOpen) tree.close(folder);
-    else tree.open(folder).then(() => redraw({}), onTrouble);
+    else tree.open(folder).then(() => redraw({}), onError);
     redraw({});
   };
   const choose = (node: Leaf | Folder): void => {
@@ -137,7 +137,7 @@ export function TreeView({ tree, selected, onSelect, onTrouble }: TreeViewProps)
   );
 }
 
-/** A key and a folder may have the same path. */
+/** Identifies a row. It includes `kind` because a key and a folder may have the same path. */
 type Cursor = Pick<Leaf | Folder, 'kind' | 'path'>;
 
 function isAt({ kind, path }: Cursor, cursor: Cursor | null): boolean {

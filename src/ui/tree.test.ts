@@ -38,7 +38,7 @@ describe('a tree of keys', () => {
     expect(namesIn(inner)).toEqual(['', '/b']);
   });
 
-  it('reads little of what is in folders, and knows how much is there', async () => {
+  it('skips most keys in closed folders, but counts them', async () => {
     const keys = Array.from({ length: 30_000 }, (_, i) => `${i % 3}/${i}`);
     const { tree, read } = treeOf([...keys, 'last']);
     await whole(tree);
@@ -52,7 +52,7 @@ describe('a tree of keys', () => {
     expect(read.keys).toBeLessThan(300);
   });
 
-  it('has everything, once, whatever the keys and the rights are', async () => {
+  it('lists each readable key once, for any keys and permissions', async () => {
     const random = seededRandom(7n);
     const pick = (max: number) => random.below(max);
     for (let round = 0; round < 60; round++) {
@@ -83,7 +83,7 @@ describe('a tree of keys', () => {
     }
   });
 
-  it('opens what a key lies in, also behind much else', async () => {
+  it('reveals a key, even after many siblings', async () => {
     const keys = Array.from({ length: 3000 }, (_, i) => `${i % 100}/${i}`);
     const { tree } = treeOf([...keys, 'z/y/x', 'z/z']);
     await tree.reveal('z/y/x');
@@ -91,14 +91,14 @@ describe('a tree of keys', () => {
     expect(last).toEqual(['0z/', '1y/', '2x', '1z']);
   });
 
-  it('is not asked for again and again where it cannot be read', async () => {
+  it('does not retry a failed read in a loop', async () => {
     const tree = new Tree(() => Promise.reject(new Error('away')), [EVERYTHING]);
     await expect(tree.more(tree.root)).rejects.toThrow('away');
     expect(tree.root).toMatchObject({ hasFailed: true, reading: null });
     await expect(tree.refresh()).rejects.toThrow('away');
   });
 
-  it('is read again as it was opened', async () => {
+  it('keeps folders open across a refresh', async () => {
     const keys = ['a/b/c', 'a/d', 'e/f'];
     const { tree } = treeOf(keys);
     await tree.reveal('a/b/c');

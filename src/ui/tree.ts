@@ -1,11 +1,11 @@
 /**
- * The keys as folders, read piece by piece: of a folder that is not open little is read but that it
- * is there, since reading goes on behind its last possible key. It knows no wire, no screen.
+ * The key tree's model, independent of the network and the DOM. Keys are grouped into folders by
+ * prefix and loaded in pages. If a page ends inside a subfolder, the next one skips the rest of it.
  */
 
-import { type Bytes, behind, isBefore, type Span, spanOf, within } from './bytes.ts';
+import { type Bytes, isBefore, prefixEnd, type Span, spanOf, within } from './bytes.ts';
 
-/** The first keys of a span, and how many there are in all of it. */
+/** Reads the first `limit` keys of a span, and the span's total key count. */
 export type ReadKeys = (
   span: Span,
   limit: number,
@@ -20,24 +20,24 @@ export interface Leaf {
 
 export interface Folder {
   readonly kind: 'folder';
-  /** What all keys in it begin with. */
+  /** The prefix of all keys in the folder. */
   readonly path: Bytes;
   readonly name: Bytes;
-  /** `null` until it is known. */
+  /** The number of keys in the folder, or null if unknown. */
   keys: number | null;
   isOpen: boolean;
   readonly children: (Leaf | Folder)[];
-  /** Where keys may be that were not read. */
+  /** The key ranges that have not been read yet. */
   rest: readonly Span[];
   limit: number;
-  /** The last one that was read in part: its number of keys follows from the next answer. */
+  /** The subfolder in which the last page ended. The next page's count reveals its size. */
   partial: { readonly folder: Folder; readonly upToIt: number } | null;
   reading: Promise<void> | null;
-  /** Somebody has to ask again. */
+  /** The last read failed. The view does not retry it on its own. */
   hasFailed: boolean;
 }
 
-/** A line of the tree; `more` stands for what an open folder has beyond what was read. */
+/** A row of the tree. `isMore` marks the placeholder for an open folder's unread keys. */
 export interface Row {
   readonly node: Leaf | Folder;
   readonly depth: number;
@@ -46,7 +46,7 @@ export interface Row {
 
 const LIMIT_MIN = 50;
 const LIMIT_MAX = 2000;
-/** Limit: of each folder on the way to a key. */
+/** Limit: the additional pages that `reveal` reads in each folder on the path to a key. */
 const REVEAL_READS_MAX = 20;
 
 export class Tree {
@@ -56,12 +56,12 @@ export class Tree {
   #root: Folder;
   #rows: readonly Row[] | null = null;
 
-  /** `spans` are what the user may read, in order; of that, what begins with `prefix` is shown. */
+  /** `spans` are the sorted ranges that the user may read. Only keys with `prefix` are shown. */
   constructor(read: ReadKeys, spans: readonly Span[], prefix: Bytes = '') {
     this.#read = read;
     this.#spans = spans;
     this.#prefix = prefix;
-    this.#root = this.#top();
+    this.#root = this.#createRoot();
   }
 
   get root(): Folder {
@@ -84,10 +84,10 @@ export class Tree {
     this.#rows = null;
   }
 
-  /** Reads on in a folder. Who asks while it is read waits for the same answer. */
+  /** Loads the folder's next page. Concurrent calls share one request. */
   async more(folder: Folder): Promise<void> {
     folder.hasFailed = false;
-    folder.reading ??= this.#readOn(folder).finally(() => {
+    folder.reading ??= this.#readPage(folder).finally(() => {
       folder.reading = null;
     });
     try {
@@ -98,7 +98,7 @@ export class Tree {
     }
   }
 
-  /** Opens the folders that a key lies in, and reads up to it unless that is far. */
+  /** Opens the folders that contain `key`, and loads pages up to it, within `REVEAL_READS_MAX`. */
   async reveal(key: Bytes): Promise<void> {
     let folder: Folder | undefined = this.#root;
     while (folder !== undefined) {
@@ -110,13 +110,13 @@ export class Tree {
     }
   }
 
-  /** Reads again what was read; what was open stays so. Until then the rows are those of before. */
+  /** Reloads the tree, keeping open folders open. `rows` shows the old tree until it is done. */
   async refresh(): Promise<void> {
-    this.#root = await this.#again(this.#root, this.#top());
+    this.#root = await this.#reload(this.#root, this.#createRoot());
     this.#rows = null;
   }
 
-  async #again(old: Folder, folder: Folder): Promise<Folder> {
+  async #reload(old: Folder, folder: Folder): Promise<Folder> {
     folder.isOpen = true;
     do {
       await this.more(folder);
@@ -127,13 +127,13 @@ export class Tree {
     }
     for (const child of folder.children) {
       const before = child.kind === 'folder' ? open.get(child.path) : undefined;
-      if (before !== undefined && child.kind === 'folder') await this.#again(before, child);
+      if (before !== undefined && child.kind === 'folder') await this.#reload(before, child);
     }
     return folder;
   }
 
-  /** Of a prefix that ends within a name, the folder is what is there up to that name. */
-  #top(): Folder {
+  /** Creates the root folder. Its path is the prefix up to and including the last slash. */
+  #createRoot(): Folder {
     const path = this.#prefix.slice(0, this.#prefix.lastIndexOf('/') + 1);
     const rest = within(this.#spans, spanOf(this.#prefix));
     return { ...this.#folder(path, path), rest, isOpen: true };
@@ -155,7 +155,7 @@ export class Tree {
     };
   }
 
-  async #readOn(folder: Folder): Promise<void> {
+  async #readPage(folder: Folder): Promise<void> {
     const [span, ...others] = folder.rest;
     if (span === undefined) return;
     const { keys, count } = await this.#read(span, folder.limit);
@@ -169,12 +169,12 @@ export class Tree {
     let from = span.to;
     if (lastKey !== undefined && count > keys.length) {
       const isInFolder = last?.kind === 'folder';
-      from = isInFolder ? behind(last.path) : `${lastKey}\0`;
+      from = isInFolder ? prefixEnd(last.path) : `${lastKey}\0`;
       if (isInFolder) {
         const upToIt = count - keys.length + (last.keys ?? 0);
         folder.partial = { folder: last, upToIt };
       }
-      // What is known of the last folder but its first key was asked for in vain.
+      // Only a subfolder's first key is needed, so shrink the page if one filled most of it.
       const isWasteful = isInFolder && (last.keys ?? 0) > keys.length / 2;
       folder.limit = isWasteful
         ? Math.max(LIMIT_MIN, Math.floor(folder.limit / 4))
@@ -191,7 +191,7 @@ export class Tree {
 
   #add(folder: Folder, key: Bytes): void {
     const name = nameIn(key, folder.path.length);
-    // Nothing but slashes is the name of a key, or all others would lie in that folder too.
+    // A name of only slashes is a key: as a folder, its prefix would also cover its siblings.
     if (!/[^/]\/$/.test(name)) {
       folder.children.push({ kind: 'key', path: key, name });
       return;
@@ -211,7 +211,7 @@ function isAhead({ rest: [next] }: Folder, key: Bytes): boolean {
   return next !== undefined && next.from <= key;
 }
 
-/** Up to the next slash and with it; slashes at the beginning belong to the name. */
+/** Returns the path segment at `from`, including its leading slashes and one trailing slash. */
 function nameIn(key: Bytes, from: number): Bytes {
   let at = from;
   while (key[at] === '/') at++;

@@ -1,4 +1,4 @@
-/** A value as JSON, text or bytes, whichever it is; and what differs between two of them. */
+/** Renders a value as JSON, text or a hex dump, and the diff between two values. */
 
 import { diffLines } from 'diff';
 import { useMemo, useState } from 'preact/hooks';
@@ -7,16 +7,16 @@ import { indented, tokensOf } from './json.ts';
 
 export type Form = 'json' | 'text' | 'bytes';
 
-/** Limit: characters that are drawn before somebody asks for all. */
+/** Limit: the characters rendered until the user clicks "Show all". */
 const SHOWN_MAX = 64 * 1024;
-/** Limit: characters that are looked at as JSON. */
+/** Limit: the JSON format is not offered for values with more characters than this. */
 const JSON_MAX = 256 * 1024;
 const BYTES_PER_LINE = 16;
 const HEX_BYTES_MAX = 4096;
-/** Limit: of lines that differ; beyond it the new value stands alone. */
+/** Limit: the changed lines in a diff. Beyond it, only the new value is shown. */
 const EDITS_MAX = 2000;
 
-/** The first is the one that tells most. */
+/** Returns the formats in which the value can be shown, most readable first. */
 export function formsOf(value: Bytes): readonly Form[] {
   const text = textOf(value);
   if (text === null) return ['bytes'];
@@ -72,19 +72,19 @@ export function Difference({ before, after }: { before: Bytes; after: Bytes }) {
   );
 }
 
-const AROUND = 3;
+const CONTEXT_LINES = 3;
 
-/** Of a long stretch, its ends. */
+/** Renders the unchanged lines of a diff, collapsing the middle of a long run. */
 function Unchanged({ lines }: { lines: string }) {
   const all = lines.split('\n').slice(0, -1);
-  const hidden = all.length - 2 * AROUND;
+  const hidden = all.length - 2 * CONTEXT_LINES;
   const text = (some: readonly string[]) => some.map((line) => `  ${line}\n`).join('');
   if (hidden <= 1) return <>{text(all)}</>;
   return (
     <>
-      {text(all.slice(0, AROUND))}
+      {text(all.slice(0, CONTEXT_LINES))}
       <span class="dim">{`  ⋯ ${hidden} lines\n`}</span>
-      {text(all.slice(-AROUND))}
+      {text(all.slice(-CONTEXT_LINES))}
     </>
   );
 }

@@ -1,15 +1,15 @@
-/** Changes as they happen, the newest first. */
+/** The watch view: a live list of events, newest first. */
 
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { type Bytes, bytesOf, type Span, shown, spanOf, within } from './bytes.ts';
 import type { Change, Gateway } from './gateway.ts';
-import { Trouble, useAnswer } from './parts.tsx';
+import { ErrorMessage, useQuery } from './parts.tsx';
 
-/** Limit: changes that are kept. */
+/** Limit: the number of events kept. */
 const CHANGES_MAX = 300;
 const VALUE_SHOWN_MAX = 200;
 
-interface Heard extends Change {
+interface TimedChange extends Change {
   readonly time: string;
 }
 
@@ -19,7 +19,7 @@ interface WatchViewProps {
 }
 
 export function WatchView({ gateway, onSelect }: WatchViewProps) {
-  const { answer: spans, trouble } = useAnswer(() => gateway.readable(), gateway);
+  const { data: spans, errorText } = useQuery(() => gateway.readable(), gateway);
   const [prefix, setPrefix] = useState('');
   const [isPaused, setPaused] = useState(false);
   const watched = within(spans ?? [], spanOf(bytesOf(prefix)));
@@ -39,7 +39,7 @@ export function WatchView({ gateway, onSelect }: WatchViewProps) {
           {isPaused ? 'Resume' : 'Pause'}
         </button>
       </header>
-      <Trouble text={trouble} />
+      <ErrorMessage text={errorText} />
       {spans !== null && (
         <Changes
           key={prefix}
@@ -59,10 +59,10 @@ interface ChangesProps extends WatchViewProps {
 }
 
 function Changes({ gateway, spans, isPaused, onSelect }: ChangesProps) {
-  const [shownOnes, setShown] = useState<readonly Heard[]>([]);
-  const [trouble, setTrouble] = useState<string | null>(null);
+  const [shownOnes, setShown] = useState<readonly TimedChange[]>([]);
+  const [trouble, setErrorText] = useState<string | null>(null);
   const [isWatching, setWatching] = useState(spans.length === 0);
-  const latest = useRef<readonly Heard[]>([]);
+  const latest = useRef<readonly TimedChange[]>([]);
   const paused = useRef(isPaused);
   useEffect(() => {
     paused.current = isPaused;
@@ -76,9 +76,9 @@ function Changes({ gateway, spans, isPaused, onSelect }: ChangesProps) {
     };
     const changes = (more: readonly Change[]): void => {
       const time = new Date().toLocaleTimeString();
-      const heard = more.slice(-CHANGES_MAX).map((change) => ({ ...change, time }));
-      latest.current = [...heard.reverse(), ...latest.current].slice(0, CHANGES_MAX);
-      // However many come, they are drawn once per frame.
+      const received = more.slice(-CHANGES_MAX).map((change) => ({ ...change, time }));
+      latest.current = [...received.reverse(), ...latest.current].slice(0, CHANGES_MAX);
+      // Render at most once per frame, however many events arrive.
       if (frame === 0) frame = requestAnimationFrame(draw);
     };
     const pending = new Set(spans);
@@ -87,7 +87,7 @@ function Changes({ gateway, spans, isPaused, onSelect }: ChangesProps) {
         pending.delete(span);
         setWatching(pending.size === 0);
       };
-      return gateway.watch(span, 0, { changes, created, trouble: setTrouble });
+      return gateway.watch(span, 0, { changes, created, onError: setErrorText });
     });
     return () => {
       for (const end of ends) end();
@@ -96,7 +96,7 @@ function Changes({ gateway, spans, isPaused, onSelect }: ChangesProps) {
   }, []);
   return (
     <>
-      <Trouble text={trouble} />
+      <ErrorMessage text={trouble} />
       {shownOnes.length === 0 && (
         <p class="empty">{isWatching ? 'Waiting for a change.' : 'Connecting…'}</p>
       )}

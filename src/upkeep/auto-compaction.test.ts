@@ -1,7 +1,6 @@
 /**
- * The schedules of the fixture were recorded from etcd 3.7.1's own `v3compactor`, run on a clock of
- * its own: when it asked for which compaction, with revisions that grow evenly or stand still, a
- * leadership that comes and goes, and compactions that fail.
+ * The fixture was recorded from etcd 3.7.1's `v3compactor` on a fake clock. It lists the time and
+ * revision of each compaction, under steady or no writes, leader changes and failed compactions.
  */
 
 import { readFileSync } from 'node:fs';
@@ -77,7 +76,7 @@ class World {
     return must(started, 'it was asked for');
   }
 
-  /** Looks at the time every `tickMs` milliseconds. */
+  /** Calls `tick` every `tickMs` milliseconds. */
   async run(compaction: AutoCompaction, seconds: number, tickMs: number): Promise<void> {
     for (let ms = 0; ms < seconds * 1000; ms += tickMs) {
       await this.clock.advance(tickMs);
@@ -123,22 +122,22 @@ describe("etcd's own schedule", () => {
   });
 });
 
-describe('looking at the time', () => {
-  it('more often than steps are due changes nothing', async () => {
+describe('ticking', () => {
+  it('faster than the step interval does not change the schedule', async () => {
     const story = recorded.find(({ name }) => name === '5 seconds') as Recorded;
     const world = worldOf(story);
     await world.run(world.start('periodic', 5000), story.seconds, 100);
     expect(world.calls).toEqual(story.calls);
   });
 
-  it('less often than steps are due makes up for them', async () => {
+  it('slower than the step interval catches up on missed steps', async () => {
     const world = new World();
     world.revision = (ms) => 1 + ms;
     await world.run(world.start('periodic', 500), 3, 100);
     expect(world.calls.map(([ms]) => ms)).toEqual([500, 1000, 1500, 2000, 2500, 3000]);
   });
 
-  it('after a long rest makes up for no more than still counts', async () => {
+  it('after a long pause catches up on at most one period', async () => {
     const world = new World();
     let asked = 0;
     world.revision = () => ++asked;
@@ -150,7 +149,7 @@ describe('looking at the time', () => {
     expect(asked).toBeLessThanOrEqual(12);
   });
 
-  it('while a compaction is under way begins no other', async () => {
+  it('during a compaction does not start another', async () => {
     const world = new World();
     let finish = (): void => {};
     world.compact = (revision) => {
@@ -170,8 +169,8 @@ describe('looking at the time', () => {
   });
 });
 
-describe('the lines it writes', () => {
-  it('are those of a periodic compaction', async () => {
+describe('log messages', () => {
+  it('describe a periodic compaction', async () => {
     const world = new World();
     world.outcome = (ms) => (ms < 3_700_000 ? errors.timeout : null);
     await world.run(world.start('periodic', 3_600_000), 3960, 360_000);
@@ -185,7 +184,7 @@ describe('the lines it writes', () => {
     ]);
   });
 
-  it('are those of a compaction by revision', async () => {
+  it('describe a compaction by revision', async () => {
     const world = new World();
     world.outcome = (ms) => (ms < 400_000 ? errors.timeout : null);
     await world.run(world.start('revision', 10), 600, 300_000);
@@ -201,7 +200,7 @@ describe('the lines it writes', () => {
   });
 });
 
-it('tries again after what is no answer, and hands it on', async () => {
+it('rethrows an unexpected error and retries', async () => {
   const world = new World();
   const broken = new TypeError('broken');
   world.compact = () => Promise.reject(broken);

@@ -1,10 +1,9 @@
 /**
- * Compaction by the calendar (`v3compactor`): the leader forgets revisions that are older than a
- * period, or that lie further back than a number of revisions. Every member keeps the record of
- * revisions that this needs, so that whoever becomes leader goes on; a restart begins it anew.
+ * Auto-compaction (etcd's `v3compactor`): the leader compacts revisions older than a period, or
+ * more than a number of revisions back. Every member samples the revision, so that a new leader can
+ * continue; a restart loses the samples.
  *
- * It has no timer: it looks at the time it is told, and makes up for steps that lie closer together
- * than these looks. It refuses to know how a compaction is carried out.
+ * It has no timer. The caller drives `tick`, which catches up on steps that fell between ticks.
  */
 
 import { EtcdError, errors } from '../base/errors.ts';
@@ -13,10 +12,10 @@ import type { Compaction } from '../config/start.ts';
 import { goDuration } from '../go-forms/duration.ts';
 import type { Log, LogFields } from '../log/log.ts';
 
-export interface AutoCompactionDeps {
+interface AutoCompactionDeps {
   readonly isLeader: () => boolean;
   readonly revision: () => Revision;
-  /** Puts a compaction into the log; rejects with its outcome. */
+  /** Proposes a compaction; rejects if it fails. */
   readonly compact: (revision: Revision) => Promise<unknown>;
   readonly monotonic: () => number;
   readonly log: Log;
@@ -24,7 +23,7 @@ export interface AutoCompactionDeps {
 
 /** Times are milliseconds of the monotonic clock. */
 export interface AutoCompaction {
-  /** Resolves when the compaction that has begun, if any, is over. */
+  /** Resolves when the compaction that this tick started, if any, has finished. */
   tick(nowMs: number): Promise<void>;
 }
 
@@ -32,13 +31,13 @@ export interface AutoCompaction {
 interface Schedule {
   readonly mode: 'periodic' | 'revision';
   readonly intervalMs: number;
-  /** Steps of the past that still count, if nobody looked at the time for so long. */
+  /** The most missed steps to catch up on after a long gap between ticks. */
   readonly stepsKept: number;
-  /** The revision is that of the end of the step before. */
+  /** Samples the store's revision, at startup and at the end of each step. */
   record(revision: Revision): void;
-  /** `null`: nothing to do. */
+  /** The revision to compact to now, or `null` if no compaction is due. */
   target(nowMs: number, revision: Revision): Revision | null;
-  /** A compaction begins, and has come to its end. */
+  /** Called when a compaction starts. */
   started(): void;
   succeeded(nowMs: number, revision: Revision): void;
   readonly fields: LogFields;
@@ -46,12 +45,12 @@ interface Schedule {
 
 const HOUR_MS = 3_600_000;
 const NS_PER_MS = 1_000_000;
-/** etcd: steps in a period, or in an hour. */
+/** etcd: steps per period, or per hour if the period is longer. */
 const STEPS = 10;
-/** etcd: milliseconds between two looks at the number of revisions. */
+/** etcd: the interval between checks in revision mode. */
 const REVISION_INTERVAL_MS = 300_000;
 
-/** `null`: nothing is ever compacted by itself. */
+/** Returns `null` if auto-compaction is off. */
 export function startAutoCompaction(
   compaction: Compaction,
   deps: AutoCompactionDeps,
@@ -67,8 +66,8 @@ export function startAutoCompaction(
 }
 
 /**
- * Keeps what the last `periodMs` milliseconds have brought. The first compaction comes one period
- * after the start, the others after a period, or an hour where that is shorter.
+ * Retains the revisions of the last `periodMs`. The first compaction runs one period after startup,
+ * and later ones every period or every hour, whichever is shorter.
  */
 class Periodic implements Schedule {
   readonly mode = 'periodic';
@@ -76,7 +75,7 @@ class Periodic implements Schedule {
   readonly stepsKept: number;
   readonly fields: LogFields;
   readonly #periodMs: number;
-  /** The first is that of a period ago, once the list is full. */
+  /** One sample per step. Once the list is full, the first is one period old. */
   readonly #revisions: Revision[] = [];
   #baseMs: number;
   #lastSuccessMs: number;
@@ -114,7 +113,7 @@ class Periodic implements Schedule {
   }
 }
 
-/** Keeps the last so many revisions. */
+/** Retains a fixed number of revisions. */
 class ByRevision implements Schedule {
   readonly mode = 'revision';
   readonly intervalMs = REVISION_INTERVAL_MS;

@@ -8,7 +8,7 @@
 import { open, readdir, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 
-export interface Backup {
+interface Backup {
   readonly path: string;
   /** Orders one owner's backups, whatever the clock does. */
   readonly sequence: number;
@@ -46,7 +46,7 @@ export class BackupDirectory {
       await rename(path + PART, path);
       await this.#sync();
     } catch (error) {
-      // The first error is the cause.
+      // Ignore cleanup errors, which would hide the cause.
       await Promise.allSettled([rm(path + PART), rm(path)]);
       throw error;
     }

@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto';
 import { type FileHandle, open, stat, statfs } from 'node:fs/promises';
 import { allBuckets } from '../base/buckets.ts';
-import type { StateImage } from '../base/ports.ts';
+import type { SnapshotImage } from '../base/ports.ts';
 import { readInOrder } from '../bbolt/in-order.ts';
 import { humanBytes } from '../go-forms/human-bytes.ts';
 import { type Pace, rowsIn } from '../replica/snapshot-file.ts';
@@ -20,7 +20,7 @@ const RESERVED_BYTES = 256 * 1024 * 1024;
 /** Returns the SHA-256 that ends the file. `ownDirs` are the member's data and WAL directories. */
 export async function writeBackup(
   path: string,
-  image: StateImage,
+  image: SnapshotImage,
   ownDirs: readonly string[],
 ): Promise<Buffer> {
   const file = await open(path, 'wx', OWNER_ONLY);
@@ -30,7 +30,7 @@ export async function writeBackup(
     let written = 0;
     let syncedAt = 0;
     for await (const chunk of image.read()) {
-      // Repeatedly, since the member and others write there too.
+      // Check after every sync, since the member and others also use this file system.
       if (isShared && written === syncedAt) await checkSpace(path, image.bytes - written);
       hash.update(chunk);
       await file.writeFile(chunk);
@@ -63,7 +63,7 @@ async function checkSpace(path: string, neededBytes: number): Promise<void> {
   );
 }
 
-/** Rejects unless the file is `bytes` of a database that can be restored, and then its `digest`. */
+/** Rejects unless the file is a restorable database of size `bytes`, followed by `digest`. */
 export async function verifyBackup(
   path: string,
   { bytes, digest }: { readonly bytes: number; readonly digest: Buffer },
@@ -87,7 +87,7 @@ export async function verifyBackup(
     for await (const _ of rowsIn({
       items: readInOrder(chunks()),
       without: allBuckets,
-      breathe: pace,
+      yieldToLoop: pace,
     }));
     const { bytesRead } = await file.read(buffer, 0, READ_BYTES, bytes);
     if (!digest.equals(hash.digest()) || !digest.equals(buffer.subarray(0, bytesRead))) {
@@ -100,7 +100,7 @@ export async function verifyBackup(
   }
 }
 
-/** For a backup that an earlier run has written: against the SHA-256 at its end. */
+/** Verifies an existing backup against the SHA-256 at its end. */
 export async function isIntactBackup(path: string, pace: Pace): Promise<boolean> {
   const digest = Buffer.alloc(SHA_256_BYTES);
   try {

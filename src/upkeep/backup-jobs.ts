@@ -37,9 +37,11 @@ export function backupJobs(engine: Engine, signal: AbortSignal): BackupJobs {
   if (engine instanceof LevelEngine) {
     return {
       async write(path, ownDirs) {
-        await engine.withView((files) => inProcess({ path, source: { files, ownDirs } }, signal));
+        await engine.withView((files) =>
+          inChildProcess({ path, source: { files, ownDirs } }, signal),
+        );
       },
-      isIntact: (path) => inProcess({ path }, signal),
+      isIntact: (path) => inChildProcess({ path }, signal),
     };
   }
   return {
@@ -48,7 +50,7 @@ export function backupJobs(engine: Engine, signal: AbortSignal): BackupJobs {
   };
 }
 
-async function inProcess(job: Job, signal: AbortSignal): Promise<boolean> {
+async function inChildProcess(job: Job, signal: AbortSignal): Promise<boolean> {
   const { fork } = await import('node:child_process');
   signal.throwIfAborted();
   const child = fork(fileURLToPath(new URL('./backup-process.cjs', import.meta.url)), {
@@ -64,7 +66,7 @@ async function inProcess(job: Job, signal: AbortSignal): Promise<boolean> {
       child.on('close', (code, signalName) =>
         reject(new Error(`the backup process exited without a result: ${signalName ?? code}`)),
       );
-      // Without a process there is an `error` event.
+      // If the spawn failed, an `error` event follows.
       if (child.pid === undefined) return;
       lowerPriority(child.pid);
       child.unref();
@@ -79,17 +81,17 @@ async function inProcess(job: Job, signal: AbortSignal): Promise<boolean> {
   }
 }
 
-/** At once, because on Linux only the threads that start afterwards inherit it. */
+/** Call right after the fork: on Linux, only threads started later inherit the priority. */
 function lowerPriority(pid: number): void {
   try {
     // Not the lowest, with which a backup would hardly advance on a busy machine.
     setPriority(pid, constants.priority.PRIORITY_BELOW_NORMAL);
   } catch {
-    // The member's own is lower already, or a sandbox forbids it. The backup is as good.
+    // The member's priority is already lower, or a sandbox forbids it. The backup still works.
   }
 }
 
-/** The child's side of `inProcess`. */
+/** The child's side of `inChildProcess`. */
 export async function runJob({ path, source }: Job): Promise<JobResult> {
   const pace = pacer(new AbortController().signal);
   if (source === undefined) return isIntactBackup(path, pace);
@@ -114,7 +116,7 @@ async function writeAndVerify(
   await verifyBackup(path, { bytes: image.bytes, digest }, pace);
 }
 
-/** In real time, because an embedded member's clock may stand still. */
+/** Throttles the backup in real time, because an embedded member's clock may be frozen. */
 function pacer(signal: AbortSignal): Pace {
   let restedMs = memberClock.monotonic();
   return async () => {

@@ -20,7 +20,7 @@ const HOUR = 60 * MINUTE;
 
 let dir: string;
 let member: LoneReplica;
-/** By how much the wall clock has been set. */
+/** The offset by which the wall clock has been stepped. */
 let stepMs: number;
 
 beforeEach(async () => {
@@ -42,7 +42,7 @@ async function newMember(): Promise<LoneReplica> {
   return lone;
 }
 
-/** The schedule of one life of a member: hourly, keeping two. */
+/** Starts a backup schedule as a member does at startup: hourly, keeping two. */
 function schedule(options: Partial<BackupOptions> = {}, extBackupRetention = 2) {
   const { clock, disk, engine, replica } = member;
   const problems: string[] = [];

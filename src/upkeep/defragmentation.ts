@@ -1,6 +1,6 @@
 /**
- * Giving the space of deleted rows back to the disk, while everything goes on: etcd's `Defragment`,
- * and its offer to do so at the start. One at a time: callers that arrive meanwhile share the next.
+ * Online defragmentation, for etcd's `Defragment` call and its startup option: returns the space of
+ * deleted rows to the disk. One runs at a time; callers that arrive meanwhile share the next.
  */
 
 import { expectEtcdError } from '../base/errors.ts';
@@ -9,7 +9,7 @@ import type { Replica } from '../replica/replica.ts';
 import type { DatabaseSize } from './space.ts';
 
 /** `dbSize` and `dbSizeInUse` of one moment, in bytes. */
-export interface Sizes {
+interface Sizes {
   readonly total: number;
   readonly inUse: number;
 }
@@ -18,11 +18,11 @@ export interface DefragmentationObserver {
   began(before: Sizes): void;
   /** Called after `began`, also when it failed; `after` is null then. */
   ended(before: Sizes, after: Sizes | null, milliseconds: number): void;
-  /** At the start: there was less to free than the threshold. */
+  /** Called at startup if less than the threshold could be freed. */
   skipped(sizes: Sizes, thresholdBytes: number): void;
 }
 
-export interface DefragmentationDeps {
+interface DefragmentationDeps {
   readonly engine: Engine;
   readonly size: DatabaseSize;
   readonly monotonic: () => number;
@@ -31,23 +31,23 @@ export interface DefragmentationDeps {
 
 export class Defragmentation {
   readonly #deps: DefragmentationDeps;
-  #underWay: Promise<void> | null = null;
+  #running: Promise<void> | null = null;
 
   constructor(deps: DefragmentationDeps) {
     this.#deps = deps;
   }
 
-  /** `flush` makes durable what waits in memory. Rejects when the disk fails. */
+  /** `flush` must make the staged rows durable. Rejects if the disk fails. */
   async run(flush: () => Promise<void>): Promise<void> {
-    // One that has begun may miss what was deleted since.
-    if (this.#underWay !== null) await Promise.allSettled([this.#underWay]);
-    this.#underWay ??= this.#run(flush).finally(() => {
-      this.#underWay = null;
+    // A running defragmentation may miss rows deleted since it began, so wait and start another.
+    if (this.#running !== null) await Promise.allSettled([this.#running]);
+    this.#running ??= this.#run(flush).finally(() => {
+      this.#running = null;
     });
-    return this.#underWay;
+    return this.#running;
   }
 
-  /** Before anything is served: only when it frees at least so many bytes. */
+  /** Defragments at startup, if that would free at least `thresholdBytes`. */
   async runIfFrees(thresholdBytes: number): Promise<void> {
     const { size, observer } = this.#deps;
     const sizes = sizesOf(size);
@@ -66,7 +66,7 @@ export class Defragmentation {
       await engine.compact();
       size.defragmented();
       after = sizesOf(size);
-      // A restart counts from here.
+      // Persist the reduced size, so that it survives a restart.
       await flush();
     } finally {
       observer.ended(before, after, monotonic() - startedMs);

@@ -2,11 +2,11 @@
 
 import type { Log } from '../log/log.ts';
 
-/** How often it looks, from its start on. */
-export const LOOK_MS = 600_000;
+/** The interval between checks. The first check runs at startup. */
+export const FD_CHECK_INTERVAL_MS = 600_000;
 
-export interface OpenFiles {
-  /** `null` where the system does not say. */
+interface OpenFiles {
+  /** Both return `null` if the operating system does not report the number. */
   readonly used: () => number | null;
   readonly limit: () => number | null;
 }
@@ -14,7 +14,7 @@ export interface OpenFiles {
 export function checkFileDescriptors({ used, limit }: OpenFiles, log: Log): void {
   const [open, most] = [used(), limit()];
   if (open === null || most === null) return;
-  // etcd: four fifths, in whole numbers.
+  // etcd: 80%, with integer division.
   if (open < Math.floor(most / 5) * 4) return;
   log.warn('80% of file descriptors are used', { used: open, limit: most });
 }

@@ -1,13 +1,13 @@
 /**
- * What a member looks after in the background, from tick to tick: the cluster's version, a
- * downgrade, whether all members hold the same, and file descriptors.
+ * A member's periodic background checks: the cluster version, downgrades, corruption across
+ * members, and file descriptors.
  */
 
 import type { Boundary } from '../base/boundary.ts';
 import { EtcdError, expectEtcdError } from '../base/errors.ts';
 import { hexId } from '../base/types.ts';
 import type { ClusterVersion } from '../cluster/cluster-version.ts';
-import { endDowngrade } from '../cluster/cluster-version.ts';
+import { finishDowngrade } from '../cluster/cluster-version.ts';
 import { CorruptionCheck } from '../cluster/corruption-check.ts';
 import { Periodic, type Upkeep } from '../cluster/periodic.ts';
 import { AlarmAction, AlarmType } from '../codec/gen/etcdserverpb.ts';
@@ -19,9 +19,9 @@ import { openFiles, openFilesLimit } from '../metrics/process-families.ts';
 import type { PeerClient } from '../peer/client.ts';
 import { reasonOf } from '../peer/exchange.ts';
 import type { Replica } from '../replica/replica.ts';
-import { checkFileDescriptors, LOOK_MS } from './file-descriptors.ts';
+import { checkFileDescriptors, FD_CHECK_INTERVAL_MS } from './file-descriptors.ts';
 
-export interface MonitorsDeps {
+interface MonitorsDeps {
   readonly config: Settings;
   readonly log: Log;
   readonly replica: Replica;
@@ -32,10 +32,10 @@ export interface MonitorsDeps {
 }
 
 export interface Monitors {
-  /** Before the member serves anybody. Rejects with `BootstrapError` when it must not. */
+  /** Runs the startup checks. Rejects with `BootstrapError` if the member must not serve. */
   begin(isRestarted: boolean): Promise<void>;
   readonly upkeep: Upkeep;
-  /** Nothing is under way afterwards that needs the member's data. */
+  /** Stops the checks, and waits until none is using the member's data. */
   close(): Promise<void>;
 }
 
@@ -54,11 +54,14 @@ export function createMonitors(deps: MonitorsDeps): Monitors {
   };
   const checksCompactions = gateEnabled(config.featureGates, 'CompactHashCheck');
   const files = (): void => checkFileDescriptors({ used: openFiles, limit: openFilesLimit }, log);
-  const works = {
-    'file descriptors': new Periodic({ intervalMs: LOOK_MS, run: async () => files() }),
+  const tasks = {
+    'file descriptors': new Periodic({
+      intervalMs: FD_CHECK_INTERVAL_MS,
+      run: async () => files(),
+    }),
     downgrade: new Periodic({
       intervalMs: config.downgradeCheckTime,
-      run: () => endDowngrade(replica, () => clusterVersion.memberVersions(), log),
+      run: () => finishDowngrade(replica, () => clusterVersion.memberVersions(), log),
     }),
     'corruption check': new Periodic({
       intervalMs: config.corruptCheckTime,
@@ -88,13 +91,13 @@ export function createMonitors(deps: MonitorsDeps): Monitors {
     upkeep: {
       'cluster version': (nowMs) => clusterVersion.tick(nowMs),
       ...Object.fromEntries(
-        Object.entries(works).map(([name, work]) => [name, (nowMs) => work.tick(nowMs)]),
+        Object.entries(tasks).map(([name, work]) => [name, (nowMs) => work.tick(nowMs)]),
       ),
     },
 
     async close() {
       stop.abort();
-      await Promise.all(Object.values(works).map((work) => work.close()));
+      await Promise.all(Object.values(tasks).map((work) => work.close()));
     },
   };
 }
@@ -113,11 +116,11 @@ function corruptionCheck(
         .filter(({ id }) => id !== memberId),
     hash: (revision) => replica.hashKv(revision, signal),
     compactionHashes: () => replica.view().store.compactionHashes(),
-    ask: (url, revision) => peers.hashKv(url, revision, clusterId, requestTimeoutMs, signal),
+    fetchHash: (url, revision) => peers.hashKv(url, revision, clusterId, requestTimeoutMs, signal),
     readBarrier: () => replica.readBarrier(),
-    raise(id) {
+    raiseAlarm(id) {
       const alarm = { action: AlarmAction.ACTIVATE, memberId: id, alarm: AlarmType.CORRUPT };
-      // etcd: the next comparison finds the same.
+      // etcd: a failed proposal is ignored, since the next check raises the alarm again.
       boundary.run('corruption alarm', () =>
         replica.propose('alarm', alarm).catch(expectEtcdError),
       );

@@ -95,7 +95,7 @@ async function scrubWal(options: ScrubOptions, retired: Set<string>, pace: Pace)
 async function retireSegments(replica: Replica): Promise<void> {
   const noop = { action: AlarmAction.GET, memberId: replica.memberId, alarm: AlarmType.NONE };
   replica.wal.endSegment();
-  // The first ends the old segment, the second goes into the new one.
+  // The first entry closes the old segment, and the second goes into the new one.
   await replica.propose('alarm', noop);
   await replica.propose('alarm', noop);
   await replica.saveSnapshotRecord();

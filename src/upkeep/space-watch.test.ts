@@ -54,14 +54,14 @@ function watch(options: Partial<SpaceWatchOptions>): void {
   });
 }
 
-/** What was told within so many seconds. */
+/** Advances the clock and returns the events recorded since the last call. */
 async function within(seconds: number): Promise<string[]> {
   await clock.advance(seconds * 1000);
   return told.splice(0);
 }
 
-describe('the warning before the quota', () => {
-  it('comes once at its level, and goes well below it', async () => {
+describe('the quota warning', () => {
+  it('fires once at its threshold, and clears with hysteresis', async () => {
     watch({ warningPercent: 80 });
     expect(await within(5)).toEqual(['warned false']);
     size.total = 799;
@@ -75,7 +75,7 @@ describe('the warning before the quota', () => {
     expect(await within(5)).toEqual(gone);
   });
 
-  it('is nothing unless it is asked for', async () => {
+  it('is off by default', async () => {
     watch({});
     size.total = QUOTA;
     expect(await within(5)).toEqual([]);
@@ -86,13 +86,13 @@ describe('the NOSPACE alarm of this member', () => {
   const began = 'info clearing the NOSPACE alarm of this member';
   const ended = 'info cleared the NOSPACE alarm of this member';
 
-  it('stays unless it is asked to go', async () => {
+  it('is not cleared by default', async () => {
     watch({});
     isAlarmed = true;
     expect(await within(60)).toEqual([]);
   });
 
-  it('goes once there is space, after a defragmentation', async () => {
+  it('is cleared after a defragmentation once there is space', async () => {
     watch({ clearPercent: 70 });
     isAlarmed = true;
     Object.assign(size, { total: 990, inUse: 700 });
@@ -102,14 +102,14 @@ describe('the NOSPACE alarm of this member', () => {
     expect(await within(60)).toEqual([]);
   });
 
-  it('goes without one when somebody has defragmented', async () => {
+  it('is cleared without defragmenting if the total size is already low', async () => {
     watch({ clearPercent: 70 });
     isAlarmed = true;
     Object.assign(size, { total: 500, inUse: 400 });
     expect(await within(2)).toEqual([began, 'disarm', ended]);
   });
 
-  it('is tried again, not at once, when it could not be cleared', async () => {
+  it('is retried after a delay if clearing it fails', async () => {
     watch({ clearPercent: 70 });
     isAlarmed = true;
     refuse = errors.timeout;
@@ -120,7 +120,7 @@ describe('the NOSPACE alarm of this member', () => {
     expect(await within(3)).toEqual([began, 'disarm', ended]);
   });
 
-  it('does not hide what is no answer', async () => {
+  it('propagates an unexpected error from disarming', async () => {
     watch({ clearPercent: 70 });
     isAlarmed = true;
     refuse = new TypeError('broken');

@@ -1,9 +1,9 @@
 /**
- * Two things that etcd does not do, and nobody gets unless they are asked for: a warning before the
- * quota is reached, and the end of this member's NOSPACE alarm once there is space again.
+ * Two opt-in extensions to etcd: a warning before the quota is reached, and clearing this member's
+ * NOSPACE alarm once there is space again. Other members' alarms are left alone.
  *
- * Invariant: the warning ends, and the alarm is cleared, well below the level at which either
- * begins, so that neither flutters. The alarms of other members are theirs.
+ * Invariant: the warning and the alarm are cleared well below the levels that trigger them, so that
+ * neither flaps.
  */
 
 import { EtcdError } from '../base/errors.ts';
@@ -12,22 +12,22 @@ import type { Log, LogFields } from '../log/log.ts';
 
 export interface SpaceWatchOptions {
   readonly quotaBytes: number;
-  /** Percent of the quota; 0: no warning. */
+  /** Warn at this percentage of the quota; 0 disables the warning. */
   readonly warningPercent: number;
-  /** Percent of the quota; 0: the alarm stays until somebody clears it. */
+  /** Clear the alarm below this percentage of the quota; 0 leaves that to the operator. */
   readonly clearPercent: number;
   readonly size: { readonly total: number; readonly inUse: number };
   /** Whether this member's own NOSPACE alarm is active. */
   readonly isAlarmed: () => boolean;
   readonly defragment: () => Promise<void>;
-  /** Clears this member's NOSPACE alarm, through the log. */
+  /** Proposes clearing this member's NOSPACE alarm. */
   readonly disarm: () => Promise<unknown>;
   readonly warned: (isActive: boolean) => void;
   readonly log: Log;
 }
 
 const CHECK_MS = 1000;
-/** After an attempt to clear the alarm that failed. */
+/** Minimum time between two attempts to clear the alarm. */
 const RETRY_MS = 10_000;
 /** Percent of the quota by which the size must fall below the warning level to end the warning. */
 const WARNING_SLACK_PERCENT = 5;
@@ -51,11 +51,11 @@ export class SpaceWatch {
     const { warningPercent, clearPercent, isAlarmed, size } = this.#options;
     if (warningPercent > 0) this.#warn(warningPercent);
     if (clearPercent === 0 || this.#isClearing || nowMs < this.#clearMs || !isAlarmed()) return;
-    if (size.inUse >= this.#part(clearPercent)) return;
+    if (size.inUse >= this.#percentOfQuota(clearPercent)) return;
     this.#clearMs = nowMs + RETRY_MS;
     this.#isClearing = true;
     try {
-      await this.#clear(this.#part(clearPercent));
+      await this.#clear(this.#percentOfQuota(clearPercent));
     } finally {
       this.#isClearing = false;
     }
@@ -64,8 +64,8 @@ export class SpaceWatch {
   #warn(percent: number): void {
     const { size, log, warned } = this.#options;
     const isWarning = this.#isWarning
-      ? size.total >= this.#part(percent - WARNING_SLACK_PERCENT)
-      : size.total >= this.#part(percent);
+      ? size.total >= this.#percentOfQuota(percent - WARNING_SLACK_PERCENT)
+      : size.total >= this.#percentOfQuota(percent);
     if (isWarning === this.#isWarning) return;
     this.#isWarning = isWarning;
     warned(isWarning);
@@ -78,7 +78,7 @@ export class SpaceWatch {
     const { size, log, defragment, disarm } = this.#options;
     log.info('clearing the NOSPACE alarm of this member', this.#fields());
     try {
-      // The quota judges the size with its holes.
+      // The quota applies to the total size, including space not in use.
       if (size.total >= levelBytes) await defragment();
       if (size.total >= levelBytes) return;
       await disarm();
@@ -90,7 +90,7 @@ export class SpaceWatch {
     log.info('cleared the NOSPACE alarm of this member', this.#fields());
   }
 
-  #part(percent: number): number {
+  #percentOfQuota(percent: number): number {
     return (this.#options.quotaBytes * percent) / 100;
   }
 

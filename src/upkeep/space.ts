@@ -1,10 +1,9 @@
 /**
- * The backend quota, as a client meets it: a request that would not fit is refused before anything
- * else is looked at, and raises the NOSPACE alarm for this member. The memory that keys need is
- * judged in the same way, since all of them are in an index.
+ * The backend quota: a request that would not fit is refused before any other check, and raises
+ * this member's NOSPACE alarm. The memory of the key index is limited in the same way.
  *
- * Sizes are logical (bytes of rows, in etcd's pages), so that they do not depend on when LevelDB
- * tidies up. As in etcd the size only grows until a defragmentation; compaction frees "in use".
+ * Sizes are logical (bytes of rows, rounded to etcd's pages), so they do not depend on LevelDB's
+ * compactions. As in etcd, compaction lowers the size in use, and only defragmentation the total.
  */
 
 import { must } from '../base/assert.ts';
@@ -22,7 +21,7 @@ function pages(bytes: number): number {
   return Math.ceil(bytes / PAGE_BYTES) * PAGE_BYTES;
 }
 
-/** Of the rows as they are now: an install puts others in their place. */
+/** The logical size of the backend. `rows` is a getter because a snapshot replaces the rows. */
 export class DatabaseSize {
   readonly #rows: () => View['rows'];
 
@@ -48,43 +47,42 @@ export class DatabaseSize {
 }
 
 /**
- * What a key, an older revision and a lease take of V8's heap: measured, with the entries of tables
- * that they need, and rounded up. Keys and most revisions lie outside of it, but not the tree above
- * them, and not the many revisions of one key.
+ * Measured V8 heap use per key, older revision and lease, including table entries, rounded up. Keys
+ * and most revisions are off the heap, but inner tree nodes and long histories are on it.
  */
 const HEAP_BYTES = { key: 20, revision: 12, lease: 450 } as const;
-/** The part of the text of all keys that the tree repeats: the first key of each leaf. */
-const KEY_TEXT_PART = 0.05;
-/** What the program, its caches and the young generation take of the heap in any case. */
-const HEAP_BYTES_TAKEN = 96 * 1024 * 1024;
+/** The fraction of key bytes duplicated in inner nodes, which hold each leaf's first key. */
+const KEY_TEXT_FRACTION = 0.05;
+/** Baseline heap use of the program, its caches and V8's young generation. */
+const HEAP_BASELINE_BYTES = 96 * 1024 * 1024;
 /**
- * The part of the rest that may be filled with them. Another member's state is built beside the own
- * one before it takes its place, and requests, answers, watches and garbage need room too.
+ * The fraction of the remaining memory that keys and leases may use. A received snapshot is loaded
+ * beside the current state, and requests, responses, watches and garbage need memory too.
  */
-const HEAP_PART = 0.4;
+const HEAP_FRACTION = 0.4;
 /**
- * The same where most keys are deleted ones. These leave with a compaction beyond their end, for
- * which there must be one more write.
+ * The higher fraction allowed when most keys are deleted. Removing them takes a compaction past
+ * their tombstones, which requires one more write.
  */
-const HEAP_PART_OF_DELETED = 0.7;
+const HEAP_FRACTION_MOSTLY_DELETED = 0.7;
 
 /** Bytes outside the heap for each key, without its text, and each older revision (`leaf.ts`). */
 const INDEX_BYTES = { key: 52, revision: 16 } as const;
 /** The index's blocks are up to a third empty (`arena.ts`). */
 const INDEX_OVERHEAD = 1.5;
 /** What Node, the smallest caches and uncollected buffers need of a container under write load. */
-const CONTAINER_BYTES_TAKEN = 128 * 1024 * 1024;
+const CONTAINER_BASELINE_BYTES = 128 * 1024 * 1024;
 /** A container smaller than that still serves a small store under light load. */
 const CONTAINER_BYTES_LEFT = Math.max(
-  memoryLimitBytes - CONTAINER_BYTES_TAKEN,
+  memoryLimitBytes - CONTAINER_BASELINE_BYTES,
   memoryLimitBytes / 8,
 );
 
-export interface SpaceOptions {
+interface SpaceOptions {
   readonly size: DatabaseSize;
   /** `null`: no quota. */
   readonly quotaBytes: number | null;
-  /** Of the process, as V8 was told. */
+  /** The process's V8 heap limit. */
   readonly heapBytes: number;
   readonly log: Pick<Log, 'warn'>;
 }
@@ -98,7 +96,7 @@ export class Space {
     this.#options = options;
   }
 
-  /** From here on memory counts too. */
+  /** Enables the memory limit, which is estimated from the state of `replica`. */
   watch(replica: Replica): void {
     this.#replica = replica;
   }
@@ -123,11 +121,11 @@ export class Space {
     const revisions = Math.max(0, size.rows - keys - lessor.size);
     const { key, revision, lease } = HEAP_BYTES;
     const onHeap =
-      keys * key + keyLength * KEY_TEXT_PART + revisions * revision + lessor.size * lease;
+      keys * key + keyLength * KEY_TEXT_FRACTION + revisions * revision + lessor.size * lease;
     const offHeap =
       (keys * INDEX_BYTES.key + keyLength + revisions * INDEX_BYTES.revision) * INDEX_OVERHEAD;
-    const part = store.keyCount * 2 < keys ? HEAP_PART_OF_DELETED : HEAP_PART;
-    const isHeapFull = onHeap >= (heapBytes - HEAP_BYTES_TAKEN) * part;
+    const part = store.keyCount * 2 < keys ? HEAP_FRACTION_MOSTLY_DELETED : HEAP_FRACTION;
+    const isHeapFull = onHeap >= (heapBytes - HEAP_BASELINE_BYTES) * part;
     const wasFull = this.#isMemoryFull;
     this.#isMemoryFull = isHeapFull || onHeap + offHeap >= CONTAINER_BYTES_LEFT * part;
     if (this.#isMemoryFull && !wasFull) {
@@ -142,7 +140,7 @@ export class Space {
     return !this.#isMemoryFull;
   }
 
-  /** Raises the alarm, and then refuses. */
+  /** Raises the NOSPACE alarm, then throws `noSpace`. */
   async refuse(): Promise<never> {
     await must(this.#replica, 'who asks for space has a replica').raiseNoSpace();
     throw errors.noSpace;

@@ -1,6 +1,6 @@
 /** Loads the v2 store from rows, and moves it into and out of Raft snapshots. */
 
-import type { Rows, World } from '../base/ports.ts';
+import type { Rows, RuntimePorts } from '../base/ports.ts';
 import type { Index } from '../base/types.ts';
 import type { V2Backend } from '../replica/v2-port.ts';
 import { v2Limits } from './limits.ts';
@@ -11,16 +11,16 @@ import { type Contents, Store } from './store/store.ts';
 import { Tree } from './store/tree.ts';
 
 export const v2Backend: V2Backend = {
-  async open(rows, applied, { clock, breathe }) {
-    return new Store(rows, await load(rows, applied, breathe), () => clock.now());
+  async open(rows, applied, { clock, yieldToLoop }) {
+    return new Store(rows, await load(rows, applied, yieldToLoop), () => clock.now());
   },
 
-  async restore(rows, snapshot, breathe) {
-    for (const _ of restoreRows(rows, snapshot)) await breathe();
+  async restore(rows, snapshot, yieldToLoop) {
+    for (const _ of restoreRows(rows, snapshot)) await yieldToLoop();
   },
 
-  async save(view, members, breathe) {
-    const contents = await load(view, Number.POSITIVE_INFINITY, breathe);
+  async save(view, members, yieldToLoop) {
+    const contents = await load(view, Number.POSITIVE_INFINITY, yieldToLoop);
     const chunks: Buffer[] = [];
     let text = '';
     for (const part of snapshotText(contents, members)) {
@@ -28,7 +28,7 @@ export const v2Backend: V2Backend = {
       if (text.length < v2Limits.chunkBytes) continue;
       chunks.push(Buffer.from(text));
       text = '';
-      await breathe();
+      await yieldToLoop();
     }
     return Buffer.concat([...chunks, Buffer.from(text)]);
   },
@@ -38,7 +38,7 @@ export const v2Backend: V2Backend = {
 async function load(
   rows: Pick<Rows, 'walk'>,
   applied: Index,
-  breathe: World['breathe'],
+  yieldToLoop: RuntimePorts['yieldToLoop'],
 ): Promise<Contents> {
   const tree = new Tree();
   const events: Recorded[] = [];
@@ -46,6 +46,6 @@ async function load(
     node: (node) => tree.set(node),
     event: (event, bytes) => events.push({ event, bytes }),
   };
-  const meta = applied === 0 ? null : await readRows(rows, reader, breathe);
+  const meta = applied === 0 ? null : await readRows(rows, reader, yieldToLoop);
   return { tree, events, ...(meta ?? { index: 0, historyStart: 1, missedUpTo: applied }) };
 }

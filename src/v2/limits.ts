@@ -18,7 +18,7 @@ export const v2Limits = {
   /** Writes that one member has proposed and not yet applied. */
   pendingWritesMax: 5000,
   pendingBytesMax: 64 * MIB,
-  /** Writes whose rows wait behind those of a deleted directory. */
+  /** Bytes of writes that may queue behind the row deletions of a large directory. */
   backlogBytesMax: 16 * MIB,
   /** Listings above this size are rendered one at a time, in chunks of this size. */
   chunkBytes: 64 * 1024,

@@ -8,9 +8,9 @@ import { lacksV2 } from './store/snapshot.ts';
 import type { Store } from './store/store.ts';
 
 /** What a member of this implementation reports about its store. */
-export type StoreStatus = 'data' | 'empty' | 'incomplete';
+type StoreStatus = 'data' | 'empty' | 'incomplete';
 /** `go`: etcd up to 3.5. `none`: a later etcd, or etcd-node without v2. `unknown`: never seen. */
-export type Support = StoreStatus | 'go' | 'none' | 'unknown';
+type Support = StoreStatus | 'go' | 'none' | 'unknown';
 
 const TIMEOUT_MS = 1000;
 

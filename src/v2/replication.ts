@@ -43,7 +43,7 @@ export class Replication {
     this.#support = new PeerSupport(replica, peers);
   }
 
-  /** Ask again after each wait: a snapshot replaces the store. */
+  /** Do not keep the result across an await: a snapshot replaces the store. */
   get store(): Store {
     const { v2 } = this.#replica.view();
     assert(v2 instanceof Store, 'the replica was opened with the v2 backend');

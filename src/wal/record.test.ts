@@ -5,7 +5,7 @@ import { decodeWalMetadata, decodeWalSnapshot, encodeWalMetadata } from '../code
 import {
   appendMarkAt,
   decodeRecord,
-  EntryFrames,
+  EntryFrameVerifier,
   FrameEncoder,
   frameAt,
   RecordType,
@@ -29,7 +29,7 @@ function recordsOf(bytes: Buffer): { records: WalRecord[]; end: number } {
   }
 }
 
-/** What was collected, without the append mark before it. */
+/** Strips the leading append mark from encoded frames. */
 function withoutMark(bytes: Uint8Array): Buffer {
   const buffer = Buffer.from(bytes);
   const mark = frameAt(buffer, 0);
@@ -51,7 +51,7 @@ function encodeAgain(frames: FrameEncoder, record: WalRecord): void {
 }
 
 describe('frames written by etcd', () => {
-  test.each(Object.entries(FILES))('%s is encoded again byte for byte', (_, path) => {
+  test.each(Object.entries(FILES))('%s re-encodes byte for byte', (_, path) => {
     const bytes = readFileSync(path);
     const { records, end } = recordsOf(bytes);
     expect(records.length).toBeGreaterThan(10);
@@ -66,10 +66,10 @@ describe('frames written by etcd', () => {
   });
 
   test.each(Object.entries(FILES))(
-    '%s has the same entries when they are checked in place',
+    '%s: the in-place fast path accepts exactly the entry frames',
     (_, path) => {
       const bytes = readFileSync(path);
-      const frames = new EntryFrames(bytes);
+      const frames = new EntryFrameVerifier(bytes);
       let found = 0;
       let chain = 0;
       for (let offset = 0; ; ) {
@@ -90,7 +90,7 @@ describe('frames written by etcd', () => {
     },
   );
 
-  test('the metadata name member and cluster', () => {
+  test('the metadata record holds the member ID and cluster ID', () => {
     const { records } = recordsOf(readFileSync(FILES.single));
     const metadata = records.find((record) => record.type === RecordType.METADATA);
     expect(decodeWalMetadata(metadata?.data ?? Buffer.alloc(0))).toEqual({
@@ -118,7 +118,7 @@ describe('FrameEncoder', () => {
     }
   });
 
-  test('keeps records whole whose crc is shorter than five bytes', () => {
+  test('encodes records whose crc varint is shorter than five bytes', () => {
     const frames = new FrameEncoder(0);
     frames.begin(0);
     const sizes = new Set<number>();
@@ -133,7 +133,7 @@ describe('FrameEncoder', () => {
     );
   });
 
-  test('grows for one large entry and carries the chain into the next append', () => {
+  test('grows for a large entry and continues the rolling crc in the next append', () => {
     const frames = new FrameEncoder(0);
     frames.begin(0);
     frames.entry(entry(1, Buffer.alloc(6_000_000, 1)));
@@ -162,11 +162,11 @@ describe('frameAt', () => {
   });
 
   test.each(['0400000000000004', '0800000000000080', '04000000000000c4', '0400000000000083'])(
-    'the word %s is not one of a frame',
+    'the length word %s is malformed',
     (hex) => expect(frameAt(word(hex), 0)).toEqual({ kind: 'malformed' }),
   );
 
-  test('a part of a word or of a record is short', () => {
+  test('a truncated length word or record is reported as short', () => {
     expect(frameAt(Buffer.alloc(5), 0)).toEqual({ kind: 'short' });
     expect(frameAt(word('4100000000000087', 64), 0)).toEqual({ kind: 'short' });
     expect(frameAt(word('f8ffffffffffff00', 64), 0)).toEqual({ kind: 'short' });
@@ -174,7 +174,7 @@ describe('frameAt', () => {
 });
 
 describe('append mark', () => {
-  test('counts only at the offset it names and unchanged', () => {
+  test('is valid only at its own offset and with an intact checksum', () => {
     const frames = new FrameEncoder(77);
     frames.begin(512);
     frames.state({ term: 1, vote: null, commit: 1 });

@@ -1,19 +1,17 @@
 /**
- * Frames of the log, as bytes: etcd's format, which etcd and its tools read and write too.
+ * Encodes and decodes WAL frames, in the format that etcd and its tools read and write.
  *
  *   frame  = length word (u64 little endian), record, padding to a multiple of 8
  *   word   = bits 0-55 record length, bits 56-58 padding length, bit 63 set when there is padding
  *   record = protobuf { 1 type; 2 crc; 3 data }
  *
- * The crc is a chain: it covers the data of every record since the member's first segment, but not
- * the length word, the type, the crc itself or the padding. A crc record carries the chain's value
- * into a segment and is not part of it.
+ * The crc is rolling: it covers the data of every record since the member's first segment, but not
+ * the length word, the type, the crc itself or the padding. A crc record carries the current value
+ * into a segment, and does not change it.
  *
- * One thing is ours. Every append begins with an *append mark*: a crc record with data, which all
- * readers of etcd pass over. It says where the append begins and how long it is, so recovery can
- * tell an append that the crash interrupted from damage to one that was acknowledged (`tail.ts`).
- *
- * This file knows bytes and refuses to know files.
+ * We add one extension. Every append begins with an *append mark*: a crc record with data, which
+ * etcd ignores. It holds the append's offset and length, so recovery can distinguish a torn append
+ * from corruption of an acknowledged one (`tail.ts`).
  */
 
 import { assert } from '../base/assert.ts';
@@ -43,13 +41,13 @@ const BUFFER_BYTES_INITIAL = 64 * 1024;
 
 /** Data of an append mark: offset in the file, bytes of the append, and a check over both. */
 const MARK_DATA_BYTES = 12;
-/** A whole frame with an append mark; that of a crc below 2^21 is one word shorter. */
+/** Size of a frame that holds an append mark. It is 8 bytes less if the crc is below 2^21. */
 export const MARK_FRAME_BYTES = 32;
 
 export interface AppendMark {
-  /** Where the append begins in its file: the offset of the mark itself. */
+  /** File offset at which the append begins, which is that of the append mark itself. */
   readonly start: number;
-  /** The offset behind the append's last frame. */
+  /** File offset just past the append's last frame. */
   readonly end: number;
 }
 
@@ -61,8 +59,8 @@ function putWord(target: Buffer, at: number, length: number, padding: number): v
 }
 
 /**
- * Collects the frames of one append in a buffer that is reused from append to append, and carries
- * the crc chain. Invariant: `crc` is the chain's value behind the last frame collected.
+ * Encodes the frames of one append into a reused buffer, and maintains the rolling crc. Invariant:
+ * `crc` is the rolling crc after the last encoded frame.
  */
 export class FrameEncoder {
   #bytes: Buffer = Buffer.allocUnsafe(BUFFER_BYTES_INITIAL);
@@ -132,27 +130,27 @@ export class FrameEncoder {
     this.record(RecordType.METADATA, bytes);
   }
 
-  /** A record of the chain with data that is encoded already. */
+  /** Adds a record whose data is already encoded, and extends the rolling crc. */
   record(type: number, data: Uint8Array): void {
     const start = this.#openData(data.length);
     this.#bytes.set(data, start);
     this.#closeData(type, start, data.length);
   }
 
-  /** A plain crc record, as etcd begins its segments with. */
+  /** Adds a crc record without data, like the one that begins each of etcd's segments. */
   crcRecord(): void {
     const length = plainCrcRecordSize(this.#crc);
     const at = this.#open(length);
     this.#close(putRecordHead(this.#bytes, at, RecordType.CRC, this.#crc), length);
   }
 
-  /** Where a record's data of `size` bytes goes if its crc takes five bytes, which most do. */
+  /** Reserves a frame and returns the offset of its data, assuming the usual 5-byte crc. */
   #openData(size: number): number {
     this.#reserve(WORD_BYTES + RECORD_HEAD_BYTES_MAX + LENGTH_BYTES_MAX + size + WORD_BYTES);
     return this.#end + WORD_BYTES + 2 + 6 + 1 + varintSize(size);
   }
 
-  /** Closes the frame around data in place: the crc is known only now, and with it its length. */
+  /** Frames the data in the buffer. Moves it if the crc's varint is shorter than assumed. */
   #closeData(type: number, data: number, size: number): void {
     this.#crc = crc32c(this.#bytes, this.#crc, data, data + size);
     const crcBytes = varintSize(this.#crc);
@@ -204,11 +202,11 @@ export function plainCrcRecordSize(crc: number): number {
 export interface WalRecord {
   readonly type: number;
   readonly crc: number;
-  /** A view of the segment. */
+  /** Aliases the segment's buffer. */
   readonly data: Uint8Array;
 }
 
-/** Throws `DecodeError`. Field order and missing zeros are free, as in any protobuf. */
+/** Throws `DecodeError`. As in any protobuf, fields may be in any order or omitted if zero. */
 export function decodeRecord(bytes: Uint8Array): WalRecord {
   const r = new Reader(bytes);
   let type = 0;
@@ -224,17 +222,16 @@ export function decodeRecord(bytes: Uint8Array): WalRecord {
   return { type, crc, data };
 }
 
-export type FrameStatus =
+type FrameStatus =
   /** A whole frame; its record is not parsed yet. */
   | { readonly kind: 'frame'; readonly record: Uint8Array; readonly end: number }
   /** A zero word, or the end of the file where a frame would begin. */
   | { readonly kind: 'end' }
   /** The file ends inside the frame. */
   | { readonly kind: 'short' }
-  /** A length word that nobody writes. */
+  /** The length word's padding bits do not match its length. */
   | { readonly kind: 'malformed' };
 
-/** The frame at `offset`. */
 export function frameAt(bytes: Buffer, offset: number): FrameStatus {
   if (offset === bytes.length) return { kind: 'end' };
   if (offset + WORD_BYTES > bytes.length) return { kind: 'short' };
@@ -250,27 +247,27 @@ export function frameAt(bytes: Buffer, offset: number): FrameStatus {
   return { kind: 'frame', record: bytes.subarray(start, start + length), end };
 }
 
-/** Of a varint that is read in place: what is longer is no term, index or length. */
-const COUNT_BYTES_MAX = 7;
+/** Longest varint that the fast path reads. No real term, index or length is longer. */
+const FAST_VARINT_BYTES_MAX = 7;
 
 /**
- * Checks frames of entries in place, in the one form in which etcd and this server write them. What
- * a log holds is nearly all entries before its last mark, and nobody needs those decoded.
+ * Fast path that verifies entry frames without decoding them. It accepts only the encoding that
+ * etcd and we write. Most of a WAL is entries before the last snapshot, which recovery never needs.
  */
-export class EntryFrames {
+export class EntryFrameVerifier {
   readonly #bytes: Buffer;
   #at = 0;
   #to = 0;
-  /** Behind the last frame that was sound. */
+  /** Offset just past the last frame that `isEntry` accepted. */
   end = 0;
-  /** The chain's value there. */
+  /** The rolling crc at `end`. */
   crc = 0;
 
   constructor(bytes: Buffer) {
     this.#bytes = bytes;
   }
 
-  /** False for every other frame, and for one that is damaged. `seed` is the chain's value. */
+  /** Whether an intact entry frame is at `offset`. `seed` is the rolling crc before it. */
   isEntry(offset: number, seed: number): boolean {
     const bytes = this.#bytes;
     if (offset + WORD_BYTES > bytes.length) return false;
@@ -281,27 +278,27 @@ export class EntryFrames {
     if (bytes.readUInt32LE(offset + 4) !== high || end > bytes.length) return false;
     this.#at = offset + WORD_BYTES;
     this.#to = this.#at + length;
-    if (this.#count(0x08) !== RecordType.ENTRY) return false;
-    const crc = this.#count(0x10);
-    if (crc < 0 || this.#count(0x1a) !== this.#to - this.#at) return false;
+    if (this.#varintField(0x08) !== RecordType.ENTRY) return false;
+    const crc = this.#varintField(0x10);
+    if (crc < 0 || this.#varintField(0x1a) !== this.#to - this.#at) return false;
     const data = this.#at;
-    const type = this.#count(0x08);
+    const type = this.#varintField(0x08);
     if (type < 0 || type >= ENTRY_TYPES.length) return false;
-    if (this.#count(0x10) < 0 || this.#count(0x18) < 0) return false;
-    if (this.#at < this.#to && this.#count(0x22) !== this.#to - this.#at) return false;
+    if (this.#varintField(0x10) < 0 || this.#varintField(0x18) < 0) return false;
+    if (this.#at < this.#to && this.#varintField(0x22) !== this.#to - this.#at) return false;
     if (crc32c(bytes, seed, data, this.#to) !== crc) return false;
     this.end = end;
     this.crc = crc;
     return true;
   }
 
-  /** The number behind `tag`; below 0 when something else is there. */
-  #count(tag: number): number {
+  /** Reads the varint field with `tag`. Returns -1 if the next bytes are anything else. */
+  #varintField(tag: number): number {
     const bytes = this.#bytes;
     if (this.#at >= this.#to || bytes[this.#at] !== tag) return -1;
     let value = 0;
     let unit = 1;
-    const end = Math.min(this.#at + 1 + COUNT_BYTES_MAX, this.#to);
+    const end = Math.min(this.#at + 1 + FAST_VARINT_BYTES_MAX, this.#to);
     for (let at = this.#at + 1; at < end; at++) {
       const byte = bytes[at] as number;
       value += (byte & 0x7f) * unit;
@@ -328,7 +325,7 @@ export function appendMarkAt(bytes: Buffer, offset: number): AppendMark | null {
   }
 }
 
-/** The append mark that a record found at `offset` is, or null when it is another record. */
+/** Parses the record found at `offset` as an append mark. Returns null if it is not one. */
 export function appendMarkOf(record: WalRecord, offset: number): AppendMark | null {
   const data = record.data;
   if (record.type !== RecordType.CRC || data.length !== MARK_DATA_BYTES) return null;

@@ -1,9 +1,9 @@
 /**
- * Reads the segments of a log and says what they hold: the last valid snapshot mark, the entries
- * behind it, the last hard state. Changes nothing on disk; `wal.ts` cuts what this calls torn.
+ * Reads the last valid snapshot record, the entries after it and the last hard state from the WAL.
+ * Changes nothing on disk; `wal.ts` truncates a torn tail.
  *
- * Segments are read from the last one backwards, only as far as the snapshot mark and the entries
- * behind it reach, so start-up does not grow with the number of files kept.
+ * Segments are read newest first, and only as far back as that snapshot requires, so startup time
+ * does not grow with the number of retained files.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -18,9 +18,9 @@ export interface RecoveredLog {
   readonly metadata: WalMetadata;
   /** The last hard state on disk. */
   readonly written: HardState;
-  /** `written`, or what follows from it and the entries. */
+  /** `written`, with the term raised to that of the last entry if that is higher. */
   readonly hardState: HardState;
-  /** Dense, beginning behind `snapshot`. */
+  /** The consecutive entries after `snapshot`. */
   readonly entries: Entry[];
   readonly snapshot: SnapshotMetadata;
   /** The segment that is appended to. */
@@ -46,7 +46,7 @@ export async function recoverLog(
   for (let i = first; i < names.length; i++) segments.push(await source.read(i));
   checkChain(segments);
 
-  const log = placeEntries(segments, snapshot);
+  const log = replayEntries(segments, snapshot);
   const state = segments.findLast((segment) => segment.state !== null)?.state ?? EMPTY_STATE;
   const lastIndex = snapshot.index + log.length;
   if (state.commit > lastIndex) {
@@ -64,8 +64,8 @@ export async function recoverLog(
 }
 
 /**
- * A torn append may have kept entries and lost the state record behind them. A term may always be
- * raised, as if a message had shown it; no vote was cast in it, for that would have been synced.
+ * A torn append may keep its entries and lose the hard state after them. Raising the term is safe,
+ * as on receiving a message. No vote was cast in that term, or it would have been synced.
  */
 function atLeastTermOf(state: HardState, entry: Entry | null): HardState {
   if (entry === null || entry.term <= state.term) return state;
@@ -111,14 +111,14 @@ async function lastCommit(source: SegmentSource): Promise<Index> {
   return 0;
 }
 
-/** etcd: a mark above the commit index is passed over; its snapshot may not be complete. */
+/** etcd: skips snapshot records above the commit index, whose snapshots may be incomplete. */
 async function lastSnapshot(source: SegmentSource, commit: Index): Promise<SnapshotMetadata> {
   for (let i = source.names.length - 1; i >= 0; i--) {
     const { snapshots } = await source.read(i);
     const mark = snapshots.findLast(({ metadata }) => metadata.index <= commit);
     if (mark !== undefined) return mark.metadata;
   }
-  // etcd: starts without any mark too, if the log goes back to its beginning.
+  // etcd: no snapshot record is required if the WAL still has its first segment.
   return EMPTY_LOG;
 }
 
@@ -144,9 +144,9 @@ function checkChain(segments: readonly Segment[]): void {
   }
 }
 
-/** The log behind `start`: a later entry replaces what stands at its index and above. */
-function placeEntries(segments: readonly Segment[], start: SnapshotMetadata): Entry[] {
-  const log = new PlacedLog(start);
+/** Replays the entries after `start`. An entry overwrites those at its index and above. */
+function replayEntries(segments: readonly Segment[], start: SnapshotMetadata): Entry[] {
+  const log = new ReplayedLog(start);
   for (const segment of segments) {
     const { file } = segment.name;
     let mark = 0;
@@ -158,17 +158,17 @@ function placeEntries(segments: readonly Segment[], start: SnapshotMetadata): En
         }
       }
       const entry = segment.entries[i];
-      const wrong = entry === undefined ? null : log.place(entry);
+      const wrong = entry === undefined ? null : log.addEntry(entry);
       if (wrong !== null) throw new WalCorruptError(file, segment.end, wrong);
     }
   }
   return log.entries;
 }
 
-class PlacedLog {
+class ReplayedLog {
   readonly #start: SnapshotMetadata;
   readonly entries: Entry[] = [];
-  /** Term of the entry at the start's index, while the records read so far hold one. */
+  /** Term at the snapshot's index according to the records read so far; null if unknown. */
   #termAtStart: Term | null;
 
   constructor(start: SnapshotMetadata) {
@@ -180,8 +180,8 @@ class PlacedLog {
     return this.#start.index + this.entries.length;
   }
 
-  /** What is wrong with the entry, or null. */
-  place(entry: Entry): string | null {
+  /** Adds an entry, truncating any conflicting suffix. Returns why it is invalid, or null. */
+  addEntry(entry: Entry): string | null {
     const position = entry.index - this.#start.index - 1;
     if (position < 0) {
       this.entries.length = 0;
@@ -200,9 +200,9 @@ class PlacedLog {
   }
 
   /**
-   * False when the mark contradicts the start. The mark of a snapshot that this member took itself
-   * leaves the entries behind it in place. One that was received replaced the log, unless the log
-   * held its last entry; etcd forgets this and would bring the replaced entries back.
+   * Replays a snapshot record. Returns false if its term conflicts with `#start`. A local snapshot
+   * keeps the entries after it. A received one discards the log, unless the log held its last
+   * entry. etcd does not replay that step, and would resurrect the discarded entries.
    */
   snapshot(metadata: SnapshotMetadata): boolean {
     if (metadata.index !== this.#start.index) return true;

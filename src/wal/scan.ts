@@ -36,7 +36,7 @@ export async function* scanSegment(
   const file = await disk.open(path, 'read');
   try {
     const size = end ?? (await file.size());
-    const chain = new Chain();
+    const chain = new RecordVerifier();
     let length = CHUNK_BYTES;
     while (chain.offset < size) {
       const from = chain.offset;
@@ -57,9 +57,9 @@ export async function* scanSegment(
   }
 }
 
-class Chain {
+class RecordVerifier {
   offset = 0;
-  /** Below `offset` once the zeros after the last record have begun. */
+  /** End of the last record. `offset` moves past it in the zeros that follow. */
   recordsEnd = 0;
   /** Where the last append claims to end. Even an empty segment has a header. */
   appendEnd = 1;

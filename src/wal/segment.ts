@@ -1,8 +1,8 @@
 /**
- * One file of the log: its name, and its records read from the file's bytes.
+ * Names and parses WAL segment files.
  *
- * Invariant: what `readSegment` returns was covered by the crc chain, beginning at the segment's
- * own crc record. It refuses to know other segments; `recover.ts` checks that the chain goes on.
+ * Invariant: everything that `readSegment` returns was verified against the rolling crc, starting
+ * from the segment's own crc record. `recover.ts` checks that the crc continues across segments.
  */
 
 import { assert, must } from '../base/assert.ts';
@@ -16,14 +16,14 @@ import {
   type AppendMark,
   appendMarkOf,
   decodeRecord,
-  EntryFrames,
+  EntryFrameVerifier,
   frameAt,
   plainCrcRecordSize,
   RecordType,
   type WalRecord,
   WORD_BYTES,
 } from './record.ts';
-import { judgeTail, type Stop, type StopReason } from './tail.ts';
+import { classifyTail, type Stop, type StopReason } from './tail.ts';
 
 export interface SegmentName {
   readonly file: string;
@@ -39,7 +39,7 @@ export function segmentFile(sequence: number, firstIndex: Index): string {
   return `${hex(sequence)}-${hex(firstIndex)}.wal`;
 }
 
-/** etcd: every name of another form (`0.tmp`, `*.wal.broken`, `lost+found`) is passed over. */
+/** etcd: other names (`0.tmp`, `*.wal.broken`, `lost+found`) are ignored, and give null. */
 export function parseSegmentFile(file: string): SegmentName | null {
   const match = NAME.exec(file);
   if (match === null) return null;
@@ -50,12 +50,12 @@ export function parseSegmentFile(file: string): SegmentName | null {
   };
 }
 
-/** Whether the log writes a segment under this name before it gets its final one. */
-export function isDraft(file: string): boolean {
+/** Whether `file` is the temporary name of a segment that is being prepared. */
+export function isTempSegment(file: string): boolean {
   return ['0.tmp', '1.tmp', `${segmentFile(0, 0)}.tmp`].includes(file);
 }
 
-/** The log is damaged where nothing may be missing. The member must not start on it. */
+/** The WAL has damage that a torn last append cannot explain. The member must not start on it. */
 export class WalCorruptError extends Error {
   override readonly name = 'WalCorruptError';
   readonly file: string;
@@ -70,9 +70,9 @@ export class WalCorruptError extends Error {
   }
 }
 
-export interface SnapshotMark {
+interface SnapshotRecord {
   readonly metadata: SnapshotMetadata;
-  /** How many of the segment's entries stand before the mark. */
+  /** How many of `Segment.entries` precede this snapshot record. */
   readonly entriesBefore: number;
   readonly offset: number;
 }
@@ -80,23 +80,23 @@ export interface SnapshotMark {
 export interface Segment {
   readonly name: SegmentName;
   /**
-   * In the order written; a later one replaces an earlier one of the same or a higher index. What
-   * stands before the last committed mark may be missing.
+   * In the order written; a later entry overwrites earlier ones at the same or a higher index.
+   * Entries before the last committed snapshot may be omitted.
    */
   readonly entries: readonly Entry[];
-  readonly snapshots: readonly SnapshotMark[];
-  /** The last one. */
+  readonly snapshots: readonly SnapshotRecord[];
+  /** The segment's last hard state. */
   readonly state: HardState | null;
   readonly metadata: Uint8Array;
-  /** The chain's value on which the segment begins; null when it does not say. */
+  /** The rolling crc at the start of the segment; null if it has no crc record. */
   readonly seed: number | null;
-  /** The chain's value at the end. */
+  /** The rolling crc at `end`. */
   readonly crc: number;
-  /** Behind the last frame to keep. */
+  /** Offset just past the last valid frame. */
   readonly end: number;
-  /** Where the last append begins, as far as it is known; all before it was synced. */
+  /** Offset of the last append, or `end` if unknown. Everything before it was synced. */
   readonly appendStart: number;
-  /** Why the frames behind `end` are to be cut off, or null when there are none. */
+  /** Why the tail after `end` must be truncated; null if it is not torn. */
   readonly torn: string | null;
 }
 
@@ -104,13 +104,14 @@ export interface Segment {
 export function readSegment(name: SegmentName, bytes: Buffer, isLast: boolean): Segment {
   const reader = new SegmentReader(name, bytes);
   const stop = reader.readAll();
-  const verdict = judgeTail(bytes, stop, reader.append);
-  if (verdict.kind === 'corrupt') throw new WalCorruptError(name.file, stop.offset, verdict.reason);
-  const torn = verdict.kind === 'torn' ? verdict.reason : null;
+  const tailStatus = classifyTail(bytes, stop, reader.append);
+  if (tailStatus.kind === 'corrupt')
+    throw new WalCorruptError(name.file, stop.offset, tailStatus.reason);
+  const torn = tailStatus.kind === 'torn' ? tailStatus.reason : null;
   if (torn !== null && !isLast) {
     throw new WalCorruptError(name.file, stop.offset, `${torn}, and a segment follows`);
   }
-  if (!reader.isHeaderWhole(stop.offset)) {
+  if (!reader.isHeaderComplete(stop.offset)) {
     throw new WalCorruptError(name.file, stop.offset, 'the header is incomplete');
   }
   return reader.segment(stop.offset, torn);
@@ -119,10 +120,10 @@ export function readSegment(name: SegmentName, bytes: Buffer, isLast: boolean): 
 class SegmentReader {
   readonly #name: SegmentName;
   readonly #bytes: Buffer;
-  readonly #frames: EntryFrames;
-  /** Where their frames begin: they are decoded once it is known which of them are needed. */
+  readonly #frames: EntryFrameVerifier;
+  /** Offsets of the entry frames. Decoding waits until it is known which are needed. */
   readonly #entries: number[] = [];
-  readonly #snapshots: SnapshotMark[] = [];
+  readonly #snapshots: SnapshotRecord[] = [];
   #state: HardState | null = null;
   #metadata: Uint8Array | null = null;
   #seed: number | null = null;
@@ -132,7 +133,7 @@ class SegmentReader {
   constructor(name: SegmentName, bytes: Buffer) {
     this.#name = name;
     this.#bytes = bytes;
-    this.#frames = new EntryFrames(bytes);
+    this.#frames = new EntryFrameVerifier(bytes);
   }
 
   readAll(): Stop {
@@ -159,7 +160,7 @@ class SegmentReader {
   }
 
   /** A segment gets its name only when its header is durable, so the header cannot be torn. */
-  isHeaderWhole(end: number): boolean {
+  isHeaderComplete(end: number): boolean {
     const inHeader = this.append !== null && this.append.start === 0 && end < this.append.end;
     return this.#metadata !== null && !inHeader;
   }
@@ -187,7 +188,7 @@ class SegmentReader {
       }
       const crc = crc32c(record.data, this.#crc);
       if (crc !== record.crc) return 'crc mismatch';
-      if (!this.#take(record, offset)) return 'unknown record type';
+      if (!this.#addRecord(record, offset)) return 'unknown record type';
       this.#crc = crc;
       return null;
     } catch (cause) {
@@ -197,9 +198,9 @@ class SegmentReader {
   }
 
   #crcRecord(record: WalRecord, length: number, offset: number): StopReason | null {
-    // etcd: a chain that has not begun takes any value.
+    // etcd: any value is accepted while the rolling crc is still 0.
     if (this.#crc !== 0 && record.crc !== this.#crc) return 'crc chain mismatch';
-    // No checksum covers this record, so it must look exactly as one of its two forms.
+    // No checksum covers this record, so it must be exactly an append mark or a plain crc record.
     const mark = appendMarkOf(record, offset);
     if (mark === null && length !== plainCrcRecordSize(record.crc)) return 'malformed record';
     if (mark !== null) this.append = mark;
@@ -208,17 +209,17 @@ class SegmentReader {
     return null;
   }
 
-  #take(record: WalRecord, offset: number): boolean {
+  #addRecord(record: WalRecord, offset: number): boolean {
     switch (record.type) {
       case RecordType.ENTRY:
-        soundEntry(record.data);
+        decodeCheckedEntry(record.data);
         this.#entries.push(offset);
         return true;
       case RecordType.STATE:
-        this.#state = soundState(record.data);
+        this.#state = decodeCheckedState(record.data);
         return true;
       case RecordType.METADATA:
-        this.#takeMetadata(record.data, offset);
+        this.#addMetadata(record.data, offset);
         return true;
       case RecordType.SNAPSHOT: {
         const metadata = decodeWalSnapshot(record.data);
@@ -231,7 +232,7 @@ class SegmentReader {
     }
   }
 
-  /** The log begins at this mark or at a later one: who recovers it needs nothing before it. */
+  /** Drops the entries before a committed snapshot, since recovery starts there or later. */
   #dropBefore(index: Index): void {
     const needed = this.#entries.findLastIndex((at) => this.#entryAt(at).index <= index);
     if (needed <= 0) return;
@@ -245,7 +246,7 @@ class SegmentReader {
     return decodeEntry(decodeRecord(frame.record).data);
   }
 
-  #takeMetadata(data: Uint8Array, offset: number): void {
+  #addMetadata(data: Uint8Array, offset: number): void {
     if (this.#metadata !== null && Buffer.compare(this.#metadata, data) !== 0) {
       throw new WalCorruptError(this.#name.file, offset, 'metadata differ');
     }
@@ -253,16 +254,16 @@ class SegmentReader {
   }
 }
 
-// The chain does not cover a record's type, and entry and hard state have the same first fields. So
-// a damaged type would make one of them the other, were it not for what only one of them can hold.
+// The crc does not cover a record's type, and entries and hard states begin with the same fields.
+// These checks reject data that fits only the other message, to detect a corrupt type.
 
-function soundEntry(data: Uint8Array): Entry {
+export function decodeCheckedEntry(data: Uint8Array): Entry {
   const entry = decodeEntry(data);
   if (entry.term === Number.MAX_SAFE_INTEGER) throw new DecodeError('wal: term is out of range');
   return entry;
 }
 
-function soundState(data: Uint8Array): HardState {
+export function decodeCheckedState(data: Uint8Array): HardState {
   const state = decodeHardState(data);
   if (encodeHardState(state).length < data.length)
     throw new DecodeError('wal: unexpected data in hard state');

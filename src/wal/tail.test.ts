@@ -10,11 +10,11 @@ const FILE = '0000000000000000-0000000000000000.wal';
 const options = { clock: { monotonic: () => 0 } };
 const metadata = { memberId: 3n as MemberId, clusterId: 4n as ClusterId };
 
-/** Thousands of copies are made of it. */
+/** Small, because the tests copy the file thousands of times. */
 const ZEROS_KEPT = 16 * 1024;
 
 interface Sample {
-  /** The file, with some of the zeros behind the last append. */
+  /** The file, with some of the zeros after the last append. */
   readonly bytes: Buffer;
   /** Where each append begins; the last element is where the last one ends. */
   readonly starts: number[];
@@ -86,8 +86,8 @@ beforeAll(async () => {
 });
 const at = (list: readonly number[], position: number): number => list.at(position) ?? Number.NaN;
 
-describe('a file that ends early', () => {
-  test('keeps every append before the one it ends in, at every byte', async () => {
+describe('a truncated segment', () => {
+  test('recovers all complete appends, wherever it is truncated', async () => {
     const [start, end] = [at(sample.starts, -2), at(sample.starts, -1)];
     for (let cut = start; cut <= end; cut++) {
       const { disk, entries, repaired, wal } = await openBytes(sample.bytes.subarray(0, cut));
@@ -95,7 +95,7 @@ describe('a file that ends early', () => {
       if (cut === start || cut === end) expect(repaired).toBeNull();
       else expect(repaired?.offset).toBeLessThanOrEqual(cut);
       if (cut === end) expect(entries).toHaveLength(at(sample.lastIndexes, -1));
-      // What was cut stays cut, and the log goes on behind it.
+      // The repair is durable, and later appends follow it.
       const next = { type: 'normal', term: 2, index: entries.length + 1, data: Buffer.alloc(9) };
       const hardState = { term: 2, vote: null, commit: at(sample.lastIndexes, -2) };
       await wal.append({ entries: [{ ...next, type: 'normal' }], hardState, mustSync: true });
@@ -110,7 +110,7 @@ describe('a file that ends early', () => {
 describe('missing sectors', () => {
   const without = (from: number, to: number) => Buffer.from(sample.bytes).fill(0, from, to);
 
-  test('in the last append are cut off', async () => {
+  test('in the last append are repaired as a torn write', async () => {
     const [start, end] = [at(sample.starts, -2), at(sample.starts, -1)];
     for (let sector = Math.ceil(start / 512) * 512; sector < end; sector += 512) {
       const found = await outcome(without(sector, sector + 512));
@@ -120,32 +120,32 @@ describe('missing sectors', () => {
     expect(await outcome(without(start, end))).toBe(`${at(sample.lastIndexes, -2)}`);
   });
 
-  test('at the mark of the last append cut off the whole of it', async () => {
+  test('at the last append mark discard that whole append', async () => {
     const start = at(sample.starts, -2);
     const sectorEnd = (Math.floor(start / 512) + 1) * 512;
     expect(await outcome(without(start, sectorEnd))).toBe(`${at(sample.lastIndexes, -2)} torn`);
   });
 
-  test('in an earlier append are refused, wherever they are', async () => {
+  test('anywhere in an earlier append are corruption', async () => {
     for (let sector = 512; sector + 512 <= at(sample.starts, -2); sector += 512) {
       expect(await outcome(without(sector, sector + 512))).toMatch(/^corrupt at/);
     }
   });
 
-  test('at the mark of an earlier append are refused', async () => {
+  test('at an earlier append mark are corruption', async () => {
     for (const start of sample.starts.slice(0, -2)) {
       const sectorEnd = (Math.floor(start / 512) + 1) * 512;
       expect(await outcome(without(start, sectorEnd))).toBe(`corrupt at ${start}`);
     }
   });
 
-  test('at the beginning are refused', async () => {
+  test('in the segment header are corruption', async () => {
     expect(await outcome(without(0, 512))).toMatch(/^corrupt at 0/);
   });
 });
 
 describe('flipped bits', () => {
-  test('are refused in every byte of every frame, or change nothing', async () => {
+  test('are corruption in every byte of a frame except its padding', async () => {
     const end = at(sample.starts, -1);
     const padding = new Set<number>();
     for (let offset = 0; offset < end; ) {
@@ -163,7 +163,7 @@ describe('flipped bits', () => {
     }
   });
 
-  test('behind the last append are taken for the rest of one that lost its mark', async () => {
+  test('after the last append are treated as a torn append without its mark', async () => {
     const changed = Buffer.from(sample.bytes);
     changed.writeUInt8(1, at(sample.starts, -1) + 3000);
     expect(await outcome(changed)).toBe(`${at(sample.lastIndexes, -1)} torn`);
@@ -203,7 +203,7 @@ describe('regions without append marks, as etcd writes them', () => {
     return { bytes: Buffer.concat([bytes, Buffer.alloc(8192)]), ends: ends.slice(2) };
   }
 
-  test('a missing sector is cut off in the last record and refused before sound ones', async () => {
+  test('a zeroed sector is a torn write in the last record, and corruption earlier', async () => {
     const { bytes, ends } = foreign(5);
     expect(await outcome(bytes)).toBe('5');
     const sector = Math.ceil(at(ends, -2) / 512) * 512;
@@ -212,14 +212,14 @@ describe('regions without append marks, as etcd writes them', () => {
     expect(await outcome(Buffer.from(bytes).fill(0, early, early + 512))).toMatch(/^corrupt at/);
   });
 
-  test('a changed byte in the last record is refused', async () => {
+  test('a changed byte in the last record is corruption', async () => {
     const { bytes, ends } = foreign(3);
     const changed = Buffer.from(bytes);
     changed.writeUInt8(99, at(ends, -1) - 700);
     expect(await outcome(changed)).toMatch(/^corrupt at/);
   });
 
-  test('an index gap, an unknown record and other metadata are refused', async () => {
+  test('an index gap, an unknown record type and conflicting metadata are corruption', async () => {
     const build = (add: (frames: FrameEncoder) => void) => {
       const frames = new FrameEncoder(0);
       frames.begin(0);

@@ -1,20 +1,19 @@
 /**
- * What to make of a segment whose frames stop making sense: did the crash interrupt the last
- * append, or is something damaged that was acknowledged?
+ * Decides whether an invalid frame is a torn last append or corruption of acknowledged data.
  *
- * One append is in flight at a time, and it is synced before the next one begins. So a crash can
- * only spoil the last append of the last segment, and what it spoils is missing as whole sectors:
- * zeros in reserved space, or the end of the file. All else is damage, and damage is refused:
+ * Each append is synced before the next begins, so a crash can only tear the last append of the
+ * last segment. A torn write loses whole sectors: they read as preallocated zeros, or the file ends
+ * early. An invalid frame is therefore corruption if:
  *
- *   - anything that belongs to a later append stands behind the bad frame, or
- *   - no sector of the bad frame is missing, so its bytes were changed after they were written.
+ * - data of a later append follows it, or
+ * - none of its sectors is missing, so its bytes changed after they were written.
  *
- * etcd asks only the second question, of the last file; a zeroed sector in its middle makes etcd
- * drop every later record, acknowledged or not. Here that is an error which names file and offset.
+ * etcd checks only the second condition, in the last file. A zeroed sector in the middle makes it
+ * drop all later records, even acknowledged ones. We fail with the file and offset instead.
  *
- * Regions that etcd wrote carry no append marks. There, two consecutive sound frames behind the bad
- * one count as a later append: etcd flushes whole pages, so the state of disk that this refuses
- * although a crash could have caused it is a lost page in the middle of one large flush.
+ * Regions written by etcd have no append marks. There, two consecutive valid frames after the
+ * invalid one count as a later append. etcd flushes whole pages, so the only crash that this
+ * mistakes for corruption is one that loses a page in the middle of a large flush.
  */
 
 import { crc32c } from '../base/bytes.ts';
@@ -32,7 +31,7 @@ const SECTOR_BYTES = 512;
 const ZEROS = Buffer.alloc(64 * 1024);
 
 export type StopReason =
-  /** Sound frames up to a zero word or the end of the file. */
+  /** All frames were valid up to a zero length word or the end of the file. */
   | 'end'
   | 'frame longer than the file'
   | 'malformed length word'
@@ -43,20 +42,20 @@ export type StopReason =
 
 export interface Stop {
   readonly reason: StopReason;
-  /** Of the frame that is bad, or where the next one would begin. */
+  /** Offset of the invalid frame, or of where the next frame would begin. */
   readonly offset: number;
-  /** Behind the bad frame if its length word can be believed, else the end of the file. */
+  /** End of the invalid frame, capped at the file's end; of its length word if malformed. */
   readonly frameEnd: number;
 }
 
-export type Verdict =
+type TailStatus =
   | { readonly kind: 'clean' }
-  /** Cut at the stop's offset; nothing behind it was acknowledged. */
+  /** Truncate at `Stop.offset`; nothing after it was acknowledged. */
   | { readonly kind: 'torn'; readonly reason: string }
   | { readonly kind: 'corrupt'; readonly reason: string };
 
 /** `append` is the last append mark read before the stop. */
-export function judgeTail(bytes: Buffer, stop: Stop, append: AppendMark | null): Verdict {
+export function classifyTail(bytes: Buffer, stop: Stop, append: AppendMark | null): TailStatus {
   const { offset, reason } = stop;
   const inside = append !== null && offset < append.end;
   if (reason === 'end' && !inside && isZero(bytes, offset, bytes.length)) return { kind: 'clean' };
@@ -66,11 +65,11 @@ export function judgeTail(bytes: Buffer, stop: Stop, append: AppendMark | null):
   const what = reason === 'end' ? 'append incomplete' : reason;
   const later = laterAppend(bytes, offset, append);
   if (later !== null) return { kind: 'corrupt', reason: `${what}, and ${later} follows` };
-  if (isInterrupted(bytes, stop, append)) return { kind: 'torn', reason: what };
+  if (isTornWrite(bytes, stop, append)) return { kind: 'torn', reason: what };
   return { kind: 'corrupt', reason: `${what}, although no sector is missing` };
 }
 
-/** What stands behind the bad frame and was written after its append had been synced. */
+/** Looks for a later append, which proves that the invalid frame was synced, and describes it. */
 function laterAppend(bytes: Buffer, offset: number, append: AppendMark | null): string | null {
   if (append !== null && offset < append.end && !isZero(bytes, append.end, bytes.length)) {
     return `data after the append's end at ${append.end}`;
@@ -89,29 +88,31 @@ function laterAppend(bytes: Buffer, offset: number, append: AppendMark | null): 
   return null;
 }
 
-/** Whether the bad frame lies in an append with a mark, or is the mark that continues such ones. */
+/** Whether `offset` is inside `append`, or at its end, where the next append mark belongs. */
 function isMarked(offset: number, append: AppendMark | null): boolean {
   return append !== null && offset <= append.end;
 }
 
-/** Whether the bad frame looks as a crash leaves it: parts of it are missing, none are changed. */
-function isInterrupted(bytes: Buffer, stop: Stop, append: AppendMark | null): boolean {
+/** Whether the invalid frame looks like a torn write: cut short, or with a zeroed sector. */
+function isTornWrite(bytes: Buffer, stop: Stop, append: AppendMark | null): boolean {
   const { offset, reason } = stop;
   if (offset === bytes.length || bytes.length - offset < WORD_BYTES) return true;
   if (!isMarked(offset, append) || append === null) {
-    return reason === 'end' || reason === 'frame longer than the file' || missesSector(bytes, stop);
+    return (
+      reason === 'end' || reason === 'frame longer than the file' || hasZeroedSector(bytes, stop)
+    );
   }
   if (offset === append.end) {
-    // The frame is a damaged mark: its length is known, whatever its word says now.
+    // The frame must be an append mark, so its size is known whatever its length word says.
     const end = offset + MARK_FRAME_BYTES;
-    return end > bytes.length || missesSector(bytes, { ...stop, frameEnd: end });
+    return end > bytes.length || hasZeroedSector(bytes, { ...stop, frameEnd: end });
   }
   if (append.end > bytes.length) return true;
   const frameEnd = reason === 'end' ? offset + WORD_BYTES : Math.min(stop.frameEnd, append.end);
-  return missesSector(bytes, { ...stop, frameEnd });
+  return hasZeroedSector(bytes, { ...stop, frameEnd });
 }
 
-/** Whether two frames stand at `at` of which the second continues the first one's crc chain. */
+/** Whether two frames begin at `at` and the second continues the rolling crc of the first. */
 function chainedFramesAt(bytes: Buffer, at: number): boolean {
   const first = frameAt(bytes, at);
   if (first.kind !== 'frame') return false;
@@ -127,8 +128,8 @@ function chainedFramesAt(bytes: Buffer, at: number): boolean {
   }
 }
 
-/** Whether one of the sectors that the frame touches is zero from where the frame is in it. */
-function missesSector(bytes: Buffer, stop: Stop): boolean {
+/** Whether a sector of the frame is all zeros, ignoring the bytes before the frame. */
+function hasZeroedSector(bytes: Buffer, stop: Stop): boolean {
   for (let at = stop.offset; at < stop.frameEnd; ) {
     const next = (Math.floor(at / SECTOR_BYTES) + 1) * SECTOR_BYTES;
     if (isZero(bytes, at, Math.min(next, bytes.length))) return true;

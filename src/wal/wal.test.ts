@@ -51,7 +51,7 @@ const walFiles = async (disk: MemoryDisk) =>
   (await disk.list(DIR)).filter((name) => name.endsWith('.wal'));
 
 describe('Wal', () => {
-  test('gives back what was appended', async () => {
+  test('recovers appended entries and hard state after reopening', async () => {
     const { disk, wal } = await newWal();
     expect(await Wal.exists(disk, DIR)).toBe(true);
     await save(wal, entries(1, 3), state(1, 1));
@@ -71,7 +71,7 @@ describe('Wal', () => {
     expect(again.hardState).toEqual(state(2, 4));
   });
 
-  test('a later entry replaces what stood at its index and above', async () => {
+  test('a later entry overwrites the entries at its index and above', async () => {
     const { disk, wal } = await newWal();
     await save(wal, entries(1, 5), state(1, 2));
     await save(wal, [entry(3, 2, 'new')], state(2, 2));
@@ -81,7 +81,7 @@ describe('Wal', () => {
     expect(back.wal.lastIndex).toBe(3);
   });
 
-  test('a commit index alone waits for the next synced append, and for close', async () => {
+  test('a commit-only hard state is buffered until the next synced append or close', async () => {
     const { disk, wal } = await newWal();
     await save(wal, entries(1, 2), state(1, 0));
     expect(wal.append({ entries: [], hardState: state(1, 2), mustSync: false })).toBeNull();
@@ -93,7 +93,7 @@ describe('Wal', () => {
     expect((await Wal.open(disk, DIR, options)).hardState.commit).toBe(2);
   });
 
-  test('a commit index beyond the last entry is written no sooner than its entry', async () => {
+  test('the persisted commit index never exceeds the last entry', async () => {
     const { disk, wal } = await newWal();
     await save(wal, entries(1, 3), state(1, 2));
     await wal.saveSnapshot(mark(2), state(1, 5));
@@ -106,7 +106,7 @@ describe('Wal', () => {
     expect((await Wal.open(disk, DIR, options)).hardState).toEqual(state(1, 5));
   });
 
-  test('a hard state that goes back is a bug', async () => {
+  test('asserts that the hard state never regresses', async () => {
     const { wal } = await newWal();
     await save(wal, entries(1, 3), state(2, 2));
     expect(() => save(wal, [], state(1, 2))).toThrow('never goes back');
@@ -124,20 +124,23 @@ describe('Wal', () => {
     expect(() => third.append(unsynced)).toThrow('always synced');
   });
 
-  test.each(['loop', 'pool'] as const)('a failed sync ends the log (%s)', async (sync) => {
-    const { disk, wal } = await newWal({ sync });
-    await save(wal, [entry(1)]);
-    disk.setFault((operation) => {
-      if (operation === 'sync') throw new Error('EIO');
-    });
-    await expect(async () => save(wal, [entry(2)])).rejects.toThrow('EIO');
-    disk.setFault(null);
-    expect(() => save(wal, [entry(2)])).toThrow('EIO');
-    await wal.close();
-    expect((await Wal.open(disk, DIR, options)).entries.length).toBeGreaterThanOrEqual(1);
-  });
+  test.each(['loop', 'pool'] as const)(
+    'a failed fsync stops all further writes (%s)',
+    async (sync) => {
+      const { disk, wal } = await newWal({ sync });
+      await save(wal, [entry(1)]);
+      disk.setFault((operation) => {
+        if (operation === 'sync') throw new Error('EIO');
+      });
+      await expect(async () => save(wal, [entry(2)])).rejects.toThrow('EIO');
+      disk.setFault(null);
+      expect(() => save(wal, [entry(2)])).toThrow('EIO');
+      await wal.close();
+      expect((await Wal.open(disk, DIR, options)).entries.length).toBeGreaterThanOrEqual(1);
+    },
+  );
 
-  test('a failed reservation is thrown at a following append', async () => {
+  test('a failed preallocation fails a later append', async () => {
     const { disk, wal } = await newWal();
     disk.setFault((operation) => {
       if (operation === 'allocate') throw new Error('ENOSPC');
@@ -169,7 +172,7 @@ describe('Wal', () => {
   });
 
   test.each(['loop', 'pool'] as const)(
-    'an append waits for zeros that are on their way to its place (%s)',
+    'an append waits for an overlapping preallocation (%s)',
     async (sync) => {
       const memory = await newDisk();
       const release: (() => void)[] = [];
@@ -213,7 +216,7 @@ describe('Wal', () => {
     },
   );
 
-  test('large appends make their own room, small ones after them find zeros again', async () => {
+  test('preallocation pauses for large appends and resumes for small ones', async () => {
     const { disk, wal } = await newWal();
     let allocations = 0;
     disk.setFault((operation) => {
@@ -231,7 +234,7 @@ describe('Wal', () => {
     expect((await Wal.open(disk, DIR, options)).entries).toHaveLength(index);
   });
 
-  test('an unfinished creation leaves no log behind', async () => {
+  test('an interrupted creation leaves no WAL', async () => {
     const disk = await newDisk();
     disk.setFault((operation, path) => {
       if (operation === 'sync' && path.endsWith('.wal.tmp')) throw new Error('EIO');
@@ -271,7 +274,7 @@ describe('segments', () => {
     expect(back.hardState).toEqual(state(1, last - 1));
   });
 
-  test('the new one repeats the hard state before anything is appended to it', async () => {
+  test('a new segment has the latest hard state in its header', async () => {
     const { disk, wal, last } = await filled(2);
     const next = last + 1;
     await wal.append({ entries: [], hardState: state(1, last), mustSync: false });
@@ -286,7 +289,7 @@ describe('segments', () => {
     expect(back.hardState).toEqual(state(1, next));
     await back.wal.saveSnapshot(mark(next));
     await back.wal.close();
-    // The last segment holds no entry and no append with a state, only its header and the mark.
+    // The last segment holds only its header and the snapshot record.
     const first = (await walFiles(disk))[0];
     await disk.remove(`${DIR}/${first}`);
     const later = await Wal.open(disk, DIR, options);
@@ -295,7 +298,7 @@ describe('segments', () => {
     expect(later.entries).toEqual([]);
   });
 
-  test('are released below a snapshot, but never below the number to keep', async () => {
+  test('are purged below a snapshot, but --max-wals of them are retained', async () => {
     const { disk, wal, last } = await filled(9, { walsMax: 3 });
     const files = await walFiles(disk);
     await wal.saveSnapshot(mark(last - 1));
@@ -312,14 +315,14 @@ describe('segments', () => {
     expect(back.entries.map((e) => e.index)).toEqual([last]);
   });
 
-  test('are all kept when the number to keep is 0', async () => {
+  test('are never purged if --max-wals is 0', async () => {
     const { disk, wal, last } = await filled(5, { walsMax: 0 });
     await wal.saveSnapshot(mark(last - 1));
     await wal.release(last - 1);
     expect(await walFiles(disk)).toHaveLength(5);
   });
 
-  test('a missing, a reordered and a foreign one are refused', async () => {
+  test('a missing or reordered segment fails recovery', async () => {
     const { disk, wal } = await filled(4);
     await wal.close();
     const files = await walFiles(disk);
@@ -330,7 +333,7 @@ describe('segments', () => {
     await expect(Wal.open(disk, DIR, options)).rejects.toThrow(/crc chain mismatch/);
   });
 
-  test('damage in an earlier one is refused even where it looks torn', async () => {
+  test('a torn tail in an earlier segment is corruption', async () => {
     const { disk, wal } = await filled(3);
     await wal.close();
     const path = `${DIR}/${(await walFiles(disk))[1]}`;
@@ -343,8 +346,8 @@ describe('segments', () => {
   });
 });
 
-describe('snapshot marks', () => {
-  test('the last one that is committed is where the log begins', async () => {
+describe('snapshot records', () => {
+  test('recovery starts from the last committed snapshot', async () => {
     const { disk, wal } = await newWal();
     await save(wal, entries(1, 10), state(1, 8));
     await wal.saveSnapshot(mark(4));
@@ -356,7 +359,7 @@ describe('snapshot marks', () => {
     expect(back.entries.map((e) => e.index)).toEqual([8, 9, 10, 11, 12]);
   });
 
-  test('one that was received replaces a log that does not hold its entry', async () => {
+  test('a received snapshot discards a conflicting log', async () => {
     const { disk, wal } = await newWal();
     await save(wal, entries(1, 9), state(1, 2));
     await wal.saveSnapshot(mark(5, 3), state(3, 5));
@@ -372,7 +375,7 @@ describe('snapshot marks', () => {
     expect(again.entries.map((e) => `${e.term}/${e.index}`)).toEqual(['3/6', '3/7']);
   });
 
-  test('one beyond the log lets the index jump', async () => {
+  test('a snapshot beyond the last entry advances the last index', async () => {
     const { disk, wal } = await newWal();
     await save(wal, entries(1, 2), state(1, 2));
     await wal.saveSnapshot(mark(6005, 2), state(2, 6005));
@@ -384,7 +387,7 @@ describe('snapshot marks', () => {
   });
 });
 
-/** What a crashed and recovered log must at least and may at most hold. */
+/** Lower and upper bounds on what recovery may return after a crash. */
 interface Model {
   synced: Entry[];
   attempted: Entry[];
@@ -469,13 +472,13 @@ describe('crashes', () => {
     log.forEach((e, i) => {
       expect(same(e, model.synced[i]) || same(e, model.attempted[i])).toBe(true);
     });
-    // Whatever the interrupted append did not touch is there to the end.
+    // All entries that the interrupted append did not overwrite survive.
     const kept = overwrites < 0 ? model.synced.length : overwrites;
     expect(log.length).toBeGreaterThanOrEqual(Math.min(kept, model.synced.length));
     expect(log.slice(0, kept).every((e, i) => same(e, model.synced[i]))).toBe(true);
   }
 
-  test('what a killed process has not synced is durable once it was read', async () => {
+  test('recovery syncs an append that a killed process left unsynced', async () => {
     const { disk, wal } = await newWal();
     await save(wal, entries(1, 2), state(1, 1));
     disk.setFault((operation) => {
@@ -490,7 +493,7 @@ describe('crashes', () => {
     expect((await Wal.open(disk, DIR, options)).entries).toHaveLength(3);
   });
 
-  test('a torn append is cut and reported, and the log goes on behind the cut', async () => {
+  test('a torn append is truncated and reported, and later appends succeed', async () => {
     const { disk, wal } = await newWal({ sync: 'pool' });
     await save(wal, entries(1, 3), state(1, 3));
     const big = [4, 5, 6, 7].map((i) => ({ ...entry(i, 2), data: Buffer.alloc(BLOCK_BYTES, i) }));
@@ -503,7 +506,7 @@ describe('crashes', () => {
     const back = await Wal.open(disk, DIR, options);
     expect(back.repaired).toMatchObject({ file: '0000000000000000-0000000000000000.wal' });
     expect(back.entries.map((e) => e.index)).toEqual([1, 2, 3, 4]);
-    // The state record of the append is lost, and the term of its entry is known all the same.
+    // The append's hard state is lost, so the term comes from its entry.
     expect(back.hardState).toEqual({ term: 2, vote: null, commit: 3 });
     await save(back.wal, [entry(5, 3)], state(3, 5));
     await back.wal.close();
@@ -525,7 +528,7 @@ test('creates a log in a directory written with a trailing slash', async () => {
   expect(await Wal.exists(disk, DIR)).toBe(true);
 });
 
-test('has no file open when it renames its directory, as Windows requires', async () => {
+test('closes a segment before renaming it, as Windows requires', async () => {
   const disk = await newDisk();
   const [open, rename] = [disk.open.bind(disk), disk.rename.bind(disk)];
   const closes: MockInstance[] = [];

@@ -1,15 +1,13 @@
 /**
- * The write-ahead log: the member's entries, hard state and snapshot marks, in files that etcd and
- * its tools read (`record.ts`). One append is one write and at most one fdatasync.
+ * The write-ahead log: entries, hard state and snapshot records, in files that etcd and its tools
+ * can read (`record.ts`). One append is one write and at most one fdatasync.
  *
- * Invariants: one append is in flight at a time; an append that has resolved survives a power loss;
- * every segment begins with the chain's crc, the metadata and the latest hard state; after a failed
- * disk operation nothing is ever written again.
+ * Invariants: only one append is in flight; a synced append survives a power loss; every segment
+ * begins with the rolling crc, the metadata and the latest hard state; nothing is written after a
+ * disk operation has failed.
  *
- * The caller holds the lock of the data directory (`storage/lock.ts`).
- *
- * It refuses to know what entries mean, when a sync is due, and what to do when the disk fails: it
- * throws, and the owner ends the member.
+ * The caller holds the data directory's lock (`storage/lock.ts`), decides when to sync, and stops
+ * the member when the WAL throws a disk error.
  */
 
 import { dirname } from 'node:path';
@@ -23,19 +21,19 @@ import type { Entry, HardState, SnapshotMetadata } from '../raft/messages.ts';
 import { FrameEncoder } from './record.ts';
 import { type RecoveredLog, recoverLog } from './recover.ts';
 import {
-  isDraft,
+  isTempSegment,
   parseSegmentFile,
   type Segment,
   type SegmentName,
   segmentFile,
 } from './segment.ts';
 
-/** Who makes the device write: a thread, the event loop, or whichever suits the append. */
-export type SyncRule = 'adaptive' | 'pool' | 'loop';
+/** Where fdatasync runs: chosen per append, in the thread pool, or on the event loop. */
+type SyncRule = 'adaptive' | 'pool' | 'loop';
 
 export interface WalObserver {
   wrote(bytes: number, seconds: number): void;
-  /** A snapshot mark is on the disk. */
+  /** Called once a snapshot record is durable. */
   snapshotSaved(seconds: number): void;
   synced(seconds: number): void;
 }
@@ -43,28 +41,28 @@ export interface WalObserver {
 export interface WalOptions {
   readonly clock: Pick<Clock, 'monotonic'>;
   readonly segmentBytes?: number;
-  /** Segments kept although released (etcd: --max-wals); 0 keeps all. */
+  /** `release` retains at least this many segments (etcd: --max-wals); 0 retains all. */
   readonly walsMax?: number;
   readonly sync?: SyncRule;
   readonly observer?: WalObserver;
 }
 
-export interface WalBatch {
+interface WalBatch {
   readonly entries: readonly Entry[];
   readonly hardState: HardState | null;
   /** False only for a hard state that changes nothing but the commit index. */
   readonly mustSync: boolean;
 }
 
-/** What a founded log begins with: entries from index 1 on and the state that commits them. */
-export interface WalBeginning {
+/** The initial contents of a WAL: entries from index 1, and the hard state that commits them. */
+interface InitialLog {
   readonly entries: readonly Entry[];
   readonly hardState: HardState;
 }
 
-export interface Repair {
+interface Repair {
   readonly file: string;
-  /** Where the file was cut. */
+  /** The offset at which the file was truncated. */
   readonly offset: number;
   readonly bytes: number;
   readonly reason: string;
@@ -73,24 +71,24 @@ export interface Repair {
 export interface Recovered {
   readonly metadata: WalMetadata;
   readonly hardState: HardState;
-  /** Dense, beginning behind `snapshot`. */
+  /** The consecutive entries after `snapshot`. */
   readonly entries: Entry[];
-  /** Index 0: none. */
+  /** Has index 0 if there is no snapshot. */
   readonly snapshot: SnapshotMetadata;
   readonly wal: Wal;
-  /** The unacknowledged append that a crash interrupted and that was cut off. */
+  /** Set if a torn, unacknowledged last append was truncated. */
   readonly repaired: Repair | null;
 }
 
 const EMPTY_STATE: HardState = { term: 0, vote: null, commit: 0 };
 const WALS_MAX_DEFAULT = 5;
-const FIRST_RESERVE_BYTES = 64 * 1024;
+const INITIAL_PREALLOCATION_BYTES = 64 * 1024;
 /** Weight of the newest sync in the running average of their durations. */
 const SYNC_WEIGHT = 1 / 8;
-/** What is left of the largest append after a smaller one. */
-const LARGEST_FADES = 7 / 8;
+/** Decay factor of `#largestBytes` per append. */
+const LARGEST_DECAY = 7 / 8;
 
-interface Start {
+interface WalInit {
   readonly disk: Disk;
   readonly dir: string;
   readonly options: WalOptions;
@@ -105,7 +103,7 @@ interface Start {
   readonly hardState: HardState;
   readonly lastIndex: Index;
   readonly snapshotIndex: Index;
-  readonly unmarkedBytes: number;
+  readonly bytesSinceSnapshot: number;
 }
 
 export class Wal {
@@ -124,25 +122,25 @@ export class Wal {
   #file: DiskFile;
   /** Where the next append begins. */
   #head: number;
-  /** Bytes of the largest append of late: it fades with each smaller one. */
+  /** Size of the largest recent append. It decays with each smaller one. */
   #largestBytes = 0;
-  /** The file's length: zeros from `#head` on. */
-  #reserved: number;
-  #reserving: Promise<void> | null = null;
+  /** The preallocated length of the file, which is zero from `#head` on. */
+  #preallocatedBytes: number;
+  #preallocating: Promise<void> | null = null;
   #next: Promise<DiskFile> | null = null;
 
   #written: HardState;
   #latest: HardState;
   #lastIndex: Index;
   #snapshotIndex: Index;
-  #unmarkedBytes: number;
+  #bytesSinceSnapshot: number;
   #syncMs = 0;
   #isCutWanted = false;
   #isBusy = false;
   #isClosed = false;
   #failure: unknown = null;
 
-  private constructor(start: Start) {
+  private constructor(start: WalInit) {
     this.#disk = start.disk;
     this.#dir = start.dir;
     this.#clock = start.options.clock;
@@ -155,37 +153,37 @@ export class Wal {
     this.#segments = start.segments;
     this.#file = start.file;
     this.#head = start.head;
-    this.#reserved = Math.max(start.head, start.fileBytes);
+    this.#preallocatedBytes = Math.max(start.head, start.fileBytes);
     this.#written = start.written;
     this.#latest = start.hardState;
     this.#lastIndex = start.lastIndex;
     this.#snapshotIndex = start.snapshotIndex;
-    this.#unmarkedBytes = start.unmarkedBytes;
+    this.#bytesSinceSnapshot = start.bytesSinceSnapshot;
   }
 
-  /** Whether the directory holds a log, so that `open` and not `create` is due. */
+  /** Whether `dir` holds a WAL. If so, use `open` instead of `create`. */
   static async exists(disk: Disk, dir: string): Promise<boolean> {
     return (await disk.list(dir)).some((name) => parseSegmentFile(name) !== null);
   }
 
   /**
-   * A new log, beginning with `first`. The segment gets its name once it is durable, so a crash
-   * leaves a complete beginning or no log. `dir` may be a link or a mount point, and may hold other
-   * files.
+   * Creates a WAL that begins with `first`. The segment is renamed into place once it is durable,
+   * so a crash leaves all of `first` or no WAL. `dir` may be a symlink or a mount point, and may
+   * hold other files.
    */
   static async create(
     disk: Disk,
     dir: string,
     metadata: WalMetadata,
     options: WalOptions,
-    first: WalBeginning = { entries: [], hardState: EMPTY_STATE },
+    first: InitialLog = { entries: [], hardState: EMPTY_STATE },
   ): Promise<Wal> {
     assert(!(await Wal.exists(disk, dir)), 'a log is created once');
     const name: SegmentName = { file: segmentFile(0, 0), sequence: 0, firstIndex: 0 };
-    const draftPath = `${dir}/${name.file}.tmp`;
+    const tempPath = `${dir}/${name.file}.tmp`;
     await disk.makeDir(dir);
-    await disk.remove(draftPath);
-    const draft = await disk.open(draftPath, 'create');
+    await disk.remove(tempPath);
+    const tempFile = await disk.open(tempPath, 'create');
     const encoded = encodeWalMetadata(metadata);
     const frames = new FrameEncoder(0);
     frames.begin(0);
@@ -194,16 +192,16 @@ export class Wal {
     for (const entry of first.entries) frames.entry(entry);
     if (first.hardState.term > 0) frames.state(first.hardState);
     const header = frames.finish();
-    // Room for the first appends comes with the header, so that they need not wait for any.
-    const start = Buffer.alloc(Math.max(header.length, FIRST_RESERVE_BYTES));
+    // Preallocate along with the header, so that the first appends do not wait for space.
+    const start = Buffer.alloc(Math.max(header.length, INITIAL_PREALLOCATION_BYTES));
     start.set(header);
     try {
-      draft.write(0, start);
-      await draft.sync();
+      tempFile.write(0, start);
+      await tempFile.sync();
     } finally {
-      await draft.close();
+      await tempFile.close();
     }
-    await disk.rename(draftPath, `${dir}/${name.file}`);
+    await disk.rename(tempPath, `${dir}/${name.file}`);
     await Promise.all([disk.syncDir(dir), disk.syncDir(dirname(dir))]);
     const file = await disk.open(`${dir}/${name.file}`, 'write');
     const wal = new Wal({
@@ -220,13 +218,13 @@ export class Wal {
       hardState: first.hardState,
       lastIndex: first.entries.length,
       snapshotIndex: 0,
-      unmarkedBytes: 0,
+      bytesSinceSnapshot: 0,
     });
-    wal.#reserveAhead();
+    wal.#preallocate();
     return wal;
   }
 
-  /** Throws `WalCorruptError` when something is missing or changed that was acknowledged. */
+  /** Recovers the WAL. Throws `WalCorruptError` if acknowledged data is missing or corrupt. */
   static async open(
     disk: Disk,
     dir: string,
@@ -236,15 +234,15 @@ export class Wal {
     const files = await disk.list(dir);
     const segments = files.map(parseSegmentFile).filter((name) => name !== null);
     const log = read ?? (await recoverLog(disk, dir, segments));
-    // etcd: prepared segments that never got their name.
-    for (const name of files) if (isDraft(name)) await disk.remove(`${dir}/${name}`);
+    // etcd: removes preallocated segments that were never renamed into place.
+    for (const name of files) if (isTempSegment(name)) await disk.remove(`${dir}/${name}`);
 
     const { last, metadata, entries, snapshot, hardState } = log;
     const file = await disk.open(`${dir}/${last.name.file}`, 'write');
     const repaired = await cutTornTail(file, last);
-    // A process that ended before its sync, or because of it, leaves an append that can be read and
-    // that a power loss still takes away. What is read here counts as durable, so it has to be; and
-    // after a sync that failed, the system would not write it again by itself.
+    // If the last process died before or in its fsync, the last append is readable but not durable,
+    // and recovery relies on it. Write it again before syncing, because the kernel does not retry
+    // pages whose fsync failed.
     if (last.appendStart < last.end) {
       const { appendStart: start, end } = last;
       file.write(start, await file.read(start, end - start));
@@ -266,20 +264,20 @@ export class Wal {
       hardState,
       lastIndex: snapshot.index + entries.length,
       snapshotIndex: snapshot.index,
-      unmarkedBytes: entries.reduce((bytes, { data }) => bytes + data.length, 0),
+      bytesSinceSnapshot: entries.reduce((bytes, { data }) => bytes + data.length, 0),
     });
-    wal.#reserveAhead();
+    wal.#preallocate();
     return { metadata, hardState, entries, snapshot, wal, repaired };
   }
 
-  /** What the disk has failed with; null while all is well. Nothing is written any more then. */
+  /** The disk error that stopped all further writes, or null. */
   get failure(): unknown {
     return this.#failure;
   }
 
-  /** Bytes written since the last snapshot mark, all of which the next start has to read. */
-  get unmarkedBytes(): number {
-    return this.#unmarkedBytes;
+  /** Bytes written since the last snapshot record, which the next startup has to replay. */
+  get bytesSinceSnapshot(): number {
+    return this.#bytesSinceSnapshot;
   }
 
   /** Index of the last snapshot record. */
@@ -311,9 +309,8 @@ export class Wal {
   }
 
   /**
-   * Makes a batch durable. Null: it is so already, without waiting. A hard state that needs no sync
-   * is kept in memory and written with the next append that does, as etcd's write buffer has it.
-   * Throws, or rejects, when the disk fails.
+   * Makes a batch durable. Returns null if it completed synchronously. A hard state that needs no
+   * sync is buffered until the next synced append, as in etcd. Throws or rejects if the disk fails.
    */
   append(batch: WalBatch): Promise<void> | null {
     const firstPart = partEnd(batch.entries, 0);
@@ -321,7 +318,7 @@ export class Wal {
     this.#begin();
     const { entries, hardState, mustSync } = batch;
     assert(mustSync || entries.length === 0, 'entries are always synced');
-    if (hardState !== null) this.#take(hardState);
+    if (hardState !== null) this.#setHardState(hardState);
     if (!mustSync || (entries.length === 0 && this.#isStateWritten())) {
       this.#isBusy = false;
       return null;
@@ -337,8 +334,8 @@ export class Wal {
   }
 
   /**
-   * Each part is durable before the next begins, so that a torn one is always the last. Term and
-   * vote go with the first, since no entry may be of a later term than the log knows.
+   * Each part is durable before the next begins, so only the last can be torn. The hard state goes
+   * with the first part, because no entry may have a higher term than the persisted one.
    */
   async #appendInParts({ entries, hardState }: WalBatch, firstPart: number): Promise<void> {
     await this.append({ entries: entries.slice(0, firstPart), hardState, mustSync: true });
@@ -350,8 +347,8 @@ export class Wal {
   }
 
   /**
-   * Records that the state up to `metadata.index`, which is committed, is durable elsewhere. From
-   * the last such mark the log is recovered. `hardState` is written in the same append.
+   * Writes a snapshot record: the committed state up to `metadata.index` is durable elsewhere.
+   * Recovery starts from the last such record. `hardState` is written in the same append.
    */
   async saveSnapshot(
     metadata: SnapshotMetadata,
@@ -361,8 +358,8 @@ export class Wal {
     this.#begin();
     assert(metadata.index >= this.#snapshotIndex, 'snapshot marks ascend');
     const { term, vote, commit } = this.#latest;
-    // Recovery passes over a mark beyond the commit index.
-    this.#take(hardState ?? { term, vote, commit: Math.max(commit, metadata.index) });
+    // Raise the commit index, because recovery skips a snapshot record above it.
+    this.#setHardState(hardState ?? { term, vote, commit: Math.max(commit, metadata.index) });
     assert(metadata.index <= this.#latest.commit, 'a snapshot is of committed entries');
     this.#lastIndex = Math.max(this.#lastIndex, metadata.index);
     this.#frames.begin(this.#head);
@@ -370,7 +367,7 @@ export class Wal {
     this.#frames.snapshot(metadata);
     await this.#commit(this.#frames.finish());
     this.#snapshotIndex = metadata.index;
-    this.#unmarkedBytes = 0;
+    this.#bytesSinceSnapshot = 0;
     this.#observer?.snapshotSaved((this.#clock.monotonic() - start) / 1000);
   }
 
@@ -393,7 +390,7 @@ export class Wal {
     if (isChanged) await this.#disk.syncDir(this.#dir);
   }
 
-  /** Writes what is pending and ends the log. No append may be in flight. */
+  /** Writes any buffered hard state and closes the WAL. No append may be in flight. */
   async close(): Promise<void> {
     if (this.#isClosed) return;
     assert(!this.#isBusy || this.#failure !== null, 'no append is in flight at close');
@@ -401,8 +398,8 @@ export class Wal {
       await this.append({ entries: [], hardState: null, mustSync: true });
     }
     this.#isClosed = true;
-    await this.#reserving;
-    // Its failure is known as `#failure` already, and what was appended is durable all the same.
+    await this.#preallocating;
+    // An error is already recorded in `#failure`, and does not affect what was appended.
     const next = await (this.#next?.catch(() => null) ?? null);
     if (next !== null) {
       await next.close();
@@ -422,7 +419,7 @@ export class Wal {
     this.#isBusy = true;
   }
 
-  #take(state: HardState): void {
+  #setHardState(state: HardState): void {
     const known = this.#latest;
     assert(
       state.term >= known.term && state.commit >= known.commit,
@@ -432,9 +429,9 @@ export class Wal {
   }
 
   /**
-   * What may be written now. A leader can know an entry to be committed, by its followers, that has
-   * not been appended here yet; a log whose commit index lies beyond its last entry is refused at
-   * start, by etcd too.
+   * The latest hard state, with its commit index capped at the last entry. A leader's followers can
+   * commit an entry before the leader has appended it, and both etcd and we refuse to start on a
+   * WAL whose commit index is beyond its last entry.
    */
   #stateToWrite(): HardState {
     const state = this.#latest;
@@ -453,8 +450,9 @@ export class Wal {
   }
 
   #commit(bytes: Uint8Array): Promise<void> | null {
-    const mustWait = this.#reserving !== null && this.#head + bytes.length > this.#reserved;
-    if (mustWait || !this.#isForLoop(bytes)) return this.#commitInPool(bytes);
+    const mustWait =
+      this.#preallocating !== null && this.#head + bytes.length > this.#preallocatedBytes;
+    if (mustWait || !this.#shouldSyncOnLoop(bytes)) return this.#commitInPool(bytes);
     try {
       const began = this.#clock.monotonic();
       this.#file.write(this.#head, bytes);
@@ -473,11 +471,11 @@ export class Wal {
 
   async #commitInPool(bytes: Uint8Array): Promise<void> {
     try {
-      // Zeros may be on their way to where this append goes: it waits for them.
-      if (this.#head + bytes.length > this.#reserved) await this.#reserving;
+      // Wait for a preallocation in flight, whose zeros could overwrite this append.
+      if (this.#head + bytes.length > this.#preallocatedBytes) await this.#preallocating;
       if (this.#failure !== null) throw this.#failure;
       const began = this.#clock.monotonic();
-      // While much is dirty, the system makes who writes a lot wait for the device.
+      // Large writes leave the event loop: the kernel throttles them while many pages are dirty.
       if (bytes.length <= limits.walLoopSyncBytesMax) this.#file.write(this.#head, bytes);
       else await this.#file.writeLarge(this.#head, bytes);
       this.#wrote(bytes, began);
@@ -502,8 +500,8 @@ export class Wal {
     this.#finish();
   }
 
-  /** A thread costs more than a fast disk does; a slow disk must not hold up the loop. */
-  #isForLoop(bytes: Uint8Array): boolean {
+  /** Whether to sync on the event loop. On a fast disk that is cheaper than the thread pool. */
+  #shouldSyncOnLoop(bytes: Uint8Array): boolean {
     if (this.#rule !== 'adaptive') return this.#rule === 'loop';
     if (this.#file.isSlow?.() === true) return false;
     return bytes.length <= limits.walLoopSyncBytesMax && this.#syncMs <= limits.walLoopSyncMsMax;
@@ -511,9 +509,9 @@ export class Wal {
 
   #wrote(bytes: Uint8Array, start: number): void {
     this.#head += bytes.length;
-    this.#largestBytes = Math.max(bytes.length, this.#largestBytes * LARGEST_FADES);
-    this.#unmarkedBytes += bytes.length;
-    this.#reserved = Math.max(this.#reserved, this.#head);
+    this.#largestBytes = Math.max(bytes.length, this.#largestBytes * LARGEST_DECAY);
+    this.#bytesSinceSnapshot += bytes.length;
+    this.#preallocatedBytes = Math.max(this.#preallocatedBytes, this.#head);
     this.#observer?.wrote(bytes.length, (this.#clock.monotonic() - start) / 1000);
   }
 
@@ -525,39 +523,39 @@ export class Wal {
 
   #finish(): void {
     this.#isBusy = false;
-    this.#reserveAhead();
+    this.#preallocate();
   }
 
   /**
-   * Has zeros written behind the head while appends go on before them, and towards the end of the
-   * segment has the next one prepared. A failure becomes `failure`.
+   * Preallocates zeros after `#head` in the background, and prepares the next segment once this one
+   * is half full. An error is recorded in `failure`.
    *
-   * Zeros shorten the syncs that the event loop waits for. Large appends would wait for them, as
-   * long as for their own bytes, and gain nothing.
+   * Preallocation shortens the syncs that block the event loop. It is skipped while appends are
+   * large: they would wait as long for the zeros as for their own bytes, and gain nothing.
    */
-  #reserveAhead(): void {
+  #preallocate(): void {
     if (this.#head >= this.#segmentBytes / 2) this.#prepareNext();
-    if (this.#reserving !== null || this.#reserved >= this.#segmentBytes) return;
+    if (this.#preallocating !== null || this.#preallocatedBytes >= this.#segmentBytes) return;
     if (this.#largestBytes > limits.walLoopSyncBytesMax) return;
-    if (this.#reserved - this.#head > limits.walReserveBytes / 2) return;
+    if (this.#preallocatedBytes - this.#head > limits.walReserveBytes / 2) return;
     const target = Math.min(this.#head + limits.walReserveBytes, this.#segmentBytes);
-    this.#reserving = this.#file.allocate(target).then(
+    this.#preallocating = this.#file.allocate(target).then(
       () => {
-        this.#reserved = Math.max(this.#reserved, target);
-        this.#reserving = null;
+        this.#preallocatedBytes = Math.max(this.#preallocatedBytes, target);
+        this.#preallocating = null;
       },
       (cause: unknown) => {
         this.#failure ??= cause;
-        this.#reserving = null;
+        this.#preallocating = null;
       },
     );
   }
 
-  /** etcd: the next segment lies ready as `0.tmp` or `1.tmp` before it is needed. */
+  /** etcd: the next segment is preallocated as `0.tmp` or `1.tmp`. */
   #prepareNext(): void {
     if (this.#next !== null) return;
     const next = this.#createNext();
-    // It must not count as unhandled until the file is taken.
+    // Avoids an unhandled rejection before `#cut` awaits the file.
     next.catch((cause: unknown) => {
       this.#failure ??= cause;
     });
@@ -577,11 +575,11 @@ export class Wal {
   }
 
   /**
-   * Begins a new segment. It gets its name only when its header is durable, and the old one is
-   * complete by then, so a crash in between leaves a log that ends with the old one.
+   * Starts a new segment. It is renamed into place only when its header is durable and the old
+   * segment is complete, so a crash in between leaves a WAL that ends with the old one.
    */
   async #cut(): Promise<void> {
-    await this.#reserving;
+    await this.#preallocating;
     if (this.#failure !== null) throw this.#failure;
     this.#prepareNext();
     const file = await must(this.#next, 'the segment being prepared');
@@ -604,7 +602,7 @@ export class Wal {
     this.#next = null;
     this.#file = file;
     this.#head = header.length;
-    this.#reserved = await file.size();
+    this.#preallocatedBytes = await file.size();
   }
 }
 
@@ -615,7 +613,7 @@ async function cutTornTail(file: DiskFile, last: Segment): Promise<Repair | null
   return { file: last.name.file, offset: last.end, bytes, reason: last.torn };
 }
 
-/** Where the part of a batch ends that begins at `from`: one append holds up the loop so long. */
+/** End of the part that begins at `from`. Parts bound how long an append blocks the loop. */
 function partEnd(entries: readonly Entry[], from: number): number {
   let bytes = 0;
   let to = from;

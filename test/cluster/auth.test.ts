@@ -1,5 +1,5 @@
-// Members of two programs in one cluster with authentication on: each joins the other from a
-// snapshot, leads, hashes passwords and makes tokens, and all members go on saying the same.
+// A mixed cluster with authentication enabled. Each implementation joins the other from a snapshot,
+// leads, hashes passwords and issues tokens, and all members must stay consistent.
 
 import { describe, expect, it } from 'vitest';
 import { until } from '../compat/servers.ts';

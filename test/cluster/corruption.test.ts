@@ -1,5 +1,5 @@
-// One member's data is changed while it is stopped. Each of the three comparisons finds it, and
-// finds nothing in a cluster that is sound, however it is mixed.
+// Corrupts a stopped member's data. Each of the three corruption checks must detect it, and must
+// report nothing in a healthy cluster of any mix of implementations.
 
 import { describe, expect, it } from 'vitest';
 import { until } from '../compat/servers.ts';
@@ -32,7 +32,7 @@ describe.each([tested, ...newest])('beside $label', (other) => {
       await story(cluster);
     });
 
-  it('is found by the periodic check', { timeout: TEST_MS_MAX }, async () => {
+  it('the periodic hash check detects corruption', { timeout: TEST_MS_MAX }, async () => {
     await clusterOf([PERIODIC], async (cluster) => {
       const { victim, id } = await damaged(cluster);
       await cluster.restart(victim);
@@ -41,7 +41,7 @@ describe.each([tested, ...newest])('beside $label', (other) => {
     });
   });
 
-  it('is found by the hash of a compaction', { timeout: TEST_MS_MAX }, async () => {
+  it('the compaction hash check detects corruption', { timeout: TEST_MS_MAX }, async () => {
     await clusterOf(COMPACT, async (cluster) => {
       const { victim, id, leader } = await damaged(cluster);
       await cluster.restart(victim);
@@ -51,7 +51,7 @@ describe.each([tested, ...newest])('beside $label', (other) => {
     });
   });
 
-  it('keeps the member from starting', { timeout: TEST_MS_MAX }, async () => {
+  it('the initial corruption check fails startup', { timeout: TEST_MS_MAX }, async () => {
     await clusterOf([INITIAL], async (cluster) => {
       const { victim, id, leader } = await damaged(cluster);
       cluster.launch(victim);

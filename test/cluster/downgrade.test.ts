@@ -1,5 +1,5 @@
-// A downgrade in a cluster of etcd 3.7 and this build: begun and cancelled through each of them,
-// under the leadership of each, while a member that was away learns of it from a snapshot.
+// A downgrade in a mixed cluster of etcd 3.7 and this build, enabled and cancelled through each and
+// with each as leader. A member that was down learns of it from a snapshot.
 
 import { describe, expect, it } from 'vitest';
 import { until } from '../compat/servers.ts';

@@ -1,6 +1,6 @@
-// Clusters of real processes under load while members die, freeze, are cut off or have a slow disk:
-// no acknowledged write is lost, histories are linearizable, watches are complete, and all members
-// hold the same at the end. SIZES, ROUNDS and SEED choose the run; CLUSTER_PROGRAM whose it is.
+// Real clusters under load while members crash, freeze, are partitioned or have a slow disk. No
+// acknowledged write may be lost, histories must be linearizable, watches complete, and members
+// equal at the end. SIZES, ROUNDS and SEED configure the run; CLUSTER_PROGRAM selects the server.
 
 import { afterAll, describe, expect, it } from 'vitest';
 import { Prng } from '../compat/random.ts';

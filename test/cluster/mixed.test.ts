@@ -1,7 +1,7 @@
-// From a cluster of one program to one of another and back, without stopping: every member of the
-// first is replaced, one by one, while clients write. The second joins as a learner, is promoted
-// and leads; a fresh member of the first joins from its snapshot; and the way back is the same. An
-// older etcd may come back as long as one of its kind is left, and is refused later: etcd's rule.
+// Live migration between two implementations and back, replacing one member at a time while clients
+// write. The second joins as a learner, is promoted and leads; a new member of the first then joins
+// from its snapshot. By etcd's rule, an older etcd may rejoin only while a member of its version
+// remains.
 
 import { describe, expect, it } from 'vitest';
 import { type Cluster, ENTRIES_KEPT, withCluster } from './support/cluster.ts';
@@ -20,7 +20,7 @@ const TEST_MS_MAX = 400_000;
 const { tested, others, ctl } = await findPrograms();
 
 describe.each(others)('with $label', (other) => {
-  it(`gives way to ${tested.label}, and comes back`, { timeout: TEST_MS_MAX }, async () => {
+  it(`migrates to ${tested.label} and back`, { timeout: TEST_MS_MAX }, async () => {
     console.log(`${other.label} and ${tested.label}, seed ${SEED}`);
     // Two roles, even when one program plays both.
     const host: Program = { ...other };

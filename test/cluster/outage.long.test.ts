@@ -1,6 +1,6 @@
-// The leader is killed again and again; how long until another leads, and until the next write is
-// acknowledged, beside an etcd in the same run, kill by kill in turns. KILLS and SIZE choose the
-// run; RESULTS names a file for the figures.
+// Kills the leader repeatedly, and measures the time to the next leader and the next acknowledged
+// write. Kills alternate between this build and etcd. KILLS and SIZE configure the run; RESULTS
+// names the output file.
 
 import { expect, it } from 'vitest';
 import { type Cluster, withCluster } from './support/cluster.ts';
@@ -24,7 +24,7 @@ interface Side {
   readonly outages: Outage[];
 }
 
-it(`has a new leader soon, ${KILLS} times`, { timeout: 60_000 + KILLS * KILL_MS_MAX }, async () => {
+it(`fails over quickly, ${KILLS} times`, { timeout: 60_000 + KILLS * KILL_MS_MAX }, async () => {
   const beside = others.at(-1);
   const programs = beside === undefined ? [tested] : [tested, beside];
   const sides = await withClusters(programs, async (found) => {

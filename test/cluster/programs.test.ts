@@ -1,4 +1,4 @@
-// What the other tests of this folder run; finding an etcd may mean building it.
+// Checks that the binaries for the cluster tests exist. This may build etcd.
 import { expect, it } from 'vitest';
 import { findPrograms } from './support/programs.ts';
 

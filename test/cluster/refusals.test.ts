@@ -1,6 +1,5 @@
-// A member started with a data directory or a list of members that is not its own says so and ends,
-// as etcd does: with the same exit code and the same words. Each etcd at hand is put to the same
-// test, so that what is expected here is what an etcd does.
+// A member started with the wrong data directory or member list exits with etcd's code and message.
+// The same tests run against every available etcd, which confirms the expectations.
 
 import { cp, rename } from 'node:fs/promises';
 import { describe, expect, it } from 'vitest';
@@ -58,7 +57,7 @@ describe.each([tested, ...others])('$label', (program) => {
       await story(cluster, follower);
     });
 
-  it('ends when its list of members is not that of the cluster', { timeout: TEST_MS_MAX }, () =>
+  it('exits if its member list does not match the cluster', { timeout: TEST_MS_MAX }, () =>
     withThree(async (cluster) => {
       for (const [what, { state, list, says }] of Object.entries(strangers)) {
         const stranger = await cluster.newMember(program);
@@ -69,7 +68,7 @@ describe.each([tested, ...others])('$label', (program) => {
     }),
   );
 
-  it('ends when it is to found a cluster that exists', { timeout: TEST_MS_MAX }, () =>
+  it('exits if asked to bootstrap a cluster that exists', { timeout: TEST_MS_MAX }, () =>
     withThree(async (cluster, follower) => {
       await follower.stop();
       await follower.wipe();
@@ -78,7 +77,7 @@ describe.each([tested, ...others])('$label', (program) => {
     }),
   );
 
-  it('ends when it is removed, and each time it is started again', { timeout: TEST_MS_MAX }, () =>
+  it('exits when it is removed, and on every restart', { timeout: TEST_MS_MAX }, () =>
     withThree(async (cluster, follower) => {
       await cluster.remove(follower);
       await expectEnd(follower, 0, REMOVED);
@@ -88,7 +87,7 @@ describe.each([tested, ...others])('$label', (program) => {
     }),
   );
 
-  it('ends when it was removed while it was away', { timeout: TEST_MS_MAX }, () =>
+  it('exits if it was removed while it was down', { timeout: TEST_MS_MAX }, () =>
     withThree(async (cluster, follower) => {
       const id = await cluster.idOf(follower);
       await follower.stop();
@@ -99,7 +98,7 @@ describe.each([tested, ...others])('$label', (program) => {
     }),
   );
 
-  it('keeps out of a cluster whose data it does not have', { timeout: TEST_MS_MAX }, () =>
+  it('does not join with the data directory of another cluster', { timeout: TEST_MS_MAX }, () =>
     withThree(async (cluster, follower) => {
       const old = `${follower.dataDir}.old`;
       for (const member of cluster.members) await member.stop();
@@ -120,7 +119,7 @@ describe.each([tested, ...others])('$label', (program) => {
     }),
   );
 
-  it('waits for members that are still of the old cluster', { timeout: TEST_MS_MAX }, () =>
+  it('waits while its peers still have the old cluster ID', { timeout: TEST_MS_MAX }, () =>
     withThree(async (cluster, follower) => {
       const found = async (member: Member): Promise<void> => {
         await member.stop();

@@ -1,6 +1,6 @@
-// The members of a cluster of one program become those of another by starting the other on their
-// folders, one by one, while clients write; and they go back the same way. Some are killed while
-// they take a folder over. And docs/migrating.md, as it is printed.
+// In-place migration and back: members restart one by one with the other implementation on the same
+// data directory while clients write. Some are killed during the takeover. Also runs the commands
+// of docs/migrating.md verbatim.
 
 import { execFile } from 'node:child_process';
 import { mkdtemp, readFile, rm, symlink } from 'node:fs/promises';
@@ -36,7 +36,7 @@ const { tested, others, ctl } = await findPrograms();
 const etcd = dirname(others.at(-1)?.command[0] ?? '');
 
 describe.each(others)('with $label', (other) => {
-  it('swaps programs on the folders, and back', { timeout: TEST_MS_MAX }, async () => {
+  it('migrates data directories in place, and back', { timeout: TEST_MS_MAX }, async () => {
     console.log(`${other.label} and ${tested.label}, seed ${SEED}`);
     await withCluster({ ctl, flags: FLAGS }, async (cluster) => {
       await cluster.found(Array.from({ length: SIZE }, () => other));
@@ -98,7 +98,7 @@ function minorOf({ version }: Program): string {
   return version.replace(/\.\d+$/, '');
 }
 
-it('gives back a folder of 3.6 after a downgrade', { timeout: TEST_MS_MAX }, async () => {
+it('migrates back to 3.6 after a downgrade', { timeout: TEST_MS_MAX }, async () => {
   await withCluster({ ctl }, async (cluster) => {
     await cluster.found([tested]);
     const member = await cluster.leader();

@@ -1,5 +1,5 @@
-// What the log says of users and roles, line for line as etcd does: the same changes, also refused
-// ones, made to this server and to a real etcd.
+// Makes the same user and role changes, including rejected ones, on this server and on etcd, and
+// compares their logs line by line.
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { findBinaries } from './binaries.ts';
 import { httpRequest } from './http-client.ts';
@@ -92,7 +92,7 @@ function aboutUsers({ log }: Server): readonly string[] {
   return lines;
 }
 
-describe.runIf(exact)('the log about users', () => {
+describe.runIf(exact)('the auth log', () => {
   it("has etcd's lines", async () => {
     const [ours, etcds] = await Promise.all(servers.map(play));
     expect(ours).toEqual(etcds);

@@ -1,6 +1,6 @@
-// Random requests for the twin run under authentication: users, roles and permissions, valid and
-// not, over few names so that they collide, and permissions over the keys that the other requests
-// use. It knows passwords, since it chose them, and never touches a server.
+// Random valid and invalid user, role and permission requests for the differential auth test. Few
+// names are used so that they collide, and permissions cover the keys of the other requests. The
+// generator remembers the passwords that it chose, and never contacts a server.
 import { type Operation, randomOperation, type World } from './operations.ts';
 import type { Message } from './proto.ts';
 import type { Prng } from './random.ts';

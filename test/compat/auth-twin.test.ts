@@ -1,5 +1,5 @@
-// Random operations under authentication on the server under test and a real etcd, answer for
-// answer, with simple tokens and with signed ones. SEED and OPS repeat or lengthen a run.
+// Differential test against etcd with authentication enabled, using simple tokens and JWTs. SEED
+// and OPS reproduce or lengthen a run.
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -15,7 +15,7 @@ const SEED = Number(process.env['SEED'] ?? 1);
 const OPERATIONS = Number(process.env['OPS'] ?? 2500);
 const BUILD_MS_MAX = 400_000;
 
-describe.runIf(exact)('auth twin', () => {
+describe.runIf(exact)('differential auth test', () => {
   let dir: string;
   let commands: { readonly node: readonly string[]; readonly go: readonly string[] };
 
@@ -29,7 +29,7 @@ describe.runIf(exact)('auth twin', () => {
   afterAll(() => rm(dir, { recursive: true, force: true }));
 
   for (const tokens of ['simple', 'signed'] as const) {
-    it(`answers as etcd does with ${tokens} tokens`, { timeout: 3_600_000 }, async () => {
+    it(`responds as etcd does with ${tokens} tokens`, { timeout: 3_600_000 }, async () => {
       const signed = tokens === 'signed';
       const kind = signed ? `jwt,sign-method=HS256,priv-key=${join(dir, 'secret')}` : 'simple';
       const flags = ['--bcrypt-cost=4', `--auth-token=${kind}`];

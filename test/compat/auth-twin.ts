@@ -1,6 +1,6 @@
-// Two servers under authentication, in lockstep: random users, roles, permissions, logins, and
-// requests of all services with tokens good, old and made up. It stops at the first answer that
-// differs in code, text or data. Tokens are each server's own, so a login is kept as a pair.
+// Drives two servers in lockstep with random users, roles, permissions, logins, and requests to all
+// services with valid, stale and forged tokens. Stops at the first response that differs in code,
+// message or data. Each server issues its own tokens, so a login is stored as a pair.
 import {
   type AuthWorld,
   firstUsers,

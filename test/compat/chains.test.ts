@@ -63,7 +63,7 @@ it('accepts on the client and peer ports what etcd accepts', async () => {
   // A server verifies differently if its CA file has namesakes.
   const batches = [true, false].flatMap((wanted) => {
     const all = cases.filter(
-      ({ trusted }) => new Trust(certificatesIn(trusted)).hasNamesakes === wanted,
+      ({ trusted }) => new Trust(certificatesIn(trusted)).hasDuplicateSubjects === wanted,
     );
     return Array.from({ length: Math.ceil(all.length / CASES_PER_SERVER) }, (_, i) =>
       all.slice(i * CASES_PER_SERVER, (i + 1) * CASES_PER_SERVER),

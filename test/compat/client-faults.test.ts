@@ -1,5 +1,5 @@
-// The client's stories about members that die in the middle of a call, with processes: this server,
-// etcd, and an older etcd where the PATH has one; one member and three.
+// Runs the client's scenarios for members that crash mid-call against real processes: this server,
+// etcd, and an older etcd if one is on the PATH, with one member and with three.
 import { must } from '../../src/base/assert.ts';
 import { connect } from '../../src/index.ts';
 import { faultStories } from '../support/fault-stories.ts';

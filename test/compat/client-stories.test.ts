@@ -1,4 +1,4 @@
-// The client's stories, told by processes: this server's and a real etcd's.
+// Runs the client's scenarios against processes of this server and of etcd.
 import { clientStories, type Subject } from '../support/client-stories.ts';
 import { startProxy } from '../support/proxies.ts';
 import { findBinaries } from './binaries.ts';

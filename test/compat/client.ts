@@ -1,5 +1,5 @@
-// A gRPC client that sends given bytes and hands back raw answers, so that two servers' answers
-// can be compared byte by byte before anything is decoded.
+// A gRPC client that sends and returns raw bytes, so that two servers' responses can be compared
+// before they are decoded.
 import {
   type CallOptions,
   Client,

@@ -1,5 +1,5 @@
-// The same story told to three members of etcd and to three of ours, on the same addresses one
-// after the other: what clients are answered must be equal, word for word.
+// Runs one scenario against three etcd members and three of this server, in turn on the same
+// addresses. The responses must be identical.
 import { beforeAll, describe, expect, it } from 'vitest';
 import { findBinaries } from './binaries.ts';
 import { ClusterServers, findSeats, type Seat } from './cluster-servers.ts';

@@ -1,6 +1,5 @@
-// Several processes of one implementation as one cluster on loopback. Two clusters that sit on the
-// same seats one after the other have the same URLs, so the same member and cluster ids, which is
-// what lets their answers be compared without masking these.
+// A cluster of processes of one implementation on loopback. Clusters that reuse the same addresses
+// get the same member and cluster IDs, so their responses can be compared without masking IDs.
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -1,5 +1,5 @@
-// What happens to a cluster of three in cluster-rpcs.test.ts, chapter by chapter; each begins with
-// what the one before has left. Member m1 leads where it matters who is asked.
+// The three-member scenario of cluster-rpcs.test.ts. Each chapter starts from the state that the
+// previous one left. Member m1 is the leader wherever that matters.
 import { peerUrl, type Seat } from './cluster-servers.ts';
 import type { Call, Transcript } from './cluster-transcript.ts';
 

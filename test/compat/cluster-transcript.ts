@@ -1,6 +1,6 @@
-// What a cluster answers to a story of commands and calls, as lines in which nothing is left that
-// may differ between two clusters on the same seats: times, sizes, positions in the log, and the
-// ids of members that were added, which come from the clock.
+// Records a cluster's responses to a scenario as lines of text. Masks what may differ between two
+// clusters on the same addresses: times, sizes, log positions, and the clock-derived IDs of added
+// members.
 import { spawn } from 'node:child_process';
 import { Metadata } from '@grpc/grpc-js';
 import { GrpcClient } from './client.ts';

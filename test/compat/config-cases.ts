@@ -1,5 +1,5 @@
-// Settings that are tried on both servers: as flags, variables and files, sound and unsound. The
-// expectation is what etcd does. What differs on purpose is in docs/compat.md and not in here.
+// Valid and invalid configurations, as flags, environment variables and files, to try on both
+// servers. etcd defines the expected result. Deliberate differences are in docs/compat.md instead.
 import type { Start } from './config-run.ts';
 
 const LISTEN = [

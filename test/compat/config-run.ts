@@ -1,5 +1,5 @@
-// One start of an etcd with given settings, until it has said what it starts with or has ended, and
-// what can be compared of that. This file refuses to know which settings are tried.
+// Starts a server with a given configuration, waits until it logs its effective settings or exits,
+// and extracts the comparable output.
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';

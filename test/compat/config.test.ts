@@ -1,5 +1,5 @@
-// The same settings given to this server and to etcd: exit codes, what they say about the settings,
-// and the settings they start with. This file refuses to know what the settings mean.
+// Gives the same configuration to this server and to etcd, and compares exit codes, messages and
+// effective settings.
 import { describe, expect, it } from 'vitest';
 import { findBinaries } from './binaries.ts';
 import { cases } from './config-cases.ts';
@@ -7,7 +7,7 @@ import { start } from './config-run.ts';
 
 const { node, go, exact } = await findBinaries();
 
-describe.runIf(exact)('settings, as etcd 3.7 takes them', () => {
+describe.runIf(exact)('configuration, compared with etcd 3.7', () => {
   it.each(cases)('%s', { timeout: 60_000 }, async (_, tried) => {
     const [ours, theirs] = await Promise.all([start(node, tried), start(go ?? [], tried)]);
     // etcd logs neither of these lines (F2 and O29 in docs/compat.md).

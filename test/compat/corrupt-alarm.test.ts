@@ -1,5 +1,5 @@
-// What a member answers once some member's data is known to be corrupt: every kind of request
-// against a real etcd, with the alarm of this member, of none in particular, and with NOSPACE.
+// Compares every kind of request with etcd while a CORRUPT alarm is active: for this member, for no
+// specific member, and together with NOSPACE.
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { findBinaries } from './binaries.ts';
 import { GrpcClient } from './client.ts';
@@ -74,7 +74,7 @@ describe.runIf(exact)('a corrupt cluster', () => {
     ],
     [{ memberID: '5', alarm: NOSPACE }],
   ]) {
-    it(`answers as etcd does with ${JSON.stringify(alarms)}`, async () => {
+    it(`responds as etcd does with ${JSON.stringify(alarms)}`, async () => {
       for (const alarm of alarms) await same('Maintenance/Alarm', { action: 1, ...alarm });
       for (const [name, request] of requests) {
         // One that works would be gone for those that follow.
@@ -91,7 +91,7 @@ describe.runIf(exact)('a corrupt cluster', () => {
     });
   }
 
-  it('is told by status', async () => {
+  it('reports the CORRUPT alarm in Status', async () => {
     await same('Maintenance/Alarm', { action: 1, memberID: '5', alarm: CORRUPT });
     const told = await Promise.all(clients.map(errorsOf));
     expect(told[0]).toEqual(told[1]);

@@ -1,6 +1,5 @@
-// Clusters whose members find each other: by a real etcd as discovery service, and by SRV records
-// of a small DNS server. Members are ours, etcd's, and both together; refusals are compared with
-// etcd's. This file refuses to know how a member speaks to either.
+// Cluster bootstrap through an etcd discovery service and through SRV records from a small DNS
+// server, with members of either implementation and of both. Errors are compared with etcd's.
 import { rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -72,7 +71,7 @@ describe.runIf(exact)('a discovery service of etcd 3.7', { timeout: 120_000 }, (
     `--discovery-endpoints=127.0.0.1:${service.port}`,
   ];
 
-  it.each(mixes)('lets %s found a cluster', async (label, commands) => {
+  it.each(mixes)('lets %s bootstrap a cluster', async (label, commands) => {
     const token = `mix-${label.replaceAll(' ', '-')}`;
     await put(`${token}/_config/size`, '3');
     const seats = await findSeats(3);
@@ -139,7 +138,7 @@ describe.runIf(exact && process.getuid?.() === 0)('SRV records', { timeout: 120_
     await rm(resolvConf, { force: true });
   });
 
-  it.each(mixes)('lets %s found a cluster', async (_, commands) => {
+  it.each(mixes)('lets %s bootstrap a cluster', async (_, commands) => {
     const seats = await findSeats(3);
     const targets = seats.map(({ name, peerPort }) => ({
       target: `${name}.found.test`,

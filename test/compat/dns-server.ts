@@ -1,5 +1,5 @@
-// A DNS server on a loopback address, port 53, that answers SRV and A from two tables and knows no
-// other name. This file refuses to know who asks.
+// A DNS server on port 53 of a loopback address. It serves only the SRV and A records in its two
+// tables.
 import { createSocket, type Socket } from 'node:dgram';
 
 const [A, SRV] = [1, 33];

@@ -1,6 +1,6 @@
-// Maintenance.Downgrade against a real etcd, request for request: over gRPC, the gateway and
-// etcdctl, before a downgrade, while one is under way, and after its end. Two lone members get the
-// same requests; what they have become in between is asked of both.
+// Compares Maintenance.Downgrade with etcd over gRPC, the gateway and etcdctl, before, during and
+// after a downgrade. Two single members get the same requests, and their state is compared between
+// steps.
 import { execFile } from 'node:child_process';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { type Ctl, findBinaries } from './binaries.ts';
@@ -46,9 +46,9 @@ const UNDER_WAY: readonly Request[] = [...HARMLESS, [ENABLE, '3.6'], [ENABLE, '3
 describe.runIf(exact)('a downgrade', () => {
   it('is refused as etcd refuses it', () => same(NOT_BEGUN));
 
-  it('is begun', () => same([[ENABLE, '3.6']]));
+  it('is enabled', () => same([[ENABLE, '3.6']]));
 
-  it('lowers the versions of cluster and database, which /version and status tell', async () => {
+  it('lowers the cluster and storage versions in /version and Status', async () => {
     await settled('3.6.0');
     const told = await Promise.all(servers.map(statusOf));
     expect(told[0]).toEqual(told[1]);
@@ -58,10 +58,10 @@ describe.runIf(exact)('a downgrade', () => {
     });
   });
 
-  it('is not begun twice', () => same(UNDER_WAY));
+  it('cannot be enabled twice', () => same(UNDER_WAY));
 
   for (const ctl of ctls.filter(({ version }) => !olderThan(version, 3, 6))) {
-    it(`is told by etcdctl ${ctl.version}`, async () => {
+    it(`is reported by etcdctl ${ctl.version}`, async () => {
       for (const args of [
         ['validate', '3.6'],
         ['validate', '3.5'],

@@ -1,9 +1,9 @@
-// What our etcdctl says of itself, beside etcd's: the help of every command, and what is answered
-// to mistakes that no server hears of. It runs within the test, so that each line costs little.
+// Compares our etcdctl with etcd's on the help of every command and on client-side usage errors.
+// Ours runs in the test process, which keeps each case cheap.
 import { spawnSync } from 'node:child_process';
 import { describe, expect, it } from 'vitest';
-import { type Command, nameOf } from '../../src/commands/command.ts';
-import { etcdctl } from '../../src/etcdctl/program.ts';
+import { type Command, nameOf } from '../../src/cli/commands/command.ts';
+import { etcdctl } from '../../src/cli/etcdctl/program.ts';
 import { runCommand } from '../support/command.ts';
 import { findBinaries } from './binaries.ts';
 
@@ -129,8 +129,8 @@ get a --user=a:b --endpoints=
   .trim()
   .split('\n');
 
-describe.runIf(theirs !== undefined)("our etcdctl answers as etcd's", () => {
-  it('who asks for help', async () => {
+describe.runIf(theirs !== undefined)("our etcdctl prints the same as etcd's", () => {
+  it('for help requests', async () => {
     for (const path of paths(etcdctl)) {
       const args = [...path, '--help'];
       expect(await ours(args), args.join(' ')).toBe(expected(args));

@@ -1,5 +1,5 @@
-// Our etcdutl beside etcd's: the same words to both, and snapshots of etcd restored by ours. What
-// the tools print is compared byte by byte, without times, callers and lines about bbolt.
+// Runs our etcdutl and etcd's with the same arguments, and restores etcd's snapshots with ours.
+// Output is compared byte by byte, except for times, callers and lines about bbolt.
 import { execFile } from 'node:child_process';
 import { copyFile, mkdtemp, open, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -72,11 +72,11 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
   afterAll(() => rm(dir, { recursive: true, force: true }));
 
   for (const words of commandLines()) {
-    it(`answers "${words.join(' ')}" as etcd's`, () => same(words));
+    it(`handles "${words.join(' ')}" as etcd's does`, () => same(words));
   }
 
   for (const form of ['simple', 'json', 'table', 'fields', 'protobuf', 'other']) {
-    it(`tells status and hash as etcd's in the form ${form}`, async () => {
+    it(`prints status and hash as etcd's does in the format ${form}`, async () => {
       await same(['snapshot', 'status', snapshot, '-w', form]);
       // etcd's tool writes into the file it hashes.
       const copy = join(dir, 'copy.db');
@@ -127,7 +127,7 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
     }
   });
 
-  it('goes on beyond the revisions that clients have seen', async () => {
+  it('bumps the revision beyond those that clients have seen', async () => {
     const words = ['snapshot', 'restore', snapshot, '--bump-revision=1000000', '--mark-compacted'];
     const mine = await restored(words);
     const etcd = await restored(words, reference?.server ?? null);
@@ -178,7 +178,7 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
     }
   }, 120_000);
 
-  it('brings every row along, users and roles among them', async () => {
+  it('restores every row, including users and roles', async () => {
     const folder = join(dir, 'rows');
     const { code } = await ours(['snapshot', 'restore', snapshot, '--data-dir', folder]);
     expect(code).toBe(0);
@@ -202,7 +202,7 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
     }
   });
 
-  it('refuses folders that are taken, and touches nothing', async () => {
+  it('refuses occupied directories, and changes nothing', async () => {
     const server = await Server.start({ label: 'ours', command: node });
     try {
       const data = join(server.dataDir, 'data');
@@ -228,7 +228,7 @@ describe.runIf(reference !== undefined && ctl !== undefined)('etcdutl', () => {
     }
   });
 
-  it('finds broken files, and leaves nothing behind', async () => {
+  it('detects corrupt files, and leaves nothing behind', async () => {
     const whole = await readFile(snapshot);
     const broken = join(dir, 'broken.db');
     const target = join(dir, 'target');

@@ -1,5 +1,5 @@
-// Single facts about etcd 3.7 that random operations do not reach, asserted by value and therefore
-// checked on both servers: fragments of large watch answers and the hash after Compact(0).
+// etcd 3.7 behaviour that random operations do not reach, asserted by value on both servers:
+// fragmentation of large watch responses, and the hash after Compact(0).
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { findBinaries } from './binaries.ts';
 import { GrpcClient } from './client.ts';
@@ -53,7 +53,7 @@ for (const { label, command } of commands) {
       });
     });
 
-    it('cuts a large watch answer into fragments only when asked to', async () => {
+    it('fragments a large watch response only on request', async () => {
       const stream = client.bidi('Watch/Watch');
       const range = { key: Buffer.from('f/'), range_end: Buffer.from('f0'), prev_kv: true };
       stream.send({ create_request: { ...range, fragment: true } });

@@ -1,6 +1,5 @@
-// Requests to the HTTP side of the client port, each sent to both servers in this order. The table
-// holds only requests; what the answers must be is whatever etcd answers, plus the facts that
-// gateway.test.ts asserts by name.
+// HTTP requests for the client port, sent to both servers in this order. The expected responses are
+// etcd's, plus what gateway.test.ts asserts explicitly.
 export interface Probe {
   readonly name: string;
   readonly method: string;

@@ -1,5 +1,5 @@
-// The HTTP side of the client port, answer for answer against a real etcd: routes, verbs, CORS,
-// JSON decoding, error bodies, streams and the plain endpoints.
+// Compares the client port's HTTP responses with etcd's: routes, methods, CORS, JSON decoding,
+// error bodies, streams and the plain endpoints.
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
 import { findBinaries } from './binaries.ts';
@@ -42,11 +42,11 @@ afterAll(async () => {
 
 // Every line of etcd before 3.7 has another gateway library, with other bodies and codes.
 describe.runIf(exact)('gateway and plain HTTP', () => {
-  it('answers every probe as etcd does', async () => {
+  it('responds to every probe as etcd does', async () => {
     expect(await differences(ours, etcd, httpRequest)).toBe('');
   });
 
-  it('answers over HTTP/2 within TLS too, on a port that serves both', async () => {
+  it('also responds over HTTP/2 with TLS, on a port that serves both', async () => {
     const isSecureToo = true;
     const pair = [
       await Server.start({ label: 'ours', command: node, isSecureToo }),

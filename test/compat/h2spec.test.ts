@@ -1,5 +1,5 @@
-// h2spec's cases about HTTP/2 here and on the reference: none fails here that passes there, in
-// plain text and within TLS. Needs Go, which builds h2spec from the module proxy.
+// Runs h2spec's HTTP/2 conformance cases with and without TLS. Every case that passes on etcd must
+// pass here. Needs Go, which builds h2spec from the module proxy.
 import { execFile } from 'node:child_process';
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';

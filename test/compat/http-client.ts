@@ -1,5 +1,4 @@
-// Plain HTTP to a server on loopback: whole answers, and line streams for the JSON gateway.
-// It knows nothing of etcd.
+// A plain HTTP client for loopback: complete responses, and line streams for the JSON gateway.
 import { Agent, type ClientRequest, type IncomingMessage, request } from 'node:http';
 import { connect } from 'node:http2';
 

@@ -1,5 +1,5 @@
-// Signed tokens from the server under test and from a real etcd with the same keys: each takes what
-// the other has signed, with every family of methods. And what they say where they cannot.
+// JWTs from this server and from etcd with the same keys. Each must accept the other's tokens for
+// every family of signing methods, and report the same errors.
 import { createHmac, generateKeyPairSync } from 'node:crypto';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -91,8 +91,8 @@ function outcome({ code, text }: GrpcAnswer): string {
   return `${code} ${text}`;
 }
 
-describe.runIf(exact)('signed tokens', () => {
-  it.each(METHODS)('pass between the servers with %s', async (name) => {
+describe.runIf(exact)('JWTs', () => {
+  it.each(METHODS)('are accepted by the other server with %s', async (name) => {
     const key = keyOf(name);
     const pub = name.startsWith('HS') ? '' : `,pub-key=${key}.pub`;
     await withServers(`sign-method=${name},priv-key=${key}.key${pub}`, async (sides) => {
@@ -121,7 +121,7 @@ describe.runIf(exact)('signed tokens', () => {
   });
 
   // Whoever has the key can sign any number, also one that fits no entry of the log.
-  it('are taken or refused alike whatever revision they name, and no server ends', async () => {
+  it('are accepted or rejected alike for any revision claim, without a crash', async () => {
     await withServers(`sign-method=HS256,priv-key=${keyOf('HS')}.key`, async (sides) => {
       const numbers = ['1e30', '1e999', '18446744073709551616', '9e18', '1e17', '7.9', '0', '0.5'];
       const answers = await Promise.all(
@@ -139,7 +139,7 @@ describe.runIf(exact)('signed tokens', () => {
     });
   });
 
-  it('end with their time', async () => {
+  it('expire after their TTL', async () => {
     await withServers(`sign-method=HS256,ttl=0s,priv-key=${keyOf('HS')}.key`, async (sides) => {
       for (const side of sides) {
         const expired = '16 etcdserver: invalid auth token';
@@ -153,7 +153,7 @@ describe.runIf(exact)('signed tokens', () => {
     ['ES256', 'pub-key', 'ES256.pub', 'auth: token signing attempted with verify-only key'],
     ['EdDSA', 'pub-key', 'EdDSA.pub', 'auth: token signing attempted with verify-only key'],
     ['ES256', 'priv-key', 'ES512.key', 'key is invalid'],
-  ])('cannot be made with %s and %s %s', async (name, option, file, text) => {
+  ])('cannot be issued with %s and %s %s', async (name, option, file, text) => {
     await withServers(`sign-method=${name},${option}=${join(dir, file)}`, async (sides) => {
       for (const side of sides) {
         expect(outcome(await side.grpc.unary('Auth/Authenticate', LOGIN))).toBe(`2 ${text}`);

@@ -1,6 +1,5 @@
-// The same story played to this server and to a real etcd, and then their metrics laid side by
-// side: families with their texts, buckets, series, and every figure that does not measure time,
-// size or the runtime.
+// Runs one scenario on this server and on etcd, then compares their metrics: families, help texts,
+// buckets, series, and every value that does not measure time, size or the runtime.
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';

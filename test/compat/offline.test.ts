@@ -1,10 +1,10 @@
-// Go's tools as judges of `salvage`, and of the snapshot commands that etcdctl had up to 3.5.
+// Checks `salvage`, and the snapshot commands that etcdctl had up to 3.5, against Go's tools.
 import { execFile } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it, onTestFinished } from 'vitest';
-import { etcdctl } from '../../src/etcdctl/program.ts';
+import { etcdctl } from '../../src/cli/etcdctl/program.ts';
 import { connect, startEtcd } from '../../src/index.ts';
 import { stateOfMember } from '../etcdutl/salvaged.ts';
 import { DB, newDirectory, utl } from '../etcdutl/support.ts';

@@ -1,6 +1,6 @@
-// Random requests for the twin run: every option of the KV, Lease, Maintenance and Cluster calls,
-// valid and invalid, over few keys so that they collide. It sees only what answers told it
-// (revision, compaction, leases) and never touches a server.
+// Random requests for the differential test: every option of the KV, Lease, Maintenance and Cluster
+// calls, valid and invalid, over few keys so that they collide. The generator learns revisions,
+// compactions and leases only from responses, and never contacts a server.
 import type { Message } from './proto.ts';
 import { raw } from './proto.ts';
 import type { Prng } from './random.ts';

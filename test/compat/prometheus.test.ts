@@ -197,7 +197,7 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
     expect(await withoutData([...panels.map(({ expr }) => expr), ...recorded])).toEqual([]);
   });
 
-  it('finds what their alerts look at, and none of them raised', async () => {
+  it('finds data for their alerts, and none is firing', async () => {
     const { alerts } = expressions;
     expect(await withoutData(alerts.flatMap(({ operands }) => operands))).toEqual([]);
     expect(await raised(alerts)).toEqual([]);
@@ -211,7 +211,7 @@ describe.runIf(prometheus !== undefined)('Prometheus', () => {
     expect(await withoutData(exprs)).toEqual([]);
   });
 
-  it('raises none of the alerts here while all is well', async () => {
+  it('fires none of our alerts on a healthy cluster', async () => {
     const { groups } = parse(await readFile(new URL('rules.yml', MONITORING), 'utf8')) as Rules;
     expect(await raised(groups.flatMap(({ rules }) => rules))).toEqual([]);
   });

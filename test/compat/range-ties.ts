@@ -1,7 +1,6 @@
-// etcd sorts range answers with an unstable sort: from some length on, keys that are equal in the
-// sort target come in an order of its own, and a limit may cut any of them off. This file brings an
-// answer into the one form that all permitted answers share. It works on decoded protobuf and on
-// parsed JSON alike.
+// etcd sorts range responses with an unstable sort, so in longer results the order of ties is
+// arbitrary and a limit may cut off any of them. This file normalizes a response to a form that all
+// valid responses share. It works on decoded protobuf and on parsed JSON.
 import type { Message } from './proto.ts';
 
 const TARGET_FIELDS = ['key', 'version', 'create_revision', 'mod_revision', 'value'];

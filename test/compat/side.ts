@@ -1,4 +1,4 @@
-// One of the two servers under comparison, and how an operation is put to it.
+// One of the two servers under comparison, and how an operation is sent to it.
 import { Metadata } from '@grpc/grpc-js';
 import { type GrpcAnswer, GrpcClient } from './client.ts';
 import { httpRequest } from './http-client.ts';

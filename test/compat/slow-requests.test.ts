@@ -1,6 +1,5 @@
-// The lines about slow requests, and those that could not be applied, compared with a real etcd:
-// both find everything slow. Same requests, same lines, field by field, but for times, addresses
-// and the ids of requests.
+// Compares the log lines for slow and failed requests with etcd's, with both servers set to treat
+// every request as slow. All fields must match except times, addresses and request IDs.
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { findBinaries } from './binaries.ts';
 import { GrpcClient } from './client.ts';
@@ -106,7 +105,7 @@ const requests: readonly (readonly [string, Message])[] = [
   ['Maintenance/Downgrade', { action: 2 }],
 ];
 
-it.runIf(exact)('are those of etcd', async () => {
+it.runIf(exact)("the log lines for slow requests match etcd's", async () => {
   const differences: string[] = [];
   for (const [name, request] of requests) {
     const [a, b] = await Promise.all(clients.map((_, i) => linesOf(i, name, request)));

@@ -1,4 +1,4 @@
-// What a snapshot should carry from one server to another, and the questions that show it has.
+// The data that a snapshot must carry between servers, and the requests that verify it.
 import { expect } from 'vitest';
 import { GrpcClient } from './client.ts';
 import { decode, type Message, method } from './proto.ts';

@@ -1,5 +1,5 @@
-// A snapshot of the server under test in the hands of etcd's own tools: saved by every etcdctl,
-// looked into, restored, and served again by an etcd with the same keys, leases and hash.
+// Checks this server's snapshots with etcd's tools: every etcdctl saves one, and it is inspected,
+// restored, and served by etcd with the same keys, leases and hash.
 import { execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { mkdir, mkdtemp, readdir, readFile, rm } from 'node:fs/promises';

@@ -1,5 +1,5 @@
-// Space as operators meet it, step by step on the server under test and a real etcd: what clients
-// are told, and which lines appear in the log, with which fields. Sizes and times are masked.
+// Compares quota, compaction and defragmentation with etcd step by step: client responses, log
+// lines and their fields. Sizes and times are masked.
 import { afterEach, describe, expect, it } from 'vitest';
 import { findBinaries } from './binaries.ts';
 import { httpRequest } from './http-client.ts';
@@ -83,8 +83,8 @@ async function compare(steps: (server: Server) => Promise<unknown>): Promise<voi
   expect(mine).toEqual(its);
 }
 
-describe.runIf(exact)('space', { timeout: 240_000 }, () => {
-  it('runs out, stays so over a restart, and comes back by compact, defrag, disarm', async () => {
+describe.runIf(exact)('backend space', { timeout: 240_000 }, () => {
+  it('runs out with NOSPACE, also after a restart, until compact, defrag and disarm', async () => {
     await startBoth(['--quota-backend-bytes=524288']);
     await compare(async (server) => {
       const told: unknown[] = [];
@@ -176,7 +176,7 @@ describe.runIf(exact)('space', { timeout: 240_000 }, () => {
     });
   });
 
-  it('is given back at the start when there is enough of it', async () => {
+  it('is reclaimed at startup above the bootstrap defrag threshold', async () => {
     await startBoth(['--bootstrap-defrag-threshold-megabytes=1']);
     await compare(async (server) => {
       for (let i = 0; i < 80; i++) await put(server, 'k', VALUE_BYTES);
@@ -192,7 +192,7 @@ describe.runIf(exact)('space', { timeout: 240_000 }, () => {
     });
   });
 
-  it('is given back by a member that says, behind its gate, that it does not serve', async () => {
+  it("is defragmented with etcd's log lines under StopGRPCServiceOnDefrag", async () => {
     await startBoth(['--feature-gates=StopGRPCServiceOnDefrag=true']);
     await compare(async (server) => {
       await post(server, '/v3/maintenance/defragment', {});
@@ -204,7 +204,7 @@ describe.runIf(exact)('space', { timeout: 240_000 }, () => {
     ['--quota-backend-bytes=0'],
     ['--quota-backend-bytes=-5'],
     ['--quota-backend-bytes=8589934593'],
-  ])('has a quota by %s', async (flag) => {
+  ])('has the quota set by %s', async (flag) => {
     await startBoth([flag]);
     await compare(async (server) => {
       const { dbSizeQuota } = await statusOf(server);

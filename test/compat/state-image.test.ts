@@ -1,6 +1,5 @@
-// The state that one member sends to another, between this member and etcd. Ours becomes a data
-// directory, as etcd makes one of a state that it has received, and an etcd goes on from there;
-// etcd's is received here.
+// Raft snapshots between this server and etcd. Ours is installed in a data directory as etcd would
+// install it, and etcd starts from it; etcd's is received by this server.
 
 import { execFile } from 'node:child_process';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
@@ -15,7 +14,7 @@ import { EMPTY_CONF_STATE, encodeSnapshot } from '../../src/codec/raftpb.ts';
 import { systemClock } from '../../src/platform/clock.ts';
 import { systemDisk } from '../../src/platform/disk.ts';
 import { memberJson } from '../../src/replica/members.ts';
-import { openStateImage } from '../../src/replica/snapshot-file.ts';
+import { openPeerSnapshot } from '../../src/replica/snapshot-file.ts';
 import { Wal } from '../../src/wal/wal.ts';
 import { sourceOf } from '../support/bytes-source.ts';
 import { Follower, type Sent, startLeader } from '../support/follower.ts';
@@ -68,7 +67,7 @@ async function leaderOf(clusterVersion: string): Promise<LoneReplica> {
 
 /** What etcd has in its data directory once it has received a state. */
 async function receiveInto(dataDir: string, leader: LoneReplica): Promise<void> {
-  const { metadata, membership, image } = await openStateImage(leader.engine, async () => {});
+  const { metadata, membership, image } = await openPeerSnapshot(leader.engine, async () => {});
   const snap = join(dataDir, 'member', 'snap');
   await mkdir(snap, { recursive: true });
   const pieces: Uint8Array[] = [];
@@ -135,9 +134,9 @@ async function sentTo(learner: MemberId, etcd: Server, body: Buffer): Promise<Se
   return { message: { type: 'snap', from: voter, to: learner, term, snapshot }, body };
 }
 
-describe.runIf(restorers.length > 0)('a state sent to another member', () => {
+describe.runIf(restorers.length > 0)('a Raft snapshot', () => {
   for (const { server, version } of restorers) {
-    it(`is one that etcd ${version} goes on from`, async () => {
+    it(`can be used by etcd ${version}`, async () => {
       const leader = await leaderOf(olderThan(version, 3, 6) ? '3.4.0' : '3.7.0');
       const etcd = await Server.start({
         label: `etcd ${version}`,

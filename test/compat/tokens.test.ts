@@ -1,6 +1,6 @@
-// What becomes of tokens when passwords, users and roles change, and which keys a permission is
-// good for at its edges: the same short stories on the server under test and on a real etcd, with
-// the answers that etcd gives written down.
+// Token validity after changes to passwords, users and roles, and the boundaries of permission
+// ranges. The same scenarios run on this server and on etcd, with etcd's responses as the expected
+// values.
 import { execFile } from 'node:child_process';
 import { mkdtemp, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -116,7 +116,7 @@ async function withUsers(story: (root: Session) => Promise<void>, among = sides)
 }
 
 describe.runIf(exact)('a simple token', () => {
-  it('ends with the password that it was given for', () =>
+  it('is invalidated by a password change', () =>
     withUsers(async (root) => {
       const [one, two] = [await root.login('u', 'p'), await root.login('u', 'p')];
       expect([await one.get('k'), await two.get('k')]).toEqual([OK, OK]);
@@ -128,7 +128,7 @@ describe.runIf(exact)('a simple token', () => {
       expect(await (await root.login('u', 'q')).get('k')).toBe(OK);
     }));
 
-  it('ends with its user, and does not come back with the name', () =>
+  it('is invalidated by deleting its user, even if the user is recreated', () =>
     withUsers(async (root) => {
       const gone = await root.login('u', 'p');
       await root.all([
@@ -140,7 +140,7 @@ describe.runIf(exact)('a simple token', () => {
       expect(await (await root.login('u', 'p')).get('k')).toBe(OK);
     }));
 
-  it('stays when roles change, and can do at once what they say', () =>
+  it('survives role changes, which take effect at once', () =>
     withUsers(async (root) => {
       const user = await root.login('u', 'p');
       await root.all([['UserRevokeRole', { name: 'u', role: 'r' }]]);
@@ -156,7 +156,7 @@ describe.runIf(exact)('a simple token', () => {
       expect(await user.get('k')).toBe(DENIED);
     }));
 
-  it('ends when authentication is turned off, and is not looked at while it is', () =>
+  it('is invalidated by disabling authentication, and ignored while it is disabled', () =>
     withUsers(async (root) => {
       const user = await root.login('u', 'p');
       await root.all([['AuthDisable', {}]]);
@@ -165,7 +165,7 @@ describe.runIf(exact)('a simple token', () => {
       expect([await user.get('k'), await root.get('k')]).toEqual([INVALID, INVALID]);
     }));
 
-  it('lives as long as it is used', async () => {
+  it('does not expire while it is in use', async () => {
     const started = await startBoth([...FLAGS, `--auth-token-ttl=${TTL_SECONDS}`]);
     const seen = started.map((server) => new Side(server));
     const story = async (root: Session): Promise<void> => {
@@ -180,7 +180,7 @@ describe.runIf(exact)('a simple token', () => {
     await withUsers(story, seen).finally(() => end(started, seen));
   });
 
-  it('is refused when it is made up, before anything is said of the request', async () => {
+  it('is rejected if forged, before the request is validated', async () => {
     await withUsers(async (root) => {
       const user = await root.login('u', 'p');
       for (const token of [
@@ -243,7 +243,7 @@ const EDGES: readonly Edge[] = [
   [['k', 'l'], ['l', 'k'], false],
 ];
 
-it.runIf(exact)('permissions are good for the keys that they name', () =>
+it.runIf(exact)('permissions cover exactly their key range', () =>
   withUsers(async (root) => {
     const user = await root.login('u', 'p');
     await root.all([['RoleRevokePermission', { role: 'r', key: Buffer.from('k') }]]);
@@ -261,7 +261,7 @@ it.runIf(exact)('permissions are good for the keys that they name', () =>
   }),
 );
 
-it.runIf(exact)('permissions that make no sense are refused', () =>
+it.runIf(exact)('invalid permissions are rejected', () =>
   withUsers(async (root) => {
     for (const [key, end] of [
       ['', ''],
@@ -279,7 +279,7 @@ it.runIf(exact)('permissions that make no sense are refused', () =>
   }),
 );
 
-it('an --auth-token that makes no sense ends the start with nothing on the disk', async () => {
+it('an invalid --auth-token fails startup and writes nothing to disk', async () => {
   const dir = await mkdtemp(join(tmpdir(), 'auth-token-'));
   const data = join(dir, 'data');
   const [program = '', ...args] = node;

@@ -1,5 +1,5 @@
-// Random operations against the server under test and a real etcd, answer for answer.
-// SEED and OPS repeat or lengthen a run; ETCD_NODE_CMD and ETCD_GO_CMD choose the two servers.
+// Differential test: random operations must get the same responses from this server and etcd. SEED
+// and OPS reproduce or lengthen a run; ETCD_NODE_CMD and ETCD_GO_CMD select the servers.
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { findBinaries } from './binaries.ts';
 import { Server } from './servers.ts';
@@ -10,7 +10,7 @@ const SEED = Number(process.env['SEED'] ?? 1);
 const OPERATIONS = Number(process.env['OPS'] ?? 20_000);
 const BUILD_MS_MAX = 400_000;
 
-describe('twin', () => {
+describe('differential test', () => {
   const servers: Server[] = [];
 
   beforeAll(async () => {
@@ -24,7 +24,7 @@ describe('twin', () => {
     await Promise.all(servers.map((server) => server.close()));
   });
 
-  it('answers random operations exactly as etcd does', { timeout: 3_600_000 }, async () => {
+  it('responds to random operations exactly as etcd does', { timeout: 3_600_000 }, async () => {
     const [ours, etcd] = servers;
     if (ours === undefined || etcd === undefined) throw new Error('servers are missing');
     const sides = [new Side(ours), new Side(etcd)] as const;

@@ -1,6 +1,6 @@
-// The log is etcd's: a real etcd starts on a log that we wrote, we read the log that it leaves, and
-// each goes on where the other stopped. Runs against the etcd on the PATH, and against ETCD_GO_CMD
-// when that names another one.
+// WAL compatibility: etcd starts on a WAL that we wrote, we read the WAL that it leaves, and each
+// appends to the other's. Runs against the etcd on the PATH, and against ETCD_GO_CMD if that is a
+// different one.
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -138,7 +138,7 @@ async function writeLog(dir: string, puts: number): Promise<Record<string, strin
 }
 
 describe.each(commands)('with %s', (command) => {
-  test('a log from nothing is served, extended, read back and extended again', async () => {
+  test('a new WAL is served, extended, read back and extended again', async () => {
     const dir = await dataDir();
     const expected = await writeLog(dir, 300);
     const walDir = `${dir}/member/wal`;
@@ -173,7 +173,7 @@ describe.each(commands)('with %s', (command) => {
   });
 
   test.each(['SIGTERM', 'SIGKILL'] as const)(
-    'its own log after %s holds every put',
+    'its own WAL after %s holds every put',
     async (signal) => {
       const dir = await dataDir();
       const etcd = await startEtcd(command, dir);

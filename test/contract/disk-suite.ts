@@ -1,4 +1,4 @@
-/** What every `Disk` does, whatever it is made of. */
+/** The contract tests for every `Disk` implementation. */
 
 import { beforeEach, describe, expect, test } from 'vitest';
 import type { Disk } from '../../src/base/ports.ts';
@@ -54,7 +54,7 @@ export function diskSuite(
         expect(await contentOf('a')).toBe('Jello world');
       });
 
-      test('what was read does not change with the file', async () => {
+      test('a buffer that was read is unaffected by later writes', async () => {
         const file = await create('a', 'before');
         const seen = await file.read(0, 6);
         file.write(0, bytes('after!'));
@@ -62,7 +62,7 @@ export function diskSuite(
         await file.close();
       });
 
-      test('a write behind the end leaves zeros between', async () => {
+      test('a write past the end fills the gap with zeros', async () => {
         const file = await create('a', 'x');
         file.write(5000, bytes('y'));
         expect(await file.size()).toBe(5001);
@@ -113,7 +113,7 @@ export function diskSuite(
         expect(await contentOf('a')).toBe('abc');
       });
 
-      test('open: create wants no file, read and write want one', async () => {
+      test('open: create needs a missing file, read and write an existing one', async () => {
         expect(await codeOf(disk.open(`${dir}/a`, 'read'))).toBe('ENOENT');
         expect(await codeOf(disk.open(`${dir}/a`, 'write'))).toBe('ENOENT');
         await (await create('a', 'abc')).close();
@@ -134,7 +134,7 @@ export function diskSuite(
         expect(await disk.list(dir)).toEqual(['10', '9', 'B', 'a', 'b']);
       });
 
-      test('makes directories with all above them, and again without complaint', async () => {
+      test('creates directories recursively and idempotently', async () => {
         await disk.makeDir(`${dir}/x/y`);
         await disk.makeDir(`${dir}/x/y`);
         expect(await disk.list(`${dir}/x`)).toEqual(['y']);
@@ -157,7 +157,7 @@ export function diskSuite(
         expect(await codeOf(disk.rename(`${dir}/none`, `${dir}/x`))).toBe('ENOENT');
       });
 
-      test('remove takes files and whole directories, and what is missing', async () => {
+      test('remove deletes files and directory trees, and ignores missing paths', async () => {
         await disk.makeDir(`${dir}/x/y`);
         await (await create('x/y/a', '1')).close();
         await (await create('b', '2')).close();

@@ -1,4 +1,4 @@
-// The real disk and the one in memory pass the same suite; what only one of them can do is below.
+// Runs the `Disk` contract on the real and in-memory disks, plus tests specific to each.
 import { mkdtemp, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -26,7 +26,7 @@ diskSuite('disk that is not synced', async () => {
   return { disk: unsyncedDisk, dir };
 });
 
-test('only the synced disk asks the device', async () => {
+test('only the synced disk flushes to the device', async () => {
   // A device that refuses to be synced.
   const synced = await systemDisk.open('/dev/null', 'write');
   expect(() => synced.syncNow()).toThrow('EINVAL');
@@ -44,7 +44,7 @@ diskSuite('disk in memory', async () => {
   return { disk, dir: '/data' };
 });
 
-test('files of the system disk are the owner’s alone', async () => {
+test('files of the system disk are accessible only to their owner', async () => {
   const dir = join(root, 'modes');
   await systemDisk.makeDir(dir);
   const file = await systemDisk.open(join(dir, 'a'), 'create');

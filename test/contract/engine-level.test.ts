@@ -1,4 +1,4 @@
-// LevelDB against the engine's contract, and what only a durable engine has to promise.
+// Runs the engine contract on LevelDB, plus tests that apply only to a durable engine.
 import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -42,7 +42,7 @@ async function failure(opening: Promise<unknown>): Promise<EngineError> {
   return error as EngineError;
 }
 
-it('level engine: tells who still reads when it closes that the server stops', async () => {
+it('level engine: closing fails active readers with a server-stopped error', async () => {
   const engine = await LevelEngine.open(newFolder());
   const row = (i: number) => ({ key: `k${i}` as RowKey, value: Buffer.alloc(100) });
   await engine.write(Array.from({ length: 20_000 }, (_, i) => row(i)));
@@ -52,7 +52,7 @@ it('level engine: tells who still reads when it closes that the server stops', a
   await expect(engine.scan(all)).rejects.toBe(errors.stopped);
 });
 
-describe('level engine: a folder that it cannot open', () => {
+describe('level engine: a directory that it cannot open', () => {
   it('is locked while another engine has it', async () => {
     const path = newFolder();
     const engine = await LevelEngine.open(path);
@@ -108,7 +108,7 @@ describe('level engine: files of large values', () => {
   const many = (letter: string, byte: number | null) =>
     Array.from({ length: 40 }, (_, i) => row(`${letter}${10 + i}`, byte, 1_000_000));
 
-  it('go with their rows, but not before those who still see them', async () => {
+  it('are deleted with their rows, once no reader can see them', async () => {
     const path = newFolder();
     const engine = await LevelEngine.open(path);
     await engine.write(many('a', 1));
@@ -135,7 +135,7 @@ describe('level engine: files of large values', () => {
     await engine.close();
   });
 
-  it('give back the space between values that are still named', async () => {
+  it('reclaim the space between live values', async () => {
     const path = newFolder();
     let engine = await LevelEngine.open(path);
     await engine.write([...many('a', 1), row('b', 2, 1500)]);
@@ -164,7 +164,7 @@ describe('level engine: files of large values', () => {
     await engine.close();
   });
 
-  it('hold what rows say, whatever was written, replaced and deleted', async () => {
+  it('match their rows after any writes, overwrites and deletes', async () => {
     const path = newFolder();
     let engine = await LevelEngine.open(path);
     const random = seededRandom(7);
@@ -204,7 +204,7 @@ describe('level engine: files of large values', () => {
     await engine.close();
   });
 
-  it('are not found by rows from elsewhere that name one', async () => {
+  it('cannot be reached by an imported value that looks like a value pointer', async () => {
     const engine = await LevelEngine.open(newFolder());
     for (const mark of ['file:../../secret', 'part:../../secret:0:9']) {
       const value = Buffer.from(`\xff\xff${mark}`, 'latin1');
@@ -217,7 +217,7 @@ describe('level engine: files of large values', () => {
     await engine.close();
   });
 
-  it('that no row names, as a crash leaves them, are removed at the next start', async () => {
+  it('are removed at the next start if a crash left them unreferenced', async () => {
     const path = newFolder();
     let engine = await LevelEngine.open(path);
     await engine.write([row('a', 1), row('b', 1)]);
@@ -234,8 +234,8 @@ describe('level engine: files of large values', () => {
   });
 });
 
-describe('level engine: folders of replaced and unfinished states', () => {
-  it('take no rows that are out of order', async () => {
+describe('level engine: directories of replaced and unfinished generations', () => {
+  it('reject rows that are out of order', async () => {
     const engine = await LevelEngine.open(newFolder());
     const value = new Uint8Array(0);
     async function* rows() {
@@ -249,7 +249,7 @@ describe('level engine: folders of replaced and unfinished states', () => {
   const all = { from: 'a' as RowKey, to: 'z' as RowKey, limit: 99 };
   const keysOf = async (engine: LevelEngine) => (await engine.scan(all)).map(({ key }) => key);
 
-  it('are removed once nobody reads them', async () => {
+  it('are removed after their last reader closes', async () => {
     const path = newFolder();
     const engine = await LevelEngine.open(path);
     await engine.write([row('first')]);
@@ -270,7 +270,7 @@ describe('level engine: folders of replaced and unfinished states', () => {
     expect(await readdir(path)).toEqual(['3', 'CURRENT', 'FORMAT']);
   });
 
-  it('are removed at a start, whenever the life before has ended', async () => {
+  it('are removed at startup, wherever the previous process stopped', async () => {
     const path = newFolder();
     let engine = await LevelEngine.open(path);
     await engine.write([row('first')]);
@@ -295,7 +295,7 @@ describe('level engine: folders of replaced and unfinished states', () => {
     await engine.close();
   });
 
-  it('are not taken for new ones when their database is missing', async () => {
+  it('are not treated as new when their database is missing', async () => {
     const path = newFolder();
     const engine = await LevelEngine.open(path);
     const replacement = await engine.beginReplacement();
@@ -308,7 +308,7 @@ describe('level engine: folders of replaced and unfinished states', () => {
     );
   });
 
-  it('are left alone by who finds the database in use', async () => {
+  it('are untouched by an open that finds the database locked', async () => {
     const path = newFolder();
     const engine = await LevelEngine.open(path);
     const replacement = await engine.beginReplacement();

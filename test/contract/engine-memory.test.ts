@@ -1,4 +1,4 @@
-// The engine in memory against the engine's contract, and how it plays a crash.
+// Runs the engine contract on the in-memory engine, and tests its crash simulation.
 import { expect, it } from 'vitest';
 import type { RowKey } from '../../src/base/types.ts';
 import { MemoryEngine } from '../../src/storage/memory-engine.ts';
@@ -51,7 +51,7 @@ it('memory engine: a batch in flight at a crash is whole when it had landed', ()
   expect(next.get('b' as RowKey)).toEqual(value);
 });
 
-it('memory engine: hands on the failure that the simulation asks for', async () => {
+it('memory engine: propagates an injected failure', async () => {
   const engine = new MemoryEngine({ commit: () => Promise.reject(new Error('EIO')) });
   await expect(engine.write([{ key, value }])).rejects.toThrow('EIO');
   expect(engine.get(key)).toBeNull();

@@ -1,4 +1,4 @@
-/** What every engine must do. Each twin runs this suite in a test file of its own. */
+/** The contract tests for every engine. Each implementation runs them from its own test file. */
 
 import { describe, expect, it } from 'vitest';
 import { PackedRows } from '../../src/base/packed-rows.ts';
@@ -144,7 +144,7 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       expect(await engine.scan(ALL)).toEqual([]);
     });
 
-    run('are seen whole or not at all', async ({ engine }) => {
+    run('are atomic', async ({ engine }) => {
       const batch = (value: string): RowWrite[] => {
         const rows: RowWrite[] = [];
         for (let i = 0; i < 5000; i++) rows.push(put(`k${10_000 + i}`, value));
@@ -295,7 +295,7 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
   describe(`${name}: replacements`, () => {
     const nothing = (): void => {};
 
-    run('begin empty, beside the rows of the engine, and hide from its readers', async (under) => {
+    run('start empty, and are invisible to readers of the engine', async (under) => {
       const { engine } = under;
       await engine.write([put('a', 'old'), put('b', 'old')]);
       const replacement = await engine.beginReplacement();
@@ -315,7 +315,7 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       await replacement.discard();
     });
 
-    run('may begin with rows that come in their order, of any size', async (under) => {
+    run('can be bulk-loaded with sorted rows of any size', async (under) => {
       const { engine } = under;
       await engine.write([put('a', 'old'), put('k1', 'old')]);
       const value = (i: number) => Buffer.alloc(i % 500 === 0 ? 300_000 : i % 90, i);
@@ -352,7 +352,7 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       await next.dispose();
     });
 
-    run('leave nothing behind when the rows that they begin with end early', async (under) => {
+    run('leave nothing behind when the bulk load is aborted', async (under) => {
       const { engine } = under;
       await engine.write([put('a', 'old')]);
       async function* rows() {
@@ -366,7 +366,7 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       expect(show(await engine.scan(ALL))).toEqual(['a=old']);
     });
 
-    run('may have keys that others begin with, and come in pieces', async ({ engine }) => {
+    run('accept chunked input, and keys that are prefixes of others', async ({ engine }) => {
       const keys = ['a', 'a\0', 'a\0\0', 'a\x01', 'aa', 'b'];
       async function* rows() {
         for (const key of keys) yield PackedRows.of(ALL, [put(key, 'new') as Row]);
@@ -390,7 +390,7 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       await view.close();
     });
 
-    run('become the rows of the engine in one step', async (under) => {
+    run('are committed atomically', async (under) => {
       const { engine } = under;
       await engine.write([put('a', 'old'), put('b', 'old')]);
       const replacement = await engine.beginReplacement();
@@ -452,7 +452,7 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       await expect(second.discard()).rejects.toThrow('ends once');
     });
 
-    run('wait for no batch: ending with one under way is a mistake', async ({ engine }) => {
+    run('cannot be finished while a batch is in flight', async ({ engine }) => {
       const replacement = await engine.beginReplacement();
       const write = replacement.write([put('a', 'new')]);
       await expect(replacement.discard()).rejects.toThrow('no batch is under way');
@@ -476,7 +476,7 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       await view.close();
     });
 
-    run('give the space of the rows before back', async ({ engine }) => {
+    run('reclaim the space of the replaced rows', async ({ engine }) => {
       const noisy = noise();
       const rows: RowWrite[] = [];
       for (let i = 0; i < 3000; i++) rows.push(put(`k${i + 10_000}`, noisy()));
@@ -493,7 +493,7 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
     });
   });
 
-  describe(`${name}: life`, () => {
+  describe(`${name}: lifecycle`, () => {
     run('rows survive a restart', async (under) => {
       await under.engine.write([put('a', '1'), put('b\xff', '2')]);
       await under.engine.write([del('a')]);
@@ -516,7 +516,7 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       expect(await engine.scan(ALL)).toHaveLength(4001);
     });
 
-    run('compaction gives space back', async ({ engine }) => {
+    run('compaction reclaims space', async ({ engine }) => {
       const keys: string[] = [];
       for (let i = 0; i < 3000; i++) keys.push(`k${i + 10_000}`);
       const noisy = noise();

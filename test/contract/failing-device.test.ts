@@ -1,5 +1,5 @@
-// A device that fails under the real disk: ext4 in an image that has less room behind it than it
-// says, in a mount namespace that ends with the test. Needs root, Linux and loop devices.
+// A failing block device under the real disk: ext4 in a sparse image that is larger than its
+// backing store, in a temporary mount namespace. Needs root, Linux and loop devices.
 
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -43,7 +43,7 @@ describe.runIf(canMake())('a device that fails', () => {
     rmSync(path, { recursive: true });
   });
 
-  it('is told by the next sync, although the zeros written ahead were told before', async () => {
+  it('fails the next sync, even if preallocation has already reported the error', async () => {
     const inside = `/proc/${holder.pid}/root${path}`;
     const file = await systemDisk.open(`${inside}/disk/log`, 'create');
     file.write(0, Buffer.alloc(8192, 1));

@@ -1,4 +1,4 @@
-// What lies beside LevelDB, with those above it that say what a row held, and with slow readers.
+// Large values stored in files outside LevelDB: space accounting, snapshots and slow readers.
 import { mkdtemp, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -18,7 +18,7 @@ const row = (key: string, byte: number | null, bytes = 200_000) => ({
   value: byte === null ? null : Buffer.alloc(bytes, byte),
 });
 
-it('one that cannot be read ends the walk of a slow reader, and nothing else', async () => {
+it('an unreadable large value fails only the scan of a slow reader', async () => {
   const path = join(root, 'unreadable');
   let engine = await LevelEngine.open(path);
   const small = Array.from({ length: 200 }, (_, i) => row(`b${1000 + i}`, 1, 10));
@@ -37,7 +37,7 @@ it('one that cannot be read ends the walk of a slow reader, and nothing else', a
   await engine.close();
 });
 
-it('a view that ends after its engine removes nothing of a later life', async () => {
+it('a view closed after its engine deletes no file of a reopened engine', async () => {
   const path = join(root, 'late');
   let engine = await LevelEngine.open(path);
   await engine.write([row('a', 1)]);
@@ -70,7 +70,7 @@ async function* arriving(): AsyncGenerator<PackedRows> {
   }
 }
 
-it('of a whole state lie in files, outlive a restart, and give their space back', async () => {
+it('large values of a snapshot go to files, survive a restart, and are reclaimed', async () => {
   const path = join(root, 'state');
   let engine = await LevelEngine.open(path);
   await (await engine.beginReplacement(arriving())).commit(() => {});
@@ -85,7 +85,7 @@ it('of a whole state lie in files, outlive a restart, and give their space back'
   await engine.close();
 });
 
-it('of a state that breaks off leave nothing behind', async () => {
+it('large values of an aborted snapshot leave nothing behind', async () => {
   const path = join(root, 'broken');
   const engine = await LevelEngine.open(path);
   async function* breaking(): AsyncGenerator<PackedRows> {
@@ -97,7 +97,7 @@ it('of a state that breaks off leave nothing behind', async () => {
   await engine.close();
 });
 
-it('are counted rightly, however rows are staged, in flight, replaced and deleted', async () => {
+it('large values are counted across staged, in-flight, replaced and deleted rows', async () => {
   const path = join(root, 'counted');
   let engine = await LevelEngine.open(path);
   let table = await RowTable.open(engine, { cacheBytes: 200_000 });

@@ -1,11 +1,16 @@
 // A working command line for each command in the tables of etcdctl and etcdutl. A command that is
 // not listed here runs without arguments, and fails its test if it needs some.
 import { join } from 'node:path';
-import { type Command, commandPath, type Path, type Program } from '../../src/commands/command.ts';
-import { execute } from '../../src/commands/command-line.ts';
-import { etcdctl } from '../../src/etcdctl/program.ts';
-import { program as etcdctlV2 } from '../../src/etcdctl/v2/program.ts';
-import { etcdutl } from '../../src/etcdutl/commands.ts';
+import {
+  type Command,
+  commandPath,
+  type Path,
+  type Program,
+} from '../../src/cli/commands/command.ts';
+import { execute } from '../../src/cli/commands/command-line.ts';
+import { etcdctl } from '../../src/cli/etcdctl/program.ts';
+import { program as etcdctlV2 } from '../../src/cli/etcdctl/v2/program.ts';
+import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
 import { type Etcd, startEtcd } from '../../src/index.ts';
 
 export const TOOLS = { etcdctl, v2: etcdctlV2, etcdutl };

@@ -8,7 +8,7 @@ import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, onTestFinished } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { allFlags } from '../../src/commands/command.ts';
+import { allFlags } from '../../src/cli/commands/command.ts';
 import { startEtcd } from '../../src/index.ts';
 import { Fifo } from '../support/fifo.ts';
 import { COMMANDS, EXAMPLES } from './command-examples.ts';

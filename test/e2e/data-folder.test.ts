@@ -1,5 +1,5 @@
-// The data folder as its operator finds it: permissions, what cannot be written to, and a second
-// process on the same folder. Expects a fresh build.
+// The data directory: permissions, unwritable paths, and a second process on the same directory.
+// Expects a fresh build.
 import { chmod, mkdir, mkdtemp, rm, stat, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -44,7 +44,7 @@ async function modeOf(path: string): Promise<string> {
   return ((await stat(path)).mode & 0o777).toString(8);
 }
 
-it('is made for its owner alone, without a warning', async () => {
+it('creates the data directory for its owner only, without a warning', async () => {
   const program = await start();
   await program.saw(READY);
   for (const path of ['', 'member', 'member/snap', 'member/wal']) {
@@ -53,7 +53,7 @@ it('is made for its owner alone, without a warning', async () => {
   expect(program.messages).not.toContain('check file permission');
 });
 
-it('keeps the permissions that it has, with a warning for others than 0700', async () => {
+it('keeps existing permissions, and warns unless they are 0700', async () => {
   await mkdir(data);
   await chmod(data, 0o1755);
   const program = await start();
@@ -65,7 +65,7 @@ it('keeps the permissions that it has, with a warning for others than 0700', asy
   expect(await modeOf(data)).toBe('755');
 });
 
-it('ends the start where it cannot be written to', async () => {
+it('fails to start if the data directory is not writable', async () => {
   await mkdir(data, { mode: 0o700 });
   await writeFile(join(data, 'member'), '');
   const program = await start();
@@ -76,7 +76,7 @@ it('ends the start where it cannot be written to', async () => {
   expect(program.log).toContain(`"msg":"discovery failed",${error}`);
 });
 
-it('is refused to a second process, which ends at once', async () => {
+it('a second process on the same data directory exits at once', async () => {
   const first = await start();
   await first.saw(READY);
   const second = await start();

@@ -33,7 +33,7 @@ async function ready(...args: readonly string[]): Promise<{ program: Program; ur
   return { program, url };
 }
 
-it('starts in memory, with what a file has, and tells what changes', async () => {
+it('starts in memory, seeded from a file, and prints changes', async () => {
   await writeFile(join(folder, 'keys.json'), '{"greeting":"hello"}');
   const { program, url } = await ready('--port=0', 'keys.json');
   const client = connect(url);
@@ -59,7 +59,7 @@ it('prints nothing on SIGTERM', async () => {
   expect(program.output + program.log).toMatch(/\/ui\/\n\n$/);
 });
 
-it('takes another port where nobody has named one that is taken', async () => {
+it('fails if an explicit port is in use, and otherwise finds a free one', async () => {
   const { program, url } = await ready('--port=0');
   const { port } = new URL(url);
   const second = start([...ETCD, 'dev', `--port=${port}`]);
@@ -71,7 +71,7 @@ it('takes another port where nobody has named one that is taken', async () => {
   for (const each of [program, third.program]) await each.stop();
 });
 
-it('says how it is called', async () => {
+it('prints its usage', async () => {
   for (const wrong of [['--port=x'], ['a', 'b'], ['--no-such-flag']]) {
     const program = start([...ETCD, 'dev', ...wrong]);
     expect((await program.end()).code).toBe(2);
@@ -81,7 +81,7 @@ it('says how it is called', async () => {
   expect((await program.end()).code).toBe(0);
 });
 
-it('answers no page of another site', async () => {
+it('rejects cross-origin requests', async () => {
   const { url } = await ready('--port=0');
   const { host } = new URL(url);
   const ask = (path: string, headers: Record<string, string>) =>

@@ -41,7 +41,7 @@ it('repeats the message of a gateway error as `error`', async () => {
   expect(JSON.parse(text)).toMatchObject({ error: message, message, code: 3 });
 });
 
-it('cuts numbers that it tells back to 53 bits', async () => {
+it('clamps echoed numbers to 53 bits', async () => {
   const { text } = await post('/v3/maintenance/hashkv', '{"revision":"-9223372036854775808"}');
   expect(JSON.parse(text)).toMatchObject({ hash_revision: '-9007199254740991' });
   const body = '{"create_request":{"key":"YQ==","watch_id":"9007199254740995"}}';
@@ -64,7 +64,7 @@ it('streams a long range in the order of keys whatever the sort target', async (
   expect(found).toEqual([10, 20]);
 });
 
-it('goes on answering during a defragmentation', async () => {
+it('keeps serving during a defragmentation', async () => {
   await Promise.all([
     post('/v3/maintenance/defragment', '{}'),
     ...Array.from({ length: 50 }, (_, i) =>
@@ -75,7 +75,7 @@ it('goes on answering during a defragmentation', async () => {
   expect(JSON.parse(text).count).toBe('1');
 });
 
-it('answers calls of the gateway beyond --max-concurrent-streams', async () => {
+it('serves gateway calls beyond --max-concurrent-streams', async () => {
   const one = await startEtcd({ memory: true, maxConcurrentStreams: 1 });
   const ending = new AbortController();
   const [oneUrl = ''] = one.clientUrls;
@@ -112,7 +112,7 @@ it('has Node figures under go_* names, and no go-specific debug pages', async ()
   expect(vars.memstats).toHaveProperty('heapUsed');
 });
 
-it('keeps its state in a LevelDB folder where etcd has one bbolt file', async () => {
+it('keeps its backend in a LevelDB directory where etcd has one bbolt file', async () => {
   const dataDir = await mkdtemp(join(tmpdir(), 'etcd-differences-'));
   const other = await startEtcd({ dataDir });
   await other.close();
@@ -121,7 +121,7 @@ it('keeps its state in a LevelDB folder where etcd has one bbolt file', async ()
   await rm(dataDir, { recursive: true });
 });
 
-it('lists members to callers of the gateway, whoever they are, only when told to', async () => {
+it('lists members to any gateway caller only with --ext-open-member-list', async () => {
   for (const extOpenMemberList of [false, true]) {
     const locked = await startEtcd({ memory: true, extOpenMemberList });
     const [origin = ''] = locked.clientUrls;

@@ -1,5 +1,5 @@
-// A disk that fills up: a small file system in memory, in a mount namespace that ends with the
-// test, under the real program. Needs root and Linux. What was acknowledged is there afterwards.
+// Runs the real server on a small tmpfs that fills up, in a temporary mount namespace. Acknowledged
+// writes must survive. Needs root and Linux.
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -164,7 +164,7 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
     for (let i = 0; i < count; i++) expect(await disk.put(i)).toBe(true);
   }
 
-  it('by puts ends the member with a line that says so, and takes nothing back', async () => {
+  it('during puts makes the member log the cause and exit, and loses no write', async () => {
     for (let i = 0; await disk.put(i); i++) expect(i).toBeLessThan(10_000);
     expect(await disk.ended()).toBe(1);
     expect(disk.log).toMatch(/"fatal".*"member failed".*no space left on device/i);
@@ -174,7 +174,7 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
     expect(await disk.put(0)).toBe(true);
   });
 
-  it('while compacting does so too, and the compaction is carried out afterwards', async () => {
+  it('during a compaction also stops the member, which compacts after a restart', async () => {
     await putMany(4 * KEYS);
     disk.fill(0);
     const compaction = { revision: String(4 * KEYS), physical: true };
@@ -191,7 +191,7 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
     expect(early.body).toContain('required revision has been compacted');
   });
 
-  it('keeps the space between large values where there is no room to move them', async () => {
+  it('leaves gaps between large values if there is no space to move them', async () => {
     await putMany(4 * KEYS);
     // Values that come are written elsewhere now.
     await disk.restart();
@@ -204,7 +204,7 @@ describe.runIf(canMount())('a disk that fills up', { timeout: 120_000 }, () => {
     expect(await disk.lost()).toEqual([]);
   });
 
-  it('refuses a defragmentation that finds no room, and goes on', async () => {
+  it('fails a defragmentation that lacks space, and the member keeps serving', async () => {
     await putMany(4 * KEYS);
     const revision = String(3 * KEYS);
     await disk.post('/v3/kv/compaction', { revision, physical: true });

@@ -1,6 +1,6 @@
-// Bad input over raw sockets, and clients that vanish: the answers are etcd's, and afterwards the
-// server still answers and has given back its descriptors and memory.
-// CONNECTIONS sets the number of idle connections (10000 in a long run).
+// Bad input over raw sockets, and clients that vanish. Responses must match etcd's, and the server
+// must keep serving and release its descriptors and memory. CONNECTIONS sets the number of idle
+// connections (10000 in a long run).
 import { readdirSync, readFileSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
@@ -85,13 +85,13 @@ describe('broken connections', () => {
     });
   }
 
-  it('answers after all of that', async () => {
+  it('still serves requests afterwards', async () => {
     await expectAlive();
   });
 });
 
 describe('many and vanishing clients', { timeout: 120_000 }, () => {
-  it(`gives back what ${CONNECTIONS} idle connections took`, async () => {
+  it(`releases the resources of ${CONNECTIONS} idle connections`, async () => {
     const before = await usage();
     const sockets: Socket[] = [];
     while (sockets.length < CONNECTIONS) {
@@ -103,7 +103,7 @@ describe('many and vanishing clients', { timeout: 120_000 }, () => {
     await expectBack(before);
   });
 
-  it('gives back what idle HTTP/2 sessions took', async () => {
+  it('releases the resources of idle HTTP/2 sessions', async () => {
     const before = await usage();
     const sessions = await Promise.all(
       Array.from({ length: Math.min(CONNECTIONS, 500) }, () => idleSession(server.port)),
@@ -142,7 +142,7 @@ describe('many and vanishing clients', { timeout: 120_000 }, () => {
     await expectBack(before);
   });
 
-  it('survives requests that are given up half way', async () => {
+  it('survives requests that are abandoned halfway', async () => {
     const before = await usage();
     const sockets = await Promise.all(Array.from({ length: 200 }, () => openSocket(server.port)));
     for (const socket of sockets) {

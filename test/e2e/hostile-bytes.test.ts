@@ -1,6 +1,5 @@
-// Bytes that no client library would send, to every method, while everything looks on that looks at
-// requests a second time: the line about slow calls, the audit log and traces. They may fail their
-// own call, and nothing else.
+// Sends malformed bytes to every method, with every feature enabled that inspects requests again:
+// slow-request logging, the audit log and tracing. A bad request may fail only its own call.
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -74,7 +73,7 @@ it.each(Object.entries(BODIES))('%s', async (_what, message) => {
   expect(takeUnexpected()).toEqual([]);
 });
 
-it('leaves a member that writes', async () => {
+it('the member still accepts writes afterwards', async () => {
   const key = Buffer.from('k').toString('base64');
   const url = `${etcd.clientUrls[0]}/v3/kv/put`;
   const answer = await fetch(url, { method: 'POST', body: JSON.stringify({ key, value: key }) });

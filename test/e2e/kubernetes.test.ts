@@ -1,6 +1,6 @@
-// Kubernetes on this server, where its programs are installed: what the user of a cluster does, and
-// what a cluster lives through. Two apiservers share the etcd, since each must see at once what the
-// other has written. Run once more with ETCD_NODE_CMD naming Go's etcd, it judges the tests.
+// Runs Kubernetes on this server, if its binaries are installed, with normal use and with faults.
+// Two apiservers share the etcd, since each must see the other's writes at once. Running with
+// ETCD_NODE_CMD set to Go's etcd validates the tests themselves.
 
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -116,7 +116,7 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
     expect(names(await first.ok('GET', fruits))).toEqual([]);
   });
 
-  it('each apiserver tells every change in order, and lists what the other wrote', async () => {
+  it("each apiserver reports every change in order, and lists the other's writes", async () => {
     const path = await createNamespace('changes');
     const { resourceVersion } = (await first.ok('GET', path)).metadata;
     const seen = [
@@ -165,7 +165,7 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
     }
   });
 
-  it('pages are of one moment, until it is compacted away', async () => {
+  it('a paginated list stays at one revision until that is compacted', async () => {
     const path = await createNamespace('pages');
     const uncached = await start('192.0.2.3', '--watch-cache=false');
     onTestFinished(() => uncached.close());
@@ -209,7 +209,7 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
     expect(uncached.takeErrors()).toEqual([]);
   });
 
-  it('an event ends with its lease', async () => {
+  it('an event expires with its lease', async () => {
     await createNamespace('events');
     const path = '/api/v1/namespaces/events/events';
     const { resourceVersion } = (await first.ok('GET', path)).metadata;
@@ -223,7 +223,7 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
     expect(names(await first.ok('GET', path))).toEqual([]);
   });
 
-  it('an apiserver that was killed is no endpoint, until it is back', async () => {
+  it('a killed apiserver is removed from the endpoints until it restarts', async () => {
     const path = await createNamespace('endpoints');
     const endpoints = async () => {
       const { subsets } = await first.ok('GET', ENDPOINTS);
@@ -242,7 +242,7 @@ describe.runIf(hasKubernetes)('Kubernetes', { timeout: TEST_MS_MAX }, () => {
     expect((await second.ok('GET', `${path}/kept`)).data).toEqual({ value: 'by etcd' });
   });
 
-  it('apiservers go on when the etcd is killed, and miss no change', async () => {
+  it('apiservers survive a kill of etcd, and miss no change', async () => {
     const path = await createNamespace('killed');
     const { resourceVersion } = (await first.ok('GET', path)).metadata;
     const seen = [

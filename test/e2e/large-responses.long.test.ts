@@ -4,8 +4,8 @@ import { once } from 'node:events';
 import { request } from 'node:http';
 import { createInterface } from 'node:readline';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { execute } from '../../src/commands/command-line.ts';
-import { etcdctl } from '../../src/etcdctl/program.ts';
+import { execute } from '../../src/cli/commands/command-line.ts';
+import { etcdctl } from '../../src/cli/etcdctl/program.ts';
 import { type EtcdCluster, startCluster } from '../../src/index.ts';
 
 const VALUE = Buffer.alloc(1_200_000, 'value');

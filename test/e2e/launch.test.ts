@@ -21,7 +21,7 @@ it('loads dependencies from node_modules, and only when they are needed', async 
   expect(stdout).toBe('\npino,prom-client\n');
 });
 
-it('a program finds what it loads late', async () => {
+it('a program finds its lazily loaded modules', async () => {
   await using etcd = await startEtcd({ memory: true });
   const command = [`--endpoints=${etcd.clientUrls[0]}`, 'check', 'datascale'];
   const check = promisify(execFile)(process.execPath, ['dist/etcdctl.js', ...command]);

@@ -1,5 +1,5 @@
-// Logins cost tens of milliseconds of computing each. Many at once must hold up nobody else: not
-// the loop, and not the syncs of the log, which use the same threads.
+// A login costs tens of milliseconds of CPU time. Concurrent logins must block neither the event
+// loop nor WAL syncs, which use the same thread pool.
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { nodeCommand } from '../compat/binaries.ts';
 import { GrpcClient } from '../compat/client.ts';
@@ -58,7 +58,7 @@ async function puts(token: string): Promise<number[]> {
   return times.sort((a, b) => a - b);
 }
 
-it('other requests are answered while many log in', { timeout: 120_000 }, async () => {
+it('other requests are served during many concurrent logins', { timeout: 120_000 }, async () => {
   const token = await login();
   const quiet = await puts(token);
   let logins = 0;

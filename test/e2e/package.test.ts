@@ -81,7 +81,7 @@ it('can be embedded', { timeout: START_MS_MAX }, async () => {
   expect(stdout).toBe('hello 2\n200 text/html; charset=utf-8\n');
 });
 
-it('can be embedded by what knows `require` only, such as Jest', async () => {
+it('can be embedded from CommonJS, as in Jest', async () => {
   await writeFile(
     join(folder, 'main.cjs'),
     `const { startEtcd, ValueError } = require('etcd-node');
@@ -96,7 +96,7 @@ it('can be embedded by what knows `require` only, such as Jest', async () => {
   expect(stdout).toBe('true 200 index.js\n');
 });
 
-it('brings types that a strict project can use', { timeout: INSTALL_MS_MAX }, async () => {
+it('ships types that a strict project can use', { timeout: INSTALL_MS_MAX }, async () => {
   const source = `import { startEtcd, type Etcd } from 'etcd-node';
     export const start = (): Promise<Etcd> => startEtcd({ memory: true, heartbeatInterval: 50 });`;
   await writeFile(join(folder, 'use.ts'), source);
@@ -107,9 +107,9 @@ it('brings types that a strict project can use', { timeout: INSTALL_MS_MAX }, as
   await run(process.execPath, args, { cwd: folder });
 });
 
-it('shows in an editor what an option means', async () => {
+it('ships doc comments for its options', async () => {
   const types = join(folder, 'node_modules/etcd-node/dist/esm');
-  const files = ['config/options.d.ts', 'embed/options.d.ts'].map((name) => join(types, name));
+  const files = ['config/options.d.ts', 'kit/embed/options.d.ts'].map((name) => join(types, name));
   const texts = await Promise.all(files.map((file) => readFile(file, 'utf8')));
   const told = texts.map((text) => /interface (Etcd)?Options [\s\S]*?\n\}/.exec(text)?.[0] ?? '');
   const lines = told.flatMap((text) => text.split('\n'));

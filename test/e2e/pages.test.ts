@@ -1,6 +1,5 @@
-// The commands of README.md and docs/, run as they are printed: all blocks of a page one after the
-// other in one shell, in a folder that looks like a clone with a build. Only ports are other ones.
-// Needs bash, curl and openssl.
+// Runs the commands of README.md and docs/ verbatim, except for ports. All blocks of a page run in
+// order in one shell, in a directory that looks like a built clone. Needs bash, curl and openssl.
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, openSync, readdirSync, readFileSync, symlinkSync } from 'node:fs';

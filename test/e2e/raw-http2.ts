@@ -2,7 +2,7 @@
 // caller's. The outcome is read from trailers, or from the headers of a trailers-only answer.
 import { type ClientHttp2Session, connect, type IncomingHttpHeaders } from 'node:http2';
 
-const ANSWER_MS_MAX = 10_000;
+const RESPONSE_MS_MAX = 10_000;
 
 export interface RawCall {
   readonly path: string;
@@ -30,7 +30,7 @@ export function rawCall(port: number, call: RawCall): Promise<string> {
       session.destroy();
       resolve(outcome);
     };
-    const timer = setTimeout(() => done('no answer'), ANSWER_MS_MAX);
+    const timer = setTimeout(() => done('no answer'), RESPONSE_MS_MAX);
     session.on('error', (error) => done(`session: ${error.message}`));
     const stream = session.request({
       ':method': 'POST',

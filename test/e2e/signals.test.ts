@@ -1,4 +1,4 @@
-// How the program ends: by which signal, when, and what its log says. Expects a fresh build.
+// How the server exits on each signal, and what it logs. Expects a fresh build.
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -52,7 +52,7 @@ function start(others = '', etcd = ETCD): Program {
 it.each([
   ['SIGTERM', 'terminated'],
   ['SIGINT', 'interrupt'],
-] as const)('stops on %s and ends by it', async (signal, name) => {
+] as const)('shuts down on %s and exits with that signal', async (signal, name) => {
   const program = start();
   await program.saw(READY);
   expect(await program.stop(signal)).toEqual({ code: null, signal });
@@ -62,7 +62,7 @@ it.each([
   expect(program.log).toContain(`"msg":"received signal; shutting down","signal":"${name}"}`);
 });
 
-it('takes no second signal while it stops', async () => {
+it('ignores a second signal during shutdown', async () => {
   const program = start();
   await program.saw(READY);
   program.kill('SIGINT');
@@ -71,7 +71,7 @@ it('takes no second signal while it stops', async () => {
   expect(program.messages.at(-1)).toBe('closed etcd server');
 });
 
-it('ends at once as long as it is not ready', async () => {
+it('exits at once on a signal before it is ready', async () => {
   const program = start(`,m2=http://127.0.0.1:${ports[2]}`);
   await program.saw('now serving peer/client/metrics');
   expect(await program.stop()).toEqual({ code: null, signal: 'SIGTERM' });
@@ -79,7 +79,7 @@ it('ends at once as long as it is not ready', async () => {
   expect(program.messages).not.toContain('received signal; shutting down');
 });
 
-it('is ended by SIGHUP, and by SIGQUIT with code 2, as a Go program', async () => {
+it('is killed by SIGHUP, and exits with code 2 on SIGQUIT, like a Go program', async () => {
   const first = start();
   await first.saw(READY);
   expect(await first.stop('SIGHUP')).toEqual({ code: null, signal: 'SIGHUP' });

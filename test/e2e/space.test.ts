@@ -1,5 +1,5 @@
-// Space on whole members: what a defragmentation gives back while work goes on, and an alarm that
-// clears itself where that is asked for.
+// Disk space on complete members: defragmentation under load, and the optional automatic clearing
+// of the NOSPACE alarm.
 import { randomBytes } from 'node:crypto';
 import { mkdtemp, readdir, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -47,7 +47,7 @@ async function bytesIn(path: string): Promise<number> {
 }
 
 describe('a defragmentation', () => {
-  it('gives the space of old revisions back to the disk while puts and reads go on', async () => {
+  it('reclaims the disk space of old revisions while puts and reads continue', async () => {
     const dataDir = await mkdtemp(join(tmpdir(), 'etcd-space-'));
     ends.push(() => rm(dataDir, { recursive: true }));
     const etcd = await start({ dataDir });
@@ -99,7 +99,7 @@ describe('with the extensions', () => {
     return /^etcd_ext_space_warning (.*)$/m.exec(metrics)?.[1];
   }
 
-  it('warns before the quota, and takes the alarm back once there is space', async () => {
+  it('warns before the quota, and clears the NOSPACE alarm once there is space', async () => {
     const extensions = { extSpaceWarningPercent: 50, extSpaceAlarmClearPercent: 80 };
     const etcd = await start({ memory: true, quotaBackendBytes, ...extensions });
     expect(await warning(etcd)).toBe('0');
@@ -112,7 +112,7 @@ describe('with the extensions', () => {
     await until('no warning', async () => ((await warning(etcd)) === '0' ? true : null));
   });
 
-  it('does neither when it is not asked to', async () => {
+  it('does neither by default', async () => {
     const etcd = await start({ memory: true, quotaBackendBytes });
     await fill(etcd);
     await compactAll(etcd);

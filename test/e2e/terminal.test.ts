@@ -1,4 +1,4 @@
-// What the program says where somebody looks on, and where nobody does. Expects a fresh build.
+// The log format with and without a terminal. Expects a fresh build.
 import { afterEach, expect, it } from 'vitest';
 import { Program } from '../support/program.ts';
 
@@ -20,7 +20,7 @@ async function logOf(nodeFlags: readonly string[], ...flags: readonly string[]):
   return program.log;
 }
 
-it('has a log for people on a terminal, unless a flag says something about it', async () => {
+it('logs in a human-readable format on a terminal, unless a log flag is set', async () => {
   expect(await logOf([ON_A_TERMINAL])).toMatch(
     /^\d\d:\d\d:\d\d warn: failed to verify flags error=/m,
   );
@@ -29,6 +29,6 @@ it('has a log for people on a terminal, unless a flag says something about it', 
   }
 });
 
-it("has etcd's log everywhere else", async () => {
+it("logs in etcd's format without a terminal", async () => {
   expect(await logOf([])).toMatch(/^{"level":"warn","ts":".*"failed to verify flags"/m);
 });

@@ -1,5 +1,5 @@
-// Three members over mutual TLS, with gRPC clients. Certificates and authorities are exchanged
-// while they run, a member starts again, and no request fails for it.
+// Three members with mutual TLS and gRPC clients. Certificates and CAs are rotated while they run
+// and one member restarts, without a failed request.
 
 import { writeFileSync } from 'node:fs';
 import { Client, credentials } from '@grpc/grpc-js';
@@ -36,7 +36,7 @@ function put(url: string, authority: Authority, { cert, key }: Certificate): Pro
   });
 }
 
-it('goes on while certificates and authorities are exchanged', async () => {
+it('keeps serving while certificates and CAs are rotated', async () => {
   const [former, next] = [new Authority('former'), new Authority('next')];
   const { certFile, keyFile } = former.issue();
   const files = { certFile, keyFile, trustedCaFile: former.file('trusted', former.cert) };

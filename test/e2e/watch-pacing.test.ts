@@ -6,7 +6,7 @@ import { configFromOptions } from '../../src/config/options.ts';
 import { connect, type EtcdClient, startEtcd, type Watcher } from '../../src/index.ts';
 import { silentLog } from '../../src/log/log.ts';
 import { startMember } from '../../src/member/member.ts';
-import { MemoryFolder } from '../../src/member/storage.ts';
+import { MemoryDataDir } from '../../src/member/storage.ts';
 import { systemClock } from '../../src/platform/clock.ts';
 import { HOLD_MS_MAX, RESPONSES_BURST } from '../../src/server/services/watch-pacer.ts';
 import { startProxy } from '../support/proxies.ts';
@@ -61,9 +61,9 @@ it('a member over its budget merges revisions for every kind of client', async (
     config: configFromOptions({ listenClientUrls: anyPort, listenPeerUrls: anyPort }).config,
     log: silentLog(),
     clock: { ...systemClock, monotonic: () => nowMs },
-    memory: new MemoryFolder(),
+    memory: new MemoryDataDir(),
     pacesWatches: true,
-    between: (peers) => peers,
+    wrapPeers: (peers) => peers,
     onFatal: (error) => expect.unreachable(String(error)),
     onRemoved: () => expect.unreachable(),
   });

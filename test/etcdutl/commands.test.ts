@@ -3,10 +3,10 @@ import { createHash } from 'node:crypto';
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { type Command, nameOf, type Program } from '../../src/commands/command.ts';
-import { etcdctl } from '../../src/etcdctl/program.ts';
-import { executeV2 } from '../../src/etcdctl/v2/program.ts';
-import { etcdutl } from '../../src/etcdutl/commands.ts';
+import { type Command, nameOf, type Program } from '../../src/cli/commands/command.ts';
+import { etcdctl } from '../../src/cli/etcdctl/program.ts';
+import { executeV2 } from '../../src/cli/etcdctl/v2/program.ts';
+import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
 import { startEtcd } from '../../src/index.ts';
 import { runCommand } from '../support/command.ts';
 import { Program as Process } from '../support/program.ts';
@@ -52,7 +52,7 @@ describe('snapshot status and restore', () => {
     }
   });
 
-  it('status takes a file without a hash if asked to', async () => {
+  it('status accepts a file without a hash on request', async () => {
     const path = newPath('copied.db');
     writeFileSync(path, readFileSync(backup).subarray(0, -32));
     const expected = await utl('snapshot', 'status', backup);

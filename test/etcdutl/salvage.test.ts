@@ -122,7 +122,7 @@ describe('a damaged value', () => {
     expect(await outcome(dataDir)).toEqual({ keys, listed: ['lost key large'] });
   });
 
-  it('makes older keys uncertain if its key cannot be told', async () => {
+  it('makes older keys uncertain if its key cannot be identified', async () => {
     const dataDir = await restoredAfter(fill);
     const file = `${flipBit(join(dataDir, DB), CURRENT)}`;
     writeFileSync(file, readFileSync(file).subarray(0, -CURRENT.length));
@@ -231,6 +231,21 @@ describe('entries that the backend has not applied', () => {
     expect(await outcome(dataDir)).toEqual({ keys: { ...keys, after: 'changed' }, listed: [] });
     flipBit(join(dataDir, DB), CURRENT);
     expect(await outcome(dataDir)).toEqual({ keys, listed: ['uncertain key after'] });
+  });
+
+  it('are listed if they read a negative revision, which lost history would refuse', async () => {
+    const dataDir = await restoredAfter(fill);
+    const key = Buffer.from('after');
+    await onlyInWal(dataDir, ({ rpc }) =>
+      rpc.txn({
+        success: [
+          { request: { case: 'requestRange', value: { key, revision: -1 } } },
+          { request: { case: 'requestPut', value: { key, value: Buffer.from('changed') } } },
+        ],
+      }),
+    );
+    flipBit(join(dataDir, DB), OLD);
+    expect((await outcome(dataDir)).listed).toEqual(['uncertain key after']);
   });
 
   it('make every key uncertain if one of them is damaged, unlike an applied one', async () => {

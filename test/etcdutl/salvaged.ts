@@ -2,8 +2,8 @@
 import { readFileSync, rmSync } from 'node:fs';
 import { expect } from 'vitest';
 import { BboltReader } from '../../src/bbolt/reader.ts';
+import type { Loss } from '../../src/cli/etcdutl/salvage/losses.ts';
 import { decodeKeyValue, type KeyValue } from '../../src/codec/key-value.ts';
-import type { Loss } from '../../src/etcdutl/salvage/losses.ts';
 import type { EtcdClient } from '../../src/index.ts';
 import { EVERY_KEY } from '../storage/member.ts';
 import { sourceOf } from '../support/bytes-source.ts';

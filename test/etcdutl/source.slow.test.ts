@@ -10,7 +10,7 @@ import {
 } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { whileStopped } from '../../src/etcdutl/read-only.ts';
+import { whileStopped } from '../../src/cli/etcdutl/read-only.ts';
 import { startEtcd } from '../../src/index.ts';
 import { flipBit, largeValue } from '../support/damage.ts';
 import { copyOf, DB, inNamespace, newDirectory, newPath, stateOf, utl } from './support.ts';
@@ -113,7 +113,7 @@ describe.runIf(isRoot)('as root', () => {
     expect(output).not.toMatch(/FAILED|corrupt/);
   });
 
-  it('restore takes mount points', { timeout: 120_000 }, () => {
+  it('restore accepts mount points', { timeout: 120_000 }, () => {
     const volume = newDirectory();
     for (const name of ['data', 'wal']) mkdirSync(join(volume, name));
     const script = [

@@ -1,10 +1,10 @@
-// Runs the command-line tools inside the test, in directories that go with the run.
+// Runs the command-line tools in the test process, in temporary directories.
 import { spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { cpSync, lstatSync, mkdtempSync, readdirSync, readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { etcdutl } from '../../src/etcdutl/commands.ts';
+import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
 import { runCommand } from '../support/command.ts';
 
 export const DB = 'member/snap/db';

@@ -5,8 +5,8 @@ import { cp, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { execute } from '../../src/commands/command-line.ts';
-import { etcdutl } from '../../src/etcdutl/commands.ts';
+import { execute } from '../../src/cli/commands/command-line.ts';
+import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
 import { startEtcd } from '../../src/index.ts';
 import { filesIn, flipBit, largeValue } from '../support/damage.ts';
 
@@ -147,7 +147,7 @@ it('snapshot status points to verify for a backend directory', async () => {
 });
 
 describe('snapshot restore', () => {
-  it('takes a copied backend, unless it is damaged', async () => {
+  it('accepts a copied backend, unless it is damaged', async () => {
     const copy = await copyOf(DB);
     expect((await restored(copy, '--skip-hash-check')).keys).toEqual(dumps.get(LATEST));
     flipBit(copy, VALUE);

@@ -15,7 +15,7 @@ import { pause, Wire } from './wire.ts';
 
 const KEYS = 100_000;
 const TXN_OPERATIONS_MAX = 128;
-const ANSWER_MS_MAX = 8_000;
+const RESPONSE_MS_MAX = 8_000;
 const HOLD_MS = 2_000;
 
 const KV = '/etcdserverpb.KV';
@@ -89,7 +89,7 @@ class Caller {
   async call(path: string, message: Buffer): Promise<void> {
     const stream = this.open(path);
     if (stream === null) return;
-    stream.setTimeout(ANSWER_MS_MAX, () => stream.close(8));
+    stream.setTimeout(RESPONSE_MS_MAX, () => stream.close(8));
     stream.resume();
     stream.end(grpcMessage(message));
     await new Promise<void>((resolve) => stream.once('close', () => resolve()));

@@ -13,7 +13,7 @@ import type { Member } from './member.ts';
 import { grpcMessage } from './messages.ts';
 import { type Door, pause } from './wire.ts';
 
-const ANSWER_MS_MAX = 20_000;
+const RESPONSE_MS_MAX = 20_000;
 const OWN_DELAY_MS_MAX = 100;
 const KEY = Buffer.from('probe');
 const PUT = Buffer.concat([Buffer.from([0x0a, KEY.length]), KEY, Buffer.from([0x12, 1, 0x31])]);
@@ -160,7 +160,7 @@ export class Probes {
   #grpc(path: string, message: Buffer): Promise<void> {
     return new Promise((resolve, reject) => {
       const session = this.#connected();
-      const timer = setTimeout(() => fail(new Error('no answer')), ANSWER_MS_MAX);
+      const timer = setTimeout(() => fail(new Error('no answer')), RESPONSE_MS_MAX);
       const fail = (error: Error): void => {
         clearTimeout(timer);
         session.destroy();
@@ -214,7 +214,7 @@ export class Probes {
         path,
         method: body === null ? 'GET' : 'POST',
         agent: this.#agent,
-        timeout: ANSWER_MS_MAX,
+        timeout: RESPONSE_MS_MAX,
         headers: this.#token === null ? {} : { authorization: this.#token },
       };
       const call = (isTls ? requestTls : request)(options, (response) => {

@@ -43,7 +43,7 @@ const STORY = `
     if (await client.get('a') !== null) throw new Error('not empty');
     await etcd.advance('1h');
   });
-  test('fails', async ({ client }) => { throw new Error('on purpose'); });
+  test('fails', async ({ client }) => { await client.get('k'); throw new Error('on purpose'); });
 `;
 
 describe('node:test', () => {
@@ -56,6 +56,7 @@ describe('node:test', () => {
     const { stdout, stderr } = told as { readonly stdout: string; readonly stderr: string };
     expect(stdout).toMatch(/pass 2\n[\s\S]*fail 1\n/);
     expect(stderr).toMatch(/^The last lines of etcd's log:[\s\S]*ready to serve client requests/);
+    expect(stderr).toMatch(/The end of etcd's call log:.*became the leader.*range "k": OK/s);
   });
 
   it('takes skip, only and timeouts, and closes after a timeout', async () => {

@@ -1,10 +1,10 @@
-/** Work of the Maintenance service that reads the whole database, beside that of others. */
+/** Maintenance RPCs that read the whole database, concurrently with other requests. */
 
 import { expect, it } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { startEtcd } from '../../src/index.ts';
 
-it('refuses more hashes at once than it can read the database for', async () => {
+it('rejects hash requests beyond its concurrency limit', async () => {
   await using etcd = await startEtcd({ memory: true });
   const ask = () => etcd.client.rpc.hashKV();
   const asked = Array.from({ length: limits.hashesMax + 1 }, ask);
@@ -14,7 +14,7 @@ it('refuses more hashes at once than it can read the database for', async () => 
   expect((await ask()).hash).toBe(1084519789);
 });
 
-it('names the revision that it has hashed, while others write', async () => {
+it('reports the revision that it hashed, under concurrent writes', async () => {
   await using etcd = await startEtcd({ memory: true });
   const { client } = etcd;
   const ops = Array.from({ length: 100 }, (_, i) => i);

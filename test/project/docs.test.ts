@@ -1,4 +1,4 @@
-// Links in every Markdown page resolve, and the troubleshooting page quotes real messages.
+// The files, headings, messages and tests that the Markdown pages refer to exist.
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, it } from 'vitest';
@@ -61,4 +61,25 @@ it('the troubleshooting page quotes messages that are in the source', () => {
     .map((message) => message.replace(/^… | …$/g, ''));
   expect(messages.length).toBeGreaterThan(30);
   expect(messages.filter((message) => !code.includes(message))).toEqual([]);
+});
+
+it('the source files that a page names exist', () => {
+  const files = ['src', 'test', 'bench', 'scripts', 'examples']
+    .flatMap(filesUnder)
+    .map((path) => `/${path.replaceAll('\\', '/')}`);
+  const names = [...readdirSync(ROOT), ...filesUnder('docs')]
+    .filter((path) => path.endsWith('.md') && path !== 'CHANGELOG.md')
+    .flatMap((page) => captures(read(page), /`([\w-]+\/[\w./-]+\.(?:tsx?|mjs))`/g));
+  expect(names.length).toBeGreaterThan(50);
+  expect(names.filter((name) => !files.some((file) => file.endsWith(`/${name}`)))).toEqual([]);
+});
+
+it('each difference from etcd has its own ID and names its tests', () => {
+  const rows = read('docs/compat.md')
+    .split('\n\n')
+    .filter((block) => block.startsWith('| id |'))
+    .flatMap((table) => table.trim().split('\n').slice(2));
+  expect(rows.length).toBeGreaterThan(10);
+  expect(new Set(rows.map((row) => row.split('|')[1])).size).toBe(rows.length);
+  for (const row of rows) expect(row).toMatch(/^\| [A-Z]\d+ \|.*\|( `\S+\.test\.ts`,?)+ \|$/);
 });

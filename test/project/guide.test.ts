@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { testWith } from '../../src/embed/fixture.ts';
 import * as face from '../../src/index.ts';
+import { testWith } from '../../src/kit/embed/fixture.ts';
 import { test } from '../../src/vitest.ts';
 
 const MODULES: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {

@@ -1,5 +1,5 @@
-// An answer of 500 MB over gRPC and over JSON: it comes as a whole, in pieces that leave time for
-// others, and is not kept several times over.
+// A 500 MB response over gRPC and JSON. It must arrive complete, in chunks that let other requests
+// run, and without several copies in memory.
 
 import { request } from 'node:http';
 import { connect, constants } from 'node:http2';

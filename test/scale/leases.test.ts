@@ -1,4 +1,4 @@
-// Twenty thousand leases that run out within one second, each with a key.
+// Twenty thousand leases that expire within one second, each with a key.
 
 import { fileURLToPath } from 'node:url';
 import { expect } from 'vitest';

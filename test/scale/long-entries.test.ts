@@ -1,5 +1,5 @@
-// Single requests that touch very many keys: each is one entry of the log and one revision, and
-// others go on meanwhile.
+// Single requests that touch very many keys. Each is one Raft entry and one revision, and must not
+// block other clients.
 
 import { expect } from 'vitest';
 import { atScale, fill, measure, type Site } from './support/scale.ts';

@@ -1,4 +1,4 @@
-// Clients that read much, again and again: others go on meanwhile, and hear of changes.
+// Repeated large reads must not block other clients' requests or watch events.
 
 import { fileURLToPath } from 'node:url';
 import { expect } from 'vitest';

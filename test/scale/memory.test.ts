@@ -1,5 +1,5 @@
-// More keys than the process has memory for: writes end as at the quota, long before V8 gives up.
-// What is there can be read, deleted and compacted, and a member with the same limit starts again.
+// More keys than fit in memory. Writes are rejected as at the quota, well before V8's heap limit.
+// Existing keys can be read, deleted and compacted, and the member restarts under the same limit.
 
 import { expect } from 'vitest';
 import { headerOf } from '../cluster/support/api.ts';

@@ -1,4 +1,4 @@
-// Requests that begin and do not end: they cost their senders their place, and nobody else's.
+// Request bodies that never finish must affect only the clients that send them.
 
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';

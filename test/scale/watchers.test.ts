@@ -1,5 +1,5 @@
-// Thousands of watchers: that come back to what they have missed, that all hear of every put, and
-// that read a long history slowly, while one who lags a little waits for none of them.
+// Thousands of watchers that catch up on missed events, all receive every put, or read a long
+// history slowly. A watcher that lags only slightly must not wait for them.
 
 import { fileURLToPath } from 'node:url';
 import { expect } from 'vitest';

@@ -1,4 +1,4 @@
-/** The seeds that are played at every change of the product. Even ones are storms of elections. */
+/** The seeds that CI runs on every change. Even seeds are election storms. */
 
 export const CI_SEEDS = { first: 1, last: 220 } as const;
 

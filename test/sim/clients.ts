@@ -1,6 +1,6 @@
 /**
- * Clients that write, read and swap, each one thing at a time, at the KV service of whichever
- * member they find, even an unpublished one. What they ask and hear goes into the history.
+ * Clients that write, read and compare-and-swap, one request at a time, through the KV service of
+ * any member, even an unpublished one. Requests and responses are recorded in the history.
  */
 
 import { must } from '../../src/base/assert.ts';
@@ -15,9 +15,9 @@ import type {
   RangeResponse,
   TxnResponse,
 } from '../../src/codec/gen/etcdserverpb.ts';
+import type { Machine, Running } from '../../src/kit/simulation/machine.ts';
 import { LOCAL_CALLER } from '../../src/server/calls/access.ts';
 import type { Kv } from '../../src/server/services/kv.ts';
-import type { Machine, Running } from '../../src/simulation/machine.ts';
 import type { Operation, Outcome } from '../support/history.ts';
 import type { Answer, Request, Step } from '../support/model.ts';
 import type { Cluster } from './cluster.ts';
@@ -57,7 +57,7 @@ export class Client {
     this.#random = random;
     const { machines } = cluster;
     this.#home =
-      random.below(2) === 0 ? null : (machines[random.below(cluster.plan.founders)] ?? null);
+      random.below(2) === 0 ? null : (machines[random.below(cluster.plan.initialMembers)] ?? null);
     this.#onlyReads = this.#home !== null && random.below(2) === 0;
   }
 
@@ -67,8 +67,8 @@ export class Client {
 
   /** Requests at the leader, under a millisecond apart: only then does the pacer hold messages. */
   burst(left = BURST_REQUESTS): void {
-    const { running, timeline, isBusy } = this.#cluster;
-    if (!isBusy) return;
+    const { running, timeline, isInjectingFaults } = this.#cluster;
+    if (!isInjectingFaults) return;
     const leader = running.find(({ replica }) => replica.isLeader);
     if (leader === undefined || left === 0) {
       timeline.after(this.#random.below(BURST_PAUSE_MS_MAX), () => this.burst());
@@ -79,7 +79,7 @@ export class Client {
   }
 
   #later(): void {
-    const pause = this.#cluster.isBusy ? 5 + this.#random.below(150) : 100;
+    const pause = this.#cluster.isInjectingFaults ? 5 + this.#random.below(150) : 100;
     this.#cluster.timeline.after(pause, () => {
       if (!this.#cluster.isOver) this.#next();
     });
@@ -89,7 +89,7 @@ export class Client {
     const serializable = this.#random.below(20) === 0;
     const any = this.#cluster.anyRunning(this.#random, { learners: serializable });
     const running = this.#home?.running ?? any;
-    if (running === null || !this.#cluster.isBusy) {
+    if (running === null || !this.#cluster.isInjectingFaults) {
       this.#later();
       return;
     }
@@ -117,17 +117,17 @@ export class Client {
       forget();
       done();
     };
-    const forget = running.life.onEnd(() => timeline.after(0, once));
+    const forget = running.proc.onExit(() => timeline.after(0, once));
     timeline.after(this.#random.below(2) === 0 ? PATIENCE_MS_MAX : 500, once);
     const heard = (outcome: Outcome): void => {
-      if (running.life.isOver) return;
+      if (running.proc.hasExited) return;
       operation.outcome = outcome;
       operation.end = timeline.step;
       trace.count(`heard ${outcome.case}`);
       trace.add(timeline.nowMs, `${this.name} ${describe(request)}: ${tell(outcome)}`);
       once();
     };
-    running.life.run(() => {
+    running.proc.run(() => {
       call(running.served.services.kv, request, serializable).then(
         (response) => {
           const { revision } = must(response.header, 'a response has a header');

@@ -7,10 +7,10 @@ import { assert, must } from '../../src/base/assert.ts';
 import { limits } from '../../src/base/limits.ts';
 import type { Random } from '../../src/base/ports.ts';
 import { effective } from '../../src/config/start.ts';
+import { oneOf } from '../../src/kit/simulation/cluster.ts';
+import type { Machine } from '../../src/kit/simulation/machine.ts';
 import { recordRowKey } from '../../src/mvcc/record.ts';
 import { LOCAL_CALLER } from '../../src/server/calls/access.ts';
-import { oneOf } from '../../src/simulation/cluster.ts';
-import type { Machine } from '../../src/simulation/machine.ts';
 import type { Client } from './clients.ts';
 import type { Cluster } from './cluster.ts';
 import { REPAIRING } from './data-loss.ts';
@@ -25,8 +25,8 @@ export async function damageLeader(
   random: Random,
 ): Promise<readonly Machine[]> {
   const { network, trace, judge, config } = cluster;
-  Object.assign(limits, { walSegmentBytes: 6 * 1024, walUnmarkedBytesMax: 6 * 1024 });
-  const members = cluster.machines.slice(0, cluster.plan.founders);
+  Object.assign(limits, { walSegmentBytes: 6 * 1024, walBytesPerSnapshotMax: 6 * 1024 });
+  const members = cluster.machines.slice(0, cluster.plan.initialMembers);
   const laggards = members.slice(0, members.length >> 1);
   const others = members.slice(laggards.length);
   const find = async <T>(what: string, look: () => T | undefined | false | Promise<T | false>) => {
@@ -83,10 +83,10 @@ export async function damageLeader(
     return isChosen;
   };
   if (sometimes('compacted')) {
-    const { life, served, replica } = must(leader.running, 'the leader runs');
+    const { proc, served, replica } = must(leader.running, 'the leader runs');
     const request = { revision: replica.view().store.revision, physical: true };
     let isDone = false;
-    life.run(
+    proc.run(
       () =>
         void Promise.allSettled([served.services.kv.compact(request, LOCAL_CALLER)]).then(() => {
           isDone = true;

@@ -6,10 +6,10 @@
 import { limits } from '../../src/base/limits.ts';
 import type { Random } from '../../src/base/ports.ts';
 import { effective } from '../../src/config/start.ts';
-import { LOST_LOG } from '../../src/raft/refusal.ts';
-import { oneOf } from '../../src/simulation/cluster.ts';
-import type { RowDamage } from '../../src/simulation/damageable-engine.ts';
-import type { Machine, Running } from '../../src/simulation/machine.ts';
+import { oneOf } from '../../src/kit/simulation/cluster.ts';
+import type { RowDamage } from '../../src/kit/simulation/damageable-engine.ts';
+import type { Machine, Running } from '../../src/kit/simulation/machine.ts';
+import { LOST_LOG } from '../../src/raft/validation.ts';
 import type { Cluster } from './cluster.ts';
 
 const RETRY_MS = 200;
@@ -35,10 +35,10 @@ export class DataLoss {
   constructor(cluster: Cluster, random: Random) {
     this.#cluster = cluster;
     this.#random = random;
-    const { isStorm, founders } = cluster.plan;
+    const { isStorm, initialMembers } = cluster.plan;
     const kind = oneOf(random, ['rows', 'backend', 'backend', 'WAL'] as const);
     const isSpared = kind === 'rows' && random.below(4) === 0;
-    this.kind = isSpared || isStorm || founders < 3 ? 'none' : kind;
+    this.kind = isSpared || isStorm || initialMembers < 3 ? 'none' : kind;
     // A member needs its peers only if its WAL has been purged.
     if (this.kind === 'rows' || (this.kind === 'backend' && random.below(2) === 0)) {
       Object.assign(limits, { walSegmentBytes: 6 * 1024 });
@@ -76,8 +76,9 @@ export class DataLoss {
       ids.every((id) => running?.replica.view().members.get(id)?.clientUrls.length);
     const damage = this.#damage;
     if (damage !== null) {
-      const { running: now, begin } = damage.machine;
-      const isRemoved = begin === null || judge.removed.has(damage.before.replica.memberId);
+      const { running: now, bootstrapFlags } = damage.machine;
+      const isRemoved =
+        bootstrapFlags === null || judge.removed.has(damage.before.replica.memberId);
       const isDamaged =
         this.kind === 'rows' ? damage.machine.disk.backends.isDamaged : now === damage.before;
       if (!isRemoved && (now === null || isDamaged)) return [];
@@ -115,8 +116,8 @@ export class DataLoss {
 
   #strike(machine: Machine): void {
     const { config, trace } = this.#cluster;
-    const { disk, running: before, begin } = machine;
-    if (before === null || begin === null) return;
+    const { disk, running: before, bootstrapFlags } = machine;
+    if (before === null || bootstrapFlags === null) return;
     const { walDir, snapDir } = effective(config);
     const whileDown = (harm: () => unknown) => (): void => {
       machine.kill();
@@ -144,7 +145,7 @@ export class DataLoss {
     }[this.kind];
     if (this.kind === 'WAL') {
       this.#withoutWal = machine;
-      machine.begin = { ...begin, initialClusterState: 'existing' };
+      machine.bootstrapFlags = { ...bootstrapFlags, initialClusterState: 'existing' };
     } else this.#damage = { machine, before, replacements: disk.backends.replacements };
     const [name, inject] = oneOf(this.#random, Object.entries(faults));
     machine.note(`fault: ${name}`);
@@ -153,7 +154,8 @@ export class DataLoss {
   }
 
   #explains(machine: Machine, problem: string): boolean {
-    if (CANNOT_JOIN.test(problem)) return machine.begin?.initialClusterState === 'existing';
+    if (CANNOT_JOIN.test(problem))
+      return machine.bootstrapFlags?.initialClusterState === 'existing';
     if (machine === this.#withoutWal) return this.#remedyLostWal(machine, problem);
     const damage = this.#damage;
     if (machine !== damage?.machine) return false;
@@ -177,7 +179,7 @@ export class DataLoss {
 
   #after(ms: number, fn: () => void): void {
     this.#cluster.timeline.after(ms, () => {
-      if (this.#cluster.isBusy) fn();
+      if (this.#cluster.isInjectingFaults) fn();
     });
   }
 }

@@ -6,8 +6,8 @@ import { errors } from '../../src/base/errors.ts';
 import type { LeaseId } from '../../src/base/types.ts';
 import { rangeRequest } from '../../src/client/range.ts';
 import { putRequest } from '../../src/client/txn.ts';
+import type { Machine } from '../../src/kit/simulation/machine.ts';
 import { LOCAL_CALLER } from '../../src/server/calls/access.ts';
-import type { Machine } from '../../src/simulation/machine.ts';
 import { Cluster } from './cluster.ts';
 
 const SEEDS = [1, 2, 3];
@@ -21,13 +21,13 @@ const written = ({ judge }: Cluster) =>
 
 const FAULTS = {
   'is killed': (leader: Machine) => leader.kill(),
-  'goes silent': (leader: Machine) => runningOn(leader).life.pause(),
+  'goes silent': (leader: Machine) => runningOn(leader).proc.pause(),
   'is stopped': (leader: Machine) => leader.stop(),
 };
 
 async function started(seed: number, snapshotCatchupEntries = 5000) {
   const settings = { preVote: true, quotaBackendBytes: 0, snapshotCatchupEntries };
-  const plan = { founders: 3, isStorm: false, isVerbose: false, lateMsMax: 0, flushMs: 0 };
+  const plan = { initialMembers: 3, isStorm: false, isVerbose: false, lateMsMax: 0, flushMs: 0 };
   const cluster = new Cluster(seed, { ...plan, settings });
   for (const machine of cluster.machines) machine.boot();
   await cluster.until(5000);
@@ -57,7 +57,7 @@ async function failover(seed: number, fault: Fault, checksTerms: boolean) {
   cluster.onElected = () => {
     electedMs ||= timeline.nowMs;
   };
-  leader.begin = null;
+  leader.bootstrapFlags = null;
   timeline.after(3, () => FAULTS[fault](leader));
   for (let step = 0; electedMs === 0 && step < 200; step++) {
     for (const { kv, lease } of followers.map(({ served }) => served.services)) {

@@ -4,9 +4,9 @@
  */
 
 import type { Random } from '../../src/base/ports.ts';
-import { oneOf, type SimulatedCluster } from '../../src/simulation/cluster.ts';
-import { FAULT_KINDS } from '../../src/simulation/fault-kinds.ts';
-import { MemberFaults } from '../../src/simulation/member-faults.ts';
+import { oneOf, type SimulatedCluster } from '../../src/kit/simulation/cluster.ts';
+import { FAULT_KINDS } from '../../src/kit/simulation/fault-kinds.ts';
+import { MemberFaults } from '../../src/kit/simulation/member-faults.ts';
 
 /** Long enough for a forwarded proposal to arrive after the next election, or the one after. */
 const LATE_PROPOSAL_MS_MAX = 5000;
@@ -29,12 +29,12 @@ export class Faults {
       this.#faults.storm();
     }
     const { network, trace } = cluster;
-    network.streamsBreak = random.below(2) * 20;
+    network.streamBreaksPer1000 = random.below(2) * 20;
     network.isSilent = random.below(2) === 0;
     if (random.below(2) === 0) network.checksProposalTerms = (id) => id % 2n === 0n;
     const lateOfHundred = oneOf(random, [0, 2, 10]);
     network.proposalDelayMs = () => {
-      if (!cluster.isBusy || random.below(100) >= lateOfHundred) return 0;
+      if (!cluster.isInjectingFaults || random.below(100) >= lateOfHundred) return 0;
       trace.count('fault: late proposal');
       return random.below(LATE_PROPOSAL_MS_MAX);
     };
@@ -42,7 +42,7 @@ export class Faults {
 
   start(): void {
     this.#cluster.timeline.after(this.#random.below(this.#pauseMs), () => {
-      if (!this.#cluster.isBusy) return;
+      if (!this.#cluster.isInjectingFaults) return;
       this.#strike();
       this.start();
     });
@@ -52,7 +52,7 @@ export class Faults {
     if (this.#variants.length === 0) return;
     const variant = oneOf(this.#random, this.#variants);
     const { machines, trace } = this.#cluster;
-    const used = machines.filter(({ begin }) => begin !== null);
+    const used = machines.filter(({ bootstrapFlags }) => bootstrapFlags !== null);
     const any = used[this.#random.below(Math.max(1, used.length))];
     const leader = used.find(({ running }) => running?.replica.isLeader === true);
     const machine = this.#random.below(2) === 0 ? any : (leader ?? any);

@@ -1,7 +1,7 @@
 /** The corrected programs of docs/simulation.md pass many seeds; SEEDS=2000 is the full run. */
 
 import { expect, it } from 'vitest';
-import { simulate } from '../../src/simulation/simulate.ts';
+import { simulate } from '../../src/kit/simulation/simulate.ts';
 import { BUGS, optionsOf } from './guide.ts';
 
 const SEEDS = Number(process.env['SEEDS'] ?? 100);

@@ -1,7 +1,7 @@
 /** Simulation finds each bug of its guide. guide.long.test.ts runs the fixes on many more seeds. */
 
 import { describe, expect, it } from 'vitest';
-import { type SimulationError, simulate } from '../../src/simulation/simulate.ts';
+import { type SimulationError, simulate } from '../../src/kit/simulation/simulate.ts';
 import { BUGS, optionsOf } from './guide.ts';
 
 describe.each(BUGS)('$title', { timeout: 600_000 }, ({ buggy, fixed, symptom }) => {

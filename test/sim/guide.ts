@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { ClientError } from '../../src/client/errors.ts';
 import { key, op } from '../../src/client/txn.ts';
-import type { SimulationOptions } from '../../src/simulation/options.ts';
+import type { SimulationOptions } from '../../src/kit/simulation/options.ts';
 
 const PAGE = readDoc('simulation.md');
 

@@ -1,7 +1,7 @@
 /**
- * Watches all members from outside and knows what must hold among them at every moment: Raft's
- * invariants, equal states from equal entries, leases that live as long as was promised. On the way
- * it writes down what the cluster did: its log of events by revision.
+ * The invariant checker. It observes all members and checks Raft's invariants, that equal entries
+ * give equal states, and that no lease expires early. It also records the cluster's events by
+ * revision.
  */
 
 import { assert, must } from '../../src/base/assert.ts';
@@ -10,15 +10,15 @@ import type { Index, LeaseId, MemberId, Revision } from '../../src/base/types.ts
 import { AlarmType, decodeInternalRaftRequest } from '../../src/codec/gen/etcdserverpb.ts';
 import { decodeKeyValue } from '../../src/codec/key-value.ts';
 import { decode } from '../../src/codec/wire.ts';
+import type { SimulatedCluster } from '../../src/kit/simulation/cluster.ts';
+import type { Machine } from '../../src/kit/simulation/machine.ts';
+import type { Trace } from '../../src/kit/simulation/trace.ts';
 import type { Event as StoreEvent } from '../../src/mvcc/event.ts';
 import type { Timeline } from '../../src/platform/timeline.ts';
 import { InvariantChecker } from '../../src/raft/invariants.ts';
 import type { Entry } from '../../src/raft/messages.ts';
 import type { Bootstrapped } from '../../src/replica/bootstrap.ts';
 import type { Applied, View } from '../../src/replica/state-machine.ts';
-import type { SimulatedCluster } from '../../src/simulation/cluster.ts';
-import type { Machine } from '../../src/simulation/machine.ts';
-import type { Trace } from '../../src/simulation/trace.ts';
 import type { Event } from '../support/model.ts';
 
 /** What a client was promised of a lease. */
@@ -73,7 +73,7 @@ export class Judge {
 
   /** A member that hides a bug by repairing itself, or by discarding a rebuild, logs an error. */
   logged(machine: Machine, text: string): void {
-    machine.say(text);
+    machine.traceLine(text);
     if (ORDINARY.test(text) || this.#cluster.explains(machine, text)) return;
     this.#cluster.failed(new Error(`member ${machine.name} logged "${text}"`));
   }

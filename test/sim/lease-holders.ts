@@ -1,4 +1,4 @@
-/** Clients that hold a lease with a key or two, keep it alive for a while, and let it end. */
+/** Clients that hold a lease with a key or two, renew it for a while, and then give it up. */
 
 import type { EtcdError } from '../../src/base/errors.ts';
 import type { Random } from '../../src/base/ports.ts';
@@ -26,7 +26,7 @@ export class LeaseHolder {
 
   #later(then: () => void, ms = 100 + this.#random.below(900)): void {
     this.#cluster.timeline.after(ms, () => {
-      if (!this.#cluster.isBusy) return;
+      if (!this.#cluster.isInjectingFaults) return;
       then();
     });
   }
@@ -41,10 +41,10 @@ export class LeaseHolder {
     const id = BigInt(this.#number * 1000 + ++this.#leases) as LeaseId;
     const ttl = 2 + this.#random.below(4);
     const began = timeline.nowMs;
-    running.life.run(() => {
+    running.proc.run(() => {
       running.served.services.lease.leaseGrant({ id, ttl }).then(
         ({ ttl: ttlSeconds }) => {
-          if (running.life.isOver) return;
+          if (running.proc.hasExited) return;
           judge.promised(id, ttlSeconds, began);
           trace.count('leases granted');
           this.#attach(id, ttlSeconds);
@@ -95,7 +95,7 @@ export class LeaseHolder {
     const running = this.#cluster.anyRunning(this.#random);
     if (running === null) return;
     this.#cluster.judge.revoking(id);
-    running.life.run(() => {
+    running.proc.run(() => {
       running.served.services.lease.leaseRevoke({ id }).catch(() => {});
     });
   }

@@ -6,8 +6,8 @@
 import { EtcdError } from '../../src/base/errors.ts';
 import type { Random } from '../../src/base/ports.ts';
 import type { LeaseId } from '../../src/base/types.ts';
-import { oneOf } from '../../src/simulation/cluster.ts';
-import type { Machine, Running } from '../../src/simulation/machine.ts';
+import { oneOf } from '../../src/kit/simulation/cluster.ts';
+import type { Machine, Running } from '../../src/kit/simulation/machine.ts';
 import type { Request } from '../support/model.ts';
 import { Client } from './clients.ts';
 import type { Cluster } from './cluster.ts';
@@ -42,7 +42,7 @@ export class Liveness {
     this.#cluster = cluster;
     this.#random = random;
     this.#client = new Client('live', cluster, random);
-    this.#members = cluster.machines.slice(0, cluster.plan.founders);
+    this.#members = cluster.machines.slice(0, cluster.plan.initialMembers);
     this.#quorum = (this.#members.length >> 1) + 1;
     this.#history = oneOf(random, HISTORIES);
   }
@@ -54,7 +54,7 @@ export class Liveness {
   /** Throws if no quorum serves. Leaves the cluster ready to be healed. */
   async play(): Promise<void> {
     const cluster = this.#cluster;
-    const begins = new Map(this.#members.map((machine) => [machine, machine.begin]));
+    const begins = new Map(this.#members.map((machine) => [machine, machine.bootstrapFlags]));
     cluster.network.isSilent = true;
     cluster.trace.count(`liveness after ${this.#history}`);
     const core = new Set(
@@ -64,12 +64,12 @@ export class Liveness {
     );
     if (this.hasRandomFaults) await cluster.until(this.#random.below(15_000));
     while (core.size < this.#quorum) core.add(oneOf(this.#random, this.#members));
-    cluster.isBusy = false;
+    cluster.isInjectingFaults = false;
     cluster.heal();
     for (const machine of this.#members) if (!core.has(machine)) this.#breakForGood(machine);
     await this.#expectService(core);
     this.#isOver = true;
-    for (const [machine, begin] of begins) machine.begin = begin;
+    for (const [machine, begin] of begins) machine.bootstrapFlags = begin;
   }
 
   #breakForGood(machine: Machine): void {
@@ -83,12 +83,12 @@ export class Liveness {
     // Again and again, because the process may have yet to start, or an earlier pause may end.
     const hang = (): void => {
       if (this.#isOver) return;
-      machine.life?.pause();
+      machine.proc?.pause();
       timeline.after(50, hang);
     };
     const faults = {
       'powered off': () => {
-        machine.begin = null;
+        machine.bootstrapFlags = null;
         machine.losePower();
       },
       hung: hang,

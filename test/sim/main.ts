@@ -1,7 +1,7 @@
 /**
- * The command line of the simulation: `--seed N` plays one seed and shows its trace, `--seeds A-B`
- * plays many and prints figures. `--liveness` selects the liveness mode.
- * Ends with 1 when a seed fails.
+ * The simulator's command line. `--seed N` runs one seed and prints its trace, `--seeds A-B` runs
+ * many and prints statistics, and `--liveness` selects the liveness mode. Exits with 1 if a seed
+ * fails.
  */
 
 import { parseArgs } from 'node:util';
@@ -59,10 +59,17 @@ async function many(first: number, last: number, isLiveness: boolean): Promise<n
   return failed.length === 0 ? 0 : 1;
 }
 
-function summary({ seed, founders, virtualMs, events, acknowledged, ...rest }: RunResult): string {
+function summary({
+  seed,
+  initialMembers,
+  virtualMs,
+  events,
+  acknowledged,
+  ...rest
+}: RunResult): string {
   const { operations, revisions, traceHash, failure } = rest;
   return (
-    `seed ${seed}: ${failure === null ? 'passed' : 'FAILED'}, ${founders} founders, ` +
+    `seed ${seed}: ${failure === null ? 'passed' : 'FAILED'}, ${initialMembers} initial members, ` +
     `${(virtualMs / 1000).toFixed(1)} s, ${events} events, ${acknowledged} of ${operations} ` +
     `operations acknowledged, ${revisions} revisions, trace ${traceHash}`
   );

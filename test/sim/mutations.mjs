@@ -19,7 +19,7 @@ export const mutations = {
       file: 'src/member/publish.ts',
       from: 'await clusterVersion.publishForm()',
       to: `await Promise.race([
-        pause(clock, ANSWER_MS_MAX - 1, replica.stopping).then(() => null),
+        pause(clock, RESPONSE_MS_MAX - 1, replica.stopping).then(() => null),
         clusterVersion.publishForm(),
       ])`,
     },
@@ -85,7 +85,7 @@ export const mutations = {
     {
       file: 'src/raft/read-index.ts',
       from: 'core.outbox.readsDue = true;',
-      to: 'core.outbox.readsDue = true;\n  answerConfirmedReads(core);',
+      to: 'core.outbox.readsDue = true;\n  respondToConfirmedReads(core);',
     },
   ],
   'a read does not wait until the leader knows the commit index': [
@@ -124,7 +124,7 @@ export const mutations = {
     { file: 'src/wal/wal.ts', from: 'metadata.index >= this.#snapshotIndex', to: 'true' },
   ],
   'a member votes after losing its WAL': [
-    { file: 'src/raft/election.ts', from: 'free && !core.abstains &&', to: 'free &&' },
+    { file: 'src/raft/election.ts', from: 'canVote && !core.abstains &&', to: 'canVote &&' },
   ],
   'a read skips the barrier in the KV service': [
     {

@@ -1,4 +1,4 @@
-// The seeds of every change find these planted bugs, and for the right reason.
+// The CI seeds must find these planted bugs, and for the right reason.
 import { expect, it } from 'vitest';
 import { load } from './bundle.mjs';
 import { CI_MUTATIONS, CI_SEEDS, LIVENESS_SEEDS } from './ci-seeds.ts';

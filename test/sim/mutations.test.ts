@@ -1,4 +1,4 @@
-/** The simulation notices when a rule of the product is broken, within the seeds of every day. */
+/** Mutation tests: the simulation must detect each planted bug within the CI seeds. */
 
 import { expect, it } from 'vitest';
 import { load } from './bundle.mjs';

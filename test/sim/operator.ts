@@ -1,6 +1,6 @@
 /**
- * Whoever runs the cluster: adds members on spare machines, promotes, removes, hands the leadership
- * over, compacts, frees space. What the table of members says is what gets started.
+ * The simulated operator: adds members on spare machines, promotes and removes them, transfers
+ * leadership, compacts and frees space. It starts the members that the member list contains.
  */
 
 import { must } from '../../src/base/assert.ts';
@@ -9,10 +9,10 @@ import type { Random } from '../../src/base/ports.ts';
 import type { MemberId } from '../../src/base/types.ts';
 import type { MemberStep } from '../../src/cluster/member-changes.ts';
 import { AlarmAction, AlarmType } from '../../src/codec/gen/etcdserverpb.ts';
+import { initialClusterOf } from '../../src/kit/simulation/cluster.ts';
+import { InjectedFault } from '../../src/kit/simulation/disks.ts';
+import type { Machine, Running } from '../../src/kit/simulation/machine.ts';
 import type { Member } from '../../src/replica/members.ts';
-import { initialClusterOf } from '../../src/simulation/cluster.ts';
-import { InjectedFault } from '../../src/simulation/disks.ts';
-import type { Machine, Running } from '../../src/simulation/machine.ts';
 import type { Cluster } from './cluster.ts';
 
 const MEMBERS_MAX = 5;
@@ -34,7 +34,7 @@ export class Operator {
 
   start(): void {
     this.#cluster.timeline.after(300 + this.#random.below(2500), () => {
-      if (!this.#cluster.isBusy) return;
+      if (!this.#cluster.isInjectingFaults) return;
       this.#act();
       this.start();
     });
@@ -51,7 +51,7 @@ export class Operator {
     else if (this.#changesMembers) this.#do(running, () => this.#change(running));
     this.#do(running, async () => {
       await running.replica.readBarrier();
-      if (this.#cluster.isBusy) this.startMembers(running);
+      if (this.#cluster.isInjectingFaults) this.startMembers(running);
     });
   }
 
@@ -70,12 +70,13 @@ export class Operator {
       const [{ id }, machine] = [member, machineOf(member)];
       if (removed.has(id)) continue;
       // It cannot join with a list of members that is out of date.
-      if (machine.begin?.initialClusterState === 'existing') machine.begin = begin;
-      if (machine.begin !== null || machine.life !== null) continue;
+      if (machine.bootstrapFlags?.initialClusterState === 'existing')
+        machine.bootstrapFlags = begin;
+      if (machine.bootstrapFlags !== null || machine.proc !== null) continue;
       machine.disk.replace();
       machine.memberId = id;
-      machine.begin = begin;
-      machine.say('joins');
+      machine.bootstrapFlags = begin;
+      machine.traceLine('joins');
       this.#cluster.trace.count('members joined');
       this.#cluster.timeline.after(0, () => machine.boot());
     }
@@ -101,11 +102,11 @@ export class Operator {
     });
   }
 
-  #do({ life }: Running, action: () => Promise<unknown>): void {
+  #do({ proc }: Running, action: () => Promise<unknown>): void {
     const { trace } = this.#cluster;
-    life.run(() => {
+    proc.run(() => {
       action().catch((error: unknown) => {
-        if (life.isOver || error instanceof InjectedFault) return;
+        if (proc.hasExited || error instanceof InjectedFault) return;
         if (error instanceof EtcdError) trace.count(`operator: ${error.message}`);
         else this.#cluster.failed(error);
       });
@@ -160,8 +161,10 @@ export class Operator {
   /** Machines without a member, in the table or on them. */
   #spares(members: readonly Member[]): readonly Machine[] {
     return this.#cluster.machines.filter(
-      ({ begin, life, peerUrl }) =>
-        begin === null && life === null && !members.some((one) => one.peerUrls.includes(peerUrl)),
+      ({ bootstrapFlags, proc, peerUrl }) =>
+        bootstrapFlags === null &&
+        proc === null &&
+        !members.some((one) => one.peerUrls.includes(peerUrl)),
     );
   }
 

@@ -1,8 +1,8 @@
 /** The cheapest simulation, for tests of the simulator itself. */
 
 import { expect } from 'vitest';
-import type { SimulationOptions } from '../../src/simulation/options.ts';
-import { SimulationError, simulate } from '../../src/simulation/simulate.ts';
+import type { SimulationOptions } from '../../src/kit/simulation/options.ts';
+import { SimulationError, simulate } from '../../src/kit/simulation/simulate.ts';
 
 export const QUIET = { seeds: 1, members: 1, faults: [], duration: '1s', timeout: '5s' } as const;
 

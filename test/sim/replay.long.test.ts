@@ -4,7 +4,7 @@ import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
-import { simulate } from '../../src/simulation/simulate.ts';
+import { simulate } from '../../src/kit/simulation/simulate.ts';
 import { cached } from '../support/cache.mjs';
 import { outcomeOf } from './election/outcome.ts';
 import { BUGS, optionsOf } from './guide.ts';

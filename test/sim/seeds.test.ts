@@ -13,7 +13,7 @@ const batches = Array.from(
   (_, i) => CI_SEEDS.first + i * SEEDS_PER_TEST,
 );
 
-describe('no acknowledged write is lost, histories are linearizable, healed clusters go on', () => {
+describe('no acknowledged write is lost, histories are linearizable, clusters recover', () => {
   it.each(batches)(
     `from seed %d on`,
     async (first) => {
@@ -28,7 +28,7 @@ describe('no acknowledged write is lost, histories are linearizable, healed clus
   );
 
   // Faults that prevent everything, or do not come about, would show nothing.
-  it('under all the faults there are', () => {
+  it('with every kind of fault', () => {
     for (const name of [
       'heard ok',
       'heard unknown',

@@ -1,4 +1,4 @@
-/** A seed decides everything, and healed members agree; `seeds.test.ts` plays many seeds. */
+/** The simulation is deterministic, and healed members agree. `seeds.test.ts` runs many seeds. */
 
 import { describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
@@ -16,25 +16,25 @@ describe('the same seed', () => {
     expect(again.lines.length).toBeGreaterThan(100);
   });
 
-  it('gives another trace than other seeds', async () => {
+  it('gives a trace that differs from those of other seeds', async () => {
     const hashes = new Set<string>();
     for (const seed of [21, 23, 25]) hashes.add((await simulate(seed)).traceHash);
     expect(hashes.size).toBe(3);
   });
 });
 
-describe('members that are compared', () => {
+describe('the consistency check between members', () => {
   const renamed = { name: 'other', clientUrls: [] };
 
   async function healthy() {
-    const cluster = new Cluster(1, { founders: 3, isStorm: false, isVerbose: false });
+    const cluster = new Cluster(1, { initialMembers: 3, isStorm: false, isVerbose: false });
     for (const machine of cluster.machines) machine.boot();
     const pass = (ms: number) => cluster.timeline.run(cluster.timeline.nowMs + ms, () => false);
     await pass(20_000);
     return { cluster, pass, one: must(cluster.running[0], 'a member') };
   }
 
-  it('are compared again when an entry came meanwhile', async () => {
+  it('retries if an entry is applied during the comparison', async () => {
     const { cluster, pass, one } = await healthy();
     const { memberId } = one.replica;
     const { store } = one.replica.view() as StateMachine;
@@ -54,7 +54,7 @@ describe('members that are compared', () => {
     await expect(again).resolves.toBe(true);
   });
 
-  it('are told apart', async () => {
+  it('detects diverged members', async () => {
     const { cluster, one } = await healthy();
     (one.replica.view() as StateMachine).members.publish(one.replica.memberId, renamed.name, []);
     await expect(areEqual(cluster.running)).rejects.toThrow('members differ');

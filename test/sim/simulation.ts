@@ -1,13 +1,13 @@
 /**
- * One run: a cluster under faults and load for a while, then everything is healed and it has to
- * make progress, and at last the history of all clients is checked. The seed decides everything.
+ * One run: a cluster runs under faults and load, is healed and must make progress, and then the
+ * clients' history is checked. The run is fully determined by its seed.
  */
 
 import { assert } from '../../src/base/assert.ts';
 import { EtcdError } from '../../src/base/errors.ts';
+import type { Running } from '../../src/kit/simulation/machine.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import { memberJson } from '../../src/replica/members.ts';
-import type { Running } from '../../src/simulation/machine.ts';
 import { checkHistory, type Operation } from '../support/history.ts';
 import { Client } from './clients.ts';
 import { Cluster } from './cluster.ts';
@@ -28,7 +28,7 @@ export interface RunOptions {
 export interface RunResult {
   readonly seed: number;
   readonly traceHash: string;
-  readonly founders: number;
+  readonly initialMembers: number;
   readonly virtualMs: number;
   readonly events: number;
   readonly revisions: number;
@@ -52,9 +52,9 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   const { isVerbose = false, isLiveness = false } = options;
   const isStorm = !isLiveness && seed % 2 === 0;
   useSmallLimits(random, isStorm);
-  const founders = [isStorm || isLiveness ? 5 : 1, 3, 3, 5][random.below(4)] ?? 3;
+  const initialMembers = [isStorm || isLiveness ? 5 : 1, 3, 3, 5][random.below(4)] ?? 3;
   const plan = isLiveness ? LIVENESS_PLAN : {};
-  const cluster = new Cluster(seed, { founders, isStorm, isVerbose, ...plan });
+  const cluster = new Cluster(seed, { initialMembers, isStorm, isVerbose, ...plan });
   const liveness = isLiveness ? new Liveness(cluster, seededRandom(random.u64())) : null;
   const run = new Run(cluster, random, liveness);
   let failure: Error | null = null;
@@ -67,7 +67,7 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   return {
     seed,
     traceHash: trace.hash,
-    founders,
+    initialMembers,
     virtualMs: timeline.nowMs,
     events: timeline.step,
     revisions: judge.log.at(-1)?.revision ?? 1,
@@ -120,7 +120,7 @@ class Run {
 
   async play(): Promise<void> {
     await (this.#liveness?.play() ?? this.#cluster.until(this.#busyMs));
-    this.#cluster.isBusy = false;
+    this.#cluster.isInjectingFaults = false;
     this.#cluster.trace.add(this.#cluster.timeline.nowMs, 'everything is healed');
     this.#cluster.heal();
     await this.#rest();
@@ -173,7 +173,7 @@ class Run {
     for (const machine of machines) {
       const replica = machine.running?.replica;
       if (replica?.applied !== 0 || !judge.removed.has(replica.memberId)) continue;
-      machine.begin = null;
+      machine.bootstrapFlags = null;
       machine.kill();
     }
   }

@@ -1,14 +1,14 @@
-/** A healthy cluster whose processes sleep, stall and have late timers, and should not mind. */
+/** A healthy cluster must tolerate processes that sleep, stall or have late timers. */
 
 import { beforeEach, describe, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import type { Machine } from '../../src/simulation/machine.ts';
+import type { Machine } from '../../src/kit/simulation/machine.ts';
 import { Cluster } from './cluster.ts';
 
 let cluster: Cluster;
 
 beforeEach(async () => {
-  cluster = new Cluster(1, { founders: 3, isStorm: false, isVerbose: false });
+  cluster = new Cluster(1, { initialMembers: 3, isStorm: false, isVerbose: false });
   for (const machine of cluster.machines) machine.boot();
   await cluster.timeline.run(60_000, () => leaders().length === 1 && followers().length === 2);
 });
@@ -35,9 +35,9 @@ describe('a leader stays', () => {
     for (let times = 0; times < 10; times++) {
       const before = { leader: must(leaders()[0], 'a leader').name, terms: terms() };
       const asleep = which();
-      for (const { life } of asleep) life?.pause();
+      for (const { proc } of asleep) proc?.pause();
       await pass(ms);
-      for (const { life } of asleep) life?.resume();
+      for (const { proc } of asleep) proc?.resume();
       await pass(3000 + times * 37);
       expect({ leader: leaders()[0]?.name, terms: terms() }).toEqual(before);
     }
@@ -48,9 +48,9 @@ describe('a leader stays', () => {
     ['turns as long as an election timeout', 1000],
   ])('when a follower has %s', async (_name, ms) => {
     const before = terms();
-    const busy = must(followers()[0]?.life, 'a follower');
+    const busy = must(followers()[0]?.proc, 'a follower');
     for (let times = 0; times < 30; times++) {
-      busy.hold(ms);
+      busy.block(ms);
       await pass(ms + 10);
     }
     expect(terms()).toEqual(before);

@@ -1,7 +1,7 @@
 /**
- * The product's limits, made so small that a short run reaches them: segments of the log are cut,
- * queues overflow, watchers fall behind, pages and slices end in awkward places. How small differs
- * from seed to seed.
+ * Shrinks the server's limits so that a short run reaches them: WAL segments are cut, queues
+ * overflow, watchers fall behind, and pages and slices end at awkward boundaries. The values vary
+ * by seed.
  */
 
 import { must } from '../../src/base/assert.ts';
@@ -18,7 +18,7 @@ export function useSmallLimits(random: Random, isStorm: boolean): void {
     walSegmentBytes: oneOf(6, 32, 500) * KIB,
     walReserveBytes: oneOf(2, 8, 64) * KIB,
     walPartBytes: oneOf(1, 500, 64 * KIB),
-    walUnmarkedBytesMax: oneOf(10, 100, 10_000) * KIB,
+    walBytesPerSnapshotMax: oneOf(10, 100, 10_000) * KIB,
     stagedRowsFlush: oneOf(5, 40, 1000),
     applyBytesMax: oneOf(1, 500, 2 * KIB),
     // Time stands still within a turn: at 0 every step is a turn of its own.
@@ -42,6 +42,6 @@ export function useSmallLimits(random: Random, isStorm: boolean): void {
   // In the product's proportion. Drawing them would change every seed.
   Object.assign(limits, {
     raftLogBytesAloneMax: limits.raftLogBytesMax / 16,
-    walUnmarkedBytesAloneMax: limits.walUnmarkedBytesMax / 8,
+    walBytesPerSnapshotAloneMax: limits.walBytesPerSnapshotMax / 8,
   });
 }

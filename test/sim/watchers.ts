@@ -1,4 +1,4 @@
-/** Clients that watch, fall behind, and go on at another member when theirs is gone. */
+/** Clients that watch, fall behind, and resume on another member when theirs is down. */
 
 import { assert, must } from '../../src/base/assert.ts';
 import { isDamage, type Random } from '../../src/base/ports.ts';
@@ -6,10 +6,10 @@ import { EMPTY_KEY, keyFromText, type Revision } from '../../src/base/types.ts';
 import { eventOf } from '../../src/client/events.ts';
 import { streamMethods } from '../../src/client/rpc.ts';
 import type { WatchCreateRequest, WatchResponse } from '../../src/codec/gen/etcdserverpb.ts';
+import { InjectedFault } from '../../src/kit/simulation/disks.ts';
+import type { Running } from '../../src/kit/simulation/machine.ts';
 import { LOCAL_CALLER } from '../../src/server/calls/access.ts';
 import type { Input, Output } from '../../src/server/calls/rpc.ts';
-import { InjectedFault } from '../../src/simulation/disks.ts';
-import type { Running } from '../../src/simulation/machine.ts';
 import type { WatchRecord } from '../support/history.ts';
 import type { Event } from '../support/model.ts';
 import type { Cluster } from './cluster.ts';
@@ -75,7 +75,7 @@ export class WatchClient {
   /** Leaves its member now and then. */
   #wander(): void {
     this.#cluster.timeline.after(2000 + this.#random.below(6000), () => {
-      if (!this.#cluster.isBusy) return;
+      if (!this.#cluster.isInjectingFaults) return;
       this.#detach();
       this.#wander();
     });
@@ -89,28 +89,28 @@ export class WatchClient {
     this.#later();
   }
 
-  #attach({ life, replica, served }: Running): void {
+  #attach({ proc, replica, served }: Running): void {
     const method = served.methods.find(({ name }) => name === 'Watch');
     assert(method?.kind === 'bidi', 'a member serves watches');
     let isOn = true;
     let input: Input<Uint8Array> | null = null;
     let onDrain = (): void => {};
     const leave = (): void => this.#cluster.timeline.after(0, () => isOn && this.#detach());
-    const forget = life.onEnd(leave);
+    const forget = proc.onExit(leave);
     replica.stopping.addEventListener('abort', leave);
     this.#stop = () => {
       isOn = false;
       forget();
-      life.after(0, () => input?.close());
+      proc.after(0, () => input?.close());
     };
     const output = {
       bufferedBytes: 0,
       send: (bytes) => {
         if (!isOn) return;
         this.#receive(streamMethods.watch.decode(bytes));
-        if (!this.#cluster.isBusy || this.#random.below(12) > 0) return;
+        if (!this.#cluster.isInjectingFaults || this.#random.below(12) > 0) return;
         output.bufferedBytes = Number.POSITIVE_INFINITY;
-        life.after(this.#random.below(800), () => {
+        proc.after(this.#random.below(800), () => {
           output.bufferedBytes = 0;
           onDrain();
         });
@@ -129,7 +129,7 @@ export class WatchClient {
       startRevision: this.#next() ?? 0,
       ...{ progressNotify: false, filters: [], prevKv: false, watchId: 0, fragment: false },
     };
-    life.run(() => {
+    proc.run(() => {
       if (!isOn) return;
       input = method.open(LOCAL_CALLER, output);
       input.message(streamMethods.watch.encode({ requestUnion: { case: 'createRequest', value } }));

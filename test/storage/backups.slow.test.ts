@@ -72,7 +72,7 @@ it('SIGKILL during a backup leaves the earlier one intact', async () => {
   await again.stop();
 });
 
-it('a backup runs at low priority, and its process and the member fail apart', async () => {
+it('a backup runs at low priority, and its process and the member fail independently', async () => {
   const filling = await startMember(data);
   for (let i = 0; i < 10; i++) await filling.client.put(`key${i}`, randomBytes(MIB));
   await filling.stop();

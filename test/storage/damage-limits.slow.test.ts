@@ -94,7 +94,7 @@ describe('a single member that has nothing to repair from', () => {
     await expect(node.start()).rejects.toThrow('etcdutl salvage');
   });
 
-  it('does not forget damage that it meets while it knows of other damage', async () => {
+  it('remembers new damage that it finds while other damage is known', async () => {
     const node = await restored();
     damage(node, OLD);
     await node.start();
@@ -113,7 +113,7 @@ describe('a single member that has nothing to repair from', () => {
     await expect.poll(() => node.get('/health')).toContain('"true"');
   });
 
-  it('notices damage that it meets in the moment in which other damage is gone', async () => {
+  it('notices new damage that it finds just as other damage clears', async () => {
     const node = await restored();
     damage(node, OLD);
     await node.start(SCRUB);

@@ -4,8 +4,8 @@ import { once } from 'node:events';
 import { createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { execute } from '../../src/commands/command-line.ts';
-import { etcdutl } from '../../src/etcdutl/commands.ts';
+import { execute } from '../../src/cli/commands/command-line.ts';
+import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
 import type { EtcdClient } from '../../src/index.ts';
 import { spawnNode } from './member.ts';
 import {

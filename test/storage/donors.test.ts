@@ -5,18 +5,18 @@ import { PackedRows } from '../../src/base/packed-rows.ts';
 import type { Row } from '../../src/base/ports.ts';
 import type { MemberId, RowKey } from '../../src/base/types.ts';
 import { seededRandom } from '../../src/platform/random.ts';
-import { Gathering } from '../../src/repair/gather.ts';
-import type { Stretch } from '../../src/storage/damaged-backend.ts';
+import { RowFetcher } from '../../src/repair/gather.ts';
+import type { DigestRange } from '../../src/storage/damaged-backend.ts';
 import { LevelEngine } from '../../src/storage/level-engine.ts';
 import { RowTable } from '../../src/storage/rows.ts';
 import { digestMatches, put, rowsOf, scratch } from './rows.ts';
 
 /** In the order of their IDs, from 1. A silent one is connected, and never responds. */
-function gatheringFrom(...donors: (readonly Row[] | 'silent')[]): Gathering {
-  return new Gathering(
+function gatheringFrom(...donors: (readonly Row[] | 'silent')[]): RowFetcher {
+  return new RowFetcher(
     {
       active: () => donors.map((_, at) => BigInt(at + 1) as MemberId),
-      async ask(id, { from, to }) {
+      async fetchPage(id, { from, to }) {
         const all = must(donors[Number(id) - 1], 'a donor');
         if (all === 'silent') return new Promise(() => {});
         return {
@@ -31,13 +31,13 @@ function gatheringFrom(...donors: (readonly Row[] | 'silent')[]): Gathering {
 }
 
 /** The range of a real backend with these rows, after it has lost some. */
-async function stretchOf(rows: readonly Row[], lost: readonly Row[] = []): Promise<Stretch> {
+async function stretchOf(rows: readonly Row[], lost: readonly Row[] = []): Promise<DigestRange> {
   const engine = await LevelEngine.open(await scratch(onTestFinished), { syncs: false });
   await engine.write(rows).finally(() => engine.close());
   const { value } = await must(await engine.remains(), 'it is intact')
-    .stretches()
+    .digestRanges()
     .next();
-  const stretch: Stretch = value;
+  const stretch: DigestRange = value;
   return {
     ...stretch,
     rows: stretch.rows.filter(({ key }) => !lost.some((row) => row.key === key)),

@@ -11,9 +11,9 @@ interface Mutation {
 
 export const MUTATIONS: Readonly<Record<string, Mutation>> = {
   'a flush also answers those who asked after it began': {
-    patch: { file: 'src/replica/durability.ts', from: 'splice(0, asked)', to: 'splice(0)' },
+    patch: { file: 'src/replica/durability.ts', from: 'splice(0, waiterCount)', to: 'splice(0)' },
     file: 'src/replica/durability.test.ts',
-    test: 'does not answer a request for a flush with one that began before it',
+    test: 'does not resolve flush() with a flush that was already running',
     failure: 'the durable index after the second flush',
   },
   'a repair from a peer always counts as verified': {

@@ -1,8 +1,8 @@
 // Data directories that the released commits wrote open whole, and those commits leave ours alone.
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { execute } from '../../src/commands/command-line.ts';
-import { etcdutl } from '../../src/etcdutl/commands.ts';
+import { execute } from '../../src/cli/commands/command-line.ts';
+import { etcdutl } from '../../src/cli/etcdutl/commands.ts';
 import { builtRelease } from '../support/releases.mjs';
 import { fill, PROJECT, readAll, spawnMember, startMember, tool } from './member.ts';
 import { digestMatches, scratch } from './rows.ts';

@@ -49,7 +49,7 @@ export async function walked(engine: Pick<Engine, 'snapshot'>, range = ALL): Pro
 export async function digestMatches(path: string): Promise<Match[]> {
   const backend = must(await DamagedBackend.open(path), 'it can be read');
   const matches = new Set<Match>();
-  for await (const { digest, rows } of backend.stretches(ALL)) {
+  for await (const { digest, rows } of backend.digestRanges(ALL)) {
     const shares = [];
     for (const row of rows) {
       shares.push(shareOfRow({ key: row.key, value: must(await backend.valueOf(row), 'intact') }));

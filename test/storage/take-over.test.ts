@@ -1,4 +1,4 @@
-/** Folders of Go's etcd, as `migrate --to-etcd` makes them: taken over, and interrupted at it. */
+/** Takeover of Go etcd data directories made by `migrate --to-etcd`, including interruptions. */
 
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -8,8 +8,8 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { Disk } from '../../src/base/ports.ts';
 import { BboltWriter } from '../../src/bbolt/writer.ts';
+import { toEtcd } from '../../src/cli/etcdutl/to-etcd.ts';
 import { configFromOptions } from '../../src/config/options.ts';
-import { toEtcd } from '../../src/etcdutl/to-etcd.ts';
 import { type Etcd, startEtcd } from '../../src/index.ts';
 import { silentLog } from '../../src/log/log.ts';
 import { takeOver } from '../../src/member/take-over.ts';
@@ -94,7 +94,7 @@ describe.each([
   ['taking over', () => theirs, take],
   ['giving back', () => mine, giveBack],
 ] as const)('%s', (_, from, change) => {
-  it('goes on or begins anew, wherever it was interrupted', async () => {
+  it('resumes or restarts the takeover, wherever it was interrupted', async () => {
     let isInterrupted = true;
     for (let step = 1; isInterrupted; step++) {
       const dataDir = await copyOf(from());
@@ -109,7 +109,7 @@ describe.each([
   }, 120_000);
 });
 
-describe('an etcd that ended within its first moments', () => {
+describe('an etcd that stopped just after starting', () => {
   it.each([
     ['before its database had a page', Buffer.alloc(0)],
     ['before its database had a bucket', emptyBbolt()],
@@ -126,7 +126,7 @@ describe('an etcd that ended within its first moments', () => {
     expect(await readdir(snapDir)).toEqual(['db', 'db.digest']);
   });
 
-  it('before the state that it received was its database', async () => {
+  it('before it installed a received snapshot as its database', async () => {
     const dataDir = await copyOf(theirs);
     const snapDir = join(dataDir, 'member/snap');
     const mark = (await readdir(snapDir)).find((name) => name.endsWith('.snap')) ?? '';
@@ -145,7 +145,7 @@ function emptyBbolt(): Buffer {
   return Buffer.concat(pieces);
 }
 
-describe('a folder that cannot be taken over', () => {
+describe('a data directory that cannot be taken over', () => {
   it.each([
     [
       'has no log',

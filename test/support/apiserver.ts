@@ -1,6 +1,6 @@
-// A real kube-apiserver on an etcd, started as docs/kubernetes.md says, and what its users do with
-// it: requests, watches, and Kubernetes' other programs. Its log and metrics tell what it thinks of
-// the etcd. This file refuses to know whose etcd that is.
+// Runs a real kube-apiserver on any etcd, as docs/kubernetes.md describes, with helpers for
+// requests, watches and the other Kubernetes binaries. Its log and metrics reveal problems with the
+// etcd.
 
 import { execFile, spawnSync } from 'node:child_process';
 import { once } from 'node:events';

@@ -1,4 +1,4 @@
-/** Tokens and passwords for members without a network: simple tokens, and hashes that are none. */
+/** Auth for members without a network: simple tokens and fake password hashes. */
 
 import { SimpleTokens } from '../../src/auth/simple-tokens.ts';
 import type { Passwords, TokenProvider } from '../../src/auth/token-provider.ts';

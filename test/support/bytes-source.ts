@@ -1,4 +1,4 @@
-/** A file's bytes in memory, as readers of files take them. */
+/** An in-memory byte source for code that reads files. */
 export function sourceOf(bytes: Uint8Array) {
   return {
     read: (offset: number, length: number): Promise<Uint8Array> =>

@@ -1,6 +1,6 @@
 /**
- * Certificates for tests, made when they are asked for: authorities, servers, clients, and those
- * that must be refused. Keys are P-256, which is quick.
+ * Generates test certificates on demand: CAs, servers, clients, and invalid ones. Keys are P-256,
+ * which is fast to generate.
  */
 
 import {

@@ -1,4 +1,4 @@
-// What the client promises, as stories that any etcd must be able to tell: in memory here, and as
+// The client's contract, as scenarios that must pass against any etcd: an in-memory member, and
 // processes of both implementations in test/compat.
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import type { Condition } from '../../src/client/txn.ts';
@@ -99,7 +99,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
         expect(() => client.watch({ from: 'b', to: 'a' })).toThrow('`to` must come after `from`');
       });
 
-      it('come in pages of one revision', async () => {
+      it('are paginated at one revision', async () => {
         for (let i = 10; i < 35; i++) await client.put(`k${i}`, 'old');
         const seen: string[] = [];
         for await (const { key: name, value } of client.range({ prefix: 'k' }, { pageSize: 10 })) {
@@ -115,7 +115,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
     });
 
     describe('a transaction', () => {
-      it('does one thing or the other, and its results have their types', async () => {
+      it('runs the success or the failure branch, with typed results', async () => {
         const claim = (who: string) =>
           client
             .txn()
@@ -158,14 +158,14 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
         expect(String(error)).toContain('grant a new one with `client.lease`');
       });
 
-      it('is the reason of the signal', async () => {
+      it('is the abort reason if the signal aborts', async () => {
         const reason = new Error('changed my mind');
         await expect(client.get('a', { signal: AbortSignal.abort(reason) })).rejects.toBe(reason);
       });
     });
 
     describe('a watch', () => {
-      it('tells of what happens, in order', async () => {
+      it('delivers events in order', async () => {
         await using watcher = client.watch({ prefix: 'w/' }, { previous: true });
         await watcher.ready();
         await client.put('w/1', 'a');
@@ -177,7 +177,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
         expect(events.map(({ previous }) => previous?.value)).toEqual([undefined, 'a', 'b']);
       });
 
-      it('goes on where it was when the server comes back', async () => {
+      it('resumes after a server restart', async () => {
         await using watcher = client.watch({ prefix: 'w/' });
         await watcher.ready();
         await client.put('w/1', 'a');
@@ -226,7 +226,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
         expect(seen).toHaveLength(last - revision + 1);
       });
 
-      it('reads history, and says when it is gone', async () => {
+      it('replays history, and reports compaction', async () => {
         const { revision } = await client.put('w/1', 'a');
         const { revision: last } = await client.put('w/1', 'b');
         await using past = client.watch('w/1', { from: revision });
@@ -257,7 +257,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
     });
 
     describe('a lease', () => {
-      it('keeps itself and its keys alive, and takes them along', async () => {
+      it('is kept alive, and its keys are deleted with it', async () => {
         const lease = await client.lease(1);
         await client.put('l', 'x', { lease });
         // Far beyond its time, as the server counts it.
@@ -276,7 +276,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
         expect(told(await take(watcher, 1))).toEqual(['delete l']);
       });
 
-      it('says that it has ended', async () => {
+      it('signals its loss', async () => {
         await using lease = await client.lease(1);
         await client.rpc.leaseRevoke({ id: lease.id });
         await new Promise((resolve) => lease.signal.addEventListener('abort', resolve));
@@ -285,7 +285,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
     });
 
     describe('a lock', () => {
-      it('is held by one at a time, in the order of asking', async () => {
+      it('is exclusive, and granted in request order', async () => {
         await using other = connect(subject.url);
         const order: string[] = [];
         const first = await client.lock('backup');
@@ -308,7 +308,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
         expect(await client.count({ prefix: 'backup/' })).toBe(0);
       });
 
-      it('is not waited for any longer than wanted', async () => {
+      it('stops waiting when the caller gives up', async () => {
         await using lock = await client.lock('backup');
         const signal = AbortSignal.timeout(100);
         await expect(client.lock('backup', { signal })).rejects.toMatchObject({
@@ -318,7 +318,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
         expect(Object.keys(await client.getAll({ prefix: 'backup/' }))).toEqual([lock.key]);
       });
 
-      it('keeps out who uses the service of the server', async () => {
+      it("excludes clients of the server's Lock service", async () => {
         const lock = await client.lock('backup');
         const theirs = client.rpc.lock({ name: 'backup' });
         while ((await client.count({ prefix: 'backup/' })) < 2) {}
@@ -327,7 +327,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
       });
     });
 
-    it('an election has one leader, and others are told', async () => {
+    it('an election has one leader, and observers are notified', async () => {
       const seen: string[] = [];
       const observed = (async () => {
         for await (const { value } of client.observe('main')) {
@@ -352,7 +352,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
       await b.release();
     });
 
-    it('the cluster and its members are looked after', async () => {
+    it('the cluster and maintenance APIs work', async () => {
       const [member] = await client.cluster.members();
       expect(member).toMatchObject({ isLearner: false });
       const status = await client.maintenance.status(subject.url);
@@ -373,7 +373,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
     });
 
     // The last one, since it locks the others out for a while.
-    it('users do what their roles permit, with tokens that are renewed', async () => {
+    it('roles are enforced, and tokens are renewed', async () => {
       const { auth } = client;
       await auth.addUser('root', 'secret');
       await auth.addRole('root');
@@ -408,7 +408,7 @@ export function clientStories(name: string, open: () => Promise<Subject>): void 
       expect(await client.get('a/1')).toBe('z');
     });
 
-    it('every RPC can be called as it is', async () => {
+    it('every RPC can be called directly', async () => {
       await client.put('a', 'b');
       expect((await client.rpc.status()).version).toMatch(/^3\./);
       const { count } = await client.rpc.range({ key: '\0', rangeEnd: '\0' });

@@ -1,6 +1,6 @@
 // Runs a command-line tool inside the test's process.
-import type { Program } from '../../src/commands/command.ts';
-import { execute } from '../../src/commands/command-line.ts';
+import type { Program } from '../../src/cli/commands/command.ts';
+import { execute } from '../../src/cli/commands/command-line.ts';
 
 export async function runCommand(program: Program, words: readonly string[]) {
   let [stdout, stderr] = ['', ''];

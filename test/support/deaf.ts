@@ -1,4 +1,4 @@
-/** For members of which nobody wants to hear anything. */
+/** A no-op `ReplicaObserver`, for tests that ignore what a replica reports. */
 
 import type { ReplicaObserver } from '../../src/replica/replica.ts';
 
@@ -12,8 +12,9 @@ export const DEAF: ReplicaObserver = {
   readIndexTimedOut() {},
   readIndexOutdated() {},
   readIndexFailed() {},
-  requestAnswered() {},
+  requestCompleted() {},
   proposalFailed() {},
+  campaignRefused() {},
   messageRefused() {},
   roleChanged() {},
   snapshotSaved() {},

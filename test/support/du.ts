@@ -1,9 +1,9 @@
 // Runs `etcdctl du` in this process.
 import { expect } from 'vitest';
+import { sizesOf } from '../../src/cli/etcdctl/key-sizes.ts';
+import { etcdctl } from '../../src/cli/etcdctl/program.ts';
 import { Connection } from '../../src/client/connection.ts';
 import { rangeOf } from '../../src/client/pairs.ts';
-import { sizesOf } from '../../src/etcdctl/key-sizes.ts';
-import { etcdctl } from '../../src/etcdctl/program.ts';
 import { runCommand } from './command.ts';
 
 interface Row {

@@ -1,4 +1,4 @@
-/** What the checks of membership and leadership ask of a replica, as a test says it is. */
+/** A fake replica for membership and leadership checks, with state that the test controls. */
 
 import { EtcdError } from '../../src/base/errors.ts';
 import type { ClusterId, MemberId } from '../../src/base/types.ts';

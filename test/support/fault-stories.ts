@@ -1,5 +1,5 @@
-// What the client promises when a member dies in the middle of a call, for each kind of call: reads
-// come through, what was acknowledged is there, and what may or may not have happened says so.
+// The client's guarantees when a member crashes mid-call, for each kind of call: reads succeed,
+// acknowledged writes persist, and an unknown outcome is reported as such.
 import { setTimeout as pause } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import { ClientError, connect, type EtcdClient, key, op, type Watcher } from '../../src/index.ts';

@@ -1,4 +1,4 @@
-/** A learner that gets whole states from a leader, both in memory; what lies between is by hand. */
+/** An in-memory learner that receives snapshots from a leader. The test drives the transport. */
 
 import { must } from '../../src/base/assert.ts';
 import type { MemberId } from '../../src/base/types.ts';
@@ -6,7 +6,7 @@ import type { Settings } from '../../src/config/flags.ts';
 import type { SnapMessage } from '../../src/raft/peers.ts';
 import type { BootstrapOptions } from '../../src/replica/bootstrap.ts';
 import { memberJson } from '../../src/replica/members.ts';
-import { openStateImage } from '../../src/replica/snapshot-file.ts';
+import { openPeerSnapshot } from '../../src/replica/snapshot-file.ts';
 import { DEAF } from './deaf.ts';
 import { LoneReplica, SilentPeers, TICK_MS } from './lone-replica.ts';
 
@@ -40,7 +40,7 @@ export interface Sent {
 /** The leader's state, as it would go to the follower. */
 export async function stateOf(leader: LoneReplica): Promise<Sent> {
   await leader.whileRunning(leader.replica.flush());
-  const { metadata, membership, image } = await openStateImage(leader.engine, async () => {});
+  const { metadata, membership, image } = await openPeerSnapshot(leader.engine, async () => {});
   const pieces: Uint8Array[] = [];
   for await (const piece of image.read()) pieces.push(piece);
   await image.close();
@@ -80,8 +80,8 @@ export class Follower {
   /** What a replica lives on, for who receives states by hand. */
   get options(): BootstrapOptions {
     const { options, rows } = this.lone;
-    const breathe = async (): Promise<void> => {};
-    return { ...options, ...options.folder, rows, breathe, space: () => true, observer: DEAF };
+    const yieldToLoop = async (): Promise<void> => {};
+    return { ...options, ...options.dataDir, rows, yieldToLoop, space: () => true, observer: DEAF };
   }
 
   async open(): Promise<void> {

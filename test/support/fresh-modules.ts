@@ -1,5 +1,5 @@
-// Set up first: test files share a process, since starting one takes longer than most of them run.
-// Each gets modules of its own all the same, and none meets the state that another has left.
+// The first setup file. Test files share a process, because starting one takes longer than most of
+// them run. Each file still gets fresh modules, so no state leaks between files.
 import { vi } from 'vitest';
 
 vi.resetModules();

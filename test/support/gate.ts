@@ -1,4 +1,4 @@
-/** Waits that a test ends by hand, to put events between any two steps of asynchronous work. */
+/** Gates that a test opens explicitly, to inject events between steps of asynchronous work. */
 
 import type { Row, RowRange } from '../../src/base/ports.ts';
 import { MemoryRows } from './memory-rows.ts';

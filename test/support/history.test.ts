@@ -50,8 +50,8 @@ function rules(history: History): string[] {
 
 const seen: Omit<WatchRecord, 'events' | 'through'> = { client: 'w', key: 'a', startRevision: 2 };
 
-describe('a history without fault', () => {
-  it('passes when deletions can be explained, whichever way', () => {
+describe('a valid history', () => {
+  it('passes if any ordering explains the deletions', () => {
     const log = [wrote(2, 'b', 'v1'), deleted(3, 'b'), wrote(4, 'a', 'v2'), wrote(5, 'b', 'v3')];
     const operations = [
       op(put('b', 'v1'), ok(2)),
@@ -67,7 +67,7 @@ describe('a history without fault', () => {
     expect(rules({ log: again, operations: more })).toEqual(['asked']);
   });
 
-  it('passes when a deletion without an answer could also be the end of a lease', () => {
+  it('passes if an unacknowledged deletion could also be a lease expiry', () => {
     const log = [wrote(2, 'a', 'v1', 9n), deleted(3, 'a'), wrote(4, 'a', 'v2'), deleted(5, 'a')];
     const operations = [
       op(put('a', 'v1', 9n), ok(2)),
@@ -141,7 +141,7 @@ describe('a history without fault', () => {
     expect(checkHistory(history)).toEqual([]);
   });
 
-  it('may answer operations that overlap in either order', () => {
+  it('may order concurrent operations either way', () => {
     const operations = [
       op(put('a', 'v1'), ok(3), [0, 10]),
       op(put('a', 'v2'), ok(2), [5, 20]),
@@ -161,7 +161,7 @@ describe('the log', () => {
     ]);
   });
 
-  it('does not go back', () => {
+  it('has monotonic revisions', () => {
     const operations = [
       op(put('a', 'v1'), ok(2)),
       op(put('a', 'v2'), ok(3)),
@@ -189,7 +189,7 @@ describe('an acknowledged write', () => {
     expect(rules({ log: [wrote(2, 'a', 'v2')], operations })).toEqual(['acknowledged']);
   });
 
-  it('has its revision for itself', () => {
+  it('shares its revision with no other write', () => {
     const operations = [
       op(put('a', 'v1'), ok(2)),
       op(del('a'), ok(3, { deleted: 1 }), [clock + 50, clock + 60]),
@@ -201,19 +201,19 @@ describe('an acknowledged write', () => {
   });
 });
 
-it('a refused write never takes place', () => {
+it('a rejected write is never applied', () => {
   const operations = [op(put('a', 'v1'), refused)];
   expect(rules({ log: [wrote(2, 'a', 'v1')], operations })).toContain('refused');
 });
 
 describe('a write with unknown outcome', () => {
-  it('takes place once', () => {
+  it('is applied at most once', () => {
     const operations = [op(put('a', 'v1'), unknown)];
     const log = [wrote(2, 'a', 'v1'), wrote(3, 'a', 'v1')];
     expect(rules({ log, operations })).toContain('once');
   });
 
-  it('takes place once if it deletes', () => {
+  it('is applied at most once if it deletes', () => {
     const operations = [
       op(put('a', 'v1'), ok(2)),
       op(put('a', 'v2'), ok(4)),
@@ -223,7 +223,7 @@ describe('a write with unknown outcome', () => {
     expect(rules({ log, operations })).toEqual(['asked']);
   });
 
-  it('does not take place before it was asked for', () => {
+  it('is not applied before it was requested', () => {
     const operations = [op(put('a', 'v1'), ok(2), [0, 5]), op(get('a'), ok(3), [5, 7])];
     const late = op(put('a', 'v2'), unknown, [8, null]);
     const lateDelete = op(del('a'), unknown, [8, null]);
@@ -236,7 +236,7 @@ describe('a write with unknown outcome', () => {
     ).toEqual(['asked']);
   });
 
-  it('takes place as it was asked for', () => {
+  it('is applied as requested', () => {
     const operations = [op(put('a', 'v1'), ok(2)), op(swap('a', 'v0', 'v2'), unknown)];
     expect(rules({ log: [wrote(2, 'a', 'v1'), wrote(3, 'a', 'v2')], operations })).toEqual([
       'asked',
@@ -244,21 +244,21 @@ describe('a write with unknown outcome', () => {
   });
 });
 
-describe('what nobody asked for', () => {
+describe('a change that no client requested', () => {
   it('is not in the log', () => {
     expect(rules({ log: [wrote(2, 'a', 'v1')], operations: [] })).toEqual(['asked']);
     const operations = [op(put('a', 'v1'), ok(2))];
     expect(rules({ log: [wrote(2, 'a', 'v1'), deleted(3, 'a')], operations })).toEqual(['asked']);
   });
 
-  it('is not the end of a lease if a key of the lease is left', () => {
+  it('is not a lease expiry if a key of the lease remains', () => {
     const operations = [op(put('a', 'v1', 7n), ok(2)), op(put('b', 'v2', 7n), ok(3))];
     const log = [wrote(2, 'a', 'v1', 7n), wrote(3, 'b', 'v2', 7n), deleted(4, 'a')];
     expect(rules({ log, operations })).toEqual(['asked']);
     expect(rules({ log: [...log, deleted(4, 'b')], operations })).toEqual([]);
   });
 
-  it('is of no concern on keys of others', () => {
+  it('is ignored on keys outside the workload', () => {
     const isOurs = (key: string): boolean => key === 'a';
     expect(rules({ log: [wrote(2, 'b', 'v1')], operations: [], isOurs })).toEqual([]);
   });
@@ -272,7 +272,7 @@ describe('real time', () => {
     expect(rules({ log, operations })).toContain('real-time');
   });
 
-  it('lets no read be older than what ended before it', () => {
+  it('forbids stale reads', () => {
     const kvs = [{ key: 'a', value: 'v1' }];
     const operations = [
       op(put('a', 'v1'), ok(2)),
@@ -295,7 +295,7 @@ describe('real time', () => {
   });
 });
 
-describe('an answer', () => {
+describe('a response', () => {
   const log = [wrote(2, 'a', 'v1'), wrote(3, 'b', 'v2')];
   const writes = [op(put('a', 'v1'), ok(2)), op(put('b', 'v2'), ok(3))];
 
@@ -319,14 +319,14 @@ describe('an answer', () => {
     expect(rules({ log, operations: [...writes, wrong] })).toEqual(['answer']);
   });
 
-  it('judges compares by the state before the transaction', () => {
+  it('evaluates compares against the state before the transaction', () => {
     const wrong = op(swap('a', 'v1', 'v3'), ok(3, { succeeded: false }));
     expect(rules({ log, operations: [...writes, wrong] })).toEqual(['answer']);
     const lost = op(swap('a', 'v1', 'v3'), ok(3, { succeeded: true }));
     expect(rules({ log, operations: [...writes, lost] })).toContain('acknowledged');
   });
 
-  it('is not of a revision that never was', () => {
+  it('does not have a nonexistent revision', () => {
     expect(rules({ log, operations: [...writes, op(get('a'), ok(4))] })).toEqual(['answer']);
   });
 });
@@ -343,7 +343,7 @@ describe('a watcher', () => {
     rules({ log, operations, watches: [{ ...seen, startRevision, events, through }] });
   const [first, , third, fourth] = log as [Event, Event, Event, Event];
 
-  it('sees everything as far as it has come', () => {
+  it('sees every event up to its revision', () => {
     expect(watched([first, third, fourth], 5)).toEqual([]);
     expect(watched([first], 3)).toEqual([]);
     expect(watched([first, third], 4)).toEqual([]);
@@ -358,7 +358,7 @@ describe('a watcher', () => {
     expect(watched([first, first, third], 4)).toEqual(['watch']);
   });
 
-  it('sees nothing in another order', () => {
+  it('sees no event out of order', () => {
     expect(watched([third, first], 4)).toEqual(['watch']);
   });
 

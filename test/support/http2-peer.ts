@@ -1,11 +1,11 @@
 /**
- * The client's end of an HTTP/2 connection at the level of frames, for tests of the server's end:
- * it sends whatever it is told to, and shows which frames came back.
+ * A frame-level HTTP/2 client for testing the server. It sends arbitrary frames and records the
+ * frames that it receives.
  */
 
 import { Duplex } from 'node:stream';
 import { must } from '../../src/base/assert.ts';
-import { Receiving } from '../../src/base/receiving.ts';
+import { FairQueue } from '../../src/base/fair-queue.ts';
 import { type Http2Connection, serveHttp2 } from '../../src/h2/connection.ts';
 import { CLIENT_PREFACE, Flag, FrameType } from '../../src/h2/frames.ts';
 import type { GrpcCall } from '../../src/h2/grpc-call.ts';
@@ -159,7 +159,7 @@ export class Http2Peer {
         },
         monotonic: () => this.nowMs,
         defer: setImmediate,
-        receiving: new Receiving({ monotonic: () => 0, defer: setImmediate }),
+        fairQueue: new FairQueue({ monotonic: () => 0, defer: setImmediate }),
         boundary: quietBoundary(),
         messageBytesMax: 2 * 1024 * 1024,
         maxConcurrentStreams: 100,

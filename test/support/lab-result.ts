@@ -1,8 +1,14 @@
 // Made-up records of a Patroni lab, and the results that scenarios would compute from them.
-import { emptyRecord, type LabRecord, type Role } from '../../src/lab/record.ts';
-import { type Result, statusOf } from '../../src/lab/scenario/result.ts';
-import { parseScenario } from '../../src/lab/scenario/scenario.ts';
-import { type Final, type Unknown, verdictOf } from '../../src/lab/verdict.ts';
+import { must } from '../../src/base/assert.ts';
+import { failuresOf } from '../../src/cli/lab/check/failures.ts';
+import { checksOf, type Observation } from '../../src/cli/lab/check/findings.ts';
+import { type Trial, unfinished } from '../../src/cli/lab/check/trial.ts';
+import { namesOf } from '../../src/cli/lab/config/options.ts';
+import { emptyRecord, type LabRecord, type Role } from '../../src/cli/lab/observe/record.ts';
+import type { Effective } from '../../src/cli/lab/observe/settings.ts';
+import { type Final, type Unknown, verdictOf } from '../../src/cli/lab/observe/verdict.ts';
+import { type Result, statusOf } from '../../src/cli/lab/scenario/result.ts';
+import { parseScenario } from '../../src/cli/lab/scenario/scenario.ts';
 
 export const END_MS = 40_000;
 
@@ -59,4 +65,33 @@ export function resultOf(record: LabRecord, final: Final | Unknown, expect: stri
     ...{ status: statusOf(checks, null), error: null, durationMs: END_MS, lab: null },
     ...{ checks, steps: [{ line: 1, text: 'wait 40s', atMs: 0 }], verdict, record },
   };
+}
+
+export const SETTINGS: Effective = {
+  ...{ ttl: 30, loop_wait: 10, retry_timeout: 10, maximum_lag_on_failover: 1_048_576 },
+  ...{ synchronous_mode: false, synchronous_mode_strict: false, failsafe_mode: false },
+  ...{ use_pg_rewind: true, watchdog: 'off', fsync: 'on', full_page_writes: 'on' },
+  ...{ synchronous_commit: 'on', synchronous_standby_names: '' },
+};
+
+/** The result that `check` would compute for this failure. */
+export function trialOf(
+  name: string,
+  phases: readonly Phase[],
+  given: Partial<Observation> = {},
+): Trial {
+  const failures = failuresOf(namesOf({ sites: '2' }), true);
+  const failure = must(
+    failures.find((one) => one.name === name),
+    'a known failure',
+  );
+  const record = recordOf(phases);
+  const verdict = verdictOf(record, [0, END_MS], finalOf(record, record.writes.at(-1)?.node ?? ''));
+  const { settings = SETTINGS, changes = [], resumes = true, strain = null } = given;
+  const seen = { record, verdict, resumes };
+  const times = { struckMs: 10_000, repairedMs: 30_000 };
+  const checks = checksOf({ ...seen, ...times, failure, settings, changes, strain });
+  const lab = { versions: { patroni: '4', postgres: '15' }, settings, changes: [...changes] };
+  const status = statusOf(checks, null);
+  return { ...unfinished(failure, '', ''), ...seen, status, error: null, checks, lab };
 }

@@ -1,4 +1,4 @@
-/** A member of one over a disk and an engine in memory, with a clock moved by hand. */
+/** A single-member cluster on an in-memory disk and engine, with a manual clock. */
 
 import { must } from '../../src/base/assert.ts';
 import type { StagedRows } from '../../src/base/ports.ts';
@@ -10,7 +10,7 @@ import { openStorage, type Storage, type StorageOptions } from '../../src/member
 import { MemoryDisk } from '../../src/platform/memory-disk.ts';
 import { seededRandom } from '../../src/platform/random.ts';
 import type { PeerEvents, Peers } from '../../src/raft/peers.ts';
-import { type Bootstrapped, makeFolders, type Start } from '../../src/replica/bootstrap.ts';
+import { type Bootstrapped, makeMemberDirs, type Start } from '../../src/replica/bootstrap.ts';
 import type { Replica, ReplicaObserver, ReplicaOptions } from '../../src/replica/replica.ts';
 import type { StateMachine } from '../../src/replica/state-machine.ts';
 import { MemoryEngine } from '../../src/storage/memory-engine.ts';
@@ -121,15 +121,15 @@ export class LoneReplica {
     const life = this.#life;
     const { clock, disk, engine } = this;
     const config = { ...DEFAULTS, compactionBatchLimit: 10, ...settings };
-    await makeFolders(disk, config);
+    await makeMemberDirs(disk, config);
     await disk.syncDir('');
     const hears = { ...DEAF, ...this.#counting(), ...observer };
     this.#options = {
       config,
       clock,
       random: seededRandom(7),
-      breathe: () => new Promise((resolve) => clock.defer(resolve)),
-      folder: { disk, engine },
+      yieldToLoop: () => new Promise((resolve) => clock.defer(resolve)),
+      dataDir: { disk, engine },
       checkpointSizes: options.checkpointSizes,
       ...(options.v2 && { v2: options.v2 }),
       heapBytes: options.heapBytes ?? Number.POSITIVE_INFINITY,

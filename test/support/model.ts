@@ -1,6 +1,6 @@
 /**
- * etcd's key space in a few lines: what a request does to a state, and what it answers. The measure
- * of histories, and therefore without anything of the product's code.
+ * A minimal reference model of etcd's key space: each request's effect and response. Histories are
+ * checked against it, so it shares no code with the server.
  */
 
 export interface KeyValue {

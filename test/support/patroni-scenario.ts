@@ -1,4 +1,5 @@
-// Runs `etcd-node lab patroni run` for tests, and checks that it leaves nothing behind.
+// Runs `etcd-node lab patroni run` or `check` for tests, and checks that it leaves nothing behind.
+
 import {
   chmodSync,
   mkdirSync,
@@ -10,8 +11,9 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, parse, resolve } from 'node:path';
-import { expect, onTestFinished } from 'vitest';
-import type { Result } from '../../src/lab/scenario/result.ts';
+import { expect, onTestFinished, vi } from 'vitest';
+import type { Report } from '../../src/cli/lab/check/report.ts';
+import type { Result } from '../../src/cli/lab/scenario/result.ts';
 import { LAB_MS_MAX, left } from './patroni-lab.ts';
 import { Program } from './program.ts';
 
@@ -20,7 +22,22 @@ const CLEAN_UP_MS_MAX = 120_000;
 export const shipped = (name: string): string =>
   readFileSync(`docs/patroni/scenarios/${name}.yml`, 'utf8');
 
-export class ScenarioRun {
+/** Patroni allows no shorter ttl. */
+export const QUICK = { ttl: 20, loop_wait: 2, retry_timeout: 5 };
+
+/** A patroni.yml with that timing. JSON is YAML. */
+export function patroniFile(dcs: object = {}, local: object = {}): string {
+  const postgresql = { use_pg_rewind: true };
+  return JSON.stringify({ bootstrap: { dcs: { ...QUICK, postgresql, ...dcs } }, ...local });
+}
+
+/** A concurrent test passes its own `onTestFinished`. */
+export function startCheck(file: string, flags: readonly string[], onFinished = onTestFinished) {
+  const files = { 'patroni.yml': file };
+  return new ScenarioRun<Report>(['patroni.yml', ...flags], files, onFinished, 'check');
+}
+
+export class ScenarioRun<Json = Result> {
   readonly dir = mkdtempSync(join(tmpdir(), 'scenario-'));
   /** The lab's TMPDIR. */
   readonly tmp = join(this.dir, 'tmp');
@@ -28,25 +45,31 @@ export class ScenarioRun {
   readonly #base: string;
 
   /** `args` begin with the scenario. `files` are written to the working directory. */
-  constructor(args: readonly string[], files: Readonly<Record<string, string>> = {}) {
+  constructor(
+    args: readonly string[],
+    files: Readonly<Record<string, string>> = {},
+    onFinished = onTestFinished,
+    verb: 'run' | 'check' = 'run',
+  ) {
     mkdirSync(this.tmp);
     for (const dir of [this.dir, this.tmp]) chmodSync(dir, 0o755);
     for (const [name, text] of Object.entries(files)) writeFileSync(join(this.dir, name), text);
-    this.#base = join(this.dir, 'patroni-results', parse(args[0] ?? '').name);
-    const command = [process.execPath, resolve('dist/etcd.js'), 'lab', 'patroni', 'run', ...args];
+    const name = parse(args[0] ?? '').name + (verb === 'check' ? '-check' : '');
+    this.#base = join(this.dir, 'patroni-results', name);
+    const command = [process.execPath, resolve('dist/etcd.js'), 'lab', 'patroni', verb, ...args];
     this.program = new Program(command, { cwd: this.dir, env: { TMPDIR: this.tmp } });
-    onTestFinished(async () => {
+    onFinished(async () => {
       await this.program.close();
       await this.untilNothingIsLeft();
       rmSync(this.dir, { recursive: true });
     }, LAB_MS_MAX);
   }
 
-  file(extension: 'json' | 'xml' | 'html'): string {
+  file(extension: 'json' | 'xml' | 'html' | `${string}.log`): string {
     return readFileSync(`${this.#base}.${extension}`, 'utf8');
   }
 
-  get result(): Result {
+  get result(): Json {
     return JSON.parse(this.file('json'));
   }
 
@@ -59,14 +82,13 @@ export class ScenarioRun {
   async untilPrinted(text: RegExp): Promise<void> {
     const { program } = this;
     const isThere = (): boolean => program.hasEnded || text.test(program.output);
-    await expect.poll(isThere, { timeout: LAB_MS_MAX }).toBe(true);
+    await vi.waitUntil(isThere, { timeout: LAB_MS_MAX });
     expect(program.output + program.log).toMatch(text);
   }
 
   async untilNothingIsLeft(): Promise<void> {
-    await expect
-      .poll(() => this.leftovers, { timeout: CLEAN_UP_MS_MAX, interval: 200 })
-      .toEqual([]);
+    const options = { timeout: CLEAN_UP_MS_MAX, interval: 200 };
+    await vi.waitFor(() => expect(this.leftovers).toEqual([]), options);
   }
 
   async expectExit(code: number): Promise<void> {

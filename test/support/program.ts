@@ -1,6 +1,6 @@
-// A program under test as its operator sees it: a process, the lines of its log, and how it ends.
-// Tests, the fuzzer and the benchmarks all start their servers with it.
-// Every wait is bounded, and a wait that fails shows what the program has said.
+// A program under test: its process, log lines and exit status. Tests, the fuzzer and the
+// benchmarks all start their servers with it. Every wait has a timeout, and a failed wait shows the
+// program's output.
 import { type ChildProcess, spawn } from 'node:child_process';
 import { UnexpectedLines } from './unexpected-lines.ts';
 

@@ -1,4 +1,4 @@
-/** Puts as tests write them. */
+/** Builds put requests for tests. */
 
 import { type Key, keyFromText, type LeaseId, NO_LEASE } from '../../src/base/types.ts';
 import type { PutRequest } from '../../src/codec/gen/etcdserverpb.ts';

@@ -115,7 +115,7 @@ export async function startServices(
     config,
     clock,
     random: { below: () => 0, u64: () => 0n },
-    breathe: () =>
+    yieldToLoop: () =>
       new Promise((resolve) => {
         yields.count++;
         clock.defer(() => {

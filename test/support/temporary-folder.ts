@@ -1,5 +1,5 @@
-// Set up once for a whole run: what tests leave in the system's temporary folder, also those whose
-// process was killed, lies in a folder of the run's own, and goes with it.
+// Global setup: gives the run its own temporary directory and removes it afterwards, including
+// files left by tests whose process was killed.
 
 import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -1,5 +1,5 @@
-// What turns.mjs has written down of a member's event loop: the longest turn in a time, with the
-// machine's part in it taken off. This file refuses to know what the member did.
+// Reads the event-loop measurements that turns.mjs recorded for a member: the longest turn in an
+// interval, excluding delays caused by the machine.
 
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';

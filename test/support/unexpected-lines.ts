@@ -1,5 +1,5 @@
-// What a boundary has met in a member that runs as a process of its own: it says so in its log.
-// Whoever starts members lets this read along, so that a test fails that did not notice.
+// Scans a member process's log for exceptions that an error boundary caught. Code that starts
+// members feeds it their logs, so that such an exception fails the test.
 
 const TOLD = /"msg":"unexpected error"|\tunexpected error\t/;
 const TOLD_LENGTH_MAX = 2000;

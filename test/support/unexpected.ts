@@ -1,15 +1,15 @@
-// Set up before every test file: a test fails when a boundary has met an exception meanwhile, so
-// that no bug hides behind it. A test that provokes one takes it.
+// Setup for every test file: a test fails if an error boundary caught an exception during it, so
+// that boundaries hide no bugs. A test that provokes one must consume it.
 import { afterEach, expect } from 'vitest';
 import { Boundary } from '../../src/base/boundary.ts';
 import { silentLog } from '../../src/log/log.ts';
 
 const errors: unknown[] = [];
-const { met } = Boundary.prototype;
+const { report } = Boundary.prototype;
 
-Boundary.prototype.met = function (where, error) {
+Boundary.prototype.report = function (where, error) {
   errors.push(error);
-  met.call(this, where, error);
+  report.call(this, where, error);
 };
 
 /** What boundaries have met since the last call. */

@@ -1,4 +1,4 @@
-/** The entries in a segment of a log, whoever wrote it, from its first record on. */
+/** Reads all entries of a WAL segment written by either implementation. */
 
 import { decodeEntry } from '../../src/codec/raftpb.ts';
 import type { Entry } from '../../src/raft/messages.ts';

@@ -1,5 +1,5 @@
-// Chromium, and members of this build whose page it shows. A test fails when the page has met an
-// error that it did not expect.
+// Starts Chromium and members of this build that serve the web UI. An unexpected error in the page
+// fails the test.
 import {
   type Browser,
   type BrowserContext,

@@ -1,10 +1,20 @@
 // The HTML and JUnit results of a Patroni scenario, as Chromium reads them.
+
 import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { must } from '../../src/base/assert.ts';
-import { pageOf } from '../../src/lab/scenario/page.ts';
-import { junitOf, type Result } from '../../src/lab/scenario/result.ts';
-import { END_MS, FAILOVER, finalOf, recordOf, resultOf, SPLIT } from '../support/lab-result.ts';
+import { pageOf as checkPageOf } from '../../src/cli/lab/check/page.ts';
+import { pageOf } from '../../src/cli/lab/scenario/page.ts';
+import { junitOf, type Result } from '../../src/cli/lab/scenario/result.ts';
+import {
+  END_MS,
+  FAILOVER,
+  finalOf,
+  recordOf,
+  resultOf,
+  SPLIT,
+  trialOf,
+} from '../support/lab-result.ts';
 import { launch, PHONE } from './browser.ts';
 
 const EXPECT = ['no-lost-writes', 'one-primary', 'replicas-rejoin'];
@@ -125,4 +135,29 @@ it('JUnit is well-formed, and what did not run or was not observed is an error',
       ['error', '\ufffd\ufffd'],
     ],
   ]);
+});
+
+it('shows the table, advice and timelines of a check, also on a phone', async () => {
+  const changes = [{ path: 'watchdog', kind: 'added', reason: HOSTILE }] as const;
+  const [bad, good] = [
+    trialOf('patroni-hang', SPLIT, { changes }),
+    trialOf('patroni-hang', FAILOVER),
+  ];
+  const advice = { diff: HOSTILE, prices: [HOSTILE], reruns: [good], priceRuns: [] };
+  const report = {
+    ...{ ...bad, name: 'mine.yml', failures: [bad], notTested: [HOSTILE] },
+    advice: [{ ...advice, recommendedFor: [bad.name] }],
+  };
+  const page = await browser.newPage({ bypassCSP: true, offline: true, ...PHONE });
+  await page.setContent(checkPageOf(report));
+  const textsOf = (selector: string) => page.locator(selector).allTextContents();
+  expect(await textsOf('h1')).toEqual(['FAIL mine.yml']);
+  expect(await textsOf('#failures span')).toEqual(['50', 'for 9.8 s', 'none', 'yes']);
+  expect(await textsOf('.advice h2')).toEqual(['Change 1 is recommended for patroni-hang']);
+  expect(await textsOf('pre, #not-tested li, script, img')).toEqual([HOSTILE, HOSTILE]);
+  const target = await page.getByText('patroni-hang, changed').getAttribute('href');
+  expect(await textsOf(`${target}:has(.chart) h2`)).toEqual(['patroni-hang with change 1']);
+  expect(await page.locator('.bar.split').count()).toBe(1);
+  const width = await page.evaluate('document.documentElement.scrollWidth');
+  expect(width).toBe(page.viewportSize()?.width);
 });

@@ -1,5 +1,5 @@
-// The page at /ui/ as people use it: with a mouse, with the keyboard alone, on a phone, with rights
-// and without; and with keys and values of people who would like to run something in it.
+// The web UI with a mouse, with only a keyboard, on a phone, with and without permissions, and with
+// keys and values that attempt script injection.
 import type { Browser, Page, Route, WebSocketRoute } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { connect } from '../../src/client/client.ts';
@@ -22,7 +22,7 @@ afterEach(async () => {
   await shown.client.delete({ prefix: '' });
 });
 
-it('shows a key, what it was, and what others make of it meanwhile', async () => {
+it('shows a key, its history, and live updates from other clients', async () => {
   const { client } = shown;
   await client.put('app/config', '{"port":1,"id":12345678901234567890}');
   await client.put('app/config', '{"port":2,"id":12345678901234567890}');
@@ -45,7 +45,7 @@ it('shows a key, what it was, and what others make of it meanwhile', async () =>
   await page.getByText('This key does not exist.').waitFor();
 });
 
-it('is used with the keyboard alone', async () => {
+it('works with only the keyboard', async () => {
   await shown.client.put('a/first', 'one');
   await shown.client.put('b', 'two');
   const page = await shown.open();
@@ -81,7 +81,7 @@ it('is used with the keyboard alone', async () => {
   await expect.poll(() => page.getByRole('treeitem').allTextContents()).toEqual(['b']);
 });
 
-it('overwrites nothing that nobody has seen', async () => {
+it('does not silently overwrite a concurrent change', async () => {
   const { client } = shown;
   await client.put('shared', 'theirs');
   const page = await shown.open('keys/shared');
@@ -103,7 +103,7 @@ it('overwrites nothing that nobody has seen', async () => {
   expect(await client.get('shared')).toBe(null);
 });
 
-it('edits line breaks and bytes as they are', async () => {
+it('preserves line breaks and binary values when editing', async () => {
   const { client } = shown;
   const page = await shown.open();
   const values = { dos: 'a\r\nb', mixed: 'a\r\nb\nc', bytes: Buffer.from([0xff, 0x0a]) };
@@ -124,7 +124,7 @@ it('edits line breaks and bytes as they are', async () => {
   expect(await page.getByLabel(/^Value/).inputValue()).toBe('begun');
 });
 
-it('says when the member is away, and goes on when it is back', async () => {
+it('reports an unreachable member, and recovers when it is back', async () => {
   await shown.client.put('a', 'b');
   const page = await shown.open();
   await page.getByRole('treeitem', { name: 'a' }).waitFor();
@@ -223,7 +223,7 @@ describe('with users', () => {
     await page.getByLabel('Password').press('Enter');
   }
 
-  it('shows what they may read, and nothing of the rest', async () => {
+  it('shows only the keys that the user may read', async () => {
     const page = await guarded.open();
     const told: string[] = [];
     page.on('requestfinished', async (request) => {
@@ -250,7 +250,7 @@ describe('with users', () => {
     expect(told.join()).not.toContain(btoa('others/secret'));
   });
 
-  it('shows nothing to who may read nothing, and forgets who has left', async () => {
+  it('shows no keys without read permission, and clears the session on logout', async () => {
     const page = await guarded.open();
     await login(page, 'nobody');
     await page.getByText('You do not have permission to read any keys.').waitFor();
@@ -269,7 +269,7 @@ describe('with users', () => {
   });
 });
 
-it('keeps what clients write as text', async () => {
+it('renders keys and values as text, never as HTML', async () => {
   const { client } = shown;
   const attack = `<img src=x onerror="document.title='run'"><script>document.title='run'</script>`;
   const lease = await client.lease(60);
@@ -302,7 +302,7 @@ it('keeps what clients write as text', async () => {
   await lease.revoke();
 });
 
-it('shows the cluster, how busy it is, and what is wrong with it', async () => {
+it('shows the cluster, its request rates and its problems', async () => {
   const { client } = shown;
   const [member] = await client.cluster.members();
   const page = await shown.open('cluster');
@@ -321,7 +321,7 @@ it('shows the cluster, how busy it is, and what is wrong with it', async () => {
   for (const alarm of await client.maintenance.alarms()) await client.maintenance.disarm(alarm);
 });
 
-it('shows what ends when, and ends it', async () => {
+it('lists leases with their TTLs, and revokes them', async () => {
   const { client } = shown;
   const lease = await client.lease(600);
   await client.put('session', 'x', { lease });

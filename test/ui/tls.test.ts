@@ -1,4 +1,4 @@
-// Within TLS browsers ask over HTTP/2, and open WebSockets beside it.
+// Over TLS, browsers send requests by HTTP/2 and open separate connections for WebSockets.
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -9,7 +9,7 @@ import { Authority } from '../support/certificates.ts';
 import { Program } from '../support/program.ts';
 import { launch } from './browser.ts';
 
-it('works over TLS, also where --cors names nobody but others', async () => {
+it('works over TLS, even if --cors lists only other origins', async () => {
   const folder = await mkdtemp(join(tmpdir(), 'etcd-ui-tls-'));
   const authority = new Authority('authority', { folder });
   const { certFile, keyFile } = authority.issue({ names: ['127.0.0.1'] });

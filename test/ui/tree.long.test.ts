@@ -1,5 +1,5 @@
-// A tree of 100 000 keys stays fluent. What is bounded is the processor time of each task of the
-// page's thread, which other programs on the machine do not lengthen, and the number of rows drawn.
+// A tree of 100 000 keys stays responsive. The test bounds the rows drawn and the CPU time of each
+// main-thread task, which other processes on the machine do not affect.
 import type { Browser } from 'playwright-core';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { op } from '../../src/client/txn.ts';
@@ -47,7 +47,7 @@ afterAll(async () => {
   await browser.close();
 });
 
-it('reads and draws what is seen of 100 000 keys, in short tasks', async () => {
+it('loads and renders only the visible part of 100 000 keys, in short tasks', async () => {
   const page = await shown.open();
   let ranges = 0;
   page.on('request', (request) => {

@@ -1,13 +1,13 @@
 description: >
-  Passes as shipped. The primary's machine dies. Nothing releases its leader key, so writes stop
-  until the key expires: ttl, 20 s here, sets the recovery time. Only the synchronous standby may
-  take over.
+  Passes as shipped. The primary's machine dies while its replication lags. Nothing releases its
+  leader key, so writes stop until the key expires: ttl, 20 s here, sets the recovery time. Commits
+  wait for the synchronous standby, and only that standby may take over.
 lab:
   config:
     bootstrap:
       dcs: { synchronous_mode: true }
 steps:
-  - kill pg1
+  - crash pg1
   - until new-leader
   - start pg1
 expect:

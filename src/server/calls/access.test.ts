@@ -3,7 +3,7 @@ import { authOptions, type FakeAuth } from '../../../test/support/auth.ts';
 import { MemoryRows } from '../../../test/support/memory-rows.ts';
 import { FakeCaller, FakeOutput } from '../../../test/support/services.ts';
 import { AuthStore } from '../../auth/auth-store.ts';
-import { NOBODY } from '../../auth/identity.ts';
+import { ANONYMOUS_IDENTITY } from '../../auth/identity.ts';
 import { errors } from '../../base/errors.ts';
 import { Maintenance } from '../../codec/gen/methods.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
@@ -18,7 +18,7 @@ let options: FakeAuth;
 let auth: AuthStore;
 let access: Access;
 let caller: FakeCaller;
-/** What was waited for, and how it ends. */
+/** The indexes passed to `whenApplied`. */
 let waited: number[];
 let whenApplied: () => Promise<void>;
 
@@ -46,19 +46,19 @@ beforeEach(() => {
 const tokenOf = (user: string, index: number): string =>
   options.tokens.assign(user, auth.revision, 'letters', index);
 
-describe('who calls', () => {
-  it('does not matter while authentication is off, not even with a bad token', async () => {
+describe('the caller identity', () => {
+  it('is ignored while auth is disabled, even with an invalid token', async () => {
     caller.headers.set('token', 'garbage');
-    expect(access.identify(caller)).toBe(NOBODY);
-    expect(await access.known(caller)).toBe(NOBODY);
-    expect(await access.admin(caller)).toBe(NOBODY);
+    expect(access.identify(caller)).toBe(ANONYMOUS_IDENTITY);
+    expect(await access.known(caller)).toBe(ANONYMOUS_IDENTITY);
+    expect(await access.admin(caller)).toBe(ANONYMOUS_IDENTITY);
   });
 
-  it('is told by a token, in either header, with or without Bearer', () => {
+  it('comes from a token in either header, with or without Bearer', () => {
     auth.enable();
     const token = tokenOf('u', 5);
     const u = { user: 'u', revision: auth.revision };
-    expect(access.identify(caller)).toBe(NOBODY);
+    expect(access.identify(caller)).toBe(ANONYMOUS_IDENTITY);
     caller.headers.set('authorization', `Bearer ${token}`);
     expect(access.identify(caller)).toEqual(u);
     caller.headers.set('authorization', token);
@@ -73,7 +73,7 @@ describe('who calls', () => {
     expect(waited).toEqual([]);
   });
 
-  it('is told by a certificate where there is no token', () => {
+  it('comes from the client certificate if there is no token', () => {
     auth.enable();
     const certified = Object.assign(caller, { commonName: 'u' });
     expect(access.identify(certified)).toEqual({ user: 'u', revision: auth.revision });
@@ -81,7 +81,7 @@ describe('who calls', () => {
     expect(() => access.identify(certified)).toThrow(errors.invalidAuthToken);
   });
 
-  it('waits for the entry that made the token', async () => {
+  it('waits for the entry that issued the token', async () => {
     auth.enable();
     caller.headers.set('token', `letters.${APPLIED}`);
     whenApplied = async () => {
@@ -91,7 +91,7 @@ describe('who calls', () => {
     expect(waited).toEqual([APPLIED + 1]);
   });
 
-  it('is nobody with a token that nothing has made in time', async () => {
+  it('is rejected if no applied entry issues the token in time', async () => {
     auth.enable();
     caller.headers.set('token', 'letters.9007199254740991');
     await expect(access.identify(caller)).rejects.toBe(errors.invalidAuthToken);
@@ -102,8 +102,8 @@ describe('who calls', () => {
   });
 });
 
-describe('an answer', () => {
-  it('is given up when permissions change while it is made', async () => {
+describe('a guarded read', () => {
+  it('fails if the auth revision changes while it runs', async () => {
     auth.enable();
     caller.headers.set('token', tokenOf('root', 5));
     const unchanged = access.guard(
@@ -140,7 +140,7 @@ describe('a method', () => {
     return method.call(none, caller);
   }
 
-  it('for root refuses everybody else', async () => {
+  it('that requires root denies other users', async () => {
     await expect(call(Defragment)).resolves.toHaveLength(0);
     auth.enable();
     await expect(call(Defragment)).rejects.toBe(errors.userEmpty);
@@ -150,7 +150,7 @@ describe('a method', () => {
     await expect(call(Defragment)).resolves.toHaveLength(0);
   });
 
-  it('without a rule refuses root too', async () => {
+  it('without an access rule denies even root', async () => {
     const row = { ...Defragment, callers: 'NOBODY' } as const;
     await expect(call(row)).resolves.toHaveLength(0);
     auth.enable();
@@ -160,7 +160,7 @@ describe('a method', () => {
     await expect(call({ ...row, judgedWithin: true })).rejects.toBe(errors.permissionDenied);
   });
 
-  it('does not begin a stream for who may not, nor for who has gone', async () => {
+  it('does not start a stream for a denied or cancelled caller', async () => {
     let began = 0;
     const snapshot = async () => {
       began++;

@@ -1,12 +1,12 @@
 /**
- * Who a caller is, and what services ask before they answer. It looks at metadata and certificates;
- * users and permissions are the store's, and what goes through the log is checked when it is
- * applied.
+ * Authenticates callers by token or certificate, and provides the services' permission checks.
+ * Users and permissions live in the auth store. Requests that go through Raft are authorized when
+ * they are applied.
  *
- * Nothing costs anything while authentication is off: then tokens are not looked at either.
+ * While auth is disabled, all checks are skipped and tokens are ignored.
  */
 
-import { type Identity, NOBODY } from '../../auth/identity.ts';
+import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import type { TokenProvider } from '../../auth/token-provider.ts';
 import { type EtcdError, errors } from '../../base/errors.ts';
 import type { Stop } from '../../base/ports.ts';
@@ -17,7 +17,7 @@ import type { Log } from '../../log/log.ts';
 import type { Replica } from '../../replica/replica.ts';
 import type { AuthView } from '../../replica/state-machine.ts';
 
-/** Who calls, as far as a service may know. */
+/** The client of a call, as the services see it. */
 export interface Caller {
   /** First value of a request header, by its lower-case name. */
   metadata(name: string): string | null;
@@ -26,17 +26,17 @@ export interface Caller {
    * user's name; '' otherwise, and always for JSON and embedded callers.
    */
   readonly commonName: string;
-  /** Whether it is a call of the JSON gateway. */
+  /** Whether the call came through the JSON gateway. */
   readonly overGateway: boolean;
-  /** `host:port` of its end of the connection; absent for embedded callers. */
+  /** The client's `host:port`. Absent for embedded callers. */
   readonly address?: string;
-  /** True once the caller has gone away; checked by long work between its slices. */
+  /** True once the call is cancelled. Long tasks check it between steps. */
   readonly cancelled: boolean;
-  /** Calls `fn` once when the caller goes away before its answer, unless stopped before. */
+  /** Calls `fn` once if the call is cancelled. Returns a function that removes the listener. */
   onCancel(fn: () => void): Stop;
 }
 
-/** Within this process: it says nothing about itself, and does not go away. */
+/** An in-process caller, which has no credentials and never cancels. */
 export const LOCAL_CALLER: Caller = {
   commonName: '',
   overGateway: false,
@@ -63,7 +63,7 @@ export class Access {
     this.#log = log;
   }
 
-  /** Users and roles as they are now. */
+  /** The current state of the auth store. */
   get auth(): AuthView {
     return this.#replica.view().auth;
   }
@@ -73,8 +73,8 @@ export class Access {
   }
 
   /**
-   * Throws or rejects if a method is not for this caller, by the method's own rule. `null`: there
-   * is nothing to wait for, or it is judged within. What has no rule is for nobody.
+   * Enforces the method's access rule, and throws or rejects if the caller is denied. Returns
+   * `null` if no check is needed here. While auth is enabled, a method without a rule is denied.
    */
   admit(
     { callers, judgedWithin }: Pick<MethodSchema, 'callers' | 'judgedWithin'>,
@@ -95,15 +95,15 @@ export class Access {
   }
 
   /**
-   * `NOBODY` who says nothing about himself. Throws or rejects with `invalidAuthToken`. A promise
-   * only where this member has not applied yet what made the token.
+   * Returns the caller's identity, or `ANONYMOUS_IDENTITY` without credentials. Fails with `invalidAuthToken`
+   * for a bad token. Returns a promise only if the entry that issued the token is not applied yet.
    */
   identify(caller: Caller | undefined): Identity | Promise<Identity> {
-    if (!this.enabled || caller === undefined) return NOBODY;
+    if (!this.enabled || caller === undefined) return ANONYMOUS_IDENTITY;
     const given = tokenOf(caller);
     if (given === null) {
       const { commonName: user } = caller;
-      return user === '' ? NOBODY : { user, revision: this.auth.revision };
+      return user === '' ? ANONYMOUS_IDENTITY : { user, revision: this.auth.revision };
     }
     const token = withoutBearer(given);
     const found = this.#info(token);
@@ -113,18 +113,18 @@ export class Access {
     return this.#identifyLater(token, index);
   }
 
-  /** The name that a caller goes by, '' for none: only looked up, not waited for or judged. */
+  /** Returns the caller's user name, or '' if it is unknown. It neither waits nor authorizes. */
   nameOf(caller: Caller): string {
     if (!this.enabled) return '';
     const given = tokenOf(caller);
     return given === null ? caller.commonName : (this.#info(withoutBearer(given))?.user ?? '');
   }
 
-  /** For what anybody may do who is somebody. */
+  /** Requires an authenticated user if auth is enabled. */
   async known(caller: Caller | undefined): Promise<Identity> {
-    if (!this.enabled) return NOBODY;
+    if (!this.enabled) return ANONYMOUS_IDENTITY;
     const who = await this.identify(caller);
-    if (who === NOBODY) throw errors.userEmpty;
+    if (who === ANONYMOUS_IDENTITY) throw errors.userEmpty;
     return who;
   }
 
@@ -136,8 +136,8 @@ export class Access {
   }
 
   /**
-   * An answer that does not go through the log: checked before, and given up when users or
-   * permissions have changed meanwhile.
+   * Authorizes and runs a read that bypasses the Raft log. It fails with `authOldRevision` if the
+   * auth revision has changed by the time the read completes.
    */
   guard<T>(caller: Caller | undefined, check: Check, get: () => T | Promise<T>): T | Promise<T> {
     return this.enabled ? this.#guard(caller, check, get) : get();
@@ -147,9 +147,9 @@ export class Access {
     const who = await this.identify(caller);
     const refused = check(who);
     if (refused !== null) throw refused;
-    const answer = await get();
+    const result = await get();
     if (who.revision !== 0 && who.revision !== this.auth.revision) throw errors.authOldRevision;
-    return answer;
+    return result;
   }
 
   #invalid(token: string): EtcdError {
@@ -162,8 +162,8 @@ export class Access {
   }
 
   /**
-   * etcd: a token carries the index that was applied before the entry that made it. Whoever made it
-   * up can name any; etcd waits as long as the caller does.
+   * Waits for the entry that issued the token. As in etcd, a token holds the applied index from
+   * before that entry. A forged token can hold any index, so unlike in etcd the wait times out.
    */
   async #identifyLater(token: string, index: Index): Promise<Identity> {
     try {
@@ -178,30 +178,30 @@ export class Access {
   }
 }
 
-/** A right to read a range that was there once, and ends when its user loses it, or is deleted. */
-export class ReadRight {
+/** Tracks whether a user who was allowed to read a key range is still allowed to. */
+export class ReadPermission {
   readonly #access: Access;
   readonly #user: string;
   readonly #key: Key;
   readonly #rangeEnd: Key;
-  #judgedAt: number;
+  #checkedAtRevision: number;
   #holds = true;
 
-  /** `user` is empty when nobody was asked. */
+  /** `user` is empty if auth was disabled when the read began. */
   constructor(access: Access, { user, key, rangeEnd }: { user: string; key: Key; rangeEnd: Key }) {
     this.#access = access;
     this.#user = user;
     this.#key = key;
     this.#rangeEnd = rangeEnd;
-    this.#judgedAt = usersNow(access.auth);
+    this.#checkedAtRevision = effectiveAuthRevision(access.auth);
   }
 
-  /** Looked at again with every change of users, roles and permissions. */
+  /** Whether the user still has the permission. Rechecked whenever the auth revision changes. */
   get holds(): boolean {
     const { auth } = this.#access;
-    const now = usersNow(auth);
-    if (this.#judgedAt !== now) {
-      this.#judgedAt = now;
+    const now = effectiveAuthRevision(auth);
+    if (this.#checkedAtRevision !== now) {
+      this.#checkedAtRevision = now;
       const who = { user: this.#user, revision: auth.revision };
       this.#holds = auth.check(who, 'read', this.#key, this.#rangeEnd) === null;
     }
@@ -209,19 +209,19 @@ export class ReadRight {
   }
 }
 
-/** Below every auth revision: authentication is off. */
-const NO_USERS = 0;
+/** Stands for disabled auth. It is lower than every real auth revision. */
+const AUTH_DISABLED = 0;
 
-/** Changes with every change of users, roles and permissions that count. */
-export function usersNow(auth: AuthView): number {
-  return auth.enabled ? auth.revision : NO_USERS;
+/** The auth revision, or `AUTH_DISABLED` while auth is disabled. A change invalidates earlier checks. */
+export function effectiveAuthRevision(auth: AuthView): number {
+  return auth.enabled ? auth.revision : AUTH_DISABLED;
 }
 
 function withoutBearer(given: string): string {
   return given.startsWith(BEARER) ? given.slice(BEARER.length) : given;
 }
 
-/** As given, in either header. */
+/** Returns the raw value of the `token` header, or else of the `authorization` header. */
 export function tokenOf(caller: Caller): string | null {
   return caller.metadata('token') ?? caller.metadata('authorization');
 }

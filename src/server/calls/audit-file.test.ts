@@ -95,7 +95,7 @@ describe('every line stays one JSON object', () => {
     throw new Error('ENOSPC');
   };
 
-  /** Two lines meet a disk with room for five bytes. */
+  /** Writes two lines to a disk with five free bytes. */
   function overflow(file: { write(line: string): void }, canTruncate = true): void {
     const { writeSync } = fs;
     const short = (fd: number, bytes: unknown) => writeSync(fd, bytes as Buffer, 0, 5);

@@ -16,7 +16,7 @@ import { type Done, EXIT_WAIT_MS } from '../../log/write-queue.ts';
 
 export interface AuditFile {
   write(line: string): void;
-  /** Waits for a slow reader to take all lines, but not for one that is a second behind. */
+  /** Waits until queued lines are written or the reader is 1 s behind. `null` means no wait. */
   written(): Promise<void> | null;
   close(): void;
 }
@@ -25,10 +25,10 @@ interface Target extends Omit<AuditFile, 'write'> {
   write(line: Buffer, done: Done): void;
 }
 
-/** Limit: a lasting failure is logged this often, however many requests there are. */
+/** A persistent write failure is logged at most once per this interval. */
 const REPORT_INTERVAL_MS = 60_000;
 
-/** `null` without a path. Throws when the file cannot be written. */
+/** Returns `null` if `path` is empty. Throws if the file cannot be written. */
 export function openAuditFile(path: string, name: string, log: Log): AuditFile | null {
   if (path === '') return null;
   const stream = openStream(path);

@@ -1,4 +1,4 @@
-/** What became of a request, read from its error or from the responses on its stream. */
+/** Derives the audited outcome of a request from its error or from its stream's responses. */
 
 import { Code, codeOf, EtcdError, errors } from '../../base/errors.ts';
 import {
@@ -12,7 +12,7 @@ import type { StreamMethod } from './rpc.ts';
 
 export interface Outcome {
   readonly code: Code;
-  /** Safety: only a text of the catalogue, since others may quote the request. */
+  /** Set only for errors from the catalogue, because other messages may quote the request. */
   readonly error?: string;
   readonly watchId?: number;
 }
@@ -28,10 +28,10 @@ export function outcomeOf(error: unknown): Outcome {
     : { code };
 }
 
-export interface StreamProtocol {
-  /** Whether a response will decide this request. Such requests are decided in order. */
+interface StreamProtocol {
+  /** Whether this request gets a response that gives its outcome. Responses come in order. */
   awaitsResponse(request: Uint8Array): boolean;
-  /** `isReply`: it decides the oldest waiting request, if any. `null`: nothing to record. */
+  /** Reads a response's outcome, if any. With `isReply`, it is the oldest pending request's. */
   read(response: Uint8Array): { readonly isReply: boolean; readonly outcome: Outcome } | null;
 }
 
@@ -54,7 +54,7 @@ const WATCH: StreamProtocol = {
     try {
       return decode(decodeWatchRequest, request).requestUnion?.case === 'createRequest';
     } catch (error) {
-      // It ends the stream, which decides it.
+      // A malformed request fails the stream, and that error becomes its outcome.
       if (error instanceof DecodeError) return true;
       throw error;
     }
@@ -72,7 +72,7 @@ const WATCH: StreamProtocol = {
   },
 };
 
-/** etcd: the reason is an error's text, or that of its gRPC status. */
+/** Parses a watch's cancel reason, which is an error message or a formatted gRPC status. */
 function refusal(reason: string): Outcome {
   const error = CATALOGUE.get(reason.replace(/^rpc error: .*? desc = /, ''));
   return error === undefined ? { code: Code.INVALID_ARGUMENT } : outcomeOf(error);

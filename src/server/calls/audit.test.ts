@@ -1,4 +1,4 @@
-// What the audit log says of requests, and what it never says, at a member with users.
+// What the audit log records and omits, on a member with auth enabled.
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -7,7 +7,7 @@ import { FakeCaller, FakeOutput } from '../../../test/support/services.ts';
 import { quietBoundary } from '../../../test/support/unexpected.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { KV, Watch } from '../../codec/gen/methods.ts';
-import { type Etcd, startEtcd } from '../../embed/member.ts';
+import { type Etcd, startEtcd } from '../../kit/embed/member.ts';
 import { silentLog } from '../../log/log.ts';
 import { audited } from './audit.ts';
 import { openAuditFile } from './audit-file.ts';
@@ -53,7 +53,7 @@ async function post(route: string, body: object, token = ''): Promise<Record<str
 const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
 describe('the audit log', () => {
-  it('says who asked for which keys with which outcome, and keeps secrets', async () => {
+  it('records the user, keys and outcome, but no secrets', async () => {
     etcd = await startEtcd({ memory: true, extAuditLogPath: path });
     await post('auth/user/add', { name: 'root', password: 'hidden-password' });
     await post('auth/user/grant', { user: 'root', role: 'root' });
@@ -88,7 +88,7 @@ describe('the audit log', () => {
     }
   });
 
-  it('gives each request on a stream its own outcome, and records ended watches', async () => {
+  it('gives each request on a stream its own outcome, and records cancelled watches', async () => {
     etcd = await startEtcd({ memory: true, extAuditLogPath: path, bcryptCost: 4 });
     const [key, secret] = [base64('key'), base64('secret')];
     await post('lease/grant', { ID: '7', TTL: '600' });
@@ -142,7 +142,7 @@ describe('the audit log', () => {
     await watches.body?.cancel();
   });
 
-  it('ends the start when its file cannot be written', async () => {
+  it('fails startup if its file cannot be written', async () => {
     const options = { memory: true, extAuditLogPath: folder };
     await expect(startEtcd(options)).rejects.toThrow('EISDIR');
   });
@@ -190,7 +190,7 @@ describe('a line', () => {
     expect(outcomes).toEqual([Uint8Array.of(0), errors.keyNotFound]);
   });
 
-  it('of a request that is malformed or very long has no fields of it', () => {
+  it('omits the fields of a malformed or oversized request', () => {
     expect(() => gate.unary(put, Uint8Array.of(1), new FakeCaller())).toThrow();
     const key = Buffer.alloc(20_000, 'k');
     const long = Buffer.concat([Buffer.from([0x0a, 0xa0, 0x9c, 0x01]), key]);
@@ -216,7 +216,7 @@ describe('a line', () => {
     expect(JSON.parse(written.join())).toMatchObject({ user: 'late', code: 'OK' });
   });
 
-  it('comes for each request on a stream, and for the error that ends it', () => {
+  it('is written for each request on a stream, and for the error that ends it', () => {
     const open = () => ({ message() {}, halfClose() {}, close() {} });
     const watch = { ...Watch.Watch, open };
     const output = new FakeOutput(() => null);
@@ -248,6 +248,6 @@ describe('a line', () => {
   });
 });
 
-it('needs a path', () => {
+it('is disabled without a path', () => {
   expect(openAuditFile('', 'me', silentLog())).toBe(null);
 });

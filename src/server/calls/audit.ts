@@ -1,13 +1,13 @@
 /**
- * The audit log: one JSON line for every request of a client that was decided, with who asked, from
- * where, for what, and with which outcome. An extension that is off unless it is asked for.
+ * The audit log, an opt-in extension: one JSON line per completed client request, with the user,
+ * remote address, request and outcome.
  *
- * Safety: only fields that `proto/` marks as audited are told, so values, passwords, hashes and
- * tokens never are. A unary response waits for its line; `audit-file.ts` says for how long, and
- * what happens to a line that cannot be written.
+ * Safety: only fields that `proto/` marks as audited are logged, which excludes values, passwords,
+ * hashes and tokens. A unary response waits until its line is written. See `audit-file.ts` for the
+ * timeout and for write failures.
  *
- * Limits: limits.auditRequestBytesMax bytes of one request. It does not see other members'
- * requests, and not the health and metrics endpoints.
+ * Limits: a request over `limits.auditRequestBytesMax` is logged by size only. Peer requests and
+ * the health and metrics endpoints are not audited.
  */
 
 import type { Boundary } from '../../base/boundary.ts';
@@ -22,9 +22,9 @@ import { OK, type Outcome, outcomeOf, protocolOf } from './audit-outcomes.ts';
 import type { Input, Output, StreamMethod, UnaryMethod } from './rpc.ts';
 import type { RpcGate } from './rpc-gate.ts';
 
-export interface AuditDeps {
+interface AuditDeps {
   readonly file: Pick<AuditFile, 'write' | 'written'>;
-  /** The name that a caller goes by; '' for none. */
+  /** Returns the caller's user name, or '' if it has none. */
   readonly nameOf: (caller: Caller) => string;
   /** Milliseconds since the epoch. */
   readonly now: () => number;
@@ -33,15 +33,15 @@ export interface AuditDeps {
 
 type Method = UnaryMethod | StreamMethod;
 
-/** The same gate, which tells of every call that passes it or is refused. */
+/** Wraps `gate` so that every call is audited, including those that it rejects. */
 export function audited(gate: RpcGate, deps: AuditDeps): RpcGate {
   return {
     ...gate,
     unary(method, request, caller) {
       const record = recorderOf(deps, method, caller);
-      const succeed = (answer: Uint8Array): Uint8Array | Promise<Uint8Array> => {
+      const succeed = (response: Uint8Array): Uint8Array | Promise<Uint8Array> => {
         record(fieldsOf(deps, method, request), OK);
-        return deps.file.written()?.then(() => answer) ?? answer;
+        return deps.file.written()?.then(() => response) ?? response;
       };
       const fail = (error: unknown): Promise<never> => {
         record(fieldsOf(deps, method, request), outcomeOf(error));
@@ -50,8 +50,8 @@ export function audited(gate: RpcGate, deps: AuditDeps): RpcGate {
         return written.then(() => Promise.reject(error));
       };
       try {
-        const answer = gate.unary(method, request, caller);
-        return answer instanceof Promise ? answer.then(succeed, fail) : succeed(answer);
+        const response = gate.unary(method, request, caller);
+        return response instanceof Promise ? response.then(succeed, fail) : succeed(response);
       } catch (error) {
         return fail(error);
       }
@@ -60,7 +60,7 @@ export function audited(gate: RpcGate, deps: AuditDeps): RpcGate {
   };
 }
 
-/** A request gets its line when a response or the end of the stream decides it. */
+/** Logs each request of a stream once a response or the end of the stream gives its outcome. */
 function auditedStream(
   gate: RpcGate,
   deps: AuditDeps,
@@ -70,7 +70,7 @@ function auditedStream(
 ): Input<Uint8Array> {
   const record = recorderOf(deps, method, caller);
   const protocol = protocolOf(method);
-  /** Limit: each service ends a stream on which too many requests wait. */
+  /** This is bounded, because each service fails a stream with too many pending requests. */
   const waiting: object[] = [];
   let ending: Outcome | null = null;
   const finish = (outcome: Outcome): void => {
@@ -126,7 +126,7 @@ function auditedStream(
 }
 
 function recorderOf({ file, nameOf, now }: AuditDeps, { path }: Method, caller: Caller) {
-  // Before the call, which may be the one that revokes the token.
+  // Look up the user before the call, which may itself revoke the token.
   let user = nameOf(caller);
   const remote = caller.address ?? '';
   return (fields: object, outcome: Outcome): void => {
@@ -140,11 +140,11 @@ function recorderOf({ file, nameOf, now }: AuditDeps, { path }: Method, caller: 
 }
 
 function fieldsOf({ boundary }: AuditDeps, method: Method, request: Uint8Array): object {
-  return boundary.run('audit', () => requestFields(method, request)) ?? UNTOLD;
+  return boundary.run('audit', () => requestFields(method, request)) ?? MALFORMED_FIELDS;
 }
 
-/** Of a request that could not be told, which is no reason to keep silent about it. */
-const UNTOLD = { malformed: true };
+/** Logged in place of a request that cannot be decoded, so that it still gets a line. */
+const MALFORMED_FIELDS = { malformed: true };
 
 const CODE_NAMES: ReadonlyMap<Code, string> = new Map(
   Object.entries(Code).map(([name, code]) => [code, name]),
@@ -152,26 +152,27 @@ const CODE_NAMES: ReadonlyMap<Code, string> = new Map(
 
 function requestFields({ request: { type } }: Method, bytes: Uint8Array): object {
   try {
-    const request = told(type, JSON.parse(jsonFromWire(type, bytes)));
+    const request = auditedFields(type, JSON.parse(jsonFromWire(type, bytes)));
     const length = JSON.stringify(request).length;
     return length > limits.auditRequestBytesMax ? { requestBytes: bytes.length } : { request };
   } catch (error) {
-    // The latter for what is nested deeper than the stack reaches, or longer than a string may be.
-    if (error instanceof DecodeError || error instanceof RangeError) return UNTOLD;
+    // A RangeError means that the request overflowed the stack or the maximum string length.
+    if (error instanceof DecodeError || error instanceof RangeError) return MALFORMED_FIELDS;
     throw error;
   }
 }
 
 type Fields = Readonly<Record<string, unknown>>;
 
-/** The audited fields of a message, given as its JSON. */
-function told(type: string, message: Fields): Fields {
+/** Returns only the audited fields of a message in JSON form. */
+function auditedFields(type: string, message: Fields): Fields {
   const fields: Record<string, unknown> = {};
   for (const { name, kind, type: inner, audited } of messageSchemas[type] ?? []) {
     const value = message[name];
     if (!audited || value === undefined) continue;
-    const tell = (each: unknown) => (kind === 'message' ? told(inner, each as Fields) : each);
-    fields[name] = Array.isArray(value) ? value.map(tell) : tell(value);
+    const filterValue = (each: unknown) =>
+      kind === 'message' ? auditedFields(inner, each as Fields) : each;
+    fields[name] = Array.isArray(value) ? value.map(filterValue) : filterValue(value);
   }
   return fields;
 }

@@ -1,9 +1,9 @@
 /**
- * What every call of a client passes, whichever way it came: it is counted, carried out behind the
- * gate and answered, and whatever is thrown on the way ends this call and nothing else. A transport
- * brings requests as bytes and takes answers; it has no errors to judge.
+ * The call lifecycle that all transports share: record metrics, run the method through the
+ * `RpcGate`, and respond. An exception fails only its own call. Transports just deliver request
+ * bytes and send the results.
  *
- * Invariant: a call is answered once, and what observes it cannot change its answer.
+ * Invariant: a call completes exactly once, and observers cannot change its result.
  */
 
 import type { Boundary } from '../../base/boundary.ts';
@@ -27,19 +27,19 @@ export interface Calls {
   readonly monotonic: () => number;
 }
 
-/** Counts per method. None of its functions throws. */
+/** Records per-method metrics. Its methods must not throw. */
 export interface CallObserver {
   started(method: Method, clientApiVersion: string | null): void;
   received(method: Method, bytes: number): void;
   sent(method: Method, bytes: number): void;
   handled(method: Method, code: Code, seconds: number): void;
-  /** A unary call that was understood. */
-  answered(call: AnsweredCall): void;
-  /** A stream got what is no message of its kind. */
+  /** Called when a unary call completes, unless its request was missing or malformed. */
+  answered(call: CompletedCall): void;
+  /** Called when a stream receives a malformed message. */
   receiveFailed(method: Method): void;
 }
 
-export interface AnsweredCall {
+export interface CompletedCall {
   readonly method: UnaryMethod;
   readonly request: Uint8Array;
   /** `null` after an error. */
@@ -54,26 +54,26 @@ export class UnaryCall {
   readonly #calls: Calls;
   readonly #method: UnaryMethod;
   readonly #caller: Caller;
-  readonly #answer: (outcome: Uint8Array | EtcdError) => void;
+  readonly #respond: (outcome: Uint8Array | EtcdError) => void;
   readonly #startedMs: number;
   #request: Uint8Array | null = null;
 
-  /** `answer` is called once, also when the caller is gone. */
+  /** `respond` is called with the result, even if the caller has cancelled. */
   constructor(
     calls: Calls,
     method: UnaryMethod,
     caller: Caller,
-    answer: (outcome: Uint8Array | EtcdError) => void,
+    respond: (outcome: Uint8Array | EtcdError) => void,
   ) {
     this.#calls = calls;
     this.#method = method;
     this.#caller = caller;
-    this.#answer = answer;
+    this.#respond = respond;
     this.#startedMs = calls.monotonic();
     calls.observer.started(method, caller.metadata('client-api-version'));
   }
 
-  /** The request; a second one is not looked at. */
+  /** Executes the request. Any further message is ignored. */
   message(request: Uint8Array): void {
     if (this.#request !== null) return;
     this.#request = request;
@@ -97,73 +97,73 @@ export class UnaryCall {
   }
 
   #fail(error: unknown): void {
-    this.#finish(this.#calls.boundary.answerTo(this.#method.path, error));
+    this.#finish(this.#calls.boundary.toClientError(this.#method.path, error));
   }
 
   #finish(outcome: Uint8Array | EtcdError): void {
     const { observer, monotonic } = this.#calls;
     const [method, request, caller] = [this.#method, this.#request, this.#caller];
     const isAwaited = !caller.cancelled;
-    const told = this.#tell(outcome);
-    const response = told instanceof EtcdError ? null : told;
+    const reported = this.#deliver(outcome);
+    const response = reported instanceof EtcdError ? null : reported;
     if (response !== null && isAwaited) observer.sent(method, response.length);
     const ms = monotonic() - this.#startedMs;
-    observer.handled(method, told instanceof EtcdError ? told.code : Code.OK, ms / 1000);
-    if (request === null || told instanceof MalformedRequest) return;
+    observer.handled(method, reported instanceof EtcdError ? reported.code : Code.OK, ms / 1000);
+    if (request === null || reported instanceof MalformedRequest) return;
     observer.answered({ method, request, response, ms, caller });
   }
 
-  /** What the caller was told: an answer that cannot be given is a failure. */
-  #tell(outcome: Uint8Array | EtcdError): Uint8Array | EtcdError {
+  /** Sends the outcome, or an error if sending throws. Returns the one that was sent. */
+  #deliver(outcome: Uint8Array | EtcdError): Uint8Array | EtcdError {
     const { boundary } = this.#calls;
     const { path } = this.#method;
     try {
-      this.#answer(outcome);
+      this.#respond(outcome);
       return outcome;
     } catch (error) {
-      const told = boundary.answerTo(path, error);
-      boundary.run(path, () => this.#answer(told));
-      return told;
+      const reported = boundary.toClientError(path, error);
+      boundary.run(path, () => this.#respond(reported));
+      return reported;
     }
   }
 }
 
-/** Where the answers of a stream go. */
-export interface Answers extends Omit<Output<Uint8Array>, 'end'> {
-  /** Nothing follows; `null` means OK. */
+/** The transport's sink for the responses of a stream. */
+export interface ResponseSink extends Omit<Output<Uint8Array>, 'end'> {
+  /** Ends the stream. `null` means OK. */
   end(error: EtcdError | null): void;
 }
 
 /**
- * It is open from its construction until its answers end or its caller is gone, whichever is first,
- * and then closes its input once.
+ * A streaming call. It is open until the service ends it or the caller cancels it, and then it
+ * closes the service's `Input` exactly once.
  */
 export class StreamCall implements Output<Uint8Array> {
   readonly #calls: Calls;
   readonly #method: StreamMethod;
-  readonly #answers: Answers;
+  readonly #sink: ResponseSink;
   readonly #startedMs: number;
-  readonly #forgetCaller: () => void;
+  readonly #removeCancelListener: () => void;
   #input: Input<Uint8Array> | null = null;
-  #isOver = false;
+  #isClosed = false;
 
-  constructor(calls: Calls, method: StreamMethod, caller: Caller, answers: Answers) {
+  constructor(calls: Calls, method: StreamMethod, caller: Caller, sink: ResponseSink) {
     this.#calls = calls;
     this.#method = method;
-    this.#answers = answers;
+    this.#sink = sink;
     this.#startedMs = calls.monotonic();
     calls.observer.started(method, caller.metadata('client-api-version'));
-    this.#forgetCaller = caller.onCancel(() => this.#close(Code.CANCELED));
+    this.#removeCancelListener = caller.onCancel(() => this.#close(Code.CANCELED));
     this.#step(() => {
       const input = calls.gate.stream(method, caller, this);
       // The method may have ended the stream at once.
-      if (this.#isOver) input.close();
+      if (this.#isClosed) input.close();
       else this.#input = input;
     });
   }
 
   message(request: Uint8Array): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     this.#calls.observer.received(this.#method, request.length);
     this.#step(() => this.#input?.message(request));
   }
@@ -173,34 +173,34 @@ export class StreamCall implements Output<Uint8Array> {
   }
 
   get bufferedBytes(): number {
-    return this.#answers.bufferedBytes;
+    return this.#sink.bufferedBytes;
   }
 
   send(message: Uint8Array): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     this.#calls.observer.sent(this.#method, message.length);
     try {
-      this.#answers.send(message);
+      this.#sink.send(message);
     } catch (error) {
       this.end(error);
     }
   }
 
   onDrain(fn: () => void): void {
-    this.#answers.onDrain(() => this.#calls.boundary.run(this.#method.path, fn));
+    this.#sink.onDrain(() => this.#calls.boundary.run(this.#method.path, fn));
   }
 
   end(error: unknown): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     const { boundary } = this.#calls;
     const { path } = this.#method;
-    const told = error === null ? null : boundary.answerTo(path, error);
-    boundary.run(path, () => this.#answers.end(told));
-    this.#close(codeOf(told));
+    const reported = error === null ? null : boundary.toClientError(path, error);
+    boundary.run(path, () => this.#sink.end(reported));
+    this.#close(codeOf(reported));
   }
 
   #step(step: () => void): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     try {
       step();
     } catch (error) {
@@ -210,11 +210,11 @@ export class StreamCall implements Output<Uint8Array> {
   }
 
   #close(code: Code): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
+    if (this.#isClosed) return;
+    this.#isClosed = true;
     const { observer, boundary, monotonic } = this.#calls;
     observer.handled(this.#method, code, (monotonic() - this.#startedMs) / 1000);
-    this.#forgetCaller();
+    this.#removeCancelListener();
     boundary.run(this.#method.path, () => this.#input?.close());
   }
 }

@@ -1,9 +1,9 @@
-/** gRPC as one way to call the methods: calls of the HTTP/2 transport in, answers out. */
+/** Dispatches gRPC calls from the HTTP/2 transport to the service methods. */
 
 import { Code, EtcdError } from '../../base/errors.ts';
 import type { GrpcCall } from '../../h2/grpc-call.ts';
 import type { Caller } from './access.ts';
-import { type Answers, type Calls, StreamCall, UnaryCall } from './calls.ts';
+import { type Calls, type ResponseSink, StreamCall, UnaryCall } from './calls.ts';
 import type { Method } from './rpc.ts';
 
 export function createGrpc(served: readonly Method[], calls: Calls): (call: GrpcCall) => void {
@@ -22,7 +22,7 @@ export function createGrpc(served: readonly Method[], calls: Calls): (call: Grpc
         else call.reply(outcome);
       });
     } else {
-      served = new StreamCall(calls, method, caller, new GrpcAnswers(call));
+      served = new StreamCall(calls, method, caller, new GrpcResponseSink(call));
     }
     call.onMessage = (request) => served.message(request);
     call.onHalfClose = () => served.halfClose();
@@ -38,8 +38,8 @@ function refuseUnknown(methods: ReadonlyMap<string, Method>, call: GrpcCall): vo
   call.end(Code.UNIMPLEMENTED, service === '' ? `malformed method name: "${call.path}"` : text);
 }
 
-/** The answers of a stream. */
-class GrpcAnswers implements Answers {
+/** Writes the responses of a stream to a gRPC call. */
+class GrpcResponseSink implements ResponseSink {
   readonly #call: GrpcCall;
   #waiting: (() => void)[] = [];
 
@@ -89,7 +89,7 @@ class GrpcCaller implements Caller {
   }
 
   get commonName(): string {
-    // etcd: a call that says that it comes through a gateway is not its client's own.
+    // As in etcd, ignore the certificate if a gateway relayed the call: it is not the client's.
     return this.#call.metadata.has('grpcgateway-accept') ? '' : this.#call.commonName;
   }
 

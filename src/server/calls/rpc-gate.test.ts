@@ -91,7 +91,7 @@ describe('a call', () => {
     [Maintenance.Alarm, NOTHING, false],
     [Maintenance.HashKV, NOTHING, false],
     [Lease.LeaseLeases, NOTHING, false],
-  ])('of $path reaches a learner only if it may be stale', (row, request, served) => {
+  ])('to $path is served by a learner only if it allows stale data', (row, request, served) => {
     const method: UnaryMethod = { ...row, call: echo.call };
     const call = () => gate.unary(method, request, caller({ 'client-api-version': '3.7.1' }));
     replica.isLearner = true;
@@ -101,7 +101,7 @@ describe('a call', () => {
     expect(call()).toBe(request);
   });
 
-  it('that a learner refuses is told so before anything else', () => {
+  it('fails the learner check before any other check', () => {
     replica = Object.assign(replica, { isLearner: true, lead: null });
     const headers = { hasleader: 'true', 'client-api-version': '\xff' };
     expect(() => gate.unary(echo, NOTHING, caller(headers))).toThrow(errors.notSupportedForLearner);
@@ -120,7 +120,7 @@ function range(serializable: boolean): Uint8Array {
 }
 
 describe('a stream', () => {
-  it('is for voters, except a snapshot', () => {
+  it('is rejected by a learner, except for Snapshot', () => {
     replica.isLearner = true;
     const snapshot: StreamMethod = {
       ...Maintenance.Snapshot,
@@ -142,7 +142,7 @@ describe('a stream', () => {
     expect(other.output.ended).toBeUndefined();
   });
 
-  it('outlives shorter times without a leader', () => {
+  it('survives shorter periods without a leader', () => {
     const { output } = open({ hasleader: 'true' });
     for (let i = 0; i < 5; i++) {
       replica.lead = null;
@@ -153,7 +153,7 @@ describe('a stream', () => {
     expect(output.ended).toBeUndefined();
   });
 
-  it('ends with the member, unless it has ended before', () => {
+  it('fails on shutdown, unless it is already closed', () => {
     const [running, over] = [open(), open()];
     over.input.close();
     gate.close();

@@ -1,16 +1,16 @@
 /**
- * What every call passes before its service sees it, whichever way it came (etcd's interceptors):
- * a learner serves little, the client API version must be text, and who requires a leader gets none
- * of the waiting.
+ * The checks that precede every call on every transport (etcd's interceptors). A learner serves
+ * only some methods, the client API version must be valid UTF-8, and a call that requires a leader
+ * fails immediately if there is none.
  *
- * It knows the streams that are open, to end them when the leader is lost or the member stops.
+ * The gate tracks open streams, so that it can fail them on loss of the leader or on shutdown.
  */
 
 import { ROOT } from '../../auth/auth-store.ts';
 import { type EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { RequestBudget } from '../../base/memory-budget.ts';
-import { RateBudget } from '../../h2/rate-budget.ts';
+import { TokenBucket } from '../../h2/token-bucket.ts';
 import type { Replica } from '../../replica/replica.ts';
 import type { Caller } from './access.ts';
 import { type Input, type Output, requestOf, type StreamMethod, type UnaryMethod } from './rpc.ts';
@@ -23,7 +23,7 @@ export interface RpcGate {
   close(): void;
 }
 
-/** etcd: election timeouts without a leader after which streams are ended. */
+/** As in etcd, streams that require a leader fail after this many election timeouts without one. */
 const LEADERLESS_TIMEOUTS_MAX = 3;
 
 interface OpenStream {
@@ -56,7 +56,7 @@ export function createRpcGate(
   };
   return {
     unary(method, request, caller) {
-      admit(caller, () => learnerAnswers(method, request));
+      admit(caller, () => isServedByLearner(method, request));
       if (!RequestBudget.counts(request.length)) return method.call(request, caller);
       return withinBudget(budget, request.length, () => method.call(request, caller));
     },
@@ -108,11 +108,11 @@ function withinBudget(
   }
 }
 
-/** Whether a learner, which may lag behind for long, answers this call. */
-function learnerAnswers({ learner, request }: UnaryMethod, bytes: Uint8Array): boolean {
+/** Whether a learner, whose state may be far behind, is allowed to serve this call. */
+function isServedByLearner({ learner, request }: UnaryMethod, bytes: Uint8Array): boolean {
   if (learner !== 'SERIALIZABLE') return learner === 'ALWAYS';
-  const asked = requestOf(request.decode, bytes) as { readonly serializable?: boolean };
-  return asked.serializable === true;
+  const decoded = requestOf(request.decode, bytes) as { readonly serializable?: boolean };
+  return decoded.serializable === true;
 }
 
 /** Header values arrive as latin1, one character per byte. */
@@ -126,30 +126,29 @@ function isUtf8(text: string): boolean {
   return true;
 }
 
-export interface UserLimitDeps {
+interface UserLimitDeps {
   readonly perSecond: number;
-  /** The name that a caller goes by; '' for none. */
+  /** Returns the caller's user name, or '' if it has none. */
   readonly nameOf: (caller: Caller) => string;
   readonly monotonic: () => number;
 }
 
 /**
- * The same gate, with so many requests per second for each user, and for each address of callers
- * who are nobody; beyond them it refuses with `ResourceExhausted`. An extension that is off unless
- * it is asked for. What is said on an open stream is bounded elsewhere, and root is not held up, so
- * that somebody can still see to things.
+ * Wraps `gate` with an opt-in rate limit per user, or per address for anonymous callers. Calls over
+ * the limit fail with `ResourceExhausted`. Messages on an open stream are not counted, and have
+ * their own limits. The root user is exempt, so that an operator can always intervene.
  *
- * Limits: limits.userBudgetsMax callers are told apart; the one that was idle longest is forgotten.
+ * Limit: `limits.userBudgetsMax` callers are tracked, and the least recently seen is evicted.
  */
 export function limitedPerUser(gate: RpcGate, deps: UserLimitDeps): RpcGate {
-  const budgets = new Map<string, RateBudget>();
+  const budgets = new Map<string, TokenBucket>();
   const admit = (caller: Caller): void => {
     const user = deps.nameOf(caller);
     if (user === ROOT) return;
     const nowMs = deps.monotonic();
     const key = user === '' ? hostOf(caller) : `user ${user}`;
-    const budget = budgets.get(key) ?? new RateBudget(deps.perSecond, deps.perSecond, nowMs);
-    // The one used last is the last in the map.
+    const budget = budgets.get(key) ?? new TokenBucket(deps.perSecond, deps.perSecond, nowMs);
+    // Reinsert the key to keep the map in LRU order.
     budgets.delete(key);
     budgets.set(key, budget);
     if (budgets.size > limits.userBudgetsMax) budgets.delete(budgets.keys().next().value ?? '');

@@ -1,8 +1,7 @@
 /**
- * What a service is to a transport: methods over bytes. Each is a row of the generated table with
- * the function of its name: the request is decoded, the caller judged by the row's rule, the
- * function called, its answer encoded. gRPC and the JSON gateway call the same methods; no service
- * knows which of them did.
+ * Binds service functions to the generated method table, producing methods that take and return
+ * bytes. Each method decodes the request, enforces its access rule, calls the function of the same
+ * name and encodes the response. gRPC and the JSON gateway call the same methods.
  */
 
 import { types } from 'node:util';
@@ -17,31 +16,31 @@ import {
   type Reader,
   type Writer,
 } from '../../codec/wire.ts';
-import { breathe, inTurns } from '../../platform/clock.ts';
+import { inTurns, yieldToLoop } from '../../platform/clock.ts';
 import type { Access, Caller } from './access.ts';
 
-/** The answering half of a stream. */
+/** The response side of a stream. */
 export interface Output<Res> {
   send(response: Res): void;
-  /** Bytes accepted and not yet taken by the network; a producer holds back while it is high. */
+  /** Bytes queued and not yet sent. A producer should pause while this is high. */
   readonly bufferedBytes: number;
-  /** Called when `bufferedBytes` has fallen again. */
+  /** Calls `fn` once, when the buffered responses have drained. */
   onDrain(fn: () => void): void;
-  /** Ends the stream: `null` means OK, and what is no `EtcdError` is a bug and told as Internal. */
+  /** Ends the stream. `null` means OK, and any error but an `EtcdError` is sent as Internal. */
   end(error: unknown): void;
 }
 
-/** The asking half of a stream, called by the transport. */
+/** The request side of a stream, called by the transport. */
 export interface Input<Req> {
   message(request: Req): void;
   halfClose(): void;
-  /** The caller is gone or the stream is over; called exactly once, after which nothing follows. */
+  /** Called exactly once, when the stream ends or is cancelled. No other call follows it. */
   close(): void;
 }
 
 export interface UnaryMethod extends MethodSchema {
   readonly kind: 'unary';
-  /** Rejects or throws an `EtcdError`, which is a `MalformedRequest` for bytes that are none. */
+  /** Fails with an `EtcdError`, which is a `MalformedRequest` if the bytes cannot be decoded. */
   call(request: Uint8Array, caller: Caller): Uint8Array | Promise<Uint8Array>;
 }
 
@@ -62,11 +61,11 @@ type ResponseOf<M> = M extends {
   : never;
 
 type Unary<Req, Res> = (request: Req, caller?: Caller) => Promise<Res>;
-/** Has its answer at once, at times. */
-type Prompt<Req, Res> = (request: Req, caller?: Caller) => Res | Promise<Res>;
+/** A unary handler that may return its response synchronously. */
+type MaybeSyncUnary<Req, Res> = (request: Req, caller?: Caller) => Res | Promise<Res>;
 /**
- * One request, many responses; the stream ends as the promise settles. What it resolves to is the
- * last response, which may be long.
+ * A server-streaming handler. The stream ends when the promise settles. If it resolves to a
+ * response, that one is sent last and is encoded in steps, so it may be large.
  */
 type ServerStream<Req, Res> = (
   request: Req,
@@ -75,15 +74,15 @@ type ServerStream<Req, Res> = (
 ) => Promise<void> | Promise<Res | null>;
 type Bidi<Req, Res> = (caller: Caller, output: Output<Res>) => Input<Req>;
 
-type FunctionOf<M extends MethodSchema, IsPrompt> = {
-  readonly unary: IsPrompt extends true
-    ? Prompt<RequestOf<M>, ResponseOf<M>>
+type FunctionOf<M extends MethodSchema, MayBeSync> = {
+  readonly unary: MayBeSync extends true
+    ? MaybeSyncUnary<RequestOf<M>, ResponseOf<M>>
     : Unary<RequestOf<M>, ResponseOf<M>>;
   readonly 'server-stream': ServerStream<RequestOf<M>, ResponseOf<M>>;
   readonly bidi: Bidi<RequestOf<M>, ResponseOf<M>>;
 }[M['kind']];
 
-/** The functions of a service: `MemberAdd` of the table is `memberAdd`. `P` names prompt ones. */
+/** A service's handlers, such as `memberAdd` for `MemberAdd`. Those in `P` may be synchronous. */
 export type Service<S extends ServiceSchema, P = never> = {
   readonly [N in keyof S as Uncapitalize<N & string>]: FunctionOf<S[N], N extends P ? true : false>;
 };
@@ -95,68 +94,69 @@ export function methodsOf<S extends ServiceSchema>(
   table: S,
   service: Service<S, keyof S>,
   access: Access,
-  pause: Pause = breathe,
+  pause: Pause = yieldToLoop,
 ): readonly Method[] {
-  // The types have checked each function against its row, and cannot follow any further.
+  // `Service<S>` has already type-checked each handler. The lookup by name needs a cast.
   const functions = service as unknown as Readonly<Record<string, unknown>>;
   return Object.values(table).map((row): Method => {
     const name = row.name.slice(0, 1).toLowerCase() + row.name.slice(1);
     const run = must(functions[name], `a function ${name}`);
-    if (row.kind === 'unary') return unary(row, run as Prompt<unknown, never>, access, pause);
+    if (row.kind === 'unary')
+      return unary(row, run as MaybeSyncUnary<unknown, never>, access, pause);
     if (row.kind === 'bidi') return bidi(row, run as Bidi<unknown, never>, access);
     return serverStream(row, run as ServerStream<unknown, never>, access, pause);
   });
 }
 
-/** The bytes of a request are no message of its kind. */
+/** The request cannot be decoded as the method's request type. */
 export class MalformedRequest extends EtcdError {
   constructor(text: string, { message }: DecodeError) {
     super(Code.INTERNAL, `grpc: ${text}: ${message}`);
   }
 }
 
-/** `complaint`: how gRPC words it, which differs between unary calls and streams. */
+/** Decodes a request. `errorPrefix` is grpc-go's error prefix, which differs for streams. */
 export function requestOf<Req>(
   decoder: (r: Reader) => Req,
   bytes: Uint8Array,
-  complaint = 'error unmarshalling request',
+  errorPrefix = 'error unmarshalling request',
 ): Req {
   try {
     return decode(decoder, bytes);
   } catch (error) {
-    if (error instanceof DecodeError) throw new MalformedRequest(complaint, error);
+    if (error instanceof DecodeError) throw new MalformedRequest(errorPrefix, error);
     throw error;
   }
 }
 
-const STREAM_COMPLAINT = 'failed to unmarshal the received message';
+const STREAM_ERROR_PREFIX = 'failed to unmarshal the received message';
 
 function unary(
   row: MethodSchema,
-  run: Prompt<unknown, never>,
+  run: MaybeSyncUnary<unknown, never>,
   access: Access,
   pause: Pause,
 ): UnaryMethod {
   const { request, response } = row;
-  const encoded = (answer: never) => encodedInTurns(response.encode, answer, pause);
-  const answer = (asked: unknown, caller: Caller): Uint8Array | Promise<Uint8Array> => {
-    const answered = run(asked, caller);
-    return answered instanceof Promise ? answered.then(encoded) : encoded(answered);
+  const encoded = (answer: never) => encodeYielding(response.encode, answer, pause);
+  const answer = (decoded: unknown, caller: Caller): Uint8Array | Promise<Uint8Array> => {
+    const result = run(decoded, caller);
+    return result instanceof Promise ? result.then(encoded) : encoded(result);
   };
   return {
     ...row,
     kind: 'unary',
     call(bytes, caller) {
-      const asked = requestOf(request.decode, bytes);
+      const decoded = requestOf(request.decode, bytes);
       const admitted = access.admit(row, caller);
-      if (admitted === null) return answer(asked, caller);
-      return admitted.then(() => answer(asked, caller));
+      if (admitted === null) return answer(decoded, caller);
+      return admitted.then(() => answer(decoded, caller));
     },
   };
 }
 
-/** A long answer gives way to others on the way. */
-function encodedInTurns<Res>(
+/** Encodes a response, yielding to the event loop if it is large. */
+function encodeYielding<Res>(
   encoder: (w: Writer, response: Res) => void,
   response: Res,
   pause: Pause,
@@ -175,8 +175,8 @@ const severalRequests = new EtcdError(
 );
 
 /**
- * etcd: the method runs once the caller has ended its side, since only then is it certain that
- * there is no second request.
+ * As in etcd, the handler runs only after the client half-closes, because only then is it certain
+ * that there is no second request.
  */
 function serverStream(
   row: MethodSchema,
@@ -188,23 +188,23 @@ function serverStream(
     ...row,
     kind: 'server-stream',
     open(caller, output) {
-      let asked: { readonly request: unknown } | null = null;
+      let decoded: { readonly request: unknown } | null = null;
       const answer = async (request: unknown): Promise<void> => {
         await access.admit(row, caller);
         if (caller.cancelled) return;
         const { encode } = row.response;
         const last = await run(request, caller, new EncodedOutput(output, encode));
-        if (last) output.send(await encodedInTurns(encode, last, pause));
+        if (last) output.send(await encodeYielding(encode, last, pause));
       };
       return {
         message(bytes) {
-          const request = requestOf(row.request.decode, bytes, STREAM_COMPLAINT);
-          if (asked !== null) throw severalRequests;
-          asked = { request };
+          const request = requestOf(row.request.decode, bytes, STREAM_ERROR_PREFIX);
+          if (decoded !== null) throw severalRequests;
+          decoded = { request };
         },
         halfClose() {
-          if (asked === null) throw noRequest;
-          answer(asked.request).then(
+          if (decoded === null) throw noRequest;
+          answer(decoded.request).then(
             () => output.end(null),
             (error: unknown) => output.end(error),
           );
@@ -220,11 +220,12 @@ function bidi(row: MethodSchema, run: Bidi<unknown, never>, access: Access): Str
     ...row,
     kind: 'bidi',
     open(caller, output) {
-      // The table has none that is judged before its first request.
+      // Bidirectional methods authorize each request themselves. Deny one with any other rule.
       if (access.admit(row, caller) !== null) throw errors.permissionDenied;
       const input = run(caller, new EncodedOutput(output, row.response.encode));
       return {
-        message: (bytes) => input.message(requestOf(row.request.decode, bytes, STREAM_COMPLAINT)),
+        message: (bytes) =>
+          input.message(requestOf(row.request.decode, bytes, STREAM_ERROR_PREFIX)),
         halfClose: () => input.halfClose(),
         close: () => input.close(),
       };
@@ -232,7 +233,7 @@ function bidi(row: MethodSchema, run: Bidi<unknown, never>, access: Access): Str
   };
 }
 
-/** Resolves when the output has room again, or the caller is gone. */
+/** Resolves when the output has drained or the call is cancelled. */
 export function drained<Res>(output: Output<Res>, caller: Caller): Promise<void> {
   if (caller.cancelled) return Promise.resolve();
   return new Promise((resolve) => {
@@ -245,8 +246,8 @@ export function drained<Res>(output: Output<Res>, caller: Caller): Promise<void>
 }
 
 /**
- * A class, as whatever there is one of for each stream: an object with a getter of its own gets a
- * shape of its own, which slows down all who use such objects and outlives it for long.
+ * Encodes the responses of a stream. This is a class because V8 gives each object literal with a
+ * getter its own long-lived hidden class, which slows down all code that uses such objects.
  */
 class EncodedOutput<Res> implements Output<Res> {
   readonly #output: Output<Uint8Array>;
@@ -264,10 +265,10 @@ class EncodedOutput<Res> implements Output<Res> {
   send(response: Res): void {
     let bytes: Uint8Array;
     try {
-      // What is sent to many is encoded once.
+      // A response shared by many streams arrives already encoded.
       bytes = types.isUint8Array(response) ? response : encode(this.#encoder, response);
     } catch (error) {
-      // Who sends may be in the middle of something that concerns others too.
+      // Fail only this stream: the sender may be in the middle of serving others.
       return this.#output.end(error);
     }
     this.#output.send(bytes);

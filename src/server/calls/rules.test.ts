@@ -1,5 +1,5 @@
-// Who may call what while authentication is on: every method of the table, over gRPC and over the
-// JSON gateway, at a whole member. The audit log must say the same as the responses.
+// The access rule of every method with auth enabled, over gRPC and the JSON gateway, on a full
+// member. The audit log must agree with the responses.
 import { readFileSync } from 'node:fs';
 import { type ClientHttp2Session, connect } from 'node:http2';
 import { join } from 'node:path';
@@ -9,14 +9,14 @@ import { codeName } from '../../client/errors.ts';
 import { KV, methodSchemas } from '../../codec/gen/methods.ts';
 import { wireFromJson } from '../../codec/json.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
-import { type Etcd, startEtcd } from '../../embed/member.ts';
+import { type Etcd, startEtcd } from '../../kit/embed/member.ts';
 import { WATCH } from '../services/watch.ts';
 
 const KEY = Buffer.from('k').toString('base64');
 const LEASE = '7';
 const LEADER = { name: KEY, key: KEY, rev: '2', lease: LEASE };
 
-/** Requests that would be answered if there were no users; `{}` where nothing is said here. */
+/** Requests that would succeed without auth. Other methods use `{}`. */
 const REQUESTS: Readonly<Record<string, object>> = {
   Range: { key: KEY },
   RangeStream: { key: KEY },
@@ -69,7 +69,7 @@ afterAll(async () => {
   await etcd.close();
 });
 
-/** The beginning of the answer: of a stream that goes on no more is waited for. */
+/** Returns the start of the response, without waiting for a stream to end. */
 async function post(path: string, request: object, who: Who = 'nobody'): Promise<string> {
   const aborted = new AbortController();
   const answer = await fetch(`${etcd.clientUrls[0]}${path}`, {
@@ -88,7 +88,7 @@ async function post(path: string, request: object, who: Who = 'nobody'): Promise
   return text;
 }
 
-/** The bytes of the first answers and the text of the status. */
+/** Returns the bytes of the first responses and the status message. */
 function call({ path, request }: MethodSchema, body: object, who: Who): Promise<string> {
   return new Promise((resolve, reject) => {
     const message = wireFromJson(request.type, Buffer.from(JSON.stringify(body)));
@@ -117,7 +117,7 @@ function call({ path, request }: MethodSchema, body: object, who: Who): Promise<
   });
 }
 
-/** What the caller hears over gRPC, and over the gateway where the method is there. */
+/** Returns the response over gRPC, and over the gateway if the method has a route. */
 async function ask(row: MethodSchema, who: Who, more = {}): Promise<readonly string[]> {
   const body = { ...REQUESTS[row.name], ...more };
   const before = readFileSync(AUDIT).length;
@@ -144,12 +144,12 @@ function outcomeIn(heard: string): object {
   return refusal === undefined ? { code } : { code, error: expect.stringContaining(refusal) };
 }
 
-it('there are the methods of etcd', () => {
+it('the method table has all 49 methods of etcd', () => {
   expect(methodSchemas.filter(({ service }) => /^(etcdserver|v3)/.test(service))).toHaveLength(49);
 });
 
 describe.each(methodSchemas)('$path', (row) => {
-  it('is for whom the table names', async () => {
+  it('enforces its access rule', async () => {
     for (const heard of await ask(row, 'nobody')) {
       if (row.callers === 'ANYBODY') expect(heard).not.toMatch(REFUSAL);
       else expect(heard).toMatch(REFUSAL);
@@ -162,7 +162,7 @@ describe.each(methodSchemas)('$path', (row) => {
 });
 
 describe('without a rule', () => {
-  // The service of watches has a row of its own.
+  // The Watch service has its own copy of the method entry.
   const rows: readonly MethodSchema[] = [...methodSchemas, WATCH.Watch];
   const rules = rows.map(({ callers }) => callers);
 

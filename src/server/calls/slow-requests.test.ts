@@ -25,7 +25,7 @@ beforeEach(async () => {
   counted = 0;
 });
 
-it('tells of a request that was slow to apply, by the clock, and counts it', async () => {
+it('logs and counts a slow apply', async () => {
   await lone.whileRunning(lone.put('a', 'hello'));
   expect(lines).toEqual([]);
   lone.clock.msPerLook = 100;
@@ -47,13 +47,13 @@ it('tells of a request that was slow to apply, by the clock, and counts it', asy
   ]);
 });
 
-it('tells of a request that could not be applied, however quickly', async () => {
+it('logs a failed apply, even if it was fast', async () => {
   const put = lone.whileRunning(lone.put('a', 'v', 5n as LeaseId));
   await expect(put).rejects.toBe(errors.leaseNotFound);
   const late = { revision: 1, physical: false };
   await lone.whileRunning(lone.put('a'));
   await lone.whileRunning(lone.replica.propose('compaction', late));
-  // etcd: a compaction that is too late does no harm.
+  // As in etcd, an already compacted revision is not logged as a failure.
   const again = lone.whileRunning(lone.replica.propose('compaction', late));
   await expect(again).rejects.toBe(errors.compacted);
   expect(counted).toBe(0);
@@ -62,7 +62,7 @@ it('tells of a request that could not be applied, however quickly', async () => 
   ]);
 });
 
-it('tells of slow reads', async () => {
+it('logs slow reads', async () => {
   await lone.whileRunning(lone.put('a', 'hello'));
   const request = { ...readOptions(keyFromText('a')), serializable: true };
   const found = lone.replica.view().store.range(request);

@@ -1,7 +1,7 @@
 /**
- * etcd's lines about requests that took too long, or could not be applied: `request stats` about a
- * call, from its first byte to its answer, and what applying an entry or reading took. Whether one
- * was slow costs a comparison; everything else is found out for those that were.
+ * etcd's log lines for slow and failed requests: `request stats` for a whole call, and the warnings
+ * for a slow or failed apply or a slow read. The details are computed only for requests that are
+ * logged, so the others cost just a comparison.
  */
 
 import { EtcdError, errors } from '../../base/errors.ts';
@@ -39,7 +39,7 @@ import type { RangeResult } from '../../mvcc/range.ts';
 import type { Entry } from '../../raft/messages.ts';
 import type { Outcomes, Result, TxnOutcome } from '../../replica/entry.ts';
 import type { Applied } from '../../replica/state-machine.ts';
-import type { AnsweredCall } from './calls.ts';
+import type { CompletedCall } from './calls.ts';
 import type { UnaryMethod } from './rpc.ts';
 
 interface Slow {
@@ -54,10 +54,10 @@ export class SlowRequests {
   readonly #log: Log;
   readonly #limitMs: number;
   readonly #count: () => void;
-  /** A header as of now; unknown until the member has begun. */
+  /** Returns the current response header. This is a placeholder until the member has started. */
   header: () => ResponseHeader = () => revisionHeader(0);
 
-  /** `limitMs` is etcd's --warning-apply-duration; `count` is called for each that was slower. */
+  /** `limitMs` is --warning-apply-duration. `count` is called for each request that exceeds it. */
   constructor(log: Log, limitMs: number, count: () => void) {
     this.#log = log;
     this.#limitMs = limitMs;
@@ -67,13 +67,13 @@ export class SlowRequests {
   applied({ kind, result }: Applied, entry: Entry, seconds: number): void {
     const ms = seconds * 1000;
     const error = result instanceof EtcdError ? result : null;
-    // etcd: a compaction that is too late does no harm.
+    // As in etcd, an already compacted revision is not logged as a failure.
     const isFailed = error !== null && error !== errors.compacted;
     const isSlow = ms > this.#limitMs;
     if (!isSlow && !isFailed) return;
     const request = isV2Request(entry.data) ? '' : raftRequestText(entry.data);
     const response = appliedSizeText(kind, result, this.header());
-    if (isSlow) this.#tell({ ms, prefix: '', request, response, error });
+    if (isSlow) this.#logSlow({ ms, prefix: '', request, response, error });
     if (!isFailed) return;
     this.#log.warn('failed to apply request', {
       took: goDuration(ms),
@@ -86,7 +86,7 @@ export class SlowRequests {
   rangeRead(request: RangeRequest, found: RangeResult | EtcdError, ms: number): void {
     if (ms <= this.#limitMs) return;
     const isError = found instanceof EtcdError;
-    this.#tell({
+    this.#logSlow({
       ms,
       prefix: 'read-only range ',
       request: rangeText(request),
@@ -98,7 +98,7 @@ export class SlowRequests {
   txnRead(request: TxnRequest, outcome: TxnOutcome | EtcdError, ms: number): void {
     if (ms <= this.#limitMs) return;
     const isError = outcome instanceof EtcdError;
-    this.#tell({
+    this.#logSlow({
       ms,
       prefix: 'read-only txn ',
       request: txnText(request),
@@ -107,7 +107,7 @@ export class SlowRequests {
     });
   }
 
-  #tell({ ms, prefix, request, response, error }: Slow): void {
+  #logSlow({ ms, prefix, request, response, error }: Slow): void {
     this.#log.warn('apply request took too long', {
       took: goDuration(ms),
       'expected-duration': goDuration(this.#limitMs),
@@ -120,7 +120,7 @@ export class SlowRequests {
   }
 }
 
-export function rangeText(request: RangeRequest): string {
+function rangeText(request: RangeRequest): string {
   return textFromWire('etcdserverpb.RangeRequest', encode(encodeRangeRequest, request));
 }
 
@@ -137,7 +137,7 @@ function txnSize({ revision, succeeded, responses }: TxnOutcome): string {
   return `responses:<${counts.join(' ')}> size:${encodedLength(encodeTxnResponse, whole)}`;
 }
 
-/** Of a header that tells nothing but a revision. */
+/** Returns a response header with only the revision set. */
 function revisionHeader(revision: Revision): ResponseHeader {
   return { clusterId: 0n as ClusterId, memberId: 0n as MemberId, revision, raftTerm: 0 };
 }
@@ -172,8 +172,8 @@ const encoders: Encoders = {
   authRoleList: (w, { names }, header) => encodeAuthRoleListResponse(w, { header, roles: names }),
 };
 
-/** etcd: these have no answer. */
-const UNANSWERED: ReadonlySet<string> = new Set([
+/** Request kinds for which etcd's apply produces no response. */
+const WITHOUT_RESPONSE: ReadonlySet<string> = new Set([
   'clusterVersionSet',
   'clusterMemberAttrSet',
   'downgradeInfoSet',
@@ -182,11 +182,11 @@ const UNANSWERED: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * `size:27`: how large etcd's answer to an applied request is, the message that the state machine
- * makes before the service has filled in the header. Empty where there is no answer.
+ * Formats the size of etcd's apply response, such as `size:27`. It is measured before the service
+ * fills in the header. Returns '' if there is no response.
  */
-export function appliedSizeText(kind: string, result: Result, header: ResponseHeader): string {
-  if (UNANSWERED.has(kind)) return '';
+function appliedSizeText(kind: string, result: Result, header: ResponseHeader): string {
+  if (WITHOUT_RESPONSE.has(kind)) return '';
   if (result === errors.corrupt || result === errors.noSpace) return '';
   if (result instanceof EtcdError) {
     if (kind === 'leaseRevoke') return `size:${headerOnly(header)}`;
@@ -200,7 +200,7 @@ export function appliedSizeText(kind: string, result: Result, header: ResponseHe
   return `size:${encode(write, result).length}`;
 }
 
-/** Most answers of auth and leases are nothing but a header. */
+/** The size of a response that holds only a header, as most auth and lease responses do. */
 function headerOnly(header: ResponseHeader): number {
   return encode(encodeAuthEnableResponse, { header }).length;
 }
@@ -232,8 +232,8 @@ const APPLIED_TEXTS: ReadonlyMap<EtcdError, string> = new Map([
 ]);
 
 /**
- * What etcd's log calls an error that a client is told by another text: the words of the package in
- * which it arose.
+ * Returns the message that etcd logs for an error. That is the message of the Go package that
+ * raised it, which may differ from the one that clients see.
  */
 export function appliedErrorText(error: EtcdError): string {
   return APPLIED_TEXTS.get(error) ?? error.message;
@@ -248,7 +248,7 @@ interface Stats {
 
 export class RequestStats {
   readonly #log: Log;
-  /** Calls that took longer get a line. */
+  /** Calls that take longer than this are logged. */
   readonly #limitMs: number;
   readonly #level: 'debug' | 'warn';
   readonly #now: () => number;
@@ -261,7 +261,7 @@ export class RequestStats {
     this.#now = now;
   }
 
-  answered({ method, request, response, ms, caller }: AnsweredCall): void {
+  answered({ method, request, response, ms, caller }: CompletedCall): void {
     if (ms <= this.#limitMs) return;
     const known = statsOf(method, request, response);
     this.#log[this.#level]('request stats', {
@@ -278,7 +278,7 @@ export class RequestStats {
   }
 }
 
-/** `null` for methods of which etcd tells nothing more. */
+/** Returns `null` for methods for which etcd logs no details. */
 function statsOf(
   { work, request: { type, decode: decoder } }: UnaryMethod,
   request: Uint8Array,
@@ -309,7 +309,7 @@ function statsOf(
   }
 }
 
-/** A field that is a number, without looking into all that such an answer may hold. */
+/** Reads one integer field without decoding the whole response, which may be large. */
 function numberIn(response: Uint8Array | null, field: number): number {
   if (response === null) return 0;
   const r = new Reader(response);
@@ -321,16 +321,16 @@ function numberIn(response: Uint8Array | null, field: number): number {
   return 0;
 }
 
-/** etcd: of the operations that were carried out. */
+/** As in etcd, the request count and size cover only the branch that was executed. */
 function txnStats(request: Uint8Array, response: Uint8Array | null): Stats {
   if (response === null) return { requestCount: 0, requestSize: 0, responseCount: 0, content: '' };
-  const asked = decode(decodeTxnRequest, request);
-  const operations = numberIn(response, 2) === 1 ? asked.success : asked.failure;
+  const decoded = decode(decodeTxnRequest, request);
+  const operations = numberIn(response, 2) === 1 ? decoded.success : decoded.failure;
   const sizes = operations.map((operation) => encode(encodeRequestOp, operation).length);
   return {
     requestCount: operations.length,
     requestSize: sizes.reduce((sum, size) => sum + size, 0),
     responseCount: 0,
-    content: txnText(asked),
+    content: txnText(decoded),
   };
 }

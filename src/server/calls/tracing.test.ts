@@ -149,7 +149,7 @@ const PARENT = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331';
 
 // What is expected here is what etcd 3.7.1 exported for the same requests.
 describe('a member with tracing', () => {
-  it('exports each call and the work below it', async () => {
+  it('exports a span for each call and a child span for its operation', async () => {
     await post('kv/put', '{"key":"YQ==","value":"Yg=="}');
     await etcd.close();
     expect(resource).toEqual({ 'service.name': 'etcd', 'service.instance.id': 'here' });
@@ -180,7 +180,7 @@ describe('a member with tracing', () => {
     expect(BigInt(work.start) >= BigInt(call.start)).toBe(true);
   });
 
-  it('goes on with the trace of its caller, who decides whether it is sampled', async () => {
+  it('continues the trace of a traceparent header and follows its sampled flag', async () => {
     await post('kv/range', '{"key":"YQ=="}', { 'Grpc-Metadata-traceparent': `${PARENT}-01` });
     await post('kv/range', '{"key":"YQ=="}', { 'Grpc-Metadata-traceparent': `${PARENT}-00` });
     await etcd.close();
@@ -198,7 +198,7 @@ describe('a member with tracing', () => {
     });
   });
 
-  it('tells how a call failed, as an error where it is the member that failed', async () => {
+  it('records the status code, and marks only server errors as failures', async () => {
     await post('kv/range', '{}');
     await post('kv/compaction', '{"revision":99,"physical":true}');
     const asked = '{"requests":[]}';
@@ -233,6 +233,12 @@ describe('a member with tracing', () => {
     expect(named('lease_renew').attributes).toEqual({ id: '77' });
   });
 
+  it('ends the span of a stream that is rejected', async () => {
+    await post('watch', '{}', { 'Grpc-Metadata-client-api-version': '\xff' });
+    await etcd.close();
+    expect(spans.map(({ name }) => name)).toEqual(['etcdserverpb.Watch/Watch']);
+  });
+
   it('exports nothing at a rate of 0', async () => {
     await etcd.close();
     spans = [];
@@ -242,7 +248,7 @@ describe('a member with tracing', () => {
     expect(spans).toEqual([]);
   });
 
-  it('answers and ends while the collector refuses', async () => {
+  it('serves requests and shuts down while the collector rejects exports', async () => {
     grpcStatus = '8';
     const { status } = await post('kv/put', '{"key":"YQ==","value":"Yg=="}');
     expect(status).toBe(200);

@@ -1,9 +1,9 @@
 /**
- * Distributed tracing behind etcd's flags: a span for every call that is sampled, and one for the
- * work that it asks for, as etcd exports them. A caller's trace goes on here when it says so.
+ * OpenTelemetry tracing, configured by etcd's flags. As in etcd, a sampled call gets a server span
+ * and a child span for its operation. A `traceparent` header continues the caller's trace.
  *
- * Without the flag there is no tracer, and calls do not come by. Spans wait in a bounded queue;
- * what does not fit is not exported, and no call ever waits for the collector.
+ * While tracing is disabled, calls bypass this module. Finished spans wait in a bounded queue and
+ * are dropped if it is full, so a call never waits for the collector.
  */
 
 import type { Boundary } from '../../base/boundary.ts';
@@ -49,15 +49,15 @@ const EXPORT_INTERVAL_MS = 5000;
 const BATCH_SPANS = 512;
 const EXPORT_TIMEOUT_MS = 10_000;
 const RATE_MAX = 1_000_000;
-/** The names under which etcd's spans are known. */
+/** The instrumentation scopes that etcd uses. */
 const WORK: Scope = { name: 'go.etcd.io/etcd', version: '' };
 const CALLS: Scope = {
   name: 'go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc',
   version: '0.68.0',
 };
 
-type Told = Pick<Span, 'attributes' | 'events' | 'failure'>;
-type OpenSpan = Omit<Span, 'endNs' | keyof Told>;
+type SpanDetails = Pick<Span, 'attributes' | 'events' | 'failure'>;
+type OpenSpan = Omit<Span, 'endNs' | keyof SpanDetails>;
 
 interface Context {
   readonly traceId: Uint8Array;
@@ -69,9 +69,9 @@ export class Tracer {
   readonly #boundary: Boundary;
   readonly #exporter: SpanExporter;
   readonly #resource: Attributes;
-  /** Of a million calls, how many are sampled. */
+  /** The number of calls sampled per million. */
   readonly #rate: bigint;
-  /** Wall clock less monotonic clock, so that a span cannot end before it began. */
+  /** The offset from monotonic to wall time. It is fixed, so a span cannot end before it starts. */
   readonly #epochMs = systemClock.now() - systemClock.monotonic();
   #waiting: Span[] = [];
   #exporting: Promise<void> | null = null;
@@ -96,9 +96,9 @@ export class Tracer {
     });
   }
 
-  /** A call does not suffer from what is told of it. */
-  guard<T>(tell: () => T): T | null {
-    return this.#boundary.run('tracing', tell);
+  /** Runs tracing code inside the error boundary, so that it cannot fail the call. */
+  guard<T>(record: () => T): T | null {
+    return this.#boundary.run('tracing', record);
   }
 
   open(kind: 'server' | 'internal', name: string, { traceId, parentId }: Context): OpenSpan {
@@ -107,9 +107,9 @@ export class Tracer {
     return { scope, kind, name, traceId, spanId, parentId, startNs: this.nowNs() };
   }
 
-  end(span: OpenSpan, told: Told): void {
+  end(span: OpenSpan, details: SpanDetails): void {
     if (this.#waiting.length >= limits.tracedSpansMax) return;
-    this.#waiting.push({ ...span, ...told, endNs: this.nowNs() });
+    this.#waiting.push({ ...span, ...details, endNs: this.nowNs() });
     if (this.#waiting.length >= BATCH_SPANS) this.#export();
   }
 
@@ -119,14 +119,14 @@ export class Tracer {
     return BigInt(whole) * 1_000_000n + BigInt(Math.floor((ms - whole) * 1_000_000));
   }
 
-  /** Called often with the monotonic time. */
+  /** Exports a batch if one is due. Called periodically with the monotonic time. */
   tick(nowMs: number): void {
     if (nowMs < this.#nextExportMs) return;
     this.#nextExportMs = nowMs + EXPORT_INTERVAL_MS;
     this.#export();
   }
 
-  /** Exports what is left, as long as the collector takes it. */
+  /** Waits for the export in flight, exports one more batch, and closes the exporter. */
   async close(): Promise<void> {
     await this.#exporting;
     this.#export();
@@ -147,7 +147,7 @@ export class Tracer {
       await this.#exporter.export(encodeTraces(this.#resource, batch));
       this.#hasFailed = false;
     } catch (error) {
-      // Once until it works again: a collector that is away must not fill the log.
+      // Warn only once per outage, so that an unreachable collector does not flood the log.
       if (!this.#hasFailed) {
         const text = error instanceof Error ? error.message : String(error);
         this.#log.warn('failed to export traces', { error: text, spans: batch.length });
@@ -156,7 +156,7 @@ export class Tracer {
     }
   }
 
-  /** W3C trace context: who began the trace has decided. */
+  /** Follows the sampled flag of a valid W3C `traceparent`. Otherwise samples at `#rate`. */
   #sample(traceparent: string | null): Context | null {
     const given = /^[0-9a-f]{2}-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})/.exec(
       traceparent ?? '',
@@ -174,7 +174,7 @@ export class Tracer {
   }
 }
 
-/** One call, with the work that it asks for below it. */
+/** The server span of one call, which is the parent of the spans of its requests. */
 class CallSpan {
   readonly #tracer: Tracer;
   readonly #method: Method;
@@ -189,7 +189,7 @@ class CallSpan {
     this.#span = tracer.open('server', this.#name, context);
   }
 
-  /** The span of one request; what it returns ends it. */
+  /** Starts a child span for a request. Returns a function that ends it, or `null` for no span. */
   work(request: Uint8Array): (() => void) | null {
     const work = this.#tracer.guard(() => this.#describe(request));
     if (work === null) return null;
@@ -224,14 +224,14 @@ class CallSpan {
     try {
       return describe === undefined ? UNDESCRIBED : describe(request);
     } catch (error) {
-      // The method will say so.
+      // The method itself reports the malformed request.
       if (error instanceof DecodeError) return null;
       throw error;
     }
   }
 }
 
-/** OpenTelemetry: the other codes are the caller's doing. */
+/** The codes that OpenTelemetry treats as server errors. Other failures are the client's. */
 const SERVER_ERRORS: ReadonlySet<Code> = new Set([
   Code.UNKNOWN,
   Code.DEADLINE_EXCEEDED,
@@ -246,7 +246,7 @@ const CODE_NAMES: Readonly<Record<number, string>> = {
   [Code.CANCELED]: 'CANCELLED',
 };
 
-/** `null` unless traces are wanted. */
+/** Returns `null` if tracing is disabled. */
 export function openTracer(config: Settings, log: Log, boundary: Boundary): Tracer | null {
   if (!config.enableDistributedTracing) return null;
   log.debug('distributed tracing enabled', {
@@ -258,7 +258,7 @@ export function openTracer(config: Settings, log: Log, boundary: Boundary): Trac
   return new Tracer(config, log, boundary);
 }
 
-/** The gate, with a span for every call that comes by and is sampled. */
+/** Wraps `gate` so that every sampled call gets a span. */
 export function traced(gate: RpcGate, tracer: Tracer): RpcGate {
   return {
     ...gate,
@@ -270,10 +270,15 @@ export function traced(gate: RpcGate, tracer: Tracer): RpcGate {
     stream(method, caller, output) {
       const span = tracer.call(method, caller);
       if (span === null) return gate.stream(method, caller, output);
-      // A keep-alive is done with its answer; other streams are done when they end.
-      const answersEach = method.name === 'LeaseKeepAlive';
+      // A keep-alive's span ends with its response. Other request spans end with the stream.
+      const respondsToEach = method.name === 'LeaseKeepAlive';
       const open = (seen: Output<Uint8Array>) => gate.stream(method, caller, seen);
-      return tracedStream(span, { output, answersEach }, open);
+      try {
+        return tracedStream(span, { output, respondsToEach }, open);
+      } catch (error) {
+        span.end(codeOf(error), messageOf(error));
+        throw error;
+      }
     },
   };
 }
@@ -287,17 +292,17 @@ function tracedUnary(
     endWork?.();
     span.end(code, message);
   };
-  const succeed = (answer: Uint8Array): Uint8Array => {
+  const succeed = (response: Uint8Array): Uint8Array => {
     end(Code.OK, '');
-    return answer;
+    return response;
   };
   const fail = (error: unknown): never => {
     end(codeOf(error), messageOf(error));
     throw error;
   };
   try {
-    const answer = call();
-    return answer instanceof Promise ? answer.then(succeed, fail) : succeed(answer);
+    const response = call();
+    return response instanceof Promise ? response.then(succeed, fail) : succeed(response);
   } catch (error) {
     return fail(error);
   }
@@ -309,7 +314,10 @@ function messageOf(error: unknown): string {
 
 function tracedStream(
   span: CallSpan,
-  { output, answersEach }: { readonly output: Output<Uint8Array>; readonly answersEach: boolean },
+  {
+    output,
+    respondsToEach,
+  }: { readonly output: Output<Uint8Array>; readonly respondsToEach: boolean },
   open: (output: Output<Uint8Array>) => Input<Uint8Array>,
 ): Input<Uint8Array> {
   const works: (() => void)[] = [];
@@ -319,7 +327,7 @@ function tracedStream(
   };
   const input = open({
     send(message) {
-      if (answersEach) works.shift()?.();
+      if (respondsToEach) works.shift()?.();
       output.send(message);
     },
     get bufferedBytes() {
@@ -333,7 +341,7 @@ function tracedStream(
   });
   return {
     message(request) {
-      const endWork = works.length < limits.tracedWorksMax ? span.work(request) : null;
+      const endWork = works.length < limits.tracedRequestsPerStreamMax ? span.work(request) : null;
       if (endWork !== null) works.push(endWork);
       input.message(request);
     },
@@ -345,16 +353,16 @@ function tracedStream(
   };
 }
 
-/** What a span tells of a request: etcd's names for the attributes of the work. */
+/** The description of a request in its span, with etcd's attribute names. */
 interface Work {
   readonly attributes: Attributes;
-  /** It goes through the log. */
+  /** Whether the request is proposed through Raft. */
   readonly isProposed: boolean;
 }
 
 const UNDESCRIBED: Work = { attributes: [], isProposed: false };
 
-/** By the name that the table gives to the work. `null`: a message without a span of its own. */
+/** Keyed by the method table's `work` name. A result of `null` means that there is no span. */
 const DESCRIBERS: Readonly<Record<string, (request: Uint8Array) => Work | null>> = {
   range: (bytes) => {
     const request = decode(decodeRangeRequest, bytes);
@@ -460,7 +468,7 @@ function firstType(ops: readonly RequestOp[]): string {
   return first === null ? '' : TYPES[first.case];
 }
 
-/** Of the first put; -1 without one. */
+/** The lease ID of the first put, or -1 if there is no put. */
 function firstLease(ops: readonly RequestOp[]): bigint {
   for (const { request } of ops) {
     if (request?.case === 'requestPut') return BigInt(request.value.lease);
@@ -468,7 +476,7 @@ function firstLease(ops: readonly RequestOp[]): bigint {
   return -1n;
 }
 
-/** Attributes are text; what is no UTF-8 is shown with replacement characters. */
+/** Converts a key to attribute text. Invalid UTF-8 becomes replacement characters. */
 function utf8(key: Key): string {
   return Buffer.from(key, 'latin1').toString('utf8');
 }

@@ -1,9 +1,9 @@
-// How often each caller may ask.
+// The per-user rate limit.
 import { beforeEach, describe, expect, it } from 'vitest';
 import { FakeCaller, FakeOutput } from '../../../test/support/services.ts';
 import { limits } from '../../base/limits.ts';
 import { KV, Watch } from '../../codec/gen/methods.ts';
-import { startEtcd } from '../../embed/member.ts';
+import { startEtcd } from '../../kit/embed/member.ts';
 import type { StreamMethod, UnaryMethod } from './rpc.ts';
 import { limitedPerUser, type RpcGate } from './rpc-gate.ts';
 
@@ -27,7 +27,7 @@ class At extends FakeCaller {
   }
 }
 
-describe('requests per second', () => {
+describe('the rate limit', () => {
   let nowMs = 0;
   let gate: RpcGate;
 
@@ -53,41 +53,41 @@ describe('requests per second', () => {
   const times = (count: number, user: string, address?: string): number =>
     Array.from({ length: count }, () => ask(user, address)).filter(Boolean).length;
 
-  it('are counted for each user, wherever he is', () => {
+  it('applies per user, across addresses', () => {
     expect(times(2, 'a', '10.0.0.1:1') + times(2, 'a', '10.0.0.2:1')).toBe(3);
     expect(times(4, 'b')).toBe(3);
   });
 
-  it('come back with time, and what was refused costs nothing', () => {
+  it('refills over time, and does not charge rejected requests', () => {
     expect(times(1000, 'a')).toBe(3);
     nowMs += 1000;
     expect(times(10, 'a')).toBe(3);
   });
 
-  it('are counted for each address where there is no user', () => {
+  it('applies per address to anonymous callers', () => {
     expect(times(4, '', '10.0.0.1:1') + times(4, '', '10.0.0.1:2')).toBe(3);
     expect(times(4, '', '[::1]:1')).toBe(3);
   });
 
-  it('are not counted for root', () => {
+  it('exempts root', () => {
     expect(times(100, 'root')).toBe(100);
   });
 
-  it('include streams that are opened', () => {
+  it('counts the opening of a stream', () => {
     expect(times(3, 'a')).toBe(3);
     const caller = new At('10.0.0.1:1');
     caller.headers.set('token', 'a');
     expect(() => gate.stream(stream, caller, new FakeOutput(() => null))).toThrow('too many');
   });
 
-  it('are forgotten for whoever was idle longest', () => {
+  it('evicts the least recently seen caller', () => {
     expect(times(4, 'first')).toBe(3);
     for (let i = 0; i < limits.userBudgetsMax; i++) ask(`user${i}`);
     expect(times(1, 'first')).toBe(1);
   });
 });
 
-it('refuses over the gateway as over gRPC', async () => {
+it('applies the rate limit to the JSON gateway', async () => {
   await using etcd = await startEtcd({ memory: true, extUserRequestsPerSecond: 2 });
   const statuses: number[] = [];
   for (let i = 0; i < 20; i++) {

@@ -44,7 +44,7 @@ async function enable(): Promise<void> {
   root = await login('root');
 }
 
-/** The lines of a stream, one by one: results, and what ended it. */
+/** Reads the lines of a stream one by one, including its final error. */
 async function stream(path: string, body: object, token: string) {
   const stream = new AbortController();
   streams.push(stream);
@@ -83,7 +83,7 @@ const DENIED = {
   cancel_reason: 'rpc error: code = PermissionDenied desc = etcdserver: permission denied',
 };
 
-it('ends a watch when its user may no longer read', async () => {
+it('cancels a watch when its user loses read permission', async () => {
   await enable();
   const next = await watch(await login('reader'));
   await post('kv/put', { key: key('a'), value: key('1') }, root);
@@ -93,7 +93,7 @@ it('ends a watch when its user may no longer read', async () => {
   expect(await next()).toMatchObject(DENIED);
 });
 
-it('lets a watch go on through changes that leave its user the right', async () => {
+it('keeps a watch across auth changes that preserve its permission', async () => {
   await enable();
   const next = await watch(await login('reader'));
   await post('auth/user/add', { name: 'other', password: 'r' }, root);
@@ -101,7 +101,7 @@ it('lets a watch go on through changes that leave its user the right', async () 
   expect(await next()).toMatchObject({ events: [{ kv: { value: key('1') } }] });
 });
 
-it('ends the watches of nobody when users begin to count', async () => {
+it('cancels anonymous watches when auth is enabled', async () => {
   const next = await watch('');
   await enable();
   expect(await next()).toMatchObject(DENIED);
@@ -121,7 +121,7 @@ describe('Observe', () => {
     expect(await next()).toMatchObject({ kv: { value: key('1') } });
   });
 
-  it('ends when the right to read the election ends', async () => {
+  it('fails when read permission on the election is revoked', async () => {
     await post(
       'auth/role/revoke',
       { role: 'reads-a', key: perm.key, range_end: perm.range_end },
@@ -130,7 +130,7 @@ describe('Observe', () => {
     expect(await next()).toMatchObject(ended);
   });
 
-  it('ends with its user', async () => {
+  it('fails when its user is deleted', async () => {
     await post('auth/user/delete', { name: 'reader' }, root);
     expect(await next()).toMatchObject(ended);
   });

@@ -1,7 +1,6 @@
 /**
- * How many connections one side of a member may hold, clients or other members. Descriptors are
- * also what the log and the database need: a member that has given all of them to clients would end
- * at the next file.
+ * Limits the number of client or peer connections. The WAL and the backend need file descriptors
+ * too, and a member that had spent them all on clients would exit when it next opened a file.
  */
 
 import { limits } from '../../base/limits.ts';
@@ -27,7 +26,7 @@ export class ConnectionLimit {
   }
 }
 
-/** `descriptors`: how many the process may have; `null` where the system does not say. */
+/** `descriptors` is the process's file descriptor limit, or `null` if it is unknown. */
 export function clientConnectionsMax(descriptors: number | null): number {
   const { connectionsMax, descriptorsReserved } = limits;
   if (descriptors === null) return connectionsMax;

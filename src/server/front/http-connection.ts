@@ -1,9 +1,9 @@
 /**
- * What HTTP/1.1 connections owe to each other and to their clients: one request of a connection is
- * answered at a time, as Go does it, and what cannot be read is refused in Go's words.
+ * HTTP/1.1 pipelining and parse errors. As in Go, a connection serves one request at a time, and a
+ * malformed request gets Go's error response.
  *
- * Limit: so many requests of one connection wait for the answer to an earlier one. Node would begin
- * with all that came in one piece, which is a thousand of them, before any other client is heard.
+ * Limit: `limits.httpPipelinedMax` requests may wait per connection. By itself, Node would start
+ * all requests in a chunk, possibly a thousand, before serving any other client.
  */
 
 import type { IncomingMessage, ServerResponse } from 'node:http';
@@ -13,7 +13,7 @@ import { connectionOf, type HttpSocket } from './http-socket.ts';
 export class HttpConnections {
   readonly #pipelines = new WeakMap<HttpSocket, Pipeline>();
 
-  /** Calls `begin` once the answers to earlier requests of the connection are written. */
+  /** Calls `begin` once the responses to the connection's earlier requests have been written. */
   inTurn(request: IncomingMessage, response: ServerResponse, begin: () => void): void {
     const socket = connectionOf(request);
     const pipeline = this.#pipelines.get(socket);
@@ -38,16 +38,16 @@ export class HttpConnections {
   }
 
   /**
-   * Ends the connection, and says why unless that would be taken for the answer to another request.
-   * The client may still be writing: were the connection closed at once, the words would be lost.
+   * Closes the connection after a client error. It sends an error response unless that could be
+   * mistaken for another request's, and lingers so that a client that is still writing can read it.
    */
   refuse({ code }: NodeJS.ErrnoException, socket: HttpSocket): void {
-    // Heard before: what else arrives is thrown away.
+    // The connection is already closing. Discard further input.
     if (socket.writableEnded) return;
     const last = this.#pipelines.get(socket)?.last;
-    const isAnswering = last !== undefined && !last.writableFinished;
-    const isTaken = isAnswering && (last.headersSent || last.req.complete);
-    if (isTaken || code === 'ERR_HTTP_REQUEST_TIMEOUT' || code === 'ECONNRESET') {
+    const isResponding = last !== undefined && !last.writableFinished;
+    const isAmbiguous = isResponding && (last.headersSent || last.req.complete);
+    if (isAmbiguous || code === 'ERR_HTTP_REQUEST_TIMEOUT' || code === 'ECONNRESET') {
       socket.destroy();
       return;
     }
@@ -60,7 +60,7 @@ export class HttpConnections {
 }
 
 interface Pipeline {
-  /** The answer to the latest request. */
+  /** The response to the most recent request. */
   last: ServerResponse;
   waiting: number;
 }

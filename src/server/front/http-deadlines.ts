@@ -1,6 +1,6 @@
 /**
- * Deadlines of calls, told by ticks: few clients of the gateway set one, and a timer for each would
- * be dear.
+ * Deadlines of gateway calls. They are checked on each tick, because few clients set one and a
+ * timer per call would be expensive.
  */
 
 import type { Writable } from 'node:stream';
@@ -21,7 +21,7 @@ export class Deadlines {
   add(ms: number | null, response: Writable, expire: () => void): void {
     if (ms === null) return;
     if (ms < 1) {
-      // Nobody is that fast, and etcd does not even try.
+      // No call completes that fast, and etcd does not attempt it either.
       expire();
       return;
     }

@@ -1,4 +1,4 @@
-// What the HTTP/1.1 connections of clients may take of one turn of the event loop.
+// Fair scheduling and backpressure for HTTP/1.1 connections.
 import { createServer, type Server } from 'node:http';
 import { connect, type Socket } from 'node:net';
 import { afterEach, beforeEach, expect, it } from 'vitest';
@@ -45,10 +45,10 @@ async function client(): Promise<Socket> {
 const answerOf = (socket: Socket): Promise<string> =>
   new Promise((resolve) => socket.once('data', (chunk: Buffer) => resolve(chunk.toString())));
 
-it('gives way to others while bodies come in chunks of one byte', async () => {
+it('yields to the event loop while parsing one-byte chunks', async () => {
   const bytes = 10_000;
   http.prependListener('request', (request) => {
-    // Node 26 hands on several chunks as one.
+    // Node 26 merges several chunks into one event.
     request.on('data', (chunk: Buffer) => {
       const endsMs = performance.now() + 0.02 * chunk.length;
       while (performance.now() < endsMs);
@@ -64,11 +64,11 @@ it('gives way to others while bodies come in chunks of one byte', async () => {
   for (const answer of await Promise.all(answers)) expect(answer).toContain(`${bytes} bytes`);
   clearImmediate(next);
   expect(turns.reduce((sum, each) => sum + each)).toBe(2 * bytes);
-  // Node reads 64 KiB of each connection before it looks up, which are 10 000 chunks.
+  // By itself, Node would parse 64 KiB (10 000 chunks) per connection without yielding.
   expect(Math.max(...turns)).toBeLessThan(3000);
 });
 
-it('holds back a client whose body is read slowly, and loses nothing of it', async () => {
+it('applies backpressure without data loss when a body is read slowly', async () => {
   let kept = 0;
   http.prependListener('request', (request) => {
     request.on('data', () => {

@@ -1,10 +1,9 @@
 /**
- * A client's connection as `node:http` gets it. What was received is handed on in small pieces,
- * each of them within the time that one turn of the event loop has for all connections, and as long
- * as the last one shows that it may be.
+ * Wraps a client's socket for `node:http`, and feeds the parser small chunks through the fair queue
+ * that all connections share. The chunk size adapts to how long the previous chunk took.
  *
- * Safety: Node's parser does not stop before the end of what it was given, and a body in chunks of
- * one byte takes it a thousand times as long as the same body at once.
+ * Safety: Node's parser cannot be interrupted within a chunk, and a body in one-byte HTTP chunks
+ * takes a thousand times longer to parse than the same body unchunked.
  */
 
 import type { Server as HttpServer, IncomingMessage } from 'node:http';
@@ -13,26 +12,26 @@ import { Duplex } from 'node:stream';
 import { assert } from '../../base/assert.ts';
 import { limits } from '../../base/limits.ts';
 import { peerName } from '../../h2/peer-name.ts';
-import { receiving } from '../../platform/clock.ts';
+import { fairQueue } from '../../platform/clock.ts';
 import type { OnConnection } from './listener.ts';
 
-/** Milliseconds that one piece may take; the next one is half as long then. */
-const PIECE_MS_MAX = 0.25;
+/** If a chunk takes longer than this to process, the chunk size is halved. */
+const CHUNK_MS_MAX = 0.25;
 
 export class HttpSocket extends Duplex {
-  /** `host:port` of the other end. */
+  /** The client's `host:port`. */
   readonly peer: string;
   readonly isSecure: boolean;
-  /** Of the client's certificate, where that makes it a user; otherwise ''. */
+  /** The common name of the client's certificate if it identifies a user, otherwise ''. */
   readonly commonName: string;
   readonly #socket: Socket;
-  /** Received and not handed on; the socket is paused while there is some. */
+  /** Bytes received and not yet passed to the parser. The socket is paused while any remain. */
   #rest: Buffer;
-  readonly #hearing = receiving.newcomer();
-  #pieceBytes: number = limits.httpPieceBytesMin;
+  readonly #flow = fairQueue.createFlow();
+  #chunkBytes: number = limits.httpChunkBytesMin;
   #isWaiting = false;
 
-  /** `head` is what was read of the connection already. */
+  /** `head` holds the bytes already read from the socket. */
   constructor(socket: Socket, head: Buffer, commonName: string) {
     super({ decodeStrings: false });
     this.#socket = socket;
@@ -44,20 +43,20 @@ export class HttpSocket extends Duplex {
     socket.on('data', (chunk: Buffer) => {
       this.#rest = chunk;
       this.#isWaiting = true;
-      if (!receiving.take(this.#hearing, this.#handOn)) socket.pause();
+      if (!fairQueue.take(this.#flow, this.#pushChunk)) socket.pause();
     });
     socket.on('end', () => this.push(null));
     socket.on('close', () => this.destroy());
   }
 
-  /** As sockets have them, for `node:http`. */
+  /** `node:http` expects this method of `net.Socket`. */
   setTimeout(ms: number, onTimeout: () => void): void {
     this.#socket.setTimeout(ms, onTimeout);
   }
 
-  /** Does work for this connection when it is its turn. */
+  /** Runs `work` in this connection's next time slice. */
   inTurn(work: () => void): void {
-    receiving.wait(this.#hearing, work);
+    fairQueue.wait(this.#flow, work);
   }
 
   destroySoon(): void {
@@ -77,11 +76,11 @@ export class HttpSocket extends Duplex {
     chunks: readonly { readonly chunk: string | Uint8Array; readonly encoding: BufferEncoding }[],
     done: () => void,
   ): void {
-    let hasRoom = true;
+    let canWrite = true;
     this.#socket.cork();
-    for (const { chunk, encoding } of chunks) hasRoom = this.#socket.write(chunk, encoding);
+    for (const { chunk, encoding } of chunks) canWrite = this.#socket.write(chunk, encoding);
     this.#socket.uncork();
-    this.#written(hasRoom, done);
+    this.#written(canWrite, done);
   }
 
   override _final(done: () => void): void {
@@ -93,45 +92,45 @@ export class HttpSocket extends Duplex {
     done(error);
   }
 
-  #written(hasRoom: boolean, done: () => void): void {
-    if (hasRoom || this.#socket.writableLength === 0) done();
+  #written(canWrite: boolean, done: () => void): void {
+    if (canWrite || this.#socket.writableLength === 0) done();
     else this.#socket.once('drain', done);
   }
 
-  /** One piece. `_read` is called when the next one is wanted. */
-  readonly #handOn = (): void => {
+  /** Pushes one chunk to the parser. The stream calls `_read` when it wants the next. */
+  readonly #pushChunk = (): void => {
     this.#isWaiting = false;
     if (this.destroyed) return;
-    const piece = this.#rest.subarray(0, this.#nextPieceBytes());
-    this.#rest = this.#rest.subarray(piece.length);
-    const wantsMore = this.push(piece);
+    const slice = this.#rest.subarray(0, this.#nextChunkBytes());
+    this.#rest = this.#rest.subarray(slice.length);
+    const wantsMore = this.push(slice);
     if (!wantsMore || this.#rest.length > 0) this.#socket.pause();
   };
 
-  #nextPieceBytes(): number {
-    const { httpPieceBytesMin, httpPieceBytesMax } = limits;
-    const isLong = this.#hearing.tookMs > PIECE_MS_MAX;
-    this.#pieceBytes = isLong
-      ? Math.max(this.#pieceBytes / 2, httpPieceBytesMin)
-      : Math.min(this.#pieceBytes * 2, httpPieceBytesMax);
-    return this.#pieceBytes;
+  #nextChunkBytes(): number {
+    const { httpChunkBytesMin, httpChunkBytesMax } = limits;
+    const isLong = this.#flow.lastSliceMs > CHUNK_MS_MAX;
+    this.#chunkBytes = isLong
+      ? Math.max(this.#chunkBytes / 2, httpChunkBytesMin)
+      : Math.min(this.#chunkBytes * 2, httpChunkBytesMax);
+    return this.#chunkBytes;
   }
 
   #wait(): void {
     this.#socket.pause();
     if (this.#isWaiting) return;
     this.#isWaiting = true;
-    receiving.wait(this.#hearing, this.#handOn);
+    fairQueue.wait(this.#flow, this.#pushChunk);
   }
 }
 
-/** The connection that `node:http` was given for a request. */
+/** Returns the `HttpSocket` on which a request arrived. */
 export function connectionOf({ socket }: Pick<IncomingMessage, 'socket'>): HttpSocket {
   assert(socket instanceof HttpSocket, 'requests of clients come by connections of this kind');
   return socket;
 }
 
-/** Hands connections of clients to `node:http`. */
+/** Passes client connections to `node:http`, each wrapped in an `HttpSocket`. */
 export function pacedBy(http: HttpServer): OnConnection {
   return (socket, head, commonName) => {
     http.emit('connection', new HttpSocket(socket, head, commonName));

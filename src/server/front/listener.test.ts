@@ -57,7 +57,7 @@ async function client(): Promise<Socket> {
   return socket;
 }
 
-/** Sends the pieces as packets of their own. */
+/** Sends each chunk in its own packet. */
 async function send(socket: Socket, pieces: readonly string[]): Promise<void> {
   for (const piece of pieces) {
     await new Promise((resolve) => socket.write(piece, resolve));
@@ -73,7 +73,7 @@ const whenHead = (): Promise<void> =>
     onHead = resolve;
   });
 
-describe('the first bytes tell the protocol', () => {
+describe('protocol detection', () => {
   it.each([
     ['in one packet', [`${PREFACE}rest`]],
     ['byte by byte', [...PREFACE]],
@@ -109,7 +109,7 @@ describe('the first bytes tell the protocol', () => {
     ['garbage', '\x00\x01\x02\xff garbage\r\n\r\n'],
     ['a broken preface', 'PRI * HTTP/2.0\r\n\r\nXX\r\n\r\n'],
     ['a line without end', 'G'.repeat(4096)],
-  ])('neither: %s hears nothing, as with etcd', async (_name, text) => {
+  ])('neither: %s gets no response, as in etcd', async (_name, text) => {
     listener.serve(handlers());
     const socket = await client();
     const heard: Buffer[] = [];
@@ -121,7 +121,7 @@ describe('the first bytes tell the protocol', () => {
     expect(heads).toEqual([]);
   });
 
-  it('gives everything to the only protocol there is', async () => {
+  it('is skipped if the listener serves only one protocol', async () => {
     listener.serve(handlers({ onHttp1: null }));
     const handed = whenHead();
     await send(await client(), ['GET / HTTP/1.1\r\n']);
@@ -147,7 +147,7 @@ describe('connections', () => {
     expect(await answer).toContain('GET /early');
   });
 
-  it('within TLS shake hands once, and go to those who serve by then', async () => {
+  it('do one TLS handshake, and use the handlers that are current after it', async () => {
     const handshakes: (() => void)[] = [];
     await listener.close();
     const tls: ListenOptions['tls'] = {
@@ -167,20 +167,16 @@ describe('connections', () => {
     expect(await answer).toContain('GET /late');
   });
 
-  it.runIf(process.platform === 'linux')(
-    'are asked by the system whether their client is there',
-    async () => {
-      await client();
-      while (listener.connectionCount() === 0)
-        await new Promise((resolve) => setImmediate(resolve));
-      const port = Number(new URL(listener.url).port).toString(16).toUpperCase().padStart(4, '0');
-      // Addresses, state 01 for established, queues, and a timer, of which 02 is the keepalive.
-      const own = new RegExp(`^ *\\d+: \\w+:${port} \\w+:\\w+ 01 \\w+:\\w+ (\\d+):`, 'm');
-      expect(own.exec(readFileSync('/proc/net/tcp', 'latin1'))?.[1]).toBe('02');
-    },
-  );
+  it.runIf(process.platform === 'linux')('have TCP keepalive enabled', async () => {
+    await client();
+    while (listener.connectionCount() === 0) await new Promise((resolve) => setImmediate(resolve));
+    const port = Number(new URL(listener.url).port).toString(16).toUpperCase().padStart(4, '0');
+    // Addresses, state 01 for established, queues, and a timer, of which 02 is the keepalive.
+    const own = new RegExp(`^ *\\d+: \\w+:${port} \\w+:\\w+ 01 \\w+:\\w+ (\\d+):`, 'm');
+    expect(own.exec(readFileSync('/proc/net/tcp', 'latin1'))?.[1]).toBe('02');
+  });
 
-  it('may say nothing, or go away without a word', async () => {
+  it('may stay idle, close or reset without affecting others', async () => {
     listener.serve(handlers());
     const [silent, gone, reset] = [await client(), await client(), await client()];
     gone.end();
@@ -193,7 +189,7 @@ describe('connections', () => {
     expect(silent.destroyed).toBe(false);
   });
 
-  it('that said nothing end with accepting, others when they are done', async () => {
+  it('are closed by stopAccepting only if they have sent nothing', async () => {
     listener.serve(handlers());
     const [silent, talking] = [await client(), await client()];
     const answer = answerOf(talking);
@@ -211,7 +207,7 @@ describe('connections', () => {
     await expect(client()).rejects.toThrow();
   });
 
-  it('are all ended by close', async () => {
+  it('are all destroyed by close', async () => {
     listener.serve(handlers());
     const socket = await client();
     const ends = new Promise((resolve) => socket.once('close', resolve));
@@ -222,17 +218,17 @@ describe('connections', () => {
 });
 
 describe('addresses', () => {
-  it('tell the port that was chosen', () => {
+  it('report the port chosen for port 0', () => {
     expect(listener.url).toMatch(/^http:\/\/127\.0\.0\.1:[1-9]\d*$/);
   });
 
-  it('that are taken are refused in words', async () => {
+  it('that are in use fail with the bind error of etcd', async () => {
     await expect(listen(listener.url)).rejects.toThrow(
       `listen tcp ${new URL(listener.url).host}: bind: address already in use`,
     );
   });
 
-  it('may be files, even if a former life has left one', async () => {
+  it('may be Unix sockets, even if a stale socket file exists', async () => {
     const path = join(tmpdir(), `listener-${process.pid}.sock`);
     const first = await listen(`unix://${path}`);
     const second = await listen(`unix://${path}`);
@@ -247,7 +243,7 @@ describe('addresses', () => {
   });
 });
 
-describe('beyond the limit of its side', () => {
+describe('the connection limit', () => {
   const closed = (socket: Socket): Promise<void> =>
     new Promise((resolve) => socket.once('close', () => resolve()));
 
@@ -257,7 +253,7 @@ describe('beyond the limit of its side', () => {
     listener.serve(handlers());
   }
 
-  it('who has said nothing for longest makes room', async () => {
+  it('evicts the oldest connection that has sent nothing', async () => {
     await limited(2);
     const [speaking, oldest] = [await client(), await client()];
     await send(speaking, ['GET /speaking HTTP/1.1\r\nHost: x\r\n\r\n']);
@@ -270,7 +266,7 @@ describe('beyond the limit of its side', () => {
     expect(speaking.destroyed).toBe(false);
   });
 
-  it('where all are served, the one that comes is refused, until one goes', async () => {
+  it('rejects new connections while all others are active', async () => {
     await limited(1);
     const first = await client();
     await send(first, ['GET /first HTTP/1.1\r\nHost: x\r\n\r\n']);
@@ -283,7 +279,7 @@ describe('beyond the limit of its side', () => {
     expect(await answerOf(next)).toContain('GET /next');
   });
 
-  it('there are always descriptors left for the log and the database', () => {
+  it('reserves file descriptors for the WAL and the backend', () => {
     expect(clientConnectionsMax(1024)).toBe(512);
     expect(clientConnectionsMax(10_000)).toBe(10_000 - limits.descriptorsReserved);
     expect(clientConnectionsMax(1_000_000)).toBe(limits.connectionsMax);

@@ -1,7 +1,7 @@
 /**
- * One port, two protocols: the first bytes of a connection, within TLS where there is TLS, tell
- * whether it speaks HTTP/2 with prior knowledge (gRPC) or HTTP/1.1. Connections are accepted from
- * the start and answered once the member is ready, as etcd does it.
+ * Serves HTTP/2 with prior knowledge (gRPC) and HTTP/1.1 on one port. The protocol is detected from
+ * a connection's first bytes, after the TLS handshake if there is one. As in etcd, connections are
+ * accepted immediately but served only once the member is ready.
  */
 
 import { once } from 'node:events';
@@ -15,17 +15,17 @@ import { resolveHost } from '../../platform/hosts.ts';
 import type { Protocols, ServerTls } from '../../tls/server-tls.ts';
 import type { ConnectionLimit } from './connection-limit.ts';
 
-/** How an HTTP/2 client begins. */
+/** The HTTP/2 client connection preface. */
 const PREFACE = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n');
 /** The first byte of a TLS connection. */
 const TLS_HANDSHAKE = 0x16;
 const NO_HEAD = Buffer.alloc(0);
-/** How any other client begins. */
+/** An HTTP/1.x request line. */
 const REQUEST_LINE = /^[^ ]* [^ ]* HTTP\/1\.\d\r?$/;
-/** etcd: who has said so much without ending the line is no HTTP client. */
+/** As in etcd, a connection with no newline in this many bytes is not treated as HTTP. */
 const REQUEST_LINE_BYTES_MAX = 4096;
 
-/** Takes over a connection of which `head` was read already. */
+/** Takes over a connection. `head` holds the bytes already read from it. */
 export type OnConnection = (socket: Socket, head: Buffer, commonName: string) => void;
 
 export interface ListenerHandlers {
@@ -46,34 +46,34 @@ export function servedBy(http: HttpServer): OnConnection {
 }
 
 export interface Listener {
-  /** As listened on, with the port that was chosen for port 0. */
+  /** The listen URL, with the actual port if port 0 was requested. */
   readonly url: string;
-  /** The URL is secure, and so is not every connection. */
+  /** Whether this TLS listener also accepts plaintext connections. */
   readonly isMixed: boolean;
   /**
-   * Answers the connections that wait, and those to come. Called again, it hands the next ones, and
-   * those that are still becoming secure, to the new handlers.
+   * Starts serving waiting and future connections. A later call replaces the handlers for new
+   * connections and for those still in their TLS handshake.
    */
   serve(handlers: ListenerHandlers): void;
   connectionCount(): number;
-  /** From now on it does not keep Node alive, as its connections never do. */
+  /** Stops the listener from keeping the process alive. Its connections never do. */
   unref(): void;
-  /** As if the network were down: connections end, and new ones as soon as they come about. */
+  /** Simulates a network outage: while severed, existing and new connections are destroyed. */
   sever(isSevered: boolean): void;
-  /** Stops accepting; connections on which something was said stay. */
+  /** Stops accepting, and closes the connections not yet passed to a protocol handler. */
   stopAccepting(): void;
   /** Resolves when there is no connection left. */
   whenEmpty(): Promise<void>;
-  /** Ends every connection. */
+  /** Stops listening and destroys all connections. */
   close(): Promise<void>;
 }
 
 export interface ListenOptions {
-  /** For secure URLs. */
+  /** The TLS acceptor, for https and unixs URLs. */
   readonly tls?: Pick<ServerTls, 'accept'> | null;
-  /** With `tls`: connections that are not secure are served as well. */
+  /** With `tls`, also accept plaintext connections. */
   readonly isMixed?: boolean;
-  /** Of all listeners of one side. */
+  /** The connection limit, shared by all client listeners or by all peer listeners. */
   readonly limit?: ConnectionLimit | null;
 }
 
@@ -83,64 +83,64 @@ export async function listen(
   { tls = null, isMixed = false, limit = null }: ListenOptions = {},
 ): Promise<Listener> {
   const sockets = new Set<Socket>();
-  // Accepted, and not handed to a protocol yet.
-  const silent = new Set<Socket>();
+  // Connections that have been accepted but not yet passed to a protocol handler.
+  const undispatched = new Set<Socket>();
   let handlers: ListenerHandlers | null = null;
   let isDown = false;
   let onEmpty: (() => void)[] = [];
   const serve = (socket: Socket, ready: ListenerHandlers): void => {
-    const onHanded = (): unknown => silent.delete(socket);
-    if (tls === null) return greet(socket, ready, '', onHanded);
+    const onDispatched = (): unknown => undispatched.delete(socket);
+    if (tls === null) return dispatch(socket, ready, '', onDispatched);
     const secure = (): void =>
-      // While hands were shaken, others may have begun to serve.
+      // The handlers may be replaced during the handshake.
       tls.accept(socket, protocolsOf(ready), (secured, commonName) =>
-        greet(secured, handlers ?? ready, commonName, onHanded),
+        dispatch(secured, handlers ?? ready, commonName, onDispatched),
       );
     if (!isMixed) return secure();
     socket.once('data', (head: Buffer) => {
       socket.pause();
       socket.unshift(head);
       if (head[0] === TLS_HANDSHAKE) secure();
-      else greet(socket, handlers ?? ready, '', onHanded);
+      else dispatch(socket, handlers ?? ready, '', onDispatched);
     });
     socket.resume();
   };
   const options = {
     noDelay: true,
     pauseOnConnect: true,
-    // A client that has lost its power or its network says no goodbye, and would stay for ever.
+    // TCP keepalive detects clients that lost power or network without closing the connection.
     keepAlive: true,
     keepAliveInitialDelay: limits.tcpKeepaliveMs,
   };
   const server = createServer(options, (socket) => {
     socket.unref();
     sockets.add(socket);
-    silent.add(socket);
+    undispatched.add(socket);
     limit?.opened();
     socket.on('close', () => {
       limit?.closed();
       sockets.delete(socket);
-      silent.delete(socket);
+      undispatched.delete(socket);
       if (sockets.size > 0) return;
-      for (const tell of onEmpty) tell();
+      for (const notify of onEmpty) notify();
       onEmpty = [];
     });
-    // A client that vanishes is no event for the server; whoever serves it hears 'close'.
+    // A socket error is not worth reporting. The protocol handler sees the 'close' event.
     socket.on('error', () => socket.destroy());
-    if (limit?.isExceeded === true) makeRoom(silent);
+    if (limit?.isExceeded === true) evictOldest(undispatched);
     if (isDown) socket.destroy();
     if (socket.destroyed) return;
     if (handlers !== null) serve(socket, handlers);
-    else if (silent.size > limits.connectionsWaitingMax) socket.destroy();
+    else if (undispatched.size > limits.connectionsWaitingMax) socket.destroy();
   });
   const bound = await bind(server, url);
-  // A connection that could not be accepted is the client's loss, and it tries again.
+  // Ignore accept errors. They affect only one client, which can retry.
   server.on('error', () => {});
   return {
     url: bound,
     isMixed,
     serve(ready) {
-      const waiting = handlers === null ? [...silent] : [];
+      const waiting = handlers === null ? [...undispatched] : [];
       handlers = ready;
       for (const socket of waiting) serve(socket, ready);
     },
@@ -152,7 +152,7 @@ export async function listen(
     },
     stopAccepting() {
       server.close();
-      for (const socket of silent) socket.destroy();
+      for (const socket of undispatched) socket.destroy();
     },
     whenEmpty() {
       if (sockets.size === 0) return Promise.resolve();
@@ -167,39 +167,39 @@ export async function listen(
   };
 }
 
-/** The one goes that has said nothing for longest, which may be the one that has just come. */
-function makeRoom(silent: Set<Socket>): void {
-  const [oldest] = silent;
+/** Closes the oldest connection without a protocol handler, which may be the one just accepted. */
+function evictOldest(undispatched: Set<Socket>): void {
+  const [oldest] = undispatched;
   if (oldest === undefined) return;
-  silent.delete(oldest);
+  undispatched.delete(oldest);
   oldest.destroy();
 }
 
-/** What clients are offered within TLS. etcd: those that speak both get HTTP/2. */
+/** The ALPN protocols to offer. As in etcd, HTTP/2 is preferred. */
 function protocolsOf({ onHttp1, onHttp2 }: ListenerHandlers): Protocols {
   if (onHttp2 === null) return ['http/1.1'];
   return onHttp1 === null ? ['h2'] : ['h2', 'http/1.1'];
 }
 
-/** Hands a connection to the protocol that its first bytes show. */
-function greet(
+/** Detects the protocol from a connection's first bytes, and passes it to that handler. */
+function dispatch(
   socket: Socket,
   { onHttp1, onHttp2 }: ListenerHandlers,
   commonName: string,
-  onHanded: () => void,
+  onDispatched: () => void,
 ): void {
   if (onHttp2 === null) {
-    onHanded();
+    onDispatched();
     onHttp1?.(socket, NO_HEAD, commonName);
     return;
   }
   let head: Buffer = NO_HEAD;
   const take = (chunk: Buffer): void => {
     head = head.length === 0 ? chunk : Buffer.concat([head, chunk]);
-    const protocol = onHttp1 === null ? 'HTTP/2' : spokenProtocol(head, socket);
+    const protocol = onHttp1 === null ? 'HTTP/2' : detectProtocol(head, socket);
     if (protocol === 'unknown') return;
     socket.off('data', take);
-    onHanded();
+    onDispatched();
     if (onHttp1 === null || protocol === 'HTTP/2') return onHttp2(socket, head, commonName);
     if (protocol === 'none') socket.destroy();
     else onHttp1(socket, head, commonName);
@@ -208,12 +208,15 @@ function greet(
   socket.resume();
 }
 
-/** etcd: who speaks neither protocol hears nothing; within TLS it hears HTTP/1.1's refusal. */
-function spokenProtocol(
+/**
+ * Returns 'unknown' if it needs more bytes. As in etcd, other input gets no response ('none'),
+ * except over TLS, where the HTTP/1.1 server rejects it.
+ */
+function detectProtocol(
   head: Buffer,
   socket: Socket & { readonly alpnProtocol?: string | false | null },
 ): 'HTTP/2' | 'HTTP/1.1' | 'none' | 'unknown' {
-  // What was agreed on is what is spoken, well or badly.
+  // If ALPN negotiated h2, use HTTP/2 whatever the first bytes are.
   if (socket.alpnProtocol === 'h2') return 'HTTP/2';
   const compared = Math.min(head.length, PREFACE.length);
   if (head.compare(PREFACE, 0, compared, 0, compared) === 0) {
@@ -249,7 +252,7 @@ async function bind(server: Server, url: string): Promise<string> {
   return `${protocol}//${hostname}:${(server.address() as AddressInfo).port}`;
 }
 
-/** A URL leaves out the port that goes without saying. */
+/** `URL.port` is empty for the scheme's default port. */
 function portOf(protocol: string, port: string): number {
   if (port !== '') return Number(port);
   return protocol === 'https:' ? 443 : 80;

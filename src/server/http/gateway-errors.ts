@@ -1,4 +1,4 @@
-/** What the JSON gateway says when it cannot do as asked: statuses, bodies and texts. */
+/** The JSON gateway's error responses: HTTP statuses, bodies and messages. */
 
 import { Code, EtcdError } from '../../base/errors.ts';
 
@@ -28,8 +28,8 @@ export function httpStatus(code: Code): number {
 }
 
 /**
- * The union of what the gateways of 3.4 to 3.7 answer, in the order of 3.4; clients of every age
- * find their key.
+ * Includes the error fields of all gateways from etcd 3.4 to 3.7, in 3.4's order, so that clients
+ * of any version find the field they expect.
  */
 export function errorBody({ code, message }: EtcdError): object {
   return { error: message, message, code };
@@ -40,7 +40,7 @@ export function streamErrorBody({ code, message }: EtcdError): object {
   return { code, message, grpc_code: code, http_code: httpStatus(code) };
 }
 
-/** etcd: the gateway is a gRPC client, so a message that is too large meets gRPC's own limit. */
+/** etcd's gateway is a gRPC client, so an oversized request gets gRPC's error message. */
 export function oversized(bytes: number, bytesMax: number): EtcdError {
   const text = `grpc: received message larger than max (${bytes} vs. ${bytesMax})`;
   return new EtcdError(Code.RESOURCE_EXHAUSTED, text);

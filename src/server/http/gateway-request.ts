@@ -1,4 +1,4 @@
-/** A request message from its JSON text, within the size that gRPC allows. */
+/** Transcodes a JSON request to protobuf, and enforces gRPC's message size limit. */
 
 import { Code, EtcdError } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
@@ -7,10 +7,10 @@ import type { MethodSchema } from '../../codec/schema.ts';
 import { DecodeError } from '../../codec/wire.ts';
 import { oversized } from './gateway-errors.ts';
 
-/** The text is no JSON, or none of the request. */
+/** The body is not valid JSON, or does not match the request type. */
 export class MalformedText extends EtcdError {}
 
-/** Throws an `EtcdError`, which is a `MalformedText` where the text is to blame. */
+/** Throws `MalformedText` for invalid JSON, and another `EtcdError` if a limit is exceeded. */
 export function requestFromJson(
   { requestBytesMax }: { readonly requestBytesMax: number },
   method: MethodSchema,
@@ -32,7 +32,7 @@ function wireOf({ request }: MethodSchema, body: Buffer): Uint8Array {
   }
 }
 
-/** Base64 grows by a third and JSON has names; beyond this the request cannot fit. */
+/** The size limit of a JSON request, which allows for the overhead of base64 and field names. */
 export function textBytesMax(requestBytesMax: number): number {
   return 2 * requestBytesMax + limits.jsonOverheadBytes;
 }

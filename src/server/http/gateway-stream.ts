@@ -1,10 +1,10 @@
 /**
- * Streams over the JSON gateway: requests are the JSON values of the body, and every answer is a
- * line of its own, in a chunk of its own.
+ * Streaming calls over the JSON gateway. Each JSON value in the request body is one request. Each
+ * response is one line, sent in its own HTTP chunk.
  */
 
 import { Code, EtcdError, errors } from '../../base/errors.ts';
-import { Assembly, requestMemory } from '../../base/memory-budget.ts';
+import { ReassemblyBuffer, requestMemory } from '../../base/memory-budget.ts';
 import { jsonFromWire } from '../../codec/json.ts';
 import { JsonSplitter } from '../../codec/json-splitter.ts';
 import type { MethodSchema } from '../../codec/schema.ts';
@@ -16,47 +16,47 @@ import type { Deadlines } from '../front/http-deadlines.ts';
 import { httpStatus, streamErrorBody } from './gateway-errors.ts';
 import { MalformedText, requestFromJson, textBytesMax } from './gateway-request.ts';
 import { HttpCaller } from './http-caller.ts';
-import { answerError, type Exchange, JSON_TYPE, readBody } from './http-exchange.ts';
+import { type Exchange, JSON_TYPE, readBody, sendError } from './http-exchange.ts';
 
 export interface StreamDeps {
-  /** etcd: a call of the gateway is a gRPC call, and counts as one. */
+  /** As in etcd, gateway calls are run and counted as gRPC calls. */
   readonly calls: Calls;
   readonly requestBytesMax: number;
   readonly deadlines: Deadlines;
 }
 
-/** Where the lines of a stream go. */
+/** The destination of a stream's response lines: an HTTP response or a WebSocket. */
 export interface LineSink {
   send(line: string): void;
-  /** Bytes accepted and not yet taken by the network. */
+  /** Bytes queued and not yet sent. */
   readonly bufferedBytes: number;
   onDrain(fn: () => void): void;
-  /** Nothing follows; `null` means OK. */
+  /** Ends the stream. `null` means OK. */
   end(error: EtcdError | null): void;
 }
 
-/** One request, which is the body; many answers. */
-export function answerServerStream(
+/** Serves a server-streaming method. The body is its single request. */
+export function serveServerStream(
   deps: StreamDeps,
   method: StreamMethod,
   exchange: Exchange,
   timeoutMs: number | null,
 ): void {
   const caller = new HttpCaller(exchange.request, exchange.client);
-  const ask = (body: Buffer | EtcdError): void => {
+  const invoke = (body: Buffer | EtcdError): void => {
     const request = requestFromJson(deps, method, body);
     const stream = openStream(deps, method, caller, httpLines(exchange));
     deps.deadlines.add(timeoutMs, exchange.response, () => stream.end(errors.deadlineExceeded));
     stream.message(request);
     stream.halfClose();
   };
-  const refuse = (error: EtcdError): void => answerError(exchange, error);
+  const refuse = (error: EtcdError): void => sendError(exchange, error);
   readBody(deps.requestBytesMax, exchange.request, (body) => {
-    if (!caller.cancelled) deps.calls.boundary.call(method.path, () => ask(body), refuse);
+    if (!caller.cancelled) deps.calls.boundary.call(method.path, () => invoke(body), refuse);
   });
 }
 
-export function answerBidi(
+export function serveBidi(
   deps: StreamDeps,
   method: StreamMethod,
   exchange: Exchange,
@@ -73,41 +73,41 @@ export function answerBidi(
 }
 
 /**
- * The requests within a body that grows.
+ * Parses requests incrementally from a streaming body.
  *
- * etcd: what is no request ends the requests, not the answers.
+ * As in etcd, malformed input half-closes the stream, and responses continue.
  */
 export class JsonRequests {
   readonly #deps: StreamDeps;
   readonly #method: MethodSchema;
   readonly #stream: StreamCall;
-  /** The beginning of one that has not arrived as a whole. */
-  readonly #begun: Assembly;
+  /** Buffers a partially received request. */
+  readonly #partial: ReassemblyBuffer;
   readonly #splitter: JsonSplitter;
-  #over = false;
+  #isClosed = false;
 
   constructor(deps: StreamDeps, method: MethodSchema, stream: StreamCall) {
     this.#deps = deps;
     this.#method = method;
     this.#stream = stream;
-    this.#begun = new Assembly(requestMemory, () => stream.end(errors.overloaded));
-    this.#splitter = new JsonSplitter(textBytesMax(deps.requestBytesMax), this.#begun);
+    this.#partial = new ReassemblyBuffer(requestMemory, () => stream.end(errors.overloaded));
+    this.#splitter = new JsonSplitter(textBytesMax(deps.requestBytesMax), this.#partial);
   }
 
   push(bytes: Buffer): void {
-    if (this.#over) return;
+    if (this.#isClosed) return;
     this.#take(() => this.#splitter.push(bytes));
   }
 
-  /** Nobody is left who could send more. */
+  /** Stops parsing and releases any partial request. */
   close(): void {
-    this.#over = true;
-    this.#begun.clear();
+    this.#isClosed = true;
+    this.#partial.clear();
   }
 
-  /** There is no more. */
+  /** Handles the end of the body: parses the remaining input and half-closes the stream. */
   end(): void {
-    if (this.#over) return;
+    if (this.#isClosed) return;
     const rest = this.#splitter.end();
     this.#take(() => (rest === null ? [] : [rest]));
     this.#halfClose();
@@ -119,20 +119,20 @@ export class JsonRequests {
         this.#stream.message(requestFromJson(this.#deps, this.#method, value));
       }
     } catch (error) {
-      const isNoRequest = error instanceof MalformedText || error instanceof DecodeError;
-      if (isNoRequest) this.#halfClose();
+      const isMalformed = error instanceof MalformedText || error instanceof DecodeError;
+      if (isMalformed) this.#halfClose();
       else this.#stream.end(error);
     }
   }
 
   #halfClose(): void {
-    if (this.#over) return;
+    if (this.#isClosed) return;
     this.close();
     this.#stream.halfClose();
   }
 }
 
-/** A stream whose answers leave as lines of text. */
+/** Opens a streaming call whose responses are written to `sink` as JSON lines. */
 export function openStream(
   { calls }: StreamDeps,
   method: StreamMethod,
@@ -149,7 +149,7 @@ export function openStream(
   });
 }
 
-/** Limit: a line is one string, of which V8 allows 512 MiB. */
+/** Formats one response line. It must fit in one string, which V8 limits to 512 MiB. */
 function resultLine(type: string, message: Uint8Array): string {
   try {
     return `{"result":${jsonFromWire(type, message)}}\n`;
@@ -162,9 +162,7 @@ function resultLine(type: string, message: Uint8Array): string {
   }
 }
 
-/**
- * etcd: the head of the answer waits for the first line, and an answer without lines has no type.
- */
+/** As in etcd, headers are sent with the first line, and an empty response has no Content-Type. */
 function httpLines({ response, common }: Exchange): LineSink {
   const start = (): void => {
     if (response.headersSent) return;

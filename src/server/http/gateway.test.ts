@@ -4,7 +4,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { quietBoundary, takeUnexpected } from '../../../test/support/unexpected.ts';
 import { errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import { answerMemory } from '../../base/memory-budget.ts';
+import { responseMemory } from '../../base/memory-budget.ts';
 import { type ClusterId, keyFromText, type MemberId } from '../../base/types.ts';
 import type { WatchRequest, WatchResponse } from '../../codec/gen/etcdserverpb.ts';
 import { KV, Maintenance, Watch } from '../../codec/gen/methods.ts';
@@ -202,7 +202,7 @@ function call(
   });
 }
 
-/** A connection of its own, with all that came over it. */
+/** A raw connection that records everything it receives. */
 class Raw {
   readonly socket: Socket;
   received = '';
@@ -215,7 +215,7 @@ class Raw {
     this.socket.write(text);
   }
 
-  /** Of the answer that came in chunks; newer Nodes put what is written in one turn into one. */
+  /** The decoded chunked body. Newer Node versions merge consecutive writes into one chunk. */
   get body(): string {
     let text = '';
     let rest = this.received.replace(/^.*?\r\n\r\n/s, '');
@@ -267,8 +267,8 @@ function plain(path: string, body: string): string {
   return `POST ${path} HTTP/1.1\r\n${HEAD}Content-Length: ${body.length}\r\n\r\n${body}`;
 }
 
-describe('what is counted', () => {
-  it('is a gRPC call for every call that was understood', async () => {
+describe('gRPC metrics', () => {
+  it('count every well-formed gateway call', async () => {
     await post('/v3/kv/range', '{"key":"YWI="}');
     const answer = counted.splice(0);
     expect(answer).toEqual([
@@ -287,7 +287,7 @@ describe('what is counted', () => {
     expect(counted).toEqual([]);
   });
 
-  it('is a stream from its opening until it ends', async () => {
+  it('count a stream when it opens and when it ends', async () => {
     const raw = new Raw(`${chunked('/v3/watch')}${chunk(CREATE)}`);
     await until(() => streams[0]?.requests.length === 1);
     expect(counted).toEqual(['Watch started null', 'Watch received 5']);
@@ -297,7 +297,7 @@ describe('what is counted', () => {
 });
 
 describe('a unary call', () => {
-  it('is answered in JSON, with the headers of the gateway', async () => {
+  it('gets a JSON response with the gateway headers', async () => {
     const { status, headers, body } = await post('/v3/kv/range', '{"key":"YWI="}');
     expect(status).toBe(200);
     expect(headers['content-type']).toBe('application/json');
@@ -309,14 +309,14 @@ describe('a unary call', () => {
     );
   });
 
-  it('says an error under the names of every generation', async () => {
+  it('reports an error with the field names of all etcd versions', async () => {
     const { status, body } = await post('/v3/kv/range', '');
     expect(status).toBe(400);
     const text = 'etcdserver: key is not provided';
     expect(JSON.parse(body)).toEqual({ error: text, code: 3, message: text });
   });
 
-  it('fails with a bug that it meets, thrown or rejected', async () => {
+  it('fails with an internal error on an unexpected exception or rejection', async () => {
     for (const path of ['/v3/kv/range', '/v3/kv/put']) {
       const { status, body } = await post(path, '{"key":"YnVn"}');
       expect(status).toBe(500);
@@ -325,21 +325,21 @@ describe('a unary call', () => {
     expect(takeUnexpected().map(String)).toEqual(['TypeError: a bug', 'TypeError: a bug']);
   });
 
-  it('comes in pieces when it is long, as its client takes them', async () => {
+  it('sends a large response in chunks, with backpressure', async () => {
     const open = new Raw(plain('/v3/kv/range', '{"key":"bG9uZw=="}'));
     await open.until('Transfer-Encoding: chunked');
     open.socket.pause();
-    await until(() => answerMemory.bytes > 0);
+    await until(() => responseMemory.bytes > 0);
     open.socket.resume();
     await open.until('"count":"5"}');
-    await until(() => answerMemory.bytes === 0);
+    await until(() => responseMemory.bytes === 0);
     open.socket.destroy();
     const { body } = await post('/v3/kv/range', '{"key":"bG9uZw=="}');
     const kvs = LONG_KVS.map((kv) => `{"value":"${kv.subarray(4).toString('base64')}"}`);
     expect(body === `{"kvs":[${kvs.join(',')}],"count":"5"}`).toBe(true);
   });
 
-  it('takes a body in chunks and after an invitation', async () => {
+  it('accepts a chunked body and Expect: 100-continue', async () => {
     const open = new Raw(chunked('/v3/kv/range') + chunk('{"key":') + chunk('"YQ=="}') + chunk(''));
     await open.until('"count":"1"');
     const asking = new Raw(
@@ -351,7 +351,7 @@ describe('a unary call', () => {
     for (const { socket } of [open, asking]) socket.destroy();
   });
 
-  it('answers requests that were sent at once in their order', async () => {
+  it('responds to pipelined requests in order', async () => {
     const requests = ['YQ==', 'YWI=', 'YWJj'].map((key) =>
       plain('/v3/kv/range', `{"key":"${key}"}`),
     );
@@ -362,7 +362,7 @@ describe('a unary call', () => {
     open.socket.destroy();
   });
 
-  it('is refused beyond the size of a gRPC message, and its body is not kept', async () => {
+  it('is rejected beyond the gRPC message size, and its body is discarded', async () => {
     const bytes = REQUEST_BYTES_MAX + 600 * 1024;
     const value = Buffer.alloc(bytes).toString('base64');
     const answer = await post('/v3/kv/put', `{"key":"YQ==","value":"${value}"}`);
@@ -375,7 +375,7 @@ describe('a unary call', () => {
     expect(callers).toHaveLength(0);
   });
 
-  it('hears of a client that leaves', async () => {
+  it('is cancelled when the client disconnects', async () => {
     const open = new Raw(plain('/v3/kv/put', '{"key":"aGFuZw=="}'));
     await until(() => callers.length === 1);
     expect(callers[0]?.cancelled).toBe(false);
@@ -383,7 +383,7 @@ describe('a unary call', () => {
     await until(() => callers[0]?.cancelled === true);
   });
 
-  it('ends at its deadline', async () => {
+  it('fails at its deadline', async () => {
     const answered = post('/v3/kv/put', '{"key":"aGFuZw=="}', { 'grpc-timeout': '20m' });
     await until(() => callers.length === 1);
     gateway.tick(nowMs + 19);
@@ -427,8 +427,8 @@ describe('a unary call', () => {
   });
 });
 
-describe('a stream of requests and answers', () => {
-  it('sends each answer as a line', async () => {
+describe('a streaming call', () => {
+  it('sends each response as a line', async () => {
     const open = new Raw(chunked('/v3/watch') + chunk(CREATE));
     await until(() => streams[0]?.requests.length === 1);
     expect(open.received).toBe('');
@@ -440,7 +440,7 @@ describe('a stream of requests and answers', () => {
     open.socket.destroy();
   });
 
-  it('takes values however the body is cut, and answers on after its end', async () => {
+  it('parses requests across chunk boundaries, and responds after the body ends', async () => {
     const open = new Raw(chunked('/v3/watch'));
     const body = `${CREATE}\n {}{"cancel_request":{"watch_id":"3"}}`;
     for (const character of body) open.socket.write(chunk(character));
@@ -459,7 +459,7 @@ describe('a stream of requests and answers', () => {
     await until(() => stream().closed === 1);
   });
 
-  it('hears nothing more after a value that is no request', async () => {
+  it('ignores input after a malformed request', async () => {
     const open = new Raw(chunked('/v3/watch') + chunk(`${CREATE}{"create_request":5}${CREATE}`));
     await until(() => streams[0]?.halfClosed === true);
     open.socket.write(chunk(CREATE));
@@ -469,7 +469,7 @@ describe('a stream of requests and answers', () => {
     open.socket.destroy();
   });
 
-  it('closes its input once when the client leaves', async () => {
+  it('closes its input once when the client disconnects', async () => {
     const open = new Raw(chunked('/v3/watch') + chunk(CREATE));
     await until(() => streams[0]?.requests.length === 1);
     open.socket.destroy();
@@ -479,7 +479,7 @@ describe('a stream of requests and answers', () => {
     expect(stream().closed).toBe(1);
   });
 
-  it('says an error as its last line, or with a status before the first', async () => {
+  it('reports an error in its last line, and in the HTTP status if nothing was sent', async () => {
     const open = new Raw(chunked('/v3/watch'));
     await until(() => streams.length === 1);
     stream().output.send(line(1));
@@ -496,7 +496,7 @@ describe('a stream of requests and answers', () => {
     open.socket.destroy();
   });
 
-  it('ends at its deadline', async () => {
+  it('fails at its deadline', async () => {
     const answered = post('/v3/watch', CREATE, { 'grpc-timeout': '20m' });
     await until(() => streams[0]?.halfClosed === true);
     gateway.tick(nowMs + 20);
@@ -506,7 +506,7 @@ describe('a stream of requests and answers', () => {
     expect(stream().closed).toBe(1);
   });
 
-  it('sends all answers to one request', async () => {
+  it('sends all responses of a server stream', async () => {
     const answer = await post('/v3/maintenance/snapshot', '');
     expect(answer.status).toBe(200);
     expect(answer.body).toBe(
@@ -525,7 +525,7 @@ describe('an upgrade', () => {
     `Upgrade: ${to}\r\n${more}`;
   const KEY = 'Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n';
 
-  it('that is not taken leaves the request as it is', async () => {
+  it('that is declined is served as an ordinary request', async () => {
     const body = 'Content-Length: 14\r\nHTTP2-Settings: AAMA\r\n\r\n{"key":"YWI="}';
     const open = new Raw(upgrade('POST', '/v3/kv/range', 'h2c', body));
     await open.until('"count":"2"');
@@ -550,7 +550,7 @@ describe('an upgrade', () => {
   });
 });
 
-describe('what cannot be read', () => {
+describe('a malformed HTTP request', () => {
   const get = (path: string): string => `GET ${path} HTTP/1.1\r\n${HEAD}`;
   const refusal = (status: string): string =>
     `HTTP/1.1 ${status}\r\nContent-Type: text/plain; charset=utf-8\r\n` +
@@ -568,26 +568,26 @@ describe('what cannot be read', () => {
     ['a name with a space', `${get('/livez')}Content-Length : 3\r\n\r\nabc`],
     ['a line that goes on', `${get('/livez')}X: a\r\n b\r\n\r\n`],
     ['a chunk that is longer than it says', `${chunked('/v3/kv/range')}1\r\n{}\r\n0\r\n\r\n`],
-  ])('is refused in the words of Go: %s', async (_name, text) => {
+  ])('gets the error response of Go: %s', async (_name, text) => {
     const open = new Raw(text);
     const ends = new Promise((resolve) => open.socket.once('close', resolve));
     await ends;
     expect(open.received).toBe(refusal('400 Bad Request'));
   });
 
-  it('is not taken for the answer to another request', async () => {
+  it('gets no response while an earlier request is pending', async () => {
     const open = new Raw(`${plain('/v3/watch', CREATE)}nonsense\r\n\r\n`);
     await new Promise((resolve) => open.socket.once('close', resolve));
     expect(open.received).toBe('');
   });
 
-  it('has two hosts', async () => {
+  it('with duplicate Host headers gets 400', async () => {
     const open = new Raw(`${get('/livez')}Host: other\r\n\r\n`);
     await open.until('400 Bad Request');
     open.socket.destroy();
   });
 
-  it('is told so even while it is written', async () => {
+  it('with oversized headers gets 431 while the client is still writing', async () => {
     const open = new Raw(`${get('/livez')}X: ${'x'.repeat(300_000)}`);
     for (let i = 0; i < 100; i++) open.socket.write('x'.repeat(100_000));
     await open.until(refusal('431 Request Header Fields Too Large'));
@@ -595,8 +595,8 @@ describe('what cannot be read', () => {
   });
 });
 
-describe('requests that come in one piece', () => {
-  it('are answered one after the other', async () => {
+describe('pipelined requests', () => {
+  it('are served one at a time', async () => {
     const open = new Raw(plain('/v3/watch', CREATE) + plain('/v3/kv/range', '{"key":"YWI="}'));
     await until(() => streams[0]?.requests.length === 1);
     stream().output.send(line(1));
@@ -611,7 +611,7 @@ describe('requests that come in one piece', () => {
     open.socket.destroy();
   });
 
-  it('are only so many', async () => {
+  it('close the connection beyond the limit', async () => {
     const more = plain('/v3/kv/range', '{}').repeat(limits.httpPipelinedMax + 1);
     const open = new Raw(plain('/v3/watch', CREATE) + more);
     await new Promise((resolve) => open.socket.once('close', resolve));
@@ -619,8 +619,8 @@ describe('requests that come in one piece', () => {
   });
 });
 
-describe('what is no call', () => {
-  it('is told what is wrong', async () => {
+describe('HTTP routing', () => {
+  it('rejects unknown paths and wrong methods', async () => {
     const unknown = await post('/v3/nosuch', '{}');
     expect([unknown.status, JSON.parse(unknown.body).message]).toEqual([404, 'Not Found']);
     const verb = await call('GET', '/v3/kv/range');
@@ -641,7 +641,7 @@ describe('what is no call', () => {
     expect([ill.status, ill.headers['x-content-type-options']]).toEqual([503, 'nosniff']);
   });
 
-  it('answers OPTIONS and names the origins it trusts', async () => {
+  it('handles OPTIONS and sets CORS headers for allowed origins', async () => {
     const known = await call('OPTIONS', '/anything', '', { origin: 'http://known' });
     expect(known.status).toBe(200);
     expect(known.headers['content-length']).toBe('0');
@@ -652,7 +652,7 @@ describe('what is no call', () => {
     expect(refused.status).toBe(421);
   });
 
-  // What etcd 3.7.1 answers to each.
+  // The expected encodings are those of etcd 3.7.1.
   it.each([
     ['gzip', 'gzip'],
     ['zstd, gzip', 'gzip'],
@@ -666,14 +666,14 @@ describe('what is no call', () => {
     ['gzip;q=2', undefined],
     ['*', undefined],
     ['GZIP', undefined],
-  ])('compresses metrics for who accepts "%s": %s', async (accepted, encoding) => {
+  ])('encodes metrics for Accept-Encoding "%s": %s', async (accepted, encoding) => {
     const headers = { 'accept-encoding': accepted };
     const answer = await fetch(`http://127.0.0.1:${port}/metrics`, { headers });
     expect(answer.headers.get('content-encoding') ?? undefined).toBe(encoding);
     expect(await answer.text()).toBe('m 1\n');
   });
 
-  it('leaves idle connections open and takes long heads', async () => {
+  it('keeps idle connections open and accepts large headers', async () => {
     expect([server.keepAliveTimeout, server.requestTimeout, server.timeout]).toEqual([0, 0, 0]);
     const answer = await call('GET', '/livez', '', { authorization: 'x'.repeat(200_000) });
     expect(answer.body).toBe('ok\n');
@@ -682,7 +682,7 @@ describe('what is no call', () => {
   });
 });
 
-it('tells clients with a name in their certificate that it does not count', async () => {
+it('rejects gateway calls with a common name in the client certificate', async () => {
   certificateUser = 'alice';
   try {
     for (const path of ['/v3/kv/range', '/v3beta/kv/range']) {

@@ -11,29 +11,29 @@ import type { Method, UnaryMethod } from '../calls/rpc.ts';
 import { Deadlines } from '../front/http-deadlines.ts';
 import { requestFromJson, textBytesMax } from './gateway-request.ts';
 import {
-  answerBidi,
-  answerServerStream,
   JsonRequests,
   type LineSink,
   openStream,
   type StreamDeps,
+  serveBidi,
+  serveServerStream,
 } from './gateway-stream.ts';
 import { grpcTimeoutMs, HttpCaller } from './http-caller.ts';
-import { answerError, answerMessage, type Exchange, readBody } from './http-exchange.ts';
+import { type Exchange, readBody, sendError, sendMessage } from './http-exchange.ts';
 
-export interface GatewayDeps extends Omit<StreamDeps, 'deadlines'> {
+interface GatewayDeps extends Omit<StreamDeps, 'deadlines'> {
   readonly methods: readonly Method[];
 }
 
 export interface Gateway {
-  answer(path: string, exchange: Exchange): void;
-  /** Opens a stream whose requests come as text; `null` when there is none on that path. */
+  serve(path: string, exchange: Exchange): void;
+  /** Opens a bidirectional stream of JSON requests. Returns `null` if `path` has no such method. */
   open(path: string, caller: Caller, sink: LineSink): JsonRequests | null;
-  /** Whether `open` would find one. */
+  /** Whether `path` is the route of a bidirectional method. */
   canOpen(path: string): boolean;
-  /** Bytes that the text of one request may have. */
+  /** The maximum size of one request's JSON. */
   readonly textBytesMax: number;
-  /** Called often with the monotonic time; ends the calls whose deadline has passed. */
+  /** Fails the calls whose deadline has passed. Called periodically with the monotonic time. */
   tick(nowMs: number): void;
 }
 
@@ -51,20 +51,20 @@ export function createGateway(given: GatewayDeps): Gateway {
       if (method?.kind !== 'bidi') return null;
       return new JsonRequests(deps, method, openStream(deps, method, caller, sink));
     },
-    answer(path, exchange) {
+    serve(path, exchange) {
       const method = routes.get(path);
-      if (method === undefined) return answerError(exchange, NOT_FOUND);
+      if (method === undefined) return sendError(exchange, NOT_FOUND);
       const { request } = exchange;
-      if (request.method !== 'POST') return answerError(exchange, METHOD_NOT_ALLOWED);
+      if (request.method !== 'POST') return sendError(exchange, METHOD_NOT_ALLOWED);
       const timeoutMs = grpcTimeoutMs(request);
-      if (timeoutMs instanceof EtcdError) return answerError(exchange, timeoutMs);
+      if (timeoutMs instanceof EtcdError) return sendError(exchange, timeoutMs);
       switch (method.kind) {
         case 'unary':
-          return answerUnary(deps, method, exchange, timeoutMs);
+          return serveUnary(deps, method, exchange, timeoutMs);
         case 'server-stream':
-          return answerServerStream(deps, method, exchange, timeoutMs);
+          return serveServerStream(deps, method, exchange, timeoutMs);
         case 'bidi':
-          return answerBidi(deps, method, exchange, timeoutMs);
+          return serveBidi(deps, method, exchange, timeoutMs);
       }
     },
   };
@@ -73,31 +73,31 @@ export function createGateway(given: GatewayDeps): Gateway {
 const NOT_FOUND = new EtcdError(Code.NOT_FOUND, 'Not Found');
 const METHOD_NOT_ALLOWED = new EtcdError(Code.UNIMPLEMENTED, 'Method Not Allowed');
 
-function answerUnary(
+function serveUnary(
   deps: StreamDeps,
   method: UnaryMethod,
   exchange: Exchange,
   timeoutMs: number | null,
 ): void {
   const caller = new HttpCaller(exchange.request, exchange.client);
-  const refuse = (error: EtcdError): void => answerError(exchange, error);
+  const refuse = (error: EtcdError): void => sendError(exchange, error);
   deps.deadlines.add(timeoutMs, exchange.response, () => {
     refuse(errors.deadlineExceeded);
     caller.cancel();
   });
-  const ask = (body: Buffer | EtcdError): void => {
-    // Only what is a request counts as a call.
+  const invoke = (body: Buffer | EtcdError): void => {
+    // Parse first, so that a malformed body is not counted as a call in the metrics.
     const request = requestFromJson(deps, method, body);
     const call = new UnaryCall(deps.calls, method, caller, (outcome) => {
       if (outcome instanceof EtcdError) return refuse(outcome);
-      const rest = answerMessage(exchange, method.response.type, outcome);
+      const rest = sendMessage(exchange, method.response.type, outcome);
       if (rest === null) return;
-      const giveUp = (): unknown => exchange.response.destroy();
-      deps.calls.boundary.call(method.path, () => rest, giveUp);
+      const abort = (): unknown => exchange.response.destroy();
+      deps.calls.boundary.call(method.path, () => rest, abort);
     });
     call.message(request);
   };
   readBody(deps.requestBytesMax, exchange.request, (body) => {
-    if (!caller.cancelled) deps.calls.boundary.call(method.path, () => ask(body), refuse);
+    if (!caller.cancelled) deps.calls.boundary.call(method.path, () => invoke(body), refuse);
   });
 }

@@ -19,7 +19,7 @@ async function get(path: string): Promise<string> {
   return `${answer.status} ${await answer.text()}`;
 }
 
-it('does not depend on users: the member reads as root', async () => {
+it('passes health checks with auth enabled, by reading as root', async () => {
   for (const [path, body] of [
     ['auth/user/add', { name: 'root', password: 'r' }],
     ['auth/role/add', { name: 'root' }],

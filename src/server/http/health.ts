@@ -1,4 +1,4 @@
-/** What a member says about its health over HTTP (`etcdhttp/health.go`). */
+/** The `/health`, `/livez` and `/readyz` checks (etcd's `etcdhttp/health.go`). */
 
 import { ROOT } from '../../auth/auth-store.ts';
 import { EtcdError } from '../../base/errors.ts';
@@ -10,18 +10,18 @@ import { type Caller, LOCAL_CALLER } from '../calls/access.ts';
 import type { Kv } from '../services/kv.ts';
 
 export interface HealthObserver {
-  /** `/health` was asked. */
+  /** Records the result of a `/health` request. */
   health(ok: boolean): void;
-  /** One check of `/livez` or `/readyz` ran. */
+  /** Records the result of one `/livez` or `/readyz` check. */
   check(type: string, name: string, ok: boolean): void;
 }
 
-export interface HealthAnswer {
+interface HealthResult {
   readonly ok: boolean;
   readonly body: string;
 }
 
-/** etcd: a read like a client's, which counts as one. */
+/** As in etcd, a health check does an ordinary range read, which shows up in the metrics. */
 const HEALTH_RANGE: RangeRequest = {
   ...readOptions(keyFromText('health')),
   limit: 1,
@@ -29,19 +29,19 @@ const HEALTH_RANGE: RangeRequest = {
   serializable: false,
 };
 
-/** etcd: the member asks as root, so that users and roles do not matter to its health. */
-const ITSELF: Caller = { ...LOCAL_CALLER, commonName: ROOT };
+/** As in etcd, health checks run as root, so that permissions cannot make them fail. */
+const ROOT_CALLER: Caller = { ...LOCAL_CALLER, commonName: ROOT };
 
 export const STORAGE_DAMAGED = 'STORAGE DAMAGED';
 
 type Check = () => Promise<string | null>;
 
 export interface Health {
-  health(query: URLSearchParams): Promise<HealthAnswer>;
+  health(query: URLSearchParams): Promise<HealthResult>;
   /** Whether there is such a check; an empty name means all of them. */
   has(type: 'livez' | 'readyz', name: string): boolean;
-  /** `/livez`, `/readyz` and their single checks. */
-  probe(type: 'livez' | 'readyz', name: string, query: URLSearchParams): Promise<HealthAnswer>;
+  /** Runs the named check of `/livez` or `/readyz`, or all checks if `name` is empty. */
+  probe(type: 'livez' | 'readyz', name: string, query: URLSearchParams): Promise<HealthResult>;
 }
 
 export function createHealth(
@@ -52,7 +52,7 @@ export function createHealth(
 ): Health {
   async function read(linearizable: boolean): Promise<string | null> {
     try {
-      await kv.range({ ...HEALTH_RANGE, serializable: !linearizable }, ITSELF);
+      await kv.range({ ...HEALTH_RANGE, serializable: !linearizable }, ROOT_CALLER);
       return null;
     } catch (error) {
       if (error instanceof EtcdError) return error.message;
@@ -83,7 +83,7 @@ export function createHealth(
     ]),
   };
 
-  /** The first thing that is wrong, in etcd's order; empty when nothing is. */
+  /** Returns the first failure, checking in etcd's order, or '' if the member is healthy. */
   async function reason(query: URLSearchParams): Promise<string> {
     if (isDamaged()) return STORAGE_DAMAGED;
     const excluded = query.getAll('exclude');
@@ -111,7 +111,7 @@ export function createHealth(
     },
 
     async probe(type, name, query) {
-      // etcd: only the root path takes exclusions.
+      // As in etcd, `exclude` is ignored when a single check is requested.
       const excluded = new Set(name === '' ? query.getAll('exclude') : []);
       const chosen = [...checks[type]].filter(
         ([check]) => (name === '' || check === name) && !excluded.has(check),

@@ -1,4 +1,4 @@
-/** Who calls through the gateway, and for how long: request headers as gRPC metadata. */
+/** Maps the HTTP headers of a gateway request to gRPC metadata and a timeout. */
 
 import { Code, EtcdError } from '../../base/errors.ts';
 import type { Stop } from '../../base/ports.ts';
@@ -7,14 +7,14 @@ import type { HttpClient, HttpRequest } from './http-exchange.ts';
 
 const GATEWAY_PREFIX = 'grpcgateway-';
 
-export type RequestHead = Pick<HttpRequest, 'headers' | 'headersDistinct'>;
+type RequestHead = Pick<HttpRequest, 'headers' | 'headersDistinct'>;
 
 /**
- * etcd: `Authorization` keeps its name, `Grpc-Metadata-X` becomes `x`, and what browsers and
- * clients send on their own gets the prefix `grpcgateway-`.
+ * As in etcd, `Authorization` keeps its name, `Grpc-Metadata-X` becomes `x`, and other headers get
+ * the prefix `grpcgateway-`.
  *
- * The connection tells when the caller is gone: of two requests that were sent at once, the second
- * has a response without a socket, which hears nothing.
+ * Cancellation is detected on the connection, not the response: the response to a pipelined request
+ * has no socket yet, so it would get no 'close' event.
  */
 export class HttpCaller implements Caller {
   readonly commonName = '';
@@ -58,12 +58,12 @@ export class HttpCaller implements Caller {
     this.#onCancel.add(fn);
     return () => {
       this.#onCancel?.delete(fn);
-      // A connection outlives its calls, so an answered call leaves no listener on it.
+      // A connection outlives its calls, so a finished call must remove its listener.
       if (this.#onCancel?.size === 0) this.#forget();
     };
   }
 
-  /** The caller has no more interest, or no more time. */
+  /** Cancels the call because the client disconnected or the deadline passed. */
   cancel(): void {
     this.#cancelled = true;
     const waiting = this.#onCancel;
@@ -79,7 +79,7 @@ export class HttpCaller implements Caller {
   }
 }
 
-// Services ask for the same few names on every call.
+// Caches the prefixed header names, since services look up the same few on every call.
 const prefixedNames = new Map<string, string>();
 
 function prefixedName(name: string): string {
@@ -99,7 +99,7 @@ const UNITS_MS: Readonly<Record<string, number>> = {
   u: 1e-3,
   n: 1e-6,
 };
-/** From `Grpc-Timeout`; 0 and none at all mean that there is no deadline. */
+/** Parses `Grpc-Timeout`. Returns `null`, meaning no deadline, if it is absent or 0. */
 export function grpcTimeoutMs({ headers }: RequestHead): number | null | EtcdError {
   const text = headers['grpc-timeout'];
   if (text === undefined || text === '') return null;

@@ -1,51 +1,51 @@
-/** One exchange of the JSON gateway: the body in, a JSON answer or an error out. */
+/** Reads the body of a gateway request, and writes its JSON response or error. */
 
 import type { IncomingMessage } from 'node:http';
 import type { Readable, Writable } from 'node:stream';
 import { Code, type EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import { Assembly, answerMemory, requestMemory } from '../../base/memory-budget.ts';
-import { jsonFromWire, jsonPieces } from '../../codec/json.ts';
-import { breathe } from '../../platform/clock.ts';
+import { ReassemblyBuffer, requestMemory, responseMemory } from '../../base/memory-budget.ts';
+import { jsonChunks, jsonFromWire } from '../../codec/json.ts';
+import { yieldToLoop } from '../../platform/clock.ts';
 import { errorBody, httpStatus, oversized } from './gateway-errors.ts';
 import { textBytesMax } from './gateway-request.ts';
 
 export const JSON_TYPE = 'application/json';
 
-/** What is asked of a request, by whichever HTTP it came: Node's has it. */
+/** The subset of Node's `IncomingMessage` that both HTTP/1.1 and HTTP/2 requests provide. */
 export interface HttpRequest
   extends Readable,
     Pick<IncomingMessage, 'method' | 'url' | 'headers' | 'headersDistinct'> {}
 
-export interface HttpResponse extends Writable {
+interface HttpResponse extends Writable {
   readonly headersSent: boolean;
-  /** `headers` are names and values in turn. */
+  /** `headers` is a flat list of alternating names and values. */
   writeHead(status: number, headers: string[]): unknown;
 }
 
-/** Who asks. It is closed when its connection is, or its part of one. */
+/** The client of a request. It emits 'close' when its connection or HTTP/2 stream closes. */
 export interface HttpClient extends Pick<Writable, 'destroyed' | 'once' | 'off'> {
-  /** `host:port`. */
+  /** The client's `host:port`. */
   readonly peer: string;
   readonly isSecure: boolean;
-  /** In its certificate, where that makes it a user; otherwise ''. */
+  /** The common name of the client's certificate if it identifies a user, otherwise ''. */
   readonly commonName: string;
 }
 
-/** A request and what answers it. */
+/** An HTTP request and its response. */
 export interface Exchange {
   readonly request: HttpRequest;
   readonly response: HttpResponse;
   readonly client: HttpClient;
-  /** Headers of every answer, as names and values in turn. */
+  /** Headers to add to any response, as alternating names and values. */
   readonly common: readonly string[];
 }
 
 /**
- * Answers with the JSON form of a message of that type. The promise is for a long one, of which
- * some is still to be written.
+ * Responds with a protobuf message of the given type as JSON. For a large message it returns a
+ * promise that resolves when writing is done, and otherwise `null`.
  */
-export function answerMessage(
+export function sendMessage(
   { response, common }: Exchange,
   type: string,
   message: Uint8Array,
@@ -60,39 +60,39 @@ export function answerMessage(
   ];
   if (message.length > limits.jsonWholeBytesMax) {
     response.writeHead(200, headers);
-    return writePieces(response, type, message);
+    return writeChunks(response, type, message);
   }
   const text = jsonFromWire(type, message);
   const bytes = Buffer.byteLength(text);
   response.writeHead(200, [...headers, 'Content-Length', String(bytes)]);
-  // Text that is ASCII is copied without being converted.
+  // ASCII text can be written as latin1, which skips UTF-8 encoding.
   response.end(text, bytes === text.length ? 'latin1' : 'utf8');
-  if (response.writableLength > 0) holdUntilTaken(response, bytes);
+  if (response.writableLength > 0) chargeUntilClosed(response, bytes);
   return null;
 }
 
-/** A long text is made as fast as its client takes it, in turns with other work. */
-async function writePieces(
+/** Writes a large response in chunks, respecting backpressure and yielding between chunks. */
+async function writeChunks(
   response: HttpResponse,
   type: string,
   message: Uint8Array,
 ): Promise<void> {
   let left = message.length;
-  const hold = holdUntilTaken(response, left);
-  for (const piece of jsonPieces(type, message)) {
-    if (!response.write(piece)) await roomIn(response);
-    // There may be room at once, again and again.
-    await breathe();
+  const hold = chargeUntilClosed(response, left);
+  for (const chunk of jsonChunks(type, message)) {
+    if (!response.write(chunk)) await drainedOrClosed(response);
+    // Always yield, because a fast client may never cause backpressure.
+    await yieldToLoop();
     if (response.destroyed) return;
-    // Base64 is a third longer than its bytes.
-    left = Math.max(1, left - (3 * piece.length) / 4);
+    // Estimate the message bytes left: four base64 characters encode three bytes.
+    left = Math.max(1, left - (3 * chunk.length) / 4);
     hold(left);
   }
   response.end();
 }
 
-/** Or it is over. */
-function roomIn(response: HttpResponse): Promise<void> {
+/** Resolves when the response drains or closes. */
+function drainedOrClosed(response: HttpResponse): Promise<void> {
   return new Promise((resolve) => {
     const done = (): void => {
       response.off('drain', done).off('close', done);
@@ -102,15 +102,15 @@ function roomIn(response: HttpResponse): Promise<void> {
   });
 }
 
-/** The answer counts with all others that wait for their clients. */
-function holdUntilTaken(response: HttpResponse, bytes: number): (bytes: number) => void {
-  const hold = answerMemory.share(() => response.destroy());
+/** Charges the response to `responseMemory` until it closes. Eviction destroys the response. */
+function chargeUntilClosed(response: HttpResponse, bytes: number): (bytes: number) => void {
+  const hold = responseMemory.share(() => response.destroy());
   hold(bytes);
   response.once('close', () => hold(0));
   return hold;
 }
 
-export function answerError({ response, common }: Exchange, error: EtcdError): void {
+export function sendError({ response, common }: Exchange, error: EtcdError): void {
   if (response.destroyed || response.headersSent) return;
   const text = JSON.stringify(errorBody(error));
   const headers = [...common, 'Content-Type', JSON_TYPE];
@@ -121,8 +121,8 @@ export function answerError({ response, common }: Exchange, error: EtcdError): v
 }
 
 /**
- * Hears the whole body once, or why it is refused. Of what is too large nothing is kept, but it is
- * read to its end: a client that still writes would not read the answer.
+ * Calls `done` once with the whole body or an error. An oversized body is discarded but still read
+ * to the end, because a client that is still writing would not read the response.
  */
 export function readBody(
   requestBytesMax: number,
@@ -133,7 +133,7 @@ export function readBody(
   const announced = Number(request.headers['content-length']);
   let bytes = 0;
   let whole: Buffer = NO_BODY;
-  let parts: Assembly | null = null;
+  let parts: ReassemblyBuffer | null = null;
   request.on('data', (chunk: Buffer) => {
     bytes += chunk.length;
     if (chunk.length === announced) {
@@ -141,7 +141,7 @@ export function readBody(
       return;
     }
     if (parts === null) {
-      parts = new Assembly(requestMemory);
+      parts = new ReassemblyBuffer(requestMemory);
       request.once('close', () => parts?.clear());
     }
     if (bytes > bytesMax) parts.clear();
@@ -150,7 +150,7 @@ export function readBody(
   request.on('end', () => {
     if (bytes > bytesMax) done(oversized(bytes, requestBytesMax + limits.grpcOverheadBytes));
     else if (parts === null) done(whole);
-    else done(parts.isLost ? errors.overloaded : parts.take());
+    else done(parts.isEvicted ? errors.overloaded : parts.take());
   });
 }
 

@@ -24,7 +24,7 @@ describe('the path of a request', () => {
     ['//', '/'],
     ['/..', '/'],
     ['/a//b%20c', '/a/b%2520c'],
-  ])('%s leads to %s', (target, location) => {
+  ])('%s redirects to %s', (target, location) => {
     expect(requestPath(target)).toEqual({ kind: 'redirect', location });
   });
 

@@ -1,11 +1,11 @@
 /** The path of a request as Go's ServeMux reads it: decoded, and redirected unless it is clean. */
 
-export type RequestPath =
+type RequestPath =
   | { readonly kind: 'path'; readonly path: string }
   | { readonly kind: 'redirect'; readonly location: string }
   | { readonly kind: 'malformed' };
 
-/** What makes a path anything but plain: doubled slashes, dots, escapes, or a whole URL. */
+/** Matches paths that need the slow path: double slashes, dot segments, escapes, absolute URLs. */
 const SPECIAL = /\/\/|\/\.|%|^[^/]/;
 
 /** `target` is the path and query of the request line. */
@@ -17,14 +17,14 @@ export function requestPath(target: string): RequestPath {
   if (/%(?![0-9a-f]{2})/i.test(local) || !local.startsWith('/')) return { kind: 'malformed' };
   const clean = cleaned(local);
   if (clean !== local) {
-    // etcd: what is escaped already is escaped once more.
+    // As in etcd, the redirect escapes existing percent escapes a second time.
     const location = clean.replaceAll('%', '%25') + (end < 0 ? '' : target.slice(end));
     return { kind: 'redirect', location };
   }
   return { kind: 'path', path: decoded(local) };
 }
 
-/** Without empty segments and dots; a slash at the end stays. */
+/** Resolves empty, `.` and `..` segments, and keeps a trailing slash. */
 function cleaned(path: string): string {
   const segments: string[] = [];
   for (const segment of path.split('/')) {
@@ -39,7 +39,7 @@ function decoded(path: string): string {
   try {
     return decodeURIComponent(path);
   } catch {
-    // Escapes that are no UTF-8 are no path of ours either.
+    // Escapes that are not valid UTF-8 cannot match any route, so leave them undecoded.
     return path;
   }
 }

@@ -1,6 +1,6 @@
 /**
- * HTTP on the client port: what comes before the gateway, and the plain endpoints. Order and
- * texts are those of etcd's access controller and Go's ServeMux.
+ * HTTP on the client port: access checks, routing, and the endpoints outside the gateway. The order
+ * of checks and the messages follow etcd's access controller and Go's ServeMux.
  */
 
 import { createServer, type IncomingMessage, type Server } from 'node:http';
@@ -19,8 +19,8 @@ import type { Health } from './health.ts';
 import { HttpCaller } from './http-caller.ts';
 import { type Exchange, type HttpClient, type HttpRequest, JSON_TYPE } from './http-exchange.ts';
 import { requestPath } from './http-path.ts';
-import { PAGE_PATH, type Page } from './page.ts';
-import { receiveOver } from './plain-http2.ts';
+import { adaptExchange } from './plain-http2.ts';
+import { WEB_UI_PATH, type WebUiFiles } from './web-ui.ts';
 import { acceptWebSocket, isWebSocket, webSocketToken } from './websocket.ts';
 
 /** Handles everything under `/v2/`. */
@@ -35,20 +35,20 @@ export interface HttpDeps {
   /** `null` with --enable-grpc-gateway=false. */
   readonly gateway: Gateway | null;
   readonly health: Health;
-  /** Without files where it is not wanted. */
-  readonly page: Page;
+  /** The files of the web UI. Empty if it is disabled. */
+  readonly page: WebUiFiles;
   readonly cors: readonly string[];
   readonly hostWhitelist: readonly string[];
   readonly isAuthEnabled: () => boolean;
-  /** Empty until decided. */
+  /** Returns '' until the cluster version is decided. */
   readonly clusterVersion: () => string;
   readonly renderMetrics: () => Promise<string>;
   readonly debugVars: () => string;
   readonly boundary: Boundary;
 }
 
-/** Answers only /metrics and the health endpoints, for --listen-metrics-urls. */
-export type HttpScope = 'client' | 'metrics';
+/** The 'metrics' scope (--listen-metrics-urls) serves only /metrics and the health endpoints. */
+type HttpScope = 'client' | 'metrics';
 
 export function createHttp(deps: HttpDeps, scope: HttpScope): Server {
   const options = {
@@ -56,7 +56,7 @@ export function createHttp(deps: HttpDeps, scope: HttpScope): Server {
     requestTimeout: 0,
     headersTimeout: limits.httpHeadersTimeoutMs,
     maxHeaderSize: limits.httpHeaderBytesMax,
-    // Some clients offer HTTP/2 with their first request, which is answered as if they did not.
+    // Upgrade only to WebSocket. A request that offers h2c is served as ordinary HTTP/1.1.
     shouldUpgradeCallback: (request: IncomingMessage) =>
       scope === 'client' && webSocketPath(deps, request) !== null,
   };
@@ -64,7 +64,7 @@ export function createHttp(deps: HttpDeps, scope: HttpScope): Server {
   const server = createServer(options, (request, response) => {
     const bare = { request, response, client: connectionOf(request), common: [] };
     connections.inTurn(request, response, () => {
-      if (hasTwoHosts(request)) answerText(bare, 400, BAD_REQUEST, ['Connection', 'close']);
+      if (hasTwoHosts(request)) respondText(bare, 400, BAD_REQUEST, ['Connection', 'close']);
       else serveGuarded(deps, scope, bare);
     });
   });
@@ -86,30 +86,31 @@ export function createHttp(deps: HttpDeps, scope: HttpScope): Server {
   return server;
 }
 
-/** Answers requests that come over HTTP/2 and are no calls. */
+/** Returns the handler for non-gRPC requests over HTTP/2. */
 export function plainHandler(deps: HttpDeps): (stream: PlainExchange) => void {
-  return (stream) => receiveOver(stream, (bare) => serveGuarded(deps, 'client', bare));
+  return (stream) => adaptExchange(stream, (bare) => serveGuarded(deps, 'client', bare));
 }
 
 function serveGuarded(deps: HttpDeps, scope: HttpScope, bare: Exchange): void {
-  const refuse = ({ message }: Error): void => answerText(bare, 500, `${message}\n`);
+  const refuse = ({ message }: Error): void => respondText(bare, 500, `${message}\n`);
   deps.boundary.call('http', () => serve(deps, scope, bare), refuse);
 }
 
 function serve(deps: HttpDeps, scope: HttpScope, bare: Exchange): void | Promise<void> {
   const { request, client } = bare;
   if (scope === 'metrics') return route(deps, scope, bare);
-  if (!hostAllowed(deps.hostWhitelist, request, client)) return answerText(bare, 421, HOST_REFUSED);
-  if (mistakenForUser(deps, bare)) return answerText(bare, 400, COMMON_NAME_REFUSED);
-  if (!originAllowed(deps, request)) return answerText(bare, 403, ORIGIN_REFUSED);
+  if (!hostAllowed(deps.hostWhitelist, request, client))
+    return respondText(bare, 421, HOST_REFUSED);
+  if (hasCommonNameOnGateway(deps, bare)) return respondText(bare, 400, COMMON_NAME_REFUSED);
+  if (!originAllowed(deps, request)) return respondText(bare, 403, ORIGIN_REFUSED);
   const exchange = { ...bare, common: corsHeaders(deps.cors, request) };
-  if (request.method === 'OPTIONS') return answer(exchange, 200, [], '');
+  if (request.method === 'OPTIONS') return respond(exchange, 200, [], '');
   return route(deps, scope, exchange);
 }
 
 const BAD_REQUEST = '400 Bad Request';
 
-/** Go refuses them: of two hosts, a proxy before us may have judged the other one. */
+/** Like Go, we reject duplicate Host headers: a proxy may have checked the other one. */
 function hasTwoHosts({ rawHeaders }: IncomingMessage): boolean {
   let hosts = 0;
   for (let i = 0; i < rawHeaders.length; i += 2) {
@@ -119,7 +120,7 @@ function hasTwoHosts({ rawHeaders }: IncomingMessage): boolean {
   return hosts > 1;
 }
 
-/** Of the stream that a WebSocket is wanted for; `null`: the request is like any other. */
+/** Returns the gateway path of an acceptable WebSocket upgrade, or `null` for any other request. */
 function webSocketPath(deps: HttpDeps, request: IncomingMessage): string | null {
   const { gateway } = deps;
   const found = requestPath(request.url ?? '/');
@@ -153,8 +154,8 @@ function openWebSocket(
 }
 
 /**
- * Node 20 does not ask whether an upgrade is wanted. It has let go of the connection by now, so the
- * request is read again without the offer.
+ * Declines an upgrade on Node versions without `shouldUpgradeCallback`, such as 20. Node has
+ * already detached the socket, so the request is fed back in without its upgrade headers.
  */
 function replay(server: Server, request: IncomingMessage, socket: Duplex, head: Buffer): void {
   const lines = [`${request.method} ${request.url} HTTP/${request.httpVersion}`];
@@ -179,8 +180,8 @@ const COMMON_NAME_REFUSED =
   'CommonName of client sending a request against gateway will be ignored and ' +
   'not used as expected\n';
 
-/** etcd: users of the gateway have tokens; who hopes for the name in its certificate is told. */
-function mistakenForUser({ gateway, isAuthEnabled }: HttpDeps, exchange: Exchange): boolean {
+/** As in etcd, with auth on the gateway rejects a certificate's common name. It needs a token. */
+function hasCommonNameOnGateway({ gateway, isAuthEnabled }: HttpDeps, exchange: Exchange): boolean {
   if (gateway === null || !/^\/v3(beta)?\//.test(exchange.request.url ?? '')) return false;
   return isAuthEnabled() && exchange.client.commonName !== '';
 }
@@ -189,7 +190,7 @@ function isAny(list: readonly string[]): boolean {
   return list.length === 0 || list.includes('*');
 }
 
-/** etcd: within TLS any host will do, since the certificate has said which one this is. */
+/** As in etcd, TLS connections skip the whitelist, since the certificate identifies the host. */
 function hostAllowed(
   whitelist: readonly string[],
   { headers }: Pick<HttpRequest, 'headers'>,
@@ -204,8 +205,8 @@ function hostAllowed(
 const ORIGIN_REFUSED = 'requests from this origin are not allowed; see --cors\n';
 
 /**
- * etcd lets pages of other sites write, and open watches, even where --cors does not name them:
- * they only cannot read the answers of requests. Who looks at this page has others open too.
+ * etcd lets origins outside --cors write and open watches, and only hides the responses. With the
+ * web UI enabled we reject them, because the UI user's browser also visits other sites.
  */
 function originAllowed({ page, cors }: HttpDeps, { headers }: Pick<HttpRequest, 'headers'>) {
   const { origin, host } = headers;
@@ -237,28 +238,28 @@ function route(deps: HttpDeps, scope: HttpScope, exchange: Exchange): void | Pro
   const target = request.url ?? '/';
   if (scope === 'client' && deps.v2 && target.startsWith('/v2/')) return deps.v2.serve(exchange);
   const found = requestPath(target);
-  if (found.kind === 'malformed') return answerText(exchange, 400, BAD_REQUEST);
+  if (found.kind === 'malformed') return respondText(exchange, 400, BAD_REQUEST);
   if (found.kind === 'redirect') return redirect(exchange, found.location);
   let { path } = found;
   if (scope === 'client' && deps.gateway !== null) {
-    // etcd: the gateway's former prefix still works.
+    // As in etcd, the legacy /v3beta/ prefix still works.
     if (path.startsWith('/v3beta/')) path = path.replace('/v3beta/', '/v3/');
-    if (path.startsWith('/v3/')) return deps.gateway.answer(path, exchange);
+    if (path.startsWith('/v3/')) return deps.gateway.serve(path, exchange);
     if (path === '/v3') return redirect(exchange, target.replace('/v3', '/v3/'));
   }
-  if (scope === 'client' && deps.page.has(`${path}/`)) return redirect(exchange, PAGE_PATH);
+  if (scope === 'client' && deps.page.has(`${path}/`)) return redirect(exchange, WEB_UI_PATH);
   const endpoint = endpointOf(deps, scope, path);
-  if (endpoint === null) return answerText(exchange, 404, '404 page not found\n');
+  if (endpoint === null) return respondText(exchange, 404, '404 page not found\n');
   if (!endpoint.anyVerb && request.method !== 'GET') {
-    return answerText(exchange, 405, 'Method Not Allowed\n', ['Allow', 'GET']);
+    return respondText(exchange, 405, 'Method Not Allowed\n', ['Allow', 'GET']);
   }
   const query = new URLSearchParams(/\?(.*)/.exec(target)?.[1] ?? '');
-  return endpoint.answer(query, exchange);
+  return endpoint.respond(query, exchange);
 }
 
 interface Endpoint {
   readonly anyVerb: boolean;
-  readonly answer: (query: URLSearchParams, exchange: Exchange) => Promise<void>;
+  readonly respond: (query: URLSearchParams, exchange: Exchange) => Promise<void>;
 }
 
 function endpointOf(deps: HttpDeps, scope: HttpScope, path: string): Endpoint | null {
@@ -272,28 +273,28 @@ function endpointOf(deps: HttpDeps, scope: HttpScope, path: string): Endpoint | 
     case '/debug/vars':
       return scope === 'metrics' ? null : variablesEndpoint(deps);
     default:
-      return probeEndpoint(deps, path) ?? (scope === 'client' ? pageEndpoint(deps, path) : null);
+      return probeEndpoint(deps, path) ?? (scope === 'client' ? webUiEndpoint(deps, path) : null);
   }
 }
 
-/** etcd: Prometheus' own handler, which takes any verb. */
+/** Accepts any HTTP method, like the Prometheus handler that etcd uses. */
 function metricsEndpoint(deps: HttpDeps): Endpoint {
   return {
     anyVerb: true,
-    async answer(_query, exchange) {
+    async respond(_query, exchange) {
       const type = 'text/plain; version=0.0.4; charset=utf-8; escaping=underscores';
       const text = await deps.renderMetrics();
       if (!prefersGzip(exchange.request.headers['accept-encoding'])) {
-        return answer(exchange, 200, ['Content-Type', type], text);
+        return respond(exchange, 200, ['Content-Type', type], text);
       }
       const headers = ['Content-Encoding', 'gzip', 'Content-Type', type];
-      // In the thread pool. The text has 180 kB, of which a tenth is left.
-      answer(exchange, 200, headers, await promisify(gzip)(text));
+      // Compress in the thread pool. The text is about 180 kB and shrinks to a tenth.
+      respond(exchange, 200, headers, await promisify(gzip)(text));
     },
   };
 }
 
-/** etcd: who takes plain text as gladly gets plain text. */
+/** As in etcd, gzip is used only if its quality value is strictly higher than identity's. */
 function prefersGzip(acceptEncoding = ''): boolean {
   const weights = { gzip: 0, plain: 0 };
   for (const offer of acceptEncoding.split(',')) {
@@ -308,10 +309,10 @@ function prefersGzip(acceptEncoding = ''): boolean {
 function healthEndpoint(deps: HttpDeps): Endpoint {
   return {
     anyVerb: false,
-    async answer(query, exchange) {
+    async respond(query, exchange) {
       const { ok, body } = await deps.health.health(query);
-      if (ok) answer(exchange, 200, ['Content-Type', TEXT_TYPE], body);
-      else answerText(exchange, 503, body);
+      if (ok) respond(exchange, 200, ['Content-Type', TEXT_TYPE], body);
+      else respondText(exchange, 503, body);
     },
   };
 }
@@ -319,8 +320,8 @@ function healthEndpoint(deps: HttpDeps): Endpoint {
 function versionEndpoint(deps: HttpDeps): Endpoint {
   return {
     anyVerb: false,
-    async answer(_query, exchange) {
-      answer(exchange, 200, ['Content-Type', JSON_TYPE], versionText(deps.clusterVersion()));
+    async respond(_query, exchange) {
+      respond(exchange, 200, ['Content-Type', JSON_TYPE], versionText(deps.clusterVersion()));
     },
   };
 }
@@ -328,21 +329,21 @@ function versionEndpoint(deps: HttpDeps): Endpoint {
 function variablesEndpoint(deps: HttpDeps): Endpoint {
   return {
     anyVerb: false,
-    async answer(_query, exchange) {
+    async respond(_query, exchange) {
       const type = 'application/json; charset=utf-8';
-      answer(exchange, 200, ['Content-Type', type], deps.debugVars());
+      respond(exchange, 200, ['Content-Type', type], deps.debugVars());
     },
   };
 }
 
-function pageEndpoint({ page }: HttpDeps, path: string): Endpoint | null {
+function webUiEndpoint({ page }: HttpDeps, path: string): Endpoint | null {
   const file = page.get(path);
   if (file === undefined) return null;
   return {
     anyVerb: false,
-    async answer(_query, exchange) {
-      // Other pages may ask the gateway, and have no use for this one.
-      answer({ ...exchange, common: [] }, 200, file.headers, file.body);
+    async respond(_query, exchange) {
+      // Omit the CORS headers: other origins may call the gateway, but do not need the UI's files.
+      respond({ ...exchange, common: [] }, 200, file.headers, file.body);
     },
   };
 }
@@ -364,38 +365,38 @@ function probeEndpoint(deps: HttpDeps, path: string): Endpoint | null {
   if (!deps.health.has(type, name)) return null;
   return {
     anyVerb: false,
-    async answer(query, exchange) {
+    async respond(query, exchange) {
       const { ok, body } = await deps.health.probe(type, name, query);
-      answerText(exchange, ok ? 200 : 503, body);
+      respondText(exchange, ok ? 200 : 503, body);
     },
   };
 }
 
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 
-/** As Go's http.Error writes it. */
-function answerText(
+/** Writes a plain text response with the headers of Go's http.Error. */
+function respondText(
   exchange: Exchange,
   status: number,
   text: string,
   headers: readonly string[] = [],
 ): void {
   const type = ['Content-Type', TEXT_TYPE, 'X-Content-Type-Options', 'nosniff'];
-  answer(exchange, status, [...headers, ...type], text);
+  respond(exchange, status, [...headers, ...type], text);
 }
 
-/** As Go's http.Redirect writes it. */
+/** Writes a 307 response like Go's http.Redirect. */
 function redirect(exchange: Exchange, location: string): void {
   const { method } = exchange.request;
   if (method !== 'GET' && method !== 'HEAD') {
-    return answer(exchange, 307, ['Location', location], '');
+    return respond(exchange, 307, ['Location', location], '');
   }
   const escaped = location.replace(/[&"<>']/g, (found) => `&#${found.charCodeAt(0)};`);
   const body = `<a href="${escaped}">Temporary Redirect</a>.\n\n`;
-  answer(exchange, 307, ['Content-Type', 'text/html; charset=utf-8', 'Location', location], body);
+  respond(exchange, 307, ['Content-Type', 'text/html; charset=utf-8', 'Location', location], body);
 }
 
-function answer(
+function respond(
   { response, common }: Exchange,
   status: number,
   headers: readonly string[],

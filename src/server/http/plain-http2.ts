@@ -1,6 +1,6 @@
 /**
- * Requests that came over HTTP/2 and are no calls, in the form that `node:http` gives to others:
- * whoever answers them does not know the difference.
+ * Adapts non-gRPC HTTP/2 requests to the request and response interfaces of `node:http`, so that
+ * the same handlers serve both protocols.
  */
 
 import type { IncomingHttpHeaders } from 'node:http';
@@ -9,10 +9,10 @@ import type { PlainExchange } from '../../h2/plain-exchange.ts';
 import type { Exchange, HttpClient } from './http-exchange.ts';
 
 /**
- * `serve` is called once something of the body has come, or its end. etcd: a body that is not as
- * long as its head has said is refused, even if nobody wants it.
+ * Calls `serve` once the first chunk or the end of the body arrives. As in etcd, a body that does
+ * not match Content-Length is rejected even if the handler would not read it.
  */
-export function receiveOver(stream: PlainExchange, serve: (exchange: Exchange) => void): void {
+export function adaptExchange(stream: PlainExchange, serve: (exchange: Exchange) => void): void {
   const request = new Http2Request(stream);
   const response = new Http2Response(stream);
   stream.onCancel = () => response.destroy();
@@ -23,8 +23,8 @@ export function receiveOver(stream: PlainExchange, serve: (exchange: Exchange) =
     isServed = true;
     serve({ request, response, client: response, common: [] });
   };
-  stream.onMessage = (piece) => {
-    if (!request.push(piece)) stream.pause();
+  stream.onMessage = (chunk) => {
+    if (!request.push(chunk)) stream.pause();
     begin();
   };
   stream.onHalfClose = () => {
@@ -36,9 +36,9 @@ export function receiveOver(stream: PlainExchange, serve: (exchange: Exchange) =
 class Http2Request extends Readable {
   readonly method: string;
   readonly url: string;
-  /** The first value of each, as Go looks at them. */
-  readonly headers: IncomingHttpHeaders = {};
-  readonly headersDistinct: Record<string, string[]> = {};
+  /** The first value of each header, as Go's `Header.Get` returns it. */
+  readonly headers: IncomingHttpHeaders = Object.create(null);
+  readonly headersDistinct: Record<string, string[]> = Object.create(null);
   readonly #stream: PlainExchange;
 
   constructor(stream: PlainExchange) {
@@ -58,8 +58,8 @@ class Http2Request extends Readable {
   }
 }
 
-/** Of HTTP/1.1 and its connections only. */
-const NOT_SENT = /^(connection|keep-alive|transfer-encoding)$/i;
+/** Connection-specific headers, which HTTP/2 forbids (RFC 9113, 8.2.2). */
+const CONNECTION_HEADERS = /^(connection|keep-alive|transfer-encoding)$/i;
 
 class Http2Response extends Writable implements HttpClient {
   readonly isSecure = true;
@@ -83,16 +83,16 @@ class Http2Response extends Writable implements HttpClient {
     const fields: [string, string][] = [];
     for (let i = 0; i < headers.length; i += 2) {
       const name = headers[i] ?? '';
-      if (!NOT_SENT.test(name)) fields.push([name.toLowerCase(), headers[i + 1] ?? '']);
+      if (!CONNECTION_HEADERS.test(name)) fields.push([name.toLowerCase(), headers[i + 1] ?? '']);
     }
     fields.push(['date', new Date().toUTCString()]);
     this.headersSent = true;
     this.#stream.respond(status, fields);
   }
 
-  override _write(piece: Buffer, _encoding: string, done: () => void): void {
+  override _write(chunk: Buffer, _encoding: string, done: () => void): void {
     const isWanted = this.#stream.head.method !== 'HEAD';
-    if (!isWanted || this.#stream.send(piece)) done();
+    if (!isWanted || this.#stream.send(chunk)) done();
     else this.#stream.onDrain = done;
   }
 

@@ -16,7 +16,7 @@ const CONTINUATION = 0;
 let server: Server;
 let sink: LineSink;
 let texts: string[];
-/** One for each connection that is over. */
+/** One entry per closed connection. */
 let closings: string[];
 let token: string | null;
 
@@ -115,7 +115,7 @@ describe('a stream over WebSocket', () => {
     client.socket.destroy();
   });
 
-  it('has its token from a cookie first', async () => {
+  it('prefers the token from a cookie', async () => {
     const client = new Client(
       'Sec-WebSocket-Protocol: Bearer, abc\r\nCookie: a=b; token=def; c=d\r\n',
     );
@@ -124,7 +124,7 @@ describe('a stream over WebSocket', () => {
     client.socket.destroy();
   });
 
-  it('takes messages of every length, in parts and with pings between them', async () => {
+  it('accepts messages of any length, fragmented and interleaved with pings', async () => {
     const long = 'x'.repeat(300);
     const longest = 'y'.repeat(70_000);
     const client = new Client('', masked(TEXT, 'first'));
@@ -158,7 +158,7 @@ describe('a stream over WebSocket', () => {
     client.socket.destroy();
   });
 
-  it('ends with its error, or when the client says so', async () => {
+  it('closes after an error, or on a Close frame from the client', async () => {
     const failed = new Client('');
     await failed.until(() => failed.received.includes('\r\n\r\n'));
     sink.end(errors.noLeader);
@@ -173,8 +173,8 @@ describe('a stream over WebSocket', () => {
     sink.send('goes nowhere\n');
   });
 
-  it('ends when the client asks for signs of life and does not read them', async () => {
-    // Nothing that is written to it ever leaves.
+  it('closes if the client sends pings and does not read the pongs', async () => {
+    // Writes to this socket never complete.
     const deaf = new Duplex({ read() {}, write() {} });
     const request = {
       method: 'GET',
@@ -218,7 +218,7 @@ describe('a stream over WebSocket', () => {
       ]),
       1008,
     ],
-  ])('ends at %s', async (_name, bytes, code) => {
+  ])('closes on %s', async (_name, bytes, code) => {
     const client = new Client('', bytes);
     await client.until(() => client.ended);
     expect(client.frames.subarray(-2).readUInt16BE()).toBe(code);

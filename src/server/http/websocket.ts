@@ -1,8 +1,8 @@
 /**
- * Streams of the JSON gateway over WebSocket, as etcd's proxy does it: a message from the client is
- * text of the request body, and each line of the answer is a message to the client.
+ * Gateway streams over WebSocket, as in etcd's WebSocket proxy. Each client message is appended to
+ * the request body, and each response line is sent as a message.
  *
- * It knows no method; the frames of RFC 6455 are the business of a library.
+ * This file is independent of the methods. The `ws` library handles the framing (RFC 6455).
  */
 
 import type { IncomingMessage } from 'node:http';
@@ -17,20 +17,20 @@ import { streamErrorBody } from './gateway-errors.ts';
 import type { LineSink } from './gateway-stream.ts';
 
 const CLOSE_NORMAL = 1000;
-/** Of a ping or pong that a client sends. */
+/** The header size of a client's ping or pong frame, including the masking key. */
 const CONTROL_HEAD_BYTES = 6;
 const LINE_BREAK = Buffer.from('\n');
 /**
- * Frames of one message. Each takes some 250 bytes beyond its own, which nothing counts: so many
- * take no more than a connection may keep of the head of a request.
+ * The maximum number of fragments per message. Each has about 250 bytes of untracked overhead, and
+ * this limit keeps the total below what a connection may buffer for request headers.
  */
 const FRAMES_MAX = 256;
 
-/** Where the client's messages go. */
-export interface MessageTarget {
-  /** A part of the request body. */
+/** Receives the client's messages. */
+interface MessageTarget {
+  /** Appends bytes to the request body. */
   push(bytes: Buffer): void;
-  /** The client is gone, or wants no more answers; called once. */
+  /** Called once, when the WebSocket closes. */
   close(): void;
 }
 
@@ -44,8 +44,8 @@ export function isWebSocket({ method, headers }: IncomingMessage): boolean {
 }
 
 /**
- * etcd: browsers can set no header here, so the token comes as a protocol or as a cookie, of which
- * the cookie counts.
+ * Browsers cannot set headers on a WebSocket. As in etcd, the token is therefore read from a cookie
+ * or, failing that, from the subprotocol.
  */
 export function webSocketToken({ headers }: IncomingMessage): string | null {
   const cookie = /(?:^|;\s*)token=([^;]*)/.exec(headers.cookie ?? '')?.[1];
@@ -54,12 +54,12 @@ export function webSocketToken({ headers }: IncomingMessage): string | null {
   return token === undefined ? null : `Bearer ${token.trim()}`;
 }
 
-export interface WebSocketOptions {
+interface WebSocketOptions {
   readonly messageBytesMax: number;
   readonly boundary: Boundary;
 }
 
-/** Answers the handshake. What the client sends from then on goes to whatever `open` returns. */
+/** Completes the WebSocket handshake, and passes messages to the target that `open` returns. */
 export function acceptWebSocket(
   request: IncomingMessage,
   socket: Duplex,
@@ -68,7 +68,7 @@ export function acceptWebSocket(
   open: (sink: LineSink) => MessageTarget,
 ): void {
   const isBearer = request.headers['sec-websocket-protocol']?.startsWith('Bearer') === true;
-  // The types do not know all of them yet.
+  // Declared separately because the type definitions of `ws` lack some of these options.
   const options = {
     noServer: true,
     clientTracking: false,
@@ -76,13 +76,13 @@ export function acceptWebSocket(
     maxFragments: FRAMES_MAX,
     closeTimeout: limits.closeGraceMs,
     handleProtocols: (): string | false => (isBearer ? 'Bearer' : false),
-    // etcd's proxy takes any text; what is none fails as JSON.
+    // etcd's proxy does not validate UTF-8 either. Invalid text is left to the JSON parser.
     skipUTF8Validation: true,
   };
   const begin = (client: WebSocket): void => {
     const target = open(linesOf(client, socket));
-    // Messages are put together before they are handed on; until then they count as requests of
-    // which only a part has arrived. A chunk is counted before the library looks at it.
+    // `ws` buffers a message until it is complete, so charge those bytes to the budget for partial
+    // requests. Each chunk is counted before `ws` sees it.
     let unfinished = 0;
     const hold = requestMemory.share(() => client.terminate());
     const count = (bytes: number): void => {
@@ -95,7 +95,7 @@ export function acceptWebSocket(
       boundary.call('websocket', work, () => client.terminate());
     client.on('message', (message: Buffer) => {
       count(-unfinished);
-      // etcd: a line break follows each message.
+      // As in etcd, a newline is appended to each message.
       guard(() => {
         target.push(message);
         target.push(LINE_BREAK);
@@ -104,14 +104,14 @@ export function acceptWebSocket(
     for (const control of ['ping', 'pong'] as const) {
       client.on(control, (payload) => count(-CONTROL_HEAD_BYTES - payload.length));
     }
-    // What breaks the protocol is answered by the library, and a client that vanishes is no event.
+    // `ws` responds to protocol errors itself, and a lost client is not worth reporting.
     client.on('error', () => undefined);
     client.once('close', () => guard(() => target.close()));
   };
-  // Until the library listens, a client may vanish.
+  // The client may disconnect before `ws` has installed its own error listener.
   socket.on('error', () => undefined);
   const upgrade = async (): Promise<void> => {
-    // Loaded with the first of these clients: it would take several milliseconds of each start.
+    // Load `ws` on first use, because it would add several milliseconds to every startup.
     const { WebSocketServer } = unsandboxed<typeof import('ws')>('ws') ?? (await import('ws'));
     new WebSocketServer(options).handleUpgrade(request, socket, head, begin);
   };

@@ -56,7 +56,7 @@ beforeEach(async () => {
 });
 
 describe('logging in', () => {
-  it('needs the password, and tells nobody who exists, neither by text nor by time', async () => {
+  it('needs the password, and reveals no user names through errors or timing', async () => {
     await expect(login('u', 'wrong')).rejects.toBe(errors.authFailed);
     await expect(login('nobody', 'pass')).rejects.toBe(errors.authFailed);
     const { passwords } = services;
@@ -71,7 +71,7 @@ describe('logging in', () => {
     await expect(login('u', 'pass')).rejects.toBe(errors.authNotEnabled);
   });
 
-  it('is tried again when users change while the password is compared', async () => {
+  it('is retried if the auth revision changes during the password check', async () => {
     const { passwords, replica } = services;
     const hashedPassword = Buffer.from('hash of other').toString('base64');
     passwords.meanwhile = async () => {
@@ -84,7 +84,7 @@ describe('logging in', () => {
     await expect(range('k', await login('u', 'other'))).resolves.toMatchObject({ count: 0 });
   });
 
-  it('ends when the password is changed or the user is deleted', async () => {
+  it('gives a token that a password change or user deletion invalidates', async () => {
     const u = await login('u', 'pass');
     const root = await login('root', 'secret');
     const { auth } = services;
@@ -97,7 +97,7 @@ describe('logging in', () => {
 });
 
 describe('keys', () => {
-  it('are read and written by who may', async () => {
+  it('need permission to be read or written', async () => {
     const u = await login('u', 'pass');
     await put('k1', u);
     await expect(range('k1', u)).resolves.toMatchObject({ count: 1 });
@@ -114,7 +114,7 @@ describe('keys', () => {
     await expect(compact()).rejects.toBe(errors.userEmpty);
   });
 
-  it('are only read in transactions by who may read all of them', async () => {
+  it('all need read permission in a read-only transaction', async () => {
     const u = await login('u', 'pass');
     const get = (key: string) => ({
       request: {
@@ -130,8 +130,8 @@ describe('keys', () => {
   });
 });
 
-describe('a lease of which the leader knows more', () => {
-  it('is told without the keys that the caller may not read', async () => {
+describe('LeaseTimeToLive forwarded to the leader', () => {
+  it('does not reveal keys that the caller may not read', async () => {
     const keys = ['k', 'x'].map(k);
     services = await withUsers({
       peerCalls: {
@@ -153,7 +153,7 @@ describe('a lease of which the leader knows more', () => {
 });
 
 describe('leases', () => {
-  it('are for who may do with their keys what happens to them', async () => {
+  it('require permission on their attached keys', async () => {
     const [u, root] = [await login('u', 'pass'), await login('root', 'secret')];
     const { lease } = services;
     await expect(run(lease.leaseGrant({ id: LEASE, ttl: 60 }))).rejects.toBe(errors.userEmpty);
@@ -183,7 +183,7 @@ describe('a lock', () => {
   const lock = (caller: FakeCaller) =>
     services.call('Lock', shape, { name: k('k'), lease: 0n as LeaseId }, caller);
 
-  it('is for who may write its keys, and who gives up waiting leaves no key behind', async () => {
+  it('needs write permission, and a cancelled waiter leaves no key behind', async () => {
     const u = await login('u', 'pass');
     await expect(run(lock(new FakeCaller()))).rejects.toMatchObject({
       code: Code.UNKNOWN,
@@ -223,7 +223,7 @@ describe('a watch', () => {
     cancelReason: `rpc error: code = ${code} desc = ${text}`,
   });
 
-  it('is refused to who may not read what it watches, and the stream goes on', async () => {
+  it('is denied without read permission, and the stream stays open', async () => {
     const u = await login('u', 'pass');
     const { input, output, caller } = services.open(
       'Watch',
@@ -248,7 +248,7 @@ describe('a watch', () => {
     expect(output.ended).toBeUndefined();
   });
 
-  it('keeps its place behind one whose token is not known yet', async () => {
+  it('is created in order behind one whose token is still being resolved', async () => {
     const { input, output, caller } = services.open(
       'Watch',
       encodeWatchRequest,
@@ -260,7 +260,7 @@ describe('a watch', () => {
     caller.headers.set('token', u.headers.get('token') ?? '');
     input.message(create('k'));
     expect(output.sent).toEqual([]);
-    // Any entry tells that the token was made up.
+    // Applying any entry proves that the token is forged.
     await put('k', u);
     await services.clock.settle();
     expect(output.sent).toMatchObject([

@@ -1,9 +1,9 @@
 /**
- * The Auth service: users, roles, and tokens for passwords. Everything goes through the log, where
- * it is also checked who may; here passwords are hashed and compared, so that no entry carries one.
+ * The Auth service: users, roles and login. Every request goes through Raft and is authorized when
+ * applied. Passwords are hashed and compared here, so that no entry holds a plaintext password.
  *
- * Safety: a user who does not exist costs as much time as a wrong password, so that nobody learns
- * who exists. (etcd refuses such a user at once.)
+ * Safety: an unknown user takes as long to reject as a wrong password, so timing does not reveal
+ * which users exist. (etcd rejects an unknown user immediately.)
  */
 
 import type { Passwords, TokenProvider } from '../../auth/token-provider.ts';
@@ -15,20 +15,24 @@ import type { CommandOf, Outcomes } from '../../replica/entry.ts';
 import type { Caller } from '../calls/access.ts';
 import type { Service } from '../calls/rpc.ts';
 import { appliedErrorText } from '../calls/slow-requests.ts';
-import { type Basis, headerAt } from './basis.ts';
+import { headerAt, type ServiceContext } from './context.ts';
 
 export type AuthService = Service<typeof Auth>;
 
-function tellRefused(log: Log, user: string, error: unknown): void {
+function logAuthFailure(log: Log, user: string, error: unknown): void {
   if (!(error instanceof EtcdError) || error === errors.authNotEnabled) return;
   log.warn('invalid authentication was requested', { user, error: appliedErrorText(error) });
 }
 
 type AuthKind = Exclude<Extract<keyof Outcomes, `auth${string}`>, 'authenticate'>;
 
-export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passwords): AuthService {
-  const { replica, access, log } = basis;
-  const header = (): ResponseHeader => headerAt(basis);
+export function createAuth(
+  context: ServiceContext,
+  tokens: TokenProvider,
+  passwords: Passwords,
+): AuthService {
+  const { replica, access, log } = context;
+  const header = (): ResponseHeader => headerAt(context);
 
   async function propose<C extends AuthKind>(
     kind: C,
@@ -38,8 +42,8 @@ export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passw
     return replica.propose(kind, request, await access.identify(caller));
   }
 
-  /** A method whose answer is only that it was done. */
-  function doing<C extends AuthKind>(kind: C) {
+  /** Creates a handler that proposes the request and responds with only a header. */
+  function headerOnlyHandler<C extends AuthKind>(kind: C) {
     return async (request: CommandOf<C>, caller?: Caller) => {
       await propose(kind, request, caller);
       return { header: header() };
@@ -50,7 +54,7 @@ export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passw
     return Buffer.from(await passwords.hash(password)).toString('base64');
   }
 
-  /** The auth revision at which this password was right. */
+  /** Verifies the password, and returns the auth revision at which it was checked. */
   async function checkPassword(name: string, password: string): Promise<number> {
     const { auth } = access;
     if (!auth.enabled) throw errors.authNotEnabled;
@@ -58,7 +62,7 @@ export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passw
     if (user?.options?.noPassword === true) throw errors.noPasswordUser;
     const { revision } = auth;
     const stored = user === null ? '' : Buffer.from(user.password).toString('latin1');
-    // A stored password that is empty fits none.
+    // An empty stored hash matches no password.
     if (!(await passwords.matches(password, stored === '' ? null : stored))) {
       if (user !== null) log.info('invalid password', { 'user-name': name });
       throw errors.authFailed;
@@ -67,8 +71,8 @@ export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passw
   }
 
   return {
-    authEnable: doing('authEnable'),
-    authDisable: doing('authDisable'),
+    authEnable: headerOnlyHandler('authEnable'),
+    authDisable: headerOnlyHandler('authDisable'),
 
     async authStatus(request, caller) {
       const { enabled, revision } = await propose('authStatus', request, caller);
@@ -79,12 +83,12 @@ export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passw
       await replica.readBarrier();
       for (;;) {
         const revision = await checkPassword(name, password).catch((error: unknown) => {
-          tellRefused(log, name, error);
+          logAuthFailure(log, name, error);
           throw error;
         });
         const command = { name, password: '', simpleToken: tokens.prefix() };
         const { token } = await replica.propose('authenticate', command);
-        // Otherwise the password may have been another one by then.
+        // If the auth revision has changed, the password may have changed too, so check it again.
         if (revision === access.auth.revision) return { header: header(), token };
         log.info('revision when password checked became stale; retrying');
         if (caller?.cancelled === true) throw errors.contextCanceled;
@@ -110,9 +114,9 @@ export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passw
       return { header: header(), users: names };
     },
 
-    userDelete: doing('authUserDelete'),
+    userDelete: headerOnlyHandler('authUserDelete'),
 
-    // etcd: without a password it takes over what the client has hashed itself.
+    // As in etcd, the client's own `hashedPassword` is used if `password` is empty.
     async userChangePassword({ name, password, hashedPassword: given }, caller) {
       const hashedPassword = password === '' ? given : await hashed(password);
       const command = { name, password: '', hashedPassword };
@@ -120,9 +124,9 @@ export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passw
       return { header: header() };
     },
 
-    userGrantRole: doing('authUserGrantRole'),
-    userRevokeRole: doing('authUserRevokeRole'),
-    roleAdd: doing('authRoleAdd'),
+    userGrantRole: headerOnlyHandler('authUserGrantRole'),
+    userRevokeRole: headerOnlyHandler('authUserRevokeRole'),
+    roleAdd: headerOnlyHandler('authRoleAdd'),
 
     async roleGet(request, caller) {
       const { permissions } = await propose('authRoleGet', request, caller);
@@ -134,8 +138,8 @@ export function createAuth(basis: Basis, tokens: TokenProvider, passwords: Passw
       return { header: header(), roles: names };
     },
 
-    roleDelete: doing('authRoleDelete'),
-    roleGrantPermission: doing('authRoleGrantPermission'),
-    roleRevokePermission: doing('authRoleRevokePermission'),
+    roleDelete: headerOnlyHandler('authRoleDelete'),
+    roleGrantPermission: headerOnlyHandler('authRoleGrantPermission'),
+    roleRevokePermission: headerOnlyHandler('authRoleRevokePermission'),
   };
 }

@@ -12,14 +12,14 @@ import { MemberChanges } from '../../cluster/member-changes.ts';
 import type { ResponseHeader } from '../../codec/gen/etcdserverpb.ts';
 import type { Member } from '../../replica/members.ts';
 import { Access } from '../calls/access.ts';
-import type { Basis } from './basis.ts';
 import { type ClusterService, createCluster } from './cluster.ts';
+import type { ServiceContext } from './context.ts';
 
 let fake: FakeCluster;
 let clock: HandClock;
 let service: ClusterService;
 let auth: AuthStore;
-/** What the leader is asked elsewhere: URL, member, token. */
+/** The requests forwarded to the leader: URL, member ID and token. */
 let asked: [string, bigint, string | null][];
 let answer: () => Promise<readonly Member[]>;
 let barriers: number;
@@ -70,7 +70,7 @@ beforeEach(async () => {
     },
   };
   service = createCluster(
-    basis as unknown as Basis,
+    basis as unknown as ServiceContext,
     new MemberChanges({ replica, strict: true, clock, log }),
     createLeaderCalls({ replica, clock, requestTimeoutMs: 7000 }),
     {
@@ -84,8 +84,8 @@ beforeEach(async () => {
 
 const ids = (members: readonly { readonly id: bigint }[]): bigint[] => members.map(({ id }) => id);
 
-describe('changes', () => {
-  it('are answered with all members, an addition with the new one as well', async () => {
+describe('membership changes', () => {
+  it('return all members, and MemberAdd also the new member', async () => {
     const added = await service.memberAdd({ peerUrls: ['http://a:1'], isLearner: false });
     expect(added.header).toEqual(header());
     expect(added.member).toMatchObject({ name: '', peerUrls: ['http://a:1'], clientUrls: [] });
@@ -98,7 +98,7 @@ describe('changes', () => {
     expect(ids(removed.members)).toEqual([1n, 2n, 3n, 4n]);
   });
 
-  it('that are refused answer with the reason', async () => {
+  it('fail with the reason if they are invalid', async () => {
     const bad = service.memberAdd({ peerUrls: [], isLearner: true });
     await expect(bad).rejects.toBe(errors.memberBadUrls);
     await expect(service.memberRemove({ id: memberId(9) })).rejects.toBe(errors.memberNotFound);
@@ -106,7 +106,7 @@ describe('changes', () => {
 });
 
 describe('the outcome of a promotion', () => {
-  it('is told to who counts', async () => {
+  it('is reported to the metrics observer', async () => {
     const missing = service.memberPromote({ id: memberId(9) });
     await expect(missing).rejects.toBe(errors.memberNotFound);
     await service.memberPromote({ id: memberId(4) }).catch(() => {});
@@ -114,8 +114,8 @@ describe('the outcome of a promotion', () => {
   });
 });
 
-describe('a change that finds no quorum', () => {
-  it('ends with the time of a request', async () => {
+describe('a membership change without quorum', () => {
+  it('fails at the request timeout', async () => {
     const urls = ['http://127.0.0.1:2380', 'http://127.0.0.1:2381'];
     const initialCluster = urls.map((url, i) => {
       return { name: ['one', 'two'][i] ?? '', peerUrls: [url] };
@@ -137,8 +137,8 @@ describe('a change that finds no quorum', () => {
   });
 });
 
-describe('the list', () => {
-  it('waits for the leader only when asked to', async () => {
+describe('MemberList', () => {
+  it('waits for a read index only if linearizable', async () => {
     const { members } = await service.memberList({ linearizable: false });
     expect(ids(members)).toEqual([1n, 2n, 3n, 4n]);
     expect(members[3]?.isLearner).toBe(true);
@@ -147,7 +147,7 @@ describe('the list', () => {
     expect(barriers).toBe(1);
   });
 
-  it('is for users when there are users, and for all at the gateway if so wished', async () => {
+  it('needs a user with auth on, except on the gateway with --ext-open-member-list', async () => {
     auth.addUser({ name: 'root', password: '', options: null, hashedPassword: 'c2VjcmV0' });
     auth.grantRole('root', 'root');
     auth.enable();
@@ -167,13 +167,13 @@ describe('the list', () => {
 });
 
 describe('a promotion', () => {
-  it('happens here when this member leads', async () => {
+  it('runs locally on the leader', async () => {
     const { members } = await service.memberPromote({ id: memberId(4) });
     expect(members.filter(({ isLearner }) => isLearner)).toEqual([]);
     expect(asked).toEqual([]);
   });
 
-  it('is passed on to the leader with the token of the caller', async () => {
+  it('is forwarded to the leader with the token of the caller', async () => {
     fake.lead = memberId(2);
     answer = async () => [{ ...fake.members.list()[3], id: memberId(7) } as Member];
     for (const [name, value] of [
@@ -195,7 +195,7 @@ describe('a promotion', () => {
   });
 
   it.each([errors.memberNotFound, errors.memberNotLearner, errors.learnerNotReady])(
-    'ends with what the leader says: %s',
+    'fails with the error from the leader: %s',
     async (error) => {
       fake.lead = memberId(2);
       answer = () => Promise.reject(error);
@@ -214,9 +214,9 @@ describe('a promotion', () => {
     expect([asked.length, barriers]).toEqual([2, 1]);
   });
 
-  it('is tried again as long as the leader says less than that', async () => {
+  it('is retried on other errors until it times out', async () => {
     fake.lead = memberId(2);
-    // etcd: other refusals do not survive the way over the peer port.
+    // As in etcd, other errors lose their type on the peer port.
     answer = () => Promise.reject(new Error('500 Internal Server Error'));
     const refused = service.memberPromote({ id: memberId(4) }).catch((error: unknown) => error);
     await clock.settle();

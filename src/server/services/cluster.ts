@@ -1,21 +1,21 @@
-/** The Cluster service: who the members are, and changing them. */
+/** The Cluster service: lists and changes the membership. */
 
 import { EtcdError, errors } from '../../base/errors.ts';
 import type { MemberId } from '../../base/types.ts';
-import type { AskLeader } from '../../cluster/leader-calls.ts';
+import type { CallLeader } from '../../cluster/leader-calls.ts';
 import { type MemberChanges, normalUrls } from '../../cluster/member-changes.ts';
 import type { Member as ClusterMember } from '../../codec/gen/etcdserverpb.ts';
 import type { Cluster } from '../../codec/gen/methods.ts';
 import type { Member } from '../../replica/members.ts';
 import { type Caller, tokenOf } from '../calls/access.ts';
 import type { Service } from '../calls/rpc.ts';
-import { type Basis, headerAt } from './basis.ts';
+import { headerAt, type ServiceContext } from './context.ts';
 
-/** How the leader is asked, which alone knows how far a learner is. */
+/** Forwards a promotion to the leader, since only the leader knows a learner's progress. */
 export interface PromotePeers {
   /**
-   * The members afterwards. Rejects with `memberNotFound`, `memberNotLearner` or `learnerNotReady`
-   * when the leader says so.
+   * Returns the members after the promotion. Rejects with the leader's `memberNotFound`,
+   * `memberNotLearner` or `learnerNotReady` error.
    */
   promote(
     url: string,
@@ -28,17 +28,17 @@ export interface PromotePeers {
 export type ClusterService = Service<typeof Cluster>;
 
 export function createCluster(
-  basis: Basis,
+  context: ServiceContext,
   changes: MemberChanges,
-  askLeader: AskLeader,
+  callLeader: CallLeader,
   peers: PromotePeers,
 ): ClusterService {
-  const { config, log, replica, access, observation } = basis;
-  let isRefusalTold = false;
+  const { config, log, replica, access, observation } = context;
+  let hasWarned = false;
   const list = (): readonly Member[] => replica.view().members.list();
-  const answer = (members: readonly ClusterMember[] = list()) => ({
+  const responseOf = (members: readonly ClusterMember[] = list()) => ({
     // etcd: headers of this service carry no revision.
-    header: headerAt(basis, 0),
+    header: headerAt(context, 0),
     members,
   });
   const promote = async (id: MemberId): Promise<readonly Member[]> => {
@@ -52,15 +52,15 @@ export function createCluster(
     return list();
   };
   /**
-   * Patroni before 4.0.10 asks the gateway for the members before it authenticates, and after a
-   * restart with the token of before, as servers of its time allowed. It asks every few seconds.
+   * Patroni before 4.0.10 lists the members without a token, or with a stale one after a restart,
+   * which older etcd versions allowed. It retries every few seconds, so warn only once.
    */
-  const knownOverGateway = async (caller: Caller): Promise<void> => {
+  const requireGatewayUser = async (caller: Caller): Promise<void> => {
     try {
       await access.known(caller);
     } catch (error) {
-      if (error instanceof EtcdError && !isRefusalTold) {
-        isRefusalTold = true;
+      if (error instanceof EtcdError && !hasWarned) {
+        hasWarned = true;
         log.warn(
           'refused to list the members to a caller of the JSON API without a valid token; ' +
             'Patroni before 4.0.10 needs --ext-open-member-list',
@@ -72,33 +72,33 @@ export function createCluster(
   return {
     async memberAdd({ peerUrls, isLearner }, caller) {
       if (access.enabled) {
-        // etcd: URLs are looked at before rights are.
+        // As in etcd, validate the URLs before checking permissions.
         normalUrls(peerUrls);
         await access.admin(caller);
       }
       const member = await changes.add(peerUrls, isLearner);
-      return { ...answer(), member };
+      return { ...responseOf(), member };
     },
 
     async memberRemove({ id }) {
       await changes.remove(id);
-      return answer();
+      return responseOf();
     },
 
     async memberUpdate({ id, peerUrls }) {
       await changes.update(id, peerUrls);
-      return answer();
+      return responseOf();
     },
 
     async memberList({ linearizable }, caller) {
       if (linearizable) await replica.readBarrier();
       if (caller?.overGateway !== true) await access.known(caller);
-      else if (!config.extOpenMemberList) await knownOverGateway(caller);
-      return answer();
+      else if (!config.extOpenMemberList) await requireGatewayUser(caller);
+      return responseOf();
     },
 
     async memberPromote({ id }, caller) {
-      // Who is known by a certificate cannot be told to another member; etcd cannot either.
+      // As in etcd, only a token can be forwarded to the leader, not a certificate's identity.
       const token = caller === undefined ? null : tokenOf(caller);
       const wasLearner = replica.view().members.get(id)?.isLearner === true;
       let forwarded = 0;
@@ -108,14 +108,14 @@ export function createCluster(
         await replica.readBarrier();
         return list();
       };
-      const members = await askLeader({
-        here: () => promote(id).catch(unlessDone(forwarded > 0)),
-        notHere: errors.notLeader,
-        there: (url, signal) =>
+      const members = await callLeader({
+        runLocal: () => promote(id).catch(unlessDone(forwarded > 0)),
+        notLeaderError: errors.notLeader,
+        forward: (url, signal) =>
           peers.promote(url, id, token, signal).catch(unlessDone(forwarded++ > 0)),
-        answers: [errors.memberNotFound, errors.memberNotLearner, errors.learnerNotReady],
+        finalErrors: [errors.memberNotFound, errors.memberNotLearner, errors.learnerNotReady],
       });
-      return answer(members);
+      return responseOf(members);
     },
   };
 }

@@ -40,7 +40,7 @@ beforeEach(async () => {
   }
 });
 
-/** A call under way, and what has become of it. */
+/** A call in flight, and its result once it completes. */
 interface Call<T> {
   readonly caller: FakeCaller;
   value: T | null;
@@ -128,7 +128,7 @@ function keys(): string[] {
 const unknown = (message: string) => ({ code: Code.UNKNOWN, message });
 
 describe('a lock', () => {
-  it('is held under a key that names the lease, and again by the same lease', async () => {
+  it('uses a key named after the lease, and is reentrant for that lease', async () => {
     const held = await lock(0x1a);
     expect(held.value).toMatchObject({ key: 'n/1a', header: { revision: 2 } });
     const again = await lock(0x1a);
@@ -136,7 +136,7 @@ describe('a lock', () => {
     expect(keys()).toEqual(['n/1a']);
   });
 
-  it('goes from one to the next in the order of asking', async () => {
+  it('is granted in FIFO order', async () => {
     const [one, two, three] = [await lock(1), await lock(2), await lock(3)];
     expect([one.value?.key, two.value, three.value]).toEqual(['n/1', null, null]);
     await unlock(k('n/1'));
@@ -147,12 +147,12 @@ describe('a lock', () => {
     expect(three.caller.listenerCount).toBe(0);
   });
 
-  it('is not confused by names that begin alike', async () => {
+  it('is independent of locks whose names share a prefix', async () => {
     const [one, two] = [await lock(1, 'n'), await lock(2, 'n2')];
     expect([one.value?.key, two.value?.key]).toEqual(['n/1', 'n2/2']);
   });
 
-  it('passes on when a lease ends, also that of somebody in the middle', async () => {
+  it('passes on when the leases of its holder and of a waiter are revoked', async () => {
     const [, two, three] = [await lock(1), await lock(2), await lock(3)];
     await revoke(2);
     expect(two.value).toBeNull();
@@ -162,7 +162,7 @@ describe('a lock', () => {
     expect(three.value).toMatchObject({ key: 'n/3' });
   });
 
-  it('is not waited for any more by who goes away', async () => {
+  it('removes a waiter that cancels', async () => {
     const [, two, three] = [await lock(1), await lock(2), await lock(3)];
     two.caller.cancel();
     await services.clock.settle();
@@ -172,7 +172,7 @@ describe('a lock', () => {
     expect(three.value).toMatchObject({ key: 'n/3' });
   });
 
-  it('leaves no key of who went away during the first step', async () => {
+  it('leaves no key if the caller cancels during the first transaction', async () => {
     await lock(1);
     const caller = new FakeCaller();
     const gone = services.call(
@@ -189,7 +189,7 @@ describe('a lock', () => {
     expect(services.hub.watcherCount).toBe(0);
   });
 
-  it('comes with a lease of its own when none is given', async () => {
+  it('grants a lease if none is given', async () => {
     const { value } = await lock(0);
     const [, lease] = /^n\/([0-9a-f]+)$/.exec(value?.key ?? '') ?? [];
     const told = await services.run(
@@ -211,7 +211,7 @@ describe('a lock', () => {
     expect(waiting.error).toMatchObject(unknown('mutex: session is expired'));
   });
 
-  it('fails with texts under the code Unknown', async () => {
+  it('reports errors with the code Unknown', async () => {
     expect((await lock(77)).error).toMatchObject(unknown('etcdserver: requested lease not found'));
     expect((await unlock(EMPTY_KEY)).error).toMatchObject(
       unknown('etcdserver: key is not provided'),
@@ -232,11 +232,11 @@ describe('an election', () => {
     const led = await leader();
     expect(led.value?.kv && Buffer.from(valueBytesOf(led.value.kv)).toString()).toBe('one');
     await resign(one.value?.leader ?? null);
-    // etcd: the header is that of the first step.
+    // As in etcd, the header comes from the first transaction.
     expect(two.value).toMatchObject({ header: { revision: 3 }, leader: { key: 'e/2', rev: 3 } });
   });
 
-  it('takes another value of a candidate that is there already', async () => {
+  it('updates the value when a candidate campaigns again', async () => {
     await campaign(1, 'one');
     const again = await campaign(1, 'more');
     expect(again.value).toMatchObject({ leader: { key: 'e/1', rev: 2 } });
@@ -246,7 +246,7 @@ describe('an election', () => {
     expect(services.store.revision).toBe(3);
   });
 
-  it('proclaims while it leads, and resigns without a complaint', async () => {
+  it('allows Proclaim only for the leader, and Resign even after leadership is lost', async () => {
     const { value } = await campaign(1, 'one');
     const key = value?.leader ?? null;
     expect((await proclaim(key, 'two')).value).toMatchObject({ header: { revision: 3 } });
@@ -262,7 +262,7 @@ describe('an election', () => {
     expect((await leader()).error).toMatchObject(unknown('election: no leader'));
   });
 
-  it('forgets a candidate who goes away', async () => {
+  it('removes a candidate that cancels', async () => {
     const one = await campaign(1, 'one');
     const two = await campaign(2, 'two');
     two.caller.cancel();
@@ -273,7 +273,7 @@ describe('an election', () => {
   });
 });
 
-describe('observing', () => {
+describe('Observe', () => {
   function observe() {
     const stream = services.open('Observe', encodeLeaderRequest, decodeLeaderResponse);
     stream.input.message({ name: k('e') });
@@ -288,7 +288,7 @@ describe('observing', () => {
     });
   }
 
-  it('follows values and leaders, from none on', async () => {
+  it('streams values and leader changes, starting without a leader', async () => {
     const stream = observe();
     await services.clock.settle();
     expect(seen(stream)).toEqual([]);
@@ -323,7 +323,7 @@ describe('observing', () => {
     expect(seen(stream)).toEqual(['e/1=one@2', 'e/1=uno@3', 'e/2=two@4']);
   });
 
-  it('holds back for a slow client and misses nothing', async () => {
+  it('applies backpressure for a slow client and misses nothing', async () => {
     const { value } = await campaign(1, 'one');
     const stream = observe();
     await services.clock.settle();
@@ -335,7 +335,7 @@ describe('observing', () => {
     expect(seen(stream)).toEqual(['e/1=a@3', 'e/1=b@4', 'e/1=c@5']);
   });
 
-  it('leaves nothing when the caller goes away', async () => {
+  it('leaks no watcher when the caller cancels', async () => {
     const [idle, following] = [observe(), observe()];
     await services.clock.settle();
     await campaign(1, 'one');
@@ -347,7 +347,7 @@ describe('observing', () => {
     expect(services.member.fatal).toEqual([]);
   });
 
-  it('ends when the history it needs is gone', async () => {
+  it('fails if the revisions it needs are compacted', async () => {
     const { value } = await campaign(1, 'one');
     const stream = observe();
     await services.clock.settle();
@@ -363,7 +363,7 @@ describe('observing', () => {
 });
 
 describe('without a lease given', () => {
-  it('campaigns with one of its own', async () => {
+  it('Campaign grants one', async () => {
     const { value } = await campaign(Number(NO_LEASE), 'one');
     expect(value?.leader?.lease).not.toBe(0n);
     expect(value?.leader?.key).toBe(`e/${value?.leader?.lease.toString(16)}`);

@@ -1,7 +1,7 @@
 /**
- * The Lock and Election services: the recipe of etcd's client library, carried out in the server. A
- * candidate owns the key `<name>/<lease in hex>`; the lowest create revision under `<name>/` holds
- * the lock or leads. Clients that follow the recipe themselves interoperate.
+ * The Lock and Election services, which run the recipes of etcd's client library on the server. A
+ * candidate owns the key `<name>/<lease in hex>`. The key with the lowest create revision under
+ * `<name>/` holds the lock or leads. Clients that run the recipes themselves interoperate.
  */
 
 import { must } from '../../base/assert.ts';
@@ -40,25 +40,25 @@ import type { Event } from '../../mvcc/event.ts';
 import { readOptions } from '../../mvcc/range.ts';
 import type { Watcher } from '../../mvcc/watch-hub.ts';
 import type { View } from '../../replica/state-machine.ts';
-import { type Access, type Caller, LOCAL_CALLER, ReadRight } from '../calls/access.ts';
+import { type Access, type Caller, LOCAL_CALLER, ReadPermission } from '../calls/access.ts';
 import type { Output, Service } from '../calls/rpc.ts';
 import type { Kv } from './kv.ts';
 import type { LeaseService } from './lease.ts';
 
-export interface ConcurrencyDeps {
+interface ConcurrencyDeps {
   readonly kv: Kv;
   readonly lease: LeaseService;
   readonly hub: View['hub'];
 }
 
-/** etcd: these services run over an inner client; its errors arrive as Unknown with their text. */
-function overClient<A extends unknown[], T>(
+/** Maps error codes other than Canceled to Unknown, as etcd's in-process client does here. */
+function withClientErrors<A extends unknown[], T>(
   run: (...given: A) => Promise<T>,
 ): (...given: A) => Promise<T> {
   return (...given) =>
     run(...given).catch((error: unknown) => {
-      const isToldAsIs = !(error instanceof EtcdError) || error.code === Code.CANCELED;
-      throw isToldAsIs ? error : new EtcdError(Code.UNKNOWN, error.message);
+      const keepsCode = !(error instanceof EtcdError) || error.code === Code.CANCELED;
+      throw keepsCode ? error : new EtcdError(Code.UNKNOWN, error.message);
     });
 }
 
@@ -71,17 +71,17 @@ export function createLock(deps: ConcurrencyDeps): Service<typeof Lock> {
   }
 
   return {
-    lock: overClient(async ({ name, lease }, caller = LOCAL_CALLER) => {
+    lock: withClientErrors(async ({ name, lease }, caller = LOCAL_CALLER) => {
       const prefix = prefixOf(name);
       const first = rangeOp(firstCreated(prefix));
-      const own = await enter(deps, { name, lease, value: EMPTY_BYTES, also: [first] }, caller);
+      const own = await enqueue(deps, { name, lease, value: EMPTY_BYTES, also: [first] }, caller);
       const { header, key, revision } = own;
       const [holder] = pairsRead(own.response, 1);
       if (holder === undefined || createRevisionOf(holder) === revision) return { header, key };
       const held = await waitDeletes(deps, prefix, revision - 1, caller)
         .then(() => kv.range(rangeRequest(key), caller))
         .catch(async (error: unknown) => {
-          // Who stops waiting leaves the queue. If that fails, the lease ends it.
+          // Remove the waiter's key. If that fails, it is deleted when its lease expires.
           await unlock(key, caller).catch(expectEtcdError);
           throw error;
         });
@@ -89,12 +89,12 @@ export function createLock(deps: ConcurrencyDeps): Service<typeof Lock> {
       return { header: held.header, key };
     }),
 
-    unlock: overClient(({ key }, caller = LOCAL_CALLER) => unlock(key, caller)),
+    unlock: withClientErrors(({ key }, caller = LOCAL_CALLER) => unlock(key, caller)),
   };
 }
 
-export interface ElectionService extends Service<typeof Election> {
-  /** Called often; ends the streams of those who may no longer read what they observe. */
+interface ElectionService extends Service<typeof Election> {
+  /** Fails the Observe streams whose user has lost read permission. Called periodically. */
   tick(): void;
 }
 
@@ -102,7 +102,7 @@ export function createElection(deps: ConcurrencyDeps, access: Access): ElectionS
   const { kv } = deps;
   const observers = new Set<Observer>();
 
-  /** Does something to the leader's key, as long as it is the leader's. */
+  /** Executes `op` only if the leader key still has the create revision `rev`. */
   async function asLeader({ key, rev }: LeaderKey, op: RequestOp, caller: Caller) {
     const compare = [createRevisionIs(key, rev)];
     return kv.txn({ compare, success: [op], failure: [] }, caller);
@@ -115,7 +115,7 @@ export function createElection(deps: ConcurrencyDeps, access: Access): ElectionS
     return { header: done.header };
   }
 
-  /** etcd: leadership that was lost already is no error. */
+  /** As in etcd, resigning succeeds even if leadership was already lost. */
   async function resign(leader: LeaderKey | null, caller: Caller) {
     if (leader === null) throw errors.leaderFieldMissing;
     const { header } = await asLeader(leader, deleteOp(leader.key), caller);
@@ -123,8 +123,8 @@ export function createElection(deps: ConcurrencyDeps, access: Access): ElectionS
   }
 
   return {
-    campaign: overClient(async ({ name, lease, value }, caller = LOCAL_CALLER) => {
-      const own = await enter(deps, { name, lease, value, also: [] }, caller);
+    campaign: withClientErrors(async ({ name, lease, value }, caller = LOCAL_CALLER) => {
+      const own = await enqueue(deps, { name, lease, value, also: [] }, caller);
       const { header, key, revision: rev } = own;
       const leader: LeaderKey = { name, key, rev, lease: own.lease };
       try {
@@ -133,32 +133,32 @@ export function createElection(deps: ConcurrencyDeps, access: Access): ElectionS
         }
         await waitDeletes(deps, prefixOf(name), rev - 1, caller);
       } catch (error) {
-        // Who stops campaigning leaves the queue, unless the key is somebody else's by now. If that
-        // fails, the lease ends it.
+        // Remove the candidate's key, unless it has been recreated since. If that fails, it is
+        // deleted when its lease expires.
         await resign(leader, caller).catch(expectEtcdError);
         throw error;
       }
       return { header, leader };
     }),
 
-    proclaim: overClient(({ leader, value }, caller = LOCAL_CALLER) =>
+    proclaim: withClientErrors(({ leader, value }, caller = LOCAL_CALLER) =>
       proclaim(leader, value, caller),
     ),
 
-    resign: overClient(({ leader }, caller = LOCAL_CALLER) => resign(leader, caller)),
+    resign: withClientErrors(({ leader }, caller = LOCAL_CALLER) => resign(leader, caller)),
 
-    leader: overClient(async ({ name }, caller) => {
+    leader: withClientErrors(async ({ name }, caller) => {
       const found = await kv.range(firstCreated(prefixOf(name)), caller);
       const [pair] = found.kvs;
       if (pair === undefined) throw errors.electionNoLeader;
       return { header: found.header, kv: pair };
     }),
 
-    observe: overClient(async ({ name }, caller, output) => {
+    observe: withClientErrors(async ({ name }, caller, output) => {
       const { user } = await access.identify(caller);
       const key = prefixOf(name);
-      const right = new ReadRight(access, { user, key, rangeEnd: prefixEnd(key) });
-      const observer = new Observer(caller, right);
+      const permission = new ReadPermission(access, { user, key, rangeEnd: prefixEnd(key) });
+      const observer = new Observer(caller, permission);
       observers.add(observer);
       try {
         await followLeaders(deps, key, observer, output);
@@ -176,21 +176,21 @@ export function createElection(deps: ConcurrencyDeps, access: Access): ElectionS
 }
 
 /**
- * A caller of Observe. Beyond etcd, where rights are looked at when a leader is looked for, it is
- * as good as gone when it may no longer read what it observes.
+ * Wraps the caller of Observe so that it counts as cancelled once it loses read permission. This is
+ * stricter than etcd, which checks permissions only when it looks up a leader.
  */
 class Observer implements Caller {
   readonly #caller: Caller;
-  readonly #right: ReadRight;
+  readonly #permission: ReadPermission;
   readonly #waiting = new Set<() => void>();
 
-  constructor(caller: Caller, right: ReadRight) {
+  constructor(caller: Caller, permission: ReadPermission) {
     this.#caller = caller;
-    this.#right = right;
+    this.#permission = permission;
   }
 
   get isPermitted(): boolean {
-    return this.#right.holds;
+    return this.#permission.holds;
   }
 
   get cancelled(): boolean {
@@ -223,7 +223,7 @@ class Observer implements Caller {
   }
 }
 
-/** The leader's pair and each of its changes, then the next leader's, until the caller leaves. */
+/** Streams each successive leader's key and the updates to it, until the call is cancelled. */
 async function followLeaders(
   deps: ConcurrencyDeps,
   prefix: Key,
@@ -250,7 +250,7 @@ async function followLeaders(
   }
 }
 
-/** Passes on every change of the leader's pair; resolves when it is deleted. */
+/** Streams the updates to the leader's key, and resolves when the key is deleted. */
 function followLeader(
   { hub }: ConcurrencyDeps,
   caller: Caller,
@@ -270,30 +270,30 @@ function followLeader(
   });
 }
 
-interface Entered {
+interface QueueEntry {
   readonly header: ResponseHeader;
   readonly lease: LeaseId;
   readonly key: Key;
-  /** At which the key was created: the place in the queue. */
+  /** The key's create revision, which determines its position in the queue. */
   readonly revision: Revision;
-  /** What was there already. */
+  /** The existing key-value pair, or `null` if this call created the key. */
   readonly pair: EncodedKeyValue | null;
   readonly response: TxnResponse;
 }
 
-/** A place in the queue, or the one that this lease has already. `also` is read with it. */
-async function enter(
+/** Creates this lease's key in the queue, unless it exists. `also` runs in the same transaction. */
+async function enqueue(
   deps: ConcurrencyDeps,
-  asked: {
+  params: {
     readonly name: Key;
     readonly lease: LeaseId;
     readonly value: Uint8Array;
     readonly also: readonly RequestOp[];
   },
   caller: Caller,
-): Promise<Entered> {
-  const { name, value, also } = asked;
-  const lease = await session(deps.lease, asked.lease, caller);
+): Promise<QueueEntry> {
+  const { name, value, also } = params;
+  const lease = await session(deps.lease, params.lease, caller);
   const key = `${name}/${hexId(lease)}` as Key;
   const response = await deps.kv.txn(
     {
@@ -309,12 +309,12 @@ async function enter(
   return { header, lease, key, revision, pair, response };
 }
 
-/** etcd: seconds of the lease granted to a caller that brings none. */
+/** The TTL of the lease granted to a caller that supplies none, as in etcd. */
 const SESSION_TTL_SECONDS = 60;
 
 /**
- * The caller's lease, or a new one. etcd: it is refreshed at most once, in nobody's name, and
- * whether that worked is told by what follows.
+ * Returns the caller's lease, or grants a new one. As in etcd, an existing lease is renewed once,
+ * without credentials. A failure is ignored, because the following put reports a missing lease.
  */
 async function session(service: LeaseService, id: LeaseId, caller: Caller): Promise<LeaseId> {
   if (id === NO_LEASE) {
@@ -348,30 +348,30 @@ async function waitDeletes(
   }
 }
 
-interface Where {
+interface WatchRange {
   readonly key: Key;
   readonly rangeEnd: Key;
   readonly from: Revision;
 }
 
-/** The first wanted change at or after a revision. */
+/** Resolves with the first event at or after `where.from` that satisfies `isWanted`. */
 function nextChange(
   hub: View['hub'],
   caller: Caller,
-  where: Where,
+  where: WatchRange,
   isWanted: (event: Event) => boolean,
 ): Promise<Event> {
   return follow(hub, caller, where, (events) => events.find(isWanted) ?? null);
 }
 
 /**
- * Hands changes to `take` until it returns the one that ends this; `later`: there is no room for
- * them now. Rejects when the caller goes away.
+ * Watches a range and passes its events to `take`, until `take` returns the event to resolve with.
+ * `take` returns 'later' to apply backpressure. Rejects if the call is cancelled.
  */
 function follow(
   hub: View['hub'],
   caller: Caller,
-  { key, rangeEnd, from }: Where,
+  { key, rangeEnd, from }: WatchRange,
   take: (events: readonly Event[], watcher: Watcher) => Event | 'later' | null,
 ): Promise<Event> {
   if (caller.cancelled) return Promise.reject(errors.contextCanceled);
@@ -425,7 +425,7 @@ function rangeRequest(key: Key, options: Partial<RangeRequest> = {}): RangeReque
   return { ...readOptions(key), serializable: false, ...options };
 }
 
-/** The pair with the lowest create revision under `prefix`. */
+/** Builds a request for the key with the lowest create revision under `prefix`. */
 function firstCreated(prefix: Key): RangeRequest {
   return rangeRequest(prefix, {
     rangeEnd: prefixEnd(prefix),

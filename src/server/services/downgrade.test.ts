@@ -18,7 +18,7 @@ describe('a target version', () => {
     ['3.6.0-rc.1+x', '3.6.0'],
     ['3.6.0-', '3.6.0'],
     ['9223372036854775807.0', '9223372036854775807.0.0'],
-  ])('%s is that of %s', (text, version) => {
+  ])('%s is normalized to %s', (text, version) => {
     expect(targetVersionOf(text)).toBe(version);
   });
 
@@ -33,7 +33,7 @@ describe('a target version', () => {
     ' 3.6',
     '3.6-rc',
     '9223372036854775808.0',
-  ])('%j is none', (text) => {
+  ])('%j is invalid', (text) => {
     expect(targetVersionOf(text)).toBeNull();
   });
 });
@@ -62,7 +62,7 @@ beforeEach(async () => {
 const stored = () => Buffer.from(services.member.rows.get(downgradeRow) ?? []).toString();
 
 describe('a downgrade', () => {
-  it('is tried out without being begun', async () => {
+  it('can be validated without being enabled', async () => {
     expect(await downgrade(VALIDATE, '3.6')).toBe('3.7');
     await expect(downgrade(VALIDATE, '3.5')).rejects.toBe(errors.invalidDowngradeTargetVersion);
     await expect(downgrade(VALIDATE, '3.7')).rejects.toBe(errors.invalidDowngradeTargetVersion);
@@ -72,7 +72,7 @@ describe('a downgrade', () => {
     expect(lines).toEqual([]);
   });
 
-  it('is begun once, kept over a restart, and cancelled', async () => {
+  it('is enabled once, survives a restart, and can be cancelled', async () => {
     expect(await downgrade(ENABLE, '3.6.4')).toBe('3.7');
     const target = { enabled: true, targetVersion: '3.6.0' };
     expect(services.member.state.downgradeInfo).toEqual(target);
@@ -88,7 +88,7 @@ describe('a downgrade', () => {
     expect(stored()).toBe('{"target-version":"","enabled":false}');
   });
 
-  it('that is not there is cancelled all the same, with a line', async () => {
+  it('that is not in progress can be cancelled, with a warning', async () => {
     expect(await downgrade(CANCEL)).toBe('3.7');
     expect(lines).toEqual([
       {
@@ -99,7 +99,7 @@ describe('a downgrade', () => {
     ]);
   });
 
-  it('that is refused leaves a line', async () => {
+  it('logs a warning if it is rejected', async () => {
     await expect(downgrade(ENABLE, '3.1')).rejects.toBe(errors.invalidDowngradeTargetVersion);
     await expect(downgrade(ENABLE, '')).rejects.toBe(errors.wrongDowngradeVersionFormat);
     expect(lines.map(({ msg, error }) => `${msg}: ${error}`)).toEqual([
@@ -108,7 +108,7 @@ describe('a downgrade', () => {
     ]);
   });
 
-  it('lowers the version of the database with that of the cluster', async () => {
+  it('lowers the storage version with the cluster version', async () => {
     await services.run(services.replica.propose('clusterVersionSet', { ver: '3.6.0' }));
     const version = services.member.rows.get(metaRows.storageVersion);
     expect(Buffer.from(version ?? []).toString()).toBe('3.6.0');

@@ -1,6 +1,6 @@
 /**
- * gRPC's health service. etcd knows one service, the empty name, which serves from the start; with
- * the feature gate `StopGRPCServiceOnDefrag` it says that it does not while a defragmentation runs.
+ * The gRPC health service. As in etcd, the only service name is '', and it starts as SERVING. With
+ * the feature gate `StopGRPCServiceOnDefrag`, it is NOT_SERVING during defragmentation.
  */
 
 import { Code, EtcdError } from '../../base/errors.ts';
@@ -14,7 +14,7 @@ const SERVING: HealthCheckResponse = { status: ServingStatus.SERVING };
 const NOT_SERVING: HealthCheckResponse = { status: ServingStatus.NOT_SERVING };
 const unknownService = new EtcdError(Code.NOT_FOUND, 'unknown service');
 
-/** etcd: the service without a name stands for all, and only the end of serving has a reason. */
+/** Logs a status change as etcd does. The empty service name stands for the whole server. */
 export function logServingStatus(log: Log, status: 'SERVING' | 'NOT_SERVING', reason = ''): void {
   const fields = { service: '', status };
   const text = 'grpc service status changed';
@@ -22,7 +22,7 @@ export function logServingStatus(log: Log, status: 'SERVING' | 'NOT_SERVING', re
   else log.warn(text, { ...fields, reason });
 }
 
-/** Whether the member says that it serves, and who wants to hear of a change. */
+/** The member's serving status, and the watchers to notify when it changes. */
 export class Serving {
   #isServing = true;
   readonly #watchers = new Set<(response: HealthCheckResponse) => void>();
@@ -53,7 +53,7 @@ export function createGrpcHealth(serving: Serving): Service<typeof Health, 'Chec
 
     list: () => ({ statuses: [{ key: { case: 'key', value: '' }, value: serving.response }] }),
 
-    /** Each watcher hears the state, then every change, and stays until it leaves. */
+    /** Sends the current status and then every change, until the client cancels. */
     watch: ({ service }, caller, output) =>
       new Promise<void>((resolve) => {
         let stop: Stop = () => {};

@@ -183,7 +183,7 @@ describe('a transaction', () => {
   });
 });
 
-it('lets transactions be nested only so deep, however many operations are allowed', () => {
+it('limits transaction nesting regardless of --max-txn-ops', () => {
   const levels = (count: number): TxnRequest => {
     let ops = [put('a')];
     for (let depth = 1; depth < count; depth++) ops = [nested(ops)];

@@ -1,6 +1,6 @@
 /**
- * What is wrong with a KV request before anything is looked up, in the order in which etcd looks
- * (`v3rpc/key.go`). Each function throws an `EtcdError` or returns nothing.
+ * Stateless validation of KV requests, in the same order as etcd's `v3rpc/key.go`. Each exported
+ * function throws an `EtcdError` if the request is invalid.
  */
 
 import { errors } from '../../base/errors.ts';
@@ -58,7 +58,7 @@ export function checkTxn(request: TxnRequest, opsMax: number): void {
   checkIntervals(request.failure);
 }
 
-/** Limit: applying goes as deep as the request; an entry that uses up the stack ends members. */
+/** Also limits nesting: apply is recursive, and a stack overflow there would stop every member. */
 function checkTxnOps(request: TxnRequest, opsMax: number, depth = 1): void {
   const ops = Math.max(request.compare.length, request.success.length, request.failure.length);
   if (ops > opsMax || depth > limits.txnDepthMax) throw errors.tooManyOps;
@@ -78,7 +78,7 @@ function checkOp(op: RequestOp, opsMax: number, depth: number): void {
     case 'requestTxn':
       return checkTxnOps(op.request.value, opsMax, depth + 1);
     default:
-      // etcd: an operation without a member is a key that was not found.
+      // As in etcd, an empty operation fails with "key not found".
       throw errors.keyNotFound;
   }
 }
@@ -89,11 +89,11 @@ interface Touched {
 }
 
 /**
- * Refuses a put of a key that the same branch also puts or deletes.
+ * Rejects a put of a key that the same branch also puts or deletes.
  *
- * etcd: deletions may overlap each other; puts of a nested transaction's two branches may coincide;
- * an earlier sibling's put and a later sibling's deletion are not compared; and a deletion "from
- * key on" is one without keys.
+ * As in etcd, deletes may overlap, and both branches of a nested transaction may put the same key.
+ * A nested transaction's put is not checked against a later one's delete, and a delete with an
+ * open-ended range is treated as empty.
  */
 function checkIntervals(ops: readonly RequestOp[]): Touched {
   const deletes = new IntervalTree<Interval>();

@@ -63,7 +63,7 @@ const put = (key: string): RequestOp => ({
 });
 
 describe('ranges', () => {
-  it('see what was written, under the revision of the store', async () => {
+  it('return written keys with the current revision in the header', async () => {
     await fill(3);
     const { header, kvs, count, more } = await range('k', { ...all, limit: 2 });
     expect(header?.revision).toBe(4);
@@ -72,14 +72,14 @@ describe('ranges', () => {
     expect((await range('k', { ...all, revision: 2 })).header?.revision).toBe(4);
   });
 
-  it('are refused before anything is looked up', () => {
+  it('are validated before the store is read', () => {
     expect(() => services.kv.range(rangeOf(''))).toThrow(errors.emptyKey);
     expect(() => services.kv.range(rangeOf('a', { sortOrder: 9 }))).toThrow(
       errors.invalidSortOption,
     );
   });
 
-  it('are refused beyond the ends of history', async () => {
+  it('reject future and compacted revisions', async () => {
     await fill(5);
     await expect(range('a', { revision: 7 })).rejects.toBe(errors.futureRev);
     await services.run(compact(4));
@@ -88,12 +88,12 @@ describe('ranges', () => {
     expect((await range('k', { ...all, revision: -5 })).count).toBe(5);
   });
 
-  it('are answered locally when serializable, and at once when short', () => {
+  it('are served locally when serializable, and synchronously when short', () => {
     const answer = services.kv.range(rangeOf('a', { ...all, serializable: true }));
     expect(answer).not.toBeInstanceOf(Promise);
   });
 
-  it('that are long give way, and show one moment all the same', async () => {
+  it('that are long yield to the event loop, and still read one revision', async () => {
     const keys = 3 * limits.stepKeysMax;
     await fill(keys);
     services.yields.count = 0;
@@ -114,7 +114,7 @@ describe('ranges', () => {
     expect(sorted.kvs).toHaveLength(1);
   });
 
-  it('that are long find what is compacted meanwhile', async () => {
+  it('that are long survive a concurrent compaction', async () => {
     const keys = 3 * limits.stepKeysMax;
     await fill(keys);
     await fill(keys);
@@ -132,7 +132,7 @@ describe('ranges', () => {
     await expect(range('k', old)).rejects.toBe(errors.compacted);
   });
 
-  it('that are long begin again on a state that is installed meanwhile', async () => {
+  it('that are long restart after a snapshot is installed', async () => {
     const { stepKeysMax } = limits;
     const leader = await startLeader();
     for (let i = 0; i < 500; i++) await leader.whileRunning(leader.put(`k${1000 + i}`));
@@ -163,7 +163,7 @@ describe('ranges', () => {
     await leader.close();
   });
 
-  it('that are long end with their caller', async () => {
+  it('that are long stop when the caller cancels', async () => {
     await fill(3 * limits.stepKeysMax);
     const caller = new FakeCaller();
     services.yields.between = () => caller.cancel();
@@ -192,7 +192,7 @@ describe('range streams', () => {
   it('are sorted by the target where they fit one chunk', async () => {
     await fill(10);
     for (const i of [3, 0, 7]) await services.run(services.kv.put(putRequest(`k00000${i}`, 'v')));
-    // What etcd 3.7.1 answers, but for the count of the last one.
+    // The responses of etcd 3.7.1, except for the count in the last case.
     const cases: readonly (readonly [Partial<RangeRequest>, string, boolean])[] = [
       [{}, '1245689307', false],
       [{ limit: -1 }, '1245689307', false],
@@ -226,14 +226,14 @@ describe('range streams', () => {
     expect(stream.output.ended).toBeNull();
   });
 
-  it('have smaller chunks when they are large, but never none', async () => {
+  it('shrink their chunks when values are large', async () => {
     await begin({ settings: { maxRequestBytes: 1000 } });
     await fill(40, 'x'.repeat(300));
     const chunks = await read('k', all);
     expect(chunks.map(({ kvs }) => kvs.length)).toEqual([10, 5, 5, 5, 5, 5, 5]);
   });
 
-  it('tell how many there are beyond the limit', async () => {
+  it('report the total count beyond the limit', async () => {
     await fill(25);
     const chunks = await read('k', { ...all, limit: 12 });
     expect(chunks.map(({ kvs }) => kvs.length)).toEqual([10, 2]);
@@ -261,7 +261,7 @@ describe('range streams', () => {
     expect(chunks.at(-1)).toMatchObject({ header: { revision: 26 }, count, more: false });
   });
 
-  it.each([0, -3, 40])('of revision %d show one moment while writes go on', async (revision) => {
+  it.each([0, -3, 40])('at revision %d are isolated from writes', async (revision) => {
     await fill(50);
     services.yields.between = () => {
       services.kv.put(putRequest(`k0000${services.yields.count}x`)).catch(() => {});
@@ -275,7 +275,7 @@ describe('range streams', () => {
     expect(chunks.at(-1)).toMatchObject({ header: { revision: 51 }, count: keys.length });
   });
 
-  it('skip what is long gone without an empty chunk', async () => {
+  it('skip deleted keys without sending an empty chunk', async () => {
     await fill(3 * limits.stepKeysMax);
     const last = `k${String(3 * limits.stepKeysMax - 1).padStart(6, '0')}`;
     const request = { key: k('k000005'), rangeEnd: k(last), prevKv: false };
@@ -284,7 +284,7 @@ describe('range streams', () => {
     expect(chunks.map(({ kvs }) => kvs.length)).toEqual([6]);
   });
 
-  it('end when compaction overtakes them', async () => {
+  it('fail if their revision is compacted', async () => {
     await fill(50);
     services.yields.between = () => {
       services.yields.between = () => {};
@@ -308,7 +308,7 @@ describe('range streams', () => {
     expect(stream.output.ended).toBeNull();
   });
 
-  it('begin when the client has ended its side, and take one request', async () => {
+  it('start after the client half-closes, and accept exactly one request', async () => {
     await fill(1);
     const open = () => services.open('RangeStream', encodeRangeRequest, decodeRangeStreamResponse);
     stream = open();
@@ -321,7 +321,7 @@ describe('range streams', () => {
     expect(() => open().input.halfClose()).toThrow(none);
   });
 
-  it('end with a client that goes away while they wait', async () => {
+  it('stop if the client cancels during backpressure', async () => {
     await fill(50);
     stream = services.open('RangeStream', encodeRangeRequest, decodeRangeStreamResponse);
     stream.output.bufferedBytes = limits.streamBufferedBytesMax + 1;
@@ -334,7 +334,7 @@ describe('range streams', () => {
     expect(services.member.fatal).toEqual([]);
   });
 
-  it('are refused like ranges, and for what they cannot do', async () => {
+  it('are validated like ranges, and reject unsupported options', async () => {
     await read('');
     expect(stream.output.ended).toBe(errors.emptyKey);
     await read('a', { sortOrder: SortOrder.DESCEND });
@@ -343,7 +343,7 @@ describe('range streams', () => {
     expect(stream.output.ended).toBe(errors.futureRev);
   });
 
-  it('end with a bug that they meet', async () => {
+  it('fail on an unexpected exception', async () => {
     const bug = new Error('bug');
     services.store.chunk = () => {
       throw bug;
@@ -359,7 +359,7 @@ describe('range streams', () => {
 describe('the quota', () => {
   beforeEach(() => begin({ settings: { quotaBackendBytes: 100 } }));
 
-  it('comes before all other checks, and raises the alarm', async () => {
+  it('is checked first, and raises the NOSPACE alarm', async () => {
     await expect(services.run(services.kv.put(putRequest('')))).rejects.toBe(errors.noSpace);
     const { alarms } = services.member.state;
     expect(alarms.list()).toEqual([
@@ -370,7 +370,7 @@ describe('the quota', () => {
     expect(services.store.revision).toBe(1);
   });
 
-  it('does not stop what costs nothing', async () => {
+  it('does not block deletes or reads', async () => {
     const remove = services.kv.deleteRange({ key: k('a'), rangeEnd: EMPTY_KEY, prevKv: false });
     expect(await services.run(remove)).toMatchObject({ deleted: 0, header: { revision: 1 } });
     const txn = services.kv.txn({
@@ -382,7 +382,7 @@ describe('the quota', () => {
   });
 });
 
-describe('the memory that keys need', () => {
+describe('the memory of the key index', () => {
   const heapBytes = 96 * 1024 * 1024 + 10_000;
   const everything = { key: k('k'), rangeEnd: k('l'), prevKv: false };
   const disarm = () =>
@@ -392,7 +392,7 @@ describe('the memory that keys need', () => {
       alarm: AlarmType.NOSPACE,
     });
 
-  it('ends writes like the quota, until it is given back', async () => {
+  it('raises NOSPACE like the quota, until it is freed', async () => {
     await begin({ heapBytes });
     const puts = async (): Promise<number> => {
       for (let i = 0; ; i++) {
@@ -411,7 +411,7 @@ describe('the memory that keys need', () => {
       deleted: most,
     });
     await services.run(disarm());
-    // What was deleted by the last change is kept by a compaction: there is room for one more.
+    // Compaction keeps the tombstones of the latest revision, so write one more.
     await services.run(services.kv.put(putRequest('k000')));
     await services.run(compact(services.store.revision));
     await services.clock.advance(1000);
@@ -443,7 +443,7 @@ describe('requests', () => {
     expect(await range('a')).toMatchObject({ count: 0 });
   });
 
-  it('for a transaction of reads only need no log, and none at all when serializable', async () => {
+  it('for a read-only transaction add no Raft entry', async () => {
     const { commit } = services.replica;
     const op = (serializable: boolean): RequestOp => ({
       request: { case: 'requestRange', value: rangeOf('a', { serializable }) },
@@ -462,7 +462,7 @@ describe('requests', () => {
 });
 
 describe('compaction', () => {
-  it('answers with the current revision, and refuses what is past or future', async () => {
+  it('returns the current revision, and rejects compacted and future revisions', async () => {
     expect(await services.run(compact(0))).toMatchObject({ header: { revision: 1 } });
     await expect(services.run(compact(0))).rejects.toBe(errors.compacted);
     await fill(5);
@@ -471,7 +471,7 @@ describe('compaction', () => {
     await expect(services.run(compact(7))).rejects.toBe(errors.futureRev);
   });
 
-  it('that is physical is answered when the space is free', async () => {
+  it('that is physical responds after the old revisions are deleted', async () => {
     for (let i = 0; i < 50; i++) await services.run(services.kv.put(putRequest('a', `${i}`)));
     let isDone = false;
     const done = compact(50, true).then(() => {
@@ -487,7 +487,7 @@ describe('compaction', () => {
     expect(await again).toEqual([true, errors.compacted]);
   });
 
-  it('that is physical ends with the member', async () => {
+  it('that is physical fails on shutdown', async () => {
     for (let i = 0; i < 50; i++) await services.run(services.kv.put(putRequest('a', `${i}`)));
     const waiting = compact(50, true).catch((error: unknown) => error);
     await services.clock.settle();

@@ -1,6 +1,6 @@
-/** The KV service: checks, then a barrier and a read, or a proposal. */
+/** The KV service: validates requests, proposes writes and serves reads from the local store. */
 
-import { type Identity, NOBODY } from '../../auth/identity.ts';
+import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import type { Steps } from '../../base/steps.ts';
@@ -26,30 +26,30 @@ import type { View } from '../../replica/state-machine.ts';
 import { readTxn } from '../../replica/txn.ts';
 import type { Caller } from '../calls/access.ts';
 import { drained, type Output, type Service } from '../calls/rpc.ts';
-import { type Basis, headerAt } from './basis.ts';
+import { headerAt, type ServiceContext } from './context.ts';
 import { checkDeleteRange, checkPut, checkRange, checkRangeStream, checkTxn } from './kv-checks.ts';
 
-/** A caller that goes away ends a long read. */
+/** The KV handlers. A long read stops when its caller cancels. */
 export type Kv = Service<typeof KV, 'Range'>;
 
-export function createKv(basis: Basis): Kv {
-  const { replica, access } = basis;
+export function createKv(context: ServiceContext): Kv {
+  const { replica, access } = context;
   return {
     range(request, caller) {
       checkRange(request);
-      const asked = { atMs: basis.clock.monotonic(), caller };
+      const call = { atMs: context.clock.monotonic(), caller };
       const { key, rangeEnd } = request;
       const failed = (error: EtcdError): void => {
-        const ms = basis.clock.monotonic() - asked.atMs;
-        basis.observation.kv.readAnswered('range', ms / 1000, false);
-        basis.observation.kv.rangeDone(request, error, ms);
+        const ms = context.clock.monotonic() - call.atMs;
+        context.observation.kv.readServed('range', ms / 1000, false);
+        context.observation.kv.rangeDone(request, error, ms);
       };
       const mayRead = (who: Identity): EtcdError | null => {
         const refused = access.auth.check(who, 'read', key, rangeEnd);
         if (refused !== null) failed(refused);
         return refused;
       };
-      const read = () => access.guard(caller, mayRead, () => readRange(basis, request, asked));
+      const read = () => access.guard(caller, mayRead, () => readRange(context, request, call));
       if (request.serializable) return read();
       return replica.readBarrier().then(read, (error: unknown) => {
         if (error instanceof EtcdError) failed(error);
@@ -58,148 +58,147 @@ export function createKv(basis: Basis): Kv {
     },
 
     rangeStream(request, caller, output) {
-      return streamRange(basis, request, caller, output);
+      return streamRange(context, request, caller, output);
     },
 
     async put(request, caller) {
-      if (!basis.space.fits(putCost(request))) await basis.space.refuse();
+      if (!context.space.fits(putCost(request))) await context.space.refuse();
       checkPut(request);
-      const who = access.enabled ? await access.identify(caller) : NOBODY;
+      const who = access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY;
       const { revision, prevKv } = await replica.propose('put', request, who);
-      return { header: headerAt(basis, revision), prevKv };
+      return { header: headerAt(context, revision), prevKv };
     },
 
     async deleteRange(request, caller) {
       checkDeleteRange(request);
-      const who = access.enabled ? await access.identify(caller) : NOBODY;
+      const who = access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY;
       const outcome = await replica.propose('deleteRange', request, who);
       const { revision, deleted, prevKvs } = outcome;
-      return { header: headerAt(basis, revision), deleted, prevKvs };
+      return { header: headerAt(context, revision), deleted, prevKvs };
     },
 
     txn(request, caller) {
-      return txn(basis, request, caller);
+      return txn(context, request, caller);
     },
 
     compact(request, caller) {
-      return compact(basis, request, caller);
+      return compact(context, request, caller);
     },
   };
 }
 
-/** Short ranges are answered at once; long ones give way to heartbeats and other clients. */
+/** Reads a short range synchronously. A long one yields to heartbeats and other clients. */
 function readRange(
-  basis: Basis,
+  context: ServiceContext,
   request: RangeRequest,
-  asked: { readonly atMs: number; readonly caller: Caller | undefined },
+  call: { readonly atMs: number; readonly caller: Caller | undefined },
 ): RangeResponse | Promise<RangeResponse> {
-  const view = basis.replica.view();
-  const startedMs = basis.clock.monotonic();
-  const answer = (found: RangeResult | EtcdError): RangeResponse => {
-    const endedMs = basis.clock.monotonic();
+  const view = context.replica.view();
+  const startedMs = context.clock.monotonic();
+  const respond = (found: RangeResult | EtcdError): RangeResponse => {
+    const endedMs = context.clock.monotonic();
     const ok = !(found instanceof EtcdError);
-    basis.observation.kv.rangeRead((endedMs - startedMs) / 1000, ok);
-    basis.observation.kv.readAnswered('range', (endedMs - asked.atMs) / 1000, ok);
-    basis.observation.kv.rangeDone(request, found, endedMs - asked.atMs);
+    context.observation.kv.rangeRead((endedMs - startedMs) / 1000, ok);
+    context.observation.kv.readServed('range', (endedMs - call.atMs) / 1000, ok);
+    context.observation.kv.rangeDone(request, found, endedMs - call.atMs);
     view.counts.ranges++;
-    return rangeResponse(basis, found);
+    return rangeResponse(context, found);
   };
-  if (request.rangeEnd === '') return answer(view.store.range(request));
+  if (request.rangeEnd === '') return respond(view.store.range(request));
   const { revision } = request;
-  const found = readInSteps(basis, { revision, caller: asked.caller }, ({ store }) =>
+  const found = readInSteps(context, { revision, caller: call.caller }, ({ store }) =>
     store.rangeSteps(request),
   );
-  return found instanceof Promise ? found.then(answer) : answer(found);
+  return found instanceof Promise ? found.then(respond) : respond(found);
 }
 
-/** A read that may be long. Most are done with their first step, which is taken at once. */
+/** Runs a possibly long read. The first step runs synchronously, and completes most reads. */
 function readInSteps<T>(
-  basis: Basis,
-  asked: { readonly revision: Revision; readonly caller: Caller | undefined },
+  context: ServiceContext,
+  call: { readonly revision: Revision; readonly caller: Caller | undefined },
   begin: (view: View) => Steps<T>,
 ): T | Promise<T | EtcdError> {
-  const view = basis.replica.view();
+  const view = context.replica.view();
   const steps = begin(view);
   const first = steps.next();
-  return first.done === true ? first.value : readOn(basis, asked, begin, { view, steps });
+  return first.done === true ? first.value : continueRead(context, call, begin, { view, steps });
 }
 
 /**
- * Gives way between the steps. What is compacted meanwhile stays until the read is done; when an
- * install has come between, it begins again.
+ * Continues a long read, yielding between steps. It holds its revision, so compaction deletes
+ * nothing that it needs. If a snapshot is installed meanwhile, the read restarts.
  */
-async function readOn<T>(
-  { replica, breathe }: Basis,
+async function continueRead<T>(
+  { replica, yieldToLoop }: ServiceContext,
   { revision, caller }: { readonly revision: Revision; readonly caller: Caller | undefined },
   begin: (view: View) => Steps<T>,
   begun: { readonly view: View; readonly steps: Steps<T> },
 ): Promise<T | EtcdError> {
   let { view, steps } = begun;
   for (;;) {
-    const letGo = view.store.hold(revision);
+    const release = view.store.hold(revision);
     try {
       for (;;) {
-        await breathe();
+        await yieldToLoop();
         if (caller?.cancelled === true) return errors.contextCanceled;
         if (view !== replica.view()) break;
         const step = steps.next();
         if (step.done === true) return step.value;
       }
     } finally {
-      letGo();
+      release();
     }
     view = replica.view();
     steps = begin(view);
   }
 }
 
-function rangeResponse(basis: Basis, found: RangeResult | EtcdError): RangeResponse {
+function rangeResponse(context: ServiceContext, found: RangeResult | EtcdError): RangeResponse {
   if (found instanceof EtcdError) throw found;
   const { kvs, more, count, revision } = found;
-  return { header: headerAt(basis, revision), kvs, more, count };
+  return { header: headerAt(context, revision), kvs, more, count };
 }
 
 async function txn(
-  basis: Basis,
+  context: ServiceContext,
   request: TxnRequest,
   caller: Caller | undefined,
 ): Promise<TxnResponse> {
-  const { replica, access } = basis;
-  if (!basis.space.fits(txnCost(request))) await basis.space.refuse();
-  checkTxn(request, basis.config.maxTxnOps);
+  const { replica, access } = context;
+  if (!context.space.fits(txnCost(request))) await context.space.refuse();
+  checkTxn(request, context.config.maxTxnOps);
   const ops = [...request.success, ...request.failure];
   const outcome = ops.every(isRange)
-    ? await readOnlyTxn(basis, request, ops, caller)
+    ? await readOnlyTxn(context, request, ops, caller)
     : await replica.propose(
         'txn',
         request,
-        access.enabled ? await access.identify(caller) : NOBODY,
+        access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY,
       );
   const { revision, succeeded, responses } = outcome;
-  return { header: headerAt(basis, revision), succeeded, responses };
+  return { header: headerAt(context, revision), succeeded, responses };
 }
 
 async function readOnlyTxn(
-  basis: Basis,
+  context: ServiceContext,
   request: TxnRequest,
   ops: readonly RequestOp[],
   caller: Caller | undefined,
 ) {
-  const { replica, access } = basis;
-  const askedMs = basis.clock.monotonic();
-  // etcd: with no operations at all "every operation is serializable" holds, so a transaction of
-  // comparisons alone is answered locally.
+  const { replica, access } = context;
+  const receivedMs = context.clock.monotonic();
+  // As in etcd, a transaction with only comparisons counts as serializable and is served locally.
   if (!ops.every(isSerializable)) await replica.readBarrier();
-  const startedMs = basis.clock.monotonic();
+  const startedMs = context.clock.monotonic();
   const outcome = await access.guard(
     caller,
     (who) => checkTxnAccess(request, who, replica.view()),
-    async () => readInSteps(basis, { revision: 0, caller }, (view) => readTxn(request, view)),
+    async () => readInSteps(context, { revision: 0, caller }, (view) => readTxn(request, view)),
   );
   const ok = !(outcome instanceof EtcdError);
-  const endedMs = basis.clock.monotonic();
-  basis.observation.kv.readAnswered('readonlyTxn', (endedMs - askedMs) / 1000, ok);
-  basis.observation.kv.txnDone(request, outcome, endedMs - startedMs);
+  const endedMs = context.clock.monotonic();
+  context.observation.kv.readServed('readonlyTxn', (endedMs - receivedMs) / 1000, ok);
+  context.observation.kv.txnDone(request, outcome, endedMs - startedMs);
   if (outcome instanceof EtcdError) throw outcome;
   return outcome;
 }
@@ -213,53 +212,53 @@ function isSerializable(op: RequestOp): boolean {
 }
 
 async function compact(
-  basis: Basis,
+  context: ServiceContext,
   request: CompactionRequest,
   caller: Caller | undefined,
 ): Promise<CompactionResponse> {
-  const { replica, access } = basis;
-  const who = access.enabled ? await access.identify(caller) : NOBODY;
+  const { replica, access } = context;
+  const who = access.enabled ? await access.identify(caller) : ANONYMOUS_IDENTITY;
   try {
     const { revision } = await replica.propose('compaction', request, who);
-    // The answer of a physical compaction means that the space is free on this member.
+    // A physical compaction responds only after this member has deleted the old revisions.
     if (request.physical) await replica.whenCompacted();
-    return { header: headerAt(basis, revision) };
+    return { header: headerAt(context, revision) };
   } catch (error) {
     if (error === errors.compacted && request.physical) await replica.whenCompacted();
     throw error;
   }
 }
 
-/** etcd: chunks begin with 10 keys and grow or shrink with the size of what was sent. */
+/** As in etcd, the first chunk has 10 keys, and later ones adapt to the size of the responses. */
 const FIRST_CHUNK_KEYS = 10;
 
 async function streamRange(
-  basis: Basis,
+  context: ServiceContext,
   request: RangeRequest,
   caller: Caller,
   output: Output<RangeStreamResponse>,
 ): Promise<RangeStreamResponse | null> {
   checkRangeStream(request);
-  if (!request.serializable) await basis.replica.readBarrier();
-  return basis.access.guard(
+  if (!request.serializable) await context.replica.readBarrier();
+  return context.access.guard(
     caller,
-    (who) => basis.access.auth.check(who, 'read', request.key, request.rangeEnd),
-    () => streamChecked(basis, request, caller, output),
+    (who) => context.access.auth.check(who, 'read', request.key, request.rangeEnd),
+    () => streamChecked(context, request, caller, output),
   );
 }
 
 async function streamChecked(
-  basis: Basis,
+  context: ServiceContext,
   request: RangeRequest,
   caller: Caller,
   output: Output<RangeStreamResponse>,
 ): Promise<RangeStreamResponse | null> {
-  const { store } = basis.replica.view();
+  const { store } = context.replica.view();
   // Every chunk reads at the revision of the first one.
   const revision = request.revision > 0 ? request.revision : store.revision;
-  const stream = { basis, caller, output, header: headerAt(basis, store.revision) };
+  const stream = { context, caller, output, header: headerAt(context, store.revision) };
   const range = { ...request, revision, sortOrder: 0, sortTarget: 0, limit: 0 };
-  // etcd: a negative limit is below the size of a chunk, and means everything at once.
+  // As in etcd, a negative limit returns everything in a single response.
   if (request.countOnly || request.limit < 0 || (await isSortedWhole(stream, range, request))) {
     const { sortTarget, limit } = request;
     const whole = { ...range, sortTarget, limit: Math.max(0, limit) };
@@ -270,8 +269,8 @@ async function streamChecked(
 }
 
 /**
- * etcd: each chunk is sorted by the target. That makes sense where there is one chunk; with more of
- * them it loses keys, so they come in key order here.
+ * Whether the request sorts by a target other than the key and fits in one chunk. etcd sorts each
+ * chunk, which loses keys if there are several, so we send larger results in key order.
  */
 async function isSortedWhole(
   stream: RangeStream,
@@ -284,28 +283,31 @@ async function isSortedWhole(
 }
 
 interface RangeStream {
-  readonly basis: Basis;
+  readonly context: ServiceContext;
   readonly caller: Caller;
   readonly output: Output<RangeStreamResponse>;
   readonly header: ResponseHeader;
 }
 
-async function readWhole({ basis, caller }: RangeStream, range: ReadOptions): Promise<RangeResult> {
+async function readWhole(
+  { context, caller }: RangeStream,
+  range: ReadOptions,
+): Promise<RangeResult> {
   const { revision } = range;
-  const found = await readInSteps(basis, { revision, caller }, ({ store }) =>
+  const found = await readInSteps(context, { revision, caller }, ({ store }) =>
     store.rangeSteps(range),
   );
   if (found instanceof EtcdError) throw found;
   return found;
 }
 
-/** `limit` 0: none. */
+/** Sends all chunks but the last, which it returns. A `limit` of 0 means no limit. */
 async function streamChunks(
   stream: RangeStream,
   range: ReadOptions,
   limit: number,
 ): Promise<RangeStreamResponse | null> {
-  const { basis, caller, output, header } = stream;
+  const { context, caller, output, header } = stream;
   let keys = FIRST_CHUNK_KEYS;
   let delivered = 0;
   let from = range.key;
@@ -319,29 +321,29 @@ async function streamChunks(
     }
     output.send({ rangeResponse: { header: null, kvs, more: false, count: 0 } });
     from = next;
-    keys = nextChunk(keys, { kvs, revision: header.revision }, basis.config.maxRequestBytes);
+    keys = nextChunk(keys, { kvs, revision: header.revision }, context.config.maxRequestBytes);
     await (output.bufferedBytes > limits.streamBufferedBytesMax
       ? drained(output, caller)
-      : basis.breathe());
+      : context.yieldToLoop());
   }
   return null;
 }
 
-/** So many pairs, or what there is to the end; `next` is the key of the pair that follows. */
+/** Reads up to `keys` pairs. `next` is the key to continue from, or `null` at the end. */
 async function readChunk(
-  { basis, caller }: RangeStream,
+  { context, caller }: RangeStream,
   range: ReadOptions,
   keys: number,
 ): Promise<{ kvs: readonly EncodedKeyValue[]; next: Key | null }> {
   const kvs: EncodedKeyValue[] = [];
   let from = range.key;
   for (;;) {
-    const found = basis.replica.view().store.chunk({ ...range, key: from }, keys - kvs.length);
+    const found = context.replica.view().store.chunk({ ...range, key: from }, keys - kvs.length);
     if (found instanceof EtcdError) throw found;
     for (const kv of found.kvs) kvs.push(kv);
     if (found.next === null || found.isFull) return { kvs, next: found.next };
     from = found.next;
-    await basis.breathe();
+    await context.yieldToLoop();
     if (caller.cancelled) throw errors.contextCanceled;
   }
 }
@@ -350,7 +352,7 @@ async function countFrom(stream: RangeStream, range: ReadOptions, key: Key): Pro
   return (await readWhole(stream, { ...range, key, countOnly: true })).count;
 }
 
-/** etcd: sizes are those of a whole range response, with a header of only the revision. */
+/** Returns the next chunk's key count. As in etcd, it depends on the last response's full size. */
 function nextChunk(
   keys: number,
   { kvs, revision }: { readonly kvs: readonly EncodedKeyValue[]; readonly revision: Revision },

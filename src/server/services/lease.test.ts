@@ -55,7 +55,7 @@ describe('granting', () => {
   });
 });
 
-it('is told with the revision of the deed, not of the answer', async () => {
+it('reports the revision at which a grant or revoke was applied', async () => {
   // Proposed a moment later, and applied in the same turn.
   const putNext = async () => {
     for (let i = 0; i < 5; i++) await null;
@@ -71,7 +71,7 @@ it('is told with the revision of the deed, not of the answer', async () => {
 });
 
 describe('the time to live', () => {
-  it('counts down, and knows the keys when asked', async () => {
+  it('counts down, and includes the keys on request', async () => {
     await grant(id(7n));
     await put('b', id(7n));
     await put('a', id(7n));
@@ -89,8 +89,8 @@ describe('the time to live', () => {
   });
 });
 
-describe('the list', () => {
-  it('begins with the lease that ends first', async () => {
+describe('LeaseLeases', () => {
+  it('sorts leases by expiry', async () => {
     for (const [lease, ttl] of [
       [1n, 30],
       [2n, 10],
@@ -104,7 +104,7 @@ describe('the list', () => {
 });
 
 describe('revoking', () => {
-  it('deletes the keys and tells the revision after', async () => {
+  it('deletes the keys and returns the new revision', async () => {
     await grant(id(7n));
     await put('a', id(7n));
     const revoked = await services.run(services.lease.leaseRevoke({ id: id(7n) }));
@@ -115,8 +115,8 @@ describe('revoking', () => {
   });
 });
 
-describe('keeping alive', () => {
-  it('answers each request in order, with the whole TTL or 0', async () => {
+describe('LeaseKeepAlive', () => {
+  it('responds to each request in order, with the full TTL or 0', async () => {
     await grant(id(7n), 10);
     await grant(id(8n), 20);
     for (const lease of [8n, 9n, 7n, 8n]) ask(lease);
@@ -130,7 +130,7 @@ describe('keeping alive', () => {
     expect(stream.output.ended).toBeUndefined();
   });
 
-  it('keeps a lease', async () => {
+  it('keeps a lease from expiring', async () => {
     await grant(id(7n), 3);
     await put('a', id(7n));
     for (let i = 0; i < 5; i++) {
@@ -163,13 +163,13 @@ describe('keeping alive', () => {
     expect(second).toMatchObject({ id: 8n, ttl: 0 });
   });
 
-  it('ends when the requests have ended and are answered', async () => {
+  it('ends after a half-close, once all responses are sent', async () => {
     await grant(id(7n));
     stream.input.halfClose();
     expect(stream.output.ended).toBeNull();
     stream = openStream();
     ask(7n);
-    // It may be granted and not be applied yet, so its answer takes a moment.
+    // An unknown lease may have an unapplied grant, so this response is asynchronous.
     ask(8n);
     stream.input.halfClose();
     expect(stream.output.ended).toBeUndefined();
@@ -181,12 +181,12 @@ describe('keeping alive', () => {
     expect(stream.output.ended).toBeNull();
   });
 
-  it('ends with the first error, and answers nothing after it', async () => {
+  it('fails on the first error, and sends nothing after it', async () => {
     await grant(id(7n));
     services.member.state.lessor.demote();
     ask(7n);
     ask(7n);
-    // etcd: who leads and is not the primary is about to be, or to see another leader.
+    // As in etcd, a leader whose lessor is not primary waits for promotion or a new leader.
     await services.clock.advance(REQUEST_TIMEOUT_MS - 100);
     expect(stream.output.ended).toBeUndefined();
     await services.clock.advance(200);
@@ -197,7 +197,7 @@ describe('keeping alive', () => {
     expect(answers()).toEqual([]);
   });
 
-  it('holds back for a slow client, and bounds what waits', async () => {
+  it('applies backpressure for a slow client, and bounds its queue', async () => {
     stream.output.bufferedBytes = limits.streamBufferedBytesMax + 1;
     ask(1n);
     ask(2n);
@@ -211,14 +211,14 @@ describe('keeping alive', () => {
     expect(stream.output.ended).toBe(errors.tooManyRequests);
   });
 
-  it('goes on with nothing once the stream is gone', async () => {
+  it('sends nothing after the stream is closed', async () => {
     ask(1n);
     stream.input.close();
     await services.clock.settle();
     expect(answers()).toEqual([]);
   });
 
-  it('ends with a bug that it meets', async () => {
+  it('fails on an unexpected exception', async () => {
     const bug = new Error('bug');
     services.member.state.lessor.renewed = () => Promise.reject(bug);
     ask(1n);
@@ -227,7 +227,7 @@ describe('keeping alive', () => {
   });
 });
 
-describe('a member that does not lead', () => {
+describe('a follower', () => {
   const leader = 'http://127.0.0.1:10002';
   let asked: unknown[];
   let fail: Error | null;
@@ -257,7 +257,7 @@ describe('a member that does not lead', () => {
     Object.defineProperty(services.replica, 'lead', { get: () => 2n });
   });
 
-  it('has keep-alives answered by the leader, under its own header', async () => {
+  it('forwards keep-alives to the leader, and responds with its own header', async () => {
     ask(7n);
     ask(8n);
     await services.clock.settle();
@@ -273,7 +273,7 @@ describe('a member that does not lead', () => {
     ]);
   });
 
-  it('has remaining times told by the leader, and keys only on request', async () => {
+  it('forwards LeaseTimeToLive to the leader, with keys only on request', async () => {
     const whole = await services.run(services.lease.leaseTimeToLive({ id: id(7n), keys: true }));
     expect(whole).toMatchObject({ id: 7n, ttl: 5, grantedTtl: 9, keys: ['a'] });
     const short = await services.run(services.lease.leaseTimeToLive({ id: id(7n), keys: false }));
@@ -284,7 +284,7 @@ describe('a member that does not lead', () => {
     ]);
   });
 
-  it('believes the leader that a lease is missing', async () => {
+  it('reports a lease as missing if the leader does', async () => {
     fail = errors.leaseNotFound;
     ask(7n);
     await services.clock.settle();
@@ -294,7 +294,7 @@ describe('a member that does not lead', () => {
     expect(told).toMatchObject({ id: 7n, ttl: -1, grantedTtl: 0, keys: [] });
   });
 
-  it('gives up with the time of a request', async () => {
+  it('stops forwarding at the request timeout', async () => {
     fail = new Error('ECONNREFUSED');
     ask(7n);
     await services.clock.settle();
@@ -303,15 +303,15 @@ describe('a member that does not lead', () => {
     expect(answers()).toEqual([]);
   });
 
-  it('lists the leases it knows itself', async () => {
+  it('lists leases from its local state', async () => {
     const { leases } = await services.run(services.lease.leaseLeases({}));
     expect(leases).toEqual([{ id: 7n }]);
     expect(asked).toEqual([]);
   });
 });
 
-describe('a leader that was asleep', () => {
-  it('makes sure that it still leads before it renews', async () => {
+describe('a leader after a stall', () => {
+  it('confirms its leadership before it renews a lease', async () => {
     await grant(id(7n));
     let barriers = 0;
     let outcome = (): Promise<void> => Promise.resolve();
@@ -337,7 +337,7 @@ describe('a leader that was asleep', () => {
     expect(stream.output.ended).toBe(errors.notPrimaryLessor);
   });
 
-  it('goes on doubting after its first tick, until a quorum has confirmed it', async () => {
+  it('still needs confirmation by a quorum after its next tick', async () => {
     await grant(id(7n));
     let barriers = 0;
     services.replica.readBarrier = () => {
@@ -358,7 +358,7 @@ describe('a leader that was asleep', () => {
     expect(barriers).toBe(2);
   });
 
-  it('does not tell times that it does not keep', async () => {
+  it('does not report TTLs while its lessor is not primary', async () => {
     await grant(id(7n));
     services.member.state.lessor.demote();
     // Nor that a lease is missing: a new leader may not have applied its grant yet.

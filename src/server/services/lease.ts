@@ -1,14 +1,14 @@
 /**
- * The Lease service. Grants and revokes go through the log; only the primary lessor, the leader's,
- * keeps time, so keep-alives and remaining times are asked there, over the peer port if need be.
+ * The Lease service. Grants and revocations go through Raft. Only the leader's lessor (the primary)
+ * tracks expiry, so followers forward keep-alives and TTL lookups to the leader's peer port.
  */
 
-import { type Identity, NOBODY } from '../../auth/identity.ts';
+import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import type { Access as KeyAccess } from '../../auth/permissions.ts';
 import { EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { type Key, type LeaseId, NO_LEASE, type Revision } from '../../base/types.ts';
-import type { AskLeader } from '../../cluster/leader-calls.ts';
+import type { CallLeader } from '../../cluster/leader-calls.ts';
 import type { LeaseTimes, PrimaryLeases } from '../../cluster/leases.ts';
 import type {
   LeaseKeepAliveRequest,
@@ -22,11 +22,11 @@ import { inTurns } from '../../platform/clock.ts';
 import { leaseGrantCost } from '../../replica/entry.ts';
 import type { Access, Caller } from '../calls/access.ts';
 import { drained, type Input, type Output, type Service } from '../calls/rpc.ts';
-import { type Basis, headerAt } from './basis.ts';
+import { headerAt, type ServiceContext } from './context.ts';
 
-/** How other members are asked. Both reject with `leaseNotFound` when the leader says so. */
+/** Forwards lease requests to the leader. Both methods may reject with its `leaseNotFound`. */
 export interface LeasePeers {
-  /** The granted TTL. */
+  /** Renews the lease and returns its granted TTL. */
   leaseKeepAlive(url: string, id: LeaseId, signal: AbortSignal): Promise<number>;
   leaseTimeToLive(
     url: string,
@@ -37,57 +37,60 @@ export interface LeasePeers {
 }
 
 export interface LeaseService extends Service<typeof Lease> {
-  /** One keep-alive. */
+  /** Handles one keep-alive request, forwarding it to the leader if necessary. */
   renew(request: LeaseKeepAliveRequest, caller?: Caller): Promise<LeaseKeepAliveResponse>;
-  /** The same without a wait; `null` where there may be one. */
+  /** The synchronous fast path of `renew`. Returns `null` if the caller must use `renew`. */
   renewNow(request: LeaseKeepAliveRequest): LeaseKeepAliveResponse | null;
   /** Called once per heartbeat interval. */
   tick(nowMs: number): void;
 }
 
-/** etcd: heartbeat intervals without a tick after which a leader doubts that it still is one. */
-const SILENT_TICKS_MAX = 3;
+/** As in etcd, a leader must confirm its leadership after this many intervals without a tick. */
+const MISSED_TICKS_MAX = 3;
 
 export function createLease(
-  basis: Pick<Basis, 'config' | 'clock' | 'breathe' | 'replica' | 'space' | 'access'>,
+  context: Pick<
+    ServiceContext,
+    'config' | 'clock' | 'yieldToLoop' | 'replica' | 'space' | 'access'
+  >,
   primary: PrimaryLeases,
-  askLeader: AskLeader,
+  callLeader: CallLeader,
   peers: LeasePeers,
 ): LeaseService {
-  const { config, clock, breathe, replica, access, space } = basis;
+  const { config, clock, yieldToLoop, replica, access, space } = context;
   const leaseOf = (id: LeaseId): LeaseView | null => replica.view().lessor.get(id);
-  const header = (revision?: Revision): ResponseHeader => headerAt(basis, revision);
+  const header = (revision?: Revision): ResponseHeader => headerAt(context, revision);
   const renewsFast = gateEnabled(config.featureGates, 'FastLeaseKeepAlive');
-  const silentMsMax = SILENT_TICKS_MAX * config.heartbeatInterval;
+  const stallMsMax = MISSED_TICKS_MAX * config.heartbeatInterval;
   let tickedMs = clock.monotonic();
-  /** Silences so far, and the one after which this member was last known to lead. */
-  let silences = 0;
-  let clearedSilence = 0;
+  /** The number of stalls so far. `confirmedStall` is its value when leadership was confirmed. */
+  let stalls = 0;
+  let confirmedStall = 0;
 
   /**
-   * A process that was stopped for a while may still believe that it leads, and must not renew
-   * leases that the new leader lets expire. etcd asks no more once it has ticked again, and a
-   * process that goes on ticks before it looks at requests; here only a quorum ends the doubt.
-   * If another member turns out to lead, the renewal is forwarded to it.
+   * A leader that was paused may have been deposed, and must not renew leases that the new leader
+   * will expire. etcd skips this check once it has ticked again, but a resumed process ticks before
+   * it handles requests, so we require a quorum's confirmation after every stall. If another member
+   * is now the leader, the renewal is forwarded to it.
    */
   async function ensureLeadership(): Promise<void> {
-    const silence = silences;
-    if (!isDoubtful()) return;
+    const stall = stalls;
+    if (!needsConfirmation()) return;
     try {
       await replica.readBarrier();
     } catch (error) {
       if (error instanceof EtcdError) throw errors.notPrimaryLessor;
       throw error;
     }
-    if (replica.lead === replica.memberId) clearedSilence = Math.max(clearedSilence, silence);
+    if (replica.lead === replica.memberId) confirmedStall = Math.max(confirmedStall, stall);
   }
 
-  function isDoubtful(): boolean {
-    return silences !== clearedSilence || clock.monotonic() - tickedMs >= silentMsMax;
+  function needsConfirmation(): boolean {
+    return stalls !== confirmedStall || clock.monotonic() - tickedMs >= stallMsMax;
   }
 
-  async function renewHere(id: LeaseId, check: () => Promise<void>): Promise<number> {
-    // One that is not there may have been granted and not be applied yet.
+  async function renewLocally(id: LeaseId, check: () => Promise<void>): Promise<number> {
+    // A missing lease may have a grant that is committed but not yet applied.
     if (!renewsFast || leaseOf(id) === null) await primary.caughtUp();
     await check();
     return primary.renew(id);
@@ -96,7 +99,7 @@ export function createLease(
   const service: LeaseService = {
     async leaseGrant(request, caller) {
       if (!space.fits(leaseGrantCost(request))) await space.refuse();
-      // The id is drawn before proposing, so that every member grants the same one.
+      // Choose the ID before proposing, so that every member grants the same one.
       const id = request.id === NO_LEASE ? replica.requestIds.nextLease() : request.id;
       const who = await access.known(caller);
       const ttl = Math.max(request.ttl, replica.view().lessor.minTtlSeconds);
@@ -122,24 +125,24 @@ export function createLease(
 
     renewNow({ id }) {
       if (!renewsFast || access.enabled || replica.stopping.aborted) return null;
-      if (replica.lead !== replica.memberId || isDoubtful()) return null;
+      if (replica.lead !== replica.memberId || needsConfirmation()) return null;
       const ttl = primary.renewNow(id);
       return ttl === null ? null : { header: header(), id, ttl };
     },
 
     async renew({ id }, caller) {
       const check = () => checkLeases(access, caller, 'write', () => [leaseOf(id)]);
-      // etcd: the header is older than the renewal, so that its revision cannot be beyond that of a
-      // concurrent revoke.
+      // As in etcd, take the header before renewing, so that its revision cannot exceed that of a
+      // concurrent revocation.
       const before = header();
       if (replica.lead === replica.memberId) await ensureLeadership();
       // The peer port does not know the caller, so a renewal is authorized before it is forwarded.
       if (replica.lead !== replica.memberId) await check();
-      const ttl = await askLeader({
-        here: () => renewHere(id, check),
-        notHere: errors.notPrimaryLessor,
-        there: (url, signal) => peers.leaseKeepAlive(url, id, signal),
-        answers: [errors.leaseNotFound],
+      const ttl = await callLeader({
+        runLocal: () => renewLocally(id, check),
+        notLeaderError: errors.notPrimaryLessor,
+        forward: (url, signal) => peers.leaseKeepAlive(url, id, signal),
+        finalErrors: [errors.leaseNotFound],
       }).catch(missingAs(0));
       return { header: before, id, ttl };
     },
@@ -148,11 +151,11 @@ export function createLease(
       await access.known(caller);
       const { revision } = access.auth;
       if (keys) await checkLeases(access, caller, 'read', () => [leaseOf(id)]);
-      const found = await askLeader({
-        here: () => primary.timeToLive(id),
-        notHere: errors.notPrimaryLessor,
-        there: (url, signal) => peers.leaseTimeToLive(url, id, keys, signal),
-        answers: [errors.leaseNotFound],
+      const found = await callLeader({
+        runLocal: () => primary.timeToLive(id),
+        notLeaderError: errors.notPrimaryLessor,
+        forward: (url, signal) => peers.leaseTimeToLive(url, id, keys, signal),
+        finalErrors: [errors.leaseNotFound],
       }).catch(missingAs(null));
       if (found === null) return { header: header(), id, ttl: -1, grantedTtl: 0, keys: [] };
       if (keys && access.enabled && revision !== access.auth.revision) {
@@ -160,29 +163,29 @@ export function createLease(
       }
       const { ttl, grantedTtl } = found;
       if (!keys) return { header: header(), id, ttl, grantedTtl, keys: [] };
-      // Many may have waited for one answer of a quorum, and a lease may have 100 000 keys.
-      await breathe();
-      // What the leader names may be attached here only later. (etcd names it to anybody.)
+      // Yield first: one quorum response may wake many calls, and a lease may have 100 000 keys.
+      await yieldToLoop();
+      // The leader may return keys not yet attached on this member. Unlike etcd, check those too.
       const named = { keys: found.keys };
       await checkLeases(access, caller, 'read', () => [named]);
       return { header: header(), id, ttl, grantedTtl, ...named };
     },
 
     async leaseLeases(_request, caller) {
-      const ids = await inTurns(replica.view().lessor.leasesByExpiry(), breathe);
+      const ids = await inTurns(replica.view().lessor.leasesByExpiry(), yieldToLoop);
       await checkLeases(access, caller, 'read', () => ids.map((id) => leaseOf(id)));
       return { header: header(), leases: ids.map((id) => ({ id })) };
     },
 
     tick(nowMs) {
-      if (nowMs - tickedMs >= silentMsMax) silences++;
+      if (nowMs - tickedMs >= stallMsMax) stalls++;
       tickedMs = nowMs;
     },
   };
   return service;
 }
 
-/** etcd: a lease that is not there is an answer here, not an error. */
+/** Maps `leaseNotFound` to `value`, where etcd reports a missing lease in the response. */
 function missingAs<T>(value: T): (error: unknown) => T {
   return (error) => {
     if (error === errors.leaseNotFound) return value;
@@ -190,7 +193,7 @@ function missingAs<T>(value: T): (error: unknown) => T {
   };
 }
 
-/** One answer per request, in order; after the last request and its answer the stream ends. */
+/** Sends one response per request, in order. After a half-close, ends once all are sent. */
 function keepAlive(
   lease: LeaseService,
   caller: Caller,
@@ -199,17 +202,17 @@ function keepAlive(
   const waiting: LeaseKeepAliveRequest[] = [];
   let working = false;
   let halfClosed = false;
-  let over = false;
+  let isClosed = false;
   const finish = (error: unknown): void => {
-    if (over) return;
-    over = true;
+    if (isClosed) return;
+    isClosed = true;
     output.end(error);
   };
   const work = async (): Promise<void> => {
     working = true;
-    for (let next = waiting.shift(); next !== undefined && !over; next = waiting.shift()) {
+    for (let next = waiting.shift(); next !== undefined && !isClosed; next = waiting.shift()) {
       const renewed = await lease.renew(next, caller);
-      if (over) return;
+      if (isClosed) return;
       output.send(renewed);
       if (output.bufferedBytes > limits.streamBufferedBytesMax) await drained(output, caller);
     }
@@ -218,7 +221,7 @@ function keepAlive(
   };
   return {
     message(request) {
-      if (over || caller.cancelled) return;
+      if (isClosed || caller.cancelled) return;
       const hasRoom = output.bufferedBytes <= limits.streamBufferedBytesMax;
       const renewed = working || !hasRoom ? null : lease.renewNow(request);
       if (renewed !== null) return output.send(renewed);
@@ -231,15 +234,14 @@ function keepAlive(
       if (!working) finish(null);
     },
     close() {
-      over = true;
+      isClosed = true;
     },
   };
 }
 
 /**
- * Rejects who may not do this with every key of these leases: a lease belongs to nobody, and what
- * counts is the keys that are attached to it. Administrators may, whatever the revision at which
- * they were known.
+ * Rejects unless the caller has permission `how` on every key attached to these leases. A lease has
+ * no owner, so only its keys matter. Administrators pass even if the auth revision has changed.
  */
 async function checkLeases(
   access: Access,
@@ -250,7 +252,7 @@ async function checkLeases(
   if (!access.enabled) return;
   const { revision } = access.auth;
   const who: Identity = await access.identify(caller);
-  if (who === NOBODY) throw errors.userEmpty;
+  if (who === ANONYMOUS_IDENTITY) throw errors.userEmpty;
   const { auth } = access;
   if (auth.checkAdmin(who) === null) return;
   for (const lease of leases()) {

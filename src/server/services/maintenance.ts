@@ -1,6 +1,6 @@
 /**
- * The Maintenance service: state, alarms, hashes and defragmentation of this member, its data as a
- * file, and what is asked of the whole cluster: another leader, or a lower version.
+ * The Maintenance service: status, alarms, hashes, defragmentation, snapshots, leadership transfer
+ * and downgrade.
  */
 
 import { createHash } from 'node:crypto';
@@ -34,11 +34,11 @@ import { compactionsFinished, type Defragmentation } from '../../upkeep/defragme
 import type { DatabaseSize } from '../../upkeep/space.ts';
 import type { Caller } from '../calls/access.ts';
 import { drained, type Output, type Service } from '../calls/rpc.ts';
-import { type Basis, headerAt } from './basis.ts';
+import { headerAt, type ServiceContext } from './context.ts';
 import { logServingStatus, type Serving } from './grpc-health.ts';
 
-/** Where the data of the member lie. */
-export interface Database {
+/** The parts of the backend that the Maintenance service uses. */
+interface Database {
   readonly engine: Engine;
   readonly size: DatabaseSize;
   readonly defragmentation: Defragmentation;
@@ -53,14 +53,14 @@ const ALARM_NAMES: Readonly<Record<number, string>> = {
 export type Maintenance = Service<typeof Rows, 'Status'>;
 
 export function createMaintenance(
-  basis: Basis,
+  context: ServiceContext,
   { engine, size, defragmentation, isDamaged = () => false }: Database,
   serving: Serving,
   leaderTransfer: LeaderTransfer,
 ): Maintenance {
-  const { config, clock, breathe, log, replica, access } = basis;
-  const observer = basis.observation.maintenance;
-  const header = (revision?: Revision): ResponseHeader => headerAt(basis, revision);
+  const { config, clock, yieldToLoop, log, replica, access } = context;
+  const observer = context.observation.maintenance;
+  const header = (revision?: Revision): ResponseHeader => headerAt(context, revision);
   let hashes = 0;
   const hashing = async <T>(
     work: () => Promise<T>,
@@ -77,7 +77,7 @@ export function createMaintenance(
       hashes--;
     }
   };
-  /** Damage is shown as an alarm. It is not raised, since that would stop the whole cluster. */
+  /** Lists local damage as a CORRUPT alarm without raising it, which would stop the cluster. */
   const withDamage = (alarms: readonly AlarmMember[]): readonly AlarmMember[] => {
     const own = { memberId: replica.memberId, alarm: AlarmType.CORRUPT };
     const isOwn = ({ memberId, alarm }: AlarmMember) =>
@@ -99,12 +99,12 @@ export function createMaintenance(
     },
 
     status() {
-      const told: string[] = [];
+      const messages: string[] = [];
       const { alarms, members, clusterVersion, downgradeInfo } = replica.view();
-      if (replica.lead === null) told.push(errors.noLeader.message);
-      if (isDamaged()) told.push(errors.storageDamaged.message);
+      if (replica.lead === null) messages.push(errors.noLeader.message);
+      if (isDamaged()) messages.push(errors.storageDamaged.message);
       for (const { memberId, alarm } of alarms.list()) {
-        told.push(`memberID:${memberId} alarm:${ALARM_NAMES[alarm] ?? alarm}`);
+        messages.push(`memberID:${memberId} alarm:${ALARM_NAMES[alarm] ?? alarm}`);
       }
       return {
         header: header(),
@@ -114,7 +114,7 @@ export function createMaintenance(
         raftIndex: replica.commit,
         raftTerm: replica.term,
         raftAppliedIndex: replica.applied,
-        errors: told,
+        errors: messages,
         dbSizeInUse: size.inUse,
         isLearner: members.get(replica.memberId)?.isLearner ?? false,
         // The storage version follows the cluster's.
@@ -127,7 +127,7 @@ export function createMaintenance(
     async hash() {
       await replica.flush();
       const { revision } = replica.view().store;
-      const hash = await hashing(() => hashDatabase(engine, breathe), observer.hashed);
+      const hash = await hashing(() => hashDatabase(engine, yieldToLoop), observer.hashed);
       return { header: header(revision), hash };
     },
 
@@ -138,7 +138,7 @@ export function createMaintenance(
       return { header: header(currentRevision), hash, compactRevision, hashRevision };
     },
 
-    /** Gives space back while everything goes on. */
+    /** Reclaims disk space without blocking reads or writes. */
     async defragment() {
       await compactionsFinished(replica);
       log.info('starting defragment');
@@ -159,47 +159,47 @@ export function createMaintenance(
       return { header: null };
     },
 
-    /** etcd: the answer has no header. */
+    /** As in etcd, the response has no header. */
     async moveLeader({ targetId }) {
       await leaderTransfer.moveLeader(targetId);
       return { header: null };
     },
 
-    downgrade: createDowngrade(basis),
+    downgrade: createDowngrade(context),
 
-    snapshot: createSnapshot(basis, engine),
+    snapshot: createSnapshot(context, engine),
   };
 }
 
 export function createSnapshot(
-  basis: Basis,
+  context: ServiceContext,
   engine: Engine,
 ): Service<typeof Rows, 'Status'>['snapshot'] {
   let running = 0;
   return (_request, caller, output) => {
-    // Each one keeps the space of rows that are deleted meanwhile.
+    // Limit concurrent snapshots: each one pins the disk space of rows deleted while it runs.
     if (running >= limits.snapshotsMax) throw errors.tooManyRequests;
     running++;
-    return streamSnapshot(basis, engine, caller, output).finally(() => {
+    return streamSnapshot(context, engine, caller, output).finally(() => {
       running--;
     });
   };
 }
 
 /**
- * The state of this member as a bbolt file, the form in which etcd and its tools take it, followed
- * by its SHA-256. It holds back when the network does, and gives way to others in every turn of the
- * event loop: a backup that nobody notices is over as soon as it can be.
+ * Streams this member's state in etcd's snapshot format: a bbolt file followed by its SHA-256. It
+ * respects backpressure and yields to the event loop, but has no rate limit, so that a backup
+ * finishes as soon as possible.
  */
 async function streamSnapshot(
-  { clock, breathe, replica, observation }: Basis,
+  { clock, yieldToLoop, replica, observation }: ServiceContext,
   engine: Engine,
   caller: Caller,
   output: Output<SnapshotResponse>,
 ): Promise<void> {
   const pace = async (): Promise<void> => {
     if (output.bufferedBytes > limits.snapshotBufferedBytesMax) await drained(output, caller);
-    else await breathe();
+    else await yieldToLoop();
     if (caller.cancelled) throw errors.contextCanceled;
     if (replica.stopping.aborted) throw errors.stopped;
   };
@@ -228,8 +228,8 @@ async function streamSnapshot(
 const INT64_MAX = 2n ** 63n - 1n;
 
 /**
- * The cluster version that a client means, without its patch; `null` for what is none. etcd reads
- * `3.6`, and every semantic version, but no leading v.
+ * Normalizes a downgrade target to `major.minor.0`, or returns `null` if it is invalid. Like etcd,
+ * it accepts `3.6` and any semantic version, but no leading "v".
  */
 export function targetVersionOf(text: string): string | null {
   return minorOf(text) ?? minorOf(`${text}.0`);
@@ -245,16 +245,16 @@ function minorOf(text: string): string | null {
 }
 
 /**
- * Asks the cluster to become one of the minor version below, which lets members of that version
- * join, and ends or tries out such a request. What follows from it is the leader's affair
+ * Creates the Downgrade handler, which validates, enables or cancels a downgrade to the previous
+ * minor version so that members of that version can join. The leader performs the downgrade
  * (`cluster/cluster-version.ts`).
  */
-export function createDowngrade(basis: Pick<Basis, 'replica' | 'log'>) {
-  const { replica, log } = basis;
-  /** `3.7`: the version of the cluster, as all answers tell it. */
-  function answer(): DowngradeResponse {
+export function createDowngrade(context: Pick<ServiceContext, 'replica' | 'log'>) {
+  const { replica, log } = context;
+  /** Every response carries the current cluster version as `major.minor`. */
+  function response(): DowngradeResponse {
     const [major, minor] = replica.view().clusterVersion.split('.');
-    return { header: headerAt(basis), version: `${major}.${minor}` };
+    return { header: headerAt(context), version: `${major}.${minor}` };
   }
 
   async function validate(target: string): Promise<void> {
@@ -279,22 +279,22 @@ export function createDowngrade(basis: Pick<Basis, 'replica' | 'log'>) {
       await validate(ver);
       await replica.propose('downgradeInfoSet', { enabled: true, ver });
     } catch (error) {
-      log.warn('reject downgrade request', { error: refusal(error) });
+      log.warn('reject downgrade request', { error: etcdErrorMessage(error) });
       throw error;
     }
-    return answer();
+    return response();
   }
 
-  /** etcd: what went wrong is only logged, and the answer is the same. */
+  /** As in etcd, a failure is only logged, and the client still gets a successful response. */
   async function cancel(): Promise<DowngradeResponse> {
     try {
       await replica.readBarrier();
       if (!replica.view().downgradeInfo.enabled) throw errors.noInflightDowngrade;
       await replica.propose('downgradeInfoSet', { enabled: false, ver: '' });
     } catch (error) {
-      log.warn('failed to cancel downgrade', { error: refusal(error) });
+      log.warn('failed to cancel downgrade', { error: etcdErrorMessage(error) });
     }
-    return answer();
+    return response();
   }
 
   return async ({ action, version }: DowngradeRequest): Promise<DowngradeResponse> => {
@@ -303,7 +303,7 @@ export function createDowngrade(basis: Pick<Basis, 'replica' | 'log'>) {
         const target = parse(version);
         if (replica.view().clusterVersion === '') throw errors.clusterVersionUnavailable;
         await validate(target);
-        return answer();
+        return response();
       }
       case DowngradeAction.ENABLE:
         return enable(version);
@@ -315,8 +315,8 @@ export function createDowngrade(basis: Pick<Basis, 'replica' | 'log'>) {
   };
 }
 
-/** Anything else is a bug. */
-function refusal(error: unknown): string {
+/** Returns the message of an `EtcdError`. Any other error is a bug and is rethrown. */
+function etcdErrorMessage(error: unknown): string {
   if (error instanceof EtcdError) return error.message;
   throw error;
 }

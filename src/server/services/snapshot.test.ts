@@ -11,7 +11,7 @@ import { BboltReader } from '../../bbolt/reader.ts';
 import type { SnapshotResponse } from '../../codec/gen/etcdserverpb.ts';
 import { MemoryEngine } from '../../storage/memory-engine.ts';
 import type { Output } from '../calls/rpc.ts';
-import type { Basis } from './basis.ts';
+import type { ServiceContext } from './context.ts';
 import { createSnapshot } from './maintenance.ts';
 
 const MIB = 1024 * 1024;
@@ -95,12 +95,12 @@ async function setUp(rows: readonly RowWrite[] = []) {
       stopping: stopping.signal,
       view: () => ({ clusterVersion: '3.7.0' }),
     },
-    breathe: () => {
+    yieldToLoop: () => {
       turns.others++;
       return new Promise((resolve) => setImmediate(resolve));
     },
   };
-  const start = createSnapshot(basis as unknown as Basis, engine);
+  const start = createSnapshot(basis as unknown as ServiceContext, engine);
   const take = (output = new TestOutput(), caller = new FakeCaller()): TestOutput => {
     start({}, caller, output).then(
       () => output.end(null),
@@ -131,7 +131,7 @@ async function shown(image: Buffer): Promise<readonly string[]> {
 /** Values that a megabyte of output cannot hold. */
 const large = Array.from({ length: 60 }, (_, i) => row(`kkey${i + 100}`, Buffer.alloc(100_000)));
 
-it('holds every bucket in order, and nothing that lies outside of them', async () => {
+it('contains every bucket in order, and no internal rows', async () => {
   const { take, engine } = await setUp([
     row('!liveBytes', '12345678'),
     row('kkey', 'value'),
@@ -177,7 +177,7 @@ it('does not see what is written while it is sent', async () => {
   expect(lines.filter((line) => line.startsWith('key/'))).toHaveLength(large.length);
 });
 
-it('waits for the network', async () => {
+it('respects backpressure', async () => {
   const { take, engine } = await setUp(large);
   const output = new TestOutput();
   let most = 0;
@@ -198,7 +198,7 @@ it('waits for the network', async () => {
   expect(engine.views).toBe(0);
 });
 
-it('gives way to others after every few rows', async () => {
+it('yields to the event loop every few rows', async () => {
   const { take, turns } = await setUp(large);
   const output = new TestOutput();
   const sentInTurn = new Map<number, number>();
@@ -210,7 +210,7 @@ it('gives way to others after every few rows', async () => {
   expect(Math.max(...sentInTurn.values())).toBeLessThan(MIB);
 });
 
-it('ends when the caller goes away, also while it waits for the network', async () => {
+it('stops when the caller cancels, even during backpressure', async () => {
   for (const buffered of [0, 2 * limits.snapshotBufferedBytesMax]) {
     const { take, engine } = await setUp(large);
     const caller = new FakeCaller();
@@ -225,7 +225,7 @@ it('ends when the caller goes away, also while it waits for the network', async 
   }
 });
 
-it('ends when the member stops', async () => {
+it('fails when the member stops', async () => {
   const { take, engine, stopping } = await setUp(large);
   const output = new TestOutput();
   output.onSend = () => stopping.abort();
@@ -233,7 +233,7 @@ it('ends when the member stops', async () => {
   expect(engine.views).toBe(0);
 });
 
-it('refuses more than a few at once, until one of them is over', async () => {
+it('limits the number of concurrent snapshots', async () => {
   const { take } = await setUp(large);
   const outputs = Array.from({ length: limits.snapshotsMax }, () => take());
   expect(() => take()).toThrow(errors.tooManyRequests);
@@ -241,7 +241,7 @@ it('refuses more than a few at once, until one of them is over', async () => {
   expect(await take().ended).toBeNull();
 });
 
-it('ends when the engine fails', async () => {
+it('fails when the engine fails', async () => {
   const { take, engine } = await setUp();
   const broken = new Error('input/output error');
   engine.snapshot = () => {

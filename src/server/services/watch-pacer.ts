@@ -1,15 +1,15 @@
 /**
- * Merges the responses of busy watches while the member sends very many. A client spends several
- * times as long on a response as on an event in it, and flow control does not show that it is
- * falling behind until megabytes are in flight.
+ * Merges the responses of busy watches under high load. A response costs a client several times as
+ * much as an event within it, and flow control does not reveal a lagging client until megabytes are
+ * in flight.
  *
- * A watch is busy if it has had a response within `HOLD_MS_MAX`. Its events are held only if many
- * watches are busy and the member has used up its budget of responses. They leave as the budget
- * allows, or after about that long. So an idle watch never waits, and a busy one waits in
- * proportion to the load.
+ * A watch is busy if it had a response in the last `HOLD_MS_MAX`. Its events are held only if many
+ * watches are busy and the member's response budget is spent. They are sent when the budget allows,
+ * or after about `HOLD_MS_MAX`. An idle watch thus never waits, and a busy one waits in proportion
+ * to the load.
  *
- * Invariant: a watch's batches are sent in order. Its stream calls `release` before it sends
- * anything else that concerns the watch.
+ * Invariant: a watch's batches are sent in order. Its stream calls `release` before it sends any
+ * other response for that watch.
  */
 
 import { limits } from '../../base/limits.ts';
@@ -17,17 +17,17 @@ import { withinMemory } from '../../base/memory-limit.ts';
 import type { Clock, Stop } from '../../base/ports.ts';
 import type { EventBatch } from './watch-responses.ts';
 
-/** The budget: so many responses at once, and so many more each second. */
+/** The response budget is a token bucket with this burst size and refill rate. */
 export const RESPONSES_BURST = 20_000;
 export const RESPONSES_PER_SECOND = 10_000;
-/** Clients keep up with fewer, so holding their events would only add latency. */
+/** With fewer busy watches clients keep up, so holding events would only add latency. */
 export const BUSY_WATCHES_MIN = 250;
-/** As long as etcd's slow watchers wait for their next events. */
+/** The longest that events are held. It equals the interval of etcd's unsynced watcher loop. */
 export const HOLD_MS_MAX = 100;
 export const RELEASE_INTERVAL_MS = 5;
-/** Limit: of one merged response. It is far below the size at which a response is fragmented. */
+/** The maximum size of a merged response, far below the size at which responses are fragmented. */
 export const MERGED_BYTES_MAX = 64 * 1024;
-/** Limit: of all watches together. */
+/** The maximum size of the events held for all watches together. */
 export const HELD_BYTES_MAX = withinMemory(16 * 1024 * 1024, 1 / 64);
 
 /** Only the pacer writes these fields. */
@@ -54,7 +54,7 @@ export class WatchPacer {
   #stopTimer: Stop | null = null;
   #isReleaseDeferred = false;
 
-  /** Not enabled where the clock may be paused, since held events would then never leave. */
+  /** Disable pacing if the clock can be paused, because held events would then never be sent. */
   constructor(clock: Clock, isEnabled: boolean) {
     this.#clock = clock;
     this.#isEnabled = isEnabled;
@@ -77,7 +77,7 @@ export class WatchPacer {
       this.#stopTimer ??= this.#clock.every(RELEASE_INTERVAL_MS, () => this.#releaseDue());
     } else if (watch.held.bytes + bytes > MERGED_BYTES_MAX) {
       this.release(watch);
-      // Not held: sending may have ended the stream.
+      // Do not hold this batch: the release above may have closed the stream.
       return this.#send(watch, [batch], watch.sentMs);
     }
     watch.held.batches.push(batch);
@@ -131,7 +131,7 @@ export class WatchPacer {
     watch.send(batches);
   }
 
-  /** Returns the time. */
+  /** Refills the response budget and returns the current time. */
   #refill(): number {
     const nowMs = this.#clock.monotonic();
     const earned = ((nowMs - this.#budgetAtMs) * RESPONSES_PER_SECOND) / 1000;

@@ -7,7 +7,7 @@ import { EventType } from '../../codec/gen/mvccpb.ts';
 import { encode, type Writer } from '../../codec/wire.ts';
 import type { Event } from '../../mvcc/event.ts';
 import type { StoreView } from '../../replica/state-machine.ts';
-import { type Basis, headerAt } from './basis.ts';
+import { headerAt, type ServiceContext } from './context.ts';
 
 /** A response whose events, its last field, are encoded already. */
 export interface PartResponse extends WatchResponse {
@@ -37,13 +37,13 @@ export function encodeResponse(fields: Partial<PartResponse>): Uint8Array {
 
 /** Events of whole revisions, encoded for any watch ID. */
 export interface EventBatch {
-  /** The field `header` of a response. */
+  /** The encoded `header` field of a response. */
   readonly header: Uint8Array;
-  /** The revision in that header. */
+  /** The revision in `header`. */
   readonly revision: Revision;
-  /** The field `events`. */
+  /** The encoded `events` field of a response. */
   readonly bytes: Uint8Array;
-  /** Where each event ends. */
+  /** The end offset of each event in `bytes`. */
   readonly ends: readonly number[];
 }
 
@@ -54,29 +54,29 @@ interface Receiver {
 
 const EVENTS_TAG = 90;
 const WATCH_ID_TAG = 16;
-/** Limit: watch IDs whose responses are cached, and the bytes of one response. */
+/** Limits of the response cache: the number of watch IDs, and the size of one response. */
 const CACHED_IDS_MAX = 1000;
 const CACHED_BYTES_MAX = 4096;
 
-/** Caches the last batch, since the hub gives the watchers of one range the same list in a row. */
+/** Caches the last batch, since the hub passes the same events to each watcher of a range. */
 export class EventEncoder {
-  readonly #basis: Pick<Basis, 'replica'>;
+  readonly #context: Pick<ServiceContext, 'replica'>;
   #last: {
     readonly events: readonly Event[];
     readonly prevKv: boolean;
     readonly term: number;
     readonly batch: EventBatch;
-    /** By watch ID, since each stream counts from 0. */
+    /** Encoded responses by watch ID. IDs repeat across streams, since each counts from 0. */
     readonly responses: Map<number, Uint8Array>;
   } | null = null;
 
-  constructor(basis: Pick<Basis, 'replica'>) {
-    this.#basis = basis;
+  constructor(context: Pick<ServiceContext, 'replica'>) {
+    this.#context = context;
   }
 
   /** Previous values are read now, so a later compaction does not change the batch. */
   batch(events: readonly Event[], revision: Revision, { id, prevKv }: Receiver): EventBatch {
-    const { replica } = this.#basis;
+    const { replica } = this.#context;
     const { term } = replica;
     const last = this.#last;
     const isSame = last?.events === events && last.prevKv === prevKv;
@@ -86,7 +86,7 @@ export class EventEncoder {
     let eventsStart = 0;
     // The parts are views of the first receiver's response, which saves a copy of every value.
     const response = encode((w) => {
-      encodeWatchResponse(w, { ...EMPTY_RESPONSE, header: headerAt(this.#basis, revision) });
+      encodeWatchResponse(w, { ...EMPTY_RESPONSE, header: headerAt(this.#context, revision) });
       headerEnd = w.length;
       writeWatchId(w, id);
       eventsStart = w.length;
@@ -121,7 +121,7 @@ export class EventEncoder {
     watchId: number,
     bytesMax: number,
   ): Uint8Array[] {
-    const whole = { header: headerAt(this.#basis, revision), watchId };
+    const whole = { header: headerAt(this.#context, revision), watchId };
     const part = { ...whole, fragment: true };
     const responses: Uint8Array[] = [];
     let from = 0;
@@ -151,7 +151,7 @@ function writeWatchId(w: Writer, id: number): void {
   w.int64(id);
 }
 
-/** With previous values if there is a store to ask. Adds the end of each event to `ends`. */
+/** Encodes events, with `prev_kv` if `previous` is given. Appends their end offsets to `ends`. */
 function writeEvents(
   w: Writer,
   events: readonly Event[],

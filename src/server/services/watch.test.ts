@@ -79,7 +79,7 @@ function pairText(bytes: Uint8Array): string {
   return `${key}${version === 0 ? '' : `=${text}`}@${modRevision}`;
 }
 
-/** `+a=v@2` for a put, `-a@3` for a deletion, and `(a=u@1)` behind it for the pair before. */
+/** `+a=v@2` for a put and `-a@3` for a delete, followed by `(a=u@1)` for `prev_kv`. */
 function eventText(bytes: Uint8Array): string {
   const reader = new Reader(bytes);
   let text = '+';
@@ -93,7 +93,7 @@ function eventText(bytes: Uint8Array): string {
   return text;
 }
 
-/** What was sent since the last look, with defaults left out. */
+/** The responses since the last call, without default values. */
 function taken(): object[] {
   return stream.output.take().map(({ header, events, ...rest }) => {
     const told = Object.entries(rest).filter(([, value]) => value !== false && value !== '');
@@ -108,7 +108,7 @@ function taken(): object[] {
 }
 
 describe('creating', () => {
-  it('is answered with the current revision, and events follow', async () => {
+  it('responds with the current revision, and events follow', async () => {
     await put('z');
     create('a');
     await put('a');
@@ -118,7 +118,7 @@ describe('creating', () => {
     ]);
   });
 
-  it('gives free ids from 0 on, and takes those that are asked for', () => {
+  it('assigns unused watch IDs from 0, and accepts requested ones', () => {
     create('a');
     create('a');
     create('a', { watchId: 1 });
@@ -137,6 +137,16 @@ describe('creating', () => {
       { watchId: 2, created: true, revision: 0 },
       { watchId: -7, created: true, revision: 0 },
     ]);
+  });
+
+  it('names the limit when the stream is full', () => {
+    const limit = vi.spyOn(limits, 'watchesPerStreamMax', 'get').mockReturnValue(1 as never);
+    onTestFinished(() => limit.mockRestore());
+    create('a');
+    create('b');
+    expect(taken()[1]).toMatchObject({
+      cancelReason: 'etcdserver: too many watches on one stream',
+    });
   });
 
   it('fails for a negative revision and an empty range, in that order', () => {
@@ -191,7 +201,7 @@ describe('creating', () => {
 });
 
 describe('events', () => {
-  it('of one request come together, in its order', async () => {
+  it('of one transaction come in one response, in order', async () => {
     create('a', { rangeEnd: k('c') });
     taken();
     const ops = ['a', 'b'].map(
@@ -221,7 +231,7 @@ describe('events', () => {
     expect(taken()).toEqual([{ watchId: 0, revision: 2, events: ['+b=v@2', '-b@2'] }]);
   });
 
-  it('carry the pair before when asked for, as long as it is known', async () => {
+  it('include prev_kv on request, unless it is compacted', async () => {
     create('a', { prevKv: true });
     taken();
     await put('a', '1');
@@ -241,7 +251,7 @@ describe('events', () => {
     expect(taken().at(-1)).toMatchObject({ events: ['+a=4@6'] });
   });
 
-  it('carry the pair before also when it is compacted in the same turn', async () => {
+  it('include prev_kv even if it is compacted in the same turn', async () => {
     create('a', { prevKv: true });
     taken();
     await put('a', '1');
@@ -263,7 +273,7 @@ describe('events', () => {
     ]);
   });
 
-  it('still come after the requests have ended', async () => {
+  it('continue after the client half-closes', async () => {
     create('a');
     stream.input.halfClose();
     await put('a');
@@ -293,7 +303,7 @@ describe('cancelling', () => {
     expect(taken()).toEqual([{ watchId: 1, created: true, revision: 2 }]);
   });
 
-  it('frees the id of a watch that compaction has ended', async () => {
+  it('frees the ID of a watch that compaction has cancelled', async () => {
     for (const value of ['1', '2', '3']) await put('a', value);
     await compact(4);
     create('a', { startRevision: 2, watchId: 9 });
@@ -310,8 +320,8 @@ describe('cancelling', () => {
   });
 });
 
-describe('progress on request', () => {
-  it('is told for the whole stream when all watches have seen everything', async () => {
+describe('a progress request', () => {
+  it('gets one response for the stream if all watches are synced', async () => {
     askProgress();
     expect(taken()).toEqual([]);
     create('a');
@@ -321,7 +331,7 @@ describe('progress on request', () => {
     expect(taken()).toEqual([{ watchId: -1, revision: 2 }]);
   });
 
-  it('is not told while a watch lags, begins in the future or is compacted away', async () => {
+  it('gets no response while a watch lags, starts in the future or is compacted', async () => {
     for (const value of ['1', '2', '3']) await put('a', value);
     create('a', { startRevision: 2 });
     askProgress();
@@ -349,10 +359,10 @@ describe('progress on request', () => {
   });
 });
 
-describe('progress on time', () => {
+describe('a periodic progress notification', () => {
   beforeEach(() => begin({ settings: { watchProgressNotifyInterval: 1000 } }));
 
-  it('is told to quiet watches that asked for it', async () => {
+  it('is sent to idle watches with progress_notify', async () => {
     create('a', { progressNotify: true });
     create('b', { progressNotify: true });
     create('c');
@@ -394,7 +404,7 @@ describe('progress on time', () => {
     expect(clock.timerCount).toBe(timers);
   });
 
-  it('is not told to watches that lag or begin in the future', async () => {
+  it('is not sent to watches that lag or start in the future', async () => {
     await put('a');
     create('a', { progressNotify: true, startRevision: 2 });
     create('a', { progressNotify: true, startRevision: 3 });
@@ -424,7 +434,7 @@ describe('a slow client', () => {
     expect(taken()).toEqual([{ watchId: 0, revision: 13, events: ['+a=live@13'] }]);
   });
 
-  it('hears of a compaction that has overtaken it', async () => {
+  it('has its watch cancelled if compaction overtakes it', async () => {
     create('a');
     taken();
     stream.output.bufferedBytes = limits.watchBytesBufferedMax + 1;
@@ -435,7 +445,7 @@ describe('a slow client', () => {
     expect(taken()).toEqual([{ watchId: 0, canceled: true, compactRevision: 4, revision: 0 }]);
   });
 
-  it('may go away meanwhile', async () => {
+  it('may disconnect while its buffer is full', async () => {
     create('a');
     stream.output.bufferedBytes = limits.watchBytesBufferedMax + 1;
     await put('a');
@@ -505,7 +515,7 @@ describe('a busy watch on a member that sends very many responses', () => {
     expect(taken()).toEqual([MERGED, { watchId: 0, canceled: true, revision: 5 }]);
   });
 
-  it('gets its events before it hears of a compaction that has overtaken it', async () => {
+  it('gets its events before a cancellation due to compaction', async () => {
     await hold();
     stream.output.bufferedBytes = limits.watchBytesBufferedMax + 1;
     for (let i = 0; i < 2; i++) await put('a');
@@ -528,7 +538,7 @@ describe('fragments', () => {
   const bytesMax = 512 * 1024;
   const { grpcOverheadBytes } = limits;
 
-  // Requests may be larger than answers here: no single one makes an answer too large otherwise.
+  // Allow requests larger than responses, so that one transaction can cause fragmentation.
   beforeEach(async () => {
     const maxRequestBytes = 10_000_000;
     Object.assign(limits, { grpcOverheadBytes: bytesMax - maxRequestBytes });
@@ -548,7 +558,7 @@ describe('fragments', () => {
     await services.run(txn);
   }
 
-  it('are pieces below the limit, all but the last marked, none lost', async () => {
+  it('stay below the limit, set `fragment` on all but the last, and lose no event', async () => {
     create('k', { rangeEnd: k('l'), fragment: true });
     create('k', { rangeEnd: k('l') });
     taken();
@@ -579,7 +589,7 @@ describe('fragments', () => {
     ]);
   });
 
-  it('are not made of a single event', async () => {
+  it('never split a single event', async () => {
     create('k', { rangeEnd: k('l'), fragment: true });
     taken();
     await putMany(['x'.repeat(bytesMax + 1)]);
@@ -594,7 +604,7 @@ describe('fragments', () => {
     const [overhead = 0] = stream.output.bytes.splice(0);
     const fitting = bytesMax - overhead;
     taken();
-    // A longer value takes longer lengths, but not forty bytes of them.
+    // A longer value needs longer length prefixes, but by less than 40 bytes.
     for (const [slack, count] of [
       [40, 1],
       [0, 2],

@@ -1,11 +1,11 @@
 /**
- * The Watch service: many watches on one stream, each a watcher of the hub under an id.
+ * The Watch service. A stream multiplexes many watches, each with an ID and a watcher in the hub.
  *
- * What is particular to a client lives here: ids, filters, previous values, fragments, progress and
- * the form of the answers (etcd's `v3rpc/watch.go` and `mvcc/watcher.go`).
+ * This file handles the per-client features: IDs, filters, previous values, fragmentation and
+ * progress notifications (etcd's `v3rpc/watch.go` and `mvcc/watcher.go`).
  */
 
-import { type Identity, NOBODY } from '../../auth/identity.ts';
+import { ANONYMOUS_IDENTITY, type Identity } from '../../auth/identity.ts';
 import { Code, EtcdError, errors } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { RequestBudget } from '../../base/memory-budget.ts';
@@ -25,9 +25,9 @@ import type { Event } from '../../mvcc/event.ts';
 import { FROM_KEY } from '../../mvcc/key-range.ts';
 import type { Watcher, WatchSink } from '../../mvcc/watch-hub.ts';
 import { after } from '../../platform/clock.ts';
-import { type Caller, ReadRight, usersNow } from '../calls/access.ts';
+import { type Caller, effectiveAuthRevision, ReadPermission } from '../calls/access.ts';
 import type { Input, Output, Service } from '../calls/rpc.ts';
-import { type Basis, headerAt } from './basis.ts';
+import { headerAt, type ServiceContext } from './context.ts';
 import { type PacedWatch, WatchPacer } from './watch-pacer.ts';
 import {
   type EventBatch,
@@ -36,7 +36,7 @@ import {
   type PartResponse,
 } from './watch-responses.ts';
 
-/** The method table's rows, with responses that are encoded already. */
+/** The Watch method table, changed to accept responses that are already encoded. */
 export const WATCH = {
   Watch: {
     ...watchRows.Watch,
@@ -49,49 +49,49 @@ export const WATCH = {
 
 export interface WatchService extends Service<typeof WATCH> {
   streamCount(): number;
-  /** Called often with the time in milliseconds; sends the progress that is due. */
+  /** Rechecks permissions and sends due progress notifications. Called once per heartbeat. */
   tick(nowMs: number): void;
 }
 
-/** etcd: the id in answers that concern no watch, or all of them. */
+/** etcd's watch ID for responses that apply to no watch, or to all watches of the stream. */
 const NO_WATCH_ID = -1;
 
 interface Watch extends PacedWatch {
   readonly id: number;
   readonly watcher: Watcher;
-  /** As asked for: 0 is "from now on". */
+  /** The requested start revision. 0 means "from now on". */
   readonly startRevision: Revision;
   readonly wantsPut: boolean;
   readonly wantsDelete: boolean;
   readonly prevKv: boolean;
   readonly fragment: boolean;
   readonly progressNotify: boolean;
-  /** Nothing was sent since the last tick of the progress timer. */
+  /** True if the watch has had no events since the last progress interval ended. */
   quiet: boolean;
-  readonly right: ReadRight;
-  /** What it takes of the budget. */
+  readonly permission: ReadPermission;
+  /** The size of the key and range end, as charged to the shared budget. */
   readonly bytes: number;
 }
 
 /** What all streams of a member share. */
 interface Shared {
-  /** For the keys of their watches. */
+  /** Limits the memory held by the keys of all watches. */
   readonly budget: RequestBudget;
   readonly encoder: EventEncoder;
   readonly pacer: WatchPacer;
 }
 
-/** `isPaced`: see `WatchPacer`. */
-export function createWatch(basis: Basis, isPaced: boolean): WatchService {
+/** `isPaced` enables the merging of responses under load. See `WatchPacer`. */
+export function createWatch(context: ServiceContext, isPaced: boolean): WatchService {
   const streams = new Set<WatchStream>();
   const shared: Shared = {
     budget: new RequestBudget(),
-    encoder: new EventEncoder(basis),
-    pacer: new WatchPacer(basis.clock, isPaced),
+    encoder: new EventEncoder(context),
+    pacer: new WatchPacer(context.clock, isPaced),
   };
   return {
     watch(caller, output) {
-      const stream = new WatchStream(basis, shared, caller, output, () => streams.delete(stream));
+      const stream = new WatchStream(context, shared, caller, output, () => streams.delete(stream));
       streams.add(stream);
       return stream;
     },
@@ -104,7 +104,7 @@ export function createWatch(basis: Basis, isPaced: boolean): WatchService {
 }
 
 class WatchStream implements Input<WatchRequest>, WatchSink {
-  readonly #basis: Basis;
+  readonly #context: ServiceContext;
   readonly #budget: RequestBudget;
   readonly #encoder: EventEncoder;
   readonly #pacer: WatchPacer;
@@ -114,46 +114,46 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   readonly #watches = new Map<number, Watch>();
   readonly #byWatcher = new Map<Watcher, Watch>();
   readonly #blocked = new Set<Watcher>();
-  /** Watches whose permission was taken away, and that are still to be ended. */
-  #expelled: Watch[] = [];
-  /** At which state of users and roles all watches were last looked at. */
-  #judgedAt = 0;
+  /** Watches that have lost read permission. The next tick cancels them. */
+  #denied: Watch[] = [];
+  /** The auth revision at which the permissions of all watches were last checked. */
+  #checkedAtRevision = 0;
   readonly #progressPeriodMs: number;
   #nextId = 0;
   #nextProgressMs: number;
   #stopProgressTimer: Stop | null = null;
   #waitsForDrain = false;
-  /** Requests behind one whose token is not known here yet; `null`: none has to wait. */
+  /** Requests queued while a create request waits for its token to resolve, otherwise `null`. */
   #held: WatchRequest[] | null = null;
   #closed = false;
 
   constructor(
-    basis: Basis,
+    context: ServiceContext,
     { budget, encoder, pacer }: Shared,
     caller: Caller,
     output: Output<Uint8Array>,
     onClose: () => void,
   ) {
-    this.#basis = basis;
+    this.#context = context;
     this.#budget = budget;
     this.#encoder = encoder;
     this.#pacer = pacer;
     this.#caller = caller;
     this.#output = output;
     this.#onClose = onClose;
-    // etcd: up to a tenth is added, so that streams do not all report at once.
-    const { progressNotifyMs } = effective(basis.config);
+    // As in etcd, add up to 10% of jitter, so that streams do not all report at once.
+    const { progressNotifyMs } = effective(context.config);
     const jitterMs = Math.max(1, Math.floor(progressNotifyMs / 10));
-    this.#progressPeriodMs = progressNotifyMs + basis.random.below(jitterMs);
-    const nowMs = basis.clock.monotonic();
+    this.#progressPeriodMs = progressNotifyMs + context.random.below(jitterMs);
+    const nowMs = context.clock.monotonic();
     this.#nextProgressMs = nowMs + this.#progressPeriodMs;
     this.#scheduleProgress(nowMs);
   }
 
   message(request: WatchRequest): void {
-    const started = this.#basis.clock.monotonic();
+    const started = this.#context.clock.monotonic();
     this.#serve(request);
-    this.#basis.observation.watch.controlSent((this.#basis.clock.monotonic() - started) / 1000);
+    this.#context.observation.watch.controlSent((this.#context.clock.monotonic() - started) / 1000);
   }
 
   #serve(request: WatchRequest): void {
@@ -175,19 +175,19 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     }
   }
 
-  /** etcd: the end of the requests does not end the watches. */
+  /** As in etcd, watches continue after the client half-closes the stream. */
   halfClose(): void {}
 
   close(): void {
     this.#closed = true;
     this.#stopProgressTimer?.();
-    for (const watch of this.#watches.values()) this.#forget(watch);
+    for (const watch of this.#watches.values()) this.#remove(watch);
     this.#onClose();
   }
 
   deliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean {
     const watch = this.#byWatcher.get(watcher);
-    if (watch === undefined || !this.#mayGoOn(watch)) return true;
+    if (watch === undefined || !this.#checkPermission(watch)) return true;
     if (this.#isFull) {
       this.#blocked.add(watcher);
       this.#resumeOnDrain();
@@ -210,7 +210,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#pacer.release(watch);
     // etcd: the id stays taken until the client cancels it, and the header's revision is 0.
     this.#send({
-      header: headerAt(this.#basis, 0),
+      header: headerAt(this.#context, 0),
       watchId: watch.id,
       canceled: true,
       compactRevision,
@@ -222,19 +222,19 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   tick(nowMs: number): void {
-    const now = usersNow(this.#basis.access.auth);
-    if (this.#judgedAt !== now) {
-      this.#judgedAt = now;
-      for (const watch of this.#byWatcher.values()) this.#mayGoOn(watch);
+    const now = effectiveAuthRevision(this.#context.access.auth);
+    if (this.#checkedAtRevision !== now) {
+      this.#checkedAtRevision = now;
+      for (const watch of this.#byWatcher.values()) this.#checkPermission(watch);
     }
-    if (this.#expelled.length > 0) this.#endExpelled();
+    if (this.#denied.length > 0) this.#cancelDenied();
     if (nowMs >= this.#nextProgressMs) this.#notifyProgress(nowMs);
     this.#scheduleProgress(nowMs);
   }
 
-  /** Ticks come once per heartbeat. What is due before the next one gets a timer. */
+  /** Sets a timer if a progress notification is due before the next heartbeat tick. */
   #scheduleProgress(nowMs: number): void {
-    const { clock, config } = this.#basis;
+    const { clock, config } = this.#context;
     const dueMs = this.#nextProgressMs;
     if (this.#closed || this.#stopProgressTimer !== null) return;
     if (dueMs - nowMs > config.heartbeatInterval) return;
@@ -256,7 +256,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     // Counting from now would add each delay to the period. Missed periods are skipped.
     const lateMs = (nowMs - this.#nextProgressMs) % this.#progressPeriodMs;
     this.#nextProgressMs = nowMs - lateMs + this.#progressPeriodMs;
-    const started = this.#basis.clock.monotonic();
+    const started = this.#context.clock.monotonic();
     for (const watch of this.#watches.values()) {
       if (!watch.progressNotify) continue;
       if (watch.quiet && this.#isSynced(watch) && !this.#isFull) {
@@ -265,16 +265,19 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
       }
       watch.quiet = true;
     }
-    this.#basis.observation.watch.progressSent((this.#basis.clock.monotonic() - started) / 1000);
+    this.#context.observation.watch.progressSent(
+      (this.#context.clock.monotonic() - started) / 1000,
+    );
   }
 
   #create(request: WatchCreateRequest): void {
-    // etcd: an empty key is the lowest one.
+    // As in etcd, an empty key means the smallest possible key.
     const key = request.key === '' ? FROM_KEY : request.key;
     if (request.startRevision < 0) return this.#refuse(errors.compacted.message);
-    if (!this.#basis.access.enabled) return this.#createPermitted(NOBODY, key, request);
+    if (!this.#context.access.enabled)
+      return this.#createPermitted(ANONYMOUS_IDENTITY, key, request);
     try {
-      const who = this.#basis.access.identify(this.#caller);
+      const who = this.#context.access.identify(this.#caller);
       if (who instanceof Promise) {
         this.#hold(who, key, request).catch((error: unknown) => this.#output.end(error));
       } else this.#createAs(who, key, request);
@@ -283,7 +286,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     }
   }
 
-  /** Answers in order: what comes meanwhile waits. */
+  /** Creates the watch once the caller is identified. Later requests queue, to preserve order. */
   async #hold(identified: Promise<Identity>, key: Key, request: WatchCreateRequest): Promise<void> {
     const held: WatchRequest[] = [];
     this.#held = held;
@@ -299,14 +302,16 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   #createAs(who: Identity, key: Key, request: WatchCreateRequest): void {
-    const refused = this.#basis.access.auth.check(who, 'read', key, request.rangeEnd);
+    const refused = this.#context.access.auth.check(who, 'read', key, request.rangeEnd);
     if (refused === null) this.#createPermitted(who, key, request);
     else this.#refuseFor(refused);
   }
 
   #refuseFor(error: unknown): void {
     if (!(error instanceof EtcdError)) throw error;
-    this.#refuse(statusText(TOLD.includes(error) ? error : errors.permissionDenied));
+    this.#refuse(
+      statusText(REPORTED_AUTH_ERRORS.includes(error) ? error : errors.permissionDenied),
+    );
   }
 
   #createPermitted(who: Identity, key: Key, request: WatchCreateRequest): void {
@@ -314,16 +319,18 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     if (rangeEnd !== '' && rangeEnd !== FROM_KEY && key >= rangeEnd) {
       return this.#refuse('mvcc: watcher range is empty');
     }
+    if (this.#watches.size >= limits.watchesPerStreamMax)
+      return this.#refuse('etcdserver: too many watches on one stream');
     const id = this.#takeId(request.watchId);
     if (id === null) return this.#refuse('mvcc: duplicate watch ID provided on the WatchStream');
     const bytes = key.length + rangeEnd.length;
     if (!this.#budget.admit(bytes)) return this.#refuse(statusText(errors.overloaded));
     this.#send({ header: this.#header(), watchId: id, created: true });
-    // A response that finds no room ends the stream.
+    // Sending closes the stream if the memory budget for responses is exhausted.
     if (this.#closed) return this.#budget.release(bytes);
     const watch: Watch = {
       id,
-      watcher: this.#basis.replica.view().hub.watch(key, rangeEnd, request.startRevision, this),
+      watcher: this.#context.replica.view().hub.watch(key, rangeEnd, request.startRevision, this),
       startRevision: request.startRevision,
       wantsPut: !request.filters.includes(FilterType.NOPUT),
       wantsDelete: !request.filters.includes(FilterType.NODELETE),
@@ -331,7 +338,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
       fragment: request.fragment,
       progressNotify: request.progressNotify,
       quiet: true,
-      right: new ReadRight(this.#basis.access, { user: who.user, key, rangeEnd }),
+      permission: new ReadPermission(this.#context.access, { user: who.user, key, rangeEnd }),
       bytes,
       sentMs: Number.NEGATIVE_INFINITY,
       held: null,
@@ -342,20 +349,20 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   /**
-   * Beyond etcd, where permission is asked once: a watch sees nothing more of what its user may no
-   * longer read. It is ended at the next tick, since the hub is busy with it now.
+   * Whether the user may still read the watched range. (etcd checks only at creation.) If not,
+   * events stop now, but the watch is cancelled on the next tick because the hub may be using it.
    */
-  #mayGoOn(watch: Watch): boolean {
-    if (watch.right.holds) return true;
+  #checkPermission(watch: Watch): boolean {
+    if (watch.permission.holds) return true;
     this.#byWatcher.delete(watch.watcher);
-    this.#expelled.push(watch);
+    this.#denied.push(watch);
     return false;
   }
 
-  #endExpelled(): void {
-    const expelled = this.#expelled;
-    this.#expelled = [];
-    for (const watch of expelled) {
+  #cancelDenied(): void {
+    const denied = this.#denied;
+    this.#denied = [];
+    for (const watch of denied) {
       // The client may have cancelled it meanwhile.
       if (this.#watches.get(watch.id) === watch)
         this.#end(watch, statusText(errors.permissionDenied));
@@ -364,25 +371,24 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
 
   #end(watch: Watch, cancelReason: string): void {
     this.#pacer.release(watch);
-    // A response that finds no room ends the stream.
+    // Sending the held events closes the stream if the memory budget for responses is exhausted.
     if (this.#closed) return;
-    this.#forget(watch);
+    this.#remove(watch);
     this.#send({ header: this.#header(), watchId: watch.id, canceled: true, cancelReason });
   }
 
-  #forget(watch: Watch): void {
+  #remove(watch: Watch): void {
     const { id, watcher } = watch;
     this.#pacer.discard(watch);
-    this.#basis.replica.view().hub.cancel(watcher);
+    this.#context.replica.view().hub.cancel(watcher);
     this.#budget.release(watch.bytes);
     this.#watches.delete(id);
     this.#byWatcher.delete(watcher);
     this.#blocked.delete(watcher);
   }
 
-  /** `null`: taken, or no room. 0 asks for the lowest free id. */
+  /** Returns `null` if the ID is in use. 0 requests the next unused ID. */
   #takeId(wanted: number): number | null {
-    if (this.#watches.size >= limits.watchesPerStreamMax) return null;
     if (wanted !== 0) return this.#watches.has(wanted) ? null : wanted;
     while (this.#watches.has(this.#nextId)) this.#nextId++;
     return this.#nextId++;
@@ -398,13 +404,13 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     });
   }
 
-  /** etcd: cancelling an unknown id is not answered. */
+  /** As in etcd, cancelling an unknown ID gets no response. */
   #cancel({ watchId }: WatchCancelRequest): void {
     const watch = this.#watches.get(watchId);
     if (watch !== undefined) this.#end(watch, '');
   }
 
-  /** etcd: answered only when every watch of the stream has seen everything up to now. */
+  /** As in etcd, a progress request gets a response only if all the stream's watches are synced. */
   #progress(): void {
     if (this.#watches.size === 0 || this.#isFull) return;
     for (const watch of this.#watches.values()) if (!this.#isSynced(watch)) return;
@@ -416,13 +422,13 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     return this.#output.bufferedBytes > limits.watchBytesBufferedMax;
   }
 
-  /** etcd: one that begins in the future has not seen everything up to now, but nothing at all. */
+  /** As in etcd, a watch that starts at a future revision does not count as synced. */
   #isSynced({ watcher, startRevision }: Watch): boolean {
-    return watcher.state === 'live' && startRevision <= this.#basis.replica.view().store.revision;
+    return watcher.state === 'live' && startRevision <= this.#context.replica.view().store.revision;
   }
 
   #sendEvents({ id, fragment }: Watch, batches: readonly EventBatch[]): void {
-    const { clock, config, observation } = this.#basis;
+    const { clock, config, observation } = this.#context;
     const started = clock.monotonic();
     try {
       const first = batches[0];
@@ -440,7 +446,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   }
 
   #header(): ResponseHeader {
-    return headerAt(this.#basis);
+    return headerAt(this.#context);
   }
 
   #send(fields: Partial<PartResponse>): void {
@@ -454,13 +460,13 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
       this.#waitsForDrain = false;
       const blocked = [...this.#blocked];
       this.#blocked.clear();
-      for (const watcher of blocked) this.#basis.replica.view().hub.resume(watcher);
+      for (const watcher of blocked) this.#context.replica.view().hub.resume(watcher);
     });
   }
 }
 
-/** etcd: why a watch is refused for lack of rights, as the text of a gRPC status. */
-const TOLD: readonly EtcdError[] = [
+/** Auth errors that etcd reports as a watch's cancel reason. Others become `permissionDenied`. */
+const REPORTED_AUTH_ERRORS: readonly EtcdError[] = [
   errors.invalidAuthToken,
   errors.authOldRevision,
   errors.userEmpty,

@@ -110,7 +110,7 @@ function toV2Error({ boundary }: Context, error: unknown, isKeys: boolean): KeyE
   if (error instanceof KeyError) return isKeys ? error : new HttpError(error.status, error.cause);
   // etcd: v2 reports a missing leader as a timeout.
   const { code, message } =
-    error === errors.deadlineExceeded ? errors.timeout : boundary.answerTo('v2', error);
+    error === errors.deadlineExceeded ? errors.timeout : boundary.toClientError('v2', error);
   if (isKeys) return new KeyError('raftInternal', message);
   const isInvalid = code === Code.INVALID_ARGUMENT || error === errors.passwordTooLong;
   return new HttpError(isInvalid ? 400 : 500, message);

@@ -23,7 +23,7 @@ import {
 } from './call.ts';
 import type { Context } from './context.ts';
 
-/** From basic auth or, without that header, from the common name of the client certificate. */
+/** Identifies the user by basic auth or, without that header, by the certificate's common name. */
 async function userOf(accounts: Accounts, call: Call): Promise<User | null> {
   if (!call.request.headers.authorization) return accounts.findUser(call.client.commonName);
   const given = basicCredentials(call);
@@ -79,7 +79,7 @@ export class AuthEndpoints {
     const items: string[] = [];
     let bytes = 0;
     for (const name of kind === 'users' ? accounts.userNames() : accounts.roleNames()) {
-      await this.#context.breathe();
+      await this.#context.yieldToLoop();
       const found = kind === 'users' ? accounts.findUser(name) : accounts.findRole(name);
       if (found === null) continue;
       const text = toJson(

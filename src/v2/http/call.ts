@@ -1,6 +1,6 @@
 /** One v2 HTTP request, and the ways to respond to it. */
 
-import { answerMemory } from '../../base/memory-budget.ts';
+import { responseMemory } from '../../base/memory-budget.ts';
 import { type Exchange, JSON_TYPE } from '../../server/http/http-exchange.ts';
 import { v2Limits } from '../limits.ts';
 
@@ -69,7 +69,7 @@ export function respondText(
 
 /** Call the result after each write: it charges unsent bytes to the budget for slow clients. */
 export function trackUnsent(response: Exchange['response']): () => void {
-  const hold = answerMemory.share(() => response.destroy());
+  const hold = responseMemory.share(() => response.destroy());
   response.once('close', () => hold(0));
   return () => hold(response.destroyed ? 0 : response.writableLength);
 }

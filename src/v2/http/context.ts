@@ -2,7 +2,7 @@
 
 import type { Passwords } from '../../auth/token-provider.ts';
 import type { Boundary } from '../../base/boundary.ts';
-import type { World } from '../../base/ports.ts';
+import type { RuntimePorts } from '../../base/ports.ts';
 import type { Settings } from '../../config/flags.ts';
 import type { Log } from '../../log/log.ts';
 import type { Replica } from '../../replica/replica.ts';
@@ -12,7 +12,7 @@ import { JSON_TYPE } from '../../server/http/http-exchange.ts';
 import type { Replication } from '../replication.ts';
 import type { Traffic } from '../traffic.ts';
 
-export interface Context extends Pick<World, 'clock' | 'breathe'> {
+export interface Context extends Pick<RuntimePorts, 'clock' | 'yieldToLoop'> {
   readonly config: Settings;
   readonly log: Log;
   readonly boundary: Boundary;

@@ -6,7 +6,7 @@ import { describe, type EventNode, KEYS, type KeyEvent, type Node } from '../sto
 import { toJson } from './call.ts';
 import type { KeyRequest } from './key-request.ts';
 
-/** Field names and indexes of one listed node. */
+/** Estimated JSON size of a listed node, excluding its key and value. */
 const NODE_TEXT_BYTES = 100;
 
 export function eventJson({ action, node, prevNode }: KeyEvent): string {

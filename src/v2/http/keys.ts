@@ -80,8 +80,8 @@ export class Keys {
   }
 
   async #writeListing({ response, common }: Call, request: KeyRequest): Promise<void> {
-    const { replication, breathe, clock } = this.#context;
-    await breathe();
+    const { replication, yieldToLoop, clock } = this.#context;
+    await yieldToLoop();
     if (response.destroyed) return;
     const store = replication.completeStore;
     const node = store.get(request.path);
@@ -93,7 +93,7 @@ export class Keys {
 
   /** Does not wait for the client, which would hold up the queue. Unsent bytes have a budget. */
   async #writeParts(response: Call['response'], parts: Iterable<string>): Promise<void> {
-    const { breathe } = this.#context;
+    const { yieldToLoop } = this.#context;
     const charge = trackUnsent(response);
     let text = '';
     for (const part of parts) {
@@ -103,7 +103,7 @@ export class Keys {
         charge();
         text = '';
       }
-      if (text === '' || part === '') await breathe();
+      if (text === '' || part === '') await yieldToLoop();
       if (response.destroyed) return;
     }
     response.end(text);

@@ -110,7 +110,7 @@ export class LongPolls {
 
   /** One event can wake every poll. They respond one by one, and yield to other work. */
   #takeTurn(): Promise<void> {
-    this.#turn = this.#turn.then(this.#context.breathe);
+    this.#turn = this.#turn.then(this.#context.yieldToLoop);
     return this.#turn;
   }
 }

@@ -20,7 +20,7 @@ const CHANGE_OVERHEAD_BYTES = 500;
 export class NodeRows implements RowBacklog {
   readonly #rows: RowWriter;
   readonly #queue: Steps<void>[] = [];
-  /** Of the changes that were queued since the queue was last empty. */
+  /** Bytes queued since the queue was last empty. */
   #queuedBytes = 0;
   #isAllowed = false;
 
@@ -54,7 +54,7 @@ export class NodeRows implements RowBacklog {
     this.#queuedBytes += CHANGE_OVERHEAD_BYTES;
   }
 
-  /** Ends an entry: stages the backlog if there may be none, or if it has grown too large. */
+  /** Called after each entry. Drains the backlog if none is allowed or it is too large. */
   *settle(): Steps<void> {
     while (!this.isEmpty && (!this.#isAllowed || this.#queuedBytes > v2Limits.backlogBytesMax)) {
       this.step();

@@ -8,7 +8,7 @@
  * A directory sorts before its children, so the tree is rebuilt in one pass.
  */
 
-import type { Rows, World } from '../../base/ports.ts';
+import type { Rows, RuntimePorts } from '../../base/ports.ts';
 import type { Index, RowKey } from '../../base/types.ts';
 import { V2_ROWS } from '../../replica/v2-port.ts';
 import { v2Limits } from '../limits.ts';
@@ -68,7 +68,7 @@ export function putEvent(rows: RowWriter, event: KeyEvent): number {
 export async function readRows(
   rows: Pick<Rows, 'walk'>,
   reader: RowReader,
-  breathe: World['breathe'],
+  yieldToLoop: RuntimePorts['yieldToLoop'],
 ): Promise<Meta | null> {
   let meta: Meta | null = null;
   for await (const page of rows.walk(V2_ROWS)) {
@@ -93,7 +93,7 @@ export async function readRows(
         });
       }
     }
-    await breathe();
+    await yieldToLoop();
   }
   return meta;
 }

@@ -4,10 +4,10 @@ import { assert, must } from '../../base/assert.ts';
 import { Heap } from '../../base/heap.ts';
 import { KEYS, type Node, parentOf } from './node.ts';
 
-/** Field names, indexes and timestamp of one node in a snapshot. */
+/** Estimated JSON size of a node in a snapshot, excluding its path, name and value. */
 const NODE_OVERHEAD_BYTES = 128;
 
-/** About what a node takes in a snapshot, which holds both its path and its name. */
+/** Estimates a node's size in a snapshot, which holds both its path and its name. */
 export function sizeOf({ path, value }: Pick<Node, 'path' | 'value'>): number {
   return NODE_OVERHEAD_BYTES + 2 * jsonBytes(path) + jsonBytes(value);
 }
@@ -104,7 +104,7 @@ export class Tree {
     if (node.expires !== 0n) this.#expiring.remove(node);
   }
 
-  /** For a caller that is about to change them. */
+  /** Returns the parent's children for mutation, after saving a copy for any open view. */
   #siblings({ path }: Node): Map<string, Node> {
     const siblings = must(this.get(parentOf(path))?.children, 'a v2 node is in a directory');
     if (this.#preserved?.has(siblings) === false) {

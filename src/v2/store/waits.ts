@@ -9,7 +9,7 @@ export interface Watched {
   readonly since: number;
 }
 
-export interface Wait extends Watched {
+interface Wait extends Watched {
   /** Runs during apply, so it must only resolve a promise. `null`: the store was replaced. */
   readonly wake: (event: KeyEvent | null) => void;
 }

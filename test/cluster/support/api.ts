@@ -1,5 +1,4 @@
-// One member's gRPC API as the tests call it: requests and answers as plain messages, and every
-// outcome within a bound. This file refuses to know what is asked.
+// A test client for one member's gRPC API, with plain message objects and a timeout on every call.
 
 import { type BidiStream, GrpcClient } from '../../compat/client.ts';
 import { decode, type Message, method } from '../../compat/proto.ts';

@@ -1,6 +1,6 @@
-// A cluster of member processes, of one program or of several: founding, joining, leaving, who
-// leads, and whether all members hold the same. Its directory is removed at the end; after a
-// failure it is kept, with every member's log, and the error says where.
+// A cluster of member processes of one or more implementations: bootstrap, membership changes,
+// finding the leader, and consistency checks. Its directory is removed at the end. After a failure
+// it is kept with all logs, and the error gives its path.
 
 import { execFile } from 'node:child_process';
 import { mkdtemp, rm } from 'node:fs/promises';

@@ -1,5 +1,5 @@
-// Damage to the data of a stopped member of this build: one row of its database gets another value,
-// as a broken disk or a bug might give it. This file refuses to know who finds it.
+// Corrupts a stopped member of this build by changing the value of one backend row, as a faulty
+// disk or a bug might.
 
 import { join } from 'node:path';
 import { bucketRange, buckets } from '../../../src/base/buckets.ts';

@@ -1,6 +1,5 @@
-// Clients that write and read at any member while things happen to the cluster, and watchers that
-// go on where they were cut off. What they saw is a history for test/support/history.ts. This file
-// refuses to know what happens to the cluster.
+// Clients that read and write through any member during faults, and watchers that resume after a
+// disconnect. They record a history for test/support/history.ts.
 
 import { performance } from 'node:perf_hooks';
 import { setTimeout as pause } from 'node:timers/promises';

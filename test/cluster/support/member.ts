@@ -1,5 +1,5 @@
-// One member: a server process at a host of its own, with a data directory that outlives it. The
-// process ends with the tests, whatever happens to them. This file refuses to know of clusters.
+// One member: a server process on its own host, with a data directory that survives restarts. The
+// process exits with the tests, even if they crash.
 
 import { createWriteStream, type WriteStream } from 'node:fs';
 import { rm } from 'node:fs/promises';

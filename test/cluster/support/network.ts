@@ -1,9 +1,8 @@
-// A network for real processes: every member has a network namespace of its own, joined to the
-// tests' by a bridge, so that what passes between any two can be stopped, one way or both ways,
-// without either noticing more than silence. Needs to run inside a namespace that the tests may
-// change (scripts/cluster.mjs sees to it); without one, members live on loopback addresses and
-// nothing can be cut. A namespace lives as long as a process that ends with this one, so nothing is
-// left behind even if the tests are killed. This file refuses to know what runs on the network.
+// A partitionable network for real processes. Each member has its own network namespace, bridged to
+// that of the tests, so traffic between any two can be dropped silently in one or both directions.
+// The tests must run in a namespace that they may modify (scripts/cluster.mjs creates one);
+// otherwise members use loopback addresses and cannot be partitioned. Each namespace is held by a
+// process that exits with this one, so nothing leaks even if the tests are killed.
 
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import { networkInterfaces } from 'node:os';

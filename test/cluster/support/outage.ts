@@ -1,5 +1,4 @@
-// How long a cluster is without a leader, and without an acknowledged write, when its leader is
-// killed. This file refuses to know what is good.
+// Measures how long a cluster has no leader, and acknowledges no write, after its leader is killed.
 
 import { performance } from 'node:perf_hooks';
 import { until } from '../../compat/servers.ts';

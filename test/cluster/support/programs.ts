@@ -1,7 +1,6 @@
-// The programs that members run: this build, and every etcd at hand. CLUSTER_PROGRAM names the one
-// under test (ours, unless told), CLUSTER_OTHER the one it is mixed or compared with; naming one
-// etcd for both shows what the tests themselves are worth. This file refuses to know how a member
-// is started.
+// The server binaries: this build and every available etcd. CLUSTER_PROGRAM selects the one under
+// test (default: this build), and CLUSTER_OTHER the one to mix or compare it with. Setting both to
+// the same etcd validates the tests themselves.
 
 import { execFile } from 'node:child_process';
 import { resolve } from 'node:path';

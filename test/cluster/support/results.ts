@@ -1,4 +1,4 @@
-// Figures of a run, for whoever asks for them: RESULTS names a file.
+// Writes a run's measurements to the file named by RESULTS, if set.
 
 import { mkdir, writeFile } from 'node:fs/promises';
 import { cpus, release } from 'node:os';

@@ -1,5 +1,4 @@
-// A disk that does not finish: every sync of one process takes much longer than it should, as long
-// as a tracer is attached to it. This file refuses to know who is stalled and why.
+// Simulates a stalled disk by attaching a tracer that delays every sync of one process.
 
 import { spawn } from 'node:child_process';
 import type { Member } from './member.ts';

@@ -1,5 +1,5 @@
-// Watchers of a range that survive their streams: each goes on, at whichever member it is given,
-// from the revision after the last it saw. This file refuses to know what is right to see.
+// Watchers that survive a broken stream: each resumes, on whichever member it is given, from the
+// revision after the last one it saw.
 
 import type { BidiStream } from '../../compat/client.ts';
 import { decode, type Message, method } from '../../compat/proto.ts';

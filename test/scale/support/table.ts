@@ -1,5 +1,5 @@
-// Prints the figures of all cases as one table when the run is over: this build's, etcd's, and what
-// ours is of etcd's. RESULTS names a file for them. This file refuses to know how they were found.
+// Prints all measurements as one table after the run: this build's, etcd's, and their ratio.
+// RESULTS names an output file.
 
 import type { Reporter, TestModule } from 'vitest/node';
 import { writeResults } from '../../cluster/support/results.ts';

@@ -3,7 +3,7 @@
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import type { SimulationError } from '../../../src/simulation/simulate.ts';
+import type { SimulationError } from '../../../src/kit/simulation/simulate.ts';
 
 export async function outcomeOf(
   mode: 'real' | 'correct' | 'planted',

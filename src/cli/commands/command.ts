@@ -1,0 +1,140 @@
+/** Types and helpers for declaring a tree of commands in the style of etcd's tools. */
+
+export interface Flag {
+  readonly name: string;
+  readonly shorthand?: string;
+  readonly kind: 'bool' | 'duration' | 'int' | 'string' | 'strings' | 'uint';
+  readonly default: string;
+  readonly usage: string;
+  readonly required?: boolean;
+  /** If this flag is given, the command's required flags may be omitted. */
+  readonly waivesRequired?: boolean;
+  /** The values that shell completion offers. */
+  readonly values?: readonly string[];
+  readonly isDirectory?: boolean;
+}
+
+export interface Command {
+  /** The usage line: the command's own name, followed by its arguments. */
+  readonly use: string;
+  readonly short: string;
+  /** Replaces `short` in the command's own help. */
+  readonly long?: string;
+  readonly examples?: string;
+  /** Marks a command that etcd's tool lacks. Help omits it, and it cannot be abbreviated. */
+  readonly isExtra?: boolean;
+  /** The command is listed but cannot be abbreviated, so existing abbreviations stay unique. */
+  readonly needsFullName?: boolean;
+  /** The exit code for a usage error, for commands in which 1 has another meaning. */
+  readonly usageExitCode?: number;
+  /** The heading under which the program's help lists the command. */
+  readonly group?: string;
+  readonly flags?: readonly Flag[];
+  /** Flags that subcommands inherit. */
+  readonly sharedFlags?: readonly Flag[];
+  readonly commands?: readonly Command[];
+  /** Requires exactly one argument: any ('one') or one from the list. If absent, `run` checks. */
+  readonly args?: 'one' | readonly string[];
+  /** Absent if the command only groups subcommands. */
+  readonly run?: (call: Call) => Promise<void> | void;
+  /** Returns shell completions for the last argument of `call`. */
+  readonly complete?: (call: Call) => Promise<readonly string[]>;
+}
+
+/** The root of a command tree. */
+export interface Program extends Command {
+  /** The help headings, in order. The `help` command is listed under the last one. */
+  readonly groups?: readonly string[];
+  /** A footer for every help text. If set, help omits the global flags; a command lists them. */
+  readonly helpFooter?: string;
+  /** etcdutl's style: help has no description, and a usage error is repeated after the usage. */
+  readonly isTerse?: boolean;
+}
+
+/** One invocation of a command: its arguments, validated flag values and output streams. */
+export interface Call {
+  readonly args: readonly string[];
+  /** The number of `args` before `--`, or null if there is no `--`. */
+  readonly dashAt: number | null;
+  /** The flags inherited from parent commands. */
+  readonly inherited: readonly Flag[];
+  readonly flag: (name: string) => string;
+  readonly isSet: (name: string) => boolean;
+  /** Whether the user set the flag explicitly, to any value. */
+  readonly isGiven: (name: string) => boolean;
+  readonly out: (text: string | Uint8Array) => void;
+  readonly err: (text: string) => void;
+}
+
+export type Output = Pick<Call, 'out' | 'err'>;
+
+/** The chain of commands from the root program to a subcommand. */
+export type Path = readonly [Program, ...Command[]];
+
+/** Makes the program exit with `exitCode`. The message is printed on stderr unless it is empty. */
+export class CommandError extends Error {
+  override readonly name = 'CommandError';
+  readonly exitCode: number;
+
+  constructor(exitCode: number, text: string) {
+    super(text);
+    this.exitCode = exitCode;
+  }
+}
+
+export const Exit = {
+  ERROR: 1,
+  BAD_CONNECTION: 2,
+  INVALID_INPUT: 3,
+  BAD_FEATURE: 4,
+  INTERRUPTED: 5,
+  BAD_ARGS: 128,
+} as const;
+
+const helpFlag = (name: string): Flag => ({
+  name: 'help',
+  shorthand: 'h',
+  kind: 'bool',
+  default: 'false',
+  usage: `help for ${name}`,
+});
+
+export function nameOf(command: Command): string {
+  return command.use.split(' ')[0] ?? '';
+}
+
+/** Returns the flags that the command itself declares, plus --help. */
+export function ownFlags(path: Path): readonly Flag[] {
+  const { flags = [], sharedFlags = [], ...command } = last(path);
+  return [...flags, ...sharedFlags, helpFlag(nameOf(command))];
+}
+
+/** Returns the flags inherited from parent commands, starting with the root's. */
+export function inheritedFlags(path: Path): readonly Flag[] {
+  return path.slice(0, -1).flatMap(({ sharedFlags = [] }) => sharedFlags);
+}
+
+/** Caches `allFlags`, because a command does dozens of flag lookups. */
+const flagsByPath = new WeakMap<Path, readonly Flag[]>();
+
+export function allFlags(path: Path): readonly Flag[] {
+  const flags = flagsByPath.get(path) ?? [...ownFlags(path), ...inheritedFlags(path)];
+  flagsByPath.set(path, flags);
+  return flags;
+}
+
+export function last(path: Path): Command {
+  return path[path.length - 1] ?? path[0];
+}
+
+export function commandPath(path: Path): string {
+  return path.map(nameOf).join(' ');
+}
+
+export function longFlag(path: Path, name: string): Flag | undefined {
+  return allFlags(path).find((flag) => flag.name === name);
+}
+
+export function shortFlag(path: Path, letter: string): Flag | undefined {
+  return allFlags(path).find(({ shorthand }) => shorthand === letter);
+}

@@ -1,0 +1,93 @@
+/**
+ * `etcdctl ls` and key completion, which treat keys as paths. A directory costs at most one range
+ * request whatever its size, because the next request starts after its last possible key.
+ */
+
+import { bytesFromKey, type Key } from '../../base/types.ts';
+import type { EtcdClient } from '../../client/client.ts';
+import { rangeOf } from '../../client/pairs.ts';
+import { decodeKeyValue } from '../../codec/key-value.ts';
+import type { Call, Command } from '../commands/command.ts';
+import { text } from '../commands/flags.ts';
+import { Cluster, withCluster } from './cluster.ts';
+import { goJsonArray, goJsonString } from './go-json.ts';
+import { show, textOfKey } from './output.ts';
+
+const PAGE_KEYS = 200;
+const COMPLETIONS_MAX = 500;
+const COMPLETION_TIMEOUT_MS = 1000;
+
+/** Yields the distinct keys with `prefix`, cut after the next separator, at one revision. */
+export async function* entriesOf(
+  client: EtcdClient,
+  prefix: string,
+  separator = '/',
+): AsyncGenerator<Key, void, undefined> {
+  const { key, rangeEnd } = rangeOf({ prefix });
+  const prefixLength = Buffer.byteLength(prefix);
+  const separatorBytes = Buffer.from(separator).toString('latin1');
+  const more = { rangeEnd, limit: PAGE_KEYS, keysOnly: true };
+  let from = key;
+  let revision = 0;
+  for (;;) {
+    const page = await client.rpc.range({ ...more, key: from, revision });
+    revision ||= page.header?.revision ?? 0;
+    let folder: Key | null = null;
+    for (const pair of page.kvs) {
+      const { key: name } = decodeKeyValue(pair);
+      if (folder !== null && name.startsWith(folder)) continue;
+      const at = name.indexOf(separatorBytes, prefixLength);
+      folder = at < 0 ? null : (name.slice(0, at + separatorBytes.length) as Key);
+      from = `${name}\0` as Key;
+      yield folder ?? name;
+    }
+    if (!page.more) return;
+    if (folder !== null) from = rangeOf({ prefix: bytesFromKey(folder) }).rangeEnd;
+    // No key can follow a directory whose name consists only of 0xff bytes.
+    if (from === '\0') return;
+  }
+}
+
+/** Returns shell completions for a key. If a request fails, returns those found so far. */
+export async function completeKeys(call: Call): Promise<readonly string[]> {
+  const options = {
+    ...call,
+    flag: (name: string) => (name === 'debug' ? 'false' : call.flag(name)),
+  };
+  const cluster = await Cluster.open(options);
+  const timeout = AbortSignal.timeout(COMPLETION_TIMEOUT_MS);
+  timeout.addEventListener('abort', () => cluster.close());
+  const found: string[] = [];
+  try {
+    for await (const entry of entriesOf(cluster.client(), call.args.at(-1) ?? '')) {
+      found.push(textOfKey(entry));
+      if (found.length === COMPLETIONS_MAX) break;
+    }
+  } catch {
+    return found;
+  } finally {
+    await cluster.close();
+  }
+  return found;
+}
+
+export const lsCommand: Command = {
+  use: 'ls [options] [prefix]',
+  short: 'Lists one level of keys, like a directory',
+  isExtra: true,
+  flags: [text('separator', '/', 'Separator between levels of a key')],
+  complete: completeKeys,
+  run: (given) =>
+    withCluster(given, async (cluster) => {
+      const { call } = cluster;
+      const names: string[] = [];
+      const [prefix = ''] = call.args;
+      for await (const entry of entriesOf(cluster.client(), prefix, call.flag('separator'))) {
+        names.push(textOfKey(entry));
+      }
+      show(call, {
+        simple: () => names.map((name) => `${name}\n`),
+        json: () => goJsonArray(names.map(goJsonString)),
+      });
+    }),
+};

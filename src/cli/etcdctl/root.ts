@@ -1,0 +1,27 @@
+/** etcdctl's root with only the subcommands that scripts call in loops, for fast startup. */
+
+import { nameOf, type Program } from '../commands/command.ts';
+import { withoutFlags } from '../commands/find.ts';
+import { globalFlags } from './flags.ts';
+import { AUTHENTICATION, CONCURRENCY, KEYS, MAINTENANCE, UTILITY } from './groups.ts';
+import { deleteCommand, getCommand, putCommand } from './keys.ts';
+import { endpointCommand } from './maintenance.ts';
+
+const COMMON = [getCommand, putCommand, deleteCommand, endpointCommand];
+
+export const root: Program = {
+  use: 'etcdctl',
+  short: 'A simple command line client for etcd3.',
+  sharedFlags: globalFlags,
+  groups: [KEYS, MAINTENANCE, CONCURRENCY, AUTHENTICATION, UTILITY],
+  helpFooter:
+    'Use "etcdctl options" for a list of global command-line options ' +
+    '(applies to all commands).\n',
+  commands: COMMON,
+};
+
+/** Whether `args` name a command in `COMMON`, so that the full tree need not be loaded. */
+export function isCommon(args: readonly string[]): boolean {
+  const [name] = withoutFlags(args, [root]);
+  return COMMON.some((command) => nameOf(command) === name);
+}

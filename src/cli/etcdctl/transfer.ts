@@ -1,0 +1,94 @@
+/** The `export` and `import` commands. Leases, revisions and users are not transferred. */
+
+import { BulkPutError, putAll, putBatch } from '../../client/bulk-put.ts';
+import { ValueError } from '../../config/go-text.ts';
+import {
+  formatEntry,
+  KEY_FILE_BYTES_MAX,
+  KEY_FILE_KEYS_MAX,
+  type Pair,
+  readKeyFile,
+} from '../../config/key-file.ts';
+import { MIB, STDIN } from '../../config/text-file.ts';
+import { type Command, CommandError, Exit } from '../commands/command.ts';
+import { pathError } from '../commands/files.ts';
+import { text } from '../commands/flags.ts';
+import { interruptible } from '../commands/interruptible.ts';
+import { withCluster } from './cluster.ts';
+import { completeKeys } from './folders.ts';
+
+/** Limit: a page of the largest values must arrive within --command-timeout. */
+const PAGE_SIZE = 256;
+const TOO_LARGE_TO_IMPORT =
+  `Warning: import reads at most ${KEY_FILE_BYTES_MAX / MIB} MiB and ${KEY_FILE_KEYS_MAX} keys; ` +
+  'export one prefix at a time, or use "snapshot save"\n';
+
+const formatFlag = {
+  ...text('format', 'json', 'json or yaml'),
+  values: ['json', 'yaml'],
+};
+
+export const exportCommand: Command = {
+  use: 'export [options] [prefix]',
+  short: 'Writes keys and their values as JSON or YAML',
+  isExtra: true,
+  flags: [formatFlag],
+  complete: completeKeys,
+  run(given) {
+    const format = given.flag('format');
+    if (format !== 'json' && format !== 'yaml') {
+      throw new CommandError(Exit.BAD_FEATURE, `unknown format ${format}`);
+    }
+    if (given.args.length > 1) throw new CommandError(Exit.BAD_ARGS, 'export takes one prefix');
+    return withCluster(given, async (cluster) => {
+      const { out, err, args } = cluster.call;
+      const [prefix = ''] = args;
+      const [begin, between, end] =
+        format === 'json' ? ['{\n  ', ',\n  ', '\n}\n'] : ['', '\n', '\n'];
+      let keys = 0;
+      let bytes = end.length;
+      for await (const pair of cluster.client().range({ prefix }, { pageSize: PAGE_SIZE })) {
+        const line =
+          (keys === 0 ? begin : between) + formatEntry(pair.keyBytes, pair.bytes, format);
+        out(line);
+        keys++;
+        bytes += Buffer.byteLength(line);
+      }
+      out(keys === 0 ? '{}\n' : end);
+      if (bytes > KEY_FILE_BYTES_MAX || keys > KEY_FILE_KEYS_MAX) err(TOO_LARGE_TO_IMPORT);
+    });
+  },
+};
+
+export const importCommand: Command = {
+  use: 'import [file]',
+  short: 'Puts the keys from a JSON or YAML file, or from standard input',
+  isExtra: true,
+  async run(given) {
+    const [path = '-', ...more] = given.args;
+    if (more.length > 0) throw new CommandError(Exit.BAD_ARGS, 'import takes one file');
+    const pairs = readPairs(path);
+    await withCluster(given, (cluster) =>
+      interruptible(async (signal) => {
+        try {
+          const client = cluster.client();
+          await putAll((batch) => putBatch(client, batch), pairs, signal);
+        } catch (error) {
+          if (!(error instanceof BulkPutError)) throw error;
+          cluster.call.err(`import incomplete: ${error.progress}\n`);
+          throw error.cause;
+        }
+        cluster.call.out(`imported ${pairs.length} keys\n`);
+      }),
+    );
+  },
+};
+
+function readPairs(path: string): readonly Pair[] {
+  try {
+    return readKeyFile(path === '-' ? STDIN : path);
+  } catch (error) {
+    if (error instanceof ValueError) throw new CommandError(Exit.INVALID_INPUT, error.message);
+    throw new CommandError(Exit.BAD_ARGS, pathError('open', path, error).message);
+  }
+}

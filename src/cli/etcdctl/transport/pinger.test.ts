@@ -1,0 +1,55 @@
+import { expect, it } from 'vitest';
+import { HandClock } from '../../../../test/support/hand-clock.ts';
+import { Pinger } from './pinger.ts';
+
+function start(intervalMs = 10_000, timeoutMs = 6000) {
+  const clock = new HandClock();
+  const events: string[] = [];
+  const calls = { open: true };
+  const pinger = new Pinger(
+    clock,
+    { intervalMs, timeoutMs },
+    {
+      hasCalls: () => calls.open,
+      ping: () => events.push(`ping ${clock.monotonic()}`),
+      onTimeout: () => events.push(`timeout ${clock.monotonic()}`),
+    },
+  );
+  return { clock, events, calls, pinger };
+}
+
+it('counts from the last byte, which also answers a ping', async () => {
+  const { clock, events, pinger } = start();
+  for (const ms of [9000, 9000, 15_000]) {
+    await clock.advance(ms);
+    pinger.onBytesReceived();
+  }
+  await clock.advance(60_000);
+  expect(events).toEqual(['ping 28000', 'ping 43000', 'timeout 49000']);
+});
+
+it('does not ping without a call, and pings at once for the next one', async () => {
+  const { clock, events, calls, pinger } = start(10_000, 0);
+  calls.open = false;
+  await clock.advance(55_000);
+  calls.open = true;
+  pinger.callOpened();
+  await clock.advance(60_000);
+  expect(events).toEqual(['ping 55000', 'timeout 75000']);
+});
+
+it('reads what arrived while the process was blocked before it gives up', async () => {
+  const { clock, events, pinger } = start();
+  await clock.advance(10_000);
+  clock.stall(60_000);
+  clock.defer(() => pinger.onBytesReceived());
+  await clock.advance(1);
+  expect(events).toEqual(['ping 10000']);
+});
+
+it('has no timer when it is off or stopped', () => {
+  expect(start(Number.POSITIVE_INFINITY).clock.timerCount).toBe(0);
+  const { clock, pinger } = start();
+  pinger.stop();
+  expect(clock.timerCount).toBe(0);
+});

@@ -1,0 +1,64 @@
+/** Checks that the backend and the WAL of a stopped member match, by the rules of startup. */
+
+import type { Disk } from '../../base/ports.ts';
+import type { Index } from '../../base/types.ts';
+import { configFromOptions } from '../../config/options.ts';
+import { effective } from '../../config/start.ts';
+import { checkReached, checkWalReaches, readDigest } from '../../repair/digest-file.ts';
+import { checkPosition } from '../../replica/bootstrap.ts';
+import { StaleBackendError } from '../../replica/bootstrap-error.ts';
+import { hasLostWal, lostWalError } from '../../replica/lost-wal.ts';
+import { type GetRow, receivedIndex, storedPosition } from '../../replica/position.ts';
+import { type RecoveredLog, recoverLog } from '../../wal/recover.ts';
+import { listSegments } from '../../wal/scan.ts';
+
+/** Damage that has no error class of its own. */
+export class DamageError extends Error {}
+
+export interface StoppedMember {
+  readonly disk: Disk;
+  readonly dataDir: string;
+  readonly walDir: string;
+}
+
+interface BackendPosition {
+  readonly applied: Index;
+  /** The backend is a snapshot from a peer, with no entry applied since. */
+  readonly isReceived: boolean;
+}
+
+export function backendPosition(get: GetRow): BackendPosition {
+  const applied = storedPosition(get).index;
+  return { applied, isReceived: receivedIndex(get) === applied };
+}
+
+/** Changes no file. */
+export async function readWal({ disk, walDir }: StoppedMember): Promise<RecoveredLog> {
+  const segments = await listSegments(disk, walDir);
+  if (segments.length === 0) throw new DamageError(`there is no WAL in ${walDir} (see --wal-dir)`);
+  return recoverLog(disk, walDir, segments);
+}
+
+export async function checkConsistency(
+  { disk, dataDir, walDir }: StoppedMember,
+  { applied, isReceived }: BackendPosition,
+  log: RecoveredLog,
+): Promise<void> {
+  const { config } = configFromOptions({ dataDir });
+  if (await hasLostWal({ disk, config })) {
+    throw lostWalError(walDir, 'the member lost entries earlier and has not caught up');
+  }
+  // A received snapshot is installed before its record is written to the WAL.
+  if (isReceived && applied > log.snapshot.index) return;
+  const digest = await readDigest(effective(config).snapDir);
+  checkWalReaches(walDir, log, digest);
+  try {
+    checkPosition(applied, log, walDir);
+    checkReached(applied, digest);
+  } catch (cause) {
+    if (!(cause instanceof StaleBackendError)) throw cause;
+    throw new DamageError(`${cause.message}; start the member, so that it rebuilds its backend`, {
+      cause,
+    });
+  }
+}

@@ -1,0 +1,49 @@
+// Tests that have no differential counterpart against etcd's tool: completion and migration.
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { describe, expect, it } from 'vitest';
+import { utl } from '../../../test/etcdutl/support.ts';
+import { metaRows } from '../../base/buckets.ts';
+import { LevelEngine } from '../../storage/level-engine.ts';
+
+describe('completion', () => {
+  it.each([
+    [['snap'], 'snapshot\tManages etcd node snapshots\n:4\n'],
+    [['snapshot', 'restore', '--data-dir', ''], ':16\n'],
+    [['snapshot', 'status', ''], ':0\n'],
+    [['version', '-w', 'j'], 'fields\njson\nprotobuf\nsimple\ntable\n:0\n'],
+    [['completion', 'b'], 'bash\n:4\n'],
+    [['bogus', ''], ':0\n'],
+  ])('suggests completions for %j', async (words, proposals) => {
+    expect(await utl('__complete', ...words)).toEqual({ code: 0, stdout: proposals, stderr: '' });
+  });
+
+  it.each(['bash', 'zsh', 'fish', 'powershell'])('has a script for %s', async (shell) => {
+    const { code, stdout } = await utl('completion', shell);
+    expect(code).toBe(0);
+    expect(stdout).toContain('__complete');
+  });
+});
+
+describe('migrate', () => {
+  it('accepts the current storage version and rejects any other', async () => {
+    const dir = await mkdtemp(join(tmpdir(), 'etcdutl-'));
+    try {
+      const engine = await LevelEngine.open(join(dir, 'member/snap/db'));
+      await engine.write([{ key: metaRows.storageVersion, value: Buffer.from('3.7.0') }]);
+      await engine.close();
+      const to = (version: string) =>
+        utl('migrate', '--data-dir', dir, '--target-version', version);
+      expect((await to('3.7')).stderr).toMatch(
+        /storage version up-to-date\t\{"storage-version": "3\.7"\}\n$/,
+      );
+      expect(await to('3.6')).toMatchObject({
+        code: 1,
+        stderr: 'Error: a database of storage version "3.7" cannot be migrated to "3.6"\n',
+      });
+    } finally {
+      await rm(dir, { recursive: true, force: true });
+    }
+  });
+});

@@ -1,0 +1,46 @@
+/** The commands that change a data directory must leave it usable for the user of its member. */
+
+import { lchownSync, lstatSync, statSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { interruptible } from '../commands/interruptible.ts';
+import { lockDirectoryOf, namesIn } from './stopped-member.ts';
+
+const WRITABLE_BY_ALL = 0o002;
+
+/** Gives the files that `change` creates as root to the owner of the backend, even if it fails. */
+export async function keepingOwner(
+  database: string,
+  walDir: string | null,
+  change: () => Promise<void>,
+): Promise<void> {
+  const { uid, gid, mode } = statSync(database);
+  const user = process.geteuid?.() ?? uid;
+  // Some shared file systems show one owner for all files, and let every user write.
+  if (user === uid || (user !== 0 && (mode & WRITABLE_BY_ALL) !== 0)) return change();
+  if (user !== 0) {
+    throw new Error(`${database} belongs to user ${uid}; run the command as that user or as root`);
+  }
+  const roots = [dirname(database), database, lockDirectoryOf(database) ?? []].flat();
+  // The WAL's directory may be shared with other programs.
+  const segments = () => (walDir === null ? [] : filesIn(walDir, /\.wal$/));
+  const ofRoot = () =>
+    [...roots.flatMap((root) => filesIn(root)), ...segments()].filter((file) => file.uid === 0);
+  const before = new Set(ofRoot().map(({ id }) => id));
+  // Defer signals until the ownership has been restored.
+  await interruptible(() =>
+    change().finally(() => {
+      for (const { path, id } of ofRoot()) if (!before.has(id)) lchownSync(path, uid, gid);
+    }),
+  );
+}
+
+/** Lists files recursively, without following links. An `id` survives a rename. */
+function filesIn(directory: string, names = /./): { path: string; id: string; uid: number }[] {
+  return namesIn(directory).flatMap((name) => {
+    const path = join(directory, name);
+    const stats = lstatSync(path, { throwIfNoEntry: false });
+    if (stats === undefined || !names.test(name)) return [];
+    const file = { path, id: `${stats.dev} ${stats.ino} ${stats.birthtimeMs}`, uid: stats.uid };
+    return stats.isDirectory() ? [file, ...filesIn(path)] : [file];
+  });
+}

@@ -1,0 +1,89 @@
+/**
+ * `salvage`: an ordinary snapshot of what is readable in a damaged data directory.
+ *
+ * Invariant: a key that is not listed among the losses has the value and lease that the member last
+ * had, or is absent if it was deleted. A listed key is left out, unless uncertain ones are kept.
+ */
+
+import { createHash, randomUUID } from 'node:crypto';
+import { realpathSync } from 'node:fs';
+import { open } from 'node:fs/promises';
+import { dirname, join, sep } from 'node:path';
+import { assert } from '../../../base/assert.ts';
+import type { Engine } from '../../../base/ports.ts';
+import { systemDisk } from '../../../platform/disk.ts';
+import { openImage } from '../../../replica/snapshot-file.ts';
+import { LevelEngine } from '../../../storage/level-engine.ts';
+import { exists, statOf } from '../../commands/files.ts';
+import { whileStopped } from '../read-only.ts';
+import { snapshotStatus } from '../snapshot-status.ts';
+import { findDatabase } from '../stopped-member.ts';
+import { rebuild } from './rebuild.ts';
+import type { Report } from './report.ts';
+
+interface SalvageOptions {
+  readonly dataDir: string;
+  readonly walDir: string;
+  readonly output: string;
+  readonly keepUncertain: boolean;
+  readonly timeoutMs: number;
+  readonly signal: AbortSignal;
+}
+
+export async function salvage(options: SalvageOptions): Promise<Report> {
+  const { dataDir, output } = options;
+  statOf(dataDir);
+  const database = findDatabase(dataDir);
+  if (database === null) throw new Error(`${dataDir} has no backend of this server`);
+  const scratchIn = dirname(output);
+  statOf(scratchIn);
+  if (exists(output)) throw new Error(`${output} exists`);
+  if ((realpathSync(scratchIn) + sep).startsWith(realpathSync(dataDir) + sep)) {
+    throw new Error(`${output} is inside ${dataDir}, which salvage does not change`);
+  }
+  const draft = `${output}.${randomUUID()}.part`;
+  try {
+    const report = await whileStopped({ ...options, database, scratchIn }, async (scratch) => {
+      const engines: Engine[] = [];
+      const newEngine = async (): Promise<Engine> => {
+        const engine = await LevelEngine.open(join(scratch, `${engines.length}`), { syncs: false });
+        engines.push(engine);
+        return engine;
+      };
+      try {
+        const { engine, ...result } = await rebuild({ ...options, database, newEngine });
+        await writeSnapshot(engine, draft, options.signal);
+        return { path: output, keepsUncertain: options.keepUncertain, ...result };
+      } finally {
+        for (const engine of engines) await engine.close();
+      }
+    });
+    const { totalKey } = await snapshotStatus(draft, false, () => options.signal.throwIfAborted());
+    assert(totalKey === report.keys, 'the snapshot holds the keys that were salvaged');
+    await systemDisk.rename(draft, output);
+    await systemDisk.syncDir(scratchIn);
+    return report;
+  } finally {
+    await systemDisk.remove(draft);
+  }
+}
+
+async function writeSnapshot(engine: Engine, path: string, signal: AbortSignal): Promise<void> {
+  const file = await open(path, 'wx', 0o600);
+  try {
+    const image = await openImage(engine, async () => signal.throwIfAborted());
+    const hash = createHash('sha256');
+    try {
+      for await (const chunk of image.read()) {
+        hash.update(chunk);
+        await file.appendFile(chunk);
+      }
+    } finally {
+      await image.close();
+    }
+    await file.appendFile(hash.digest());
+    await file.sync();
+  } finally {
+    await file.close();
+  }
+}

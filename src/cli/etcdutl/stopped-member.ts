@@ -1,0 +1,94 @@
+/** Finds the backend of a stopped member, and opens it for the commands that change it. */
+
+import { existsSync, readdirSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { pause } from '../../base/ports.ts';
+import type { Log } from '../../log/log.ts';
+import { systemClock } from '../../platform/clock.ts';
+import { EngineError } from '../../storage/errors.ts';
+import type { LevelEngineOptions } from '../../storage/level-engine.ts';
+import { hasDatabase, LevelEngine } from '../../storage/level-engine.ts';
+import { tryLock, type Unlock } from '../../storage/lock.ts';
+import { join, pathError } from '../commands/files.ts';
+
+/** etcd: how long until the lock is tried again. */
+const LOCK_RETRY_MS = 50;
+
+export function databaseOf(dataDir: string): string {
+  return join(dataDir, 'member', 'snap', 'db');
+}
+
+/** The backend in a data directory, or a backend by itself; null if `path` is neither. */
+export function findDatabase(path: string): string | null {
+  return [databaseOf(path), path].find((directory) => hasDatabase(namesIn(directory))) ?? null;
+}
+
+/** Empty unless `path` is a directory. */
+export function namesIn(path: string): readonly string[] {
+  try {
+    return readdirSync(path);
+  } catch (error) {
+    if (['ENOENT', 'ENOTDIR'].includes((error as NodeJS.ErrnoException).code ?? '')) return [];
+    throw pathError('open', path, error);
+  }
+}
+
+/** A copied backend, or a directory of an earlier release, has no directory lock. */
+export function lockDirectoryOf(database: string): string | null {
+  const lock = resolve(database, '..', '..', 'lock');
+  const isInDataDir = resolve(database) === resolve(lock, '..', 'snap', 'db');
+  return isInDataDir && existsSync(lock) ? lock : null;
+}
+
+/**
+ * Holds the directory lock until the engine is closed. An older format is migrated, and damage that
+ * the migration finds is reported only to `log`.
+ */
+export async function openDatabase(
+  database: string,
+  timeoutMs: number,
+  log: Log,
+): Promise<LevelEngine> {
+  const lock = lockDirectoryOf(database);
+  const unlock =
+    lock === null ? async () => {} : await waitForLock(database, timeoutMs, () => tryLock(lock));
+  const options: LevelEngineOptions = {
+    onClosed: unlock,
+    onNotice: (level, message, fields) => log[level](message, fields),
+  };
+  try {
+    return await retryWhileLocked(timeoutMs, () => LevelEngine.open(database, options));
+  } catch (error) {
+    await unlock();
+    throw error;
+  }
+}
+
+/** A timeout of 0 waits indefinitely. */
+export function waitForLock(
+  database: string,
+  timeoutMs: number,
+  attempt: () => Promise<Unlock | null>,
+): Promise<Unlock> {
+  return retryWhileLocked(timeoutMs, async () => {
+    const unlock = await attempt();
+    if (unlock === null) throw new EngineError('locked', database, 'stop the member first');
+    return unlock;
+  });
+}
+
+async function retryWhileLocked<T>(timeoutMs: number, attempt: () => Promise<T>): Promise<T> {
+  const { signal } = new AbortController();
+  const since = systemClock.monotonic();
+  for (;;) {
+    try {
+      return await attempt();
+    } catch (error) {
+      if (!(error instanceof EngineError) || error.kind !== 'locked') throw error;
+      const waited = systemClock.monotonic() - since;
+      // etcd: uses this exact message.
+      if (timeoutMs !== 0 && waited >= timeoutMs) throw new Error('timeout', { cause: error });
+      await pause(systemClock, LOCK_RETRY_MS, signal);
+    }
+  }
+}

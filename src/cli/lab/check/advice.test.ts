@@ -1,0 +1,44 @@
+import { expect, it } from 'vitest';
+import { FAILOVER, SETTINGS, SPLIT, STEADY, trialOf } from '../../../../test/support/lab-result.ts';
+import { curedBy, planAdvice } from './advice.ts';
+
+it('recommends a change only after its run has passed and its price is measured', () => {
+  const { advice, jobs } = planAdvice([trialOf('patroni-hang', SPLIT)], {}, {});
+  const finish = (name: string, phases = STEADY): string[] => {
+    jobs.find(({ failure }) => failure.name === name)?.onResult(trialOf(name, phases));
+    return advice.flatMap(curedBy);
+  };
+  expect(jobs[0]?.options.overrides).toEqual({
+    bootstrap: { dcs: { synchronous_mode: true } },
+    watchdog: { mode: 'required' },
+  });
+  expect(finish('patroni-hang', FAILOVER)).toEqual([]);
+  expect(finish('standby-loss')).toEqual([]);
+  expect(finish('dcs-outage')).toEqual(['patroni-hang']);
+  expect(finish('patroni-hang', SPLIT)).toEqual([]);
+});
+
+it('changes a parameter where the file sets it, and shows no other line', () => {
+  const settings = { ...SETTINGS, synchronous_mode: true, synchronous_commit: 'local' };
+  const file = { postgresql: { password: 'secret', parameters: { synchronous_commit: 'local' } } };
+  const { advice } = planAdvice([trialOf('patroni-hang', SPLIT, { settings })], file, {});
+  expect(advice[0]?.diff).toBe(`  postgresql:
+    parameters:
+-     synchronous_commit: local
++     synchronous_commit: on
++ watchdog:
++   mode: required`);
+});
+
+it.each([
+  ['dcs-outage', {}, 'failsafe_mode: true'],
+  ['node-crash', { synchronous_mode_strict: true }, 'synchronous_mode_strict: false'],
+  ['site-loss-dc1', {}, '+ --sites dc1=pg1,pg3,etcd1/dc2=pg2,etcd2/witness=etcd3'],
+])('proposes a change if writes stop in %s', (name, own, line) => {
+  const trial = trialOf(name, FAILOVER, { resumes: false, settings: { ...SETTINGS, ...own } });
+  expect(planAdvice([trial], {}, { sites: '2' }).advice[0]?.diff).toContain(line);
+});
+
+it('proposes nothing for a pass', () => {
+  expect(planAdvice([trialOf('node-crash', FAILOVER)], {}, {})).toEqual({ advice: [], jobs: [] });
+});

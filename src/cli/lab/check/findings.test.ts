@@ -1,0 +1,61 @@
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { FAILOVER, SETTINGS, SPLIT, STEADY, trialOf } from '../../../../test/support/lab-result.ts';
+import { hasRecovered, hidesFailure } from './runner.ts';
+import { Strain } from './strain.ts';
+import type { Trial } from './trial.ts';
+
+const statusesOf = ({ checks }: Trial): string => checks.map(({ status }) => status).join(' ');
+
+it('passes nothing on a busy machine, but keeps lost rows and a second primary', () => {
+  const strain = 'too busy';
+  expect(trialOf('node-crash', FAILOVER).status).toBe('passed');
+  expect(statusesOf(trialOf('node-crash', FAILOVER, { strain }))).toMatch(/^(unknown ?){4}$/);
+  expect(statusesOf(trialOf('partition', SPLIT, { strain }))).toBe('failed failed unknown unknown');
+});
+
+it('does not pass a hang that led to no failover', () => {
+  expect(trialOf('patroni-hang', STEADY).status).toBe('error');
+});
+
+it('fails strict mode if a commit is acknowledged without a standby', () => {
+  const settings = { ...SETTINGS, synchronous_mode_strict: true };
+  const { checks } = trialOf('standby-loss', STEADY, { settings });
+  expect(checks[2]).toMatchObject({ text: 'writes-stop', status: 'failed' });
+});
+
+it('notices many short delays of its timer, and a slow query', async () => {
+  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
+  let nowMs = 0;
+  const clock = vi.spyOn(performance, 'now').mockImplementation(() => nowMs);
+  onTestFinished(() => {
+    clock.mockRestore();
+    vi.useRealTimers();
+  });
+  using strain = new Strain();
+  const problemWith = (tickMs: number): string | null => {
+    for (let i = 0; i < 500; i++) {
+      nowMs += tickMs;
+      vi.advanceTimersToNextTimer();
+    }
+    return strain.problem();
+  };
+  expect(problemWith(110)).toBe(null);
+  expect(problemWith(200)).toContain('too busy');
+  const timed = strain.time(Promise.resolve());
+  nowMs += 1500;
+  await timed;
+  expect(strain.problem()).toContain('an empty query took 1.5 s');
+});
+
+it('does not let a second run replace lost rows with a pass', () => {
+  const first = trialOf('partition', SPLIT, { strain: 'too busy' });
+  expect(hidesFailure(trialOf('partition', FAILOVER), first)).toBe(true);
+  expect(hidesFailure(trialOf('partition', SPLIT), first)).toBe(false);
+});
+
+it('does not use a lab again in which the old primary has prevailed', () => {
+  expect(hasRecovered(trialOf('patroni-hang', SPLIT))).toBe(true);
+  expect(hasRecovered(trialOf('patroni-hang', [...STEADY, ['pg2', 'primary', 20, 30]]))).toBe(
+    false,
+  );
+});

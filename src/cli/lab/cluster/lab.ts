@@ -1,0 +1,94 @@
+/** A running Patroni lab, and how it waits. */
+
+import { setTimeout } from 'node:timers/promises';
+import { type Directory, labError } from '../config/directory.ts';
+import type { Sites } from '../config/sites.ts';
+import type { Clients } from '../observe/clients.ts';
+import type { Probes } from '../observe/probes.ts';
+import type { Timeline } from '../observe/timeline.ts';
+import type { Links } from './links.ts';
+import type { Processes, User } from './processes.ts';
+import type { Watchdogs } from './watchdog.ts';
+
+export type Print = (text: string) => void;
+
+export interface Programs {
+  readonly patroni: string;
+  readonly patronictl: string;
+  /** The directory of PostgreSQL's programs. */
+  readonly binDir: string;
+  readonly user: User | null;
+}
+
+export interface Lab extends Directory, Programs {
+  readonly processes: Processes;
+  readonly links: Links;
+  readonly timeline: Timeline;
+  readonly probes: Probes;
+  readonly clients: Clients;
+  readonly watchdogs: Watchdogs;
+  readonly sites: Sites;
+  readonly versions: { readonly patroni: string; readonly postgres: string };
+  /** Aborted to stop the lab, with a `CommandError` if it has failed. */
+  readonly end: AbortController;
+}
+
+const POLL_MS = 200;
+const REPORT_MS = 10_000;
+/** Cloning an empty database takes seconds, and a failover as long as `ttl`. */
+export const WAIT_MS_MAX = 180_000;
+
+export function oneOf(names: readonly string[], name: string | undefined): string {
+  if (name !== undefined && names.includes(name)) return name;
+  throw labError(`expected one of ${names.join(', ')}`);
+}
+
+/** Throws if the lab stops meanwhile. */
+export async function sleep({ end: { signal } }: Pick<Lab, 'end'>, ms: number): Promise<void> {
+  await setTimeout(Math.max(ms, 0), undefined, { signal }).catch(() => signal.throwIfAborted());
+}
+
+/** Says every ten seconds what the lab is waiting for. */
+export async function waitingFor<T>(print: Print, what: () => string, work: Promise<T>) {
+  const timer = setInterval(() => print(`Waiting for ${what()}\n`), REPORT_MS);
+  return work.finally(() => clearInterval(timer));
+}
+
+/** Null if the condition holds, and otherwise the reason. An error counts as a reason. */
+export type Obstacle = () => Promise<string | null> | string | null;
+
+/** Returns the last reason if the time runs out, and otherwise null. */
+export function poll(
+  lab: Pick<Lab, 'end'>,
+  print: Print,
+  what: string,
+  obstacle: Obstacle,
+  ms: number,
+): Promise<string | null> {
+  const deadline = performance.now() + ms;
+  let reason: string | null = 'no response yet';
+  const loop = async (): Promise<string | null> => {
+    for (; ; await sleep(lab, POLL_MS)) {
+      try {
+        reason = await obstacle();
+      } catch (error) {
+        reason = (error as Error).message;
+      }
+      lab.end.signal.throwIfAborted();
+      if (reason === null || performance.now() >= deadline) return reason;
+    }
+  };
+  return waitingFor(print, () => `${what}: ${reason}`, loop());
+}
+
+export async function until(
+  lab: Pick<Lab, 'end'>,
+  print: Print,
+  what: string,
+  obstacle: Obstacle,
+  ms = WAIT_MS_MAX,
+): Promise<void> {
+  const reason = await poll(lab, print, what, obstacle, ms);
+  if (reason !== null)
+    throw labError(`timed out after ${ms / 1000} s waiting for ${what}: ${reason}`);
+}

@@ -1,0 +1,66 @@
+/** Finds the cause of a problem in the logs of a lab's programs, and keeps copies of them. */
+
+import { closeSync, existsSync, fstatSync, openSync, readSync } from 'node:fs';
+import { copyFile, readdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import { type Directory, logsOf } from '../config/directory.ts';
+import { decisionIn } from '../observe/timeline.ts';
+
+const TAIL_BYTES = 64 * 1024;
+const LOG_LINES_SHOWN = 15;
+/** Enough to reach past Patroni's tracebacks and its output of pg_controldata. */
+const LOG_LINES_SEARCHED = 150;
+
+/** PostgreSQL's messages about a standby that has WAL which its primary lacks. */
+export const DIVERGED = /forked off|is not a child of|is not in this server's history/;
+const ERROR =
+  /(?:FATAL|PANIC): {2}(.*)|((?:initdb|pg_rewind|pg_basebackup): (?:error|fatal|unrec).*)/;
+/** These errors accompany every start, shutdown and client that disconnects. */
+const ROUTINE = /^(the database system is|terminating |connection to client lost)/;
+
+function tail(path: string): string[] {
+  if (!existsSync(path)) return [];
+  const file = openSync(path, 'r');
+  const buffer = Buffer.alloc(TAIL_BYTES);
+  const position = Math.max(fstatSync(file).size - TAIL_BYTES, 0);
+  const length = readSync(file, buffer, { position });
+  closeSync(file);
+  return buffer.toString('utf8', 0, length).trimEnd().split('\n').slice(-LOG_LINES_SEARCHED);
+}
+
+/** The last error of PostgreSQL or its tools, unless the server has recovered since. */
+export function postgresErrorIn(lines: readonly string[]): string | undefined {
+  const diverged = lines.findLastIndex((line) => DIVERGED.test(line));
+  const recovered = lines.findLastIndex((line) => /started streaming|to accept conn/.test(line));
+  if (diverged > recovered) return lines[diverged]?.replace(/^.*?[A-Z]: {2}/, '');
+  const recent = lines.slice(recovered + 1);
+  const errors = recent.map((line) => ERROR.exec(line)?.slice(1).find(Boolean));
+  const error = errors.findLast((text) => text !== undefined && !ROUTINE.test(text));
+  if (!error?.endsWith('contains errors')) return error;
+  // The line before it names the setting.
+  const details = recent.slice(0, errors.lastIndexOf(error));
+  return details.map((line) => /LOG: {2}(.*)/.exec(line)?.[1]).findLast(Boolean) ?? error;
+}
+
+/** PostgreSQL's own reason if it gave one, and otherwise the end of the log. */
+export function whyExited(lab: Directory, name: string): string {
+  const logs = logsOf(lab, name);
+  const error = postgresErrorIn(logs.flatMap(tail));
+  if (error !== undefined) return `PostgreSQL says: ${error}\nSee ${logs.join(' and ')}`;
+  return logs.map((log) => [`${log}:`, ...tail(log).slice(-LOG_LINES_SHOWN)].join('\n')).join('\n');
+}
+
+/** What Patroni last decided, and any current error of PostgreSQL. */
+export function lastMessageOf(lab: Directory, node: string): string {
+  const lines = logsOf(lab, node).flatMap(tail);
+  const decision = lines.map(decisionIn).findLast(Boolean) ?? 'nothing';
+  const error = postgresErrorIn(lines);
+  return `Patroni says "${decision}"${error === undefined ? '' : `, PostgreSQL "${error}"`}`;
+}
+
+/** Copies pg1.log to `prefix` + "pg1.log", and so on. */
+export async function keepLogs(folder: string, prefix: string): Promise<void> {
+  for (const file of existsSync(folder) ? await readdir(folder) : []) {
+    if (file.endsWith('.log')) await copyFile(join(folder, file), prefix + file);
+  }
+}

@@ -1,0 +1,147 @@
+/**
+ * Loopback proxies in front of the ports at which a lab's programs call each other. All callers
+ * have the same address, so the proxy learns from a connection's first bytes who opened it.
+ */
+
+import { once } from 'node:events';
+import { connect, createServer, type Server, type Socket } from 'node:net';
+import { type Fault, FaultSet } from '../../../base/fault.ts';
+import { Flow, type Shape } from './flow.ts';
+
+const HEAD_BYTES_MAX = 4096;
+/** Limit: callers keep opening connections. TCP would also give up on them. */
+const HELD_MS_MAX = 60_000;
+
+/** The caller's name, if these first bytes of its connection show it. */
+export type CallerOf = (head: string) => string | undefined;
+
+export interface Route {
+  /** Undefined if the caller has not named itself. */
+  from: string | undefined;
+  readonly to: string;
+  isReplication: boolean;
+}
+
+/** `isHeld` stops both directions. The delay and the rate apply to what the server sends. */
+export interface Rule extends Partial<Shape> {
+  readonly matches: (route: Readonly<Route>) => boolean;
+  readonly requestDelayMs?: number;
+}
+
+interface Connection extends Route {
+  readonly requests: Flow;
+  readonly responses: Flow;
+  readonly client: Socket;
+  readonly server: Socket;
+  /** The faults at the time it was opened. One that holds it would have prevented that. */
+  readonly initialRules: readonly Rule[];
+  heldTimer: NodeJS.Timeout | null;
+}
+
+export class PeerProxy {
+  readonly #rules = new FaultSet<Rule>(() => {
+    for (const connection of this.#connections) this.#update(connection);
+  });
+  readonly #servers: Server[] = [];
+  readonly #connections = new Set<Connection>();
+
+  async forward(to: string, port: number, target: number, callerOf: CallerOf): Promise<void> {
+    const server = createServer({ noDelay: true }, (client) => {
+      const server = connect({ host: '127.0.0.1', port: target, noDelay: true });
+      this.#join(to, client, server, callerOf);
+    });
+    await once(server.listen(port, '127.0.0.1'), 'listening');
+    // A failed accept affects one connection, which its client retries.
+    this.#servers.push(server.on('error', () => undefined));
+  }
+
+  /** Connections from and to `name` stay open, but nothing arrives. */
+  isolate(name: string): Fault {
+    const matches: Rule['matches'] = ({ from, to }) => from !== to && [from, to].includes(name);
+    return this.add({ matches, isHeld: true });
+  }
+
+  add(rule: Rule): Fault {
+    return this.#rules.add(rule);
+  }
+
+  /** The route of the connection that its server sees coming from `port`. */
+  routeAt(port: number): Readonly<Route> | undefined {
+    return [...this.#connections].find(({ server }) => server.localPort === port);
+  }
+
+  /** WAL that a fault has kept back counts as unsent, so it dies with its sender. */
+  discardWalOf(node: string): void {
+    for (const { to, isReplication, responses } of this.#connections) {
+      if (to === node && isReplication) responses.discard();
+    }
+  }
+
+  heal(): void {
+    this.#rules.clear();
+  }
+
+  close(): void {
+    for (const server of this.#servers.splice(0)) server.close();
+    for (const connection of this.#connections) this.#destroy(connection);
+  }
+
+  #join(to: string, client: Socket, server: Socket, callerOf: CallerOf): void {
+    let head = '';
+    // This listener precedes that of the flow, which needs the route.
+    client.on('data', (chunk: Buffer) => {
+      if (connection.from !== undefined || head.length >= HEAD_BYTES_MAX) return;
+      head += chunk.toString('latin1', 0, HEAD_BYTES_MAX);
+      connection.from = callerOf(head);
+      connection.isReplication = head.includes('\0replication\0');
+      this.#update(connection);
+    });
+    const connection: Connection = {
+      ...{ to, from: undefined, isReplication: false, client, server, heldTimer: null },
+      initialRules: this.#rules.active.map(({ rule }) => rule),
+      requests: new Flow(client, server, () => this.#shapeOf(connection, true)),
+      responses: new Flow(server, client, () => this.#shapeOf(connection, false)),
+    };
+    this.#connections.add(connection);
+    for (const socket of [client, server]) {
+      // 'close' follows an error.
+      socket.on('error', () => undefined).on('close', () => this.#update(connection));
+    }
+    this.#update(connection);
+  }
+
+  #shapeOf(route: Route, isRequest: boolean): Shape {
+    let [isHeld, delayMs, bytesPerSecond] = [false, 0, Infinity];
+    for (const { rule } of this.#rules.active) {
+      if (!rule.matches(route)) continue;
+      isHeld ||= rule.isHeld === true;
+      delayMs += (isRequest ? rule.requestDelayMs : rule.delayMs) ?? 0;
+      if (!isRequest) bytesPerSecond = Math.min(bytesPerSecond, rule.bytesPerSecond ?? Infinity);
+    }
+    return { isHeld, delayMs, bytesPerSecond };
+  }
+
+  #update(connection: Connection): void {
+    const { client, server, initialRules, heldTimer } = connection;
+    const isClosed = client.destroyed && server.destroyed;
+    if (!isClosed && this.#shapeOf(connection, true).isHeld) {
+      connection.heldTimer ??= setTimeout(() => this.#destroy(connection), HELD_MS_MAX);
+    } else if (isClosed || initialRules.some((rule) => rule.isHeld && rule.matches(connection))) {
+      this.#destroy(connection);
+    } else {
+      clearTimeout(heldTimer ?? undefined);
+      connection.heldTimer = null;
+      connection.requests.flush();
+      connection.responses.flush();
+    }
+  }
+
+  #destroy(connection: Connection): void {
+    clearTimeout(connection.heldTimer ?? undefined);
+    connection.client.destroy();
+    connection.server.destroy();
+    connection.requests.discard();
+    connection.responses.discard();
+    this.#connections.delete(connection);
+  }
+}

@@ -1,0 +1,185 @@
+/**
+ * The child processes of a lab. Each has a log in the lab's directory, and a guard process stops
+ * them all even if this process is killed.
+ */
+
+import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { closeSync, openSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout } from 'node:timers/promises';
+
+/** The account for PostgreSQL, which refuses to run as root. Null stands for the current user. */
+export interface User {
+  readonly uid: number;
+  readonly gid: number;
+  readonly home: string;
+}
+
+/** Patroni stops PostgreSQL first, which writes a checkpoint. */
+const STOP_MS_MAX = 30_000;
+
+/** When its input closes, it sends SIGTERM and later SIGKILL to the PIDs on the last line. */
+const GUARD = `while read -r line; do pids=$line; done
+kill $pids; kill -CONT $pids
+for second in $(seq ${STOP_MS_MAX / 1000}); do
+  pids=$(for pid in $pids; do kill -0 $pid && echo $pid; done)
+  [ -n "$pids" ] || exit
+  sleep 1
+done
+kill -KILL $pids`;
+
+/** Variables that would point the lab's programs at a real cluster or its files, or break them. */
+const FOREIGN = new RegExp(
+  `^(${[
+    'PATRONI_(NAME|CONFIGURATION|LOG_DIR)|PATRONICTL_CONFIG_FILE|DCS_URL',
+    'PATRONI_(POSTGRESQL|SUPERUSER|REPLICATION|REWIND|CITUS)_.*',
+    'PATRONI_(CONSUL|ZOOKEEPER|EXHIBITOR|KUBERNETES|RAFT)_.*',
+    'PATRONI_(ETCD3?|RESTAPI|CTL)_(?!USERNAME$|PASSWORD$|REQUEST_QUEUE_SIZE$).*',
+    'PG(HOST|HOSTADDR|PORT|DATABASE|DATA|CLUSTER|SERVICE|SERVICEFILE|SYSCONFDIR)',
+    'PG(USER|PASSWORD|PASSFILE|OPTIONS|TARGETSESSIONATTRS|CHANNELBINDING|(SSL|GSS|REQUIRE).*)',
+  ].join('|')})$`,
+);
+
+export class Processes {
+  readonly #folder: string;
+  readonly #running = new Map<string, ChildProcess>();
+  readonly #started = new Set<string>();
+  /** The children that the lab has signalled to exit. */
+  readonly #expected = new WeakSet<ChildProcess>();
+  readonly #adopted = new Set<Adopted>();
+  readonly #onLost: (name: string) => void;
+  #guard: ChildProcess | undefined;
+
+  /** `onLost` is called when a child exits unexpectedly. */
+  constructor(folder: string, onLost: (name: string) => void) {
+    this.#folder = folder;
+    this.#onLost = onLost;
+  }
+
+  has(name: string): boolean {
+    return this.#running.has(name);
+  }
+
+  wasStarted(name: string): boolean {
+    return this.#started.has(name);
+  }
+
+  pidOf(name: string): number | undefined {
+    return this.#running.get(name)?.pid;
+  }
+
+  /** Whether it runs and is not frozen. */
+  isActive(name: string): boolean {
+    const pid = this.pidOf(name);
+    return pid !== undefined && !this.frozenOf(name).includes(pid);
+  }
+
+  async start(
+    name: string,
+    [file, ...args]: readonly [string, ...string[]],
+    user: User | null,
+    env: Readonly<Record<string, string>> = {},
+  ): Promise<void> {
+    const log = openSync(join(this.#folder, `${name}.log`), 'a', 0o600);
+    const account = asUser(user);
+    const child = spawn(file, args, {
+      // A terminal's Ctrl-C is for the lab, which stops its programs in order.
+      detached: true,
+      cwd: this.#folder,
+      stdio: ['ignore', log, log],
+      ...account,
+      env: { ...account.env, ...env },
+    });
+    closeSync(log);
+    await once(child, 'spawn');
+    this.#running.set(name, child);
+    this.#started.add(name);
+    this.#tellGuard();
+    child.once('exit', () => {
+      this.#running.delete(name);
+      // Its helpers, such as initdb, are in its process group. PostgreSQL is not.
+      if (child.pid !== undefined) signalAll([-child.pid], 'SIGKILL');
+      this.#tellGuard();
+      if (!this.#expected.has(child)) this.#onLost(name);
+    });
+  }
+
+  async end(name: string, signal: 'SIGTERM' | 'SIGKILL'): Promise<void> {
+    const child = this.#running.get(name);
+    if (child === undefined) return;
+    this.#expected.add(child);
+    const ended = once(child, 'exit');
+    child.kill(signal);
+    const isSlow = await Promise.race([
+      ended.then(() => false),
+      setTimeout(STOP_MS_MAX, true, { ref: false }),
+    ]);
+    if (isSlow) child.kill('SIGKILL');
+    await ended;
+  }
+
+  /**
+   * Registers more processes of `name` with the guard, and optionally freezes them. The returned
+   * function undoes both.
+   */
+  adopt(name: string, pids: readonly number[], isFrozen: boolean): () => void {
+    const adopted = { name, pids, isFrozen };
+    this.#adopted.add(adopted);
+    this.#tellGuard();
+    if (isFrozen) signalAll(pids, 'SIGSTOP');
+    return () => this.#release(adopted);
+  }
+
+  frozenOf(name: string): number[] {
+    return [...this.#adopted].flatMap((one) => (one.name === name && one.isFrozen ? one.pids : []));
+  }
+
+  /** Undoes `adopt`. */
+  release(name: string): void {
+    for (const adopted of this.#adopted) if (adopted.name === name) this.#release(adopted);
+  }
+
+  close(): void {
+    this.#guard?.stdin?.end();
+  }
+
+  #release(adopted: Adopted): void {
+    if (!this.#adopted.delete(adopted)) return;
+    if (adopted.isFrozen) signalAll(adopted.pids, 'SIGCONT');
+    this.#tellGuard();
+  }
+
+  #tellGuard(): void {
+    const pids = [...this.#running.values()].map(({ pid }) => pid);
+    const adopted = [...this.#adopted].flatMap((one) => one.pids);
+    this.#guard ??= spawn('sh', ['-c', GUARD], {
+      detached: true,
+      stdio: ['pipe', 'ignore', 'ignore'],
+    });
+    this.#guard.stdin?.write(`${[...pids, ...adopted].join(' ')}\n`);
+  }
+}
+
+interface Adopted {
+  readonly name: string;
+  readonly pids: readonly number[];
+  readonly isFrozen: boolean;
+}
+
+export function signalAll(pids: readonly number[], signal: NodeJS.Signals): void {
+  for (const pid of pids) {
+    try {
+      process.kill(pid, signal);
+    } catch {
+      // It has exited. A fault checks its effect afterwards.
+    }
+  }
+}
+
+export function asUser(user: User | null): Pick<SpawnOptions, 'uid' | 'gid' | 'env'> {
+  const env = Object.fromEntries(Object.entries(process.env).filter(([key]) => !FOREIGN.test(key)));
+  return user === null
+    ? { env }
+    : { uid: user.uid, gid: user.gid, env: { ...env, HOME: user.home } };
+}

@@ -1,0 +1,93 @@
+/** Starts and stops a lab's nodes and members, and finds their processes. */
+
+import { execFile } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { configOf, dataDirOf, fileOf, labError } from '../config/directory.ts';
+import type { Lab } from './lab.ts';
+import { asUser, signalAll } from './processes.ts';
+
+const TOOL_MS_MAX = 60_000;
+
+export const run = promisify(execFile);
+
+export async function startProgram(lab: Lab, name: string): Promise<void> {
+  lab.end.signal.throwIfAborted();
+  if (lab.processes.has(name)) throw labError(`${name} is already running`);
+  if (lab.nodes.includes(name)) {
+    await lab.watchdogs.attach(lab, name, lab.user);
+    const command = [lab.patroni, fileOf(lab, name)] as const;
+    return lab.processes.start(name, command, lab.user, lab.links.envOf(name));
+  }
+  const [node = '', program = ''] = process.argv;
+  const file = lab.links.memberFile(name);
+  return lab.processes.start(name, [node, '--no-warnings', program, '--config-file', file], null);
+}
+
+export async function startIfDown(lab: Lab, names: readonly string[]): Promise<void> {
+  for (const name of names) if (!lab.processes.has(name)) await startProgram(lab, name);
+}
+
+export async function stopProgram(
+  lab: Lab,
+  name: string,
+  signal: 'SIGTERM' | 'SIGKILL',
+): Promise<void> {
+  if (!lab.processes.wasStarted(name)) return;
+  const frozen = lab.processes.frozenOf(name);
+  if (signal === 'SIGTERM') lab.processes.release(name);
+  await lab.processes.end(name, signal);
+  lab.watchdogs.disarm(name);
+  if (signal === 'SIGKILL') signalAll(frozen, signal);
+  // A killed Patroni leaves its PostgreSQL running.
+  if (lab.nodes.includes(name) && postmasterOf(lab, name) !== null) {
+    const args = ['stop', '-m', 'immediate', '-D', dataDirOf(lab, name)];
+    const options = { cwd: lab.folder, timeout: TOOL_MS_MAX, ...asUser(lab.user) };
+    // It fails if PostgreSQL has crashed and left its PID file.
+    await run(join(lab.binDir, 'pg_ctl'), args, options).catch(() => undefined);
+  }
+  lab.links.peers.discardWalOf(name);
+  lab.processes.release(name);
+}
+
+/** The PID in postmaster.pid, which may be stale. */
+export function postmasterOf(lab: Lab, node: string): number | null {
+  try {
+    const text = readFileSync(join(dataDirOf(lab, node), 'postmaster.pid'), 'utf8');
+    return Number(/^\d+/.exec(text)?.[0]) || null;
+  } catch {
+    return null;
+  }
+}
+
+interface Process {
+  readonly pid: number;
+  readonly parent: number;
+  readonly isStopped: boolean;
+  readonly command: string;
+}
+
+/** All processes of the machine, except zombies. */
+export async function processTable(): Promise<Process[]> {
+  const args = ['-A', '-ww', '-o', 'pid=', '-o', 'ppid=', '-o', 'stat=', '-o', 'args='];
+  const { stdout } = await run('ps', args, { timeout: TOOL_MS_MAX, maxBuffer: 2 ** 26 }).catch(
+    ({ message }: Error) => Promise.reject(labError(`this fault needs ps: ${message}`)),
+  );
+  return [...stdout.matchAll(/^ *(\d+) +(\d+) +([^Z ])\S* +(.*)$/gm)].map(
+    ([, pid, parent, state, command = '']) => ({
+      ...{ pid: Number(pid), parent: Number(parent) },
+      ...{ isStopped: state === 'T', command },
+    }),
+  );
+}
+
+/** The postmaster and then its children. Empty if it is not running. */
+export async function postgresPids(lab: Lab, node: string): Promise<number[]> {
+  const postmaster = postmasterOf(lab, node);
+  const table = await processTable();
+  const { data_dir: dataDir } = configOf(lab, node).postgresql;
+  const own = table.find(({ pid, command }) => pid === postmaster && command.includes(dataDir));
+  if (own === undefined) return [];
+  return [own, ...table.filter(({ parent }) => parent === own.pid)].map(({ pid }) => pid);
+}

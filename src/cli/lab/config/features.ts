@@ -1,0 +1,37 @@
+/** How Patroni reads its switches, and the versions that introduced its newer settings. */
+
+/**
+ * From Patroni's release notes. An older version stores these and reports them through its REST
+ * API like any other, so reading them back does not show that it ignores them.
+ */
+export const INTRODUCED = {
+  'bootstrap.dcs.failsafe_mode': '3.0.0',
+  'restapi.request_queue_size': '3.0.3',
+  'tags.failover_priority': '3.2.0',
+  'tags.nostream': '3.3.0',
+  'bootstrap.dcs.member_slots_ttl': '4.0.0',
+  'tags.sync_priority': '4.1.0',
+  'restapi.server_tokens': '4.1.0',
+  'restapi.thread_pool_size': '4.1.1',
+  thread_pool_size: '4.1.1',
+  thread_stack_size: '4.1.1',
+};
+export const QUORUM_INTRODUCED = '4.0.0';
+
+export const isOlder = (version: string, than: string): boolean =>
+  version.localeCompare(than, 'en', { numeric: true }) < 0;
+
+/** `quorum` is a value of synchronous_mode. */
+export const isOn = (value: unknown): boolean => /^(true|on|yes|1|quorum)$/i.test(String(value));
+
+/** A Patroni that does not know `quorum` takes it for "off". */
+export function synchronousModeOf(value: unknown, version: string): boolean | 'quorum' {
+  if (!/^quorum$/i.test(String(value))) return isOn(value);
+  return isOlder(version, QUORUM_INTRODUCED) ? false : 'quorum';
+}
+
+/** Patroni's default is `automatic`, and it takes an unknown word for `off`. */
+export function watchdogModeOf(mode: unknown = 'automatic'): 'required' | 'automatic' | 'off' {
+  if (/^required?$/i.test(String(mode))) return 'required';
+  return /^auto(matic)?$/i.test(String(mode)) ? 'automatic' : 'off';
+}

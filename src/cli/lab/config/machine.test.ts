@@ -1,0 +1,27 @@
+import { expect, it } from 'vitest';
+import { misfitOf } from './machine.ts';
+
+const MACHINE = {
+  libraries: ['here'],
+  locales: ['en_US.utf8'],
+  postgresMajor: 15,
+  memoryBytes: 2 ** 32,
+};
+
+it('keeps the libraries that are installed, and loads none from another directory', () => {
+  expect(misfitOf(MACHINE, 'shared_preload_libraries', 'absent, $libdir/here,/opt/here')).toEqual({
+    reason: 'this PostgreSQL lacks absent, /opt/here',
+    value: '$libdir/here',
+  });
+});
+
+it.each([
+  ['locale', 'en_US.UTF-8', 'de_DE.UTF-8'],
+  ['lc_messages', '', 'de_DE.UTF-8'],
+  ['locale-provider', 'icu', 'builtin'],
+  ['huge_pages', 'try', true],
+  ['shared_buffers', '1GB', '64GB'],
+])('keeps %s: %j and leaves out %j', (name, fitting, other) => {
+  expect(misfitOf(MACHINE, name, fitting)).toBeUndefined();
+  expect(misfitOf(MACHINE, name, other)).toEqual({ reason: expect.any(String) });
+});

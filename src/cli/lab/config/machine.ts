@@ -1,0 +1,86 @@
+/** Finds the settings of a production file with which PostgreSQL cannot start on this machine. */
+
+import { execFile } from 'node:child_process';
+import { readdir } from 'node:fs/promises';
+import { totalmem } from 'node:os';
+import { join, parse } from 'node:path';
+
+/** A null list could not be read. Its settings are kept, and PostgreSQL reports what it lacks. */
+export interface Machine {
+  readonly libraries: readonly string[] | null;
+  readonly locales: readonly string[] | null;
+  readonly postgresMajor: number;
+  readonly memoryBytes: number;
+}
+
+/** Without `value`, the whole setting is left out. */
+export interface Misfit {
+  readonly reason: string;
+  readonly value?: string;
+}
+
+const TOOL_MS_MAX = 60_000;
+/** shared_buffers counts pages if it has no unit. */
+const UNITS: Readonly<Record<string, number>> = {
+  ...{ '': 8192, B: 1, kB: 2 ** 10 },
+  ...{ MB: 2 ** 20, GB: 2 ** 30, TB: 2 ** 40 },
+};
+
+function outputOf(program: string, flag: string): Promise<string | null> {
+  return new Promise((resolve) => {
+    execFile(program, [flag], { timeout: TOOL_MS_MAX }, (error, stdout) =>
+      resolve(error ? null : stdout.trim()),
+    );
+  });
+}
+
+export async function inspectMachine(binDir: string, postgresVersion: string): Promise<Machine> {
+  const libDir = await outputOf(join(binDir, 'pg_config'), '--pkglibdir');
+  const files = libDir === null ? null : await readdir(libDir).catch(() => null);
+  return {
+    libraries: files?.map((file) => parse(file).name) ?? null,
+    locales: (await outputOf('locale', '-a'))?.split('\n') ?? null,
+    postgresMajor: Number.parseInt(postgresVersion, 10),
+    memoryBytes: totalmem(),
+  };
+}
+
+/** `name` is a parameter of PostgreSQL or an option of initdb. */
+export function misfitOf(machine: Machine, name: string, value: unknown): Misfit | undefined {
+  const text = String(value ?? '');
+  if (/_preload_libraries$/i.test(name)) return missingLibraries(machine, text);
+  if (/^(locale|lc[_-]\w+)$/i.test(name) && !hasLocale(machine, text)) {
+    return { reason: `this machine lacks the locale ${text}` };
+  }
+  const isBuiltin = name === 'builtin-locale' || (name === 'locale-provider' && text === 'builtin');
+  if (isBuiltin && machine.postgresMajor < 17) {
+    return { reason: 'the builtin locale provider needs PostgreSQL 17' };
+  }
+  if (/^huge_pages$/i.test(name) && /^(on|true)$/i.test(text)) {
+    return { reason: 'this machine may have no huge pages' };
+  }
+  const [, count, unit = ''] = /^(\d+) *(\w*)$/.exec(text) ?? [];
+  const bytes = Number(count) * (UNITS[unit] ?? 0);
+  if (/^shared_buffers$/i.test(name) && bytes > machine.memoryBytes / 4) {
+    return { reason: "it is more than a quarter of this machine's memory" };
+  }
+  return undefined;
+}
+
+function hasLocale({ locales }: Machine, locale: string): boolean {
+  // `locale -a` may print en_US.UTF-8 as en_US.utf8.
+  const plain = (text: string): string => text.toLowerCase().replaceAll('-', '');
+  return locale === '' || (locales?.some((one) => plain(one) === plain(locale)) ?? true);
+}
+
+/** Safety: a library outside PostgreSQL's own directory counts as missing, and is never loaded. */
+function missingLibraries({ libraries }: Machine, list: string): Misfit | undefined {
+  const wanted = list.split(',').flatMap((one) => one.trim() || []);
+  const missing = wanted.filter((one) => {
+    const name = one.replaceAll('"', '').replace(/^\$libdir\/|\.(so|dylib)$/g, '');
+    return name.includes('/') || libraries?.includes(name) === false;
+  });
+  if (missing.length === 0) return undefined;
+  const value = wanted.filter((one) => !missing.includes(one)).join();
+  return { reason: `this PostgreSQL lacks ${missing.join(', ')}`, value };
+}

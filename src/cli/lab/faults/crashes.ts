@@ -1,0 +1,116 @@
+/**
+ * Crashes that strike while replication lags. On loopback a standby has each commit within a
+ * millisecond, so a plain kill loses nothing even if commits do not wait for it.
+ */
+
+import { type Lab, sleep, until } from '../cluster/lab.ts';
+import { untilVersionIsDecided } from '../cluster/members.ts';
+import { failoverMsOf } from '../cluster/nodes.ts';
+import type { Rule } from '../cluster/peer-proxy.ts';
+import { startIfDown, stopProgram } from '../cluster/programs.ts';
+import { labError } from '../config/directory.ts';
+import { CANCELLED_BY_MS } from '../observe/clients.ts';
+import { type Context, type Faults, type Injected, WATCHDOG_RESET } from './faults.ts';
+import { namesIn, partition } from './network.ts';
+import { killPostgres } from './node-faults.ts';
+import { checkProxied, checkStreams } from './replication.ts';
+
+const LAG_MS = CANCELLED_BY_MS + 500;
+const EFFECT_MS_MAX = 30_000;
+
+/** Holds the WAL that a primary among `names` sends to other nodes, and then calls `strike`. */
+async function whileLagging<T>(
+  { lab, print }: Context,
+  names: readonly string[],
+  strike: () => Promise<T>,
+): Promise<T> {
+  // Safety: a primary that is only slow to respond must not be spared the lag.
+  const whoIsSlow = (): string | null => {
+    const slow = lab.probes.nodesThatAre('unresponsive').filter((node) => names.includes(node));
+    return slow.find((node) => lab.processes.frozenOf(node).length === 0) ?? null;
+  };
+  await until(lab, print, 'a node to respond', whoIsSlow, EFFECT_MS_MAX);
+  const primary = lab.probes.nodesThatAre('primary').find((node) => names.includes(node));
+  if (primary === undefined) return strike();
+  checkProxied(lab);
+  const rule: Rule = {
+    matches: ({ from = '', to, isReplication }) =>
+      isReplication && names.includes(to) && !names.includes(from),
+    isHeld: true,
+  };
+  using _ = lab.links.peers.add(rule);
+  const fromId = lab.probes.nextId;
+  lab.timeline.action(`the replication of ${primary} is held before the crash`);
+  await Promise.all([checkStreams(lab, rule), sleep(lab, LAG_MS)]);
+  // Safety: on a slow machine, time alone does not show that a commit has met the lag.
+  const obstacle = async (): Promise<string | null> => {
+    const last = lab.timeline.record.writes.findLast(
+      ({ node, outcome }) => node === primary && outcome === 'acknowledged',
+    );
+    if (last !== undefined && last.id >= fromId) return null;
+    const text = "select from pg_stat_activity where wait_event = 'SyncRep'";
+    const waiting = await lab.probes.query(primary, text);
+    return waiting.length > 0 ? null : 'none has returned or waits for a standby';
+  };
+  await until(lab, print, `a commit on ${primary}`, obstacle, EFFECT_MS_MAX);
+  return await strike();
+}
+
+/** A machine without power closes no connection, so its peers notice only by their timeouts. */
+async function powerOff(context: Context, names: readonly string[], text: string) {
+  const { lab, print } = context;
+  const isUp = (name: string): boolean => lab.processes.has(name);
+  if (!names.some(isUp)) throw labError(`already down: ${names.join(', ')}`);
+  const nodes = lab.nodes.filter((node) => names.includes(node));
+  const silence = await whileLagging(context, names, async () => {
+    const fault = partition(lab, names);
+    await Promise.all(names.map((name) => stopProgram(lab, name, 'SIGKILL')));
+    return fault;
+  });
+  const obstacle = (): string | null => {
+    const alive = nodes.find((node) => lab.probes.roleOf(node) !== 'down');
+    return alive === undefined ? null : lab.probes.stateOf(alive);
+  };
+  return {
+    text,
+    targets: names,
+    check: () => until(lab, print, `${nodes.join(', ')} to be down`, obstacle, EFFECT_MS_MAX),
+    async undo() {
+      silence.undo();
+      const members = lab.members.filter((member) => names.includes(member));
+      await startIfDown(lab, members);
+      await untilVersionIsDecided(lab, print, members);
+      await startIfDown(lab, nodes);
+    },
+    isOver() {
+      if (names.some(isUp)) silence.undo();
+      return names.every(isUp);
+    },
+  } satisfies Injected;
+}
+
+export const crash = (context: Context, node: string): Promise<Injected> =>
+  powerOff(context, [node], `${node} has crashed`);
+
+export const loseSite = (context: Context, site: string): Promise<Injected> =>
+  powerOff(context, namesIn(context.lab, site), `the site ${site} is lost`);
+
+export const crashPostgres = (context: Context, node: string): Promise<Injected> =>
+  whileLagging(context, [node], () => killPostgres(context, node));
+
+/** The machine is back after `heal`, or when the others have had time for a failover. */
+export async function resetByWatchdog(lab: Lab, faults: Faults, node: string): Promise<void> {
+  const rebootMs = failoverMsOf(lab);
+  // A reset does not wait for another fault's turn, and no WAL leaves the node during it.
+  const silence = lab.links.peers.isolate(node);
+  const killed = stopProgram(lab, node, 'SIGKILL').finally(() => silence.clear());
+  const injected: Injected = {
+    text: `the watchdog has reset ${node}`,
+    targets: [node],
+    undo: () => startIfDown(lab, [node]),
+    isOver: () => lab.processes.has(node),
+  };
+  const injecting = faults.inject(WATCHDOG_RESET, () => killed.then(() => injected));
+  const [span] = await Promise.all([injecting, killed]);
+  await faults.undoAfter(span, rebootMs);
+}

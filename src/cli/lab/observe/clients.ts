@@ -1,0 +1,109 @@
+/** Clients that write as applications do, in addition to the probes' persistent connections. */
+
+import type { Probes } from './probes.ts';
+import type { ClientKind, Write } from './record.ts';
+import { Connection, isRejection, type Login } from './sql.ts';
+import type { Timeline } from './timeline.ts';
+
+const EVERY_MS = 1000;
+const CONNECT_MS_MAX = 3000;
+const CANCEL_AFTER_MS = 1000;
+/** A commit that waits for this long has been cancelled by the cancelling client. */
+export const CANCELLED_BY_MS = EVERY_MS + CANCEL_AFTER_MS;
+
+interface Writer {
+  readonly kind: ClientKind;
+  /** Null behind HAProxy, which chooses the node. */
+  readonly node: string | null;
+  readonly connection: Connection;
+  /** A second connection, from which a slow commit is cancelled. */
+  readonly canceller: Connection;
+  isBusy: boolean;
+  /** A tick came during the write, so the next one follows at once and leaves no false gap. */
+  isDue: boolean;
+}
+
+export class Clients {
+  readonly #logins: ReadonlyMap<string, Login>;
+  readonly #probes: Probes;
+  readonly #timeline: Timeline;
+  readonly #writers: Writer[] = [];
+  #nextId = 1;
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(logins: ReadonlyMap<string, Login>, probes: Probes, timeline: Timeline) {
+    this.#logins = logins;
+    this.#probes = probes;
+    this.#timeline = timeline;
+  }
+
+  start(haproxy: Login | null): void {
+    const add = (kind: ClientKind, node: string | null, login: Login): void => {
+      const [connection, canceller] = [new Connection(login), new Connection(login)];
+      this.#writers.push({ kind, node, connection, canceller, isBusy: false, isDue: false });
+      this.#timeline.record.clients[kind] = [];
+    };
+    for (const [node, login] of this.#logins) {
+      add('reconnecting', node, login);
+      add('cancelling', node, login);
+    }
+    if (haproxy !== null) add('haproxy', null, haproxy);
+    this.#timer = setInterval(() => this.#tick(), EVERY_MS);
+    this.#tick();
+  }
+
+  stop(): void {
+    clearInterval(this.#timer);
+    for (const writer of this.#writers) {
+      writer.isDue = false;
+      writer.connection.close();
+      writer.canceller.close();
+    }
+  }
+
+  #tick(): void {
+    for (const writer of this.#writers) this.#writeIfFree(writer);
+  }
+
+  #writeIfFree(writer: Writer): void {
+    const { node, isBusy } = writer;
+    const isWritable = node === null || this.#probes.roleOf(node) === 'primary';
+    writer.isDue = isBusy;
+    if (isWritable && !isBusy) void this.#write(writer);
+  }
+
+  async #write(writer: Writer): Promise<void> {
+    const { kind, node, connection, canceller } = writer;
+    const [id, startMs] = [this.#nextId++, this.#timeline.now()];
+    const write: Write = { id, node: node ?? kind, startMs, endMs: null, outcome: 'unknown' };
+    this.#timeline.record.clients[kind]?.push(write);
+    writer.isBusy = true;
+    let timer = setTimeout(() => connection.close(), CONNECT_MS_MAX);
+    let cancelled: Promise<unknown> | undefined;
+    let isSent = false;
+    try {
+      const [backend] = await connection.query<{ pid: number; port: number }>(
+        'select pg_backend_pid() as pid, inet_server_port() as port',
+      );
+      clearTimeout(timer);
+      for (const [name, { port }] of this.#logins) if (port === backend?.port) write.node = name;
+      const cancel = (): void => {
+        // If the server is down, the write fails too.
+        cancelled = canceller.query(`select pg_cancel_backend(${backend?.pid})`).catch(() => null);
+      };
+      if (kind === 'cancelling') timer = setTimeout(cancel, CANCEL_AFTER_MS);
+      isSent = true;
+      await connection.query(this.#probes.insertOf('client_writes', id));
+      write.outcome = 'acknowledged';
+    } catch (error) {
+      if (!isSent || isRejection(error)) write.outcome = 'failed';
+      write.error = (error as Error).message;
+    }
+    clearTimeout(timer);
+    write.endMs = this.#timeline.now();
+    if (kind !== 'cancelling') connection.close();
+    await cancelled;
+    writer.isBusy = false;
+    if (writer.isDue) this.#writeIfFree(writer);
+  }
+}

@@ -1,0 +1,135 @@
+/** What a lab has observed, as plain JSON. Times are milliseconds since its probes began. */
+
+/**
+ * As a client sees the node's PostgreSQL. A `replica` streams WAL and a `detached` one does not.
+ * `unknown` means that the probe failed for reasons of its own.
+ */
+export type Role = 'primary' | 'replica' | 'detached' | 'down' | 'unresponsive' | 'unknown';
+
+/** It holds until the node's next change. */
+export interface RoleChange {
+  readonly atMs: number;
+  readonly node: string;
+  readonly role: Role;
+}
+
+export interface Write {
+  /** Unique across nodes. */
+  readonly id: number;
+  /** `haproxy` until a connection through HAProxy has reached a node. */
+  node: string;
+  readonly startMs: number;
+  /** Null while it is in flight. */
+  endMs: number | null;
+  /** `unknown` while it is in flight, and if the connection broke: it may have been committed. */
+  outcome: 'acknowledged' | 'failed' | 'unknown';
+  error?: string;
+}
+
+export const CLIENT_KINDS = ['reconnecting', 'cancelling', 'haproxy'] as const;
+export type ClientKind = (typeof CLIENT_KINDS)[number];
+
+export interface FaultSpan {
+  readonly action: string;
+  readonly text: string;
+  /** Nodes and members. */
+  readonly targets: readonly string[];
+  readonly fromMs: number;
+  /** Null while it is active. */
+  toMs: number | null;
+}
+
+/** A time in which the lab could not tell whether a node accepted writes. */
+export interface BlindSpan {
+  /** Null for all nodes. */
+  readonly node: string | null;
+  readonly reason: string;
+  readonly fromMs: number;
+  /** Null while it lasts. */
+  toMs: number | null;
+}
+
+export interface Message {
+  readonly atMs: number;
+  /** A node for a line of Patroni's log, `lab` for an action, or `writes`. */
+  readonly source: string;
+  readonly text: string;
+}
+
+/** Each list is in order of time. */
+export interface LabRecord {
+  readonly nodes: readonly string[];
+  /** Zero, until the record reaches its size limit and drops what is older. */
+  completeFromMs: number;
+  readonly roles: RoleChange[];
+  /** The writes over one persistent connection to each node. */
+  readonly writes: Write[];
+  /** The writes of the other kinds of client, which share a table and a series of IDs. */
+  readonly clients: Partial<Record<ClientKind, Write[]>>;
+  readonly faults: FaultSpan[];
+  readonly blind: BlindSpan[];
+  readonly messages: Message[];
+}
+
+/** Limit: per list. One primary fills it in about eleven hours. */
+const ENTRIES_MAX = 200_000;
+
+export function emptyRecord(nodes: readonly string[]): LabRecord {
+  return {
+    nodes,
+    completeFromMs: 0,
+    roles: [],
+    writes: [],
+    clients: {},
+    faults: [],
+    blind: [],
+    messages: [],
+  };
+}
+
+/** A copy of what happened from `originMs` on, with that time as zero. */
+export function excerptOf(record: LabRecord, originMs: number): LabRecord {
+  const shift = (ms: number): number => Math.max(ms - originMs, 0);
+  const writes = (list: readonly Write[]): Write[] =>
+    list
+      .filter(({ startMs }) => startMs >= originMs)
+      .map((one) => ({
+        ...one,
+        startMs: shift(one.startMs),
+        endMs: one.endMs && shift(one.endMs),
+      }));
+  const spans = <Span extends FaultSpan | BlindSpan>(list: readonly Span[]): Span[] =>
+    list
+      .filter(({ toMs }) => (toMs ?? Infinity) > originMs)
+      .map((one) => ({ ...one, fromMs: shift(one.fromMs), toMs: one.toMs && shift(one.toMs) }));
+  const events = <Event extends RoleChange | Message>(list: readonly Event[]): Event[] =>
+    list.filter(({ atMs }) => atMs > originMs).map((one) => ({ ...one, atMs: shift(one.atMs) }));
+  const { nodes, roles, clients } = record;
+  const initial = nodes.flatMap(
+    (node) => roles.findLast((one) => one.node === node && one.atMs <= originMs) ?? [],
+  );
+  return {
+    nodes,
+    completeFromMs: shift(record.completeFromMs),
+    roles: [...initial.map((one) => ({ ...one, atMs: 0 })), ...events(roles)],
+    writes: writes(record.writes),
+    clients: Object.fromEntries(Object.entries(clients).map(([kind, own]) => [kind, writes(own)])),
+    faults: spans(record.faults),
+    blind: spans(record.blind),
+    messages: events(record.messages),
+  };
+}
+
+/** Drops the older half of each list that is full. */
+export function trim(record: LabRecord): void {
+  const { roles, writes, clients, faults, blind, messages } = record;
+  for (const list of [roles, writes, ...Object.values(clients), faults, blind, messages]) {
+    if (list.length < ENTRIES_MAX) continue;
+    list.splice(0, ENTRIES_MAX / 2);
+    const [first = { atMs: 0 }] = list;
+    const fromMs = 'atMs' in first ? first.atMs : 'fromMs' in first ? first.fromMs : first.startMs;
+    record.completeFromMs = Math.max(record.completeFromMs, fromMs);
+  }
+}
+
+export const seconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`;

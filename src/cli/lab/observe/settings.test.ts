@@ -1,0 +1,34 @@
+import { expect, it } from 'vitest';
+import { SETTINGS } from '../../../../test/support/lab-result.ts';
+import { synchronousModeOf } from '../config/features.ts';
+import { ignoredByPatroni, ignoredByPostgres } from './settings.ts';
+
+it.each([
+  ['3.0.2', ['tags.failover_priority', 'bootstrap.dcs.synchronous_mode', 'bootstrap.dcs.ttl']],
+  ['4.1.5', ['bootstrap.dcs.ttl']],
+])('lists what Patroni %s ignores or adjusts', (version, paths) => {
+  const dcs = { ttl: 5, loop_wait: 10, synchronous_mode: 'quorum' };
+  const file = { bootstrap: { dcs }, tags: { failover_priority: 0, nostream: false } };
+  const effective = { ...SETTINGS, synchronous_mode: synchronousModeOf('quorum', version) };
+  expect([...ignoredByPatroni(file, effective, version, 3)].map(([path]) => path)).toEqual(paths);
+});
+
+it('lists the parameters that PostgreSQL does not use, whatever their spelling', () => {
+  const parameters = {
+    wal_level: 'hot_standby',
+    fsync: true,
+    Work_Mem: '1024kB',
+    max_connections: 7,
+    absent: 1,
+  };
+  const rows = [
+    { name: 'wal_level', written: 'replica', shown: 'replica' },
+    { name: 'fsync', written: 'True', shown: 'on' },
+    { name: 'work_mem', written: '1024kB', shown: '1MB' },
+    { name: 'max_connections', written: '100', shown: '100' },
+  ];
+  expect([...ignoredByPostgres({ postgresql: { parameters } }, rows)]).toEqual([
+    ['postgresql.parameters.max_connections', 'PostgreSQL runs with 100'],
+    ['postgresql.parameters.absent', expect.stringContaining('no such parameter')],
+  ]);
+});

@@ -1,0 +1,300 @@
+/** Computes from a record whether writes were available, went to one primary, and survived. */
+
+import { CLIENT_KINDS, type ClientKind, type LabRecord, seconds, type Write } from './record.ts';
+
+/** The pause between a node's writes, which is the resolution of all times here. */
+export const WRITE_EVERY_MS = 200;
+/** A longer time between two acknowledgements counts as unavailable, even if no write failed. */
+export const STALL_MS = 2000;
+
+/** The lab could not observe it, for this reason. */
+export interface Unknown {
+  readonly unknown: string;
+}
+
+export const isUnknown = (value: unknown): value is Unknown =>
+  typeof value === 'object' && value !== null && 'unknown' in value;
+
+export interface Verdict {
+  readonly fromMs: number;
+  readonly toMs: number;
+  /** Counts the writes that were in flight at any time in this window. */
+  readonly writes: Readonly<Record<Write['outcome'], number>>;
+  /** Total time without a writable node. */
+  readonly unavailableMs: number | Unknown;
+  /** The longest time without an acknowledgement from any node. */
+  readonly longestStallMs: number | Unknown;
+  /** The times without an acknowledged write, even if `unavailableMs` is unknown. */
+  readonly outages: readonly Span[];
+  /** Whether writes succeeded at the end of the window. */
+  readonly isWritable: boolean | Unknown;
+  /** Time with more than one writable primary. `nodes` is empty if there was none. */
+  readonly splitBrain:
+    | { readonly ms: number; readonly nodes: readonly string[]; readonly spans: readonly Span[] }
+    | Unknown;
+  /** The nodes that acknowledged writes, in the order of their first one. */
+  readonly writers: readonly string[] | Unknown;
+  /** The primary at the end of the window. */
+  readonly primary: string | Unknown;
+  /** The IDs of acknowledged rows that `primary` lacks, also from before the window. */
+  readonly lost: readonly number[] | Unknown;
+  /** How many more were already found missing before the window. */
+  readonly lostBefore?: number;
+  /** The other nodes, if they do not replicate from `primary`. */
+  readonly notRejoined: readonly string[] | Unknown;
+  /** A sentence for each of those nodes, with PostgreSQL's reason if it gave one. */
+  readonly rejoinProblems: readonly string[];
+  /** The fields above are about the persistent connections. These are for the other clients. */
+  readonly clients?: Partial<Record<ClientKind, Verdict>>;
+}
+
+/** Each completes "a client". */
+export const CLIENT_NAMES: Readonly<Record<ClientKind, string>> = {
+  reconnecting: 'that opens new connections',
+  cancelling: 'that cancels slow commits',
+  haproxy: 'behind HAProxy',
+};
+
+export const clientsOf = ({ clients }: Verdict): [ClientKind, Verdict][] =>
+  Object.entries(clients ?? {}) as [ClientKind, Verdict][];
+
+/** What the nodes held at the end of a window, read after that end. */
+export interface Final {
+  readonly primary: string;
+  readonly ids: ReadonlySet<number> | Unknown;
+  readonly clientIds?: ReadonlySet<number> | Unknown;
+  readonly rejoinProblems?: readonly string[];
+  readonly notRejoined: readonly string[] | Unknown;
+}
+
+export type Span = readonly [fromMs: number, toMs: number];
+type Ended = Write & { readonly endMs: number };
+
+const isAcknowledged = (write: Write): write is Ended => write.outcome === 'acknowledged';
+const hasEnded = (write: Write): write is Ended => write.endMs !== null;
+const byEnd = (a: Ended, b: Ended): number => a.endMs - b.endMs;
+const overlap = (a: Span, b: Span): boolean => a[0] < b[1] && b[0] < a[1];
+const total = (spans: readonly Span[]): number => spans.reduce((ms, [a, b]) => ms + b - a, 0);
+
+export function verdictOf(record: LabRecord, window: Span, final: Final | Unknown): Verdict {
+  const clients: Verdict['clients'] = {};
+  const theirs = isUnknown(final)
+    ? final
+    : { ...final, ids: final.clientIds ?? { unknown: 'the rows were not read' } };
+  for (const kind of CLIENT_KINDS) {
+    const writes = record.clients[kind];
+    if (writes !== undefined)
+      clients[kind] = verdictOnWrites({ ...record, writes }, window, theirs);
+  }
+  return { ...verdictOnWrites(record, window, final), clients };
+}
+
+function verdictOnWrites(record: LabRecord, window: Span, final: Final | Unknown): Verdict {
+  const [fromMs, toMs] = window;
+  // A write that ended after the window was in flight at its end.
+  const writes = record.writes
+    .filter(({ startMs, endMs }) => startMs <= toMs && (endMs ?? toMs) >= fromMs)
+    .map((w): Write => ((w.endMs ?? 0) > toMs ? { ...w, endMs: null, outcome: 'unknown' } : w));
+  const count = (outcome: Write['outcome']) => writes.filter((w) => w.outcome === outcome).length;
+  const acknowledged = writes.filter(isAcknowledged).sort(byEnd);
+  const blind = blindDuring(record, [window]);
+  const splitBrain = splitBrainOf(record.nodes, writes, window);
+  return {
+    fromMs,
+    toMs,
+    writes: {
+      acknowledged: acknowledged.length,
+      failed: count('failed'),
+      unknown: count('unknown'),
+    },
+    ...availabilityOf(record, writes, window),
+    // Two primaries that were seen are a fact, whatever else was missed.
+    splitBrain: splitBrain.nodes.length > 0 ? splitBrain : (blind ?? splitBrain),
+    writers: blind ?? [...new Set(acknowledged.map(({ node }) => node))],
+    primary: isUnknown(final) ? final : final.primary,
+    lost: lostOf(record, window, isUnknown(final) ? final : final.ids),
+    notRejoined: isUnknown(final) ? final : final.notRejoined,
+    rejoinProblems: isUnknown(final) ? [] : (final.rejoinProblems ?? []),
+  };
+}
+
+function blindDuring(record: LabRecord, spans: readonly Span[]): Unknown | undefined {
+  if (spans.some(([fromMs]) => fromMs < record.completeFromMs)) return TRIMMED;
+  const blind = record.blind.find(({ fromMs, toMs }) =>
+    spans.some((span) => overlap(span, [fromMs, toMs ?? Infinity])),
+  );
+  if (blind === undefined) return undefined;
+  return { unknown: blind.node === null ? blind.reason : `${blind.node}: ${blind.reason}` };
+}
+
+const TRIMMED: Unknown = { unknown: 'the start of this time is no longer in the record' };
+
+function availabilityOf(
+  record: LabRecord,
+  writes: readonly Write[],
+  [fromMs, toMs]: Span,
+): Pick<Verdict, 'unavailableMs' | 'longestStallMs' | 'outages' | 'isWritable'> {
+  /** The last acknowledgement of each node that has not failed since. */
+  const accepting = new Map<string, number>();
+  const outages: Span[] = [];
+  let [lastMs, longestStallMs, hasFailed] = [fromMs, 0, false];
+  const endGap = (endMs: number): boolean => {
+    const isOutage = hasFailed || endMs - lastMs > STALL_MS;
+    if (isOutage) outages.push([lastMs, endMs]);
+    longestStallMs = Math.max(longestStallMs, endMs - lastMs);
+    [lastMs, hasFailed] = [endMs, false];
+    return isOutage;
+  };
+  for (const { node, endMs, outcome } of writes.filter(hasEnded).sort(byEnd)) {
+    if (outcome === 'acknowledged') {
+      accepting.set(node, endMs);
+      endGap(endMs);
+      continue;
+    }
+    // The error of one primary is no outage while another one keeps acknowledging.
+    accepting.delete(node);
+    hasFailed ||= ![...accepting.values()].some((ms) => endMs - ms <= STALL_MS);
+  }
+  const isDown = endGap(toMs);
+  const isTooShort = !isDown && !writes.some(isAcknowledged);
+  const unknown = isTooShort ? { unknown: 'too short to observe' } : blindDuring(record, outages);
+  return {
+    unavailableMs: unknown ?? total(outages),
+    longestStallMs: unknown ?? longestStallMs,
+    outages: union(outages),
+    isWritable:
+      (isTooShort ? unknown : blindDuring(record, isDown ? outages.slice(-1) : [])) ?? !isDown,
+  };
+}
+
+function splitBrainOf(nodes: readonly string[], writes: readonly Write[], [fromMs]: Span) {
+  const all = nodes.map((node) => ({ node, ...writableSpans(writes, node) }));
+  const both: Span[] = [];
+  const involved = new Set<string>();
+  for (const a of all) {
+    for (const b of all) {
+      if (a === b) continue;
+      // A frozen primary was not writable during its stall, but it is when it acknowledges at last.
+      const late = a.stalls.filter((stall) =>
+        [...b.spans, ...b.stalls].some((s) => overlap(s, stall)),
+      );
+      const spans = [...intersection(a.spans, b.spans), ...late.map(lastMoment)];
+      if (spans.length > 0) involved.add(a.node).add(b.node);
+      both.push(...spans.map(([from, to]): Span => [Math.max(from, fromMs), to]));
+    }
+  }
+  const spans = union(both);
+  return { ms: total(spans), spans, nodes: nodes.filter((node) => involved.has(node)) };
+}
+
+const lastMoment = ([, toMs]: Span): Span => [toMs - WRITE_EVERY_MS, toMs];
+
+/** A node is writable during an acknowledged write, and between two that follow each other. */
+function writableSpans(writes: readonly Write[], node: string) {
+  const own = writes.filter((write) => write.node === node);
+  const spans: Span[] = [];
+  const stalls: Span[] = [];
+  for (const [i, write] of own.entries()) {
+    if (!isAcknowledged(write)) continue;
+    const span: Span = [write.startMs, write.endMs];
+    const isStall = write.endMs - write.startMs > STALL_MS;
+    if (isStall) stalls.push(span);
+    spans.push(isStall ? lastMoment(span) : span);
+    const next = own[i + 1];
+    if (next === undefined || !isAcknowledged(next)) continue;
+    // After a longer pause the node has been down or a replica.
+    if (next.startMs - write.endMs <= STALL_MS) spans.push([write.endMs, next.startMs]);
+  }
+  return { spans: union(spans), stalls };
+}
+
+function union(spans: readonly Span[]): Span[] {
+  const merged: [number, number][] = [];
+  for (const [fromMs, toMs] of spans.toSorted((a, b) => a[0] - b[0])) {
+    const last = merged.at(-1);
+    if (last !== undefined && fromMs <= last[1]) last[1] = Math.max(last[1], toMs);
+    else if (fromMs <= toMs) merged.push([fromMs, toMs]);
+  }
+  return merged;
+}
+
+function intersection(first: readonly Span[], second: readonly Span[]): Span[] {
+  return first.flatMap((a) =>
+    second
+      .filter((b) => overlap(a, b))
+      .map((b): Span => [Math.max(a[0], b[0]), Math.min(a[1], b[1])]),
+  );
+}
+
+function lostOf(record: LabRecord, [fromMs, toMs]: Span, ids: Final['ids']): Verdict['lost'] {
+  if (isUnknown(ids)) return ids;
+  const acknowledged = record.writes.filter((w) => isAcknowledged(w) && w.endMs <= toMs);
+  const lost = acknowledged.map(({ id }) => id).filter((id) => !ids.has(id));
+  if (lost.length > 0) return lost;
+  if (fromMs < record.completeFromMs) return TRIMMED;
+  return acknowledged.length > 0 ? lost : { unknown: 'no write was acknowledged' };
+}
+
+/** One line for each question. */
+export function describeVerdict(verdict: Verdict): string {
+  const { splitBrain, lost, notRejoined, primary } = verdict;
+  const lines = [
+    describeAvailability(verdict),
+    line('Number of primaries', splitBrain, ({ ms, nodes }) =>
+      nodes.length === 0
+        ? 'No two nodes were writable at once.'
+        : `SPLIT BRAIN: ${nodes.join(' and ')} took writes at the same time for ${seconds(ms)}.`,
+    ),
+    line('Durability', lost, ({ length }) =>
+      length === 0
+        ? `No ${verdict.lostBefore ? 'further ' : ''}acknowledged row is missing from ${primary}.`
+        : `LOST WRITES: ${primary} lacks ${length} of the acknowledged rows.`,
+    ),
+    line('Replicas', notRejoined, (nodes) =>
+      nodes.length === 0
+        ? `All replicas follow ${primary}.`
+        : `Not following ${primary}: ${nodes.join(', ')}.`,
+    ),
+    ...verdict.rejoinProblems.map((problem) => `  ${problem}`),
+    ...clientsOf(verdict).map(([kind, own]) => `A client ${CLIENT_NAMES[kind]}: ${briefOf(own)}.`),
+  ];
+  return `${lines.join('\n')}\n`;
+}
+
+/** The verdict on one kind of client, in a few words. */
+export function briefOf({ lost, splitBrain, unavailableMs }: Verdict): string {
+  const count = isUnknown(splitBrain) ? 'unknown' : Math.max(splitBrain.nodes.length, 1);
+  return [
+    `lost writes ${isUnknown(lost) ? 'unknown' : lost.length}`,
+    `primaries at once ${count}`,
+    `downtime ${isUnknown(unavailableMs) ? 'unknown' : seconds(unavailableMs)}`,
+  ].join(', ');
+}
+
+function line<T>(subject: string, value: T | Unknown, describe: (value: T) => string): string {
+  return isUnknown(value) ? `${subject}: unknown (${value.unknown}).` : describe(value);
+}
+
+function describeAvailability(verdict: Verdict): string {
+  const { unavailableMs, longestStallMs, writes } = verdict;
+  if (isUnknown(unavailableMs)) return summaryOf(verdict);
+  const stall = isUnknown(longestStallMs) ? 'unknown' : seconds(longestStallMs);
+  const counts = Object.entries(writes).map(([outcome, count]) => `${count} ${outcome}`);
+  return `${summaryOf(verdict)} Longest stall: ${stall}. Writes: ${counts.join(', ')}.`;
+}
+
+/** Availability in one sentence. */
+export function summaryOf(verdict: Verdict): string {
+  const { unavailableMs, isWritable, writes, splitBrain, lost } = verdict;
+  return line('Availability', unavailableMs, (ms) => {
+    if (isWritable !== true)
+      return `Writes have been unavailable for ${seconds(ms)}, and still are.`;
+    if (ms > 0) return `Writes were unavailable for ${seconds(ms)}.`;
+    // It must not sound like good news if the rest is bad or unknown.
+    const isSafe =
+      !isUnknown(splitBrain) && splitBrain.nodes.length === 0 && !isUnknown(lost) && !lost.length;
+    if (!isSafe || writes.failed > 0) return 'Some node always took writes.';
+    const all = writes.unknown === 0 ? 'all ' : '';
+    return `Writes stayed available: ${all}${writes.acknowledged} succeeded.`;
+  });
+}

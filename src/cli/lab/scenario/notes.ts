@@ -1,0 +1,90 @@
+/** What a reader must know beside the result of an expectation, so that it does not mislead. */
+
+import type { ConfigChange } from '../config/user-config.ts';
+import { seconds } from '../observe/record.ts';
+import type { Effective } from '../observe/settings.ts';
+import { CLIENT_NAMES, clientsOf, isUnknown, STALL_MS, type Verdict } from '../observe/verdict.ts';
+
+export type Topic = 'durability' | 'primaries' | 'availability' | 'leader' | 'rejoin';
+
+const ELECTION = 'tags\\..*(fail|sync|stream|from)|sync.*_(mode|node)|maximum_lag|check_timeline';
+const FENCING = 'pre_promote|before_stop|callbacks|failsafe|pause';
+const TIMING = '\\.ttl|loop_wait|(retry|start|stop)_timeout';
+const CLUSTER = `${ELECTION}|${FENCING}|${TIMING}|standby_cluster|^citus`;
+
+/** The paths of the settings that bear on each topic. */
+const BEARING: Readonly<Record<Topic, RegExp>> = {
+  durability: new RegExp(`${ELECTION}|${FENCING}|synchron|fsync|full_page|restore_command`, 'i'),
+  primaries: new RegExp(`watchdog$|${FENCING}|${TIMING}|synchron`, 'i'),
+  availability: new RegExp(`${CLUSTER}|synchron|shared_buffers`, 'i'),
+  leader: new RegExp(CLUSTER, 'i'),
+  rejoin:
+    /rewind|remove_data|slots|wal_(keep|log)|restore_command|replica_method|initdb$|tags\.(nostr|rep)/i,
+};
+
+export const waitsForStandby = ({ synchronous_commit }: Effective): boolean =>
+  !/^(off|local)$/.test(synchronous_commit);
+
+export function notesOn(
+  topic: Topic,
+  settings: Effective,
+  changes: readonly ConfigChange[],
+  verdict: Verdict | null,
+): string[] {
+  // A default of Patroni applies in production too.
+  const bearing = changes.filter(
+    ({ path, kind }) => kind !== 'default' && BEARING[topic].test(path),
+  );
+  return [
+    ...onSettings(topic, settings),
+    ...(verdict === null ? [] : onClients(topic, verdict)),
+    ...bearing.map(({ path, kind, reason }) =>
+      kind === 'added' ? `the lab set ${path}: ${reason}` : `${path} was ${kind}: ${reason}`,
+    ),
+  ];
+}
+
+function* onSettings(topic: Topic, settings: Effective): Generator<string> {
+  const { synchronous_commit: commit, synchronous_standby_names: standbys } = settings;
+  if (topic === 'primaries' && settings.watchdog === 'automatic') {
+    yield 'watchdog.mode is automatic: the lab has a watchdog, but Patroni also leads without one';
+  }
+  if (topic === 'availability' && settings.synchronous_mode_strict) {
+    yield 'with synchronous_mode_strict, commits wait while there is no standby';
+  }
+  if (topic !== 'durability') return;
+  if (standbys === '') {
+    yield 'replication is asynchronous: a failover loses the commits that the standby lacks';
+  } else if (!waitsForStandby(settings)) {
+    yield `synchronous_commit is ${commit}: commits do not wait for the synchronous standby`;
+  } else if (settings.synchronous_mode === false) {
+    yield 'synchronous_mode is off: Patroni may promote a standby that was not synchronous';
+  }
+  if (commit === 'off') yield 'synchronous_commit is off: any crash can lose the last commits';
+  const unsynced = [
+    ...(['fsync', 'full_page_writes'] as const).filter((name) => settings[name] === 'off'),
+    ...(commit === 'remote_write' ? (['synchronous_commit'] as const) : []),
+  ];
+  for (const name of unsynced) {
+    yield `${name} is ${settings[name]}: a power cut can lose or tear unsynced pages, ` +
+      'which the lab cannot provoke';
+  }
+}
+
+/** Where another kind of client fared worse than the one that the verdict is about. */
+function* onClients(topic: Topic, verdict: Verdict): Generator<string> {
+  const count = ({ lost }: Verdict) => (isUnknown(lost) ? 0 : lost.length);
+  const isSplit = ({ splitBrain }: Verdict) =>
+    !isUnknown(splitBrain) && splitBrain.nodes.length > 0;
+  const downMs = ({ unavailableMs }: Verdict) => (isUnknown(unavailableMs) ? 0 : unavailableMs);
+  for (const [kind, own] of clientsOf(verdict)) {
+    const client = `a client ${CLIENT_NAMES[kind]}`;
+    if (topic === 'durability' && count(own) > 0 && count(verdict) === 0) {
+      yield `${client} lost acknowledged rows`;
+    } else if (topic === 'primaries' && isSplit(own) && !isSplit(verdict)) {
+      yield `${client} wrote to two primaries`;
+    } else if (topic === 'availability' && downMs(own) > downMs(verdict) + STALL_MS) {
+      yield `${client} could not write for ${seconds(downMs(own))}`;
+    }
+  }
+}

@@ -1,0 +1,210 @@
+/** A Patroni lab from its start to its end, as the prompt and scenarios use it. */
+
+import { setMaxListeners } from 'node:events';
+import { HAPROXY, startHaproxy } from './cluster/haproxy.ts';
+import { type Lab, type Print, waitingFor } from './cluster/lab.ts';
+import { Links } from './cluster/links.ts';
+import { whyExited } from './cluster/logs.ts';
+import { failoverMsOf, setMode, untilModesApply } from './cluster/nodes.ts';
+import { Processes } from './cluster/processes.ts';
+import { stopProgram } from './cluster/programs.ts';
+import { type Prepared, prepare } from './cluster/setup.ts';
+import { beginRecord, startAll } from './cluster/start.ts';
+import { Watchdogs } from './cluster/watchdog.ts';
+import { labError, loginOf, logsOf } from './config/directory.ts';
+import type { LabOptions } from './config/options.ts';
+import type { ConfigChange } from './config/user-config.ts';
+import { describeChanges } from './config/user-config.ts';
+import { ACTIONS, perform, type Step } from './faults/actions.ts';
+import { resetByWatchdog } from './faults/crashes.ts';
+import { Faults } from './faults/faults.ts';
+import { Clients } from './observe/clients.ts';
+import { readFinal, settle } from './observe/final.ts';
+import { Probes } from './observe/probes.ts';
+import type { LabRecord } from './observe/record.ts';
+import { readIgnored } from './observe/settings.ts';
+import { lineOf, Timeline } from './observe/timeline.ts';
+import { clientsOf, isUnknown, type Verdict, verdictOf } from './observe/verdict.ts';
+
+export interface VerdictOptions {
+  /** The start of the window, by default that of the record. */
+  readonly fromMs?: number;
+  /** First wait up to this long for one writable primary that all running nodes follow. */
+  readonly settleMs?: number;
+  readonly print?: Print;
+}
+
+/** Resolves when all nodes replicate and the probes write. It cleans up if it fails. */
+export async function startLab(
+  options: LabOptions,
+  print: Print,
+  signal: AbortSignal,
+): Promise<Session> {
+  const session = await openLab(options, print, signal);
+  await session.start().catch(async (error: unknown) => {
+    await session.close();
+    throw error;
+  });
+  return session;
+}
+
+/** Creates the directory if necessary, and starts nothing yet. */
+export async function openLab(
+  options: LabOptions,
+  print: Print,
+  signal: AbortSignal,
+): Promise<Session> {
+  return new Session(await prepare(options, print), options, print, signal);
+}
+
+export class Session {
+  readonly folder: string;
+  readonly nodes: readonly string[];
+  readonly members: readonly string[];
+  /** What became of the user's configuration. */
+  readonly changes: ConfigChange[];
+  readonly versions: Prepared['versions'];
+  readonly record: LabRecord;
+  /** Aborted when the lab stops. */
+  readonly signal: AbortSignal;
+  readonly lab: Lab;
+  readonly faults: Faults;
+  readonly #options: LabOptions;
+  readonly #print: Print;
+  readonly #releasePorts: () => void;
+  /** When each row was first found missing, by client and ID. */
+  readonly #lostAtMs = new Map<string, number>();
+  readonly #isNew: boolean;
+  #isUp = false;
+  #closed: Promise<void> | undefined;
+
+  constructor(prepared: Prepared, options: LabOptions, print: Print, signal: AbortSignal) {
+    const { directory, programs, sites, versions } = prepared;
+    const { folder, nodes, members } = directory;
+    const end = new AbortController();
+    setMaxListeners(0, end.signal);
+    if (signal.aborted) end.abort(signal.reason);
+    signal.addEventListener('abort', () => end.abort(signal.reason), { signal: end.signal });
+    const timeline = new Timeline(new Map(nodes.map((node) => [node, logsOf(directory, node)])));
+    const logins = new Map(nodes.map((node) => [node, loginOf(directory, node)]));
+    const processes = new Processes(folder, (name) => {
+      const text = `${name} exited unexpectedly. ${whyExited(directory, name)}`;
+      if (!this.#isUp) return end.abort(labError(text));
+      timeline.action(`${name} exited unexpectedly`);
+      print(`${text}\n`);
+    });
+    const [links, probes] = [new Links(directory), new Probes(logins, timeline)];
+    const clients = new Clients(logins, probes, timeline);
+    const watchdogs = new Watchdogs((node) => {
+      resetByWatchdog(this.lab, this.faults, node).catch(({ message }: Error) =>
+        end.abort(labError(`cannot reset ${node} for its watchdog: ${message}`)),
+      );
+    });
+    const parts = { processes, links, timeline, probes, clients, watchdogs };
+    this.lab = { ...directory, ...programs, ...parts, sites, versions, end };
+    this.faults = new Faults(this.lab);
+    this.folder = folder;
+    this.nodes = nodes;
+    this.members = members;
+    this.changes = [...prepared.changes];
+    this.#isNew = prepared.isNew;
+    this.versions = prepared.versions;
+    this.record = timeline.record;
+    this.signal = end.signal;
+    this.#options = options;
+    this.#print = print;
+    this.#releasePorts = prepared.releasePorts;
+  }
+
+  async start(): Promise<void> {
+    const [lab, print] = [this.lab, this.#print];
+    const { failsafe, sync } = this.#options;
+    await startAll(lab, print);
+    if (this.#options.haproxy) await startHaproxy(lab);
+    if (failsafe !== undefined) await setMode(lab, print, 'failsafe_mode', failsafe);
+    if (sync !== undefined) await setMode(lab, print, 'synchronous_mode', sync);
+    await untilModesApply(lab, print);
+    const ignored = this.#isNew ? await readIgnored(lab) : [];
+    this.changes.push(...ignored);
+    print(describeChanges(ignored));
+    await beginRecord(lab, print);
+    this.#isUp = true;
+  }
+
+  /** The time on the record's clock. */
+  now(): number {
+    return this.lab.timeline.now();
+  }
+
+  /** How much longer it may take until the active and irreversible faults lead to a failover. */
+  unwatchedMs(): number {
+    const span = this.record.faults.findLast(
+      ({ action, toMs }) =>
+        toMs === null || ACTIONS.some(({ name, isFinal }) => isFinal && name === action),
+    );
+    if (span === undefined) return 0;
+    return Math.max((span.toMs ?? span.fromMs) + failoverMsOf(this.lab) - this.now(), 0);
+  }
+
+  perform(step: Step, print: Print): Promise<{ ended: Promise<void> }> {
+    return perform({ lab: this.lab, faults: this.faults, print }, step);
+  }
+
+  async verdict(options: VerdictOptions = {}): Promise<Verdict> {
+    const { fromMs = 0, settleMs = 0, print = this.#print } = options;
+    if (settleMs > 0) {
+      const reason = await settle(this.lab, this.faults, print, settleMs);
+      if (reason !== null) print(`Gave up waiting for the cluster to recover: ${reason}\n`);
+    }
+    const { toMs, final } = await waitingFor(print, () => 'the rows', readFinal(this.lab));
+    this.signal.throwIfAborted();
+    const verdict = verdictOf(this.record, [fromMs, toMs], final);
+    const clients = clientsOf(verdict).map(([kind, own]) => [kind, this.#withNewLosses(kind, own)]);
+    return { ...this.#withNewLosses('', verdict), clients: Object.fromEntries(clients) };
+  }
+
+  /** Leaves out the rows that were found missing before the verdict's window. */
+  #withNewLosses(client: string, verdict: Verdict): Verdict {
+    if (isUnknown(verdict.lost)) return verdict;
+    const lost = verdict.lost.filter((id) => {
+      const atMs = this.#lostAtMs.get(client + id) ?? verdict.toMs;
+      this.#lostAtMs.set(client + id, atMs);
+      return atMs > verdict.fromMs;
+    });
+    return { ...verdict, lost, lostBefore: verdict.lost.length - lost.length };
+  }
+
+  /** Prints the timeline until the returned function is called. */
+  follow(print: Print, originMs = 0): () => void {
+    return this.lab.timeline.listen((message) => print(lineOf(message, originMs)));
+  }
+
+  /** Stops all programs, and keeps the directory. */
+  close(): Promise<void> {
+    this.#closed ??= this.#close();
+    return this.#closed;
+  }
+
+  async #close(): Promise<void> {
+    const { lab } = this;
+    const { processes, links } = lab;
+    lab.end.abort();
+    lab.probes.stop();
+    lab.clients.stop();
+    lab.timeline.stop();
+    const stop = async (): Promise<void> => {
+      await this.faults.idle();
+      links.heal();
+      // One file that has become unreadable must not keep the other programs running.
+      for (const names of [[HAPROXY, ...lab.nodes], lab.members]) {
+        await Promise.allSettled(names.map((name) => stopProgram(lab, name, 'SIGTERM')));
+      }
+    };
+    const running = () => [...lab.nodes, ...lab.members].filter((name) => processes.has(name));
+    await waitingFor(this.#print, () => `${running().join(', ')} to stop`, stop());
+    processes.close();
+    lab.watchdogs.close();
+    await links.close();
+    this.#releasePorts();
+  }
+}

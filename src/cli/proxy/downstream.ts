@@ -1,0 +1,107 @@
+/** One client's call to the proxy: queues its requests, sends responses, and ends it only once. */
+
+import { Code, errors } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
+import { RequestBudget } from '../../base/memory-budget.ts';
+import type { Metadata } from '../../client/runtime.ts';
+import type { GrpcCall } from '../../h2/grpc-call.ts';
+import { metadataOf, type Upstream } from './upstream.ts';
+
+/** Limit: the queued request count that pauses the client, and the bytes that fail the call. */
+const QUEUED_PAUSE = 16;
+const QUEUED_BYTES_MAX = 32 * 1024 * 1024;
+const REQUEST_OVERHEAD_BYTES = 100;
+const budget = new RequestBudget();
+
+export class Downstream {
+  readonly #call: GrpcCall;
+  readonly #upstream: Upstream;
+  readonly #ended = new AbortController();
+  readonly #requests: Uint8Array[] = [];
+  /** Sizes of the requests last read and of the queued ones, which count against the budget. */
+  readonly #admitted: number[] = [];
+  #queuedBytes = 0;
+  #isHalfClosed = false;
+  #wake: (() => void) | undefined;
+  /** Called when all responses have been written. */
+  onDrain: (() => void) | undefined;
+
+  constructor(call: GrpcCall, upstream: Upstream) {
+    this.#call = call;
+    this.#upstream = upstream;
+    call.onMessage = (request) => {
+      if (!budget.admit(request.length)) return this.end(errors.overloaded);
+      this.#admitted.push(request.length);
+      this.#queuedBytes += request.length + REQUEST_OVERHEAD_BYTES;
+      const count = this.#requests.push(request);
+      if (count > 1 && this.#queuedBytes > QUEUED_BYTES_MAX) this.end(errors.overloaded);
+      else if (count === QUEUED_PAUSE) call.pause();
+      this.#wake?.();
+    };
+    call.onHalfClose = () => {
+      this.#isHalfClosed = true;
+      this.#wake?.();
+    };
+    call.onDrain = () => {
+      this.onDrain?.();
+      this.#wake?.();
+    };
+    call.onCancel = () => this.#close();
+  }
+
+  get metadata(): Metadata {
+    return metadataOf(this.#call);
+  }
+
+  get timeoutMs(): number {
+    return this.#call.timeoutMs ?? Number.POSITIVE_INFINITY;
+  }
+
+  get signal(): AbortSignal {
+    return this.#ended.signal;
+  }
+
+  /** Whether too many response bytes are buffered because the client reads too slowly. */
+  get isFull(): boolean {
+    return this.#call.bufferedBytes > limits.watchBytesBufferedMax;
+  }
+
+  /** Returns up to `count` requests, waiting while `isFull`. Returns none at the end of input. */
+  async read(count: number): Promise<readonly Uint8Array[]> {
+    this.#release(this.#admitted.length - this.#requests.length);
+    while (!this.signal.aborted) {
+      if (!this.isFull && (this.#requests.length > 0 || this.#isHalfClosed)) {
+        const requests = this.#requests.splice(0, count);
+        for (const { length } of requests) this.#queuedBytes -= length + REQUEST_OVERHEAD_BYTES;
+        return requests;
+      }
+      if (this.#requests.length === 0) this.#call.resume();
+      await new Promise<void>((resolve) => {
+        this.#wake = resolve;
+      });
+    }
+    return [];
+  }
+
+  send(response: Uint8Array): void {
+    if (!this.signal.aborted) this.#call.send(response);
+  }
+
+  /** Ends the call with the status for `error`, or with OK if it is null. */
+  end(error: unknown): void {
+    if (this.signal.aborted) return;
+    const status = error === null ? null : this.#upstream.statusOf(error);
+    this.#call.end(status?.code ?? Code.OK, status?.message ?? '');
+    this.#close();
+  }
+
+  #release(count: number): void {
+    for (const bytes of this.#admitted.splice(0, count)) budget.release(bytes);
+  }
+
+  #close(): void {
+    this.#release(this.#admitted.length);
+    this.#ended.abort(errors.contextCanceled);
+    this.#wake?.();
+  }
+}

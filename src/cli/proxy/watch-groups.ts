@@ -1,0 +1,172 @@
+/**
+ * Coalesces watches: watchers with the same token, range and options share one upstream watch.
+ *
+ * Invariant: a group's `next` revision is at most that of each of its watchers. The response to a
+ * progress request advances neither: it can come ahead of events (client/watch-progress.ts).
+ */
+
+import { Code, EtcdError } from '../../base/errors.ts';
+import { eventRevision } from '../../client/events.ts';
+import type { Requester, Subscription } from '../../client/requester.ts';
+import { NEVER } from '../../client/waits.ts';
+import { NO_WATCH_ID, WatchMux } from '../../client/watch-mux.ts';
+import type { WatchCreateRequest, WatchResponse } from '../../codec/gen/etcdserverpb.ts';
+import type { Upstream } from './upstream.ts';
+
+export interface Watcher {
+  readonly token: string | undefined;
+  readonly request: WatchCreateRequest;
+  /** The first revision that the watcher has not seen. */
+  next: number;
+  /** Sends events, progress or a cancellation. A full client returns false and is detached. */
+  deliver(response: WatchResponse): boolean;
+  /** Receives the response to a progress request, which another client may have sent. */
+  report(response: WatchResponse): void;
+  fail(error: EtcdError): void;
+}
+
+interface Group {
+  readonly key: string;
+  readonly token: string | undefined;
+  readonly watchers: Set<Watcher>;
+  readonly subscription: Subscription;
+  next: number;
+}
+
+export class WatchGroups {
+  eventsCoalesced = 0;
+  readonly #upstream: Upstream;
+  /** Groups by token, range and options. An entry has several while some are catching up. */
+  readonly #groups = new Map<string, Set<Group>>();
+  readonly #groupOf = new Map<Watcher, Group>();
+  readonly #byToken = new Map<string | undefined, { readonly mux: WatchMux; groups: number }>();
+  #groupCount = 0;
+
+  constructor(upstream: Upstream) {
+    this.#upstream = upstream;
+  }
+
+  get watchersCoalesced(): number {
+    return this.#groupOf.size - this.#groupCount;
+  }
+
+  /** Adds the watcher to a group. The cluster has reached `revision`; a `next` of 0 means now. */
+  attach(watcher: Watcher, revision: number): void {
+    const { key, rangeEnd, filters, prevKv } = watcher.request;
+    const shared = { key, rangeEnd, filters, prevKv, progressNotify: true };
+    const name = JSON.stringify([watcher.token, shared]);
+    const newestFirst = [...(this.#groups.get(name) ?? [])].sort((a, b) => b.next - a.next);
+    watcher.next ||= Math.max(revision + 1, newestFirst[0]?.next ?? 0);
+    const group =
+      newestFirst.find(({ next }) => next <= watcher.next) ??
+      // etcd ignores progress requests on a stream with a watch that starts after `revision`.
+      this.#open(name, watcher.token, shared, Math.max(1, Math.min(watcher.next, revision)));
+    this.#join(group, watcher);
+  }
+
+  detach(watcher: Watcher): void {
+    const group = this.#groupOf.get(watcher);
+    if (group === undefined) return;
+    this.#groupOf.delete(watcher);
+    group.watchers.delete(watcher);
+    if (group.watchers.size > 0) return;
+    group.subscription.cancel();
+    this.#groupCount--;
+    const siblings = this.#groups.get(group.key);
+    siblings?.delete(group);
+    if (siblings?.size === 0) this.#groups.delete(group.key);
+    const stream = this.#byToken.get(group.token);
+    if (stream !== undefined && --stream.groups === 0) this.#byToken.delete(group.token);
+  }
+
+  requestProgress(token: string | undefined): void {
+    this.#byToken.get(token)?.mux.requestProgress();
+  }
+
+  #join(group: Group, watcher: Watcher): void {
+    group.watchers.add(watcher);
+    this.#groupOf.set(watcher, group);
+  }
+
+  #open(
+    key: string,
+    token: string | undefined,
+    request: Partial<WatchCreateRequest>,
+    next: number,
+  ): Group {
+    const { connection, prefix } = this.#upstream;
+    const metadata = token === undefined ? {} : { token };
+    const stream = this.#byToken.get(token) ?? {
+      mux: new WatchMux(connection, { metadata }),
+      groups: 0,
+    };
+    this.#byToken.set(token, stream);
+    stream.groups++;
+    const watch: Requester['watch'] = (...args) => stream.mux.watch(...args);
+    const sink = {
+      message: (response: WatchResponse) => this.#receive(group, response),
+      fail: (error: unknown) => this.#fail(group, this.#upstream.statusOf(error).message),
+    };
+    const subscription = (prefix?.wrapWatch(watch) ?? watch)(
+      { ...request, startRevision: next },
+      sink,
+      { timeoutMs: NEVER },
+    );
+    const group: Group = { key, token, watchers: new Set(), subscription, next };
+    this.#groups.set(key, (this.#groups.get(key) ?? new Set<Group>()).add(group));
+    this.#groupCount++;
+    return group;
+  }
+
+  #receive(group: Group, response: WatchResponse): void {
+    const { created, canceled, compactRevision, events, header } = response;
+    if (created && canceled) return this.#fail(group, response.cancelReason);
+    if (created) return;
+    if (!canceled && response.watchId === NO_WATCH_ID) {
+      for (const watcher of group.watchers) watcher.report(response);
+      return;
+    }
+    if (!canceled)
+      return this.#broadcast(group, response, events.map(eventRevision), header?.revision ?? 0);
+    for (const watcher of this.#dissolve(group)) {
+      // The group's revision was compacted, but this watcher's may not be. If so, it continues.
+      if (compactRevision > 0 && watcher.next >= compactRevision)
+        this.attach(watcher, compactRevision);
+      else watcher.deliver(response);
+    }
+  }
+
+  #broadcast(
+    group: Group,
+    response: WatchResponse,
+    revisions: readonly number[],
+    current: number,
+  ): void {
+    group.next = Math.max(group.next, (revisions.at(-1) ?? current) + 1);
+    this.eventsCoalesced += revisions.length * (group.watchers.size - 1);
+    for (const watcher of group.watchers) {
+      const first = revisions.findIndex((revision) => revision >= watcher.next);
+      const isSeen = revisions.length > 0 ? first < 0 : current + 1 < watcher.next;
+      if (isSeen) continue;
+      const own = first > 0 ? { ...response, events: response.events.slice(first) } : response;
+      if (watcher.deliver(own)) watcher.next = group.next;
+      else this.detach(watcher);
+    }
+    for (const other of this.#groups.get(group.key) ?? []) {
+      if (other === group || other.next !== group.next) continue;
+      for (const watcher of this.#dissolve(group)) this.#join(other, watcher);
+    }
+  }
+
+  /** Fails the watchers with UNAVAILABLE. Clients reconnect, then see the cause or log in. */
+  #fail(group: Group, reason: string): void {
+    const error = new EtcdError(Code.UNAVAILABLE, `grpc-proxy: upstream watch failed (${reason})`);
+    for (const watcher of this.#dissolve(group)) watcher.fail(error);
+  }
+
+  #dissolve(group: Group): readonly Watcher[] {
+    const watchers = [...group.watchers];
+    for (const watcher of watchers) this.detach(watcher);
+    return watchers;
+  }
+}

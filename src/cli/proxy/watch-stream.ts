@@ -1,0 +1,165 @@
+/** One client's Watch stream: ids, authorization, progress, fragments and backpressure. */
+
+import { errors } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
+import { ClientError } from '../../client/errors.ts';
+import { NO_END } from '../../client/pairs.ts';
+import { isInconclusive } from '../../client/retry.ts';
+import { NO_WATCH_ID } from '../../client/watch-mux.ts';
+import {
+  decodeResponseHeader,
+  decodeWatchRequest,
+  decodeWatchResponse,
+  encodeWatchResponse,
+  type ResponseHeader,
+  type WatchCreateRequest,
+  type WatchResponse,
+} from '../../codec/gen/etcdserverpb.ts';
+import { decode, encode } from '../../codec/wire.ts';
+import { yieldToLoop } from '../../platform/clock.ts';
+import { statusText } from '../commands/status-text.ts';
+import type { Downstream } from './downstream.ts';
+import { ProgressRequests } from './progress-requests.ts';
+import type { Upstream } from './upstream.ts';
+import type { Watcher, WatchGroups } from './watch-groups.ts';
+
+const EMPTY_RESPONSE = decode(decodeWatchResponse, new Uint8Array(0));
+const FRAGMENT_BYTES = 1024 * 1024;
+
+export class WatchStream {
+  readonly #client: Downstream;
+  readonly #upstream: Upstream;
+  readonly #groups: WatchGroups;
+  readonly #watchers = new Map<number, Watcher>();
+  /** Watchers detached from their groups until the client has read its buffered responses. */
+  readonly #blocked = new Set<Watcher>();
+  readonly #progress: ProgressRequests;
+  #header: ResponseHeader = decode(decodeResponseHeader, new Uint8Array(0));
+  #nextId = 0;
+
+  constructor(client: Downstream, upstream: Upstream, groups: WatchGroups) {
+    this.#client = client;
+    this.#upstream = upstream;
+    this.#groups = groups;
+    this.#progress = new ProgressRequests(upstream.connection.waits, {
+      watchers: this.#watchers,
+      requestProgress: () => groups.requestProgress(client.metadata['token']),
+      send: (response) => this.#send(response),
+    });
+    client.signal.addEventListener('abort', () => {
+      for (const id of this.#watchers.keys()) this.#forget(id);
+    });
+    client.onDrain = () => {
+      for (const watcher of this.#blocked) groups.attach(watcher, watcher.next - 1);
+      this.#blocked.clear();
+    };
+  }
+
+  /** Resolves after the last request. As on a member, the watches outlive a half-close. */
+  async serve(): Promise<void> {
+    for (;;) {
+      await yieldToLoop();
+      const [bytes] = await this.#client.read(1);
+      if (bytes === undefined) return;
+      const request = decode(decodeWatchRequest, bytes).requestUnion;
+      if (request?.case === 'createRequest') await this.#create(request.value);
+      else if (request?.case === 'progressRequest') this.#progress.request();
+      else if (request !== null && this.#watchers.has(request.value.watchId)) {
+        this.#send({ watchId: request.value.watchId, canceled: true });
+        this.#forget(request.value.watchId);
+      }
+    }
+  }
+
+  async #create(given: WatchCreateRequest): Promise<void> {
+    const request = { ...given, key: given.key || NO_END };
+    const cancelReason = (await this.#denial(request)) ?? this.#problem(request);
+    if (this.#client.signal.aborted) return;
+    if (cancelReason !== null) {
+      return this.#send({ watchId: NO_WATCH_ID, created: true, canceled: true, cancelReason });
+    }
+    while (this.#watchers.has(this.#nextId)) this.#nextId++;
+    const watchId = request.watchId || this.#nextId++;
+    const watcher: Watcher = {
+      token: this.#client.metadata['token'],
+      request,
+      next: request.startRevision,
+      deliver: (response) => this.#deliver(watcher, watchId, response),
+      report: (response) => {
+        if (!this.#client.isFull) this.#progress.report(watcher, response);
+      },
+      fail: (error) => this.#client.end(error),
+    };
+    this.#watchers.set(watchId, watcher);
+    this.#progress.add(watcher);
+    this.#groups.attach(watcher, this.#header.revision);
+    const revision = request.startRevision === 0 ? watcher.next - 1 : this.#header.revision;
+    this.#send({ header: { ...this.#header, revision }, watchId, created: true });
+  }
+
+  async #denial(request: WatchCreateRequest): Promise<string | null> {
+    try {
+      this.#header = await this.#upstream.authorize(this.#client.metadata, request);
+      return null;
+    } catch (error) {
+      if (!(error instanceof ClientError) || isInconclusive(error)) throw error;
+      return statusText(error);
+    }
+  }
+
+  #problem({ key, rangeEnd, startRevision, watchId }: WatchCreateRequest): string | null {
+    if (startRevision < 0) return errors.compacted.message;
+    if (rangeEnd !== '' && rangeEnd !== NO_END && key >= rangeEnd)
+      return 'mvcc: watcher range is empty';
+    if (this.#watchers.size >= limits.watchesPerStreamMax)
+      return 'grpc-proxy: too many watches on one stream';
+    const isTaken = watchId !== 0 && this.#watchers.has(watchId);
+    return isTaken ? 'mvcc: duplicate watch ID provided on the WatchStream' : null;
+  }
+
+  #deliver(watcher: Watcher, watchId: number, response: WatchResponse): boolean {
+    const { header, events, canceled } = response;
+    if (canceled) {
+      this.#send({ ...response, watchId });
+      this.#forget(watchId);
+    } else if (this.#client.isFull) {
+      this.#blocked.add(watcher);
+      return false;
+    } else if (events.length > 0) {
+      const parts = watcher.request.fragment ? fragmentsOf(events) : [events];
+      for (const part of parts)
+        this.#send({ header, watchId, events: part, fragment: part !== parts.at(-1) });
+    } else if (watcher.request.progressNotify) this.#send({ header, watchId });
+    return true;
+  }
+
+  /** Removes a watcher. Send its cancellation first: this may trigger a progress response. */
+  #forget(id: number): void {
+    const watcher = this.#watchers.get(id);
+    if (watcher === undefined) return;
+    this.#groups.detach(watcher);
+    this.#blocked.delete(watcher);
+    this.#watchers.delete(id);
+    this.#progress.remove(watcher);
+  }
+
+  #send(response: Partial<WatchResponse>): void {
+    this.#client.send(
+      encode(encodeWatchResponse, { ...EMPTY_RESPONSE, header: this.#header, ...response }),
+    );
+  }
+}
+
+function fragmentsOf(events: readonly Uint8Array[]): Uint8Array[][] {
+  const parts: Uint8Array[][] = [];
+  let bytes = FRAGMENT_BYTES;
+  for (const event of events) {
+    bytes += event.length;
+    if (bytes > FRAGMENT_BYTES) {
+      parts.push([]);
+      bytes = event.length;
+    }
+    parts.at(-1)?.push(event);
+  }
+  return parts;
+}

@@ -1,0 +1,14 @@
+import { expect, it } from 'vitest';
+import { goUnquote } from './go-text.ts';
+
+it.each([
+  ['"\\u0000"', '\0'],
+  ['"\\U00000000"', '\0'],
+  ['"\\u00e9"', '\xc3\xa9'],
+  ['"\\ud800"', null],
+  ['"\\q"', null],
+  ['"\\X41"', null],
+  ['"\\U0041"', null],
+])('unquotes %s as strconv.Unquote does', (quoted, text) => {
+  expect(goUnquote(quoted)).toBe(text);
+});

@@ -1,0 +1,9 @@
+/** A range of ports, as the test kit and its commands take it. */
+
+import { ValueError } from './go-text.ts';
+
+export function parsePortRange(text: string): readonly [first: number, last: number] {
+  const [first = 0, last = 0] = /^(\d+)-(\d+)$/.exec(text)?.slice(1).map(Number) ?? [];
+  if (first >= 1 && first <= last && last <= 65_535) return [first, last];
+  throw new ValueError(`ports must be a range such as 23790-23839, not ${text}`);
+}

@@ -1,0 +1,86 @@
+/**
+ * Refuses operations that would have no effect. The kit tolerates these, but over HTTP a 200 is all
+ * that a test sees of them.
+ */
+
+import type { Fault } from '../../base/fault.ts';
+import { millisecondsOf } from '../../config/durations.ts';
+import { ValueError } from '../../config/go-text.ts';
+import type { EtcdCluster } from '../embed/cluster.ts';
+import type { EmbeddedEtcd } from '../embed/member.ts';
+import { SIZE } from '../embed/remote/schemas.ts';
+import { ControlError } from './errors.ts';
+
+/** The fields that are read here. The body has been validated against its route's schema. */
+interface Body {
+  readonly duration?: string | number;
+  readonly delay?: string | number;
+  readonly timeout?: string | number;
+  readonly error?: string;
+  readonly loss?: number;
+  readonly name?: string;
+  readonly from?: string;
+  readonly to?: string;
+  readonly groups?: readonly (readonly string[])[];
+}
+
+/** Limit: an advance takes CPU time in proportion, and cannot be cancelled. */
+const ADVANCE_HOURS_MAX = 48;
+/** Limit: a wait must end before the server gives up on its request. */
+const WAIT_MINUTES_MAX = 4;
+
+/** `faults` are those that `heal` or `clear` would clear. */
+export function checkEffect(
+  name: string,
+  object: object,
+  body: Body,
+  faults: () => readonly Fault[],
+): void {
+  const { duration = 0, delay = 0, loss = 0, groups = [] } = body;
+  const cluster = object as EtcdCluster;
+  const need = (isMet: boolean, what: string): void => {
+    if (!isMet) throw new ValueError(`${name} needs ${what}`);
+  };
+  switch (name) {
+    case 'advance':
+    case 'delay': {
+      const ms = millisecondsOf(duration, name);
+      need(ms > 0, 'a duration above 0');
+      return need(
+        ms <= ADVANCE_HOURS_MAX * 3_600_000,
+        `a duration of at most ${ADVANCE_HOURS_MAX}h`,
+      );
+    }
+    case 'disturbDisk':
+      (object as EmbeddedEtcd).checkRunning();
+      return need(millisecondsOf(delay, 'delay') > 0 || 'error' in body, 'a delay or an error');
+    case 'disturb':
+      need(body.from !== body.to, 'two different members');
+      return need(millisecondsOf(delay, 'delay') > 0 || loss > 0, 'a delay or a loss above 0');
+    case 'isolate':
+      return need(cluster.names.length > 1, 'several members: to cut off a client, use a link');
+    case 'partition': {
+      const { names } = cluster;
+      const isApart = (a: string, b: string): boolean =>
+        a !== b && !groups.some((group) => group.includes(a) && group.includes(b));
+      const cuts = names.some((a) => names.some((b) => isApart(a, b)));
+      return need(cuts, 'groups that separate at least two members');
+    }
+    case 'stop':
+      return void cluster.member(body.name ?? '');
+    case 'addMember':
+      if (cluster.names.length < SIZE.maximum) return;
+      throw new ControlError(429, `a cluster has at most ${SIZE.maximum} members`);
+    case 'waitForCall':
+    case 'reached':
+      return need(
+        millisecondsOf(body.timeout ?? 0, 'timeout') <= WAIT_MINUTES_MAX * 60_000,
+        `a timeout of at most ${WAIT_MINUTES_MAX}m`,
+      );
+    case 'heal':
+    case 'release':
+    case 'clear':
+      if (faults().some(({ isActive }) => isActive)) return;
+      throw new ControlError(409, `nothing to ${name}: no fault is active`);
+  }
+}

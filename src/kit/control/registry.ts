@@ -1,0 +1,207 @@
+/** The objects that callers of the control API hold, by path. A store owns its links and faults. */
+
+import { must } from '../../base/assert.ts';
+import type { Fault } from '../../base/fault.ts';
+import type { EtcdCluster } from '../embed/cluster.ts';
+import type { Etcd } from '../embed/member.ts';
+import { execute, type Objects } from '../embed/remote/operations.ts';
+import { checkEffect } from './checks.ts';
+import { ControlError } from './errors.ts';
+import { argumentsOf, DESCRIPTIONS, RESOURCES, type Resource, type Route } from './routes.ts';
+
+/** Links and faults count per store or cluster. A fault that was hit and is over makes room. */
+type Limits = Readonly<Record<'store' | 'link' | 'fault', number>>;
+
+/** A store or cluster. */
+interface Owner {
+  readonly etcd: Etcd | EtcdCluster;
+  readonly owned: Set<Entry>;
+  isClosed: boolean;
+}
+
+interface Entry {
+  readonly resource: Resource;
+  readonly path: string;
+  readonly object: object;
+  readonly owner: Owner;
+  /** The request that created it. */
+  readonly cause: string;
+}
+
+export class Registry {
+  readonly #kit: Objects['kit'];
+  readonly #limits: Limits;
+  readonly #entries = new Map<string, Entry>();
+  /** Includes those that are starting or closing. */
+  #stores = 0;
+  #lastId = 0;
+  #isClosed = false;
+
+  constructor(kit: Objects['kit'], limits: Limits) {
+    this.#kit = kit;
+    this.#limits = limits;
+  }
+
+  /** Makes a cluster controllable that was started elsewhere, and returns its path. */
+  adopt(cluster: EtcdCluster): string {
+    this.#stores++;
+    return this.#addOwner('cluster', cluster).path;
+  }
+
+  /** Executes a validated request, and returns the body of the response. */
+  async call(route: Route, [id = '', member]: string[], body: Record<string, unknown>) {
+    const { resource, name, operation, result } = route;
+    const args = argumentsOf(route, body);
+    if (resource === null) return this.#start(result, () => execute('kit', this.#kit, name, args));
+    const entry = this.#find(resource, id, member);
+    if (name === 'get') return describe(entry);
+    checkEffect(name, entry.object, body, () => faultsUnder(entry).map(faultOf));
+    const run = () => execute(RESOURCES[resource].kind, entry.object, name, args);
+    if (name === 'close') return this.#close(entry, run);
+    const { returns, toJson = (value) => value } = operation;
+    if (returns !== undefined) return { [returns[0]]: toJson((await run()) as never) };
+    if (operation.creates === undefined) {
+      await run();
+      checkOpen(entry.owner);
+      return describe(entry);
+    }
+    if (result === 'link' || result === 'fault' || result === 'hold') {
+      return this.#own(result, entry.owner, `${entry.path}/${name} ${JSON.stringify(body)}`, run);
+    }
+    return result === 'member' ? describe(memberOf(entry, await run())) : this.#start(result, run);
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    const owners = new Set([...this.#entries.values()].map(({ owner }) => owner));
+    this.#entries.clear();
+    await Promise.all([...owners].map(({ etcd }) => etcd.close()));
+  }
+
+  #find(resource: Resource, id: string, member?: string): Entry {
+    if (member !== undefined) {
+      const cluster = this.#find('cluster', id);
+      return memberOf(cluster, (cluster.object as EtcdCluster).member(member));
+    }
+    const path = pathOf(resource, id);
+    const entry = this.#entries.get(path);
+    if (entry === undefined) throw new ControlError(404, `${path} is closed or never existed`);
+    return entry;
+  }
+
+  async #start(resource: Resource, start: () => Promise<Owner['etcd']>) {
+    if (this.#stores >= this.#limits.store) {
+      const open = `${this.#limits.store} stores and clusters are open`;
+      throw new ControlError(429, `${open}: close one, or raise --max-stores`);
+    }
+    this.#stores++;
+    const etcd = await start().catch((error: unknown) => {
+      this.#stores--;
+      throw error;
+    });
+    if (!this.#isClosed) return describe(this.#addOwner(resource, etcd));
+    await etcd.close();
+    throw new ControlError(409, 'the control API is shutting down');
+  }
+
+  async #own(
+    resource: 'link' | 'fault' | 'hold',
+    owner: Owner,
+    cause: string,
+    create: () => object,
+  ) {
+    const kind = countedAs(resource);
+    const others = [...owner.owned].filter((entry) => countedAs(entry.resource) === kind);
+    if (others.length >= this.#limits[kind]) {
+      const spent = others.find(isSpent);
+      if (spent === undefined) {
+        throw new ControlError(429, `a store or cluster has at most ${others.length} ${kind}s`);
+      }
+      this.#forget(spent);
+    }
+    const object = await create();
+    checkOpen(owner);
+    const entry = this.#add({ resource, object, owner, cause });
+    owner.owned.add(entry);
+    return describe(entry);
+  }
+
+  async #close(entry: Entry, close: () => Promise<void>) {
+    const { owner } = entry;
+    const isOwner = entry.object === owner.etcd;
+    owner.isClosed ||= isOwner;
+    this.#forget(entry);
+    // They stay with the owner, whose last description lists the faults that were never hit.
+    if (isOwner) for (const { path } of owner.owned) this.#entries.delete(path);
+    await close().finally(() => {
+      if (isOwner) this.#stores--;
+    });
+    return describe(entry);
+  }
+
+  #addOwner(resource: Resource, etcd: Owner['etcd']): Entry {
+    const owner = { etcd, owned: new Set<Entry>(), isClosed: false };
+    return this.#add({ resource, object: etcd, owner, cause: '' });
+  }
+
+  #add(given: Omit<Entry, 'path'>): Entry {
+    const entry = { ...given, path: pathOf(given.resource, String(++this.#lastId)) };
+    this.#entries.set(entry.path, entry);
+    return entry;
+  }
+
+  #forget(entry: Entry): void {
+    this.#entries.delete(entry.path);
+    entry.owner.owned.delete(entry);
+  }
+}
+
+/** An operation that a close has overtaken may have done only a part of its work. */
+function checkOpen({ isClosed }: Owner): void {
+  if (isClosed) throw new ControlError(404, 'the store or cluster is closed');
+}
+
+function pathOf(resource: Resource, id: string): string {
+  return RESOURCES[resource].path.replace('{id}', () => id);
+}
+
+function memberOf(cluster: Entry, member: Etcd): Entry {
+  const path = `${cluster.path}/members/${member.name}`;
+  return { ...cluster, resource: 'member', path, object: member };
+}
+
+/** A hold is a fault with further operations. */
+function countedAs<R extends Resource>(resource: R | 'hold'): R | 'fault' {
+  return resource === 'hold' ? 'fault' : resource;
+}
+
+const faultOf = ({ object }: Entry): Fault => object as Fault;
+
+function isSpent(entry: Entry): boolean {
+  return (
+    countedAs(entry.resource) === 'fault' && faultOf(entry).hits > 0 && !faultOf(entry).isActive
+  );
+}
+
+/** The fault itself, those of a link, or all of a store or cluster. */
+function faultsUnder(entry: Entry): Entry[] {
+  if (countedAs(entry.resource) === 'fault') return [entry];
+  const prefix = entry.resource === 'link' ? `${entry.path}/` : '';
+  return [...entry.owner.owned].filter(
+    ({ resource, cause }) => countedAs(resource) === 'fault' && cause.startsWith(prefix),
+  );
+}
+
+/** The fields of the resource's schema. Those that are not listed here are the object's own. */
+function describe(entry: Entry): Record<string, unknown> {
+  const { resource, path, object, owner, cause } = entry;
+  const { tls, username = null, password = null } = owner.etcd.connectOptions;
+  const { caFile } = owner.etcd;
+  const ca = typeof tls === 'object' ? (tls.ca ?? null) : null;
+  const unhit = object === owner.etcd ? faultsUnder(entry).filter((e) => !faultOf(e).hits) : [];
+  const known = { path, cause, ca, caFile, username, password, unhitFaults: unhit.map(describe) };
+  const names = must(DESCRIPTIONS[resource].required, 'a description has fields');
+  return Object.fromEntries(
+    names.map((name) => [name, Reflect.get(name in known ? known : object, name)]),
+  );
+}

@@ -1,0 +1,151 @@
+/** The routes of the control API, derived from the kit's table of operations. */
+
+import { must } from '../../base/assert.ts';
+import { type Kind, OPERATIONS, type Operation } from '../embed/remote/operations.ts';
+import {
+  allOf,
+  BOOLEAN,
+  COUNT,
+  fields,
+  type Schema,
+  TEXT,
+  TEXTS,
+} from '../embed/remote/schemas.ts';
+import { ControlError } from './errors.ts';
+
+/** What has a path. A store is a member on its own. */
+export const RESOURCES = {
+  store: { kind: 'member', path: '/stores/{id}' },
+  cluster: { kind: 'cluster', path: '/clusters/{id}' },
+  member: { kind: 'member', path: '/clusters/{id}/members/{name}' },
+  link: { kind: 'link', path: '/links/{id}' },
+  fault: { kind: 'fault', path: '/faults/{id}' },
+  hold: { kind: 'hold', path: '/holds/{id}' },
+} as const satisfies Record<string, { readonly kind: Kind; readonly path: string }>;
+
+export type Resource = keyof typeof RESOURCES;
+
+/** On a member they would act on its whole cluster, or are the cluster's `stop`. */
+const CLUSTER_WIDE = ['advance', 'heal', 'reset', 'checkpoint', 'rewind', 'serverLog', 'close'];
+
+const optional = (description: string): Schema => ({ type: ['string', 'null'], description });
+
+const FAULT = allOf({
+  path: TEXT,
+  cause: { type: 'string', description: 'the request that injected it' },
+  hits: { ...COUNT, description: 'calls, messages or writes affected; 0 means nothing was tested' },
+  isActive: BOOLEAN,
+});
+const ENDPOINT = {
+  path: TEXT,
+  clientUrls: TEXTS,
+  ca: optional('the generated CA certificate, in PEM'),
+  caFile: optional('the same as a file'),
+  username: optional('with auth'),
+  password: optional('with auth'),
+};
+const unhitFaults: Schema = { type: 'array', items: FAULT };
+
+/** What a response says about each resource. */
+export const DESCRIPTIONS: Readonly<Record<Resource, Schema>> = {
+  store: allOf({ ...ENDPOINT, unhitFaults }),
+  cluster: allOf({ ...ENDPOINT, names: TEXTS, unhitFaults }),
+  member: allOf({ ...ENDPOINT, name: TEXT, memberId: TEXT, isLeader: BOOLEAN }),
+  link: allOf({ ...ENDPOINT, name: TEXT }),
+  hold: FAULT,
+  fault: FAULT,
+};
+
+export interface Route {
+  readonly method: 'GET' | 'POST' | 'DELETE';
+  readonly path: string;
+  /** Null for the kit itself. */
+  readonly resource: Resource | null;
+  /** The operation's name, or `get`. */
+  readonly name: string;
+  readonly operation: Operation;
+  readonly request: Schema;
+  /** The new resource, or else the route's own, unless the operation returns a value. */
+  readonly result: Resource;
+}
+
+export const ROUTES: readonly Route[] = [
+  routeOf('POST', '/stores', null, 'startEtcd', OPERATIONS.kit.startEtcd),
+  routeOf('POST', '/clusters', null, 'startCluster', OPERATIONS.kit.startCluster),
+  ...(Object.keys(RESOURCES) as Resource[]).flatMap(routesOf),
+];
+
+function routesOf(resource: Resource): Route[] {
+  const { kind, path } = RESOURCES[resource];
+  const operations = Object.entries<Operation>(OPERATIONS[kind]).filter(
+    ([name, { summary }]) => summary && !(resource === 'member' && CLUSTER_WIDE.includes(name)),
+  );
+  return [
+    routeOf('GET', path, resource, 'get', { summary: `Describe the ${resource}` }),
+    ...operations.map(([name, operation]) =>
+      name === 'close'
+        ? routeOf('DELETE', path, resource, name, operation)
+        : routeOf('POST', `${path}/${name}`, resource, name, operation),
+    ),
+  ];
+}
+
+function routeOf(
+  method: Route['method'],
+  path: string,
+  resource: Resource | null,
+  name: string,
+  operation: Operation,
+): Route {
+  const params = paramsOf(operation);
+  const request = fields(
+    Object.assign({}, ...params.map(([key, schema]) => schema.properties ?? { [key]: schema })),
+    params
+      .filter(([, { properties, type }]) => properties === undefined && !type.includes('null'))
+      .map(([key]) => key),
+  );
+  const created = operation.creates as Resource | undefined;
+  const isStore = created === 'member' && resource !== 'cluster';
+  const result = isStore ? 'store' : must(created ?? resource, 'the kit only creates');
+  return { method, path, resource, name, operation, request, result };
+}
+
+function paramsOf({ params = {} }: Operation): [string, Schema][] {
+  return Object.entries(params).map(([key, schema]) => [key, must(schema, 'a JSON argument')]);
+}
+
+/** A body has the plain arguments by name, next to the fields of the options argument. */
+export function argumentsOf({ operation }: Route, body: Record<string, unknown>): unknown[] {
+  return paramsOf(operation).map(([key, { properties }]) =>
+    properties === undefined
+      ? body[key]
+      : Object.fromEntries(
+          Object.entries(properties)
+            .map(([name, schema]) => [name, body[name] ?? schema.default])
+            .filter(([, value]) => value !== undefined),
+        ),
+  );
+}
+
+const patternOf = (path: string): string => path.replace(/\{\w+\}/g, '([^/]+)');
+const PATTERNS = ROUTES.map((route) => ({ route, pattern: RegExp(`^${patternOf(route.path)}$`) }));
+
+/** The route, with the values of `{id}` and `{name}`. */
+export function findRoute(method: string, path: string): [Route, ...string[]] {
+  const atPath = PATTERNS.filter(({ pattern }) => pattern.test(path));
+  const found = atPath.find(({ route }) => route.method === method);
+  if (found !== undefined) return [found.route, ...(found.pattern.exec(path)?.slice(1) ?? [])];
+  if (atPath.length > 0) {
+    const methods = atPath.map(({ route }) => route.method).join(' or ');
+    throw new ControlError(405, `${path} takes ${methods}, not ${method}`);
+  }
+  const parent = path.replace(/\/[^/]*$/, '');
+  const { resource } = PATTERNS.find(({ pattern }) => pattern.test(parent))?.route ?? {};
+  if (!resource) throw new ControlError(400, `unknown path ${path}: see /openapi.json`);
+  const names = ROUTES.filter((route) => route.resource === resource && route.method === 'POST');
+  throw new ControlError(
+    400,
+    `a ${resource} has no operation ${path.slice(parent.length + 1)}, ` +
+      `only ${names.map(({ name }) => name).join(', ')}`,
+  );
+}

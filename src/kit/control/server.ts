@@ -1,0 +1,140 @@
+/** The control API: the test kit's operations as JSON over HTTP, for tests in any language. */
+
+import { randomBytes, timingSafeEqual } from 'node:crypto';
+import { once } from 'node:events';
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { AssertionError } from '../../base/assert.ts';
+import { ValueError } from '../../config/go-text.ts';
+import { after, systemClock } from '../../platform/clock.ts';
+import { type ClusterOptions, type EtcdCluster, startCluster } from '../embed/cluster.ts';
+import { startEtcd } from '../embed/member.ts';
+import { ControlError } from './errors.ts';
+import { OPENAPI_PATH, openApi } from './openapi.ts';
+import { Registry } from './registry.ts';
+import { findRoute } from './routes.ts';
+import { dropNulls, validate } from './validate.ts';
+
+export interface ControlOptions {
+  /** What a request's options override. The API listens on their `host`. */
+  readonly defaults?: ClusterOptions;
+  readonly port?: number | undefined;
+  /** In ASCII. Default: a random one. */
+  readonly token?: string | undefined;
+  readonly storesMax?: number | undefined;
+  readonly faultsMax?: number;
+}
+
+interface Control extends AsyncDisposable {
+  readonly url: string;
+  readonly token: string;
+  /** Makes a cluster controllable that was started elsewhere, and returns its path. */
+  adopt(cluster: EtcdCluster): string;
+}
+
+export const STORES_MAX = 100;
+const FIXED = { memory: true, keepLog: true } as const;
+const LINKS_MAX = 100;
+const FAULTS_MAX = 1000;
+const CONNECTIONS_MAX = 1000;
+const RESPONSE_SECONDS_MAX = 300;
+/** Limit: only a request that starts a store has a seed. */
+const BODY_BYTES_MAX = { start: 16 * 1024 * 1024, other: 16 * 1024 };
+
+export async function startControl(options: ControlOptions = {}): Promise<Control> {
+  const { defaults = {}, port = 0, storesMax = STORES_MAX, faultsMax = FAULTS_MAX } = options;
+  const { host = '127.0.0.1' } = defaults;
+  const token = options.token ?? randomBytes(24).toString('hex');
+  const registry = new Registry(
+    {
+      startEtcd: (own) => startEtcd({ ...defaults, ...own, ...FIXED }),
+      startCluster: (size, own) => startCluster(size, { ...defaults, ...own, ...FIXED }),
+    },
+    { store: storesMax, link: LINKS_MAX, fault: faultsMax },
+  );
+  // A client that reuses a connection just as it times out would fail, and cannot safely retry.
+  const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
+    const late = new ControlError(504, `no result after ${RESPONSE_SECONDS_MAX} s`);
+    const stop = after(systemClock, RESPONSE_SECONDS_MAX * 1000, () => refuse(response, late));
+    response.once('close', stop);
+    handle(request, registry, token)
+      .then((body) => respond(response, 200, body))
+      .catch((error: unknown) => refuse(response, error));
+  });
+  server.maxConnections = CONNECTIONS_MAX;
+  await once(server.listen(port, host), 'listening');
+  // A failed accept affects one connection.
+  server.on('error', () => undefined);
+  return {
+    url: `http://${defaults.advertiseHost ?? host}:${(server.address() as AddressInfo).port}`,
+    token,
+    adopt: (cluster) => registry.adopt(cluster),
+    async [Symbol.asyncDispose]() {
+      server.close().closeAllConnections();
+      await registry.close();
+    },
+  };
+}
+
+async function handle(request: IncomingMessage, registry: Registry, token: string) {
+  checkCaller(request, token);
+  const { method = '', url = '' } = request;
+  if (url.includes('?')) throw new ValueError(`${url} has a query: send fields as a JSON body`);
+  if (method === 'GET' && url === OPENAPI_PATH) return openApi();
+  const [route, ...names] = findRoute(method, url);
+  const body = await readJson(request, BODY_BYTES_MAX[route.resource === null ? 'start' : 'other']);
+  dropNulls(route.request, body);
+  validate(route.request, body);
+  return registry.call(route, names, body as Record<string, unknown>);
+}
+
+/** Browsers add one of these headers to every request that could carry the token or a body. */
+function checkCaller({ headers }: IncomingMessage, token: string): void {
+  const header = ['origin', 'referer', 'sec-fetch-site'].find((name) => name in headers);
+  if (header !== undefined) {
+    throw new ControlError(403, `requests from web pages are refused: remove the ${header} header`);
+  }
+  const given = Buffer.from(/^bearer +(.*)$/i.exec(headers.authorization ?? '')?.[1] ?? '');
+  if (given.length === token.length && timingSafeEqual(given, Buffer.from(token))) return;
+  throw new ControlError(401, 'send the header "Authorization: Bearer $ETCD_CONTROL_TOKEN"');
+}
+
+async function readJson(request: IncomingMessage, bytesMax: number): Promise<unknown> {
+  const chunks: Buffer[] = [];
+  let bytes = 0;
+  // The rest of a refused body is discarded, so that a client that is sending gets the response.
+  await new Promise((resolve, reject) => {
+    request.once('end', resolve).once('error', reject);
+    request.on('data', (chunk: Buffer) => {
+      bytes += chunk.length;
+      if (bytes <= bytesMax) chunks.push(chunk);
+      else reject(new ControlError(413, `the body exceeds the limit of ${bytesMax} bytes`));
+    });
+  });
+  if (bytes === 0) return {};
+  try {
+    return JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(Buffer.concat(chunks)));
+  } catch (error) {
+    throw new ValueError(`the body is not JSON: ${(error as Error).message}`);
+  }
+}
+
+function refuse(response: ServerResponse, error: unknown): void {
+  const status = statusOf(error);
+  const { message = String(error), stack = message } = Object(error) as Partial<Error>;
+  respond(response, status, { error: status === 500 ? stack : message });
+}
+
+function statusOf(error: unknown): ControlError['status'] {
+  if (error instanceof ControlError) return error.status;
+  if (error instanceof ValueError) return 400;
+  return [AssertionError, TypeError, RangeError].some((bug) => error instanceof bug) ? 500 : 409;
+}
+
+function respond(response: ServerResponse, status: number, body: object): void {
+  if (response.headersSent) return;
+  const text = `${JSON.stringify(body)}\n`;
+  response.statusCode = status;
+  if (status === 401) response.setHeader('WWW-Authenticate', 'Bearer');
+  response.setHeader('Content-Type', 'application/json').end(text);
+}

@@ -1,0 +1,143 @@
+/** `etcd-node dev`: an in-memory member that serves the web UI and prints each change. */
+
+import { styleText } from 'node:util';
+import { SERVER_VERSION } from '../../base/version.ts';
+import type { WatchEvent, Watcher } from '../../client/watch.ts';
+import { standardLog } from '../../log/outputs.ts';
+import { STDOUT } from '../../log/streams.ts';
+import { stdio } from '../../platform/stdio.ts';
+import { ListenError } from '../../server/front/listener.ts';
+import { type Etcd, startEtcd } from '../embed/member.ts';
+import {
+  type Arguments,
+  type Syntax,
+  UsageError,
+  wholeNumber,
+  withArguments,
+} from './arguments.ts';
+
+interface Own {
+  readonly port: number;
+}
+
+const SYNTAX: Syntax<Own> = {
+  usage: `usage: etcd-node dev [--port <number>] [server flags] [<file>]
+
+Starts an in-memory member on 127.0.0.1 with the web UI, and prints each change.
+The file (.json, .yaml or .db) holds the initial keys. See etcd-node --help for server flags.
+`,
+  ownFlags: { port: wholeNumber(0, 65_535) },
+  reserved: ['listen-client-urls'],
+};
+const PORT = 2379;
+/** Limit: changes printed in one second. */
+const CHANGES_TOLD_MAX = 20;
+const VALUE_SHOWN_MAX = 60;
+
+/** Returns the exit code. */
+export function dev(words: readonly string[]): Promise<number> {
+  return withArguments(words, SYNTAX, async (given) => {
+    const stopping = new AbortController();
+    const stopped = new Promise((resolve) => {
+      process.once('SIGINT', resolve).once('SIGTERM', resolve);
+    });
+    const etcd = await start(given);
+    const changes = etcd.client.watch({ prefix: '' });
+    // Every change after the greeting is printed. A failure is reported by the loop.
+    await changes.ready().catch(() => {});
+    const telling = tellChanges(changes, stopping.signal);
+    greet(etcd, given);
+    await stopped;
+    stopping.abort();
+    await etcd.close();
+    await telling;
+    return 0;
+  });
+}
+
+/** Without --port it takes etcd's port, or a free one if that is in use. */
+async function start({ own: { port }, options, positionals }: Arguments<Own>): Promise<Etcd> {
+  const [seed, extra] = positionals;
+  if (extra !== undefined) throw new UsageError(`unexpected argument ${extra}`);
+  const startAt = (chosen: number): Promise<Etcd> =>
+    startEtcd({
+      listenClientUrls: [`http://127.0.0.1:${chosen}`],
+      extUi: true,
+      // Keeps out other sites that are open in the user's browser.
+      hostWhitelist: ['127.0.0.1', 'localhost'],
+      cors: [`http://localhost:${PORT}`],
+      keepAlive: true,
+      logLevel: 'error',
+      ...(seed === undefined ? {} : { seed }),
+      ...options,
+    });
+  try {
+    return await startAt(port ?? PORT);
+  } catch (error) {
+    if (port !== undefined || !(error instanceof ListenError)) throw error;
+    return startAt(0);
+  }
+}
+
+function greet({ clientUrls: [url = ''] }: Etcd, { options }: Arguments<Own>): void {
+  const line = (name: string, text: string): string => `  ${styled('dim', name)}  ${text}\n`;
+  const storage = options.dataDir || 'memory';
+  print(
+    `\n  ${styled('bold', 'etcd')} ${SERVER_VERSION}, data in ${storage}. Ctrl+C stops it.\n\n` +
+      line('clients', `export ETCDCTL_ENDPOINTS=${url}`) +
+      (options.extUi === false ? '\n' : line('web UI ', `${url}/ui/\n`)),
+  );
+}
+
+/** Until the member is closed. */
+async function tellChanges(changes: Watcher, stopping: AbortSignal): Promise<void> {
+  let second = 0;
+  let told = 0;
+  try {
+    for await (const event of changes) {
+      const now = new Date();
+      if (Math.floor(now.getTime() / 1000) !== second) {
+        if (told > CHANGES_TOLD_MAX) write(now, 'dim', `and ${told - CHANGES_TOLD_MAX} more`);
+        second = Math.floor(now.getTime() / 1000);
+        told = 0;
+      }
+      if (told++ < CHANGES_TOLD_MAX) tell(now, event);
+    }
+  } catch (error) {
+    if (stopping.aborted) return;
+    // For example, authentication was enabled.
+    write(new Date(), 'yellow', `stopped printing changes: ${(error as Error).message}`);
+  }
+}
+
+function tell(now: Date, { type, key, bytes, value }: WatchEvent): void {
+  if (type === 'delete') return write(now, 'red', `delete ${legible(key)}`);
+  const text = value.length > VALUE_SHOWN_MAX ? `${bytes.length} bytes` : legible(value);
+  write(now, 'green', `put ${legible(key)} ${styled('dim', text)}`);
+}
+
+/** What a client writes moves no cursor. */
+function legible(text: string): string {
+  return text.replace(/[^\P{C}]/gu, '·');
+}
+
+type Style = 'bold' | 'dim' | 'green' | 'red' | 'yellow';
+
+function write(now: Date, style: Style, text: string): void {
+  const [word = '', ...rest] = text.split(' ');
+  const time = styled('dim', now.toTimeString().slice(0, 8));
+  print(`${time} ${styled(style, word)} ${rest.join(' ')}\n`);
+}
+
+/**
+ * The output is a log: a reader that stalls or goes away must not stop the member. A Windows
+ * console needs Node's stream, which converts the text.
+ */
+const print =
+  process.platform === 'win32'
+    ? stdio.out
+    : standardLog(STDOUT, (lines) => write(new Date(), 'yellow', `dropped ${lines} unread lines`));
+
+function styled(style: Style, text: string): string {
+  return process.stdout.isTTY && process.stdout.hasColors() ? styleText(style, text) : text;
+}

@@ -1,0 +1,30 @@
+/** `etcd-node run --members 3 -- pytest`: runs a program against a temporary cluster. */
+
+import { once } from 'node:events';
+import { runChild } from '../../platform/child.ts';
+import { parentExit } from '../../platform/parent.ts';
+import { UsageError, withArguments } from './arguments.ts';
+import { syntaxOf, withCluster } from './test-cluster.ts';
+
+const SYNTAX = syntaxOf(`usage: etcd-node run [flags] [server flags] -- <program> [arguments]
+
+Starts an in-memory cluster, runs the program with ETCD_ENDPOINTS, ETCDCTL_ENDPOINTS and
+ETCDCTL_API=3 set, and exits with the program's exit code. With --control, both stop when the
+parent process exits.
+`);
+
+/** Returns the exit code. */
+export function run(words: readonly string[]): Promise<number> {
+  const end = words.includes('--') ? words.indexOf('--') : words.length;
+  const [program = '', ...args] = words.slice(end + 1);
+  return withArguments(words.slice(0, end), SYNTAX, async (given) => {
+    if (program === '') throw new UsageError('name the program to run after --');
+    const orphaned = given.own.control ? parentExit() : new AbortController().signal;
+    const stopped = once(orphaned, 'abort').then(() => 1);
+    return withCluster(given, async (variables) => {
+      if (orphaned.aborted) return stopped;
+      const env = { ...process.env, ...variables };
+      return Promise.race([runChild(program, args, env, orphaned), stopped]);
+    });
+  });
+}

@@ -1,0 +1,29 @@
+/** `etcd-node serve`: the cluster of `run` without a program, for a fixture or a container. */
+
+import { inputClosed, parentExit } from '../../platform/parent.ts';
+import { stdio } from '../../platform/stdio.ts';
+import { withArguments } from './arguments.ts';
+import { syntaxOf, withCluster } from './test-cluster.ts';
+
+const SYNTAX = syntaxOf(`usage: etcd-node serve [flags] [server flags]
+
+Starts an in-memory cluster, and prints ETCD_ENDPOINTS and the other variables as one line of JSON.
+It stops on SIGINT or SIGTERM, when its parent process exits, or when a pipe on stdin is closed.
+`);
+
+/** Returns the exit code. */
+export function serve(words: readonly string[]): Promise<number> {
+  return withArguments(words, SYNTAX, (given) => {
+    const stopped = new Promise<string>((resolve) => {
+      process.once('SIGINT', resolve).once('SIGTERM', resolve);
+      for (const signal of [parentExit(), inputClosed()]) {
+        signal.addEventListener('abort', () => resolve(signal.reason));
+      }
+    });
+    return withCluster(given, async (variables) => {
+      stdio.out(`${JSON.stringify(variables)}\n`);
+      stdio.err(`etcd-node: stopping: ${await stopped}\n`);
+      return 0;
+    });
+  });
+}

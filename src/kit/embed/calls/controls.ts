@@ -1,0 +1,103 @@
+/** `CallControls` for the calls of one member, cluster or link. */
+
+import type { Fault } from '../../../base/fault.ts';
+import { checkFields } from '../../../config/check-fields.ts';
+import { delayOf } from '../../../config/durations.ts';
+import type { Interceptor } from './interceptor.ts';
+import { WAIT_FIELDS } from './journal.ts';
+import { callMatcher, checkCount, FILTER_FIELDS, operationText, type Scope } from './match.ts';
+import type { CallRecord } from './record.ts';
+import type {
+  Call,
+  CallControls,
+  CallFault,
+  CallFilter,
+  CallHold,
+  CallHoldOptions,
+  CallLog,
+  CallWaitOptions,
+} from './types.ts';
+
+/** Faults behind which a client can wait for ever, without a call in the log. */
+const BLOCKING = ['pause', 'blackHole', 'silenceConnections'];
+/** A delay of this length looks the same. */
+const BLOCKING_DELAY_MS = 10_000;
+
+export abstract class ScopedCalls implements CallControls {
+  readonly #calls: Interceptor;
+  readonly #scope: Scope;
+
+  constructor(calls: Interceptor, scope: Scope) {
+    this.#calls = calls;
+    this.#scope = scope;
+  }
+
+  /** Throws if this object cannot be used in that way, for example because it is closed. */
+  protected abstract checkCan(use: 'inject' | 'wait' | 'read'): void;
+
+  fail(fault: CallFault = {}): Fault {
+    this.checkCan('inject');
+    return this.#calls.fail(fault, this.#scope);
+  }
+
+  hold(options: CallHoldOptions = {}): CallHold {
+    this.checkCan('inject');
+    return this.#calls.hold(options, this.#scope);
+  }
+
+  calls(filter: CallFilter = {}): Call[] {
+    this.checkCan('read');
+    const matches = callMatcher(filter, this.#scope);
+    const { log } = this.#calls;
+    const { after = 0 } = filter;
+    log.checkCompleteAfter(after);
+    return log.callsAfter(after).flatMap((call) => (matches(call) ? [call.toCall()] : []));
+  }
+
+  async waitForCall(options: CallFilter & CallWaitOptions = {}): Promise<Call> {
+    this.checkCan('wait');
+    checkFields('waitForCall()', options, { ...FILTER_FIELDS, ...WAIT_FIELDS });
+    const { count = 1, timeout: _, ...filter } = options;
+    checkCount('count', count, 1);
+    const { log } = this.#calls;
+    log.checkEnabled();
+    const matches = callMatcher(filter, this.#scope);
+    const counted = new WeakSet<CallRecord>();
+    let missing = count;
+    const isLast = (call: CallRecord): boolean => {
+      const isDue = call.isFinished || filter.outcome !== undefined;
+      if (!isDue || !matches(call) || counted.has(call)) return false;
+      counted.add(call);
+      return --missing === 0;
+    };
+    const earlier = log.callsAfter(filter.after ?? 0).find(isLast);
+    return await log.wait(
+      operationText(this.#scope, 'waitForCall', options),
+      options,
+      (call) => earlier ?? (call !== null && isLast(call) ? call : undefined),
+    );
+  }
+
+  callLog(options: { readonly last?: number } = {}): CallLog {
+    checkFields('callLog()', options, { last: 'a number' });
+    checkCount('last', options.last ?? 0, 0);
+    this.#calls.log.checkEnabled();
+    return this.#calls.log.read(options.last);
+  }
+
+  /** Logs a fault that the method `name` has injected. */
+  protected logged(fault: Fault, name: string, ...args: readonly unknown[]): Fault {
+    const text = operationText(this.#scope, name, ...args);
+    return this.#calls.logged(fault, text, BLOCKING.includes(name));
+  }
+
+  /** `logged` for a fault that delays traffic. */
+  protected loggedDelay(fault: Fault, name: string, given: unknown, delay: string | number): Fault {
+    const text = operationText(this.#scope, name, given);
+    return this.#calls.logged(fault, text, delayOf(delay) >= BLOCKING_DELAY_MS);
+  }
+
+  protected clearCallFaults(): void {
+    this.#calls.rules.clear(this.#scope);
+  }
+}

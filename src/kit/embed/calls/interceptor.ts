@@ -1,0 +1,173 @@
+/**
+ * Stands in front of the members of one store or cluster, where gRPC and the gateway have merged.
+ * A call is logged, may be held, may be failed, is executed, and may be held again, in that order.
+ */
+
+import { assert } from '../../../base/assert.ts';
+import { type Fault, InjectedFault } from '../../../base/fault.ts';
+import { BACKGROUND_HEADER, SINGLE_REQUEST_HEADER } from '../../../client/background.ts';
+import type { Caller } from '../../../server/calls/access.ts';
+import type { Output, StreamMethod, UnaryMethod } from '../../../server/calls/rpc.ts';
+import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
+import type { Pause } from '../faults/pause.ts';
+import type { Journal } from './journal.ts';
+import { nameOf, type Scope } from './match.ts';
+import { CallRecord } from './record.ts';
+import { Failure, Holding, Rules } from './rules.ts';
+import { InterceptedStream } from './stream.ts';
+import { StreamRecords } from './stream-records.ts';
+import type { CallFault, CallHold, CallHoldOptions } from './types.ts';
+
+/** The member behind the interceptor. */
+interface Target {
+  readonly name: string;
+  readonly gate: RpcGate;
+  readonly pause: Pause;
+  /** The name of the link that a client with this address came through. */
+  linkOf(address: string): string | null;
+}
+
+type Response = Uint8Array | Promise<Uint8Array>;
+
+export class Interceptor {
+  readonly log: Journal;
+  readonly rules: Rules = new Rules();
+  /** The active faults that stop traffic before it reaches the log, with their descriptions. */
+  readonly blocking: Map<Fault, string> = new Map();
+  /** Without the streams that stand for a single call. */
+  readonly #streams = new Set<InterceptedStream>();
+
+  constructor(log: Journal) {
+    this.log = log;
+  }
+
+  get hasWatches(): boolean {
+    return [...this.#streams].some((stream) => stream.hasWatches);
+  }
+
+  fail(given: CallFault, scope: Scope): Fault {
+    const failure = new Failure(given, scope);
+    this.rules.add(this.logged(failure, failure.rule.text));
+    for (const stream of [...this.#streams]) stream.offer(failure);
+    return failure;
+  }
+
+  hold(given: CallHoldOptions, scope: Scope): CallHold {
+    const hold = new Holding(given, scope, this.log);
+    this.rules.add(this.logged(hold, hold.rule.text));
+    return hold;
+  }
+
+  /** Logs the injection of a fault of any kind, and later its end. */
+  logged<F extends Fault>(fault: F, text: string, isBlocking = false): F {
+    assert(fault instanceof InjectedFault, 'the fault reports its end');
+    this.log.note('fault', text);
+    if (isBlocking) this.blocking.set(fault, text);
+    fault.onClear(() => {
+      this.blocking.delete(fault);
+      this.log.note('fault', `end of ${text}, hits: ${fault.hits}`);
+    });
+    return fault;
+  }
+
+  /** Fails the held calls of a member that stops, and clears its own faults. */
+  stopped(member: string): void {
+    for (const fault of this.rules.active) if (fault instanceof Holding) fault.abort(member);
+    this.rules.clear({ member });
+  }
+
+  gate(target: Target): RpcGate {
+    return {
+      ...target.gate,
+      unary: (method, request, caller) => this.#unary(target, method, request, caller),
+      stream: (method, caller, output) => this.#stream(target, method, caller, output),
+    };
+  }
+
+  #unary(target: Target, method: UnaryMethod, request: Uint8Array, caller: Caller): Response {
+    const { gate, pause } = target;
+    const hasRules = this.rules.active.length > 0;
+    if (!hasRules && !this.log.isEnabled) return gate.unary(method, request, caller);
+    const call = this.log.begin(recordOf(target, method, caller).readRequest(method, request));
+    const finish = (error: unknown): void => {
+      call.isAbandoned = caller.cancelled;
+      this.log.finish(call, error);
+    };
+    const succeed = (bytes: Uint8Array): void => {
+      call.readResponse(bytes);
+      finish(null);
+    };
+    try {
+      const response = hasRules
+        ? this.#withFaults(call, request, pause, (bytes) => gate.unary(method, bytes, caller))
+        : gate.unary(method, request, caller);
+      if (response instanceof Promise) response.then(succeed, finish);
+      else succeed(response);
+      return response;
+    } catch (error) {
+      finish(error);
+      throw error;
+    }
+  }
+
+  async #withFaults(
+    call: CallRecord,
+    request: Uint8Array,
+    pause: Pause,
+    execute: (request: Uint8Array) => Response,
+  ): Promise<Uint8Array> {
+    const released = (hold: Holding, bytes: number): Promise<void> =>
+      new Promise((resolve, reject) =>
+        hold.keep(call, bytes, (error) => (error === null ? pause.run(resolve) : reject(error))),
+      );
+    const fail = ({ error }: Failure): never => {
+      call.fault = 'fail';
+      throw error;
+    };
+    const early = this.rules.hold(call, false);
+    const kept = early === undefined ? request : Buffer.from(request);
+    if (early !== undefined) await released(early, kept.length);
+    const failure = this.rules.failure(call);
+    if (failure?.rule.isCarriedOut === false) fail(failure);
+    const late = this.rules.hold(call, true);
+    let response: Uint8Array | undefined;
+    try {
+      response = await execute(kept);
+      call.readResponse(response);
+    } finally {
+      if (late !== undefined) await released(late, kept.length + (response?.length ?? 0));
+    }
+    return failure === undefined ? response : fail(failure);
+  }
+
+  #stream(target: Target, method: StreamMethod, caller: Caller, output: Output<Uint8Array>) {
+    const { log, rules } = this;
+    const opening = recordOf(target, method, caller);
+    const records = new StreamRecords(method, opening.origin, log);
+    const stream = new InterceptedStream({ opening, records, rules, pause: target.pause, output });
+    try {
+      const failure = rules.failure(opening, false);
+      if (failure !== undefined) {
+        opening.fault = 'fail';
+        throw failure.error;
+      }
+      const input = target.gate.stream(method, caller, stream);
+      if (caller.metadata(SINGLE_REQUEST_HEADER) === null) this.#streams.add(stream);
+      return stream.before(input, () => this.#streams.delete(stream));
+    } catch (error) {
+      // Only a refused opening is logged. Otherwise the stream's requests are.
+      log.finish(log.begin(opening), error);
+      throw error;
+    }
+  }
+}
+
+function recordOf(target: Target, method: UnaryMethod | StreamMethod, caller: Caller): CallRecord {
+  const client = caller.address ?? '';
+  const protocol = caller.overGateway ? 'gateway' : 'grpc';
+  return new CallRecord(
+    { member: target.name, client, link: target.linkOf(client), protocol },
+    nameOf(method),
+    caller.metadata(BACKGROUND_HEADER) !== null,
+  );
+}

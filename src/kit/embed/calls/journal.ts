@@ -1,0 +1,187 @@
+/** The call log of one store or cluster: the newest entries, and the tests that wait for one. */
+
+import { must } from '../../../base/assert.ts';
+import { codeOf, EtcdError } from '../../../base/errors.ts';
+import type { Clock } from '../../../base/ports.ts';
+import { codeName } from '../../../client/errors.ts';
+import { millisecondsOf } from '../../../config/durations.ts';
+import { ValueError } from '../../../config/go-text.ts';
+import { after, systemClock } from '../../../platform/clock.ts';
+import { lineOf } from './format.ts';
+import type { CallRecord } from './record.ts';
+import type { Call, CallLog, CallLogEvent, CallWaitOptions } from './types.ts';
+
+type Entry = CallRecord | CallLogEvent;
+
+interface Waiter {
+  look(changed: CallRecord | null): void;
+  fail(reason: string): void;
+}
+
+export const WAIT_FIELDS = { count: 'a number', timeout: null } as const;
+
+/** Limit: keys are kept whole so that filters are exact, and long ones displace more entries. */
+const BYTES_MAX = 32 * 1024 * 1024;
+const SPAN_OVERHEAD_BYTES = 64;
+const WAITERS_MAX = 1000;
+const ENTRIES_IN_ERROR = 20;
+
+export class Journal {
+  readonly isEnabled: boolean;
+  readonly #size: number;
+  readonly #clock: Clock;
+  readonly #startMs: number;
+  readonly #waiters = new Set<Waiter>();
+  /** Invariant: the entries from `#firstId` to `#lastId` are each at their ID modulo the size. */
+  readonly #ring: (Entry | undefined)[] = [];
+  #firstId = 1;
+  #lastId = 0;
+  #dropped = 0;
+  #bytes = 0;
+
+  constructor(clock: Clock, size = 10_000) {
+    this.isEnabled = size > 0;
+    this.#size = size;
+    this.#clock = clock;
+    this.#startMs = clock.monotonic();
+  }
+
+  get lastId(): number {
+    return this.#lastId;
+  }
+
+  /** The call's keys must not change afterwards. */
+  begin(call: CallRecord): CallRecord {
+    call.id = this.#lastId + 1;
+    call.timeMs = this.#timeMs();
+    this.#append(call);
+    this.changed(call);
+    return call;
+  }
+
+  /** `error` is null for a success. Only the first outcome counts. */
+  finish(call: CallRecord, error: unknown): void {
+    if (call.isFinished) return;
+    call.outcome = error === null ? 'OK' : codeName(codeOf(error));
+    if (error instanceof EtcdError) call.error = error.message;
+    this.changed(call);
+  }
+
+  note(type: CallLogEvent['type'], text: string): void {
+    this.#append({ type, id: this.#lastId + 1, timeMs: this.#timeMs(), text });
+  }
+
+  /** Makes the waiters look again. */
+  changed(call: CallRecord | null): void {
+    if (this.#waiters.size > 0) for (const waiter of this.#waiters) waiter.look(call);
+  }
+
+  callsAfter(id: number): CallRecord[] {
+    return this.#entriesAfter(id).filter((entry) => entry.type === 'call');
+  }
+
+  checkEnabled(): void {
+    if (!this.isEnabled) throw new ValueError('the call log is off, because callLogSize is 0');
+  }
+
+  checkCompleteAfter(id: number): void {
+    this.checkEnabled();
+    if (this.#dropped === 0 || id >= this.#firstId - 1) return;
+    throw new Error(
+      `the call log has dropped its ${this.#dropped} oldest entries, so calls may be missing: ` +
+        `pass an "after" of at least ${this.#firstId - 1}, or raise callLogSize`,
+    );
+  }
+
+  read(last = this.#size): CallLog {
+    const [dropped, lastId] = [this.#dropped, this.#lastId];
+    const entries = this.#entriesAfter(lastId - last).map((entry) =>
+      entry.type === 'call' ? entry.toCall() : { ...entry },
+    );
+    const hidden = lastId - this.#firstId + 1 - entries.length;
+    const text =
+      (dropped > 0 ? `(${dropped} older entries were dropped)\n` : '') +
+      (hidden > 0 ? `(${hidden} earlier entries are not shown)\n` : '') +
+      entries.map(lineOf).join('');
+    return { entries, dropped, lastId, text };
+  }
+
+  /** Asks `find` now and after each change, until it returns a call or a reason to give up. */
+  wait(
+    what: string,
+    { timeout = '10s' }: CallWaitOptions,
+    find: (changed: CallRecord | null) => CallRecord | string | undefined,
+  ): Promise<Call> {
+    const ms = millisecondsOf(timeout, 'timeout');
+    if (this.#waiters.size >= WAITERS_MAX) {
+      throw new Error(`${WAITERS_MAX} waits for a call are pending, which is the limit`);
+    }
+    return new Promise((resolve, reject) => {
+      const stopTimer = after(systemClock, ms, () => waiter.fail(`timed out after ${ms} ms`));
+      const stop = (): void => {
+        stopTimer();
+        this.#waiters.delete(waiter);
+      };
+      const waiter: Waiter = {
+        look(changed) {
+          const found = find(changed);
+          if (found === undefined) return;
+          if (typeof found === 'string') return waiter.fail(found);
+          stop();
+          resolve(found.toCall());
+        },
+        fail: (reason) => {
+          stop();
+          const { text } = this.read(ENTRIES_IN_ERROR);
+          reject(new Error(`${what}: ${reason}. The end of the call log:\n${text}`));
+        },
+      };
+      this.#waiters.add(waiter);
+      waiter.look(null);
+    });
+  }
+
+  failWaiters(reason: string): void {
+    for (const waiter of this.#waiters) waiter.fail(reason);
+  }
+
+  /** IDs keep increasing, so that an earlier `after` stays valid. */
+  clear(): void {
+    while (this.#firstId <= this.#lastId) this.#dropOldest();
+    this.#dropped = 0;
+  }
+
+  #append(entry: Entry): void {
+    if (!this.isEnabled) return;
+    this.#bytes += bytesOf(entry);
+    if (entry.id - this.#firstId === this.#size) this.#dropOldest();
+    while (this.#bytes > BYTES_MAX && this.#firstId < entry.id) this.#dropOldest();
+    this.#ring[++this.#lastId % this.#size] = entry;
+  }
+
+  #dropOldest(): void {
+    this.#bytes -= bytesOf(this.#entry(this.#firstId));
+    this.#ring[this.#firstId++ % this.#size] = undefined;
+    this.#dropped++;
+  }
+
+  #entriesAfter(id: number): Entry[] {
+    const first = Math.max(id + 1, this.#firstId);
+    return Array.from({ length: this.#lastId - first + 1 }, (_, i) => this.#entry(first + i));
+  }
+
+  #entry(id: number): Entry {
+    return must(this.#ring[id % this.#size], 'the entry is kept');
+  }
+
+  #timeMs(): number {
+    return Math.round(this.#clock.monotonic() - this.#startMs);
+  }
+}
+
+function bytesOf(entry: Entry): number {
+  if (entry.type !== 'call') return entry.text.length;
+  let bytes = entry.spans.length * SPAN_OVERHEAD_BYTES;
+  for (const { key, rangeEnd } of entry.spans) bytes += key.length + rangeEnd.length;
+  return bytes;
+}

@@ -1,0 +1,126 @@
+/**
+ * What the kit remembers of one call.
+ *
+ * Safety: only the fields named here are copied from a message. Values, headers and the requests of
+ * the Auth service are never read, so a record cannot contain a password or a token.
+ */
+
+import { EMPTY_KEY, type Key } from '../../../base/types.ts';
+import { keyTextOf } from '../../../client/pairs.ts';
+import { decodeResponseHeader, type TxnRequest } from '../../../codec/gen/etcdserverpb.ts';
+import type { MethodSchema } from '../../../codec/schema.ts';
+import { DecodeError, decode, Reader } from '../../../codec/wire.ts';
+import type { Call } from './types.ts';
+
+export type Origin = Pick<Call, 'member' | 'client' | 'link' | 'protocol'>;
+
+export interface Span {
+  readonly key: Key;
+  readonly rangeEnd: Key;
+}
+
+/** The fields of interest in all requests. Each request has some of them. */
+interface Request extends Partial<Span>, Partial<TxnRequest> {
+  readonly name?: Key;
+  readonly leader?: Request | null;
+  readonly id?: bigint;
+  readonly lease?: bigint;
+  readonly revision?: number;
+  readonly startRevision?: number;
+}
+
+const SERVICES_READ = new Set([
+  'etcdserverpb.KV',
+  'etcdserverpb.Lease',
+  'v3lockpb.Lock',
+  'v3electionpb.Election',
+]);
+/** Field 1 as a message, and field 2 as a varint. */
+const TAG_HEADER = 10;
+const TAG_SECOND = 16;
+const NO_SPANS: readonly Span[] = [];
+
+export class CallRecord {
+  readonly type = 'call';
+  readonly origin: Origin;
+  readonly method: string;
+  readonly isBackground: boolean;
+  id = 0;
+  timeMs = 0;
+  spans: readonly Span[] = NO_SPANS;
+  lease: bigint | null = null;
+  requestedRevision: number | null = null;
+  outcome: Call['outcome'] = 'PENDING';
+  error: string | null = null;
+  revision: number | null = null;
+  succeeded: boolean | null = null;
+  fault: Call['fault'] = null;
+  isAbandoned = false;
+
+  constructor(origin: Origin, method: string, isBackground: boolean) {
+    this.origin = origin;
+    this.method = method;
+    this.isBackground = isBackground;
+  }
+
+  get isFinished(): boolean {
+    return this.outcome !== 'PENDING' && this.outcome !== 'HELD';
+  }
+
+  readRequest({ service, request }: MethodSchema, bytes: Uint8Array): this {
+    if (!SERVICES_READ.has(service)) return this;
+    return this.readFields((decodeOrNull(request.decode, bytes) ?? {}) as Request);
+  }
+
+  readFields(request: Request): this {
+    this.spans = spansOf(request);
+    this.lease = request.lease || request.id || null;
+    this.requestedRevision = request.revision || request.startRevision || null;
+    return this;
+  }
+
+  /** Reads only the first fields, however long the response is. */
+  readResponse(bytes: Uint8Array): void {
+    // The first field of a streamed range is not a header.
+    if (bytes[0] !== TAG_HEADER || this.method === 'rangeStream' || this.method === 'list') return;
+    const reader = new Reader(bytes);
+    reader.tag();
+    const outer = reader.enter();
+    this.revision = decodeResponseHeader(reader).revision || null;
+    reader.leave(outer);
+    const hasSecond = !reader.done && reader.tag() === TAG_SECOND;
+    if (this.method === 'txn') this.succeeded = hasSecond && reader.bool();
+    else if (this.method === 'leaseGrant' && hasSecond) this.lease = reader.int64Exact();
+  }
+
+  toCall(): Call {
+    const { origin, spans, lease, ...plain }: CallRecord = this;
+    const byName = spans.map((span) => [JSON.stringify(span), span] as const);
+    const distinct = [...new Map(byName).values()];
+    return {
+      ...plain,
+      ...origin,
+      keys: distinct.map(({ key }) => keyTextOf(key)),
+      rangeEnds: distinct.map(({ rangeEnd }) => keyTextOf(rangeEnd)),
+      lease: lease === null ? null : String(lease),
+    };
+  }
+}
+
+/** A malformed request is left to the server, which refuses it with etcd's error. */
+export function decodeOrNull<T>(decoder: (reader: Reader) => T, bytes: Uint8Array): T | null {
+  try {
+    return decode(decoder, bytes);
+  } catch (error) {
+    if (error instanceof DecodeError) return null;
+    throw error;
+  }
+}
+
+function spansOf(request: Request): readonly Span[] {
+  const key = request.key ?? request.name ?? request.leader?.key;
+  if (key !== undefined) return [{ key, rangeEnd: request.rangeEnd ?? EMPTY_KEY }];
+  const { compare = [], success = [], failure = [] } = request;
+  const operations = [...success, ...failure].map((operation) => operation.request?.value ?? {});
+  return [...compare, ...operations].flatMap(spansOf);
+}

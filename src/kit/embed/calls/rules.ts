@@ -1,0 +1,206 @@
+/** The faults of `fail` and `hold`: which messages they match, and the calls that a hold keeps. */
+
+import { Code, EtcdError, errors } from '../../../base/errors.ts';
+import { InjectedFault } from '../../../base/fault.ts';
+import { checkFields } from '../../../config/check-fields.ts';
+import { ValueError } from '../../../config/go-text.ts';
+import { type Journal, WAIT_FIELDS } from './journal.ts';
+import {
+  checkCount,
+  ERROR_CODES,
+  FAULT_METHODS,
+  isInScope,
+  keyMatcher,
+  MATCH_FIELDS,
+  methodNamed,
+  operationText,
+  type Scope,
+} from './match.ts';
+import type { CallRecord } from './record.ts';
+import type { Call, CallFault, CallHold, CallHoldOptions, CallWaitOptions } from './types.ts';
+
+/** What a rule looks at. Not every message of a stream has a record in the log. */
+export type Message = Pick<CallRecord, 'origin' | 'method' | 'spans' | 'isBackground'>;
+
+interface Rule {
+  readonly scope: Scope;
+  readonly text: string;
+  /** Null matches any method. */
+  readonly method: string | null;
+  readonly isCarriedOut: boolean;
+  readonly times: number;
+  matches(message: Message): boolean;
+}
+
+/** Limit: for one hold, and for the messages that wait behind a held one on a stream. */
+export const HELD_BYTES_MAX: number = 64 * 1024 * 1024;
+export const MESSAGE_OVERHEAD_BYTES = 1024;
+
+const HOLD_FIELDS = { ...MATCH_FIELDS, times: 'a number', isCarriedOut: 'a boolean' } as const;
+const FAIL_FIELDS = { ...HOLD_FIELDS, code: ERROR_CODES, message: 'a string' } as const;
+
+/** A fault for this many calls stands for an outage, and spares no request. */
+const OUTAGE_TIMES_MIN = 100;
+/** A fault that names one of these is meant for a test's call, not for the client's own checks. */
+const FOREGROUND_METHODS = [null, 'range', 'txn', 'leaseRevoke', 'memberList'];
+
+function ruleOf(kind: 'fail' | 'hold', given: CallHoldOptions, scope: Scope): Rule {
+  checkFields(`${kind}()`, given, kind === 'fail' ? FAIL_FIELDS : HOLD_FIELDS);
+  const method = methodNamed(given.method, FAULT_METHODS);
+  const isForEvents = method === 'watchEvent';
+  const { times = isForEvents && kind === 'hold' ? Number.POSITIVE_INFINITY : 1 } = given;
+  if (times < 1 || Math.floor(times) !== times) {
+    throw new ValueError(`option times must be a positive integer or Infinity, not ${times}`);
+  }
+  const hasKey = keyMatcher(given, method);
+  const sparesBackground = times < OUTAGE_TIMES_MIN && FOREGROUND_METHODS.includes(method);
+  // Events are also responses of `watch`. A hold takes them only if it names a method.
+  const takesEvents = isForEvents || method === 'watch' || (method === null && kind === 'fail');
+  const hasMethod = (name: string): boolean =>
+    name === 'watchEvent' ? takesEvents : (method ?? name) === name;
+  return {
+    scope,
+    text: operationText(scope, kind, given),
+    method,
+    isCarriedOut: isForEvents || given.isCarriedOut === true,
+    times,
+    matches: (message) =>
+      hasMethod(message.method) &&
+      !(message.isBackground && sparesBackground) &&
+      isInScope(scope, message.origin) &&
+      hasKey(message.spans),
+  };
+}
+
+export class Failure extends InjectedFault<Rule> {
+  readonly error: EtcdError;
+
+  constructor(given: CallFault, scope: Scope) {
+    super(ruleOf('fail', given, scope));
+    const { code = 'UNAVAILABLE', message = 'this call was made to fail by a test' } = given;
+    this.error = new EtcdError(Code[code === 'CANCELLED' ? 'CANCELED' : code], message);
+  }
+
+  /** Uses the fault once if it matches. */
+  take(message: Message): boolean {
+    if (!this.isActive || !this.rule.matches(message)) return false;
+    if (++this.hits >= this.rule.times) this.clear();
+    return true;
+  }
+}
+
+/** Continues a held call, or fails it with the error. */
+type Resume = (error: EtcdError | null) => void;
+
+export class Holding extends InjectedFault<Rule> implements CallHold {
+  readonly #log: Journal;
+  readonly #reached: CallRecord[] = [];
+  readonly #held = new Map<CallRecord, Resume>();
+  /** Includes calls whose response is to be held and is not ready yet. */
+  #taken = 0;
+  #bytes = 0;
+
+  constructor(given: CallHoldOptions, scope: Scope, log: Journal) {
+    super(ruleOf('hold', given, scope));
+    this.#log = log;
+    this.onClear(() => {
+      this.#resume(() => true, null);
+      log.changed(null);
+    });
+  }
+
+  /** Uses the hold once if it matches. The caller then passes the call to `keep`. */
+  take(message: Message): boolean {
+    if (this.#taken >= this.rule.times || !this.rule.matches(message)) return false;
+    this.#taken++;
+    return true;
+  }
+
+  keep(call: CallRecord, bytes: number, resume: Resume): void {
+    if (!this.isActive) return resume(null);
+    if (this.#bytes > HELD_BYTES_MAX) return resume(errors.tooManyRequests);
+    this.#bytes += bytes + MESSAGE_OVERHEAD_BYTES;
+    this.hits++;
+    call.outcome = 'HELD';
+    call.fault = 'hold';
+    this.#reached.push(call);
+    this.#held.set(call, resume);
+    this.#log.changed(call);
+  }
+
+  /** Fails the held calls of a member that stops. */
+  abort(member: string): void {
+    this.#resume((call) => call.origin.member === member, errors.stopped);
+  }
+
+  async reached(options: CallWaitOptions = {}): Promise<Call> {
+    checkFields('reached()', options, WAIT_FIELDS);
+    const { count = 1 } = options;
+    const { text, times } = this.rule;
+    checkCount('count', count, 1);
+    if (count > times) throw new ValueError(`count is ${count}, but the hold has times: ${times}`);
+    return await this.#log.wait(
+      `${text} was not reached${count > 1 ? ` ${count} times` : ''}`,
+      options,
+      () => this.#reached[count - 1] ?? (this.isActive ? undefined : 'it was released'),
+    );
+  }
+
+  release(): void {
+    this.clear();
+  }
+
+  #resume(which: (call: CallRecord) => boolean, error: EtcdError | null): void {
+    for (const [call, resume] of this.#held) {
+      if (!which(call)) continue;
+      this.#held.delete(call);
+      if (!call.isFinished) call.outcome = 'PENDING';
+      this.#log.changed(call);
+      resume(error);
+    }
+  }
+}
+
+/** The active faults, oldest first. */
+export class Rules {
+  #active: readonly (Failure | Holding)[] = [];
+
+  get active(): readonly (Failure | Holding)[] {
+    return this.#active;
+  }
+
+  add(fault: Failure | Holding): void {
+    this.#active = [...this.#active, fault];
+    fault.onClear(() => {
+      this.#active = this.#active.filter((other) => other !== fault);
+    });
+  }
+
+  /** Uses the oldest matching `fail` once. Without `isCarriedOut`, either kind matches. */
+  failure(message: Message, isCarriedOut?: boolean): Failure | undefined {
+    return this.#active.find(
+      (fault): fault is Failure =>
+        fault instanceof Failure &&
+        fault.rule.isCarriedOut === (isCarriedOut ?? fault.rule.isCarriedOut) &&
+        fault.take(message),
+    );
+  }
+
+  /** Uses the oldest matching `hold` once. */
+  hold(message: Message, isCarriedOut: boolean): Holding | undefined {
+    return this.#active.find(
+      (fault): fault is Holding =>
+        fault instanceof Holding && fault.rule.isCarriedOut === isCarriedOut && fault.take(message),
+    );
+  }
+
+  /** Clears the faults that were injected on a member or link, or all of them. */
+  clear({ member, link }: Scope = {}): void {
+    for (const fault of this.#active) {
+      const { scope } = fault.rule;
+      if ((member ?? scope.member) === scope.member && (link ?? scope.link) === scope.link) {
+        fault.clear();
+      }
+    }
+  }
+}

@@ -1,0 +1,127 @@
+/**
+ * The clients that the kit hands out. They use the network like any other, but are also told about
+ * what only happens in tests: a reset, and a lease that expired because time was advanced.
+ */
+
+import type { Stop } from '../../base/ports.ts';
+import { connectWith, type EtcdClient } from '../../client/client.ts';
+import type { ConnectOptions } from '../../client/connection.ts';
+import { ClientError } from '../../client/errors.ts';
+import type { Channel, ClientRuntime } from '../../client/runtime.ts';
+import { systemRuntime } from '../../client/system-runtime.ts';
+import { systemClock } from '../../platform/clock.ts';
+import { Pause } from './faults/pause.ts';
+import type { Activity } from './time/activity.ts';
+import type { Time } from './time/time.ts';
+
+/** What a link adds to its client. */
+export interface Detour {
+  readonly pause?: Pause;
+  /** The link's URL for a member's own URL, which the client may learn from the member list. */
+  route(url: string): string | undefined;
+}
+
+export class Clients {
+  readonly #leases = new Set<{ readonly id: bigint; readonly expire: () => void }>();
+  readonly #resets = new Set<(error: ClientError) => void>();
+
+  /** With `shared`, the client runs on that time, and advancing it waits for the client's calls. */
+  connect(
+    urls: readonly string[],
+    options: ConnectOptions,
+    shared: Time | null = null,
+    detour?: Detour,
+  ): EtcdClient {
+    const pause = detour?.pause ?? new Pause();
+    const open = shared === null ? systemRuntime.openChannel : reportingTo(shared.activity);
+    return connectWith(urls, options, {
+      clock: pause.clock(shared?.clientClock ?? systemClock),
+      openChannel: (url, given) => open(detour?.route(url) ?? url, given),
+      trackLease: (id, expire) => register(this.#leases, { id, expire: () => pause.run(expire) }),
+      onReset: (reset) => register(this.#resets, reset),
+    });
+  }
+
+  /** The leases that these clients believe they hold. */
+  get leaseIds(): readonly bigint[] {
+    return [...this.#leases].map(({ id }) => id);
+  }
+
+  expire(ids: readonly bigint[]): void {
+    const expired = new Set(ids);
+    for (const lease of [...this.#leases]) {
+      if (expired.has(lease.id) && this.#leases.delete(lease)) lease.expire();
+    }
+  }
+
+  /** Ends all watches, leases and locks. The clients stay usable. */
+  reset(): void {
+    const error = new ClientError({ code: 'ABORTED', text: 'etcd was reset' });
+    for (const reset of [...this.#resets]) reset(error);
+  }
+}
+
+/** `own` wins: a token replaces the default login, and a CA replaces the default trust. */
+export function mergeOptions(defaults: ConnectOptions, own: ConnectOptions): ConnectOptions {
+  const { tls, ...login } = defaults;
+  const { username: _username, password: _password, ...anonymous } = login;
+  const merged = { ...(own.token === undefined ? login : anonymous), ...own };
+  const keepsTrust = tls !== undefined && own.tls?.ca === undefined;
+  return keepsTrust ? { ...merged, tls: { ...tls, ...own.tls } } : merged;
+}
+
+function register<T>(set: Set<T>, item: T): Stop {
+  set.add(item);
+  return () => void set.delete(item);
+}
+
+function reportingTo(activity: Activity): ClientRuntime['openChannel'] {
+  return async (url, options) => {
+    const opening = Promise.resolve(systemRuntime.openChannel(url, options));
+    return reporting(await opening.finally(activity.expect(url)), url, activity);
+  };
+}
+
+/** Reports each request to `activity`, and its response. */
+function reporting(inner: Channel, url: string, activity: Activity): Channel {
+  return {
+    get isConnected() {
+      return inner.isConnected;
+    },
+    connect: () => inner.connect().finally(activity.expect(`${url} connect`)),
+    unary(path, request, metadata, resolve, reject) {
+      const done = activity.expect(`${url} ${path}`);
+      const cancel = inner.unary(path, request, metadata, both(done, resolve), both(done, reject));
+      return both(done, cancel);
+    },
+    stream(path, metadata, listener) {
+      const awaited: Stop[] = [];
+      const done = (): void => {
+        activity.note();
+        for (const stop of awaited.splice(0)) stop();
+      };
+      const stream = inner.stream(path, metadata, {
+        message: both(done, (response) => listener.message(response)),
+        end: both(done, (error) => listener.end(error)),
+      });
+      return {
+        send(request, onSent) {
+          if (awaited.length === 0) awaited.push(activity.expect(`${url} ${path}`));
+          stream.send(request, onSent);
+        },
+        halfClose: () => stream.halfClose(),
+        cancel: both(done, () => stream.cancel()),
+        pause: () => stream.pause(),
+        resume: () => stream.resume(),
+      };
+    },
+    close: () => inner.close(),
+  };
+}
+
+function both<A extends unknown[]>(first: Stop, then: (...args: A) => void): (...args: A) => void {
+  return (...args) => {
+    first();
+    then(...args);
+  };
+}

@@ -1,0 +1,427 @@
+/** `startCluster`: several ordinary members in one process, connected over loopback. */
+
+import { join } from 'node:path';
+import { must } from '../../base/assert.ts';
+import type { Fault } from '../../base/fault.ts';
+import type { EtcdClient } from '../../client/client.ts';
+import type { ConnectOptions } from '../../client/connection.ts';
+import { MemberChanges } from '../../cluster/member-changes.ts';
+import { checkFields } from '../../config/check-fields.ts';
+import { delayOf } from '../../config/durations.ts';
+import { ValueError } from '../../config/go-text.ts';
+import { silentLog } from '../../log/log.ts';
+import { ScopedCalls } from './calls/controls.ts';
+import type { CallControls } from './calls/types.ts';
+import type { PeerRule } from './faults/peers.ts';
+import { Group } from './group/group.ts';
+import type { Host } from './group/host.ts';
+import { hasQuorum, leaderOf } from './group/quorum.ts';
+import { type Roster, readRoster, writeRoster } from './group/roster.ts';
+import type { ServerLog } from './group/server-logs.ts';
+import type { ClientLink, LinkOptions } from './link.ts';
+import { EmbeddedEtcd, type Etcd } from './member.ts';
+import { type EtcdOptions, type Plan, planOf } from './options.ts';
+import type { Checkpoint, Rewindable, Rewound } from './state/checkpoints.ts';
+import type { KeyScope } from './state/key-scope.ts';
+
+/**
+ * Options for every member; the cluster chooses names and URLs. In memory and in real time,
+ * `heartbeatInterval` defaults to 20 and `electionTimeout` to 200, a fifth of etcd's.
+ */
+export type ClusterOptions = Omit<
+  EtcdOptions,
+  | 'name'
+  | 'initialCluster'
+  | 'initialClusterState'
+  | 'listenPeerUrls'
+  | 'listenClientUrls'
+  | 'advertiseClientUrls'
+  | 'initialAdvertisePeerUrls'
+  | 'walDir'
+>;
+
+/** Every method throws a `ValueError` for an unknown member name. */
+export interface EtcdCluster extends AsyncDisposable, CallControls, Rewindable {
+  /** `m1`, `m2` and so on, including stopped members. */
+  readonly names: readonly string[];
+  /** The client URLs of the running members. */
+  readonly clientUrls: readonly string[];
+  /** A client of all members. It is closed with the cluster. */
+  readonly client: EtcdClient;
+  /** The TLS settings and credentials to pass to `connect`. */
+  readonly connectOptions: ConnectOptions;
+  /** The path of the certificate that `tls: true` generated, for `--cacert`; otherwise null. */
+  readonly caFile: string | null;
+  /** Throws if the member is stopped. */
+  member(name: string): Etcd;
+  /** Advances manual time for all members. */
+  advance(duration: string | number): Promise<void>;
+  /** Waits up to ten election timeouts for a leader that a majority follows. */
+  leader(): Promise<Etcd>;
+  /** Shuts a member down. A leader transfers its leadership first. */
+  stop(name: string): Promise<void>;
+  /** Kills a member without warning. In memory it also loses unsynced data, as in a power loss. */
+  crash(name: string): Promise<void>;
+  /**
+   * Starts a member again with its ports and data, stopping it first if it runs. Without a quorum
+   * this resolves at once, and the member serves clients when there is one.
+   */
+  restart(name: string): Promise<Etcd>;
+  /** Adds and starts a member, and waits until it has caught up. */
+  addMember(options?: { readonly isLearner?: boolean }): Promise<Etcd>;
+  /** Removes a member from the cluster, stops it and deletes its data. */
+  removeMember(name: string): Promise<void>;
+  /**
+   * Members reach only those in the same group; a member in no group reaches none. Replaces the
+   * previous partition, and survives restarts.
+   */
+  partition(...groups: readonly (readonly string[])[]): Fault;
+  /** Cuts a member off from all others, and optionally from its clients. Isolations add up. */
+  isolate(name: string, options?: { readonly clients?: boolean }): Fault;
+  /** Delays or drops what `from` sends to `to`. Replaces the previous fault of that direction. */
+  disturb(from: string, to: string, how: LinkFault): Fault;
+  /** Freezes a member like SIGSTOP: connections stay open, and requests wait. */
+  pause(name: string): Fault;
+  /** Opens separate URLs for one client, on which its traffic can be cut, delayed or held. */
+  link(options?: LinkOptions): Promise<ClientLink>;
+  /** Clears all faults. It does not restart stopped members. */
+  heal(): void;
+  /** Starts all current members afresh as voters, as `Etcd.reset` describes. */
+  reset(): Promise<void>;
+  /** The end of the log of all members. Throws a `ValueError` without the option `keepLog`. */
+  serverLog(): ServerLog;
+  close(): Promise<void>;
+}
+
+/** Applies to one direction between two members. */
+export interface LinkFault {
+  /** A duration such as '50ms', or milliseconds. */
+  readonly delay?: string | number;
+  /** The fraction of messages that are dropped, from 0 to 1. */
+  readonly loss?: number;
+}
+
+const FAST = { heartbeatInterval: 20, electionTimeout: 200 } as const;
+
+/**
+ * Starts `size` members and resolves when each accepts writes. With `dataDir` each member gets a
+ * subdirectory. Without it, data stays in memory until the cluster is closed, also while a member
+ * is stopped. Rejects as `startEtcd` does.
+ */
+export async function startCluster(
+  size: number,
+  options: ClusterOptions = {},
+): Promise<EtcdCluster> {
+  if (!Number.isSafeInteger(size) || size < 1) {
+    throw new ValueError(`startCluster needs the number of members, such as 3, not ${size}`);
+  }
+  const plan = planOf(options);
+  const pace = plan.isInMemory && plan.kit.time !== 'manual' ? FAST : {};
+  return EmbeddedCluster.start(size, { ...plan, settings: { ...pace, ...plan.settings } });
+}
+
+const CUT = { loss: 1, delayMs: 0 } as const;
+
+class EmbeddedCluster extends ScopedCalls implements EtcdCluster {
+  readonly #group: Group;
+  readonly #handles = new Map<Host, EmbeddedEtcd>();
+  /** Faults that the next one with the same key replaces. */
+  readonly #replaceable = new Map<string, Fault>();
+  #client: EtcdClient | null = null;
+  #lastNumber = 0;
+
+  static async start(size: number, plan: Plan): Promise<EmbeddedCluster> {
+    const roster = readRoster(plan.settings.dataDir, size);
+    const cluster = new EmbeddedCluster(new Group(plan, true));
+    for (const entry of roster) cluster.#addHost(entry);
+    try {
+      await cluster.#group.start();
+      await cluster.#membersChanged();
+    } catch (error) {
+      await cluster.close();
+      throw error;
+    }
+    return cluster;
+  }
+
+  private constructor(group: Group) {
+    super(group.calls, {});
+    this.#group = group;
+  }
+
+  protected checkCan(use: string): void {
+    if (use !== 'read') this.#group.checkOpen();
+  }
+
+  get names(): readonly string[] {
+    return this.#group.hosts.map(({ name }) => name);
+  }
+
+  get clientUrls(): readonly string[] {
+    return this.#group.hosts.flatMap(({ running, clientUrls }) => (running ? clientUrls : []));
+  }
+
+  get client(): EtcdClient {
+    return must(this.#client, 'the cluster has started');
+  }
+
+  get connectOptions(): ConnectOptions {
+    return this.#group.connectOptions;
+  }
+
+  get caFile(): string | null {
+    return this.#group.certificate?.files.certFile ?? null;
+  }
+
+  member(name: string): Etcd {
+    const host = this.#host(name);
+    this.#group.memberOf(host);
+    return this.#handle(host);
+  }
+
+  advance(duration: string | number): Promise<void> {
+    return this.#group.advance(duration);
+  }
+
+  async leader(): Promise<Etcd> {
+    this.#group.checkOpen();
+    return this.#handle(await this.#group.time.during(this.#leader()));
+  }
+
+  async stop(name: string): Promise<void> {
+    await this.#handle(this.#host(name)).close();
+  }
+
+  crash(name: string): Promise<void> {
+    return this.#group.promptly(async () => {
+      const host = this.#host(name);
+      this.#group.memberOf(host);
+      await Promise.all([host.crash(), this.#handle(host).closeClient()]);
+    });
+  }
+
+  restart(name: string): Promise<Etcd> {
+    return this.#group.exclusively(async () => {
+      const host = this.#host(name);
+      await this.#handle(host).stop();
+      await host.listen();
+      await this.#start(host);
+      return this.#handle(host);
+    });
+  }
+
+  async addMember(options: { readonly isLearner?: boolean } = {}): Promise<Etcd> {
+    checkFields('addMember()', options, { isLearner: 'a boolean' });
+    return this.#group.exclusively(async () => {
+      const leader = await this.#leader();
+      const host = this.#addHost({ name: `m${this.#lastNumber + 1}` });
+      try {
+        await this.#join(host, leader, options.isLearner ?? false);
+      } catch (error) {
+        await this.#dropHost(host);
+        throw error;
+      }
+      await this.#membersChanged();
+      return this.#handle(host);
+    });
+  }
+
+  async #join(host: Host, leader: Host, isLearner: boolean): Promise<void> {
+    const group = this.#group;
+    if (!group.network.connects(host, leader)) {
+      throw new ValueError('a new member could not reach the leader: clear the partition first');
+    }
+    await host.listen();
+    const { replica } = await group.catchUp(leader);
+    const { id } = await this.#changes(leader).add(host.peerUrls, isLearner);
+    await group.spread(group.memberOf(leader));
+    const urls = replica
+      .view()
+      .members.list()
+      .flatMap((member) => {
+        const name = member.id === id ? host.name : member.name || String(member.id);
+        return member.peerUrls.map((url) => `${name}=${url}`);
+      });
+    host.configure({ initialCluster: urls.join(','), initialClusterState: 'existing' });
+    await this.#start(host);
+    await group.catchUp(host);
+  }
+
+  removeMember(name: string): Promise<void> {
+    const group = this.#group;
+    return group.exclusively(async () => {
+      const host = this.#host(name);
+      if ((await this.#leader()) === host) await this.#stepDown(host);
+      const leader = await this.#leader();
+      const { replica } = await group.catchUp(leader);
+      const id = must(host.memberId, 'the member has started');
+      if (!replica.view().members.isRemoved(id)) await this.#changes(leader).remove(id);
+      await this.#dropHost(host);
+      await host.wipe();
+      await this.#membersChanged();
+    });
+  }
+
+  async #stepDown(leader: Host): Promise<void> {
+    const group = this.#group;
+    const { replica } = group.memberOf(leader);
+    const successor = group.hosts.find(
+      (host) => host !== leader && hasQuorum(group, host) && !host.running?.replica.isLearner,
+    );
+    if (successor === undefined) {
+      throw new ValueError(`cannot remove ${leader.name}: it is the last voting member`);
+    }
+    await replica.transferLeadership((await group.catchUp(successor)).memberId);
+  }
+
+  partition(...groups: readonly (readonly string[])[]): Fault {
+    if (!groups.every(Array.isArray)) {
+      throw new ValueError("partition() takes arrays of names: partition(['m1'], ['m2', 'm3'])");
+    }
+    const sides = groups.map((names) => new Set(names.map((name) => this.#host(name).name)));
+    const fault = this.#replace('partition', {
+      ...CUT,
+      covers: (from, to) =>
+        from !== null && to !== null && !sides.some((side) => side.has(from) && side.has(to)),
+    });
+    return this.logged(fault, 'partition', ...groups);
+  }
+
+  isolate(name: string, options: { readonly clients?: boolean } = {}): Fault {
+    this.#host(name);
+    checkFields('isolate()', options, { clients: 'a boolean' });
+    const fault = this.#group.network.faults.add({
+      ...CUT,
+      covers: (from, to) => from === name || to === name,
+      clientsOf: options.clients === true ? name : undefined,
+    });
+    return this.logged(fault, 'isolate', name, options);
+  }
+
+  disturb(from: string, to: string, how: LinkFault): Fault {
+    checkFields('disturb()', how, { delay: null, loss: 'a number' });
+    const { delay = 0, loss = 0 } = how;
+    if (!(loss >= 0 && loss <= 1)) throw new ValueError(`loss must be from 0 to 1, not ${loss}`);
+    for (const name of [from, to]) this.#host(name);
+    // A loop over all pairs may delay this one too, to no effect.
+    if (from === to && loss > 0) {
+      throw new ValueError(`disturb() needs two different members, not ${to} twice`);
+    }
+    const fault = this.#replace(`${from} ${to}`, {
+      loss,
+      delayMs: delayOf(delay),
+      covers: (sender, receiver) => sender === from && receiver === to,
+    });
+    return this.logged(fault, 'disturb', from, to, how);
+  }
+
+  pause(name: string): Fault {
+    return this.member(name).pause();
+  }
+
+  link(options: LinkOptions = {}): Promise<ClientLink> {
+    return this.#group.link(() => this.#allClientUrls(), options);
+  }
+
+  serverLog(): ServerLog {
+    return this.#group.logs.read();
+  }
+
+  heal(): void {
+    this.#group.heal();
+  }
+
+  checkpoint(scope?: KeyScope): Promise<Checkpoint> {
+    return this.#group.checkpoints.checkpoint(scope);
+  }
+
+  rewind(checkpoint: Checkpoint | string, scope?: KeyScope): Promise<Rewound> {
+    return this.#group.checkpoints.rewind(checkpoint, scope);
+  }
+
+  reset(): Promise<void> {
+    return this.#group.reset();
+  }
+
+  async close(): Promise<void> {
+    const clients = [...this.#handles.values()].map((handle) => handle.closeClient());
+    await Promise.all([...clients, this.#client?.close(), this.#group.close()]);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  /** Waits for every member that can now become ready, since this one may complete a quorum. */
+  async #start(host: Host): Promise<void> {
+    const group = this.#group;
+    await host.start();
+    await group.poll(() => group.hosts.every((each) => each.isReady || !hasQuorum(group, each)));
+    if (host.running === null) await host.ready;
+    else host.ready.catch((error: unknown) => host.fail(error));
+  }
+
+  async #leader(): Promise<Host> {
+    const leader = await this.#group.poll(() => leaderOf(this.#group));
+    if (leader !== undefined) return leader;
+    throw new Error('no leader was elected: a majority must be running and connected');
+  }
+
+  /** Without etcd's strict check, which refuses any change in a cluster's first five seconds. */
+  #changes(leader: Host): MemberChanges {
+    const { replica } = this.#group.memberOf(leader);
+    const { clock } = this.#group.time;
+    return new MemberChanges({ replica, strict: false, clock, log: silentLog() });
+  }
+
+  #addHost({ name, peerUrls }: Roster[number]): Host {
+    const group = this.#group;
+    const { isInMemory, settings } = group.plan;
+    this.#lastNumber = Math.max(this.#lastNumber, Number(name.slice(1)));
+    return group.addHost({
+      name,
+      ...(isInMemory ? {} : { dataDir: join(settings.dataDir ?? group.tempDir(), name) }),
+      ...(peerUrls === undefined ? {} : { listenPeerUrls: peerUrls }),
+    });
+  }
+
+  async #dropHost(host: Host): Promise<void> {
+    const { hosts } = this.#group;
+    await Promise.all([this.#handles.get(host)?.closeClient(), host.stop('together')]);
+    hosts.splice(hosts.indexOf(host), 1);
+    host.ports.release();
+    this.#handles.delete(host);
+  }
+
+  async #membersChanged(): Promise<void> {
+    const group = this.#group;
+    const { dataDir } = group.plan.settings;
+    if (dataDir !== undefined) writeRoster(dataDir, group.hosts);
+    if (this.#client === null) this.#client = group.connect(this.#allClientUrls());
+    else this.#client.setEndpoints(this.#allClientUrls());
+    await group.rerouteLinks();
+  }
+
+  #allClientUrls(): readonly string[] {
+    return this.#group.hosts.flatMap(({ clientUrls }) => clientUrls);
+  }
+
+  #replace(key: string, rule: PeerRule): Fault {
+    this.#replaceable.get(key)?.clear();
+    const fault = this.#group.network.faults.add(rule);
+    this.#replaceable.set(key, fault);
+    return fault;
+  }
+
+  #host(name: string): Host {
+    const found = this.#group.hosts.find((host) => host.name === name);
+    if (found !== undefined) return found;
+    throw new ValueError(`unknown member ${name}: the cluster has ${this.names.join(', ')}`);
+  }
+
+  #handle(host: Host): EmbeddedEtcd {
+    const handle = this.#handles.get(host) ?? new EmbeddedEtcd(this.#group, host);
+    this.#handles.set(host, handle);
+    return handle;
+  }
+}

@@ -1,0 +1,30 @@
+/** Keeps a client that discovers members, as Patroni does, on the link by which it came. */
+
+import {
+  decodeMemberListResponse,
+  encodeMemberListResponse,
+} from '../../../codec/gen/etcdserverpb.ts';
+import { decode, encode } from '../../../codec/wire.ts';
+import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
+
+/** A link's URLs by the members' own, for a caller's address; undefined leaves them as they are. */
+type RoutesOf = (address: string) => ReadonlyMap<string, string> | undefined;
+
+export function advertisingLinks(gate: RpcGate, routesOf: RoutesOf): RpcGate {
+  return {
+    ...gate,
+    unary(method, request, caller) {
+      const routes = method.name === 'MemberList' ? routesOf(caller.address ?? '') : undefined;
+      const response = gate.unary(method, request, caller);
+      if (routes === undefined) return response;
+      return Promise.resolve(response).then((bytes) => {
+        const list = decode(decodeMemberListResponse, bytes);
+        const members = list.members.map((member) => ({
+          ...member,
+          clientUrls: member.clientUrls.map((url) => routes.get(url) ?? url),
+        }));
+        return encode(encodeMemberListResponse, { ...list, members });
+      });
+    },
+  };
+}

@@ -1,0 +1,125 @@
+/** Freezes a member or client as SIGSTOP would: its timers, requests and output wait. */
+
+import type { Socket } from 'node:net';
+import { errors } from '../../../base/errors.ts';
+import { type Fault, FaultSet } from '../../../base/fault.ts';
+import type { Clock, Stop } from '../../../base/ports.ts';
+import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
+
+/** Limit: beyond this, further requests are refused instead of held. */
+const HELD_BYTES_MAX = 64 * 1024 * 1024;
+const REQUEST_OVERHEAD_BYTES = 1024;
+
+export class Pause {
+  readonly #faults = new FaultSet<null>(() => this.#update());
+  readonly #sockets = new Set<Socket>();
+  readonly #held: (() => void)[] = [];
+  #heldBytes = 0;
+  #isPaused = false;
+
+  get isPaused(): boolean {
+    return this.#isPaused;
+  }
+
+  begin(): Fault {
+    return this.#faults.add(null);
+  }
+
+  clear(): void {
+    this.#faults.clear();
+  }
+
+  /** Runs `fn` now, or when the pause ends. */
+  run(fn: () => void): void {
+    if (!this.#isPaused) return fn();
+    this.#faults.hit(() => true);
+    this.#held.push(fn);
+  }
+
+  /** Time keeps passing. A timer that is missed during a pause fires once when it ends. */
+  clock(inner: Clock): Clock {
+    return {
+      ...inner,
+      defer: (fn) => inner.defer(() => this.run(fn)),
+      every: (ms, fn) => {
+        let stop: Stop | null = null;
+        const fire = (): void => {
+          if (!this.#isPaused) return fn();
+          stop?.();
+          this.run(() => {
+            if (stop === null) return;
+            stop = inner.every(ms, fire);
+            fn();
+          });
+        };
+        stop = inner.every(ms, fire);
+        return () => {
+          stop?.();
+          stop = null;
+        };
+      },
+    };
+  }
+
+  /** Nothing is written to `socket` during a pause, not even the response to a ping. */
+  silence(socket: Socket): void {
+    this.#sockets.add(socket);
+    socket.once('close', () => this.#sockets.delete(socket));
+    if (this.#isPaused) socket.cork();
+  }
+
+  /** Holds requests in front of `gate`. */
+  gate(gate: RpcGate): RpcGate {
+    return {
+      ...gate,
+      unary: (method, request, caller) => {
+        if (!this.#isPaused) return gate.unary(method, request, caller);
+        const kept = this.#keep(request);
+        const resumed = new Promise<void>((resolve) => this.run(resolve));
+        return resumed.then(() => gate.unary(method, kept, caller));
+      },
+      stream: (method, caller, output) => {
+        const input = gate.stream(method, caller, output);
+        let isOpen = true;
+        const later = (step: () => void): void =>
+          this.run(() => {
+            try {
+              if (isOpen) step();
+            } catch (error) {
+              output.end(error);
+            }
+          });
+        return {
+          message: (request) => {
+            if (!this.#isPaused) return input.message(request);
+            const kept = this.#keep(request);
+            later(() => input.message(kept));
+          },
+          halfClose: () => later(() => input.halfClose()),
+          close() {
+            isOpen = false;
+            input.close();
+          },
+        };
+      },
+    };
+  }
+
+  #keep(request: Uint8Array): Uint8Array {
+    this.#heldBytes += request.length + REQUEST_OVERHEAD_BYTES;
+    if (this.#heldBytes > HELD_BYTES_MAX) throw errors.tooManyRequests;
+    return Buffer.from(request);
+  }
+
+  #update(): void {
+    const isPaused = this.#faults.active.length > 0;
+    if (isPaused === this.#isPaused) return;
+    this.#isPaused = isPaused;
+    for (const socket of this.#sockets) {
+      if (isPaused) socket.cork();
+      else socket.uncork();
+    }
+    this.#heldBytes = 0;
+    for (const fn of this.#held.splice(0)) this.run(fn);
+  }
+}

@@ -1,0 +1,148 @@
+/**
+ * The network between embedded members. One list of rules decides about everything they send each
+ * other: Raft messages, snapshots, and requests such as forwarded lease renewals.
+ */
+
+import { FaultSet } from '../../../base/fault.ts';
+import { type Clock, pause } from '../../../base/ports.ts';
+import type { MemberId } from '../../../base/types.ts';
+import type { AroundRequest } from '../../../peer/client.ts';
+import { after } from '../../../platform/clock.ts';
+import { systemRandom } from '../../../platform/random.ts';
+import type { Peers } from '../../../raft/peers.ts';
+import type { Pause } from './pause.ts';
+
+export interface PeerRule {
+  /** By member name. Null is a member that was started separately and joined the cluster. */
+  covers(from: string | null, to: string | null): boolean;
+  /** From 0 to 1. */
+  readonly loss: number;
+  readonly delayMs: number;
+  /** The member whose clients are cut off as well. */
+  readonly clientsOf?: string | undefined;
+}
+
+interface NetworkNode {
+  readonly name: string;
+  readonly memberId: MemberId | null;
+  readonly peerUrls: readonly string[];
+  readonly pause: Pause;
+  readonly running: { readonly replica: { readonly stopping: AbortSignal } } | null;
+}
+
+type End = NetworkNode | undefined;
+
+const PARTS = 1_000_000;
+/** Limit: further delayed messages are dropped, which Raft tolerates. */
+const DELAYED_MAX = 100_000;
+const unreachable = (): Error => new Error('the member is unreachable (injected fault)');
+
+export class PeerNetwork {
+  readonly faults: FaultSet<PeerRule>;
+  /** Never contacted: a fork's data still names the members of the cluster it came from. */
+  readonly strangers: Set<MemberId> = new Set();
+  readonly #nodes: readonly NetworkNode[];
+  readonly #clock: Clock;
+  #delayed = 0;
+
+  /** `nodes` is the cluster's live list. */
+  constructor(nodes: readonly NetworkNode[], clock: Clock, onChange: () => void) {
+    this.#nodes = nodes;
+    this.#clock = clock;
+    this.faults = new FaultSet(onChange);
+  }
+
+  /** Whether traffic can pass in both directions. */
+  connects(a: End, b: End): boolean {
+    return a === b || !(this.faults.has(cuts(a, b)) || this.faults.has(cuts(b, a)));
+  }
+
+  /** The transport of `self` with these faults. */
+  peers(self: NetworkNode, inner: Peers): Peers {
+    const isCut = (from: MemberId): boolean =>
+      this.faults.hit(cuts(this.#node(from), self)).length > 0;
+    return {
+      start: (events) =>
+        inner.start({
+          ...events,
+          message(message) {
+            if (!isCut(message.from)) events.message(message);
+          },
+          snapshot: (message, body) =>
+            isCut(message.from) || self.pause.isPaused
+              ? Promise.reject(unreachable())
+              : events.snapshot(message, body),
+        }),
+      send: (messages) =>
+        self.pause.run(() => {
+          if (this.faults.active.length === 0) return inner.send(messages);
+          for (const message of messages) {
+            this.#carry(self, this.#node(message.to), () => inner.send([message]));
+          }
+        }),
+      sendSnapshot: async (message, image, signal) => {
+        const delayMs = this.#delayOf(self, this.#node(message.to));
+        if (delayMs !== null) {
+          if (delayMs > 0) await pause(this.#clock, delayMs, signal);
+          return inner.sendSnapshot(message, image, signal);
+        }
+        await image.close();
+        return false;
+      },
+      setMembers: (members, removed) =>
+        inner.setMembers(
+          members.filter(({ id }) => !this.strangers.has(id)),
+          removed,
+        ),
+      checksProposalTerms: (id) => inner.checksProposalTerms(id),
+      activeSinceMs: (id) => (this.connects(self, this.#node(id)) ? inner.activeSinceMs(id) : null),
+      close: () => inner.close(),
+    };
+  }
+
+  /** The requests of `self` with these faults. */
+  requests(self: NetworkNode): AroundRequest {
+    const travel = async (from: End, to: End): Promise<void> => {
+      const delayMs = this.#delayOf(from, to);
+      if (delayMs === null || to?.pause.isPaused === true) throw unreachable();
+      const stopping = self.running?.replica.stopping;
+      if (delayMs > 0 && stopping !== undefined) await pause(this.#clock, delayMs, stopping);
+    };
+    return async (url, send) => {
+      const other = this.#nodes.find(({ peerUrls }) => peerUrls.includes(url));
+      await travel(self, other);
+      const response = await send();
+      await travel(other, self);
+      return response;
+    };
+  }
+
+  #node(id: MemberId): End {
+    return this.#nodes.find(({ memberId }) => memberId === id);
+  }
+
+  #carry(from: End, to: End, deliver: () => void): void {
+    const delayMs = this.#delayOf(from, to);
+    if (delayMs === 0) return deliver();
+    if (delayMs === null || this.#delayed >= DELAYED_MAX) return;
+    this.#delayed++;
+    after(this.#clock, delayMs, () => {
+      this.#delayed--;
+      deliver();
+    });
+  }
+
+  /** Decides the fate of one message, and counts the hits. Null means that it is lost. */
+  #delayOf(from: End, to: End): number | null {
+    if (from === to) return 0;
+    const applies = (rule: PeerRule): boolean => rule.covers(from?.name ?? null, to?.name ?? null);
+    const drops = (rule: PeerRule): boolean => systemRandom.below(PARTS) < rule.loss * PARTS;
+    if (this.faults.hit((rule) => applies(rule) && drops(rule)).length > 0) return null;
+    const delays = this.faults.hit((rule) => applies(rule) && rule.delayMs > 0);
+    return delays.reduce((sum, { delayMs }) => sum + delayMs, 0);
+  }
+}
+
+function cuts(from: End, to: End): (rule: PeerRule) => boolean {
+  return (rule) => rule.loss === 1 && rule.covers(from?.name ?? null, to?.name ?? null);
+}

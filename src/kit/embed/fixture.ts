@@ -1,0 +1,110 @@
+/** What test runners share: each test has an etcd of its own, whose logs are shown if it fails. */
+
+import type { EtcdClient } from '../../client/client.ts';
+import { ValueError } from '../../config/go-text.ts';
+import { type Etcd, startEtcd } from './member.ts';
+import { type EtcdOptions, LOG_SETTINGS } from './options.ts';
+
+export interface Fixture {
+  /** A new member, closed after the test. */
+  readonly etcd: Etcd;
+  readonly client: EtcdClient;
+}
+
+type Body = (fixture: Fixture) => Promise<void>;
+
+/** Passed on to the test runner. */
+interface RunnerOptions {
+  /** In milliseconds. */
+  readonly timeout?: number | undefined;
+  readonly skip?: boolean | string | undefined;
+  readonly only?: boolean | undefined;
+}
+
+type Arguments =
+  | [body: Body, timeout?: number]
+  | [options: EtcdOptions & RunnerOptions, body: Body, timeout?: number];
+
+type Declare = (name: string, ...given: Arguments) => void;
+
+/** `test('name', options?, async ({ etcd, client }) => …, timeout?)`. */
+export interface EtcdTest extends Declare {
+  readonly skip: Declare;
+  readonly only: Declare;
+}
+
+/** The runner must call `cleanUp` after the test, because `run` never ends if the test hangs. */
+type Register = (
+  name: string,
+  run: () => Promise<void>,
+  options: RunnerOptions,
+  cleanUp: () => Promise<void>,
+) => void;
+
+export function testWith(register: Register): EtcdTest {
+  const declare =
+    (preset: RunnerOptions): Declare =>
+    (name, ...given) => {
+      const full = typeof given[0] === 'function' ? [{}, ...given] : given;
+      const [options, body, last] = full as [EtcdOptions & RunnerOptions, Body, number?];
+      if (typeof body !== 'function') throw new ValueError(`test ${name} needs a function`);
+      const { timeout = last, skip, only, ...etcdOptions } = options;
+      const { run, cleanUp } = testCase(etcdOptions, body);
+      register(name, run, { timeout, skip, only, ...preset }, cleanUp);
+    };
+  return Object.assign(declare({}), {
+    skip: declare({ skip: true }),
+    only: declare({ only: true }),
+  });
+}
+
+function testCase(options: EtcdOptions, body: Body) {
+  // A runner may retry a test whose first attempt still hangs.
+  const unfinished = new Set<ReturnType<typeof startLogged>>();
+  const finish = async (starting: ReturnType<typeof startLogged>, hasPassed: boolean) => {
+    if (!unfinished.delete(starting)) return;
+    const { etcd, showLog } = await starting;
+    if (!hasPassed) showLog();
+    await etcd.close();
+  };
+  return {
+    async run(): Promise<void> {
+      const starting = startLogged(options);
+      unfinished.add(starting);
+      let hasPassed = false;
+      try {
+        const { etcd } = await starting;
+        await body({ etcd, client: etcd.client });
+        hasPassed = true;
+      } finally {
+        await finish(starting, hasPassed);
+      }
+    },
+    async cleanUp(): Promise<void> {
+      for (const starting of unfinished) await finish(starting, false);
+    },
+  };
+}
+
+const LINES_MAX = 200;
+const CALLS_MAX = 50;
+
+/** `showLog` prints the end of the server's log, unless it goes elsewhere, and of the calls. */
+export async function startLogged(options: EtcdOptions) {
+  const logOptions = ['log', 'logger', ...LOG_SETTINGS] as const;
+  const { keepLog = logOptions.every((name) => options[name] === undefined) } = options;
+  const etcd = await startEtcd({ ...options, keepLog });
+  return {
+    etcd,
+    showLog(): void {
+      if (keepLog) {
+        const lines = etcd.serverLog().lines.slice(-LINES_MAX);
+        process.stderr.write(`The last lines of etcd's log:\n${lines.join('\n')}\n`);
+      }
+      if (options.callLogSize === 0) return;
+      process.stderr.write(
+        `The end of etcd's call log:\n${etcd.callLog({ last: CALLS_MAX }).text}`,
+      );
+    },
+  };
+}

@@ -1,0 +1,415 @@
+/**
+ * The hosts behind one `startEtcd`, `startCluster` or `fork`, and what they share: time, network,
+ * credentials and clients. A single member is a group of one, so each operation exists once.
+ *
+ * Invariant: operations that start members or read their state run one at a time, in call order.
+ */
+
+import { must } from '../../../base/assert.ts';
+import { Exclusive } from '../../../base/exclusive.ts';
+import type { LeaseId } from '../../../base/types.ts';
+import type { EtcdClient } from '../../../client/client.ts';
+import type { ConnectOptions } from '../../../client/connection.ts';
+import { checkFields } from '../../../config/check-fields.ts';
+import { ValueError } from '../../../config/go-text.ts';
+import type { Pair } from '../../../config/key-file.ts';
+import type { Options } from '../../../config/options.ts';
+import type { Member } from '../../../member/member.ts';
+import type { MemoryDataDir } from '../../../member/storage.ts';
+import { FaultProxy } from '../../../platform/fault-proxy.ts';
+import { advertised, Ports } from '../addresses.ts';
+import { Interceptor } from '../calls/interceptor.ts';
+import { Journal } from '../calls/journal.ts';
+import { operationText } from '../calls/match.ts';
+import { Clients, type Detour, mergeOptions } from '../clients.ts';
+import { PeerNetwork } from '../faults/peers.ts';
+import { warnOfIgnoredOptions } from '../ignored-options.ts';
+import { type ClientLink, Link, type LinkOptions } from '../link.ts';
+import { checkClientTime, forkPlan, isSecure, type Plan } from '../options.ts';
+import { Checkpoints } from '../state/checkpoints.ts';
+import { readSeed, writeSeed } from '../state/contents.ts';
+import { copyStore } from '../state/copy-store.ts';
+import { type Certificate, enableAuth, rootLogin, writeCertificate } from '../state/credentials.ts';
+import { withLocalClient } from '../state/local-client.ts';
+import { openTime, type Time } from '../time/time.ts';
+import { Host } from './host.ts';
+import { hasQuorum, leaderOf, newestReplica } from './quorum.ts';
+import { ServerLogs } from './server-logs.ts';
+import { Stalls } from './stalls.ts';
+import { makeTempDir, removeTempDir } from './temp-dir.ts';
+
+const ELECTIONS_WAITED = 10;
+const POLL_MS = 2;
+
+export class Group {
+  readonly plan: Plan;
+  readonly isCluster: boolean;
+  readonly hosts: Host[] = [];
+  readonly time: Time;
+  readonly network: PeerNetwork;
+  readonly calls: Interceptor;
+  readonly logs: ServerLogs;
+  readonly stalls: Stalls = new Stalls(this);
+  readonly certificate: Certificate | null = null;
+  readonly connectOptions: ConnectOptions;
+  readonly checkpoints: Checkpoints = new Checkpoints(this, (work) => this.#enqueue(work));
+  readonly #clients = new Clients();
+  /** Open links, each with the current URLs that it should lead to. */
+  readonly #links = new Map<Link, () => readonly string[]>();
+  readonly #operations = new Exclusive();
+  #pending = 0;
+  #linksOpened = 0;
+  #tempDir: string | null = null;
+  #seed: readonly Pair[] = [];
+  /** What a single member in memory resets to. Other groups are provisioned again. */
+  #baseline: MemoryDataDir | null = null;
+  /** Whether this group created its data, so that it may delete it. */
+  #ownsData = false;
+  #closed: Promise<void> | null = null;
+
+  constructor(plan: Plan, isCluster: boolean) {
+    const { kit, settings } = plan;
+    this.plan = plan;
+    this.isCluster = isCluster;
+    this.logs = new ServerLogs(plan);
+    this.time = openTime(kit.time);
+    this.calls = new Interceptor(new Journal(this.time.clock, kit.callLogSize));
+    this.network = new PeerNetwork(this.hosts, this.time.delayClock, () => {
+      for (const host of this.hosts) host.applyNetwork();
+    });
+    if (kit.tls === true && settings.certFile === undefined) {
+      this.certificate = writeCertificate(this.tempDir(), kit.advertiseHost ?? kit.host);
+    }
+    // Any other certificate may be for any name, but the listener is known to be ours.
+    const tls = this.certificate ? { ca: this.certificate.ca } : { rejectUnauthorized: false };
+    this.connectOptions = {
+      ...(isSecure(settings.listenClientUrls) ? { tls } : {}),
+      ...(kit.auth ? rootLogin(kit.auth) : {}),
+    };
+    this.connectOptions = mergeOptions(this.connectOptions, kit.connectOptions ?? {});
+  }
+
+  /** Removed on close. */
+  tempDir(): string {
+    this.#tempDir ??= makeTempDir();
+    return this.#tempDir;
+  }
+
+  addHost(own: Options = {}): Host {
+    const host = new Host({ ...this.plan.settings, ...this.certificate?.files, ...own }, this);
+    this.hosts.push(host);
+    return host;
+  }
+
+  /** Resolves when every member accepts writes. Leaves nothing open if it fails. */
+  async start(): Promise<void> {
+    const { seed, connectOptions } = this.plan.kit;
+    warnOfIgnoredOptions(this.plan);
+    try {
+      // Clients are created on first use, but bad options should fail the start.
+      if (connectOptions !== undefined) await this.connect(['localhost']).close();
+      if (seed !== undefined && this.#baseline === null) this.#seed = await readSeed(seed);
+      await this.time.during(this.#boot());
+      this.#ownsData =
+        this.plan.isInMemory || this.hosts.every(({ latest }) => !latest?.replica.restarted);
+      await this.time.during(this.#provision());
+    } catch (error) {
+      await this.close();
+      // The next start would take half a seed for existing data.
+      if (this.#ownsData && !this.#hasOutsiders()) await this.#wipe();
+      throw error;
+    }
+  }
+
+  async #boot(): Promise<void> {
+    const { hosts } = this;
+    this.stalls.start();
+    if (this.#baseline !== null) must(hosts[0], 'a host').directory = this.#baseline.copy();
+    await allSettled(hosts.map((host) => host.listen()));
+    if (this.isCluster) {
+      const urls = hosts.flatMap(({ name, peerUrls }) => peerUrls.map((url) => `${name}=${url}`));
+      const initialCluster = urls.join(',');
+      for (const host of hosts) host.configure({ initialCluster, initialClusterState: 'new' });
+    }
+    await allSettled(hosts.map((host) => host.start()));
+    await Promise.all(hosts.map((host) => host.ready));
+    // No member can join before the version is decided.
+    const hasVersion = ({ running }: Host) => Boolean(running?.replica.view().clusterVersion);
+    if (this.isCluster && !(await this.poll(() => hosts.every(hasVersion)))) {
+      throw new Error('timed out waiting for the cluster version');
+    }
+  }
+
+  async #provision(): Promise<void> {
+    const { auth } = this.plan.kit;
+    const host = leaderOf(this) ?? must(this.hosts[0], 'a host');
+    const member = this.memberOf(host);
+    if (this.#baseline !== null) return adoptPeerUrls(member, host.settings);
+    if (this.#seed.length === 0 && !auth) return;
+    await withLocalClient(member, async (client) => {
+      if (member.replica.view().store.revision === 1) await writeSeed(client, this.#seed);
+      if (auth) await enableAuth(client, auth);
+    });
+    if (this.isCluster) await Promise.all(this.hosts.map((each) => this.catchUp(each)));
+    else if (host.directory !== null) {
+      this.#baseline = await copyStore(member, host.directory, host.settings);
+      this.#seed = [];
+    }
+  }
+
+  /** Runs `work` after all earlier operations, and lets manual time pass as it needs. */
+  exclusively<T>(work: () => Promise<T>): Promise<T> {
+    return this.#enqueue(() => this.time.during(work()));
+  }
+
+  /** Like `exclusively`, but manual time passes only while `host` catches up. */
+  read<T>(host: Host, work: (member: Member) => Promise<T>): Promise<T> {
+    return this.#enqueue(async () => work(await this.time.during(this.catchUp(host))));
+  }
+
+  async #enqueue<T>(work: () => Promise<T>): Promise<T> {
+    this.checkOpen();
+    this.#pending++;
+    return this.#operations.run(work).finally(() => this.#pending--);
+  }
+
+  /** Like `exclusively`, but at once if nothing is pending, so that members can fail together. */
+  async promptly(work: () => Promise<void>): Promise<void> {
+    if (this.#closed !== null) return this.#closed;
+    return this.#pending === 0 ? this.time.during(work()) : this.exclusively(work);
+  }
+
+  checkOpen(): void {
+    if (this.#closed === null) return;
+    throw new ValueError(`this ${this.isCluster ? 'cluster' : 'etcd'} is closed: start a new one`);
+  }
+
+  memberOf({ running, name }: Host): Member {
+    if (running !== null) return running;
+    this.checkOpen();
+    throw new ValueError(`${name} is stopped: ${this.isCluster ? 'restart' : 'reset'} it first`);
+  }
+
+  /** Waits until `host` has every acknowledged write, unless it is cut off from the majority. */
+  async catchUp(host: Host): Promise<Member> {
+    const member = this.memberOf(host);
+    if (host.pause.isPaused) throw new ValueError(`${host.name} is paused: resume it first`);
+    const canAsk = this.isCluster ? hasQuorum(this, host) : member.replica.lead !== null;
+    if (canAsk) await member.replica.readBarrier();
+    return member;
+  }
+
+  /** Waits for a membership change to spread: a joining member may ask any other for the list. */
+  async spread({ replica }: Member): Promise<void> {
+    const { appliedIndex, members } = replica.view();
+    const lags = (host: Host): boolean => {
+      const other = host.running?.replica;
+      if (other === undefined || members.isRemoved(other.memberId)) return false;
+      return other.applied < appliedIndex && hasQuorum(this, host);
+    };
+    await this.poll(() => !this.hosts.some(lags));
+  }
+
+  /** The first truthy result of `look`, or its last one after ten election timeouts. */
+  async poll<T>(look: () => T): Promise<T> {
+    const { electionTimeout = 1000 } = this.plan.settings;
+    let triesLeft = (ELECTIONS_WAITED * electionTimeout) / POLL_MS;
+    return (
+      look() ||
+      new Promise((resolve) => {
+        const stop = this.time.clock.every(POLL_MS, () => {
+          const found = look();
+          if (!found && --triesLeft > 0) return;
+          stop();
+          resolve(found);
+        });
+      })
+    );
+  }
+
+  async fork(host: Host): Promise<Group> {
+    const plan = forkPlan(this.plan, { ...this.plan.settings, name: host.name });
+    const { copy, others } = await this.exclusively(async () => {
+      const member = await this.catchUp(host);
+      const ids = member.replica
+        .view()
+        .members.list()
+        .map(({ id }) => id);
+      return {
+        copy: await copyStore(member, host.directory, plan.settings),
+        others: ids.filter((id) => id !== member.memberId),
+      };
+    });
+    const fork = new Group(plan, false);
+    fork.#baseline = copy;
+    fork.addHost({ forceNewCluster: others.length > 0 });
+    for (const id of others) fork.network.strangers.add(id);
+    await fork.start();
+    return fork;
+  }
+
+  async reset(): Promise<void> {
+    this.checkResettable();
+    this.#abortCalls('etcd was reset');
+    this.heal();
+    await this.exclusively(async () => {
+      const stopped = this.#stopAll();
+      this.#clients.reset();
+      for (const link of this.#links.keys()) link.reset();
+      await stopped;
+      await this.#wipe();
+      this.calls.log.clear();
+      this.calls.log.note('state', 'reset()');
+      await this.#boot();
+      await this.#provision();
+    });
+  }
+
+  checkResettable(): void {
+    this.checkOpen();
+    if (!this.#ownsData) {
+      throw new ValueError(
+        'reset() would delete data that existed before this start: use an empty dataDir, or fork()',
+      );
+    }
+    if (this.#hasOutsiders()) {
+      throw new ValueError('reset() cannot reset members that were started separately');
+    }
+  }
+
+  /** A member that was added but never started has no name. */
+  #hasOutsiders(): boolean {
+    const members = newestReplica(this.hosts)?.view().members.list() ?? [];
+    return members.some(
+      ({ id, name }) => name !== '' && !this.hosts.some(({ memberId }) => memberId === id),
+    );
+  }
+
+  async advance(duration: string | number): Promise<void> {
+    this.checkOpen();
+    this.calls.log.note('state', operationText({}, 'advance', String(duration)));
+    await this.time.advance(duration);
+    this.#clients.expire(this.expiredLeases(this.#clients.leaseIds));
+  }
+
+  expiredLeases(ids: readonly bigint[]): readonly bigint[] {
+    const replica = leaderOf(this)?.running?.replica;
+    // Any other member may simply not have applied the grant yet.
+    if (replica === undefined || replica.view().appliedTerm !== replica.term) return [];
+    return ids.filter((id) => replica.view().lessor.get(id as LeaseId) === null);
+  }
+
+  connect(urls: readonly string[], options: LinkOptions = {}, detour?: Detour): EtcdClient {
+    const { clientTime = this.plan.kit.clientTime, ...own } = options;
+    checkFields('link()', { clientTime }, { clientTime: ['real', 'manual'] });
+    checkClientTime(clientTime, this.plan.kit.time);
+    const shared = clientTime === 'manual' ? this.time : null;
+    return this.#clients.connect(urls, mergeOptions(this.connectOptions, own), shared, detour);
+  }
+
+  link(targets: () => readonly string[], given: LinkOptions): Promise<ClientLink> {
+    return this.#enqueue(async () => {
+      const { isAdvertised = false, name = `link${++this.#linksOpened}`, ...options } = given;
+      checkFields(
+        'link()',
+        { isAdvertised, name },
+        { isAdvertised: 'a boolean', name: 'a string' },
+      );
+      if (name === '' || [...this.#links.keys()].some((other) => other.name === name)) {
+        throw new ValueError(`a link needs a name that no open link has, not "${name}"`);
+      }
+      const { kit } = this.plan;
+      const [proxy, ports] = [new FaultProxy(this.time.linkClock, kit.host), new Ports(kit)];
+      const link: Link = new Link({
+        name,
+        isAdvertised,
+        proxy,
+        calls: this.calls,
+        forward: async (target) => {
+          const url = await proxy.forward(this.#listenUrlOf(target), await ports.take());
+          return advertised(url, kit.advertiseHost);
+        },
+        connect: (urls, detour) => this.connect(urls, options, detour),
+        onClose: () => {
+          this.#links.delete(link);
+          ports.release();
+        },
+      });
+      this.#links.set(link, targets);
+      try {
+        await link.route(targets());
+      } catch (error) {
+        await link.close();
+        throw error;
+      }
+      return link;
+    });
+  }
+
+  #listenUrlOf(clientUrl: string): string {
+    const index = this.hosts.flatMap(({ clientUrls }) => clientUrls).indexOf(clientUrl);
+    return this.hosts.flatMap(({ listenUrls }) => listenUrls)[index] ?? clientUrl;
+  }
+
+  linkOf(address: string, listenUrls: readonly string[]): Link | undefined {
+    for (const link of this.#links.keys()) if (link.carries(address, listenUrls)) return link;
+    return undefined;
+  }
+
+  async rerouteLinks(): Promise<void> {
+    for (const [link, targets] of this.#links) await link.route(targets());
+  }
+
+  heal(): void {
+    this.calls.rules.clear();
+    this.network.faults.clear();
+    for (const each of [...this.hosts, ...this.#links.keys()]) each.heal();
+  }
+
+  /** Comes before `heal`, which would execute the held requests. */
+  #abortCalls(reason: string): void {
+    this.calls.log.failWaiters(reason);
+    for (const { name } of this.hosts) this.calls.stopped(name);
+  }
+
+  close(): Promise<void> {
+    this.#abortCalls('etcd was closed');
+    // A pending operation may be waiting behind a fault.
+    if (this.#pending > 0) this.heal();
+    this.#closed ??= this.exclusively(async () => {
+      try {
+        await Promise.all([...this.#links.keys()].map((link) => link.close()));
+        await this.#stopAll();
+      } finally {
+        this.stalls.stop();
+        this.logs.close();
+        for (const { ports } of this.hosts) ports.release();
+        if (this.#tempDir !== null) removeTempDir(this.#tempDir);
+      }
+    });
+    return this.#closed;
+  }
+
+  #stopAll(): Promise<void> {
+    this.heal();
+    return allSettled(this.hosts.map((host) => host.stop(this.isCluster ? 'together' : 'alone')));
+  }
+
+  #wipe(): Promise<void> {
+    return allSettled(this.hosts.map((host) => host.wipe()));
+  }
+}
+
+/** The member list in a fork's data still has the peer URLs of its origin. */
+async function adoptPeerUrls(member: Member, settings: Options): Promise<void> {
+  const { memberId: id, replica, served } = member;
+  const peerUrls = settings.initialAdvertisePeerUrls ?? member.peerUrls;
+  if (replica.view().members.get(id)?.peerUrls.join() === peerUrls.join()) return;
+  await served.services.cluster.memberUpdate({ id, peerUrls });
+}
+
+/** Like `Promise.all`, but nothing is still running when it rejects. */
+async function allSettled(work: readonly Promise<void>[]): Promise<void> {
+  await Promise.allSettled(work);
+  await Promise.all(work);
+}

@@ -1,0 +1,259 @@
+/**
+ * The machine of one embedded member. It alone holds the member's ports, data and local faults, and
+ * outlives the member's restarts and resets.
+ */
+
+import { readdir, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { must } from '../../../base/assert.ts';
+import type { MemberId } from '../../../base/types.ts';
+import { configFromOptions, type Options } from '../../../config/options.ts';
+import {
+  type Member,
+  type OpenedMember,
+  openMember,
+  type StopMode,
+} from '../../../member/member.ts';
+import { MemoryDataDir } from '../../../member/storage.ts';
+import { keepingAlive, systemClock } from '../../../platform/clock.ts';
+import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
+import { isTempSegment, parseSegmentFile } from '../../../wal/segment.ts';
+import { advertised, Ports } from '../addresses.ts';
+import type { Interceptor } from '../calls/interceptor.ts';
+import { advertisingLinks } from '../faults/discovery.ts';
+import { DiskFaults } from '../faults/disk.ts';
+import { Pause } from '../faults/pause.ts';
+import type { PeerNetwork } from '../faults/peers.ts';
+import type { Link } from '../link.ts';
+import type { Plan } from '../options.ts';
+import { WriteBarrier } from '../state/write-barrier.ts';
+import type { Time } from '../time/time.ts';
+import type { ServerLogs } from './server-logs.ts';
+
+export interface Surroundings {
+  readonly plan: Plan;
+  readonly time: Time;
+  readonly network: PeerNetwork;
+  readonly isCluster: boolean;
+  readonly calls: Interceptor;
+  readonly logs: ServerLogs;
+  /** The link of the client at `address`, as seen by the member on `listenUrls`. */
+  linkOf(address: string, listenUrls: readonly string[]): Link | undefined;
+}
+
+/** From binding the ports to closing them. */
+interface Run {
+  readonly opened: OpenedMember;
+  member: Member | null;
+  onRunning: () => void;
+  isReady: boolean;
+}
+
+export class Host {
+  readonly name: string;
+  readonly pause: Pause = new Pause();
+  readonly disk: DiskFaults;
+  readonly ports: Ports;
+  readonly writes: WriteBarrier = new WriteBarrier();
+  /** Includes the chosen ports once it has listened. */
+  settings: Options;
+  /** Null for a member on disk. */
+  directory: MemoryDataDir | null;
+  /** The most recent member, running or not. */
+  latest: Member | null = null;
+  /** Settles when the member serves clients, which requires a quorum, or has failed to start. */
+  ready: Promise<void> = Promise.resolve();
+  readonly #around: Surroundings;
+  #run: Run | null = null;
+  #stopped: Promise<void> = Promise.resolve();
+
+  constructor(settings: Options, around: Surroundings) {
+    this.name = settings.name ?? 'default';
+    this.settings = settings;
+    this.directory = around.plan.isInMemory ? new MemoryDataDir() : null;
+    this.disk = new DiskFaults(around.time.delayClock);
+    this.ports = new Ports(around.plan.kit);
+    this.#around = around;
+  }
+
+  get running(): Member | null {
+    return this.#run?.member ?? null;
+  }
+
+  /** Running and not paused. */
+  get isActive(): boolean {
+    return this.running !== null && !this.pause.isPaused;
+  }
+
+  get isReady(): boolean {
+    return this.#run?.isReady === true;
+  }
+
+  get memberId(): MemberId | null {
+    return this.latest?.memberId ?? null;
+  }
+
+  get clientUrls(): readonly string[] {
+    return this.listenUrls.map((url) => advertised(url, this.#around.plan.kit.advertiseHost));
+  }
+
+  get listenUrls(): readonly string[] {
+    return this.settings.listenClientUrls ?? [];
+  }
+
+  get peerUrls(): readonly string[] {
+    return this.settings.listenPeerUrls ?? [];
+  }
+
+  /** Binds the ports. The members of a new cluster need each other's before they can start. */
+  async listen(): Promise<void> {
+    await this.#stopped;
+    const { plan, time, network, isCluster, logs } = this.#around;
+    this.disk.hasFailed = false;
+    if (plan.kit.ports !== undefined) {
+      this.configure({ listenClientUrls: await this.ports.assign(this.listenUrls) });
+    }
+    const { config } = configFromOptions(this.settings);
+    const opened = await openMember({
+      config,
+      log: await logs.open(config, isCluster ? `${this.name} ` : ''),
+      clock: this.pause.clock(time.clock),
+      memory: this.directory,
+      bootstrapsTogether: isCluster && plan.isInMemory,
+      wrapPeers: (peers) => network.peers(this, peers),
+      aroundRequest: network.requests(this),
+      wrapDisk: this.disk.over,
+      before: (gate) => this.#intercept(this.writes.gate(gate)),
+      onClient: (socket) => this.pause.silence(socket),
+      onRunning: (member) => {
+        run.member = member;
+        this.latest = member;
+        if (plan.kit.keepAlive !== true) member.unref();
+        this.applyNetwork();
+        this.#logStart(member);
+        run.onRunning();
+      },
+      onFatal: (error) => this.fail(error),
+      onRemoved: () => {
+        if (this.#run === run) this.stop('alone').then(plan.kit.onRemoved).catch(throwUncaught);
+      },
+    });
+    const run: Run = { opened, member: null, onRunning: () => undefined, isReady: false };
+    this.#run = run;
+    this.configure({ listenClientUrls: opened.clientUrls, listenPeerUrls: opened.peerUrls });
+    if (plan.kit.advertiseHost !== undefined && plan.settings.advertiseClientUrls === undefined) {
+      this.configure({ advertiseClientUrls: this.clientUrls });
+    }
+  }
+
+  #intercept(gate: RpcGate): RpcGate {
+    const { name, pause } = this;
+    const linkOf = (address: string): Link | undefined =>
+      this.#around.linkOf(address, this.listenUrls);
+    const intercepted = this.#around.calls.gate({
+      name,
+      pause,
+      gate: advertisingLinks(gate, (address) => linkOf(address)?.advertisedRoutes),
+      // All clients of a Unix socket have the same address, which has no port.
+      linkOf: (address) => (address.includes(':') ? (linkOf(address)?.name ?? null) : null),
+    });
+    return pause.gate(intercepted);
+  }
+
+  /** Also logs each election that the member wins. */
+  #logStart({ replica }: Member): void {
+    const { log } = this.#around.calls;
+    log.note('member', `${this.name} started`);
+    let loggedTerm = 0;
+    const look = (): void => {
+      if (!replica.isLeader || replica.term === loggedTerm) return;
+      loggedTerm = replica.term;
+      log.note('leader', `${this.name} became the leader in term ${loggedTerm}`);
+    };
+    replica.onLeaderChange(look);
+    look();
+  }
+
+  configure(settings: Options): void {
+    this.settings = { ...this.settings, ...settings };
+  }
+
+  /** Resolves when the member runs, without waiting for `ready`. */
+  start(): Promise<void> {
+    const run = must(this.#run, 'the host listens');
+    return new Promise((resolve, reject) => {
+      run.onRunning = resolve;
+      this.ready = run.opened.start(configFromOptions(this.settings).config).then(
+        () => {
+          run.isReady = true;
+        },
+        (error: unknown) => {
+          // Being stopped while waiting for a quorum is not a failure.
+          if (this.#run !== run) return;
+          this.#run = null;
+          throw error;
+        },
+      );
+      this.ready.then(resolve, reject);
+    });
+  }
+
+  /** Stops the member after a fatal error. Only an injected error may go unhandled. */
+  fail(error: unknown): void {
+    const { onFatal = this.disk.hasFailed ? undefined : throwUncaught } = this.#around.plan.kit;
+    const report = (): void => onFatal?.(error);
+    keepingAlive(this.stop('killed')).then(report, report).catch(throwUncaught);
+  }
+
+  stop(ending: StopMode): Promise<void> {
+    const run = this.#run;
+    if (run === null) return this.#stopped;
+    this.#run = null;
+    const { calls } = this.#around;
+    calls.log.note('member', `${this.name} ${ending === 'killed' ? 'crashed' : 'stopped'}`);
+    const stopped = run.member?.close(ending) ?? run.opened.close();
+    // The caller gets the error. It must not prevent a later start.
+    this.#stopped = stopped.catch(() => undefined);
+    calls.stopped(this.name);
+    this.pause.clear();
+    return stopped;
+  }
+
+  crash(): Promise<void> {
+    // Whatever the member writes from now on goes to the old copy.
+    this.directory = this.directory?.afterPowerLoss() ?? null;
+    return this.stop('killed');
+  }
+
+  /** Deletes the data of a stopped member, and nothing else in its directories. */
+  async wipe(): Promise<void> {
+    const { dataDir, walDir } = this.settings;
+    if (dataDir === undefined) {
+      this.directory = new MemoryDataDir();
+      return;
+    }
+    if (walDir !== undefined) {
+      const segments = (await readdir(walDir)).filter(
+        (name) => isTempSegment(name) || parseSegmentFile(name) !== null,
+      );
+      for (const name of segments) await rm(join(walDir, name));
+    }
+    await rm(join(dataDir, 'member'), { recursive: true, force: true });
+  }
+
+  applyNetwork(): void {
+    const { faults } = this.#around.network;
+    this.running?.severClients(faults.has(({ clientsOf }) => clientsOf === this.name));
+  }
+
+  heal(): void {
+    this.disk.clear();
+    this.pause.clear();
+  }
+}
+
+function throwUncaught(error: unknown): void {
+  systemClock.defer(() => {
+    throw error;
+  });
+}

@@ -1,0 +1,55 @@
+/** Who leads and who can reach a majority, as seen from outside with all faults known. */
+
+import type { MemberId } from '../../../base/types.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import type { PeerNetwork } from '../faults/peers.ts';
+import type { Host } from './host.ts';
+
+interface Topology {
+  readonly hosts: readonly Host[];
+  readonly network: PeerNetwork;
+}
+
+/** A leader that was cut off may still believe that it leads, and so may its former followers. */
+export function leaderOf(topology: Topology): Host | undefined {
+  return topology.hosts.find(
+    (host) =>
+      host.running?.replica.isLeader === true &&
+      hasMajority(topology, host, ({ running }) => running?.replica.lead === host.memberId),
+  );
+}
+
+/** Whether `host` is connected to the leader, or to a member that can become one. */
+export function hasQuorum(topology: Topology, host: Host): boolean {
+  const leader = leaderOf(topology);
+  const reaches = (other: Host): boolean =>
+    topology.network.connects(host, other) && hasMajority(topology, other, () => true);
+  return host.isActive && (leader === undefined ? topology.hosts : [leader]).some(reaches);
+}
+
+/** Voters that were started separately are assumed to be up. */
+function hasMajority(
+  { hosts, network }: Topology,
+  candidate: Host,
+  supports: (voter: Host) => boolean,
+): boolean {
+  const voters = votersOf(hosts).map((id) => hosts.find(({ memberId }) => memberId === id));
+  const supporters = voters.filter(
+    (voter) =>
+      network.connects(candidate, voter) &&
+      (voter === undefined || (voter.isActive && supports(voter))),
+  );
+  return candidate.isActive && 2 * supporters.length > voters.length;
+}
+
+/** All hosts if none has replayed its log yet. */
+function votersOf(hosts: readonly Host[]): readonly MemberId[] {
+  const voters = newestReplica(hosts)?.confState.voters ?? [];
+  return voters.length > 0 ? voters : hosts.flatMap(({ memberId }) => memberId ?? []);
+}
+
+/** The one that has applied the most, running or not. */
+export function newestReplica(hosts: readonly Host[]): Replica | undefined {
+  const replicas = hosts.flatMap(({ latest }) => latest?.replica ?? []);
+  return replicas.sort((a, b) => b.applied - a.applied)[0];
+}

@@ -1,0 +1,49 @@
+/**
+ * The names and peer URLs of an embedded cluster on disk. Its members have stored each other's
+ * URLs, so a later `startCluster` on the same directory must listen on the same ports.
+ */
+
+import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { ValueError } from '../../../config/go-text.ts';
+
+export type Roster = readonly { readonly name: string; readonly peerUrls?: readonly string[] }[];
+
+const FILE = 'members.json';
+
+/** The members to start: those recorded in `dataDir`, or new ones. */
+export function readRoster(dataDir: string | undefined, size: number): Roster {
+  const fresh = Array.from({ length: size }, (_, i) => ({ name: `m${i + 1}` }));
+  if (dataDir === undefined) return fresh;
+  if (!existsSync(join(dataDir, FILE))) {
+    if (size === 1 || !existsSync(join(dataDir, 'm2', 'member'))) return fresh;
+    // On new ports the members would wait for each other forever.
+    throw new ValueError(
+      `${dataDir} has no ${FILE} with the members' ports: ` +
+        'recover one member with startEtcd({ dataDir, forceNewCluster: true })',
+    );
+  }
+  const roster = parse(join(dataDir, FILE));
+  if (!roster.some(({ name }) => existsSync(join(dataDir, name)))) return fresh;
+  if (roster.length === size) return roster;
+  throw new ValueError(`${dataDir} holds a cluster of ${roster.length} members, not ${size}`);
+}
+
+function parse(path: string): Roster {
+  const invalid = `${path} is not a member list written by startCluster`;
+  let roster: unknown;
+  try {
+    roster = JSON.parse(readFileSync(path, 'utf8'));
+  } catch (cause) {
+    throw new ValueError(invalid, { cause });
+  }
+  if (Array.isArray(roster) && roster.every((entry) => /^m\d+$/.test(entry?.name))) return roster;
+  throw new ValueError(invalid);
+}
+
+export function writeRoster(dataDir: string, roster: Roster): void {
+  const path = join(dataDir, FILE);
+  const entries = roster.map(({ name, peerUrls }) => ({ name, peerUrls }));
+  writeFileSync(`${path}.tmp`, `${JSON.stringify(entries)}\n`, { flush: true });
+  renameSync(`${path}.tmp`, path);
+}

@@ -1,0 +1,117 @@
+/** Warns when a test appears to hang because of the kit, and names the cause. */
+
+import type { Stop } from '../../../base/ports.ts';
+import { memberClock } from '../../../platform/clock.ts';
+import { requestText } from '../calls/format.ts';
+import type { CallRecord } from '../calls/record.ts';
+import { warn } from '../warnings.ts';
+import type { Host, Surroundings } from './host.ts';
+import { hasQuorum } from './quorum.ts';
+
+/** A call that waits for manual time is a mistake. Test runners commonly give up after 5 s. */
+const MISTAKE_SECONDS = 3;
+/** For waits that the test may have intended. */
+const PATIENCE_SECONDS = 10;
+/** Limits: calls that are followed, and warnings for one store or cluster between resets. */
+const CALLS_MAX = 100;
+const WARNINGS_MAX = 10;
+
+type Watched = Surroundings & { readonly hosts: readonly Host[] };
+/** What is waiting, after how many seconds that is reported, and the report. */
+type Wait = readonly [subject: unknown, seconds: number, text: () => string];
+
+export class Stalls {
+  readonly #group: Watched;
+  #seconds = new Map<unknown, number>();
+  #calls: readonly CallRecord[] = [];
+  #lastId = 0;
+  #lastMs = 0;
+  #warnings = 0;
+  #stop: Stop | undefined;
+
+  constructor(group: Watched) {
+    this.#group = group;
+  }
+
+  start(): void {
+    this.#warnings = 0;
+    this.#stop ??= memberClock.every(1000, () => this.check());
+  }
+
+  stop(): void {
+    this.#stop?.();
+  }
+
+  /** Counts checks instead of time, so a process that was blocked or in a debugger is no stall. */
+  check(): void {
+    const { calls, hosts } = this.#group;
+    const earlier = this.#seconds;
+    this.#seconds = new Map();
+    for (const [subject, limit, textOf] of this.#waits()) {
+      const seconds = (earlier.get(subject) ?? -1) + 1;
+      this.#seconds.set(subject, seconds);
+      if (seconds !== limit || ++this.#warnings > WARNINGS_MAX) continue;
+      const text = `for ${seconds} s, ${textOf()}`;
+      calls.log.note('warning', text);
+      warn('ETCD_NODE_STALLED', `etcd at ${hosts[0]?.clientUrls[0]}: ${text}`);
+    }
+  }
+
+  *#waits(): Iterable<Wait> {
+    const { calls, hosts, plan, time } = this.#group;
+    const isManual = plan.kit.time === 'manual';
+    const isAdvancing = isManual && this.#lastMs !== time.clock.monotonic();
+    const recent = calls.log.callsAfter(this.#lastId);
+    this.#lastMs = time.clock.monotonic();
+    this.#lastId = calls.log.lastId;
+    this.#calls = [...this.#calls, ...recent]
+      .filter((call) => !call.isFinished)
+      .slice(0, CALLS_MAX);
+
+    for (const host of hosts) {
+      if (this.#group.isCluster || host.running?.replica.lead !== null || host.isReady) continue;
+      yield [
+        host,
+        PATIENCE_SECONDS,
+        () => `${host.name} has waited for a quorum in order to start`,
+      ];
+    }
+    if (isAdvancing) return;
+    for (const [fault, text] of calls.blocking) {
+      if (fault.hits === 0) continue;
+      yield [
+        fault,
+        PATIENCE_SECONDS,
+        () => `${text} has blocked traffic: clear() or heal() ends it`,
+      ];
+    }
+    const held = this.#calls.find(({ outcome }) => outcome === 'HELD');
+    const pending = this.#calls[0];
+    if (held !== undefined) {
+      const text = () => `${requestText(held.toCall())} has been held: release() lets it continue`;
+      yield [held.id, PATIENCE_SECONDS, text];
+    } else if (isManual && pending !== undefined) {
+      yield [pending, MISTAKE_SECONDS, () => this.#whyPending(pending)];
+    } else if (isManual && recent.every((call) => call.isBackground) && this.#mayAwaitExpiry()) {
+      const text = 'clients have only watched: time is manual, so no lease expires until advance()';
+      yield [time, PATIENCE_SECONDS, () => text];
+    }
+  }
+
+  #whyPending(call: CallRecord): string {
+    const host = this.#group.hosts.find(({ name }) => name === call.origin.member);
+    const isCutOff = host !== undefined && !hasQuorum(this.#group, host);
+    return (
+      `${requestText(call.toCall())} has had no response` +
+      (isCutOff ? `, and ${host.name} has no quorum` : '') +
+      ': time is manual, so elections, timeouts and lease expiry wait for advance()'
+    );
+  }
+
+  #mayAwaitExpiry(): boolean {
+    const { calls, hosts } = this.#group;
+    const hasLeases = ({ running }: Host): boolean =>
+      (running?.replica.view().lessor.size ?? 0) > 0;
+    return calls.log.isEnabled && calls.hasWatches && hosts.some(hasLeases);
+  }
+}

@@ -1,0 +1,174 @@
+/** One client's own path to a member or cluster, with faults that affect no other client. */
+
+import type { Fault } from '../../base/fault.ts';
+import type { EtcdClient } from '../../client/client.ts';
+import type { ConnectOptions } from '../../client/connection.ts';
+import { ValueError } from '../../config/go-text.ts';
+import type { FaultProxy } from '../../platform/fault-proxy.ts';
+import { ScopedCalls } from './calls/controls.ts';
+import type { Interceptor } from './calls/interceptor.ts';
+import type { CallControls } from './calls/types.ts';
+import type { Detour } from './clients.ts';
+import { Pause } from './faults/pause.ts';
+
+/** Options of the link's `client`. They default to those of the member or cluster. */
+export interface LinkOptions extends ConnectOptions {
+  /** Its name in the call log, which no open link may have. Default: `link1`, `link2` and so on. */
+  readonly name?: string;
+  /** Overrides the `clientTime` option for this client. */
+  readonly clientTime?: 'real' | 'manual';
+  /** The member list names the link's URLs to its clients, so that discovery stays on the link. */
+  readonly isAdvertised?: boolean;
+}
+
+/** URLs for one client, of any library or language, and faults for that client alone. */
+export interface ClientLink extends AsyncDisposable, CallControls {
+  /** Its name in the call log. */
+  readonly name: string;
+  /** One URL for each client URL of the members. */
+  readonly clientUrls: readonly string[];
+  /** A client that uses these URLs, even after `syncEndpoints`. It is closed with the link. */
+  readonly client: EtcdClient;
+  /** Closes open connections, and new ones as they arrive. */
+  cut(): Fault;
+  /** Delays traffic in each direction. In manual time, both real time and `advance` count. */
+  delay(duration: string | number): Fault;
+  /** Connections stay open, but nothing arrives until the fault is cleared. */
+  blackHole(): Fault;
+  /**
+   * The open connections die without either side being told, as when a NAT forgets them, while new
+   * connections work. Clearing the fault closes the dead ones. Each lost chunk of data is a hit.
+   */
+  silenceConnections(): Fault;
+  /** Freezes `client`: its traffic and timers wait, so it does not notice that it lost a lease. */
+  pause(): Fault;
+  /** Clears the faults of this link. */
+  heal(): void;
+  close(): Promise<void>;
+}
+
+interface LinkParts {
+  readonly name: string;
+  readonly isAdvertised: boolean;
+  readonly proxy: FaultProxy;
+  readonly calls: Interceptor;
+  /** Makes the proxy listen, and returns the URL that leads to a member's client URL. */
+  forward(target: string): Promise<string>;
+  connect(urls: readonly string[], detour: Detour): EtcdClient;
+  onClose(): void;
+}
+
+export class Link extends ScopedCalls implements ClientLink {
+  readonly name: string;
+  readonly #parts: LinkParts;
+  readonly #proxy: FaultProxy;
+  readonly #pause = new Pause();
+  /** Proxy URLs by their targets. */
+  #routes = new Map<string, string>();
+  #client: EtcdClient | null = null;
+  #isClosed = false;
+
+  constructor(parts: LinkParts) {
+    super(parts.calls, { link: parts.name });
+    this.name = parts.name;
+    this.#parts = parts;
+    this.#proxy = parts.proxy;
+  }
+
+  protected checkCan(use: string): void {
+    if (this.#isClosed && use !== 'read') throw new ValueError('this link is closed');
+    if (![...this.#routes.keys()].some((url) => url.startsWith('unix'))) return;
+    throw new ValueError("a link's calls cannot be told apart on a Unix socket: use a TCP URL");
+  }
+
+  /** Called again when the membership changes. Existing URLs stay the same. */
+  async route(targets: readonly string[]): Promise<void> {
+    const routes = new Map<string, string>();
+    for (const target of targets) {
+      routes.set(target, this.#routes.get(target) ?? (await this.#parts.forward(target)));
+    }
+    this.#routes = routes;
+    this.client.setEndpoints(this.clientUrls);
+  }
+
+  /** Whether the client at `address`, as seen by the member on `listenUrls`, uses this link. */
+  carries(address: string, listenUrls: readonly string[]): boolean {
+    return this.#proxy.carries(address, listenUrls);
+  }
+
+  /** Its URLs by their targets, if the member list is to name them. */
+  get advertisedRoutes(): ReadonlyMap<string, string> | undefined {
+    return this.#parts.isAdvertised ? this.#routes : undefined;
+  }
+
+  get clientUrls(): readonly string[] {
+    return [...this.#routes.values()];
+  }
+
+  get client(): EtcdClient {
+    this.#client ??= this.#parts.connect(this.clientUrls, {
+      pause: this.#pause,
+      route: (url) => this.#routes.get(url),
+    });
+    return this.#client;
+  }
+
+  cut(): Fault {
+    return this.logged(this.#proxy.cut(), 'cut');
+  }
+
+  delay(duration: string | number): Fault {
+    return this.loggedDelay(this.#proxy.delay(duration), 'delay', duration, duration);
+  }
+
+  blackHole(): Fault {
+    return this.logged(this.#proxy.blackHole(), 'blackHole');
+  }
+
+  silenceConnections(): Fault {
+    return this.logged(this.#proxy.silenceConnections(), 'silenceConnections');
+  }
+
+  pause(): Fault {
+    const [traffic, timers] = [this.logged(this.#proxy.blackHole(), 'pause'), this.#pause.begin()];
+    const clear = (): void => {
+      traffic.clear();
+      timers.clear();
+    };
+    return {
+      get hits() {
+        return traffic.hits + timers.hits;
+      },
+      get isActive() {
+        return timers.isActive;
+      },
+      clear,
+      [Symbol.dispose]: clear,
+    };
+  }
+
+  /** Closes the connections first, so that a held request cannot reach the new store. */
+  reset(): void {
+    this.#proxy.cut();
+    this.heal();
+  }
+
+  heal(): void {
+    this.clearCallFaults();
+    this.#proxy.heal();
+    this.#pause.clear();
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    this.#parts.onClose();
+    this.clearCallFaults();
+    await this.#client?.close();
+    this.#pause.clear();
+    await this.#proxy.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}

@@ -1,0 +1,288 @@
+/** `startEtcd` and the `Etcd` that it returns: a member inside another program, usually a test. */
+
+import { must } from '../../base/assert.ts';
+import type { Fault } from '../../base/fault.ts';
+import { hexId, type MemberId } from '../../base/types.ts';
+import type { EtcdClient } from '../../client/client.ts';
+import type { ConnectOptions } from '../../client/connection.ts';
+import type { Text } from '../../client/pairs.ts';
+import type { WatchEvent } from '../../client/watch.ts';
+import type { MemberStep } from '../../cluster/member-changes.ts';
+import { ValueError } from '../../config/go-text.ts';
+import type { Member } from '../../member/member.ts';
+import type { Registry } from '../../metrics/prom-registry.ts';
+import { ScopedCalls } from './calls/controls.ts';
+import type { CallControls } from './calls/types.ts';
+import type { DiskFault } from './faults/disk.ts';
+import { Group } from './group/group.ts';
+import type { Host } from './group/host.ts';
+import type { ServerLog } from './group/server-logs.ts';
+import { type LegacyServices, legacyServices } from './legacy-services.ts';
+import type { ClientLink, LinkOptions } from './link.ts';
+import { type EtcdOptions, planOf, withDefaultDataDir } from './options.ts';
+import type { Checkpoint, Rewindable, Rewound } from './state/checkpoints.ts';
+import { type Difference, differences, dumpOf, type SeedValue } from './state/contents.ts';
+import type { KeyScope } from './state/key-scope.ts';
+import { withLocalClient } from './state/local-client.ts';
+
+export interface Etcd extends AsyncDisposable, CallControls, Rewindable {
+  readonly name: string;
+  /** In hex, as etcd prints it. */
+  readonly memberId: string;
+  readonly clusterId: string;
+  /** Where clients connect, for example `http://127.0.0.1:41234`. */
+  readonly clientUrls: readonly string[];
+  /** Where other members connect. */
+  readonly peerUrls: readonly string[];
+  /** Whether this member believes that it is the leader. */
+  readonly isLeader: boolean;
+  /** A client of this member, with `connectOptions`. It is closed with the member. */
+  readonly client: EtcdClient;
+  /** The TLS settings and credentials to pass to `connect`. */
+  readonly connectOptions: ConnectOptions;
+  /** The path of the certificate that `tls: true` generated, for `--cacert`; otherwise null. */
+  readonly caFile: string | null;
+  /** @deprecated Use `client` or `client.rpc`. Calls the server's services directly. */
+  readonly services: LegacyServices;
+  /**
+   * Advances manual time by a duration such as '30s', or by milliseconds. Resolves when everything
+   * that became due has happened. A lease of `client` that expired has its signal aborted by then.
+   */
+  advance(duration: string | number): Promise<void>;
+  /** Makes the disk slow, full or broken. Replaces the previous fault; no argument clears it. */
+  disturbDisk(fault?: DiskFault): Fault;
+  /** Freezes the member like SIGSTOP: connections stay open, and requests wait. */
+  pause(): Fault;
+  /** Opens separate URLs for one client, on which its traffic can be cut, delayed or held. */
+  link(options?: LinkOptions): Promise<ClientLink>;
+  /** Clears all faults, in a cluster those of all members. */
+  heal(): void;
+  /** Starts an independent in-memory copy on new ports, with the history, leases and users. */
+  fork(): Promise<Etcd>;
+  /**
+   * Returns to the initial state (empty, seeded or as forked) on the same URLs, and clears all
+   * faults and the call log. Watches, leases and locks of `client` end. In a cluster it resets
+   * every member. Rejects if `dataDir` held data before the start.
+   */
+  reset(): Promise<void>;
+  /**
+   * All keys and values, in a form that `seed` accepts. An entry that is not UTF-8 is an object, as
+   * in `etcdctl export`; write `dump<SeedValue>()` for such a store.
+   */
+  dump<Value extends SeedValue = string>(): Promise<Record<string, Value>>;
+  /** The signature that `ReturnType` sees. */
+  dump(): Promise<Record<string, string>>;
+  /** Every change of a key since the last compaction. */
+  history(key: Text): Promise<readonly WatchEvent[]>;
+  /** The keys that changed between two revisions. `to` defaults to the current one. */
+  diff(from: number, to?: number): Promise<Record<string, Difference>>;
+  /**
+   * Changes several members in one step (joint consensus), which requires that all members run
+   * etcd-node. Resolves with the IDs of all members once this member has applied the change.
+   */
+  changeMembers(steps: readonly MembershipStep[]): Promise<readonly string[]>;
+  /** A prom-client registry with the live metrics, except `process_*`, until the next restart. */
+  metricsRegistry(): Promise<Registry>;
+  /** The end of the log of all members. Throws a `ValueError` without the option `keepLog`. */
+  serverLog(): ServerLog;
+  close(): Promise<void>;
+}
+
+/** `add` takes peer URLs, the others a member ID in hex. Only the leader can promote. */
+export type MembershipStep =
+  | { readonly add: readonly string[]; readonly isLearner?: boolean }
+  | { readonly remove: string }
+  | { readonly promote: string };
+
+/**
+ * Starts a member and resolves when it accepts writes. Data is kept in memory unless `dataDir` is
+ * set. Every etcd flag is an option, in camelCase.
+ *
+ * Rejects with a `ValueError` for an invalid option, a `ListenError` if an address is in use, an
+ * `EngineError` if the data directory is in use, a `TlsError` for unusable certificates, and a
+ * `BootstrapError` if the member cannot create or join its cluster.
+ */
+export async function startEtcd(options: EtcdOptions = {}): Promise<Etcd> {
+  const group = new Group(withDefaultDataDir(planOf(options)), false);
+  const host = group.addHost();
+  await group.start();
+  return new EmbeddedEtcd(group, host);
+}
+
+/** The handle of one host. It stays valid across restarts and resets. */
+export class EmbeddedEtcd extends ScopedCalls implements Etcd {
+  readonly name: string;
+  readonly #group: Group;
+  readonly #host: Host;
+  /** Created on first use, which keeps it out of the start time. */
+  #client: EtcdClient | null = null;
+  /** The member with which the client was closed. Its successor gets a new client. */
+  #closedWith: Member | null = null;
+
+  constructor(group: Group, host: Host) {
+    super(group.calls, { member: host.name });
+    this.name = host.name;
+    this.#group = group;
+    this.#host = host;
+  }
+
+  get member(): Member {
+    return must(this.#host.latest, 'the member has started');
+  }
+
+  get memberId(): string {
+    return hexId(this.member.memberId);
+  }
+
+  get clusterId(): string {
+    return hexId(this.member.clusterId);
+  }
+
+  get clientUrls(): readonly string[] {
+    return this.#host.clientUrls;
+  }
+
+  get peerUrls(): readonly string[] {
+    return this.#host.peerUrls;
+  }
+
+  get isLeader(): boolean {
+    return this.#host.running?.replica.isLeader === true;
+  }
+
+  get client(): EtcdClient {
+    const { running } = this.#host;
+    if (this.#closedWith !== null && running !== null && running !== this.#closedWith) {
+      this.#client = null;
+      this.#closedWith = null;
+    }
+    this.#client ??= this.#group.connect(this.clientUrls);
+    if (this.#closedWith !== null) void this.#client.close();
+    return this.#client;
+  }
+
+  get connectOptions(): ConnectOptions {
+    return this.#group.connectOptions;
+  }
+
+  get caFile(): string | null {
+    return this.#group.certificate?.files.certFile ?? null;
+  }
+
+  get services(): LegacyServices {
+    return legacyServices(this.member.served);
+  }
+
+  advance(duration: string | number): Promise<void> {
+    return this.#group.advance(duration);
+  }
+
+  protected checkCan(use: string): void {
+    if (use === 'inject') this.checkRunning();
+    else if (use === 'wait') this.#group.checkOpen();
+  }
+
+  disturbDisk(fault: DiskFault = {}): Fault {
+    return this.loggedDelay(this.#host.disk.set(fault), 'disturbDisk', fault, fault.delay ?? 0);
+  }
+
+  pause(): Fault {
+    this.checkRunning();
+    return this.logged(this.#host.pause.begin(), 'pause');
+  }
+
+  link(options: LinkOptions = {}): Promise<ClientLink> {
+    return this.#group.link(() => this.clientUrls, options);
+  }
+
+  serverLog(): ServerLog {
+    return this.#group.logs.read();
+  }
+
+  heal(): void {
+    this.#group.heal();
+  }
+
+  async fork(): Promise<Etcd> {
+    const fork = await this.#group.fork(this.#host);
+    return new EmbeddedEtcd(fork, must(fork.hosts[0], 'a host'));
+  }
+
+  checkpoint(scope?: KeyScope): Promise<Checkpoint> {
+    return this.#group.checkpoints.checkpoint(scope);
+  }
+
+  rewind(checkpoint: Checkpoint | string, scope?: KeyScope): Promise<Rewound> {
+    return this.#group.checkpoints.rewind(checkpoint, scope);
+  }
+
+  reset(): Promise<void> {
+    return this.#group.reset();
+  }
+
+  dump<Value extends SeedValue = string>(): Promise<Record<string, Value>> {
+    return this.#read(dumpOf) as Promise<Record<string, Value>>;
+  }
+
+  history(key: Text): Promise<readonly WatchEvent[]> {
+    return this.#read((client) => client.history(key));
+  }
+
+  diff(from: number, to?: number): Promise<Record<string, Difference>> {
+    return this.#read((client) => differences(client, from, to));
+  }
+
+  async changeMembers(steps: readonly MembershipStep[]): Promise<readonly string[]> {
+    const members = await this.#group.time.during(this.member.changeMembers(steps.map(stepOf)));
+    await this.#group.time.during(this.#group.spread(this.member));
+    return members.map(({ id }) => hexId(id));
+  }
+
+  metricsRegistry(): Promise<Registry> {
+    return this.member.metricsRegistry();
+  }
+
+  async close(): Promise<void> {
+    const group = this.#group;
+    if (group.isCluster) await group.promptly(() => this.stop());
+    else await Promise.all([this.closeClient(), group.close()]);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all([this.closeClient(), this.#host.stop('alone')]);
+  }
+
+  expiredLeases(ids: readonly bigint[]): readonly bigint[] {
+    return this.#group.expiredLeases(ids);
+  }
+
+  checkRunning(): void {
+    this.#group.memberOf(this.#host);
+  }
+
+  checkResettable(): void {
+    this.#group.checkResettable();
+  }
+
+  async closeClient(): Promise<void> {
+    this.#closedWith = this.member;
+    await this.#client?.close();
+  }
+
+  #read<T>(read: (client: EtcdClient) => Promise<T>): Promise<T> {
+    return this.#group.read(this.#host, (member) => withLocalClient(member, read));
+  }
+}
+
+function stepOf(step: MembershipStep): MemberStep {
+  const idOf = (hex: string): MemberId => {
+    if (/^[0-9a-f]+$/i.test(hex)) return BigInt(`0x${hex}`) as MemberId;
+    throw new ValueError(`invalid member ID ${hex}: expected hex, as in memberId`);
+  };
+  if ('remove' in step) return { remove: idOf(step.remove) };
+  return 'promote' in step ? { promote: idOf(step.promote) } : step;
+}

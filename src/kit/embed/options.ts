@@ -1,0 +1,231 @@
+/**
+ * Validates the options of `startEtcd` and `startCluster` and separates the kit's options from
+ * etcd's settings. It runs before the first `await`, so relative paths cannot follow a later chdir.
+ */
+
+import { existsSync } from 'node:fs';
+import { isIPv4 } from 'node:net';
+import { resolve } from 'node:path';
+import type { ConnectOptions } from '../../client/connection.ts';
+import { checkFields, type Fields } from '../../config/check-fields.ts';
+import { ValueError } from '../../config/go-text.ts';
+import { type Options, shapeOf } from '../../config/options.ts';
+import { parsePortRange } from '../../config/port-range.ts';
+import type { Logger, LogLevel } from '../../log/log.ts';
+import { checkCount } from './calls/match.ts';
+import type { Seed } from './state/contents.ts';
+import { type AuthOptions, checkAuth } from './state/credentials.ts';
+
+export interface EtcdOptions extends Omit<Options, 'logger'> {
+  /**
+   * The data directory. Without it, all data is in memory and is lost on `close`. Relative paths in
+   * options are resolved once, at the call.
+   */
+  readonly dataDir?: string;
+  /** Default: a free loopback port, with https if `tls`, `autoTls` or `certFile` is set. */
+  readonly listenClientUrls?: readonly string[];
+  /** Default: a free loopback port, with https if `peerAutoTls` or `peerCertFile` is set. */
+  readonly listenPeerUrls?: readonly string[];
+  /**
+   * True keeps all data in memory and ignores `dataDir`. False without `dataDir` uses `NAME.etcd`,
+   * or for a cluster a temporary directory. Default: true unless `dataDir` or `walDir` is set.
+   */
+  readonly memory?: boolean;
+  /** The IPv4 address on which members, forks and links accept clients. Default: `127.0.0.1`. */
+  readonly host?: string;
+  /**
+   * The host name or IPv4 address in `clientUrls`, the member list and the generated certificate,
+   * for clients behind forwarded ports. With it, `host` may be `0.0.0.0`. Default: `host`.
+   */
+  readonly advertiseHost?: string;
+  /**
+   * The client ports for members, forks and links, such as '23790-23839'. When all are in use,
+   * opening another rejects with a `ListenError`. Default: any free port.
+   */
+  readonly ports?: string;
+  /** `manual` stops the clock of an in-memory member until `advance` is called. Default: `real`. */
+  readonly time?: 'real' | 'manual';
+  /**
+   * With `manual`, `advance` also runs the timers of `client`, so it keeps renewing its leases.
+   * With `real`, the default, the client is silent during `advance` and its leases expire.
+   */
+  readonly clientTime?: 'real' | 'manual';
+  /** Keep the Node process alive until the member is closed. Default: false. */
+  readonly keepAlive?: boolean;
+  /**
+   * Initial keys: an object, a JSON or YAML file as `etcdctl export` writes it, or a snapshot
+   * (`.db`), whose current keys and values are used. Ignored if the store has ever had a key.
+   */
+  readonly seed?: Seed;
+  /** Serve clients over TLS, with a generated localhost certificate unless `certFile` is set. */
+  readonly tls?: boolean;
+  /** Enable authentication. True creates only the user `root`, with the password `root`. */
+  readonly auth?: boolean | AuthOptions;
+  /** Further options for `client`, such as a client certificate or another user. */
+  readonly connectOptions?: ConnectOptions;
+  /** How many entries the call log keeps. 0 turns it off. Default: 10 000. */
+  readonly callLogSize?: number;
+  /** Keep the end of the server's log for `serverLog`. Not with `logger`. Default: false. */
+  readonly keepLog?: boolean;
+  /**
+   * Log at this level, to stderr or `logOutputs`. Nothing is logged unless this option, `logger`,
+   * `logLevel`, `logOutputs` or `logFormat` is given.
+   */
+  readonly log?: LogLevel;
+  /** Log to this pino-compatible logger, at its level. A string is etcd's `--logger` flag. */
+  readonly logger?: Logger | string;
+  /** Called when a disk error or bug has stopped the member. Default: an uncaught exception. */
+  readonly onFatal?: (error: unknown) => void;
+  /** Called when the member has stopped because it was removed from its cluster. */
+  readonly onRemoved?: () => void;
+}
+
+const KIT_FIELDS = {
+  memory: 'a boolean',
+  host: 'a string',
+  advertiseHost: 'a string',
+  ports: 'a string',
+  keepLog: 'a boolean',
+  time: ['real', 'manual'],
+  clientTime: ['real', 'manual'],
+  keepAlive: 'a boolean',
+  seed: null,
+  tls: 'a boolean',
+  auth: null,
+  connectOptions: 'an object',
+  callLogSize: 'a number',
+  log: ['debug', 'info', 'warn', 'error', 'panic', 'fatal'],
+  logger: null,
+  onFatal: 'a function',
+  onRemoved: 'a function',
+} as const satisfies Fields;
+
+export interface Plan {
+  readonly kit: Pick<EtcdOptions, keyof typeof KIT_FIELDS>;
+  /** With listen URLs and absolute paths. */
+  readonly settings: Options;
+  readonly isInMemory: boolean;
+}
+
+/** Any of these turns logging on. */
+export const LOG_SETTINGS = ['logLevel', 'logOutputs', 'logFormat', 'enableLogRotation'] as const;
+
+const PATH_SETTING = /(Dir|File|Path)$|^discovery(Cert|Key|Cacert)$/;
+/** The lowest that bcrypt allows. etcd's default would add about 60 ms to every login. */
+const BCRYPT_COST = 4;
+
+/** Throws a `ValueError`. etcd's own settings are validated when a member opens. */
+export function planOf(options: EtcdOptions): Plan {
+  if (shapeOf(options) !== 'an object') {
+    throw new ValueError(
+      `options must be an object such as { name: 'a' }, not ${shapeOf(options)}`,
+    );
+  }
+  const entries = Object.entries(options)
+    .filter(([name, value]) => value !== undefined && !(value === '' && PATH_SETTING.test(name)))
+    .map(([name, value]): [string, unknown] => {
+      const isPath = typeof value === 'string' && (PATH_SETTING.test(name) || name === 'seed');
+      return [name, isPath ? resolve(value) : value];
+    });
+  const kit: Plan['kit'] = Object.fromEntries(entries.filter(isKitOption));
+  const given: Options = Object.fromEntries(entries.filter((entry) => !isKitOption(entry)));
+  const isInMemory = kit.memory ?? (given.dataDir === undefined && given.walDir === undefined);
+  checkKit(kit, isInMemory);
+  const hasTls = kit.tls === true || given.autoTls === true || given.certFile !== undefined;
+  const settings: Options = {
+    listenClientUrls: freePort(hasTls, kit.host),
+    listenPeerUrls: freePort(given.peerAutoTls === true || given.peerCertFile !== undefined),
+    ...(kit.auth ? { bcryptCost: BCRYPT_COST } : {}),
+    ...(isInMemory ? without(given, ['dataDir', 'walDir']) : given),
+  };
+  if (kit.tls === true && !isSecure(settings.listenClientUrls)) {
+    throw new ValueError('tls: true requires an https URL in listenClientUrls');
+  }
+  return { kit, settings, isInMemory };
+}
+
+/** A string as `logger` is etcd's --logger flag. */
+function isKitOption([name, value]: [string, unknown]): boolean {
+  return Object.hasOwn(KIT_FIELDS, name) && !(name === 'logger' && typeof value === 'string');
+}
+
+function checkKit(kit: Plan['kit'], isInMemory: boolean): void {
+  checkFields('options', kit, KIT_FIELDS);
+  checkAuth(kit.auth);
+  checkCount('callLogSize', kit.callLogSize ?? 0, 0);
+  checkAddresses(kit);
+  checkClientTime(kit.clientTime, kit.time);
+  if (kit.time === 'manual' && !isInMemory) {
+    throw new ValueError("time: 'manual' requires in-memory members: remove the dataDir option");
+  }
+  if (kit.logger === undefined) return;
+  if (kit.log !== undefined) throw new ValueError('log and logger exclude each other: give one');
+  if (kit.keepLog) throw new ValueError('keepLog and logger exclude each other: give one');
+  if (typeof Object(kit.logger).info !== 'function') {
+    throw new ValueError('option logger must be a logger such as pino()');
+  }
+}
+
+function checkAddresses({ host = '127.0.0.1', advertiseHost, ports }: Plan['kit']): void {
+  if (ports !== undefined) parsePortRange(ports);
+  if (!isIPv4(host) || (advertiseHost ?? host) === '0.0.0.0') {
+    throw new ValueError(
+      `host must be an IPv4 address that clients can reach, not ${host}. ` +
+        'To listen on 0.0.0.0, give the address for clients as advertiseHost (--advertise-host)',
+    );
+  }
+  if (advertiseHost !== undefined && !/^[\w.-]+$/.test(advertiseHost)) {
+    throw new ValueError(`advertiseHost must be a host name or IPv4 address, not ${advertiseHost}`);
+  }
+}
+
+export function checkClientTime(clientTime: EtcdOptions['time'], time: EtcdOptions['time']): void {
+  if (clientTime === 'manual' && time !== 'manual') {
+    throw new ValueError("clientTime: 'manual' requires time: 'manual'");
+  }
+}
+
+const warnedDirs = new Set<string>();
+
+/** A single member on disk defaults to `NAME.etcd`, as etcd does. */
+export function withDefaultDataDir(plan: Plan): Plan {
+  const dataDir = resolve(`${plan.settings.name ?? 'default'}.etcd`);
+  if (!plan.isInMemory) return { ...plan, settings: { dataDir, ...plan.settings } };
+  if (plan.kit.memory === undefined && !warnedDirs.has(dataDir) && existsSync(dataDir)) {
+    warnedDirs.add(dataDir);
+    process.emitWarning(
+      `startEtcd() keeps its data in memory and ignores ${dataDir}. ` +
+        'Pass dataDir to use that directory, or memory: true to silence this warning.',
+      { code: 'ETCD_NODE_IGNORED_DATA_DIR' },
+    );
+  }
+  return plan;
+}
+
+/** Settings that tie a member to its addresses, files or cluster. */
+const NOT_FORKED = /Urls$|^(initialCluster|discovery)|^(dataDir|walDir)$/;
+
+/** A fork has the same behaviour and credentials, but is alone, in memory and on new ports. */
+export function forkPlan({ kit }: Plan, origin: Options): Plan {
+  const settings = {
+    ...without(
+      origin,
+      Object.keys(origin).filter((name) => NOT_FORKED.test(name)),
+    ),
+    listenClientUrls: freePort(isSecure(origin.listenClientUrls), kit.host),
+    listenPeerUrls: freePort(isSecure(origin.listenPeerUrls)),
+  };
+  return { kit, settings, isInMemory: true };
+}
+
+export function isSecure(urls: readonly string[] = []): boolean {
+  return Array.isArray(urls) && urls.some((url) => /^(https|unixs):/.test(url));
+}
+
+function freePort(hasTls: boolean, host = '127.0.0.1'): readonly string[] {
+  return [`${hasTls ? 'https' : 'http'}://${host}:0`];
+}
+
+function without(settings: Options, names: readonly string[]): Options {
+  return Object.fromEntries(Object.entries(settings).filter(([name]) => !names.includes(name)));
+}

@@ -1,0 +1,85 @@
+/** The arguments and results of `CallControls` in JSON Schema. */
+
+import { ERROR_CODES, FAULT_METHODS, LOGGED_METHODS, OUTCOMES } from '../calls/match.ts';
+import type { Call, CallFault, CallFilter, CallHoldOptions, CallLog } from '../calls/types.ts';
+import {
+  allOf,
+  BOOLEAN,
+  COUNT,
+  DURATION,
+  fields,
+  orNull,
+  type Schema,
+  TEXT,
+  TEXTS,
+} from './schemas.ts';
+
+/** The names are no `enum`, because any letter case and a few aliases are accepted too. */
+const matching = (methods: readonly string[]) => ({
+  method: { ...TEXT, description: `one of ${methods.join(', ')}`, examples: methods },
+  key: { ...TEXT, description: 'a key that the call names, alone or in a range' },
+  prefix: { ...TEXT, description: 'a prefix of a key that the call names, alone or in a range' },
+});
+
+const OUTCOME: Schema = { type: 'string', enum: OUTCOMES };
+
+const HOLD = {
+  ...matching(FAULT_METHODS),
+  times: { type: 'integer', minimum: 1 },
+  isCarriedOut: { type: 'boolean', description: 'whether only the response is affected' },
+} satisfies Record<keyof CallHoldOptions, Schema>;
+
+const FILTER = {
+  ...matching(LOGGED_METHODS),
+  outcome: OUTCOME,
+  after: { ...COUNT, description: "a call's id, or the log's lastId" },
+  isBackground: BOOLEAN,
+} satisfies Record<keyof CallFilter, Schema>;
+
+const WAIT = {
+  count: { type: 'integer', minimum: 1, description: 'how many calls to wait for; default 1' },
+  timeout: { ...DURATION, description: `${DURATION.description}, in real time; default 10s` },
+} satisfies Record<string, Schema>;
+
+export const CALL_HOLD = fields(HOLD);
+export const CALL_FAULT = fields({
+  ...HOLD,
+  code: { type: 'string', enum: ERROR_CODES },
+  message: TEXT,
+} satisfies Record<keyof CallFault, Schema>);
+export const CALL_FILTER = fields(FILTER);
+export const HOLD_WAIT = fields(WAIT);
+export const CALL_WAIT = fields({ ...FILTER, ...WAIT });
+
+export const CALL = allOf({
+  type: TEXT,
+  id: COUNT,
+  timeMs: COUNT,
+  member: TEXT,
+  client: TEXT,
+  link: orNull(TEXT),
+  protocol: { type: 'string', enum: ['grpc', 'gateway'] },
+  method: { type: 'string', enum: LOGGED_METHODS },
+  keys: TEXTS,
+  rangeEnds: TEXTS,
+  lease: orNull(TEXT),
+  requestedRevision: orNull({ type: 'integer' }),
+  outcome: OUTCOME,
+  error: orNull(TEXT),
+  revision: orNull(COUNT),
+  succeeded: orNull(BOOLEAN),
+  fault: orNull({ type: 'string', enum: ['fail', 'hold'] }),
+  isAbandoned: BOOLEAN,
+  isBackground: BOOLEAN,
+} satisfies Record<keyof Call, Schema>);
+
+export const CALL_LOG = allOf({
+  entries: {
+    type: 'array',
+    description: 'calls, and events with a text: fault, leader, member, state or warning',
+    items: fields({ ...CALL.properties, text: TEXT }, ['type', 'id', 'timeMs']),
+  },
+  dropped: COUNT,
+  lastId: COUNT,
+  text: TEXT,
+} satisfies Record<keyof CallLog, Schema>);

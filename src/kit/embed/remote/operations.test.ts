@@ -1,0 +1,36 @@
+import { createRequire } from 'node:module';
+import { expect, it } from 'vitest';
+import { Dispatcher } from './dispatcher.ts';
+import { KIT, type Reference } from './operations.ts';
+
+/** A thread runs the built package. */
+const built: typeof import('../../../index.ts') = createRequire(import.meta.url)(
+  '../../../../dist/index.js',
+);
+
+it('executes only the declared operations, and none on a closed member', async () => {
+  const dispatcher = new Dispatcher();
+  const { target } = (await dispatcher.call(KIT.target, 'startEtcd', [])) as Reference;
+  for (const name of ['stop', 'constructor']) {
+    await expect(dispatcher.call(target, name, [])).rejects.toThrow(`has no operation ${name}`);
+  }
+  await dispatcher.call(target, 'close', []);
+  await expect(dispatcher.call(target, 'dump', [])).rejects.toThrow('this etcd is closed');
+});
+
+it('gives the objects in a thread their documented members and no others', async () => {
+  await using etcd = await built.startEtcdInThread();
+  const namesOf = (object: object): string => Object.keys(object).sort().join(' ');
+  expect([etcd, await etcd.link(), await etcd.fail()].map(namesOf)).toEqual([
+    'advance caFile callLog calls checkpoint client clientUrls close connectOptions diff ' +
+      'disturbDisk dump fail fork heal history hold link pause reset rewind serverLog waitForCall',
+    'blackHole callLog calls client clientUrls close cut delay fail heal hold name ' +
+      'silenceConnections waitForCall',
+    'clear hits',
+  ]);
+});
+
+it('does not send surplus arguments, such as the context of a hook, to a thread', async () => {
+  await using etcd = await built.startEtcdInThread({ seed: { a: '1' } });
+  expect(await Reflect.apply(etcd.dump, undefined, [() => undefined])).toEqual({ a: '1' });
+});

@@ -1,0 +1,266 @@
+/**
+ * What can be done with the kit's objects from outside their thread or process. The thread's
+ * methods and the routes of the control API are both derived from this table.
+ */
+
+import type { Fault } from '../../../base/fault.ts';
+import { ValueError } from '../../../config/go-text.ts';
+import type { CallHold } from '../calls/types.ts';
+import type { EtcdCluster, startCluster } from '../cluster.ts';
+import type { ClientLink } from '../link.ts';
+import type { EmbeddedEtcd, startEtcd } from '../member.ts';
+import {
+  CALL,
+  CALL_FAULT,
+  CALL_FILTER,
+  CALL_HOLD,
+  CALL_LOG,
+  CALL_WAIT,
+  HOLD_WAIT,
+} from './call-schemas.ts';
+import {
+  allOf,
+  BOOLEAN,
+  CHANGES,
+  CHECKPOINT,
+  CHECKPOINT_OR_ID,
+  COUNT,
+  DISK_FAULT,
+  DURATION,
+  EVENTS,
+  eventsAsJson,
+  fields,
+  KEY_SCOPE,
+  KEYS,
+  LINK_FAULT,
+  LINK_OPTIONS,
+  NAME,
+  OPTIONS,
+  orNull,
+  REWOUND,
+  type Schema,
+  SIZE,
+  TEXT,
+  TEXTS,
+} from './schemas.ts';
+
+export interface Objects {
+  readonly kit: {
+    readonly startEtcd: typeof startEtcd;
+    readonly startCluster: typeof startCluster;
+  };
+  readonly member: EmbeddedEtcd;
+  readonly cluster: EtcdCluster;
+  readonly link: ClientLink;
+  readonly fault: Fault;
+  readonly hold: CallHold;
+}
+
+export type Kind = keyof Objects;
+
+/** Calls the method, or reads the property, of the same name. */
+export interface Operation {
+  /** The control API offers the operations that have a summary. */
+  readonly summary?: string;
+  /** The arguments that a caller sends, in order. Null is one that JSON does not carry. */
+  readonly params?: Readonly<Record<string, Schema | null>>;
+  /** The only argument is an array, whose items are the method's arguments. */
+  readonly isVariadic?: boolean;
+  /** The result stays where it is, and the caller gets a reference. Other results are copied. */
+  readonly creates?: Kind;
+  /** The name and schema of a copied result. */
+  readonly returns?: readonly [string, Schema];
+  /** Converts a result that JSON cannot carry as it is. */
+  readonly toJson?: (result: never) => unknown;
+}
+
+const advance = { summary: 'Advance manual time', params: { duration: DURATION } } as const;
+const link = {
+  summary: 'Open separate URLs for one client',
+  params: { options: LINK_OPTIONS },
+  creates: 'link',
+} as const;
+const heal = { summary: 'Clear all faults' } as const;
+const reset = { summary: 'Return to the initial state, on the same URLs' } as const;
+const checkpoint = {
+  summary: 'Remember the keys',
+  params: { scope: KEY_SCOPE },
+  returns: ['checkpoint', CHECKPOINT],
+} as const;
+const rewind = {
+  summary: 'Bring back the keys of a checkpoint, as a new revision',
+  params: { checkpoint: CHECKPOINT_OR_ID, scope: KEY_SCOPE },
+  returns: ['rewound', REWOUND],
+} as const;
+const serverLog = {
+  summary: "Read the end of the server's log",
+  returns: ['log', allOf({ lines: TEXTS, dropped: COUNT })],
+} as const;
+const close = { summary: 'Close it' } as const;
+const params = { name: NAME } as const;
+const callControls = {
+  fail: { summary: 'Make the next calls fail', params: { fault: CALL_FAULT }, creates: 'fault' },
+  hold: {
+    summary: 'Hold the next calls or watch events',
+    params: { options: CALL_HOLD },
+    creates: 'hold',
+  },
+  calls: {
+    summary: 'List the matching calls',
+    params: { filter: CALL_FILTER },
+    returns: ['calls', { type: 'array', items: CALL }],
+  },
+  waitForCall: {
+    summary: 'Wait until a matching call has been responded to, which may have been earlier',
+    params: { options: CALL_WAIT },
+    returns: ['call', CALL],
+  },
+  callLog: {
+    summary: 'Read the call log, with faults and leader changes',
+    params: { options: fields({ last: COUNT }) },
+    returns: ['log', CALL_LOG],
+  },
+} as const;
+
+export const OPERATIONS = {
+  kit: {
+    startEtcd: { summary: 'Start a store', params: { options: OPTIONS }, creates: 'member' },
+    startCluster: {
+      summary: 'Start a cluster',
+      params: { size: SIZE, options: OPTIONS },
+      creates: 'cluster',
+    },
+  },
+  member: {
+    advance,
+    ...callControls,
+    disturbDisk: {
+      summary: 'Make the disk slow, full or broken',
+      params: { fault: DISK_FAULT },
+      creates: 'fault',
+    },
+    pause: { summary: 'Freeze the member, like SIGSTOP', creates: 'fault' },
+    link,
+    heal,
+    fork: { summary: 'Start an independent copy', creates: 'member' },
+    reset,
+    serverLog,
+    checkpoint,
+    rewind,
+    dump: { summary: 'Read all keys and values', returns: ['keys', KEYS] },
+    history: {
+      summary: 'List the changes of a key since the last compaction',
+      params: { key: TEXT },
+      returns: ['events', EVENTS],
+      toJson: eventsAsJson,
+    },
+    diff: {
+      summary: 'List the keys that changed between two revisions',
+      params: { from: COUNT, to: orNull(COUNT) },
+      returns: ['changes', CHANGES],
+    },
+    close,
+    // For the kit's clients on the caller's side, which must notice an advance or a reset.
+    expiredLeases: { params: { ids: null } },
+    checkResettable: {},
+  },
+  cluster: {
+    advance,
+    ...callControls,
+    leader: { summary: 'Wait for a leader that a majority follows', creates: 'member' },
+    stop: { summary: 'Shut a member down', params },
+    crash: { summary: 'Kill a member, as in a power loss', params },
+    restart: { summary: 'Start a member again', params, creates: 'member' },
+    addMember: {
+      summary: 'Add and start a member',
+      params: { options: fields({ isLearner: BOOLEAN }) },
+      creates: 'member',
+    },
+    removeMember: { summary: 'Remove a member and delete its data', params },
+    partition: {
+      summary: 'Let members reach only those in the same group',
+      params: { groups: { type: 'array', items: { type: 'array', items: NAME } } },
+      isVariadic: true,
+      creates: 'fault',
+    },
+    isolate: {
+      summary: 'Cut a member off from the others, and optionally from its clients',
+      params: { name: NAME, options: fields({ clients: BOOLEAN }) },
+      creates: 'fault',
+    },
+    disturb: {
+      summary: 'Delay or drop what one member sends to another',
+      params: { from: NAME, to: NAME, how: LINK_FAULT },
+      creates: 'fault',
+    },
+    link,
+    heal,
+    reset,
+    serverLog,
+    checkpoint,
+    rewind,
+    close,
+  },
+  link: {
+    cut: { summary: 'Close open and new connections', creates: 'fault' },
+    delay: {
+      summary: 'Delay traffic in each direction; in manual time, real time and advance both count',
+      params: { duration: DURATION },
+      creates: 'fault',
+    },
+    blackHole: { summary: 'Hold all traffic', creates: 'fault' },
+    silenceConnections: {
+      summary: 'Let the open connections die unnoticed, while new ones work',
+      creates: 'fault',
+    },
+    ...callControls,
+    heal,
+    close,
+  },
+  fault: {
+    hits: {},
+    clear: { summary: 'Clear this fault' },
+  },
+  hold: {
+    hits: {},
+    reached: {
+      summary: 'Wait until a call is held',
+      params: { options: HOLD_WAIT },
+      returns: ['call', CALL],
+    },
+    release: { summary: 'Let the held calls continue, and hold no more' },
+    clear: { summary: 'The same as release' },
+  },
+} as const satisfies { [K in Kind]: { [Name in keyof Objects[K]]?: Operation } };
+
+export function operationOf(kind: Kind, name: string): Operation {
+  const operations: Readonly<Record<string, Operation>> = OPERATIONS[kind];
+  const operation = Object.hasOwn(operations, name) ? operations[name] : undefined;
+  if (operation === undefined) throw new ValueError(`a ${kind} has no operation ${name}`);
+  return operation;
+}
+
+export function execute(kind: Kind, object: object, name: string, args: readonly unknown[]) {
+  const { isVariadic } = operationOf(kind, name);
+  const value = Reflect.get(object, name);
+  return typeof value === 'function' ? value.apply(object, isVariadic ? args[0] : args) : value;
+}
+
+/** Copied into the reference when the object is created. */
+export const PROPERTIES = {
+  kit: [],
+  member: ['clientUrls', 'connectOptions', 'caFile'],
+  cluster: [],
+  link: ['name', 'clientUrls'],
+  hold: [],
+  fault: [],
+} as const satisfies { [K in Kind]: readonly (keyof Objects[K])[] };
+
+export interface Reference<K extends Kind = Kind> {
+  /** The object's number in calls. */
+  readonly target: number;
+  readonly properties: Pick<Objects[K], (typeof PROPERTIES)[K][number] & keyof Objects[K]>;
+}
+
+/** The only object that exists before the first call. */
+export const KIT: Reference<'kit'> = { target: 0, properties: {} };

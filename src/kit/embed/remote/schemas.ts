@@ -1,0 +1,148 @@
+/** The arguments of the kit's operations in JSON Schema, as far as JSON may express them. */
+
+import type { WatchEvent } from '../../../client/events.ts';
+import { textOrBase64 } from '../../../config/key-file.ts';
+import type { LinkFault } from '../cluster.ts';
+import type { DiskFault } from '../faults/disk.ts';
+import type { EtcdOptions } from '../options.ts';
+
+export type JsonType = 'string' | 'number' | 'integer' | 'boolean' | 'object' | 'array' | 'null';
+
+export interface Schema {
+  readonly type: JsonType | readonly JsonType[];
+  readonly description?: string;
+  readonly default?: boolean;
+  readonly enum?: readonly (string | null)[];
+  readonly examples?: readonly string[];
+  readonly minimum?: number;
+  readonly maximum?: number;
+  readonly items?: Schema;
+  readonly properties?: Readonly<Record<string, Schema>>;
+  readonly required?: readonly string[];
+  readonly additionalProperties?: Schema | false;
+}
+
+/** An object with these fields and no others. */
+export function fields(properties: Record<string, Schema>, required: string[] = []): Schema {
+  return { type: 'object', properties, required, additionalProperties: false };
+}
+
+/** An object with all of these fields and no others. */
+export function allOf(properties: Record<string, Schema>): Schema {
+  return fields(properties, Object.keys(properties));
+}
+
+export function orNull(schema: Schema): Schema {
+  const type = [...new Set([schema.type, 'null' as const].flat())];
+  return { ...schema, type, ...(schema.enum && { enum: [...schema.enum, null] }) };
+}
+
+export const TEXT: Schema = { type: 'string' };
+export const TEXTS: Schema = { type: 'array', items: TEXT };
+export const BOOLEAN: Schema = { type: 'boolean' };
+export const COUNT: Schema = { type: 'integer', minimum: 0 };
+export const NAME: Schema = { type: 'string', description: "a member's name such as m1" };
+export const SIZE = { type: 'integer', minimum: 1, maximum: 9 } as const satisfies Schema;
+export const DURATION: Schema = {
+  type: ['string', 'number'],
+  description: 'a duration such as "30s", or milliseconds',
+};
+
+const DATA: Schema = { type: ['string', 'object'], description: 'text, or {"base64": "..."}' };
+
+export const KEYS: Schema = {
+  type: 'object',
+  description: 'values by key, never a file path',
+  additionalProperties: DATA,
+};
+
+export const KEY_SCOPE = fields({
+  prefixes: { ...TEXTS, description: 'only keys with one of these prefixes' },
+  exclude: { ...TEXTS, description: 'no key with one of these prefixes' },
+});
+export const CHECKPOINT = fields({ id: TEXT, revision: COUNT, keyCount: COUNT }, [
+  'id',
+  'revision',
+  'keyCount',
+]);
+export const CHECKPOINT_OR_ID: Schema = {
+  type: ['object', 'string'],
+  description: 'a checkpoint or its id',
+};
+export const REWOUND = fields(
+  { revision: COUNT, restored: COUNT, deleted: COUNT, expired: TEXTS },
+  ['revision', 'restored', 'deleted', 'expired'],
+);
+
+const MILLISECONDS: Schema = { type: 'integer', minimum: 1, description: 'milliseconds' };
+const USER = fields({ password: TEXT, read: TEXTS, readWrite: TEXTS }, ['password']);
+
+/** Safety: no option here may name a file, a directory or an address. */
+export const OPTIONS = fields({
+  seed: KEYS,
+  time: { type: 'string', enum: ['real', 'manual'] },
+  tls: BOOLEAN,
+  auth: {
+    ...fields({ rootPassword: TEXT, users: { type: 'object', additionalProperties: USER } }),
+    type: ['boolean', 'object'],
+  },
+  authTokenTtl: { ...COUNT, description: 'seconds' },
+  autoCompactionMode: { type: 'string', enum: ['periodic', 'revision'] },
+  autoCompactionRetention: TEXT,
+  callLogSize: { ...COUNT, maximum: 100_000, description: 'entries; default 10000' },
+  electionTimeout: MILLISECONDS,
+  enableV2: BOOLEAN,
+  heartbeatInterval: MILLISECONDS,
+  // With much less, a member cannot publish its own URLs and fails to start.
+  maxRequestBytes: { type: 'integer', minimum: 1024 },
+  maxTxnOps: COUNT,
+  quotaBackendBytes: COUNT,
+  snapshotCatchupEntries: COUNT,
+  snapshotCount: COUNT,
+  watchProgressNotifyInterval: MILLISECONDS,
+} satisfies { [Name in keyof EtcdOptions]: Schema });
+
+export const LINK_OPTIONS = fields({
+  name: { type: 'string', description: 'its name in the call log' },
+  isAdvertised: {
+    type: 'boolean',
+    default: true,
+    description: "whether the member list names the link's URLs to its clients",
+  },
+});
+
+export const DISK_FAULT = fields({
+  delay: DURATION,
+  error: { type: 'string', enum: ['ENOSPC', 'EIO'] },
+} satisfies Record<keyof DiskFault, Schema>);
+
+export const LINK_FAULT = fields({
+  delay: DURATION,
+  loss: { type: 'number', minimum: 0, maximum: 1 },
+} satisfies Record<keyof LinkFault, Schema>);
+
+export const EVENTS: Schema = {
+  type: 'array',
+  items: allOf({
+    type: { type: 'string', enum: ['put', 'delete'] },
+    key: DATA,
+    value: DATA,
+    createRevision: COUNT,
+    modRevision: COUNT,
+    version: COUNT,
+    lease: { type: 'string', description: 'in decimal, or "0"' },
+  }),
+};
+
+export function eventsAsJson(events: readonly WatchEvent[]): object[] {
+  return events.map(({ type, keyBytes, bytes, createRevision, modRevision, version, lease }) => {
+    const [key, value] = [textOrBase64(keyBytes), textOrBase64(bytes)];
+    return { type, key, value, createRevision, modRevision, version, lease: String(lease) };
+  });
+}
+
+export const CHANGES: Schema = {
+  type: 'object',
+  description: 'the old and new value by key; null if the key did not exist',
+  additionalProperties: allOf({ from: orNull(TEXT), to: orNull(TEXT) }),
+};

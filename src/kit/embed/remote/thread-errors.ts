@@ -1,0 +1,43 @@
+/** Carries an error between threads with its class and fields, which a message would lose. */
+
+import { EtcdError } from '../../../base/errors.ts';
+import { ClientError, CompactedError } from '../../../client/errors.ts';
+import { ValueError } from '../../../config/go-text.ts';
+import { BootstrapError } from '../../../replica/bootstrap.ts';
+import { ListenError } from '../../../server/front/listener.ts';
+import { EngineError } from '../../../storage/errors.ts';
+import { TlsError } from '../../../tls/material.ts';
+
+/** Subclasses come first. */
+const CLASSES = [
+  ValueError,
+  ListenError,
+  EngineError,
+  TlsError,
+  BootstrapError,
+  CompactedError,
+  ClientError,
+  EtcdError,
+  TypeError,
+  RangeError,
+];
+
+export interface SentError {
+  readonly classIndex: number;
+  readonly message: string;
+  readonly fields: Readonly<Record<string, unknown>>;
+}
+
+export function errorToSend(thrown: unknown): SentError {
+  const error = thrown instanceof Error ? thrown : new Error(String(thrown));
+  const primitives = Object.entries(error).filter(([, value]) => Object(value) !== value);
+  return {
+    classIndex: CLASSES.findIndex((each) => error instanceof each),
+    message: error.message,
+    fields: Object.fromEntries(primitives),
+  };
+}
+
+export function errorFrom({ classIndex, message, fields }: SentError): Error {
+  return Object.assign(Reflect.construct(Error, [message], CLASSES[classIndex] ?? Error), fields);
+}

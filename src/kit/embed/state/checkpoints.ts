@@ -1,0 +1,201 @@
+/** Implements `checkpoint`, which saves the keys, and `rewind`, which restores them. */
+
+import { errors } from '../../../base/errors.ts';
+import { keyTextOf } from '../../../client/pairs.ts';
+import { encodeInternalRaftRequest, type RequestOp } from '../../../codec/gen/etcdserverpb.ts';
+import { encode } from '../../../codec/wire.ts';
+import { ValueError } from '../../../config/go-text.ts';
+import { shapeOf } from '../../../config/options.ts';
+import type { Member } from '../../../member/member.ts';
+import { keepingAlive } from '../../../platform/clock.ts';
+import { systemRandom } from '../../../platform/random.ts';
+import type { TxnOutcome } from '../../../replica/entry.ts';
+import type { Replica } from '../../../replica/replica.ts';
+import type { PeerNetwork } from '../faults/peers.ts';
+import type { Host } from '../group/host.ts';
+import { hasQuorum, leaderOf } from '../group/quorum.ts';
+import type { Time } from '../time/time.ts';
+import { type KeyScope, type Scope, scopeOf } from './key-scope.ts';
+import { SavedKeys } from './saved-keys.ts';
+
+/** A serializable handle to saved keys. The keys stay in the store or cluster that saved them. */
+export interface Checkpoint {
+  readonly id: string;
+  /** The revision at which the keys were saved. */
+  readonly revision: number;
+  readonly keyCount: number;
+}
+
+/** The result of `rewind`. */
+export interface Rewound {
+  /** The revision at which the keys equal the checkpoint. A no-op rewind creates no revision. */
+  readonly revision: number;
+  /** How many keys were restored to their saved value and lease. */
+  readonly restored: number;
+  /** How many keys were deleted. */
+  readonly deleted: number;
+  /** Keys of the checkpoint that are absent, because their lease has expired or was revoked. */
+  readonly expired: readonly string[];
+}
+
+/** A store or cluster. On a member of a cluster, both methods act on the whole cluster. */
+export interface Rewindable {
+  /**
+   * Saves the value and lease of every key in `scope` (default: all keys), for `rewind`. The
+   * checkpoint survives compaction, restarts and `reset`. The 100 most recently used ones are kept.
+   *
+   * Rejects with a `ValueError` if `scope` excludes every possible key, or unless a quorum of
+   * members is running, connected and not paused.
+   */
+  checkpoint(scope?: KeyScope): Promise<Checkpoint>;
+  /**
+   * Restores the keys of a checkpoint, or only those in `scope`, in one new revision with ordinary
+   * events, so that watches and caches stay in sync. Only keys that differ are written. Leases,
+   * users and faults are unchanged, and a key whose lease no longer exists is not restored.
+   * `checkpoint` may also be a checkpoint's `id`.
+   *
+   * Rejects as `checkpoint()` does, and with a `ValueError` for an unknown checkpoint or more than
+   * 32 MiB of changes. A failed write, as under a NOSPACE alarm, rejects with an `EtcdError`.
+   */
+  rewind(checkpoint: Checkpoint | string, scope?: KeyScope): Promise<Rewound>;
+}
+
+/** The parts of the member group that checkpoints need. */
+interface CheckpointGroup {
+  readonly hosts: readonly Host[];
+  readonly network: PeerNetwork;
+  readonly time: Time;
+  readonly isCluster: boolean;
+  readonly calls: { readonly log: { note(kind: 'state', text: string): void } };
+  catchUp(host: Host): Promise<Member>;
+  poll<T>(look: () => T): Promise<T>;
+}
+
+/** Runs `work` after the group's earlier operations. */
+type Enqueue = <T>(work: () => Promise<T>) => Promise<T>;
+
+/** Bounds memory use, because each checkpoint holds a copy of its keys. */
+const CHECKPOINTS_MAX = 100;
+/** A rewind is a single Raft entry, which must fit in one peer message. */
+const ENTRY_MIB_MAX = 32;
+const ATTEMPTS_MAX = 10;
+
+export class Checkpoints implements Rewindable {
+  readonly #group: CheckpointGroup;
+  readonly #enqueue: Enqueue;
+  /** The checkpoints by ID, least recently used first. */
+  readonly #saved = new Map<string, SavedKeys>();
+
+  constructor(group: CheckpointGroup, enqueue: Enqueue) {
+    this.#group = group;
+    this.#enqueue = (work) => keepingAlive(enqueue(work));
+  }
+
+  checkpoint(given: KeyScope = {}): Promise<Checkpoint> {
+    return this.#enqueue(async () => {
+      const scope = scopeOf('checkpoint()', given);
+      const { store } = (await this.#currentReplica('checkpoint()')).view();
+      const { revision } = store;
+      const saved = await SavedKeys.of(store, scope);
+      const id = systemRandom.u64().toString(16);
+      this.#keep(id, saved);
+      this.#group.calls.log.note('state', `checkpoint of revision ${revision}`);
+      return { id, revision, keyCount: saved.size };
+    });
+  }
+
+  rewind(checkpoint: Checkpoint | string, given: KeyScope = {}): Promise<Rewound> {
+    return this.#enqueue(async () => {
+      const group = this.#group;
+      const saved = this.#find(checkpoint);
+      const scope = scopeOf('rewind()', given, saved.scope);
+      const reopens = group.hosts.map(({ writes }) => writes.close());
+      const isQuiet = (): boolean =>
+        !group.hosts.some((host) => host.writes.isBusy && hasQuorum(group, host));
+      try {
+        if (!isQuiet()) await group.time.during(group.poll(isQuiet));
+        const rewound = await this.#restore(await this.#currentReplica('rewind()'), saved, scope);
+        const counts = `${rewound.restored} restored, ${rewound.deleted} deleted`;
+        group.calls.log.note('state', `rewind at revision ${rewound.revision}: ${counts}`);
+        return rewound;
+      } finally {
+        for (const reopen of reopens) reopen();
+      }
+    });
+  }
+
+  /**
+   * Lease expiry and writes through a separately started member bypass the write barrier. If such a
+   * write commits between the comparison and the transaction, the keys are compared again.
+   */
+  async #restore(replica: Replica, saved: SavedKeys, scope: Scope): Promise<Rewound> {
+    const counts = { restored: 0, deleted: 0 };
+    for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+      const { ops, ...compared } = await saved.changes(replica.view(), scope);
+      const expired = compared.expired.map(keyTextOf);
+      if (ops.length === 0) return { revision: compared.revision, ...counts, expired };
+      try {
+        const { revision } = await this.#group.time.during(commit(replica, ops));
+        for (const op of ops) counts[op.request?.case === 'requestPut' ? 'restored' : 'deleted']++;
+        if (revision === compared.revision + 1) return { revision, ...counts, expired };
+      } catch (error) {
+        if (error !== errors.leaseNotFound && error !== errors.authOldRevision) throw error;
+      }
+    }
+    throw new Error(
+      `rewind() was overtaken by other writes ${ATTEMPTS_MAX} times: ` +
+        'stop the clients of members that were started separately, or exclude their keys',
+    );
+  }
+
+  /** Returns a replica that has applied every acknowledged write. */
+  async #currentReplica(what: string): Promise<Replica> {
+    const group = this.#group;
+    // A single member needs no quorum check: `catchUp` rejects if it is stopped or paused.
+    const host =
+      leaderOf(group) ?? group.hosts.find((each) => !group.isCluster || hasQuorum(group, each));
+    if (host !== undefined) return (await group.time.during(group.catchUp(host))).replica;
+    throw new ValueError(`${what} needs a quorum: heal the cluster or restart its members first`);
+  }
+
+  #find(checkpoint: Checkpoint | string): SavedKeys {
+    const id: unknown = typeof checkpoint === 'string' ? checkpoint : checkpoint?.id;
+    if (typeof id !== 'string') {
+      const found = checkpoint instanceof Promise ? 'a promise' : shapeOf(checkpoint);
+      throw new ValueError(`rewind() needs the result of checkpoint() or its id, not ${found}`);
+    }
+    const saved = this.#saved.get(id);
+    if (saved === undefined) {
+      throw new ValueError(
+        `unknown checkpoint ${id}: it belongs to another store, ` +
+          `or is not among the ${CHECKPOINTS_MAX} most recently used`,
+      );
+    }
+    this.#keep(id, saved);
+    return saved;
+  }
+
+  #keep(id: string, saved: SavedKeys): void {
+    this.#saved.delete(id);
+    const [oldest = id] = this.#saved.set(id, saved).keys();
+    if (this.#saved.size > CHECKPOINTS_MAX) this.#saved.delete(oldest);
+  }
+}
+
+/** Proposes an ordinary transaction as root, bypassing the limits on client requests. */
+function commit(replica: Replica, success: readonly RequestOp[]): Promise<TxnOutcome> {
+  const { user: username, revision: authRevision } = replica.view().auth.root;
+  return replica.proposeEncoded('normal', (id) => {
+    const entry = encode(encodeInternalRaftRequest, {
+      id: 0n,
+      header: { id, username, authRevision },
+      request: { case: 'txn', value: { compare: [], success, failure: [] } },
+    });
+    const mib = Math.ceil(entry.length / 2 ** 20);
+    if (mib <= ENTRY_MIB_MAX) return entry;
+    throw new ValueError(
+      `rewind() would write ${mib} MiB in one revision, and the limit is ${ENTRY_MIB_MAX} MiB: ` +
+        'rewind in parts, with the option prefixes',
+    );
+  });
+}

@@ -1,0 +1,107 @@
+/** Seeds a store with keys, dumps its contents, and compares two of its revisions. */
+
+import { isUtf8 } from 'node:buffer';
+import { extname } from 'node:path';
+import { must } from '../../../base/assert.ts';
+import type { Row } from '../../../base/ports.ts';
+import { openBboltFile } from '../../../bbolt/source.ts';
+import { putAll, putBatch } from '../../../client/bulk-put.ts';
+import type { EtcdClient } from '../../../client/client.ts';
+import { changesOf } from '../../../client/history.ts';
+import { type KeyValue, pairOf } from '../../../client/pairs.ts';
+import { ValueError } from '../../../config/go-text.ts';
+import { type Pair, pairsOfObject, readKeyFile, textOrBase64 } from '../../../config/key-file.ts';
+import { parseRecordKey } from '../../../mvcc/record.ts';
+import { systemDisk } from '../../../platform/disk.ts';
+import { rowsIn } from '../../../replica/snapshot-file.ts';
+
+/** Text, bytes, or an entry with a binary key, in the form that `etcdctl export` writes. */
+export type SeedValue =
+  | string
+  | Uint8Array
+  | { readonly base64: string }
+  | {
+      readonly key: { readonly base64: string };
+      readonly value: string | { readonly base64: string };
+    };
+
+/** Values by key, or the path of a `.json`, `.yaml` or `.db` file. */
+export type Seed = Readonly<Record<string, SeedValue>> | string;
+
+/** A key's old and new value; null if it did not exist. Non-UTF-8 data appears as `base64:…`. */
+export interface Difference {
+  readonly from: string | null;
+  readonly to: string | null;
+}
+
+/** Reads and validates the whole seed. Rejects with a `ValueError` or a file system error. */
+export async function readSeed(seed: Seed): Promise<readonly Pair[]> {
+  if (typeof seed !== 'string') return pairsOfObject(seed, 'option seed');
+  const type = extname(seed).toLowerCase();
+  if (type === '.db') return pairsOfSnapshot(seed);
+  if (['.json', '.yaml', '.yml'].includes(type)) return readKeyFile(seed);
+  throw new ValueError(`seed ${seed} must end with .json, .yaml, .yml or .db`);
+}
+
+export function writeSeed(client: EtcdClient, pairs: readonly Pair[]): Promise<void> {
+  return putAll((batch) => putBatch(client, batch), pairs);
+}
+
+async function pairsOfSnapshot(path: string): Promise<readonly Pair[]> {
+  const file = await systemDisk.open(path, 'read');
+  const present = new Map<string, KeyValue>();
+  try {
+    const record = ({ key, value }: Row): void => {
+      const pair = pairOf(value);
+      const name = Buffer.from(pair.keyBytes).toString('latin1');
+      if (parseRecordKey(key).tombstone) present.delete(name);
+      else present.set(name, pair);
+    };
+    const items = (await openBboltFile(file)).all();
+    for await (const _ of rowsIn({ items, record, yieldToLoop: async () => undefined }));
+  } catch (cause) {
+    throw new ValueError(`seed ${path} is not an etcd snapshot`, { cause });
+  } finally {
+    await file.close();
+  }
+  return [...present.values()].map(({ keyBytes, bytes }) => [keyBytes, bytes]);
+}
+
+export async function dumpOf(client: EtcdClient): Promise<Record<string, SeedValue>> {
+  const found: [Uint8Array, SeedValue][] = [];
+  for await (const { keyBytes, bytes } of client.range({ prefix: '' })) {
+    const [key, value] = [textOrBase64(keyBytes), textOrBase64(bytes)];
+    found.push([keyBytes, typeof key === 'string' ? value : { key, value }]);
+  }
+  return byName(found);
+}
+
+export async function differences(
+  client: EtcdClient,
+  from: number,
+  to?: number,
+): Promise<Record<string, Difference>> {
+  const found: [Uint8Array, Difference][] = [];
+  for await (const [old, now] of changesOf(client, '', from, to)) {
+    const { keyBytes } = must(now ?? old, 'a change has a side');
+    found.push([keyBytes, { from: old && shown(old.bytes), to: now && shown(now.bytes) }]);
+  }
+  return byName(found);
+}
+
+/** Builds an object by key. A binary key is named `base64:…`, plus `_` until the name is unique. */
+function byName<T>(entries: readonly (readonly [Uint8Array, T])[]): Record<string, T> {
+  const named = new Map<string, T>();
+  for (const [key, value] of entries) if (isUtf8(key)) named.set(shown(key), value);
+  for (const [key, value] of entries.filter(([each]) => !isUtf8(each))) {
+    let name = shown(key);
+    while (named.has(name)) name += '_';
+    named.set(name, value);
+  }
+  return Object.fromEntries(named);
+}
+
+function shown(bytes: Uint8Array): string {
+  const data = textOrBase64(bytes);
+  return typeof data === 'string' ? data : `base64:${data.base64}`;
+}

@@ -1,0 +1,36 @@
+/** Copies a running member's whole store into memory: keys, history, leases and users. */
+
+import type { Engine } from '../../../base/ports.ts';
+import type { RowKey } from '../../../base/types.ts';
+import { configFromOptions, type Options } from '../../../config/options.ts';
+import type { Member } from '../../../member/member.ts';
+import { MemoryDataDir } from '../../../member/storage.ts';
+import { MemoryDisk } from '../../../platform/memory-disk.ts';
+import { MemoryEngine } from '../../../storage/memory-engine.ts';
+
+const ALL_ROWS = { from: '\x01' as RowKey, to: '\xff' as RowKey };
+
+/** `directory` is null for a member on disk. `settings` are for the member that will open the copy. */
+export async function copyStore(
+  member: Member,
+  directory: MemoryDataDir | null,
+  settings: Options,
+): Promise<MemoryDataDir> {
+  const { config } = configFromOptions(settings);
+  const { replica, engine } = member;
+  if (directory !== null) return directory.fork(config, replica);
+  await replica.flush();
+  return new MemoryDataDir(new MemoryDisk(), await inMemory(engine)).fork(config, replica);
+}
+
+async function inMemory(engine: Engine): Promise<MemoryEngine> {
+  const copy = new MemoryEngine();
+  const view = engine.snapshot();
+  try {
+    const replacement = await copy.beginReplacement(view.walk(ALL_ROWS));
+    await replacement.commit(() => undefined);
+    return copy;
+  } finally {
+    await view.close();
+  }
+}

@@ -1,0 +1,76 @@
+/** The `tls` and `auth` options: a certificate, users, and what a client needs to connect. */
+
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { EtcdClient } from '../../../client/client.ts';
+import { checkFields } from '../../../config/check-fields.ts';
+import { ValueError } from '../../../config/go-text.ts';
+import { systemClock } from '../../../platform/clock.ts';
+import { makeSelfSigned } from '../../../tls/x509.ts';
+
+export interface AuthOptions {
+  /** The password of the user `root`. Default: `root`. */
+  readonly rootPassword?: string;
+  /** Additional users by name. Each gets a role of the same name. */
+  readonly users?: Readonly<Record<string, AuthUser>>;
+}
+
+export interface AuthUser {
+  readonly password: string;
+  /** Key prefixes that the user may read. */
+  readonly read?: readonly string[];
+  /** Key prefixes that the user may read and write. */
+  readonly readWrite?: readonly string[];
+}
+
+const ROOT = 'root';
+
+export function checkAuth(auth: boolean | AuthOptions = false): void {
+  if (typeof auth === 'boolean') return;
+  checkFields('auth', auth, { rootPassword: 'a string', users: 'an object' });
+  if (auth.rootPassword === '') throw new ValueError('auth.rootPassword must not be empty');
+  for (const [name, user] of Object.entries(auth.users ?? {})) {
+    const what = `auth.users.${name}`;
+    checkFields(what, user, { password: 'a string', read: 'an array', readWrite: 'an array' });
+    if (name === ROOT) throw new ValueError(`${what} is reserved: set auth.rootPassword`);
+    if (!user.password) throw new ValueError(`${what} needs a password`);
+  }
+}
+
+export function rootLogin(auth: true | AuthOptions): { username: string; password: string } {
+  return { username: ROOT, password: auth === true ? ROOT : (auth.rootPassword ?? ROOT) };
+}
+
+/** Creates the users that are missing and enables authentication, unless it is enabled already. */
+export async function enableAuth({ auth }: EtcdClient, given: true | AuthOptions): Promise<void> {
+  if (await auth.isEnabled()) return;
+  const wanted = { [ROOT]: rootLogin(given), ...(given === true ? {} : given.users) };
+  const [users, roles] = [await auth.users(), await auth.roles()];
+  for (const [name, { password, read = [], readWrite = [] }] of Object.entries<AuthUser>(wanted)) {
+    if (!users.includes(name)) await auth.addUser(name, password);
+    if (!roles.includes(name)) await auth.addRole(name);
+    await auth.grantRole(name, name);
+    for (const prefix of read) await auth.grantPermission(name, 'read', { prefix });
+    for (const prefix of readWrite) await auth.grantPermission(name, 'readwrite', { prefix });
+  }
+  await auth.enable();
+}
+
+export interface Certificate {
+  /** The certificate in PEM format. It is self-signed, so it is its own CA. */
+  readonly ca: string;
+  readonly files: { readonly certFile: string; readonly keyFile: string };
+}
+
+/** Caches one certificate per host, so that a client that trusts a member also trusts its forks. */
+const pairs = new Map<string, ReturnType<typeof makeSelfSigned>>();
+
+export function writeCertificate(dir: string, host = '127.0.0.1'): Certificate {
+  const names = [...new Set(['localhost', '127.0.0.1', '::1', host])];
+  const pair = pairs.get(host) ?? makeSelfSigned(names, 10, systemClock.now());
+  pairs.set(host, pair);
+  const files = { certFile: join(dir, 'cert.pem'), keyFile: join(dir, 'key.pem') };
+  writeFileSync(files.certFile, pair.cert);
+  writeFileSync(files.keyFile, pair.key, { mode: 0o600 });
+  return { ca: pair.cert, files };
+}

@@ -1,0 +1,88 @@
+/**
+ * The client behind `seed`, `dump`, `history` and `diff`. It calls one member's services directly
+ * as root, so it bypasses TLS, passwords and injected call faults, and does not consume a fault.
+ */
+
+import { must } from '../../../base/assert.ts';
+import { codeOf } from '../../../base/errors.ts';
+import { microtask } from '../../../base/host.ts';
+import { connectWith, type EtcdClient } from '../../../client/client.ts';
+import { ClientError, codeName } from '../../../client/errors.ts';
+import { unaryMethods } from '../../../client/rpc.ts';
+import type { Channel, ChannelStream, StreamListener } from '../../../client/runtime.ts';
+import type { Member } from '../../../member/member.ts';
+import { type Caller, LOCAL_CALLER } from '../../../server/calls/access.ts';
+import type { Method, StreamMethod, UnaryMethod } from '../../../server/calls/rpc.ts';
+
+const ROOT: Caller = { ...LOCAL_CALLER, commonName: 'root' };
+
+/** All reads are serializable. A caller that needs current data must let the member catch up. */
+export async function withLocalClient<T>(
+  member: Member,
+  use: (client: EtcdClient) => Promise<T>,
+): Promise<T> {
+  const client = connectWith('http://local', {}, { openChannel: () => channelTo(member) });
+  try {
+    return await use(client);
+  } finally {
+    await client.close();
+  }
+}
+
+function channelTo(member: Member): Channel {
+  const methodAt = (path: string): Method =>
+    must(
+      member.served.methods.find((method) => method.path === `/${path}`),
+      path,
+    );
+  return {
+    isConnected: true,
+    connect: async () => undefined,
+    unary(path, request, _metadata, resolve, reject) {
+      const { range } = unaryMethods;
+      // Concatenating protobuf messages merges their fields.
+      const extra = path === range.path ? [range.encode({ serializable: true })] : [];
+      const call = async () =>
+        (methodAt(path) as UnaryMethod).call(Buffer.concat([request, ...extra]), ROOT);
+      call().then(resolve, (error: unknown) => reject(clientErrorOf(error)));
+      return () => undefined;
+    },
+    stream: (path, _metadata, listener) => openStream(methodAt(path) as StreamMethod, listener),
+    close: () => undefined,
+  };
+}
+
+function openStream(method: StreamMethod, listener: StreamListener): ChannelStream {
+  let isOpen = true;
+  const end = (error: unknown): void => {
+    if (!isOpen) return;
+    isOpen = false;
+    microtask(() => {
+      input.close();
+      listener.end(error === null ? null : clientErrorOf(error));
+    });
+  };
+  const input = method.open(ROOT, {
+    bufferedBytes: 0,
+    send(response) {
+      if (isOpen) microtask(() => listener.message(response));
+    },
+    onDrain: () => undefined,
+    end,
+  });
+  return {
+    send(request, onSent) {
+      if (isOpen) input.message(request);
+      if (onSent !== undefined) microtask(onSent);
+    },
+    halfClose: () => input.halfClose(),
+    cancel: () => end(null),
+    pause: () => undefined,
+    resume: () => undefined,
+  };
+}
+
+function clientErrorOf(error: unknown): ClientError {
+  const text = error instanceof Error ? error.message : String(error);
+  return new ClientError({ code: codeName(codeOf(error)), text });
+}

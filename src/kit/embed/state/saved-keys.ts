@@ -1,0 +1,146 @@
+/**
+ * The keys of one checkpoint, and their comparison with a store. The keys are copied, so compaction
+ * cannot affect them. The store's history, if available, only narrows down which keys to compare.
+ */
+
+import { EtcdError } from '../../../base/errors.ts';
+import { limits } from '../../../base/limits.ts';
+import type { Steps } from '../../../base/steps.ts';
+import { EMPTY_KEY, type Key, NO_LEASE, type Revision } from '../../../base/types.ts';
+import { endOfPrefix, NO_END } from '../../../client/pairs.ts';
+import type { RequestOp } from '../../../codec/gen/etcdserverpb.ts';
+import { type EncodedKeyValue, leaseOf, valueBytesOf } from '../../../codec/key-value.ts';
+import { inTurns, yieldToLoop } from '../../../platform/clock.ts';
+import type { StoreView, View } from '../../../replica/state-machine.ts';
+import { covers, type Scope } from './key-scope.ts';
+
+interface Changes {
+  /** The revision that was compared. */
+  readonly revision: Revision;
+  /** The puts and deletes that restore the saved keys, in key order. */
+  readonly ops: readonly RequestOp[];
+  /** Saved keys that cannot be restored, because their lease no longer exists. */
+  readonly expired: readonly Key[];
+}
+
+export class SavedKeys {
+  readonly scope: Scope;
+  readonly #pairs = new Map<Key, EncodedKeyValue>();
+  /** Invariant: contains every key in scope where `#store` at `#revision` differs from `#pairs`. */
+  readonly #dirtyKeys = new Set<Key>();
+  #store: WeakRef<StoreView>;
+  #revision: Revision;
+
+  private constructor(store: StoreView, scope: Scope) {
+    this.scope = scope;
+    this.#store = new WeakRef(store);
+    this.#revision = store.revision;
+  }
+
+  /** Copies the keys at the store's current revision. */
+  static async of(store: StoreView, scope: Scope): Promise<SavedKeys> {
+    const saved = new SavedKeys(store, scope);
+    const { revision } = store;
+    const save = (key: Key): void => {
+      const pair = store.pair(key, revision);
+      if (pair !== null) saved.#pairs.set(key, Buffer.from(pair));
+    };
+    const release = store.hold(revision);
+    await inTurns(visitScope(store, scope, revision, save)).finally(release);
+    return saved;
+  }
+
+  get size(): number {
+    return this.#pairs.size;
+  }
+
+  /** Computes the writes that restore the saved keys in `scope`. Calls must not overlap. */
+  async changes(view: View, scope: Scope): Promise<Changes> {
+    const { store } = view;
+    const { revision } = store;
+    const release = store.hold(revision);
+    try {
+      if (!(await this.#markWrittenDirty(store, revision))) {
+        await inTurns(this.#markAllDirty(store, revision));
+      }
+      this.#store = new WeakRef(store);
+      this.#revision = revision;
+      return await inTurns(this.#compare(view, scope, revision));
+    } finally {
+      release();
+    }
+  }
+
+  /** Adds keys written since `#revision`. False if compacted, or if `store` is another instance. */
+  async #markWrittenDirty(store: StoreView, revision: Revision): Promise<boolean> {
+    if (this.#store.deref() !== store) return false;
+    for (let from = this.#revision + 1; from <= revision; ) {
+      await yieldToLoop();
+      const history = await store.eventsBetween(from, revision);
+      if (history instanceof EtcdError || store.compactRevision >= from) return false;
+      for (const { key } of history.events) if (covers(this.scope, key)) this.#dirtyKeys.add(key);
+      from = history.next;
+    }
+    return true;
+  }
+
+  *#markAllDirty(store: StoreView, revision: Revision): Steps<void> {
+    const markDirty = (key: Key): void => void this.#dirtyKeys.add(key);
+    yield* visitEach(this.#pairs.keys(), markDirty);
+    yield* visitScope(store, this.scope, revision, markDirty);
+  }
+
+  *#compare({ store, lessor }: View, scope: Scope, revision: Revision): Steps<Changes> {
+    const wanted = new Map<Key, EncodedKeyValue | null>();
+    const expired: Key[] = [];
+    yield* visitEach(this.#dirtyKeys, (key) => {
+      const [saved, present] = [this.#pairs.get(key) ?? null, store.pair(key, revision)];
+      if (isSame(saved, present)) return void this.#dirtyKeys.delete(key);
+      if (!covers(scope, key)) return;
+      const lease = saved === null ? NO_LEASE : leaseOf(saved);
+      if (lease === NO_LEASE || lessor.has(lease)) return void wanted.set(key, saved);
+      expired.push(key);
+      if (present !== null) wanted.set(key, null);
+    });
+    const ops: RequestOp[] = [];
+    yield* visitEach([...wanted.keys()].sort(), (key) => {
+      ops.push(operationOf(key, wanted.get(key) ?? null));
+    });
+    return { revision, ops, expired: expired.sort() };
+  }
+}
+
+type Visit = (key: Key) => void;
+
+function* visitScope(store: StoreView, scope: Scope, at: Revision, visit: Visit): Steps<void> {
+  const visitCovered = ({ key }: { readonly key: Key }): boolean => {
+    if (covers(scope, key)) visit(key);
+    return true;
+  };
+  for (const prefix of scope.prefixes) {
+    yield* store.visitRange(prefix || NO_END, endOfPrefix(prefix), visitCovered, at);
+  }
+}
+
+function* visitEach(keys: Iterable<Key>, visit: Visit): Steps<void> {
+  let count = 0;
+  for (const key of keys) {
+    visit(key);
+    if (++count % limits.stepKeysMax === 0) yield;
+  }
+}
+
+function isSame(a: EncodedKeyValue | null, b: EncodedKeyValue | null): boolean {
+  if (a === null || b === null) return a === b;
+  return leaseOf(a) === leaseOf(b) && Buffer.compare(valueBytesOf(a), valueBytesOf(b)) === 0;
+}
+
+function operationOf(key: Key, pair: EncodedKeyValue | null): RequestOp {
+  if (pair === null) {
+    const value = { key, rangeEnd: EMPTY_KEY, prevKv: false };
+    return { request: { case: 'requestDeleteRange', value } };
+  }
+  const flags = { prevKv: false, ignoreValue: false, ignoreLease: false };
+  const value = { key, value: valueBytesOf(pair), lease: leaseOf(pair), ...flags };
+  return { request: { case: 'requestPut', value } };
+}

@@ -1,0 +1,57 @@
+/**
+ * Detects when the members and clients in this process are idle, so that manual time can advance.
+ * They communicate over real sockets, so idleness is inferred from the activity that they report.
+ */
+
+import type { Stop } from '../../../base/ports.ts';
+import { systemClock } from '../../../platform/clock.ts';
+
+/** Loopback data arrives in the next turn of the event loop, and a connection within a few. */
+const QUIET_TURNS = 8;
+/** The real time to wait for a response, which may include hashing a password on another thread. */
+const RESPONSE_MS_MAX = 500;
+/** Caps the time counted per event loop turn, so a CPU-starved process does not give up early. */
+const TURN_MS_MAX = 5;
+/** Bounds the wait, so that a client that never stops sending cannot keep time from advancing. */
+const BUSY_TURNS_MAX = 10_000;
+
+export class Activity {
+  #events = 0;
+  #steps = 0;
+  readonly #awaited = new Set<{ readonly route: string }>();
+  /** Routes whose last request got no response, presumably because of a fault. */
+  readonly #stalled = new Set<string>();
+
+  note(): void {
+    this.#events++;
+  }
+
+  /** Makes `settled` wait for a response, unless `route` is stalled. Call the result on arrival. */
+  expect(route: string): Stop {
+    const request = { route };
+    const step = this.#steps;
+    this.note();
+    if (!this.#stalled.has(route)) this.#awaited.add(request);
+    return () => {
+      this.note();
+      this.#awaited.delete(request);
+      if (step === this.#steps) this.#stalled.delete(route);
+    };
+  }
+
+  async settled(): Promise<void> {
+    let [quietTurns, quietMs, busyTurns] = [0, 0, 0];
+    while (quietTurns < QUIET_TURNS || (this.#awaited.size > 0 && quietMs < RESPONSE_MS_MAX)) {
+      const [events, beganMs] = [this.#events, systemClock.monotonic()];
+      await new Promise<void>((resolve) => systemClock.defer(resolve));
+      quietTurns++;
+      quietMs += Math.min(systemClock.monotonic() - beganMs, TURN_MS_MAX);
+      if (events === this.#events) continue;
+      if (++busyTurns > BUSY_TURNS_MAX) return;
+      [quietTurns, quietMs] = [0, 0];
+    }
+    for (const { route } of this.#awaited) this.#stalled.add(route);
+    this.#awaited.clear();
+    this.#steps++;
+  }
+}

@@ -1,0 +1,206 @@
+/** The time of embedded members and their clients: real time, or time that a test advances. */
+
+import { Exclusive } from '../../../base/exclusive.ts';
+import type { Clock, Stop } from '../../../base/ports.ts';
+import { millisecondsOf } from '../../../config/durations.ts';
+import { ValueError } from '../../../config/go-text.ts';
+import { after, keepingAlive, memberClock, systemClock } from '../../../platform/clock.ts';
+import { Timeline } from '../../../platform/timeline.ts';
+import { Activity } from './activity.ts';
+
+export interface Time {
+  /** The members' clock. They tolerate late timers, so a long advance fires timers in batches. */
+  readonly clock: Clock;
+  /** The clock for disk and peer delays. Its timers also fire in real time between advances. */
+  readonly delayClock: Clock;
+  /** The clock for link delays: `clientClock`, but its timers do not keep the process alive. */
+  readonly linkClock: Clock;
+  /** Advances with `clock`, and in real time in between, so that retries and timeouts work. */
+  readonly clientClock: Clock;
+  /** Manual time waits for the work reported here. */
+  readonly activity: Activity;
+  /** Keeps the process alive until `work` has settled, and lets time pass if `work` needs it. */
+  during<T>(work: Promise<T>): Promise<T>;
+  /** Advances manual time, and resolves once the timers that became due have run. */
+  advance(duration: string | number): Promise<void>;
+}
+
+export function openTime(time: 'real' | 'manual' = 'real'): Time {
+  return time === 'manual' ? new ManualTime() : realTime;
+}
+
+const realTime: Time = {
+  clock: memberClock,
+  delayClock: memberClock,
+  linkClock: memberClock,
+  clientClock: systemClock,
+  activity: new Activity(),
+  during: keepingAlive,
+  async advance() {
+    throw new ValueError("advance() requires manual time: start with { time: 'manual' }");
+  },
+};
+
+/** The smallest leap: half the default election timeout, the most that Raft ticks at once. */
+const LEAP_MS_MIN = 500;
+/** The largest leap. It is below the timeout after which an idle peer connection is dropped. */
+const LEAP_MS_MAX = 4000;
+/** The target number of leaps (batches of timers) per advance, within the two limits above. */
+const LEAPS = 1000;
+/** While `during` waits, manual time advances in steps of this size, a real millisecond apart. */
+const AUTO_ADVANCE_MS = 50;
+/** A delay polls real time this many times per period, so it fires at most a tenth late. */
+const IDLE_CHECKS = 10;
+
+interface ExactTimer {
+  remainingMs(): number;
+  /** Fires the timer if it is due. */
+  poll(): void;
+}
+
+class ManualTime implements Time {
+  readonly clock: Clock;
+  readonly delayClock: Clock;
+  readonly linkClock: Clock;
+  readonly clientClock: Clock;
+  readonly activity = new Activity();
+  readonly #timeline = new Timeline(() => this.activity.settled());
+  readonly #exactTimers = new Set<ExactTimer>();
+  readonly #driver = new Exclusive();
+  /** Real time spent outside `#advanceBy`, up to `#idleSinceMs`. That field is null during `#advanceBy`. */
+  #idleMs = 0;
+  #idleSinceMs: number | null = systemClock.monotonic();
+
+  constructor() {
+    const epochMs = memberClock.now();
+    const monotonic = (): number => this.#timeline.nowMs;
+    const clientMs = (): number => monotonic() + Math.floor(this.#idleMs + this.#currentIdleMs());
+    this.clock = {
+      now: () => Math.floor(epochMs + monotonic()),
+      monotonic,
+      every: (ms, fn) => this.#every(ms, fn),
+      defer: (fn) =>
+        memberClock.defer(() => {
+          this.activity.note();
+          fn();
+        }),
+    };
+    this.delayClock = { ...this.clock, every: (ms, fn) => this.#everyOrIdle(ms, fn) };
+    this.clientClock = {
+      ...this.clock,
+      monotonic: clientMs,
+      every: (ms, fn) => this.#startExactTimer(ms, fn, clientMs, systemClock),
+    };
+    this.linkClock = {
+      ...this.clientClock,
+      every: (ms, fn) => this.#startExactTimer(ms, fn, clientMs, memberClock),
+    };
+  }
+
+  during<T>(work: Promise<T>): Promise<T> {
+    let isDone = false;
+    const end = (): void => {
+      isDone = true;
+    };
+    work.then(end, end);
+    const autoAdvance = async (): Promise<T> => {
+      while (!isDone) {
+        await this.#advanceBy(AUTO_ADVANCE_MS, 0, () => isDone);
+        await new Promise<void>((resolve) => after(memberClock, 1, resolve));
+      }
+      return work;
+    };
+    return keepingAlive(Promise.race([work, autoAdvance()]));
+  }
+
+  async advance(duration: string | number): Promise<void> {
+    const ms = millisecondsOf(duration, 'advance');
+    const leapMs = Math.min(Math.max(ms / LEAPS, LEAP_MS_MIN), LEAP_MS_MAX);
+    await keepingAlive(this.#advanceBy(ms, leapMs, () => false));
+  }
+
+  #advanceBy(ms: number, leapMs: number, isDone: () => boolean): Promise<void> {
+    return this.#driver.run(async () => {
+      this.#idleMs += this.#currentIdleMs();
+      this.#idleSinceMs = null;
+      try {
+        await this.activity.settled();
+        const untilMs = this.#timeline.nowMs + ms;
+        while (this.#timeline.nowMs < untilMs && !isDone()) {
+          await this.#step(untilMs, leapMs, isDone);
+        }
+      } finally {
+        this.#idleSinceMs = systemClock.monotonic();
+        for (const timer of [...this.#exactTimers]) timer.poll();
+      }
+    });
+  }
+
+  /** Advances by one leap, or by less if an exact timer is due sooner. */
+  async #step(untilMs: number, leapMs: number, isDone: () => boolean): Promise<void> {
+    let stepMs = Math.max(leapMs, AUTO_ADVANCE_MS);
+    for (const timer of this.#exactTimers) stepMs = Math.min(stepMs, timer.remainingMs());
+    await this.#timeline.run(Math.min(untilMs, this.#timeline.nowMs + stepMs), isDone, leapMs);
+    const due = [...this.#exactTimers].filter((timer) => timer.remainingMs() === 0);
+    for (const timer of due) timer.poll();
+    if (due.length > 0) await this.activity.settled();
+  }
+
+  #currentIdleMs(): number {
+    return this.#idleSinceMs === null ? 0 : systemClock.monotonic() - this.#idleSinceMs;
+  }
+
+  #every(ms: number, fn: () => void): Stop {
+    let live: (() => void) | null = fn;
+    const fire = (): void => {
+      if (live === null) return;
+      this.#timeline.after(ms, fire);
+      live();
+    };
+    this.#timeline.after(ms, fire);
+    return () => {
+      live = null;
+    };
+  }
+
+  #everyOrIdle(ms: number, fn: () => void): Stop {
+    const idleMs = (): number => this.#idleMs + this.#currentIdleMs();
+    let sinceMs = idleMs();
+    const fire = (): void => {
+      sinceMs = idleMs();
+      fn();
+    };
+    const stopManual = this.#every(ms, fire);
+    const stopReal = memberClock.every(Math.ceil(ms / IDLE_CHECKS), () => {
+      if (idleMs() - sinceMs >= ms) fire();
+    });
+    return () => {
+      stopManual();
+      stopReal();
+    };
+  }
+
+  /** Starts a timer that leaps never overshoot. `real` polls it, as `nowMs` also has real time. */
+  #startExactTimer(ms: number, fn: () => void, nowMs: () => number, real: Clock): Stop {
+    const periodMs = Math.max(1, ms);
+    let dueMs = nowMs() + periodMs;
+    let stopReal: Stop | undefined;
+    const timer: ExactTimer = {
+      remainingMs: () => Math.max(0, Math.ceil(dueMs - nowMs())),
+      poll: () => {
+        if (!this.#exactTimers.has(timer)) return;
+        const isDue = timer.remainingMs() === 0;
+        if (isDue) dueMs = nowMs() + periodMs;
+        stopReal?.();
+        stopReal = real.every(timer.remainingMs(), timer.poll);
+        if (isDue) fn();
+      },
+    };
+    this.#exactTimers.add(timer);
+    stopReal = real.every(periodMs, timer.poll);
+    return () => {
+      stopReal?.();
+      this.#exactTimers.delete(timer);
+    };
+  }
+}

@@ -1,0 +1,130 @@
+/** A simulated cluster: its timeline, network and machines. It restarts members that exit. */
+
+import { must } from '../../base/assert.ts';
+import { Boundary } from '../../base/boundary.ts';
+import type { Random } from '../../base/ports.ts';
+import type { Settings } from '../../config/flags.ts';
+import { configFromOptions } from '../../config/options.ts';
+import { silentLog } from '../../log/log.ts';
+import { Observation } from '../../member/observation.ts';
+import { seededRandom } from '../../platform/random.ts';
+import { Timeline } from '../../platform/timeline.ts';
+import { type Environment, Machine, type Monitor, type Running } from './machine.ts';
+import type { Frontend } from './member-network.ts';
+import { Network } from './network.ts';
+import type { PeerPort } from './peer-calls.ts';
+import { Trace } from './trace.ts';
+
+const TOKEN = 'simulation';
+
+export interface ClusterPlan {
+  readonly seed: number;
+  readonly random: Random;
+  /** The number of initial members. */
+  readonly initialMembers: number;
+  /** The number of machines, including spares that may join later. */
+  readonly machines: number;
+  readonly settings: Partial<Settings>;
+  /** The longest extra time that a backend flush takes. */
+  readonly flushMs: number;
+  /** The longest time by which a member's timer fires late. */
+  readonly lateMsMax: number;
+  /** Whether to simulate an election storm: a slow network, and leaders and voters that crash. */
+  readonly isStorm: boolean;
+  /** Keeps the last lines of the trace. */
+  readonly isVerbose: boolean;
+}
+
+export class SimulatedCluster implements Environment {
+  readonly plan: ClusterPlan;
+  readonly timeline: Timeline;
+  readonly trace: Trace;
+  readonly network: Network;
+  readonly config: Settings;
+  readonly log = silentLog();
+  readonly observation: Observation;
+  readonly machines: readonly Machine[];
+  readonly frontends: Map<string, Frontend> = new Map();
+  readonly peerPorts: Map<string, PeerPort> = new Map();
+  /** How long a machine stays down after its next crash, in ms. Random if it has no entry. */
+  readonly downtimes: Map<Machine, number> = new Map();
+  monitor: Monitor | null = null;
+  /** True until the fault injection phase is over. */
+  isInjectingFaults = true;
+  isOver = false;
+  onElected: (machine: Machine) => void = () => {};
+  explains: Environment['explains'] = () => false;
+  #failure: unknown = null;
+
+  constructor(plan: ClusterPlan) {
+    const part = (name: number): bigint => BigInt(plan.seed) * 1000n + BigInt(name);
+    this.plan = plan;
+    this.timeline = new Timeline();
+    this.trace = new Trace(plan.isVerbose);
+    this.network = new Network(this.timeline, seededRandom(part(2)), this.trace);
+    const { config } = configFromOptions({ name: 'one', dataDir: 'data' });
+    this.config = { ...config, initialClusterToken: TOKEN, ...plan.settings };
+    // Metrics are never read here, so all members share one set.
+    this.observation = new Observation(this.config, this.log, new Boundary(this.log));
+    this.machines = Array.from(
+      { length: plan.machines },
+      (_, i) => new Machine(i + 1, part(100 + i), plan.flushMs, this),
+    );
+    const initialMembers = this.machines.slice(0, plan.initialMembers);
+    const initialCluster = initialClusterOf(initialMembers);
+    for (const machine of initialMembers)
+      machine.bootstrapFlags = { initialClusterState: 'new', initialCluster };
+  }
+
+  /** The first error of the run, or null. */
+  get failure(): unknown {
+    return this.#failure;
+  }
+
+  failed(error: unknown): void {
+    this.#failure ??= error;
+    this.isOver = true;
+  }
+
+  get running(): readonly Running[] {
+    return this.machines.map(({ running }) => running).filter((running) => running !== null);
+  }
+
+  machineAt(url: string): Machine | null {
+    return this.machines.find(({ peerUrl }) => peerUrl === url) ?? null;
+  }
+
+  /** How late a timer fires. There is always jitter: coinciding timers cost two events each. */
+  timerLateMs(): number {
+    const { random, lateMsMax } = this.plan;
+    return random.below((this.isInjectingFaults ? lateMsMax * 1000 : 0) + 10) / 1000;
+  }
+
+  wentDown(machine: Machine): void {
+    if (machine.bootstrapFlags === null) return;
+    const { random, isStorm } = this.plan;
+    const isPrompt = isStorm || random.below(2) === 0;
+    const given = this.downtimes.get(machine);
+    this.downtimes.delete(machine);
+    const ms = this.isInjectingFaults ? (given ?? 10 + random.below(isPrompt ? 300 : 6000)) : 50;
+    this.timeline.after(ms, () => machine.boot());
+  }
+
+  /** Clears network and disk faults, resumes paused members and restarts those that are down. */
+  heal(): void {
+    this.network.heal();
+    for (const machine of this.machines) {
+      machine.disk.heal();
+      machine.proc?.resume();
+      this.timeline.after(10, () => machine.boot());
+    }
+  }
+}
+
+export function initialClusterOf(machines: readonly Machine[]): string {
+  return machines.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join();
+}
+
+export function oneOf<T>(random: Random, choices: readonly T[]): T {
+  return must(choices[random.below(choices.length)], 'there is a choice');
+}

@@ -1,0 +1,189 @@
+/**
+ * Injects faults and records them. Random faults and scheduled ones take the same path, so the
+ * record of a run is a schedule that replays it.
+ */
+
+import { must } from '../../base/assert.ts';
+import { seededRandom } from '../../platform/random.ts';
+import type { SimulatedCluster } from './cluster.ts';
+import type { SentRequest } from './connection.ts';
+import { deliverLate } from './late-delivery.ts';
+import type { Machine } from './machine.ts';
+import { MemberFaults } from './member-faults.ts';
+import { type Fault, WRITES } from './schedule.ts';
+import type { Worker } from './worker.ts';
+
+const DURATION_MS = 5000;
+const LATENCY_MS = 250;
+/** How often a fault polls for its target while there is no leader or follower. */
+const POLL_MS = 10;
+/** Offsets faults from timers. On a tie, the order in which they were scheduled would matter. */
+const OFFSET_MS = 0.000_37;
+
+/** The fault kinds that have an effect even with a duration of 0. */
+const INSTANT_KINDS = ['member-crash', 'worker-crash', 'connection-reset', 'compaction'];
+
+/** When a fault can trigger: as a worker sends a write, or while any response is in flight. */
+export type Moment = 'request' | 'response';
+
+export class Injector {
+  readonly cluster: SimulatedCluster;
+  readonly workers: readonly Worker[];
+  readonly durationMs: number;
+  /** The faults injected so far, in order. */
+  readonly injected: Fault[] = [];
+  /** Called before waiting faults are matched, so it can add one that triggers immediately. */
+  onMoment: (worker: Worker, moment: Moment, rpc: string) => void = () => {};
+  /** The number of delayed requests that have not completed yet. */
+  lateRequests = 0;
+  readonly #startMs: number;
+  /** Faults that wait for a request or a response. */
+  readonly #waiting = new Set<Fault>();
+  #compacted = 1;
+
+  constructor(cluster: SimulatedCluster, workers: readonly Worker[], durationMs: number) {
+    this.cluster = cluster;
+    this.workers = workers;
+    this.durationMs = durationMs;
+    this.#startMs = cluster.timeline.nowMs;
+    for (const worker of workers) {
+      worker.onResponse = (rpc) => {
+        for (const fault of this.#due(worker, 'response', rpc)) {
+          cluster.timeline.after(0, () => this.inject(fault));
+        }
+      };
+      worker.onRequest = (rpc, request) => {
+        const [fault] = WRITES.includes(rpc) ? this.#due(worker, 'request', rpc) : [];
+        if (fault !== undefined) this.#delay(fault, worker, request);
+        return fault !== undefined;
+      };
+    }
+  }
+
+  /** The time since the workers started, comparable with a fault's `at`. */
+  get nowMs(): number {
+    return this.cluster.timeline.nowMs - this.#startMs;
+  }
+
+  get leader(): Machine | undefined {
+    return this.cluster.machines.find(({ running }) => running?.replica.isLeader);
+  }
+
+  /** Calls `fn` at `atMs`, unless the fault injection phase is over by then. */
+  at(atMs: number, fn: () => void): void {
+    this.cluster.timeline.at(this.#startMs + atMs + OFFSET_MS, () => {
+      if (this.cluster.isInjectingFaults) fn();
+    });
+  }
+
+  add(fault: Fault): void {
+    if (fault.on !== undefined || fault.kind === 'late-delivery') this.#waiting.add(fault);
+    else this.at(fault.at, () => this.inject(fault));
+  }
+
+  inject(fault: Fault): void {
+    if (!this.cluster.isInjectingFaults || this.#isNoOp(fault)) return;
+    if (fault.variant === undefined && fault.kind !== 'compaction') {
+      const worker = this.workers.find(({ name }) => name === fault.target);
+      if (!worker?.isActive) return;
+      worker.note(`fault: ${this.#injectIntoWorker(fault, worker)}`);
+      return this.#record(fault);
+    }
+    const machine = this.#machineOf(fault.target ?? 'leader');
+    if (machine === undefined) return this.at(this.nowMs + POLL_MS, () => this.inject(fault));
+    if (fault.variant === undefined) return this.#compact(fault, machine);
+    // Seed each fault separately, so that its details do not depend on the rest of the schedule.
+    const random = seededRandom((BigInt(this.cluster.plan.seed) << 32n) + BigInt(fault.at | 0));
+    const faults = new MemberFaults(this.cluster, random, this.#msOf(fault));
+    if (!faults.canAffect(fault.variant, machine)) return;
+    faults.inject(fault.variant, machine);
+    this.#record(fault);
+  }
+
+  /** Whether a zero latency or duration makes the fault a no-op, which must not be recorded. */
+  #isNoOp(fault: Fault): boolean {
+    return fault.latency === 0 || (this.#msOf(fault) === 0 && !INSTANT_KINDS.includes(fault.kind));
+  }
+
+  #due(worker: Worker, moment: Moment, rpc: string): Fault[] {
+    if (!this.cluster.isInjectingFaults) return [];
+    this.onMoment(worker, moment, rpc);
+    const due: Fault[] = [];
+    for (const fault of this.#waiting) {
+      const { kind, target, at, on = rpc } = fault;
+      if (target !== worker.name || on !== rpc || at > this.nowMs) continue;
+      if (moment !== (kind === 'late-delivery' ? 'request' : 'response')) continue;
+      this.#waiting.delete(fault);
+      // A request is delayed only once.
+      if (moment === 'request') return [fault];
+      due.push(fault);
+    }
+    return due;
+  }
+
+  #record(fault: Fault): void {
+    this.injected.push(fault);
+    this.cluster.trace.count(fault.kind);
+  }
+
+  /** Returns the fault's duration, capped at the end of the fault injection phase. */
+  #msOf({ duration = DURATION_MS }: Fault): number {
+    return Math.min(duration, Math.max(0, Math.floor(this.durationMs - this.nowMs)));
+  }
+
+  #machineOf(target: string): Machine | undefined {
+    const { machines } = this.cluster;
+    if (target === 'leader') return this.leader;
+    if (target !== 'follower') return machines.find(({ name }) => name === target);
+    return machines.find(({ running }) => running?.replica.isLeader === false);
+  }
+
+  /** Injects a fault into a worker, and returns its description for the timeline. */
+  #injectIntoWorker(fault: Fault, worker: Worker): string {
+    const { machines, network, timeline } = this.cluster;
+    const ms = this.#msOf(fault);
+    const { proc } = worker;
+    switch (fault.kind) {
+      case 'worker-pause':
+        proc.pause();
+        timeline.after(ms, () => proc.resume());
+        return `paused for ${ms} ms`;
+      case 'worker-partition': {
+        const cut = machines.filter(({ name }) => name === (fault.from ?? name));
+        for (const { number } of cut) network.change(worker.number, number, { isCut: true }, ms);
+        return `cut off from ${cut.map(({ name }) => name).join(', ')} for ${ms} ms`;
+      }
+      case 'slow-network': {
+        const delayMs = fault.latency ?? LATENCY_MS;
+        for (const { number } of machines) network.change(worker.number, number, { delayMs }, ms);
+        return `${delayMs} ms of latency for ${ms} ms`;
+      }
+      case 'worker-crash':
+        worker.crash(ms);
+        return `crashed, down for ${ms} ms`;
+      default:
+        worker.resetConnections();
+        return 'connections reset';
+    }
+  }
+
+  #delay(fault: Fault, worker: Worker, request: SentRequest): void {
+    this.#record(fault);
+    this.lateRequests++;
+    deliverLate(this.cluster, worker, request, this.#msOf(fault), () => this.lateRequests--);
+  }
+
+  #compact(fault: Fault, leader: Machine): void {
+    const { proc, replica } = must(leader.running, 'the leader is running');
+    proc.run(() => {
+      const { revision } = replica.view().store;
+      if (revision <= this.#compacted || !this.cluster.isInjectingFaults) return;
+      this.#compacted = revision;
+      // Log it as routine, or compactions would crowd other faults out of the short timeline.
+      leader.note(`fault: compaction up to revision ${revision}`, true);
+      this.#record(fault);
+      // The proposal fails without a quorum, which is harmless.
+      replica.propose('compaction', { revision, physical: false }).catch(() => {});
+    });
+  }
+}

@@ -1,0 +1,57 @@
+import { execFile } from 'node:child_process';
+import crypto from 'node:crypto';
+import { mkdtempSync, readFileSync } from 'node:fs';
+import { appendFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import zlib from 'node:zlib';
+import { expect, it } from 'vitest';
+import { failureOf, QUIET } from '../../../test/sim/quiet.ts';
+import { simulate } from './simulate.ts';
+
+it('output through pino and the standard streams passes, and appears once', async () => {
+  const program = `
+    const logger = require('pino')();
+    async function worker({ client }) {
+      logger.info('first');
+      logger.info('second');
+      await client.put('a', '1');
+      await new Promise((resolve) => process.stdout.write('third\\n', resolve));
+    }
+    const options = { ...${JSON.stringify(QUIET)}, simulateGlobals: true, workers: [worker] };
+    require('./dist/index.js').simulate(options).then(() => logger.info('passed'));`;
+  const cwd = join(import.meta.dirname, '../../..');
+  const { stdout } = await promisify(execFile)(process.execPath, ['-e', program], { cwd });
+  expect(
+    stdout
+      .match(/"msg":"\w+|^third/gm)
+      ?.join()
+      .replaceAll('"msg":"', ''),
+  ).toBe('first,second,third,passed');
+});
+
+it('a worker may append to a log file', async () => {
+  const path = join(mkdtempSync(join(tmpdir(), 'etcd-log-')), 'log');
+  await simulate({ ...QUIET, workers: [() => appendFile(path, 'line\n')] });
+  expect(readFileSync(path, 'utf8')).toBe('line\nline\n');
+});
+
+it.each([true, false])('computation passes with simulateGlobals: %s', async (simulateGlobals) => {
+  const compute = async () => [
+    await promisify(zlib.gunzip)(zlib.gzipSync('text')),
+    await promisify(zlib.inflate)('not compressed').catch(({ code }) => code),
+    await promisify(crypto.pbkdf2)('password', 'salt', 10, 8, 'sha256'),
+    crypto.createHash('sha256').update('text').digest('hex'),
+  ];
+  const [expected, { gunzip }] = [await compute(), zlib];
+  const workers = [async () => expect(await compute()).toEqual(expected)];
+  await simulate({ ...QUIET, simulateGlobals, workers });
+  expect(zlib.gunzip).toBe(gunzip);
+});
+
+it('a wait for the real thread pool fails the seed', async () => {
+  const saved = promisify(zlib.gzip);
+  const error = await failureOf({ workers: [() => saved('text')] });
+  expect(error.message).toContain('outside the simulation');
+});

@@ -1,0 +1,102 @@
+/**
+ * Stops workers that loop without letting simulated time pass. A call that fails at once, say on a
+ * closed client, is retried in the next microtask, so the event would never end.
+ */
+
+import { types } from 'node:util';
+import { microtask } from '../../base/host.ts';
+import type { Stop } from '../../base/ports.ts';
+import { EtcdClient } from '../../client/client.ts';
+import { Connection } from '../../client/connection.ts';
+import { Hold } from '../../client/hold.ts';
+import { Lease } from '../../client/lease.ts';
+import { Namespace } from '../../client/namespace.ts';
+import { Txn } from '../../client/txn.ts';
+import { Watcher } from '../../client/watch.ts';
+import type { Timeline } from '../../platform/timeline.ts';
+
+/** The maximum sequential calls in one event. Calls that start concurrently count as one. */
+const CALLS_MAX = 50_000;
+/** The maximum number of clock reads in one event. */
+const CLOCK_READS_MAX = 5_000_000;
+
+interface Counter {
+  readonly timeline: Timeline;
+  readonly report: (error: Error) => void;
+  step: number;
+  calls: number;
+  clockReads: number;
+}
+
+/** The current slice's counter, or null outside a slice. */
+let active: Counter | null = null;
+let isRoundCounted = false;
+let isClientGuarded = false;
+
+export function trapLoops(timeline: Timeline, report: Counter['report']): Stop {
+  if (!isClientGuarded) guardClient();
+  active = { timeline, report, step: -1, calls: 0, clockReads: 0 };
+  return () => {
+    active = null;
+  };
+}
+
+/** Counts calls of `fn`. Past the limit its promise hangs, since the loop would catch an error. */
+export function guarded<Fn extends (...args: never[]) => unknown>(fn: Fn): Fn {
+  return new Proxy(fn, {
+    apply(_, self, args) {
+      const isLooping = countCall();
+      const result: unknown = Reflect.apply(fn, self, args);
+      if (!isLooping || !types.isPromise(result)) return result;
+      // The seed has already failed.
+      result.catch(() => {});
+      return new Promise(() => {});
+    },
+  });
+}
+
+/** Counts a clock read, and throws if a worker is busy-waiting on the clock. */
+export function countClockRead(): void {
+  const counter = counterOfEvent();
+  if (counter === null || ++counter.clockReads <= CLOCK_READS_MAX) return;
+  const error = new Error('it polls the clock in a loop without letting time pass');
+  counter.report(error);
+  throw error;
+}
+
+function countCall(): boolean {
+  const counter = counterOfEvent();
+  if (counter === null) return false;
+  if (!isRoundCounted) {
+    isRoundCounted = true;
+    microtask(endRound);
+    if (++counter.calls === CALLS_MAX) {
+      counter.report(new Error('it loops on calls without letting time pass'));
+    }
+  }
+  return counter.calls >= CALLS_MAX;
+}
+
+function endRound(): void {
+  isRoundCounted = false;
+}
+
+function counterOfEvent(): Counter | null {
+  if (active === null || active.step === active.timeline.step) return active;
+  active.step = active.timeline.step;
+  active.calls = 0;
+  active.clockReads = 0;
+  return active;
+}
+
+/** Guards every public method, because a call with bad arguments never reaches the connection. */
+function guardClient(): void {
+  isClientGuarded = true;
+  for (const { prototype } of [EtcdClient, Namespace, Txn, Lease, Hold, Watcher, Connection]) {
+    for (const name of Reflect.ownKeys(prototype)) {
+      const method = Object.getOwnPropertyDescriptor(prototype, name)?.value;
+      if (name === 'constructor' || typeof method !== 'function') continue;
+      Reflect.set(prototype, name, guarded(method));
+    }
+  }
+}

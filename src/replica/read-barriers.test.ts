@@ -1,0 +1,16 @@
+import { expect, it } from 'vitest';
+import { DEAF } from '../../test/support/deaf.ts';
+import { must } from '../base/assert.ts';
+import type { MemberId } from '../base/types.ts';
+import { ReadBarriers } from './read-barriers.ts';
+import { RequestIds } from './waiting.ts';
+
+it('ignores a ReadIndex response whose context is no request ID', async () => {
+  const reads = new ReadBarriers(new RequestIds(1n as MemberId, 0), 1000, DEAF);
+  const read = reads.join(0);
+  const context = must(reads.open(0), 'a request is sent');
+  reads.confirm(context.subarray(1), 9, 0);
+  reads.confirm(context, 5, 0);
+  reads.release(5);
+  await expect(read).resolves.toBeUndefined();
+});

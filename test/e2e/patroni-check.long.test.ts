@@ -1,0 +1,59 @@
+// The advice of `lab patroni check`, and checks that cannot be judged. Needs Patroni and HAProxy.
+import { setTimeout } from 'node:timers/promises';
+import { describe, it } from 'vitest';
+import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
+import { patroniFile, startCheck } from '../support/patroni-scenario.ts';
+
+const only = (failure: string): string[] => ['--nodes', '2', '--only', failure];
+
+describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
+  it('recommends what it has run, with its price', async ({ expect, onTestFinished }) => {
+    const file = patroniFile({ postgresql: {} });
+    const run = startCheck(file, [...only('node-crash'), '--haproxy'], onTestFinished);
+    await run.expectExit(1);
+    const { failures, advice } = run.result;
+    expect(failures[0]?.verdict?.clients?.haproxy?.lost).toContainEqual(expect.any(Number));
+    expect(failures[0]?.checks.at(-1)?.observed).toMatch(/PostgreSQL ".*timeline/);
+    expect(advice, run.program.output).toMatchObject([
+      {
+        recommendedFor: ['node-crash'],
+        diff: expect.stringMatching(/\+ +synchronous_mode: true.*\+ +use_pg_rewind: true/s),
+        reruns: [{ status: 'passed', lab: { settings: { synchronous_mode: true } } }],
+        priceRuns: [{ name: 'standby-loss' }],
+      },
+    ]);
+    expect(advice[0]?.priceRuns[0]?.verdict?.unavailableMs).toBeGreaterThan(10_000);
+    expect(run.program.output).toContain('a client that cancels slow commits lost acknowledged');
+  });
+
+  it('recommends a third site', async ({ expect, onTestFinished }) => {
+    const file = patroniFile({ synchronous_mode: true });
+    const run = startCheck(file, [...only('site-loss-dc1'), '--sites', '2'], onTestFinished);
+    await run.expectExit(1);
+    expect(run.result.advice, run.program.output).toMatchObject([
+      { recommendedFor: ['site-loss-dc1'], diff: expect.stringContaining('witness=etcd3') },
+    ]);
+  });
+
+  it('does not pass if it is starved of CPU time', async ({ expect, onTestFinished }) => {
+    const file = patroniFile({ ttl: 60, retry_timeout: 20 });
+    const run = startCheck(file, only('postgres-crash'), onTestFinished);
+    await run.untilPrinted(/starting a lab/);
+    while (!run.program.hasEnded) {
+      run.program.kill('SIGSTOP');
+      await setTimeout(700);
+      run.program.kill('SIGCONT');
+      await setTimeout(700);
+    }
+    await run.expectExit(2);
+    expect(run.program.output).toMatch(/^ERROR +postgres-crash +unknown.*was too busy/ms);
+  });
+
+  it('cleans up after SIGINT', async ({ expect, onTestFinished }) => {
+    const run = startCheck(patroniFile(), only('patroni-hang,partition'), onTestFinished);
+    await run.untilPrinted(/min left\] running/);
+    run.program.kill('SIGINT');
+    await run.expectExit(2);
+    expect(run.result.error).toBe('interrupted by SIGINT');
+  });
+});

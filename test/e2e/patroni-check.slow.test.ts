@@ -1,0 +1,42 @@
+// One short `lab patroni check`, and its refusals. Nothing here depends on the machine's speed.
+import { expect, it } from 'vitest';
+import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
+import { patroniFile, startCheck } from '../support/patroni-scenario.ts';
+
+it.runIf(isInstalled)(
+  'checks one failure of a production file, and names what it could not test',
+  async () => {
+    const parameters = { fsync: 'off', shared_preload_libraries: 'absent', max_connections: 77 };
+    const dcs = { ttl: 120, loop_wait: 1, retry_timeout: 50 };
+    const flags = ['--only', 'postgres-crash', '--nodes', '2', '--advice=false'];
+    const run = startCheck(patroniFile(dcs, { postgresql: { parameters } }), flags);
+    await run.program.end(LAB_MS_MAX);
+    const { output } = run.program;
+    const [trial] = run.result.failures;
+    // A machine that was too busy must say so, and must not pass.
+    await run.expectExit(trial?.wasTooBusy ? 2 : 0);
+    expect(run.file('lab1.pg1.log')).toContain('initialized a new cluster');
+    if (trial?.wasTooBusy) return expect(output).toMatch(/^ERROR +postgres-crash.*too busy/ms);
+    expect(output).toMatch(/^PASS +postgres-crash +none .* yes/m);
+    expect(trial?.verdict).toMatchObject({ lost: [], primary: 'pg1' });
+    for (const text of [output, run.file('json'), run.file('xml'), run.file('html')]) {
+      expect(text).toContain('fsync is off');
+      expect(text).toContain('this PostgreSQL lacks absent');
+      expect(text).toContain('PostgreSQL runs with 100');
+    }
+  },
+  LAB_MS_MAX,
+);
+
+it.each([
+  [['--only', 'crash'], {}, /unknown failure "crash"; expected one of switchover/],
+  [['--sites', 'a=pg1,etcd1/b=pg1'], {}, /pg1 must be in exactly one site/],
+  [['--dir', 'lab'], {}, /takes no --dir/],
+  [['--patroni', './none'], {}, /none|not installed/],
+  [[], { tags: { nofailover: true } }, /forbid a promotion/],
+])('%j with %j exits with 2', async (flags, local, error) => {
+  const run = startCheck(patroniFile({}, local), flags);
+  await run.expectExit(2);
+  expect(run.program.log).toMatch(error);
+  expect(run.file('xml')).toMatch(/<testsuites [^>]*errors="[1-9]/);
+});

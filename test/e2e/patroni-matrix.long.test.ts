@@ -1,0 +1,56 @@
+// `lab patroni check` agrees with the manuals on nine configurations. Each takes 5 to 9 minutes.
+// PATRONI is the program, RUNS the number of runs of each, and RESULTS a directory to keep them in.
+import { spawnSync } from 'node:child_process';
+import { cpSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, it } from 'vitest';
+import { isInstalled } from '../support/patroni-lab.ts';
+import { MATRIX } from '../support/patroni-matrix.ts';
+import { patroniFile, startCheck } from '../support/patroni-scenario.ts';
+
+const { PATRONI = 'patroni', RUNS = '1', RESULTS } = process.env;
+const CHECK_MS_MAX = 1_800_000;
+
+const major = Number(/\d+/.exec(String(spawnSync(PATRONI, ['--version']).stdout))?.[0]);
+const cases = Array.from({ length: Number(RUNS) }, (_, i) => i + 1).flatMap((round) =>
+  Object.entries(MATRIX)
+    .filter(([, { since = 0 }]) => !(major < since))
+    .map(([name, configuration]) => [`${name}-${round}`, configuration] as const),
+);
+
+describe.runIf(isInstalled)('check agrees with the manuals', { timeout: CHECK_MS_MAX }, () => {
+  it.concurrent.for(cases)('on %s', async ([title, configuration], { expect, onTestFinished }) => {
+    const { dcs, local, flags = [], expected } = configuration;
+    const all = [...flags, '--patroni', PATRONI, '--advice=false', '--parallel', '1'];
+    const run = startCheck(patroniFile(dcs, local), all, onTestFinished);
+    const { code } = await run.program.end(CHECK_MS_MAX);
+    if (RESULTS)
+      cpSync(join(run.dir, 'patroni-results'), join(RESULTS, title), { recursive: true });
+    const { failures, error } = run.result;
+    expect(error).toBe(null);
+    expect(failures.map(({ name }) => name).sort()).toEqual(Object.keys(expected).sort());
+    const statusIf = (fails: unknown) =>
+      fails === 'either' ? expect.stringMatching(/^(passed|failed)$/) : fails ? 'failed' : 'passed';
+    for (const { name, checks, verdict, resumes, error, wasTooBusy } of failures) {
+      const wanted = expected[name];
+      // Against its manual, Patroni 3.0.2 can take the leader key back when it wakes. The rows of
+      // the new primary are then lost in any mode.
+      const writers = [verdict?.writers].flat();
+      const wasTakenBack = writers.length > 1 && verdict?.primary === writers[0];
+      if (major < 4 && name.endsWith('-hang') && wasTakenBack) {
+        expect.soft(checks[0]).toMatchObject({ text: 'no-lost-writes', status: 'failed' });
+        continue;
+      }
+      const statuses = Object.fromEntries(checks.map(({ text, status }) => [text, status]));
+      const observed = [name, ...checks.map((check) => check.observed)].join('; ');
+      expect.soft({ ...statuses, resumes, error, wasTooBusy }, observed).toMatchObject({
+        ...{ error: null, wasTooBusy: false, resumes: wanted?.resumes },
+        'no-lost-writes': statusIf(wanted?.losesWrites),
+        'one-primary': statusIf(wanted?.hasTwoPrimaries),
+        'replicas-rejoin': 'passed',
+      });
+    }
+    // Each of them stops in a DCS outage or loses writes in a crash.
+    expect(code).toBe(1);
+  });
+});

@@ -1,0 +1,122 @@
+// A scenario can fail on the setting that it is about, and says what its verdict depends on.
+import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout } from 'node:timers/promises';
+import { describe, expect, it, type TestContext } from 'vitest';
+import { isOlder } from '../../src/cli/lab/config/features.ts';
+import { isInstalled, LAB_MS_MAX } from '../support/patroni-lab.ts';
+import { patroniFile, ScenarioRun } from '../support/patroni-scenario.ts';
+
+/** `scenario` is the name of a shipped one, or the content of a file. */
+function start({ onTestFinished }: TestContext, scenario: string | object, config = patroniFile()) {
+  const name = typeof scenario === 'string' ? scenario : 's.yml';
+  const files = { 's.yml': JSON.stringify(scenario), 'patroni.yml': config };
+  const flags = ['--nodes', '2', '--members', '1', '--config', 'patroni.yml'];
+  return new ScenarioRun([name, ...flags], files, onTestFinished);
+}
+
+const withParameters = (parameters: object) => ({ postgresql: { parameters } });
+const statusesOf = (run: ScenarioRun): string[] => run.result.checks.map(({ status }) => status);
+const SYNC = { synchronous_mode: true };
+
+describe.runIf(isInstalled).concurrent('a scenario', { timeout: LAB_MS_MAX }, () => {
+  it('loses writes in a crash with synchronous_commit local', async (test) => {
+    const local = withParameters({ synchronous_commit: 'local', fsync: 'off' });
+    const run = start(test, 'node-crash', patroniFile(SYNC, local));
+    await run.expectExit(1);
+    expect(run.program.output).toMatch(/^FAIL +no-lost-writes.*\n.*is local.*\n.*fsync is off/m);
+  });
+
+  it('loses only cancelled commits in synchronous mode', async (test) => {
+    const run = start(test, 'cancelled-commit', patroniFile(SYNC));
+    await run.expectExit(1);
+    expect(statusesOf(run)).toEqual(['passed', 'passed', 'failed']);
+  });
+
+  it('notices that new connections hang', async (test) => {
+    const limit = 'unavailable-at-most 8s';
+    const run = start(test, { steps: ['wait 18s'], expect: [limit, `${limit} for reconnecting`] });
+    await run.untilPrinted(/wait 18s/);
+    const file = join(run.tmp, ...readdirSync(run.tmp), 'lab/pg1/data/postmaster.pid');
+    const postmaster = Number.parseInt(readFileSync(file, 'utf8'), 10);
+    process.kill(postmaster, 'SIGSTOP');
+    await setTimeout(12_000);
+    process.kill(postmaster, 'SIGCONT');
+    await run.expectExit(1);
+    expect(statusesOf(run)).toEqual(['passed', 'failed']);
+    expect(run.result.checks[0]?.notes?.join()).toContain('new connections could not write');
+  });
+
+  it.for([
+    ['isolate pg2', 1],
+    ['isolate pg2 for 1s', 0],
+  ] as const)('with a delayed standby and "%s" exits with %i', async ([step, code], test) => {
+    const postgresql = { recovery_conf: { recovery_min_apply_delay: '1h' } };
+    const lab = { 'node-config': { pg2: { tags: { nofailover: true }, postgresql } } };
+    const steps = [step, 'wait 1s'];
+    await start(test, { lab, steps, settle: '10s', expect: ['replicas-rejoin'] }).expectExit(code);
+  });
+
+  it('names a tag that this Patroni ignores', async (test) => {
+    const lab = { 'node-config': { pg2: { tags: { failover_priority: 0 } } } };
+    const run = start(test, { lab, steps: ['wait 1s'], expect: ['same-leader'] });
+    await run.expectExit(0);
+    const isOld = isOlder(run.result.lab?.versions.patroni ?? '', '3.2.0');
+    for (const text of [run.program.output, run.file('json'), run.file('xml'), run.file('html')]) {
+      expect(text.includes('tags.failover_priority was ignored')).toBe(isOld);
+    }
+  });
+
+  it('sees the new leader in strict mode', async (test) => {
+    const config = patroniFile({ ...SYNC, synchronous_mode_strict: true });
+    await start(test, 'partition-sync', config).expectExit(0);
+  });
+
+  it('runs without a library and a locale that this machine lacks', async (test) => {
+    const local = withParameters({ shared_preload_libraries: 'absent', lc_time: 'xx_XX.UTF-8' });
+    const run = start(
+      test,
+      { steps: ['wait 1s'], expect: ['one-primary'] },
+      patroniFile({}, local),
+    );
+    await run.expectExit(0);
+    expect(run.program.output).toMatch(/^Left out .*lacks absent.*\nLeft out .*xx_XX/m);
+  });
+
+  it("gives PostgreSQL's reason for a failed start, and keeps the log", async (test) => {
+    const run = start(test, 'switchover', patroniFile({}, withParameters({ timezone: 'Mars' })));
+    await run.expectExit(2);
+    expect(run.program.log).toMatch(/PostgreSQL says: invalid value .*Mars/);
+    expect(run.program.log).not.toContain('Traceback');
+    expect(readFileSync(/^See (.*)/m.exec(run.program.log)?.[1] ?? '', 'utf8')).toContain('Mars');
+  });
+
+  it.for([
+    [1_048_576, 0],
+    [1_000_000_000, 1],
+  ] as const)('with maximum_lag_on_failover %i exits with %i', async ([bytes, code], test) => {
+    const run = start(test, 'lagging-replica', patroniFile({ maximum_lag_on_failover: bytes }));
+    await run.expectExit(code);
+    expect(statusesOf(run)).toEqual(Array(2).fill(code === 0 ? 'passed' : 'failed'));
+  });
+
+  it('has one primary with a watchdog, and the node reboots', async (test) => {
+    const expected = ['one-primary', 'new-leader', 'replicas-rejoin'];
+    const scenario = { steps: ['kill-patroni', 'until new-leader'], expect: expected };
+    const run = start(test, scenario, patroniFile({}, { watchdog: { mode: 'required' } }));
+    await run.expectExit(0);
+    expect(run.program.output).toContain('the watchdog has reset pg1');
+  });
+
+  it.for(['site-latency 3s', 'delay-wal 3s', 'hold-wal'])(
+    'stalls synchronous commits with %s',
+    async (fault, test) => {
+      const lab = { sites: { east: ['pg1', 'etcd1'], west: ['pg2'] } };
+      const expected = ['stall-at-most 2900ms', 'no-lost-writes'];
+      const scenario = { lab, steps: [`${fault} for 5s`], expect: expected };
+      const run = start(test, scenario, patroniFile(SYNC));
+      await run.expectExit(1);
+      expect(statusesOf(run)).toEqual(['failed', 'passed']);
+    },
+  );
+});

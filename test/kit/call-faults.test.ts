@@ -1,0 +1,197 @@
+import { once } from 'node:events';
+import { connect } from 'node:net';
+import { describe, expect, it } from 'vitest';
+import { type EtcdClient, key, op, startCluster, startEtcd } from '../../src/index.ts';
+import { gateway, gatewayPut } from '../support/control.ts';
+
+const MANUAL = { time: 'manual' } as const;
+
+describe('a check-then-act race', () => {
+  type Claim = (client: EtcdClient, job: string) => Promise<boolean>;
+  const planted: Claim = async (client, job) => {
+    if ((await client.get(job)) !== null) return false;
+    await client.put(job, 'mine');
+    return true;
+  };
+  const fixed: Claim = async (client, job) => {
+    if ((await client.get(job)) !== null) return false;
+    return (await client.txn().if(key(job).isMissing()).do(op.put(job, 'mine')).commit()).succeeded;
+  };
+
+  it.each([
+    ['is found', planted, 2],
+    ['is gone after the fix', fixed, 1],
+  ])('%s in 100 runs of 100', async (_, claim, owners) => {
+    await using etcd = await startEtcd();
+    const slow = await etcd.link();
+    const results: number[] = [];
+    for (let run = 0; run < 100; run++) {
+      const job = `jobs/${run}`;
+      const check = slow.hold({ method: 'get', key: job, isCarriedOut: true });
+      const first = claim(slow.client, job);
+      await check.reached();
+      const second = await claim(etcd.client, job);
+      check.release();
+      results.push(Number(await first) + Number(second));
+    }
+    expect(results).toEqual(Array(100).fill(owners));
+  });
+});
+
+describe('hold', () => {
+  it('keeps several calls, which heal releases in order', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    const hold = etcd.hold({ method: 'put', times: 2 });
+    const puts = ['1', '2', '3'].map((value) => etcd.client.put('a', value));
+    await Promise.all([hold.reached({ count: 2 }), puts[2]]);
+    await expect(hold.reached({ count: 3 })).rejects.toThrow('times: 2');
+    etcd.heal();
+    await Promise.all(puts);
+    expect((await etcd.history('a')).map(({ value }) => value)).toEqual(['3', '1', '2']);
+    expect([hold.hits, hold.isActive]).toEqual([2, false]);
+  });
+
+  it('executes a write after its client has given up', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    const [hold, abort] = [etcd.hold({ method: 'put' }), new AbortController()];
+    const put = etcd.client.put('a', 'old', { signal: abort.signal }).catch(String);
+    await hold.reached();
+    abort.abort();
+    await put;
+    for (const value of ['new', 'newer']) await etcd.client.put('a', value);
+    hold.release();
+    const late = await etcd.waitForCall({ method: 'put', count: 3 });
+    expect(late).toMatchObject({ isAbandoned: true, fault: 'hold' });
+    expect(await etcd.client.get('a')).toBe('old');
+  });
+
+  it('keeps a renewal until the lease has expired', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    await gateway(etcd, 'lease/grant', { ID: 7, TTL: 5 });
+    const hold = etcd.hold({ method: 'leaseKeepAlive' });
+    const renewal = gateway(etcd, 'lease/keepalive', { ID: 7 });
+    await hold.reached();
+    await etcd.advance('7s');
+    hold.release();
+    expect(await (await renewal).json()).toEqual({
+      result: { header: expect.anything(), ID: '7' },
+    });
+  });
+
+  it('slows the server down behind held events, and loses none', async () => {
+    await using etcd = await startEtcd();
+    const watcher = etcd.client.watch('a');
+    await watcher.ready();
+    const hold = etcd.hold({ method: 'watchEvent' });
+    for (let i = 0; i < 20; i++) await etcd.client.put('a', Buffer.alloc(2 ** 20));
+    expect(hold.hits).toBeLessThan(20);
+    hold.release();
+    let version = 0;
+    for await (const event of watcher) {
+      expect(event.version).toBe(++version);
+      if (version === 20) break;
+    }
+    expect(version).toBe(20);
+  });
+
+  it.each([false, true])('keeps a server stream, with isCarriedOut: %s', async (isCarriedOut) => {
+    await using etcd = await startEtcd({ seed: { a: '1' } });
+    const hold = etcd.hold({ method: 'rangeStream', key: 'a', isCarriedOut });
+    const responses = etcd.client.rpc.rangeStream([{ key: 'a' }])[Symbol.asyncIterator]();
+    const first = responses.next();
+    await hold.reached();
+    expect(await Promise.race([first, etcd.client.get('a')])).toBe('1');
+    hold.release();
+    expect([(await first).done, (await responses.next()).done]).toEqual([false, true]);
+    expect(etcd.calls({ method: 'rangeStream' })).toMatchObject([{ outcome: 'OK' }]);
+  });
+
+  it('says that it was not reached', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    const hold = etcd.hold({ method: 'txn' });
+    await etcd.client.put('a', '1');
+    await expect(hold.reached({ timeout: 1 })).rejects.toThrow(/not reached: timed out.*put "a"/s);
+    const waiting = hold.reached();
+    hold.release();
+    await expect(waiting).rejects.toThrow('it was released');
+  });
+
+  it.each(['restart', 'reset'] as const)('does not execute a held write on %s', async (name) => {
+    await using cluster = await startCluster(1, MANUAL);
+    const hold = cluster.hold();
+    const put = gatewayPut(cluster, 'a').then(
+      ({ ok }) => ok,
+      () => false,
+    );
+    await hold.reached();
+    await cluster[name]('m1');
+    expect(await put).toBe(false);
+    hold.release();
+    expect(await cluster.member('m1').dump()).toEqual({});
+  });
+});
+
+describe('fail', () => {
+  it('loses one response on whichever member gets the call', async () => {
+    await using cluster = await startCluster(3, MANUAL);
+    const link = await cluster.link();
+    for (const owner of [cluster, link]) {
+      for (const url of link.clientUrls) {
+        const fault = owner.fail({ method: 'put', isCarriedOut: true });
+        expect((await gatewayPut({ clientUrls: [url] }, 'a')).status).toBe(503);
+        expect([fault.hits, fault.isActive]).toEqual([1, false]);
+      }
+    }
+    expect(await cluster.member('m1').history('a')).toHaveLength(6);
+  });
+
+  it('ends only the open streams that watch the prefix', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    const watch = (name: string) => gateway(etcd, 'watch', { create_request: { key: btoa(name) } });
+    const [spared, failed] = [await watch('a/1'), await watch('b/1')];
+    expect(etcd.fail({ method: 'watch', prefix: 'b/', times: 2 }).hits).toBe(1);
+    expect(await failed.text()).toContain('made to fail');
+    expect(etcd.calls({ method: 'watchEnd' })).toMatchObject([{ keys: ['b/1'], fault: 'fail' }]);
+    await spared.body?.cancel();
+  });
+
+  it("is cleared by its own link's heal only", async () => {
+    await using etcd = await startEtcd(MANUAL);
+    const [a, b] = [await etcd.link(), await etcd.link()];
+    const faults = [a.fail(), b.fail(), etcd.fail()];
+    a.heal();
+    expect(faults.map(({ isActive }) => isActive)).toEqual([false, true, true]);
+    await expect(etcd.link({ name: a.name })).rejects.toThrow('no open link has');
+  });
+});
+
+it('lets open connections die silently while new ones work', async () => {
+  await using etcd = await startEtcd(MANUAL);
+  const link = await etcd.link();
+  const socket = connect(Number(new URL(link.clientUrls[0] ?? '').port), '127.0.0.1');
+  const put = (name: string) =>
+    socket.write(
+      `POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 14\r\n\r\n{"key":"${btoa(name)}"}`,
+    );
+  put('a');
+  await once(socket, 'data');
+  const fault = link.silenceConnections();
+  await gatewayPut(link, 'b');
+  expect(fault.hits).toBe(0);
+  put('c');
+  await expect.poll(() => fault.hits).toBe(1);
+  await link.client.put('d', '1');
+  expect(socket.readyState).toBe('open');
+  fault.clear();
+  await once(socket, 'close');
+  expect(Object.keys(await etcd.dump())).toEqual(['a', 'b', 'd']);
+});
+
+describe('a delay in manual time', () => {
+  it('between members ends without an advance', async () => {
+    await using cluster = await startCluster(2, MANUAL);
+    const fault = cluster.disturb('m1', 'm2', { delay: '5ms' });
+    expect((await gatewayPut(cluster, 'a')).status).toBe(200);
+    expect(fault.hits).toBeGreaterThan(0);
+  });
+});

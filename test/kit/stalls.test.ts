@@ -1,0 +1,93 @@
+// A test that hangs because of the kit is told why.
+import { execFile } from 'node:child_process';
+import { once } from 'node:events';
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { type ClientLink, type Etcd, startCluster, startEtcd } from '../../src/index.ts';
+import { Stalls } from '../../src/kit/embed/group/stalls.ts';
+import { gatewayPut } from '../support/control.ts';
+import { freePort } from '../support/ports.ts';
+
+const MANUAL = { time: 'manual' } as const;
+
+/** Replaces the timer. The result runs the checks of some seconds, and returns all warnings. */
+function manualChecks(): (seconds: number) => string[] {
+  const start = vi.spyOn(Stalls.prototype, 'start').mockReturnValue();
+  const emit = vi.spyOn(process, 'emitWarning').mockReturnValue();
+  onTestFinished(() => void vi.restoreAllMocks());
+  return (seconds) => {
+    for (let i = 0; i < seconds; i++) (start.mock.contexts[0] as Stalls).check();
+    return emit.mock.calls.map(([text]) => String(text));
+  };
+}
+
+it.each<[string, (link: ClientLink, etcd: Etcd) => { readonly hits: number }]>([
+  ['put "a" has been held', (link) => link.hold()],
+  ['link1.blackHole() has blocked', (link) => link.blackHole()],
+  ['link1.pause() has blocked', (link) => link.pause()],
+  ['link1.silenceConnections() has blocked', (link) => link.silenceConnections()],
+  ['link1.delay("1h") has blocked', (link) => link.delay('1h')],
+  ['default.pause() has blocked', (_, etcd) => etcd.pause()],
+  [
+    'default.disturbDisk({"delay":"1h"}) has blocked',
+    (_, etcd) => etcd.disturbDisk({ delay: '1h' }),
+  ],
+])('warns once that %s', async (text, inject) => {
+  const after = manualChecks();
+  await using etcd = await startEtcd();
+  const link = await etcd.link();
+  await link.client.put('a', '1');
+  expect(after(30)).toEqual([]);
+  const fault = inject(link, etcd);
+  void link.client.put('a', '2').catch(String);
+  await expect.poll(() => fault.hits).toBeGreaterThan(0);
+  expect(after(9)).toEqual([]);
+  expect(after(30)).toEqual([expect.stringContaining(text)]);
+  expect(etcd.callLog().text).toContain(text);
+});
+
+it('warns of a write that waits for manual time', async () => {
+  const after = manualChecks();
+  await using cluster = await startCluster(3, MANUAL);
+  const leader = await cluster.leader();
+  cluster.isolate(leader.name);
+  void gatewayPut(leader, 'a').catch(String);
+  await cluster.waitForCall({ method: 'put', outcome: 'PENDING' });
+  await cluster.advance(1);
+  expect(after(5)).toEqual([expect.stringMatching(/put "a".*has no quorum.*advance\(\)/)]);
+  await cluster.crash(leader.name);
+});
+
+it('warns of a watcher that waits for a lease to expire in manual time', async () => {
+  const after = manualChecks();
+  await using etcd = await startEtcd(MANUAL);
+  await etcd.client.watch('a').ready();
+  expect(after(30)).toEqual([]);
+  await etcd.client.rpc.leaseGrant({ ttl: 5 });
+  expect(after(30)).toEqual([expect.stringContaining('no lease expires until advance()')]);
+});
+
+it('warns of a start that waits for other members', async () => {
+  const after = manualChecks();
+  const [a, b] = [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`];
+  const shared = { initialCluster: `a=${a},b=${b}`, heartbeatInterval: 20, electionTimeout: 200 };
+  const first = startEtcd({ ...shared, name: 'a', listenPeerUrls: [a] });
+  await expect
+    .poll(() => after(11))
+    .toEqual([expect.stringContaining('a has waited for a quorum')]);
+  const both = [await startEtcd({ ...shared, name: 'b', listenPeerUrls: [b] }), await first];
+  await Promise.all(both.map((etcd) => etcd.close()));
+});
+
+it('warns by itself, from a thread whose test is blocked', async () => {
+  const program = `const { startEtcdInThread } = require('./dist/index.js');
+  startEtcdInThread({ time: 'manual' }).then(async (etcd) => {
+    await etcd.disturbDisk({ delay: '1h' });
+    etcd.client.put('a', '1');
+    await etcd.waitForCall({ method: 'put', outcome: 'PENDING' });
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 120_000);
+  })`;
+  const child = execFile(process.execPath, ['-e', program]);
+  onTestFinished(() => void child.kill('SIGKILL'));
+  const [text] = await once(child.stderr ?? child, 'data');
+  expect(text).toMatch(/ETCD_NODE_STALLED.*put "a" has had no response/);
+}, 90_000);

@@ -1,0 +1,171 @@
+// The rules of ARCHITECTURE.md that neither the compiler nor Biome can check: imports go down the
+// layers, and the state machine is deterministic.
+import { readdirSync, readFileSync } from 'node:fs';
+import { join, posix } from 'node:path';
+import { type ESTree, parseSync } from 'rolldown/utils';
+import { expect, it } from 'vitest';
+
+const SRC = join(import.meta.dirname, '../../src');
+
+/** The layer of each module, from the table in ARCHITECTURE.md. Paths are relative to src/. */
+const LAYERS = new Map(
+  [
+    ...readFileSync(join(SRC, '../ARCHITECTURE.md'), 'utf8').matchAll(/^\| (\d+) \| `(.+?)` \|/gm),
+  ].flatMap(([, layer, modules = '']) => modules.split('` `').map((name) => [name, Number(layer)])),
+);
+/** These may import each other's types. */
+const PURE = ['raft/', 'mvcc/', 'lease/', 'auth/', 'wal/', 'bbolt/'];
+/** The test kit's public API, which is all that `kit/dev/` may import from the kit's layer. */
+const KIT = ['kit/embed/member.ts', 'kit/embed/cluster.ts', 'kit/embed/options.ts'];
+/** Classes that can change the replicated state. Layers above the replica get a read-only view. */
+const STATE = ['StateMachine', 'KvStore', 'Lessor', 'AuthStore', 'WatchHub', 'Members', 'Alarms'];
+
+/** These must not yield to the event loop. */
+const SYNCHRONOUS = [
+  'raft/',
+  'lease/',
+  'auth/',
+  'replica/auth-apply.ts',
+  'replica/state-machine.ts',
+  'replica/txn.ts',
+];
+/** The same calls must have the same effect on every member, here and in all that these import. */
+const DETERMINISTIC = [...SYNCHRONOUS, 'mvcc/', 'replica/alarms.ts', 'replica/entry.ts'];
+const PURE_GLOBALS = `undefined Array ArrayBuffer BigInt Buffer DataView Error JSON Map Math Number
+  Object Promise RegExp Set SharedArrayBuffer String TextDecoder Uint8Array Uint32Array Int32Array
+  Float64Array WebAssembly AbortSignal Event`.split(/\s+/);
+/** Used only for a hash. */
+const PURE_IMPORTS = ['replica/members.ts: node:crypto'];
+/** Everything else uses the `Clock` and `Random` ports, so that it can be simulated. */
+const TIMER_OWNERS = [
+  'kit/simulation/escapes.ts',
+  'kit/simulation/globals.ts',
+  'log/write-queue.ts',
+  'platform/',
+  'cli/commands/srv.ts',
+  'cli/etcdctl/',
+  'cli/lab/',
+  'ui/',
+];
+const TIMERS = /^(set(Timeout|Interval|Immediate)$|AbortSignal.timeout$|Math.random$|node:timers)/;
+
+interface Source {
+  readonly path: string;
+  /** Of other files, by their paths. */
+  readonly imports: { readonly path: string; readonly typeOnly: boolean }[];
+  /** Identifiers, `Object.property` pairs and imported packages; `await` if anything is async. */
+  readonly names: string[];
+}
+
+function parse(path: string, text = readFileSync(join(SRC, path), 'utf8')): Source {
+  const source: Source = { path, imports: [], names: [] };
+  const visit = (node: ESTree.Node, parent: ESTree.Node): void => {
+    const from = 'source' in node && node.source ? textOf(node.source) : null;
+    const name = from ?? nameOf(node, parent);
+    if (from?.startsWith('.')) {
+      source.imports.push({ path: posix.join(path, '..', from), typeOnly: isTypeOnly(node) });
+    } else if (name !== null) source.names.push(name);
+    for (const child of Object.values(node).flat()) {
+      if (typeof child?.type === 'string') visit(child, node);
+    }
+  };
+  const { program, errors } = parseSync(path, text);
+  expect(errors, path).toEqual([]);
+  visit(program, program);
+  return source;
+}
+
+function isTypeOnly(node: ESTree.Node): boolean {
+  if ('importKind' in node) return node.importKind === 'type';
+  return 'exportKind' in node ? node.exportKind === 'type' : node.type === 'TSImportType';
+}
+
+function textOf(node: ESTree.Node): string | null {
+  return node.type === 'Literal' && typeof node.value === 'string' ? node.value : null;
+}
+
+/** `globalThis.Date` counts as `Date`, and any indirect use of `Math` as `Math.random`. */
+function nameOf(node: ESTree.Node, parent: ESTree.Node): string | null {
+  if (node.type === 'AwaitExpression' || ('async' in node && node.async)) return 'await';
+  if (node.type === 'MemberExpression') {
+    const { object, property, computed } = node;
+    if (object.type !== 'Identifier') return null;
+    const member = !computed && property.type === 'Identifier' ? property.name : textOf(property);
+    if (['globalThis', 'global'].includes(object.name)) return member;
+    return `${object.name}.${member ?? 'random'}`;
+  }
+  if (node.type !== 'Identifier') return null;
+  if (parent.type === 'MemberExpression' && parent.property === node && !parent.computed)
+    return null;
+  if (parent.type === 'TSQualifiedName' && parent.right === node) return null;
+  if ('key' in parent && parent.key === node && !('computed' in parent && parent.computed))
+    return null;
+  if (node.name === 'Math' && parent.type !== 'MemberExpression') return 'Math.random';
+  return node.name;
+}
+
+const within = (path: string, places: readonly string[]) =>
+  places.some((place) => path.startsWith(place));
+const moduleOf = (path: string) => [...LAYERS.keys()].find((name) => path.startsWith(name)) ?? path;
+const layerOf = (path: string) => LAYERS.get(moduleOf(path)) ?? Number.NaN;
+
+const sources = readdirSync(SRC, { recursive: true, encoding: 'utf8' })
+  .map((path) => path.replaceAll('\\', '/'))
+  .filter((path) => /(?<!\.test)\.tsx?$/.test(path) && !path.startsWith('codec/gen/'))
+  .map((path) => parse(path));
+
+const deterministic = new Set(
+  sources.map(({ path }) => path).filter((path) => within(path, DETERMINISTIC)),
+);
+for (const importer of deterministic) {
+  for (const { path, typeOnly } of sources.find(({ path }) => path === importer)?.imports ?? []) {
+    if (!typeOnly) deterministic.add(path);
+  }
+}
+// It sizes buffers from a value read at startup, which no result of an entry depends on.
+deterministic.delete('base/memory-limit.ts');
+
+function mayImport(from: string, { path, typeOnly }: Source['imports'][number]): boolean {
+  if (path === '../package.json') return from === 'base/version.ts';
+  if (path.endsWith('.test.ts')) return false;
+  if (moduleOf(from) === 'kit/dev/' && layerOf(path) === layerOf('kit/embed/'))
+    return KIT.includes(path);
+  if (moduleOf(path) === moduleOf(from) || layerOf(path) < layerOf(from)) return true;
+  return typeOnly && within(from, PURE) && within(path, PURE);
+}
+
+function mayUse(path: string, name: string): boolean {
+  if (name === 'await') return !within(path, SYNCHRONOUS);
+  // The offline tools have no replica.
+  if (STATE.includes(name))
+    return layerOf(path) <= layerOf('replica/') || moduleOf(path) === 'cli/etcdutl/';
+  if (!deterministic.has(path)) return !TIMERS.test(name) || within(path, TIMER_OWNERS);
+  if (name.startsWith('node:')) return PURE_IMPORTS.includes(`${path}: ${name}`);
+  return name in globalThis ? PURE_GLOBALS.includes(name) : !TIMERS.test(name);
+}
+
+function violations({ path, imports, names }: Source): string[] {
+  return [
+    ...imports.filter((one) => !mayImport(path, one)).map((one) => `${path} imports ${one.path}`),
+    ...names.filter((name) => !mayUse(path, name)).map((name) => `${path} uses ${name}`),
+  ];
+}
+
+it('the table of layers lists every module', () => {
+  expect(new Set(sources.map(({ path }) => moduleOf(path)))).toEqual(new Set(LAYERS.keys()));
+});
+
+it('imports go down the layers, and the state machine is deterministic', () => {
+  expect(sources.flatMap(violations)).toEqual([]);
+});
+
+it.each([
+  ['raft/raft.ts', `import type { A } from '../server/a.ts';`],
+  ['raft/raft.ts', 'async function f() {}'],
+  ['raft/raft.ts', `import 'node:os';`],
+  ['base/types.ts', 'Date.now();'],
+  ['server/a.ts', 'let store: KvStore;'],
+  ['h2/a.ts', 'setTimeout(f);'],
+])('reports a violation in %s: %s', (path, text) => {
+  expect(violations(parse(path, text))).toHaveLength(1);
+});

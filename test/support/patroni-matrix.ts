@@ -1,0 +1,107 @@
+// What nine configurations must survive. It follows from the manuals, not from runs of the lab:
+// Patroni's "Replication modes", "Watchdog support", "DCS Failsafe Mode" and "HA multi datacenter",
+// and PostgreSQL's description of synchronous_commit.
+
+/** `either` is for what the manuals leave to a race. */
+type Answer = boolean | 'either';
+
+export interface Expected {
+  readonly losesWrites: Answer;
+  readonly hasTwoPrimaries: Answer;
+  /** Whether writes succeed before the failure is repaired. */
+  readonly resumes: Answer;
+}
+
+export interface Configuration {
+  readonly dcs: object;
+  readonly local?: object;
+  readonly flags?: readonly string[];
+  /** The first major version of Patroni that has the feature. */
+  readonly since?: number;
+  readonly expected: Readonly<Record<string, Expected>>;
+}
+
+const SURVIVES: Expected = { losesWrites: false, hasTwoPrimaries: false, resumes: true };
+const LOSES: Expected = { ...SURVIVES, losesWrites: true };
+const STOPS: Expected = { ...SURVIVES, resumes: false };
+
+const ASYNCHRONOUS = {
+  // A clean shutdown sends all WAL first.
+  switchover: SURVIVES,
+  // Patroni restarts PostgreSQL in place, within primary_start_timeout.
+  'postgres-crash': SURVIVES,
+  // Commits that the promoted standby has not received stay on a forked timeline.
+  'node-crash': LOSES,
+  'standby-loss': SURVIVES,
+  // Nothing stops the old primary when its leader key expires.
+  'patroni-hang': { ...LOSES, hasTwoPrimaries: true },
+  // When PostgreSQL wakes, its clients race with Patroni, which demotes it.
+  'postgres-hang': { losesWrites: 'either', hasTwoPrimaries: 'either', resumes: true },
+  // The primary commits until it is demoted, which is before its key expires.
+  partition: LOSES,
+  // A leader that cannot renew its key is demoted.
+  'dcs-outage': STOPS,
+} satisfies Configuration['expected'];
+
+/** Only a standby with every acknowledged commit is promoted, and the old primary needs it. */
+const SYNCHRONOUS = {
+  ...ASYNCHRONOUS,
+  'node-crash': SURVIVES,
+  'patroni-hang': SURVIVES,
+  'postgres-hang': SURVIVES,
+  partition: SURVIVES,
+};
+
+const SYNC = { synchronous_mode: true };
+
+export const MATRIX: Readonly<Record<string, Configuration>> = {
+  asynchronous: { dcs: {}, expected: ASYNCHRONOUS },
+  synchronous: { dcs: SYNC, expected: SYNCHRONOUS },
+  // Such a commit does not wait for the standby.
+  'local-commit': {
+    dcs: SYNC,
+    local: { postgresql: { parameters: { synchronous_commit: 'local' } } },
+    expected: ASYNCHRONOUS,
+  },
+  // Writes block without a standby. Of three nodes, one may fail.
+  strict: {
+    dcs: { ...SYNC, synchronous_mode_strict: true },
+    expected: { ...SYNCHRONOUS, 'standby-crash': SURVIVES, 'standby-loss': STOPS },
+  },
+  quorum: { dcs: { synchronous_mode: 'quorum' }, since: 4, expected: SYNCHRONOUS },
+  // The reset comes before the key expires. It is a crash, so lagging commits are still lost.
+  watchdog: {
+    dcs: {},
+    local: { watchdog: { mode: 'required' } },
+    expected: {
+      ...ASYNCHRONOUS,
+      'patroni-hang': LOSES,
+      'postgres-hang': { ...SURVIVES, losesWrites: 'either' },
+    },
+  },
+  // The leader stays while it reaches all other nodes.
+  failsafe: { dcs: { failsafe_mode: true }, expected: { ...ASYNCHRONOUS, 'dcs-outage': SURVIVES } },
+  // dc1 has the primary and two of three etcd members, so dc2 can never take over.
+  'two-sites': {
+    dcs: SYNC,
+    flags: ['--sites', '2', '--nodes', '2'],
+    expected: {
+      ...SYNCHRONOUS,
+      'site-loss-dc1': STOPS,
+      'site-loss-dc2': SURVIVES,
+      'site-cut-dc1': SURVIVES,
+    },
+  },
+  // Any two sites have a quorum, and the primary or its synchronous standby.
+  'three-sites': {
+    dcs: SYNC,
+    flags: ['--sites', '3'],
+    expected: {
+      ...SYNCHRONOUS,
+      'site-loss-dc1': SURVIVES,
+      'site-loss-dc2': SURVIVES,
+      'site-loss-dc3': SURVIVES,
+      'site-cut-dc1': SURVIVES,
+    },
+  },
+};
