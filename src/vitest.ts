@@ -12,9 +12,12 @@ interface Context extends Fixture {
 export const test = base.extend<Context>({
   etcdOptions: {},
   etcd: async ({ etcdOptions, onTestFailed }, use) => {
-    const { etcd, showLog } = await startLogged(etcdOptions);
-    onTestFailed(showLog);
+    const { etcd, logs } = await startLogged(etcdOptions);
+    // Vitest reports a failure after the teardown, which would fill the end of the logs.
+    let atEnd: string | undefined;
+    onTestFailed(() => void process.stderr.write(atEnd ?? logs()));
     await use(etcd);
+    atEnd = logs();
     await etcd.close();
   },
   client: ({ etcd }, use) => use(etcd.client),

@@ -7,7 +7,7 @@ import { ValueError } from './go-text.ts';
 export function millisecondsOf(duration: string | number, what: string): number {
   const ms = typeof duration === 'string' ? parseDuration(duration) : duration;
   if (typeof ms === 'number' && ms >= 0 && ms < Number.POSITIVE_INFINITY) return ms;
-  const given = JSON.stringify(duration);
+  const given = typeof duration === 'number' ? duration : JSON.stringify(duration);
   throw new ValueError(`${what} needs a duration such as '30s' or milliseconds, not ${given}`);
 }
 

@@ -195,3 +195,87 @@ describe('a delay in manual time', () => {
     expect(fault.hits).toBeGreaterThan(0);
   });
 });
+
+describe('faults that meet each other', () => {
+  it('fails a held write on reset with a status that clients do not retry', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    const hold = etcd.hold({ method: 'put' });
+    const put = gatewayPut(etcd, 'a').then((response) => response.json());
+    await hold.reached();
+    await etcd.reset();
+    expect(await put).toMatchObject({ code: 9, message: 'etcd was reset' });
+  });
+
+  it('loses a response that is an error', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    etcd.fail({ method: 'put', isCarriedOut: true });
+    expect((await gateway(etcd, 'kv/put', { key: btoa('a'), lease: 5 })).status).toBe(503);
+    expect(etcd.calls()).toMatchObject([{ fault: 'fail' }]);
+  });
+
+  it('loses a response that is already held', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    const hold = etcd.hold({ method: 'put', isCarriedOut: true });
+    const put = gatewayPut(etcd, 'a');
+    await hold.reached();
+    etcd.fail({ method: 'put', isCarriedOut: true });
+    hold.release();
+    expect((await put).status).toBe(503);
+  });
+
+  it('knows the link of a call whose client left during a pause', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    const link = await etcd.link();
+    await link.client.get('a');
+    const pause = etcd.pause();
+    const put = link.client.put('a', '1').catch(String);
+    await expect.poll(() => pause.hits, { timeout: 10_000 }).toBeGreaterThan(0);
+    await link.close();
+    await put;
+    pause.clear();
+    expect(await etcd.waitForCall({ method: 'put' })).toMatchObject({ link: link.name });
+  });
+});
+
+describe('matching', () => {
+  it('holds the creation of a watch, and not the events of an older one', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    await etcd.client.watch('old').ready();
+    const hold = etcd.hold({ method: 'watch', isCarriedOut: true });
+    await etcd.client.put('old', '1');
+    const ready = etcd.client.watch('new').ready();
+    expect(await hold.reached()).toMatchObject({ method: 'watch', keys: ['new'] });
+    hold.release();
+    await ready;
+  });
+
+  it('matches a lock by the prefix of the keys that it writes', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    await gateway(etcd, 'lease/grant', { ID: 7, TTL: 5 });
+    etcd.fail({ prefix: 'job/' });
+    expect((await gateway(etcd, 'lock/lock', { name: btoa('job'), lease: 7 })).status).toBe(503);
+  });
+
+  it('does not give a link the calls of an earlier one with its name', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    const old = await etcd.link({ name: 'app' });
+    await old.client.put('a', '1');
+    await old.close();
+    const idle = await etcd.link({ name: 'app' });
+    expect(idle.calls()).toEqual([]);
+    await expect(idle.waitForCall({ timeout: 1 })).rejects.toThrow('timed out');
+  });
+
+  it("marks the events of the client's own watches as background", async () => {
+    await using etcd = await startEtcd(MANUAL);
+    await etcd.client.lock('job');
+    await etcd.waitForCall({ method: 'watch' });
+    await etcd.client.delete({ prefix: 'job/' });
+    expect(await etcd.waitForCall({ method: 'watchEvent' })).toMatchObject({ isBackground: true });
+  });
+
+  it('refuses an empty key, which no call has', async () => {
+    await using etcd = await startEtcd(MANUAL);
+    expect(() => etcd.fail({ key: '' })).toThrow('must not be empty');
+  });
+});

@@ -63,8 +63,8 @@ function testCase(options: EtcdOptions, body: Body) {
   const unfinished = new Set<ReturnType<typeof startLogged>>();
   const finish = async (starting: ReturnType<typeof startLogged>, hasPassed: boolean) => {
     if (!unfinished.delete(starting)) return;
-    const { etcd, showLog } = await starting;
-    if (!hasPassed) showLog();
+    const { etcd, logs } = await starting;
+    if (!hasPassed) process.stderr.write(logs());
     await etcd.close();
   };
   return {
@@ -89,22 +89,18 @@ function testCase(options: EtcdOptions, body: Body) {
 const LINES_MAX = 200;
 const CALLS_MAX = 50;
 
-/** `showLog` prints the end of the server's log, unless it goes elsewhere, and of the calls. */
+/** `logs` returns the end of the server's log, unless it goes elsewhere, and of the calls. */
 export async function startLogged(options: EtcdOptions) {
   const logOptions = ['log', 'logger', ...LOG_SETTINGS] as const;
   const { keepLog = logOptions.every((name) => options[name] === undefined) } = options;
   const etcd = await startEtcd({ ...options, keepLog });
   return {
     etcd,
-    showLog(): void {
-      if (keepLog) {
-        const lines = etcd.serverLog().lines.slice(-LINES_MAX);
-        process.stderr.write(`The last lines of etcd's log:\n${lines.join('\n')}\n`);
-      }
-      if (options.callLogSize === 0) return;
-      process.stderr.write(
-        `The end of etcd's call log:\n${etcd.callLog({ last: CALLS_MAX }).text}`,
-      );
+    logs(): string {
+      const lines = keepLog ? etcd.serverLog().lines.slice(-LINES_MAX) : null;
+      const server = lines === null ? '' : `The last lines of etcd's log:\n${lines.join('\n')}\n`;
+      if (options.callLogSize === 0) return server;
+      return `${server}The end of etcd's call log:\n${etcd.callLog({ last: CALLS_MAX }).text}`;
     },
   };
 }

@@ -26,10 +26,13 @@ const BLOCKING_DELAY_MS = 10_000;
 export abstract class ScopedCalls implements CallControls {
   readonly #calls: Interceptor;
   readonly #scope: Scope;
+  /** Entries up to this ID belong to an earlier link, which may have had the same name. */
+  readonly #after: number;
 
   constructor(calls: Interceptor, scope: Scope) {
     this.#calls = calls;
     this.#scope = scope;
+    this.#after = scope.link === undefined ? 0 : calls.log.lastId;
   }
 
   /** Throws if this object cannot be used in that way, for example because it is closed. */
@@ -49,7 +52,7 @@ export abstract class ScopedCalls implements CallControls {
     this.checkCan('read');
     const matches = callMatcher(filter, this.#scope);
     const { log } = this.#calls;
-    const { after = 0 } = filter;
+    const after = Math.max(filter.after ?? 0, this.#after);
     log.checkCompleteAfter(after);
     return log.callsAfter(after).flatMap((call) => (matches(call) ? [call.toCall()] : []));
   }
@@ -70,7 +73,7 @@ export abstract class ScopedCalls implements CallControls {
       counted.add(call);
       return --missing === 0;
     };
-    const earlier = log.callsAfter(filter.after ?? 0).find(isLast);
+    const earlier = log.callsAfter(Math.max(filter.after ?? 0, this.#after)).find(isLast);
     return await log.wait(
       operationText(this.#scope, 'waitForCall', options),
       options,

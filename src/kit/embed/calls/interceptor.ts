@@ -4,7 +4,9 @@
  */
 
 import { assert } from '../../../base/assert.ts';
+import type { EtcdError } from '../../../base/errors.ts';
 import { type Fault, InjectedFault } from '../../../base/fault.ts';
+import { EMPTY_BYTES } from '../../../base/types.ts';
 import { BACKGROUND_HEADER, SINGLE_REQUEST_HEADER } from '../../../client/background.ts';
 import type { Caller } from '../../../server/calls/access.ts';
 import type { Output, StreamMethod, UnaryMethod } from '../../../server/calls/rpc.ts';
@@ -23,8 +25,8 @@ interface Target {
   readonly name: string;
   readonly gate: RpcGate;
   readonly pause: Pause;
-  /** The name of the link that a client with this address came through. */
-  linkOf(address: string): string | null;
+  /** The name of the link that the call came through. */
+  linkOf(caller: Caller): string | null;
 }
 
 type Response = Uint8Array | Promise<Uint8Array>;
@@ -71,8 +73,8 @@ export class Interceptor {
   }
 
   /** Fails the held calls of a member that stops, and clears its own faults. */
-  stopped(member: string): void {
-    for (const fault of this.rules.active) if (fault instanceof Holding) fault.abort(member);
+  stopped(member: string, error: EtcdError): void {
+    for (const fault of this.rules.active) if (fault instanceof Holding) fault.abort(member, error);
     this.rules.clear({ member });
   }
 
@@ -130,14 +132,13 @@ export class Interceptor {
     const failure = this.rules.failure(call);
     if (failure?.rule.isCarriedOut === false) fail(failure);
     const late = this.rules.hold(call, true);
-    let response: Uint8Array | undefined;
-    try {
-      response = await execute(kept);
-      call.readResponse(response);
-    } finally {
-      if (late !== undefined) await released(late, kept.length + (response?.length ?? 0));
-    }
-    return failure === undefined ? response : fail(failure);
+    const executed = (async () => execute(kept))();
+    // An error is held or lost like any other response.
+    const response = await executed.catch(() => EMPTY_BYTES);
+    call.readResponse(response);
+    if (late !== undefined) await released(late, kept.length + response.length);
+    const loss = failure ?? (late && this.rules.failure(call, true));
+    return loss === undefined ? executed : fail(loss);
   }
 
   #stream(target: Target, method: StreamMethod, caller: Caller, output: Output<Uint8Array>) {
@@ -166,7 +167,7 @@ function recordOf(target: Target, method: UnaryMethod | StreamMethod, caller: Ca
   const client = caller.address ?? '';
   const protocol = caller.overGateway ? 'gateway' : 'grpc';
   return new CallRecord(
-    { member: target.name, client, link: target.linkOf(client), protocol },
+    { member: target.name, client, link: target.linkOf(caller), protocol },
     nameOf(method),
     caller.metadata(BACKGROUND_HEADER) !== null,
   );

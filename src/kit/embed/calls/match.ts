@@ -66,6 +66,7 @@ export function keyMatcher(
   const [key, prefix] = [keyOption('key', filter.key), keyOption('prefix', filter.prefix)];
   const first = key ?? prefix;
   if (first === null) return () => true;
+  if (key === '') throw new ValueError('option key must not be empty');
   if (key !== null && prefix !== null) throw new ValueError('give key or prefix, not both');
   if (method !== null && !WITH_KEYS.test(method)) {
     throw new ValueError(`${method} has no keys, so key and prefix would never match`);

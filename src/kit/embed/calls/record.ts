@@ -118,7 +118,15 @@ export function decodeOrNull<T>(decoder: (reader: Reader) => T, bytes: Uint8Arra
 }
 
 function spansOf(request: Request): readonly Span[] {
-  const key = request.key ?? request.name ?? request.leader?.key;
+  const { name } = request;
+  if (name !== undefined) {
+    // A lock or election matches by its name, and by the keys that it keeps under that name.
+    return [
+      { key: name, rangeEnd: EMPTY_KEY },
+      { key: `${name}/` as Key, rangeEnd: `${name}0` as Key },
+    ];
+  }
+  const key = request.key ?? request.leader?.key;
   if (key !== undefined) return [{ key, rangeEnd: request.rangeEnd ?? EMPTY_KEY }];
   const { compare = [], success = [], failure = [] } = request;
   const operations = [...success, ...failure].map((operation) => operation.request?.value ?? {});

@@ -54,8 +54,8 @@ function ruleOf(kind: 'fail' | 'hold', given: CallHoldOptions, scope: Scope): Ru
   }
   const hasKey = keyMatcher(given, method);
   const sparesBackground = times < OUTAGE_TIMES_MIN && FOREGROUND_METHODS.includes(method);
-  // Events are also responses of `watch`. A hold takes them only if it names a method.
-  const takesEvents = isForEvents || method === 'watch' || (method === null && kind === 'fail');
+  // For `fail`, events are also responses of `watch`. A hold takes them only as `watchEvent`.
+  const takesEvents = isForEvents || (kind === 'fail' && (method ?? 'watch') === 'watch');
   const hasMethod = (name: string): boolean =>
     name === 'watchEvent' ? takesEvents : (method ?? name) === name;
   return {
@@ -129,8 +129,8 @@ export class Holding extends InjectedFault<Rule> implements CallHold {
   }
 
   /** Fails the held calls of a member that stops. */
-  abort(member: string): void {
-    this.#resume((call) => call.origin.member === member, errors.stopped);
+  abort(member: string, error: EtcdError): void {
+    this.#resume((call) => call.origin.member === member, error);
   }
 
   async reached(options: CallWaitOptions = {}): Promise<Call> {

@@ -73,7 +73,8 @@ export class StreamRecords {
     if (canceled) return { call: this.#endWatch(watchId), error: errorOf(response) };
     const last = events.at(-1);
     if (last === undefined) return null;
-    const call = new CallRecord(this.#origin, 'watchEvent', false);
+    const isBackground = this.#open.get(watchId)?.isBackground ?? false;
+    const call = new CallRecord(this.#origin, 'watchEvent', isBackground);
     call.spans = events.map((event) => ({
       key: keyFromBytes(pairOf(eventParts(event).pair).keyBytes),
       rangeEnd: EMPTY_KEY,

@@ -4,6 +4,7 @@ import type { Socket } from 'node:net';
 import { errors } from '../../../base/errors.ts';
 import { type Fault, FaultSet } from '../../../base/fault.ts';
 import type { Clock, Stop } from '../../../base/ports.ts';
+import type { Caller } from '../../../server/calls/access.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 
 /** Limit: beyond this, further requests are refused instead of held. */
@@ -68,13 +69,14 @@ export class Pause {
     if (this.#isPaused) socket.cork();
   }
 
-  /** Holds requests in front of `gate`. */
-  gate(gate: RpcGate): RpcGate {
+  /** Holds requests in front of `gate`, and reports each held unary call to `onHeld`. */
+  gate(gate: RpcGate, onHeld?: (caller: Caller) => void): RpcGate {
     return {
       ...gate,
       unary: (method, request, caller) => {
         if (!this.#isPaused) return gate.unary(method, request, caller);
         const kept = this.#keep(request);
+        onHeld?.(caller);
         const resumed = new Promise<void>((resolve) => this.run(resolve));
         return resumed.then(() => gate.unary(method, kept, caller));
       },

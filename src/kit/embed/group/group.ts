@@ -6,6 +6,7 @@
  */
 
 import { must } from '../../../base/assert.ts';
+import { Code, EtcdError } from '../../../base/errors.ts';
 import { Exclusive } from '../../../base/exclusive.ts';
 import type { LeaseId } from '../../../base/types.ts';
 import type { EtcdClient } from '../../../client/client.ts';
@@ -369,7 +370,9 @@ export class Group {
   /** Comes before `heal`, which would execute the held requests. */
   #abortCalls(reason: string): void {
     this.calls.log.failWaiters(reason);
-    for (const { name } of this.hosts) this.calls.stopped(name);
+    // Clients retry `UNAVAILABLE`, which would carry a held write into the store after a reset.
+    const error = new EtcdError(Code.FAILED_PRECONDITION, reason);
+    for (const { name } of this.hosts) this.calls.stopped(name, error);
   }
 
   close(): Promise<void> {

@@ -6,6 +6,7 @@
 import { readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { must } from '../../../base/assert.ts';
+import { errors } from '../../../base/errors.ts';
 import type { MemberId } from '../../../base/types.ts';
 import { configFromOptions, type Options } from '../../../config/options.ts';
 import {
@@ -16,6 +17,7 @@ import {
 } from '../../../member/member.ts';
 import { MemoryDataDir } from '../../../member/storage.ts';
 import { keepingAlive, systemClock } from '../../../platform/clock.ts';
+import type { Caller } from '../../../server/calls/access.ts';
 import type { RpcGate } from '../../../server/calls/rpc-gate.ts';
 import { isTempSegment, parseSegmentFile } from '../../../wal/segment.ts';
 import { advertised, Ports } from '../addresses.ts';
@@ -150,14 +152,18 @@ export class Host {
     const { name, pause } = this;
     const linkOf = (address: string): Link | undefined =>
       this.#around.linkOf(address, this.listenUrls);
+    // All clients of a Unix socket have the same address, which has no port.
+    const linkName = ({ address }: Caller): string | null =>
+      address?.includes(':') ? (linkOf(address)?.name ?? null) : null;
+    // The connection that identifies a call's link may be closed by the time a pause ends.
+    const linksAtPause = new WeakMap<Caller, string | null>();
     const intercepted = this.#around.calls.gate({
       name,
       pause,
       gate: advertisingLinks(gate, (address) => linkOf(address)?.advertisedRoutes),
-      // All clients of a Unix socket have the same address, which has no port.
-      linkOf: (address) => (address.includes(':') ? (linkOf(address)?.name ?? null) : null),
+      linkOf: (caller) => linksAtPause.get(caller) ?? linkName(caller),
     });
-    return pause.gate(intercepted);
+    return pause.gate(intercepted, (caller) => linksAtPause.set(caller, linkName(caller)));
   }
 
   /** Also logs each election that the member wins. */
@@ -214,7 +220,7 @@ export class Host {
     const stopped = run.member?.close(ending) ?? run.opened.close();
     // The caller gets the error. It must not prevent a later start.
     this.#stopped = stopped.catch(() => undefined);
-    calls.stopped(this.name);
+    calls.stopped(this.name, errors.stopped);
     this.pause.clear();
     return stopped;
   }
