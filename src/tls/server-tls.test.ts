@@ -572,6 +572,7 @@ describe('protocols', () => {
       {},
       { maxVersion: 'TLSv1.2', ciphers: 'ECDHE-ECDSA-AES128-SHA256' },
     ],
+    ['CCM, which Go lacks', {}, { minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_CCM_SHA256' }],
   ] as const)('refuse %s', async (_what, info, offered) => {
     await serve({ info });
     expect(await answer(authority.issue(), offered)).toMatch(/^ERR_SSL_/);
