@@ -115,7 +115,7 @@ describe('the report', () => {
     ['warm.rate', [90, 110, 120], '| **tie: 1.10 (0.90–1.20)**; goal 1.5 |'],
     ['warm.p99', [100.1], '| **1.01**; goal 1 |'],
     ['warm.p99', [70, 90], '| 0.80 (0.70–0.90); goal 1 |'],
-    ['cold.netRss', [151], '| **1.51** |'],
+    ['cold.netRss', [151], '| **1.51**; goal 1.5 |'],
   ])('judges a %s of %j against 100', (figure, ours, cell) => {
     const rounds = ours.map((value) => [value, 100]);
     expect(report({ 'txn-put': resultOf(figure, rounds) })).toContain(cell);
@@ -124,6 +124,17 @@ describe('the report', () => {
   it('judges a limit, and applies no goal to another build', () => {
     expect(report({ progress: resultOf('maxMs', [[151, 1]]) })).toContain('**151 / 1**; goal 150');
     expect(report({ 'txn-put': resultOf('warm.rate', [[1, 1]], 'abc') })).toContain('| 1.00 |');
+  });
+
+  it('publishes a chart, and no goals', () => {
+    const site = join(directory, 'chart');
+    const results = { 'txn-put': resultOf('warm.rate', [[50, 100]]) };
+    writeResults(join(site, 'results/node26.json'), results);
+    writeFileSync(join(site, 'README.md'), '<!-- results node26.json -->\n<!-- /results -->');
+    publish(site);
+    expect(readFileSync(join(site, 'README.md'), 'utf8')).toContain('| 50 / 100 | 0.50 |');
+    const chart = readFileSync(join(site, 'ratios.svg'), 'utf8');
+    expect(chart).toContain(`<circle cx="${/x="(\d+)".*>0.5×/.exec(chart)?.[1]}"`);
   });
 
   it('publishes only the first comparison', () => {

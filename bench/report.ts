@@ -2,7 +2,8 @@
 
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Result, type Results, readResults } from './results.ts';
+import { chartOf } from './chart.ts';
+import { type Result, type Results, readResults, valuesOf } from './results.ts';
 import { GROUPS, type Group, grouped, type Line, type Row } from './row.ts';
 import { ROWS } from './rows.ts';
 import { median, ratioOf } from './statistics.ts';
@@ -13,13 +14,8 @@ const MEMORY_GOAL = 1.5;
 const GUARD_RATIO_MAX = 1.5;
 const LOAD_COLUMNS = [
   ...['run', 'per second', 'ratio', 'p99, ms', 'ratio'],
-  ...['server CPU each, µs', 'peak RSS, MiB', `ratio less bare Node${named(MEMORY_GOAL)}`],
+  ...['server CPU each, µs', 'peak RSS, MiB', 'ratio less bare Node'],
 ];
-
-/** A figure's values on one side, by round; none if that side lacks the figure. */
-function valuesOf({ rounds }: Result, side: number, figure: string): number[] {
-  return rounds.flatMap((round) => round[side]?.[figure] ?? []);
-}
 
 function shown(value: number): string {
   return value >= 100 ? grouped(value) : String(Number(value.toPrecision(3)));
@@ -54,9 +50,7 @@ function cells(result: Result, other: number, line: Omit<Line, 'what'>): [string
     if (ratio.min <= 1 && ratio.max >= 1) text = `tie: ${text}`;
   }
   if (!result.conditions.sides[other]?.startsWith('etcd ')) return [medians, text];
-  // The goal for memory is the same in every load, and stands in the column's heading.
-  const suffix = figure.endsWith('.netRss') ? '' : named(goal);
-  return [medians, judged(text, ratio.median, goal, isRate) + suffix];
+  return [medians, judged(text, ratio.median, goal, isRate) + named(goal)];
 }
 
 /** `usual` is the side that the table's heading names. */
@@ -121,7 +115,12 @@ export function report(results: Results, groups: readonly Group[] = GROUPS): str
   return kinds.flatMap((kind) => tableOf(kind, results) || []).join('\n');
 }
 
-/** Rewrites what is between `<!-- results FILE [GROUP] -->` and `<!-- /results -->`. */
+/** Goals guide the work on a change, and tell a reader of the page nothing. */
+function withoutGoals(tables: string): string {
+  return tables.replace(/; goal [\d.]+/g, '').replace(/\*\*((?:tie: )?\d[^*]*)\*\*/g, '$1');
+}
+
+/** Redraws the chart, and rewrites from `<!-- results FILE [GROUP] -->` to `<!-- /results -->`. */
 export function publish(directory: string): void {
   const path = join(directory, 'README.md');
   const page = readFileSync(path, 'utf8').replace(
@@ -135,10 +134,12 @@ export function publish(directory: string): void {
       }
       const tables = report(results, group && [group]);
       if (tables === '') console.error(`No results for ${marker.trim()}: left as it is.`);
-      return tables === '' ? old : marker + tables;
+      return tables === '' ? old : marker + withoutGoals(tables);
     },
   );
   writeFileSync(path, page);
+  const chart = chartOf(readResults(join(directory, 'results/node26.json')));
+  writeFileSync(join(directory, 'ratios.svg'), chart);
 }
 
 /** Compares the warm CPU time per request of the cheapest rounds, since noise only adds to it. */

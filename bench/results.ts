@@ -34,6 +34,11 @@ export interface Result {
 /** By the name of the row. */
 export type Results = Record<string, Result>;
 
+/** A figure's values on one side, by round; none if that side lacks the figure. */
+export function valuesOf({ rounds }: Result, side: number, figure: string): number[] {
+  return rounds.flatMap((round) => round[side]?.[figure] ?? []);
+}
+
 export function readResults(path: string): Results {
   return fs.existsSync(path) ? JSON.parse(fs.readFileSync(path, 'utf8')) : {};
 }
