@@ -35,6 +35,7 @@ export {
   type Txn,
 } from './client/txn.ts';
 export type { Watcher, WatchOptions } from './client/watch.ts';
+export type { WithDurations } from './config/duration-options.ts';
 /** What a start rejects with. */
 export { ValueError } from './config/go-text.ts';
 export type {

@@ -85,7 +85,7 @@ function checkShapes(given: Options, defaults: Draft): void {
 }
 
 /** The duration settings. They are in milliseconds and may be fractional. */
-const durations: ReadonlySet<string> = new Set(
+export const durations: ReadonlySet<string> = new Set(
   flagNames.filter((name) => specOf(name).kind === durationKind).map(settingName),
 );
 

@@ -7,6 +7,7 @@ import { flagNames, settingName, specOf } from '../../src/config/flags.ts';
 import { type EtcdOptions, startCluster, startEtcd, ValueError } from '../../src/index.ts';
 import { warnOfIgnoredOptions } from '../../src/kit/embed/ignored-options.ts';
 import { planOf } from '../../src/kit/embed/options.ts';
+import { test } from '../../src/vitest.ts';
 
 const SOURCES = join(import.meta.dirname, '../../src');
 
@@ -41,7 +42,7 @@ it('uses every flag in the code of an embedded member, or warns that it does not
     .map(settingName)
     .filter((name) => !RegExp(`\\b${name}\\b`).test(used));
   expect(unused).toContain('enablePprof');
-  for (const name of unused) warnOfIgnoredOptions(planOf({ [name]: 'not the default' }));
+  for (const name of unused) warnOfIgnoredOptions(planOf({ [name]: '77s' }));
   expect(unused.filter((name) => !warned().includes(`option ${name} has no effect`))).toEqual([]);
 });
 
@@ -96,4 +97,37 @@ describe('the log options', () => {
       );
     },
   );
+});
+
+describe('a duration as text', () => {
+  it('is accepted by exactly the options whose type allows it', () => {
+    for (const flag of flagNames.filter((name) => typeof specOf(name).default === 'number')) {
+      const name = settingName(flag);
+      const isTyped = /(Interval|Timeout|Time|Duration|Ttl)$/.test(name);
+      const number = name === 'authTokenTtl' ? 3600 : 3_600_000;
+      expect(planOf({ [name]: '1h' }).settings).toHaveProperty(name, isTyped ? number : '1h');
+    }
+  });
+
+  test.extend({ etcdOptions: { time: 'manual', auth: true, authTokenTtl: '1h' } })(
+    'takes effect',
+    async ({ etcd, client }) => {
+      const refusedAfter = async (idle: string): Promise<number> => {
+        await client.get('a');
+        await etcd.advance(idle);
+        await client.get('a');
+        return etcd.calls({ outcome: 'UNAUTHENTICATED' }).length;
+      };
+      expect([await refusedAfter('59m'), await refusedAfter('61m')]).toEqual([0, 1]);
+    },
+  );
+
+  it.each([
+    [{ extScrubInterval: '1d' }, "option extScrubInterval needs a duration such as '30s'"],
+    [{ electionTimeout: '-1s' }, "option electionTimeout needs a duration such as '30s'"],
+    [{ authTokenTtl: '1.5s' }, 'option authTokenTtl must be a whole number of seconds, not 1.5s'],
+  ])('is refused as %j', async (options, text) => {
+    await expect(startEtcd(options)).rejects.toThrow(text);
+    await expect(startCluster(1, options)).rejects.toThrow(text);
+  });
 });

@@ -142,7 +142,11 @@ describe('stores', () => {
 });
 
 it('crashes, partitions and restarts the members of a cluster', async () => {
-  const { path, names } = await post('/clusters', { size: 3, electionTimeout: 500 });
+  const { path, names } = await post('/clusters', {
+    size: 3,
+    electionTimeout: '500ms',
+    heartbeatInterval: 20,
+  });
   const first = await post(`${path}/leader`);
   await gatewayPut(first, 'a');
   expect((await post(`${path}/crash`, { name: first.name })).clientUrls).toHaveLength(2);

@@ -7,6 +7,7 @@ import type { EtcdClient } from '../../client/client.ts';
 import type { ConnectOptions } from '../../client/connection.ts';
 import { MemberChanges } from '../../cluster/member-changes.ts';
 import { checkFields } from '../../config/check-fields.ts';
+import type { WithDurations } from '../../config/duration-options.ts';
 import { delayOf } from '../../config/durations.ts';
 import { ValueError } from '../../config/go-text.ts';
 import { silentLog } from '../../log/log.ts';
@@ -110,7 +111,7 @@ const FAST = { heartbeatInterval: 20, electionTimeout: 200 } as const;
  */
 export async function startCluster(
   size: number,
-  options: ClusterOptions = {},
+  options: WithDurations<ClusterOptions> = {},
 ): Promise<EtcdCluster> {
   if (!Number.isSafeInteger(size) || size < 1) {
     throw new ValueError(`startCluster needs the number of members, such as 3, not ${size}`);

@@ -1,6 +1,7 @@
 /** What test runners share: each test has an etcd of its own, whose logs are shown if it fails. */
 
 import type { EtcdClient } from '../../client/client.ts';
+import type { WithDurations } from '../../config/duration-options.ts';
 import { ValueError } from '../../config/go-text.ts';
 import { type Etcd, startEtcd } from './member.ts';
 import { type EtcdOptions, LOG_SETTINGS } from './options.ts';
@@ -23,7 +24,7 @@ interface RunnerOptions {
 
 type Arguments =
   | [body: Body, timeout?: number]
-  | [options: EtcdOptions & RunnerOptions, body: Body, timeout?: number];
+  | [options: WithDurations<EtcdOptions> & RunnerOptions, body: Body, timeout?: number];
 
 type Declare = (name: string, ...given: Arguments) => void;
 
@@ -46,7 +47,11 @@ export function testWith(register: Register): EtcdTest {
     (preset: RunnerOptions): Declare =>
     (name, ...given) => {
       const full = typeof given[0] === 'function' ? [{}, ...given] : given;
-      const [options, body, last] = full as [EtcdOptions & RunnerOptions, Body, number?];
+      const [options, body, last] = full as [
+        WithDurations<EtcdOptions> & RunnerOptions,
+        Body,
+        number?,
+      ];
       if (typeof body !== 'function') throw new ValueError(`test ${name} needs a function`);
       const { timeout = last, skip, only, ...etcdOptions } = options;
       const { run, cleanUp } = testCase(etcdOptions, body);
@@ -58,7 +63,7 @@ export function testWith(register: Register): EtcdTest {
   });
 }
 
-function testCase(options: EtcdOptions, body: Body) {
+function testCase(options: WithDurations<EtcdOptions>, body: Body) {
   // A runner may retry a test whose first attempt still hangs.
   const unfinished = new Set<ReturnType<typeof startLogged>>();
   const finish = async (starting: ReturnType<typeof startLogged>, hasPassed: boolean) => {
@@ -90,7 +95,7 @@ const LINES_MAX = 200;
 const CALLS_MAX = 50;
 
 /** `logs` returns the end of the server's log, unless it goes elsewhere, and of the calls. */
-export async function startLogged(options: EtcdOptions) {
+export async function startLogged(options: WithDurations<EtcdOptions>) {
   const logOptions = ['log', 'logger', ...LOG_SETTINGS] as const;
   const { keepLog = logOptions.every((name) => options[name] === undefined) } = options;
   const etcd = await startEtcd({ ...options, keepLog });

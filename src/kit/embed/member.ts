@@ -8,6 +8,7 @@ import type { ConnectOptions } from '../../client/connection.ts';
 import type { Text } from '../../client/pairs.ts';
 import type { WatchEvent } from '../../client/watch.ts';
 import type { MemberStep } from '../../cluster/member-changes.ts';
+import type { WithDurations } from '../../config/duration-options.ts';
 import { ValueError } from '../../config/go-text.ts';
 import type { Member } from '../../member/member.ts';
 import type { Registry } from '../../metrics/prom-registry.ts';
@@ -102,7 +103,7 @@ export type MembershipStep =
  * `EngineError` if the data directory is in use, a `TlsError` for unusable certificates, and a
  * `BootstrapError` if the member cannot create or join its cluster.
  */
-export async function startEtcd(options: EtcdOptions = {}): Promise<Etcd> {
+export async function startEtcd(options: WithDurations<EtcdOptions> = {}): Promise<Etcd> {
   const group = new Group(withDefaultDataDir(planOf(options)), false);
   const host = group.addHost();
   await group.start();

@@ -8,6 +8,7 @@ import { isIPv4 } from 'node:net';
 import { resolve } from 'node:path';
 import type { ConnectOptions } from '../../client/connection.ts';
 import { checkFields, type Fields } from '../../config/check-fields.ts';
+import { readDurationOption, type WithDurations } from '../../config/duration-options.ts';
 import { ValueError } from '../../config/go-text.ts';
 import { type Options, shapeOf } from '../../config/options.ts';
 import { parsePortRange } from '../../config/port-range.ts';
@@ -115,7 +116,7 @@ const PATH_SETTING = /(Dir|File|Path)$|^discovery(Cert|Key|Cacert)$/;
 const BCRYPT_COST = 4;
 
 /** Throws a `ValueError`. etcd's own settings are validated when a member opens. */
-export function planOf(options: EtcdOptions): Plan {
+export function planOf(options: WithDurations<EtcdOptions>): Plan {
   if (shapeOf(options) !== 'an object') {
     throw new ValueError(
       `options must be an object such as { name: 'a' }, not ${shapeOf(options)}`,
@@ -125,7 +126,7 @@ export function planOf(options: EtcdOptions): Plan {
     .filter(([name, value]) => value !== undefined && !(value === '' && PATH_SETTING.test(name)))
     .map(([name, value]): [string, unknown] => {
       const isPath = typeof value === 'string' && (PATH_SETTING.test(name) || name === 'seed');
-      return [name, isPath ? resolve(value) : value];
+      return [name, isPath ? resolve(value) : readDurationOption(name, value)];
     });
   const kit: Plan['kit'] = Object.fromEntries(entries.filter(isKitOption));
   const given: Options = Object.fromEntries(entries.filter((entry) => !isKitOption(entry)));

@@ -2,6 +2,7 @@
 
 import type { EtcdClient } from '../../../client/client.ts';
 import type { ConnectOptions } from '../../../client/connection.ts';
+import type { WithDurations } from '../../../config/duration-options.ts';
 import { ValueError } from '../../../config/go-text.ts';
 import type {
   Call,
@@ -100,7 +101,9 @@ export interface ThreadLink extends AsyncDisposable, ThreadCallControls {
 }
 
 /** Starts a member in a thread, for tests that use `execFileSync`. Rejects as `startEtcd`. */
-export async function startEtcdInThread(options: ThreadOptions = {}): Promise<EtcdInThread> {
+export async function startEtcdInThread(
+  options: WithDurations<ThreadOptions> = {},
+): Promise<EtcdInThread> {
   const { kit, settings, isInMemory } = withDefaultDataDir(planOf(options));
   if (kit.clientTime === 'manual') {
     throw new ValueError("clientTime: 'manual' does not work across threads: use startEtcd");

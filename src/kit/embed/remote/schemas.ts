@@ -74,7 +74,7 @@ export const REWOUND = fields(
   ['revision', 'restored', 'deleted', 'expired'],
 );
 
-const MILLISECONDS: Schema = { type: 'integer', minimum: 1, description: 'milliseconds' };
+const MILLISECONDS: Schema = { ...DURATION, type: ['integer', 'string'], minimum: 1 };
 const USER = fields({ password: TEXT, read: TEXTS, readWrite: TEXTS }, ['password']);
 
 /** Safety: no option here may name a file, a directory or an address. */
@@ -86,7 +86,11 @@ export const OPTIONS = fields({
     ...fields({ rootPassword: TEXT, users: { type: 'object', additionalProperties: USER } }),
     type: ['boolean', 'object'],
   },
-  authTokenTtl: { ...COUNT, description: 'seconds' },
+  authTokenTtl: {
+    ...COUNT,
+    type: ['integer', 'string'],
+    description: 'a duration such as "5m", or seconds',
+  },
   autoCompactionMode: { type: 'string', enum: ['periodic', 'revision'] },
   autoCompactionRetention: TEXT,
   callLogSize: { ...COUNT, maximum: 100_000, description: 'entries; default 10000' },
