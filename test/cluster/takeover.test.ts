@@ -3,13 +3,14 @@
 // of docs/migrating.md verbatim.
 
 import { execFile } from 'node:child_process';
-import { mkdtemp, readFile, rm, symlink } from 'node:fs/promises';
+import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { dirname, join, resolve } from 'node:path';
+import { dirname, join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { describe, expect, it } from 'vitest';
 import { until } from '../compat/servers.ts';
+import { linkPrograms, scriptOf } from '../support/page.ts';
 import { Program as Process } from '../support/program.ts';
 import { type Cluster, withCluster } from './support/cluster.ts';
 import { Load } from './support/load.ts';
@@ -115,21 +116,20 @@ it('migrates back to 3.6 after a downgrade', { timeout: TEST_MS_MAX }, async () 
 
 it(`does what ${DOCUMENT} says`, { timeout: TEST_MS_MAX }, async () => {
   const text = await readFile(DOCUMENT, 'utf8');
-  const blocks = [...text.matchAll(/^```sh\n(.*?)^```/gms)].map(([, block = '']) => block);
-  const commands = blocks.flatMap((block) => block.trim().split('\n'));
+  const commands = scriptOf(text).trim().split('\n');
   const dir = await mkdtemp(join(tmpdir(), 'etcd-migrating-'));
   const network = await Network.create();
   try {
-    await symlink(resolve('dist'), join(dir, 'dist'));
+    await linkPrograms(join(dir, 'bin'));
     const host = await network.host();
-    const options = { cwd: dir, env: { PATH: `${etcd}:${process.env['PATH']}` } };
+    const options = { cwd: dir, env: { PATH: `${dir}/bin:${etcd}:${process.env['PATH']}` } };
     const call = (line: string) => {
       const [file = '', ...args] = host.within(['sh', '-c', line]);
       return run(file, args, options);
     };
     let servers = 0;
     for (const line of commands) {
-      if (!/^(etcd|node dist\/etcd\.js) /.test(line)) {
+      if (!/^(etcd|etcd-node) /.test(line)) {
         await call(line);
         continue;
       }

@@ -5,13 +5,10 @@ server=dist/etcd.js
 check=:
 pending=6
 
-node() {
-  if [ "$1" = dist/etcd.js ]; then exec node "$server" "${@:2}"; else command node "$@"; fi
-}
-ctl() { node dist/etcdctl.js "$@"; }
+function etcd-node { exec node "$server" "$@"; }
 crash() { kill -KILL $(cat $1.pid); wait $(cat $1.pid) || true; }
 until_logged() { until grep -q "$2" $1.log; do sleep 0.2; done; }
-expect_value() { [ "$(ctl get "$1" --print-value-only)" = "$2" ]; }
+expect_value() { [ "$(etcdctl get "$1" --print-value-only)" = "$2" ]; }
 
 section() {
   $check
@@ -38,7 +35,7 @@ before_upgrade() {
   (
     set +x
     for ((i = 0; ; i++)); do
-      if ETCDCTL_COMMAND_TIMEOUT=5s ctl put /written/$i x; then echo /written/$i >>acknowledged; fi
+      if ETCDCTL_COMMAND_TIMEOUT=5s etcdctl put /written/$i x; then echo /written/$i >>acknowledged; fi
       [ ! -e upgraded ] || [ ! -e acknowledged ] || break
       sleep 0.5
     done
@@ -49,12 +46,12 @@ before_upgrade() {
 after_upgrade() {
   touch upgraded
   wait $writer
-  ctl get --prefix /written/ --keys-only >stored
+  etcdctl get --prefix /written/ --keys-only >stored
   [ -z "$(grep -vxFf stored acknowledged)" ]
 }
 
 after_replacement() {
-  [ "$(ctl member list | grep -c ', started,')" = 3 ]
+  [ "$(etcdctl member list | grep -c ', started,')" = 3 ]
   ETCDCTL_ENDPOINTS=https://127.0.0.3:2379 expect_value /app/greeting hello
 }
 
@@ -67,21 +64,21 @@ before_nospace() {
     const client = connect(process.env.ETCDCTL_ENDPOINTS.split(','), options);
     for (let i = 0; i < 1000; i++) await client.put('/filler', Buffer.alloc(8192));" 2>filled || true
   grep 'database space exceeded' filled
-  ctl alarm list | grep NOSPACE
+  etcdctl alarm list | grep NOSPACE
 }
 
 after_nospace() {
-  [ -z "$(ctl alarm list)" ]
-  sizes=($(ctl endpoint status -w json | grep -o '"dbSize":[0-9]*' | cut -d: -f2))
+  [ -z "$(etcdctl alarm list)" ]
+  sizes=($(etcdctl endpoint status -w json | grep -o '"dbSize":[0-9]*' | cut -d: -f2))
   [ ${#sizes[@]} = 3 ]
   for size in "${sizes[@]}"; do [ $size -lt $((QUOTA / 10)) ]; done
-  ctl put /filler ''
+  etcdctl put /filler ''
 }
 
 # s3 returns with its old data, and with a higher term than the restored members have.
 after_restore() {
   stop s3
-  ctl put /app/state restored
+  etcdctl put /app/state restored
   mv s3.etcd s3.restored
   mv s3.before s3.etcd
   : >s3.log
@@ -92,7 +89,7 @@ after_restore() {
   rm -r s3.etcd
   mv s3.restored s3.etcd
   start s3
-  until ctl endpoint health; do sleep 1; done
+  until etcdctl endpoint health; do sleep 1; done
   ETCDCTL_ENDPOINTS=https://127.0.0.3:2379 expect_value /app/state restored
 }
 
@@ -100,10 +97,10 @@ after_scheduled_backup() { grep -q /app/state backups/*.db; }
 
 # One of the lost members returns after all.
 after_lost_quorum() {
-  ctl put /app/state alone
+  etcdctl put /app/state alone
   start s3
   wait $(cat s3.pid) || true
   grep -q 'permanently removed' s3.log
-  [ "$(ctl member list | wc -l)" = 1 ]
+  [ "$(etcdctl member list | wc -l)" = 1 ]
   expect_value /app/state alone
 }

@@ -1,23 +1,21 @@
-// Runs the commands of README.md and docs/ verbatim, except for ports. All blocks of a page run in
-// order in one shell, in a directory that looks like a built clone. Needs bash, curl and openssl.
-import { spawn, spawnSync } from 'node:child_process';
-import { once } from 'node:events';
-import { existsSync, openSync, readdirSync, readFileSync, symlinkSync } from 'node:fs';
-import { mkdtemp, rm } from 'node:fs/promises';
-import { createServer } from 'node:net';
-import { tmpdir } from 'node:os';
+// Runs the commands of README.md and docs/, in a directory that looks like a built clone and with
+// the programs on the PATH. test/install runs the tutorials. Needs bash, curl and openssl.
+import { spawnSync } from 'node:child_process';
+import { existsSync, readdirSync, readFileSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout } from 'node:timers/promises';
-import { fileURLToPath } from 'node:url';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
+import {
+  linkPrograms,
+  missingOutput,
+  PAGE_MS_MAX,
+  pageDirectory,
+  runScript,
+  scriptOf,
+} from '../support/page.ts';
 import { builtRelease } from '../support/releases.mjs';
 
-const ROOT = fileURLToPath(new URL('../..', import.meta.url));
-/** Only against a hang: a page starts up to 200 programs, and CI runs other suites meanwhile. */
-const PAGE_MS_MAX = 900_000;
-const END_MS_MAX = 30_000;
-const END_POLL_MS = 100;
-const OUTPUT_LINES_SHOWN = 60;
+const ROOT = join(import.meta.dirname, '../..');
+const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8');
 
 /** Pages that need another etcd, or a runner of tests; their own tests run them. */
 const ELSEWHERE = new Map([
@@ -36,22 +34,17 @@ const STATES = new Map([['docs/operating.md', 'test/e2e/operating-states.sh']]);
 
 const pages = ['README.md', ...readdirSync(join(ROOT, 'docs')).map((name) => `docs/${name}`)];
 const withCommands = pages.filter(
-  (page) => page.endsWith('.md') && !ELSEWHERE.has(page) && scriptOf(page) !== '',
+  (page) => page.endsWith('.md') && !ELSEWHERE.has(page) && scriptOf(read(page)) !== '',
 );
 
 /** Done before these tests, by the build or by `.ci/run`. */
 const DONE = /^npm ci && npm test.*$|^npm ci && npm run build && /gm;
 /** A server or a lab that goes on, for which a reader takes another terminal. */
 const IN_FOREGROUND =
-  /^(?=(?:npm start|node dist\/etcd\.js(?! lab \w+ \w))\b(?:.*\\\n)*.*(?<![&\\])$)/gm;
-/** A command that is meant to fail. */
-const FAILING = /^(.*\S) +# exits with code (\d+)$/gm;
-/** Ports that pages name, at whatever address. */
-const PORT = /:(2?2379|2?2380|2381)\b/g;
+  /^(?=(?:npm start|(?:etcd-node|node dist\/etcd\.js)(?! lab \w+ \w))\b(?:.*\\\n)*.*(?<![&\\])$)/gm;
 
 const SURROUNDINGS = `
-set -eu
-PS4='+ $SECONDS s: '
+PATH=$PWD/bin:$PATH
 unset NODE_EXTRA_CA_CERTS
 export ETCDCTL_ENDPOINTS=127.0.0.1:2379 ETCDCTL_COMMAND_TIMEOUT=60s ETCDCTL_DIAL_TIMEOUT=60s
 export ETCD_LISTEN_CLIENT_URLS=http://127.0.0.1:2379 ETCD_LISTEN_PEER_URLS=http://localhost:2380
@@ -73,104 +66,45 @@ in_another_terminal() {
     sleep 0.1
   done
 }
-exits_with() {
-  local code=0
-  "\${@:2}" || code=$?
-  [ $code = $1 ]
-}
-# Started by root, PostgreSQL runs as somebody else.
-chmod 755 .
 `;
 
-/** All blocks of a page; an example in JavaScript becomes a file that is run. */
-function scriptOf(page: string): string {
-  const text = readFileSync(join(ROOT, page), 'utf8');
-  return [...text.matchAll(/^```(sh|js)\n([\s\S]*?)^```$|^## (.*)$/gm)]
-    .map(([, language, code = '', title], i) => {
-      if (title !== undefined) return STATES.has(page) ? `section "${title}"\n` : '';
-      if (language === 'sh') return code;
-      const file = `example${i}.mjs`;
-      return `cat >${file} <<'END OF EXAMPLE'\n${code}END OF EXAMPLE\nnode ${file}\n`;
-    })
-    .join('');
-}
-
-async function withStates(page: string, commands: string): Promise<string> {
+async function commandsOf(page: string): Promise<string> {
   const states = STATES.get(page);
-  if (states === undefined) return commands;
-  const script = readFileSync(join(ROOT, states), 'utf8');
-  return `RELEASE='${await builtRelease('50064bc')}'\n${script}${commands}finish\n`;
-}
-
-/** What a page says that is printed: its blocks of plain text, and comments behind console.log. */
-function promisesOf(page: string): readonly string[] {
-  const text = readFileSync(join(ROOT, page), 'utf8');
-  const blocks = [...text.matchAll(/^```text\n([\s\S]*?)\n```$/gm)];
-  const comments = [...text.matchAll(/console\.log\(.*\); \/\/ (.*)/g)];
-  return [
-    ...blocks.flatMap(([, lines = '']) => lines.split('\n')),
-    ...comments.flatMap(([, words = '']) => words.split(', ')),
-  ];
-}
-
-async function withFreePorts(script: string): Promise<string> {
-  const ports = new Map<string, number>();
-  const servers = [];
-  for (const [, port = ''] of script.matchAll(PORT)) {
-    if (ports.has(port)) continue;
-    const server = createServer().listen(0);
-    await once(server, 'listening');
-    const address = server.address();
-    if (address === null || typeof address === 'string') throw new Error('no port');
-    ports.set(port, address.port);
-    servers.push(server);
-  }
-  for (const server of servers) server.close();
-  return script.replace(PORT, (_, port) => `:${ports.get(port)}`);
+  if (states === undefined) return scriptOf(read(page));
+  const commands = scriptOf(read(page), (title) => `section "${title}"\n`);
+  return `RELEASE='${await builtRelease('50064bc')}'\n${read(states)}${commands}finish\n`;
 }
 
 describe('each command does what its page says', () => {
-  let folder: string;
-  let group: number | undefined;
-
-  beforeEach(async () => {
-    folder = await mkdtemp(join(tmpdir(), 'etcd-pages-'));
-    for (const name of ['package.json', 'dist', 'node_modules']) {
-      symlinkSync(join(ROOT, name), join(folder, name));
-    }
-  });
-  afterEach(async () => {
-    if (group !== undefined) await endGroup(group);
-    group = undefined;
-    await rm(folder, { recursive: true, force: true });
-  }, PAGE_MS_MAX);
-
   for (const page of withCommands) {
     const needed = PROGRAMS.get(page) ?? [];
     const there = needed.every((name) => spawnSync(name, ['--version']).status === 0);
     it.runIf(there)(page, { timeout: PAGE_MS_MAX }, async () => {
-      const commands = await withStates(page, scriptOf(page).replace(DONE, ''));
-      const waiting = commands
-        .replace(IN_FOREGROUND, 'in_another_terminal ')
-        .replace(FAILING, 'exits_with $2 $1');
-      const script = await withFreePorts(`${SURROUNDINGS}\nset -x\n${waiting}`);
-      const [output, trace] = [join(folder, 'output'), join(folder, 'trace')];
-      const shell = spawn('bash', ['-c', script], {
-        cwd: folder,
-        detached: true,
-        // Before the test gives up, so that it can show how far the page came.
-        timeout: PAGE_MS_MAX - 10_000,
-        stdio: ['ignore', openSync(output, 'w'), openSync(trace, 'w')],
-      });
-      group = shell.pid;
-      const [code] = await once(shell, 'exit');
-      const said = readFileSync(output, 'utf8');
-      const steps = readFileSync(trace, 'utf8');
-      expect(code, [said, steps].map(lastLines).join('\n')).toBe(0);
-      const printed = said.split('\n').map((line) => line.trim());
-      expect(printed).toEqual(expect.arrayContaining([...promisesOf(page)]));
+      const directory = await pageDirectory();
+      for (const name of ['package.json', 'dist', 'node_modules']) {
+        symlinkSync(join(ROOT, name), join(directory, name));
+      }
+      await linkPrograms(join(directory, 'bin'));
+      const commands = (await commandsOf(page))
+        .replace(DONE, '')
+        .replace(IN_FOREGROUND, 'in_another_terminal ');
+      const output = await runScript(SURROUNDINGS + commands, directory);
+      expect(missingOutput(read(page), output), output).toEqual([]);
     });
   }
+});
+
+it('notices a failing step, and output that is wrong or out of order', async () => {
+  const step = (kind: string, text: string) =>
+    `1. A step\n\n   \`\`\`${kind}\n   ${text}\n   \`\`\`\n`;
+  for (const command of ['false', 'true # exits with code 1']) {
+    const script = scriptOf(step('sh', command) + step('sh', 'true'));
+    await expect(runScript(script, await pageDirectory())).rejects.toThrow('expected 1 to be');
+  }
+  const page = step('text', 'FAIL 1') + step('text', 'PASS 2');
+  expect(missingOutput(page, 'FAIL 3\nPASS 4', /\d/g)).toEqual([]);
+  expect(missingOutput(page, 'FAIL 3\nPASS 2')).toEqual(['FAIL 1']);
+  expect(missingOutput(page, 'PASS 2\nFAIL 1')).toEqual(['PASS 2']);
 });
 
 it('pages that are run elsewhere name a test that exists', () => {
@@ -179,27 +113,3 @@ it('pages that are run elsewhere name a test that exists', () => {
   );
   expect(missing).toEqual([]);
 });
-
-function lastLines(text: string): string {
-  return text.split('\n').slice(-OUTPUT_LINES_SHOWN).join('\n');
-}
-
-/** Patroni, when it is asked to end, ends its PostgreSQL, which is in no group of ours. */
-async function endGroup(group: number): Promise<void> {
-  if (!signalGroup(group, 'SIGTERM')) return;
-  for (let waited = 0; waited < END_MS_MAX; waited += END_POLL_MS) {
-    if (!signalGroup(group, 0)) return;
-    await setTimeout(END_POLL_MS);
-  }
-  signalGroup(group, 'SIGKILL');
-}
-
-/** False when nobody is left in the group. */
-function signalGroup(group: number, signal: NodeJS.Signals | 0): boolean {
-  try {
-    return process.kill(-group, signal);
-  } catch (error) {
-    if (error instanceof Error && 'code' in error && error.code === 'ESRCH') return false;
-    throw error;
-  }
-}
