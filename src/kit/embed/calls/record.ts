@@ -7,7 +7,7 @@
 
 import { EMPTY_KEY, type Key } from '../../../base/types.ts';
 import { keyTextOf } from '../../../client/pairs.ts';
-import { decodeResponseHeader, type TxnRequest } from '../../../codec/gen/etcdserverpb.ts';
+import type { TxnRequest } from '../../../codec/gen/etcdserverpb.ts';
 import type { MethodSchema } from '../../../codec/schema.ts';
 import { DecodeError, decode, Reader } from '../../../codec/wire.ts';
 import type { Call } from './types.ts';
@@ -38,6 +38,8 @@ const SERVICES_READ = new Set([
 /** Field 1 as a message, and field 2 as a varint. */
 const TAG_HEADER = 10;
 const TAG_SECOND = 16;
+/** Decoding the rest of a header would allocate two bigints for each call. */
+const TAG_REVISION = 24;
 const NO_SPANS: readonly Span[] = [];
 
 export class CallRecord {
@@ -86,7 +88,11 @@ export class CallRecord {
     const reader = new Reader(bytes);
     reader.tag();
     const outer = reader.enter();
-    this.revision = decodeResponseHeader(reader).revision || null;
+    while (!reader.done) {
+      const tag = reader.tag();
+      if (tag === TAG_REVISION) this.revision = reader.int64();
+      else reader.discard(tag);
+    }
     reader.leave(outer);
     const hasSecond = !reader.done && reader.tag() === TAG_SECOND;
     if (this.method === 'txn') this.succeeded = hasSecond && reader.bool();
