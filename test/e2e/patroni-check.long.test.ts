@@ -35,6 +35,26 @@ describe.runIf(isInstalled).concurrent('check', { timeout: LAB_MS_MAX }, () => {
     ]);
   });
 
+  it('makes the failover safe that a third site allows', async ({ expect, onTestFinished }) => {
+    const flags = ['--only', 'site-loss-dc1', '--sites', '2'];
+    const run = startCheck(patroniFile({ postgresql: {} }), flags, onTestFinished);
+    await run.expectExit(1);
+    const diff = expect.stringMatching(/synchronous_node_count: 2.*witness=etcd3/s);
+    expect(run.result.advice, run.program.output).toMatchObject([
+      { recommendedFor: ['site-loss-dc1'], diff },
+    ]);
+  });
+
+  it.for(['a=pg1,pg2,etcd1/b=pg3,etcd2/c=etcd3', 'a=pg1,pg3,etcd1/b=pg2,etcd2/c=etcd3'])(
+    'loses the synchronous standby with the primary in %s',
+    async (sites, { expect, onTestFinished }) => {
+      const flags = ['--only', 'site-loss-a', '--sites', sites, '--advice=false'];
+      const run = startCheck(patroniFile({ synchronous_mode: true }), flags, onTestFinished);
+      await run.expectExit(1);
+      expect(run.result.failures).toMatchObject([{ resumes: false }]);
+    },
+  );
+
   it('does not pass if it is starved of CPU time', async ({ expect, onTestFinished }) => {
     const file = patroniFile({ ttl: 60, retry_timeout: 20 });
     const run = startCheck(file, only('postgres-crash'), onTestFinished);

@@ -86,7 +86,8 @@ export function trialOf(
     'a known failure',
   );
   const record = recordOf(phases);
-  const verdict = verdictOf(record, [0, END_MS], finalOf(record, record.writes.at(-1)?.node ?? ''));
+  const final = finalOf(record, record.writes.at(-1)?.node ?? '');
+  const { verdict = verdictOf(record, [0, END_MS], final) } = given;
   const { settings = SETTINGS, changes = [], resumes = true, strain = null } = given;
   const seen = { record, verdict, resumes };
   const times = { struckMs: 10_000, repairedMs: 30_000 };

@@ -36,7 +36,7 @@ const ASYNCHRONOUS = {
   // Nothing stops the old primary when its leader key expires.
   'patroni-hang': { ...LOSES, hasTwoPrimaries: true },
   // When PostgreSQL wakes, its clients race with Patroni, which demotes it.
-  'postgres-hang': { losesWrites: 'either', hasTwoPrimaries: 'either', resumes: true },
+  'postgres-hang': { ...LOSES, hasTwoPrimaries: 'either' },
   // The primary commits until it is demoted, which is before its key expires.
   partition: LOSES,
   // A leader that cannot renew its key is demoted.
@@ -76,7 +76,7 @@ export const MATRIX: Readonly<Record<string, Configuration>> = {
     expected: {
       ...ASYNCHRONOUS,
       'patroni-hang': LOSES,
-      'postgres-hang': { ...SURVIVES, losesWrites: 'either' },
+      'postgres-hang': LOSES,
     },
   },
   // The leader stays while it reaches all other nodes.

@@ -143,7 +143,13 @@ it('shows the table, advice and timelines of a check, also on a phone', async ()
     trialOf('patroni-hang', SPLIT, { changes }),
     trialOf('patroni-hang', FAILOVER),
   ];
-  const advice = { diff: HOSTILE, prices: [HOSTILE], reruns: [good], priceRuns: [] };
+  const advice = {
+    diff: HOSTILE,
+    prices: [HOSTILE],
+    reruns: [good],
+    priceRuns: [],
+    unsafeBefore: [],
+  };
   const report = {
     ...{ ...bad, name: 'mine.yml', failures: [bad], notTested: [HOSTILE] },
     advice: [{ ...advice, recommendedFor: [bad.name] }],

@@ -42,3 +42,30 @@ it.each([
 it('proposes nothing for a pass', () => {
   expect(planAdvice([trialOf('node-crash', FAILOVER)], {}, {})).toEqual({ advice: [], jobs: [] });
 });
+
+it.each([
+  ['adds', FAILOVER, []],
+  ['only keeps', SPLIT, ['dcs-outage']],
+])('judges a change that %s a second primary in another failure', (_, before, cured) => {
+  const trials = [
+    trialOf('dcs-outage', FAILOVER, { resumes: false }),
+    trialOf('partition', before),
+  ];
+  const { advice, jobs } = planAdvice(trials, {}, {});
+  for (const { failure, onResult } of jobs) {
+    onResult(trialOf(failure.name, failure.name === 'partition' ? SPLIT : STEADY));
+  }
+  expect(advice.flatMap(curedBy)).toEqual(cured);
+});
+
+it.each([
+  ['safety_margin: -1', SPLIT, { watchdog: 'required' }, {}],
+  ['ttl: 30', SPLIT, { ttl: 20 }, {}],
+  ['pause: false', FAILOVER, {}, { bootstrap: { dcs: { pause: true } } }],
+  ['nosync: false', FAILOVER, { synchronous_mode: true }, { tags: { nosync: true } }],
+  ['maximum_lag_on_failover: 1048576', FAILOVER, { maximum_lag_on_failover: 1 }, {}],
+] as const)('proposes %s', (line, phases, own, file) => {
+  const given = { resumes: phases === SPLIT, settings: { ...SETTINGS, ...own } };
+  const { advice } = planAdvice([trialOf('partition', phases, given)], file, {});
+  expect(advice[0]?.diff).toContain(line);
+});

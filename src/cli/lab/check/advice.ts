@@ -16,11 +16,21 @@ export interface Advice {
   readonly reruns: Trial[];
   /** Other failures, run with the change to measure its price. */
   readonly priceRuns: Trial[];
+  /** Where the unchanged file already loses writes or has two primaries. */
+  readonly unsafeBefore: readonly string[];
 }
 
-/** The failures for which the change is recommended: they passed, and its price was measured. */
-export function curedBy({ reruns, priceRuns }: Advice): string[] {
-  if (priceRuns.some(({ status, wasTooBusy }) => status === 'error' || wasTooBusy)) return [];
+const unsafeIn = ({ name, checks }: Trial): string[] =>
+  checks
+    .filter(({ text, status }) => status === 'failed' && /no-lost-writes|one-primary/.test(text))
+    .map(({ text }) => `${name}: ${text}`);
+
+/** The failures that passed with the change, if its price was measured and is not a new risk. */
+export function curedBy({ reruns, priceRuns, unsafeBefore }: Advice): string[] {
+  const isOpen = ({ status, wasTooBusy, checks }: Trial): boolean =>
+    status === 'error' || wasTooBusy || checks.some((check) => check.status === 'unknown');
+  if (priceRuns.some(isOpen)) return [];
+  if (priceRuns.flatMap(unsafeIn).some((risk) => !unsafeBefore.includes(risk))) return [];
   return reruns.filter(({ status }) => status === 'passed').map(({ name }) => name);
 }
 
@@ -49,7 +59,8 @@ export function planAdvice(trials: readonly Trial[], file: Settings, base: Optio
       ? [`- --sites ${formatSites(namesOf(base).sites)}`, `+ --sites ${sites}`]
       : [];
     const diff = [...diffOf(file, overrides), ...layout].join('\n');
-    return { diff, prices: [...new Set(remedies.map(({ price }) => price))], reruns, priceRuns };
+    const prices = [...new Set(remedies.map(({ price }) => price))];
+    return { diff, prices, reruns, priceRuns, unsafeBefore: trials.flatMap(unsafeIn) };
   });
   return { advice, jobs };
 }

@@ -161,6 +161,7 @@ function* notTested(options: Options, skipped: readonly string[]): Generator<str
   const { nodes, members, sites } = namesOf(options);
   if (skipped.length > 0) yield `What --only left out: ${skipped.join(', ')}.`;
   yield `Clusters other than ${[...nodes, ...members].join(', ')}, with this file on every node.`;
+  yield 'The live settings of your cluster. Compare "patronictl show-config" with bootstrap.dcs.';
   yield 'The loss of unsynced pages in a power cut, and disks that are lost, full or slow.';
   yield 'A large database, whose recovery takes longer, and lag beyond maximum_lag_on_failover.';
   yield 'Two failures at once, and other moments of a failure: each ran once.';

@@ -55,8 +55,8 @@ const COMMON: readonly Failure[] = [
   },
   {
     name: 'postgres-hang',
-    description: "The primary's PostgreSQL hangs, and wakes after the failover.",
-    steps: () => ['freeze-postgres leader'],
+    description: "The primary's PostgreSQL hangs while replication lags, until after the failover.",
+    steps: () => ['hang-postgres leader'],
     course: 'failover',
   },
   {
@@ -82,7 +82,10 @@ const STANDBY_CRASH: Failure = {
   course: 'lasting',
 };
 
-export function failuresOf({ members, sites }: Required<Names>, isStrict: boolean): Failure[] {
+export function failuresOf(
+  { nodes, members, sites }: Required<Names>,
+  isStrict: boolean,
+): Failure[] {
   const ofSites = [...sites].toReversed().flatMap(([site, names]): Failure[] => {
     const subject = `The site ${site} (${names.join(', ')})`;
     const loss: Failure = {
@@ -101,5 +104,6 @@ export function failuresOf({ members, sites }: Required<Names>, isStrict: boolea
     };
     return names.includes('pg1') ? [cut, loss] : [loss];
   });
-  return [...ofSites, ...(isStrict ? [STANDBY_CRASH] : []), ...COMMON];
+  // With one standby, its crash is `standby-loss`.
+  return [...ofSites, ...(isStrict && nodes.length > 2 ? [STANDBY_CRASH] : []), ...COMMON];
 }

@@ -1,5 +1,10 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { FAILOVER, SETTINGS, SPLIT, STEADY, trialOf } from '../../../../test/support/lab-result.ts';
+import { must } from '../../../base/assert.ts';
+import { namesOf } from '../config/options.ts';
+import { UserConfig } from '../config/user-config.ts';
+import { failuresOf } from './failures.ts';
+import { tablesOf } from './report.ts';
 import { hasRecovered, hidesFailure } from './runner.ts';
 import { Strain } from './strain.ts';
 import type { Trial } from './trial.ts';
@@ -58,4 +63,34 @@ it('does not use a lab again in which the old primary has prevailed', () => {
   expect(hasRecovered(trialOf('patroni-hang', [...STEADY, ['pg2', 'primary', 20, 30]]))).toBe(
     false,
   );
+});
+
+it.each([
+  [{ isWritable: false }, 'passed passed failed passed'],
+  [{ lost: { unknown: 'unreadable' } }, 'unknown passed passed passed'],
+])('does not pass if another client has %j', (own, statuses) => {
+  const good = must(trialOf('node-crash', FAILOVER).verdict, 'it has a verdict');
+  const verdict = { ...good, clients: { haproxy: { ...good, ...own } } };
+  expect(statusesOf(trialOf('node-crash', FAILOVER, { verdict }))).toBe(statuses);
+});
+
+it.each([
+  [25_000, /^until repaired$/],
+  [35_000, /^for \d/],
+])('gives the length of a split only if a repair at %i ms did not end it', (atMs, figure) => {
+  const trial = { ...trialOf('patroni-hang', SPLIT), steps: [{ line: 0, text: 'heal', atMs }] };
+  expect(tablesOf({ failures: [trial], advice: [] }).rows[0]?.cells[1]?.text).toMatch(figure);
+});
+
+it('names another DCS, the emulated watchdog and replaced access rules beside their results', () => {
+  const overrides = { consul: {}, watchdog: { mode: 'required' }, postgresql: { pg_hba: [] } };
+  const { changes } = new UserConfig({ overrides });
+  const notes = trialOf('node-crash', FAILOVER, { changes }).checks.map((one) => String(one.notes));
+  expect(notes[1]).toMatch(/DCS is etcd.*emulated device/);
+  expect(notes[3]).toContain('pg_hba was replaced');
+});
+
+it('does not expect two nodes in strict mode to survive the crash of their only standby', () => {
+  const names = failuresOf(namesOf({ nodes: 2 }), true).map(({ name }) => name);
+  expect(names).not.toContain('standby-crash');
 });

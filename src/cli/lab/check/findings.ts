@@ -44,17 +44,27 @@ export function checksOf(observation: Observation): Check[] {
     EXPECTATIONS.filter(({ use }) => use === name).map((expectation) => {
       const own = expectation.check(verdict, record, 0);
       const all = [own, ...clients.map((k) => forClient(expectation, k).check(verdict, record, 0))];
-      return checkOf(name, expectation.topic, all.find((one) => one.status === 'failed') ?? own);
+      return checkOf(name, expectation.topic, worstOf(all));
     });
+  const verdicts = [verdict, ...clients.flatMap((kind) => verdict.clients?.[kind] ?? [])];
   const mustStop = settings.synchronous_mode_strict && failure.name === 'standby-loss';
   return [
     ...expected('no-lost-writes'),
     ...expected('one-primary'),
     mustStop
       ? checkOf('writes-stop', 'availability', writesStop(observation))
-      : checkOf('writes-resume', 'availability', writesResume(observation)),
+      : checkOf(
+          'writes-resume',
+          'availability',
+          worstOf(verdicts.map((own) => writesResume(observation, own))),
+        ),
     ...expected('replicas-rejoin'),
   ];
+}
+
+function worstOf(findings: readonly Finding[]): Finding {
+  const rank = ({ status }: Finding): number => ['passed', 'unknown', 'failed'].indexOf(status);
+  return findings.reduce((worst, one) => (rank(one) > rank(worst) ? one : worst));
 }
 
 /** An old primary that kept writing and was never replaced has not been put to the test. */
@@ -66,7 +76,7 @@ function whyTooGentle({ failure, record, resumes }: Observation): string | null 
   return 'no standby was promoted while the lab watched, so a failover was not tested';
 }
 
-function writesResume({ resumes, struckMs, repairedMs, verdict }: Observation): Finding {
+function writesResume({ resumes, struckMs, repairedMs }: Observation, verdict: Verdict): Finding {
   if (!resumes) {
     const observed = `no writes until the repair, ${seconds(repairedMs - struckMs)} later`;
     return { status: 'failed', observed };

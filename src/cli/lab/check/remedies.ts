@@ -39,8 +39,14 @@ export function* remediesFor(
   // A node's own `postgresql` section overrides the dynamic one.
   const placeOf = (path: string) => (valueAt(file, path) === undefined ? `${DCS}.${path}` : path);
   const isUnsafe = failed('no-lost-writes') || failed('one-primary');
+  const gone = names.sites.get(/^site-(?:loss|cut)-(.*)/.exec(name)?.[1] ?? '') ?? [];
+  const left = names.members.filter((member) => !gone.includes(member));
+  const needsThirdSite = failed('writes-resume') && !isQuorum(left, names.members);
+  // A third site makes a failover possible, which must then be safe too.
+  const gainsFailover = needsThirdSite && gone.includes('pg1');
+  const mayLoseWrites = failed('no-lost-writes') || gainsFailover;
 
-  if (failed('no-lost-writes') || failed('writes-stop')) {
+  if (mayLoseWrites || failed('writes-stop')) {
     const set = {
       ...(settings.synchronous_mode === false && { [`${DCS}.synchronous_mode`]: true }),
       ...(!waitsForStandby(settings) && {
@@ -70,7 +76,7 @@ export function* remediesFor(
       shownBy: 'node-crash',
     };
   }
-  if (failed('replicas-rejoin')) {
+  if (failed('replicas-rejoin') || (gainsFailover && !settings.use_pg_rewind)) {
     yield settings.use_pg_rewind
       ? {
           set: { [placeOf('postgresql.remove_data_directory_on_rewind_failure')]: true },
@@ -81,9 +87,14 @@ export function* remediesFor(
           price: 'Rows that only the old primary had are erased, and cannot be recovered by hand.',
         };
   }
+  // With as many synchronous standbys as the primary's site has nodes, one of them is elsewhere.
+  const count = gone.includes('pg1') ? gone.filter((one) => names.nodes.includes(one)).length : 0;
+  const needsRemoteStandby =
+    count > Number(valueAt(file, `${DCS}.synchronous_node_count`) ?? 1) &&
+    (mayLoseWrites || (failed('writes-resume') && settings.synchronous_mode !== false));
+  if (needsRemoteStandby) yield { set: { [`${DCS}.synchronous_node_count`]: count }, ...WAITS };
   if (!failed('writes-resume')) return;
 
-  const gone = names.sites.get(/^site-(?:loss|cut)-(.*)/.exec(name)?.[1] ?? '') ?? [];
   if (name === 'dcs-outage') {
     if (settings.failsafe_mode) return;
     yield {
@@ -91,30 +102,17 @@ export function* remediesFor(
       price: 'A primary that is cut off asks the other nodes first, and may step down later.',
       shownBy: 'partition',
     };
-  } else if (
-    !isQuorum(
-      names.members.filter((member) => !gone.includes(member)),
-      names.members,
-    )
-  ) {
+  } else if (needsThirdSite) {
     const price = 'No setting replaces the quorum of etcd: its members need three sites.';
     yield { set: {}, sites: withThreeSites(names), price };
   } else if (isOn(valueAt(file, `${DCS}.pause`))) {
     yield { set: { [`${DCS}.pause`]: false }, price: 'Patroni restarts and promotes nodes again.' };
   } else if (settings.synchronous_mode && isOn(valueAt(file, 'tags.nosync'))) {
     yield { set: { 'tags.nosync': false }, ...WAITS };
-  } else if (
-    settings.synchronous_mode &&
-    gone.filter((one) => names.nodes.includes(one)).length > 1
-  ) {
-    // With as many synchronous standbys as the site has nodes, one of them is elsewhere.
-    const { length } = gone.filter((one) => names.nodes.includes(one));
-    yield { set: { [`${DCS}.synchronous_node_count`]: length }, ...WAITS };
-  } else if (settings.synchronous_mode_strict) {
+  } else if (settings.synchronous_mode_strict && !needsRemoteStandby) {
     yield {
       set: { [`${DCS}.synchronous_mode_strict`]: false },
       price: 'Without a standby, commits are acknowledged although only one node has them.',
-      shownBy: 'standby-loss',
     };
   } else if (settings.maximum_lag_on_failover < LAG_DEFAULT) {
     yield {

@@ -2,7 +2,7 @@
 
 import { describeChanges } from '../config/user-config.ts';
 import { seconds } from '../observe/record.ts';
-import { clientsOf, isUnknown, type Verdict } from '../observe/verdict.ts';
+import { clientsOf, isUnknown, type Verdict, WRITE_EVERY_MS } from '../observe/verdict.ts';
 import { type Check, LABELS, type Result } from '../scenario/result.ts';
 import { type Advice, curedBy } from './advice.ts';
 import type { Trial } from './trial.ts';
@@ -29,6 +29,10 @@ export function summaryOf({ error, failures }: Report): string {
 
 export const COLUMNS = ['failure', 'lost writes', 'two primaries', 'downtime', 'replicas rejoin'];
 
+const HOW_TO_APPLY =
+  'Patroni reads bootstrap.dcs only when it creates a cluster. ' +
+  'In a running one, make those changes with "patronictl edit-config".';
+
 export interface Cell {
   readonly text: string;
   readonly isBad: boolean;
@@ -43,7 +47,7 @@ export interface Row {
 }
 
 /** The figure for one check, over all clients but the cancelling one. */
-function figureOf({ text, status }: Check, verdict: Verdict, resumes: boolean | null): string {
+function figureOf({ text, status }: Check, verdict: Verdict, { resumes, steps }: Trial): string {
   if (status === 'unknown') return 'unknown';
   if (text === 'replicas-rejoin') return status === 'passed' ? 'yes' : 'no';
   const others = clientsOf(verdict).filter(([kind]) => kind !== 'cancelling');
@@ -52,6 +56,15 @@ function figureOf({ text, status }: Check, verdict: Verdict, resumes: boolean | 
     return String(all.flatMap(({ lost }) => (isUnknown(lost) ? [] : lost)).length || 'none');
   }
   if (text === 'one-primary') {
+    // If the lab's repair ended the split, its length says nothing about the configuration.
+    const repairMs = steps.find((step) => step.text === 'heal')?.atMs ?? Number.NaN;
+    const spans = all.flatMap(({ splitBrain }) => (isUnknown(splitBrain) ? [] : splitBrain.spans));
+    if (
+      spans.some(
+        ([from, to]) => from + WRITE_EVERY_MS < repairMs && to + 2 * WRITE_EVERY_MS >= repairMs,
+      )
+    )
+      return 'until repaired';
     const times = all.map(({ splitBrain }) => (isUnknown(splitBrain) ? 0 : splitBrain.ms));
     return status === 'passed' ? 'no' : `for ${seconds(Math.max(...times))}`;
   }
@@ -62,7 +75,7 @@ function figureOf({ text, status }: Check, verdict: Verdict, resumes: boolean | 
 }
 
 /** The table of the file and those of the changes, with one list of footnotes. */
-export function tablesOf({ failures, advice }: Report) {
+export function tablesOf({ failures, advice }: Pick<Report, 'failures' | 'advice'>) {
   const notes: string[] = [];
   const markOf = (note: string): number => notes.indexOf(note) + 1 || notes.push(note);
   const rowOf = (trial: Trial, suffix = ''): Row => {
@@ -78,7 +91,7 @@ export function tablesOf({ failures, advice }: Report) {
       const isPlain = /no-lost|one-primary/.test(text) || (text === 'writes-resume' && !resumes);
       const reasons = status === 'unknown' || (isBad && !isPlain) ? [observed] : [];
       const marks = [...reasons, ...notes].map(markOf).sort((a, b) => a - b);
-      return { text: figureOf(check, verdict, resumes), isBad, marks };
+      return { text: figureOf(check, verdict, trial), isBad, marks };
     });
     return { label, trial, cells };
   };
@@ -100,7 +113,11 @@ export function tablesOf({ failures, advice }: Report) {
     ({ name, status }) => status === 'failed' && !cured.includes(name),
   );
   const names = uncured.map(({ name }) => name).join(', ');
-  return { rows, changes, notes, rest: names && `There is no tested advice for ${names}.` };
+  const rest = [
+    names && `There is no tested advice for ${names}.`,
+    advice.some(({ diff }) => diff.includes(' bootstrap:')) && HOW_TO_APPLY,
+  ];
+  return { rows, changes, notes, rest: rest.filter(Boolean).join(' ') };
 }
 
 function recommendationOf(advice: Advice): string {

@@ -49,6 +49,8 @@ export class Runner {
   readonly #running = new Map<Job, number>();
   /** The first results of the jobs for which the machine was too busy. */
   readonly #retried = new Map<Job, Trial>();
+  /** The options with which a lab has started. */
+  readonly #proven = new Set<Options>();
   #queue: Job[] = [];
   #total = 0;
   #labsStarted = 0;
@@ -90,6 +92,7 @@ export class Runner {
     const logPrefix = `${base}.lab${++this.#labsStarted}.`;
     const logs = `${logPrefix}*.log`;
     const work = async (session: Session): Promise<void> => {
+      this.#proven.add(options);
       const fits = (next: Job): boolean =>
         next.options === options &&
         (!next.failure.needsFirstLeader || session.lab.probes.roleOf('pg1') === 'primary');
@@ -106,8 +109,9 @@ export class Runner {
       await withLab(options, { logPrefix, print: () => undefined, signal }, work);
     } catch (error) {
       if (job === undefined) this.#say(`cannot clean up a lab: ${messageOf(error)}`);
-      // Another lab with these options would not start either.
-      for (; job !== undefined; job = this.#take((next) => next.options === options)) {
+      // Another lab with these options would not start either, unless one already has.
+      const isDoomed = (next: Job) => next.options === options && !this.#proven.has(options);
+      for (; job !== undefined; job = this.#take(isDoomed)) {
         this.#finish(job, unfinished(job.failure, messageOf(error), logs));
       }
     }

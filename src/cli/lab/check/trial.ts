@@ -13,6 +13,7 @@ import { messageOf } from '../scenario/run.ts';
 import type { Session } from '../session.ts';
 import type { Failure } from './failures.ts';
 import { checksOf } from './findings.ts';
+import { preferLocalStandbys } from './standbys.ts';
 import { Strain } from './strain.ts';
 
 export interface Trial extends Result {
@@ -51,6 +52,9 @@ export async function runTrial(session: Session, failure: Failure, logs: string)
   using monitor = new Strain();
   try {
     await untilModesApply(lab, quiet);
+    if (failure.needsFirstLeader && failure.course === 'failover') {
+      await preferLocalStandbys(session, quiet);
+    }
     await until(lab, quiet, 'a healthy cluster', () => whoCannotWrite(session, 0, lab.nodes));
     const [settings, leader] = [await readEffective(lab), leaderOf(lab)];
     originMs = session.now();

@@ -24,7 +24,8 @@ const DYNAMIC = [
 /** The first rule that matches a path decides. Slashes separate its keys, which can have dots. */
 const RULES: readonly (readonly [RegExp, Fate])[] = [
   [oneOf('', 'scope name etcd3? restapi/(listen|connect_address)'), ['replaced', OWN]],
-  [oneOf('', 'namespace consul zookeeper exhibitor kubernetes raft ctl'), ['replaced', OWN]],
+  [oneOf('', 'namespace ctl'), ['replaced', OWN]],
+  [oneOf('', 'consul zookeeper exhibitor kubernetes raft'), ['replaced', "the lab's DCS is etcd"]],
   [/^watchdog$/, 'enter'],
   [/^watchdog\/(mode|safety_margin)$/, 'keep'],
   [/^watchdog\/(device|driver)$/, ['replaced', 'the lab never opens a real watchdog']],

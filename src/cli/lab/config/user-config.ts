@@ -80,6 +80,10 @@ export class UserConfig {
       const isIn = (layer: Settings) => paths.some((one) => valueAt(layer, one) !== undefined);
       if (!this.#layers.some(isIn) && !this.#changes.has(path)) this.#note([path], 'added', reason);
     }
+    const own = this.#layers.filter((layer) => 'watchdog' in layer);
+    if (own.length > 0 && watchdogModeOf(valueAt(own.at(-1), 'watchdog.mode')) !== 'off') {
+      this.#note(['watchdog'], 'added', 'an emulated device, which always works');
+    }
     for (const [key, state] of Object.entries(this.#modes)) {
       if (state === undefined) continue;
       this.#note(['bootstrap.dcs', key], 'added', `an option of the lab sets it to ${state}`);

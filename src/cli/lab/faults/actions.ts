@@ -15,7 +15,7 @@ import { startIfDown, startProgram } from '../cluster/programs.ts';
 import { freeQuota, isQuotaFilled } from '../cluster/quota.ts';
 import { labError } from '../config/directory.ts';
 import type { Names } from '../config/sites.ts';
-import { crash, crashPostgres, loseSite } from './crashes.ts';
+import { crash, crashPostgres, hangPostgres, loseSite } from './crashes.ts';
 import { backUp, restore, wipe } from './dcs-data.ts';
 import { blackHole, cut, cutMember, fillQuotaFault, latency, loseQuorum } from './dcs-faults.ts';
 import type { Context, Injected } from './faults.ts';
@@ -92,6 +92,7 @@ const ENTRIES: readonly Entry[] = [
   onNode('freeze-postgres', "Stop a node's PostgreSQL with SIGSTOP", freezePostgres),
   onNode('kill-patroni', "Kill a node's Patroni and leave its PostgreSQL", killPatroni),
   onNode('kill-postgres', "Kill a node's PostgreSQL, which Patroni restarts", killPostgres),
+  onNode('hang-postgres', "Freeze a node's PostgreSQL while its replication lags", hangPostgres),
   onNode('crash', "Cut a node's power while its replication lags", crash),
   onNode('crash-postgres', "Kill a node's PostgreSQL while its replication lags", crashPostgres),
   {

@@ -12,8 +12,8 @@ import { labError } from '../config/directory.ts';
 import { CANCELLED_BY_MS } from '../observe/clients.ts';
 import { type Context, type Faults, type Injected, WATCHDOG_RESET } from './faults.ts';
 import { namesIn, partition } from './network.ts';
-import { killPostgres } from './node-faults.ts';
-import { checkProxied, checkStreams } from './replication.ts';
+import { freezePostgres, killPostgres } from './node-faults.ts';
+import { checkProxied, checkStreams, slowReplication } from './replication.ts';
 
 const LAG_MS = CANCELLED_BY_MS + 500;
 const EFFECT_MS_MAX = 30_000;
@@ -40,7 +40,7 @@ async function whileLagging<T>(
   };
   using _ = lab.links.peers.add(rule);
   const fromId = lab.probes.nextId;
-  lab.timeline.action(`the replication of ${primary} is held before the crash`);
+  lab.timeline.action(`the replication of ${primary} is held before the failure`);
   await Promise.all([checkStreams(lab, rule), sleep(lab, LAG_MS)]);
   // Safety: on a slow machine, time alone does not show that a commit has met the lag.
   const obstacle = async (): Promise<string | null> => {
@@ -97,6 +97,23 @@ export const loseSite = (context: Context, site: string): Promise<Injected> =>
 
 export const crashPostgres = (context: Context, node: string): Promise<Injected> =>
   whileLagging(context, [node], () => killPostgres(context, node));
+
+/** The WAL that lags stays held, as if the frozen WAL sender had not read it yet. */
+export const hangPostgres = (context: Context, node: string): Promise<Injected> =>
+  whileLagging(context, [node], async () => {
+    checkProxied(context.lab);
+    const frozen = await freezePostgres(context, node);
+    const held = slowReplication(context, node, 'held', { isHeld: true });
+    return {
+      ...frozen,
+      undo: async () => void (await Promise.all([held.undo?.(), frozen.undo?.()])),
+      isOver() {
+        const isOver = frozen.isOver?.() === true;
+        if (isOver) void held.undo?.();
+        return isOver;
+      },
+    };
+  });
 
 /** The machine is back after `heal`, or when the others have had time for a failover. */
 export async function resetByWatchdog(lab: Lab, faults: Faults, node: string): Promise<void> {

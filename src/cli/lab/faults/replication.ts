@@ -70,7 +70,9 @@ export function load({ lab, print }: Context, rate: number, bytes: number): Inje
   const writers = lab.nodes.map((node) => {
     return { node, connection: new Connection(loginOf(lab, node)), isBusy: false, due: 0 };
   });
+  const startMs = performance.now();
   let sentBytes = 0;
+  let committed = 0;
   let problem: string | null = 'no commit has returned';
   const write = async (writer: (typeof writers)[number]): Promise<void> => {
     // After a slow commit it catches up by at most one second.
@@ -84,6 +86,7 @@ export function load({ lab, print }: Context, rate: number, bytes: number): Inje
       () => null,
       ({ message }: Error) => message,
     );
+    if (problem === null) committed += count;
     writer.isBusy = false;
   };
   const timer = setInterval(() => {
@@ -101,7 +104,11 @@ export function load({ lab, print }: Context, rate: number, bytes: number): Inje
     text: `a load of ${rate} writes of ${bytes} bytes a second`,
     targets: [],
     check: () => until(lab, print, 'the load to begin', () => problem, EFFECT_MS_MAX),
-    undo,
+    undo() {
+      undo();
+      const achieved = Math.floor((1000 * committed) / (performance.now() - startMs));
+      lab.timeline.action(`the load achieved ${achieved} of ${rate} writes a second`);
+    },
     isOver: () => sentBytes >= LOAD_BYTES_MAX,
   };
 }

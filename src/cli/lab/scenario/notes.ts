@@ -9,8 +9,12 @@ export type Topic = 'durability' | 'primaries' | 'availability' | 'leader' | 're
 
 const ELECTION = 'tags\\..*(fail|sync|stream|from)|sync.*_(mode|node)|maximum_lag|check_timeline';
 const FENCING = 'pre_promote|before_stop|callbacks|failsafe|pause';
-const TIMING = '\\.ttl|loop_wait|(retry|start|stop)_timeout';
+const OTHER_DCS = '^(consul|zookeeper|exhibitor|kubernetes|raft)$';
+const TIMING = `\\.ttl|loop_wait|(retry|start|stop)_timeout|${OTHER_DCS}`;
 const CLUSTER = `${ELECTION}|${FENCING}|${TIMING}|standby_cluster|^citus`;
+
+/** The file's own rules might refuse the connection of pg_rewind or of a standby. */
+const ACCESS = /(pg_hba|postgresql\.authentication)$/;
 
 /** The paths of the settings that bear on each topic. */
 const BEARING: Readonly<Record<Topic, RegExp>> = {
@@ -33,7 +37,9 @@ export function notesOn(
 ): string[] {
   // A default of Patroni applies in production too.
   const bearing = changes.filter(
-    ({ path, kind }) => kind !== 'default' && BEARING[topic].test(path),
+    ({ path, kind }) =>
+      (kind !== 'default' && BEARING[topic].test(path)) ||
+      (topic === 'rejoin' && kind === 'replaced' && ACCESS.test(path)),
   );
   return [
     ...onSettings(topic, settings),
