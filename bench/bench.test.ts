@@ -133,7 +133,7 @@ describe('the report', () => {
     writeFileSync(join(site, 'README.md'), '<!-- results node26.json -->\n<!-- /results -->');
     publish(site);
     expect(readFileSync(join(site, 'README.md'), 'utf8')).toContain('| 50 / 100 | 0.50 |');
-    const chart = readFileSync(join(site, 'ratios.svg'), 'utf8');
+    const chart = readFileSync(join(site, 'results/ratios.svg'), 'utf8');
     expect(chart).toContain(`<circle cx="${/x="(\d+)".*>0.5×/.exec(chart)?.[1]}"`);
   });
 

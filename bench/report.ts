@@ -139,7 +139,7 @@ export function publish(directory: string): void {
   );
   writeFileSync(path, page);
   const chart = chartOf(readResults(join(directory, 'results/node26.json')));
-  writeFileSync(join(directory, 'ratios.svg'), chart);
+  writeFileSync(join(directory, 'results/ratios.svg'), chart);
 }
 
 /** Compares the warm CPU time per request of the cheapest rounds, since noise only adds to it. */

@@ -94,7 +94,7 @@ function stringsPassed(places: readonly Place[]): ReadonlySet<unknown> {
 
 const definitions: (Place & { readonly use: unknown; readonly shorts: unknown[] | null })[] = [];
 for (const [file, tree] of trees) {
-  if (!/^(etcdctl|etcdutl|proxy)\//.test(file)) continue;
+  if (!/^cli\/(etcdctl|etcdutl|proxy)\//.test(file)) continue;
   walk(tree, (node) => {
     const [use, short] = [textOf(propertyOf(node, 'use')), propertyOf(node, 'short')];
     const shorts = short?.type === 'BinaryExpression' ? null : [textOf(short)];
@@ -111,7 +111,7 @@ function definitionsOf(directory: string, command: Command): readonly Place[] {
     ({ file, use, shorts }) =>
       (use ?? command.use) === command.use &&
       (shorts?.includes(command.short) ?? true) &&
-      dirname(file) === directory,
+      dirname(file) === `cli/${directory}`,
   );
 }
 
@@ -147,7 +147,7 @@ it('notices a flag that only another command reads', () => {
 
 /** Parsing, validating and logging a setting do not give it an effect. */
 const WITHOUT_EFFECT =
-  /^config\/(flags|command-line|file|options|validate)\.ts$|^(lab|embed|dev|ui)\//;
+  /^config\/(flags|command-line|file|options|validate)\.ts$|^(cli\/lab|kit\/(embed|dev)|ui)\//;
 const READ_BY_THE_PARSER = /^(config-file|(enable-)?log-.*|discovery-fallback|v2-deprecation)$/;
 const LOGGING = ['startFields', 'discoveryFields'];
 

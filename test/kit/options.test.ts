@@ -58,7 +58,7 @@ it.each<[EtcdOptions, string]>([
   ],
 ])('warns once about %j', async (options, text) => {
   const warned = warnings();
-  for (const _ of [1, 2]) await (await startEtcd(options)).close();
+  for (const _ of [1, 2]) await (await startEtcd({ ...options, memory: true })).close();
   expect(warned()).toBe(`option ${text}`);
 });
 

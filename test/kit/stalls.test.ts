@@ -7,7 +7,7 @@ import { Stalls } from '../../src/kit/embed/group/stalls.ts';
 import { gatewayPut } from '../support/control.ts';
 import { freePort } from '../support/ports.ts';
 
-const MANUAL = { time: 'manual' } as const;
+const MANUAL = { time: 'manual', memory: true } as const;
 
 /** Replaces the timer. The result runs the checks of some seconds, and returns all warnings. */
 function manualChecks(): (seconds: number) => string[] {
@@ -33,7 +33,7 @@ it.each<[string, (link: ClientLink, etcd: Etcd) => { readonly hits: number }]>([
   ],
 ])('warns once that %s', async (text, inject) => {
   const after = manualChecks();
-  await using etcd = await startEtcd();
+  await using etcd = await startEtcd({ memory: true });
   const link = await etcd.link();
   await link.client.put('a', '1');
   expect(after(30)).toEqual([]);
@@ -69,7 +69,12 @@ it('warns of a watcher that waits for a lease to expire in manual time', async (
 it('warns of a start that waits for other members', async () => {
   const after = manualChecks();
   const [a, b] = [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`];
-  const shared = { initialCluster: `a=${a},b=${b}`, heartbeatInterval: 20, electionTimeout: 200 };
+  const shared = {
+    memory: true,
+    initialCluster: `a=${a},b=${b}`,
+    heartbeatInterval: 20,
+    electionTimeout: 200,
+  };
   const first = startEtcd({ ...shared, name: 'a', listenPeerUrls: [a] });
   await expect
     .poll(() => after(11))
@@ -80,7 +85,7 @@ it('warns of a start that waits for other members', async () => {
 
 it('warns by itself, from a thread whose test is blocked', async () => {
   const program = `const { startEtcdInThread } = require('./dist/index.js');
-  startEtcdInThread({ time: 'manual' }).then(async (etcd) => {
+  startEtcdInThread({ time: 'manual', memory: true }).then(async (etcd) => {
     await etcd.disturbDisk({ delay: '1h' });
     etcd.client.put('a', '1');
     await etcd.waitForCall({ method: 'put', outcome: 'PENDING' });

@@ -134,7 +134,14 @@ function spansOf(request: Request): readonly Span[] {
   }
   const key = request.key ?? request.leader?.key;
   if (key !== undefined) return [{ key, rangeEnd: request.rangeEnd ?? EMPTY_KEY }];
-  const { compare = [], success = [], failure = [] } = request;
-  const operations = [...success, ...failure].map((operation) => operation.request?.value ?? {});
-  return [...compare, ...operations].flatMap(spansOf);
+  // A loop, because the client controls how deeply transactions nest.
+  const spans: Span[] = [];
+  const parts = [request];
+  for (const part of parts) {
+    if (part.key !== undefined) spans.push({ key: part.key, rangeEnd: part.rangeEnd ?? EMPTY_KEY });
+    const { compare = [], success = [], failure = [] } = part;
+    for (const comparison of compare) parts.push(comparison);
+    for (const operation of [...success, ...failure]) parts.push(operation.request?.value ?? {});
+  }
+  return spans;
 }
