@@ -5,8 +5,8 @@
  * from applied entries and are the same on every member; renewal and expiry happen only on the
  * primary. The lessor never deletes a key, and `nextExpired` only returns the leases to revoke.
  *
- * Invariant: a key is attached to at most one lease, which exists. The key's pair stores its ID,
- * and the caller passes that to `detach`.
+ * Invariant: a key is attached to at most one lease, which exists. The key's `KeyValue` stores
+ * the lease's ID, which the caller passes to `detach`.
  * Invariant: on the primary, every lease that is not being revoked has a heap entry no later than
  * its expiry. Renewals only extend a lease, so they skip the heap; an entry that is popped early is
  * pushed back.
@@ -27,7 +27,7 @@ import { decode, encode } from '../codec/wire.ts';
 interface LessorOptions {
   readonly rows: Rows;
   readonly minTtlSeconds: number;
-  /** The renewal count of the lessor that this one replaces. */
+  /** The renewal count to continue from, when this lessor replaces another. */
   readonly renewals?: number;
 }
 
@@ -40,15 +40,15 @@ export interface LeaseView {
 }
 
 interface TimeToLive {
-  /** Negative when the revoke is overdue. */
+  /** Negative if the lease has expired but is not yet revoked. */
   readonly remainingMs: number;
   readonly grantedTtl: number;
   readonly keys: readonly Key[];
 }
 
 /**
- * `expired`: the lease has expired but is not yet revoked; `Lessor.renewed` waits for that.
- * `checkpointed`: other members hold a shorter TTL, which a checkpoint of 0 clears.
+ * `expired`: the lease has expired but is not yet revoked. `Lessor.renewed` awaits the revocation.
+ * `checkpointed`: the lease had a checkpoint, which other members keep until one of 0 replaces it.
  */
 type Renewal =
   | { readonly case: 'renewed'; readonly ttlSeconds: number; readonly checkpointed: boolean }
@@ -62,7 +62,7 @@ interface Waiter {
 }
 
 interface Lease extends LeaseView {
-  /** The TTL in the grant entry, so that the row does not depend on this member's minimum. */
+  /** The TTL as requested. The row stores it so as not to depend on this member's minimum TTL. */
   readonly storedTtl: number;
   remainingTtl: number;
   /** Infinite unless this lessor is primary. */
@@ -103,7 +103,7 @@ export class Lessor {
     return this.#heap.size;
   }
 
-  /** Renewals granted here since the start. */
+  /** The number of successful renewals by this lessor and by those that it replaced. */
   get renewals(): number {
     return this.#renewals;
   }
@@ -180,7 +180,7 @@ export class Lessor {
     return leases.map(({ id }) => id);
   }
 
-  /** The caller detaches the key from its former lease. False when the lease does not exist. */
+  /** Returns false if the lease is missing. The caller must detach the key from its old lease. */
   attach(id: LeaseId, key: Key): boolean {
     const lease = this.#leases.get(id);
     lease?.keys.add(key);
@@ -262,7 +262,7 @@ export class Lessor {
     }
   }
 
-  /** Groups leases by remaining TTL, ascending. Groups sort much faster than all leases. */
+  /** Groups leases by remaining TTL, ascending, which is much faster than sorting the leases. */
   #bySecondsLeft(): readonly (readonly [seconds: number, readonly Lease[]])[] {
     const groups = new Map<number, Lease[]>();
     for (const lease of this.#leases.values()) {
