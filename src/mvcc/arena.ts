@@ -16,7 +16,7 @@ export interface Block {
   readonly view: DataView;
   /** Offset of the next allocation. */
   end: number;
-  /** Bytes allocated and not yet freed. Always 0 in a dedicated block. */
+  /** Bytes allocated and not yet freed. Stays 0 in a block dedicated to one large allocation. */
   live: number;
 }
 
@@ -42,7 +42,7 @@ const FIRST_BLOCK_BYTES = 8 * 1024;
 const DEDICATED_BLOCK_FRACTION = 1 / 8;
 /** Leaves are moved out of a block if less than this fraction of it is live. */
 const SPARSE_FRACTION = 3 / 4;
-/** Bytes moved per byte allocated, enough for defragmentation to keep up. */
+/** Defragmentation moves this many bytes per byte allocated, which is enough to keep up. */
 const MOVED_PER_BYTE = 4;
 /** The cost of visiting a leaf, expressed in bytes moved. */
 const VISIT_COST_BYTES = 64;
@@ -56,12 +56,11 @@ export const NO_BLOCK: Block = {
 };
 
 export class Arena {
-  /** The head of the linked list of leaves; null until they belong to a tree. */
+  /** The head of the linked list of this arena's leaves. Null until a tree owns the leaves. */
   first: Relocatable | null = null;
   readonly #sizes: ArenaSizes;
   #current = NO_BLOCK;
   #free: Block[] = [];
-  /** Total size of all blocks except dedicated ones. */
   #bytes = 0;
   #live = 0;
   #next: Relocatable | null = null;
@@ -133,7 +132,7 @@ export class Arena {
     } else this.#bytes -= block.bytes.length;
   }
 
-  /** Defragments incrementally. Call it after allocating `size` bytes, with all leaves valid. */
+  /** Defragments a little after `size` bytes were allocated. No leaf may be half updated. */
   defragment(size: number): void {
     if (this.#isMoving || this.first === null) return;
     if (this.#bytes - this.#live <= this.#live / 2 + this.#sizes.slackBytes) return;

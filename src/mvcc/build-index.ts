@@ -25,7 +25,7 @@ export interface Index {
   readonly tree: Tree;
   /** The newest main revision among the rows; 0 if there are none. */
   readonly revision: Revision;
-  /** How many rows were read to build the index. */
+  /** The number of rows of bucket `key` that were read to build the index. */
   readonly rowsRead: number;
   /** The chunks of the checkpoint from which the index was loaded, if any. */
   readonly chunks: readonly CheckpointChunk[];
@@ -83,7 +83,7 @@ export class IndexBuilder implements Index {
   #add(main: Revision, sub: number, tombstone: boolean, value: EncodedKeyValue): void {
     const { key, createRevision, version: stored, lease } = decodeKeyState(value);
     // A history may begin with a tombstone if compaction removed what came before. etcd: a restore
-    // that bumps the revision writes an empty record, without even a key.
+    // that bumps the revision writes a record without key or version, which counts as version 1.
     const version = tombstone ? 0 : stored || 1;
     const state = { createRevision, modRevision: main, version, lease };
     const entry = this.tree.insert(newEntry(key, state, sub));

@@ -5,8 +5,8 @@
  * A job waits for running reads below its revision, trims the index and deletes rows (`sweep.ts`).
  * Only then does it record the finished revision, so an interrupted job starts over.
  *
- * Invariant: jobs run one at a time, in revision order. The queue holds at most two, because a new
- * job supersedes the second.
+ * Invariant: jobs run one at a time, in revision order. At most one job waits behind the first,
+ * because a new job replaces the waiting one.
  */
 
 import { metaRows } from '../base/buckets.ts';
@@ -23,12 +23,12 @@ interface CompactionJob {
   readonly revision: Revision;
   /** The previous compact revision; -1 if none. */
   readonly previous: Revision;
-  /** The job was interrupted, so the index may no longer list all the rows to delete. */
+  /** True if the job was interrupted. The index may then no longer list all the rows to delete. */
   readonly isResumed: boolean;
 }
 
 interface Scheduled extends CompactionJob {
-  /** Whether to compute a hash. It is only valid if the previous compaction had finished. */
+  /** Whether to compute a hash, which is valid only if the previous compaction had finished. */
   readonly keepHash: boolean;
   readonly sweep: Sweep;
 }
@@ -41,7 +41,7 @@ interface CompactorDeps extends SweepDeps {
 interface CompactionRun {
   /** Waits between two batches of rows (etcd: --compaction-sleep-interval). */
   readonly pause: () => Promise<void>;
-  /** Aborts between batches. The next run restarts the job. */
+  /** Stops the job between two batches. The next call of `run` starts the job over. */
   readonly signal: AbortSignal;
   readonly progress?: CompactionProgress;
 }
@@ -58,7 +58,7 @@ export interface CompactionProgress {
 export interface FinishedCompaction {
   readonly revision: Revision;
   readonly rowsDeleted: number;
-  /** The hash of the rows before any was deleted; `null` if it is unavailable. */
+  /** The hash of the rows before any was deleted; `null` if it was skipped or abandoned. */
   readonly hash: number | null;
   /** False if the previous compaction had not finished, or this one was interrupted. */
   readonly hashKept: boolean;
@@ -120,7 +120,7 @@ export class Compactor {
     return this.#running;
   }
 
-  /** Resolves when everything up to a compacted revision is deleted; rejects when aborted. */
+  /** Resolves once a job at or above `revision` has finished. Rejects if `signal` aborts. */
   whenFinished(revision: Revision, signal: AbortSignal): Promise<void> {
     if (this.#finished >= revision) return Promise.resolve();
     return new Promise((resolve, reject) => {
@@ -197,7 +197,7 @@ export class Compactor {
     }
   }
 
-  /** Resolves with the hash, if there is one. */
+  /** Trims the index and deletes the rows. Resolves with the hash, or null if none was computed. */
   async #execute(job: Scheduled, run: CompactionRun): Promise<number | null> {
     const { tree, yieldToLoop } = this.#deps;
     const { revision, sweep } = job;

@@ -14,7 +14,7 @@ export interface Event {
   /** 0 for a deletion. */
   readonly version: number;
   readonly lease: LeaseId;
-  /** For a deletion: key and mod_revision only. */
+  /** The encoded `KeyValue`. For a deletion it has only `key` and `mod_revision`. */
   readonly kv: EncodedKeyValue;
 }
 
@@ -30,7 +30,6 @@ export function deleteEvent(key: Key, revision: Revision): Event {
   };
 }
 
-/** Converts a row of bucket `key` to its event. */
 export function eventFromRow(rowKey: RowKey, value: EncodedKeyValue): Event {
   const { main, tombstone } = parseRecordKey(rowKey);
   if (tombstone) return deleteEvent(keyOf(value), main);

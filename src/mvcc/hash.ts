@@ -24,14 +24,14 @@ export interface HashResult {
   readonly currentRevision: Revision;
 }
 
-/** etcd: the hash at a negative revision covers nothing, and is no error. */
+/** etcd: HashKV at a negative revision succeeds, and returns the hash of no records. */
 export const EMPTY_HASH: number = SEED;
 
 interface HasherOptions {
   readonly compactRevision: Revision;
   /**
-   * The records at or below the compact revision that are still part of the history. If null, no
-   * record is skipped, which is what etcd does when its set of kept revisions is empty.
+   * Of the records at or below the compact revision, only these are hashed. Null turns this filter
+   * off, as etcd does when its set of kept revisions is empty.
    */
   readonly kept: KeptRecords | null;
 }
@@ -86,8 +86,8 @@ export class CompactionHashes {
   }
 
   /**
-   * etcd: revision 0 should mean the current one, but it matches the hash of a compaction to 0
-   * until ten later compactions have evicted that.
+   * Returns the hash of the compaction to `revision`. etcd: although 0 should mean the current
+   * revision, it finds the hash of a compaction to 0 until ten newer hashes have evicted that hash.
    */
   at(revision: Revision): CompactionHash | null {
     return this.#hashes.find((hash) => hash.revision === revision) ?? null;

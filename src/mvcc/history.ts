@@ -17,8 +17,8 @@ export interface History {
 const EXTRA_BYTES = 256 * 1024;
 
 /**
- * Events of the revisions `from` to `to`, inclusive, in order. Stops early, at the end of a
- * revision, after `revisionsMax` revisions with events or a bounded number of bytes.
+ * Reads the events of the revisions `from` to `to`, inclusive, in order. It stops early after
+ * `revisionsMax` revisions with events or `limits.watchCatchUpBytesMax`, but never mid-revision.
  */
 export async function readHistory(
   rows: Rows,

@@ -7,10 +7,10 @@
  * but none is durable before the rows that it refers to. Startup replays the rows written since the
  * checkpoint began, and skips the revisions that the index already has.
  *
- * Invariant: the manifest names a complete checkpoint, because it changes in the same batch as the
- * last chunk. A compaction past the checkpoint's revision makes it unusable, since it deletes rows
- * that the replay needs. Without a manifest, or if a chunk is corrupt, the index is rebuilt from
- * all rows.
+ * Invariant: the manifest, a row that lists the chunks, names a complete checkpoint, because it
+ * switches in the same batch as the last chunk. A compaction past the checkpoint's revision deletes
+ * rows that the replay needs. In that case, without a manifest, or if a chunk is corrupt, the index
+ * is rebuilt from all rows.
  */
 
 import { readU64BE, u64Key } from '../base/bytes.ts';
@@ -21,7 +21,7 @@ import { trimIndex } from './compaction.ts';
 import { Leaf } from './leaf.ts';
 import { Tree } from './tree.ts';
 
-/** The manifest's row. It is member-local: it sorts below every bucket and is not counted. */
+/** The manifest's row. It is member-local: it sorts below every bucket and is not in the totals. */
 const MANIFEST_ROW = '!copy' as RowKey;
 /** The manifest's row in an obsolete layout, whose rows are deleted when found. */
 const LEGACY_MANIFEST_ROW = '!index' as RowKey;
@@ -40,13 +40,13 @@ export interface CheckpointSizes {
 
 const SIZES: CheckpointSizes = { rowsMin: 20_000, chunkBytes: 1024 * 1024 };
 /**
- * Bounds write amplification: a new checkpoint is due after one change per this many bytes that the
- * last one cost. If it rewrote every chunk, that is when about an eighth of the keys have changed.
+ * Bounds write amplification: if a checkpoint cost N bytes, the next is due only after N divided by
+ * this many changes. After a rewrite of every chunk, that is about one change per eight keys.
  */
 const CHECKPOINT_BYTES_PER_CHANGE = 640;
 /** The cost of checking an unchanged leaf, expressed in bytes written. */
 const VISIT_COST_BYTES = 64;
-/** Keys checkpointed per change, so that the checkpoint outpaces the writes. */
+/** A flush aims to checkpoint this many keys per change, so as to outpace the writes. */
 const KEYS_PER_CHANGE = 8;
 /** Limits on the chunks written and examined per flush, since that work does not yield. */
 const CHUNKS_WRITTEN_PER_FLUSH = 4;
@@ -67,7 +67,7 @@ export interface CheckpointChunk {
 
 /** A checkpoint, complete or in progress. */
 interface Checkpoint {
-  /** The store's revision when the checkpoint began. It includes all changes up to this one. */
+  /** The store's revision when the checkpoint began. Every chunk is at least this recent. */
   readonly revision: Revision;
   /** The last finished compaction when the checkpoint began; -1 if none. */
   readonly compacted: Revision;
@@ -77,7 +77,6 @@ interface Checkpoint {
 
 const NO_CHECKPOINT: Checkpoint = { revision: 0, compacted: 0, ids: [] };
 
-/** The current revision and compaction state of a store. */
 export interface StoreRevisions {
   readonly revision: Revision;
   /** The logical compact revision. `finished` is how far physical compaction has completed. */
@@ -88,7 +87,7 @@ export interface StoreRevisions {
 export class IndexCheckpoints {
   readonly #tree: Tree;
   readonly #sizes: CheckpointSizes;
-  /** The newest chunks, by their first leaf. No leaf is entirely in two of them. */
+  /** The chunks that may be reused, by their first leaf. No whole leaf is in two of them. */
   readonly #chunks = new Map<Leaf, CheckpointChunk>();
   /** The IDs of all chunks that have a row. */
   readonly #stored: Set<number>;
@@ -107,7 +106,7 @@ export class IndexCheckpoints {
   #changes = 0;
   #lastId: number;
 
-  /** The index was loaded from the chunks `chunks` and from `rowsRead` further rows. */
+  /** `tree` was built from the checkpoint's `chunks` and from `rowsRead` rows of bucket `key`. */
   constructor(
     rows: Rows,
     {
@@ -214,7 +213,7 @@ export class IndexCheckpoints {
     this.#inProgress = null;
   }
 
-  /** Returns the chunk that begins at `first` and the leaf after it, if it is unchanged. */
+  /** Returns the chunk that begins at `first` and the next leaf; null unless it can be reused. */
   #unchangedChunkAt(
     first: Leaf,
   ): { readonly chunk: CheckpointChunk; readonly nextLeaf: Leaf | null } | null {
@@ -259,14 +258,14 @@ export class IndexCheckpoints {
     return { value, keys };
   }
 
-  /** Whether to reuse the chunk at `leaf`. Small ones are merged, or they would accumulate. */
+  /** Whether to reuse the chunk at `leaf`. Small chunks are merged instead, lest they pile up. */
   #isWorthKeeping(leaf: Leaf): boolean {
     const same = this.#unchangedChunkAt(leaf);
     return same !== null && same.chunk.bytes * 2 >= this.#sizes.chunkBytes;
   }
 }
 
-/** The entries of `leaf` from `key` on. Leaves change, so a chunk may begin inside one. */
+/** Returns the entries of `leaf` from `key` on, for a chunk that has to begin inside the leaf. */
 function partFrom(leaf: Leaf, key: Key): Leaf {
   const from = leaf.lowerBound(key);
   if (from === 0) return leaf;
@@ -275,7 +274,7 @@ function partFrom(leaf: Leaf, key: Key): Leaf {
   return part;
 }
 
-/** Loads the checkpoint, which is complete up to `revision`. Returns null if none is usable. */
+/** Loads the checkpoint, which has all changes up to the returned `revision`; null if unusable. */
 export async function readCheckpoint(
   rows: Rows,
   { compactRevision, finished }: Omit<StoreRevisions, 'revision'>,
@@ -321,8 +320,8 @@ function unpack(value: Uint8Array, arena: Arena, leaves: Leaf[]): boolean {
 }
 
 /**
- * Checksums all but the first word of a chunk. It detects disk corruption, and is four times faster
- * than the WAL's CRC-32C.
+ * Checksums a chunk, except its first word, where the result is stored. This detects disk
+ * corruption, and is four times faster than a table-driven CRC-32C.
  */
 function checksumOf(chunk: Uint8Array): number {
   const words = new Uint32Array(chunk.buffer, chunk.byteOffset, chunk.length / WORD_BYTES);

@@ -3,7 +3,7 @@
  * queried per row, because looking up a row's key in the index takes longer than reading the row.
  *
  * Revisions tend to cluster, so this is a hash table of bitmaps, each for 32 consecutive main
- * revisions. It holds only the common case of sub revision 0; other records go to the index.
+ * revisions. It holds only the common sub revision 0. Other records are looked up in the index.
  */
 
 import type { PackedRows } from '../base/packed-rows.ts';
@@ -26,7 +26,7 @@ export class KeptRecords {
     isKept: (main: Revision, sub: number, key: Key) => boolean,
   ) {
     const words = Math.min(keys, Math.floor(Math.max(0, revisionMax) / WORD_BITS) + 1);
-    // Half of the slots stay free.
+    // At least half of the slots stay free.
     const slots = 2 ** Math.ceil(Math.log2(2 * words + 2));
     this.#words = new Float64Array(slots);
     this.#bits = new Uint32Array(slots);

@@ -58,7 +58,7 @@ export interface KeyEntry extends KeyState {
   archive(): void;
 }
 
-/** Positions in an entry: 0, 1, ... in `history`, and one past it for the newest revision. */
+/** Identifies a revision of an entry: 0 is the oldest in `history`, and the newest comes last. */
 export type Position = number;
 export const ABSENT: Position = -1;
 
@@ -165,7 +165,7 @@ export function isTombstoneAt(entry: KeyEntry, at: Position): boolean {
   return ((entry.history?.[at * 2 + 1] as number) & 1) === 1;
 }
 
-/** Whether the entry has this revision. After a compaction it has only the survivors. */
+/** Whether the entry has this revision. Revisions that a compaction removed do not count. */
 export function hasRevision(entry: KeyEntry, main: Revision, sub: number): boolean {
   let at = floor(entry, main);
   for (; at >= 0 && mainAt(entry, at) === main; at--) if (subAt(entry, at) === sub) return true;
@@ -181,7 +181,7 @@ type Compacted =
   /** Only newer revisions are left. */
   | 'newer';
 
-/** Compacts an entry. Removed revisions go to `dropped`, oldest first, encoded as `history`. */
+/** Compacts an entry. Appends removed revisions to `dropped`, oldest first, as `history` pairs. */
 export function compactEntry(entry: KeyEntry, revision: Revision, dropped?: number[]): Compacted {
   const at = floor(entry, revision);
   if (at === ABSENT) return 'newer';

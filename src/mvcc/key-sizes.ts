@@ -15,7 +15,7 @@ export interface KeySizesStep {
   readonly next: KeySizesRequest | null;
 }
 
-/** One bounded step. `request.revision` is neither 0 nor compacted. */
+/** Measures as many keys as fit into one step. `request.revision` must not be 0 or compacted. */
 export function readKeySizes(
   { tree, rows }: RangeSource,
   request: KeySizesRequest,

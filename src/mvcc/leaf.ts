@@ -2,10 +2,10 @@
  * A B+-tree leaf: up to 64 keys and their revisions, packed outside V8's heap (`arena.ts`). As
  * objects, keys would take twice the memory and slow down every garbage collection.
  *
- * The layout is fixed-size records in key order, then one hint per key, then the text area, which
- * holds each key's bytes and older revisions in any order. Only long histories stay in arrays. A
- * search compares the hints first: they are contiguous, whereas each key's bytes could cost a cache
- * miss.
+ * The layout is fixed-size records in key order, then one hint (four bytes of the key) per key,
+ * then the text area, which holds each key's bytes and older revisions in any order. Only long
+ * histories stay in arrays. A search compares the hints first: they are contiguous, whereas each
+ * key's bytes could cost a cache miss.
  */
 
 import { writeLatin1 } from '../base/bytes.ts';
@@ -13,7 +13,6 @@ import type { Key, LeaseId, Revision } from '../base/types.ts';
 import { Arena, type Block, NO_BLOCK, type Relocatable } from './arena.ts';
 import type { KeyEntry } from './key-index.ts';
 
-/** Limit: keys per leaf. */
 export const LEAF_KEYS_MAX = 64;
 
 /** Byte offsets of the fields in a record. */
@@ -25,7 +24,7 @@ const MOD_SUB = 32;
 /** This field holds the key's offset from the start of the text area. */
 const KEY_START = 36;
 const KEY_LENGTH = 40;
-/** This field counts the history numbers after the key; 0 if the history is in an array. */
+/** This field counts the numbers of the history that follows the key; 0 if it is in an array. */
 const HISTORY_LENGTH = 44;
 const RECORD_BYTES = 48;
 const NUMBER_BYTES = 8;
@@ -38,7 +37,7 @@ const HEAD_NUMBERS = 5;
 
 /** A history of at least this many numbers is kept in an array, which grows in place. */
 const LONG_HISTORY = 64;
-/** Above this length a native call is faster than a loop. A key may have a million bytes. */
+/** Keys can have a million bytes. Above this length, a native copy or comparison beats a loop. */
 const LONG_TEXT = 256;
 /** Spare record slots that a leaf gets when it is reallocated. */
 const SPARE_RECORDS = 16;
@@ -93,7 +92,7 @@ export class Leaf implements Relocatable {
     return this.block.bytes.toString('latin1', start, end) as Key;
   }
 
-  /** Returns a copy of a short history, but a long history's own array. */
+  /** Returns a key's history. A short one is a copy, but a long one is the leaf's own array. */
   historyAt(at: number): number[] | null {
     const record = this.#recordAt(at);
     const length = this.block.view.getUint32(record + HISTORY_LENGTH, true);
@@ -158,7 +157,7 @@ export class Leaf implements Relocatable {
     view.setUint32(record + HISTORY_LENGTH, length + 2, true);
   }
 
-  /** Moves a key and its history to the end of the text area, with space for `historyLength`. */
+  /** Moves a key and its history to the end of the text, with room for `historyLength` numbers. */
   #moveText(at: number, historyLength: number): void {
     const moved = this.#textBytes(at);
     const keyLength = this.block.view.getUint32(this.#recordAt(at) + KEY_LENGTH, true);
@@ -174,7 +173,7 @@ export class Leaf implements Relocatable {
     this.#textEnd += needed;
   }
 
-  /** How many of the first `end` keys have a value. */
+  /** Counts the keys among the first `end` that are not deleted. */
   liveKeysBelow(end: number): number {
     let live = 0;
     for (let at = 0; at < end; at++) {
@@ -192,7 +191,7 @@ export class Leaf implements Relocatable {
     return length;
   }
 
-  /** Position of a key; where it is missing, the complement (`~`) of the position it would have. */
+  /** Returns a key's position or, if it is missing, the complement (`~`) of where it belongs. */
   find(key: string): number {
     if (this.#length === 0) return ~0;
     const view = this.block.view;
@@ -320,7 +319,7 @@ export class Leaf implements Relocatable {
     this.#freeText(textBytes);
   }
 
-  /** Frees bytes of the text area, and repacks the leaf once more than half of it is unused. */
+  /** Marks bytes of the text area as unused. Repacks the leaf once most of that area is unused. */
   #freeText(textBytes: number): void {
     this.#unused += textBytes;
     if (this.#unused * 2 <= this.#textEnd - this.#textStart) return;
@@ -375,7 +374,7 @@ export class Leaf implements Relocatable {
     this.arena.defragment(size);
   }
 
-  /** Allocates an empty leaf at full capacity, with as many key bytes as the given leaf has. */
+  /** Allocates room in this empty leaf for 64 keys with the total length of the given leaf's. */
   reserveFor({ keyLength }: Leaf): void {
     const size = LEAF_KEYS_MAX * KEY_BYTES + keyLength;
     const block = this.arena.allocate(size);
@@ -424,7 +423,6 @@ export class Leaf implements Relocatable {
     return (this.#textStart - this.begin) / KEY_BYTES;
   }
 
-  /** Returns an independent copy in `arena`. */
   copy(arena: Arena): Leaf {
     const copy = new Leaf(arena);
     const { block, begin, size } = this;
@@ -545,7 +543,7 @@ class PackedEntry implements KeyEntry {
     this.#at = at;
   }
 
-  // Methods, because Node 26 calls into the runtime for every use of a private getter.
+  // These two are methods because Node 26 calls into the runtime for every use of a private getter.
   #view(): DataView {
     return this.#leaf.block.view;
   }

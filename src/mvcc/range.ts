@@ -43,7 +43,7 @@ import type { Tree } from './tree.ts';
 /** A subset of `RangeRequest`, so that a decoded request can be passed as it is. */
 export interface ReadOptions {
   readonly key: Key;
-  /** Empty: the single key. A zero byte: every key from `key` on. */
+  /** If empty, only `key` is read. A single zero byte selects every key from `key` on. */
   readonly rangeEnd: Key;
   /** 0 or below means the current revision. */
   readonly revision: Revision;
@@ -55,7 +55,7 @@ export interface ReadOptions {
   readonly sortTarget: number;
   readonly keysOnly: boolean;
   readonly countOnly: boolean;
-  /** Inclusive bounds; 0 is off. */
+  /** This filter and the next three are inclusive bounds. 0 disables a filter. */
   readonly minModRevision: Revision;
   readonly maxModRevision: Revision;
   readonly minCreateRevision: Revision;
@@ -89,15 +89,13 @@ export interface RangeResult {
   readonly revision: Revision;
 }
 
-/** Where a range is read from. */
 export interface RangeSource {
   readonly tree: Tree;
-  /** The index's newest revision, perhaps of an open transaction. Tree weights reflect it. */
+  /** The revision at which the tree counts live keys. It may belong to an open transaction. */
   readonly newest: Revision;
   readonly rows: Rows;
 }
 
-/** The source of key-value pairs for one read. */
 type Pairs = { readonly rows: Pick<Rows, 'get'> };
 
 function listedPairs(rows: Rows, isOnce: boolean): Pairs {
@@ -114,7 +112,7 @@ interface Hit {
   readonly sub: number;
   readonly createRevision: Revision;
   readonly version: number;
-  /** Only when sorting by value. */
+  /** `row`, `value` and `valueStart` are filled in only when sorting by value. */
   readonly row: EncodedKeyValue | null;
   readonly value: Uint8Array;
   /** The first bytes of `value`. Strings compare several times faster than buffers. */
@@ -166,7 +164,7 @@ export function* readRange(
         }
       }
     }
-    // If the tree's weights gave no total, scan on to count the remaining keys.
+    // The tree counts keys only at its newest revision. At an older one, scan on to count them.
     return total === null || (fetched < max && counted < total) ? bytes : STOP_SCAN;
   };
   const sortHits = (): void => {
@@ -248,8 +246,8 @@ function isFiltered(options: ReadOptions): boolean {
   );
 }
 
-// etcd: without an explicit order only the first limit + 1 keys are fetched, and only those are
-// then sorted by another target than the key.
+// Returns how many keys to fetch. etcd: without an explicit order or a filter, only the first limit
+// + 1 keys are fetched, so sorting by a target other than the key considers only those.
 function fetchMax(options: ReadOptions, plain: boolean): number {
   const { limit, sortOrder } = options;
   if (options.countOnly) return 0;
@@ -360,8 +358,8 @@ function pairOf(source: Pairs, options: ReadOptions, hit: Hit): EncodedKeyValue 
   return options.keysOnly ? withoutValue(row) : row;
 }
 
-// etcd: since 3.7 a keys_only response comes from its index and so has no lease, unless the values
-// had to be fetched for sorting.
+// etcd: since 3.7 a keys_only response is built from the key index and so has no lease, unless the
+// values had to be fetched for sorting.
 function withoutValueAndLease(row: EncodedKeyValue): EncodedKeyValue {
   return encodeKeyValue({ ...decodeKeyValue(row), value: EMPTY_BYTES, lease: NO_LEASE });
 }

@@ -17,8 +17,8 @@ type Change = Event | readonly Event[];
 /** Estimated memory of an event's objects, in addition to its key and value. */
 const EVENT_OVERHEAD_BYTES = 250;
 /**
- * Limit: an event is kept for one or two such periods. On a quiet member each one holds a whole
- * slab of Node's buffer pool, so the byte limit alone would let memory grow for many hours.
+ * The first `add` after a period evicts the events from before that period. On a quiet member each
+ * event retains a slab of Node's buffer pool, so with only a byte limit memory grows for hours.
  */
 const PERIOD_MS = 60_000;
 
@@ -39,7 +39,6 @@ export class RecentEvents {
     this.#bytesMax = bytesMax;
   }
 
-  /** Bytes held. */
   get bytes(): number {
     return this.#bytes;
   }

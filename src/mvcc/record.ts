@@ -21,7 +21,7 @@ interface RecordKey {
   readonly tombstone: boolean;
 }
 
-/** Built in one call, so that the string is flat and cheap to hash. */
+/** Builds the key with one `fromCharCode` call, so that the string is flat and cheap to hash. */
 export function recordRowKey(main: Revision, sub: number): RowKey {
   const high = Math.floor(main / 0x1_0000_0000);
   const low = main >>> 0;

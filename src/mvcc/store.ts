@@ -4,10 +4,9 @@
  *
  * Invariants: `revision` grows by one per write transaction that changes something; every revision
  * in the index has its row; a new read below `compactRevision` fails. Only one write transaction is
- * open at a time, and it never waits for I/O.
+ * open at a time, and it does no asynchronous I/O.
  *
- * The store is independent of Raft, permissions, watchers and time. Of a lease it knows only the
- * ID.
+ * The store is independent of Raft, permissions, watchers and time, and knows leases only by ID.
  */
 
 import { assert } from '../base/assert.ts';
@@ -74,7 +73,7 @@ export interface StoreOptions {
   /** An index that was built while the rows were written. If absent, `open` builds one. */
   readonly index?: Index | null;
   readonly checkpointSizes?: CheckpointSizes | undefined;
-  /** The store that this one replaces. Its compaction hashes are carried over. */
+  /** The store that this one replaces, from which it inherits the compaction hashes. */
   readonly former?: KvStore | null;
 }
 
@@ -160,7 +159,7 @@ export class KvStore {
     return this.#compactRevision;
   }
 
-  /** Live keys. */
+  /** The number of keys that are not deleted. */
   get keyCount(): number {
     return this.#tree().weight;
   }
@@ -170,7 +169,7 @@ export class KvStore {
     return { keys: this.#tree().size, keyLength: this.#tree().keyLength };
   }
 
-  /** Whether the index has the revision in a row of bucket `key`. It reads no rows. */
+  /** Whether the index lists the revision that this row of bucket `key` holds. It does no I/O. */
   isIndexed({ key, value }: Row): boolean {
     const { main, sub } = parseRecordKey(key);
     const entry = this.#tree().get(decodeKeyState(value).key);
@@ -248,7 +247,7 @@ export class KvStore {
     return at === ABSENT ? null : decodeKeyState(rowAt(this.#source, entry, at));
   }
 
-  /** A live key's newest pair. */
+  /** Returns a key's pair at the current revision, or null if the key does not exist. */
   latest(key: Key): EncodedKeyValue | null {
     return this.at(key, this.#revision);
   }
@@ -374,8 +373,8 @@ export class KvStore {
   }
 
   /**
-   * The events of the revisions `from` to `to`, inclusive, whole revisions in order, bounded in
-   * number and size; `next` says where to go on.
+   * Reads the events of the revisions `from` to `to`, inclusive, in order. It may stop early
+   * between two revisions, to bound the result. The caller then continues at `next`.
    */
   async eventsBetween(
     from: Revision,
@@ -420,7 +419,7 @@ export class KvStore {
     }
   }
 
-  /** The records up to `compactRevision` visible at `revision`; null if no key is visible. */
+  /** Finds records up to `compactRevision` that are visible at `revision`; null if no key is. */
   async #keptAt(revision: Revision, compactRevision: Revision): Promise<KeptRecords | null> {
     // Without a compaction, the hasher never consults the set.
     if (compactRevision < 0) return null;
@@ -456,7 +455,8 @@ export class KvStore {
 
   #pin(revision: Revision, current: Revision): Revision | EtcdError {
     if (revision > current) return errors.futureRev;
-    // `current` may be a transaction's held start revision, readable until deletion begins.
+    // `current` may be the revision at which a long transaction began. Even if that revision has
+    // been compacted since, it is readable until the physical compaction begins.
     if (revision <= 0) return current < this.#compactor.begun ? errors.compacted : current;
     return revision < this.#compactRevision ? errors.compacted : revision;
   }

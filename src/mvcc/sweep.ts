@@ -1,11 +1,11 @@
 /**
  * Deletes the rows of one compaction, at least as fast as new ones are written.
  *
- * etcd's hash of a compaction covers every row up to its revision, so the first choice is to read
- * them all. That waits for the disk and fails on a damaged value. If writes outrun it, or it meets
- * damage, the hash is given up and the index names the remaining rows, whose values are not read.
+ * etcd's hash of a compaction covers every row up to its revision, so a sweep first tries to read
+ * them all. If writes outrun this scan, which waits for the disk, or if it meets a damaged value,
+ * the sweep abandons the hash. It then finds the remaining rows in the index and reads no values.
  *
- * Invariant: the rows of one key are deleted oldest first, so that a crash revives none.
+ * Invariant: a key's rows are deleted oldest first, so that a crash cannot revive a deleted key.
  */
 
 import { buckets } from '../base/buckets.ts';
@@ -20,10 +20,9 @@ import { firstRowOf, recordRowKey, tombstoneRowKey } from './record.ts';
 
 export interface SweepDeps {
   readonly rows: Rows;
-  /** Keeps deletions apart from hashing. */
+  /** The lock that prevents rows from being deleted while HashKV reads them. */
   readonly exclusive: Exclusive;
   readonly batchRowsMax: number;
-  /** Yields to the event loop between steps. */
   readonly yieldToLoop: () => Promise<void>;
 }
 
@@ -34,7 +33,7 @@ interface Run {
   readonly progress?: { rowsSeen(): void };
 }
 
-/** Bytes of writes allowed before a sweep must keep pace, plus an allowance per indexed key. */
+/** A sweep need not keep pace until this many bytes have been written since it was scheduled. */
 const HEAD_START_BYTES = 2 * 1024 * 1024;
 const HEAD_START_BYTES_PER_KEY = 16;
 /** A sweep must be this many times faster than the writes. */
@@ -87,7 +86,7 @@ export class Sweep {
       throw error;
     } finally {
       const closing = steps.return(undefined);
-      // Closing waits for the read in flight, whose result no longer matters.
+      // If a read is in flight, closing would wait for it. Its result is not needed, so move on.
       if (isReading) closing.catch(() => {});
       else await closing;
     }
@@ -95,7 +94,7 @@ export class Sweep {
     return true;
   }
 
-  /** Scans rows without their values. For a resumed job, whose index may be trimmed already. */
+  /** Sweeps without reading large values, for a resumed job, whose index may be trimmed already. */
   async byOutlines(revision: Revision, kept: KeptRecords, run: Run): Promise<void> {
     for await (const step of this.#deps.rows.walk({ ...upTo(revision), outlines: true })) {
       await this.#sweep(step, kept, null, run);
@@ -120,7 +119,7 @@ export class Sweep {
     run.progress?.rowsSeen();
   }
 
-  /** Only a compaction changes rows at or below its revision, so `step` is up to date. */
+  /** Deletes the rows not in `kept`. `step` cannot be stale: only a compaction changes its rows. */
   async #sweep(step: PackedRows, kept: KeptRecords, hasher: Hasher | null, run: Run) {
     const { rows, yieldToLoop } = this.#deps;
     await this.#inBatches(step.length, run, hasher === null ? yieldToLoop : null, (from, to) => {
@@ -128,7 +127,7 @@ export class Sweep {
       hasher?.add(part);
       for (let at = 0; at < part.length; at++) {
         if (kept.has(part, at)) continue;
-        // An outline (a row without its value) does not give the row's size or checksum.
+        // Without a hasher the row may lack its value, so `delete` must look up size and checksum.
         rows.delete(part.keyAt(at), hasher === null ? undefined : part.valueAt(at));
         this.rowsDeleted++;
       }
@@ -137,7 +136,7 @@ export class Sweep {
     });
   }
 
-  /** Runs `work` in batches. Work that looks up rows passes `yieldToLoop` to yield more often. */
+  /** Runs `work` in batches. Pass `yieldToLoop` if `work` is slow, to yield within batches too. */
   async #inBatches(
     length: number,
     run: Run,

@@ -7,9 +7,9 @@
  * Invariant: keys ascend strictly inside a node and across the chain of leaves; child i of an inner
  * node holds the keys k with `keys[i - 1] <= k < keys[i]`; all leaves have the same depth.
  *
- * Appending to a full last leaf leaves it full, since ascending insertion is common; other leaves
- * split in half. `get` and `scan` return views into leaves (`leaf.ts`), valid until the next
- * insertion or deletion. Do not insert or delete during a scan.
+ * A full leaf splits in half, except that appending to the last leaf starts a new one, since
+ * ascending insertion is common. `get` and `scan` return views into leaves (`leaf.ts`), valid until
+ * the next insertion or deletion. Do not insert or delete during a scan.
  */
 
 import { assert } from '../base/assert.ts';
@@ -129,7 +129,7 @@ export class Tree {
     };
   }
 
-  /** Whether the key was present. */
+  /** Returns whether the key was present. */
   delete(key: string): boolean {
     const entry = this.get(key);
     if (entry === null) return false;
@@ -170,7 +170,7 @@ export class Tree {
     return this.#sum(node);
   }
 
-  /** The weight of `from <= key < to`; `to` null means to the end. */
+  /** Counts the live keys with `from <= key < to`. If `to` is null, there is no upper bound. */
   weightBetween(from: string, to: string | null): number {
     if (to === null) return this.#weight - this.#weightBelow(from);
     return from < to ? this.#weightBelow(to) - this.#weightBelow(from) : 0;
@@ -187,7 +187,6 @@ export class Tree {
     }
   }
 
-  /** Returns an independent copy. */
   copy(): Tree {
     const arena = new Arena();
     let first: Leaf | undefined;
@@ -217,7 +216,7 @@ export class Tree {
     return this.#leafFor(from);
   }
 
-  /** Throws unless the invariants hold. For tests: it visits everything. */
+  /** Throws unless the invariants hold. It visits every key, so it is meant for tests. */
   assertInvariants(): void {
     assert(this.#sum(this.#root) === this.#weight, 'the weight of the tree is the sum');
     let size = 0;
@@ -348,7 +347,7 @@ export class Tree {
   }
 }
 
-/** Splits a full leaf and inserts at the position that the key would have had in it. */
+/** Splits a full leaf and inserts `entry`, whose position before the split is `at`. */
 function splitLeaf(leaf: Leaf, at: number, entry: KeyEntry): Split {
   const right = new Leaf(leaf.arena);
   right.next = leaf.next;

@@ -2,9 +2,9 @@
  * Delivers to each watcher every event in its range from its start revision on: in order, exactly
  * once, and in whole revisions.
  *
- * A watcher is a cursor, `nextRevision`. It is either live (etcd: synced) and gets events as they
- * are applied, or catching up (etcd: unsynced) from history. A live watcher falls behind when its
- * sink is full, or when delivery to all watchers takes too long. So a slow client costs only a
+ * A watcher is a cursor, `nextRevision`. It is live (etcd: synced) and gets events as they are
+ * applied, catching up (etcd: unsynced) from history, or blocked by a full sink. A live watcher
+ * also falls behind when delivery to all watchers takes too long. So a slow client costs only a
  * cursor, and no put waits for thousands of deliveries.
  *
  * Lagging watchers are grouped by the span of revisions that they need next. Groups are served
@@ -29,8 +29,9 @@ import type { KvStore } from './store.ts';
 export interface WatchSink {
   /**
    * Takes the events of whole revisions, in order; the array may be shared among watchers.
-   * `revision` is for the header: the last event's if live, else the store's. A full sink takes
-   * nothing, returns false and later calls `resume`. The sink may cancel the watcher.
+   * `revision` goes into the response header. It is that of the last event for a live watcher, and
+   * otherwise the store's. A full sink takes nothing, returns false and later calls
+   * `WatchHub.resume`. The sink may cancel the watcher.
    */
   deliver(watcher: Watcher, events: readonly Event[], revision: Revision): boolean;
   /** The watcher was cancelled because the history that it needs is compacted. */
@@ -56,7 +57,6 @@ interface WatchHubOptions {
   readonly monotonic: () => number;
 }
 
-/** Watchers served between two reads of the clock. */
 const WATCHERS_PER_CLOCK_READ = 32;
 /** Limits on the size of the cached backend read: while a watcher lags, and while none does. */
 const LAST_READ_BYTES_MAX = 2 * limits.watchCatchUpBytesMax;
@@ -73,7 +73,7 @@ export class WatchHub {
    */
   readonly #lagging = new Map<number, Set<Watcher>>();
   readonly #recent = new RecentEvents(limits.watchRecentBytesMax);
-  /** The last backend read, cached for blocked watchers and others that resume within it. */
+  /** The last history read from the backend, reused by watchers whose next revision is in it. */
   #lastRead: {
     readonly from: Revision;
     readonly events: EventsByKey;
@@ -136,7 +136,8 @@ export class WatchHub {
    * batched if `gather` was called.
    */
   publish(revision: Revision, events: readonly Event[]): void {
-    // Medium-lived objects are the costliest to collect, and a new watcher can read the backend.
+    // Without watchers, cache no events: objects that live for a while cost the garbage collector
+    // the most, and a new watcher can read the backend instead.
     if (this.#count === 0) return this.#recent.clear();
     this.#recent.add(revision, events, this.#options.monotonic());
     if (this.#liveCount === 0) return;
@@ -166,7 +167,7 @@ export class WatchHub {
     this.#batch = null;
   }
 
-  /** Delivers the batch so far, for example before a compaction removes history it needs. */
+  /** Delivers the events batched so far, for example before a compaction drops their `prev_kv`. */
   deliverGathered(): void {
     const events = this.#batch ?? [];
     if (events.length === 0) return;
@@ -189,9 +190,9 @@ export class WatchHub {
       for (const watcher of watchers) {
         // The watcher starts at a future revision.
         if (watcher.nextRevision > revision) continue;
-        // Read the clock rarely: it costs a good part of a delivery.
+        // Read the clock rarely, because reading it is expensive compared with one delivery.
         isOver ||= ++reached % WATCHERS_PER_CLOCK_READ === 0 && this.#options.monotonic() >= endsMs;
-        // A watcher that starts inside the batch also catches up, which skips the earlier events.
+        // If a watcher starts mid-batch, leave it to the catch-up, which skips the earlier events.
         if (isOver || watcher.nextRevision > first) {
           this.#fallBehind(watcher, Math.max(watcher.nextRevision, first));
         } else this.#deliverLive(watcher, own, { first, revision });
@@ -368,8 +369,8 @@ export class WatchHub {
   async #read(from: Revision): Promise<EventsByKey | null> {
     const store = this.#store;
     const history = await store.eventsBetween(from, store.revision);
-    // After a compaction, the next round cancels the watchers that needed these revisions. If the
-    // store was replaced, so were the rows being read.
+    // Discard the read if the store was replaced meanwhile, and its rows with it. If the revisions
+    // were compacted, the next round cancels the watchers that need them.
     if (history instanceof EtcdError || store !== this.#store) return null;
     const events = new EventsByKey(history);
     const bytes = bytesOf(history.events);
@@ -377,7 +378,7 @@ export class WatchHub {
     return events;
   }
 
-  /** Cancels compacted watchers. Returns the oldest revision that the rest need, if any. */
+  /** Cancels watchers that need a compacted revision. Returns the oldest that the others need. */
   #oldestNeeded(group: ReadonlySet<Watcher>): Revision | null {
     const { compactRevision } = this.#store;
     let oldest: Revision | null = null;

@@ -37,7 +37,7 @@ interface WriteResult {
   /** The revision of the changes, or the store's when there were none. */
   readonly revision: Revision;
   readonly events: readonly Event[];
-  /** False: there were too many events to keep them; they can be read from history. */
+  /** False if there were too many events to keep. They must then be read from the history. */
   readonly hasAllEvents: boolean;
 }
 
@@ -152,7 +152,7 @@ export class WriteTxn {
     }
   }
 
-  /** False when there is no such key. */
+  /** Deletes one key. Returns false if it does not exist. */
   delete(key: Key): boolean {
     const entry = this.#source.tree.get(key);
     if (entry === null || !isLive(entry)) return false;
