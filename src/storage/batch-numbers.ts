@@ -1,6 +1,6 @@
 /**
- * Detects lost batches. Every batch ends with its number, so a gap shows. The number of the last
- * batch is also kept outside LevelDB, so a truncated or stale log shows too.
+ * Detects lost batches. Every batch ends with its number, which reveals a gap. The last number is
+ * also kept outside LevelDB, in the file LAST-BATCH, which reveals a truncated or stale log.
  *
  * That file is written after the batch is durable and is never synced: whatever a power loss leaves
  * of it is a valid lower bound, or fails its checksum and is ignored.

@@ -27,7 +27,7 @@ import {
 import { keysIn, type ValueFile } from './value-files.ts';
 import { SequentialReader } from './value-reader.ts';
 
-/** Work between two turns of the event loop, counted in small rows: a few milliseconds. */
+/** The work to do before yielding to the event loop: a few milliseconds. A small row counts 1. */
 const WORK_PER_TURN = 2048;
 const WORK_PER_TURN_MAX = 4 * WORK_PER_TURN;
 const LOOKUP_WORK = 10;
@@ -58,7 +58,7 @@ export class Batch {
   /** Moves the live values out of a file. Returns the corruption error if data was lost. */
   async collect(file: ValueFile): Promise<EngineError | null> {
     const reader = new SequentialReader(this.#level.path);
-    /** The live row that is being read. */
+    /** The row being moved, so that damage can be attributed to it. Null between rows. */
     let key: string | null = null;
     file.isCollected = true;
     try {
@@ -97,7 +97,7 @@ export class Batch {
     await this.#metadata.values.removeUnused();
   }
 
-  /** `deleted`: the checksum of the small record that is deleted, if it is known. */
+  /** Puts or deletes a row. `deleted`, the checksum of a deleted inline record, saves a lookup. */
   #set(key: string, value: Uint8Array | null, deleted?: number): Buffer | null {
     const { digests, values } = this.#metadata;
     const stored = storedKey(key);
@@ -147,7 +147,7 @@ export class Batch {
   async #wait(): Promise<void> {
     const { values } = this.#metadata;
     await (values.needsDrain ? values.drain() : yieldToLoop());
-    // A busy member has long turns. A large batch takes larger steps, or it would fall behind.
+    // On a busy member each yield takes long, so a large batch yields less often, to keep up.
     const step = Math.min(WORK_PER_TURN_MAX, Math.max(WORK_PER_TURN, this.#work >>> 2));
     this.#turnEnd = this.#work + step;
   }

@@ -22,7 +22,7 @@ import { ValueFiles } from './value-files.ts';
 
 export type RowSource = AsyncIterable<PackedRows> | Iterable<PackedRows>;
 
-/** The files are durable afterwards; their names are once `directory` has been synced. */
+/** Syncs the contents of the new files. The caller must sync `directory` to persist their names. */
 export async function bulkLoad(directory: string, rows: RowSource, syncs: boolean): Promise<void> {
   const metadata = { digests: new Digests(), values: new ValueFiles(directory, syncs) };
   try {
@@ -47,7 +47,7 @@ async function* allRecords(source: RowSource, metadata: Metadata): AsyncGenerato
 }
 
 function recordsOf(rows: PackedRows, { digests, values }: Metadata): PackedRows {
-  /** The outlines of the large rows, by position. */
+  /** The outlines (see `outlineOf`) of the large rows, by position. */
   const outlines = new Map<number, Uint8Array>();
   let length = rows.end - rows.start + rows.length * TRAILER_BYTES;
   for (let row = 0; row < rows.length; row++) {
@@ -68,7 +68,7 @@ function recordsOf(rows: PackedRows, { digests, values }: Metadata): PackedRows 
     const outline = outlines.get(row);
     if (outline !== undefined) {
       copyBytes(bytes, at, rows.bytes, keyStart, keyEnd);
-      // The source reuses its memory, and the value is written later.
+      // Copy the value, because it is written later and the source reuses its memory.
       const pointer = values.append(storedKey(key), Buffer.from(rows.valueAt(row)));
       bytes.set(outline, start);
       bytes.set(encodePointer(pointer), start + outline.length);

@@ -27,7 +27,7 @@ export interface IntactRow {
 export interface DigestRange extends KeyRange {
   readonly digest: Digest;
   readonly rows: readonly IntactRow[];
-  /** No row is missing, outdated or resurrected. */
+  /** True if the digest confirms that no row is missing, outdated or resurrected. */
   readonly isComplete: boolean;
 }
 
@@ -52,7 +52,7 @@ export class DamagedBackend {
     try {
       const directory = generationPath(path, await readGeneration(path));
       const manifest = await readManifest(directory);
-      // Without batch numbers, a gap in the logs still shows in the digests.
+      // If the batch numbers are unreadable, take all batches. The digests still reveal a gap.
       const { batches } =
         (await readNumberedLogs(directory, manifest).catch(nullIfCorrupt)) ??
         (await readLogs(directory, manifest, () => true));

@@ -55,7 +55,7 @@ const SPARE_BYTES = 4 * 1024 * 1024;
 /** Fraction of garbage at which a value file is collected: after a batch, and in a defrag. */
 const GARBAGE_AFTER_BATCH = 0.5;
 const GARBAGE_IN_DEFRAG = 0.1;
-/** Limit: size up to which a defragmentation rewrites all tables. */
+/** A defragmentation rewrites all tables only if LevelDB's files total at most this size. */
 const REWRITE_BYTES_MAX = 64 * 1024 * 1024;
 
 export interface DatabaseOptions extends LevelOptions {
@@ -103,14 +103,14 @@ export class Database implements DurableRows {
   }
 
   async #validate(): Promise<void> {
-    // `get` cannot detect a missing or outdated record, so check the digests now. Two buckets are
-    // exempt: the index detects missing keys, and leases are read by scans.
+    // `get` cannot detect a missing or outdated record, so check the digests now. Skip bucket
+    // `key`, where the index reveals missing rows, and bucket `lease`, which only scans read.
     await this.#visit({ ...ALL_ROWS, to: buckets.key.letter }, () => true);
     await this.#visit({ ...ALL_ROWS, from: bucketRange(buckets.lease).to }, () => true);
     const { values } = this.#metadata;
     const incomplete = values.incomplete();
     if (incomplete.size > 0) {
-      // Fail only if a needed value is gone. The missing bytes may be garbage or disposable.
+      // Fail only if a needed value is gone, and not for garbage or index checkpoint chunks.
       await this.#visit(ALL_ROWS, (key, record) => {
         const pointer = isDisposable(key) ? null : pointerOf(record);
         if (pointer !== null && incomplete.has(pointer.file)) values.reader.value(pointer);
@@ -135,7 +135,7 @@ export class Database implements DurableRows {
       }
       verifyRecord(this.path, crc32c(stored), record);
       const pointer = pointerOf(record);
-      // Copy: a retained addon buffer has 500 bytes of overhead, one from Node's pool 150.
+      // Copy the value: a buffer from the binding has 500 bytes of overhead, a pooled one only 150.
       return pointer === null
         ? Buffer.from(payloadOf(record))
         : this.#metadata.values.reader.value(pointer);
@@ -168,7 +168,7 @@ export class Database implements DurableRows {
     }
   }
 
-  /** Only rows that the index knows are read from bucket `key`, so a miss suggests damage. */
+  /** Checks for damage after a miss in bucket `key`, where callers ask only for indexed rows. */
   #checkMiss(key: RowKey): void {
     const done = (): void => {
       this.#checkingMiss = null;
@@ -233,7 +233,7 @@ export class Database implements DurableRows {
   }
 
   async #scan(range: RowRange): Promise<readonly Row[]> {
-    // Split a digest that out-of-order keys have inflated, or every page would read all of it.
+    // Keys written out of order enlarge a digest's range. Split it, or each page reads all of it.
     await this.#recomputeDigest(range.from, ({ count }) => count > 2 * DIGEST_ROWS);
     const { limit, bytesMax = Number.POSITIVE_INFINITY } = range;
     const rows: { readonly key: RowKey; value: Buffer }[] = [];
@@ -282,7 +282,7 @@ export class Database implements DurableRows {
     }
   }
 
-  /** Resolves once the digests have confirmed the visited records. */
+  /** Visits the records of a range. They can be trusted only once the returned promise resolves. */
   async #visit(range: KeyRange, visit: Visitor): Promise<void> {
     const check = new DigestCheck(this.path, this.#metadata.digests, range);
     let wantsMore = true;
@@ -328,7 +328,7 @@ export class Database implements DurableRows {
   #openView(): { readonly opening: Promise<View>; readonly close: () => Promise<void> } {
     const endReading = this.#beginReading();
     const opening = this.#serialized(() => View.open(this.#level, this.#metadata));
-    // A failure reaches the readers of the view, if it has any.
+    // Readers see a failure through `opening`. `close` ignores it.
     const opened = opening.catch(() => null);
     let closing: Promise<void> | undefined;
     const close = (): Promise<void> => {
@@ -350,7 +350,7 @@ export class Database implements DurableRows {
   }
 
   async scrub(pace: Pace, onLost?: OnLost): Promise<void> {
-    // The damaged file may be the one that takes new values.
+    // Start a new value file, so that repaired values are not appended to a damaged one.
     if (onLost !== undefined) await this.#serialized(() => this.#metadata.values.endTail());
     const { opening, close } = this.#openView();
     try {
@@ -397,9 +397,10 @@ export class Database implements DurableRows {
   }
 
   /**
-   * LevelDB compacts each level into the next but never rewrites the deepest one, so rows that were
-   * written and deleted within one memtable keep their space. In a small store that is most of it,
-   * and a second pass rewrites everything. In a large one it would stall writes for little gain.
+   * Defragments the database. LevelDB compacts each level into the next but never rewrites the
+   * deepest one, so rows that were written and deleted within one memtable keep their space. They
+   * can make up most of a small store, so a second pass rewrites all its tables. In a large store
+   * that pass would stall writes for little gain.
    */
   async compact(): Promise<void> {
     const { values } = this.#metadata;
@@ -440,7 +441,7 @@ export class Database implements DurableRows {
     await this.#mutex.run(() => this.#metadata.values.close());
   }
 
-  /** Another database has replaced this one. `onIdle` is called once no view of it is open. */
+  /** Marks this database as replaced. Calls `onIdle` once no view or operation needs its files. */
   retire(onIdle: () => void): void {
     this.#isRetired = true;
     this.#onIdle = onIdle;

@@ -6,8 +6,8 @@
  * and the sum of their checksums, and is written in the same batch as they are. Readers always read
  * whole ranges and compare them with the digests.
  *
- * Rows of bucket `key` never change, so only the checksums of their keys are summed. That cannot
- * verify a value from another source, such as a peer, so a digest also has a content sum.
+ * Rows of bucket `key` never change, so only the checksums of their keys are summed. To verify a
+ * value from another source, such as a peer, a digest also has a content sum, which covers values.
  */
 
 import { must } from '../base/assert.ts';
@@ -59,7 +59,7 @@ export function contentOfValue(keySum: number, value: Uint8Array): number {
   return crc32c(INLINE_KIND, crc32c(value, keySum)) | 0;
 }
 
-/** `sum` is wrong for a large value outside bucket `key`, where it depends on the pointer. */
+/** The returned `sum` is wrong for a large value outside bucket `key`: it needs the pointer. */
 export function shareOfRow({ key, value }: Row): Share {
   const keySum = crc32c(storedKey(key));
   const content = contentOfValue(keySum, value);
@@ -78,7 +78,7 @@ export function shareOfRecord({
   return { sum, content: mixed(contentOf(keySum, record)) };
 }
 
-/** `same keys`: the digest has no content sum, so the values cannot be checked. */
+/** `same keys` means that the keys match, but the digest has no content sum to check the values. */
 export type Match = 'same' | 'same keys' | 'other values' | 'other rows';
 
 export function compareWith(digest: Digest, shares: readonly Share[]): Match {
@@ -121,7 +121,7 @@ export class Digests {
     return new Digests(this.#list.map((digest) => ({ ...digest })));
   }
 
-  /** False means that there is no such row. */
+  /** Returns false only if the row certainly does not exist. */
   mayHave(key: string): boolean {
     const digest = this.#list[this.#indexOf(key)];
     return digest !== undefined && key <= digest.last;
@@ -231,7 +231,7 @@ export class DigestCheck {
     this.#digests = within.filter(({ count, sum }) => count !== 0 || sum !== 0);
   }
 
-  /** Takes the next row. True if all rows so far are confirmed, so that the reader may stop. */
+  /** Adds the next row. Returns true if it completes a digest, which confirms all rows so far. */
   add(keySum: number, checksum: number): boolean {
     const digest = this.#digests[this.#at];
     if (digest === undefined) throw this.#mismatch();

@@ -1,7 +1,7 @@
 /**
  * The layout of the backend's directory (`docs/storage.md`). It holds generations: 0 is the
  * directory itself, and each replacement of all rows gets a numbered subdirectory. The file FORMAT
- * names the format and the current generation, and replacing that file is what switches.
+ * names the format and the current generation, so replacing it switches generations atomically.
  */
 
 import { join } from 'node:path';
@@ -16,11 +16,11 @@ export const FORMAT_FILE = 'FORMAT';
 /** Exists while generation 0 is first written, and is then renamed to FORMAT. */
 export const CREATING_FILE = 'CREATING';
 /**
- * Written to CURRENT when generation 0 is removed. Earlier releases would treat the directory as
- * new and delete the subdirectories. Instead they fail to open a MANIFEST of this name.
+ * Written to CURRENT when generation 0 is removed, so that earlier releases fail to open a MANIFEST
+ * of this name. Without CURRENT they would take the directory as new and delete its subdirectories.
  */
 const GUARD = `storage-format-${FORMAT}-needs-a-newer-etcd-node\n`;
-/** Matches the files of a generation, in any format. Other files are never removed. */
+/** Matches the files of a generation in any format, so that removing one spares unrelated files. */
 const GENERATION_FILE =
   /^(\d+\.(ldb|log|dbtmp)|MANIFEST-\d+|LOCK|LOG(\.old)?|LAST-BATCH|large|values)$/;
 

@@ -49,7 +49,7 @@ export async function openCurrent(path: string, options: GenerationOptions): Pro
     return create(path, options);
   const current = hasFormat ? await reopen(path, options) : await migrate(path, options);
   try {
-    // The previous holder of the lock may have switched generations in between.
+    // Another process may have switched generations between our reading FORMAT and locking.
     if ((await readGeneration(path)) !== current.number) {
       throw new EngineError('locked', path, 'it has just installed a snapshot');
     }
@@ -102,7 +102,7 @@ async function create(path: string, options: DatabaseOptions): Promise<Generatio
   await syncDirectory(path, syncs);
   await bulkLoad(path, [], syncs);
   await syncDirectory(path, syncs);
-  // The first batch syncs the directory again.
+  // The rename needs no sync here, because the first batch syncs the directory.
   await systemDisk.rename(marker, join(path, FORMAT_FILE));
   await syncDirectory(dirname(path), syncs);
   return { number: 0, database: await Database.open(path, options, true) };
@@ -115,7 +115,7 @@ async function migrate(path: string, options: GenerationOptions): Promise<Genera
   const fields = { path, format: FORMAT };
   options.onNotice?.('info', 'migrating the backend to a new storage format', fields);
   const number = from + 1;
-  // An interrupted migration or snapshot install may have left it.
+  // An interrupted migration or snapshot install may have left a generation with this number.
   await removeGeneration(path, number, options.syncs);
   const next = await buildGeneration(path, number, legacy.rows(), options);
   try {

@@ -35,11 +35,11 @@ const ANY_KEYS = { from: '', to: '' };
 export async function legacyGeneration(path: string): Promise<number> {
   const generations = await generationsIn(path);
   for (const generation of generations.toReversed()) {
-    // Compared by name: on a case-insensitive disk `current` would also find LevelDB's CURRENT.
+    // Search the listing: on a case-insensitive disk, opening `current` would find CURRENT too.
     if ((await systemDisk.list(generationPath(path, generation))).includes('current'))
       return generation;
   }
-  // The oldest remaining generation is complete, or its predecessor would not have been removed.
+  // None is marked, so use the oldest. It is complete, or its predecessor would still exist.
   const hasFirst = (await systemDisk.list(path)).some((name) =>
     /^MANIFEST-|\.(ldb|log)$/.test(name),
   );
@@ -143,7 +143,7 @@ export class LegacyDatabase {
         place.readUIntLE(4, 6),
         place.readUInt32LE(10),
       ];
-      // All values in that file were deleted, so LevelDB has brought this record back.
+      // An unlisted file has no live values, so this is a deleted record that LevelDB resurrected.
       if (!files.has(file) && isWriteOnce(key)) return null;
       return await this.#readPart(latin1(prefix + key), file, offset, length);
     } catch (error) {

@@ -31,7 +31,7 @@ import type { LostValue, OnLost, Pace, ViewFiles } from './view.ts';
 export { hasDatabase } from './format.ts';
 
 export interface LevelEngineOptions extends Partial<GenerationOptions> {
-  /** Called for the first damage after opening or `forgetDamage`. The read also throws. */
+  /** Called for the first damage found since opening or `forgetDamage`. The read still throws. */
   readonly onDamage?: (error: EngineError) => void;
   readonly onClosed?: () => Promise<void>;
 }
@@ -107,7 +107,7 @@ export class LevelEngine implements RepairableEngine {
     return this.#current.database.snapshot();
   }
 
-  /** Pins a view for another process until `read` settles. Reports damage that it finds. */
+  /** Pins a view for another process until `read` settles. Reports damage that `read` throws. */
   withView<T>(read: (files: ViewFiles) => Promise<T>): Promise<T> {
     return this.#current.database.withView(read);
   }

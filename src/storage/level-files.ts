@@ -37,7 +37,7 @@ export interface Manifest {
   /** The oldest log that is not in tables yet; 0 if LevelDB has never opened the database. */
   readonly logNumber: number;
   readonly lastSequence: number;
-  /** Set if a crash interrupted the last change. */
+  /** The intact part of the MANIFEST, if a crash interrupted its last change; otherwise null. */
   readonly torn: IntactPart | null;
 }
 
@@ -62,7 +62,7 @@ export async function readManifest(directory: string): Promise<Manifest> {
   const names = new Set(await systemDisk.list(directory));
   const hasFiles = ({ runs, logNumber }: Manifest): boolean =>
     names.has(logPath('', logNumber)) && runs.flat().every((table) => names.has(tableName(table)));
-  // LevelDB writes the first two records when it opens the database.
+  // The first two records are never dropped: LevelDB writes them when it opens the database.
   if (hasFiles(manifest) || records.length <= 2) return manifest;
   // LevelDB appends a record before it syncs the directory, so the new files can be missing after a
   // power loss. In that case the files that they replace still exist.
@@ -90,7 +90,7 @@ export function applyEdit(
     else if (tag === Tag.NEW_FILE) {
       const [level, number] = [fields.next(), fields.next()];
       const bytes = fields.next();
-      // Copied, so that a table does not keep the whole file in memory.
+      // Copy the keys, because slices would keep the whole MANIFEST in memory.
       const [first, last] = [Buffer.from(fields.slice()), Buffer.from(fields.slice())];
       levels[level]?.set(number, { number: String(number), bytes, first, last });
     } else numbers.set(tag, fields.next());
@@ -112,7 +112,7 @@ function replay(path: string, records: readonly LogRecord[], fileBytes: number):
   return { runs, logNumber, lastSequence, torn: bytes < fileBytes ? { path, bytes } : null };
 }
 
-/** Of two versions of one key, the newer comes first. */
+/** Orders tables by their first key. Of two versions of one key, the newer comes first. */
 function byFirstKey({ first: a }: ListedTable, { first: b }: ListedTable): number {
   const version = (key: Buffer): bigint => key.readBigUInt64LE(key.length - 8);
   return a.subarray(0, -8).compare(b.subarray(0, -8)) || Number(version(b) - version(a));

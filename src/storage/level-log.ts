@@ -27,7 +27,7 @@ interface ParsedLog {
   readonly hasHole: boolean;
 }
 
-/** Joins fragments in place, so `file` is changed. `from` is 0 or the end of a record. */
+/** Parses from offset `from`, 0 or a record's end. Modifies `file`, to join fragments in place. */
 export function parseLog(file: Buffer, from = 0): ParsedLog {
   const records: LogRecord[] = [];
   let isBroken = false;
@@ -41,7 +41,7 @@ export function parseLog(file: Buffer, from = 0): ParsedLog {
       end = body + file.readUInt16LE(at + 4);
       if (end > blockEnd || file.readUInt32LE(at) !== maskedSum(file, body - 1, end)) {
         isBroken = true;
-        // After zeros, nothing in this block is known to be a header.
+        // A zeroed header has no usable length, so the next known header is in the next block.
         if (type === 0) break;
         continue;
       }

@@ -50,7 +50,7 @@ export async function* remainsOf(
   if (decoder.entries.length > 0) yield decoder.take();
 }
 
-/** Decodes a block that fails its checksum. A wrong deletion only hides a row. */
+/** Salvages a block that fails its checksum. Deletions pass unchecked: they can only hide rows. */
 function rescue(block: Buffer, range: EntryRange, target: Entries): void {
   const end = block.length - TRAILER_BYTES + 1;
   undoBitFlip(block, end);

@@ -50,8 +50,8 @@ export function runsOf(listing: string): readonly Run[] {
 }
 
 /**
- * The newest versions of a range, deletions included, in order, a few at a time. `logged` has the
- * entries of the range that are not in a table yet.
+ * Yields the newest version of each key in a range, deletions included, in key order and in
+ * batches. `logged` supplies the entries of the range that are not in a table yet.
  */
 export function newestEntries(
   directory: string,
@@ -113,7 +113,7 @@ export async function verifyTable(
   await pace?.(file.bytes);
 }
 
-/** This many consecutive entries from one source are yielded without copying. */
+/** It takes this many consecutive entries from one source to yield them without copying. */
 const ZERO_COPY_ENTRIES_MIN = 256;
 
 /** The cursor with the smallest key. Among equal keys, the newest version wins. */
@@ -129,7 +129,6 @@ function firstOf(cursors: readonly MergeCursor[], except: MergeCursor | null): M
   return first;
 }
 
-/** Compares two cursors by their current keys. */
 function compare(a: MergeCursor, b: MergeCursor): number {
   return compareKeys(a.entries, a.at, b.entries, b.at);
 }
@@ -391,7 +390,7 @@ async function read(handle: FileHandle, offset: number, length: number): Promise
   return bytes;
 }
 
-/** Returns how much of `target` was filled. */
+/** Reads at least `length` bytes at `offset` into `target`. Returns the number of bytes read. */
 export async function readAtLeast(
   handle: FileHandle,
   target: Buffer,
@@ -453,7 +452,7 @@ export class Varints {
   }
 }
 
-/** Limits on the entries per step, so that processing them takes about a millisecond. */
+/** The limits at which `Entries` is full, so that processing it takes about a millisecond. */
 const ENTRIES_PER_STEP = 2048;
 const BYTES_PER_STEP = 128 * 1024;
 const SPARE_BYTES = 8 * 1024;
@@ -636,7 +635,6 @@ export class Decoder {
   #keyBytes = -1;
   /** Whether a version of the current key was already added, so older ones are skipped. */
   #isTaken = false;
-  /** Set once the decoder has passed the end of the range. */
   isPastRange = false;
 
   /** A `null` range keeps every version of every key, as an index block requires. */

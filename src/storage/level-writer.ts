@@ -18,13 +18,13 @@ import { Tag } from './level-files.ts';
 import { LOG_BLOCK_BYTES, LOG_HEADER_BYTES } from './level-log.ts';
 import { FOOTER_BYTES, MAGIC, maskedSum, TRAILER_BYTES } from './level-tables.ts';
 
-/** Target size of a table. LevelDB compacts whole tables. */
+/** Target size of a table, which is the smallest unit that LevelDB compacts. */
 const TABLE_BYTES = 8 * 1024 * 1024;
 /** Target size of a block. Reading one row costs reading its whole block. */
 const BLOCK_BYTES = 8 * 1024;
 /** Limit: table writes in flight, because WAL syncs queue behind them. */
 const TABLES_AT_ONCE = 2;
-/** Entries between two restart points, which LevelDB searches linearly. */
+/** The number of entries between two restart points. LevelDB searches these entries linearly. */
 const RESTART_ENTRIES = 16;
 
 /** The directory must exist and hold no database. `rows` have LevelDB keys, ascending. */
@@ -231,7 +231,7 @@ function putBlockEnd(
   let at = from;
   for (const restart of restarts) at = target.writeUInt32LE(restart, at);
   at = target.writeUInt32LE(restarts.length, at);
-  // Not compressed.
+  // Compression type 0 marks the block as uncompressed.
   target[at++] = 0;
   return target.writeUInt32LE(maskedSum(target, start, at), at);
 }
@@ -274,7 +274,7 @@ function manifestOf(tables: readonly WrittenTable[]): Buffer {
   return logOf(Buffer.concat(parts));
 }
 
-/** The first level from 2 on whose size limit in LevelDB is twice the data or more. */
+/** Returns the first of levels 2 to 5 whose size limit is at least twice the data, or else 6. */
 function levelFor(tables: readonly WrittenTable[]): number {
   let bytes = 0;
   for (const table of tables) bytes += table.bytes;

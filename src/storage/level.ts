@@ -9,12 +9,12 @@
  * Unsafe defaults, and what is done about them:
  * - Recovery skips damaged log records and then deletes unreferenced files. Validation comes first,
  *   `createIfMissing` is off, and `repair` is never called.
- * - Reads and compactions verify no checksums. Records have their own, and digests.
- * - `get`, `getMany`, `has`, `clear` and iterators take snapshots. Only `getSync` is used, and
- *   iterators between writes.
+ * - Reads and compactions verify no checksums. Our record checksums and digests do that job.
+ * - `get`, `getMany`, `has`, `clear` and iterators take snapshots. We use only `getSync`, and
+ *   iterate only between writes.
  * - A new log's directory entry is not synced. The directory is synced after each batch.
  * - A MANIFEST record is appended before the names of its files are synced. A last record whose
- *   files are missing is dropped if the files before it are all there.
+ *   files are missing is dropped if the files that the earlier records list all exist.
  * - `compactRange` reports no errors. The batch number in the tables is checked before a read.
  * - A failed second `open` in one process releases the lock. The data directory has a lock of its
  *   own, and `multithreading` is off.
@@ -45,14 +45,14 @@ import { Keys, latin1 } from './record.ts';
 type Binding = ClassicLevel<Buffer, Buffer>;
 export type LevelBatch = ReturnType<Binding['batch']>;
 
-/** The most that LevelDB writes in one compaction. It accepts no writes after one has failed. */
+/** The disk space to allow for one LevelDB compaction. If one fails, LevelDB refuses all writes. */
 export const COMPACTION_BYTES_MAX: number = 64 * 1024 * 1024;
-/** The binding keeps a copy of the last entries until the closed iterator is garbage collected. */
+/** Kept small, as the binding retains the last entries until the iterator is garbage collected. */
 const ENTRIES_PER_READ = 128;
 const READ_BYTES_MAX = 1024 * 1024;
 /** Up to this size, reading the logs for a view is cheaper than flushing the memtable. */
 const LOG_READ_BYTES_MAX = 128 * 1024;
-/** Above every key, and above `Keys.END`, which a defragmentation deletes. */
+/** Sorts after every key, even after `Keys.END`, for which a defragmentation writes a deletion. */
 const BEYOND = latin1(`${Keys.END}\0`);
 
 export interface LevelOptions {
@@ -61,7 +61,7 @@ export interface LevelOptions {
   readonly syncs: boolean;
 }
 
-/** The content at one moment: table files that stay until `release`, and newer batches. */
+/** The database at one moment: tables, kept until `release`, and batches not yet in them. */
 export interface Pinned {
   readonly runs: readonly Run[];
   readonly batches: readonly Buffer[];
@@ -76,8 +76,8 @@ export class Level {
   #lastBatchInTables: number;
   #isBusy = false;
   /**
-   * The binding's buffers have a hidden class of their own. Without a live one, each major
-   * collection would discard that class, and the optimized code of the checksums with it.
+   * Keeps one of the binding's buffers alive, and so their V8 hidden class. Otherwise each major
+   * garbage collection would discard that class, and with it the optimized checksum code.
    */
   #sample: Buffer | undefined;
 
@@ -120,7 +120,7 @@ export class Level {
     return this.#db.batch();
   }
 
-  /** Atomic, and durable when it resolves. */
+  /** Writes a batch atomically. With `syncs`, the batch is durable when this resolves. */
   async write(batch: LevelBatch): Promise<void> {
     this.#enter();
     try {
@@ -135,7 +135,7 @@ export class Level {
     }
   }
 
-  /** Keys and values with `from <= key < to`, a few at a time. */
+  /** Yields the keys and values with `from <= key < to`, a few at a time. */
   async *entries(from: Buffer, to: Buffer): AsyncGenerator<readonly (readonly [Buffer, Buffer])[]> {
     this.#enter();
     let iterator: ReturnType<typeof iterate> | undefined;
@@ -175,7 +175,7 @@ export class Level {
     return sizes.reduce((sum, bytes) => sum + bytes, 0);
   }
 
-  /** The logs are short unless the disk was too full for another table. */
+  /** Pins the tables and reads the logs, which are short unless the disk was too full to flush. */
   async #pinWithLogs(): Promise<Pinned> {
     // Read the logs first: if LevelDB removes one meanwhile, its batches are in the tables.
     const logged: Buffer[] = [];
@@ -203,7 +203,7 @@ export class Level {
       // An iterator keeps its table files until it closes, even after its snapshot is released.
       const snapshot = this.#db.snapshot();
       const iterator = this.#db.iterator({ gte: BEYOND, snapshot });
-      // A compaction on LevelDB's thread may have finished in between.
+      // Retry if a compaction on LevelDB's thread has changed the tables since the listing.
       const isSame = listing === this.#tableListing();
       await snapshot.close();
       if (isSame) return { runs: runsOf(listing), batches: [], release: () => iterator.close() };
@@ -232,7 +232,7 @@ export class Level {
   }
 }
 
-/** Returns the number of the last batch. */
+/** Verifies the files, cuts off a torn MANIFEST record, and returns the last batch's number. */
 async function validate(path: string): Promise<number> {
   try {
     const manifest = await readManifest(path);
@@ -255,7 +255,7 @@ async function validate(path: string): Promise<number> {
 /** Rejects if LevelDB has the directory open. Only its diagnostic file `LOG` is touched. */
 export async function assertUnlocked(path: string): Promise<void> {
   if (!existsSync(join(path, 'LOCK'))) return;
-  // LevelDB takes the lock and then fails, whether or not the database exists.
+  // With these options, opening tries the lock and then fails, whether or not the database exists.
   await bindingFor(path, { errorIfExists: true }).catch((cause: unknown) => {
     const error = engineError(path, cause, 'unreadable');
     if (error.kind === 'locked') throw error;
@@ -263,7 +263,7 @@ export async function assertUnlocked(path: string): Promise<void> {
 }
 
 async function bindingFor(path: string, options: object): Promise<Binding> {
-  // Loaded lazily: in-memory members do not need it, and it takes longer than their startup.
+  // Load the binding lazily: in-memory members do not use it, and start faster than it loads.
   const { ClassicLevel } =
     unsandboxed<typeof import('classic-level')>('classic-level') ?? (await import('classic-level'));
   const encodings = { keyEncoding: 'buffer', valueEncoding: 'buffer' };
@@ -276,7 +276,7 @@ async function sizeOf(path: string): Promise<number> {
   return (await stat(path).catch(nullIfMissing))?.size ?? 0;
 }
 
-/** LevelDB removes files on its own thread. */
+/** Tolerates a missing file, because LevelDB's own thread may remove one at any time. */
 function nullIfMissing(error: unknown): null {
   if (isMissing(error)) return null;
   throw error;

@@ -29,7 +29,7 @@ export class LiveTables {
     this.#directory = directory;
   }
 
-  /** Deepest level first. The list may be outdated. */
+  /** Returns the tables, deepest level first. LevelDB may already have replaced some of them. */
   list(): readonly BoundedTable[] {
     this.#manifest ??= readFileSync(join(this.#directory, 'CURRENT'), 'latin1').trimEnd();
     const fd = openSync(join(this.#directory, this.#manifest), 'r');

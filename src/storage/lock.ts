@@ -2,9 +2,9 @@
  * An exclusive lock on a directory, released when its thread or process exits.
  *
  * Node has no file locks, so the lock of an empty LevelDB keeps other processes out. On POSIX that
- * lock belongs to the whole process, and a second attempt from inside it would release it. So we
- * first create a claim: an open file with its own descriptor in its name. All threads and module
- * copies share descriptors, so each can check whether this process holds a claim.
+ * lock belongs to the whole process, and a second attempt by the same process would release it. So
+ * we first create a claim: an open file whose name contains its descriptor number. All threads and
+ * module copies share descriptors, so each can check whether this process holds a claim.
  */
 
 import { randomUUID } from 'node:crypto';
@@ -35,7 +35,7 @@ export async function tryLock(dir: string): Promise<Unlock | null> {
     const others = readdirSync(dir).filter((name) => CLAIM.test(name) && name !== own.name);
     if (others.some((name) => isHeldHere(dir, name))) return null;
     unlock = await lockLevel(dir).catch(() => {
-      // Damage to a database that holds nothing must not prevent a start.
+      // The lock's database holds no data, so if it is damaged, recreate it rather than fail.
       const files = readdirSync(dir).filter((name) => /^(CURRENT|MANIFEST|LOG|\d)/i.test(name));
       for (const name of files) rmSync(join(dir, name), { force: true });
       return lockLevel(dir);

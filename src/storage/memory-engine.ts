@@ -24,7 +24,7 @@ interface Chunk {
   readonly values: readonly Uint8Array[];
 }
 
-/** Ascending and without empty chunks. */
+/** Chunks in key order, none of which is empty. */
 type Chunks = readonly Chunk[];
 
 /** The state that survives a simulated crash. */
@@ -35,8 +35,8 @@ interface Storage {
 
 interface MemoryEngineOptions {
   /**
-   * Decides when a batch becomes durable: it calls `land` once and then resolves. A simulated crash
-   * may call `land` and never resolve, or do neither; it cannot land half a batch.
+   * Decides when a batch becomes durable: it calls `land`, which stores the whole batch, once and
+   * then resolves. To simulate a crash it never resolves, with or without having called `land`.
    */
   readonly commit?: (land: () => void) => Promise<void>;
 }

@@ -48,8 +48,8 @@ export async function withCopy<T>(
 }
 
 /**
- * Copies a backend without the batches from the first damaged or missing one on. That is a
- * consistent, older state, which the WAL may bring up to date. The copy is durable and fully
+ * Copies a backend, but drops the first damaged or missing batch and all later ones. The result is
+ * a consistent, older state, which the WAL may bring up to date. The copy is durable and fully
  * verified. Rejects, leaving no copy, if there is other damage.
  */
 export async function copyIntactPrefix(from: string, to: string): Promise<void> {

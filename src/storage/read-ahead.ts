@@ -28,7 +28,7 @@ import { INLINE, Keys, storedKey, TRAILER_BYTES, verifyRecord } from './record.t
 
 /** Read-ahead starts after this many ascending reads of nearby rows. */
 const STREAK_MIN = 4;
-/** Reads to skip after a failed attempt, such as for rows still in LevelDB's memtable. */
+/** Read-ahead pauses for this many reads after a miss, as for a row still in LevelDB's memtable. */
 const BACKOFF_READS = 500;
 /** Rows are nearby if they share the bucket letter and 7 of the main revision's 8 bytes. */
 const NEARBY_PREFIX = 8;
@@ -39,7 +39,7 @@ const INDEXES_MAX = withinMemory(64 * INDEX_BYTES, 1 / 64) / INDEX_BYTES;
 export class ReadAhead {
   readonly #path: string;
   readonly #live: LiveTables;
-  /** Deepest level first. Possibly outdated. */
+  /** The last result of `LiveTables.list`, which may be outdated. */
   #tables: readonly BoundedTable[] = [];
   readonly #indexes = new Map<string, BlockIndex>();
   /** Holds the current block. */
@@ -144,7 +144,7 @@ export class ReadAhead {
     if (this.#decoder === null) return null;
     const { entries } = this.#decoder;
     const { bytes } = entries.memory;
-    // Keep the position on a miss: an overwritten key's row is far from those of its neighbours.
+    // A miss keeps `#next`: a rewritten key's row is elsewhere, but the next key's may be here.
     const at = findRow(entries, this.#next, key);
     if (at < 0 || entries.isDeletedAt(at)) return null;
     const keyStart = entries.bounds[2 * at] as number;
@@ -189,7 +189,7 @@ function isMiss(path: string, error: unknown): boolean {
   return code === 'EMFILE' || code === 'ENFILE' || isCorrupt(readError(path, error));
 }
 
-/** A short read leaves bytes that fail the block's checksum. */
+/** A short read needs no check here, because the bytes then fail the caller's validation. */
 function readRange(fd: number, start: number, end: number): Buffer {
   const bytes = Buffer.allocUnsafe(end - start);
   readSync(fd, bytes, 0, bytes.length, start);

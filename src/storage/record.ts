@@ -1,7 +1,7 @@
 /**
  * How format 3 stores a row in LevelDB. A record is a payload, a byte for its kind, and a CRC-32C
- * of the LevelDB key, the payload and the kind. The payload is the value itself, or a pointer into
- * a value file that includes the checksum of the value. An outline may precede the pointer.
+ * of the LevelDB key, the payload and the kind. The payload is the value itself, or a pointer with
+ * the value's checksum and place in a value file. An outline (`outlineOf`) may precede the pointer.
  */
 
 import { buckets } from '../base/buckets.ts';
@@ -47,7 +47,7 @@ export function storedKey(rowKey: string): Buffer {
   return key;
 }
 
-/** Chunks of the index checkpoint can be rebuilt from other rows, so damage to one is no error. */
+/** Whether a row is a chunk of the index checkpoint, which can be rebuilt if it is damaged. */
 export function isDisposable(rowKey: string): boolean {
   return rowKey.startsWith('!copy\0');
 }
@@ -72,7 +72,7 @@ export function sealRecord(
   return bytes.writeUInt32LE(crc32c(bytes, keySum, start, payloadEnd + 1), payloadEnd + 1);
 }
 
-/** Returns the checksum of an intact record. `path` is for the error. */
+/** Returns a record's checksum. If the record is damaged, throws an error that names `path`. */
 export function verifyRecord(
   path: string,
   keySum: number,

@@ -1,5 +1,5 @@
 /**
- * A bounded cache of clean rows, which the engine holds with the same value.
+ * A bounded cache of clean rows, that is, rows that have the same value in the engine.
  *
  * It has two generations and no per-row LRU state. Rows enter the young generation. When that
  * reaches half the budget it becomes the old one, and the previous old one is dropped. A row that
@@ -9,7 +9,7 @@
  * they are packed into chunks outside V8's heap, indexed by hash tables of integers. A few long
  * rows are kept as buffers; the rest are left to the operating system's page cache.
  *
- * Most revisions are read once or never, so a row is admitted only on its second read.
+ * Most revisions are read once or never, so `offer` admits a row only on its second read.
  *
  * Invariant: if both generations hold a key, the young one has the current value.
  */
@@ -69,7 +69,7 @@ export class RowCache {
       return;
     }
     const hash = hashOf(key);
-    // A long row can be evicted from the young generation early, which would expose an old value.
+    // Drop the old value, which would reappear if the young generation evicts this long row early.
     if (isLong(key, value)) this.#old.delete(key, hash);
     this.#young.set(key, hash, value);
     if (this.#young.bytes < this.#generationBytesMax) return;
@@ -84,7 +84,7 @@ export class RowCache {
   }
 }
 
-/** Limit: 1 MiB, which remembers a million rows. */
+/** The admission filter takes at most 1 MiB, enough to remember a million rows. */
 const OFFERED_BITS_MAX = 2 ** 23;
 
 /** One bit for the hash of each row that was offered recently. A collision caches a row early. */
@@ -114,7 +114,7 @@ class AdmissionFilter {
   }
 }
 
-/** Maximum size of a packed row's key and value. Copying more costs more than an object. */
+/** Rows up to this size are packed. Copying a longer one costs more than keeping its buffer. */
 const PACKED_BYTES_MAX = 4096;
 /** Limit: total bytes of the long (unpacked) rows in a generation. */
 const LONG_BYTES_MAX = 16 * MIB;
@@ -123,7 +123,7 @@ function isLong(key: RowKey, value: Uint8Array): boolean {
   return key.length + value.length > PACKED_BYTES_MAX;
 }
 
-/** A row's position is its chunk number, with its offset in the chunk in this many low bits. */
+/** A row's position has its offset in this many low bits, and its chunk's number above them. */
 const OFFSET_BITS = 20;
 const CHUNK_BYTES_MAX = 2 ** OFFSET_BITS;
 /** The first chunks are small, because most stores are small. */
@@ -196,7 +196,7 @@ class Generation {
       this.#long.set(key, value);
       return;
     }
-    // Skip an empty map, which would hash the key again.
+    // Check the size first, because `Map.delete` would hash the key again.
     if (this.#long.size > 0) this.#long.delete(key);
     const table = this.#tableOf(hash);
     const { slots } = table;

@@ -85,7 +85,7 @@ class Staged {
 
   #countBelow(key: RowKey): number {
     const keys = this.#addedKeys;
-    // Most readers want older rows.
+    // Skip the search in the common case, a row that is older than all staged ones.
     if (keys.length === 0 || key <= (keys[0] as RowKey)) return 0;
     return binarySearch(1, keys.length, (at) => (keys[at] as RowKey) >= key);
   }
@@ -110,7 +110,8 @@ class Staged {
   *all(): Generator<RowWrite> {
     for (let at = 0; at < this.#addedKeys.length; at++) {
       const value = this.#addedValues[at] ?? null;
-      // A row added and deleted in one batch never reached the engine; `hadLarge` forces a lookup.
+      // A row added and deleted in one batch never reached the engine. It must have no checksum, so
+      // that the engine looks it up instead of subtracting it from a digest.
       yield {
         key: this.#addedKeys[at] as RowKey,
         value,
@@ -167,7 +168,7 @@ export class RowTable implements StagedRows {
     this.#appendOnly = (options.appendOnlyBucket ?? buckets.key.letter).charCodeAt(0);
   }
 
-  /** Reads the stored totals, or counts the rows if the engine has none. */
+  /** Opens the table with the stored totals, or counts the rows if no totals are stored. */
   static async open(engine: DurableRows, options: RowTableOptions = {}): Promise<RowTable> {
     const totals = decodeTotals(engine.get(TOTALS_ROW)) ?? (await countRows(engine));
     return new RowTable(engine, totals, options);
@@ -213,7 +214,7 @@ export class RowTable implements StagedRows {
   }
 
   getListed(key: RowKey, isOnce: boolean): Uint8Array | null {
-    // After a row that was read ahead, the next one is most likely in the same block.
+    // During read-ahead, skip the lookups in memory: the next row is most likely in the same block.
     const held = this.#isReadingAhead ? undefined : this.#inMemory(key);
     if (held !== undefined) return held;
     const ahead = this.#engine.readAhead?.(key) ?? null;
@@ -258,7 +259,7 @@ export class RowTable implements StagedRows {
     this.#liveBytes -= key.length + bytes;
     this.#liveRows--;
     this.#stage(key, null, bytes);
-    // In other buckets, the engine may hold an older value than this one.
+    // Only for an append-only row is this surely the checksum of the value that the engine holds.
     if (checksum !== undefined && key.charCodeAt(0) === this.#appendOnly) {
       this.#staged.checksums.set(key, checksum);
     }
@@ -282,7 +283,7 @@ export class RowTable implements StagedRows {
     for (const row of overlay) if (row.value === null) deleted++;
     // Each deleted row hides at most one row of the engine, so this many always suffice.
     const limit = range.limit + deleted;
-    // An engine that stops early might return deleted rows only, and an empty page means the end.
+    // With deletions, ignore `bytesMax`: they could empty a short page, which would signal the end.
     const mayStop = range.bytesMax !== undefined && deleted === 0;
     const stored = this.#engine.scan(mayStop ? { ...range, from } : { from, to: range.to, limit });
     if (overlay.length === 0) return stored;
@@ -321,8 +322,8 @@ export class RowTable implements StagedRows {
   }
 
   /**
-   * Writes everything staged up to this call, and `extra`, in one synced batch. Rows staged
-   * meanwhile belong to the next flush. When it fails, its rows stay readable.
+   * Writes everything staged so far, `extra` and the member-local rows `own` in one synced batch.
+   * Rows staged meanwhile belong to the next flush. If the flush fails, its rows stay readable.
    */
   async flush(extra: readonly RowWrite[], own: readonly RowWrite[] = []): Promise<void> {
     assert(this.#inFlight === NO_ROWS, 'one flush at a time, and none after a failed one');
@@ -355,7 +356,7 @@ export class RowTable implements StagedRows {
       else if (row.key.charCodeAt(0) !== this.#appendOnly) this.#cache.set(row.key, row.value);
       yield row;
     }
-    // One shape for all rows keeps the engine's loop optimized.
+    // Give all rows the same object shape, so that V8 keeps the engine's loop optimized.
     for (const { key, value, hadLarge = true } of own)
       yield { key, value, hadLarge, checksum: undefined };
   }
@@ -369,7 +370,7 @@ export class RowTable implements StagedRows {
     this.#stagedBytes += value === null ? 0 : value.length;
     this.#stagedBytes -= before === undefined ? -key.length : before === null ? 0 : before.length;
     this.#staged.set(key, value, formerBytes);
-    // Skip the append-only bucket: compactions delete from it at a different index on each member.
+    // Do not sum deletions from the append-only bucket: each member compacts at its own pace.
     const isSummed = this.writes !== null && key.charCodeAt(0) !== this.#appendOnly;
     const part = isSummed ? partOf(key) : null;
     if (part === null) return;

@@ -1,10 +1,10 @@
 /**
  * Append-only files for large values (`docs/decisions/0005-large-values.md`). Each entry is the
  * length of the key, the length of the value, the LevelDB key and the value. Only the garbage
- * collector reads the first three, as a hint to the record that may point to the value.
+ * collection of these files reads the first three, to find the record that may point to the value.
  *
- * Invariants: a value is durable before a record points to it. A file is removed once no record
- * points into it and no view that began while one did is open. File numbers are never reused.
+ * Invariants: a value is durable before a record points to it. A file is removed only when no
+ * record points into it, neither now nor in an open view. File numbers are never reused.
  */
 
 import { existsSync, statSync } from 'node:fs';
@@ -25,7 +25,7 @@ import {
 export const ENTRY_HEADER_BYTES = 8;
 /** A file takes no more values once it has this size. */
 const FILE_BYTES = 32 * 1024 * 1024;
-/** Less garbage than this is not worth collecting. */
+/** A file is worth collecting only if its garbage exceeds the required fraction by this much. */
 const GARBAGE_BYTES_MIN = 64 * 1024;
 const PENDING_BYTES_MAX = 8 * 1024 * 1024;
 
@@ -35,7 +35,7 @@ export interface ValueFile {
   /** Total size of the entries that records still point to. */
   liveBytes: number;
   views: number;
-  /** Set once garbage collection has tried this file. Damage blocked any values that remain. */
+  /** Set once garbage collection has tried this file, so that a damaged file is not tried again. */
   isCollected: boolean;
 }
 
@@ -110,7 +110,7 @@ export class ValueFiles {
     }
   }
 
-  /** The value must not change until it is written. */
+  /** Queues a value and returns its pointer. The value must not change until it is written. */
   append(key: Buffer, value: Uint8Array): Pointer {
     this.#tail ??= {
       file: this.#add(++this.#lastNumber, 0, 0),
@@ -218,13 +218,13 @@ export class ValueFiles {
   }
 
   async #remove(number: number): Promise<void> {
-    // The directory may have a new owner by now.
+    // After `close`, another process or database may own the directory.
     if (this.#isClosed) return;
     this.reader.closeFile(number);
     await rm(valueFilePath(this.#database, number), { force: true });
   }
 
-  /** The finished files of which at least this fraction is garbage. */
+  /** Returns the finished files, not yet collected, with over `fraction` plus 64 KiB of garbage. */
   sparse(fraction: number): readonly ValueFile[] {
     return [...this.#files.values()].filter(
       (file) =>

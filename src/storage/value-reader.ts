@@ -18,7 +18,7 @@ export function valueFilePath(database: string, file: number): string {
   return join(database, VALUES_DIRECTORY, String(file));
 }
 
-/** zlib's CRC-32 is native, and several times faster than our CRC-32C at these sizes. */
+/** Checksums a large value. zlib's CRC-32 is several times faster than a table-driven CRC-32C. */
 export function valueChecksum(value: Uint8Array): number {
   return crc32(value);
 }

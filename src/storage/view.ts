@@ -48,7 +48,7 @@ export interface LostValue {
 
 export type OnLost = (value: LostValue) => void;
 
-/** Verified records. A row with a pointer has no value yet. */
+/** Verified rows. Those in `pointers`, by position, hold a pointer in place of their value. */
 interface Chunk {
   readonly rows: PackedRows;
   readonly pointers: ReadonlyMap<number, Pointer>;
@@ -162,7 +162,7 @@ export class View {
     }
   }
 
-  /** Covers whole digests, so the first and last chunks may have rows outside the range. */
+  /** Reads the whole range of each digest, so it may yield rows before and after `range`. */
   async *#chunks(range: KeyRange & Pick<WalkRange, 'isTransient'>): AsyncGenerator<Chunk> {
     const check = new DigestCheck(this.#path, this.#digests, range);
     const prefix = commonPrefix(range);
@@ -189,7 +189,8 @@ export class View {
   #unseal(entries: Entries, prefix: string, check: DigestCheck): Chunk {
     const { bytes, view } = entries.memory;
     const prefixSum = crc32c(storedKey(prefix)) | 0;
-    // A copy: the last bound is also the first of the entries that follow in the same memory.
+    // Copy the bounds, because the loop changes them. `entries` may be a view of a larger
+    // `Entries`, in which our last bound is also the start of the next entry.
     const bounds = entries.bounds.slice(0, 2 * entries.length + 1);
     const pointers = new Map<number, Pointer>();
     let keyStart = bounds[0] as number;
