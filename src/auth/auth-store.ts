@@ -48,7 +48,7 @@ export interface AuthStoreOptions {
   readonly passwords: Pick<Passwords, 'hashNow'>;
 }
 
-/** A log message with etcd's text, for the caller to write. */
+/** A log message with etcd's text. The caller of `takeLogEntries` writes it to the log. */
 export interface AuthLogEntry {
   readonly level: 'info' | 'warn' | 'error';
   readonly msg: string;
@@ -68,7 +68,7 @@ export class AuthStore {
   #enabled: boolean;
   #revision: number;
 
-  /** The caller then loads `tables`. A backend without an auth revision gets revision 1. */
+  /** The caller must load `tables` next. A backend without an auth revision gets revision 1. */
   constructor(options: AuthStoreOptions) {
     const { rows } = options;
     this.#options = options;
@@ -95,9 +95,9 @@ export class AuthStore {
   }
 
   /**
-   * Takes over from the store that this one replaces. Tokens belong to the member and stay valid,
-   * except for users who are gone or whose password hash differs, which means they were changed or
-   * recreated. etcd keeps all tokens.
+   * Takes over from the store that a snapshot replaces. Tokens belong to the member and stay valid,
+   * unless auth is now disabled, their user is gone, or the user's password hash differs (after a
+   * password change, or because the user was recreated). etcd keeps all tokens.
    */
   succeed(former: AuthStore): void {
     const { tokens } = this.#options;
@@ -149,7 +149,7 @@ export class AuthStore {
     return allowed ? null : errors.permissionDenied;
   }
 
-  /** etcd: the admin check accepts an outdated auth revision. */
+  /** Requires the root role. As in etcd, an outdated auth revision is accepted. */
   checkAdmin({ user: name }: Identity): EtcdError | null {
     if (!this.#enabled) return null;
     if (name === '') return errors.userEmpty;
@@ -241,7 +241,7 @@ export class AuthStore {
     return this.#changed();
   }
 
-  /** etcd: a role named root need not exist to be granted. */
+  /** As in etcd, the role `root` can be granted even if it has not been created. */
   grantRole(name: string, role: string): EtcdError | null {
     const user = this.#users.get(name);
     if (user === null) return errors.userNotFound;
@@ -315,7 +315,7 @@ export class AuthStore {
     if (role === null) return errors.roleNotFound;
     this.#roles.put({ ...role, keyPermission: withPermission(role.keyPermission, perm) });
     this.#log('info', 'granted/updated a permission to a user', {
-      // etcd: logs the role's name as `user-name`.
+      // etcd logs the role's name as `user-name`.
       'user-name': name,
       'permission-name': PERMISSION_NAMES[perm.permType] ?? '',
       key: text(perm.key),
@@ -360,7 +360,7 @@ export class AuthStore {
       const hash = this.#options.passwords.hashNow(password);
       return hash === null ? null : Buffer.from(hash);
     }
-    // etcd: Go's base64 decoder ignores line breaks.
+    // Remove line breaks, because the Go base64 decoder that etcd uses ignores them.
     const text = hashedPassword.replace(/[\r\n]/g, '');
     return BASE64.test(text) ? Buffer.from(text, 'base64') : null;
   }
@@ -382,8 +382,8 @@ export class AuthStore {
 }
 
 /**
- * etcd: compares only with the first permission for the key, so one with another range end can be
- * added twice. The sort decides which is first, and all members must agree on it.
+ * Adds or updates `perm`. As in etcd, only the first permission with the same key can be updated,
+ * so a range may be listed twice. The sort decides which is first, and all members must agree.
  */
 function withPermission(permissions: readonly Permission[], perm: Permission): Permission[] {
   const first = permissions.findIndex(({ key }) => key >= perm.key);
@@ -408,7 +408,7 @@ function without(user: User, role: string): User {
   return { ...user, roles: user.roles.filter((name) => name !== role) };
 }
 
-// etcd: crashes permanently on a longer name, which exceeds bbolt's maximum key size.
+// A longer name exceeds bbolt's maximum key size, and would crash etcd again on every restart.
 function isTooLong(name: string): boolean {
   return Buffer.byteLength(name) > limits.authNameBytesMax;
 }

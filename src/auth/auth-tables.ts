@@ -88,7 +88,6 @@ export function byBytes(a: string, b: string): number {
   return left < right ? -1 : left > right ? 1 : 0;
 }
 
-/** A user without password, roles and options. */
 export function newUser(name: string): User {
   return { name: Buffer.from(name), password: EMPTY_BYTES, roles: [], options: null };
 }

@@ -1,7 +1,7 @@
 /** The identity of a caller, taken from a token or a client certificate. */
 
 export interface Identity {
-  /** Empty for a certificate without a common name. No user has an empty name. */
+  /** Empty for an anonymous caller. No user has an empty name. */
   readonly user: string;
   /**
    * The auth revision at which the caller was identified; 0 if unauthenticated. Reads and writes

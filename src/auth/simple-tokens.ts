@@ -1,6 +1,6 @@
 /**
- * A simple token is 16 random letters chosen by the proposer, a dot, and the entry's index, so
- * every member derives the same token during apply. Tokens are kept only in memory.
+ * A simple token is 16 random letters from the proposer, a dot, and the applied index before its
+ * Authenticate entry, so every member derives the same token. Tokens are kept only in memory.
  *
  * As in etcd, using a token on a member restarts its TTL on that member.
  * Invariant: the map is ordered by deadline, because a token moves to the end whenever its deadline
@@ -16,7 +16,7 @@ import type { TokenInfo, TokenProvider } from './token-provider.ts';
 
 const LETTERS = 'abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ';
 const PREFIX_LETTERS = 16;
-/** etcd: removes expired tokens once a second, and accepts them until then. */
+/** As in etcd, expired tokens are removed once a second, and are accepted until then. */
 const SWEEP_MS = 1000;
 /** etcd: the TTL used when the configured one is 0. */
 const DEFAULT_TTL_SECONDS = 300;
@@ -113,7 +113,7 @@ export class SimpleTokens implements TokenProvider {
   }
 }
 
-/** Parses a token's entry index; null if malformed. Saturates at 2^53 - 1, never reached. */
+/** Returns the index in a token, capped at 2^53 - 1, or null if the token is malformed. */
 function indexOf(token: string): Index | null {
   const digits = /^[^.]*\.0*(\d{1,20})$/.exec(token)?.[1];
   if (digits === undefined) return null;

@@ -17,14 +17,14 @@ export interface TokenProvider {
   /** The proposer's value for `InternalAuthenticateRequest.simple_token`; '' for JWT. */
   prefix(): string;
   /**
-   * Issues a token when the Authenticate entry at `index` is applied. A simple token is the same on
-   * every member, and each remembers it. A JWT is stateless, so only the proposer needs it. Throws
-   * an `EtcdError` if this member cannot issue tokens.
+   * Issues a token while an Authenticate entry is applied; `index` is the applied index before that
+   * entry. A simple token is the same on every member, and each remembers it. A JWT is stateless,
+   * so only the proposer needs it. Throws an `EtcdError` if this member cannot issue tokens.
    */
   assign(user: string, authRevision: number, prefix: string, index: Index): string;
   /**
-   * The index that must be applied before calling `info`, since a token can reach a lagging member.
-   * Returns 0 if there is none or the token is malformed. The index is untrusted client input.
+   * Returns the index in the token, or 0 for a JWT or a malformed token. `info` knows the token
+   * only once the entry after that index is applied. The index is untrusted client input.
    */
   waitsFor(token: string): Index;
   /**
@@ -32,11 +32,11 @@ export interface TokenProvider {
    * current auth revision, used for simple tokens, which carry none.
    */
   info(token: string, authRevision: number): TokenInfo | null;
-  /** Forgets the tokens of users who were deleted or have a new password. */
+  /** Forgets the simple tokens of users who were deleted or have a new password. */
   invalidateUsers(users: ReadonlySet<string>): void;
   /** Called when auth is enabled, or is found enabled in a loaded backend. */
   enable(): void;
-  /** Auth was turned off: forgets all tokens. */
+  /** Called when auth is disabled. Forgets all simple tokens. */
   disable(): void;
   /** Advances the time, in monotonic milliseconds. Call it at least once a second. */
   tick(nowMs: number): void;
@@ -55,6 +55,6 @@ export interface Passwords {
   matches(password: string, hash: string | null): Promise<boolean>;
   /** Synchronous `hash`, for entries with a plaintext password. Returns null on failure. */
   hashNow(password: string): string | null;
-  /** Stops background hashing. Queued calls fail with the `stopped` error. */
+  /** Fails queued and later hashing with the `stopped` error. Running hashes still finish. */
   close(): Promise<void>;
 }
