@@ -12,7 +12,6 @@ import { EtcdError, errors } from './errors.ts';
 /** A logged error and its stack are truncated to this many characters. */
 const TEXT_LENGTH_MAX = 8192;
 
-/** The part of the logger that the boundary uses. */
 interface ErrorLog {
   error(msg: string, fields: { readonly where: string; readonly error: string }): void;
 }

@@ -33,7 +33,7 @@ export const buckets = {
 /** All buckets, sorted by name and therefore also by letter. */
 export const allBuckets: readonly Bucket[] = Object.values(buckets);
 
-/** `key` is a latin1 string. */
+/** Prepends the bucket's letter to `key`, which must be a latin1 string. */
 export function rowKey(bucket: Bucket, key: string): RowKey {
   return (bucket.letter + key) as RowKey;
 }

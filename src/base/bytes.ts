@@ -146,8 +146,8 @@ const joinedTables = new Int32Array(8 * 256);
 for (const [n, table] of tables.entries()) joinedTables.set(table, 256 * n);
 
 /**
- * `crc32c` for many short ranges of one buffer, as a signed number. In the same pass it moves the
- * bytes `shift` places towards the front.
+ * Like `crc32c`, but returns a signed number, and is meant for many short ranges of one buffer. In
+ * the same pass, it moves the range `shift` bytes towards the start of the buffer.
  */
 export function crc32cMoving(
   view: DataView,

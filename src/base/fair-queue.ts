@@ -29,7 +29,7 @@ interface QueuedWork {
   readonly work: () => void;
 }
 
-/** The most that one time slice is charged, so that a process pause penalizes no connection. */
+/** The most that a slice is charged, so that a connection does not pay for a process pause. */
 const CHARGED_MS_MAX = 0.25;
 
 export class FairQueue {
@@ -50,7 +50,6 @@ export class FairQueue {
     return this.#entries.length;
   }
 
-  /** Creates the scheduling state for a new connection. */
   createFlow(): Flow {
     return { virtualFinishMs: this.#virtualMs, lastSliceMs: 0, asked: null };
   }

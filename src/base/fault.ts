@@ -2,9 +2,9 @@
 
 /** An injected fault. `using fault = …` clears it at the end of the block. */
 export interface Fault extends Disposable {
-  /** How many calls, messages or writes it has affected. Zero means that it tested nothing. */
+  /** How many calls, messages or writes the fault has affected. Zero means it tested nothing. */
   readonly hits: number;
-  /** False once it has been cleared or used up. */
+  /** False once the fault has been cleared or used up. */
   readonly isActive: boolean;
   /** Removes this fault and leaves all others in place. */
   clear(): void;

@@ -11,7 +11,7 @@ export class Heap<T extends object> {
   readonly #positions: Map<T, number> | null;
   #items: T[] = [];
 
-  /** `canRemove` tracks each item's position, which `remove` needs. */
+  /** With `canRemove`, the heap tracks each item's position, which `remove` needs. */
   constructor(isBefore: (a: T, b: T) => boolean, { canRemove = false } = {}) {
     this.#isBefore = isBefore;
     this.#positions = canRemove ? new Map() : null;

@@ -9,7 +9,7 @@ import { runInThisContext } from 'node:vm';
 
 /** The global object of Node's main context, which is outside Jest's sandbox. */
 const host: typeof globalThis = runInThisContext('globalThis');
-/** The process that emits Node's events. Jest's is a copy. */
+/** The real `process`, which emits Node's events. Jest's sandbox has only a copy. */
 export const hostProcess: NodeJS.Process = host.process;
 const { nextTick } = hostProcess;
 const resolved = Promise.resolve();
@@ -29,7 +29,7 @@ export function allowManyListeners(signal: AbortSignal): void {
   }
 }
 
-/** Like `queueMicrotask`. */
+/** Like `queueMicrotask`, but fake timers cannot replace it. */
 export function microtask(fn: () => void): void {
   void resolved.then(fn);
 }

@@ -133,7 +133,7 @@ export class IntervalTree<T> {
 
   /** Visits the nodes that overlap `range`, in order. Returns false as soon as `visit` does. */
   #search(range: Interval, visit: (node: Node<T>) => boolean): boolean {
-    // The stack of nodes to visit, with their right subtrees, once their left subtrees are done.
+    // Each node on this stack is visited after its left subtree, and before its right one.
     const path: Node<T>[] = [];
     for (let at = this.#root; ; ) {
       while (at !== null) {
@@ -188,7 +188,10 @@ export class IntervalTree<T> {
     }
   }
 
-  /** Rebalances after a delete left side `light` one black node short (Cormen et al., 13.4). */
+  /**
+   * Rebalances after a delete (Cormen et al., 13.4). On entry, the paths through the `light` side
+   * of node `under` have one black node fewer than those through its other side.
+   */
   #deleteFixup(under: Node<T>, light: Side): void {
     let parent = under;
     let side = light;

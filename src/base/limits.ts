@@ -18,7 +18,7 @@ export const limits = {
   proposalsQueuedMax: 20_000,
   /** Bytes of committed entries applied in one batch. The replica may yield between batches. */
   applyBytesMax: 1 * MIB,
-  /** Events of one transaction kept for watchers. If it has more, they read from the backend. */
+  /** Events kept per transaction. Watchers read a larger transaction from the backend. */
   txnEventsMax: 20_000,
   /** Milliseconds after which the replica's loop yields to I/O and timers. */
   turnMsMax: 3,
@@ -30,11 +30,11 @@ export const limits = {
   appendBytesMax: 1 * MIB,
   /** Append messages in flight to one follower (etcd: maxInflightMsgs). */
   appendsInflightMax: 512,
-  /** Bytes of entries in flight to one follower; the append that crosses it is still sent. */
+  /** Bytes of entries in flight to one follower. The append that crosses the limit is sent. */
   appendsInflightBytesMax: withinMemory(64 * MIB, 1 / 32),
   /** Bytes of proposals a leader keeps uncommitted before it refuses more. */
   uncommittedBytesMax: withinMemory(256 * MIB, 1 / 16),
-  /** Bytes of entries kept in memory for slow followers. One further behind gets a snapshot. */
+  /** Bytes of entries kept in memory. A follower that needs older entries gets a snapshot. */
   raftLogBytesMax: withinMemory(256 * MIB, 1 / 16),
   /** Replaces `raftLogBytesMax` while a follower needs the entries that follow its snapshot. */
   raftLogBytesAwaitedMax: withinMemory(1024 * MIB, 1 / 8),
@@ -48,7 +48,7 @@ export const limits = {
   readsPendingMax: 10_000,
   /** etcd: bytes of gRPC overhead allowed beyond --max-request-bytes. */
   grpcOverheadBytes: 512 * KIB,
-  /** Staged rows that trigger a flush (etcd: backend batch limit). More flushes cost throughput. */
+  /** Staged rows that trigger a flush (etcd: backend batch limit). Fewer would cost throughput. */
   stagedRowsFlush: 10_000,
   /** Staged bytes that trigger a flush. A larger flush would delay the WAL's fsyncs. */
   stagedBytesFlush: 4 * MIB,
@@ -76,9 +76,9 @@ export const limits = {
   walSegmentBytes: 64_000_000,
   /** Bytes of zeros preallocated at a time after the end of the WAL. */
   walReserveBytes: 1 * MIB,
-  /** WAL bytes that trigger a snapshot record, whatever the entry count. Startup must read them. */
+  /** WAL bytes that trigger a snapshot record. This bounds how much WAL startup must read. */
   walBytesPerSnapshotMax: withinMemory(256 * MIB, 1 / 16),
-  /** The same limit for a single-member cluster, where no follower needs older entries. */
+  /** Replaces `walBytesPerSnapshotMax` for a single member, as no follower needs old entries. */
   walBytesPerSnapshotAloneMax: withinMemory(32 * MIB, 1 / 16),
   /** A batch of entries is split into WAL appends of about this size. */
   walPartBytes: 6 * MIB,
@@ -88,7 +88,7 @@ export const limits = {
   walLoopSyncBytesMax: 64 * KIB,
   /** The WAL syncs on the event loop only while the average fsync takes at most this long. */
   walLoopSyncMsMax: 0.5,
-  /** Largest lease TTL, seconds. */
+  /** The largest lease TTL, in seconds. */
   leaseTtlSecondsMax: 9_000_000_000,
   /** A new leader with at least this many leases spreads their expiry (etcd: the revoke rate). */
   leasesSpreadMin: 1000,
@@ -163,7 +163,7 @@ export const limits = {
   peerSnapshotBytesPerSecondMax: 256 * MIB,
   /** A snapshot transfer fails if the peer reads nothing for this long. */
   peerSnapshotStallMsMax: 30_000,
-  /** etcd: how long to wait for the peer's response after sending a snapshot. */
+  /** How long to wait for the peer's response after sending a snapshot. */
   peerSnapshotResponseMsMax: 300_000,
   /** Maximum size of a peer response that carries only a status or an error message. */
   peerErrorBodyBytesMax: 64 * KIB,
@@ -186,7 +186,7 @@ export const limits = {
   alarmsMax: 20_000,
   /** Maximum nesting of transactions. It bounds recursion even if --max-txn-ops is very high. */
   txnDepthMax: 128,
-  /** Bytes of one JSON request body beyond --max-request-bytes (base64 grows by a third). */
+  /** A JSON request may be this much larger than twice --max-request-bytes. */
   jsonOverheadBytes: 1 * MIB,
   /** A larger response is converted to JSON in chunks instead of all at once. */
   jsonWholeBytesMax: 1 * MIB,
@@ -194,7 +194,7 @@ export const limits = {
   simpleTokensMax: 250_000,
   /** Size of the cache of verified JWTs, in entries of about 1 KiB. */
   jwtCacheEntriesMax: 10_000,
-  /** Concurrent bcrypt operations. They share the thread pool with the WAL's fsyncs. */
+  /** Most bcrypt operations that run at once. They share the thread pool with the WAL's fsyncs. */
   passwordConcurrency: 2,
   /** Queued bcrypt operations. Each takes about 50 ms at the default cost. */
   passwordsQueuedMax: 1000,
@@ -217,7 +217,7 @@ export const limits = {
   admittedRequestBytesMax: withinMemory(512 * MIB, 1 / 8),
   /** A partially received request fails unless it grows by `memoryStepBytes` within this time. */
   requestIdleMsMax: 60_000,
-  /** Bytes that a holder of a `MemoryBudget` must transfer for it to count as progress. */
+  /** A holder of a `MemoryBudget` counts as making progress each time it moves this many bytes. */
   memoryStepBytes: 16 * KIB,
   /** Total bytes of responses that clients have not read yet. */
   unreadResponseBytesMax: withinMemory(1024 * MIB, 1 / 4),
@@ -225,11 +225,11 @@ export const limits = {
   responseGraceMs: 5000,
   /** etcd: idle time before TCP keepalive probes start. */
   tcpKeepaliveMs: 30_000,
-  /** Connections accepted before the member is ready. */
+  /** Maximum number of connections per listener that wait for the member to become ready. */
   connectionsWaitingMax: 10_000,
   /** etcd: milliseconds that a TLS handshake may take. */
   tlsHandshakeMsMax: 10_000,
-  /** Concurrent TLS handshakes, for clients or for peers. Beyond it, the oldest is aborted. */
+  /** Concurrent TLS handshakes, for clients or for peers. One more aborts the oldest. */
   tlsHandshakesMax: 2000,
   /** How long in-flight requests may take to finish during shutdown. */
   closeGraceMs: 1000,

@@ -1,9 +1,9 @@
 /**
  * Shared memory budgets for slow connections: partially received requests and unread responses.
  *
- * Holders are ordered by the time of their last progress. When the budget is exceeded, the holder
- * that has stalled longest is evicted. Stalled transfers therefore evict each other rather than
- * active ones, and a new holder is the last candidate.
+ * A holder is one such transfer. When a holder needs room, those that have stalled longest are
+ * evicted, so stalled transfers go before active ones. If no more holders have stalled for
+ * `graceMs`, the one that needs the room is evicted itself.
  */
 
 import { limits } from './limits.ts';
@@ -127,7 +127,10 @@ export class RequestBudget {
     return bytes > SMALL_REQUEST_BYTES;
   }
 
-  /** Returns false if the budget is full. The request that crosses the limit is still admitted. */
+  /**
+   * Always admits a small request. Admits a larger one unless the budget is already full, so the
+   * request that crosses the limit is still admitted.
+   */
   admit(bytes: number): boolean {
     if (!RequestBudget.counts(bytes)) return true;
     if (this.#bytes >= limits.admittedRequestBytesMax) return false;
@@ -168,12 +171,11 @@ export class ReassemblyBuffer {
     return this.#isEvicted;
   }
 
-  /** The bytes received so far. */
   get bytes(): Buffer {
     return this.#buffer.subarray(0, this.#length);
   }
 
-  /** Appends a chunk. `total` is the final size, if known. It is not allocated in advance. */
+  /** Appends a chunk. `total` is the final size, if known, and caps the buffer's growth. */
   add(chunk: Uint8Array, total = Number.POSITIVE_INFINITY): void {
     if (this.#isEvicted || chunk.length === 0) return;
     const length = this.#length + chunk.length;

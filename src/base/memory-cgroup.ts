@@ -3,12 +3,12 @@
 /** Returns '' for a file that cannot be read. */
 type Read = (path: string) => string;
 
-/** The lowest limit of the process's cgroup and its visible ancestors; infinite without one. */
+/** The lowest memory limit of the process's cgroup and its ancestors, or infinity if none. */
 export function cgroupMemoryLimit(read: Read): number {
   const groups = read('/proc/self/cgroup');
   const v1 = /^\d+:(?:[^:]*,)?memory(?:,[^:]*)?:(.*)$/m.exec(groups)?.[1];
   const group = v1 ?? /^0::(.*)$/m.exec(groups)?.[1];
-  // ".." leads out of the cgroup namespace, to groups that no mount here shows.
+  // A path with ".." lies outside this cgroup namespace, so no mount here shows the group.
   if (group === undefined || group.split('/').includes('..')) return Number.POSITIVE_INFINITY;
   const type = v1 === undefined ? / - cgroup2 / : / - cgroup \S+ (\S*,)?memory(,|$)/;
   const mounts = read('/proc/self/mountinfo').split('\n');
@@ -18,14 +18,17 @@ export function cgroupMemoryLimit(read: Read): number {
     .flatMap((directory) =>
       v1 === undefined
         ? [read(`${directory}/memory.max`), read(`${directory}/memory.high`)]
-        : // It includes ancestors that a container cannot see.
+        : // v1 reports the lowest limit of all ancestors, even those a container cannot see.
           (/(?<=^hierarchical_memory_limit )\d+/m.exec(read(`${directory}/memory.stat`)) ?? []),
     );
-  // No limit is "max" in v2, and about 2^63 in v1.
+  // An unlimited group reports "max" in v2, and about 2^63 in v1. Ignore both.
   return Math.min(...limits.map(Number).filter((bytes) => bytes > 0 && bytes < 2 ** 62));
 }
 
-/** The directories of the group and its ancestors below one line of mountinfo. */
+/**
+ * Returns the directories in which a cgroup mount shows `group` and its ancestors, or none if the
+ * group lies outside the mount. `mount` is a line of /proc/self/mountinfo.
+ */
 function directoriesOf(group: string, mount: string): string[] {
   const [root = '', mountPoint = ''] = mount.split(' ').slice(3, 5).map(unescapeOctal);
   const base = root === '/' ? '' : root;

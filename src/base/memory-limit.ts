@@ -3,12 +3,12 @@
 import { cgroupMemoryLimit } from './memory-cgroup.ts';
 
 const MIB = 1024 * 1024;
-/** A member cannot run in less, so caches stop shrinking here. */
+/** A member cannot run in less memory, so `withinMemory` treats a lower limit as this one. */
 const MEMORY_BYTES_MIN = 128 * MIB;
 
 /**
- * Node reads only the process's own cgroup, and without a limit reports 0, undefined or about 2^64.
- * Browsers have no `process`.
+ * `constrainedMemory` ignores ancestor cgroups, so we also read the cgroup files. Without a limit,
+ * it reports 0, undefined or about 2^64. This module also loads in browsers, which lack `process`.
  */
 export const memoryLimitBytes: number = Math.min(
   globalThis.process?.constrainedMemory?.() || Number.POSITIVE_INFINITY,
@@ -23,7 +23,7 @@ function readIfPresent(path: string): string {
   }
 }
 
-/** `bytes`, or `share` of the memory limit if that is less. */
+/** Returns `bytes`, or the fraction `share` of the memory limit if that is less. */
 export function withinMemory(bytes: number, share: number): number {
   return Math.min(bytes, Math.floor(Math.max(memoryLimitBytes, MEMORY_BYTES_MIN) * share));
 }

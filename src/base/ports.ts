@@ -1,6 +1,6 @@
 /**
  * Ports: the only way for the core to access time, randomness and storage. Each has a real and an
- * in-memory implementation, and both pass the same contract tests.
+ * in-memory implementation. Those of `Disk` and `Engine` pass the same contract tests.
  */
 
 import type { PackedRows } from './packed-rows.ts';
@@ -155,7 +155,7 @@ export interface DurableRows {
   write(batch: Iterable<RowWrite>): Promise<void>;
   /** The rows as they are at the moment of the call. */
   scan(range: RowRange): Promise<readonly Row[]>;
-  /** A view that later writes do not change; must be closed. */
+  /** Opens a view that later writes do not change. The caller must close it. */
   snapshot(): EngineSnapshot;
 }
 
@@ -172,7 +172,6 @@ export interface Engine extends DurableRows {
    * full for that, it rejects with an `EtcdError` and changes nothing.
    */
   compact(): Promise<void>;
-  /** Bytes on disk. */
   sizeOnDisk(): Promise<number>;
   close(): Promise<void>;
 }
@@ -204,12 +203,12 @@ export interface EngineSnapshot {
  * engine later, in one synced batch together with the applied index.
  */
 export interface Rows {
-  /** `isOnce` marks a row of a large read, which must not evict other rows from a full cache. */
+  /** Pass `isOnce` in a large read, so that the row evicts no others from a full cache. */
   get(key: RowKey, isOnce?: boolean): Uint8Array | null;
   /** Like `get`, for one of many rows of bucket `key` that are known to exist. */
   getListed?(key: RowKey, isOnce: boolean): Uint8Array | null;
   put(key: RowKey, value: Uint8Array): void;
-  /** A caller that has just read the row passes its value or the length, which saves a lookup. */
+  /** `known` is the row's current value or that value's length. Passing it saves a lookup. */
   delete(key: RowKey, known?: Uint8Array | number): void;
   /** Staged and engine rows merged, as they are at the moment of the call. */
   scan(range: RowRange): Promise<readonly Row[]>;

@@ -29,7 +29,7 @@ export function partOf(key: RowKey): Part | null {
 }
 
 export class WriteSums {
-  /** The sums cover the entries after this one. */
+  /** The sums cover the entries after this index. */
   since: Index = 0;
   readonly #sums = new Int32Array(NAMES.length);
 
