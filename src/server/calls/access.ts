@@ -22,8 +22,8 @@ export interface Caller {
   /** First value of a request header, by its lower-case name. */
   metadata(name: string): string | null;
   /**
-   * Common name in the verified certificate of a gRPC client, where `--client-cert-auth` makes it a
-   * user's name; '' otherwise, and always for JSON and embedded callers.
+   * The user to assume if there is no token, or ''. For gRPC with `--client-cert-auth`, it is the
+   * certificate's common name. Health checks and the v2 API also set it, but the gateway does not.
    */
   readonly commonName: string;
   /** Whether the call came through the JSON gateway. */
@@ -32,7 +32,10 @@ export interface Caller {
   readonly address?: string;
   /** True once the call is cancelled. Long tasks check it between steps. */
   readonly cancelled: boolean;
-  /** Calls `fn` once if the call is cancelled. Returns a function that removes the listener. */
+  /**
+   * Calls `fn` once when the call is cancelled. An earlier cancellation may go unreported, so check
+   * `cancelled` first. Returns a function that removes the listener.
+   */
   onCancel(fn: () => void): Stop;
 }
 
@@ -63,7 +66,6 @@ export class Access {
     this.#log = log;
   }
 
-  /** The current state of the auth store. */
   get auth(): AuthView {
     return this.#replica.view().auth;
   }
@@ -95,8 +97,8 @@ export class Access {
   }
 
   /**
-   * Returns the caller's identity, or `ANONYMOUS_IDENTITY` without credentials. Fails with `invalidAuthToken`
-   * for a bad token. Returns a promise only if the entry that issued the token is not applied yet.
+   * Returns the caller's identity, which is anonymous without credentials. A bad token fails with
+   * `invalidAuthToken`. Returns a promise only if the token's entry is not applied yet.
    */
   identify(caller: Caller | undefined): Identity | Promise<Identity> {
     if (!this.enabled || caller === undefined) return ANONYMOUS_IDENTITY;
@@ -212,7 +214,7 @@ export class ReadPermission {
 /** Stands for disabled auth. It is lower than every real auth revision. */
 const AUTH_DISABLED = 0;
 
-/** The auth revision, or `AUTH_DISABLED` while auth is disabled. A change invalidates earlier checks. */
+/** The auth revision, or `AUTH_DISABLED`. When it changes, permissions must be checked again. */
 export function effectiveAuthRevision(auth: AuthView): number {
   return auth.enabled ? auth.revision : AUTH_DISABLED;
 }

@@ -75,7 +75,7 @@ function hadTornLine(path: string, log: Log): boolean {
   try {
     return removeTornLine(path, '{"time":"');
   } catch (error) {
-    // A file that is append-only or write-only can still be used.
+    // The check fails on an append-only or write-only file, which can still serve as the log.
     if ((error as NodeJS.ErrnoException).code !== 'ENOENT') {
       log.warn('cannot check the last line of the audit log', { error: String(error) });
     }

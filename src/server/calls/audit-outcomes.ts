@@ -20,7 +20,7 @@ export interface Outcome {
 export const OK: Outcome = { code: Code.OK };
 const CATALOGUE = new Map(Object.values(errors).map((error) => [error.message, error]));
 
-/** `null` means success. */
+/** An `error` of `null` means success. */
 export function outcomeOf(error: unknown): Outcome {
   const code = codeOf(error);
   return error instanceof EtcdError && CATALOGUE.has(error.message)
@@ -31,7 +31,7 @@ export function outcomeOf(error: unknown): Outcome {
 interface StreamProtocol {
   /** Whether this request gets a response that gives its outcome. Responses come in order. */
   awaitsResponse(request: Uint8Array): boolean;
-  /** Reads a response's outcome, if any. With `isReply`, it is the oldest pending request's. */
+  /** Returns a response's outcome, if any. `isReply` means it answers the oldest open request. */
   read(response: Uint8Array): { readonly isReply: boolean; readonly outcome: Outcome } | null;
 }
 
@@ -46,7 +46,7 @@ const KEEP_ALIVE: StreamProtocol = {
   },
 };
 
-/** A longer response holds events, and is not worth decoding. */
+/** A watch response longer than this is assumed to hold only events, and is not decoded. */
 const CONTROL_BYTES_MAX = 512;
 
 const WATCH: StreamProtocol = {

@@ -70,7 +70,7 @@ function auditedStream(
 ): Input<Uint8Array> {
   const record = recorderOf(deps, method, caller);
   const protocol = protocolOf(method);
-  /** This is bounded, because each service fails a stream with too many pending requests. */
+  /** The fields of unanswered requests. Services fail a stream that has too many of those. */
   const waiting: object[] = [];
   let ending: Outcome | null = null;
   const finish = (outcome: Outcome): void => {

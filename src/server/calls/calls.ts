@@ -3,7 +3,7 @@
  * `RpcGate`, and respond. An exception fails only its own call. Transports just deliver request
  * bytes and send the results.
  *
- * Invariant: a call completes exactly once, and observers cannot change its result.
+ * Invariant: a call completes at most once, and observers cannot change its result.
  */
 
 import type { Boundary } from '../../base/boundary.ts';

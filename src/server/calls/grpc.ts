@@ -38,7 +38,6 @@ function refuseUnknown(methods: ReadonlyMap<string, Method>, call: GrpcCall): vo
   call.end(Code.UNIMPLEMENTED, service === '' ? `malformed method name: "${call.path}"` : text);
 }
 
-/** Writes the responses of a stream to a gRPC call. */
 class GrpcResponseSink implements ResponseSink {
   readonly #call: GrpcCall;
   #waiting: (() => void)[] = [];

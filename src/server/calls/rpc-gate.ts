@@ -90,7 +90,7 @@ export function createRpcGate(
   };
 }
 
-/** A cancelled call counts until its work is done: a queued proposal still holds its bytes. */
+/** Charges `bytes` until the work ends, even after a cancel: a queued proposal still holds them. */
 function withinBudget(
   budget: RequestBudget,
   bytes: number,

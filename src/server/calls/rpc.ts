@@ -220,7 +220,7 @@ function bidi(row: MethodSchema, run: Bidi<unknown, never>, access: Access): Str
     ...row,
     kind: 'bidi',
     open(caller, output) {
-      // Bidirectional methods authorize each request themselves. Deny one with any other rule.
+      // Bidirectional methods authorize each request. Deny one whose rule needs a check here.
       if (access.admit(row, caller) !== null) throw errors.permissionDenied;
       const input = run(caller, new EncodedOutput(output, row.response.encode));
       return {

@@ -137,7 +137,6 @@ function txnSize({ revision, succeeded, responses }: TxnOutcome): string {
   return `responses:<${counts.join(' ')}> size:${encodedLength(encodeTxnResponse, whole)}`;
 }
 
-/** Returns a response header with only the revision set. */
 function revisionHeader(revision: Revision): ResponseHeader {
   return { clusterId: 0n as ClusterId, memberId: 0n as MemberId, revision, raftTerm: 0 };
 }
@@ -253,7 +252,7 @@ export class RequestStats {
   readonly #level: 'debug' | 'warn';
   readonly #now: () => number;
 
-  /** `now`: milliseconds since the epoch. */
+  /** `now` returns the milliseconds since the Unix epoch. */
   constructor(log: Log, warningMs: number, now: () => number) {
     this.#log = log;
     this.#level = log.enabled('debug') ? 'debug' : 'warn';

@@ -88,7 +88,7 @@ export class Tracer {
     this.#resource = id === '' ? [service] : [['service.instance.id', id], service];
   }
 
-  /** `null` when this call is not sampled. */
+  /** Starts the span of a call. Returns `null` if the call is not sampled. */
   call(method: Method, caller: Caller): CallSpan | null {
     return this.guard(() => {
       const context = this.#sample(caller.metadata('traceparent'));

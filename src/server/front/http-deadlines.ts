@@ -17,11 +17,11 @@ export class Deadlines {
     return this.#pending.size;
   }
 
-  /** Calls `expire` unless `response` ends before `ms` have passed; `null` means never. */
+  /** Calls `expire` unless `response` ends within `ms`. An `ms` of `null` sets no deadline. */
   add(ms: number | null, response: Writable, expire: () => void): void {
     if (ms === null) return;
     if (ms < 1) {
-      // No call completes that fast, and etcd does not attempt it either.
+      // Treat a deadline under 1 ms as already passed. Such a call times out in etcd too.
       expire();
       return;
     }

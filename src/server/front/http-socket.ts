@@ -124,7 +124,6 @@ export class HttpSocket extends Duplex {
   }
 }
 
-/** Returns the `HttpSocket` on which a request arrived. */
 export function connectionOf({ socket }: Pick<IncomingMessage, 'socket'>): HttpSocket {
   assert(socket instanceof HttpSocket, 'requests of clients come by connections of this kind');
   return socket;

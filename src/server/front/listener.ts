@@ -20,7 +20,6 @@ const PREFACE = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n');
 /** The first byte of a TLS connection. */
 const TLS_HANDSHAKE = 0x16;
 const NO_HEAD = Buffer.alloc(0);
-/** An HTTP/1.x request line. */
 const REQUEST_LINE = /^[^ ]* [^ ]* HTTP\/1\.\d\r?$/;
 /** As in etcd, a connection with no newline in this many bytes is not treated as HTTP. */
 const REQUEST_LINE_BYTES_MAX = 4096;
@@ -209,8 +208,8 @@ function dispatch(
 }
 
 /**
- * Returns 'unknown' if it needs more bytes. As in etcd, other input gets no response ('none'),
- * except over TLS, where the HTTP/1.1 server rejects it.
+ * Returns 'unknown' if more bytes are needed. Plaintext that is not HTTP gives 'none' and, as in
+ * etcd, gets no response. Over TLS, such input goes to the HTTP/1.1 server, which rejects it.
  */
 function detectProtocol(
   head: Buffer,
@@ -246,7 +245,7 @@ async function bind(server: Server, url: string): Promise<string> {
   const host = await resolveHost(hostname.replace(/^\[|\]$/g, '')).catch((cause: Error) => {
     throw new ListenError(`listen tcp: lookup ${hostname}: ${cause.message}`, { cause });
   });
-  // In Go either wildcard means IPv4 and, if available, IPv6. Node does that without a host.
+  // Go listens on both IPv4 and IPv6 for either wildcard. Node does so only if given no host.
   server.listen(host === '0.0.0.0' || host === '::' ? { port } : { host, port });
   await listening(`tcp ${joinHostPort(host, port)}`);
   return `${protocol}//${hostname}:${(server.address() as AddressInfo).port}`;

@@ -81,7 +81,6 @@ export class JsonRequests {
   readonly #deps: StreamDeps;
   readonly #method: MethodSchema;
   readonly #stream: StreamCall;
-  /** Buffers a partially received request. */
   readonly #partial: ReassemblyBuffer;
   readonly #splitter: JsonSplitter;
   #isClosed = false;

@@ -10,8 +10,8 @@ const GATEWAY_PREFIX = 'grpcgateway-';
 type RequestHead = Pick<HttpRequest, 'headers' | 'headersDistinct'>;
 
 /**
- * As in etcd, `Authorization` keeps its name, `Grpc-Metadata-X` becomes `x`, and other headers get
- * the prefix `grpcgateway-`.
+ * The caller of a gateway request. As in etcd, the header `Authorization` keeps its name in the
+ * metadata, and `Grpc-Metadata-X` becomes `x`. Other headers get the prefix `grpcgateway-`.
  *
  * Cancellation is detected on the connection, not the response: the response to a pipelined request
  * has no socket yet, so it would get no 'close' event.

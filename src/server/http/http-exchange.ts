@@ -32,7 +32,6 @@ export interface HttpClient extends Pick<Writable, 'destroyed' | 'once' | 'off'>
   readonly commonName: string;
 }
 
-/** An HTTP request and its response. */
 export interface Exchange {
   readonly request: HttpRequest;
   readonly response: HttpResponse;
@@ -91,7 +90,6 @@ async function writeChunks(
   response.end();
 }
 
-/** Resolves when the response drains or closes. */
 function drainedOrClosed(response: HttpResponse): Promise<void> {
   return new Promise((resolve) => {
     const done = (): void => {

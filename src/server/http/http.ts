@@ -180,7 +180,7 @@ const COMMON_NAME_REFUSED =
   'CommonName of client sending a request against gateway will be ignored and ' +
   'not used as expected\n';
 
-/** As in etcd, with auth on the gateway rejects a certificate's common name. It needs a token. */
+/** As in etcd, with auth on the gateway refuses a client whose certificate has a common name. */
 function hasCommonNameOnGateway({ gateway, isAuthEnabled }: HttpDeps, exchange: Exchange): boolean {
   if (gateway === null || !/^\/v3(beta)?\//.test(exchange.request.url ?? '')) return false;
   return isAuthEnabled() && exchange.client.commonName !== '';

@@ -52,8 +52,8 @@ export function createCluster(
     return list();
   };
   /**
-   * Patroni before 4.0.10 lists the members without a token, or with a stale one after a restart,
-   * which older etcd versions allowed. It retries every few seconds, so warn only once.
+   * Requires a user, and warns about Patroni before 4.0.10, which lists members with no token or a
+   * stale one, as older etcd versions allowed. It retries every few seconds, so warn only once.
    */
   const requireGatewayUser = async (caller: Caller): Promise<void> => {
     try {
@@ -102,7 +102,8 @@ export function createCluster(
       const token = caller === undefined ? null : tokenOf(caller);
       const wasLearner = replica.view().members.get(id)?.isLearner === true;
       let forwarded = 0;
-      // An earlier attempt may have succeeded at a leader that was lost before it responded.
+      // On a retry, "not a learner" counts as success: an earlier attempt may have promoted the
+      // member at a leader that was lost before it responded.
       const unlessDone = (isRetry: boolean) => async (error: unknown) => {
         if (error !== errors.memberNotLearner || !wasLearner || !isRetry) throw error;
         await replica.readBarrier();

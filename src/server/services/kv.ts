@@ -125,8 +125,8 @@ function readInSteps<T>(
 }
 
 /**
- * Continues a long read, yielding between steps. It holds its revision, so compaction deletes
- * nothing that it needs. If a snapshot is installed meanwhile, the read restarts.
+ * Continues a long read, yielding between steps. The revision is pinned, so compaction deletes
+ * nothing that the read needs. If a snapshot is installed meanwhile, the read restarts.
  */
 async function continueRead<T>(
   { replica, yieldToLoop }: ServiceContext,

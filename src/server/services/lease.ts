@@ -45,7 +45,7 @@ export interface LeaseService extends Service<typeof Lease> {
   tick(nowMs: number): void;
 }
 
-/** As in etcd, a leader must confirm its leadership after this many intervals without a tick. */
+/** A stall is this many heartbeat intervals without a tick, as in etcd. See `ensureLeadership`. */
 const MISSED_TICKS_MAX = 3;
 
 export function createLease(
@@ -185,7 +185,7 @@ export function createLease(
   return service;
 }
 
-/** Maps `leaseNotFound` to `value`, where etcd reports a missing lease in the response. */
+/** A catch handler that turns `leaseNotFound` into `value`, for calls that etcd does not fail. */
 function missingAs<T>(value: T): (error: unknown) => T {
   return (error) => {
     if (error === errors.leaseNotFound) return value;

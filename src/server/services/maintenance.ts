@@ -77,7 +77,7 @@ export function createMaintenance(
       hashes--;
     }
   };
-  /** Lists local damage as a CORRUPT alarm without raising it, which would stop the cluster. */
+  /** Lists local damage as a CORRUPT alarm. Raising a real alarm would stop the whole cluster. */
   const withDamage = (alarms: readonly AlarmMember[]): readonly AlarmMember[] => {
     const own = { memberId: replica.memberId, alarm: AlarmType.CORRUPT };
     const isOwn = ({ memberId, alarm }: AlarmMember) =>

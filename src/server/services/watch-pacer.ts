@@ -20,9 +20,9 @@ import type { EventBatch } from './watch-responses.ts';
 /** The response budget is a token bucket with this burst size and refill rate. */
 export const RESPONSES_BURST = 20_000;
 export const RESPONSES_PER_SECOND = 10_000;
-/** With fewer busy watches clients keep up, so holding events would only add latency. */
+/** With fewer busy watches than this, clients keep up, and holding events only adds latency. */
 export const BUSY_WATCHES_MIN = 250;
-/** The longest that events are held. It equals the interval of etcd's unsynced watcher loop. */
+/** Events held this long are sent regardless of the budget. It is etcd's watcher sync interval. */
 export const HOLD_MS_MAX = 100;
 export const RELEASE_INTERVAL_MS = 5;
 /** The maximum size of a merged response, far below the size at which responses are fragmented. */
@@ -30,7 +30,7 @@ export const MERGED_BYTES_MAX = 64 * 1024;
 /** The maximum size of the events held for all watches together. */
 export const HELD_BYTES_MAX = withinMemory(16 * 1024 * 1024, 1 / 64);
 
-/** Only the pacer writes these fields. */
+/** The pacing state of one watch. Only the pacer changes these fields. */
 export interface PacedWatch {
   /** When events were last sent. */
   sentMs: number;
@@ -47,7 +47,7 @@ export class WatchPacer {
   #heldBytes = 0;
   #budget = RESPONSES_BURST;
   #budgetAtMs: number;
-  /** Watches that had a response in the current period of `HOLD_MS_MAX`, and in the one before. */
+  /** How many watches had a response in this period of `HOLD_MS_MAX`, and in the previous one. */
   #busy = 0;
   #busyBefore = 0;
   #periodStartMs = Number.NEGATIVE_INFINITY;

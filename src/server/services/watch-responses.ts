@@ -66,7 +66,7 @@ export class EventEncoder {
     readonly prevKv: boolean;
     readonly term: number;
     readonly batch: EventBatch;
-    /** Encoded responses by watch ID. IDs repeat across streams, since each counts from 0. */
+    /** Encoded responses by watch ID. IDs repeat, since each stream numbers its watches from 0. */
     readonly responses: Map<number, Uint8Array>;
   } | null = null;
 
@@ -74,7 +74,7 @@ export class EventEncoder {
     this.#context = context;
   }
 
-  /** Previous values are read now, so a later compaction does not change the batch. */
+  /** Encodes events. Previous values are read now, so a later compaction cannot lose them. */
   batch(events: readonly Event[], revision: Revision, { id, prevKv }: Receiver): EventBatch {
     const { replica } = this.#context;
     const { term } = replica;
@@ -84,7 +84,7 @@ export class EventEncoder {
     const ends: number[] = [];
     let headerEnd = 0;
     let eventsStart = 0;
-    // The parts are views of the first receiver's response, which saves a copy of every value.
+    // The batch points into the first receiver's response, which saves a copy of every value.
     const response = encode((w) => {
       encodeWatchResponse(w, { ...EMPTY_RESPONSE, header: headerAt(this.#context, revision) });
       headerEnd = w.length;
@@ -115,7 +115,7 @@ export class EventEncoder {
     return response;
   }
 
-  /** Responses of less than `bytesMax` each, unless a single event is larger. */
+  /** Splits a batch into responses of less than `bytesMax`, unless a single event is larger. */
   fragments(
     { bytes, ends, revision }: EventBatch,
     watchId: number,
@@ -170,7 +170,7 @@ function writeEvents(
   }
 }
 
-/** `mvccpb.Event`: type 1, kv 2, prev_kv 3. */
+/** Writes an `mvccpb.Event`, whose fields are type (1), kv (2) and prev_kv (3). */
 function writeEvent(w: Writer, event: Event, prevKv: Uint8Array | null): void {
   if (event.type === 'delete') {
     w.uint32(8);

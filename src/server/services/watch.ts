@@ -253,7 +253,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
   #notifyProgress(nowMs: number): void {
     this.#stopProgressTimer?.();
     this.#stopProgressTimer = null;
-    // Counting from now would add each delay to the period. Missed periods are skipped.
+    // Count from the due time, so that delays do not accumulate. Missed periods are skipped.
     const lateMs = (nowMs - this.#nextProgressMs) % this.#progressPeriodMs;
     this.#nextProgressMs = nowMs - lateMs + this.#progressPeriodMs;
     const started = this.#context.clock.monotonic();
@@ -387,7 +387,7 @@ class WatchStream implements Input<WatchRequest>, WatchSink {
     this.#blocked.delete(watcher);
   }
 
-  /** Returns `null` if the ID is in use. 0 requests the next unused ID. */
+  /** Returns `wanted`, or `null` if that ID is in use. A `wanted` of 0 gets the next unused ID. */
   #takeId(wanted: number): number | null {
     if (wanted !== 0) return this.#watches.has(wanted) ? null : wanted;
     while (this.#watches.has(this.#nextId)) this.#nextId++;
