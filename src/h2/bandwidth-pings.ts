@@ -1,15 +1,15 @@
 /**
- * grpc-go's client estimates bandwidth with a PING whenever data arrives and none is outstanding
- * (`bdp_estimator.go`). With small responses that doubles the packets and system calls on both
- * sides. Holding back the acknowledgement suppresses further pings. The estimate only serves to
- * enlarge flow-control windows, so it is released as soon as the traffic could need that.
+ * grpc-go's client estimates bandwidth with a PING whenever data arrives and no PING is outstanding
+ * (`bdp_estimator.go`). With small responses, that doubles the packets and system calls on both
+ * sides. Delaying the acknowledgement suppresses further pings. The client uses the estimate only
+ * to enlarge its windows, so we acknowledge as soon as the traffic could need larger ones.
  */
 
 import { Flag } from './frames.ts';
 import type { Output } from './output.ts';
 
 const PAYLOAD = Buffer.from([2, 4, 16, 16, 9, 14, 7, 7]);
-/** Well below the two thirds of the initial window at which the client would enlarge it. */
+/** Sending this much ends the delay. The client enlarges its window only at 2/3 of 64 KiB. */
 const HELD_BYTES_MAX = 16 * 1024;
 
 export class BandwidthPings {

@@ -59,9 +59,9 @@ export function serveHttp2(
 /** The payload of the PING sent between the two GOAWAY frames of a graceful shutdown. */
 const DRAIN_PING = Buffer.from('drained?', 'latin1');
 const ALIVE_PING = Buffer.from('alive???', 'latin1');
-/** Frames parsed in one time slice. A single chunk from the socket may hold 2 000 calls. */
+/** The most frames parsed in one time slice. One chunk from the socket may hold 2 000 calls. */
 const FRAMES_PER_TURN = 1000;
-/** Frames parsed in one time slice while other connections are waiting. */
+/** Replaces `FRAMES_PER_TURN` while other connections are waiting for a time slice. */
 const FRAMES_WHEN_CONTENDED = 64;
 /** A time slice ends after decompressing this much, since gzip can expand 1 KiB to 1 MiB. */
 const DECOMPRESSED_BYTES_PER_TURN = 1024 * 1024;
@@ -95,13 +95,12 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   readonly #resetBudget: TokenBucket;
   readonly #streamsMax: number;
   readonly #streams = new Map<number, Stream>();
-  /** Streams blocked on the connection's window, send buffer or byte budget, in FIFO order. */
+  /** Streams that wait for the connection's window, send buffer or `turnBytes`, oldest first. */
   readonly #connectionBlocked = new Set<Stream>();
   /** Streams blocked on their own flow-control window. */
   readonly #windowBlocked = new Set<Stream>();
   /** Streams whose response finished before the request did. The next flush closes them. */
   #finishedEarly: Stream[] = [];
-  /** Bytes of the client preface received so far. `#established` is set by the first SETTINGS. */
   #prefaceBytes = 0;
   #established = false;
   #block: HeaderBlock | null = null;
@@ -111,7 +110,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   #deadlines = 0;
   /** 'draining' follows the first GOAWAY and 'refusing' the final one. 'closing' only flushes. */
   #phase: 'open' | 'draining' | 'refusing' | 'closing' | 'closed' = 'open';
-  /** The deadline of the current phase. In 'open', it applies only until SETTINGS arrives. */
+  /** When 'draining' or 'closing' times out. In 'open', the deadline for the first SETTINGS. */
   #phaseEndsMs: number;
   #readingPaused = false;
   /** True while received data waits for a time slice. */
@@ -146,7 +145,6 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     // Thousands of peers may disconnect at once, so close their sockets through the fair queue.
     socket.allowHalfOpen = true;
     socket.on('end', () => this.#onEnd());
-    // A socket error is not worth reporting. Just close the connection.
     socket.on('error', () => this.destroy());
     socket.on('close', () => this.#onClosed());
     socket.resume();
@@ -281,7 +279,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
     const stream = this.#streams.get(streamId);
     if (stream === undefined) {
       if (isIdle(streamId, this.#lastStreamId)) throw protocolError('DATA on an idle stream');
-      // RFC 9113, 5.1: it may have been sent before the peer saw our reset.
+      // The peer may have sent this frame before it saw our reset (RFC 9113, 5.1).
       if (!this.#resetIds.has(streamId)) this.#sendReset(streamId, ErrorCode.STREAM_CLOSED);
       return;
     }
@@ -525,7 +523,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
 
   /**
    * If `turnBytes` is spent, defers sending to the next event loop iteration and returns true.
-   * Otherwise a large response to a fast reader would never yield.
+   * Without this budget, a large response to a fast reader would block the event loop.
    */
   #awaitTurn(): boolean {
     if (this.turnBytes > 0) return false;
@@ -703,7 +701,7 @@ class Connection implements Http2Connection, StreamHost, FrameSink {
   }
 }
 
-/** Whether the client has not opened this stream yet. Its stream IDs are odd and ascending. */
+/** Whether the client never opened this stream. A client's stream IDs are odd and ascending. */
 function isIdle(streamId: number, lastStreamId: number): boolean {
   return streamId === 0 || streamId % 2 === 0 || streamId > lastStreamId;
 }

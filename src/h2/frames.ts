@@ -1,6 +1,5 @@
 /** HTTP/2 constants and connection errors (RFC 9113). */
 
-/** The client connection preface (RFC 9113, 3.4). */
 export const CLIENT_PREFACE = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n', 'latin1');
 
 export const FRAME_HEADER_BYTES = 9;

@@ -4,7 +4,7 @@ import type { Code } from '../base/errors.ts';
 
 /** Request headers by lower-case name. Immutable, since calls with equal headers may share them. */
 export interface Metadata {
-  /** First value: latin1 text, or the decoded bytes as latin1 when the name ends in `-bin`. */
+  /** Returns the first value as latin1. A value whose name ends in `-bin` is base64-decoded. */
   get(name: string): string | undefined;
   has(name: string): boolean;
 }
@@ -29,7 +29,7 @@ export interface GrpcCall {
   readonly cancelled: boolean;
   /** Response bytes queued on this call and not yet written to the connection. */
   readonly bufferedBytes: number;
-  /** The status for a truncated request. As in etcd: Unknown if unary, otherwise Internal. */
+  /** The status if the request ends mid-message. As in etcd: Unknown if unary, else Internal. */
   truncatedCode: Code;
   /** Called with each complete, decompressed request message. */
   onMessage: (message: Uint8Array) => void;
@@ -39,9 +39,9 @@ export interface GrpcCall {
    * request. It is called at most once, and never after `end` or `reply`.
    */
   onCancel: () => void;
-  /** Called when `bufferedBytes` returns to 0. */
+  /** Called when messages that had to wait have all been sent, unless the call has ended. */
   onDrain: () => void;
-  /** Sends a stream message. Returns false if too much is buffered: wait for `onDrain`. */
+  /** Sends a message. Returns false if cancelled, or if the caller should wait for `onDrain`. */
   send(message: Uint8Array): boolean;
   /** Sends a unary response and ends the call with status OK. */
   reply(message: Uint8Array): void;

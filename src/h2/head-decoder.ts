@@ -20,7 +20,6 @@ export class HeadDecoder {
     this.#headerBytesMax = headerBytesMax;
   }
 
-  /** Throws `ConnectionError` if the block is not valid HPACK. */
   decode(chunk: Buffer, start: number, end: number): RequestHead {
     const decoder = this.#decoder;
     const { generation } = decoder;

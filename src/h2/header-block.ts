@@ -18,7 +18,6 @@ export class HeaderBlock {
     this.endStream = endStream;
   }
 
-  /** Throws `ConnectionError` if the block exceeds its limits. */
   add(part: Buffer): void {
     this.#bytes += part.length;
     if (

@@ -17,7 +17,7 @@ export class HpackError extends Error {
   override readonly name = 'HpackError';
 }
 
-/** RFC 7541, 4.1. */
+/** A field's size is that of its name and value, plus this overhead (RFC 7541, 4.1). */
 const FIELD_OVERHEAD_BYTES = 32;
 /** The default SETTINGS_HEADER_TABLE_SIZE. We never advertise another value. */
 const HEADER_TABLE_BYTES = 4096;
@@ -54,7 +54,6 @@ export class HpackDecoder {
     return this.#truncated;
   }
 
-  /** Throws `HpackError` if the block is malformed. */
   decode(block: Uint8Array, start: number, end: number, fieldBytesMax: number): HeaderField[] {
     this.#block = block;
     this.#pos = start;

@@ -61,7 +61,6 @@ export class ResponseEncoder {
     return this.#emptyTable ? this.#withSizeUpdate(block) : block;
   }
 
-  /** Applies the peer's SETTINGS_HEADER_TABLE_SIZE. */
   setTableBytesMax(bytes: number): void {
     if (bytes >= HEADER_TABLE_BYTES_DEFAULT) return;
     this.#headers = PLAIN_HEADERS;
@@ -87,7 +86,7 @@ export class ResponseEncoder {
     }
   }
 
-  /** Prepends a table size update of 0, which must follow a reduced limit (RFC 7541, 4.2). */
+  /** Prepends a table size update of 0. RFC 7541, 4.2 requires an update after a lowered limit. */
   #withSizeUpdate(block: Uint8Array): Uint8Array {
     this.#emptyTable = false;
     return Buffer.concat([Buffer.from([EMPTY_TABLE]), block]);

@@ -20,7 +20,7 @@ const CODE_LENGTHS = [
 ];
 const END_OF_STRING = 256;
 
-// A transition: the next state in the low 8 bits, the character above it, then these flags.
+// A transition holds the next state in bits 0-7, the decoded byte in bits 8-15, and these flags.
 const EMITS = 1 << 16;
 const FAILS = 1 << 17;
 
@@ -57,7 +57,7 @@ function step(at: number): number {
   return transitions[at] || computeTransition(at);
 }
 
-/** Inner nodes are numbered from 0, the root; a leaf is `-1 - symbol`. */
+/** Slot `2 * node + bit` holds a child: an inner node's number, or `-1 - symbol`. The root is 0. */
 function buildTree(): Int32Array {
   const tree = new Int32Array(2 * CODE_LENGTHS.length);
   const symbols = CODE_LENGTHS.map((_, symbol) => symbol);

@@ -36,7 +36,7 @@ export class PingPolicy {
     this.#hasResponded = true;
   }
 
-  /** False when the client has pinged too often. */
+  /** Records a ping. Returns false if the client has pinged too often. */
   admit(nowMs: number, openCalls: number): boolean {
     const passedMs = nowMs - this.#lastPingMs;
     this.#lastPingMs = nowMs;

@@ -21,7 +21,7 @@ export const GRPC_PREFIX_BYTES = 5;
 /** Holds several of the largest frames that we send. */
 const BUFFER_BYTES = 65_536;
 const SPARE_BUFFERS_MAX = 16;
-/** The initial buffer size if the pool is empty. Thousands of connections may respond at once. */
+/** A new buffer starts this small, because thousands of connections may respond at once. */
 const FIRST_BYTES = 1024;
 
 const NO_BUFFER = Buffer.alloc(0);
@@ -36,7 +36,7 @@ export class Output {
   /** `NO_BUFFER` while there is nothing to send. */
   #buffer: Buffer = NO_BUFFER;
   #length = 0;
-  /** Bytes buffered in the socket after the last write. An overestimate until the next update. */
+  /** Bytes buffered in the socket after the last write. The socket may have sent some since. */
   #backlog = 0;
   #flushedBytes = 0;
 
@@ -46,12 +46,11 @@ export class Output {
     this.#writesAtOnce = socket instanceof Socket;
   }
 
-  /** Bytes buffered here or in the socket. */
   get pendingBytes(): number {
     return this.#backlog + this.#length;
   }
 
-  /** Bytes of all frames so far. */
+  /** The total size of all frames written on this connection, whether flushed or not. */
   get totalBytes(): number {
     return this.#flushedBytes + this.#length;
   }
@@ -100,7 +99,6 @@ export class Output {
     return pos;
   }
 
-  /** Writes a frame whose payload is a single 32-bit word. */
   #word(type: number, streamId: number, word: number): void {
     const pos = this.#reserve(FRAME_HEADER_BYTES + 4);
     const buffer = this.#buffer;
@@ -150,7 +148,7 @@ export class Output {
     buffer.set(debug, pos + FRAME_HEADER_BYTES + 8);
   }
 
-  /** HEADERS, with CONTINUATION where the block needs it. */
+  /** Writes a HEADERS frame, and CONTINUATION frames if the block does not fit in one frame. */
   headers(streamId: number, block: Uint8Array, endStream: boolean): void {
     let type: number = FrameType.HEADERS;
     let flags: number = endStream ? Flag.END_STREAM : 0;
@@ -166,7 +164,6 @@ export class Output {
     }
   }
 
-  /** An empty DATA frame that ends its stream. */
   endOfData(streamId: number): void {
     const pos = this.#reserve(FRAME_HEADER_BYTES);
     putHeader(this.#buffer, pos, 0, FrameType.DATA, Flag.END_STREAM, streamId);

@@ -16,7 +16,6 @@ export interface PlainExchange extends Pick<GrpcCall, Shared | 'send' | 'pause' 
   onMessage: (data: Uint8Array) => void;
   /** Sends the response headers. Call it once, before `send`. */
   respond(status: number, fields: readonly (readonly [name: string, value: string])[]): void;
-  /** Ends the response. */
   finish(): void;
   /** Aborts the response with RST_STREAM. */
   reset(): void;

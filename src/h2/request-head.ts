@@ -27,7 +27,6 @@ export interface RefusedHead {
   readonly responseType: string;
 }
 
-/** The headers of a non-gRPC request. */
 export interface PlainHead {
   readonly kind: 'plain';
   readonly method: string;
@@ -66,7 +65,6 @@ class FieldList implements Metadata {
 
 const MALFORMED: ResetHead = { kind: 'reset', error: ErrorCode.PROTOCOL_ERROR };
 
-/** The state accumulated while parsing the header fields. */
 interface Draft {
   readonly pseudo: Map<string, string>;
   readonly metadata: HeaderField[];
@@ -122,7 +120,7 @@ function plainHead(
 const COLON = 0x3a;
 const PSEUDO_NAMES: readonly string[] = [':method', ':path', ':scheme', ':authority'];
 
-/** Rejects unknown and duplicate pseudo-headers: a proxy may have checked the other duplicate. */
+/** Returns false if the field is unknown or repeated. A proxy may have checked only one copy. */
 function takePseudo({ pseudo, metadata }: Draft, field: HeaderField): boolean {
   const { name, value } = field;
   if (!PSEUDO_NAMES.includes(name) || pseudo.has(name)) return false;

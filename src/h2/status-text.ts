@@ -5,7 +5,7 @@ const PLAIN = /^[ -$&-~]*$/;
 export function percentEncode(text: string): string {
   if (PLAIN.test(text)) return text;
   let encoded = '';
-  // Lone surrogates become the replacement character, as grpc-go does it with invalid UTF-8.
+  // A lone surrogate becomes the replacement character, as invalid UTF-8 does in grpc-go.
   for (const byte of Buffer.from(text, 'utf8')) {
     const plain = byte >= 0x20 && byte <= 0x7e && byte !== 0x25;
     encoded += plain

@@ -43,7 +43,7 @@ export interface StreamHost {
   decompressedBytes: number;
   /** Calls the stream's `pump` when the connection can send again. */
   awaitConnection(stream: Stream): void;
-  /** Calls `pump` when `streamWindow` has grown. */
+  /** Arranges for the stream's `pump` to be called once `streamWindow` has grown. */
   awaitStreamWindow(stream: Stream): void;
   /** Called when the last frame of the response has been written. */
   onFinished(stream: Stream): void;
@@ -148,7 +148,7 @@ export class Stream implements GrpcCall, PlainExchange, MessageSink {
 
   // --- request ---
 
-  /** `bytes` is the whole payload with its padding, which counts for flow control. */
+  /** Handles a DATA frame. `bytes` is its size for flow control, which includes padding. */
   receive(chunk: Buffer, start: number, end: number, bytes: number, last: boolean): void {
     if (this.remoteClosed) {
       this.#host.onReset(this, ErrorCode.STREAM_CLOSED);
