@@ -65,7 +65,7 @@ export interface PeerHash {
 /** The requests that can be sent to a member without knowing its cluster ID. */
 export type PeerRequests = Pick<PeerClient, 'members' | 'version' | 'downgradeEnabled'>;
 
-/** The timeout of requests that specify none and rely on an abort signal. */
+/** The timeout of requests whose caller passes only an abort signal. */
 const TIMEOUT_MS_MAX = 60_000;
 
 interface PeerRequestOptions {
@@ -273,9 +273,10 @@ function numberOrZero(value: unknown): number {
   return value;
 }
 
-// Parses etcd's JSON member list. `JSON.parse` would round member IDs, which can exceed 2^53.
-
-/** Throws `DecodeError` for malformed input. Skips unknown fields. */
+/**
+ * Parses etcd's JSON member list. `JSON.parse` would round member IDs, which can exceed 2^53. Skips
+ * unknown fields, and throws `DecodeError` for malformed input.
+ */
 export function parseMembers(text: string): readonly Member[] {
   const scanner = new JsonScanner(text);
   const members = listOf(scanner, () => readMember(scanner));

@@ -18,7 +18,6 @@ export interface PeerContext {
   readonly peerUrls: readonly string[];
   readonly serverVersion: string;
   readonly minClusterVersion: string;
-  /** The timeout for establishing a connection. */
   readonly dialTimeoutMs: number;
   /** Whether `Pacer` may delay messages by a few milliseconds to merge them. */
   readonly holdsCommits: boolean;
@@ -30,7 +29,7 @@ export interface PeerContext {
   readonly deliver: (message: Message) => void;
   /** Reports an unreachable peer to Raft in a microtask, so the replica is not re-entered. */
   readonly unreachable: (id: MemberId) => void;
-  /** Called when an inbound stream closes, because redialing needs the short tick interval. */
+  /** Called when an inbound stream or its dial ends. The transport then ticks faster to redial. */
   readonly streamEnded: () => void;
   /** Called when a peer responds that this member was removed from the cluster. */
   readonly removed: () => void;
@@ -42,21 +41,17 @@ export type PeerLog = Pick<Log, 'debug' | 'info' | 'warn' | 'error'>;
 /** The read and write timeout of peer connections, as in etcd. */
 export const SOCKET_TIMEOUT_MS = 5000;
 
-// Hooks for the peer metrics (etcd's `etcd_network_*` families).
-
+/** Hooks for the peer metrics (etcd's `etcd_network_*` families). */
 export interface PeerObserver {
   sent(to: MemberId, bytes: number): void;
-  /** A message could not be sent. */
   sendFailed(to: MemberId): void;
   /** `from` is 0 for link heartbeats. */
   received(from: MemberId, bytes: number): void;
   /** `from` is the sender's member ID, or its IP address if the ID is unknown. */
   receiveFailed(from: string): void;
-  /** A Raft heartbeat was sent late. */
   heartbeatLate(): void;
   /** Reports the smoothed round-trip time, as etcd's prober does. */
   roundTrip(to: MemberId, seconds: number): void;
-  /** The peer became reachable or unreachable. */
   activeChanged(peer: MemberId, isActive: boolean): void;
   snapshotSendStarted(to: MemberId): void;
   /** `seconds` is the duration of the transfer. */
@@ -81,8 +76,6 @@ export const silentObserver: PeerObserver = {
   snapshotReceived() {},
   snapshotRefused() {},
 };
-
-// Tracks whether a peer is reachable, and since when.
 
 /** A failed operation (`action`), and the stream or pipeline that it used (`source`). */
 export interface Failure {
@@ -129,8 +122,7 @@ export class PeerStatus {
   }
 }
 
-// Picks one of a peer's URLs, and keeps using it until it fails.
-
+/** Picks one of a peer's URLs, and keeps using it until it fails. */
 export class UrlPicker {
   #urls: readonly string[];
   #picked = 0;

@@ -72,7 +72,7 @@ export class Dialer {
       ? { socketPath: address }
       : { hostname: host, port, ...this.#socketOptions };
     const proxy = scheme === 'http' ? proxyFor(memberProxies.env, 'http', { host, port }) : null;
-    // Node would send `Connection: close` on a dedicated connection. etcd does not.
+    // Without this header Node sends `Connection: close` on a dedicated connection, unlike etcd.
     const all = connection === 'kept' ? headers : { ...headers, Connection: 'keep-alive' };
     const opened = request({
       ...target,
@@ -87,7 +87,7 @@ export class Dialer {
     // A snapshot may wait minutes for its response. TCP keepalive detects a crashed host sooner.
     if (connection === 'own') opened.setSocketKeepAlive(true, TCP_KEEP_ALIVE_MS);
     if (secure) opened.once('error', (error) => explainClose(opened, error));
-    // Only the listeners keep the process alive, not outgoing connections.
+    // An outgoing connection must not keep the process alive. The listening sockets do that.
     opened.once('socket', (socket) => this.#setConnectTimeout(socket).unref());
     return opened;
   }
@@ -162,7 +162,10 @@ export class Dialer {
   }
 }
 
-/** Node cannot send a TLS alert, so a member that rejects our certificate just disconnects. */
+/**
+ * A hint that is appended to connection errors. Node cannot send a TLS alert, so an etcd-node
+ * member that rejects our certificate just disconnects.
+ */
 export const CLOSED_AFTER_HANDSHAKE =
   " after the TLS handshake; check the peer's log for a rejected certificate";
 

@@ -12,7 +12,6 @@ interface ExchangeOptions extends DialOptions {
   readonly body: Uint8Array;
   readonly timeoutMs: number;
   readonly responseBytesMax: number;
-  /** Cancels the request. */
   readonly signal: AbortSignal | null;
 }
 
@@ -33,8 +32,8 @@ export function exchange(ports: ExchangePorts, options: ExchangeOptions): Promis
 }
 
 /**
- * The peer may close a pooled connection just as a request is sent on it. That reset says nothing
- * about the peer's health, so the request is retried once.
+ * Sends the request. The peer may close a pooled connection just as a request is sent on it. That
+ * reset says nothing about the peer's health, so the request is retried unless `isLast` is set.
  */
 function attempt(
   ports: ExchangePorts,
@@ -50,7 +49,7 @@ function attempt(
     const stopTimer = ports.clock.every(timeoutMs, () => fail(new Error(TIMEOUT)));
     const abort = (): void => fail(new Error(ABORTED));
     let isSettled = false;
-    /** Returns false if already settled: destroying a request makes it emit another error. */
+    /** Cleans up and returns true, but only once: a destroyed request emits a further error. */
     const settle = (): boolean => {
       if (isSettled) return false;
       isSettled = true;

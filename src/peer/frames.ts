@@ -13,7 +13,6 @@ import type { MemberId } from '../base/types.ts';
 import { decodeEntry, decodeMessage, encodeMessage, entrySize, putEntry } from '../codec/raftpb.ts';
 import type { Entry, Message } from '../raft/messages.ts';
 
-/** Malformed bytes on a stream. */
 export class FrameError extends Error {
   override readonly name = 'FrameError';
 }
@@ -26,7 +25,7 @@ export interface FrameEncoder {
   heartbeat(frames: FrameWriter): void;
 }
 
-/** `message` is `null` for a message type that is not valid between members and is dropped. */
+/** `message` is `null` if its type is unknown or local-only. The receiver drops such a frame. */
 export type OnFrame = (message: Message | null, bytes: number) => void;
 
 export interface FrameDecoder {
@@ -73,7 +72,6 @@ export class FrameWriter {
     this.#buffer = Buffer.allocUnsafe(HEAD_BYTES + bytes + TAIL_BYTES);
   }
 
-  /** The number of frame bytes written so far. */
   get bytes(): number {
     return this.#at - HEAD_BYTES;
   }
@@ -95,7 +93,6 @@ export class FrameWriter {
     this.#at += bytes.length;
   }
 
-  /** Writes a length-prefixed entry. */
   entry(entry: Entry): void {
     const size = entrySize(entry);
     this.u64(size);
@@ -195,7 +192,6 @@ export class ByteQueue {
     return value;
   }
 
-  /** Consumes all buffered chunks. */
   takeAll(): Buffer[] {
     const chunks = this.#chunks.splice(0);
     const [first] = chunks;

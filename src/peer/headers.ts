@@ -30,9 +30,12 @@ export const MEMBER_REMOVED = 'the member has been permanently removed from the 
 
 /** Set on `/version` responses by members that support joint consensus (only etcd-node). */
 export const JOINT_CHANGES_HEADER = 'X-Etcd-Joint-Changes';
-/** Set on `/version` responses by etcd-node members with a v2 store. Holds its status. */
+/** Set on `/version` responses by etcd-node with a v2 store: `data`, `empty` or `incomplete`. */
 export const V2_STORE_HEADER = 'X-Etcd-V2-Store';
-/** Set to `true` on stream requests by members that drop proposals bound to another term. */
+/**
+ * Set to `true` on a member's stream requests to promise that it drops a forwarded proposal that is
+ * bound to a term other than its own (see `replica/proposals.ts`).
+ */
 export const PROPOSAL_TERMS_HEADER = 'X-Etcd-Proposal-Terms';
 
 /** Returns a header's value, or '' if it is missing. etcd does not send repeated headers. */

@@ -13,7 +13,10 @@ import { messageBytesMax } from './frames.ts';
 
 type Holdable = Extract<Message, { readonly type: 'app' | 'heartbeat' | 'app-resp' }>;
 
-/** Beyond this size merging gains little, because the entries cost far more than a message. */
+/**
+ * Held messages are released beyond this size. Merging more gains little, because the entries then
+ * cost far more than the overhead of a message.
+ */
 export const HELD_BYTES_MAX = 32 * 1024;
 
 export interface Outlet {

@@ -27,9 +27,11 @@ export class IncomingBody {
   readonly #queue = new ByteQueue();
   readonly #stop: Stop;
   readonly #chargeMemory: (bytes: number) => void;
-  /** When the pending read began: `null` if there is none, `undefined` until the next tick. */
+  /**
+   * The time of the first tick during the pending read. It is `undefined` before that tick, and
+   * `null` while no read is pending.
+   */
   #waitingSinceMs: number | null | undefined = null;
-  /** The bytes that this body has charged to the shared memory budget. */
   #chargedBytes = 0;
 
   constructor(request: IncomingMessage, ticks: Ticks) {
@@ -98,8 +100,6 @@ export class IncomingBody {
 }
 
 const TIMEOUT = 'i/o timeout';
-
-// Response helpers.
 
 export const JSON_TYPE = 'application/json';
 const TEXT_TYPE = 'text/plain; charset=utf-8';

@@ -17,18 +17,18 @@ import type { Message } from '../raft/messages.ts';
 import type { PeerContext } from './context.ts';
 import { HeldMessages, type Outlet } from './held-messages.ts';
 
-/** How long a commit index may be held, which adds to the watch latency on a follower. */
+/** How long a commit index or duplicate acknowledgement is held. Adds to follower watch latency. */
 export const HOLD_MS = 2;
 /** The hold time for a spare follower. A stalled quorum delays a round by this much. */
 export const SPARE_HOLD_MS = 5;
 /**
- * A round qualifies if the time since the last one and the quorum's latency are below this. Slower
- * rounds would rarely merge within `SPARE_HOLD_MS`.
+ * A round counts toward the streak if both the time since the previous round and the quorum's
+ * latency are below this. Slower rounds would rarely merge within `SPARE_HOLD_MS`.
  */
 export const PROMPT_MS = 2;
-/** The number of qualifying rounds after which the pacer starts to hold appends. */
+/** Appends and rounds are held only after a streak of this many fast writes or rounds. */
 export const STREAK_MIN = 8;
-/** Caps the streak of qualifying rounds. A slow round, as in a GC pause, only subtracts one. */
+/** Caps the streak of fast rounds. A slow round, as in a GC pause, shortens it by only one. */
 const STREAK_MAX = 4 * STREAK_MIN;
 /** A gap of this length between two rounds resets the streak. */
 const STREAK_GAP_MS = 10 * HOLD_MS;
@@ -53,7 +53,10 @@ class Lane {
   writeStreak = 0;
   /** The follower has forwarded a proposal, which the next entries should contain. */
   hasProposed = false;
-  /** A client of the follower is blocked until the follower learns this index is committed. */
+  /**
+   * The index that a write or read on the follower is waiting for. Appends and heartbeats go out at
+   * once until the follower has been sent a commit index at least this high.
+   */
   awaitedIndex: Index = 0;
   /** The highest commit index that was sent or is held. */
   commit: Index = 0;
@@ -91,7 +94,7 @@ export class Pacer {
     this.#lanes.set(id, lane);
   }
 
-  /** Sends what is held for the peer, and forgets it. */
+  /** Sends the messages held for the peer, and removes the peer. */
   remove(id: MemberId): void {
     this.#lanes.get(id)?.held.flush();
     this.#lanes.delete(id);
@@ -121,7 +124,10 @@ export class Pacer {
     lane.latencyMs = this.#context.clock.monotonic() - lane.timedSinceMs;
   }
 
-  /** Marks followers that a quorum does not need. It needs half the other voters, rounded up. */
+  /**
+   * Updates the streak and, if it is long enough, marks the followers outside the preferred quorum
+   * as spare. Besides the leader, a quorum needs half of the other voters, rounded up.
+   */
   #chooseSpares(nowMs: number): void {
     let voters = 0;
     const prompt: Lane[] = [];
@@ -193,7 +199,10 @@ function isRound(message: Message): message is Round {
   return message.type === 'heartbeat' && message.context.length > 0;
 }
 
-/** Starts timing a round. Gives up on an overdue one, which may have been lost or merged. */
+/**
+ * Times a round unless an earlier one is being timed. An overdue round may have been lost or
+ * merged, so it is abandoned and the follower counts as slow.
+ */
 function startTiming(lane: Lane, round: Round, nowMs: number): void {
   if (lane.timed !== null) {
     if (nowMs - lane.timedSinceMs < PROMPT_MS) return;

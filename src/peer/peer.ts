@@ -63,7 +63,10 @@ export class Peer {
     this.#prober = new Prober(context, id, urls);
   }
 
-  /** False without a stream: a stream is tied to one process, but a POST may reach another. */
+  /**
+   * Whether the peer set `PROPOSAL_TERMS_HEADER` on its open message stream. False without a
+   * stream, because a POST may reach a restarted peer that runs another implementation.
+   */
   get checksProposalTerms(): boolean {
     return this.#writers.message.checksProposalTerms;
   }
@@ -148,8 +151,8 @@ export class Peer {
   }
 
   /**
-   * A failed POST does not deactivate a peer with an open stream, which has its own timeouts. A
-   * stream activates the peer only on connecting, so the peer would stay inactive while it works.
+   * Deactivates the peer, unless the outbound message stream is open, which has its own timeouts. A
+   * stream activates the peer only when it connects, so a working peer would stay marked inactive.
    */
   #postFailed(failure: Failure): void {
     if (!this.#writers.message.isAttached) this.status.deactivate(failure);
@@ -301,9 +304,7 @@ class Pipeline {
   }
 }
 
-// Interprets the response to a posted message or snapshot.
-
-/** Returns why the peer rejected the request, or `null`. Calls `removed` on status 403. */
+/** Returns why the peer rejected a POST, or `null` if it did not. Calls `removed` on status 403. */
 function postProblem(
   context: Pick<PeerContext, 'log' | 'clusterId' | 'removed'>,
   {

@@ -21,7 +21,7 @@ const CLOCK_DRIFT_MS_MAX = 1000;
 /** The weight of a new sample in the smoothed round-trip time. */
 const ALPHA = 0.125;
 
-/** etcd has a prober for each of these, and dashboards and log filters expect both. */
+/** etcd runs a prober under each name. We report under both, for dashboards and log filters. */
 const ROUND_TRIPPERS = ['ROUND_TRIPPER_SNAPSHOT', 'ROUND_TRIPPER_RAFT_MESSAGE'];
 
 export class Prober {

@@ -155,7 +155,7 @@ async function serveSnapshot(
   else respondAndClose(response, problem.status, problem.text);
 }
 
-/** Checks the sender's versions and cluster ID. Rejects the request if it returns false. */
+/** Rejects the request and returns false if the sender has the wrong version or cluster ID. */
 function isCompatible(
   { context }: Transport,
   request: IncomingMessage,
@@ -306,7 +306,7 @@ async function receiveDatabase(
 
 const TOO_LONG = 'rafthttp: error limit exceeded';
 
-/** A wildcard listener sees IPv4 peers under IPv4-mapped IPv6 addresses. */
+/** Returns the sender's IP address, without the `::ffff:` that a wildcard listener adds to IPv4. */
 function sourceAddress({ socket }: IncomingMessage): string {
   return (socket.remoteAddress ?? '').replace(/^::ffff:(?=\d+\.)/, '');
 }

@@ -69,7 +69,7 @@ export class ResponseParser {
     }
     this.#head = '';
     const head = parseHead(text.slice(0, end));
-    // An informational response precedes the real one.
+    // Skip an informational (1xx) response. The final response follows it.
     if (head.status >= 200) this.#beginBody(head);
     return at + end + HEAD_END.length - before;
   }

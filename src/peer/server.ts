@@ -39,10 +39,10 @@ import {
 import { serveRaft } from './raft-endpoints.ts';
 import type { Transport } from './transport.ts';
 
-/** Longer than etcd members keep an idle connection open. */
+/** How long an idle connection stays open. etcd's peer listener closes one after five seconds. */
 const KEEP_ALIVE_MS = 10_000;
 
-/** Without `api`, only Raft traffic is served. */
+/** `api` is `null` while the member repairs its storage. Only Raft traffic is served then. */
 export function createPeerServer(transport: Transport, api: PeerApi | null): Server {
   const { boundary } = transport.context;
   const server = createServer(

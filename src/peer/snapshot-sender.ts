@@ -78,7 +78,7 @@ class SnapshotPost {
         collect(
           response,
           (result) => {
-            // A rejection can arrive before the whole body is sent. Sending then stops.
+            // The peer may refuse the snapshot before the whole body is sent. Sending then stops.
             this.#hasResponse = true;
             resolve(result);
             this.#wake();

@@ -186,7 +186,6 @@ export class StreamReader {
       : new MessageDecoder(onFrame);
   }
 
-  /** Reads the body of an error response, up to `limits.peerErrorBodyBytesMax`. */
   #readErrorResponse(attempt: Attempt, head: ResponseHead): Body {
     const chunks: Buffer[] = [];
     let bytes = 0;

@@ -50,7 +50,7 @@ export function requestStream(
     opened.on('error', (error) => fail(error.message, isReset(error)));
     opened.on('end', () => events.end());
     opened.on('close', () => fail('connection closed', true));
-    // Only the listeners keep the process alive, not outgoing connections.
+    // An outgoing connection must not keep the process alive. The listening sockets do that.
     opened.unref();
     opened.setNoDelay(true);
     opened.write(head, 'latin1');

@@ -30,7 +30,6 @@ interface TransportOptions {
   readonly clusterId: ClusterId;
   /** This member's advertised peer URLs. */
   readonly peerUrls: readonly string[];
-  /** The timeout for establishing a connection to a peer. */
   readonly dialTimeoutMs: number;
   /** The value of `--heartbeat-interval`. */
   readonly heartbeatMs: number;
@@ -45,9 +44,12 @@ interface TransportOptions {
   readonly onRemote?: ((id: MemberId, urls: readonly string[]) => void) | undefined;
 }
 
-/** Half of the shortest interval that ticks drive, which is the redial interval. */
+/** Half of the redial interval, which is the shortest interval that ticks drive. */
 const TICK_MS = 50;
-/** Used while all streams are open, to save CPU time. Every interval is then over a second. */
+/**
+ * The tick interval while no peer is being dialed or removed and no body is in transfer. It saves
+ * CPU time, and suffices because all remaining intervals are longer than a second.
+ */
 const IDLE_TICK_MS = 500;
 /** How long the outbound streams to a removed member stay open for its last messages. */
 const REMOVED_PEER_LINGER_MS = 200;
@@ -222,14 +224,14 @@ export class Transport implements Peers {
     return this.#peers.has(id);
   }
 
-  /** Passes a stream that a known peer has dialed to that peer's stream writer. */
   attach(id: MemberId, kind: StreamKind, response: ServerResponse, socket: Socket): void {
     this.#peers.get(id)?.attach(kind, response, socket);
   }
 
   /**
-   * Registers an incoming snapshot, and cancels those of earlier leaders. Only one is received at a
-   * time, so a leader that went silent halfway would block its successor's until the timeout.
+   * Registers an incoming snapshot, and cancels those of earlier terms. The member receives one
+   * snapshot at a time, so a leader that went silent halfway would block its successor until the
+   * timeout. A snapshot requested for a repair (`REQUEST_TERM`) is never cancelled here.
    */
   registerIncomingSnapshot(term: Term, cancel: () => void): Stop {
     for (const [cancelOther, other] of this.#incomingSnapshots) if (other < term) cancelOther();
@@ -360,7 +362,7 @@ export class HeartbeatWatch {
   /** Records a heartbeat. Returns how many milliseconds late it is, or 0 if it is on time. */
   sent({ to, term }: Heartbeat, nowMs: number): number {
     if (term !== this.#term) {
-      // The gap between two terms as leader is not a delay.
+      // This member may not have led between the two terms, so the gap does not count as lateness.
       this.#term = term;
       this.#sentMs.clear();
     }
